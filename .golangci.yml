@@ -98,11 +98,11 @@ linters:
         root:
           list-mode: strict
           files:
-            - "!${config-path}/redislock/**"
-            - "!${config-path}/etcdlock/**"
-            - "!${config-path}/mysqllock/**"
-            - "!${config-path}/pglock/**"
-            - "!${config-path}/memcachelock/**"
+            - "!${config-path}/store/redislock/**"
+            - "!${config-path}/store/etcdlock/**"
+            - "!${config-path}/store/mysqllock/**"
+            - "!${config-path}/store/pglock/**"
+            - "!${config-path}/store/memcachelock/**"
             - "!${config-path}/otelhold/**"
             - "!${config-path}/server/**"
             - "!${config-path}/cmd/**"
@@ -120,7 +120,7 @@ linters:
     generated: strict
     rules:
       # In a testing/synctest bubble Sleep moves the clock and costs nothing.
-      - path: ^((memlock|holdfasttest|driver|quorum|fallback|otelhold|server)/)?[^/]+_test\.go$
+      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|otelhold|server)/)?[^/]+_test\.go$
         linters: [forbidigo]
         text: time\.Sleep
       # Tests: a Close in a defer, and a result that only ends a wait, are what the reader expects there.

@@ -8,7 +8,7 @@ GOLANGCI := $(CURDIR)/.tools/golangci-lint-$(GOLANGCI_VERSION)
 
 # What users import is tested with the race detector. The tests of programs start them as they are. -p: most tests wait.
 PROGRAMS := ./cmd ./integration ./bench
-PACKAGES := ./redislock $(filter-out ./redislock $(PROGRAMS),$(MODULES)) # the slowest first
+PACKAGES := ./store/redislock $(filter-out ./store/redislock $(PROGRAMS),$(MODULES)) # the slowest first
 GOTEST = go test -p=3 -shuffle=on -timeout=20m $(strip $(TESTFLAGS))
 
 # More flags for go test, e.g. make test TESTFLAGS='-run TestSuite -count=20'.
@@ -39,8 +39,8 @@ test: check servers ## check, then every test, on real servers that it installs 
 .PHONY: check
 check: lint ## what needs no server: format and lint, each module has what it needs, builds for other systems
 	@$(call each-module,go list -deps -test ./... >/dev/null)
-	GOOS=darwin go build . ./driver ./memlock ./filelock
-	GOOS=windows go build . ./driver ./memlock
+	GOOS=darwin go build . ./driver ./store/memlock ./store/filelock
+	GOOS=windows go build . ./driver ./store/memlock
 
 .PHONY: lint
 lint: $(GOLANGCI)

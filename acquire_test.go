@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
-	"github.com/holdfast-go/holdfast/memlock"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 func TestDo(t *testing.T) {

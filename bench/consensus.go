@@ -12,10 +12,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/etcdlock"
 	"github.com/holdfast-go/holdfast/internal/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/zktest"
-	"github.com/holdfast-go/holdfast/zklock"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+	"github.com/holdfast-go/holdfast/store/zklock"
 )
 
 var etcd = store{

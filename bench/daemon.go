@@ -9,10 +9,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/daemonlock"
 	"github.com/holdfast-go/holdfast/internal/redistest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/redislock"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
 // daemon is holdfastd before a Redis. Its address is a folder, with a unix socket for each way to lock.

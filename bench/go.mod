@@ -10,11 +10,11 @@ require (
 	github.com/go-zookeeper/zk v1.0.4
 	github.com/gofrs/flock v0.13.2
 	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/etcdlock v0.0.0
-	github.com/holdfast-go/holdfast/memcachelock v0.0.0
-	github.com/holdfast-go/holdfast/mysqllock v0.0.0
-	github.com/holdfast-go/holdfast/pglock v0.0.0
-	github.com/holdfast-go/holdfast/redislock v0.0.0
+	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
+	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
+	github.com/holdfast-go/holdfast/store/pglock v0.0.0
+	github.com/holdfast-go/holdfast/store/redislock v0.0.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/redis/rueidis v1.0.80
@@ -49,10 +49,10 @@ require (
 
 // Builds the checkout it stands in; nobody imports this module.
 replace (
-	github.com/holdfast-go/holdfast => ..
-	github.com/holdfast-go/holdfast/etcdlock => ../etcdlock
-	github.com/holdfast-go/holdfast/memcachelock => ../memcachelock
-	github.com/holdfast-go/holdfast/mysqllock => ../mysqllock
-	github.com/holdfast-go/holdfast/pglock => ../pglock
-	github.com/holdfast-go/holdfast/redislock => ../redislock
+	github.com/holdfast-go/holdfast => ../
+	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
+	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
+	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
+	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
+	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
 )

@@ -11,9 +11,9 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/filelock"
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/memlock"
+	"github.com/holdfast-go/holdfast/store/filelock"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 var memory = store{

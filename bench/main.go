@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/pglock"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 // store is a place for locks, and the ways to lock a name there.

@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/memcachedtest"
 	"github.com/holdfast-go/holdfast/internal/redistest"
-	"github.com/holdfast-go/holdfast/memcachelock"
-	"github.com/holdfast-go/holdfast/redislock"
+	"github.com/holdfast-go/holdfast/store/memcachelock"
+	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
 const (

@@ -3,7 +3,7 @@ package drivertest
 import (
 	"testing"
 
-	"github.com/holdfast-go/holdfast/memlock"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 func TestMain(m *testing.M) { Main(m, openRemote) }

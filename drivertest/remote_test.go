@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/memlock"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // remote serves a memlock to all processes, so that the suite can be tried whole without a real server.

@@ -15,7 +15,7 @@
 // [Handler] does it for an HTTP server, and [redislock.Store.Fenced] for a write to Redis. Take tokens of exclusive
 // locks only.
 //
-// [redislock.Store.Fenced]: https://pkg.go.dev/github.com/holdfast-go/holdfast/redislock#Store.Fenced
+// [redislock.Store.Fenced]: https://pkg.go.dev/github.com/holdfast-go/holdfast/store/redislock#Store.Fenced
 package fence
 
 import (

@@ -13,7 +13,7 @@ import (
 	"sync"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/memlock"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // Store is a [memlock.Store] that can fail.

@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/pgtest"
-	"github.com/holdfast-go/holdfast/mysqllock"
-	"github.com/holdfast-go/holdfast/pglock"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 // database is one that programs use, with locks beside it.

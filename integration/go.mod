@@ -5,9 +5,9 @@ go 1.26.0
 require (
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/mysqllock v0.0.0
-	github.com/holdfast-go/holdfast/pglock v0.0.0
-	github.com/holdfast-go/holdfast/redislock v0.0.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
+	github.com/holdfast-go/holdfast/store/pglock v0.0.0
+	github.com/holdfast-go/holdfast/store/redislock v0.0.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
 )
@@ -32,10 +32,10 @@ require (
 )
 
 replace (
-	github.com/holdfast-go/holdfast => ..
-	github.com/holdfast-go/holdfast/mysqllock => ../mysqllock
-	github.com/holdfast-go/holdfast/pglock => ../pglock
-	github.com/holdfast-go/holdfast/redislock => ../redislock
+	github.com/holdfast-go/holdfast => ../
+	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
+	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
+	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
 )
 
 replace github.com/holdfast-go/holdfast/server => ../server

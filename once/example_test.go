@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/memlock"
 	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 func ExampleDo() {

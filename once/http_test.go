@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/memlock"
 	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // service is an HTTP server that counts its work.

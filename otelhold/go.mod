@@ -21,4 +21,4 @@ require (
 	golang.org/x/sys v0.50.0 // indirect
 )
 
-replace github.com/holdfast-go/holdfast => ..
+replace github.com/holdfast-go/holdfast => ../

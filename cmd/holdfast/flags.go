@@ -14,8 +14,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/stores"
-	"github.com/holdfast-go/holdfast/filelock"
-	"github.com/holdfast-go/holdfast/memlock"
+	"github.com/holdfast-go/holdfast/store/filelock"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // flags are those of all commands, each of which has some.

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-go/holdfast/mysqllock"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/pglock"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 func (a *app) schemaCommand() *cobra.Command {

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/stores"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/fallback"
+	"github.com/holdfast-go/holdfast/store/fallback"
 )
 
 // client is a holdfast.Client that knows the owners of what it acquires.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/etcdlock"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 
 // ownStore is an etcd of this process.

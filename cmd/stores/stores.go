@@ -8,17 +8,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/holdfast-go/holdfast/daemonlock"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/etcdlock"
-	"github.com/holdfast-go/holdfast/filelock"
-	"github.com/holdfast-go/holdfast/hazelcastlock"
-	"github.com/holdfast-go/holdfast/memcachelock"
-	"github.com/holdfast-go/holdfast/memlock"
-	"github.com/holdfast-go/holdfast/mysqllock"
-	"github.com/holdfast-go/holdfast/pglock"
-	"github.com/holdfast-go/holdfast/redislock"
-	"github.com/holdfast-go/holdfast/zklock"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+	"github.com/holdfast-go/holdfast/store/filelock"
+	"github.com/holdfast-go/holdfast/store/hazelcastlock"
+	"github.com/holdfast-go/holdfast/store/memcachelock"
+	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+	"github.com/holdfast-go/holdfast/store/pglock"
+	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/zklock"
 )
 
 type opener = func(context.Context, string) (driver.Store, error)

@@ -21,7 +21,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/redistest"
-	"github.com/holdfast-go/holdfast/redislock"
+	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
 // timeless is a real Redis server whose clock is that of a synctest bubble, so that a day takes seconds, and the client

@@ -24,8 +24,8 @@ import (
 	cdp "github.com/chromedp/chromedp"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/redislock"
 	"github.com/holdfast-go/holdfast/server"
+	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
 var images = flag.String("images", "", "`folder` for the pictures of the documentation")

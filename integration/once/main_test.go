@@ -24,10 +24,10 @@ import (
 	"github.com/holdfast-go/holdfast/internal/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/pgtest"
 	"github.com/holdfast-go/holdfast/internal/redistest"
-	"github.com/holdfast-go/holdfast/mysqllock"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/pglock"
-	"github.com/holdfast-go/holdfast/redislock"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+	"github.com/holdfast-go/holdfast/store/pglock"
+	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
 // place is where a program has its locks, its results and perhaps its tables.

@@ -1,0 +1,11 @@
+module github.com/holdfast-go/holdfast/store/memcachelock
+
+go 1.26.0
+
+require (
+	github.com/bradfitz/gomemcache v0.0.0-20260422231931-4d751bb6e37c
+	github.com/holdfast-go/holdfast v0.0.0
+)
+
+// Builds the checkout it stands in; those who import this module do not see it.
+replace github.com/holdfast-go/holdfast => ../..

@@ -1,0 +1,13 @@
+module github.com/holdfast-go/holdfast/store/mysqllock
+
+go 1.26.0
+
+require (
+	github.com/go-sql-driver/mysql v1.11.0
+	github.com/holdfast-go/holdfast v0.0.0
+)
+
+require filippo.io/edwards25519 v1.2.0 // indirect
+
+// Builds the checkout it stands in; those who import this module do not see it.
+replace github.com/holdfast-go/holdfast => ../..

@@ -1,0 +1,78 @@
+package redislock_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/fence"
+	"github.com/holdfast-go/holdfast/internal/redistest"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/redislock"
+)
+
+// eachClient runs a test with each client of a Cluster.
+func eachClient(t *testing.T, test func(t *testing.T, s *redislock.Store)) {
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(redistest.Default, false))
+	for _, url := range []string{c.URL(), goRedis + c.URL()} {
+		name, _, _ := strings.Cut(url, ":")
+		t.Run(name, func(t *testing.T) {
+			store, err := open(url, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = store.Close() })
+			if c, ok := store.(closing); ok {
+				store = c.Store
+			}
+			test(t, store.(*redislock.Store))
+		})
+	}
+}
+
+func TestFenced(t *testing.T) {
+	eachClient(t, func(t *testing.T, s *redislock.Store) {
+		for _, key := range []string{"stock/" + t.Name(), "{stock}/" + t.Name()} {
+			for _, c := range []struct {
+				token uint64
+				want  error
+			}{{9, nil}, {10, nil}, {9, fence.ErrStale}, {10, nil}, {1 << 60, nil}, {1<<60 - 1, fence.ErrStale}} {
+				if _, err := s.Fenced(t.Context(), c.token, "INCR", key); !errors.Is(err, c.want) {
+					t.Errorf("%s with token %d: %v, want %v", key, c.token, err, c.want)
+				}
+			}
+			if n, err := s.Fenced(t.Context(), 1<<60, "INCRBY", key, "10"); n != int64(14) {
+				t.Errorf("%s is %v, want 14: %v", key, n, err)
+			}
+		}
+		if _, err := s.Fenced(t.Context(), 0, "INCR", "x"); !errors.Is(err, driver.ErrInvalid) {
+			t.Errorf("token 0: %v", err)
+		}
+	})
+}
+
+func TestResults(t *testing.T) {
+	eachClient(t, func(t *testing.T, s *redislock.Store) {
+		var results once.Results = s
+		key, large := t.Name(), strings.Repeat("\x00ü", once.MaxSize/3)
+		for _, c := range []struct {
+			old, text string
+			ok        bool
+		}{{"x", "a", false}, {"", "a", true}, {"", "b", false}, {"a", large, true}, {large, "c", true}} {
+			if ok, err := results.Swap(t.Context(), key, c.old, c.text, time.Minute); ok != c.ok || err != nil {
+				t.Errorf("%.10q to %.10q: %v, %v", c.old, c.text, ok, err)
+			}
+			if text, err := results.Load(t.Context(), key); c.ok != (text == c.text) || err != nil {
+				t.Errorf("%.10q to %.10q gives %.10q, %v", c.old, c.text, text, err)
+			}
+		}
+		if _, err := results.Swap(t.Context(), key, "c", "d", time.Millisecond); err != nil {
+			t.Error(err)
+		}
+		for text := "d"; text != ""; {
+			text, _ = results.Load(t.Context(), key)
+		}
+	})
+}

@@ -111,7 +111,7 @@ linters:
           allow: [$gostd, github.com/holdfast-go/holdfast]
         # Imports run one way: driver, holdfast, everything else.
         driver:
-          files: ["**/driver/**"]
+          files: ["**/driver/*.go"]
           deny:
             - pkg: github.com/holdfast-go/holdfast
               desc: driver is below all other packages

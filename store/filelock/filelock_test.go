@@ -16,7 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/drivertest"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
 
 func TestMain(m *testing.M) {

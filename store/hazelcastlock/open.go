@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/dsn"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
 // Open makes a client of the locks in the cluster at a URL. o may be nil. See [OpenStore].

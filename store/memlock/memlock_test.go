@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/drivertest"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
 
 func TestMain(m *testing.M) {

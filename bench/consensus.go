@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/zktest"
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/zklock"
 )

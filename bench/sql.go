@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )

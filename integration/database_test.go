@@ -12,8 +12,8 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )

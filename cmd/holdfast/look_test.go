@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/zktest"
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 )
 
 // Whatever is wrong is told at once, before the store is asked, and nothing runs.

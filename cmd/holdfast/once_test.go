@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 )
 
 // log gives what the commands have written to the file log.

@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 )
 
 // BenchmarkPair takes and releases a lock, in turn by a client and by the two requests alone, and gives the medians.

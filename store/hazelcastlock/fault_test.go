@@ -15,9 +15,9 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/certtest"
-	"github.com/holdfast-go/holdfast/internal/hazelcasttest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/memcachedtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
 

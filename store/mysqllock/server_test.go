@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
 

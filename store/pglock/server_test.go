@@ -14,9 +14,9 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/certtest"
-	"github.com/holdfast-go/holdfast/internal/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/zktest"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 	"github.com/holdfast-go/holdfast/store/zklock"
 )
 

@@ -103,7 +103,7 @@ linters:
             - "!${config-path}/store/mysqllock/**"
             - "!${config-path}/store/pglock/**"
             - "!${config-path}/store/memcachelock/**"
-            - "!${config-path}/otelhold/**"
+            - "!${config-path}/otelholdfast/**"
             - "!${config-path}/server/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/integration/**"
@@ -120,7 +120,7 @@ linters:
     generated: strict
     rules:
       # In a testing/synctest bubble Sleep moves the clock and costs nothing.
-      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|otelhold|server)/)?[^/]+_test\.go$
+      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|otelholdfast|server)/)?[^/]+_test\.go$
         linters: [forbidigo]
         text: time\.Sleep
       # Tests: a Close in a defer, and a result that only ends a wait, are what the reader expects there.

@@ -8,7 +8,7 @@ require (
 	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
 	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0-00010101000000-000000000000
 	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0-00010101000000-000000000000
-	github.com/holdfast-go/holdfast/otelhold v0.0.0
+	github.com/holdfast-go/holdfast/otelholdfast v0.0.0
 	github.com/holdfast-go/holdfast/store/pglock v0.0.0-00010101000000-000000000000
 	github.com/holdfast-go/holdfast/store/redislock v0.0.0
 	github.com/holdfast-go/holdfast/server v0.0.0
@@ -97,7 +97,7 @@ replace (
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
-	github.com/holdfast-go/holdfast/otelhold => ../otelhold
+	github.com/holdfast-go/holdfast/otelholdfast => ../otelholdfast
 	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
 	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
 	github.com/holdfast-go/holdfast/server => ../server

@@ -25,7 +25,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/sqltext"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 // ErrStale says that the resource has seen a larger token: the lock was lost, and a later holder has written.
@@ -41,7 +41,7 @@ const insert = `INSERT INTO holdfast_fence (name, token) VALUES (?, ?) ON DUPLIC
 // may write: other transactions that ask for name wait for its end. Call it first in the transaction. The table of
 // [Schema] keeps a row for each name.
 func SQL(ctx context.Context, tx *sql.Tx, name string, token uint64) error {
-	translate, err := sqltext.Translator(ctx, tx)
+	translate, err := sqldialect.Translator(ctx, tx)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/sqltext"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
 
@@ -22,7 +22,7 @@ import (
 var (
 	MySQLSchema = `CREATE TABLE IF NOT EXISTS holdfast_once ` +
 		`(name VARCHAR(255) PRIMARY KEY, data LONGBLOB NOT NULL, until BIGINT NOT NULL` + index + ") ENGINE=InnoDB;\n"
-	PostgresSchema = sqltext.Postgres(strings.Replace(MySQLSchema, index, "", 1)) +
+	PostgresSchema = sqldialect.Postgres(strings.Replace(MySQLSchema, index, "", 1)) +
 		"CREATE INDEX IF NOT EXISTS holdfast_once_until ON holdfast_once (until);\n"
 )
 
@@ -38,7 +38,7 @@ const claim = `INSERT INTO holdfast_once (name, data, until) VALUES (?, ?, UNIX_
 // SQL keeps results in the table holdfast_once of MySQL, MariaDB or PostgreSQL, which it makes if it is missing. Old
 // rows are removed by the way. The connections must have autocommit on, as is the default.
 func SQL(ctx context.Context, db *sql.DB) (Results, error) {
-	translate, err := sqltext.Translator(ctx, db)
+	translate, err := sqldialect.Translator(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (t *table) Load(ctx context.Context, key string) (string, error) {
 	return t.load(ctx, t.db, key, "")
 }
 
-func (t *table) load(ctx context.Context, db sqltext.DB, key, lock string) (string, error) {
+func (t *table) load(ctx context.Context, db sqldialect.DB, key, lock string) (string, error) {
 	var text []byte
 	query := t.translate("SELECT data FROM holdfast_once WHERE name = ? AND until >= UNIX_TIMESTAMP()" + lock)
 	err := db.QueryRowContext(ctx, query, driver.Key(key, 255)).Scan(&text)
@@ -134,7 +134,7 @@ func (t *table) Swap(ctx context.Context, key, old, text string, keep time.Durat
 }
 
 // claim gives the text that is there in the end.
-func (t *table) claim(ctx context.Context, db sqltext.DB, key, text string, keep time.Duration) (string, error) {
+func (t *table) claim(ctx context.Context, db sqldialect.DB, key, text string, keep time.Duration) (string, error) {
 	_, err := db.ExecContext(ctx, t.translate(claim), driver.Key(key, 255), []byte(text), seconds(keep))
 	if err != nil {
 		return "", err
@@ -142,7 +142,7 @@ func (t *table) claim(ctx context.Context, db sqltext.DB, key, text string, keep
 	return t.load(ctx, db, key, " FOR UPDATE")
 }
 
-func (t *table) set(ctx context.Context, db sqltext.DB, key, old, text string, keep time.Duration) error {
+func (t *table) set(ctx context.Context, db sqldialect.DB, key, old, text string, keep time.Duration) error {
 	const update = "UPDATE holdfast_once SET data = ?, until = UNIX_TIMESTAMP() + ? WHERE name = ? AND data = ?"
 	return sqlrow.Update(ctx, db, t.translate(update), []byte(text), seconds(keep), driver.Key(key, 255), []byte(old))
 }

@@ -10,7 +10,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/otelhold"
+	"github.com/holdfast-go/holdfast/otelholdfast"
 )
 
 // metrics gives a hook that counts what happens, and what Prometheus reads.
@@ -21,6 +21,6 @@ func metrics() (func(holdfast.Event), http.Handler, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	observe, err := otelhold.OnEvent(&otelhold.Options{Meters: metric.NewMeterProvider(metric.WithReader(reader))})
+	observe, err := otelholdfast.OnEvent(&otelholdfast.Options{Meters: metric.NewMeterProvider(metric.WithReader(reader))})
 	return observe, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), err
 }

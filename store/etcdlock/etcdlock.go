@@ -19,7 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/together"
+	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
 // Store is a lock store in a cluster of etcd. Who holds a name or waits for it has a key below the name, on the one
@@ -27,7 +27,7 @@ import (
 type Store struct {
 	client *clientv3.Client
 	close  func() error // for a client that is ours
-	writes together.Group[clientv3.Op, clientv3.OpResponse]
+	writes batch.Group[clientv3.Op, clientv3.OpResponse]
 
 	mu     sync.Mutex
 	keys   map[string]string // of parties that asked for a name and did not release it, by id

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/together"
+	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
 // Config says how to reach the servers.
@@ -31,7 +31,7 @@ var ErrOver = errors.New("the session has ended")
 // Session is one session, over one connection at a time.
 type Session struct {
 	config Config
-	groups together.Group[[]Op, []Reply]
+	groups batch.Group[[]Op, []Reply]
 	ctx    context.Context // ends with the session
 	end    context.CancelFunc
 	wg     sync.WaitGroup

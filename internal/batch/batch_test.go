@@ -1,4 +1,4 @@
-package together_test
+package batch_test
 
 import (
 	"context"
@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/together"
+	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
 // TestGroup begins many writes at once. The context of each ends before the answer.
 func TestGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var group together.Group[string, string]
+		var group batch.Group[string, string]
 		send := func(ctx context.Context, writes []string) ([]string, error) {
 			driver.Pause(t.Context(), 40*time.Millisecond)
 			if len(writes) > 1 && slices.Contains(writes, "c refused") {
@@ -52,7 +52,7 @@ func TestGroup(t *testing.T) {
 func TestSilentServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var group together.Group[int, int]
+		var group batch.Group[int, int]
 		send := func(ctx context.Context, _ []int) ([]int, error) {
 			<-ctx.Done()
 			return nil, fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())

@@ -1,5 +1,5 @@
-// Package together lets the writes that goroutines begin while another is under way share a request.
-package together
+// Package batch lets the writes that goroutines begin while another is under way share a request.
+package batch
 
 import (
 	"context"

@@ -1,13 +1,13 @@
-// Package otelhold gives OpenTelemetry metrics and spans of a client's locks.
+// Package otelholdfast gives OpenTelemetry metrics and spans of a client's locks.
 //
-//	observe, err := otelhold.OnEvent(nil)
+//	observe, err := otelholdfast.OnEvent(nil)
 //	if err != nil {
 //		return err
 //	}
 //	locks, err := redislock.Open(ctx, url, &holdfast.Options{OnEvent: observe})
 //
 // See docs/metrics.md for what there is.
-package otelhold
+package otelholdfast
 
 import (
 	"cmp"
@@ -35,7 +35,7 @@ type Options struct {
 	Group func(name string) string
 }
 
-const scope = "github.com/holdfast-go/holdfast/otelhold"
+const scope = "github.com/holdfast-go/holdfast/otelholdfast"
 
 // Seconds. The defaults of OpenTelemetry are made for milliseconds.
 var buckets = metric.WithExplicitBucketBoundaries(
@@ -73,7 +73,7 @@ func OnEvent(o *Options) (func(holdfast.Event), error) {
 	ob.outages, errs[6] = m.Int64Counter("holdfast.store.outages", metric.WithUnit("{outage}"),
 		metric.WithDescription("How often the store stopped answering."))
 	if err := errors.Join(errs[:]...); err != nil {
-		return nil, fmt.Errorf("otelhold: %w", err)
+		return nil, fmt.Errorf("otelholdfast: %w", err)
 	}
 	// A counter that is not there before the first event hides that event from rate().
 	ob.lost.Add(context.Background(), 0)

@@ -1,4 +1,4 @@
-package otelhold_test
+package otelholdfast_test
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
-	"github.com/holdfast-go/holdfast/otelhold"
+	"github.com/holdfast-go/holdfast/otelholdfast"
 )
 
 func key(name string, attributes attribute.Set) string {
@@ -65,7 +65,7 @@ func TestMetricsAndSpans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reader, spans := metric.NewManualReader(), tracetest.NewSpanRecorder()
 		tracers := trace.NewTracerProvider(trace.WithSpanProcessor(spans))
-		observe, err := otelhold.OnEvent(&otelhold.Options{
+		observe, err := otelholdfast.OnEvent(&otelholdfast.Options{
 			Meters: metric.NewMeterProvider(metric.WithReader(reader)), Tracers: tracers,
 		})
 		if err != nil {
@@ -131,7 +131,7 @@ func TestMetricsAndSpans(t *testing.T) {
 
 func TestGroup(t *testing.T) {
 	reader := metric.NewManualReader()
-	observe, err := otelhold.OnEvent(&otelhold.Options{
+	observe, err := otelholdfast.OnEvent(&otelholdfast.Options{
 		Meters: metric.NewMeterProvider(metric.WithReader(reader)),
 		Group:  func(name string) string { group, _, _ := strings.Cut(name, "/"); return group },
 	})

@@ -1,5 +1,5 @@
-// Package sqltext lets statements be written once, as MySQL and MariaDB want them, and be run by PostgreSQL too.
-package sqltext
+// Package sqldialect lets statements be written once, as MySQL and MariaDB want them, and be run by PostgreSQL too.
+package sqldialect
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-module github.com/holdfast-go/holdfast/otelhold
+module github.com/holdfast-go/holdfast/otelholdfast
 
 go 1.26.0
 

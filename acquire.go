@@ -13,7 +13,7 @@ import (
 // Do runs fn while it holds name. The ctx of fn ends with the caller's and when the lock is lost; fn should
 // return then. Do returns the error of fn, joined with ErrLost if the lock was lost while fn ran. If the lock
 // cannot be had, fn does not run.
-func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...Option) error {
+func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption) error {
 	lease, err := c.acquire(ctx, name, opts, true)
 	if err != nil {
 		return err
@@ -28,12 +28,12 @@ func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Contex
 
 // Acquire takes name and gives a lease, which is renewed until it is released. It waits until ctx ends, also
 // while the store is down.
-func (c *Client) Acquire(ctx context.Context, name string, opts ...Option) (*Lease, error) {
+func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
 	return c.acquire(ctx, name, opts, false)
 }
 
 // acquire gives a lease. If it is tied, its context ends with ctx.
-func (c *Client) acquire(ctx context.Context, name string, opts []Option, tied bool) (*Lease, error) {
+func (c *Client) acquire(ctx context.Context, name string, opts []AcquireOption, tied bool) (*Lease, error) {
 	began := driver.Now()
 	r, err := c.newCall(name, opts)
 	if err != nil {
@@ -44,11 +44,11 @@ func (c *Client) acquire(ctx context.Context, name string, opts []Option, tied b
 	lease, err := c.take(ctx, r, tied)
 	if err != nil {
 		err = c.wrap("acquire", name, err)
-		e.Type, e.Took, e.Err = EventFailed, driver.Now().Sub(began), err
+		e.Type, e.Duration, e.Err = EventFailed, driver.Now().Sub(began), err
 		c.emit(e)
 		return nil, err
 	}
-	e.Type, e.Took, e.Token, e.Class = EventAcquired, lease.since.Sub(began), lease.token, lease.Class()
+	e.Type, e.Duration, e.Token, e.Class = EventAcquired, lease.since.Sub(began), lease.token, lease.Class()
 	c.emit(e)
 	return lease, nil
 }
@@ -87,7 +87,7 @@ func (c *Client) take(ctx context.Context, r *call, tied bool) (*Lease, error) {
 func (c *Client) grant(ctx context.Context, r *call, outer *Lease) (*hold, error) {
 	if outer != nil {
 		if !r.reentrant || !outer.hold.Exclusive() && outer.hold.Limit != r.Limit {
-			return nil, ErrConflict
+			return nil, ErrSelfDeadlock
 		}
 		return outer.hold, nil
 	}
@@ -125,7 +125,7 @@ func (c *Client) ask(ctx context.Context, r *call) (*driver.Hold, error) {
 		}
 		held := errors.Is(err, ErrHeld)
 		again := patient && (err == nil || errors.Is(err, ErrUnavailable) || held && r.unfair)
-		if again && driver.Pause(ctx, pause) {
+		if again && driver.SleepJitter(ctx, pause) {
 			continue
 		}
 		if h == nil && (r.Wait || !held) {
@@ -138,20 +138,20 @@ func (c *Client) ask(ctx context.Context, r *call) (*driver.Hold, error) {
 // fresh renews a hold that took long to arrive. If it cannot, the hold is of no use.
 func (c *Client) fresh(ctx context.Context, h *driver.Hold) bool {
 	now := driver.Now()
-	if h.TTL == 0 || now.Sub(h.Since) < h.TTL/3 {
+	if h.ValidFor == 0 || now.Sub(h.ValidFrom) < h.ValidFor/3 {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(c.patience(), h.TTL/3))
+	ctx, cancel := context.WithTimeout(ctx, min(c.patience(), h.ValidFor/3))
 	defer cancel()
 	if c.store.Renew(ctx, []*driver.Hold{h})[0] != nil {
 		return false
 	}
-	h.Since = now
+	h.ValidFrom = now
 	return true
 }
 
 // newCall gathers and checks what an acquire asks for.
-func (c *Client) newCall(name string, opts []Option) (*call, error) {
+func (c *Client) newCall(name string, opts []AcquireOption) (*call, error) {
 	r := &call{}
 	r.Name, r.Label, r.TTL, r.Owner = c.opts.Prefix+name, c.opts.Label, c.opts.TTL, c.newOwner()
 	for _, o := range opts {

@@ -120,24 +120,24 @@ func TestOutage(t *testing.T) {
 				events = append(events, e.Type)
 			}
 		}})
-		s.Down(true)
-		for _, opt := range []holdfast.Option{holdfast.Wait(0), holdfast.Wait(time.Second)} {
+		s.SetDown(true)
+		for _, opt := range []holdfast.AcquireOption{holdfast.Wait(0), holdfast.Wait(time.Second)} {
 			_, err := c.Acquire(t.Context(), "a", opt)
 			if wantErr(t, err, holdfast.ErrUnavailable); errors.Is(err, holdfast.ErrHeld) {
 				t.Error(err)
 			}
 		}
-		time.AfterFunc(time.Minute, func() { s.Down(false) })
+		time.AfterFunc(time.Minute, func() { s.SetDown(false) })
 		l := acquire(t, c, "a") // goes on when the store is back
-		s.Down(true)
+		s.SetDown(true)
 		time.Sleep(ttl / 2)
-		s.Down(false)
+		s.SetDown(false)
 		time.Sleep(10 * ttl)
 		if !l.Valid() {
 			t.Error("lost by a short outage")
 		}
 		wantErr(t, l.Release())
-		s.Down(true)
+		s.SetDown(true)
 		_, err := c.Acquire(t.Context(), "a", holdfast.Wait(0))
 		wantErr(t, err, holdfast.ErrUnavailable)
 		wantErr(t, c.Close()) // ends the outage for who counts clients
@@ -155,13 +155,13 @@ func TestOutageInLine(t *testing.T) {
 		other.Store = s.Store
 		acquire(t, newClient(t, other, nil), "a")
 		c := newClient(t, s, nil)
-		s.Down(true)
+		s.SetDown(true)
 		go c.Acquire(t.Context(), "a")
 		time.Sleep(ttl)
 		for _, want := range []error{holdfast.ErrUnavailable, holdfast.ErrHeld} {
 			_, err := c.Acquire(t.Context(), "a", holdfast.Wait(time.Second))
 			wantErr(t, err, want)
-			s.Down(false)
+			s.SetDown(false)
 			time.Sleep(ttl)
 		}
 	})
@@ -173,7 +173,7 @@ func TestReentrant(t *testing.T) {
 		outer := acquire(t, c, "a")
 		other := acquire(t, c, "b")
 		_, err := c.Acquire(outer.Context(), "a")
-		wantErr(t, err, holdfast.ErrConflict)
+		wantErr(t, err, holdfast.ErrSelfDeadlock)
 		_, err = c.Acquire(other.Context(), "a", holdfast.Wait(0), holdfast.Reentrant())
 		wantErr(t, err, holdfast.ErrHeld)
 		inner, err := c.Acquire(outer.Context(), "a", holdfast.Reentrant(), holdfast.Shared())
@@ -187,7 +187,7 @@ func TestReentrant(t *testing.T) {
 		wantErr(t, inner.Release())
 		shared := acquire(t, c, "a", holdfast.Shared(), holdfast.Wait(0))
 		_, err = c.Acquire(shared.Context(), "a", holdfast.Reentrant())
-		wantErr(t, err, holdfast.ErrConflict)
+		wantErr(t, err, holdfast.ErrSelfDeadlock)
 	})
 }
 
@@ -234,7 +234,7 @@ func TestReentrantAfterRelease(t *testing.T) {
 func TestSharedAndSemaphore(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		c := newClient(t, s, nil)
-		for _, opt := range []holdfast.Option{holdfast.Shared(), holdfast.Limit(2)} {
+		for _, opt := range []holdfast.AcquireOption{holdfast.Shared(), holdfast.Limit(2)} {
 			one := acquire(t, c, "a", opt, holdfast.Wait(0))
 			acquire(t, c, "a", opt, holdfast.Wait(0))
 			_, err := c.Acquire(t.Context(), "a", holdfast.Wait(0))

@@ -54,7 +54,7 @@ func chaos(t *testing.T, store *holdfasttest.Store) {
 			wg.Go(func() {
 				for range 20 {
 					name := []string{"a", "b", "c"}[rand.IntN(3)]
-					limit, opts := 1, []holdfast.Option{}
+					limit, opts := 1, []holdfast.AcquireOption{}
 					switch rand.IntN(6) {
 					case 0:
 						limit, opts = -1, append(opts, holdfast.Shared())
@@ -91,7 +91,7 @@ func chaos(t *testing.T, store *holdfasttest.Store) {
 	done := make(chan struct{})
 	go func() { wg.Wait(); close(done) }()
 	for down := false; ; down = !down {
-		store.Down(down)
+		store.SetDown(down)
 		select {
 		case <-time.After(rand.N(3 * ttl)):
 			continue
@@ -99,7 +99,7 @@ func chaos(t *testing.T, store *holdfasttest.Store) {
 		}
 		break
 	}
-	store.Down(false)
+	store.SetDown(false)
 	time.Sleep(3 * ttl) // what is not renewed by mistake has run out
 	for r := range store.List(context.Background(), "", false) {
 		t.Errorf("left behind: %+v", r)

@@ -21,7 +21,7 @@ type Client struct {
 	info  driver.Info
 	opts  Options
 	id    string // the first half of its owners
-	undo  *driver.Undo
+	undo  *driver.Releaser
 	down  atomic.Int64 // the Instant of the last call, if the store did not answer it; else 0
 
 	ctx    context.Context // ends with Close
@@ -92,7 +92,7 @@ func New(store driver.Store, o *Options) (*Client, error) {
 	info := store.Info()
 	opts, err := o.withDefaults(&info)
 	c := &Client{
-		store: store, info: info, opts: opts, undo: driver.NewUndo(store),
+		store: store, info: info, opts: opts, undo: driver.NewReleaser(store),
 		lines: map[string]*line{}, holds: map[*hold]struct{}{},
 	}
 	if err != nil {
@@ -188,10 +188,10 @@ func (h *hold) end(state int32) []*Lease {
 // prove notes that the store kept the hold at an instant.
 func (h *hold) prove(at driver.Instant) {
 	h.proved = at
-	if h.TTL == 0 {
+	if h.ValidFor == 0 {
 		h.deadline.Store(math.MaxInt64)
 	} else {
-		h.deadline.Store(int64(at.Add(h.TTL - h.TTL/50 - 50*time.Millisecond)))
+		h.deadline.Store(int64(at.Add(h.ValidFor - h.ValidFor/50 - 50*time.Millisecond)))
 	}
 }
 
@@ -201,7 +201,7 @@ func (c *Client) wrap(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	holder, _ := errors.AsType[driver.HeldBy](err)
+	holder, _ := errors.AsType[driver.HeldError](err)
 	return &Error{Op: op, Name: name, Store: c.info.Name, Holder: string(holder), Err: err}
 }
 
@@ -209,7 +209,7 @@ func (c *Client) emit(e Event) {
 	if log := c.opts.Logger; log != nil {
 		switch e.Type {
 		case EventLost:
-			log.Warn("lock lost", "name", e.Name, "held", e.Took, "error", e.Err)
+			log.Warn("lock lost", "name", e.Name, "held", e.Duration, "error", e.Err)
 		case EventUnavailable:
 			log.Warn("lock store does not answer", "store", c.info.Name, "error", e.Err)
 		case EventAvailable:

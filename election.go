@@ -10,7 +10,7 @@ const leaderPrefix = "leader/"
 // Lead runs fn while this process leads the election name: while it holds the lock "leader/NAME". If the lock
 // is lost, the ctx of fn ends, and when fn has returned Lead stands for election again. Otherwise Lead
 // returns when fn does, with its error, and when ctx ends.
-func (c *Client) Lead(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...Option) error {
+func (c *Client) Lead(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption) error {
 	for {
 		lost := false
 		err := c.Do(ctx, leaderPrefix+name, func(ctx context.Context) error {
@@ -25,10 +25,10 @@ func (c *Client) Lead(ctx context.Context, name string, fn func(ctx context.Cont
 }
 
 // Leader tells who leads the election name. The Party is empty if nobody does.
-func (c *Client) Leader(ctx context.Context, name string) (Party, error) {
-	r, err := c.Look(ctx, leaderPrefix+name)
+func (c *Client) Leader(ctx context.Context, name string) (Contender, error) {
+	r, err := c.Inspect(ctx, leaderPrefix+name)
 	if err != nil || len(r.Holders) == 0 {
-		return Party{}, err
+		return Contender{}, err
 	}
 	return r.Holders[0], nil
 }

@@ -10,14 +10,14 @@ import (
 
 // The errors to decide by; test with errors.Is.
 var (
-	ErrHeld        = driver.ErrHeld                          // somebody else holds the name
-	ErrLost        = driver.ErrLost                          // the lock is not held any more, and another may hold it
-	ErrReleased    = errors.New("lock released")             // the lease was released before
-	ErrConflict    = errors.New("held by the caller itself") // an acquire would wait for the lease of its own context
-	ErrUnavailable = driver.ErrUnavailable                   // the store does not answer
-	ErrUnsupported = driver.ErrUnsupported                   // the store cannot do this
-	ErrInvalid     = driver.ErrInvalid                       // an argument or option can never work
-	ErrClosed      = errors.New("client closed")
+	ErrHeld         = driver.ErrHeld                          // somebody else holds the name
+	ErrLost         = driver.ErrLost                          // the lock is not held any more, and another may hold it
+	ErrReleased     = errors.New("lock released")             // the lease was released before
+	ErrSelfDeadlock = errors.New("held by the caller itself") // an acquire would wait for the lease of its own context
+	ErrUnavailable  = driver.ErrUnavailable                   // the store does not answer
+	ErrUnsupported  = driver.ErrUnsupported                   // the store cannot do this
+	ErrInvalid      = driver.ErrInvalid                       // an argument or option can never work
+	ErrClosed       = errors.New("client closed")
 )
 
 // Error is the error of a call. An Acquire that ended while it waited matches what it waited for, ErrHeld or

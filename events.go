@@ -9,14 +9,14 @@ import (
 
 // Event is something that happened to a client.
 type Event struct {
-	Type    EventType
-	Context context.Context // has the values of the acquire's, for traces; nil with (un)available
-	Name    string          // of the lock, without the client's prefix
-	Label   string
-	Token   uint64
-	Took    time.Duration // how long it was waited for (acquired, failed) or held (released, lost)
-	Err     error
-	Class   driver.Class // of the lease: weaker than the store's where another store had to do
+	Type     EventType
+	Context  context.Context // has the values of the acquire's, for traces; nil with (un)available
+	Name     string          // of the lock, without the client's prefix
+	Label    string
+	Token    uint64
+	Duration time.Duration // how long it was waited for (acquired, failed) or held (released, lost)
+	Err      error
+	Class    driver.Class // of the lease: weaker than the store's where another store had to do
 }
 
 // EventType says what happened.

@@ -15,7 +15,7 @@ func (l *Lease) Handle() (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := l.over()
-	if err == nil && !c.info.Handles {
+	if err == nil && !c.info.Detach {
 		err = ErrUnsupported
 	}
 	if err != nil {
@@ -40,8 +40,8 @@ func (c *Client) Adopt(ctx context.Context, text string) (*Lease, error) {
 		return nil, c.wrap("adopt", name, err)
 	}
 	defer end()
-	g.Name, g.Since, g.TTL = c.opts.Prefix+name, driver.Now(), max(g.TTL, c.opts.TTL)
-	g.Request.TTL = g.TTL
+	g.Name, g.ValidFrom, g.ValidFor = c.opts.Prefix+name, driver.Now(), max(g.ValidFor, c.opts.TTL)
+	g.Request.TTL = g.ValidFor
 	if err = c.store.Renew(inner, []*driver.Hold{g})[0]; err != nil {
 		return nil, c.wrap("adopt", name, err)
 	}

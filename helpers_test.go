@@ -33,7 +33,7 @@ func newClient(t *testing.T, s *holdfasttest.Store, o *holdfast.Options) *holdfa
 	return c
 }
 
-func acquire(t *testing.T, c *holdfast.Client, name string, opts ...holdfast.Option) *holdfast.Lease {
+func acquire(t *testing.T, c *holdfast.Client, name string, opts ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	l, err := c.Acquire(t.Context(), name, opts...)
 	if err != nil {

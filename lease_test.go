@@ -21,13 +21,13 @@ func TestDeadline(t *testing.T) {
 		a, b := newClient(t, s, nil), newClient(t, s, nil)
 		l := acquire(t, a, "a")
 		time.Sleep(ttl / 4)
-		s.Down(true)
+		s.SetDown(true)
 		deadline, ok := l.Deadline()
 		if !ok || time.Until(deadline) > ttl {
 			t.Errorf("deadline %v", deadline)
 		}
 		began := time.Now()
-		time.AfterFunc(ttl*7/10, func() { s.Down(false) }) // the lock has run out by itself
+		time.AfterFunc(ttl*7/10, func() { s.SetDown(false) }) // the lock has run out by itself
 		got := make(chan time.Time)
 		go func() { acquire(t, b, "a"); got <- time.Now() }()
 		ends(l.Context())
@@ -53,9 +53,9 @@ func TestRelease(t *testing.T) {
 		wantErr(t, context.Cause(l.Context()), holdfast.ErrReleased)
 
 		l = acquire(t, c, "a") // a release that does not arrive is repeated
-		s.Down(true)
+		s.SetDown(true)
 		wantErr(t, l.Release(), holdfast.ErrUnavailable)
-		s.Down(false)
+		s.SetDown(false)
 		time.Sleep(300 * time.Millisecond)
 		l = acquire(t, newClient(t, s, nil), "a", holdfast.Wait(0))
 		s.Lose("a")
@@ -101,9 +101,9 @@ func TestAdoptedFromTheLost(t *testing.T) {
 		wantErr(t, err)
 		l, err := newClient(t, s, nil).Adopt(t.Context(), text)
 		wantErr(t, err)
-		first.Down(true)
+		first.SetDown(true)
 		time.Sleep(2 * ttl)
-		first.Down(false)
+		first.SetDown(false)
 		time.Sleep(2 * ttl)
 		if !l.Valid() {
 			t.Error("lost")
@@ -146,7 +146,7 @@ func TestLookAndBreak(t *testing.T) {
 		if got != "x/1 Ann 3 1s, x/2 Ann 0 1s, " {
 			t.Errorf("list: %s", got)
 		}
-		r, err := a.Look(t.Context(), "x/1")
+		r, err := a.Inspect(t.Context(), "x/1")
 		if wantErr(t, err); r.Holders[0].Token != l.Token() {
 			t.Errorf("%+v", r)
 		}
@@ -155,7 +155,7 @@ func TestLookAndBreak(t *testing.T) {
 		if d := ends(l.Context()); d > ttl/2 {
 			t.Errorf("told after %v", d)
 		}
-		if r, err = a.Look(t.Context(), "free"); err != nil || r.Name != "free" || r.Holders != nil {
+		if r, err = a.Inspect(t.Context(), "free"); err != nil || r.Name != "free" || r.Holders != nil {
 			t.Errorf("%+v, %v", r, err)
 		}
 	})
@@ -205,7 +205,7 @@ func TestClose(t *testing.T) {
 		wantErr(t, l.Release(), holdfast.ErrReleased)
 		_, err := a.Acquire(t.Context(), "b")
 		wantErr(t, err, holdfast.ErrClosed)
-		s.Down(true)
+		s.SetDown(true)
 		begin := time.Now()
 		if wantErr(t, b.Close()); time.Since(begin) > 5*time.Second {
 			t.Errorf("Close took %v", time.Since(begin))
@@ -279,12 +279,12 @@ func (s fileStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 	lasting.TTL = 24 * time.Hour
 	h, err := s.Store.Acquire(ctx, &lasting)
 	if err == nil {
-		h.Token, h.TTL = 0, 0
+		h.Token, h.ValidFor = 0, 0
 	}
 	return h, err
 }
 
-func (s fileStore) Info() driver.Info { return driver.Info{Name: "files", Batch: 1} }
+func (s fileStore) Info() driver.Info { return driver.Info{Name: "files", MaxRenewBatch: 1} }
 
 func TestWithoutTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -298,7 +298,7 @@ func TestWithoutTTL(t *testing.T) {
 		if _, ok := l.Deadline(); ok || !l.Valid() || l.Token() != 0 {
 			t.Errorf("%+v", l)
 		}
-		r, err := c.Look(t.Context(), "a")
+		r, err := c.Inspect(t.Context(), "a")
 		wantErr(t, err)
 		wantErr(t, c.Break(t.Context(), "a", r.Holders[0].Owner))
 		if d := ends(l.Context()); d > ttl/2 {
@@ -324,7 +324,7 @@ func (s *lateStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := s.Store.Renew(ctx, holds)
 	if late := s.lateRenew; late > 0 {
 		s.lateRenew = 0
-		if !driver.Pause(ctx, late) {
+		if !driver.SleepJitter(ctx, late) {
 			errs[0] = driver.ErrUnavailable
 		}
 	}

@@ -9,37 +9,37 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Record tells who holds a name and who waits for it.
-type Record = driver.Record
+// LockInfo tells who holds a name and who waits for it.
+type LockInfo = driver.LockInfo
 
-// Party holds a name or waits for it.
-type Party = driver.Party
+// Contender holds a name or waits for it.
+type Contender = driver.Contender
 
 // List gives the names that are held and begin with prefix. An error ends the list.
-func (c *Client) List(ctx context.Context, prefix string) iter.Seq2[Record, error] {
+func (c *Client) List(ctx context.Context, prefix string) iter.Seq2[LockInfo, error] {
 	return c.list(ctx, prefix, false)
 }
 
-// Look tells who holds name and who waits for it. The goroutines of other processes count as one waiter for
+// Inspect tells who holds name and who waits for it. The goroutines of other processes count as one waiter for
 // each process. If the name is free, the Record has no Holders.
-func (c *Client) Look(ctx context.Context, name string) (Record, error) {
+func (c *Client) Inspect(ctx context.Context, name string) (LockInfo, error) {
 	for r, err := range c.list(ctx, name, true) {
 		return r, err
 	}
-	return Record{Name: name}, nil
+	return LockInfo{Name: name}, nil
 }
 
-func (c *Client) list(ctx context.Context, name string, exact bool) iter.Seq2[Record, error] {
-	return func(yield func(Record, error) bool) {
+func (c *Client) list(ctx context.Context, name string, exact bool) iter.Seq2[LockInfo, error] {
+	return func(yield func(LockInfo, error) bool) {
 		ctx, end, err := c.begin(ctx)
 		if err != nil {
-			yield(Record{Name: name}, c.wrap("list", name, err))
+			yield(LockInfo{Name: name}, c.wrap("list", name, err))
 			return
 		}
 		defer end()
 		for r, err := range c.store.List(ctx, c.opts.Prefix+name, exact) {
 			if err != nil {
-				yield(Record{Name: name}, c.wrap("list", name, err))
+				yield(LockInfo{Name: name}, c.wrap("list", name, err))
 				return
 			}
 			c.addLine(&r)
@@ -52,7 +52,7 @@ func (c *Client) list(ctx context.Context, name string, exact bool) iter.Seq2[Re
 }
 
 // addLine adds the goroutines of this client that wait for the name, and shows tokens as leases do.
-func (c *Client) addLine(r *Record) {
+func (c *Client) addLine(r *LockInfo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.lines[r.Name]
@@ -70,19 +70,19 @@ func (c *Client) addLine(r *Record) {
 	}
 	r.Waiters = slices.Clone(r.Waiters)
 	for _, w := range l.waiters {
-		r.Waiters = append(r.Waiters, Party{Label: w.label, Limit: 1, Age: driver.Now().Sub(w.since), TTL: c.opts.TTL})
+		r.Waiters = append(r.Waiters, Contender{Label: w.label, Limit: 1, Age: driver.Now().Sub(w.since), TTL: c.opts.TTL})
 	}
 }
 
 // Break frees name from its holder, or from a waiter, whose Owner [Client.Look] tells. The old holder learns
 // it within a third of its TTL. Until then two may act, and only fencing tokens protect.
 func (c *Client) Break(ctx context.Context, name, owner string) error {
-	r, err := c.Look(ctx, name)
+	r, err := c.Inspect(ctx, name)
 	if err != nil {
 		return err
 	}
 	parties := slices.Concat(r.Holders, r.Waiters)
-	i := slices.IndexFunc(parties, func(p Party) bool { return p.Owner == owner && owner != "" })
+	i := slices.IndexFunc(parties, func(p Contender) bool { return p.Owner == owner && owner != "" })
 	if i < 0 {
 		return c.wrap("break", name, fmt.Errorf("%w: owner %q does not hold it", ErrLost, owner))
 	}

@@ -16,7 +16,7 @@ type Leases struct {
 
 // AcquireAll takes all names or none. It takes them in the order of their text, so that callers who want some
 // of the same names cannot wait for each other. Wait bounds the wait for each name.
-func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...Option) (*Leases, error) {
+func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...AcquireOption) (*Leases, error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	all := &Leases{}
 	inner := ctx

@@ -63,8 +63,8 @@ func checkText(what, text string, most int) error {
 	return nil
 }
 
-// Option is an option of one call.
-type Option func(*call)
+// AcquireOption is an option of one call.
+type AcquireOption func(*call)
 
 // call is what one acquire asks for.
 type call struct {
@@ -76,13 +76,13 @@ type call struct {
 }
 
 // Wait bounds the wait. Wait(0) tries once. Without it the wait lasts until ctx ends.
-func Wait(d time.Duration) Option { return func(c *call) { c.wait, c.bounded = d, true } }
+func Wait(d time.Duration) AcquireOption { return func(c *call) { c.wait, c.bounded = d, true } }
 
 // Shared takes a shared lock, as readers do: all who ask for one may hold the name together.
-func Shared() Option { return func(c *call) { c.Limit = -1 } }
+func Shared() AcquireOption { return func(c *call) { c.Limit = -1 } }
 
 // Limit makes the name a semaphore: n may hold it together. All users of the name should give the same n.
-func Limit(n int) Option {
+func Limit(n int) AcquireOption {
 	return func(c *call) {
 		if c.Limit = n; n < 1 {
 			c.Limit = -2 // refused by newCall
@@ -92,10 +92,10 @@ func Limit(n int) Option {
 
 // Reentrant lets an acquire share the hold of a lease of the same name that its context comes from. An
 // exclusive hold covers any other. The hold is released with the last of its leases.
-func Reentrant() Option { return func(c *call) { c.reentrant = true } }
+func Reentrant() AcquireOption { return func(c *call) { c.reentrant = true } }
 
 // Unfair takes no place in the queue: it asks again and again, until the name is free at that moment.
-func Unfair() Option { return func(c *call) { c.unfair = true } }
+func Unfair() AcquireOption { return func(c *call) { c.unfair = true } }
 
 // Label says who holds the lock, in place of the client's label.
-func Label(text string) Option { return func(c *call) { c.Label = text } }
+func Label(text string) AcquireOption { return func(c *call) { c.Label = text } }

@@ -54,7 +54,7 @@ func (c *Client) refusal(l *line) error {
 	down := driver.Instant(c.down.Load())
 	switch {
 	case l.hold != nil:
-		return driver.HeldBy(l.hold.Label)
+		return driver.HeldError(l.hold.Label)
 	case down != 0 && driver.Now().Sub(down) < c.opts.TTL/2+200*time.Millisecond:
 		return ErrUnavailable
 	}

@@ -13,7 +13,7 @@ import (
 // keep begins to renew what the store granted to the one who asked for l, which may be nil.
 func (c *Client) keep(g *driver.Hold, l *line) (*hold, error) {
 	h := &hold{Hold: g, line: l}
-	h.prove(g.Since)
+	h.prove(g.ValidFrom)
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
@@ -57,7 +57,7 @@ func (c *Client) renewLoop() {
 		for _, h := range late {
 			c.lose(h, errLate)
 		}
-		for batch := range slices.Chunk(due, max(c.info.Batch, 1)) {
+		for batch := range slices.Chunk(due, max(c.info.MaxRenewBatch, 1)) {
 			c.wg.Go(func() { c.renew(batch) })
 		}
 	}
@@ -94,7 +94,7 @@ func (c *Client) look(now driver.Instant, step time.Duration) (due, late []*hold
 func (c *Client) renew(holds []*hold) []error {
 	sent := driver.Now()
 	limit := c.opts.TTL / 6
-	if c.info.Batch <= 1 { // a call that is cut would end the connection, and with it the lock
+	if c.info.MaxRenewBatch <= 1 { // a call that is cut would end the connection, and with it the lock
 		limit = max(limit, driver.Instant(holds[0].deadline.Load()).Sub(sent))
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
@@ -132,7 +132,7 @@ func (c *Client) lose(h *hold, why error) {
 	}
 	leases := h.end(lost)
 	if errors.Is(why, errLate) {
-		h.over = h.proved.Add(h.TTL)
+		h.over = h.proved.Add(h.ValidFor)
 	}
 	if l := h.line; l != nil && l.hold == h {
 		l.hold = nil
@@ -152,7 +152,7 @@ func (l *Lease) Renew(ctx context.Context) error {
 	c.mu.Lock()
 	for l.hold.busy {
 		c.mu.Unlock()
-		if !driver.Pause(ctx, 2*time.Millisecond) {
+		if !driver.SleepJitter(ctx, 2*time.Millisecond) {
 			return c.wrap("renew", l.Name(), errors.Join(ErrUnavailable, ctx.Err()))
 		}
 		c.mu.Lock()

@@ -21,13 +21,13 @@ var (
 	ErrInvalid     = errors.New("invalid")
 )
 
-// HeldBy is an ErrHeld that gives the label of the holder.
-type HeldBy string
+// HeldError is an ErrHeld that gives the label of the holder.
+type HeldError string
 
-func (h HeldBy) Error() string { return "held by " + string(h) }
+func (h HeldError) Error() string { return "held by " + string(h) }
 
 // Is makes errors.Is(h, ErrHeld) true.
-func (h HeldBy) Is(target error) bool { return target == ErrHeld }
+func (h HeldError) Is(target error) bool { return target == ErrHeld }
 
 // Store is one client of a lock store. All methods may be called from many goroutines at once.
 //
@@ -63,7 +63,7 @@ type Store interface {
 	// List gives the names that are held or waited for and begin with prefix, or with exact only the name
 	// prefix itself, which costs no more than a look at it. It reads in pages, so that the store is never
 	// stopped by it. A store that cannot list gives ErrUnsupported.
-	List(ctx context.Context, prefix string, exact bool) iter.Seq2[Record, error]
+	List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error]
 
 	// Info says what the store can do. It does not block.
 	Info() Info
@@ -97,33 +97,33 @@ func (r *Request) Exclusive() bool { return r.Limit == 0 || r.Limit == 1 }
 // Hold is what the store granted.
 type Hold struct {
 	Request
-	Token uint64        // grows with each grant of the name; 0 if the store has none
-	Since Instant       // the store surely keeps the hold from here: read before the request that proved it …
-	TTL   time.Duration // … for so long. 0: it does not run out, and is renewed all the same
-	State any           // the driver's own: a connection, a node
-	Class Class         // if it is weaker than the store's
+	Token     uint64        // grows with each grant of the name; 0 if the store has none
+	ValidFrom Instant       // the store surely keeps the hold from here: read before the request that proved it …
+	ValidFor  time.Duration // … for so long. 0: it does not run out, and is renewed all the same
+	State     any           // the driver's own: a connection, a node
+	Class     Class         // if it is weaker than the store's
 }
 
-// Record is what the store knows of a name.
-type Record struct {
+// LockInfo is what the store knows of a name.
+type LockInfo struct {
 	Name    string
-	Holders []Party
-	Waiters []Party // in order; nil if the store has no queue
+	Holders []Contender
+	Waiters []Contender // in order; nil if the store has no queue
 }
 
-// Party holds a name or waits for it. Times are by the store's clock, and 0 if it does not know them.
-type Party struct {
+// Contender holds a name or waits for it. Times are by the store's clock, and 0 if it does not know them.
+type Contender struct {
 	Label, Owner string
 	Limit        int
 	Token        uint64
 	Age          time.Duration // since it asked for the name
-	Left         time.Duration // until the store ends the hold, if it is not renewed
+	ExpiresIn    time.Duration // until the store ends the hold, if it is not renewed
 	TTL          time.Duration
 }
 
-// Holders is how many of a line hold its name, by the rule at [Request]. They are always the first. limit gives that of
+// CountHolders is how many of a line hold its name, by the rule at [Request]. They are always the first. limit gives that of
 // a party, and below 1 it is any number.
-func Holders[P any](line []P, limit func(P) int) int {
+func CountHolders[P any](line []P, limit func(P) int) int {
 	smallest := len(line)
 	for i, p := range line {
 		if n := limit(p); n > 0 {
@@ -138,15 +138,15 @@ func Holders[P any](line []P, limit func(P) int) int {
 
 // Info describes a store.
 type Info struct {
-	Name   string // such as "redis"
-	Class  Class
-	Batch  int           // the most holds of one Renew; 1 if each hold has a connection of its own
-	MinTTL time.Duration // the shortest TTL that the store can keep
+	Name          string // such as "redis"
+	Class         Class
+	MaxRenewBatch int           // the most holds of one Renew; 1 if each hold has a connection of its own
+	MinTTL        time.Duration // the shortest TTL that the store can keep
 
 	Shared, Semaphores bool // limits other than exclusive
-	Queue              bool // waiters are served in order of arrival
-	Tokens             bool // fencing tokens
-	Handles            bool // a hold may outlive its client and be renewed by another
+	Fair               bool // waiters are served in order of arrival
+	Fencing            bool // fencing tokens
+	Detach             bool // a hold may outlive its client and be renewed by another
 	List, Break        bool // List, and Release of another client's hold
 
 	Warnings []string // unsafe settings of the server, a sentence each

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Key turns a name into one that any store takes, the same from every client: a-z, 0-9, "_", "-" and "."
+// EscapeName turns a name into one that any store takes, the same from every client: a-z, 0-9, "_", "-" and "."
 // stay, but for a "." at the beginning, and every other byte becomes %xx, so that url.PathUnescape gives the
 // name back. If that is longer than limit, which must be at least 64, it is "~" and a SHA-256 instead.
-func Key(name string, limit int) string {
+func EscapeName(name string, limit int) string {
 	var b strings.Builder
 	for i := range len(name) {
 		c := name[i]

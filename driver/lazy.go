@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// OpenLater calls open. If that fails with ErrUnavailable, it gives a store that answers so, and calls open again when
+// OpenLazy calls open. If that fails with ErrUnavailable, it gives a store that answers so, and calls open again when
 // it is used, at most once a second. Its Info is empty until then.
-func OpenLater(ctx context.Context, open func(context.Context) (Store, error)) (Store, error) {
+func OpenLazy(ctx context.Context, open func(context.Context) (Store, error)) (Store, error) {
 	s, err := open(ctx)
 	if err == nil || !errors.Is(err, ErrUnavailable) {
 		return s, err
@@ -52,7 +52,7 @@ func (l *later) Renew(ctx context.Context, holds []*Hold) []error {
 		return slices.Repeat([]error{err}, len(holds))
 	}
 	var errs []error
-	for batch := range slices.Chunk(holds, max(s.Info().Batch, 1)) { // the caller may not have known it
+	for batch := range slices.Chunk(holds, max(s.Info().MaxRenewBatch, 1)) { // the caller may not have known it
 		errs = append(errs, s.Renew(ctx, batch)...)
 	}
 	return errs
@@ -66,10 +66,10 @@ func (l *later) Release(ctx context.Context, h *Hold) error {
 	return s.Release(ctx, h)
 }
 
-func (l *later) List(ctx context.Context, prefix string, exact bool) iter.Seq2[Record, error] {
+func (l *later) List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error] {
 	s, err := l.get(ctx)
 	if err != nil {
-		return func(yield func(Record, error) bool) { yield(Record{}, err) }
+		return func(yield func(LockInfo, error) bool) { yield(LockInfo{}, err) }
 	}
 	return s.List(ctx, prefix, exact)
 }

@@ -19,14 +19,14 @@ func Poll(ctx context.Context, ask func() (*Hold, error)) (*Hold, error) {
 		} else if err == nil || held == nil || ctx.Err() == nil {
 			return h, err
 		}
-		if !Pause(ctx, pause) {
+		if !SleepJitter(ctx, pause) {
 			return h, held
 		}
 	}
 }
 
-// Pause waits for d, shortened by up to a half at random. It returns false at once if ctx ends.
-func Pause(ctx context.Context, d time.Duration) bool {
+// SleepJitter waits for d, shortened by up to a half at random. It returns false at once if ctx ends.
+func SleepJitter(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d - rand.N(d/2+1))
 	defer timer.Stop()
 	select {
@@ -37,8 +37,8 @@ func Pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Undo releases in the background what acquires that were given up may have left in a store.
-type Undo struct {
+// Releaser releases in the background what acquires that were given up may have left in a store.
+type Releaser struct {
 	store   Store
 	slots   chan struct{}
 	closing chan struct{}
@@ -47,16 +47,16 @@ type Undo struct {
 	wg      sync.WaitGroup
 }
 
-// NewUndo makes an Undo for a store.
-func NewUndo(s Store) *Undo {
-	u := &Undo{store: s, slots: make(chan struct{}, 32), closing: make(chan struct{})}
+// NewReleaser makes an Undo for a store.
+func NewReleaser(s Store) *Releaser {
+	u := &Releaser{store: s, slots: make(chan struct{}, 32), closing: make(chan struct{})}
 	u.ctx, u.cancel = context.WithCancel(context.Background())
 	return u
 }
 
 // Release releases h, and once more a second later, since a request that was on its way may arrive after
 // the first release. It does not wait.
-func (u *Undo) Release(h *Hold) {
+func (u *Releaser) Release(h *Hold) {
 	u.wg.Go(func() {
 		u.release(h)
 		timer := time.NewTimer(time.Second)
@@ -70,7 +70,7 @@ func (u *Undo) Release(h *Hold) {
 }
 
 // release repeats the call until the store answers, or has surely let the hold run out.
-func (u *Undo) release(h *Hold) {
+func (u *Releaser) release(h *Hold) {
 	begin := Now()
 	u.slots <- struct{}{}
 	defer func() { <-u.slots }()
@@ -78,14 +78,14 @@ func (u *Undo) release(h *Hold) {
 		ctx, cancel := context.WithTimeout(u.ctx, max(h.Request.TTL/3, time.Second))
 		err := u.store.Release(ctx, h)
 		cancel()
-		if !errors.Is(err, ErrUnavailable) || Now().Sub(begin) > h.Request.TTL || !Pause(u.ctx, 200*time.Millisecond) {
+		if !errors.Is(err, ErrUnavailable) || Now().Sub(begin) > h.Request.TTL || !SleepJitter(u.ctx, 200*time.Millisecond) {
 			return
 		}
 	}
 }
 
 // Close waits until everything is released, or until ctx ends. Release may not be called any more.
-func (u *Undo) Close(ctx context.Context) {
+func (u *Releaser) Close(ctx context.Context) {
 	close(u.closing)
 	defer context.AfterFunc(ctx, u.cancel)()
 	u.wg.Wait()

@@ -37,28 +37,28 @@ const Schema = `CREATE TABLE IF NOT EXISTS holdfast_fence (name VARCHAR(255) PRI
 const insert = `INSERT INTO holdfast_fence (name, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE
 	token = CASE WHEN VALUES(token) > holdfast_fence.token THEN VALUES(token) ELSE holdfast_fence.token END`
 
-// SQL fails with [ErrStale] if a transaction with a larger token for name was committed before; then roll back. Else tx
+// Check fails with [ErrStale] if a transaction with a larger token for name was committed before; then roll back. Else tx
 // may write: other transactions that ask for name wait for its end. Call it first in the transaction. The table of
 // [Schema] keeps a row for each name.
-func SQL(ctx context.Context, tx *sql.Tx, name string, token uint64) error {
+func Check(ctx context.Context, tx *sql.Tx, name string, token uint64) error {
 	translate, err := sqldialect.Translator(ctx, tx)
 	if err != nil {
 		return err
 	}
-	name = driver.Key(name, 255)
+	name = driver.EscapeName(name, 255)
 	if _, err := tx.ExecContext(ctx, translate(insert), name, token); err != nil {
 		return err
 	}
-	return Column(ctx, tx, token, "holdfast_fence", "token", translate("name = ?"), name)
+	return CheckColumn(ctx, tx, token, "holdfast_fence", "token", translate("name = ?"), name)
 }
 
-// Column is [SQL] with a BIGINT column of the program's own table in place of a table of ours. It keeps the largest
+// CheckColumn is [SQL] with a BIGINT column of the program's own table in place of a table of ours. It keeps the largest
 // token in the row that the condition where finds:
 //
 //	err := fence.Column(ctx, tx, lease.Token(), "items", "lock_token", "id = ?", 7)
 //
 // If there is no such row, that is [sql.ErrNoRows]. table, column and where are put into the statement as they are.
-func Column(ctx context.Context, tx *sql.Tx, token uint64, table, column, where string, args ...any) error {
+func CheckColumn(ctx context.Context, tx *sql.Tx, token uint64, table, column, where string, args ...any) error {
 	if token == 0 {
 		return fmt.Errorf("%w fencing token 0: the lock store has no tokens", driver.ErrInvalid)
 	}

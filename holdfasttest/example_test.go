@@ -45,7 +45,7 @@ func TestStoreThatIsDown(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		store.Down(true)
+		store.SetDown(true)
 		time.Sleep(5 * time.Second)
 		if !lease.Valid() {
 			t.Error("the lease ended before its deadline")
@@ -59,7 +59,7 @@ func TestStoreThatIsDown(t *testing.T) {
 			t.Error("the lease outlived its deadline")
 		}
 
-		store.Down(false)
+		store.SetDown(false)
 		if err := locks.Do(t.Context(), "orders/42", func(context.Context) error { return nil }); err != nil {
 			t.Error(err)
 		}

@@ -43,8 +43,8 @@ func (s *Store) Lose(name string) {
 	}
 }
 
-// Down lets the store answer nobody, or again. Its locks run out meanwhile.
-func (s *Store) Down(down bool) {
+// SetDown lets the store answer nobody, or again. Its locks run out meanwhile.
+func (s *Store) SetDown(down bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if down {
@@ -98,9 +98,9 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
 }
 
 // List implements [driver.Store].
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	if s.running().Err() != nil {
-		return func(yield func(driver.Record, error) bool) { yield(driver.Record{}, driver.ErrUnavailable) }
+		return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnavailable) }
 	}
 	return s.Store.List(ctx, prefix, exact)
 }

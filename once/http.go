@@ -112,7 +112,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *Handler) serve(head http.Header, r *http.Request, key string, body []byte) (first, kept *answer, err error) {
 	payload := append([]byte(r.Method+" "+r.URL.RequestURI()+"\n"), body...)
 	ctx := context.WithoutCancel(r.Context())
-	kept, err = Do(ctx, h.Runner.For(payload), "http/"+key, func(ctx context.Context) (*answer, error) {
+	kept, err = Do(ctx, h.Runner.WithPayload(payload), "http/"+key, func(ctx context.Context) (*answer, error) {
 		a := &answer{Head: head.Clone()}
 		r := r.WithContext(ctx)
 		r.Body = io.NopCloser(bytes.NewReader(body))

@@ -33,7 +33,7 @@ func serve(t *testing.T, next http.HandlerFunc) *service {
 	t.Cleanup(func() { locks.Close() })
 	s := &service{T: t}
 	s.handler = &once.Handler{
-		Runner: &once.Runner{Locks: locks, Results: once.Memory()},
+		Runner: &once.Runner{Locks: locks, Results: once.NewMemoryStore()},
 		User:   func(r *http.Request) string { name, _, _ := r.BasicAuth(); return name },
 		Next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.runs.Add(1)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Memory keeps results in this process, for tests.
-func Memory() Results { return &memory{texts: map[string]entry{}} }
+// NewMemoryStore keeps results in this process, for tests.
+func NewMemoryStore() ResultStore { return &memory{texts: map[string]entry{}} }
 
 type memory struct {
 	mu    sync.Mutex

@@ -42,22 +42,22 @@ const MaxSize = 8 << 20
 // A Runner says where results are kept and for how long. Runners that share keys need the same locks and results.
 type Runner struct {
 	Locks   *holdfast.Client // a run holds the lock once/KEY
-	Results Results
+	Results ResultStore
 
-	// Keep is how long a result is kept, at most 100 years; then the key is new. 0 means 24 hours.
-	Keep time.Duration
+	// Retention is how long a result is kept, at most 100 years; then the key is new. 0 means 24 hours.
+	Retention time.Duration
 
 	// AtMostOnce does not run the function again after a crash, a panic or an error. Repeats get ErrInterrupted, until
-	// Keep and 24 hours have gone by since it began, or Forget is called, which the function may do itself if it did
+	// Retention and 24 hours have gone by since it began, or Forget is called, which the function may do itself if it did
 	// nothing. Without AtMostOnce the next caller runs the function again.
 	AtMostOnce bool
 
 	payload string
 }
 
-// Results keeps texts by key. [SQL], [Memory] and *redislock.Store do. The prefix of the locks is not applied, so
+// ResultStore keeps texts by key. [SQL], [Memory] and *redislock.Store do. The prefix of the locks is not applied, so
 // programs that share Results need keys that differ.
-type Results interface {
+type ResultStore interface {
 	// Load gives the text of key, or "" if there is none.
 	Load(ctx context.Context, key string) (string, error)
 	// Swap replaces the text of key, or "" if there is none, by another one that is kept for a time. It changes nothing
@@ -65,9 +65,9 @@ type Results interface {
 	Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error)
 }
 
-// For gives a Runner for keys that belong to a payload, such as the body of a request. A repeat with another payload
+// WithPayload gives a Runner for keys that belong to a payload, such as the body of a request. A repeat with another payload
 // gets [ErrMismatch].
-func (r *Runner) For(payload []byte) *Runner {
+func (r *Runner) WithPayload(payload []byte) *Runner {
 	sum := sha256.Sum256(payload)
 	tied := *r
 	tied.payload = hex.EncodeToString(sum[:])
@@ -83,7 +83,7 @@ func (r *Runner) For(payload []byte) *Runner {
 // If fn has ended but its result could not be kept, Do returns both the result and an error: [holdfast.ErrLost] if
 // another has taken over or the key was forgotten, else that of Results. Then a repeat does as after a crash.
 func Do[T any](ctx context.Context, r *Runner, key string, fn func(ctx context.Context) (T, error),
-	opts ...holdfast.Option,
+	opts ...holdfast.AcquireOption,
 ) (result T, err error) {
 	kept, err := r.do(ctx, key, func(ctx context.Context) (text []byte, err error) {
 		if result, err = fn(ctx); err == nil {
@@ -127,7 +127,7 @@ type record struct {
 	TooLarge bool   `json:"too_large,omitempty"`
 	result   []byte // JSON
 
-	// For people; see Run.
+	// WithPayload people; see Run.
 	By         string    `json:"by,omitempty"`
 	At         time.Time `json:"at,omitzero"`
 	AtMostOnce bool      `json:"at_most_once,omitempty"`
@@ -170,11 +170,13 @@ func (r *Runner) check(text string) (rec record, err error) {
 	return rec, err
 }
 
-func (r *Runner) keep() time.Duration { return min(cmp.Or(r.Keep, 24*time.Hour), 100*365*24*time.Hour) }
+func (r *Runner) keep() time.Duration {
+	return min(cmp.Or(r.Retention, 24*time.Hour), 100*365*24*time.Hour)
+}
 
 // do gives the result that was kept, or calls run and gives nil.
 func (r *Runner) do(
-	ctx context.Context, key string, run func(context.Context) ([]byte, error), opts []holdfast.Option,
+	ctx context.Context, key string, run func(context.Context) ([]byte, error), opts []holdfast.AcquireOption,
 ) (kept []byte, err error) {
 	if _, rec, err := r.load(ctx, key); err != nil || rec.Done {
 		return rec.result, err
@@ -250,7 +252,7 @@ func (r *Runner) swap(ctx context.Context, key, old, text string, keep time.Dura
 			present, err = r.Results.Load(ctx, key)
 			ok = present == text
 		}
-		if err == nil || !driver.Pause(ctx, 200*time.Millisecond) {
+		if err == nil || !driver.SleepJitter(ctx, 200*time.Millisecond) {
 			return ok, err
 		}
 	}

@@ -20,7 +20,7 @@ var errDown = errors.New("down")
 
 // flaky is results that can be down.
 type flaky struct {
-	once.Results
+	once.ResultStore
 	down atomic.Bool
 }
 
@@ -28,14 +28,14 @@ func (f *flaky) Load(ctx context.Context, key string) (string, error) {
 	if f.down.Load() {
 		return "", errDown
 	}
-	return f.Results.Load(ctx, key)
+	return f.ResultStore.Load(ctx, key)
 }
 
 func (f *flaky) Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
 	if f.down.Load() {
 		return false, errDown
 	}
-	return f.Results.Swap(ctx, key, old, text, keep)
+	return f.ResultStore.Swap(ctx, key, old, text, keep)
 }
 
 // shop runs work once, and counts how often it began.
@@ -50,7 +50,7 @@ type shop struct {
 // open runs a test in a bubble, where waiting takes no time.
 func open(t *testing.T, test func(*shop)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &shop{T: t, store: holdfasttest.New(), results: &flaky{Results: once.Memory()}}
+		s := &shop{T: t, store: holdfasttest.New(), results: &flaky{ResultStore: once.NewMemoryStore()}}
 		locks, err := holdfast.New(s.store, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func open(t *testing.T, test func(*shop)) {
 }
 
 // do asks for the work. Its result is the number of the run, unless work fails.
-func (s *shop) do(r *once.Runner, work func(ctx context.Context) error, opts ...holdfast.Option) (int, error) {
+func (s *shop) do(r *once.Runner, work func(ctx context.Context) error, opts ...holdfast.AcquireOption) (int, error) {
 	return once.Do(s.Context(), r, "k", func(ctx context.Context) (int, error) {
 		s.runs++
 		run := s.runs
@@ -96,7 +96,7 @@ func TestRepeats(t *testing.T) {
 		}
 		all.Wait()
 		s.want(1, nil)(s.do(s.Runner, ok))
-		s.Keep = math.MaxInt64
+		s.Retention = math.MaxInt64
 		for range 2 {
 			<-time.After(25 * time.Hour)
 			s.want(2, nil)(s.do(s.Runner, ok))
@@ -138,9 +138,9 @@ func TestCallerGone(t *testing.T) {
 
 func TestPayload(t *testing.T) {
 	open(t, func(s *shop) {
-		s.want(1, nil)(s.do(s.For([]byte("2 apples")), ok))
-		s.want(1, nil)(s.do(s.For([]byte("2 apples")), ok))
-		s.want(0, once.ErrMismatch)(s.do(s.For([]byte("3 apples")), ok))
+		s.want(1, nil)(s.do(s.WithPayload([]byte("2 apples")), ok))
+		s.want(1, nil)(s.do(s.WithPayload([]byte("2 apples")), ok))
+		s.want(0, once.ErrMismatch)(s.do(s.WithPayload([]byte("3 apples")), ok))
 	})
 }
 
@@ -174,7 +174,7 @@ func TestDown(t *testing.T) {
 	})
 }
 
-type silent struct{ once.Results }
+type silent struct{ once.ResultStore }
 
 func (silent) Load(ctx context.Context, _ string) (string, error) { <-ctx.Done(); return "", ctx.Err() }
 
@@ -188,17 +188,17 @@ func TestSilent(t *testing.T) {
 // The same for the locks. A result that was kept counts, though the lock was lost meanwhile.
 func TestLocksDown(t *testing.T) {
 	open(t, func(s *shop) {
-		s.store.Down(true)
+		s.store.SetDown(true)
 		s.want(0, holdfast.ErrUnavailable)(s.do(s.Runner, ok, holdfast.Wait(time.Second)))
-		s.store.Down(false)
+		s.store.SetDown(false)
 		s.want(1, context.Canceled)(s.do(s.Runner, func(ctx context.Context) error {
-			s.store.Down(true)
+			s.store.SetDown(true)
 			<-ctx.Done()
 			return ctx.Err()
 		}))
-		s.store.Down(false)
+		s.store.SetDown(false)
 		s.want(2, nil)(s.do(s.Runner, func(ctx context.Context) error {
-			s.store.Down(true)
+			s.store.SetDown(true)
 			<-ctx.Done()
 			return nil
 		}))

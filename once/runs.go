@@ -43,7 +43,7 @@ func newRun(key, text string, left time.Duration) Run {
 //
 // which calls yield with each key, the first 2,000 bytes of its text and how long it is still kept, until yield gives
 // false. SQL has only a hash, which begins with "~", of a key that is longer than about 200 characters.
-func Runs(ctx context.Context, results Results) iter.Seq2[Run, error] {
+func Runs(ctx context.Context, results ResultStore) iter.Seq2[Run, error] {
 	return func(yield func(Run, error) bool) {
 		list, ok := results.(interface {
 			Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error

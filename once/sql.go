@@ -35,9 +35,9 @@ const claim = `INSERT INTO holdfast_once (name, data, until) VALUES (?, ?, UNIX_
 	data = CASE WHEN holdfast_once.until < UNIX_TIMESTAMP() THEN VALUES(data) ELSE holdfast_once.data END,
 	until = CASE WHEN holdfast_once.until < UNIX_TIMESTAMP() THEN VALUES(until) ELSE holdfast_once.until END`
 
-// SQL keeps results in the table holdfast_once of MySQL, MariaDB or PostgreSQL, which it makes if it is missing. Old
+// NewSQLStore keeps results in the table holdfast_once of MySQL, MariaDB or PostgreSQL, which it makes if it is missing. Old
 // rows are removed by the way. The connections must have autocommit on, as is the default.
-func SQL(ctx context.Context, db *sql.DB) (Results, error) {
+func NewSQLStore(ctx context.Context, db *sql.DB) (ResultStore, error) {
 	translate, err := sqldialect.Translator(ctx, db)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (t *table) Load(ctx context.Context, key string) (string, error) {
 func (t *table) load(ctx context.Context, db sqldialect.DB, key, lock string) (string, error) {
 	var text []byte
 	query := t.translate("SELECT data FROM holdfast_once WHERE name = ? AND until >= UNIX_TIMESTAMP()" + lock)
-	err := db.QueryRowContext(ctx, query, driver.Key(key, 255)).Scan(&text)
+	err := db.QueryRowContext(ctx, query, driver.EscapeName(key, 255)).Scan(&text)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = nil
 	}
@@ -135,7 +135,7 @@ func (t *table) Swap(ctx context.Context, key, old, text string, keep time.Durat
 
 // claim gives the text that is there in the end.
 func (t *table) claim(ctx context.Context, db sqldialect.DB, key, text string, keep time.Duration) (string, error) {
-	_, err := db.ExecContext(ctx, t.translate(claim), driver.Key(key, 255), []byte(text), seconds(keep))
+	_, err := db.ExecContext(ctx, t.translate(claim), driver.EscapeName(key, 255), []byte(text), seconds(keep))
 	if err != nil {
 		return "", err
 	}
@@ -144,7 +144,7 @@ func (t *table) claim(ctx context.Context, db sqldialect.DB, key, text string, k
 
 func (t *table) set(ctx context.Context, db sqldialect.DB, key, old, text string, keep time.Duration) error {
 	const update = "UPDATE holdfast_once SET data = ?, until = UNIX_TIMESTAMP() + ? WHERE name = ? AND data = ?"
-	return sqlrow.Update(ctx, db, t.translate(update), []byte(text), seconds(keep), driver.Key(key, 255), []byte(old))
+	return sqlrow.Update(ctx, db, t.translate(update), []byte(text), seconds(keep), driver.EscapeName(key, 255), []byte(old))
 }
 
 // clean removes up to 200 rows whose time is over, in one of a hundred calls. It locks these rows only. If it fails,

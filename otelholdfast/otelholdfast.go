@@ -101,14 +101,14 @@ func (ob *observer) observe(e holdfast.Event) {
 		ob.waiting.Add(ctx, 1, lock)
 	case holdfast.EventAcquired, holdfast.EventFailed:
 		ob.waiting.Add(ctx, -1, lock)
-		ob.waitTime.Record(ctx, e.Took.Seconds(), result)
+		ob.waitTime.Record(ctx, e.Duration.Seconds(), result)
 		ob.span(&e, "holdfast.wait", why)
 		if e.Type == holdfast.EventAcquired {
 			ob.held.Add(ctx, 1, lock)
 		}
 	case holdfast.EventReleased, holdfast.EventLost:
 		ob.held.Add(ctx, -1, lock)
-		ob.holdTime.Record(ctx, e.Took.Seconds(), result)
+		ob.holdTime.Record(ctx, e.Duration.Seconds(), result)
 		ob.span(&e, "holdfast.hold", why)
 		if e.Type == holdfast.EventLost {
 			ob.lost.Add(ctx, 1, lock)
@@ -142,7 +142,7 @@ func (ob *observer) span(e *holdfast.Event, name, why string) {
 		return
 	}
 	now := time.Now()
-	_, span := ob.tracer.Start(e.Context, name, trace.WithTimestamp(now.Add(-e.Took)), trace.WithAttributes(
+	_, span := ob.tracer.Start(e.Context, name, trace.WithTimestamp(now.Add(-e.Duration)), trace.WithAttributes(
 		attribute.String("holdfast.name", e.Name), attribute.String("holdfast.token", fmt.Sprint(e.Token))))
 	if why != "" {
 		span.SetAttributes(attribute.String("error.type", why))

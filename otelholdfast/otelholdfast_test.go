@@ -101,13 +101,13 @@ func TestMetricsAndSpans(t *testing.T) {
 
 		store.Lose("orders/1")
 		time.Sleep(30 * time.Second)
-		store.Down(true)
+		store.SetDown(true)
 		locks.Acquire(t.Context(), "b", holdfast.Wait(time.Second))
 		want(t, reader, map[string]string{
 			"held": "0", "lost": "1", "store.down": "1", "store.outages": "1",
 			"wait.duration error.type=unavailable": "1/1",
 		})
-		store.Down(false)
+		store.SetDown(false)
 		last, err := locks.Acquire(t.Context(), "b")
 		want(t, reader, map[string]string{"held": "1", "store.down": "0"})
 		locks.Close() // releases it

@@ -189,11 +189,11 @@ func TestConsoleHistory(t *testing.T) {
 		time.Sleep(time.Second)
 		b.want(200, b.open("/lock?name=b"), "3 ordinary hand-overs")
 
-		b.store.Down(true)
+		b.store.SetDown(true)
 		time.Sleep(5 * time.Second)
 		b.want(200, b.open("/"), "The store does not answer",
 			"Nobody can take or renew a lock. Holders stop by", "As it was at")
-		b.store.Down(false)
+		b.store.SetDown(false)
 		time.Sleep(30 * time.Second)
 		b.want(200, b.open("/"), "All is well")
 	})
@@ -238,11 +238,11 @@ func TestConsoleAPI(t *testing.T) {
 // resultStore keeps results beside the locks, as Redis does.
 type resultStore struct {
 	*holdfasttest.Store
-	once.Results
+	once.ResultStore
 }
 
 func (s resultStore) Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error {
-	return s.Results.(interface {
+	return s.ResultStore.(interface {
 		Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error
 	}).Kept(ctx, yield)
 }
@@ -254,7 +254,7 @@ func TestConsoleOnce(t *testing.T) {
 		b.want(200, b.open("/once"), "This store has no list of what ran once.")
 		b.Close()
 
-		results := once.Memory()
+		results := once.NewMemoryStore()
 		secret, line, _ := NewToken("tom", Viewer, "b/")
 		tokens, _ := ParseTokens(line)
 		all, line, _ := NewToken("ann", Viewer, "")
@@ -353,7 +353,7 @@ func TestConsoleSignIn(t *testing.T) {
 		b.open("/lock?name=stock/1")
 		b.want(404, "")
 		b.want(200, b.open("/lock?name=orders/42"), "An admin can free it.")
-		r, err := b.locks.Look(t.Context(), "orders/42")
+		r, err := b.locks.Inspect(t.Context(), "orders/42")
 		if err != nil || strings.Contains(b.got.Body.String(), r.Holders[0].Owner) {
 			t.Errorf("the page tells the owner: %v", err)
 		}

@@ -220,10 +220,10 @@ func (r *request) promises(o *overviewView) {
 		add(false, "**Two may hold the same lock after a fault.**")
 	}
 	add(true, "A dead holder’s lock is free after %s at most.", r.took(r.s.locks.TTL()))
-	if info.Queue {
+	if info.Fair {
 		add(true, "Who waits first is served first.")
 	}
-	if info.Tokens {
+	if info.Fencing {
 		add(true, "Each holder gets a higher token, so that data can refuse an old one.")
 	}
 	for _, w := range info.Warnings {

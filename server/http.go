@@ -132,7 +132,7 @@ func failed(err error) error {
 	}
 	status := statusOf(err)
 	p := &problem{ErrorModel: huma.ErrorModel{Status: status, Title: http.StatusText(status), Detail: err.Error()}}
-	if holder, ok := errors.AsType[driver.HeldBy](err); ok && status == http.StatusLocked {
+	if holder, ok := errors.AsType[driver.HeldError](err); ok && status == http.StatusLocked {
 		p.Holder = string(holder)
 	}
 	return p

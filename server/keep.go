@@ -21,7 +21,7 @@ type round struct {
 
 // renewNow asks the store to renew a hold, and tells since when the store has it surely.
 func (s *Server) renewNow(h *driver.Hold) (driver.Instant, error) {
-	if s.store.Info().Batch <= 1 { // a request that is cut would end its connection, so it may take long
+	if s.store.Info().MaxRenewBatch <= 1 { // a request that is cut would end its connection, so it may take long
 		r := &round{holds: []*driver.Hold{h}}
 		s.renewAll(r, s.locks.TTL())
 		return r.sent, r.errs[0]
@@ -48,21 +48,21 @@ func (s *Server) renewNow(h *driver.Hold) (driver.Instant, error) {
 func (s *Server) runRound(r *round) {
 	s.turn.Lock()
 	defer s.turn.Unlock()
-	driver.Pause(s.ctx, time.Millisecond) // more may come with the same request
+	driver.SleepJitter(s.ctx, time.Millisecond) // more may come with the same request
 	s.mu.Lock()
 	s.next = nil
 	s.mu.Unlock()
 	ttl := s.locks.TTL()
 	s.renewAll(r, max(ttl/6, time.Second))
 	close(r.done)
-	driver.Pause(s.ctx, min(5*driver.Now().Sub(r.sent), 100*time.Millisecond))
+	driver.SleepJitter(s.ctx, min(5*driver.Now().Sub(r.sent), 100*time.Millisecond))
 }
 
 func (s *Server) renewAll(r *round, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(s.ctx, limit)
 	defer cancel()
 	r.sent = driver.Now()
-	for batch := range slices.Chunk(r.holds, max(s.store.Info().Batch, 1)) {
+	for batch := range slices.Chunk(r.holds, max(s.store.Info().MaxRenewBatch, 1)) {
 		errs := s.store.Renew(ctx, batch)
 		s.heard(ctx, errs[0])
 		r.errs = append(r.errs, errs...)
@@ -127,7 +127,7 @@ func (s *Server) renew(who *Identity, h *driver.Hold) (*lease, driver.Instant, e
 // adopt makes the lease of a hold of which only the handle is known. It is given back if it cannot be renewed.
 func (s *Server) adopt(h *driver.Hold, leave func()) *lease {
 	l := s.newLease(h, leave)
-	h.TTL = h.Request.TTL
+	h.ValidFor = h.Request.TTL
 	l.granted, l.silent, l.proved, l.since = true, true, l.began, l.began
 	close(l.answered)
 	s.schedule(l, s.locks.TTL())
@@ -174,7 +174,7 @@ func (s *Server) release(who *Identity, h *driver.Hold) error {
 func (s *Server) schedule(l *lease, keep time.Duration) driver.Instant {
 	now := driver.Now()
 	until := now.Add(keep)
-	if ttl := l.hold.TTL; ttl > 0 {
+	if ttl := l.hold.ValidFor; ttl > 0 {
 		until = min(until, l.proved.Add(ttl-ttl/50-50*time.Millisecond))
 	}
 	l.ends = max(l.ends, until)
@@ -212,7 +212,7 @@ func (s *Server) giveBack(l *lease, why error) <-chan error {
 			s.tell(holdfast.EventLost, l, why)
 		case granted:
 			s.tell(holdfast.EventReleased, l, err)
-		case driver.Pause(s.ctx, 2*time.Second):
+		case driver.SleepJitter(s.ctx, 2*time.Second):
 			s.releaseAgain(&l.hold.Request)
 		}
 	})
@@ -247,7 +247,7 @@ func (s *Server) releaseNow(h *driver.Hold) error {
 		err := s.store.Release(ctx, h)
 		cancel()
 		over := driver.Now().Sub(began) > s.locks.TTL()
-		if !errors.Is(err, holdfast.ErrUnavailable) || over || !driver.Pause(s.ctx, 200*time.Millisecond) {
+		if !errors.Is(err, holdfast.ErrUnavailable) || over || !driver.SleepJitter(s.ctx, 200*time.Millisecond) {
 			return err
 		}
 	}
@@ -276,6 +276,6 @@ func (s *Server) tell(what holdfast.EventType, l *lease, err error) {
 	}
 	s.event(holdfast.Event{
 		Type: what, Context: s.ctx, Name: h.Name, Label: h.Label, Token: h.Token << 8,
-		Took: driver.Now().Sub(from), Err: err, Class: cmp.Or(h.Class, s.store.Info().Class),
+		Duration: driver.Now().Sub(from), Err: err, Class: cmp.Or(h.Class, s.store.Info().Class),
 	})
 }

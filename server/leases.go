@@ -148,11 +148,11 @@ func (s *Server) get(ctx context.Context, l *lease, wait time.Duration) {
 	for {
 		h, err = s.store.Acquire(limited, &request)
 		s.heard(limited, err)
-		if err == nil && h.TTL > 0 && driver.Now().Sub(h.Since) > h.TTL/3 { // it took long to arrive
-			h.Since, err = s.renewNow(h)
+		if err == nil && h.ValidFor > 0 && driver.Now().Sub(h.ValidFrom) > h.ValidFor/3 { // it took long to arrive
+			h.ValidFrom, err = s.renewNow(h)
 		}
 		again := errors.Is(err, holdfast.ErrLost) || request.Wait && errors.Is(err, holdfast.ErrUnavailable)
-		if !again || !driver.Pause(limited, 100*time.Millisecond) {
+		if !again || !driver.SleepJitter(limited, 100*time.Millisecond) {
 			break
 		}
 		if h != nil {
@@ -176,7 +176,7 @@ func (s *Server) get(ctx context.Context, l *lease, wait time.Duration) {
 		l.err = context.Canceled
 		s.giveBack(l, nil)
 	case err == nil:
-		l.granted, l.proved, l.since = true, h.Since, driver.Now()
+		l.granted, l.proved, l.since = true, h.ValidFrom, driver.Now()
 		s.schedule(l, min(grace, l.keep))
 	case h == nil && !request.Wait && errors.Is(err, holdfast.ErrHeld):
 		s.forget(l)

@@ -27,16 +27,16 @@ type partyBody struct {
 	TTL   int64  `json:"ttl_ms,omitempty"`
 }
 
-func newRecord(r *holdfast.Record) recordBody {
+func newRecord(r *holdfast.LockInfo) recordBody {
 	return recordBody{r.Name, newParties(r.Holders), newParties(r.Waiters)}
 }
 
-func newParties(from []holdfast.Party) []partyBody {
+func newParties(from []holdfast.Contender) []partyBody {
 	list := make([]partyBody, len(from))
 	for i, p := range from {
 		list[i] = partyBody{
 			Label: p.Label, Owner: p.Owner, Limit: p.Limit,
-			Age: p.Age.Milliseconds(), Left: p.Left.Milliseconds(), TTL: p.TTL.Milliseconds(),
+			Age: p.Age.Milliseconds(), Left: p.ExpiresIn.Milliseconds(), TTL: p.TTL.Milliseconds(),
 		}
 		if p.Token != 0 {
 			list[i].Token = strconv.FormatUint(p.Token, 10)
@@ -103,9 +103,9 @@ func (s *Server) getStore(context.Context, *struct{}) (*storeOutput, error) {
 	info, out := s.store.Info(), &storeOutput{}
 	b := &out.Body
 	b.Name, b.Class, b.TTL, b.Warnings = info.Name, info.Class, s.locks.TTL().Milliseconds(), info.Warnings
-	b.Shared, b.Semaphores, b.Queue, b.Tokens = info.Shared, info.Semaphores, info.Queue, info.Tokens
+	b.Shared, b.Semaphores, b.Queue, b.Tokens = info.Shared, info.Semaphores, info.Fair, info.Fencing
 	b.List, b.Break = info.List, info.Break
-	if !info.Handles || info.Name == "memory" {
+	if !info.Detach || info.Name == "memory" {
 		b.Class = driver.ClassD
 		b.Warnings = append(b.Warnings, "The locks end with this server, though their holders trust them for longer")
 	}
@@ -118,7 +118,7 @@ func (s *Server) getHealth(ctx context.Context, _ *struct{}) (*struct{}, error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	_, err := s.locks.Look(ctx, "healthz")
+	_, err := s.locks.Inspect(ctx, "healthz")
 	return nil, err
 }
 
@@ -167,7 +167,7 @@ func (s *Server) getEvents(ctx context.Context, in *eventsInput, send sse.Sender
 }
 
 func newEvent(e *event) *eventBody {
-	b := &eventBody{Type: e.Type, Time: e.Time, Name: e.Name, Label: e.Label, Took: e.Took.Milliseconds()}
+	b := &eventBody{Type: e.Type, Time: e.Time, Name: e.Name, Label: e.Label, Took: e.Duration.Milliseconds()}
 	if e.Token != 0 {
 		b.Token = strconv.FormatUint(e.Token, 10)
 	}

@@ -51,7 +51,7 @@ func (s *Server) ServeRESP(l net.Listener) error {
 			return nil
 		} else if err != nil { // such as too many open files
 			s.log.Warn("no connection accepted", "address", l.Addr(), "error", err)
-			driver.Pause(ctx, time.Second)
+			driver.SleepJitter(ctx, time.Second)
 			continue
 		}
 		wg.Go(func() { s.serveConn(ctx, conn) })

@@ -88,7 +88,7 @@ func (c *respConn) run(ctx context.Context, words []string) any {
 
 func (c *respConn) lock(ctx context.Context, name string, args []string) any {
 	wait, label := 0, ""
-	var options []holdfast.Option
+	var options []holdfast.AcquireOption
 	for len(args) > 0 {
 		var err error
 		switch word := strings.ToUpper(args[0]); {

@@ -99,7 +99,7 @@ func (a *api) want(status int, path, body string, headers ...string) *answer {
 
 func (a *api) poll(what string, ok func() bool) {
 	a.Helper()
-	for begin := time.Now(); !ok(); driver.Pause(a.Context(), 5*time.Millisecond) {
+	for begin := time.Now(); !ok(); driver.SleepJitter(a.Context(), 5*time.Millisecond) {
 		if time.Since(begin) > 20*time.Second {
 			a.Fatal("never: " + what)
 		}
@@ -202,11 +202,11 @@ func TestStoreIsAway(t *testing.T) {
 		waiting <- got
 	}()
 	a.poll("one waits", func() bool { return len(a.want(200, "/v1/lock?name=a", "").Waiters) == 1 })
-	store.Down(true)
+	store.SetDown(true)
 	a.want(503, "/healthz", "")
 	a.want(503, "/v1/acquire", `{"name":"b"}`)
 	a.want(503, "/v1/renew", `{"id":"`+lock.ID+`"}`)
-	store.Down(false)
+	store.SetDown(false)
 	a.want(200, "/v1/renew", `{"id":"`+lock.ID+`"}`)
 	a.want(204, "/v1/release", `{"id":"`+lock.ID+`"}`)
 	if got := <-waiting; got.status != 200 {

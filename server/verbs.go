@@ -12,7 +12,7 @@ import (
 
 // acquire takes a lock for who, which this process renews until the caller releases it.
 func (s *Server) acquire(
-	ctx context.Context, who *Identity, name string, options ...holdfast.Option,
+	ctx context.Context, who *Identity, name string, options ...holdfast.AcquireOption,
 ) (*holdfast.Lease, error) {
 	leave, err := s.enter(who, name)
 	if err != nil {
@@ -29,8 +29,8 @@ func (s *Server) acquire(
 
 // list gives the names that begin with prefix and that who may see. Owners are secrets: whoever knows one can
 // release the lock. So they are given to those only who may free it.
-func (s *Server) list(ctx context.Context, who *Identity, prefix string) iter.Seq2[holdfast.Record, error] {
-	return func(yield func(holdfast.Record, error) bool) {
+func (s *Server) list(ctx context.Context, who *Identity, prefix string) iter.Seq2[holdfast.LockInfo, error] {
+	return func(yield func(holdfast.LockInfo, error) bool) {
 		for r, err := range s.locks.List(ctx, prefix) {
 			if (err != nil || s.allow(who, see, r.Name) == nil) && !yield(s.hide(who, r), err) {
 				return
@@ -40,19 +40,19 @@ func (s *Server) list(ctx context.Context, who *Identity, prefix string) iter.Se
 }
 
 // look gives the record of one name. If it is free, there are no holders.
-func (s *Server) look(ctx context.Context, who *Identity, name string) (holdfast.Record, error) {
+func (s *Server) look(ctx context.Context, who *Identity, name string) (holdfast.LockInfo, error) {
 	if err := s.allow(who, see, name); err != nil {
-		return holdfast.Record{}, err
+		return holdfast.LockInfo{}, err
 	}
-	r, err := s.locks.Look(ctx, name)
+	r, err := s.locks.Inspect(ctx, name)
 	return s.hide(who, r), err
 }
 
-func (s *Server) hide(who *Identity, r holdfast.Record) holdfast.Record {
+func (s *Server) hide(who *Identity, r holdfast.LockInfo) holdfast.LockInfo {
 	if s.allow(who, free, r.Name) == nil {
 		return r
 	}
-	for _, parties := range [][]holdfast.Party{r.Holders, r.Waiters} {
+	for _, parties := range [][]holdfast.Contender{r.Holders, r.Waiters} {
 		for i := range parties {
 			parties[i].Owner = ""
 		}

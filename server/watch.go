@@ -121,7 +121,7 @@ func (w *watch) run() {
 		case <-w.s.ctx.Done():
 			return
 		case <-more:
-			driver.Pause(w.s.ctx, 50*time.Millisecond) // many come at once
+			driver.SleepJitter(w.s.ctx, 50*time.Millisecond) // many come at once
 		case <-w.read:
 			read = time.Now()
 			timer.Reset(looked.Add(time.Second).Sub(read))
@@ -169,7 +169,7 @@ func (w *watch) next() <-chan struct{} {
 func (w *watch) look(all bool) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(w.s.ctx, 3*time.Second)
-	_, err := w.s.locks.Look(ctx, "holdfast")
+	_, err := w.s.locks.Inspect(ctx, "holdfast")
 	cancel()
 	took, cut := time.Since(began), false
 	if err == nil {
@@ -239,7 +239,7 @@ func (w *watch) sort(began time.Time, cut bool) []*lock {
 
 // one looks at a single name, and gives what is known of it.
 func (w *watch) one(ctx context.Context, name string) (*lock, error) {
-	r, err := w.s.locks.Look(ctx, name)
+	r, err := w.s.locks.Inspect(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +258,7 @@ func (w *watch) last(name string) *lock {
 }
 
 // see takes over what the store tells of a name, and gives the number of names.
-func (w *watch) see(r *holdfast.Record) int {
+func (w *watch) see(r *holdfast.LockInfo) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now, old := time.Now(), w.locks[r.Name]
@@ -290,12 +290,12 @@ func (w *watch) see(r *holdfast.Record) int {
 
 // parties keeps the times of those that were seen before, so that they do not tremble. The store tells since when
 // somebody has asked for a name; who did not hold it at the last look holds it since then at most.
-func parties(from []holdfast.Party, old []party, last, now time.Time) []party {
+func parties(from []holdfast.Contender, old []party, last, now time.Time) []party {
 	list := make([]party, len(from))
 	for i, f := range from {
 		p := party{label: f.Label, owner: f.Owner, limit: f.Limit, token: f.Token, since: now.Add(-f.Age), ttl: f.TTL}
-		if f.Left > 0 {
-			p.ends = now.Add(f.Left)
+		if f.ExpiresIn > 0 {
+			p.ends = now.Add(f.ExpiresIn)
 		}
 		if q := p.in(old); q != nil {
 			p.since = q.since

@@ -22,7 +22,7 @@ type run struct {
 // runs are those that the store remembers. Whoever reads them lists them, a fifth of the time at most.
 type runs struct {
 	mu      sync.Mutex
-	results once.Results
+	results once.ResultStore
 	rest    time.Time // until then they are not listed again
 	list    []*run    // the newest first
 	err     error
@@ -52,10 +52,10 @@ func (w *watch) lookOnce(ctx context.Context) (list []*run, err error) {
 	o := &w.once
 	if o.results == nil {
 		switch store := w.s.store.(type) {
-		case once.Results:
+		case once.ResultStore:
 			o.results = store
 		case interface {
-			Results(ctx context.Context) (once.Results, error)
+			Results(ctx context.Context) (once.ResultStore, error)
 		}:
 			o.results, err = store.Results(ctx)
 		default:

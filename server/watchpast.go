@@ -292,7 +292,7 @@ func (w *watch) event(e *event, missed uint64) {
 	defer w.mu.Unlock()
 	w.minute(e.Time).changes += int(min(missed, math.MaxInt32) / 2)
 	if (e.Type == holdfast.EventReleased || e.Type == holdfast.EventLost) && e.Token != 0 {
-		w.ended(e.Name, e.Label, e.Token, e.Time.Add(-e.Took), e.Time, string(e.Type))
+		w.ended(e.Name, e.Label, e.Token, e.Time.Add(-e.Duration), e.Time, string(e.Type))
 	}
 }
 

@@ -108,7 +108,7 @@ func repeat(ctx context.Context, again func(error) bool, fn func() error) error 
 			return err
 		case i == attempts:
 			return fmt.Errorf("given up after %d attempts: %w", attempts, err)
-		case !driver.Pause(ctx, pause):
+		case !driver.SleepJitter(ctx, pause):
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 		pause = min(2*pause, 200*time.Millisecond)

@@ -83,9 +83,9 @@ func newDiagnosis(info driver.Info) *diagnosis {
 	}{
 		{"shared locks", info.Shared},
 		{"semaphores", info.Semaphores},
-		{"a queue in order of arrival", info.Queue},
-		{"fencing tokens", info.Tokens},
-		{"handles", info.Handles},
+		{"a queue in order of arrival", info.Fair},
+		{"fencing tokens", info.Fencing},
+		{"handles", info.Detach},
 		{"ls and show", info.List},
 		{"break", info.Break},
 	} {
@@ -126,7 +126,7 @@ func prove(ctx context.Context, first, second *client) (proof []string, err erro
 	}
 	took := time.Since(<-released).Round(10 * time.Microsecond)
 	proof = append(proof, fmt.Sprintf("a waiter has it %v after the release", took))
-	if first.Info().Tokens && next.Token() <= held.Token() {
+	if first.Info().Fencing && next.Token() <= held.Token() {
 		return broken("the token of the second was not larger")
 	}
 	return proof, next.Release()

@@ -58,7 +58,7 @@ func (a *app) elect(cmd *cobra.Command, args []string) error {
 			why = fmt.Sprintf("the command ended with status %d", a.result.Code())
 		}
 		a.report(&message{Event: "resigned", Name: name, Text: why + "; standing for election again in " + short(pause)})
-		if !driver.Pause(a.ctx, pause) {
+		if !driver.SleepJitter(a.ctx, pause) {
 			return context.Cause(a.ctx)
 		}
 		pause = min(2*pause, 30*time.Second)

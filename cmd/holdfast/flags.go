@@ -147,7 +147,7 @@ func (f *flags) options() *holdfast.Options {
 }
 
 // request is what an acquire asks for.
-func (f *flags) request() (opts []holdfast.Option) {
+func (f *flags) request() (opts []holdfast.AcquireOption) {
 	if f.wait > 0 {
 		opts = append(opts, holdfast.Wait(max(f.wait-f.opening, min(f.wait, time.Second))))
 	} else if f.wait == 0 {

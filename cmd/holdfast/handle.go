@@ -41,7 +41,7 @@ func (a *app) hand(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	defer c.Close() //nolint:errcheck // it leaves the lock
-	if !c.Info().Handles {
+	if !c.Info().Detach {
 		return noHandles(c)
 	}
 	lease, err := a.acquire(c, name)
@@ -109,7 +109,7 @@ func (a *app) handleCommand(name, short string, do func(*holdfast.Lease) error) 
 				return err
 			}
 			defer c.Close() //nolint:errcheck // it leaves the lock
-			if !c.Info().Handles {
+			if !c.Info().Detach {
 				return noHandles(c)
 			}
 			lease, err := c.Adopt(a.ctx, args[0])

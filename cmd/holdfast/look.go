@@ -52,7 +52,7 @@ func (a *app) showCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close() //nolint:errcheck // it holds nothing
-			r, err := c.Look(a.ctx, name)
+			r, err := c.Inspect(a.ctx, name)
 			if err != nil {
 				return err
 			}
@@ -62,7 +62,7 @@ func (a *app) showCommand() *cobra.Command {
 	}
 }
 
-func (a *app) show(r *holdfast.Record) {
+func (a *app) show(r *holdfast.LockInfo) {
 	if a.json {
 		a.printRecord(r)
 		return
@@ -82,7 +82,7 @@ func (a *app) show(r *holdfast.Record) {
 }
 
 // kind is the mode of a name's holders, and of a semaphore how much of it is taken.
-func kind(r *holdfast.Record) string {
+func kind(r *holdfast.LockInfo) string {
 	if len(r.Holders) == 0 {
 		return "-"
 	}
@@ -93,7 +93,7 @@ func kind(r *holdfast.Record) string {
 	return m
 }
 
-func (a *app) printRecord(r *holdfast.Record) {
+func (a *app) printRecord(r *holdfast.LockInfo) {
 	out := struct {
 		Name    string   `json:"name"`
 		Mode    string   `json:"mode,omitempty"`
@@ -122,7 +122,7 @@ func (a *app) lsCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close() //nolint:errcheck // it holds nothing
-			var page []holdfast.Record
+			var page []holdfast.LockInfo
 			head := true
 			for r, err := range c.List(a.ctx, prefix) {
 				if err != nil {
@@ -139,8 +139,8 @@ func (a *app) lsCommand() *cobra.Command {
 	}
 }
 
-func (a *app) list(page []holdfast.Record, head bool) {
-	slices.SortFunc(page, func(x, y holdfast.Record) int { return cmp.Compare(x.Name, y.Name) })
+func (a *app) list(page []holdfast.LockInfo, head bool) {
+	slices.SortFunc(page, func(x, y holdfast.LockInfo) int { return cmp.Compare(x.Name, y.Name) })
 	table := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	if head && len(page) > 0 && !a.json {
 		fmt.Fprintln(table, "NAME\tMODE\tWAITERS\tFOR\tHOLDER")
@@ -186,11 +186,11 @@ func (a *app) free(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	defer c.Close() //nolint:errcheck // it holds nothing
-	r, err := c.Look(a.ctx, name)
+	r, err := c.Inspect(a.ctx, name)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(r.Holders, func(p holdfast.Party) bool {
+	i := slices.IndexFunc(r.Holders, func(p holdfast.Contender) bool {
 		return (a.owner == "" || a.owner == p.Owner) && (a.token == "" || a.token == strconv.FormatUint(p.Token, 10))
 	})
 	if i >= 0 && !c.Info().Break {

@@ -45,7 +45,7 @@ func (a *app) onceCommand() *cobra.Command {
 		set.AddFlag(all.Lookup(name))
 	}
 	a.commandFlags(set)
-	a.flag(set, "keep", "time", "24h", "how long the key is remembered", duration(&o.Keep))
+	a.flag(set, "keep", "time", "24h", "how long the key is remembered", duration(&o.Retention))
 	set.BoolVar(&o.AtMostOnce, "at-most-once", false, "do not run it again after an interrupted run")
 	set.BoolVar(&forget, "forget", false, "let KEY run again")
 	return cmd
@@ -175,7 +175,7 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *once.Runner) error {
 	if run.Key == "" {
 		return &message{Exit: 1, Event: "unknown", Name: args[0], Text: fmt.Sprintf("%s knows no key %s", c.Info().Name, key)}
 	}
-	if r, err := c.Look(a.ctx, oncePrefix+args[0]); err == nil && len(r.Holders) > 0 {
+	if r, err := c.Inspect(a.ctx, oncePrefix+args[0]); err == nil && len(r.Holders) > 0 {
 		a.say(&message{Event: "running", Name: r.Name, Text: key + " still runs; its result will not be kept"})
 	}
 	return nil
@@ -185,10 +185,10 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *once.Runner) error {
 func (a *app) keepIn(c *client, o *once.Runner) (err error) {
 	o.Locks = c.Client
 	switch store := c.asks.Store.(type) {
-	case once.Results:
+	case once.ResultStore:
 		o.Results = store
 	case interface {
-		Results(ctx context.Context) (once.Results, error)
+		Results(ctx context.Context) (once.ResultStore, error)
 	}:
 		o.Results, err = store.Results(a.ctx)
 	default:
@@ -205,23 +205,23 @@ func (a *app) keepIn(c *client, o *once.Runner) (err error) {
 
 // prefixed puts a prefix before all keys, as the client does with names.
 type prefixed struct {
-	once.Results
+	once.ResultStore
 	prefix string
 }
 
 func (p prefixed) Load(ctx context.Context, key string) (string, error) {
-	return p.Results.Load(ctx, p.prefix+key)
+	return p.ResultStore.Load(ctx, p.prefix+key)
 }
 
 func (p prefixed) Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
-	return p.Results.Swap(ctx, p.prefix+key, old, text, keep)
+	return p.ResultStore.Swap(ctx, p.prefix+key, old, text, keep)
 }
 
 // folder keeps results beside the lock files. A file is modified in the future: when its time is over.
 type folder string
 
 func (d folder) path(key string) string {
-	return filepath.Join(string(d), driver.Key(key, 250)+".once")
+	return filepath.Join(string(d), driver.EscapeName(key, 250)+".once")
 }
 
 func (d folder) Load(_ context.Context, key string) (string, error) {

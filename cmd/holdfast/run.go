@@ -240,7 +240,7 @@ func (a *app) lost(c *client, name string) *message {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	now := "the store does not answer"
-	if r, err := c.Look(ctx, name); err == nil {
+	if r, err := c.Inspect(ctx, name); err == nil {
 		now = state(&r)
 	}
 	return &message{Exit: 77, Event: "lost", Name: name, Text: "the lock was lost while the command ran: " + now}
@@ -257,7 +257,7 @@ func (a *app) within(c *client, name string) (bool, error) {
 	if len(owners) == 0 {
 		return false, nil
 	}
-	r, err := c.Look(a.ctx, name)
+	r, err := c.Inspect(a.ctx, name)
 	if errors.Is(err, holdfast.ErrUnsupported) {
 		names := " " + os.Getenv("HOLDFAST_NAME") + " "
 		if os.Getenv("HOLDFAST_STORE") == a.store && strings.Contains(names, " "+name+" ") {
@@ -268,7 +268,7 @@ func (a *app) within(c *client, name string) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
-	i := slices.IndexFunc(r.Holders, func(p holdfast.Party) bool { return slices.Contains(owners, p.Owner) })
+	i := slices.IndexFunc(r.Holders, func(p holdfast.Contender) bool { return slices.Contains(owners, p.Owner) })
 	if i < 0 {
 		return false, nil
 	}

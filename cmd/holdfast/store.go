@@ -55,7 +55,7 @@ func (a *app) openStore(limit time.Duration) (driver.Store, error) {
 	if a.second == "" && !a.failOpen {
 		return open(a.ctx, a.store)
 	}
-	first, err := driver.OpenLater(a.ctx, func(ctx context.Context) (driver.Store, error) { return open(ctx, a.store) })
+	first, err := driver.OpenLazy(a.ctx, func(ctx context.Context) (driver.Store, error) { return open(ctx, a.store) })
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (a *app) open() (*client, error) {
 			told = true
 			a.say(&message{Event: "outage", Text: fmt.Sprintf("%v; trying again", a.misopened(err))})
 		}
-		if !driver.Pause(a.ctx, 200*time.Millisecond) {
+		if !driver.SleepJitter(a.ctx, 200*time.Millisecond) {
 			return nil, context.Cause(a.ctx)
 		}
 	}

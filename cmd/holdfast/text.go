@@ -81,8 +81,8 @@ type party struct {
 
 var defaultLabel = regexp.MustCompile(`^([^/]+)/.+\[(\d+)\]$`)
 
-func newParty(p *holdfast.Party, holds bool) *party {
-	out := &party{Owner: p.Owner, Label: p.Label, Mode: mode(p.Limit), Left: p.Left.Milliseconds()}
+func newParty(p *holdfast.Contender, holds bool) *party {
+	out := &party{Owner: p.Owner, Label: p.Label, Mode: mode(p.Limit), Left: p.ExpiresIn.Milliseconds()}
 	if m := defaultLabel.FindStringSubmatch(p.Label); m != nil {
 		out.Host = m[1]
 		out.PID, _ = strconv.Atoi(m[2])
@@ -106,7 +106,7 @@ func mode(limit int) string {
 }
 
 // describe tells of a holder in one line.
-func describe(p *holdfast.Party) string {
+func describe(p *holdfast.Contender) string {
 	text := printable(p.Label)
 	if p.Age > 0 {
 		text += " for " + short(p.Age)
@@ -114,14 +114,14 @@ func describe(p *holdfast.Party) string {
 	if p.Token != 0 {
 		text += ", token " + strconv.FormatUint(p.Token, 10)
 	}
-	if p.Left > 0 {
-		text += ", free in " + short(p.Left) + " unless renewed"
+	if p.ExpiresIn > 0 {
+		text += ", free in " + short(p.ExpiresIn) + " unless renewed"
 	}
 	return text
 }
 
 // state tells in one sentence who holds a name.
-func state(r *holdfast.Record) string {
+func state(r *holdfast.LockInfo) string {
 	name := printable(r.Name)
 	if len(r.Holders) == 0 {
 		return name + " is free"

@@ -63,7 +63,7 @@ func (a *app) busy(c *client, name string, err error) *message {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	m := &message{Exit: 75, Event: "busy", Name: name, Text: printable(name) + " was held by somebody else"}
-	if r, e := c.Look(ctx, name); e == nil && len(r.Holders) > 0 {
+	if r, e := c.Inspect(ctx, name); e == nil && len(r.Holders) > 0 {
 		m.Text, m.Holder = state(&r), newParty(&r.Holders[0], true)
 	} else if e, ok := errors.AsType[*holdfast.Error](err); ok && e.Holder != "" {
 		m.Text = printable(name) + " was held by " + printable(e.Holder)
@@ -99,12 +99,12 @@ func (a *app) tellWait(ctx context.Context, c *client, name string) {
 			return
 		case <-ticker.C:
 		}
-		r, err := c.Look(ctx, name)
+		r, err := c.Inspect(ctx, name)
 		if err != nil || len(r.Holders) == 0 {
 			continue
 		}
 		text := "waiting"
-		if i := slices.IndexFunc(r.Waiters, func(p holdfast.Party) bool { return p.Owner == a.ownerOf(c, name) }); i > 0 {
+		if i := slices.IndexFunc(r.Waiters, func(p holdfast.Contender) bool { return p.Owner == a.ownerOf(c, name) }); i > 0 {
 			text += fmt.Sprintf(", %d more before us", i)
 		}
 		text += ": " + state(&r)

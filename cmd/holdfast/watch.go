@@ -32,12 +32,12 @@ const watchEvery = 250 * time.Millisecond
 // watch compares looks at the store.
 func (a *app) watch(c *client, prefix string) error {
 	type hold struct{ name, owner string }
-	before := map[hold]holdfast.Party{}
+	before := map[hold]holdfast.Contender{}
 	event := "held"
-	for last, ok := time.Now(), true; ok; ok = a.out.Flush() == nil && driver.Pause(a.ctx, watchEvery) {
-		now := map[hold]holdfast.Party{}
+	for last, ok := time.Now(), true; ok; ok = a.out.Flush() == nil && driver.SleepJitter(a.ctx, watchEvery) {
+		now := map[hold]holdfast.Contender{}
 		var err error
-		var r holdfast.Record
+		var r holdfast.LockInfo
 		for r, err = range c.List(a.ctx, prefix) {
 			for _, p := range r.Holders {
 				now[hold{r.Name, p.Owner}] = p
@@ -52,7 +52,7 @@ func (a *app) watch(c *client, prefix string) error {
 			return err
 		default:
 			if last = time.Now(); gap > 4*watchEvery {
-				a.change("gap", "", &holdfast.Party{Age: gap})
+				a.change("gap", "", &holdfast.Contender{Age: gap})
 			}
 		}
 		for h, p := range before {
@@ -70,7 +70,7 @@ func (a *app) watch(c *client, prefix string) error {
 	return nil
 }
 
-func (a *app) change(event, name string, p *holdfast.Party) {
+func (a *app) change(event, name string, p *holdfast.Contender) {
 	at := time.Now()
 	switch {
 	case a.json:

@@ -113,7 +113,7 @@ func (d *daemon) open(ctx context.Context) (driver.Store, error) {
 		if !told {
 			slog.Warn("the store does not answer; trying again for a minute", "error", err)
 		}
-		if !driver.Pause(ctx, time.Second) {
+		if !driver.SleepJitter(ctx, time.Second) {
 			return nil, err
 		}
 	}

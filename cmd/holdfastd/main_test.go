@@ -72,7 +72,7 @@ func (p *process) start() {
 	if err := p.cmd.Start(); err != nil {
 		p.t.Fatal(err)
 	}
-	for begin := time.Now(); ; driver.Pause(context.Background(), 10*time.Millisecond) {
+	for begin := time.Now(); ; driver.SleepJitter(context.Background(), 10*time.Millisecond) {
 		if answer, err := http.Get("http://" + p.address + "/healthz"); err == nil {
 			_, _ = io.Copy(io.Discard, answer.Body)
 			if answer.Body.Close(); answer.StatusCode < 500 { // 400 if it wants TLS
@@ -125,7 +125,7 @@ func (p *process) post(path string, body map[string]any) (status int, l lock, un
 		sent := time.Now()
 		answer, err := http.Post("http://"+p.address+path, "application/json", bytes.NewReader(text))
 		if err != nil {
-			driver.Pause(p.t.Context(), 20*time.Millisecond)
+			driver.SleepJitter(p.t.Context(), 20*time.Millisecond)
 			continue
 		}
 		_ = json.NewDecoder(answer.Body).Decode(&l)

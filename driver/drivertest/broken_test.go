@@ -67,7 +67,7 @@ func (b *broken) Release(ctx context.Context, h *driver.Hold) error {
 }
 
 // look gives the record of a name, which is empty if it is free.
-func look(ctx context.Context, s driver.Store, name string) (r driver.Record) {
+func look(ctx context.Context, s driver.Store, name string) (r driver.LockInfo) {
 	for r = range s.List(ctx, name, true) {
 		break
 	}
@@ -163,12 +163,12 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 		"holds run out too early": {
 			caughtBy: []func(*test){holdLastsAsLongAsItIsTrusted},
 			request:  func(r *driver.Request) { r.TTL /= 2 },
-			hold:     func(h *driver.Hold) { h.TTL *= 2 },
+			hold:     func(h *driver.Hold) { h.ValidFor *= 2 },
 		},
 		"a late answer is believed": {
 			caughtBy: []func(*test){stoppedWaiterDoesNotBelieveAnOldGrant, storeThatStandsStillComesBack},
 			open:     func(c *remoteClient) { c.hangs = true },
-			hold:     func(h *driver.Hold) { h.Since = driver.Now() },
+			hold:     func(h *driver.Hold) { h.ValidFrom = driver.Now() },
 		},
 		"the dead stay for long": {
 			caughtBy: []func(*test){killedProcessCostsOneTTL},
@@ -225,7 +225,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				if r.Wait {
 					standBriefly(ctx, s, r)
-					for holder := ""; holder != r.Owner && driver.Pause(ctx, 10*time.Millisecond); {
+					for holder := ""; holder != r.Owner && driver.SleepJitter(ctx, 10*time.Millisecond); {
 						for _, p := range look(ctx, s, r.Name).Holders {
 							holder = p.Owner
 						}

@@ -45,7 +45,7 @@ func waitCancelledAtTheReleaseLeavesNothing(t *test) {
 			defer close(done)
 			t.cancelled(b, "job", 4*time.Millisecond+rand.N(2*time.Millisecond))
 		})
-		driver.Pause(t.ctx, 6*time.Millisecond)
+		driver.SleepJitter(t.ctx, 6*time.Millisecond)
 		t.free(a, h)
 		<-done
 		begin := time.Now()
@@ -86,7 +86,7 @@ func listTellsWhoHolds(t *test) {
 		holds = append(holds, h)
 	}
 	all := t.records(c, t.names+"a", false)
-	slices.SortFunc(all, func(a, b driver.Record) int { return len(a.Name) - len(b.Name) })
+	slices.SortFunc(all, func(a, b driver.LockInfo) int { return len(a.Name) - len(b.Name) })
 	if len(all) != 3 || all[0].Name != holds[0].Name {
 		t.Errorf("List of a prefix: %+v", all)
 	}
@@ -141,7 +141,7 @@ func thousandsOfNamesAreHeld(t *test) {
 	t.Wait()
 	holds := slices.Concat(parts...)
 	t.free(c, parts[0][0])
-	for batch := range slices.Chunk(holds, c.Info().Batch) {
+	for batch := range slices.Chunk(holds, c.Info().MaxRenewBatch) {
 		for i, err := range c.Renew(t.ctx, batch) {
 			if errors.Is(err, driver.ErrLost) != (batch[i] == holds[0]) {
 				t.Fatalf("renewal of %d holds, %q: %v", len(batch), batch[i].Name, err)

@@ -19,7 +19,7 @@ type client struct {
 	driver.Store
 	id   string
 	ttl  time.Duration
-	undo *driver.Undo
+	undo *driver.Releaser
 	end  context.CancelFunc // of the renewals
 	once sync.Once          // for close
 	wg   sync.WaitGroup
@@ -33,11 +33,11 @@ func newClient(open Open, url string, ttl time.Duration) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &client{Store: s, id: random(16), ttl: ttl, undo: driver.NewUndo(s), holds: map[*driver.Hold]driver.Instant{}}
+	c := &client{Store: s, id: random(16), ttl: ttl, undo: driver.NewReleaser(s), holds: map[*driver.Hold]driver.Instant{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.end = cancel
 	c.wg.Go(func() {
-		for driver.Pause(ctx, ttl/4) {
+		for driver.SleepJitter(ctx, ttl/4) {
 			c.renew()
 		}
 	})
@@ -56,7 +56,7 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 	for {
 		h, err := c.Acquire(ctx, r)
 		if err == nil {
-			proved := h.Since
+			proved := h.ValidFrom
 			if driver.Now().Sub(proved) > c.ttl/3 { // granted long ago, so perhaps dead already
 				proved = driver.Now()
 				err = c.prove(ctx, h)
@@ -69,7 +69,7 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 		switch {
 		case h == nil && !r.Wait && errors.Is(err, driver.ErrHeld):
 			return nil, err
-		case h == nil && errors.Is(err, driver.ErrUnavailable) && driver.Pause(ctx, 20*time.Millisecond):
+		case h == nil && errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond):
 			continue // with the same owner, which keeps its place
 		case h == nil:
 			h = &driver.Hold{Request: *r}
@@ -100,7 +100,7 @@ func (c *client) renew() {
 	ctx, cancel := context.WithTimeout(context.Background(), c.ttl)
 	defer cancel()
 	var wg sync.WaitGroup
-	for batch := range slices.Chunk(holds, c.Info().Batch) {
+	for batch := range slices.Chunk(holds, c.Info().MaxRenewBatch) {
 		wg.Go(func() {
 			proved := driver.Now()
 			errs := c.Renew(ctx, batch)
@@ -126,10 +126,10 @@ func (c *client) trusted(h *driver.Hold) driver.Instant {
 	switch {
 	case !held:
 		return 0
-	case h.TTL == 0:
+	case h.ValidFor == 0:
 		return proved.Add(time.Hour)
 	}
-	return proved.Add(h.TTL*98/100 - 50*time.Millisecond)
+	return proved.Add(h.ValidFor*98/100 - 50*time.Millisecond)
 }
 
 // release ends a hold of c. Like prove, it asks until the store answers or ctx ends.
@@ -138,7 +138,7 @@ func (c *client) release(ctx context.Context, h *driver.Hold) error {
 	delete(c.holds, h)
 	c.mu.Unlock()
 	err := c.Release(ctx, h)
-	for errors.Is(err, driver.ErrUnavailable) && driver.Pause(ctx, 20*time.Millisecond) {
+	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
 		if err = c.Release(ctx, h); errors.Is(err, driver.ErrLost) {
 			return nil // the call before did it, but its answer got lost
 		}
@@ -149,7 +149,7 @@ func (c *client) release(ctx context.Context, h *driver.Hold) error {
 // prove renews a hold.
 func (c *client) prove(ctx context.Context, h *driver.Hold) error {
 	err := c.Renew(ctx, []*driver.Hold{h})[0]
-	for errors.Is(err, driver.ErrUnavailable) && driver.Pause(ctx, 20*time.Millisecond) {
+	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
 		err = c.Renew(ctx, []*driver.Hold{h})[0]
 	}
 	return err

@@ -90,7 +90,7 @@ func semaphoreOfThreeNeverHasFour(t *test) {
 					if n := inside.Add(1); n > 3 {
 						t.Errorf("%d hold a semaphore of 3", n)
 					}
-					driver.Pause(t.ctx, time.Millisecond)
+					driver.SleepJitter(t.ctx, time.Millisecond)
 					inside.Add(-1)
 					t.free(c, h)
 				}

@@ -196,7 +196,7 @@ func (t *test) receive(granted <-chan *driver.Hold, who string) *driver.Hold {
 func (t *test) queued(c *client, name string, n int) {
 	t.Helper()
 	if t.has&(queue|list) != queue|list {
-		driver.Pause(t.ctx, t.TTL/4)
+		driver.SleepJitter(t.ctx, t.TTL/4)
 		return
 	}
 	t.poll(strconv.Itoa(n)+" wait for "+strconv.Quote(name), func() bool {
@@ -209,10 +209,10 @@ func (t *test) queued(c *client, name string, n int) {
 }
 
 // records is List, repeated until the store answers.
-func (t *test) records(c *client, prefix string, exact bool) []driver.Record {
+func (t *test) records(c *client, prefix string, exact bool) []driver.LockInfo {
 	t.Helper()
 	for {
-		var all []driver.Record
+		var all []driver.LockInfo
 		var failed error
 		for r, err := range c.List(t.ctx, prefix, exact) {
 			all, failed = append(all, r), cmp.Or(failed, err)
@@ -220,7 +220,7 @@ func (t *test) records(c *client, prefix string, exact bool) []driver.Record {
 		if failed == nil {
 			return all
 		}
-		if !errors.Is(failed, driver.ErrUnavailable) || !driver.Pause(t.ctx, 20*time.Millisecond) {
+		if !errors.Is(failed, driver.ErrUnavailable) || !driver.SleepJitter(t.ctx, 20*time.Millisecond) {
 			t.Fatalf("List: %v", failed)
 		}
 	}
@@ -229,7 +229,7 @@ func (t *test) records(c *client, prefix string, exact bool) []driver.Record {
 // poll waits until something is true.
 func (t *test) poll(what string, ok func() bool) {
 	t.Helper()
-	for begin := time.Now(); !ok(); driver.Pause(t.ctx, 10*time.Millisecond) {
+	for begin := time.Now(); !ok(); driver.SleepJitter(t.ctx, 10*time.Millisecond) {
 		if time.Since(begin) > t.patience {
 			t.Fatalf("not after %v: %s", t.patience, what)
 		}
@@ -256,7 +256,7 @@ func (c counter) value() uint64 {
 
 func (c counter) add() {
 	next := c.value() + 1
-	driver.Pause(context.Background(), 100*time.Microsecond) // here another holder would come in between
+	driver.SleepJitter(context.Background(), 100*time.Microsecond) // here another holder would come in between
 	_, _ = c.WriteAt(binary.LittleEndian.AppendUint64(nil, next), 0)
 }
 

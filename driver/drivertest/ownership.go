@@ -24,7 +24,7 @@ func onlyTheExactOwnerRenewsOrReleases(t *test) {
 	h := t.take(a, "job", 1)
 	own := h.Owner
 	for _, owner := range []string{own[:31], own[:16], own + "0", own[:31] + "*", random(16) + random(16), ""} {
-		other := &driver.Hold{Request: h.Request, Token: h.Token, Since: h.Since, TTL: h.TTL}
+		other := &driver.Hold{Request: h.Request, Token: h.Token, ValidFrom: h.ValidFrom, ValidFor: h.ValidFor}
 		other.Owner = owner
 		if b.Release(t.ctx, other) == nil {
 			t.Errorf("%q released the hold of %q", owner, h.Owner)
@@ -98,7 +98,7 @@ func ownerMayHaveTwoNames(t *test) {
 	t.free(a, first)
 	next := t.take(b, "first", 1)
 	t.lost("renewal of a lock whose owner has another", a.prove(t.ctx, first))
-	if a.Info().Batch > 1 {
+	if a.Info().MaxRenewBatch > 1 {
 		errs := a.Renew(t.ctx, []*driver.Hold{first, second})
 		t.lost("renewal of a lock together with another of its owner", errs[0])
 	}
@@ -111,14 +111,14 @@ func ownerMayHaveTwoNames(t *test) {
 func handleMovesToAnotherClient(t *test) {
 	a, b, c := t.client(), t.client(), t.client()
 	h := t.take(a, "job", 1)
-	moved := &driver.Hold{Request: h.Request, Token: h.Token, TTL: h.TTL}
+	moved := &driver.Hold{Request: h.Request, Token: h.Token, ValidFor: h.ValidFor}
 	t.close(a)
 	proved := driver.Now()
 	if err := b.prove(t.ctx, moved); err != nil {
 		t.Fatalf("renewal of a handle: %v", err)
 	}
 	b.keep(moved, proved)
-	for begin := time.Now(); time.Since(begin) < 2*t.TTL; driver.Pause(t.ctx, t.TTL/8) {
+	for begin := time.Now(); time.Since(begin) < 2*t.TTL; driver.SleepJitter(t.ctx, t.TTL/8) {
 		t.refused(c, "job", 1)
 	}
 	t.free(b, moved)
@@ -141,7 +141,7 @@ func holdLastsAsLongAsItIsTrusted(t *test) {
 func adoptedHoldKeepsItsTTL(t *test) {
 	a, b, c := t.client(), t.client(), t.client()
 	h := t.take(a, "job", 1)
-	moved := &driver.Hold{Request: h.Request, Token: h.Token, TTL: 3 * t.TTL}
+	moved := &driver.Hold{Request: h.Request, Token: h.Token, ValidFor: 3 * t.TTL}
 	moved.Request.TTL = 3 * t.TTL
 	t.close(a)
 	for range 5 {
@@ -170,7 +170,7 @@ func releaseStopsRenewals(t *test) {
 			for !released.Load() && a.prove(t.ctx, h) == nil {
 			}
 		})
-		driver.Pause(t.ctx, time.Millisecond)
+		driver.SleepJitter(t.ctx, time.Millisecond)
 		t.free(a, h)
 		released.Store(true)
 		<-done

@@ -92,7 +92,7 @@ func (j *job) keep(c *client) error {
 	}
 	say("held")
 	for c.trusted(h) != 0 {
-		driver.Pause(context.Background(), 10*time.Millisecond)
+		driver.SleepJitter(context.Background(), 10*time.Millisecond)
 	}
 	say("lost")
 	if err = c.release(context.Background(), h); !errors.Is(err, driver.ErrLost) {

@@ -42,11 +42,11 @@ func waitersAreServedInOrder(t *test) {
 func silentClientCanWait(t *test) {
 	a, b := t.client(), t.client()
 	t.free(a, t.take(a, "job", 1))
-	driver.Pause(t.ctx, 5*t.TTL/2) // shortened by up to a half
+	driver.SleepJitter(t.ctx, 5*t.TTL/2) // shortened by up to a half
 	h := t.take(b, "job", 1)
 	waiting := t.wait(t.ctx, a, "job", 1)
 	t.queued(b, "job", 1)
-	driver.Pause(t.ctx, 5*t.TTL/2) // shortened by up to a half
+	driver.SleepJitter(t.ctx, 5*t.TTL/2) // shortened by up to a half
 	t.free(b, h)
 	t.free(a, t.receive(waiting, "a client that was silent for longer than a TTL"))
 }

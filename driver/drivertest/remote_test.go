@@ -39,7 +39,7 @@ type (
 	Reply struct {
 		Hold    *driver.Hold
 		Errs    []string
-		Records []driver.Record
+		Records []driver.LockInfo
 	}
 )
 
@@ -189,7 +189,7 @@ func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
 // failure is the error that a remote had.
 func failure(text string) error {
 	if by, ok := strings.CutPrefix(text, "held by "); ok && text != driver.ErrHeld.Error() {
-		return driver.HeldBy(by)
+		return driver.HeldError(by)
 	}
 	for _, err := range []error{driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrUnsupported} {
 		if text == err.Error() {
@@ -212,7 +212,7 @@ func (c *remoteClient) Acquire(ctx context.Context, r *driver.Request) (*driver.
 		}
 		switch {
 		case err == nil:
-			reply.Hold.Since = since
+			reply.Hold.ValidFrom = since
 			return reply.Hold, nil
 		case errors.Is(err, driver.ErrHeld) && r.Wait && ctx.Err() == nil:
 			held = err
@@ -243,11 +243,11 @@ func (c *remoteClient) Release(ctx context.Context, h *driver.Hold) error {
 	return failure(reply.Errs[0])
 }
 
-func (c *remoteClient) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (c *remoteClient) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		reply, err := c.do(ctx, &Call{Op: "list", Prefix: prefix, Exact: exact})
 		if err != nil {
-			yield(driver.Record{}, err)
+			yield(driver.LockInfo{}, err)
 			return
 		}
 		for _, r := range reply.Records {

@@ -42,8 +42,8 @@ func (n needs) String() string {
 func (s *suite) offers(runOut bool) needs {
 	has := alone
 	for i, ok := range []bool{
-		s.info.Shared, s.info.Semaphores, s.info.Queue, s.info.Tokens, s.info.Handles, s.info.List, s.info.Break,
-		s.info.Batch > 1, runOut, !s.OneProcess, s.Pause != nil, s.Restart != nil,
+		s.info.Shared, s.info.Semaphores, s.info.Fair, s.info.Fencing, s.info.Detach, s.info.List, s.info.Break,
+		s.info.MaxRenewBatch > 1, runOut, !s.OneProcess, s.Pause != nil, s.Restart != nil,
 	} {
 		if ok {
 			has |= 1 << i

@@ -114,7 +114,7 @@ func (d *daemon) worker(t *testing.T, label string) *holdfast.Client {
 	return locks
 }
 
-func acquire(t *testing.T, locks *holdfast.Client, name string, o ...holdfast.Option) *holdfast.Lease {
+func acquire(t *testing.T, locks *holdfast.Client, name string, o ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	lease, err := locks.Acquire(t.Context(), name, o...)
 	if err != nil {

@@ -47,13 +47,13 @@ func TestOnce(t *testing.T) {
 	}
 }
 
-func resultsOf(t *testing.T, store driver.Store) once.Results {
+func resultsOf(t *testing.T, store driver.Store) once.ResultStore {
 	t.Helper()
-	if results, ok := store.(once.Results); ok {
+	if results, ok := store.(once.ResultStore); ok {
 		return results
 	}
 	results, err := store.(interface {
-		Results(ctx context.Context) (once.Results, error)
+		Results(ctx context.Context) (once.ResultStore, error)
 	}).Results(t.Context())
 	if err != nil {
 		t.Fatal(err)

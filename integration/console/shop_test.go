@@ -44,7 +44,7 @@ type store struct {
 
 func (s store) Info() driver.Info { return s.server.info }
 
-func (s store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
+func (s store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	<-time.After(time.Duration(s.server.took.Load()))
 	return s.Store.List(ctx, prefix, exact)
 }
@@ -211,7 +211,7 @@ func (s *shop) live(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	daemon, err := server.New(store{redislock.NewClient(s.redis, false), s.redis}, &server.Options{Tokens: tokens})
+	daemon, err := server.New(store{redislock.NewFromAdapter(s.redis, false), s.redis}, &server.Options{Tokens: tokens})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -60,10 +60,10 @@ func (p *place) writes(server string) map[string]write {
 	return map[string]write{
 		"naive": inTx(1, func(context.Context, *sql.Tx, uint64) error { return nil }),
 		"table": inTx(2, func(ctx context.Context, tx *sql.Tx, token uint64) error {
-			return fence.SQL(ctx, tx, "stock", token)
+			return fence.Check(ctx, tx, "stock", token)
 		}),
 		"column": inTx(3, func(ctx context.Context, tx *sql.Tx, token uint64) error {
-			return fence.Column(ctx, tx, token, "stock", "lock_token", p.sql("id = ?"), 3)
+			return fence.CheckColumn(ctx, tx, token, "stock", "lock_token", p.sql("id = ?"), 3)
 		}),
 	}
 }

@@ -124,7 +124,7 @@ func work(ctx context.Context, p *place) error {
 	})
 }
 
-func (p *place) work(ctx context.Context, dir string, job int, opts ...holdfast.Option) error {
+func (p *place) work(ctx context.Context, dir string, job int, opts ...holdfast.AcquireOption) error {
 	_, err := once.Do(ctx, p.Runner, fmt.Sprint("job/", job), func(context.Context) (int, error) {
 		f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(job)), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 		if err != nil {

@@ -86,7 +86,7 @@ func openTables(ctx context.Context, url string) (p *place, err error) {
 	}
 	p.db.SetMaxOpenConns(30)
 	p.db.SetMaxIdleConns(30)
-	p.Results, err = once.SQL(ctx, p.db)
+	p.Results, err = once.NewSQLStore(ctx, p.db)
 	return p, err
 }
 

@@ -20,7 +20,7 @@ func TestGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var group batch.Group[string, string]
 		send := func(ctx context.Context, writes []string) ([]string, error) {
-			driver.Pause(t.Context(), 40*time.Millisecond)
+			driver.SleepJitter(t.Context(), 40*time.Millisecond)
 			if len(writes) > 1 && slices.Contains(writes, "c refused") {
 				return nil, nil
 			}
@@ -72,6 +72,6 @@ func TestSilentServer(t *testing.T) {
 		if took := time.Since(begin); took != 1100*time.Millisecond {
 			t.Errorf("gave up after %v", took)
 		}
-		driver.Pause(context.Background(), 20*time.Second) // then the requests end, too
+		driver.SleepJitter(context.Background(), 20*time.Second) // then the requests end, too
 	})
 }

@@ -38,5 +38,5 @@ func Parse(text string) (h *driver.Hold, passes uint64, err error) {
 		return nil, 0, fmt.Errorf("%w handle", driver.ErrInvalid)
 	}
 	r := driver.Request{Name: w.Name, Owner: w.Owner, Limit: w.Limit, TTL: w.TTL, Label: w.Label}
-	return &driver.Hold{Request: r, Token: w.Token >> 8, TTL: w.TTL}, w.Token & 255, nil
+	return &driver.Hold{Request: r, Token: w.Token >> 8, ValidFor: w.TTL}, w.Token & 255, nil
 }

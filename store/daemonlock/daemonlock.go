@@ -49,7 +49,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	h, err := s.ask(try, r, 0)
 	for held := err; r.Wait && errors.Is(err, driver.ErrHeld); {
 		h, err = s.ask(ctx, r, longestWait)
-		if err != nil && !driver.Pause(ctx, 10*time.Millisecond) {
+		if err != nil && !driver.SleepJitter(ctx, 10*time.Millisecond) {
 			return nil, held
 		}
 	}
@@ -67,7 +67,7 @@ func (s *Store) ask(ctx context.Context, r *driver.Request, wait time.Duration) 
 		return nil, err
 	}
 	return &driver.Hold{
-		Request: *r, Token: l.Token >> 8, TTL: milliseconds(l.TTL), Since: sent.Add(milliseconds(l.Waited)), State: known,
+		Request: *r, Token: l.Token >> 8, ValidFor: milliseconds(l.TTL), ValidFrom: sent.Add(milliseconds(l.Waited)), State: known,
 	}, nil
 }
 
@@ -103,9 +103,9 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 			continue
 		}
 		if h.State == nil {
-			h.State, h.TTL = known, milliseconds(l.TTL)
+			h.State, h.ValidFor = known, milliseconds(l.TTL)
 		}
-		if milliseconds(l.TTL+answer.Waited+10) < h.TTL {
+		if milliseconds(l.TTL+answer.Waited+10) < h.ValidFor {
 			errs[i] = fmt.Errorf("%w: it was restarted with a shorter TTL", driver.ErrUnavailable)
 		}
 	}
@@ -136,8 +136,8 @@ type party struct {
 }
 
 // List implements [driver.Store]. The daemon tells owners only to those who may free locks.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		var list struct{ Locks []record }
 		var err error
 		if exact {
@@ -147,11 +147,11 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			err = s.call(ctx, http.MethodGet, "/v1/locks?limit=1000000&prefix="+url.QueryEscape(prefix), nil, &list)
 		}
 		if err != nil {
-			yield(driver.Record{}, err)
+			yield(driver.LockInfo{}, err)
 			return
 		}
 		for _, r := range list.Locks {
-			record := driver.Record{Name: r.Name, Holders: parties(r.Holders), Waiters: parties(r.Waiters)}
+			record := driver.LockInfo{Name: r.Name, Holders: parties(r.Holders), Waiters: parties(r.Waiters)}
 			if len(r.Holders)+len(r.Waiters) > 0 && !yield(record, nil) {
 				return
 			}
@@ -159,13 +159,13 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 	}
 }
 
-func parties(from []party) []driver.Party {
-	var list []driver.Party
+func parties(from []party) []driver.Contender {
+	var list []driver.Contender
 	for _, p := range from {
 		token, _ := strconv.ParseUint(p.Token, 10, 64) // "" is 0
-		list = append(list, driver.Party{
+		list = append(list, driver.Contender{
 			Label: p.Label, Owner: p.Owner, Limit: p.Limit, Token: token >> 8,
-			Age: milliseconds(p.Age), Left: milliseconds(p.Left), TTL: milliseconds(p.TTL),
+			Age: milliseconds(p.Age), ExpiresIn: milliseconds(p.Left), TTL: milliseconds(p.TTL),
 		})
 	}
 	return list

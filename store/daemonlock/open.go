@@ -77,14 +77,16 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 func (s *Store) look(ctx context.Context) error {
 	var info struct {
 		driver.Info
-		TTL int64 `json:"ttl_ms"`
+		TTL           int64 `json:"ttl_ms"`
+		Queue, Tokens bool
 	}
 	if err := s.call(ctx, http.MethodGet, "/v1/store", nil, &info); err != nil {
 		return err
 	}
 	s.info, s.ttl = info.Info, milliseconds(info.TTL)
+	s.info.Fair, s.info.Fencing = info.Queue, info.Tokens
 	s.info.Name = "holdfastd on " + s.info.Name
-	s.info.Batch, s.info.MinTTL, s.info.Handles = 1000, 200*time.Millisecond, true
+	s.info.MaxRenewBatch, s.info.MinTTL, s.info.Detach = 1000, 200*time.Millisecond, true
 	return nil
 }
 
@@ -132,7 +134,7 @@ func failure(status int, text []byte) error {
 	}
 	switch {
 	case status == http.StatusLocked && p.Holder != "":
-		return driver.HeldBy(p.Holder)
+		return driver.HeldError(p.Holder)
 	case status == http.StatusLocked:
 		return driver.ErrHeld
 	case status == http.StatusGone:

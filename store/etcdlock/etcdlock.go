@@ -52,8 +52,8 @@ func New(client *clientv3.Client) *Store {
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "etcd", Class: driver.ClassA, Batch: 100_000, MinTTL: time.Second,
-		Shared: true, Semaphores: true, Queue: true, Tokens: true, Handles: true, List: true, Break: true,
+		Name: "etcd", Class: driver.ClassA, MaxRenewBatch: 100_000, MinTTL: time.Second,
+		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
 }
 
@@ -74,7 +74,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 			s.free(s.take(r))
 			return nil, parties.held()
 		case i < parties.holders():
-			return &driver.Hold{Request: *r, Token: parties[i].Token, Since: l.sent, TTL: l.ttl, State: l.id}, nil
+			return &driver.Hold{Request: *r, Token: parties[i].Token, ValidFrom: l.sent, ValidFor: l.ttl, State: l.id}, nil
 		case !r.Wait:
 			return &driver.Hold{Request: *r}, parties.held()
 		}
@@ -189,7 +189,7 @@ func (s *Store) adopt(ctx context.Context, h *driver.Hold, l *lease) error {
 		s.free(s.take(&h.Request)) // it may be ours already: then the next renewal of the lease deletes the key
 		return err
 	}
-	h.State, h.TTL = l.id, l.ttl
+	h.State, h.ValidFor = l.id, l.ttl
 	return nil
 }
 

@@ -77,7 +77,7 @@ func must[T any](v T, err error) T {
 
 func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for begin := time.Now(); !ok(); driver.Pause(t.Context(), 10*time.Millisecond) {
+	for begin := time.Now(); !ok(); driver.SleepJitter(t.Context(), 10*time.Millisecond) {
 		if time.Since(begin) > time.Minute {
 			t.Fatal("not in time: ", what)
 		}
@@ -287,7 +287,7 @@ func TestLogin(t *testing.T) {
 		leases = append(leases, must(a.Acquire(ctx, name)))
 		wg.Go(func() { must(b.Acquire(ctx, name)) })
 		until(t, "a waiter, and the end of the login", func() bool {
-			return len(must(b.Look(ctx, name)).Waiters) == 1 && time.Since(begin) > 3*time.Second
+			return len(must(b.Inspect(ctx, name)).Waiters) == 1 && time.Since(begin) > 3*time.Second
 		})
 	}
 	begin = time.Now()

@@ -146,7 +146,7 @@ func (s *Store) await(ctx context.Context, r *driver.Request, place int64, w *wa
 		select {
 		case answer := <-w.events:
 			if len(answer.Events) == 0 { // it failed, or ctx has ended
-				if w.key = ""; driver.Pause(ctx, 100*time.Millisecond) {
+				if w.key = ""; driver.SleepJitter(ctx, 100*time.Millisecond) {
 					s.streams.CompareAndSwap(w.stream, w.stream+1)
 				}
 				return nil

@@ -27,7 +27,7 @@ func value(r *driver.Request) string {
 }
 
 type party struct {
-	driver.Party
+	driver.Contender
 	key   string
 	lease clientv3.LeaseID
 }
@@ -62,15 +62,15 @@ func created(p party) clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(p.key), "=", int64(p.Token))
 }
 
-func (l line) holders() int { return driver.Holders(l, func(p party) int { return p.Limit }) }
+func (l line) holders() int { return driver.CountHolders(l, func(p party) int { return p.Limit }) }
 
 // admits tells whether r would hold if it came now.
 func (l line) admits(r *driver.Request) bool {
-	next := party{Party: driver.Party{Limit: cmp.Or(r.Limit, 1)}}
+	next := party{Contender: driver.Contender{Limit: cmp.Or(r.Limit, 1)}}
 	return append(slices.Clip(l), next).holders() > len(l)
 }
 
-func (l line) held() error { return driver.HeldBy(l[0].Label) }
+func (l line) held() error { return driver.HeldError(l[0].Label) }
 
 // before tells what the waiter at i must wait for: that so many keys end which begin with key.
 func (l line) before(i int) (key string, ends int) {
@@ -88,8 +88,8 @@ func (l line) before(i int) (key string, ends int) {
 }
 
 // List implements [driver.Store]. Ages are by the clocks of those who hold and wait.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		from := root + prefix
 		if exact {
 			from = keysOf(prefix)
@@ -100,7 +100,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 		for more := true; more; {
 			kvs, err := s.get(ctx, patience, clientv3.OpGet(from, end, clientv3.WithLimit(page)))
 			if err != nil {
-				yield(driver.Record{Name: prefix}, err)
+				yield(driver.LockInfo{Name: prefix}, err)
 				return
 			}
 			for _, kv := range kvs {
@@ -126,11 +126,11 @@ func nameOf(kv *mvccpb.KeyValue) string {
 	return name
 }
 
-func record(kvs []*mvccpb.KeyValue) driver.Record {
+func record(kvs []*mvccpb.KeyValue) driver.LockInfo {
 	l := newLine(kvs)
-	all, n := make([]driver.Party, len(l)), l.holders()
+	all, n := make([]driver.Contender, len(l)), l.holders()
 	for i, p := range l {
-		all[i] = p.Party
+		all[i] = p.Contender
 	}
-	return driver.Record{Name: nameOf(kvs[0]), Holders: all[:n:n], Waiters: all[n:]}
+	return driver.LockInfo{Name: nameOf(kvs[0]), Holders: all[:n:n], Waiters: all[n:]}
 }

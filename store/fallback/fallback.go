@@ -26,14 +26,14 @@ import (
 // Store asks the first store, and the second one while the first is down.
 type Store struct {
 	first, second driver.Store
-	undo          *driver.Undo // of the first
-	probe         atomic.Int64 // an Instant: the first is down, and is tried again then; 0 if it is not down
+	undo          *driver.Releaser // of the first
+	probe         atomic.Int64     // an Instant: the first is down, and is tried again then; 0 if it is not down
 }
 
 // New makes a store of two. Close closes both. The first may come from [driver.OpenLater], so that a program can start
 // while it is down.
 func New(first, second driver.Store) *Store {
-	s := &Store{first: first, second: second, undo: driver.NewUndo(first)}
+	s := &Store{first: first, second: second, undo: driver.NewReleaser(first)}
 	if first.Info().Name == "" {
 		s.probe.Store(1)
 	}
@@ -151,8 +151,8 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
 }
 
 // List implements [driver.Store]. It lists the first store, or the second if the first does not answer.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		store := s.second
 		if s.up(ctx) && s.answers(ctx, nothing()) {
 			store = s.first
@@ -176,11 +176,11 @@ func (s *Store) Info() driver.Info {
 		info.Name = "a store that is down"
 	}
 	info.Name += ", else " + second.Name
-	info.Batch = min(info.Batch, second.Batch)
+	info.MaxRenewBatch = min(info.MaxRenewBatch, second.MaxRenewBatch)
 	info.MinTTL = max(info.MinTTL, second.MinTTL)
 	info.Shared = info.Shared && second.Shared
 	info.Semaphores = info.Semaphores && second.Semaphores
-	info.Queue, info.Tokens, info.Handles = false, false, false
+	info.Fair, info.Fencing, info.Detach = false, false, false
 	info.Warnings = append(info.Warnings, "While the first store is down, two may hold a name.")
 	return info
 }

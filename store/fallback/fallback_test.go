@@ -21,7 +21,7 @@ const down = "down"
 
 func TestMain(m *testing.M) {
 	first, second, dead := memlock.New(), memlock.New(), holdfasttest.New()
-	dead.Down(true)
+	dead.SetDown(true)
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		if url == down {
 			return fallback.New(dead, second), nil
@@ -70,7 +70,7 @@ func TestSecondStore(t *testing.T) {
 		if _, err := b.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
 			t.Errorf("a name that is held: %v", err)
 		}
-		first.Down(true)
+		first.SetDown(true)
 		acquire(t, b, driver.ClassB).Release() // the overlap that the package comment names
 		<-old.Context().Done()
 		l := acquire(t, b, driver.ClassB)
@@ -82,7 +82,7 @@ func TestSecondStore(t *testing.T) {
 			t.Error("the second store's lease was not renewed")
 		}
 
-		first.Down(false)
+		first.SetDown(false)
 		time.Sleep(2 * time.Second)
 		again := acquire(t, a, driver.ClassB) // the other overlap
 		if !l.Valid() {
@@ -96,13 +96,13 @@ func TestSecondStore(t *testing.T) {
 func TestNoLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := holdfasttest.New()
-		first.Down(true)
+		first.SetDown(true)
 		a, b := open(t, first, fallback.None), open(t, first, fallback.None)
 		defer a.Close()
 		defer b.Close()
 		acquire(t, a, fallback.Unlocked)
 		acquire(t, b, fallback.Unlocked)
-		first.Down(false)
+		first.SetDown(false)
 		time.Sleep(2 * time.Second)
 		if err := b.Do(context.Background(), "other", func(ctx context.Context) error {
 			if class := holdfast.FromContext(ctx).Class(); class != driver.ClassB {
@@ -124,7 +124,7 @@ type remote struct {
 
 func (s *remote) Info() driver.Info {
 	info := s.Store.Info()
-	info.Batch = s.batch
+	info.MaxRenewBatch = s.batch
 	return info
 }
 
@@ -142,7 +142,7 @@ func (s *remote) Renew(ctx context.Context, holds []*driver.Hold) []error {
 func TestRenewAfterOpenLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second, up := &remote{Store: holdfasttest.New(), batch: 1}, &remote{Store: holdfasttest.New(), batch: 9}, false
-		later, err := driver.OpenLater(t.Context(), func(context.Context) (driver.Store, error) {
+		later, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 			if !up {
 				return nil, driver.ErrUnavailable
 			}

@@ -16,19 +16,19 @@ var None driver.Store = none{}
 type none struct{}
 
 func (none) Acquire(_ context.Context, r *driver.Request) (*driver.Hold, error) {
-	return &driver.Hold{Request: *r, Since: driver.Now()}, nil
+	return &driver.Hold{Request: *r, ValidFrom: driver.Now()}, nil
 }
 
 func (none) Renew(_ context.Context, holds []*driver.Hold) []error { return make([]error, len(holds)) }
 
 func (none) Release(context.Context, *driver.Hold) error { return nil }
 
-func (none) List(context.Context, string, bool) iter.Seq2[driver.Record, error] {
-	return func(func(driver.Record, error) bool) {}
+func (none) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(func(driver.LockInfo, error) bool) {}
 }
 
 func (none) Info() driver.Info {
-	return driver.Info{Name: "no lock", Class: Unlocked, Batch: 1000, Shared: true, Semaphores: true, List: true}
+	return driver.Info{Name: "no lock", Class: Unlocked, MaxRenewBatch: 1000, Shared: true, Semaphores: true, List: true}
 }
 
 func (none) Close() error { return nil }

@@ -141,7 +141,7 @@ func (f *file) join(limit uint) (int64, error) {
 		limit = min(limit, uint(p.Limit))
 	}
 	if uint(len(now.Holders)) >= limit {
-		return 0, driver.HeldBy(now.Holders[0].Label)
+		return 0, driver.HeldError(now.Holders[0].Label)
 	}
 	if f.inGate && limit > 1 {
 		if ok, err := f.lock(setLock, 1+n, 1); ok || err != nil {
@@ -152,7 +152,7 @@ func (f *file) join(limit uint) (int64, error) {
 }
 
 // holders gives those who hold the name now, and a record that is free for one of several.
-func (f *file) holders() (r driver.Record, free int64) {
+func (f *file) holders() (r driver.LockInfo, free int64) {
 	for n := int64(0); ; n++ {
 		p, name, ok := f.read(n)
 		if !ok {
@@ -170,7 +170,7 @@ func (f *file) holders() (r driver.Record, free int64) {
 }
 
 // read reads record n, if the file has so many.
-func (f *file) read(n int64) (p driver.Party, name string, ok bool) {
+func (f *file) read(n int64) (p driver.Contender, name string, ok bool) {
 	text := make([]byte, recordSize)
 	size, _ := f.ReadAt(text, n*recordSize)
 	line, _, _ := strings.Cut(string(text[:size]), "\n")

@@ -33,7 +33,7 @@ type Store struct {
 }
 
 func (s *Store) path(name string) string {
-	return filepath.Join(s.dir, driver.Key(name, 255-len(suffix))+suffix)
+	return filepath.Join(s.dir, driver.EscapeName(name, 255-len(suffix))+suffix)
 }
 
 // Acquire implements [driver.Store].
@@ -49,14 +49,14 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		again := errors.Is(held, errGate) || r.Wait && errors.Is(held, driver.ErrHeld)
 		switch {
 		case held == nil:
-			return &driver.Hold{Request: *r, Token: token, Since: driver.Now(), State: f}, nil
+			return &driver.Hold{Request: *r, Token: token, ValidFrom: driver.Now(), State: f}, nil
 		case errors.Is(held, errRemoved):
 			_ = f.Close()
 			f, err = s.open(r.Name)
 		case again && !f.inGate && waits.Load() < maxWaits:
 			s.put(r.Name, f)
 			f, err = s.enter(ctx, r.Name, held)
-		case again && driver.Pause(ctx, pause):
+		case again && driver.SleepJitter(ctx, pause):
 			pause = min(2*pause, 50*time.Millisecond)
 		default:
 			s.put(r.Name, f)
@@ -97,14 +97,14 @@ func (s *Store) Release(_ context.Context, h *driver.Hold) error {
 }
 
 // List implements [driver.Store].
-func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		paths := []string{s.path(prefix)}
 		if !exact {
 			paths, _ = filepath.Glob(filepath.Join(s.dir, "*"+suffix))
 		}
 		for _, path := range paths {
-			var r driver.Record
+			var r driver.LockInfo
 			f, err := openFile(path, 0)
 			if err == nil {
 				r, _ = f.holders()
@@ -121,8 +121,8 @@ func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[dri
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "file", Class: driver.ClassB, Batch: 1, MinTTL: time.Millisecond,
-		Shared: true, Semaphores: true, Tokens: true, List: true,
+		Name: "file", Class: driver.ClassB, MaxRenewBatch: 1, MinTTL: time.Millisecond,
+		Shared: true, Semaphores: true, Fencing: true, List: true,
 	}
 }
 

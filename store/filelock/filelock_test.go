@@ -37,7 +37,7 @@ func openDir(t *testing.T, dir string) *holdfast.Client {
 	return c
 }
 
-func take(t *testing.T, c *holdfast.Client, opts ...holdfast.Option) *holdfast.Lease {
+func take(t *testing.T, c *holdfast.Client, opts ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	lease, err := c.Acquire(t.Context(), "job", opts...)
 	if err != nil {

@@ -77,7 +77,7 @@ func testPause(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Client
 	if err = errors.Join(err, m.Signal(syscall.SIGCONT)); err != nil {
 		t.Fatal(err)
 	}
-	for begin := time.Now(); time.Since(begin) < time.Second; driver.Pause(t.Context(), 10*time.Millisecond) {
+	for begin := time.Now(); time.Since(begin) < time.Second; driver.SleepJitter(t.Context(), 10*time.Millisecond) {
 		if err := take(t, clients[0], "late").Release(); err != nil {
 			t.Fatal(err)
 		}
@@ -125,12 +125,12 @@ func testOneDies(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Clie
 			waited <- l
 		}()
 	}
-	driver.Pause(t.Context(), 200*time.Millisecond)
+	driver.SleepJitter(t.Context(), 200*time.Millisecond)
 	m.Kill()
 	before := turns.Load()
 	for _, l := range held {
 		err := l.Renew(t.Context())
-		for errors.Is(err, holdfast.ErrUnavailable) && driver.Pause(t.Context(), 20*time.Millisecond) {
+		for errors.Is(err, holdfast.ErrUnavailable) && driver.SleepJitter(t.Context(), 20*time.Millisecond) {
 			err = l.Renew(t.Context())
 		}
 		if err = errors.Join(err, l.Release()); err != nil {
@@ -153,7 +153,7 @@ func testTwoDie(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Clien
 		_, err := clients[1].Acquire(t.Context(), "c", holdfast.Wait(4*time.Second))
 		waited <- err
 	}()
-	driver.Pause(t.Context(), 200*time.Millisecond)
+	driver.SleepJitter(t.Context(), 200*time.Millisecond)
 	m.Kill()
 	begin := time.Now()
 	if err := other.Release(); !errors.Is(err, holdfast.ErrUnavailable) {

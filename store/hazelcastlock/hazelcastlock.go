@@ -39,7 +39,7 @@ type Store struct {
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	info := driver.Info{
-		Name: "hazelcast", Class: driver.ClassA, Batch: 1 << 20, MinTTL: time.Second, Queue: true, Tokens: true,
+		Name: "hazelcast", Class: driver.ClassA, MaxRenewBatch: 1 << 20, MinTTL: time.Second, Fair: true, Fencing: true,
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +151,7 @@ func (s *Store) granted(p *party, r *driver.Request) (*driver.Hold, error) {
 		return nil, p.call.err
 	}
 	if token := p.call.answer.long(0); token > 0 {
-		return &driver.Hold{Request: *r, Token: uint64(token), Since: p.session.heard, TTL: r.TTL, State: p}, nil
+		return &driver.Hold{Request: *r, Token: uint64(token), ValidFrom: p.session.heard, ValidFor: r.TTL, State: p}, nil
 	}
 	p.waits, p.call, p.uid = r.Wait, nil, newUUID()
 	if !r.Wait {
@@ -210,9 +210,9 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
 }
 
 // List implements [driver.Store]. A client of Hazelcast cannot list locks.
-func (s *Store) List(context.Context, string, bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
-		yield(driver.Record{}, fmt.Errorf("%w: the members do not list locks", driver.ErrUnsupported))
+func (s *Store) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		yield(driver.LockInfo{}, fmt.Errorf("%w: the members do not list locks", driver.ErrUnsupported))
 	}
 }
 

@@ -32,7 +32,7 @@ func New(client *memcache.Client) *Store { return &Store{client} }
 
 // A lock is an item. Its value is the owner, a space and the label.
 
-func key(name string) string { return "holdfast:" + driver.Key(name, 200) }
+func key(name string) string { return "holdfast:" + driver.EscapeName(name, 200) }
 
 // removed is the expiration of an item that is to end at once.
 const removed = -1
@@ -66,7 +66,7 @@ func (s *Store) try(ctx context.Context, r *driver.Request) (*driver.Hold, error
 		}
 		return err
 	})
-	if holder, ok := errors.AsType[driver.HeldBy](err); ok {
+	if holder, ok := errors.AsType[driver.HeldError](err); ok {
 		return nil, holder
 	}
 	if errors.Is(err, driver.ErrLost) { // it ended meanwhile
@@ -75,7 +75,7 @@ func (s *Store) try(ctx context.Context, r *driver.Request) (*driver.Hold, error
 	if err != nil {
 		return nil, err
 	}
-	return &driver.Hold{Request: request, Since: since, TTL: r.TTL}, nil
+	return &driver.Hold{Request: request, ValidFrom: since, ValidFor: r.TTL}, nil
 }
 
 // extend gives the item of an owner a new expiration. If the item is not his, it fails with ErrLost and HeldBy.
@@ -84,7 +84,7 @@ func (s *Store) extend(r *driver.Request, expiration int32) error {
 		item, err := s.client.Get(key(r.Name))
 		if err == nil {
 			if owner, label, _ := strings.Cut(string(item.Value), " "); owner != r.Owner {
-				return fmt.Errorf("%w: %w", driver.ErrLost, driver.HeldBy(label))
+				return fmt.Errorf("%w: %w", driver.ErrLost, driver.HeldError(label))
 			}
 			item.Expiration = expiration
 			err = s.client.CompareAndSwap(item)
@@ -150,10 +150,10 @@ func failure(err error) error {
 }
 
 // List implements [driver.Store]. It can look at one name, but memcached cannot list them.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		if !exact {
-			yield(driver.Record{}, fmt.Errorf("%w: memcached cannot list names", driver.ErrUnsupported))
+			yield(driver.LockInfo{}, fmt.Errorf("%w: memcached cannot list names", driver.ErrUnsupported))
 			return
 		}
 		found := make(chan string, 1)
@@ -167,9 +167,9 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 		switch {
 		case err == nil:
 			owner, label, _ := strings.Cut(<-found, " ")
-			yield(driver.Record{Name: prefix, Holders: []driver.Party{{Label: label, Owner: owner, Limit: 1}}}, nil)
+			yield(driver.LockInfo{Name: prefix, Holders: []driver.Contender{{Label: label, Owner: owner, Limit: 1}}}, nil)
 		case !errors.Is(err, driver.ErrLost):
-			yield(driver.Record{}, err)
+			yield(driver.LockInfo{}, err)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "memcached", Class: driver.ClassD, Batch: 100, MinTTL: time.Second, Handles: true, Break: true,
+		Name: "memcached", Class: driver.ClassD, MaxRenewBatch: 100, MinTTL: time.Second, Detach: true, Break: true,
 		Warnings: []string{
 			"memcached forgets locks when it restarts or its memory is full, and has no fencing tokens: " +
 				"use it only for work that may run twice.",

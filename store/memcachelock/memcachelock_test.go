@@ -107,7 +107,7 @@ func TestLookAndBreak(t *testing.T) {
 	if _, err = b.Acquire(t.Context(), "job", holdfast.Wait(0)); !strings.Contains(fmt.Sprint(err), "held by a b") {
 		t.Error(err)
 	}
-	r, err := b.Look(t.Context(), "job")
+	r, err := b.Inspect(t.Context(), "job")
 	if err != nil || len(r.Holders) != 1 || r.Holders[0].Label != "a b" {
 		t.Fatal(r, err)
 	}
@@ -117,7 +117,7 @@ func TestLookAndBreak(t *testing.T) {
 	if err = lease.Release(); !errors.Is(err, holdfast.ErrLost) {
 		t.Error(err)
 	}
-	if r, err = b.Look(t.Context(), "job"); err != nil || r.Holders != nil {
+	if r, err = b.Inspect(t.Context(), "job"); err != nil || r.Holders != nil {
 		t.Error(r, err)
 	}
 	for _, err = range b.List(t.Context(), "") {

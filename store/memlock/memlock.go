@@ -43,7 +43,7 @@ func (s *Store) serve(name string, now driver.Instant) {
 		return
 	}
 	s.lines[name] = line
-	for _, p := range line[:driver.Holders(line, func(p *party) int { return cmp.Or(p.Limit, 1) })] {
+	for _, p := range line[:driver.CountHolders(line, func(p *party) int { return cmp.Or(p.Limit, 1) })] {
 		if !p.holds {
 			p.holds = true
 			close(p.served)
@@ -70,7 +70,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 			return nil, err
 		}
 		if p.holds {
-			return &driver.Hold{Request: *r, Token: p.token, Since: since, TTL: r.TTL}, nil
+			return &driver.Hold{Request: *r, Token: p.token, ValidFrom: since, ValidFor: r.TTL}, nil
 		}
 		timer := time.NewTimer(next)
 		select {
@@ -104,7 +104,7 @@ func (s *Store) ask(r *driver.Request) (p *party, next time.Duration, err error)
 	if !r.Wait {
 		p.until = now // it leaves
 		s.serve(r.Name, now)
-		return nil, 0, driver.HeldBy(line[0].Label)
+		return nil, 0, driver.HeldError(line[0].Label)
 	}
 	next = r.TTL / 3
 	for _, q := range line {
@@ -144,8 +144,8 @@ func (s *Store) Release(_ context.Context, h *driver.Hold) error {
 }
 
 // List implements [driver.Store].
-func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		for _, r := range s.records(prefix, exact) {
 			if !yield(r, nil) {
 				return
@@ -154,7 +154,7 @@ func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[dri
 	}
 }
 
-func (s *Store) records(prefix string, exact bool) (list []driver.Record) {
+func (s *Store) records(prefix string, exact bool) (list []driver.LockInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
@@ -167,11 +167,11 @@ func (s *Store) records(prefix string, exact bool) (list []driver.Record) {
 			continue
 		}
 		s.serve(name, now)
-		r := driver.Record{Name: name}
+		r := driver.LockInfo{Name: name}
 		for _, p := range s.lines[name] {
-			who := driver.Party{
+			who := driver.Contender{
 				Label: p.Label, Owner: p.Owner, Limit: cmp.Or(p.Limit, 1), Token: p.token,
-				Age: now.Sub(p.arrived), Left: p.until.Sub(now), TTL: p.TTL,
+				Age: now.Sub(p.arrived), ExpiresIn: p.until.Sub(now), TTL: p.TTL,
 			}
 			if p.holds {
 				r.Holders = append(r.Holders, who)
@@ -189,8 +189,8 @@ func (s *Store) records(prefix string, exact bool) (list []driver.Record) {
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "memory", Class: driver.ClassB, Batch: 1000, MinTTL: time.Millisecond,
-		Shared: true, Semaphores: true, Queue: true, Tokens: true, Handles: true, List: true, Break: true,
+		Name: "memory", Class: driver.ClassB, MaxRenewBatch: 1000, MinTTL: time.Millisecond,
+		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
 }
 

@@ -15,13 +15,13 @@ import (
 func (d *database) open(ctx context.Context) (driver.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, Batch: 1, MinTTL: time.Second, Tokens: true}
+	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, MaxRenewBatch: 1, MinTTL: time.Second, Fencing: true}
 	d.schema = rowSchema
 	var s driver.Store = &sessions{d}
 	if d.mode == byLease {
 		d.info = driver.Info{
-			Name: "mysql", Class: driver.ClassC, Batch: 500, MinTTL: time.Second,
-			Shared: true, Semaphores: true, Queue: true, Tokens: true, Handles: true, List: true, Break: true,
+			Name: "mysql", Class: driver.ClassC, MaxRenewBatch: 500, MinTTL: time.Second,
+			Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 		}
 		d.schema = lockSchema
 	}

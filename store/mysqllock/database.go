@@ -71,7 +71,9 @@ type database struct {
 func (d *database) Info() driver.Info { return d.info }
 
 // Results keeps the results of package once in the same database.
-func (d *database) Results(ctx context.Context) (once.Results, error) { return once.SQL(ctx, d.DB) }
+func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
+	return once.NewSQLStore(ctx, d.DB)
+}
 
 // Close implements [driver.Store].
 func (d *database) Close() error {
@@ -98,7 +100,7 @@ func (d *database) try(ctx context.Context, limit time.Duration, call func(conte
 		default:
 			return d.failure(err)
 		}
-		if !driver.Pause(ctx, time.Millisecond) {
+		if !driver.SleepJitter(ctx, time.Millisecond) {
 			return d.failure(ctx.Err())
 		}
 	}

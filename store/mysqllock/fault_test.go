@@ -114,7 +114,7 @@ func TestAdoptedTTL(t *testing.T) {
 		t.Fatal(err)
 	}
 	for r, err := range store.List(t.Context(), "long", true) {
-		if err != nil || r.Holders[0].Left < 30*time.Second {
+		if err != nil || r.Holders[0].ExpiresIn < 30*time.Second {
 			t.Error("renewed for the TTL of another:", r, err)
 		}
 	}

@@ -81,7 +81,7 @@ func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 		}
 		asked, last = now, ahead
 		pause := min(max(2*time.Millisecond, step/8, now.Sub(moved)/16), 100*time.Millisecond)
-		if !driver.Pause(ctx, min(time.Duration(ahead)*pause, r.TTL/4)) {
+		if !driver.SleepJitter(ctx, min(time.Duration(ahead)*pause, r.TTL/4)) {
 			return nil, held
 		}
 	}
@@ -89,10 +89,10 @@ func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 
 // ask asks for a name once. With ErrHeld it tells how many must go before r holds.
 func (s *leases) ask(ctx context.Context, r *driver.Request, first bool) (h *driver.Hold, ahead int, err error) {
-	h = &driver.Hold{Request: *r, TTL: r.TTL}
+	h = &driver.Hold{Request: *r, ValidFor: r.TTL}
 	limit := min(r.TTL/3, patience)
 	for ; ; first = true {
-		h.Since = driver.Now()
+		h.ValidFrom = driver.Now()
 		if first {
 			_, h.Token, err = s.exec(ctx, limit, s.take.ExecContext,
 				[]byte(r.Name), r.Owner, hex(r.Label), cmp.Or(r.Limit, 1), r.TTL.Microseconds())
@@ -113,10 +113,10 @@ func (s *leases) ask(ctx context.Context, r *driver.Request, first bool) (h *dri
 			}
 			if holders := l.holders(); i < 0 || i >= holders {
 				ahead = i - holders + 1
-				return driver.HeldBy(l.parties[0].Label)
+				return driver.HeldError(l.parties[0].Label)
 			}
 			h.Token = l.parties[i].Token
-			h.Since = l.asked.Add(l.left(i) - r.TTL)
+			h.ValidFrom = l.asked.Add(l.left(i) - r.TTL)
 			return nil
 		})
 		if err == nil {

@@ -39,7 +39,9 @@ func (l *line) index(owner string) int {
 	return slices.IndexFunc(l.parties, func(p party) bool { return p.Owner == owner })
 }
 
-func (l *line) holders() int { return driver.Holders(l.parties, func(p party) int { return p.Limit }) }
+func (l *line) holders() int {
+	return driver.CountHolders(l.parties, func(p party) int { return p.Limit })
+}
 
 // join adds r at the end, and gives its place. If it does not wait, it is added only if it holds then, or else -1.
 func (l *line) join(r *driver.Request) int {
@@ -150,8 +152,8 @@ func (s *leases) exec(
 }
 
 // List implements [driver.Store].
-func (s *leases) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *leases) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		from, to := prefix, prefix+"\xff" // which is in no name
 		if exact {
 			to = prefix + "\x00"
@@ -163,7 +165,7 @@ func (s *leases) List(ctx context.Context, prefix string, exact bool) iter.Seq2[
 				return err
 			})
 			if err != nil {
-				yield(driver.Record{Name: prefix}, err) // though some lines may have been read
+				yield(driver.LockInfo{Name: prefix}, err) // though some lines may have been read
 				return
 			}
 			if len(lines) == 0 {
@@ -179,11 +181,11 @@ func (s *leases) List(ctx context.Context, prefix string, exact bool) iter.Seq2[
 	}
 }
 
-func (l *line) record() driver.Record {
-	all, n := make([]driver.Party, len(l.parties)), l.holders()
+func (l *line) record() driver.LockInfo {
+	all, n := make([]driver.Contender, len(l.parties)), l.holders()
 	for i, p := range l.parties {
 		age := time.Duration(l.now-int64(p.Token)) * time.Microsecond
-		all[i] = driver.Party{Label: p.Label, Owner: p.Owner, Limit: p.Limit, Token: p.Token, Age: age, Left: l.left(i)}
+		all[i] = driver.Contender{Label: p.Label, Owner: p.Owner, Limit: p.Limit, Token: p.Token, Age: age, ExpiresIn: l.left(i)}
 	}
-	return driver.Record{Name: l.name, Holders: all[:n:n], Waiters: all[n:]}
+	return driver.LockInfo{Name: l.name, Holders: all[:n:n], Waiters: all[n:]}
 }

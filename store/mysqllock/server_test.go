@@ -94,7 +94,7 @@ func TestStrictServer(t *testing.T) {
 				}
 				wg.Wait()
 				for begin := time.Now(); time.Since(begin) < 3*time.Second; { // idle for longer than wait_timeout
-					driver.Pause(t.Context(), time.Second)
+					driver.SleepJitter(t.Context(), time.Second)
 				}
 				if err := errors.Join(kept.Renew(t.Context()), kept.Release()); err != nil {
 					t.Error(err)

@@ -61,11 +61,11 @@ func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 		seconds = 1
 	}
 	c := &session{made, make(chan struct{}, 1)}
-	h := &driver.Hold{Request: *r, Since: driver.Now(), TTL: r.TTL, State: c}
+	h := &driver.Hold{Request: *r, ValidFrom: driver.Now(), ValidFor: r.TTL, State: c}
 	h.Token, err = s.lock(ctx, c, r, seconds)
 	var held error
 	for r.Wait && errors.Is(err, driver.ErrHeld) {
-		held, h.Since = err, driver.Now()
+		held, h.ValidFrom = err, driver.Now()
 		h.Token, err = s.lock(ctx, c, r, longestWait)
 	}
 	if err == nil {
@@ -117,9 +117,9 @@ func (s *sessions) lock(ctx context.Context, c *session, r *driver.Request, seco
 	return token, err
 }
 
-func comment(owner string) string { return "SELECT /* " + driver.Key(owner, 64) + " */ " }
+func comment(owner string) string { return "SELECT /* " + driver.EscapeName(owner, 64) + " */ " }
 
-func key(r *driver.Request) string { return driver.Key(r.Name, 64) }
+func key(r *driver.Request) string { return driver.EscapeName(r.Name, 64) }
 
 // insert makes the row of a name, which is never removed. The statement before has locked the gap where it belongs,
 // and another may have made and locked the row meanwhile.
@@ -215,6 +215,6 @@ func (s *sessions) kill(ctx context.Context, owner string) error {
 }
 
 // List implements [driver.Store].
-func (s *sessions) List(context.Context, string, bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) { yield(driver.Record{}, driver.ErrUnsupported) }
+func (s *sessions) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnsupported) }
 }

@@ -39,8 +39,8 @@ func open(ctx context.Context, config *pgxpool.Config, mode Mode) (driver.Store,
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	d := &database{info: driver.Info{
-		Name: "postgres", Class: driver.ClassB, Batch: 1, MinTTL: 200 * time.Millisecond,
-		Shared: true, Queue: true, Tokens: true,
+		Name: "postgres", Class: driver.ClassB, MaxRenewBatch: 1, MinTTL: 200 * time.Millisecond,
+		Shared: true, Fair: true, Fencing: true,
 	}}
 	var s driver.Store
 	if mode == Session {
@@ -54,8 +54,8 @@ func open(ctx context.Context, config *pgxpool.Config, mode Mode) (driver.Store,
 			return before(ctx, c)
 		}
 	} else {
-		d.info.Class, d.info.Batch = driver.ClassC, 1000
-		d.info.Semaphores, d.info.Handles, d.info.List, d.info.Break = true, true, true, true
+		d.info.Class, d.info.MaxRenewBatch = driver.ClassC, 1000
+		d.info.Semaphores, d.info.Detach, d.info.List, d.info.Break = true, true, true, true
 		held := &leases{database: d, channel: "holdfast_" + rand.Text()}
 		held.ctx, held.cancel = context.WithCancel(context.Background())
 		s = held
@@ -139,9 +139,9 @@ func (d *database) warn(text string) { d.info.Warnings = append(d.info.Warnings,
 func (d *database) Info() driver.Info { return d.info }
 
 // Results keeps the results of package once in the same database.
-func (d *database) Results(ctx context.Context) (once.Results, error) {
+func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
 	db := stdlib.OpenDBFromPool(d.pool)
-	results, err := once.SQL(ctx, db)
+	results, err := once.NewSQLStore(ctx, db)
 	if err != nil {
 		_ = db.Close()
 	}
@@ -163,7 +163,7 @@ func (d *database) try(ctx context.Context, limit time.Duration, f func(context.
 		err := f(ctx)
 		switch code(err) {
 		case "40001", "40P01", "57P05":
-			if driver.Pause(ctx, 10*time.Millisecond) {
+			if driver.SleepJitter(ctx, 10*time.Millisecond) {
 				continue
 			}
 		case "42P01":

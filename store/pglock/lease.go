@@ -29,11 +29,13 @@ type leases struct {
 
 // party holds a name or waits for it. Times are in microseconds since 1970, by the server's clock.
 type party struct {
-	driver.Party       // without times. A Limit of 0 is any number
-	Since, Until int64 // it arrived, and is believed to live
+	driver.Contender       // without times. A Limit of 0 is any number
+	Since, Until     int64 // it arrived, and is believed to live
 }
 
-func holders(line []party) int { return driver.Holders(line, func(p party) int { return p.Limit }) }
+func holders(line []party) int {
+	return driver.CountHolders(line, func(p party) int { return p.Limit })
+}
 
 // limit is nil, which means null, if any number may hold together.
 func limit(r *driver.Request) any {
@@ -93,12 +95,12 @@ func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 
 // ask asks for a name once. With ErrHeld it tells after how long to ask again.
 func (s *leases) ask(ctx context.Context, r *driver.Request, waits bool) (*driver.Hold, time.Duration, error) {
-	h := &driver.Hold{Request: *r, TTL: r.TTL}
+	h := &driver.Hold{Request: *r, ValidFor: r.TTL}
 	var line []party
 	var now int64
 	err := s.try(ctx, r.TTL/3, func(ctx context.Context) error {
 		for ; ; waits = !waits { // one of the statements finds the name, unless others come and go
-			h.Since, line = driver.Now(), nil
+			h.ValidFrom, line = driver.Now(), nil
 			args := []any{r.Name, r.Owner, r.Label, limit(r), r.TTL.Microseconds(), s.channel, r.Wait}
 			sql, to := joinSQL, []any{&line, &now}
 			if !waits {
@@ -130,7 +132,7 @@ func (s *leases) ask(ctx context.Context, r *driver.Request, waits bool) (*drive
 	if !s.listens.Load() {
 		wait = min(wait, time.Duration(i-held+1)*50*time.Millisecond, 500*time.Millisecond)
 	}
-	return nil, wait + time.Millisecond, driver.HeldBy(line[0].Label)
+	return nil, wait + time.Millisecond, driver.HeldError(line[0].Label)
 }
 
 const renewSQL = `
@@ -242,7 +244,7 @@ func (s *leases) subscribe() {
 			_ = conn.Close(ctx)
 			cancel()
 		}
-		driver.Pause(s.ctx, 100*time.Millisecond)
+		driver.SleepJitter(s.ctx, 100*time.Millisecond)
 	}
 }
 

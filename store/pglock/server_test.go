@@ -234,7 +234,7 @@ func TestSettings(t *testing.T) {
 		for range 11 {
 			<-done
 		}
-		driver.Pause(t.Context(), time.Second) // longer than any of those limits
+		driver.SleepJitter(t.Context(), time.Second) // longer than any of those limits
 		if err := errors.Join(lease.Release(), <-done, locks.Close()); err != nil {
 			t.Error(mode, err)
 		}

@@ -62,14 +62,14 @@ func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 	}
 	s.ttl.Store(int64(r.TTL))
 	c := &session{turn: make(chan struct{}, 1)}
-	h := &driver.Hold{Request: *r, TTL: r.TTL, State: c}
+	h := &driver.Hold{Request: *r, ValidFor: r.TTL, State: c}
 	err := s.try(ctx, r.TTL/3, func(ctx context.Context) (err error) {
 		if c.conn == nil {
 			if c.conn, err = s.pool.Acquire(ctx); err != nil {
 				return err
 			}
 		}
-		h.Since = driver.Now()
+		h.ValidFrom = driver.Now()
 		return c.conn.QueryRow(ctx, statement(trySQL, r), r.Name).Scan(&h.Token)
 	})
 	if c.conn == nil {
@@ -81,7 +81,7 @@ func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 		c.conn.Release()
 		return nil, driver.ErrHeld
 	case held:
-		h.Since = driver.Now()
+		h.ValidFrom = driver.Now()
 		err = c.conn.QueryRow(ctx, statement(waitSQL, r), r.Name).Scan(nil, &h.Token)
 	}
 	if err == nil {
@@ -148,8 +148,8 @@ func (s *sessions) Release(ctx context.Context, h *driver.Hold) error {
 }
 
 // List implements [driver.Store].
-func (s *sessions) List(context.Context, string, bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
-		yield(driver.Record{}, fmt.Errorf("%w: only mode=lease can list", driver.ErrUnsupported))
+func (s *sessions) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		yield(driver.LockInfo{}, fmt.Errorf("%w: only mode=lease can list", driver.ErrUnsupported))
 	}
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // List implements [driver.Store]. A name is held by whom a majority of the members that answer names.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
-		votes := map[string]map[string][]driver.Party{} // by name and owner, from each member
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		votes := map[string]map[string][]driver.Contender{} // by name and owner, from each member
 		var last error
 		answered := 0
 		for _, m := range s.members {
@@ -23,7 +23,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 					break
 				}
 				if votes[r.Name] == nil {
-					votes[r.Name] = map[string][]driver.Party{}
+					votes[r.Name] = map[string][]driver.Contender{}
 				}
 				for _, p := range r.Holders {
 					p.Token = 0
@@ -35,11 +35,11 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			}
 		}
 		if answered < s.majority() {
-			yield(driver.Record{Name: prefix}, last)
+			yield(driver.LockInfo{Name: prefix}, last)
 			return
 		}
 		for _, name := range slices.Sorted(maps.Keys(votes)) {
-			r := driver.Record{Name: name}
+			r := driver.LockInfo{Name: name}
 			for _, owner := range slices.Sorted(maps.Keys(votes[name])) {
 				if parties := votes[name][owner]; len(parties) > answered/2 {
 					r.Holders = append(r.Holders, parties[0])

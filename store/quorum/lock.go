@@ -35,7 +35,7 @@ func (h *hold) take(ctx context.Context, i int, m *member) []error {
 	switch {
 	case over:
 		return []error{driver.ErrLost}
-	case part != nil && part.Since != 0:
+	case part != nil && part.ValidFrom != 0:
 		return []error{nil}
 	case !m.awake():
 		return []error{driver.ErrUnavailable}
@@ -84,7 +84,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	for h := s.newHold(r); ; {
 		err := s.ask(ctx, r, h)
 		for pause := time.Millisecond; h.next && errors.Is(err, driver.ErrHeld) && pause < 50*time.Millisecond; pause *= 2 {
-			driver.Pause(ctx, pause) // the last holder is releasing it on the other members
+			driver.SleepJitter(ctx, pause) // the last holder is releasing it on the other members
 			err = s.ask(ctx, r, h)
 		}
 		if err == nil {
@@ -127,7 +127,7 @@ func (s *Store) queue(ctx context.Context, r *driver.Request, old *hold) *hold {
 	old.mu.Unlock()
 	h := s.newHold(r)
 	if i < 0 {
-		driver.Pause(ctx, 10*time.Millisecond)
+		driver.SleepJitter(ctx, 10*time.Millisecond)
 		return h
 	}
 	m, request := s.members[i], h.request
@@ -145,13 +145,13 @@ func (s *Store) queue(ctx context.Context, r *driver.Request, old *hold) *hold {
 func (h *hold) granted(r *driver.Request) *driver.Hold {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	g := &driver.Hold{Request: *r, State: h, Since: driver.Now()}
+	g := &driver.Hold{Request: *r, State: h, ValidFrom: driver.Now()}
 	g.Owner = h.request.Owner
 	for _, p := range h.parts {
-		if p != nil && p.Since != 0 {
-			g.Since = min(g.Since, p.Since)
-			if p.TTL > 0 && (g.TTL == 0 || p.TTL < g.TTL) {
-				g.TTL = p.TTL
+		if p != nil && p.ValidFrom != 0 {
+			g.ValidFrom = min(g.ValidFrom, p.ValidFrom)
+			if p.ValidFor > 0 && (g.ValidFor == 0 || p.ValidFor < g.ValidFor) {
+				g.ValidFor = p.ValidFor
 			}
 		}
 	}
@@ -232,7 +232,7 @@ func (s *Store) free(ctx context.Context, h *hold) error {
 			return []error{driver.ErrLost}
 		}
 		err := m.Release(ctx, parts[i])
-		if errors.Is(err, driver.ErrUnavailable) || parts[i].Since == 0 {
+		if errors.Is(err, driver.ErrUnavailable) || parts[i].ValidFrom == 0 {
 			m.undo.Release(parts[i])
 		}
 		return []error{err}

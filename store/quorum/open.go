@@ -12,7 +12,7 @@ import (
 func Open(ctx context.Context, open ...func(context.Context) (driver.Store, error)) (*Store, error) {
 	members, errs := make([]driver.Store, len(open)), make([]error, len(open))
 	gather(ctx, len(open), func(ctx context.Context, i int) error {
-		members[i], errs[i] = driver.OpenLater(ctx, open[i])
+		members[i], errs[i] = driver.OpenLazy(ctx, open[i])
 		if errs[i] == nil && members[i].Info().Name == "" {
 			return driver.ErrUnavailable
 		}

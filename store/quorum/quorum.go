@@ -29,7 +29,7 @@ type Store struct {
 
 type member struct {
 	driver.Store
-	undo   *driver.Undo
+	undo   *driver.Releaser
 	silent atomic.Int64 // an Instant: until then it is not asked, as it did not answer
 
 	calls  sync.WaitGroup
@@ -44,16 +44,16 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 		return nil, fmt.Errorf("%w quorum: it needs at least 3 members", driver.ErrInvalid)
 	}
 	s := &Store{info: driver.Info{
-		Name: "quorum", Class: driver.ClassD, Batch: 1000, Shared: true, List: true, Break: true,
+		Name: "quorum", Class: driver.ClassD, MaxRenewBatch: 1000, Shared: true, List: true, Break: true,
 	}}
 	for _, m := range stores {
 		ctx, cancel := context.WithCancel(context.Background())
-		s.members = append(s.members, &member{Store: m, undo: driver.NewUndo(m), ctx: ctx, cancel: cancel})
+		s.members = append(s.members, &member{Store: m, undo: driver.NewReleaser(m), ctx: ctx, cancel: cancel})
 		info := m.Info()
 		if info.Name == "" { // it is down
 			continue
 		}
-		s.info.Batch = min(s.info.Batch, info.Batch)
+		s.info.MaxRenewBatch = min(s.info.MaxRenewBatch, info.MaxRenewBatch)
 		s.info.MinTTL = max(s.info.MinTTL, info.MinTTL)
 		s.info.Shared = s.info.Shared && info.Shared
 		s.info.List, s.info.Break = s.info.List && info.List, s.info.Break && info.Break

@@ -56,10 +56,10 @@ func TestTwoHoldersAfterMemberForgets(t *testing.T) {
 		a, b := open(t, one, two, three), open(t, one, two, three)
 		defer a.Close()
 		defer b.Close()
-		three.Down(true)
+		three.SetDown(true)
 		first := acquire(t, a)
 		synctest.Wait() // three was asked, too
-		three.Down(false)
+		three.SetDown(false)
 		two.Lose("job")
 		second := acquire(t, b)
 		if !first.Valid() || !second.Valid() {
@@ -110,7 +110,7 @@ func TestAllNamesInAnyOrder(t *testing.T) {
 type slow struct{ driver.Store }
 
 func (s slow) Release(ctx context.Context, h *driver.Hold) error {
-	driver.Pause(ctx, 200*time.Millisecond)
+	driver.SleepJitter(ctx, 200*time.Millisecond)
 	return s.Store.Release(ctx, h)
 }
 
@@ -125,9 +125,9 @@ func TestReleaseWaitsForWhoDecides(t *testing.T) {
 		third := holdfasttest.New()
 		c := open(t, memlock.New(), slow{memlock.New()}, third)
 		defer c.Close()
-		third.Down(true)
+		third.SetDown(true)
 		l := acquire(t, c)
-		third.Down(false)
+		third.SetDown(false)
 		if err := l.Release(); err != nil {
 			t.Error(err)
 		}
@@ -141,10 +141,10 @@ func TestMemberComesBack(t *testing.T) {
 			one, two, three := holdfasttest.New(), holdfasttest.New(), holdfasttest.New()
 			c := open(t, one, two, three)
 			defer c.Close()
-			three.Down(true)
+			three.SetDown(true)
 			acquire(t, c)
 			time.Sleep(outage)
-			three.Down(false)
+			three.SetDown(false)
 			had := false
 			for range 1000 {
 				time.Sleep(10 * time.Millisecond)
@@ -202,7 +202,7 @@ func TestSilentMemberIsNoVote(t *testing.T) {
 			defer direct.Close()
 			held = append(held, acquire(t, direct))
 		}
-		two.Down(true)
+		two.SetDown(true)
 		time.AfterFunc(time.Second, func() { _ = held[0].Release() })
 		if l, err := c.Acquire(t.Context(), "job", holdfast.Wait(5*time.Second)); err == nil {
 			t.Errorf("one of three members is enough for %s", l.Name())

@@ -55,7 +55,7 @@ func TestFenced(t *testing.T) {
 
 func TestResults(t *testing.T) {
 	eachClient(t, func(t *testing.T, s *redislock.Store) {
-		var results once.Results = s
+		var results once.ResultStore = s
 		key, large := t.Name(), strings.Repeat("\x00ü", once.MaxSize/3)
 		for _, c := range []struct {
 			old, text string

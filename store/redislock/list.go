@@ -17,8 +17,8 @@ import (
 const listPatience = 10 * time.Second
 
 // List implements [driver.Store]. It goes through all keys of the database, 1,000 at a time.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		if exact {
 			s.look(ctx, []string{prefix}, yield)
 			return
@@ -26,7 +26,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 		pattern := "holdfast:{??}:lock:" + escape.Replace(prefix) + "*"
 		for keys, err := range s.keys(ctx, pattern) {
 			if err != nil {
-				yield(driver.Record{}, err)
+				yield(driver.LockInfo{}, err)
 				return
 			}
 			for i, key := range keys {
@@ -93,17 +93,17 @@ func texts(reply any) []string {
 }
 
 // look yields the records of names that are held.
-func (s *Store) look(ctx context.Context, names []string, yield func(driver.Record, error) bool) bool {
+func (s *Store) look(ctx context.Context, names []string, yield func(driver.LockInfo, error) bool) bool {
 	calls := make([][]string, len(names))
 	for i, name := range names {
 		calls[i] = s.lists.call(name)
 	}
 	for i, reply := range s.run(ctx, listPatience, s.lists, calls...) {
 		if err, ok := reply.(error); ok {
-			yield(driver.Record{}, err)
+			yield(driver.LockInfo{}, err)
 			return false
 		}
-		r := driver.Record{Name: names[i]}
+		r := driver.LockInfo{Name: names[i]}
 		for p := texts(reply); len(p) >= 5; p = p[5:] {
 			if who := party(p); p[1] == "1" {
 				r.Holders = append(r.Holders, who)
@@ -119,15 +119,15 @@ func (s *Store) look(ctx context.Context, names []string, yield func(driver.Reco
 }
 
 // party reads what the script says of one: owner, whether it holds, ms left, age in ms, and data.
-func party(p []string) driver.Party {
+func party(p []string) driver.Contender {
 	data := append(strings.SplitN(p[4], " ", 5), make([]string, 5)...) // it may be missing
 	limit := int(number(data[1]))
 	if limit == anyNumber {
 		limit = -1
 	}
-	return driver.Party{
+	return driver.Contender{
 		Owner: p[0], Label: data[4], Limit: limit, Token: uint64(number(data[0])),
-		Left: milliseconds(p[2]), Age: milliseconds(p[3]), TTL: milliseconds(data[2]),
+		ExpiresIn: milliseconds(p[2]), Age: milliseconds(p[3]), TTL: milliseconds(data[2]),
 	}
 }
 

@@ -79,7 +79,7 @@ func TestRedlockLosesMembers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, err := one.Look(t.Context(), "job")
+			r, err := one.Inspect(t.Context(), "job")
 			one.Close()
 			if err == nil && len(r.Holders) == 1 {
 				break

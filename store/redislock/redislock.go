@@ -44,11 +44,11 @@ type Store struct {
 // New makes a store around a client of rueidis, which stays open when the store is closed. The client should
 // have the options AlwaysPipelining and PipelineMultiplex: -1.
 func New(c rueidis.Client) *Store {
-	return NewClient(client{Client: c}, c.Mode() == rueidis.ClientModeCluster)
+	return NewFromAdapter(client{Client: c}, c.Mode() == rueidis.ClientModeCluster)
 }
 
-// NewClient makes a store around any other client.
-func NewClient(c Client, cluster bool) *Store {
+// NewFromAdapter makes a store around any other client.
+func NewFromAdapter(c Client, cluster bool) *Store {
 	s := &Store{
 		client:  c,
 		acquire: newScript(acquireLua, cluster),
@@ -58,8 +58,8 @@ func NewClient(c Client, cluster bool) *Store {
 		channel: "holdfast:" + rand.Text(),
 		waiters: map[string]chan uint64{},
 		info: driver.Info{
-			Name: "redis", Class: driver.ClassC, Batch: 500, MinTTL: 100 * time.Millisecond,
-			Shared: true, Semaphores: true, Queue: true, Tokens: true, Handles: true, List: true, Break: true,
+			Name: "redis", Class: driver.ClassC, MaxRenewBatch: 500, MinTTL: 100 * time.Millisecond,
+			Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 		},
 	}
 	if cluster {
@@ -119,7 +119,7 @@ func (s *Store) ask(ctx context.Context, r *driver.Request, channel string) (*dr
 		limit = anyNumber
 	}
 	since := driver.Now()
-	h := &driver.Hold{Request: *r, Since: since, TTL: r.TTL}
+	h := &driver.Hold{Request: *r, ValidFrom: since, ValidFor: r.TTL}
 	call := s.acquire.call(r.Name, r.Owner, strconv.Itoa(limit), millis(r.TTL), channel, r.Label)
 	switch v := s.run(ctx, r.TTL/3, s.acquire, call)[0].(type) {
 	case int64:
@@ -127,7 +127,7 @@ func (s *Store) ask(ctx context.Context, r *driver.Request, channel string) (*dr
 		return h, 0, nil
 	case []any:
 		answer := texts(v)
-		held := driver.HeldBy(answer[0])
+		held := driver.HeldError(answer[0])
 		if channel == "-" {
 			return nil, r.TTL / 3, held
 		}

@@ -65,6 +65,6 @@ func (s *Store) subscribe() {
 		if err != nil && !errors.Is(failure(err), driver.ErrUnavailable) {
 			callAll(fmt.Errorf("subscribe to %s: %w", s.channel, err))
 		}
-		driver.Pause(s.ctx, 100*time.Millisecond)
+		driver.SleepJitter(s.ctx, 100*time.Millisecond)
 	}
 }

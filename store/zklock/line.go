@@ -19,7 +19,7 @@ import (
 func (s *Store) top() string { return cmp.Or(s.root, "/") }
 
 // dir is the parent of the nodes of a name. It is so long only if the name is.
-func (s *Store) dir(name string) string { return s.root + "/" + driver.Key(name, 4096) }
+func (s *Store) dir(name string) string { return s.root + "/" + driver.EscapeName(name, 4096) }
 
 // prefix is the name of a node: OWNER_LIMIT_LABEL_, to which ZooKeeper adds a number.
 func prefix(r *driver.Request) string {
@@ -101,8 +101,8 @@ func (l line) before(i int) (paths []string) {
 }
 
 // List implements [driver.Store]. Ages are by the clock of this client.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.Record, error] {
-	return func(yield func(driver.Record, error) bool) {
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
 		session, names, err := s.live(0), []string{prefix}, error(nil)
 		if !exact {
 			names, err = s.names(ctx, session, prefix)
@@ -115,7 +115,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			var replies []zk.Reply
 			replies, err = session.Do(ctx, ops...)
 			for i := 0; i < len(page) && err == nil; i++ {
-				r := driver.Record{Name: page[i]}
+				r := driver.LockInfo{Name: page[i]}
 				err = s.fill(ctx, session, &r, &replies[i+1])
 				if r.Holders != nil && !yield(r, nil) {
 					return
@@ -126,7 +126,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			}
 		}
 		if err != nil {
-			yield(driver.Record{Name: prefix}, err)
+			yield(driver.LockInfo{Name: prefix}, err)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func (s *Store) names(ctx context.Context, session *zk.Session, prefix string) (
 }
 
 // fill reads what the nodes of a name say.
-func (s *Store) fill(ctx context.Context, session *zk.Session, r *driver.Record, children *zk.Reply) error {
+func (s *Store) fill(ctx context.Context, session *zk.Session, r *driver.LockInfo, children *zk.Reply) error {
 	l, err := parseLine(s.dir(r.Name), children)
 	if err != nil || len(l) == 0 {
 		return err
@@ -165,7 +165,7 @@ func (s *Store) fill(ctx context.Context, session *zk.Session, r *driver.Record,
 		if err != nil {
 			continue // it is gone
 		}
-		who := driver.Party{
+		who := driver.Contender{
 			Label: p.label, Owner: p.owner, Limit: p.limit, Token: uint64(stat.Czxid),
 			Age: max(0, time.Since(time.UnixMilli(stat.Ctime))),
 		}

@@ -59,7 +59,7 @@ func TestEnsemble(t *testing.T) {
 	}
 	leader.Kill()
 	err = held.Renew(ctx)
-	for errors.Is(err, holdfast.ErrUnavailable) && driver.Pause(ctx, 20*time.Millisecond) {
+	for errors.Is(err, holdfast.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
 		err = held.Renew(ctx)
 	}
 	if err = errors.Join(err, held.Release()); err != nil {

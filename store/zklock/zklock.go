@@ -41,8 +41,8 @@ type node struct {
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "zookeeper", Class: driver.ClassA, Batch: 100_000, MinTTL: time.Second,
-		Shared: true, Semaphores: true, Queue: true, Tokens: true, List: true, Break: true,
+		Name: "zookeeper", Class: driver.ClassA, MaxRenewBatch: 100_000, MinTTL: time.Second,
+		Shared: true, Semaphores: true, Fair: true, Fencing: true, List: true, Break: true,
 	}
 }
 
@@ -82,9 +82,9 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		}
 		before := l.before(i)
 		if len(before) == 0 {
-			return &driver.Hold{Request: *r, Token: own.token, Since: own.since, TTL: r.TTL, State: own}, nil
+			return &driver.Hold{Request: *r, Token: own.token, ValidFrom: own.since, ValidFor: r.TTL, State: own}, nil
 		}
-		held = driver.HeldBy(l[0].label)
+		held = driver.HeldError(l[0].label)
 		if !r.Wait {
 			if err = remove(ctx, own.session, own.path); err != nil && !errors.Is(err, driver.ErrLost) {
 				return nil, err
@@ -117,7 +117,7 @@ func (s *Store) try(ctx context.Context, r *driver.Request) error {
 		return err
 	}
 	if l = append(l, party{limit: cmp.Or(r.Limit, 1)}); len(l.before(len(l)-1)) > 0 {
-		return driver.HeldBy(l[0].label)
+		return driver.HeldError(l[0].label)
 	}
 	return nil
 }

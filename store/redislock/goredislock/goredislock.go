@@ -19,7 +19,7 @@ import (
 // when the store is closed.
 func New(c redis.UniversalClient) *redislock.Store {
 	_, cluster := c.(*redis.ClusterClient)
-	return redislock.NewClient(client{c}, cluster)
+	return redislock.NewFromAdapter(client{c}, cluster)
 }
 
 type client struct{ redis.UniversalClient }

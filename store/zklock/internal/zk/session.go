@@ -142,7 +142,7 @@ func (s *Session) run() {
 			s.serve(c)
 			s.set(nil, nil)
 		}
-		if !driver.Pause(s.ctx, 200*time.Millisecond) {
+		if !driver.SleepJitter(s.ctx, 200*time.Millisecond) {
 			return
 		}
 	}

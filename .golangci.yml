@@ -4,6 +4,7 @@ version: "2"
 run:
   relative-path-mode: cfg
   allow-parallel-runners: true
+  build-tags: [integration]
 
 issues:
   max-issues-per-linter: 0

@@ -1,173 +1,294 @@
 package holdfast
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Do runs fn while it holds name. The ctx of fn ends with the caller's and when the lock is lost; fn should
-// return then. Do returns the error of fn, joined with ErrLost if the lock was lost while fn ran. If the lock
-// cannot be had, fn does not run.
+// Do acquires the named lock as [Client.Acquire] does, calls fn, and releases the lock when fn returns or panics. If
+// the lock cannot be acquired, Do returns the error without calling fn.
+//
+// The context passed to fn is canceled when ctx is, when the lock is lost, and when the client is closed; fn should
+// then return promptly. Do returns fn's error, joined with [ErrLost] if the lock was lost before fn returned and
+// with [ErrClosed] if Close interrupted fn.
 func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption) error {
-	lease, err := c.acquire(ctx, name, opts, true)
-	if err != nil {
-		return err
-	}
-	defer lease.Release() //nolint:errcheck // if fn panics; else it is released already
-	err = fn(lease.ctx)
-	if lost := lease.Release(); errors.Is(lost, ErrLost) {
-		return errors.Join(err, lost)
-	}
+	_, err := c.do(ctx, name, fn, opts)
 	return err
 }
 
-// Acquire takes name and gives a lease, which is renewed until it is released. It waits until ctx ends, also
-// while the store is down.
-func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
-	return c.acquire(ctx, name, opts, false)
+// do implements Do. It also reports whether the lock was lost, which err cannot show reliably: fn may return ErrLost
+// for a different lock.
+func (c *Client) do(
+	ctx context.Context, name string, fn func(context.Context) error, opts []AcquireOption,
+) (lost bool, err error) {
+	lease, err := c.acquire(ctx, ctx, name, opts)
+	if err != nil {
+		return false, err
+	}
+	defer func() {
+		if errors.Is(context.Cause(lease.ctx), ErrClosed) {
+			err = errors.Join(err, c.wrap("hold", name, ErrClosed))
+		}
+		if releaseErr := lease.Release(); errors.Is(releaseErr, ErrLost) {
+			lost, err = true, errors.Join(err, releaseErr)
+		}
+	}()
+	return false, fn(lease.ctx)
 }
 
-// acquire gives a lease. If it is tied, its context ends with ctx.
-func (c *Client) acquire(ctx context.Context, name string, opts []AcquireOption, tied bool) (*Lease, error) {
-	began := driver.Now()
-	r, err := c.newCall(name, opts)
+// Acquire blocks until it obtains the named lock, ctx is done, or the [Wait] timeout elapses. It keeps retrying while
+// the store is unavailable. The lease is renewed in the background until it is released or lost; canceling ctx later
+// does not release it.
+//
+// A name is any nonempty UTF-8 string without control characters, at most 1,024 bytes long including the client's
+// prefix.
+//
+// If the wait is cut short, the error matches [ErrHeld] or [ErrUnavailable], and also ctx.Err() if ctx is done.
+// Acquire returns [ErrInvalid] for a bad name or option, [ErrUnsupported] if the store lacks the lock mode,
+// [ErrSelfDeadlock] if ctx already carries this lock (see [Reentrant]), and [ErrClosed] after Close.
+func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
+	return c.acquire(ctx, context.WithoutCancel(ctx), name, opts)
+}
+
+// TryAcquire is like [Client.Acquire] but makes a single attempt, ignoring any [Wait] option. It returns [ErrHeld]
+// if the lock is taken and [ErrUnavailable] if the store does not respond within 3 seconds.
+func (c *Client) TryAcquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
+	return c.Acquire(ctx, name, append(slices.Clip(opts), Wait(0))...)
+}
+
+// acquire returns a lease whose context derives from parent, and emits the events for the attempt.
+func (c *Client) acquire(ctx, parent context.Context, name string, opts []AcquireOption) (*Lease, error) {
+	a, err := c.newAcquisition(name, opts)
 	if err != nil {
 		return nil, c.wrap("acquire", name, err)
 	}
-	e := Event{Type: EventWaiting, Context: ctx, Name: name, Label: r.Label}
+	e := Event{Type: EventWaiting, Context: ctx, Name: name, Label: a.label}
 	c.emit(e)
-	lease, err := c.take(ctx, r, tied)
+	lease, err := a.run(ctx, parent)
+	e.Duration = driver.Now().Sub(a.start)
 	if err != nil {
-		err = c.wrap("acquire", name, err)
-		e.Type, e.Duration, e.Err = EventFailed, driver.Now().Sub(began), err
-		c.emit(e)
-		return nil, err
+		e.Type, e.Err = EventFailed, c.wrap("acquire", name, err)
+	} else {
+		e.Type, e.Token, e.Class = EventAcquired, lease.token, lease.Class()
 	}
-	e.Type, e.Duration, e.Token, e.Class = EventAcquired, lease.since.Sub(began), lease.token, lease.Class()
 	c.emit(e)
-	return lease, nil
+	return lease, e.Err
 }
 
-func (c *Client) take(ctx context.Context, r *call, tied bool) (*Lease, error) {
-	wait, end, err := c.begin(ctx)
+// The delay between attempts doubles from minBackoff to maxBackoff.
+const (
+	minBackoff = 2 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
+)
+
+// An acquisition is the state of one call to acquire.
+type acquisition struct {
+	acquireOptions
+	client  *Client
+	request driver.Request
+	start   driver.Instant
+	lastErr error // the latest known reason for waiting
+}
+
+// newAcquisition applies and validates the options.
+func (c *Client) newAcquisition(name string, opts []AcquireOption) (*acquisition, error) {
+	a := &acquisition{client: c, start: driver.Now()}
+	a.acquireOptions = acquireOptions{ttl: c.opts.TTL, label: c.opts.Label, limit: 1}
+	for _, opt := range opts {
+		opt(&a.acquireOptions)
+	}
+	a.request = driver.Request{Owner: c.newOwner(), Label: a.label, TTL: a.ttl}
+	if name != "" { // the prefix alone is not a name
+		a.request.Name = c.opts.Prefix + name
+	}
+	var limitErr, waitErr error
+	switch {
+	case a.shared:
+		a.request.Limit = -1
+	case a.limit < 1:
+		limitErr = fmt.Errorf("%w limit %d: must be at least 1", ErrInvalid, a.limit)
+	default:
+		a.request.Limit = a.limit
+	}
+	if a.timeout < 0 {
+		waitErr = fmt.Errorf("%w wait %v: must not be negative", ErrInvalid, a.timeout)
+	}
+	return a, errors.Join(a.request.Validate(), limitErr, waitErr, c.info.CheckTTL(a.ttl))
+}
+
+// run obtains a hold and creates a lease on it. It starts over if the hold ends in between.
+func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
+	c := a.client
+	callCtx, end, err := c.beginCall(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	if r.wait > 0 {
-		var cancel context.CancelFunc
-		wait, cancel = context.WithTimeout(wait, r.wait)
-		defer cancel()
-	}
 	for ctx.Err() == nil {
-		outer := c.within(ctx, r.Name)
-		h, err := c.grant(wait, r, outer)
+		enclosing := c.enclosingLease(ctx, a.request.Name)
+		h, err := a.obtain(callCtx, enclosing)
 		switch {
-		case err != nil && c.ctx.Err() != nil:
+		case err != nil && c.callCtx.Err() != nil:
 			return nil, ErrClosed
 		case err != nil && ctx.Err() != nil:
 			return nil, fmt.Errorf("%w: %w", err, ctx.Err())
 		case err != nil:
 			return nil, err
 		}
-		if lease := c.newLease(ctx, h, outer, tied); lease != nil {
-			return lease, nil
+		if lease, err := newLease(parent, h, enclosing); !errors.Is(err, ErrLost) {
+			return lease, err
 		}
-		r.Owner = c.newOwner() // the hold ended before the caller could have it
+		a.request.Owner = c.newOwner()
 	}
 	return nil, ctx.Err()
 }
 
-// grant gets a hold from outer, which is a lease of the caller or nil, from another goroutine, or from the store.
-func (c *Client) grant(ctx context.Context, r *call, outer *Lease) (*hold, error) {
-	if outer != nil {
-		if !r.reentrant || !outer.hold.Exclusive() && outer.hold.Limit != r.Limit {
-			return nil, ErrSelfDeadlock
+// obtain returns the enclosing lease's hold if there is one, and otherwise competes for the lock.
+func (a *acquisition) obtain(ctx context.Context, enclosing *Lease) (*hold, error) {
+	if enclosing != nil {
+		if h := enclosing.hold; a.reentrant && (h.Exclusive() || h.Limit == a.request.Limit) {
+			return h, nil
 		}
-		return outer.hold, nil
+		return nil, ErrSelfDeadlock
 	}
-	if !r.Exclusive() || r.unfair {
-		g, err := c.ask(ctx, r)
-		if err != nil {
-			return nil, err
+	if !a.hasTimeout {
+		return a.compete(ctx, ctx, true)
+	}
+	deadline := a.start.Add(a.timeout)
+	if a.timeout < driver.RequestTimeout {
+		// The timeout could interrupt the first request, so start with an attempt that is not subject to it.
+		h, err := a.compete(ctx, ctx, false)
+		if !isTemporary(err) || driver.Now() >= deadline {
+			return h, err
 		}
-		return c.keep(g, nil)
+		a.lastErr = err
 	}
-	l, h, err := c.stand(ctx, r)
+	waitCtx, cancel := context.WithTimeout(ctx, deadline.Sub(driver.Now()))
+	defer cancel()
+	return a.compete(ctx, waitCtx, true)
+}
+
+func isTemporary(err error) bool { return errors.Is(err, ErrHeld) || errors.Is(err, ErrUnavailable) }
+
+// compete gets a hold from another goroutine or from the store. With wait, it keeps trying until waitCtx is done.
+func (a *acquisition) compete(ctx, waitCtx context.Context, wait bool) (*hold, error) {
+	q, h, err := a.waitLocal(waitCtx, wait)
 	if h != nil || err != nil {
 		return h, err
 	}
-	g, err := c.ask(ctx, r)
+	grant, err := a.acquireFromStore(ctx, waitCtx, wait)
 	if err != nil {
-		c.gaveUp(l)
+		if q != nil {
+			q.endStoreCall()
+		}
 		return nil, err
 	}
-	return c.keep(g, l)
+	return a.client.track(grant, q)
 }
 
-// ask asks the store, again if it is down or if the call polls, until ctx ends.
-func (c *Client) ask(ctx context.Context, r *call) (*driver.Hold, error) {
-	patient := !r.bounded || r.wait > 0
-	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
-		h, err := c.store.Acquire(ctx, &r.Request)
-		c.heard(ctx, err)
-		if err == nil && c.fresh(ctx, h) {
-			return h, nil
+// waitLocal waits in the client's queue for the lock. If it returns neither a hold nor an error, the caller must call
+// the store, and then complete that call on the returned queue unless it is nil.
+func (a *acquisition) waitLocal(ctx context.Context, wait bool) (*queue, *hold, error) {
+	if !a.request.Exclusive() || a.unfair {
+		return nil, nil, nil
+	}
+	c := a.client
+	c.mu.Lock()
+	q := c.queues[a.request.Name]
+	if q != nil && wait {
+		a.lastErr = q.waitReason()
+		w := q.join(&a.request)
+		c.mu.Unlock()
+		h, err := q.wait(ctx, w)
+		return q, h, err
+	}
+	defer c.mu.Unlock()
+	switch {
+	case q == nil:
+		q = &queue{client: c, name: a.request.Name, inStoreCall: true}
+		c.queues[q.name] = q
+		return q, nil, nil
+	case q.hold != nil && q.hold.validAt(driver.Now()):
+		return nil, nil, q.waitReason()
+	}
+	return nil, nil, nil // with no local holder, only the store knows whether the lock is free
+}
+
+// acquireFromStore calls the store once or, with wait, retries temporary errors until waitCtx is done. A grant that
+// arrives in time is claimed under ctx.
+func (a *acquisition) acquireFromStore(ctx, waitCtx context.Context, wait bool) (*driver.Hold, error) {
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		r := a.request
+		r.TTL, r.Wait = a.initialTTL(), wait && !a.unfair
+		grant, err := a.callStore(waitCtx, &r)
+		if err == nil {
+			if grant, err = a.claim(ctx, grant); err == nil {
+				return grant, nil
+			}
 		}
-		if h != nil { // a grant that came too late, or a wait that the store cannot go on with
-			c.undo.Release(h)
-			r.Owner = c.newOwner()
+		if grant != nil {
+			a.abandon(grant)
 		}
-		held := errors.Is(err, ErrHeld)
-		again := patient && (err == nil || errors.Is(err, ErrUnavailable) || held && r.unfair)
-		if again && driver.SleepJitter(ctx, pause) {
+		if wait && isTemporary(err) && driver.SleepJitter(waitCtx, backoff) {
 			continue
 		}
-		if h == nil && (r.Wait || !held) {
-			c.undo.Release(&driver.Hold{Request: r.Request})
+		if grant == nil && (wait || !errors.Is(err, ErrHeld)) {
+			a.abandon(&driver.Hold{Request: r})
 		}
-		return nil, cmp.Or(err, ErrUnavailable)
+		return nil, err
 	}
 }
 
-// fresh renews a hold that took long to arrive. If it cannot, the hold is of no use.
-func (c *Client) fresh(ctx context.Context, h *driver.Hold) bool {
+// initialTTL returns the TTL for the queue entry and the unclaimed grant. It bounds how long the lock stays blocked
+// if the caller dies before the acquire returns.
+func (a *acquisition) initialTTL() time.Duration {
+	limit := min(a.client.opts.TTL, driver.DefaultTTL)
+	if a.ttl <= limit {
+		return a.ttl
+	}
+	return max(limit, a.client.store.Info().MinTTL)
+}
+
+// callStore calls Store.Acquire. A request interrupted by the end of the wait is no evidence of an outage, so in that
+// case callStore returns the previous reason for waiting.
+func (a *acquisition) callStore(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	grant, err := a.client.store.Acquire(ctx, r)
+	if a.lastErr != nil && ctx.Err() != nil && errors.Is(err, ErrUnavailable) {
+		return grant, a.lastErr
+	}
+	a.client.recordHealth(ctx, err)
+	a.lastErr = err
+	return grant, err
+}
+
+// claim makes a grant usable, by renewing it if it lacks the requested TTL or is already due for renewal. It returns
+// the hold even on failure, for cleanup.
+func (a *acquisition) claim(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
+	if grant.Token > driver.MaxToken {
+		return grant, fmt.Errorf("the store returned fencing token %d, but the maximum is %d", grant.Token, driver.MaxToken)
+	}
 	now := driver.Now()
-	if h.ValidFor == 0 || now.Sub(h.ValidFrom) < h.ValidFor/3 {
-		return true
+	if grant.TTL == a.ttl && (grant.NoExpiry || now.Sub(grant.ValidFrom) < grant.TTL/3) {
+		return grant, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(c.patience(), h.ValidFor/3))
+	renewed := *grant
+	renewed.TTL, renewed.ValidFrom = a.ttl, now
+	ctx, cancel := context.WithTimeout(ctx, min(a.ttl/3, driver.RequestTimeout))
 	defer cancel()
-	if c.store.Renew(ctx, []*driver.Hold{h})[0] != nil {
-		return false
+	err := a.client.store.Renew(ctx, []*driver.Hold{&renewed})[0]
+	if errors.Is(err, ErrLost) {
+		err = fmt.Errorf("%w: the lock expired before the grant arrived", ErrUnavailable)
 	}
-	h.ValidFrom = now
-	return true
+	return &renewed, err
 }
 
-// newCall gathers and checks what an acquire asks for.
-func (c *Client) newCall(name string, opts []AcquireOption) (*call, error) {
-	r := &call{}
-	r.Name, r.Label, r.TTL, r.Owner = c.opts.Prefix+name, c.opts.Label, c.opts.TTL, c.newOwner()
-	for _, o := range opts {
-		o(r)
-	}
-	r.Wait = !r.unfair && (!r.bounded || r.wait > 0)
-	var errs []error
-	if name == "" {
-		errs = append(errs, fmt.Errorf("%w name: it is empty", ErrInvalid))
-	}
-	if r.Limit < -1 {
-		errs = append(errs, fmt.Errorf("%w limit: it must be at least 1", ErrInvalid))
-	}
-	if r.wait < 0 {
-		errs = append(errs, fmt.Errorf("%w wait %v: it is negative", ErrInvalid, r.wait))
-	}
-	errs = append(errs, checkText("name", r.Name, maxName), checkText("label", r.Label, maxLabel))
-	return r, errors.Join(errs...)
+// abandon releases h in the background and switches to a new owner, which that release cannot affect.
+func (a *acquisition) abandon(h *driver.Hold) {
+	a.client.releaser.Release(h, 0)
+	a.request.Owner = a.client.newOwner()
 }

@@ -332,16 +332,16 @@ func TestAcquireAll(t *testing.T) {
 
 func TestInvalid(t *testing.T) {
 	_, err := holdfast.New(memlock.New(), &holdfast.Options{TTL: time.Millisecond, Label: "a\nb"})
-	want := "holdfast: open on memory: invalid TTL 1ms: it must be from 200ms to 24h: invalid label \"a\\nb\": " +
-		"it must be UTF-8 text of at most 256 bytes without control characters"
+	want := "holdfast: open on memory: invalid TTL 1ms: must be between 200ms and 24h0m0s: invalid label \"a\\nb\": " +
+		"must be at most 256 bytes of UTF-8 without control characters"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v", err)
 	}
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		c := newClient(t, s, nil)
 		_, err := c.Acquire(t.Context(), "", holdfast.Wait(-1), holdfast.Limit(0))
-		want := "holdfast: acquire on memory: invalid name: it is empty: invalid limit: it must be at least 1: " +
-			"invalid wait -1ns: it is negative"
+		want := "holdfast: acquire on memory: invalid name: must not be empty: invalid limit 0: must be at least 1: " +
+			"invalid wait -1ns: must not be negative"
 		if wantErr(t, err, holdfast.ErrInvalid); err.Error() != want {
 			t.Errorf("%v", err)
 		}

@@ -1,5 +1,5 @@
-// Package holdfast lets many processes on many machines agree on who may act. It is one lock API over the
-// store that you already run.
+// Package holdfast provides distributed locks, semaphores and leader election on top of Redis, etcd, SQL databases
+// and other stores.
 //
 //	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", nil)
 //	if err != nil {
@@ -7,17 +7,23 @@
 //	}
 //	defer locks.Close()
 //
-//	err = locks.Do(ctx, "draw/2026-12", func(ctx context.Context) error { … })
+//	err = locks.Do(ctx, "invoices/2026-12", func(ctx context.Context) error {
+//		return sendInvoices(ctx)
+//	})
 //
-// [Client.Do] takes the lock, runs the function, renews the lock meanwhile, cancels the function's context if
-// the lock is lost, and releases it. [Client.Acquire] gives a [Lease] to do the same by hand.
+// [Client.Do] acquires a lock, renews it while the function runs, cancels the function's context if the lock is
+// lost, and releases it afterward. [Client.Acquire] and [Client.TryAcquire] return a [Lease] for callers that need
+// to release the lock themselves.
 //
-// # What a lease is worth
+// # Leases
 //
-// A store keeps a lock for the TTL of its client and a renewal extends it. The holder trusts its lease until a
-// deadline on its own clock, which comes before the store can give the name to another. By then the lease's
-// context has ended, also if the store is down or the process was stopped.
+// The store keeps a lock for its time to live (TTL), and the client renews it after every third of that time. A
+// lease is valid until a deadline on the holder's own clock, which falls before the store can grant the lock again.
+// If no renewal succeeds by then, because the store is unreachable or the process was paused, the lease is lost and
+// its context is canceled.
 //
-// A write that was on its way at that moment may still arrive late. If that matters, have the resource refuse
-// it: [Lease.Token] grows with each grant of a name.
+// # Fencing
+//
+// No lock can stop a write that is already in flight. Where a late write would do harm, send [Lease.Token] with it
+// and have the resource reject any token lower than the highest it has seen. Package fence implements that check.
 package holdfast

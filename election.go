@@ -1,34 +1,33 @@
 package holdfast
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
-const leaderPrefix = "leader/"
+// LeaderPrefix is prepended to an election's name to form the name of its lock.
+const LeaderPrefix = "leader/"
 
-// Lead runs fn while this process leads the election name: while it holds the lock "leader/NAME". If the lock
-// is lost, the ctx of fn ends, and when fn has returned Lead stands for election again. Otherwise Lead
-// returns when fn does, with its error, and when ctx ends.
-func (c *Client) Lead(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption) error {
+// Lead campaigns in the named election and calls fn once this client is the leader. The leader is the holder of the
+// lock [LeaderPrefix] + name.
+//
+// If leadership is lost, fn's context is canceled, and Lead campaigns again after fn returns. If fn returns while
+// still the leader, Lead resigns and returns fn's error. Lead also returns when ctx is done, the client is closed or
+// the lock cannot be acquired, with the same errors as [Client.Do].
+func (c *Client) Lead(
+	ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption,
+) error {
 	for {
-		lost := false
-		err := c.Do(ctx, leaderPrefix+name, func(ctx context.Context) error {
-			err := fn(ctx)
-			lost = errors.Is(context.Cause(ctx), ErrLost)
-			return err
-		}, opts...)
-		if !lost || ctx.Err() != nil {
+		lost, err := c.do(ctx, LeaderPrefix+name, fn, opts)
+		if !lost || ctx.Err() != nil || c.callCtx.Err() != nil {
 			return err
 		}
 	}
 }
 
-// Leader tells who leads the election name. The Party is empty if nobody does.
+// Leader returns the current leader of the named election, or the zero Contender if there is none. Candidates can
+// publish an address through their [Label]. Leader returns the same errors as [Client.Inspect].
 func (c *Client) Leader(ctx context.Context, name string) (Contender, error) {
-	r, err := c.Inspect(ctx, leaderPrefix+name)
-	if err != nil || len(r.Holders) == 0 {
+	info, err := c.Inspect(ctx, LeaderPrefix+name)
+	if err != nil || len(info.Holders) == 0 {
 		return Contender{}, err
 	}
-	return r.Holders[0], nil
+	return info.Holders[0], nil
 }

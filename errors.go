@@ -8,35 +8,59 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// The errors to decide by; test with errors.Is.
+// Errors returned by this package, wrapped in an [*Error]. Test for them with [errors.Is].
 var (
-	ErrHeld         = driver.ErrHeld                          // somebody else holds the name
-	ErrLost         = driver.ErrLost                          // the lock is not held any more, and another may hold it
-	ErrReleased     = errors.New("lock released")             // the lease was released before
-	ErrSelfDeadlock = errors.New("held by the caller itself") // an acquire would wait for the lease of its own context
-	ErrUnavailable  = driver.ErrUnavailable                   // the store does not answer
-	ErrUnsupported  = driver.ErrUnsupported                   // the store cannot do this
-	ErrInvalid      = driver.ErrInvalid                       // an argument or option can never work
-	ErrClosed       = errors.New("client closed")
+	// ErrHeld means that another holder has the lock.
+	ErrHeld = driver.ErrHeld
+
+	// ErrLost means that the lock expired or was forcibly released. Another process may hold it by now.
+	ErrLost = driver.ErrLost
+
+	// ErrReleased means that the lease has already been released or detached.
+	ErrReleased = errors.New("lock released")
+
+	// ErrSelfDeadlock means that the caller would wait for a lock that its own context already holds.
+	// See [Reentrant].
+	ErrSelfDeadlock = errors.New("lock is already held by the caller")
+
+	// ErrUnavailable means that the store did not respond or cannot accept writes at the moment.
+	ErrUnavailable = driver.ErrUnavailable
+
+	// ErrUnsupported means that the store lacks the requested feature. See [Client.Info].
+	ErrUnsupported = driver.ErrUnsupported
+
+	// ErrInvalid means that an argument or option is invalid.
+	ErrInvalid = driver.ErrInvalid
+
+	// ErrClosed means that [Client.Close] has been called.
+	ErrClosed = errors.New("client closed")
 )
 
-// Error is the error of a call. An Acquire that ended while it waited matches what it waited for, ErrHeld or
-// ErrUnavailable, and the error of its context, if that ended the wait.
+// Error records a failed operation and the lock it concerned.
 type Error struct {
-	Op     string // "acquire", "renew", …
-	Name   string // of the lock
-	Store  string // such as "redis"
-	Holder string // the label of who holds the name, with ErrHeld, if the store tells
+	Op     string // the operation, such as "acquire" or "renew"
+	Name   string // the lock name, without the client's prefix
+	Store  string // the kind of store, such as "redis"
+	Holder string // with ErrHeld, the holder's label if the store reports it
 	Err    error
 }
 
 func (e *Error) Error() string {
-	text := "holdfast: " + e.Op
+	s := "holdfast: " + e.Op
 	if e.Name != "" {
-		text += fmt.Sprintf(" %q", e.Name)
+		s += fmt.Sprintf(" %q", e.Name)
 	}
-	return text + " on " + e.Store + ": " + strings.ReplaceAll(e.Err.Error(), "\n", ": ")
+	return s + " on " + e.Store + ": " + strings.ReplaceAll(e.Err.Error(), "\n", ": ")
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
+
+// wrap returns err as an *Error, or nil if err is nil.
+func (c *Client) wrap(op, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	holder, _ := errors.AsType[driver.HeldError](err)
+	return &Error{Op: op, Name: name, Store: c.info.Name, Holder: string(holder), Err: err}
+}

@@ -1,133 +1,274 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
-	"math"
+	"errors"
+	"fmt"
 	"os"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/token"
+)
+
+// Lease represents a held lock. It is safe for concurrent use. End every lease with [Lease.Release],
+// [Lease.ReleaseAfter] or [Lease.Detach]; otherwise it is renewed until the client is closed.
+type Lease struct {
+	client     *Client
+	hold       *hold
+	parent     *Lease // the lease carried by the acquiring context, if any
+	token      uint64
+	acquiredAt driver.Instant
+	state      atomic.Int32
+	ctx        context.Context
+	cancel     context.CancelCauseFunc
+}
+
+// Lease states. A lease never returns to stateActive.
+const (
+	stateActive int32 = iota
+	stateReleased
+	stateLost
+	stateAbandoned // lost at Close, but its connection or file stays open until Release
 )
 
 type leaseKey struct{}
 
-// FromContext gives the lease that ctx comes from, such as the one of [Client.Do]; nil if there is none.
+// FromContext returns the innermost lease that ctx derives from, such as the one held by [Client.Do], or nil if
+// there is none.
 func FromContext(ctx context.Context) *Lease {
 	l, _ := ctx.Value(leaseKey{}).(*Lease)
 	return l
 }
 
-// newLease gives nil if the hold was lost meanwhile, or if outer, the lease to share it with, has ended.
-func (c *Client) newLease(ctx context.Context, h *hold, outer *Lease, tied bool) *Lease {
-	l := &Lease{client: c, hold: h, outer: FromContext(ctx), since: driver.Now()}
-	if !tied {
-		ctx = context.WithoutCancel(ctx)
-	}
-	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{}, l))
-	c.mu.Lock()
-	if h.gone || outer != nil && outer.over() != nil {
-		c.mu.Unlock()
-		l.cancel(ErrLost)
-		return nil
-	}
-	defer c.mu.Unlock()
-	if h.Token != 0 {
-		l.token = h.Token<<8 + h.passes
-	}
-	h.leases = append(h.leases, l)
-	return l
-}
-
-// within finds a live lease of name that ctx comes from.
-func (c *Client) within(ctx context.Context, name string) *Lease {
+// enclosingLease returns this client's active lease on the named lock if ctx derives from one, or nil.
+func (c *Client) enclosingLease(ctx context.Context, name string) *Lease {
 	l := FromContext(ctx)
-	for l != nil && (l.client != c || l.hold.Name != name || l.state.Load() != live) {
-		l = l.outer
+	for l != nil && (l.client != c || l.hold.Name != name || !l.Valid()) {
+		l = l.parent
 	}
 	return l
 }
 
-// Name is the name that was acquired.
+// newLease creates a lease on h whose context derives from ctx. It returns ErrLost if the hold or the enclosing lease
+// has ended, and ErrClosed if the client is closed.
+func newLease(ctx context.Context, h *hold, enclosing *Lease) (*Lease, error) {
+	c := h.client
+	l := &Lease{client: c, hold: h, parent: FromContext(ctx), acquiredAt: driver.Now()}
+	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{}, l))
+	if !h.validAt(l.acquiredAt) {
+		h.lose(errNotRenewed)
+	}
+
+	var err error
+	c.mu.Lock()
+	switch {
+	case c.closed:
+		err = ErrClosed
+	case h.ended || enclosing != nil && enclosing.stateErr() != nil:
+		err = ErrLost
+	default:
+		l.token = token.Pack(h.Token, h.handOffs)
+		h.leases = append(h.leases, l)
+		c.activeLeases++
+	}
+	c.mu.Unlock()
+
+	if err != nil {
+		l.cancel(err)
+		return nil, err
+	}
+	return l, nil
+}
+
+// Name returns the lock name, without the client's prefix.
 func (l *Lease) Name() string { return l.hold.Name[len(l.client.opts.Prefix):] }
 
-// Label says who holds the lock, for people.
+// Label returns the holder's human-readable name.
 func (l *Lease) Label() string { return l.hold.Label }
 
-// Token is the fencing token: it is larger for each grant of the name. It is 0 if the store has none. Those
-// of shared holds and of a semaphore's differ among themselves, so fence with exclusive ones.
+// Owner returns the ID under which the store records this hold, as reported by [Client.Inspect]. Treat it as a
+// secret: it is enough to release the lock.
+func (l *Lease) Owner() string { return l.hold.Owner }
+
+// TTL returns how long the store keeps the lock without a renewal.
+func (l *Lease) TTL() time.Duration { return l.hold.TTL }
+
+// Token returns the fencing token, which increases with every grant of the lock, or 0 if the store has no fencing.
+// Tokens from different stores are not comparable. Concurrent holders of a shared lock or semaphore have different
+// tokens, so use only exclusive locks for fencing.
 func (l *Lease) Token() uint64 { return l.token }
 
-// Context has the values of the context that the lease was acquired with. It ends with the cause ErrLost or
-// ErrReleased, at the deadline at the latest.
-func (l *Lease) Context() context.Context { return l.ctx }
+// Class returns the class of the store that granted the lock.
+func (l *Lease) Class() Class { return cmp.Or(l.hold.Class, l.client.info.Class) }
 
-// Valid tells whether the lock is surely held at this moment. Ask right before a side effect.
-func (l *Lease) Valid() bool { return l.state.Load() == live && l.hold.trusted(driver.Now()) }
+// Context returns a context that carries the values of the acquiring context. It is canceled when the lease ends or
+// the client is closed, with [ErrReleased], [ErrLost] or [ErrClosed] as its [context.Cause].
+func (l *Lease) Context() context.Context {
+	l.checkDeadline()
+	return l.ctx
+}
 
-// Deadline is until when the lease may be trusted if it is not renewed, and false if it does not run out.
-func (l *Lease) Deadline() (time.Time, bool) {
-	at := l.hold.deadline.Load()
-	if at == math.MaxInt64 {
+// Valid reports whether the lease is active and its deadline has not passed. It does not contact the store, so it is
+// cheap enough to call before every side effect. Once it returns false, it always does.
+func (l *Lease) Valid() bool {
+	l.checkDeadline()
+	return l.state.Load() == stateActive
+}
+
+// Deadline returns the time until which the lease can be trusted without another renewal. It returns ok == false if
+// the lock does not expire, as with file locks. For a lease that has ended, the deadline is in the past.
+func (l *Lease) Deadline() (deadline time.Time, ok bool) {
+	at := driver.Instant(l.hold.deadline.Load())
+	if !l.Valid() && at > driver.Now() {
+		at = l.acquiredAt
+	}
+	if at == driver.Never {
 		return time.Time{}, false
 	}
-	return time.Now().Add(driver.Instant(at).Sub(driver.Now())), true
+	return time.Now().Add(at.Sub(driver.Now())), true
 }
 
-// Class is how strong the exclusion is, by the store that granted it.
-func (l *Lease) Class() driver.Class {
-	if l.hold.Class != "" {
-		return l.hold.Class
-	}
-	return l.client.info.Class
-}
-
-// Files are the open files that keep the lock, on a store of files. A child process that gets them keeps the
-// lock until it ends, also after Release.
+// Files returns the open files that hold the lock, or nil if the store is not file-based or the lease has ended. A
+// child process that inherits them keeps the lock until it exits, even after Release. Do not close the files.
 func (l *Lease) Files() []*os.File {
-	if s, ok := l.hold.State.(interface{ Files() []*os.File }); ok {
-		return s.Files()
+	state, ok := l.hold.State.(interface{ Files() []*os.File })
+	if !ok {
+		return nil
 	}
-	return nil
+	l.client.mu.Lock()
+	defer l.client.mu.Unlock()
+	if l.stateErr() != nil {
+		return nil
+	}
+	l.hold.noHandOff = true
+	return state.Files()
 }
 
-// Release ends the lease and frees the name. It returns within 5 seconds; if the store has not answered by
-// then, that is ErrUnavailable, and the release goes on in the background. ErrLost means that the lock had
-// been lost before, and ErrReleased that it was released before.
-func (l *Lease) Release() error {
+// Renew asks the store to confirm and extend the lock now. Leases are renewed automatically, so call it only to
+// detect a forced release without delay.
+//
+// Renew returns [ErrLost] or [ErrReleased] if the lease has ended. If it returns [ErrUnavailable], the lease remains
+// valid until its deadline.
+func (l *Lease) Renew(ctx context.Context) error {
+	return l.client.wrap("renew", l.Name(), l.renew(ctx))
+}
+
+// renew waits for any renewal in flight and then sends a new one.
+func (l *Lease) renew(ctx context.Context) error {
 	c, h := l.client, l.hold
-	c.mu.Lock()
-	if err := l.over(); err != nil {
+	result := make(chan error, 1)
+	for {
+		l.checkDeadline()
+		c.mu.Lock()
+		err, inFlight := l.stateErr(), h.renewal
+		if err == nil && inFlight == nil {
+			h.renewal = make(chan struct{})
+			// The request does not use ctx, because canceling it could free a connection-bound lock.
+			c.wg.Go(func() { result <- c.renew([]*hold{h})[0] })
+		}
 		c.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		select {
+		case <-inFlight:
+			continue
+		case err = <-result:
+		case <-ctx.Done():
+			err = errors.Join(ErrUnavailable, ctx.Err())
+		}
+		l.checkDeadline()
+		return cmp.Or(l.stateErr(), err)
+	}
+}
+
+// Release ends the lease and, unless a reentrant lease still uses the lock, releases it. If the store does not
+// respond within 3 seconds, Release returns [ErrUnavailable] and keeps trying in the background.
+//
+// Release returns [ErrLost] if the lock was lost or its deadline has passed, and [ErrReleased] if the lease was
+// already released or detached.
+func (l *Lease) Release() error { return l.ReleaseAfter(0) }
+
+// ReleaseAfter is like [Lease.Release], but the lock stays taken until delay has elapsed, even if this process exits.
+// It does not wait for the delay, which may be shorter or longer than the TTL and is rounded up to the store's
+// granularity. Only [Client.Break] can free the lock sooner.
+//
+// A positive delay fails with [ErrUnsupported] on stores without [StoreInfo.Detach], and with [ErrInvalid] if a
+// reentrant lease shares the lock. A delay that is negative or exceeds the store's maximum TTL is also invalid. The
+// lease remains active after these errors.
+func (l *Lease) ReleaseAfter(delay time.Duration) error {
+	c := l.client
+	l.checkDeadline()
+	c.mu.Lock()
+	if err := cmp.Or(l.stateErr(), l.checkDelay(delay)); err != nil {
+		c.mu.Unlock()
+		if l.state.CompareAndSwap(stateAbandoned, stateLost) {
+			c.releaseAbandoned(l)
+		}
 		return c.wrap("release", l.Name(), err)
 	}
-	l.state.Store(released)
-	h.leases = slices.DeleteFunc(h.leases, func(o *Lease) bool { return o == l })
-	last := len(h.leases) == 0
 	c.wg.Add(1)
-	c.mu.Unlock()
 	defer c.wg.Done()
+	l.end(stateReleased)
 	l.cancel(ErrReleased)
 	var err error
-	if last {
-		err = c.wrap("release", l.Name(), c.free(h))
+	if l.hold.removeLease(l) {
+		err = c.wrap("release", l.Name(), l.hold.release(delay))
+	} else {
+		c.mu.Unlock()
 	}
 	l.emit(EventReleased, err)
 	return err
 }
 
-func (l *Lease) emit(what EventType, err error) {
-	took := driver.Now().Sub(l.since)
-	l.client.emit(Event{what, l.ctx, l.Name(), l.hold.Label, l.token, took, err, l.Class()})
-}
-
-// over is nil if the lease is live.
-func (l *Lease) over() error {
-	switch l.state.Load() {
-	case lost:
-		return ErrLost
-	case released:
-		return ErrReleased
+// checkDelay validates the argument to ReleaseAfter. The caller must hold client.mu.
+func (l *Lease) checkDelay(delay time.Duration) error {
+	if delay == 0 {
+		return nil
+	}
+	if err := l.checkDetachable(); err != nil {
+		return err
+	}
+	if _, longest := l.client.info.TTLRange(); delay < 0 || delay > longest {
+		return fmt.Errorf("%w delay %v: must be between 0 and %v", ErrInvalid, delay, longest)
 	}
 	return nil
+}
+
+// checkDeadline marks the lease as lost if its deadline has passed. After a process pause, the holder may run before
+// the renewal loop has noticed.
+func (l *Lease) checkDeadline() {
+	if l.state.Load() == stateActive && !l.hold.validAt(driver.Now()) {
+		l.hold.lose(errNotRenewed)
+	}
+}
+
+// end moves an active lease to the given state. The caller must hold client.mu.
+func (l *Lease) end(state int32) {
+	c := l.client
+	l.state.Store(state)
+	if c.activeLeases--; c.closed && c.activeLeases == 0 {
+		close(c.drained)
+	}
+}
+
+// stateErr returns nil if the lease is active, and otherwise why it ended.
+func (l *Lease) stateErr() error {
+	switch l.state.Load() {
+	case stateActive:
+		return nil
+	case stateReleased:
+		return ErrReleased
+	}
+	return ErrLost
+}
+
+func (l *Lease) emit(eventType EventType, err error) {
+	l.client.emit(Event{
+		Type: eventType, Context: l.ctx, Name: l.Name(), Label: l.Label(), Token: l.token,
+		Duration: driver.Now().Sub(l.acquiredAt), Err: err, Class: l.Class(),
+	})
 }

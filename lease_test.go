@@ -70,7 +70,7 @@ func TestHandle(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		c := newClient(t, s, &holdfast.Options{TTL: ttl, Prefix: "p/"})
 		l := acquire(t, c, "a")
-		text, err := l.Handle()
+		text, err := l.Detach(t.Context())
 		wantErr(t, err)
 		wantErr(t, c.Close())
 		wantErr(t, context.Cause(l.Context()), holdfast.ErrReleased)
@@ -97,7 +97,7 @@ func TestAdoptedFromTheLost(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		first := holdfasttest.New()
 		first.Store = s.Store
-		text, err := acquire(t, newClient(t, first, nil), "a").Handle()
+		text, err := acquire(t, newClient(t, first, nil), "a").Detach(t.Context())
 		wantErr(t, err)
 		l, err := newClient(t, s, nil).Adopt(t.Context(), text)
 		wantErr(t, err)
@@ -201,8 +201,8 @@ func TestClose(t *testing.T) {
 		wantErr(t, <-first, holdfast.ErrClosed)
 		wantErr(t, <-second, holdfast.ErrClosed)
 		wantErr(t, <-other) // b has it now
-		wantErr(t, context.Cause(l.Context()), holdfast.ErrReleased)
-		wantErr(t, l.Release(), holdfast.ErrReleased)
+		wantErr(t, context.Cause(l.Context()), holdfast.ErrClosed)
+		wantErr(t, l.Release(), holdfast.ErrLost)
 		_, err := a.Acquire(t.Context(), "b")
 		wantErr(t, err, holdfast.ErrClosed)
 		s.SetDown(true)
@@ -227,12 +227,12 @@ func (s *silentStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	return s.Store.Renew(ctx, holds)
 }
 
-func (s *silentStore) Release(ctx context.Context, h *driver.Hold) error {
+func (s *silentStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if s.silent.Load() {
 		<-ctx.Done()
 		return driver.ErrUnavailable
 	}
-	return s.Store.Release(ctx, h)
+	return s.Store.Release(ctx, h, delay)
 }
 
 func TestSilentStore(t *testing.T) {
@@ -241,7 +241,7 @@ func TestSilentStore(t *testing.T) {
 		c, err := holdfast.New(s, &holdfast.Options{TTL: time.Hour})
 		wantErr(t, err)
 		l, b := acquire(t, c, "a"), acquire(t, c, "b")
-		text, err := l.Handle()
+		text, err := l.Detach(t.Context())
 		wantErr(t, err)
 		s.silent.Store(true)
 
@@ -279,12 +279,14 @@ func (s fileStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 	lasting.TTL = 24 * time.Hour
 	h, err := s.Store.Acquire(ctx, &lasting)
 	if err == nil {
-		h.Token, h.ValidFor = 0, 0
+		h.Token, h.TTL, h.NoExpiry = 0, r.TTL, true
 	}
 	return h, err
 }
 
-func (s fileStore) Info() driver.Info { return driver.Info{Name: "files", MaxRenewBatch: 1} }
+func (s fileStore) Info() driver.Info {
+	return driver.Info{Name: "files", MaxRenewBatch: 1, ConnectionBound: true}
+}
 
 func TestWithoutTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -4,55 +4,82 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 )
 
-// Leases are locks that were acquired together.
+// Leases is a set of locks acquired by [Client.AcquireAll].
 type Leases struct {
-	All []*Lease // by name
+	All []*Lease // sorted by name
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
 
-// AcquireAll takes all names or none. It takes them in the order of their text, so that callers who want some
-// of the same names cannot wait for each other. Wait bounds the wait for each name.
+// AcquireAll acquires all of the named locks or none of them. It ignores duplicates and acquires the locks in sorted
+// order, so callers with overlapping sets cannot deadlock. If a lock is lost during the wait for a later one, it
+// starts over. The options, including [Wait], apply to each lock separately.
+//
+// On failure, AcquireAll releases the locks it has acquired, in the background if ctx is done, and returns the error
+// from [Client.Acquire].
 func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...AcquireOption) (*Leases, error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	all := &Leases{}
-	inner := ctx
+	leases := &Leases{}
+	nested := ctx
 	for _, name := range names {
-		lease, err := c.acquire(inner, name, opts, false)
+		lease, err := c.Acquire(nested, name, opts...)
 		if err != nil {
-			_ = all.Release()
+			leases.rollBack(ctx)
 			return nil, err
 		}
-		all.All = append(all.All, lease)
-		inner = context.WithValue(inner, leaseKey{}, lease)
+		leases.All = append(leases.All, lease)
+		nested = context.WithValue(nested, leaseKey{}, lease)
 	}
-	if !all.Valid() { // one was lost while the next was waited for
-		_ = all.Release()
+	if !leases.Valid() {
+		leases.rollBack(ctx)
 		return c.AcquireAll(ctx, names, opts...)
 	}
-	all.ctx, all.cancel = context.WithCancelCause(context.WithoutCancel(inner))
-	for _, lease := range all.All {
-		context.AfterFunc(lease.ctx, func() { all.cancel(context.Cause(lease.ctx)) })
+	leases.ctx, leases.cancel = context.WithCancelCause(context.WithoutCancel(nested))
+	for _, lease := range leases.All {
+		context.AfterFunc(lease.ctx, func() { leases.cancel(context.Cause(lease.ctx)) })
 	}
-	return all, nil
+	return leases, nil
 }
 
-// Context ends when one of the locks is lost or released.
-func (a *Leases) Context() context.Context { return a.ctx }
-
-// Valid tells whether all locks are surely held at this moment.
-func (a *Leases) Valid() bool {
-	return !slices.ContainsFunc(a.All, func(l *Lease) bool { return !l.Valid() })
+// rollBack releases the locks, waiting for the store only until ctx is done.
+func (ls *Leases) rollBack(ctx context.Context) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = ls.Release()
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
 }
 
-// Release releases all, the last first.
-func (a *Leases) Release() error {
-	var errs []error
-	for _, lease := range slices.Backward(a.All) {
-		errs = append(errs, lease.Release())
+// Context returns a context that is canceled as soon as any lease's context is, with the same cause.
+func (ls *Leases) Context() context.Context {
+	for _, lease := range ls.All {
+		if cause := context.Cause(lease.Context()); cause != nil {
+			ls.cancel(cause)
+		}
 	}
+	return ls.ctx
+}
+
+// Valid reports whether every lease is valid.
+func (ls *Leases) Valid() bool {
+	return !slices.ContainsFunc(ls.All, func(l *Lease) bool { return !l.Valid() })
+}
+
+// Release releases the locks concurrently and returns the joined errors from [Lease.Release].
+func (ls *Leases) Release() error {
+	errs := make([]error, len(ls.All))
+	var wg sync.WaitGroup
+	for i, lease := range ls.All {
+		wg.Go(func() { errs[i] = lease.Release() })
+	}
+	wg.Wait()
 	return errors.Join(errs...)
 }

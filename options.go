@@ -1,101 +1,101 @@
 package holdfast
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Options are those of a client. The zero value, and nil, mean the defaults.
+// Options configures a [Client]. The zero value selects the defaults.
 type Options struct {
-	// TTL is how long the store keeps a lock that is not renewed: what others wait at most after a crash. It
-	// is one for all locks of the client, from 200 ms (some stores need more) to 24 h. 0 means 30 s.
+	// TTL is how long the store keeps a lock without a renewal, and therefore how long other processes wait after the
+	// holder crashes. The default is 30 seconds. It must be between 200 ms and 24 hours, and some stores narrow that
+	// range. The [TTL] option overrides it for one acquire.
 	TTL time.Duration
 
-	// Prefix is put before every name, such as "shop/", so that programs can share a store.
+	// Prefix, such as "shop/", is prepended to every lock name so that applications can share a store. It may be up to
+	// 512 bytes long.
 	Prefix string
 
-	// Label says who holds a lock, for people. "" means HOST/PROGRAM[PID].
+	// Label is the human-readable holder name shown in lock listings and errors, up to 256 bytes long. The default is
+	// "HOST/PROGRAM[PID]".
 	Label string
 
-	// Logger gets lost locks and outages of the store as warnings. nil means none.
+	// Logger receives warnings about lost locks and store outages. If it is nil, nothing is logged.
 	Logger *slog.Logger
 
-	// OnEvent is called with what happens, for metrics and traces, by the goroutine that it happens to. It
-	// must not block, nor close the client.
+	// OnEvent, if not nil, is called for every [Event], typically to record metrics and traces. It may be called
+	// concurrently and must not block or close the client.
 	OnEvent func(Event)
 }
 
-const (
-	maxName  = 1024 // bytes, of a name with its prefix
-	maxLabel = 256
-)
-
+// withDefaults fills in the defaults and validates the result.
 func (o Options) withDefaults(info *driver.Info) (Options, error) {
-	if o.TTL == 0 {
-		o.TTL = 30 * time.Second
-	}
+	o.TTL = cmp.Or(o.TTL, driver.DefaultTTL)
 	if o.Label == "" {
 		host, _ := os.Hostname()
 		o.Label = fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid())
 	}
-	var errs []error
-	if least := max(info.MinTTL, 200*time.Millisecond); o.TTL < least || o.TTL > 24*time.Hour {
-		errs = append(errs, fmt.Errorf("%w TTL %v: it must be from %v to 24h", ErrInvalid, o.TTL, least))
-	}
-	errs = append(errs, checkText("prefix", o.Prefix, maxName/2), checkText("label", o.Label, maxLabel))
-	return o, errors.Join(errs...)
+	return o, errors.Join(
+		info.CheckTTL(o.TTL),
+		driver.CheckText("prefix", o.Prefix, driver.MaxNameLen/2),
+		driver.CheckText("label", o.Label, driver.MaxLabelLen),
+	)
 }
 
-func checkText(what, text string, most int) error {
-	if len(text) > most || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
-		return fmt.Errorf("%w %s %.64q: it must be UTF-8 text of at most %d bytes without control characters",
-			ErrInvalid, what, text, most)
-	}
-	return nil
+// AcquireOption configures a single acquire. If options conflict, the last one wins.
+type AcquireOption func(*acquireOptions)
+
+type acquireOptions struct {
+	ttl        time.Duration
+	label      string
+	limit      int
+	shared     bool
+	timeout    time.Duration
+	hasTimeout bool
+	reentrant  bool
+	unfair     bool
 }
 
-// AcquireOption is an option of one call.
-type AcquireOption func(*call)
-
-// call is what one acquire asks for.
-type call struct {
-	driver.Request
-	wait      time.Duration // with bounded
-	bounded   bool
-	reentrant bool
-	unfair    bool
+// Wait limits how long an acquire waits for the lock. By default it waits until its context is done. Wait(0) makes
+// a single attempt, like [Client.TryAcquire].
+//
+// However short d is, the first attempt gets the full request timeout of 3 seconds, so that a slow network does not
+// make a free lock look unavailable. Use a context deadline for a hard limit.
+func Wait(d time.Duration) AcquireOption {
+	return func(o *acquireOptions) { o.timeout, o.hasTimeout = d, true }
 }
 
-// Wait bounds the wait. Wait(0) tries once. Without it the wait lasts until ctx ends.
-func Wait(d time.Duration) AcquireOption { return func(c *call) { c.wait, c.bounded = d, true } }
+// TTL overrides [Options.TTL] for one lock. A TTL outside the range reported by [Client.Info] fails with
+// [ErrInvalid]. ZooKeeper and Hazelcast keep one session per client and accept only the client's TTL.
+//
+// So that a crashed waiter cannot block the queue for long, a lock is first requested for at most 30 seconds or the
+// client's TTL, whichever is shorter. Extending it to a longer TTL takes one more round trip before the acquire
+// returns.
+func TTL(d time.Duration) AcquireOption { return func(o *acquireOptions) { o.ttl = d } }
 
-// Shared takes a shared lock, as readers do: all who ask for one may hold the name together.
-func Shared() AcquireOption { return func(c *call) { c.Limit = -1 } }
+// Shared requests the read side of a read-write lock. Any number of shared holders may hold the lock at once, but
+// never together with an exclusive holder.
+func Shared() AcquireOption { return func(o *acquireOptions) { o.shared = true } }
 
-// Limit makes the name a semaphore: n may hold it together. All users of the name should give the same n.
-func Limit(n int) AcquireOption {
-	return func(c *call) {
-		if c.Limit = n; n < 1 {
-			c.Limit = -2 // refused by newCall
-		}
-	}
-}
+// Limit makes the lock a semaphore with up to n concurrent holders, where n is between 1 and 1,000,000. All clients
+// should use the same n; otherwise the smallest limit among the holders applies.
+func Limit(n int) AcquireOption { return func(o *acquireOptions) { o.limit, o.shared = n, false } }
 
-// Reentrant lets an acquire share the hold of a lease of the same name that its context comes from. An
-// exclusive hold covers any other. The hold is released with the last of its leases.
-func Reentrant() AcquireOption { return func(c *call) { c.reentrant = true } }
+// Reentrant allows nested acquisition. If ctx derives from an active lease on the same lock, the call succeeds
+// immediately instead of returning [ErrSelfDeadlock]. The enclosing lease must be exclusive or have the same mode as
+// the request. The nested lease shares its token, label and TTL, and the lock is released with the last lease.
+func Reentrant() AcquireOption { return func(o *acquireOptions) { o.reentrant = true } }
 
-// Unfair takes no place in the queue: it asks again and again, until the name is free at that moment.
-func Unfair() AcquireOption { return func(c *call) { c.unfair = true } }
+// Unfair polls for the lock instead of joining the queue, backing off from 2 ms to 200 ms. The caller gets the lock
+// only if it is free at the moment of an attempt, so it can starve.
+func Unfair() AcquireOption { return func(o *acquireOptions) { o.unfair = true } }
 
-// Label says who holds the lock, in place of the client's label.
-func Label(text string) AcquireOption { return func(c *call) { c.Label = text } }
+// Label overrides [Options.Label] for one lock.
+func Label(label string) AcquireOption { return func(o *acquireOptions) { o.label = label } }

@@ -2,167 +2,156 @@ package holdfast
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/token"
 )
 
-// The goroutines of a process that want a name exclusively stand in a line of their own, and one at a time
-// asks the store. What it gets is handed from one to the next without a word to the store, for a turn; then
-// the first in the line asks the store, so that the process queues like all others.
-const (
-	turn      = 10 * time.Millisecond
-	maxPasses = 255 // a lease's token has 8 bits for them
-)
+// turnDuration is how long after a grant a hold may be handed off between goroutines.
+const turnDuration = 10 * time.Millisecond
 
-// stand waits in the line of r.Name. It returns a hold that was handed over, or the line, if the caller is to
-// ask the store and to call keep or gaveUp then.
-func (c *Client) stand(ctx context.Context, r *call) (*line, *hold, error) {
-	c.mu.Lock()
-	l := c.lines[r.Name]
-	if l == nil {
-		l = &line{name: r.Name, asking: true}
-		c.lines[r.Name] = l
-		c.mu.Unlock()
-		return l, nil, nil
-	}
-	if !r.Wait {
-		defer c.mu.Unlock()
-		return nil, nil, c.refusal(l)
-	}
-	w := &waiter{r.Label, driver.Now(), make(chan *hold, 1)}
-	l.waiters = append(l.waiters, w)
-	if w.since < l.turnEnd {
-		c.timeTurn(l)
-	} else {
-		c.next(l)
-	}
-	c.mu.Unlock()
-	select {
-	case h := <-w.ready:
-		return l, h, nil
-	case <-ctx.Done():
-		return nil, nil, c.leave(l, w)
-	}
+// A queue orders the goroutines of one client that want the same exclusive lock, so that only one of them waits in
+// the store. For one turn after a grant, the hold passes from goroutine to goroutine without a round trip. Then the
+// first waiter joins the store's queue, which keeps the lock fair between processes.
+//
+// All fields are guarded by client.mu, which callers of the methods must hold unless noted otherwise.
+type queue struct {
+	client      *Client
+	name        string
+	hold        *hold // the current local hold, if any
+	turnEnd     driver.Instant
+	timerArmed  bool // a timer will call advance at turnEnd
+	inStoreCall bool // a goroutine is acquiring or releasing the lock in the store
+	waiters     []*waiter
 }
 
-// refusal is the error of those who do not wait any longer. A call without an answer means that the store is down,
-// but not for long: once it is back, the next call may wait in its queue, and tells nothing meanwhile.
-func (c *Client) refusal(l *line) error {
-	down := driver.Instant(c.down.Load())
+type waiter struct {
+	label   string
+	ttl     time.Duration
+	arrived driver.Instant
+	ready   chan *hold // receives a handed-off hold, or nil when the waiter should call the store
+}
+
+// join appends a waiter for r.
+func (q *queue) join(r *driver.Request) *waiter {
+	w := &waiter{label: r.Label, ttl: r.TTL, arrived: driver.Now(), ready: make(chan *hold, 1)}
+	q.waiters = append(q.waiters, w)
+	if q.hold != nil && w.arrived < q.turnEnd {
+		q.armTurnTimer()
+	} else {
+		q.advance()
+	}
+	return w
+}
+
+// wait blocks until w is ready and returns what it received. If ctx is done first, it removes w from the queue and
+// returns the reason for the wait. The caller must not hold client.mu.
+func (q *queue) wait(ctx context.Context, w *waiter) (*hold, error) {
+	select {
+	case h := <-w.ready:
+		return h, nil
+	case <-ctx.Done():
+	}
+	c := q.client
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.Index(q.waiters, w); i >= 0 {
+		q.waiters = slices.Delete(q.waiters, i, i+1)
+		return nil, q.waitReason()
+	}
+	// The waiter became ready at the last moment. Pass on what it received.
+	if h := <-w.ready; h != nil {
+		c.wg.Go(func() {
+			c.mu.Lock()
+			_ = h.release(0)
+		})
+	} else {
+		q.inStoreCall = false
+		q.advance()
+	}
+	return nil, q.waitReason()
+}
+
+// waitReason returns why the waiters are blocked: ErrHeld or ErrUnavailable. Only a recent failure counts as an
+// outage, because a call that is blocked in the store's queue does not report that the store has recovered.
+func (q *queue) waitReason() error {
+	lastFailure := driver.Instant(q.client.lastFailure.Load())
 	switch {
-	case l.hold != nil:
-		return driver.HeldError(l.hold.Label)
-	case down != 0 && driver.Now().Sub(down) < c.opts.TTL/2+200*time.Millisecond:
+	case q.hold != nil:
+		return driver.HeldError(q.hold.Label)
+	case lastFailure != 0 && driver.Now().Sub(lastFailure) < driver.RequestTimeout+2*maxBackoff:
 		return ErrUnavailable
 	}
 	return ErrHeld
 }
 
-// leave takes a waiter out of the line. What it was given in the last moment goes to the next.
-func (c *Client) leave(l *line, w *waiter) error {
-	c.mu.Lock()
-	err := c.refusal(l)
-	if i := slices.Index(l.waiters, w); i >= 0 {
-		l.waiters = slices.Delete(l.waiters, i, i+1)
-		c.mu.Unlock()
-		return err
-	}
-	c.mu.Unlock()
-	if h := <-w.ready; h != nil {
-		c.wg.Go(func() { _ = c.free(h) })
-	} else {
-		c.gaveUp(l)
-	}
-	return err
+// startTurn completes a store call that obtained h.
+func (q *queue) startTurn(h *hold) {
+	q.hold, q.turnEnd = h, driver.Now().Add(turnDuration)
+	q.inStoreCall, q.timerArmed = false, false
+	q.armTurnTimer()
 }
 
-// timeTurn sees to it that the first in the line asks the store when the turn is over.
-func (c *Client) timeTurn(l *line) {
-	h := l.hold
-	if h == nil || h.timed || len(l.waiters) == 0 {
+// endStoreCall completes a failed acquire or a release. The caller must not hold client.mu.
+func (q *queue) endStoreCall() {
+	q.client.mu.Lock()
+	defer q.client.mu.Unlock()
+	q.inStoreCall = false
+	q.advance()
+}
+
+// armTurnTimer arranges for the first waiter to call the store when the turn ends.
+func (q *queue) armTurnTimer() {
+	if q.timerArmed || len(q.waiters) == 0 {
 		return
 	}
-	h.timed = true
-	time.AfterFunc(l.turnEnd.Sub(driver.Now()), func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if l.hold == h {
-			c.next(l)
+	q.timerArmed = true
+	h := q.hold
+	time.AfterFunc(q.turnEnd.Sub(driver.Now()), func() {
+		q.client.mu.Lock()
+		defer q.client.mu.Unlock()
+		if q.hold == h {
+			q.advance()
 		}
 	})
 }
 
-// next lets the first in the line ask the store, unless somebody does.
-func (c *Client) next(l *line) {
+// advance lets the first waiter call the store, unless a call is already in progress. It deletes an unused queue.
+func (q *queue) advance() {
 	switch {
-	case l.asking:
-	case len(l.waiters) > 0:
-		l.asking = true
-		l.pop() <- nil
-	case l.hold == nil:
-		delete(c.lines, l.name)
+	case q.inStoreCall:
+	case len(q.waiters) > 0:
+		q.inStoreCall = true
+		q.pop().ready <- nil
+	case q.hold == nil:
+		delete(q.client.queues, q.name)
 	}
 }
 
-func (l *line) pop() chan *hold {
-	w := l.waiters[0]
-	l.waiters[0] = nil
-	l.waiters = l.waiters[1:]
-	return w.ready
+func (q *queue) pop() *waiter {
+	w := q.waiters[0]
+	q.waiters[0] = nil
+	q.waiters = q.waiters[1:]
+	return w
 }
 
-// gaveUp is called by who has asked the store in vain, or released the hold there.
-func (c *Client) gaveUp(l *line) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	l.asking = false
-	c.next(l)
-}
-
-// pass hands the hold of a line to the next who waits in it, if the turn is not over.
-func (c *Client) pass(l *line, h *hold) bool {
-	now := driver.Now()
-	if l.asking || h.kept || len(l.waiters) == 0 || l.waiters[0].label != h.Label || now >= l.turnEnd || !h.trusted(now) {
+// handOff passes the current hold to the first waiter, and reports whether that was allowed.
+func (q *queue) handOff() bool {
+	h := q.hold
+	if q.inStoreCall || len(q.waiters) == 0 || h.noHandOff || q.client.closed {
 		return false
 	}
-	h.passes++
-	l.pop() <- h
-	if h.passes == maxPasses {
-		l.turnEnd = now
-		c.next(l)
+	next, now := q.waiters[0], driver.Now()
+	if next.label != h.Label || next.ttl != h.TTL || now >= q.turnEnd || !h.validAt(now) {
+		return false
+	}
+	h.handOffs++
+	q.pop().ready <- h
+	if h.handOffs == token.MaxHandOffs {
+		q.turnEnd = now
+		q.advance()
 	}
 	return true
-}
-
-// free hands the hold to the next who waits in this process, or gives it back to the store.
-func (c *Client) free(h *hold) error {
-	c.mu.Lock()
-	l := h.line
-	if h.gone || l != nil && l.hold == h && c.pass(l, h) {
-		c.mu.Unlock()
-		return nil
-	}
-	h.gone = true
-	delete(c.holds, h)
-	acts := false // for the line, so that the next asks when the name is free
-	if l != nil && l.hold == h {
-		l.hold = nil
-		acts = !l.asking
-		l.asking = true
-	}
-	c.mu.Unlock()
-
-	ctx, cancel := context.WithTimeout(context.Background(), c.patience())
-	defer cancel()
-	err := c.store.Release(ctx, h.Hold)
-	if errors.Is(err, ErrUnavailable) {
-		c.undo.Release(h.Hold)
-	}
-	if acts {
-		c.gaveUp(l)
-	}
-	return err
 }

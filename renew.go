@@ -1,7 +1,6 @@
 package holdfast
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,166 +9,135 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// keep begins to renew what the store granted to the one who asked for l, which may be nil.
-func (c *Client) keep(g *driver.Hold, l *line) (*hold, error) {
-	h := &hold{Hold: g, line: l}
-	h.prove(g.ValidFrom)
+// track starts renewing a grant. If q is not nil, the grant completes the caller's store call for that queue.
+func (c *Client) track(grant *driver.Hold, q *queue) (*hold, error) {
+	h := &hold{Hold: grant, client: c, queue: q}
+	h.extendDeadline(grant.ValidFrom)
+
 	c.mu.Lock()
 	if c.closed {
+		h.cleanUp()
 		c.mu.Unlock()
-		c.undo.Release(g)
 		return nil, ErrClosed
 	}
-	c.holds[h] = struct{}{}
-	if !c.renewing {
-		c.renewing = true
-		c.wg.Go(c.renewLoop)
+	if c.holds[h.TTL] == nil {
+		c.holds[h.TTL] = holdSet{}
+		c.wg.Go(func() { c.renewLoop(grant.TTL) })
 	}
-	var old *hold
-	if l != nil {
-		old = l.hold
-		l.hold, l.asking, l.turnEnd = h, false, driver.Now().Add(turn)
-		c.timeTurn(l)
+	c.holds[h.TTL][h] = struct{}{}
+	var previous *hold
+	if q != nil {
+		previous = q.hold
+		q.startTurn(h)
 	}
 	c.mu.Unlock()
-	if old != nil { // the store has let it go, or this grant could not be
-		c.lose(old, ErrLost)
+
+	if previous != nil {
+		// The store granted an exclusive lock again, so it no longer has the previous hold.
+		previous.lose(ErrLost)
 	}
 	return h, nil
 }
 
-// renewLoop runs while the client has holds. Its tick is the only timer of leases: Go's timers stand still
-// while the machine is suspended, and a tick comes soon after.
-func (c *Client) renewLoop() {
-	step := min(c.opts.TTL/30, time.Second)
-	ticker := time.NewTicker(step)
+// renewLoop renews the holds with the given TTL and enforces their deadlines, until none are left. It uses a short
+// tick instead of a timer per hold because Go's timers do not advance while the machine is suspended.
+func (c *Client) renewLoop(ttl time.Duration) {
+	interval := min(ttl/30, time.Second)
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ticker.C:
-		case <-c.ctx.Done():
+		case <-c.renewCtx.Done():
 			return
 		}
-		due, late, idle := c.look(driver.Now(), step)
-		if idle {
+		due, expiring, done := c.scanHolds(ttl, interval)
+		if done {
 			return
 		}
-		for _, h := range late {
-			c.lose(h, errLate)
+		for _, h := range expiring {
+			h.lose(errNotRenewed)
 		}
-		for batch := range slices.Chunk(due, max(c.info.MaxRenewBatch, 1)) {
+		for batch := range slices.Chunk(due, max(c.store.Info().MaxRenewBatch, 1)) {
 			c.wg.Go(func() { c.renew(batch) })
 		}
 	}
 }
 
-var errLate = errors.New("it could not be renewed in time")
-
-// look finds the holds that are due for renewal, and those that cannot be trusted until the next tick.
-func (c *Client) look(now driver.Instant, step time.Duration) (due, late []*hold, idle bool) {
+// scanHolds cleans up lost holds with the given TTL. It returns the holds that are due for renewal, marked as in
+// flight, and those whose deadline falls within the next interval. It reports done if no holds remain.
+func (c *Client) scanHolds(ttl, interval time.Duration) (due, expiring []*hold, done bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for h := range c.holds {
+	now := driver.Now()
+	for h := range c.holds[ttl] {
 		switch {
-		case h.gone:
-			if now >= h.over {
-				delete(c.holds, h)
-				if !h.kept { // else another client may have it
-					c.undo.Release(h.Hold)
-				}
+		case h.ended:
+			if now >= h.cleanupAt {
+				h.untrack()
+				h.cleanUp()
 			}
-		case !h.trusted(now.Add(step)):
-			late = append(late, h)
-		case !h.busy && now.Sub(h.proved) >= c.opts.TTL/3:
-			h.busy = true
+		case !h.validAt(now.Add(interval)):
+			expiring = append(expiring, h)
+		case h.renewal == nil && now.Sub(h.confirmedAt) >= ttl/3:
+			h.renewal = make(chan struct{})
 			due = append(due, h)
 		}
 	}
-	c.renewing = len(c.holds) > 0
-	return due, late, !c.renewing
+	if done = len(c.holds[ttl]) == 0; done {
+		delete(c.holds, ttl)
+	}
+	return due, expiring, done
 }
 
-// renew asks the store to renew holds that are marked as busy, and gives its answers. A hold for which there was
-// none is due again at the next tick, until its deadline comes.
+// renew renews holds that share a TTL and are marked as in flight, and returns one result per hold. A hold whose
+// outcome is unknown is retried at the next tick.
 func (c *Client) renew(holds []*hold) []error {
-	sent := driver.Now()
-	limit := c.opts.TTL / 6
-	if c.info.MaxRenewBatch <= 1 { // a call that is cut would end the connection, and with it the lock
-		limit = max(limit, driver.Instant(holds[0].deadline.Load()).Sub(sent))
-	}
-	ctx, cancel := context.WithTimeout(c.ctx, limit)
-	defer cancel()
-	held := make([]*driver.Hold, len(holds))
-	for i, h := range holds {
-		held[i] = h.Hold
-	}
-	errs := c.store.Renew(ctx, held)
+	grants := make([]*driver.Hold, len(holds))
 	c.mu.Lock()
 	for i, h := range holds {
-		h.busy = false
-		if errs[i] == nil {
-			h.prove(sent)
+		grants[i] = h.storeHold()
+	}
+	c.mu.Unlock()
+
+	sent := driver.Now()
+	ctx, cancel := c.renewalContext(holds[0])
+	defer cancel()
+	errs := c.store.Renew(ctx, grants)
+
+	c.mu.Lock()
+	for i, h := range holds {
+		close(h.renewal)
+		h.renewal = nil
+		// A confirmation that arrives after the deadline must not revive the lease.
+		if errs[i] == nil && !h.ended && h.validAt(driver.Now()) {
+			h.extendDeadline(sent)
 		}
 	}
 	c.mu.Unlock()
+
 	for i, h := range holds {
 		if errors.Is(errs[i], ErrLost) {
-			c.lose(h, errs[i])
+			h.lose(errs[i])
 		} else {
-			c.heard(ctx, errs[i])
+			c.recordHealth(ctx, errs[i])
 		}
 	}
 	return errs
 }
 
-// lose ends the leases of a hold. The store is told when it has surely let the hold run out, so that nobody
-// else begins while the work of the old holder winds down.
-func (c *Client) lose(h *hold, why error) {
-	c.mu.Lock()
-	if h.gone {
-		c.mu.Unlock()
-		return
+// renewalContext returns the context for one attempt to renew h. Its timeout normally leaves room for retries.
+// Canceling a request on a connection-bound store would free the lock, so there the attempt may run until the
+// deadline, and Close gives it one more request timeout to finish.
+func (c *Client) renewalContext(h *hold) (context.Context, context.CancelFunc) {
+	if !c.store.Info().ConnectionBound {
+		return context.WithTimeout(c.renewCtx, min(h.TTL/4, driver.RequestTimeout))
 	}
-	leases := h.end(lost)
-	if errors.Is(why, errLate) {
-		h.over = h.proved.Add(h.ValidFor)
+	remaining := driver.Instant(h.deadline.Load()).Sub(driver.Now())
+	ctx, cancel := context.WithTimeout(context.Background(), min(remaining, h.TTL))
+	stop := context.AfterFunc(c.renewCtx, func() { time.AfterFunc(driver.RequestTimeout, cancel) })
+	return ctx, func() {
+		stop()
+		cancel()
 	}
-	if l := h.line; l != nil && l.hold == h {
-		l.hold = nil
-		c.next(l)
-	}
-	c.mu.Unlock()
-	for _, l := range leases {
-		l.cancel(ErrLost)
-		go l.emit(EventLost, why) // a slow hook must not delay renewals
-	}
-}
-
-// Renew asks the store now whether the lock is still held, and extends it. ErrLost means that it is not;
-// ErrUnavailable that the store did not answer, and that the lease holds until its deadline.
-func (l *Lease) Renew(ctx context.Context) error {
-	c := l.client
-	c.mu.Lock()
-	for l.hold.busy {
-		c.mu.Unlock()
-		if !driver.SleepJitter(ctx, 2*time.Millisecond) {
-			return c.wrap("renew", l.Name(), errors.Join(ErrUnavailable, ctx.Err()))
-		}
-		c.mu.Lock()
-	}
-	err := l.over()
-	if err != nil {
-		c.mu.Unlock()
-		return c.wrap("renew", l.Name(), err)
-	}
-	l.hold.busy = true
-	answer := make(chan error, 1)
-	c.wg.Go(func() { answer <- c.renew([]*hold{l.hold})[0] }) // it goes on when ctx ends: see the limit in renew
-	c.mu.Unlock()
-	select {
-	case err = <-answer:
-	case <-ctx.Done():
-		err = errors.Join(ErrUnavailable, ctx.Err())
-	}
-	return c.wrap("renew", l.Name(), cmp.Or(l.over(), err)) // it may have ended meanwhile
 }

@@ -58,12 +58,12 @@ func (l *later) Renew(ctx context.Context, holds []*Hold) []error {
 	return errs
 }
 
-func (l *later) Release(ctx context.Context, h *Hold) error {
+func (l *later) Release(ctx context.Context, h *Hold, delay time.Duration) error {
 	s, err := l.get(ctx)
 	if err != nil {
 		return err
 	}
-	return s.Release(ctx, h)
+	return s.Release(ctx, h, delay)
 }
 
 func (l *later) List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error] {

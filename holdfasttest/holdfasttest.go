@@ -11,6 +11,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -38,7 +39,7 @@ func (s *Store) Lose(name string) {
 	for r := range s.Store.List(context.Background(), name, true) { //nolint:errcheck // it has none
 		for _, p := range r.Holders {
 			request := driver.Request{Name: name, Owner: p.Owner, Limit: p.Limit}
-			_ = s.Store.Release(context.Background(), &driver.Hold{Request: request})
+			_ = s.Store.Release(context.Background(), &driver.Hold{Request: request}, 0)
 		}
 	}
 }
@@ -90,11 +91,11 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if s.running().Err() != nil {
 		return driver.ErrUnavailable
 	}
-	return s.Store.Release(ctx, h)
+	return s.Store.Release(ctx, h, delay)
 }
 
 // List implements [driver.Store].

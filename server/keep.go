@@ -127,7 +127,6 @@ func (s *Server) renew(who *Identity, h *driver.Hold) (*lease, driver.Instant, e
 // adopt makes the lease of a hold of which only the handle is known. It is given back if it cannot be renewed.
 func (s *Server) adopt(h *driver.Hold, leave func()) *lease {
 	l := s.newLease(h, leave)
-	h.ValidFor = h.Request.TTL
 	l.granted, l.silent, l.proved, l.since = true, true, l.began, l.began
 	close(l.answered)
 	s.schedule(l, s.locks.TTL())
@@ -174,7 +173,7 @@ func (s *Server) release(who *Identity, h *driver.Hold) error {
 func (s *Server) schedule(l *lease, keep time.Duration) driver.Instant {
 	now := driver.Now()
 	until := now.Add(keep)
-	if ttl := l.hold.ValidFor; ttl > 0 {
+	if ttl := l.hold.TTL; !l.hold.NoExpiry {
 		until = min(until, l.proved.Add(ttl-ttl/50-50*time.Millisecond))
 	}
 	l.ends = max(l.ends, until)
@@ -244,7 +243,7 @@ func (s *Server) end(l *lease) {
 func (s *Server) releaseNow(h *driver.Hold) error {
 	for began := driver.Now(); ; {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		err := s.store.Release(ctx, h)
+		err := s.store.Release(ctx, h, 0)
 		cancel()
 		over := driver.Now().Sub(began) > s.locks.TTL()
 		if !errors.Is(err, holdfast.ErrUnavailable) || over || !driver.SleepJitter(s.ctx, 200*time.Millisecond) {

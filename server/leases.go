@@ -148,7 +148,7 @@ func (s *Server) get(ctx context.Context, l *lease, wait time.Duration) {
 	for {
 		h, err = s.store.Acquire(limited, &request)
 		s.heard(limited, err)
-		if err == nil && h.ValidFor > 0 && driver.Now().Sub(h.ValidFrom) > h.ValidFor/3 { // it took long to arrive
+		if err == nil && !h.NoExpiry && driver.Now().Sub(h.ValidFrom) > h.TTL/3 { // it took long to arrive
 			h.ValidFrom, err = s.renewNow(h)
 		}
 		again := errors.Is(err, holdfast.ErrLost) || request.Wait && errors.Is(err, holdfast.ErrUnavailable)

@@ -89,7 +89,7 @@ func newLock(l *lease, until, began driver.Instant) *lockOutput {
 	h := *l.hold
 	h.Request.TTL = l.keep
 	return &lockOutput{lockBody{
-		ID: handle.Text(&h, 0), Name: h.Name, Token: strconv.FormatUint(h.Token<<8, 10),
+		ID: handle.Format(&h, 0), Name: h.Name, Token: strconv.FormatUint(h.Token<<8, 10),
 		TTL: until.Sub(now).Milliseconds(), Waited: now.Sub(began).Milliseconds(),
 	}}
 }

@@ -320,7 +320,7 @@ func TestHandleOfTheLibrary(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if handle, err := lease.Handle(); err != nil || handle != lock.ID {
+	if handle, err := lease.Detach(t.Context()); err != nil || handle != lock.ID {
 		t.Errorf("%s, %v, want %s", handle, err, lock.ID)
 	}
 }

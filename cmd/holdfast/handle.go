@@ -61,7 +61,7 @@ func noHandles(c *client) error {
 
 // print prints the handle of a lease for a shell.
 func (a *app) print(lease *holdfast.Lease) error {
-	handle, err := lease.Handle()
+	handle, err := lease.Detach(a.ctx)
 	if err != nil {
 		return err
 	}

@@ -222,7 +222,7 @@ func (a *app) keep(lease *holdfast.Lease, rest time.Duration) bool {
 	if rest <= 0 || a.ctx.Err() != nil {
 		return false
 	}
-	if _, err := lease.Handle(); !errors.Is(err, holdfast.ErrUnsupported) {
+	if _, err := lease.Detach(a.ctx); !errors.Is(err, holdfast.ErrUnsupported) {
 		return err == nil // Close leaves it
 	}
 	if terminal(os.Stderr) {

@@ -245,7 +245,7 @@ func TestHandle(t *testing.T) {
 			lease, err = locks.Adopt(t.Context(), handle)
 		}
 		if err == nil {
-			handle, err = lease.Handle()
+			handle, err = lease.Detach(t.Context())
 		}
 		if step == 2 {
 			err = errors.Join(err, lease.Release())

@@ -59,9 +59,9 @@ func (b *broken) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	return b.fault.renew(ctx, b.Store, holds)
 }
 
-func (b *broken) Release(ctx context.Context, h *driver.Hold) error {
+func (b *broken) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if b.fault.release == nil {
-		return b.Store.Release(ctx, h)
+		return b.Store.Release(ctx, h, delay)
 	}
 	return b.fault.release(ctx, b.Store, h)
 }
@@ -102,7 +102,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				for _, p := range look(ctx, s, h.Name).Holders {
 					other.Owner = p.Owner
 				}
-				return s.Release(ctx, &other)
+				return s.Release(ctx, &other, 0)
 			},
 		},
 		"a renewal takes a free name": {
@@ -163,7 +163,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 		"holds run out too early": {
 			caughtBy: []func(*test){holdLastsAsLongAsItIsTrusted},
 			request:  func(r *driver.Request) { r.TTL /= 2 },
-			hold:     func(h *driver.Hold) { h.ValidFor *= 2 },
+			hold:     func(h *driver.Hold) { h.TTL *= 2 },
 		},
 		"a late answer is believed": {
 			caughtBy: []func(*test){stoppedWaiterDoesNotBelieveAnOldGrant, storeThatStandsStillComesBack},
@@ -216,7 +216,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 					if err == nil || !r.Wait || ctx.Err() != nil {
 						return h, err
 					}
-					_ = s.Release(ctx, &driver.Hold{Request: r})
+					_ = s.Release(ctx, &driver.Hold{Request: r}, 0)
 				}
 			},
 		},

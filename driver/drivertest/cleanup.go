@@ -117,7 +117,7 @@ func lostAnswerIsAskedForAgain(t *test) {
 			t.Fatalf("asked again: %+v, %v, and before: %+v", h, err, first)
 		}
 		t.free(c, h)
-		c.undo.Release(h) // the first request may arrive as late as this
+		c.undo.Release(h, 0) // the first request may arrive as late as this
 	}
 }
 

@@ -74,7 +74,7 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 		case h == nil:
 			h = &driver.Hold{Request: *r}
 		}
-		c.undo.Release(h)
+		c.undo.Release(h, 0)
 		if ctx.Err() != nil || !errors.Is(err, driver.ErrUnavailable) && !errors.Is(err, driver.ErrLost) {
 			return nil, err
 		}
@@ -126,10 +126,10 @@ func (c *client) trusted(h *driver.Hold) driver.Instant {
 	switch {
 	case !held:
 		return 0
-	case h.ValidFor == 0:
+	case h.NoExpiry:
 		return proved.Add(time.Hour)
 	}
-	return proved.Add(h.ValidFor*98/100 - 50*time.Millisecond)
+	return proved.Add(h.TTL*98/100 - 50*time.Millisecond)
 }
 
 // release ends a hold of c. Like prove, it asks until the store answers or ctx ends.
@@ -137,9 +137,9 @@ func (c *client) release(ctx context.Context, h *driver.Hold) error {
 	c.mu.Lock()
 	delete(c.holds, h)
 	c.mu.Unlock()
-	err := c.Release(ctx, h)
+	err := c.Release(ctx, h, 0)
 	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
-		if err = c.Release(ctx, h); errors.Is(err, driver.ErrLost) {
+		if err = c.Release(ctx, h, 0); errors.Is(err, driver.ErrLost) {
 			return nil // the call before did it, but its answer got lost
 		}
 	}

@@ -108,6 +108,6 @@ func newSuite(open Open, s Server) (*suite, error) {
 	if err != nil {
 		return nil, err
 	}
-	u.has = u.offers(h.ValidFor > 0) // only a hold tells that
+	u.has = u.offers(!h.NoExpiry) // only a hold tells that
 	return u, errors.Join(c.release(ctx, h), c.close(ctx))
 }

@@ -34,7 +34,7 @@ func storeThatStandsStillComesBack(t *test) {
 	if _, err := a.Acquire(ctx, r); !errors.Is(err, driver.ErrUnavailable) || time.Since(begin) > t.TTL {
 		t.Errorf("acquire with a ctx of 10 ms while the store stands still: %v after %v", err, time.Since(begin))
 	}
-	a.undo.Release(&driver.Hold{Request: *r})
+	a.undo.Release(&driver.Hold{Request: *r}, 0)
 	t.poll("the holder's time is over", func() bool { return a.trusted(h) < driver.Now() })
 
 	resume()

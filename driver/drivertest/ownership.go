@@ -11,9 +11,9 @@ func repeatedReleaseHarmsNobody(t *test) {
 	a, b := t.client(), t.client()
 	old := t.take(a, "job", 1)
 	t.free(a, old)
-	t.lost("a second release", a.Release(t.ctx, old))
+	t.lost("a second release", a.Release(t.ctx, old, 0))
 	next := t.take(b, "job", 1)
-	t.lost("a release after the next has the name", a.Release(t.ctx, old))
+	t.lost("a release after the next has the name", a.Release(t.ctx, old, 0))
 	t.lost("a renewal after the next has the name", a.prove(t.ctx, old))
 	t.refused(a, "job", 1)
 	t.free(b, next)
@@ -24,9 +24,9 @@ func onlyTheExactOwnerRenewsOrReleases(t *test) {
 	h := t.take(a, "job", 1)
 	own := h.Owner
 	for _, owner := range []string{own[:31], own[:16], own + "0", own[:31] + "*", random(16) + random(16), ""} {
-		other := &driver.Hold{Request: h.Request, Token: h.Token, ValidFrom: h.ValidFrom, ValidFor: h.ValidFor}
+		other := &driver.Hold{Request: h.Request, Token: h.Token, ValidFrom: h.ValidFrom}
 		other.Owner = owner
-		if b.Release(t.ctx, other) == nil {
+		if b.Release(t.ctx, other, 0) == nil {
 			t.Errorf("%q released the hold of %q", owner, h.Owner)
 		}
 		if b.prove(t.ctx, other) == nil {
@@ -45,7 +45,7 @@ func holderIsToldOfABreak(t *test) {
 	t.free(b, byHand(h))
 	t.lost("renewal of a lock that was freed by hand", a.prove(t.ctx, h))
 	next := t.receive(waiting, "the waiter behind a lock that was freed by hand")
-	t.lost("release of a lock that was freed by hand", a.Release(t.ctx, h))
+	t.lost("release of a lock that was freed by hand", a.Release(t.ctx, h, 0))
 	t.refused(a, "job", 1)
 	t.free(b, next)
 }
@@ -111,7 +111,7 @@ func ownerMayHaveTwoNames(t *test) {
 func handleMovesToAnotherClient(t *test) {
 	a, b, c := t.client(), t.client(), t.client()
 	h := t.take(a, "job", 1)
-	moved := &driver.Hold{Request: h.Request, Token: h.Token, ValidFor: h.ValidFor}
+	moved := &driver.Hold{Request: h.Request, Token: h.Token}
 	t.close(a)
 	proved := driver.Now()
 	if err := b.prove(t.ctx, moved); err != nil {
@@ -141,7 +141,7 @@ func holdLastsAsLongAsItIsTrusted(t *test) {
 func adoptedHoldKeepsItsTTL(t *test) {
 	a, b, c := t.client(), t.client(), t.client()
 	h := t.take(a, "job", 1)
-	moved := &driver.Hold{Request: h.Request, Token: h.Token, ValidFor: 3 * t.TTL}
+	moved := &driver.Hold{Request: h.Request, Token: h.Token}
 	moved.Request.TTL = 3 * t.TTL
 	t.close(a)
 	for range 5 {

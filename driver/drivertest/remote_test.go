@@ -110,7 +110,7 @@ func (r *remote) Do(call *Call, reply *Reply) error {
 	case "renew":
 		errs = r.store.Renew(ctx, call.Holds)
 	case "release":
-		errs = []error{r.store.Release(ctx, call.Holds[0])}
+		errs = []error{r.store.Release(ctx, call.Holds[0], 0)}
 	case "list":
 		for record, err := range r.store.List(ctx, call.Prefix, call.Exact) {
 			reply.Records, errs = append(reply.Records, record), []error{err}
@@ -235,7 +235,7 @@ func (c *remoteClient) Renew(ctx context.Context, holds []*driver.Hold) []error 
 	return errs
 }
 
-func (c *remoteClient) Release(ctx context.Context, h *driver.Hold) error {
+func (c *remoteClient) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	reply, err := c.do(ctx, &Call{Op: "release", Holds: []*driver.Hold{h}})
 	if err != nil {
 		return err

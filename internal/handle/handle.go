@@ -1,5 +1,5 @@
-// Package handle reads and writes the texts by which a lock moves to another process, such as those of
-// holdfast.Lease.Handle. They are the ids of leases in the HTTP API too.
+// Package handle encodes detached holds as strings. The strings serve as handles in the library and the CLI, and as
+// lease IDs in the HTTP API.
 package handle
 
 import (
@@ -10,33 +10,38 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/token"
 )
 
-type wire struct {
+type payload struct {
 	Name  string        `json:"n"`
 	Owner string        `json:"o"`
 	Limit int           `json:"l,omitempty"`
-	Token uint64        `json:"t,string"` // as leases show it: the store's times 256
+	Token uint64        `json:"t,string"` // packed; see package token
 	TTL   time.Duration `json:"d"`
 	Label string        `json:"b"`
 }
 
-// Text gives the handle of a hold, for so long as its Request says. passes are the low 8 bits of the lease's token.
-func Text(h *driver.Hold, passes uint64) string {
-	text, _ := json.Marshal(wire{h.Name, h.Owner, h.Limit, h.Token<<8 | passes, h.Request.TTL, h.Label}) // cannot fail
-	return base64.RawURLEncoding.EncodeToString(text)
+// Format returns the handle for h after the given number of local hand-offs.
+func Format(h *driver.Hold, handOffs uint8) string {
+	data, _ := json.Marshal(payload{h.Name, h.Owner, h.Limit, token.Pack(h.Token, handOffs), h.TTL, h.Label})
+	return base64.RawURLEncoding.EncodeToString(data)
 }
 
-// Parse gives the hold of a handle, without State.
-func Parse(text string) (h *driver.Hold, passes uint64, err error) {
-	var w wire
-	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimSpace(text))
+// Parse decodes and validates a handle. The returned hold is detached and has no State. Errors match
+// [driver.ErrInvalid] and never quote the handle, which is a secret.
+func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
+	var p payload
+	data, err := base64.RawURLEncoding.DecodeString(strings.TrimSpace(s))
 	if err == nil {
-		err = json.Unmarshal(raw, &w)
+		err = json.Unmarshal(data, &p)
 	}
-	if err != nil || w.Name == "" || len(w.Owner) != 32 || w.TTL <= 0 {
-		return nil, 0, fmt.Errorf("%w handle", driver.ErrInvalid)
+	h = &driver.Hold{Request: driver.Request{
+		Name: p.Name, Owner: p.Owner, Label: p.Label, Limit: p.Limit, TTL: p.TTL, Detached: true,
+	}}
+	if err != nil || h.Validate() != nil || h.TTL <= 0 {
+		return nil, 0, fmt.Errorf("%w handle: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
 	}
-	r := driver.Request{Name: w.Name, Owner: w.Owner, Limit: w.Limit, TTL: w.TTL, Label: w.Label}
-	return &driver.Hold{Request: r, Token: w.Token >> 8, ValidFor: w.TTL}, w.Token & 255, nil
+	h.Token, handOffs = token.Unpack(p.Token)
+	return h, handOffs, nil
 }

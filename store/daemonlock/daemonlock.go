@@ -67,7 +67,7 @@ func (s *Store) ask(ctx context.Context, r *driver.Request, wait time.Duration) 
 		return nil, err
 	}
 	return &driver.Hold{
-		Request: *r, Token: l.Token >> 8, ValidFor: milliseconds(l.TTL), ValidFrom: sent.Add(milliseconds(l.Waited)), State: known,
+		Request: *r, Token: l.Token >> 8, ValidFrom: sent.Add(milliseconds(l.Waited)), State: known,
 	}, nil
 }
 
@@ -80,7 +80,7 @@ func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millis
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	ids, errs := make([]string, len(holds)), make([]error, len(holds))
 	for i, h := range holds {
-		ids[i] = handle.Text(h, 0)
+		ids[i] = handle.Format(h, 0)
 	}
 	var answer struct {
 		Locks []struct {
@@ -103,9 +103,9 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 			continue
 		}
 		if h.State == nil {
-			h.State, h.ValidFor = known, milliseconds(l.TTL)
+			h.State = known
 		}
-		if milliseconds(l.TTL+answer.Waited+10) < h.ValidFor {
+		if milliseconds(l.TTL+answer.Waited+10) < h.TTL {
 			errs[i] = fmt.Errorf("%w: it was restarted with a shorter TTL", driver.ErrUnavailable)
 		}
 	}
@@ -113,13 +113,13 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if h.Label == "" { // it is a break: holders have a label
 		return s.call(ctx, http.MethodPost, "/v1/break", map[string]any{
 			"name": h.Name, "owner": h.Owner, "reason": "asked for by another program",
 		}, nil)
 	}
-	return s.call(ctx, http.MethodPost, "/v1/release", map[string]any{"id": handle.Text(h, 0)}, nil)
+	return s.call(ctx, http.MethodPost, "/v1/release", map[string]any{"id": handle.Format(h, 0)}, nil)
 }
 
 type record struct {

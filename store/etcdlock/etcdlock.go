@@ -74,7 +74,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 			s.free(s.take(r))
 			return nil, parties.held()
 		case i < parties.holders():
-			return &driver.Hold{Request: *r, Token: parties[i].Token, ValidFrom: l.sent, ValidFor: l.ttl, State: l.id}, nil
+			return &driver.Hold{Request: *r, Token: parties[i].Token, ValidFrom: l.sent, State: l.id}, nil
 		case !r.Wait:
 			return &driver.Hold{Request: *r}, parties.held()
 		}
@@ -189,12 +189,12 @@ func (s *Store) adopt(ctx context.Context, h *driver.Hold, l *lease) error {
 		s.free(s.take(&h.Request)) // it may be ours already: then the next renewal of the lease deletes the key
 		return err
 	}
-	h.State, h.ValidFor = l.id, l.ttl
+	h.State = l.id
 	return nil
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	k := s.take(&h.Request)
 	write := clientv3.OpDelete(k)
 	if k == "" { // another client's, or one that was put late

@@ -389,7 +389,7 @@ func TestAdoptUnanswered(t *testing.T) {
 	c := start(t, 1)
 	o := &holdfast.Options{TTL: 2 * time.Second}
 	first := must(etcdlock.Open(t.Context(), c.URL(), o))
-	handle := must(must(first.Acquire(t.Context(), "job")).Handle())
+	handle := must(must(first.Acquire(t.Context(), "job")).Detach(t.Context()))
 	_ = first.Close() // leaves the lock, as it has a handle
 
 	var lose atomic.Bool

@@ -62,7 +62,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		if s.answers(ctx, h) {
 			return nil, err // the caller may ask it again
 		}
-		s.undo.Release(h)
+		s.undo.Release(h, 0)
 		s.probe.Store(int64(driver.Now().Add(patience)))
 	}
 	h, err := s.second.Acquire(ctx, r)
@@ -95,7 +95,7 @@ func nothing() *driver.Hold {
 func (s *Store) answers(ctx context.Context, h *driver.Hold) bool {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	return !errors.Is(s.first.Release(ctx, h), driver.ErrUnavailable)
+	return !errors.Is(s.first.Release(ctx, h, 0), driver.ErrUnavailable)
 }
 
 //nolint:gocritic // the pointer tells which store it is, as stores need not be comparable
@@ -136,15 +136,15 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if p, ok := h.State.(part); ok {
-		return (*p.store).Release(ctx, p.hold)
+		return (*p.store).Release(ctx, p.hold, 0)
 	}
 	if s.probe.Load() != 0 { // what the first store may have runs out
-		return s.second.Release(ctx, h)
+		return s.second.Release(ctx, h, 0)
 	}
-	first := s.first.Release(ctx, h)
-	if err := s.second.Release(ctx, h); err == nil {
+	first := s.first.Release(ctx, h, 0)
+	if err := s.second.Release(ctx, h, 0); err == nil {
 		return nil
 	}
 	return first

@@ -3,6 +3,7 @@ package fallback
 import (
 	"context"
 	"iter"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -16,12 +17,12 @@ var None driver.Store = none{}
 type none struct{}
 
 func (none) Acquire(_ context.Context, r *driver.Request) (*driver.Hold, error) {
-	return &driver.Hold{Request: *r, ValidFrom: driver.Now()}, nil
+	return &driver.Hold{Request: *r, ValidFrom: driver.Now(), NoExpiry: true}, nil
 }
 
 func (none) Renew(_ context.Context, holds []*driver.Hold) []error { return make([]error, len(holds)) }
 
-func (none) Release(context.Context, *driver.Hold) error { return nil }
+func (none) Release(context.Context, *driver.Hold, time.Duration) error { return nil }
 
 func (none) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
 	return func(func(driver.LockInfo, error) bool) {}

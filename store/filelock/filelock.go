@@ -49,7 +49,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		again := errors.Is(held, errGate) || r.Wait && errors.Is(held, driver.ErrHeld)
 		switch {
 		case held == nil:
-			return &driver.Hold{Request: *r, Token: token, ValidFrom: driver.Now(), State: f}, nil
+			return &driver.Hold{Request: *r, Token: token, ValidFrom: driver.Now(), NoExpiry: true, State: f}, nil
 		case errors.Is(held, errRemoved):
 			_ = f.Close()
 			f, err = s.open(r.Name)
@@ -82,7 +82,7 @@ func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(_ context.Context, h *driver.Hold) error {
+func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
 	f, ok := h.State.(*file)
 	switch {
 	case !ok:
@@ -121,7 +121,7 @@ func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[dri
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "file", Class: driver.ClassB, MaxRenewBatch: 1, MinTTL: time.Millisecond,
+		Name: "file", Class: driver.ClassB, MaxRenewBatch: 1, ConnectionBound: true, MinTTL: time.Millisecond,
 		Shared: true, Semaphores: true, Fencing: true, List: true,
 	}
 }

@@ -151,7 +151,7 @@ func (s *Store) granted(p *party, r *driver.Request) (*driver.Hold, error) {
 		return nil, p.call.err
 	}
 	if token := p.call.answer.long(0); token > 0 {
-		return &driver.Hold{Request: *r, Token: uint64(token), ValidFrom: p.session.heard, ValidFor: r.TTL, State: p}, nil
+		return &driver.Hold{Request: *r, Token: uint64(token), ValidFrom: p.session.heard, State: p}, nil
 	}
 	p.waits, p.call, p.uid = r.Wait, nil, newUUID()
 	if !r.Wait {
@@ -178,7 +178,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	s.mu.Lock()
 	x := s.session
 	if x == nil || x.over || x.parties[h.ID()] == nil {

@@ -75,7 +75,7 @@ func (s *Store) try(ctx context.Context, r *driver.Request) (*driver.Hold, error
 	if err != nil {
 		return nil, err
 	}
-	return &driver.Hold{Request: request, ValidFrom: since, ValidFor: r.TTL}, nil
+	return &driver.Hold{Request: request, ValidFrom: since}, nil
 }
 
 // extend gives the item of an owner a new expiration. If the item is not his, it fails with ErrLost and HeldBy.
@@ -105,7 +105,9 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error { return s.change(ctx, h, removed) }
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	return s.change(ctx, h, removed)
+}
 
 func (s *Store) change(ctx context.Context, h *driver.Hold, expiration int32) error {
 	request := h.Request

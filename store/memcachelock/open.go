@@ -50,7 +50,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	s := New(client)
 	h, err := s.Acquire(ctx, &driver.Request{Name: "check/" + rand.Text(), Owner: rand.Text(), TTL: 10 * time.Second})
 	if err == nil {
-		err = s.Release(ctx, h)
+		err = s.Release(ctx, h, 0)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

@@ -1,10 +1,11 @@
-// Package memlock keeps locks in the memory of one process, for tests and for programs that need the same
-// API without a server. It is also the reference of what a store does: read it before you write a driver.
+// Package memlock provides an in-memory lock store, for tests and single-process programs. It supports every feature
+// and serves as the reference implementation of [driver.Store].
 package memlock
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"iter"
 	"maps"
 	"slices"
@@ -15,47 +16,58 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Store is a lock store. Clients that share locks are made around the same Store.
+// Store is an in-memory lock store. Clients created from the same Store share its locks.
 type Store struct {
-	mu    sync.Mutex
-	lines map[string][]*party // by name, in order of arrival
-	token uint64
+	mu        sync.Mutex
+	queues    map[string][]*contender // by lock name, in arrival order
+	lastToken uint64
 }
 
-// party holds a name or waits for it.
-type party struct {
+// A contender is a holder or a waiter.
+type contender struct {
 	driver.Request
-	token   uint64 // its number of arrival
+	token   uint64
 	arrived driver.Instant
-	until   driver.Instant // it is believed to live until then
-	holds   bool
-	served  chan struct{} // closed when it holds
+	expiry  driver.Instant
+	granted bool
+	changed chan struct{} // closed and replaced to wake the waiter
 }
 
-// New makes an empty store.
-func New() *Store { return &Store{lines: map[string][]*party{}} }
+// extend sets the TTL and postpones the expiry accordingly. It never brings the expiry forward.
+func (c *contender) extend(now driver.Instant, ttl time.Duration) {
+	c.TTL, c.expiry = ttl, max(c.expiry, now.Add(ttl))
+}
 
-// serve removes the parties whose time is over and lets those hold who can.
-func (s *Store) serve(name string, now driver.Instant) {
-	line := slices.DeleteFunc(s.lines[name], func(p *party) bool { return p.until <= now })
-	if len(line) == 0 {
-		delete(s.lines, name)
-		return
+func (c *contender) wake() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// New returns an empty store.
+func New() *Store { return &Store{queues: map[string][]*contender{}} }
+
+// advance removes expired contenders, grants the lock to those that are now eligible, and returns the queue.
+func (s *Store) advance(name string, now driver.Instant) []*contender {
+	queue := slices.DeleteFunc(s.queues[name], func(c *contender) bool { return c.expiry <= now })
+	if len(queue) == 0 {
+		delete(s.queues, name)
+		return nil
 	}
-	s.lines[name] = line
-	for _, p := range line[:driver.CountHolders(line, func(p *party) int { return cmp.Or(p.Limit, 1) })] {
-		if !p.holds {
-			p.holds = true
-			close(p.served)
+	s.queues[name] = queue
+	for _, c := range queue[:driver.CountHolders(queue, func(c *contender) int { return cmp.Or(c.Limit, 1) })] {
+		if !c.granted {
+			c.granted = true
+			c.wake()
 		}
 	}
+	return queue
 }
 
-func (s *Store) find(name, owner string, now driver.Instant) *party {
-	s.serve(name, now)
-	for _, p := range s.lines[name] {
-		if p.Owner == owner {
-			return p
+// find returns the unexpired contender for r, or nil. A zero token matches any grant.
+func (s *Store) find(r *driver.Request, token uint64, now driver.Instant) *contender {
+	for _, c := range s.advance(r.Name, now) {
+		if c.Owner == r.Owner && (token == 0 || token == c.token) {
+			return c
 		}
 	}
 	return nil
@@ -63,54 +75,50 @@ func (s *Store) find(name, owner string, now driver.Instant) *party {
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	info := s.Info()
+	if err := info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
 	for {
-		since := driver.Now()
-		p, next, err := s.ask(r)
-		if err != nil {
+		h, changed, retryIn, err := s.tryAcquire(r)
+		if err == nil || !r.Wait {
+			return h, err
+		}
+		select {
+		case <-changed:
+		case <-time.After(retryIn):
+		case <-ctx.Done():
 			return nil, err
 		}
-		if p.holds {
-			return &driver.Hold{Request: *r, Token: p.token, ValidFrom: since, ValidFor: r.TTL}, nil
-		}
-		timer := time.NewTimer(next)
-		select {
-		case <-p.served:
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return nil, driver.ErrHeld
-		}
-		timer.Stop()
 	}
 }
 
-// ask finds the party of r or makes it. If it does not hold, it is to ask again after next: a third of its TTL,
-// or when the time of another party is over.
-func (s *Store) ask(r *driver.Request) (p *party, next time.Duration, err error) {
+// tryAcquire creates or refreshes the queue entry for r. If the lock is held, a waiter should call it again when
+// changed is closed or retryIn has elapsed.
+func (s *Store) tryAcquire(r *driver.Request) (h *driver.Hold, changed chan struct{}, retryIn time.Duration, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
-	if p = s.find(r.Name, r.Owner, now); p == nil {
-		s.token++
-		p = &party{Request: *r, token: s.token, arrived: now, served: make(chan struct{})}
-		s.lines[r.Name] = append(s.lines[r.Name], p)
+	c := s.find(r, 0, now)
+	if c == nil {
+		s.lastToken++
+		c = &contender{Request: *r, token: s.lastToken, arrived: now, changed: make(chan struct{})}
+		s.queues[r.Name] = append(s.queues[r.Name], c)
 	}
-	p.until = now.Add(r.TTL)
-	s.serve(r.Name, now)
-	line := s.lines[r.Name]
-	if p.holds {
-		return &party{token: p.token, holds: true}, 0, nil
+	c.extend(now, r.TTL)
+	queue := s.advance(r.Name, now)
+	if c.granted {
+		return &driver.Hold{Request: *r, Token: c.token, ValidFrom: now}, nil, 0, nil
 	}
 	if !r.Wait {
-		p.until = now // it leaves
-		s.serve(r.Name, now)
-		return nil, 0, driver.HeldError(line[0].Label)
+		c.expiry = now
+		queue = s.advance(r.Name, now)
 	}
-	next = r.TTL / 3
-	for _, q := range line {
-		next = min(next, q.until.Sub(now))
+	retryIn = r.TTL / 3
+	for _, other := range queue {
+		retryIn = min(retryIn, other.expiry.Sub(now))
 	}
-	return &party{served: p.served}, max(next, time.Millisecond), nil
+	return nil, c.changed, retryIn, driver.HeldError(queue[0].Label)
 }
 
 // Renew implements [driver.Store].
@@ -120,8 +128,8 @@ func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 	now := driver.Now()
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		if p := s.find(h.Name, h.Owner, now); p != nil && p.holds {
-			p.until = now.Add(h.Request.TTL)
+		if c := s.find(&h.Request, h.Token, now); c != nil && c.granted {
+			c.extend(now, h.TTL)
 		} else {
 			errs[i] = driver.ErrLost
 		}
@@ -130,69 +138,75 @@ func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(_ context.Context, h *driver.Hold) error {
+func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
-	p := s.find(h.Name, h.Owner, now)
-	if p == nil {
+	c := s.find(&h.Request, h.Token, now)
+	if c == nil {
 		return driver.ErrLost
 	}
-	p.until = now
-	s.serve(h.Name, now)
+	if delay <= 0 || !c.granted {
+		c.expiry = now
+		s.advance(h.Name, now)
+		return nil
+	}
+	c.Owner, c.expiry = ("released-" + rand.Text())[:driver.OwnerLen], now.Add(delay)
+	for _, other := range s.queues[h.Name] {
+		other.wake()
+	}
 	return nil
 }
 
 // List implements [driver.Store].
 func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		for _, r := range s.records(prefix, exact) {
-			if !yield(r, nil) {
+		for _, info := range s.snapshot(prefix, exact) {
+			if !yield(info, nil) {
 				return
 			}
 		}
 	}
 }
 
-func (s *Store) records(prefix string, exact bool) (list []driver.LockInfo) {
+func (s *Store) snapshot(prefix string, exact bool) (locks []driver.LockInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
 	names := []string{prefix}
 	if !exact {
-		names = slices.Sorted(maps.Keys(s.lines))
+		names = slices.Sorted(maps.Keys(s.queues))
 	}
 	for _, name := range names {
 		if !strings.HasPrefix(name, prefix) {
 			continue
 		}
-		s.serve(name, now)
-		r := driver.LockInfo{Name: name}
-		for _, p := range s.lines[name] {
-			who := driver.Contender{
-				Label: p.Label, Owner: p.Owner, Limit: cmp.Or(p.Limit, 1), Token: p.token,
-				Age: now.Sub(p.arrived), ExpiresIn: p.until.Sub(now), TTL: p.TTL,
+		info := driver.LockInfo{Name: name}
+		for _, c := range s.advance(name, now) {
+			entry := driver.Contender{
+				Label: c.Label, Owner: c.Owner, Limit: cmp.Or(c.Limit, 1), Token: c.token,
+				Age: now.Sub(c.arrived), ExpiresIn: c.expiry.Sub(now), TTL: c.TTL,
 			}
-			if p.holds {
-				r.Holders = append(r.Holders, who)
+			if c.granted {
+				info.Holders = append(info.Holders, entry)
 			} else {
-				r.Waiters = append(r.Waiters, who)
+				info.Waiters = append(info.Waiters, entry)
 			}
 		}
-		if r.Holders != nil {
-			list = append(list, r)
+		if info.Holders != nil {
+			locks = append(locks, info)
 		}
 	}
-	return list
+	return locks
 }
 
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "memory", Class: driver.ClassB, MaxRenewBatch: 1000, MinTTL: time.Millisecond,
+		Name: "memory", Class: driver.ClassB, MaxRenewBatch: 1000,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
 }
 
-// Close implements [driver.Store]. The locks stay, for other clients of the store.
+// Close implements [driver.Store]. It has no effect, so other clients can keep using the store.
 func (s *Store) Close() error { return nil }

@@ -15,7 +15,7 @@ import (
 func (d *database) open(ctx context.Context) (driver.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, MaxRenewBatch: 1, MinTTL: time.Second, Fencing: true}
+	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, MaxRenewBatch: 1, ConnectionBound: true, MinTTL: time.Second, Fencing: true}
 	d.schema = rowSchema
 	var s driver.Store = &sessions{d}
 	if d.mode == byLease {
@@ -33,7 +33,7 @@ func (d *database) open(ctx context.Context) (driver.Store, error) {
 		var h *driver.Hold
 		h, err = s.Acquire(ctx, &driver.Request{Name: "check/holdfast", Owner: rand.Text(), TTL: patience})
 		if err == nil {
-			err = errors.Join(s.Renew(ctx, []*driver.Hold{h})[0], s.Release(ctx, h))
+			err = errors.Join(s.Renew(ctx, []*driver.Hold{h})[0], s.Release(ctx, h, 0))
 		} else if errors.Is(err, driver.ErrHeld) { // by another who opens a store
 			err = nil
 		}

@@ -69,7 +69,7 @@ func TestStoppedServer(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	ended := make(chan error, 1)
-	go func() { ended <- store.Release(ctx, h) }()
+	go func() { ended <- store.Release(ctx, h, 0) }()
 	select {
 	case err := <-ended:
 		if !errors.Is(err, driver.ErrUnavailable) {

@@ -89,7 +89,7 @@ func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 
 // ask asks for a name once. With ErrHeld it tells how many must go before r holds.
 func (s *leases) ask(ctx context.Context, r *driver.Request, first bool) (h *driver.Hold, ahead int, err error) {
-	h = &driver.Hold{Request: *r, ValidFor: r.TTL}
+	h = &driver.Hold{Request: *r}
 	limit := min(r.TTL/3, patience)
 	for ; ; first = true {
 		h.ValidFrom = driver.Now()
@@ -163,7 +163,7 @@ func (s *leases) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *leases) Release(ctx context.Context, h *driver.Hold) error {
+func (s *leases) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	n, _, err := s.exec(ctx, patience, s.free.ExecContext, []byte(h.Name), h.Owner)
 	if n > 0 || err != nil {
 		s.clean(ctx)

@@ -61,7 +61,7 @@ func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 		seconds = 1
 	}
 	c := &session{made, make(chan struct{}, 1)}
-	h := &driver.Hold{Request: *r, ValidFrom: driver.Now(), ValidFor: r.TTL, State: c}
+	h := &driver.Hold{Request: *r, ValidFrom: driver.Now(), State: c}
 	h.Token, err = s.lock(ctx, c, r, seconds)
 	var held error
 	for r.Wait && errors.Is(err, driver.ErrHeld) {
@@ -178,7 +178,7 @@ func (s *sessions) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *sessions) Release(ctx context.Context, h *driver.Hold) error {
+func (s *sessions) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	c, ok := h.State.(*session)
 	if !ok {
 		return s.kill(ctx, h.Owner)

@@ -39,7 +39,7 @@ func open(ctx context.Context, config *pgxpool.Config, mode Mode) (driver.Store,
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	d := &database{info: driver.Info{
-		Name: "postgres", Class: driver.ClassB, MaxRenewBatch: 1, MinTTL: 200 * time.Millisecond,
+		Name: "postgres", Class: driver.ClassB, MaxRenewBatch: 1, ConnectionBound: true, MinTTL: 200 * time.Millisecond,
 		Shared: true, Fair: true, Fencing: true,
 	}}
 	var s driver.Store
@@ -54,7 +54,7 @@ func open(ctx context.Context, config *pgxpool.Config, mode Mode) (driver.Store,
 			return before(ctx, c)
 		}
 	} else {
-		d.info.Class, d.info.MaxRenewBatch = driver.ClassC, 1000
+		d.info.Class, d.info.MaxRenewBatch, d.info.ConnectionBound = driver.ClassC, 1000, false
 		d.info.Semaphores, d.info.Detach, d.info.List, d.info.Break = true, true, true, true
 		held := &leases{database: d, channel: "holdfast_" + rand.Text()}
 		held.ctx, held.cancel = context.WithCancel(context.Background())
@@ -77,7 +77,7 @@ func open(ctx context.Context, config *pgxpool.Config, mode Mode) (driver.Store,
 		var h *driver.Hold
 		h, err = s.Acquire(ctx, &driver.Request{Name: "check/" + rand.Text(), Owner: rand.Text(), TTL: patience})
 		if err == nil {
-			err = errors.Join(s.Renew(ctx, []*driver.Hold{h})[0], s.Release(ctx, h))
+			err = errors.Join(s.Renew(ctx, []*driver.Hold{h})[0], s.Release(ctx, h, 0))
 		}
 	}
 	if err != nil {

@@ -95,7 +95,7 @@ func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 
 // ask asks for a name once. With ErrHeld it tells after how long to ask again.
 func (s *leases) ask(ctx context.Context, r *driver.Request, waits bool) (*driver.Hold, time.Duration, error) {
-	h := &driver.Hold{Request: *r, ValidFor: r.TTL}
+	h := &driver.Hold{Request: *r}
 	var line []party
 	var now int64
 	err := s.try(ctx, r.TTL/3, func(ctx context.Context) error {
@@ -196,7 +196,7 @@ SELECT (SELECT jsonb_array_length(parties) FROM l),
 )
 
 // Release implements [driver.Store]. It does not wait for the disk, as the next who writes does.
-func (s *leases) Release(ctx context.Context, h *driver.Hold) error {
+func (s *leases) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	lost := false
 	err := s.try(ctx, patience, func(ctx context.Context) error {
 		done, err := s.pool.Exec(ctx, freeSQL, h.Name, h.Owner)

@@ -182,7 +182,7 @@ func TestWaitersAreNotified(t *testing.T) {
 				}
 				return false
 			})
-			if err := store.Release(t.Context(), held); err != nil {
+			if err := store.Release(t.Context(), held, 0); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -62,7 +62,7 @@ func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 	}
 	s.ttl.Store(int64(r.TTL))
 	c := &session{turn: make(chan struct{}, 1)}
-	h := &driver.Hold{Request: *r, ValidFor: r.TTL, State: c}
+	h := &driver.Hold{Request: *r, State: c}
 	err := s.try(ctx, r.TTL/3, func(ctx context.Context) (err error) {
 		if c.conn == nil {
 			if c.conn, err = s.pool.Acquire(ctx); err != nil {
@@ -136,7 +136,7 @@ func (s *sessions) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *sessions) Release(ctx context.Context, h *driver.Hold) error {
+func (s *sessions) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	return use(ctx, h, func(c *session) error {
 		if _, err := c.conn.Exec(ctx, statement(unlockSQL, &h.Request), h.Name); err != nil {
 			return err

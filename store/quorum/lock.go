@@ -71,7 +71,7 @@ func (m *member) giveBack(part *driver.Hold, r *driver.Request) {
 	if part == nil {
 		part = &driver.Hold{Request: *r}
 	}
-	m.undo.Release(part)
+	m.undo.Release(part, 0)
 }
 
 // Acquire implements [driver.Store]. It asks all members at once. If the name is held, it gives back what it got
@@ -150,9 +150,6 @@ func (h *hold) granted(r *driver.Request) *driver.Hold {
 	for _, p := range h.parts {
 		if p != nil && p.ValidFrom != 0 {
 			g.ValidFrom = min(g.ValidFrom, p.ValidFrom)
-			if p.ValidFor > 0 && (g.ValidFor == 0 || p.ValidFor < g.ValidFor) {
-				g.ValidFor = p.ValidFor
-			}
 		}
 	}
 	return g
@@ -212,12 +209,12 @@ func (m *member) renew(ctx context.Context, i int, holds []*driver.Hold) []error
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, g *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, g *driver.Hold, delay time.Duration) error {
 	if h, ok := g.State.(*hold); ok {
 		return s.free(ctx, h)
 	}
 	return s.poll(ctx, time.Second, 1, func(ctx context.Context, _ int, m *member) []error {
-		return []error{m.Release(ctx, &driver.Hold{Request: g.Request})}
+		return []error{m.Release(ctx, &driver.Hold{Request: g.Request}, 0)}
 	})[0]
 }
 
@@ -231,9 +228,9 @@ func (s *Store) free(ctx context.Context, h *hold) error {
 		if parts[i] == nil {
 			return []error{driver.ErrLost}
 		}
-		err := m.Release(ctx, parts[i])
+		err := m.Release(ctx, parts[i], 0)
 		if errors.Is(err, driver.ErrUnavailable) || parts[i].ValidFrom == 0 {
-			m.undo.Release(parts[i])
+			m.undo.Release(parts[i], 0)
 		}
 		return []error{err}
 	})[0]

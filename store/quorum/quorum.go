@@ -83,7 +83,7 @@ func (s *Store) check(ctx context.Context) error {
 		return err
 	})
 	for i, h := range holds { // not before all were asked
-		s.members[i].undo.Release(h)
+		s.members[i].undo.Release(h, 0)
 	}
 	var down []error
 	for i, err := range errs {

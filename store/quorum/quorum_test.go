@@ -109,9 +109,9 @@ func TestAllNamesInAnyOrder(t *testing.T) {
 // slow is a store that is well but takes its time.
 type slow struct{ driver.Store }
 
-func (s slow) Release(ctx context.Context, h *driver.Hold) error {
+func (s slow) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	driver.SleepJitter(ctx, 200*time.Millisecond)
-	return s.Store.Release(ctx, h)
+	return s.Store.Release(ctx, h, delay)
 }
 
 func (s slow) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {

@@ -119,7 +119,7 @@ func (s *Store) ask(ctx context.Context, r *driver.Request, channel string) (*dr
 		limit = anyNumber
 	}
 	since := driver.Now()
-	h := &driver.Hold{Request: *r, ValidFrom: since, ValidFor: r.TTL}
+	h := &driver.Hold{Request: *r, ValidFrom: since}
 	call := s.acquire.call(r.Name, r.Owner, strconv.Itoa(limit), millis(r.TTL), channel, r.Label)
 	switch v := s.run(ctx, r.TTL/3, s.acquire, call)[0].(type) {
 	case int64:
@@ -152,7 +152,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	return results(s.run(ctx, time.Minute, s.release, s.release.call(h.Name, h.Owner)))[0]
 }
 

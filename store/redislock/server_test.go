@@ -61,7 +61,7 @@ func failover(t *testing.T, url string, to func() error) {
 		t.Fatal(err)
 	}
 	until(t, "renewal", func() error { return s.Renew(t.Context(), []*driver.Hold{h})[0] })
-	until(t, "release", func() error { return s.Release(t.Context(), h) })
+	until(t, "release", func() error { return s.Release(t.Context(), h, 0) })
 	if after := <-next; after.Token <= h.Token {
 		t.Errorf("token %d after %d", after.Token, h.Token)
 	}
@@ -93,7 +93,7 @@ func TestFullServer(t *testing.T) {
 	if err := s.Renew(t.Context(), []*driver.Hold{h})[0]; err != nil {
 		t.Error(err)
 	}
-	if err := s.Release(t.Context(), h); err != nil {
+	if err := s.Release(t.Context(), h, 0); err != nil {
 		t.Error(err)
 	}
 	_, err := server.Do("CONFIG", "SET", "maxmemory", "0")
@@ -140,7 +140,7 @@ func TestDeletedByHand(t *testing.T) {
 		if err := s.Renew(t.Context(), []*driver.Hold{h})[0]; !errors.Is(err, driver.ErrLost) {
 			t.Errorf("renewal after DEL: %v", err)
 		}
-		if err := s.Release(t.Context(), next); err != nil {
+		if err := s.Release(t.Context(), next, 0); err != nil {
 			t.Error(err)
 		}
 	}
@@ -177,7 +177,7 @@ func TestOldCall(t *testing.T) {
 		t.Fatalf("it has %v, which another holds", h)
 	default:
 	}
-	if err := s.Release(t.Context(), first); err != nil {
+	if err := s.Release(t.Context(), first, 0); err != nil {
 		t.Error(err)
 	}
 	if h := <-next; h == nil || h.Token <= first.Token {
@@ -211,7 +211,7 @@ func TestLostData(t *testing.T) {
 		t.Fatalf("token %d after %d, %v", next.Token, h.Token, err)
 	}
 	const future = 8_000_000_000_000_000
-	if _, err := server.Do("SET", counter, "8000000000000000"); err != nil || s.Release(t.Context(), next) != nil {
+	if _, err := server.Do("SET", counter, "8000000000000000"); err != nil || s.Release(t.Context(), next, 0) != nil {
 		t.Fatal(err)
 	}
 	if last := acquired(t, s, request("c", false)); last.Token != future+1 {

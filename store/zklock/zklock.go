@@ -82,7 +82,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		}
 		before := l.before(i)
 		if len(before) == 0 {
-			return &driver.Hold{Request: *r, Token: own.token, ValidFrom: own.since, ValidFor: r.TTL, State: own}, nil
+			return &driver.Hold{Request: *r, Token: own.token, ValidFrom: own.since, State: own}, nil
 		}
 		held = driver.HeldError(l[0].label)
 		if !r.Wait {
@@ -222,7 +222,7 @@ func (s *Store) nodes(ctx context.Context, session *zk.Session) (map[string]bool
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold) error {
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if n, ok := h.State.(*node); ok {
 		return remove(ctx, n.session, n.path)
 	}

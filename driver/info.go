@@ -1,0 +1,64 @@
+package driver
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+// Info describes a store's guarantees and capabilities.
+type Info struct {
+	Name  string // the kind of store, such as "redis"
+	Class Class
+
+	// MinTTL and MaxTTL bound the TTLs the store can honor. Zero means that only the package's [MinTTL] or [MaxTTL]
+	// applies. A store that keeps all holds in one session sets both to that session's TTL.
+	MinTTL, MaxTTL time.Duration
+
+	// MaxRenewBatch is the largest number of holds accepted by one call to Renew. Zero means 1.
+	MaxRenewBatch int
+
+	// ConnectionBound reports that each hold has its own connection or open file and ends when that is closed.
+	// Canceling a request would close the connection, so a renewal may run until the lease's deadline instead of
+	// timing out after [RequestTimeout].
+	ConnectionBound bool
+
+	Shared     bool // supports shared locks
+	Semaphores bool // supports limits greater than 1
+	Fair       bool // serves waiters in arrival order
+	Fencing    bool // issues fencing tokens
+	Detach     bool // supports detached holds and delayed release
+	List       bool // supports List
+	Break      bool // can forcibly release another client's hold
+
+	Warnings []string // unsafe server settings, one complete message each
+}
+
+// TTLRange returns the shortest and longest TTL that may be requested from the store.
+func (i *Info) TTLRange() (shortest, longest time.Duration) {
+	return max(i.MinTTL, MinTTL), min(cmp.Or(i.MaxTTL, MaxTTL), MaxTTL)
+}
+
+// CheckTTL returns an error matching [ErrInvalid] if ttl is outside [Info.TTLRange].
+func (i *Info) CheckTTL(ttl time.Duration) error {
+	shortest, longest := i.TTLRange()
+	switch {
+	case shortest <= ttl && ttl <= longest:
+		return nil
+	case shortest == longest:
+		return fmt.Errorf("%w TTL %v: all locks of this client share a session with a TTL of %v; "+
+			"open another client to use a different TTL", ErrInvalid, ttl, shortest)
+	}
+	return fmt.Errorf("%w TTL %v: must be between %v and %v", ErrInvalid, ttl, shortest, longest)
+}
+
+// Class rates how well a store preserves mutual exclusion under faults.
+type Class string
+
+// The classes, from strongest to weakest. Each store's documentation lists the faults it does not tolerate.
+const (
+	ClassA Class = "A" // consensus among several servers
+	ClassB Class = "B" // a single server or host; holds end with their session
+	ClassC Class = "C" // a single server; holds expire by its clock
+	ClassD Class = "D" // best effort; a documented fault can produce two holders
+)

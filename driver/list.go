@@ -1,0 +1,41 @@
+package driver
+
+import "time"
+
+// LockInfo is a snapshot of one lock.
+type LockInfo struct {
+	Name    string
+	Holders []Contender
+	Waiters []Contender // in queue order; nil if the store has no queue
+}
+
+// Contender is a holder of a lock or a waiter for it. Durations are measured by the store's clock and are zero if
+// the store does not track them.
+type Contender struct {
+	Label string
+	Owner string
+	Limit int // 1 for an exclusive lock, n for a semaphore, -1 for a shared lock
+	Token uint64
+
+	Age       time.Duration // time since the lock was requested, including any wait
+	ExpiresIn time.Duration // time until the entry expires unless it is renewed
+	TTL       time.Duration // the TTL of the most recent acquire or renewal
+}
+
+// CountHolders returns how many contenders at the front of queue hold the lock. The queue contains holders and
+// waiters in arrival order. The contender at position p, counting from 1, holds the lock if p does not exceed its
+// own limit or the limit of any contender ahead of it.
+//
+// The limit function returns a contender's limit; a value below 1 means unlimited.
+func CountHolders[C any](queue []C, limit func(C) int) int {
+	smallest := len(queue)
+	for i, c := range queue {
+		if n := limit(c); n > 0 {
+			smallest = min(smallest, n)
+		}
+		if i >= smallest {
+			return i
+		}
+	}
+	return smallest
+}

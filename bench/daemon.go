@@ -49,7 +49,7 @@ func startDaemon() (server, error) {
 	if text, err := build.CombinedOutput(); err != nil {
 		return server{}, fmt.Errorf("%w: %s", err, text)
 	}
-	dir, err := testserver.Folder("bench")
+	dir, err := testserver.TempDir("bench")
 	if err != nil {
 		return server{}, err
 	}
@@ -58,10 +58,10 @@ func startDaemon() (server, error) {
 		return server{}, err
 	}
 	process := testserver.Process{Log: dir + "/log"}
-	err = process.Begin(exec.Command(program, "--store", "redis+unix://"+dir+"/redis",
+	err = process.Start(exec.Command(program, "--store", "redis+unix://"+dir+"/redis",
 		"--listen", dir+"/http", "--redis-listen", dir+"/resp"))
 	if err == nil {
-		err = process.Await(func() bool {
+		err = process.WaitReady(func() bool {
 			_, err := os.Stat(dir + "/resp")
 			return err == nil
 		})

@@ -42,7 +42,7 @@ var memory = store{
 var file = store{
 	name: "Files",
 	start: func() (server, error) {
-		dir, err := testserver.Folder("bench")
+		dir, err := testserver.TempDir("bench")
 		return server{addr: dir, stop: func() { _ = os.RemoveAll(dir) }}, err
 	},
 	open: func(ctx context.Context, dir string, o *holdfast.Options) (*holdfast.Client, error) {

@@ -51,7 +51,7 @@ type process struct {
 func startDaemon(t testing.TB, args ...string) *process {
 	t.Helper()
 	address := testserver.Addr(testserver.FreePort())
-	dir, err := testserver.Folder("holdfastd") // in memory, since a busy disk takes seconds
+	dir, err := testserver.TempDir("holdfastd") // in memory, since a busy disk takes seconds
 	if err != nil {
 		t.Fatal(err)
 	}

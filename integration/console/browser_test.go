@@ -91,8 +91,8 @@ func startDaemon(t testing.TB, args ...string) *daemon {
 	d.url = "http://" + address
 	d.launch = func() error {
 		own := []string{"--store", store.URL(), "--listen", address, "--tokens", file}
-		err := d.Begin(exec.Command(binary, append(own, args...)...))
-		return errors.Join(err, d.Await(func() bool {
+		err := d.Start(exec.Command(binary, append(own, args...)...))
+		return errors.Join(err, d.WaitReady(func() bool {
 			return exec.Command("curl", "-sf", d.url+"/healthz").Run() == nil
 		}))
 	}
@@ -175,7 +175,7 @@ func (b *tab) note(text string) {
 
 func (b *tab) do(steps ...cdp.Action[cdp.Void]) {
 	b.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, testserver.Patience)
+	ctx, cancel := context.WithTimeout(b.ctx, testserver.WaitTimeout)
 	defer cancel()
 	if err := cdp.Do(ctx, steps...); err != nil {
 		b.Fatal(err)
@@ -199,7 +199,7 @@ func (b *tab) eval(script string) string {
 // await waits until a script gives true.
 func (b *tab) await(script string) {
 	b.Helper()
-	for end := time.Now().Add(testserver.Patience); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+	for end := time.Now().Add(testserver.WaitTimeout); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
 		if ok, err := cdp.Run(b.ctx, cdp.Evaluate[bool]("!!("+script+")")); ok && err == nil {
 			return
 		}

@@ -23,10 +23,10 @@ import (
 func start(t *testing.T, serves func() bool, command string, args ...string) *testserver.Process {
 	t.Helper()
 	p := &testserver.Process{Log: filepath.Join(t.TempDir(), "log")}
-	err := p.Begin(exec.Command(command, args...))
+	err := p.Start(exec.Command(command, args...))
 	if err == nil {
 		t.Cleanup(p.Kill)
-		err = p.Await(serves)
+		err = p.WaitReady(serves)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +145,7 @@ func TestPHPFPM(t *testing.T) {
 	server := start(t, listens, fpm[0], "--allow-to-run-as-root", "--fpm-config", config)
 	defer func() { // its workers would outlive a kill
 		server.Signal(syscall.SIGTERM)
-		if err := testserver.Until("php-fpm ends", func() bool { return !listens() }); err != nil {
+		if err := testserver.WaitFor("php-fpm ends", func() bool { return !listens() }); err != nil {
 			t.Error(err)
 		}
 	}()

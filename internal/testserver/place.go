@@ -31,8 +31,8 @@ func Tool(name string) (string, error) {
 	}
 }
 
-// Folder makes a folder for a server, in memory where there is such a thing.
-func Folder(prefix string) (string, error) {
+// TempDir makes a folder for a server, in memory where there is such a thing.
+func TempDir(prefix string) (string, error) {
 	if dir, err := os.MkdirTemp("/dev/shm", prefix); err == nil {
 		return dir, nil
 	}

@@ -15,12 +15,12 @@ import (
 	"time"
 )
 
-// Patience bounds what is waited for; a busy machine may need much.
-const Patience = time.Minute
+// WaitTimeout bounds what is waited for; a busy machine may need much.
+const WaitTimeout = time.Minute
 
-// ErrEnded says that a server ended before it served, as it does on a port that is
+// ErrExited says that a server ended before it served, as it does on a port that is
 // taken.
-var ErrEnded = errors.New("the server ended")
+var ErrExited = errors.New("the server ended")
 
 // Process is a server that runs, or has been ended. Its methods may be called at
 // any time.
@@ -29,16 +29,16 @@ type Process struct {
 	// end of either is told when it does not start.
 	Log string
 
-	mu    sync.Mutex
-	cmd   *exec.Cmd
-	ended chan struct{}
+	mu     sync.Mutex
+	cmd    *exec.Cmd
+	exited chan struct{}
 }
 
-// Begin starts the server, if it does not run.
-func (p *Process) Begin(cmd *exec.Cmd) error {
+// Start starts the server, if it does not run.
+func (p *Process) Start(cmd *exec.Cmd) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cmd != nil && !p.gone() {
+	if p.cmd != nil && !p.hasExited() {
 		return nil
 	}
 	log, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -56,31 +56,31 @@ func (p *Process) Begin(cmd *exec.Cmd) error {
 		_ = cmd.Wait() // its log says why
 		close(ended)
 	}()
-	p.cmd, p.ended = cmd, ended
+	p.cmd, p.exited = cmd, ended
 	return nil
 }
 
-// gone tells whether the server ended by itself; under mu.
-func (p *Process) gone() bool {
+// hasExited tells whether the server ended by itself; under mu.
+func (p *Process) hasExited() bool {
 	if p.cmd.Process.Signal(syscall.Signal(0)) == nil {
 		return false
 	}
-	<-p.ended // at once
+	<-p.exited // at once
 	return true
 }
 
-// Await waits until the server serves; if it does not, it is ended.
-func (p *Process) Await(serves func() bool) error {
+// WaitReady waits until the server serves; if it does not, it is ended.
+func (p *Process) WaitReady(serves func() bool) error {
 	p.mu.Lock()
-	ended := p.ended
+	ended := p.exited
 	p.mu.Unlock()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(Patience); time.Now().Before(end); {
+	for end := time.Now().Add(WaitTimeout); time.Now().Before(end); {
 		select {
 		case <-ended:
 			p.Kill()
-			return fmt.Errorf("%w: %s", ErrEnded, p.lastWords())
+			return fmt.Errorf("%w: %s", ErrExited, p.logTail())
 		case <-tick.C:
 			if serves() {
 				return nil
@@ -88,10 +88,10 @@ func (p *Process) Await(serves func() bool) error {
 		}
 	}
 	p.Kill()
-	return fmt.Errorf("the server does not serve: %s", p.lastWords())
+	return fmt.Errorf("the server does not serve: %s", p.logTail())
 }
 
-func (p *Process) lastWords() []byte {
+func (p *Process) logTail() []byte {
 	text, _ := os.ReadFile(p.Log)
 	const most = 4000
 	return text[max(0, len(text)-most):]
@@ -103,7 +103,7 @@ func (p *Process) Kill() {
 	defer p.mu.Unlock()
 	if p.cmd != nil {
 		_ = p.cmd.Process.Kill()
-		<-p.ended
+		<-p.exited
 		p.cmd = nil
 	}
 }
@@ -118,7 +118,7 @@ func (p *Process) Signal(sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil || sig != syscall.SIGSTOP {
 		return err
 	}
-	return Until("the server stands still", func() bool { return p.gone() || stopped(p.cmd.Process.Pid) })
+	return WaitFor("the server stands still", func() bool { return p.hasExited() || stopped(p.cmd.Process.Pid) })
 }
 
 // stopped tells whether all threads of a process stand still.
@@ -137,11 +137,11 @@ func stopped(pid int) bool {
 	return true
 }
 
-// Until polls for a condition.
-func Until(what string, ok func() bool) error {
+// WaitFor polls for a condition.
+func WaitFor(what string, ok func() bool) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(Patience); !ok(); <-tick.C {
+	for end := time.Now().Add(WaitTimeout); !ok(); <-tick.C {
 		if time.Now().After(end) {
 			return errors.New("not in time: " + what)
 		}

@@ -140,7 +140,7 @@ func testOneDies(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Clie
 			t.Errorf("token %d after %d", next.Token(), l.Token())
 		}
 	}
-	if err := testserver.Until("the others go on", func() bool { return turns.Load() > before+100 }); err != nil {
+	if err := testserver.WaitFor("the others go on", func() bool { return turns.Load() > before+100 }); err != nil {
 		t.Error(err)
 	}
 }

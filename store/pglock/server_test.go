@@ -57,7 +57,7 @@ func admin(t *testing.T, s *pgtest.Server) func(sql string) {
 
 func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	if err := testserver.Until(what, ok); err != nil {
+	if err := testserver.WaitFor(what, ok); err != nil {
 		t.Fatal(err)
 	}
 }

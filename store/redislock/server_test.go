@@ -42,7 +42,7 @@ func acquired(t *testing.T, s driver.Store, r *driver.Request) *driver.Hold {
 func until(t *testing.T, what string, call func() error) {
 	t.Helper()
 	var err error
-	if e := testserver.Until(what, func() bool {
+	if e := testserver.WaitFor(what, func() bool {
 		err = call()
 		return !errors.Is(err, driver.ErrUnavailable)
 	}); err != nil || e != nil {
@@ -69,7 +69,7 @@ func failover(t *testing.T, url string, to func() error) {
 
 func queued(t *testing.T, s driver.Store) {
 	t.Helper()
-	if err := testserver.Until("a waiter", func() bool {
+	if err := testserver.WaitFor("a waiter", func() bool {
 		for r := range s.List(t.Context(), "job", true) {
 			return len(r.Waiters) == 1
 		}
@@ -166,7 +166,7 @@ func TestOldCall(t *testing.T) {
 	if heard, err := server.Do("PUBLISH", channel, waiter.Owner+" 1"); err != nil || heard != "1" {
 		t.Fatal(heard, err)
 	}
-	if err := testserver.Until("that the waiter asks again", func() bool {
+	if err := testserver.WaitFor("that the waiter asks again", func() bool {
 		now, _ := server.Do("INFO", "commandstats")
 		return scripts(now) != scripts(before)
 	}); err != nil {

@@ -112,7 +112,7 @@ func TestTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = fmt.Fprintf(config, "secureClientPort=%d\n", port)
-	err = errors.Join(err, config.Close(), s.Restart(), testserver.Until("the port for TLS is open", func() bool {
+	err = errors.Join(err, config.Close(), s.Restart(), testserver.WaitFor("the port for TLS is open", func() bool {
 		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", testserver.Addr(port))
 		return err == nil && conn.Close() == nil
 	}))

@@ -51,7 +51,7 @@ func try(binary string, nodes int, args []string) (*Cluster, error) {
 	c := &Cluster{}
 	var members []string
 	for i := range nodes {
-		dir, err := testserver.Folder("etcdtest")
+		dir, err := testserver.TempDir("etcdtest")
 		if err != nil {
 			return nil, err
 		}
@@ -99,7 +99,7 @@ func (c *Cluster) Start() error {
 		}
 	}
 	for _, n := range c.Nodes {
-		if err := n.process.Await(n.serves); err != nil {
+		if err := n.process.WaitReady(n.serves); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (c *Cluster) Start() error {
 
 // Start starts the server, if it does not run, and does not wait for it.
 func (n *Node) Start() error {
-	if err := n.process.Begin(exec.Command(n.binary, n.args...)); err != nil { //nolint:noctx // ended by Kill
+	if err := n.process.Start(exec.Command(n.binary, n.args...)); err != nil { //nolint:noctx // ended by Kill
 		return fmt.Errorf("tests need an etcd server (make servers): %w", err)
 	}
 	return nil

@@ -49,7 +49,7 @@ func Start(version string, kept time.Duration) (Cluster, error) {
 	for range 5 { // a port may be taken meanwhile
 		c := make(Cluster, members)
 		for i := range c {
-			dir, err := testserver.Folder("hazelcasttest")
+			dir, err := testserver.TempDir("hazelcasttest")
 			if err != nil {
 				return nil, err
 			}
@@ -61,14 +61,14 @@ func Start(version string, kept time.Duration) (Cluster, error) {
 		}
 		for _, m := range c {
 			if err == nil {
-				err = m.process.Await(func() bool { return m.serves(members) })
+				err = m.process.WaitReady(func() bool { return m.serves(members) })
 			}
 		}
 		if err == nil {
 			return c, nil
 		}
 		c.Remove()
-		if !errors.Is(err, testserver.ErrEnded) {
+		if !errors.Is(err, testserver.ErrExited) {
 			return nil, err
 		}
 	}
@@ -139,7 +139,7 @@ func (m *Member) begin(jar string, all Cluster, subsystem string) error {
 	cmd := exec.Command("java", "-Xms32m", "-Xmx128m", "-XX:+UseSerialGC", "-XX:-UsePerfData", //nolint:noctx // Kill
 		"-XX:TieredStopAtLevel=1", "-Dhazelcast.config="+file,
 		"-cp", jar, "com.hazelcast.core.server.HazelcastMemberStarter")
-	if err := m.process.Begin(cmd); err != nil {
+	if err := m.process.Start(cmd); err != nil {
 		return fmt.Errorf("tests need java (Debian: apt-get install default-jre-headless): %w", err)
 	}
 	return nil
@@ -166,7 +166,7 @@ func (c Cluster) URL(first int) string {
 
 // Leader waits until a member leads the locks, and gives its number.
 func (c Cluster) Leader() (leader int, err error) {
-	err = testserver.Until("a leader", func() bool {
+	err = testserver.WaitFor("a leader", func() bool {
 		leader = slices.IndexFunc(c, func(m *Member) bool {
 			log, _ := os.ReadFile(m.process.Log)
 			_, state, _ := strings.Cut(string(log[max(0, bytes.LastIndex(log, []byte("{groupId: default("))):]), "[")

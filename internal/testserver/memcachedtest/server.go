@@ -27,7 +27,7 @@ type Server struct {
 
 // Start starts a server. args follow ours.
 func Start(args ...string) (*Server, error) {
-	dir, err := testserver.Folder("memcachedtest")
+	dir, err := testserver.TempDir("memcachedtest")
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func Start(args ...string) (*Server, error) {
 	for range 100 {
 		s.Port = testserver.FreePort()
 		s.args = append([]string{"-u", "nobody", "-l", "127.0.0.1", "-p", strconv.Itoa(s.Port), "-U", "0"}, args...)
-		if err = s.Launch(); !errors.Is(err, testserver.ErrEnded) {
+		if err = s.Launch(); !errors.Is(err, testserver.ErrExited) {
 			break
 		}
 	}
@@ -50,10 +50,10 @@ func Start(args ...string) (*Server, error) {
 // Launch starts the server, again if it was killed, and returns when it answers.
 func (s *Server) Launch() error {
 	cmd := exec.Command("memcached", s.args...)
-	if err := s.process.Begin(cmd); err != nil {
+	if err := s.process.Start(cmd); err != nil {
 		return fmt.Errorf("tests need memcached (Debian: apt-get install memcached): %w", err)
 	}
-	return s.process.Await(func() bool { return s.answers(cmd.Process.Pid) })
+	return s.process.WaitReady(func() bool { return s.answers(cmd.Process.Pid) })
 }
 
 // answers tells whether it is our server that listens.

@@ -27,7 +27,7 @@ type Server struct {
 
 // Start starts a server. args follow ours.
 func Start(args ...string) (*Server, error) {
-	dir, err := testserver.Folder("mysqltest")
+	dir, err := testserver.TempDir("mysqltest")
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func Start(args ...string) (*Server, error) {
 				"--socket=" + filepath.Join(dir, "socket"), "--bind-address=127.0.0.1", "--port=" + strconv.Itoa(s.Port),
 				"--skip-name-resolve", "--max-connections=1000", "--innodb-buffer-pool-size=64M", "--skip-log-bin",
 			}, args...)
-			if err = s.Launch(); !errors.Is(err, testserver.ErrEnded) {
+			if err = s.Launch(); !errors.Is(err, testserver.ErrExited) {
 				break
 			}
 		}
@@ -68,10 +68,10 @@ func (s *Server) create() error {
 
 // Launch starts the server, again if it was killed, and returns when it answers.
 func (s *Server) Launch() error {
-	if err := s.process.Begin(exec.Command("mariadbd", s.args...)); err != nil {
+	if err := s.process.Start(exec.Command("mariadbd", s.args...)); err != nil {
 		return err
 	}
-	return s.process.Await(s.answers)
+	return s.process.WaitReady(s.answers)
 }
 
 // answers tells whether it greets. The socket is in our folder, so it is our server.

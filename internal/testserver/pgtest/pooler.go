@@ -43,19 +43,19 @@ default_pool_size = 2
 max_client_conn = 500
 `, s.Port, port), 0o644)
 		if err == nil {
-			err = p.process.Begin(s.command(path, config))
+			err = p.process.Start(s.command(path, config))
 		}
 		if err == nil {
-			err = p.process.Await(func() bool {
+			err = p.process.WaitReady(func() bool {
 				c, err := net.Dial("tcp", addr)
 				return err == nil && c.Close() == nil
 			})
 		}
-		if !errors.Is(err, testserver.ErrEnded) {
+		if !errors.Is(err, testserver.ErrExited) {
 			return p, err
 		}
 	}
-	return nil, testserver.ErrEnded
+	return nil, testserver.ErrExited
 }
 
 // URL opens the database postgres through the pooler.

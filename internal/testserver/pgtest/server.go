@@ -45,7 +45,7 @@ func start(args []string, fill func(*Server) error) (*Server, error) {
 	if err != nil || found == nil {
 		return nil, errors.New("tests need PostgreSQL (Debian: apt-get install postgresql)")
 	}
-	dir, err := testserver.Folder("pgtest")
+	dir, err := testserver.TempDir("pgtest")
 	if err != nil {
 		return nil, err
 	}
@@ -59,9 +59,9 @@ func start(args []string, fill func(*Server) error) (*Server, error) {
 		err = fill(s)
 	}
 	if err == nil {
-		err = testserver.ErrEnded
+		err = testserver.ErrExited
 	}
-	for try := 0; errors.Is(err, testserver.ErrEnded) && try < 100; try++ { // until a port is free
+	for try := 0; errors.Is(err, testserver.ErrExited) && try < 100; try++ { // until a port is free
 		s.Port = testserver.FreePort()
 		s.args = append([]string{
 			"-D", s.Dir, "-p", strconv.Itoa(s.Port), "-k", "", "-c", "listen_addresses=127.0.0.1",
@@ -98,10 +98,10 @@ func (s *Server) run(name string, args ...string) error {
 
 // Launch starts the server, again if it was killed, and returns when it answers.
 func (s *Server) Launch() error {
-	if err := s.process.Begin(s.command(filepath.Join(s.bin, "postgres"), s.args...)); err != nil {
+	if err := s.process.Start(s.command(filepath.Join(s.bin, "postgres"), s.args...)); err != nil {
 		return err
 	}
-	return s.process.Await(func() bool {
+	return s.process.WaitReady(func() bool {
 		pid, state := s.status()
 		return state == "ready" && syscall.Kill(pid, 0) == nil
 	})
@@ -154,9 +154,9 @@ func (s *Server) Kill() { s.process.Kill() }
 func (s *Server) Restart() error {
 	s.Kill()
 	var err error
-	late := testserver.Until("the end of the old server's processes", func() bool {
+	late := testserver.WaitFor("the end of the old server's processes", func() bool {
 		err = s.Launch()
-		return !errors.Is(err, testserver.ErrEnded)
+		return !errors.Is(err, testserver.ErrExited)
 	})
 	return errors.Join(err, late)
 }
@@ -164,7 +164,7 @@ func (s *Server) Restart() error {
 // Remove ends the server and removes its folder.
 func (s *Server) Remove() {
 	_ = s.process.Signal(syscall.SIGQUIT) // it frees its shared memory
-	_ = testserver.Until("its end", func() bool {
+	_ = testserver.WaitFor("its end", func() bool {
 		pid, _ := s.status()
 		return pid == 0 || syscall.Kill(pid, 0) != nil
 	})

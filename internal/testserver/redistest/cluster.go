@@ -67,7 +67,7 @@ func (c *Cluster) start(v Version, replicas bool, args []string) error {
 		if err != nil {
 			return err
 		}
-		if err := testserver.Until("a replica", func() bool {
+		if err := testserver.WaitFor("a replica", func() bool {
 			_, err := s.Do("CLUSTER", "REPLICATE", id)
 			return err == nil
 		}); err != nil {
@@ -90,7 +90,7 @@ func (s *Server) own(from, to int) error {
 // Settled waits until every node knows all others and serves its slots.
 func (c *Cluster) Settled() error {
 	all := append(append([]*Server{}, c.Masters...), c.Replicas...)
-	return testserver.Until("a cluster that serves", func() bool {
+	return testserver.WaitFor("a cluster that serves", func() bool {
 		for _, s := range all {
 			info, err := s.Do("CLUSTER", "INFO")
 			if err != nil || !strings.Contains(info, "cluster_state:ok") ||

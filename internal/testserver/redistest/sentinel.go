@@ -74,7 +74,7 @@ func startReplica(v Version, t *TLS, master *Server, args []string) (*Server, er
 		return nil, err
 	}
 	inStep := func() bool { return s.Info("master_link_status") == "up" }
-	if err := testserver.Until("a replica in step", inStep); err != nil {
+	if err := testserver.WaitFor("a replica in step", inStep); err != nil {
 		s.Remove()
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (s *Server) sentinelAnswers() bool {
 
 // Settled waits until all sentinels know each other and the replicas.
 func (r *Replicated) Settled() error {
-	return testserver.Until("sentinels that know each other", func() bool {
+	return testserver.WaitFor("sentinels that know each other", func() bool {
 		for _, s := range r.Sentinels {
 			text, err := s.Do("SENTINEL", "CKQUORUM", MasterName)
 			if err != nil || !strings.HasPrefix(text, "OK 3 usable") {
@@ -148,13 +148,13 @@ func (r *Replicated) Master() *Server {
 // follows, and waits until they agree.
 func (r *Replicated) Failover() error {
 	old := r.Master()
-	if err := testserver.Until("a failover", func() bool {
+	if err := testserver.WaitFor("a failover", func() bool {
 		_, err := r.Sentinels[0].Do("SENTINEL", "FAILOVER", MasterName)
 		return err == nil
 	}); err != nil {
 		return err
 	}
-	return testserver.Until("another master", func() bool {
+	return testserver.WaitFor("another master", func() bool {
 		now := r.Master()
 		return now != nil && now != old && now.Info("role") == "master" && old.Info("role") == "slave"
 	})

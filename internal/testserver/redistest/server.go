@@ -76,7 +76,7 @@ func start(v Version, args func(*Server) []string) (*Server, error) {
 	for range 100 {
 		s.Port = testserver.FreePort()
 		s.args = append(args(s), "--bind", "127.0.0.1", "--dir", dir, "--daemonize", "no", "--logfile", s.process.Log)
-		if err = s.Launch(); !errors.Is(err, testserver.ErrEnded) {
+		if err = s.Launch(); !errors.Is(err, testserver.ErrExited) {
 			break
 		}
 	}
@@ -91,10 +91,10 @@ func start(v Version, args func(*Server) []string) (*Server, error) {
 // answers.
 func (s *Server) Launch() error {
 	cmd := exec.Command(s.binary, s.args...)
-	if err := s.process.Begin(cmd); err != nil {
+	if err := s.process.Start(cmd); err != nil {
 		return fmt.Errorf("tests need a redis-server (Debian: apt-get install redis-server): %w", err)
 	}
-	return s.process.Await(s.answers)
+	return s.process.WaitReady(s.answers)
 }
 
 // answers tells whether it is our server that listens, and has loaded its data.

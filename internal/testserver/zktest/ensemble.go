@@ -66,7 +66,7 @@ func (e Ensemble) URL() string {
 
 // Leader waits until one leads and the others follow.
 func (e Ensemble) Leader() (leader *Server, followers []*Server, err error) {
-	err = testserver.Until("a leader, and the others follow", func() bool {
+	err = testserver.WaitFor("a leader, and the others follow", func() bool {
 		leader, followers = nil, nil
 		for _, s := range e {
 			switch s.Mode() {

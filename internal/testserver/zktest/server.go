@@ -34,7 +34,7 @@ type Server struct {
 }
 
 func newServer() (*Server, error) {
-	dir, err := testserver.Folder("zktest")
+	dir, err := testserver.TempDir("zktest")
 	s := &Server{Dir: dir, Port: testserver.FreePort()}
 	s.process.Log = filepath.Join(dir, "log")
 	return s, err
@@ -82,7 +82,7 @@ func (s *Server) Begin() error {
 		"-cp", classes,
 	}, s.java...)
 	args = append(args, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(s.Dir, "zoo.cfg"))
-	if err := s.process.Begin(exec.Command("java", args...)); err != nil { //nolint:noctx // ended by Kill
+	if err := s.process.Start(exec.Command("java", args...)); err != nil { //nolint:noctx // ended by Kill
 		return fmt.Errorf("tests need java (Debian: apt-get install default-jre-headless): %w", err)
 	}
 	return nil
@@ -93,7 +93,7 @@ func (s *Server) Start() error {
 	if err := s.Begin(); err != nil {
 		return err
 	}
-	return s.process.Await(func() bool { return s.Mode() != "" && strings.Contains(s.Word("conf"), s.Dir) })
+	return s.process.WaitReady(func() bool { return s.Mode() != "" && strings.Contains(s.Word("conf"), s.Dir) })
 }
 
 // Word sends the server a command of four letters. It gives "" if there is no answer.

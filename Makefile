@@ -55,8 +55,8 @@ tidy: ## go mod tidy in every module
 	@$(call each-module,go mod tidy)
 
 .PHONY: bench
-bench: servers ## compare with other lock libraries, side by side, and write docs/benchmarks.md
-	cd bench && go run . $(BENCHFLAGS) -write ../docs/benchmarks.md
+bench: servers ## compare with other lock libraries, side by side, and write docs/reference/benchmarks.md
+	cd bench && go run . $(BENCHFLAGS) -write ../docs/reference/benchmarks.md
 
 .PHONY: screenshots
 screenshots: servers ## make the pictures of the console in docs/images

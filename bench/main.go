@@ -1,5 +1,5 @@
 // Command bench compares Holdfast with other lock libraries on the same servers, side by side, and writes
-// docs/benchmarks.md. Run it with make bench. With names of stores as arguments it measures only those.
+// docs/reference/benchmarks.md. Run it with make bench. With names of stores as arguments it measures only those.
 package main
 
 import (

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
 
-// 1,000 buyers want one of 100 pieces at once. Each way to buy returns nil if the buyer got one. docs/oversold.md
+// 1,000 buyers want one of 100 pieces at once. Each way to buy returns nil if the buyer got one. docs/guides/preventing-overselling.md
 // compares them.
 const buyers, pieces = 1000, 100
 

@@ -6,7 +6,7 @@
 //	}
 //	locks, err := redislock.Open(ctx, url, &holdfast.Options{OnEvent: observe})
 //
-// See docs/metrics.md for what there is.
+// See docs/guides/observability.md for what there is.
 package otelholdfast
 
 import (

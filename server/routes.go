@@ -62,7 +62,7 @@ func add[I, O any](api huma.API, method, path, summary string, f func(context.Co
 	})
 }
 
-// The texts of doc are those of openapi.json. docs/daemon.md says more.
+// The texts of doc are those of openapi.json. docs/daemon/running.md says more.
 type acquireInput struct {
 	Body struct {
 		Name    string `json:"name" minLength:"1" maxLength:"1024" doc:"What to lock, such as orders/42"`

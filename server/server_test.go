@@ -332,7 +332,7 @@ func TestOpenAPI(t *testing.T) {
 	if err := json.Indent(&text, []byte(a.want(200, "/openapi.json", "").text), "", "  "); err != nil {
 		t.Fatal(err)
 	}
-	const file = "../docs/openapi.json"
+	const file = "../docs/reference/openapi.json"
 	if os.Getenv("UPDATE") != "" {
 		if err := os.WriteFile(file, text.Bytes(), 0o644); err != nil {
 			t.Fatal(err)

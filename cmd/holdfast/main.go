@@ -1,4 +1,4 @@
-// Command holdfast runs programs under a distributed lock, and shows and frees locks. See docs/command.md.
+// Command holdfast runs programs under a distributed lock, and shows and frees locks. See docs/reference/cli.md.
 package main
 
 import (

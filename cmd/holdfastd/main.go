@@ -1,4 +1,4 @@
-// Command holdfastd serves locks to programs of every language. See docs/daemon.md.
+// Command holdfastd serves locks to programs of every language. See docs/daemon/running.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Package languages_test runs the programs that docs/php.md and its sisters show, on a real daemon.
+// Package languages_test runs the programs that docs/daemon/clients/php.md and its sisters show, on a real daemon.
 package languages_test
 
 import (
@@ -87,7 +87,7 @@ func TestPrograms(t *testing.T) {
 	} {
 		t.Run(p.name, func(t *testing.T) {
 			text, _ := os.ReadFile(p.name)
-			page, err := os.ReadFile("../../docs/" + p.page)
+			page, err := os.ReadFile("../../docs/daemon/clients/" + p.page)
 			_, block, _ := bytes.Cut(page, []byte("```"))
 			if _, block, _ = bytes.Cut(block, []byte("\n")); err != nil || !bytes.HasPrefix(block, append(text, "```\n"...)) {
 				t.Errorf("docs/%s does not begin with %s: %v", p.page, p.name, err)

@@ -1,5 +1,5 @@
 // Package daemonlock takes locks through a holdfastd, so that programs need no way to its store. The daemon's HTTP
-// API is in docs/daemon.md.
+// API is in docs/daemon/running.md.
 //
 //	locks, err := daemonlock.Open(ctx, "holdfast://127.0.0.1", nil)
 package daemonlock

@@ -1,6 +1,6 @@
 // Package hazelcastlock keeps locks in the CP Subsystem of Hazelcast, as its FencedLocks.
 //
-// The locks are those that programs in other languages know by the same name. The page docs/store-hazelcast.md has
+// The locks are those that programs in other languages know by the same name. The page docs/stores/hazelcast.md has
 // URLs, limits, and which editions have the CP Subsystem.
 package hazelcastlock
 

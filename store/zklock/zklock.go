@@ -1,7 +1,7 @@
 // Package zklock keeps locks in ZooKeeper 3.6 or later.
 //
 // A party of a name is an ephemeral sequential node below it, in the one session of each client: holders are the
-// oldest nodes, and the transaction that made a node is its token. The page docs/store-zookeeper.md has the form,
+// oldest nodes, and the transaction that made a node is its token. The page docs/stores/zookeeper.md has the form,
 // URLs and limits.
 package zklock
 

@@ -216,7 +216,7 @@ func (f *flags) usage(cmd *cobra.Command) error {
 		if url == "" {
 			continue
 		}
-		if store, err := stores.Open(ctx, url); err == nil { // only a wrong URL is found without a call
+		if store, err := stores.Open(ctx, url, 0); err == nil { // only a wrong URL is found without a call
 			_ = store.Close()
 		} else if errors.Is(err, holdfast.ErrInvalid) {
 			f.problem("%s: %v", flag, err)

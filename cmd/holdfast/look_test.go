@@ -33,7 +33,7 @@ func TestBadCalls(t *testing.T) {
 		{"run --shared --slots 2 L -- echo ran", []string{"--shared and --slots exclude each other"}},
 		{"run --store= L -- echo ran", []string{"the URL of the store is empty"}},
 		{"run --store memory:// L -- echo ran", []string{"excludes nobody"}},
-		{"run --store nosuch://u:hunter2@h L -- echo ran", []string{"it must begin with etcd://, file://"}},
+		{"run --store nosuch://u:hunter2@h L -- echo ran", []string{"must begin with etcd://, file://"}},
 		{"break L", []string{"--token or --owner is missing"}},
 		{"show", []string{"show takes one NAME"}},
 		{"show --ttl 3s L", []string{"unknown flag: --ttl"}},

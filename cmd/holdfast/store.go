@@ -50,7 +50,7 @@ func (a *app) openStore(limit time.Duration) (driver.Store, error) {
 	open := func(ctx context.Context, url string) (driver.Store, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		return stores.Open(ctx, url)
+		return stores.Open(ctx, url, a.ttl)
 	}
 	if a.second == "" && !a.failOpen {
 		return open(a.ctx, a.store)

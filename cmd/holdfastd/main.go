@@ -106,7 +106,7 @@ func (d *daemon) open(ctx context.Context) (driver.Store, error) {
 		return openOwn(ctx, d.data)
 	}
 	for told := false; ; told = true {
-		store, err := stores.Open(ctx, d.store)
+		store, err := stores.Open(ctx, d.store, d.options.TTL)
 		if !errors.Is(err, driver.ErrUnavailable) {
 			return store, err
 		}

@@ -21,7 +21,7 @@ func BenchmarkPair(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer servers.Remove()
-	store, err := OpenStore(b.Context(), servers.URL(0))
+	store, err := OpenStore(b.Context(), servers.URL(0), 0)
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -189,7 +189,7 @@ func TestOpenTellsWhatIsWrong(t *testing.T) {
 		"hazelcasts://" + secure + "/locks?ca=" + ca.File("ca.crt"): "cp-member-count",
 		"hazelcasts://" + secure + "/locks":                         "certificate",
 	} {
-		_, err := hazelcastlock.OpenStore(t.Context(), url)
+		_, err := hazelcastlock.OpenStore(t.Context(), url, 0)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v, want %s", url, err, want)
 		}

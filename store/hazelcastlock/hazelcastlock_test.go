@@ -25,7 +25,7 @@ func (s short) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, er
 }
 
 func open(url string, _ time.Duration) (driver.Store, error) {
-	s, err := hazelcastlock.OpenStore(context.Background(), url)
+	s, err := hazelcastlock.OpenStore(context.Background(), url, 0)
 	return short{s}, err
 }
 

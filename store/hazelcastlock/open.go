@@ -17,7 +17,7 @@ import (
 
 // Open makes a client of the locks in the cluster at a URL. o may be nil. See [OpenStore].
 func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
-	store, err := OpenStore(ctx, url)
+	store, err := OpenStore(ctx, url, cmp.Or(o, &holdfast.Options{}).TTL)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 //
 // CLUSTER is the name of the cluster, dev if it is not given. With hazelcasts it uses TLS. Parameters are
 // password_file, password_env, ca, cert and key.
-func OpenStore(ctx context.Context, url string) (driver.Store, error) {
+func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	u := dsn.Parse(url, "5701", "hazelcast")
 	host, _ := os.Hostname()
 	s := &Store{
@@ -42,7 +42,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 		return nil, err
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	if _, err := s.live(ctx, 30*time.Second, driver.Now()); err != nil {
+	if _, err := s.live(ctx, cmp.Or(ttl, driver.DefaultTTL), driver.Now()); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil

@@ -1,6 +1,7 @@
 package zklock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,7 @@ import (
 
 // Open makes a client of the locks in the ensemble at a URL. o may be nil. See [OpenStore].
 func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
-	store, err := OpenStore(ctx, url)
+	store, err := OpenStore(ctx, url, cmp.Or(o, &holdfast.Options{}).TTL)
 	if err != nil {
 		return nil, err
 	}
@@ -29,9 +30,9 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 //
 // All nodes are below ROOT, which is /holdfast if it is not given. With zookeepers it uses TLS. Parameters are
 // password_file, password_env, ca, cert and key.
-func OpenStore(ctx context.Context, url string) (driver.Store, error) {
-	u := dsn.Parse(url, "2181", "zookeeper")
-	s := &Store{acl: zk.Anyone, root: strings.TrimSuffix(u.Path, "/"), ttl: 30 * time.Second}
+func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
+	u := dsn.Parse(url, "2181", "zookeeper", "zk")
+	s := &Store{acl: zk.Anyone, root: strings.TrimSuffix(u.Path, "/"), ttl: cmp.Or(ttl, driver.DefaultTTL)}
 	s.config = zk.Config{Servers: u.Hosts, TLS: u.TLS(), Login: u.Login(), Timeout: timeout(s.ttl)}
 	if u.Path == "" {
 		s.root = "/holdfast"

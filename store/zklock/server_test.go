@@ -86,7 +86,7 @@ func TestLogin(t *testing.T) {
 		t.Errorf("the same user: %v, want %v", err, holdfast.ErrHeld)
 	}
 	for _, user := range []string{"", "ann:other@"} {
-		_, err := zklock.OpenStore(t.Context(), "zookeeper://"+user+s.Addr()+"/deep/down")
+		_, err := zklock.OpenStore(t.Context(), "zookeeper://"+user+s.Addr()+"/deep/down", 0)
 		if err == nil || !strings.Contains(err.Error(), "no permission") {
 			t.Errorf("user %q: %v", user, err)
 		}
@@ -120,7 +120,7 @@ func TestTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	url := fmt.Sprintf("zookeepers://%s?ca=%s", testserver.Addr(port), ca.File("ca.crt"))
-	if _, err := zklock.OpenStore(t.Context(), url); !errors.Is(err, holdfast.ErrUnavailable) {
+	if _, err := zklock.OpenStore(t.Context(), url, 0); !errors.Is(err, holdfast.ErrUnavailable) {
 		t.Errorf("without a certificate: %v, want %v", err, holdfast.ErrUnavailable)
 	}
 	c := openClient(t, url+"&cert="+ca.File("client.crt")+"&key="+ca.File("client.key"), nil)
@@ -161,7 +161,7 @@ func TestOpenTellsWhatIsWrong(t *testing.T) {
 			`the path has an empty part, . or ..; unknown parameter "chroot"`,
 		"zookeeper://" + testserver.Addr(testserver.FreePort()): "connection refused",
 	} {
-		_, err := zklock.OpenStore(t.Context(), url)
+		_, err := zklock.OpenStore(t.Context(), url, 0)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v, want %s", url, err, want)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 func open(url string, _ time.Duration) (driver.Store, error) {
-	return zklock.OpenStore(context.Background(), url)
+	return zklock.OpenStore(context.Background(), url, 0)
 }
 
 func TestMain(m *testing.M) { drivertest.Main(m, open) }

@@ -1,4 +1,4 @@
-// Package stores opens a lock store by its URL, for the programs of this module.
+// Package stores opens any supported lock store by URL, for the CLI and the daemon.
 package stores
 
 import (
@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
@@ -21,36 +22,45 @@ import (
 	"github.com/holdfast-go/holdfast/store/zklock"
 )
 
-type opener = func(context.Context, string) (driver.Store, error)
+type opener func(ctx context.Context, url string, ttl time.Duration) (driver.Store, error)
 
-// openers has the stores by the first word of their schemes, without the s for TLS.
+// openers maps each URL scheme, without its "s" for TLS or any "+" suffix, to the function that opens the store.
 var openers = map[string]opener{
-	"etcd":       etcdlock.OpenStore,
-	"file":       filelock.OpenStore,
+	"etcd":       anyTTL(etcdlock.OpenStore),
+	"file":       anyTTL(filelock.OpenStore),
 	"hazelcast":  hazelcastlock.OpenStore,
-	"holdfast":   daemonlock.OpenStore,
-	"memcached":  memcachelock.OpenStore,
-	"memory":     openMemory,
-	"mysql":      mysqllock.OpenStore,
-	"postgres":   pglock.OpenStore,
-	"postgresql": pglock.OpenStore,
-	"redis":      redislock.OpenStore,
-	"redlock":    redislock.OpenStore,
+	"holdfast":   anyTTL(daemonlock.OpenStore),
+	"memcached":  anyTTL(memcachelock.OpenStore),
+	"memory":     anyTTL(openMemory),
+	"mysql":      anyTTL(mysqllock.OpenStore),
+	"postgres":   anyTTL(pglock.OpenStore),
+	"postgresql": anyTTL(pglock.OpenStore),
+	"redis":      anyTTL(redislock.OpenStore),
+	"redlock":    anyTTL(redislock.OpenStore),
+	"zk":         zklock.OpenStore,
 	"zookeeper":  zklock.OpenStore,
+}
+
+// anyTTL adapts a store that takes the TTL from each request.
+func anyTTL(open func(context.Context, string) (driver.Store, error)) opener {
+	return func(ctx context.Context, url string, _ time.Duration) (driver.Store, error) { return open(ctx, url) }
 }
 
 var memory = memlock.New()
 
 func openMemory(_ context.Context, url string) (driver.Store, error) {
 	if url != "memory://" {
-		return nil, fmt.Errorf("%w URL: nothing follows memory://", driver.ErrInvalid)
+		return nil, fmt.Errorf("%w URL: memory:// takes no host, path or parameters", driver.ErrInvalid)
 	}
 	return memory, nil
 }
 
-// Open opens a store. It fails with ErrInvalid if the URL can never work, which it finds before it asks the store,
-// and with ErrUnavailable if the store does not answer. All clients of memory:// in this process share one store.
-func Open(ctx context.Context, url string) (driver.Store, error) {
+// Open opens the store at url. It returns ErrInvalid for a malformed URL, without contacting the store, and
+// ErrUnavailable if the store does not respond. All clients of memory:// in a process share one store.
+//
+// The ttl is the client's default TTL, or zero for [driver.DefaultTTL]. ZooKeeper and Hazelcast use it for their
+// session and accept no other; the remaining stores ignore it.
+func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	scheme, _, ok := strings.Cut(url, "://")
 	scheme, _, _ = strings.Cut(scheme, "+")
 	open := openers[scheme]
@@ -58,10 +68,10 @@ func Open(ctx context.Context, url string) (driver.Store, error) {
 		open = openers[strings.TrimSuffix(scheme, "s")]
 	}
 	if open == nil || !ok {
-		return nil, fmt.Errorf("%w URL: it must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
+		return nil, fmt.Errorf("%w URL: must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
 	}
-	return open(ctx, url)
+	return open(ctx, url, ttl)
 }
 
-// Schemes lists the stores, by the first words of their URLs.
+// Schemes returns the supported URL schemes in alphabetical order.
 func Schemes() []string { return slices.Sorted(maps.Keys(openers)) }

@@ -1,8 +1,8 @@
-// Package dsn reads the URLs by which stores are opened, with the same words for every store:
+// Package dsn parses store URLs, so that all drivers accept the same syntax for hosts, credentials and TLS:
 //
 //	SCHEME://[USER[:PASSWORD]@]HOST[:PORT],…[/PATH][?PARAMETER=VALUE&…]
 //
-// A driver asks for all that it takes, and then for Err, which names everything that is wrong at once:
+// A driver reads the parts it supports and then calls [URL.Err], which reports all problems at once:
 //
 //	u := dsn.Parse(rawURL, "2379", "etcd")
 //	login, secure, mode := u.Login(), u.TLS(), u.One("mode", "lease", "session")
@@ -13,37 +13,40 @@ package dsn
 
 import (
 	"cmp"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// URL is what a URL says. Its methods note what is wrong, for Err.
+// URL is a parsed store URL. Its methods record problems instead of returning them; see [URL.Err].
 type URL struct {
 	Scheme string   // without the "s" for TLS
-	Hosts  []string // HOST:PORT; none if the scheme has no hosts
-	Path   string   // with its first slash
+	Hosts  []string // HOST:PORT; empty if the scheme has no hosts
+	Path   string   // including the leading slash
 
-	user     *url.Userinfo
-	query    url.Values
-	secure   bool            // the scheme asks for TLS
-	asked    map[string]bool // parameters that the driver takes
-	problems []string
+	user      *url.Userinfo
+	query     url.Values
+	tlsScheme bool
+	consumed  map[string]bool // parameters that the driver has read
+	problems  []string
 }
 
-// Parse reads a URL with one of the schemes, which take an "s" for TLS: "redis" is "rediss" too, and "redis+unix"
-// is "rediss+unix". If port, the default, is "", or the scheme ends in "+unix", there are no hosts but a path.
+// Parse parses a URL that has one of the given schemes or its TLS variant, formed by adding an "s": "redis" also
+// allows "rediss", and "redis+unix" also allows "rediss+unix". Hosts without a port get the given default port. If
+// port is empty or the scheme ends in "+unix", the URL must have a path instead of hosts.
+//
+// Parse never fails; call [URL.Err] for the result.
 func Parse(rawURL, port string, schemes ...string) *URL {
-	u := &URL{user: &url.Userinfo{}, asked: map[string]bool{}}
+	u := &URL{user: &url.Userinfo{}, consumed: map[string]bool{}}
 	scheme, rest, _ := strings.Cut(rawURL, "://")
 	for _, s := range schemes {
 		name, kind, plus := strings.Cut(s, "+")
@@ -52,15 +55,15 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 			secure += "+" + kind
 		}
 		if scheme == s || scheme == secure {
-			u.Scheme, u.secure = s, scheme == secure
+			u.Scheme, u.tlsScheme = s, scheme == secure
 		}
 	}
 	if u.Scheme == "" {
-		u.Problem("it must begin with %s://", strings.Join(schemes, ":// or "))
+		u.Problem("must begin with %s://", strings.Join(schemes, ":// or "))
 		return u
 	}
 
-	// Package url takes one host only, so it gets the URL without them. Its errors may show a password.
+	// url.Parse accepts only one host, so substitute a placeholder. Discard its errors, which may quote the password.
 	end := strings.IndexAny(rest+"/", "/?#")
 	at := strings.LastIndex(rest[:end], "@") + 1
 	hosts := rest[at:end]
@@ -77,7 +80,7 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 	u.Path, u.user = parsed.Path, cmp.Or(parsed.User, u.user)
 	switch {
 	case !wantsHosts && hosts != "":
-		u.Problem("a path follows %s://, not a host", scheme)
+		u.Problem("%s:// must be followed by an absolute path, not a host", scheme)
 	case wantsHosts:
 		u.addHosts(hosts, port)
 	}
@@ -92,35 +95,36 @@ func (u *URL) addHosts(hosts, port string) {
 		}
 		p = cmp.Or(p, port)
 		if _, e := strconv.ParseUint(p, 10, 16); e != nil || err != nil || host == "" {
-			u.Problem("host %d is missing, or not HOST or HOST:PORT", i+1) // it may be a part of a password
+			u.Problem("host %d must be HOST or HOST:PORT", i+1) // the value could be part of a password
 			continue
 		}
 		u.Hosts = append(u.Hosts, net.JoinHostPort(host, p))
 	}
 }
 
-// Problem notes something that is wrong.
+// Problem records a problem for [URL.Err] to report.
 func (u *URL) Problem(format string, args ...any) {
 	u.problems = append(u.problems, fmt.Sprintf(format, args...))
 }
 
-// Text is the value of a parameter, "" if it is not given.
+// Text consumes a parameter and returns its value, or "" if it is absent.
 func (u *URL) Text(name string) string {
-	u.asked[name] = true
+	u.consumed[name] = true
 	return u.query.Get(name)
 }
 
-// One is the value of a parameter that must be one of values. The first is the default.
+// One consumes a parameter that must have one of the given values, the first of which is the default.
 func (u *URL) One(name string, values ...string) string {
 	value := cmp.Or(u.Text(name), values[0])
 	if !slices.Contains(values, value) {
-		u.Problem("%s must be %s", name, strings.Join(values, " or "))
+		u.Problem("%s must be %s, not %q", name, strings.Join(values, " or "), value)
 	}
 	return value
 }
 
-// Login gives a function for the user and password, both "" if there are none. The password comes from the URL,
-// or each time anew from the file or environment variable that password_file or password_env names.
+// Login consumes the credentials and returns a function that yields them, or empty strings if there are none. The
+// password comes from the URL, from the file named by password_file, or from the environment variable named by
+// password_env. The file or variable is read on every call, so the password can be rotated.
 func (u *URL) Login() func() (user, password string, err error) {
 	file, env := u.Text("password_file"), u.Text("password_env")
 	secret, given := u.user.Password()
@@ -132,67 +136,85 @@ func (u *URL) Login() func() (user, password string, err error) {
 			text, err := os.ReadFile(file)
 			return user, strings.TrimRight(string(text), "\r\n"), err
 		case env != "" && os.Getenv(env) == "":
-			return user, "", errors.New("password_env: no variable " + env)
+			return user, "", errors.New("password_env: environment variable " + env + " is not set")
 		case env != "":
 			return user, os.Getenv(env), nil
 		}
 		return user, secret, nil
 	}
 	if given && file+env != "" || file != "" && env != "" {
-		u.Problem("more than one password")
+		u.Problem("more than one password; use only one of the URL, password_file and password_env")
 	} else if _, _, err := login(); err != nil {
 		u.Problem("%v", err)
 	}
 	return login
 }
 
-// TLS is nil if the URL does not ask for TLS by its scheme or tls=true. The parameters ca, cert and key name PEM
-// files. The certificate of the client is read for each connection, so it may be replaced.
-func (u *URL) TLS() *tls.Config {
-	secure := u.One("tls", "false", "true") == "true" || u.secure
-	u.secure = false
-	ca, cert, key := u.Text("ca"), u.Text("cert"), u.Text("key")
-	if !secure {
-		if ca+cert+key != "" {
-			u.Problem("ca, cert and key need tls=true")
-		}
-		return nil
+// Duration consumes a parameter that holds a duration such as "1.5s" or a plain number of seconds. It returns
+// fallback if the parameter is absent.
+func (u *URL) Duration(name string, fallback time.Duration) time.Duration {
+	value := u.Text(name)
+	if value == "" {
+		return fallback
 	}
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if ca != "" {
-		config.RootCAs = x509.NewCertPool()
-		if text, err := os.ReadFile(ca); err != nil {
-			u.Problem("%v", err)
-		} else if !config.RootCAs.AppendCertsFromPEM(text) {
-			u.Problem("no certificate in %s", ca)
-		}
+	d, err := time.ParseDuration(value)
+	if err != nil {
+		d, err = time.ParseDuration(value + "s")
 	}
-	if cert+key != "" {
-		load := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(cert, key)
-			return &pair, err
-		}
-		if _, err := load(nil); err != nil {
-			u.Problem("cert and key: %v", err)
-		}
-		config.GetClientCertificate = load
+	if err != nil || d < 0 {
+		u.Problem("%s=%s: expected a duration such as 5s or 500ms", name, value)
 	}
-	return config
+	return d
 }
 
-// Err tells all that is wrong, or was not asked for, in one error that matches [driver.ErrInvalid].
+// Alias makes the parameter alias another spelling of name. If values is not nil, it maps the alias's values, in
+// lowercase, to values of name, and any other value is an error. Call Alias before reading name.
+func (u *URL) Alias(alias, name string, values map[string]string) {
+	value := u.Text(alias)
+	if value == "" {
+		return
+	}
+	if values != nil {
+		mapped, ok := values[strings.ToLower(value)]
+		if !ok {
+			u.Problem("%s must be %s, not %q", alias, strings.Join(slices.Sorted(maps.Keys(values)), " or "), value)
+			return
+		}
+		value = mapped
+	}
+	if u.query.Has(name) && u.query.Get(name) != value {
+		u.Problem("%s conflicts with %s; remove one of them", alias, name)
+	}
+	u.query.Set(name, value)
+}
+
+// Rest consumes and returns all remaining parameters, for a client library to parse. The caller becomes responsible
+// for rejecting unknown ones.
+func (u *URL) Rest() url.Values {
+	rest := url.Values{}
+	for name, values := range u.query {
+		if !u.consumed[name] {
+			rest[name], u.consumed[name] = values, true
+		}
+	}
+	return rest
+}
+
+// Err returns nil if the URL is valid. Otherwise it returns one error, matching [driver.ErrInvalid], that lists every
+// problem, including parameters, credentials or a TLS scheme that the driver did not consume. The error never
+// contains the password.
 func (u *URL) Err() error {
-	if u.secure {
+	if u.tlsScheme && !u.consumed["tls"] {
 		u.Problem("TLS is not supported")
 	}
 	if u.user.String() != "" {
 		u.Problem("a user or password is not supported")
 	}
 	for name, values := range u.query {
-		if !u.asked[name] {
+		if !u.consumed[name] {
 			u.Problem("unknown parameter %q", name)
 		} else if len(values) > 1 {
-			u.Problem("%s is given twice", name)
+			u.Problem("%s appears more than once", name)
 		}
 	}
 	if u.problems == nil {

@@ -26,8 +26,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// A password that changes is read again.
-func TestPasswordFile(t *testing.T) {
+func TestPasswordFileIsReread(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -43,8 +42,7 @@ func TestPasswordFile(t *testing.T) {
 	}
 }
 
-// One error names everything that is wrong, and nothing secret.
-func TestErr(t *testing.T) {
+func TestErrListsAllProblemsWithoutPassword(t *testing.T) {
 	for raw, want := range map[string]string{
 		"http://h":                           "begin with etcd://",
 		"etcd://":                            "host 1",
@@ -53,7 +51,7 @@ func TestErr(t *testing.T) {
 		"etcd://u:sec/secret@h":              "%xx",
 		"etcd://u:%secret@h":                 "%xx",
 		"etcd://u:sec?secret=1@h":            "%xx",
-		"etcd://h?mode=c&x=1&y=2&ca=none":    `tls=true; mode must be a or b; unknown parameter "x"; unknown parameter "y"`,
+		"etcd://h?mode=c&x=1&y=2&ca=none":    `tls=true; mode must be a or b, not "c"; unknown parameter "x"; unknown`,
 		"etcds://h?ca=/none&cert=/none&x=1":  `cert and key: open /none: no such file or directory; open /none: no such`,
 		"etcd://h?password_file=/none&tls=1": "open /none: no such file or directory; tls must be false or true",
 	} {

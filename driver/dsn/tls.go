@@ -1,0 +1,84 @@
+package dsn
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+)
+
+// TLS returns the TLS configuration that the URL requests, or nil for a plain connection. It consumes these
+// parameters:
+//
+//	tls=true, tls=verify-full  verify the certificate chain and host name (the default for a TLS scheme)
+//	tls=verify-ca              verify only the certificate chain
+//	tls=skip-verify            encrypt without verifying the server
+//	tls=false                  do not use TLS
+//	ca=FILE                    PEM certificates to trust instead of the system's
+//	cert=FILE, key=FILE        PEM client certificate and key, reread for every connection
+//
+// The caller sets ServerName unless its client library does.
+func (u *URL) TLS() *tls.Config {
+	explicit := u.Text("tls") != ""
+	mode := u.One("tls", "false", "true", "verify-full", "verify-ca", "skip-verify")
+	ca, cert, key := u.Text("ca"), u.Text("cert"), u.Text("key")
+	switch {
+	case mode != "false":
+	case !u.tlsScheme:
+		if ca+cert+key != "" {
+			u.Problem("ca, cert and key require tls=true")
+		}
+		return nil
+	case explicit:
+		u.Problem("tls=false conflicts with the TLS scheme")
+	}
+
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if ca != "" {
+		config.RootCAs = x509.NewCertPool()
+		if pem, err := os.ReadFile(ca); err != nil {
+			u.Problem("%v", err)
+		} else if !config.RootCAs.AppendCertsFromPEM(pem) {
+			u.Problem("no PEM certificate in %s", ca)
+		}
+	}
+	if cert+key != "" {
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			pair, err := tls.LoadX509KeyPair(cert, key)
+			return &pair, err
+		}
+		if _, err := config.GetClientCertificate(nil); err != nil {
+			u.Problem("cert and key: %v", err)
+		}
+	}
+	config.InsecureSkipVerify = mode == "verify-ca" || mode == "skip-verify"
+	if mode == "verify-ca" {
+		config.VerifyConnection = func(state tls.ConnectionState) error {
+			return verifyChain(state.PeerCertificates, config.RootCAs)
+		}
+	}
+	return config
+}
+
+// verifyChain verifies a server's certificates without checking the host name.
+func verifyChain(chain []*x509.Certificate, roots *x509.CertPool) error {
+	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, cert := range chain[1:] {
+		opts.Intermediates.AddCert(cert)
+	}
+	if _, err := chain[0].Verify(opts); err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+	}
+	return nil
+}
+
+// ExplainTLS adds the relevant URL parameters to a certificate verification error. It returns any other error,
+// including nil, unchanged.
+func ExplainTLS(err error) error {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
+		return err
+	}
+	return fmt.Errorf("%w (add ca=FILE to the URL to trust a private CA, tls=verify-ca to skip the host name check, "+
+		"or tls=skip-verify to skip verification)", err)
+}

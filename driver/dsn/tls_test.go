@@ -1,0 +1,52 @@
+package dsn
+
+import (
+	"crypto/tls"
+	"encoding/pem"
+	"io"
+	"log"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestTLSModes(t *testing.T) {
+	server := httptest.NewUnstartedServer(nil)
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	block := &pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}
+	if err := os.WriteFile(ca, pem.EncodeToMemory(block), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		query, serverName string
+		connects          bool
+	}{
+		{"", "example.com", false},
+		{"ca=" + ca, "example.com", true},
+		{"ca=" + ca, "other.test", false},
+		{"tls=verify-ca&ca=" + ca, "other.test", true},
+		{"tls=verify-ca", "example.com", false},
+		{"tls=skip-verify", "other.test", true},
+	} {
+		u := Parse("rediss://host?"+tt.query, "6379", "redis")
+		config := u.TLS()
+		if err := u.Err(); err != nil {
+			t.Fatal(err)
+		}
+		config.ServerName = tt.serverName
+		conn, err := tls.Dial("tcp", server.Listener.Addr().String(), config)
+		if err == nil {
+			conn.Close()
+		} else if !strings.Contains(ExplainTLS(err).Error(), "tls=verify-ca") {
+			t.Errorf("%+v: error %q does not name the remedy", tt, ExplainTLS(err))
+		}
+		if (err == nil) != tt.connects {
+			t.Errorf("%+v: Dial returned %v", tt, err)
+		}
+	}
+}

@@ -26,7 +26,7 @@ func mysql(mode string) store {
 	s := store{
 		name: "MariaDB",
 		start: func() (server, error) {
-			s, err := mysqltest.Start()
+			s, err := mysqltest.StartMariaDB()
 			if err != nil {
 				return server{}, err
 			}
@@ -39,7 +39,7 @@ func mysql(mode string) store {
 			version := ""
 			err = errors.Join(err, db.QueryRow("SELECT VERSION()").Scan(&version))
 			version, _, _ = strings.Cut(version, "-")
-			return server{s.Addr(), version + ", mode=" + mode, s.Remove}, err
+			return server{s.Addr(), version + ", mode=" + mode, s.Close}, err
 		},
 		open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 			return mysqllock.Open(ctx, "mysql://root@"+addr+"/test?mode="+mode, o)

@@ -26,11 +26,11 @@ type database struct {
 }
 
 func TestMariaDB(t *testing.T) {
-	s, err := mysqltest.Start()
+	s, err := mysqltest.StartMariaDB()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Remove)
+	t.Cleanup(s.Close)
 	testDatabase(t, &database{DB: connect(t, "mysql", "root@tcp("+s.Addr()+")/test")}, mysqllock.Open, s.URL())
 }
 

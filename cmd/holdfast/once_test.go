@@ -101,13 +101,13 @@ func TestOnceInterrupted(t *testing.T) {
 // The results are in the database that has the locks. etcd keeps none.
 func TestOnceInDatabases(t *testing.T) {
 	s := fileShop(t)
-	mariadb, err1 := mysqltest.Start()
+	mariadb, err1 := mysqltest.StartMariaDB()
 	postgres, err2 := pgtest.Start()
 	etcd, err3 := etcdtest.Start(1)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
-	defer mariadb.Remove()
+	defer mariadb.Close()
 	defer postgres.Remove()
 	defer etcd.Remove()
 	for _, s.store = range []string{mariadb.URL(), postgres.URL(), postgres.URL() + "?mode=session"} {

@@ -126,20 +126,22 @@ func (p *place) count(t *testing.T, query string) (n int) {
 type server interface {
 	URL() string
 	Restart() error
-	Remove()
 }
 
 // servers are started once, by name.
 var servers = map[string]server{}
 
+var cleanups []func()
+
 func start() (err error) {
-	mariadb, err1 := mysqltest.Start("--innodb-flush-log-at-trx-commit=2")
+	mariadb, err1 := mysqltest.StartMariaDB("--innodb-flush-log-at-trx-commit=2")
 	postgres, err2 := pgtest.Start("-c", "fsync=off")
 	redis, err3 := redistest.Start(redistest.Default, "--appendonly", "yes", "--appendfsync", "always")
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 	servers = map[string]server{"MariaDB": mariadb, "PostgreSQL": postgres, "Redis": redis}
+	cleanups = []func(){mariadb.Close, postgres.Remove, redis.Remove}
 	return nil
 }
 
@@ -157,8 +159,8 @@ func TestMain(m *testing.M) {
 	} else {
 		code = m.Run()
 	}
-	for _, s := range servers {
-		s.Remove()
+	for _, cleanup := range cleanups {
+		cleanup()
 	}
 	os.Exit(code)
 }

@@ -23,11 +23,11 @@ func TestMain(m *testing.M) {
 
 func start(t *testing.T, args ...string) *mysqltest.Server {
 	t.Helper()
-	s, err := mysqltest.Start(args...)
+	s, err := mysqltest.StartMariaDB(args...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Remove)
+	t.Cleanup(s.Close)
 	return s
 }
 

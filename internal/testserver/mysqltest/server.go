@@ -1,115 +1,98 @@
-// Package mysqltest starts real MariaDB servers for tests and benchmarks: on free
-// ports of 127.0.0.1, in folders of their own, and ended with the process.
+// Package mysqltest starts MySQL and MariaDB servers for tests and benchmarks.
 package mysqltest
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Server is one server. Its user root has no password, and its database is "test".
+// Server is a MySQL or MariaDB server with an empty database named test. The root user may connect from any host
+// without a password. The binary log is off unless the server is started with --log-bin.
 type Server struct {
-	Port int
-	Dir  string // of its data and its log
-
-	args    []string
-	process testserver.Process
+	*testserver.Server
+	MariaDB bool
 }
 
-// Start starts a server. args follow ours.
+// Start starts MySQL with the given additional options. The environment variable HOLDFAST_TEST_MYSQL selects the
+// installation: a directory in .tools (by default mysql-8.4), or "system" for the system's MariaDB.
 func Start(args ...string) (*Server, error) {
-	dir, err := testserver.TempDir("mysqltest")
+	version := cmp.Or(os.Getenv("HOLDFAST_TEST_MYSQL"), "mysql-8.4")
+	if version == "system" {
+		return StartMariaDB(args...)
+	}
+	binary, err := testserver.Tool(filepath.Join(version, "bin", "mysqld"))
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Dir: dir}
-	s.process.Log = filepath.Join(dir, "log")
-	if err = s.create(); err == nil {
-		for range 100 {
-			s.Port = testserver.FreePort()
-			s.args = append([]string{
-				"--no-defaults", "--user=root", "--datadir=" + filepath.Join(dir, "data"), "--tmpdir=" + dir,
-				"--socket=" + filepath.Join(dir, "socket"), "--bind-address=127.0.0.1", "--port=" + strconv.Itoa(s.Port),
-				"--skip-name-resolve", "--max-connections=1000", "--innodb-buffer-pool-size=64M", "--skip-log-bin",
-			}, args...)
-			if err = s.Launch(); !errors.Is(err, testserver.ErrExited) {
-				break
-			}
-		}
+	return start(installation{binary: binary}, args)
+}
+
+// StartMariaDB starts the system's MariaDB with the given additional options.
+func StartMariaDB(args ...string) (*Server, error) {
+	binary, err := exec.LookPath("mariadbd")
+	if err != nil {
+		return nil, fmt.Errorf("%w (on Debian, install mariadb-server-core and mariadb-client-core)", err)
+	}
+	return start(installation{binary: binary, mariaDB: true}, args)
+}
+
+func start(in installation, args []string) (*Server, error) {
+	template, err := in.template()
+	if err != nil {
+		return nil, err
+	}
+	base, err := testserver.NewServer("mysqltest")
+	if err != nil {
+		return nil, err
+	}
+	s := &Server{Server: base, MariaDB: in.mariaDB}
+	s.Command = func() *exec.Cmd {
+		port := strconv.Itoa(s.Port)
+		return exec.Command(in.binary, slices.Concat(in.options(s.Dir), []string{
+			"--socket=" + s.Socket(), "--bind-address=127.0.0.1", "--port=" + port, "--server-id=" + port,
+			"--max-connections=1000",
+		}, args)...)
+	}
+	// The socket proves that the server on the port is this one.
+	s.Ready = func() bool { return sendsHandshake("unix", s.Socket()) && sendsHandshake("tcp", s.Addr()) }
+	if err = os.CopyFS(s.DataDir(), os.DirFS(template)); err == nil {
+		err = s.Start()
 	}
 	if err != nil {
-		s.Remove()
+		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// create makes the folder of the data.
-func (s *Server) create() error {
-	data := filepath.Join(s.Dir, "data")
-	cmd := exec.Command("mariadb-install-db", "--no-defaults", "--user=root", "--datadir="+data,
-		"--auth-root-authentication-method=normal", "--skip-name-resolve")
-	cmd.Env = append(os.Environ(), "TMPDIR="+s.Dir) // servers remove each other's files elsewhere
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("tests need MariaDB (Debian: apt-get install mariadb-server-core mariadb-client-core): %w: %s",
-			err, text)
-	}
-	return nil
-}
-
-// Launch starts the server, again if it was killed, and returns when it answers.
-func (s *Server) Launch() error {
-	if err := s.process.Start(exec.Command("mariadbd", s.args...)); err != nil {
-		return err
-	}
-	return s.process.WaitReady(s.answers)
-}
-
-// answers tells whether it greets. The socket is in our folder, so it is our server.
-func (s *Server) answers() bool {
-	return greets("unix", filepath.Join(s.Dir, "socket")) && greets("tcp", s.Addr())
-}
-
-func greets(network, addr string) bool {
+func sendsHandshake(network, addr string) bool {
 	conn, err := net.Dial(network, addr)
 	if err != nil {
 		return false
 	}
-	defer conn.Close() //nolint:errcheck // nothing is lost
+	defer conn.Close() //nolint:errcheck // nothing was written
 	_ = conn.SetDeadline(time.Now().Add(time.Second))
-	n, err := conn.Read(make([]byte, 100))
-	return n > 4 && err == nil
+	_, err = conn.Read(make([]byte, 1))
+	return err == nil
 }
 
-// Addr is host:port.
-func (s *Server) Addr() string { return testserver.Addr(s.Port) }
-
-// URL opens its database.
+// URL returns the store URL for the test database.
 func (s *Server) URL() string { return "mysql://root@" + s.Addr() + "/test" }
 
-// Signal sends one, such as SIGSTOP.
-func (s *Server) Signal(sig syscall.Signal) error { return s.process.Signal(sig) }
+// DSN returns the go-sql-driver/mysql data source name for the test database.
+func (s *Server) DSN() string { return "root@tcp(" + s.Addr() + ")/test" }
 
-// Kill ends it as a crash does.
-func (s *Server) Kill() { s.process.Kill() }
+// Socket returns the path of the server's Unix socket.
+func (s *Server) Socket() string { return filepath.Join(s.Dir, "socket") }
 
-// Restart kills it and starts it again.
-func (s *Server) Restart() error {
-	s.Kill()
-	return s.Launch()
-}
-
-// Remove ends it and removes its folder.
-func (s *Server) Remove() {
-	s.Kill()
-	_ = os.RemoveAll(s.Dir)
-}
+// DataDir returns the server's data directory. MySQL keeps its self-signed certificates there.
+func (s *Server) DataDir() string { return filepath.Join(s.Dir, "data") }

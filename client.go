@@ -88,6 +88,13 @@ func (c *Client) Info() StoreInfo {
 // TTL returns the client's default TTL.
 func (c *Client) TTL() time.Duration { return c.opts.TTL }
 
+// Prefix returns the prefix that the client prepends to every lock name.
+func (c *Client) Prefix() string { return c.opts.Prefix }
+
+// Store returns the client's store, for access to optional features such as once.ResultsOf. The client still owns
+// the store, so do not close it.
+func (c *Client) Store() driver.Store { return c.store }
+
 // beginCall registers a call that uses the store, or returns ErrClosed. Close cancels the returned context and waits
 // until end is called.
 func (c *Client) beginCall(ctx context.Context) (_ context.Context, end func(), err error) {

@@ -2,56 +2,69 @@ package once
 
 import (
 	"context"
+	"iter"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 )
 
-// NewMemoryStore keeps results in this process, for tests.
-func NewMemoryStore() ResultStore { return &memory{texts: map[string]entry{}} }
+// NewMemoryStore returns a result store that lives in this process's memory. It is intended for tests.
+func NewMemoryStore() ResultStore { return &memoryStore{entries: map[string]memoryEntry{}} }
 
-type memory struct {
-	mu    sync.Mutex
-	texts map[string]entry
+type memoryStore struct {
+	mu        sync.Mutex
+	entries   map[string]memoryEntry
+	sweepSize int // expired entries are deleted when the map outgrows this size
 }
 
-type entry struct {
-	text  string
-	until time.Time
+type memoryEntry struct {
+	value  string
+	expiry time.Time
 }
 
-func (m *memory) Load(_ context.Context, key string) (string, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.texts[key].text, nil
-}
-
-func (m *memory) Swap(_ context.Context, key, old, text string, keep time.Duration) (bool, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.texts[key].text != old {
-		return false, nil
+// current returns the entry's value, or "" if it has expired.
+func (e memoryEntry) current() string {
+	if time.Until(e.expiry) <= 0 {
+		return ""
 	}
-	e := entry{text, time.Now().Add(keep)}
-	m.texts[key] = e
-	time.AfterFunc(keep, func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if m.texts[key] == e {
-			delete(m.texts, key)
-		}
-	})
+	return e.value
+}
+
+func (s *memoryStore) Load(ctx context.Context, key string) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.entries[key].current(), nil
+}
+
+func (s *memoryStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ctx.Err(); err != nil || s.entries[key].current() != old {
+		return false, err
+	}
+	s.entries[key] = memoryEntry{value, time.Now().Add(ttl)}
+	if len(s.entries) > s.sweepSize {
+		maps.DeleteFunc(s.entries, func(_ string, e memoryEntry) bool { return e.current() == "" })
+		s.sweepSize = 2 * len(s.entries)
+	}
 	return true, nil
 }
 
-func (m *memory) Kept(_ context.Context, yield func(key, text string, left time.Duration) bool) error {
-	m.mu.Lock()
-	all := maps.Clone(m.texts)
-	m.mu.Unlock()
-	for key, e := range all {
-		if !yield(key, e.text, time.Until(e.until)) {
-			break
+func (s *memoryStore) Scan(_ context.Context, prefix string) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		s.mu.Lock()
+		entries := maps.Clone(s.entries)
+		s.mu.Unlock()
+		for key, e := range entries {
+			if strings.HasPrefix(key, prefix) && e.current() != "" && !yield(Entry{key, e.value, time.Until(e.expiry)}, nil) {
+				return
+			}
 		}
 	}
-	return nil
 }
+
+func (s *memoryStore) MaxValueSize() int { return MaxSize }

@@ -36,9 +36,6 @@ var (
 	ErrTooLarge    = errors.New("it was done, but the result was too large to keep")       // only repeats get it
 )
 
-// MaxSize is how many bytes of a result are kept, as JSON.
-const MaxSize = 8 << 20
-
 // A Runner says where results are kept and for how long. Runners that share keys need the same locks and results.
 type Runner struct {
 	Locks   *holdfast.Client // a run holds the lock once/KEY
@@ -53,16 +50,6 @@ type Runner struct {
 	AtMostOnce bool
 
 	payload string
-}
-
-// ResultStore keeps texts by key. [SQL], [Memory] and *redislock.Store do. The prefix of the locks is not applied, so
-// programs that share Results need keys that differ.
-type ResultStore interface {
-	// Load gives the text of key, or "" if there is none.
-	Load(ctx context.Context, key string) (string, error)
-	// Swap replaces the text of key, or "" if there is none, by another one that is kept for a time. It changes nothing
-	// and gives false if the present text is not old.
-	Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error)
 }
 
 // WithPayload gives a Runner for keys that belong to a payload, such as the body of a request. A repeat with another payload
@@ -113,7 +100,7 @@ func (r *Runner) Forget(ctx context.Context, key string) (Run, error) {
 		if err != nil || known.Key == "" {
 			return Run{}, wrap(key, err)
 		}
-		if ok, err := r.Results.Swap(ctx, key, old, record{}.text(), time.Minute); ok || err != nil {
+		if ok, err := r.Results.CompareAndSwap(ctx, key, old, record{}.text(), time.Minute); ok || err != nil {
 			return known, wrap(key, err)
 		}
 	}
@@ -246,7 +233,7 @@ func (r *Runner) swap(ctx context.Context, key, old, text string, keep time.Dura
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for {
-		ok, err = r.Results.Swap(ctx, key, old, text, keep)
+		ok, err = r.Results.CompareAndSwap(ctx, key, old, text, keep)
 		if err == nil && !ok {
 			var present string
 			present, err = r.Results.Load(ctx, key)

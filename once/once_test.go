@@ -31,11 +31,11 @@ func (f *flaky) Load(ctx context.Context, key string) (string, error) {
 	return f.ResultStore.Load(ctx, key)
 }
 
-func (f *flaky) Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
+func (f *flaky) CompareAndSwap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
 	if f.down.Load() {
 		return false, errDown
 	}
-	return f.ResultStore.Swap(ctx, key, old, text, keep)
+	return f.ResultStore.CompareAndSwap(ctx, key, old, text, keep)
 }
 
 // shop runs work once, and counts how often it began.

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/holdfast-go/holdfast/driver"
 )
 
 // Run is what is known of a key.
@@ -45,22 +43,10 @@ func newRun(key, text string, left time.Duration) Run {
 // false. SQL has only a hash, which begins with "~", of a key that is longer than about 200 characters.
 func Runs(ctx context.Context, results ResultStore) iter.Seq2[Run, error] {
 	return func(yield func(Run, error) bool) {
-		list, ok := results.(interface {
-			Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error
-		})
-		if !ok {
-			yield(Run{}, fmt.Errorf("%w: these results cannot be listed", driver.ErrUnsupported))
-			return
-		}
-		more := true
-		err := list.Kept(ctx, func(key, text string, left time.Duration) bool {
-			if r := newRun(key, text, left); r.Key != "" {
-				more = yield(r, nil)
+		for e, err := range results.Scan(ctx, "") {
+			if r := newRun(e.Key, e.Head, e.ExpiresIn); (err != nil || r.Key != "") && !yield(r, err) {
+				return
 			}
-			return more
-		})
-		if err != nil && more {
-			yield(Run{}, err)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"net/url"
 	"strings"
@@ -90,7 +91,20 @@ func (t *table) load(ctx context.Context, db sqldialect.DB, key, lock string) (s
 	return string(text), err
 }
 
-func (t *table) Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error {
+func (t *table) MaxValueSize() int { return MaxSize }
+
+func (t *table) Scan(ctx context.Context, prefix string) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		err := t.scan(ctx, func(key, head string, ttl time.Duration) bool {
+			return !strings.HasPrefix(key, prefix) || yield(Entry{key, head, ttl}, nil)
+		})
+		if err != nil {
+			yield(Entry{}, err)
+		}
+	}
+}
+
+func (t *table) scan(ctx context.Context, yield func(key, text string, left time.Duration) bool) error {
 	query := t.translate(`SELECT name, SUBSTRING(data, 1, 2000), until - UNIX_TIMESTAMP() FROM holdfast_once
 		WHERE name > ? AND until >= UNIX_TIMESTAMP() ORDER BY name LIMIT 1000`)
 	for last, more := "", true; more; {
@@ -116,7 +130,7 @@ func (t *table) Kept(ctx context.Context, yield func(key, text string, left time
 	return nil
 }
 
-func (t *table) Swap(ctx context.Context, key, old, text string, keep time.Duration) (ok bool, err error) {
+func (t *table) CompareAndSwap(ctx context.Context, key, old, text string, keep time.Duration) (ok bool, err error) {
 	err = sqlrow.Retry(ctx, func() error {
 		if old == "" {
 			now, err := t.claim(ctx, t.db, key, text, keep)

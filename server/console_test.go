@@ -241,11 +241,7 @@ type resultStore struct {
 	once.ResultStore
 }
 
-func (s resultStore) Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error {
-	return s.ResultStore.(interface {
-		Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error
-	}).Kept(ctx, yield)
-}
+func (s resultStore) Results(context.Context) (once.ResultStore, error) { return s.ResultStore, nil }
 
 // What ran once is listed, without its results, and who has a prefix sees only that.
 func TestConsoleOnce(t *testing.T) {

@@ -51,16 +51,7 @@ func (w *watch) runs() ([]*run, error) {
 func (w *watch) lookOnce(ctx context.Context) (list []*run, err error) {
 	o := &w.once
 	if o.results == nil {
-		switch store := w.s.store.(type) {
-		case once.ResultStore:
-			o.results = store
-		case interface {
-			Results(ctx context.Context) (once.ResultStore, error)
-		}:
-			o.results, err = store.Results(ctx)
-		default:
-			err = holdfast.ErrUnsupported
-		}
+		o.results, err = once.ResultsOf(ctx, w.s.store)
 		if err != nil {
 			return nil, err
 		}

@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -21,7 +18,6 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -184,87 +180,8 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *once.Runner) error {
 // keepIn has results kept where the locks are.
 func (a *app) keepIn(c *client, o *once.Runner) (err error) {
 	o.Locks = c.Client
-	switch store := c.asks.Store.(type) {
-	case once.ResultStore:
-		o.Results = store
-	case interface {
-		Results(ctx context.Context) (once.ResultStore, error)
-	}:
-		o.Results, err = store.Results(a.ctx)
-	default:
-		dir, ok := strings.CutPrefix(a.store, "file://")
-		if !ok {
-			return fmt.Errorf("%w: %s keeps locks but no results: use once with Redis, MySQL, PostgreSQL or files",
-				holdfast.ErrUnsupported, c.Info().Name)
-		}
-		o.Results = folder(dir)
-	}
-	o.Results = prefixed{o.Results, a.prefix}
+	o.Results, err = once.ResultsOf(a.ctx, c.asks.Store)
 	return err
-}
-
-// prefixed puts a prefix before all keys, as the client does with names.
-type prefixed struct {
-	once.ResultStore
-	prefix string
-}
-
-func (p prefixed) Load(ctx context.Context, key string) (string, error) {
-	return p.ResultStore.Load(ctx, p.prefix+key)
-}
-
-func (p prefixed) Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
-	return p.ResultStore.Swap(ctx, p.prefix+key, old, text, keep)
-}
-
-// folder keeps results beside the lock files. A file is modified in the future: when its time is over.
-type folder string
-
-func (d folder) path(key string) string {
-	return filepath.Join(string(d), driver.EscapeName(key, 250)+".once")
-}
-
-func (d folder) Load(_ context.Context, key string) (string, error) {
-	info, err := os.Stat(d.path(key))
-	if err == nil && info.ModTime().After(time.Now()) {
-		text, err := os.ReadFile(d.path(key))
-		return string(text), err
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	return "", err
-}
-
-func (d folder) Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
-	guard, err := os.Open(string(d))
-	if err != nil {
-		return false, err
-	}
-	defer guard.Close() //nolint:errcheck // it was only read
-	info, err := guard.Stat()
-	if err := errors.Join(err, unix.Flock(int(guard.Fd()), unix.LOCK_EX)); err != nil {
-		return false, err
-	}
-	if now, err := d.Load(ctx, key); err != nil || now != old {
-		return false, err
-	}
-	files, _ := filepath.Glob(filepath.Join(string(d), "*.once"))
-	for _, file := range files { // also those that were never finished
-		if info, err := os.Stat(file); err == nil && info.ModTime().Before(time.Now()) {
-			_ = os.Remove(file)
-		}
-	}
-	f, err := os.CreateTemp(string(d), "~*.once")
-	if err != nil {
-		return false, err
-	}
-	until := time.Now().Add(keep)
-	_, err = f.WriteString(text)
-	share := f.Chmod(info.Mode().Perm() & 0o660) // with the group of the directory, as the locks are
-	if err = errors.Join(err, share, f.Close(), os.Chtimes(f.Name(), until, until)); err == nil {
-		err = os.Rename(f.Name(), d.path(key))
-	}
-	return err == nil, err
 }
 
 // maxOutput is how many bytes are kept of each of stdout and stderr.

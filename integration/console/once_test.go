@@ -49,12 +49,7 @@ func TestOnce(t *testing.T) {
 
 func resultsOf(t *testing.T, store driver.Store) once.ResultStore {
 	t.Helper()
-	if results, ok := store.(once.ResultStore); ok {
-		return results
-	}
-	results, err := store.(interface {
-		Results(ctx context.Context) (once.ResultStore, error)
-	}).Results(t.Context())
+	results, err := once.ResultsOf(t.Context(), store)
 	if err != nil {
 		t.Fatal(err)
 	}

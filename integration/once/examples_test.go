@@ -201,7 +201,7 @@ func TestServerRestarts(t *testing.T) {
 func TestOldResultsGo(t *testing.T) {
 	each(t, true, func(t *testing.T, p *place) {
 		for i := range 300 {
-			if _, err := p.Results.Swap(t.Context(), fmt.Sprint("old/", i), "", "x", time.Millisecond); err != nil {
+			if _, err := p.Results.CompareAndSwap(t.Context(), fmt.Sprint("old/", i), "", "x", time.Millisecond); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -209,7 +209,7 @@ func TestOldResultsGo(t *testing.T) {
 			if i == 20_000 {
 				t.Fatal("they are still there")
 			}
-			if _, err := p.Results.Swap(t.Context(), fmt.Sprint("new/", i), "", "x", time.Hour); err != nil {
+			if _, err := p.Results.CompareAndSwap(t.Context(), fmt.Sprint("new/", i), "", "x", time.Hour); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -4,12 +4,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
-	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
@@ -49,30 +47,6 @@ func TestFenced(t *testing.T) {
 		}
 		if _, err := s.Fenced(t.Context(), 0, "INCR", "x"); !errors.Is(err, driver.ErrInvalid) {
 			t.Errorf("token 0: %v", err)
-		}
-	})
-}
-
-func TestResults(t *testing.T) {
-	eachClient(t, func(t *testing.T, s *redislock.Store) {
-		var results once.ResultStore = s
-		key, large := t.Name(), strings.Repeat("\x00ü", once.MaxSize/3)
-		for _, c := range []struct {
-			old, text string
-			ok        bool
-		}{{"x", "a", false}, {"", "a", true}, {"", "b", false}, {"a", large, true}, {large, "c", true}} {
-			if ok, err := results.Swap(t.Context(), key, c.old, c.text, time.Minute); ok != c.ok || err != nil {
-				t.Errorf("%.10q to %.10q: %v, %v", c.old, c.text, ok, err)
-			}
-			if text, err := results.Load(t.Context(), key); c.ok != (text == c.text) || err != nil {
-				t.Errorf("%.10q to %.10q gives %.10q, %v", c.old, c.text, text, err)
-			}
-		}
-		if _, err := results.Swap(t.Context(), key, "c", "d", time.Millisecond); err != nil {
-			t.Error(err)
-		}
-		for text := "d"; text != ""; {
-			text, _ = results.Load(t.Context(), key)
 		}
 	})
 }

@@ -2,53 +2,73 @@ package redislock
 
 import (
 	"context"
+	"iter"
+	"strconv"
+	"strings"
 	"time"
+
+	"github.com/holdfast-go/holdfast/once"
 )
 
-const swapLua = `
-if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then
+const resultPrefix = "holdfast:result:"
+
+// loadLua reads a key with GETEX, which changes nothing here but counts as a write. A replica therefore rejects it
+// instead of returning stale data.
+const loadLua = "return redis.call('GETEX', KEYS[1])"
+
+const compareAndSwapLua = `
+if (redis.call('GETEX', KEYS[1]) or '') ~= ARGV[1] then
   return 0
 end
 redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3])
 return 1`
 
-const resultPrefix = "holdfast:once:"
+// headLua returns the start of a value and its remaining TTL in milliseconds.
+const headLua = "return {redis.call('GETRANGE', KEYS[1], 0, ARGV[1]), redis.call('PTTL', KEYS[1])}"
 
-// Load gives a result that package once keeps here. With Swap it makes the store a once.Results.
-func (s *Store) Load(ctx context.Context, key string) (string, error) {
-	reply, err := s.eval(ctx, "return redis.call('GET', KEYS[1])", []string{resultPrefix + key})
-	text, _ := reply.(string)
-	return text, err
+// Results implements [once.ResultProvider]. Each record is a string key that begins with "holdfast:result:", and is
+// only as durable as the server's persistence, replication and eviction settings make it.
+func (s *Store) Results(context.Context) (once.ResultStore, error) { return resultStore{s}, nil }
+
+type resultStore struct{ store *Store }
+
+func (r resultStore) Load(ctx context.Context, key string) (string, error) {
+	reply, err := r.store.eval(ctx, loadLua, []string{resultPrefix + key})
+	value, _ := reply.(string)
+	return value, err
 }
 
-// Swap replaces what Load gives, if it is old, for the time keep.
-func (s *Store) Swap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
-	reply, err := s.eval(ctx, swapLua, []string{resultPrefix + key}, old, text, millis(keep))
+func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	reply, err := r.store.eval(ctx, compareAndSwapLua, []string{resultPrefix + key}, old, value, millis(ttl))
 	return reply == int64(1), err
 }
 
-// keptLua gives the beginning of a result, and for how many ms it is still kept.
-const keptLua = "return {redis.call('GETRANGE', KEYS[1], 0, 1999), redis.call('PTTL', KEYS[1])}"
-
-// Kept lists the results, for once.Runs. It goes through all keys of the database, 1,000 at a time.
-func (s *Store) Kept(ctx context.Context, yield func(key, text string, left time.Duration) bool) error {
-	for keys, err := range s.keys(ctx, resultPrefix+"*") {
-		if err != nil {
-			return err
-		}
-		calls := make([][]string, len(keys))
-		for i, key := range keys {
-			calls[i] = []string{"EVAL", keptLua, "1", key}
-		}
-		for i, reply := range s.patiently(ctx, s.client, 1, calls...) {
-			if err, ok := reply.(error); ok {
-				return err
+func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		for keys, err := range r.store.keys(ctx, resultPrefix+"*") {
+			if err != nil {
+				yield(once.Entry{}, err)
+				return
 			}
-			kept := texts(reply) // of a result that has just ended, the text is ""
-			if !yield(keys[i][len(resultPrefix):], kept[0], milliseconds(kept[1])) {
-				return nil
+			var calls [][]string
+			for _, key := range keys {
+				if strings.HasPrefix(key, resultPrefix+prefix) {
+					calls = append(calls, []string{"EVAL", headLua, "1", key, strconv.Itoa(once.HeadSize - 1)})
+				}
+			}
+			for i, reply := range r.store.patiently(ctx, r.store.client, 1, calls...) {
+				if err, ok := reply.(error); ok {
+					yield(once.Entry{}, err)
+					return
+				}
+				fields := texts(reply)
+				e := once.Entry{Key: calls[i][3][len(resultPrefix):], Head: fields[0], ExpiresIn: milliseconds(fields[1])}
+				if e.Head != "" && !yield(e, nil) { // an empty head means that the key has just expired
+					return
+				}
 			}
 		}
 	}
-	return nil
 }
+
+func (resultStore) MaxValueSize() int { return once.MaxSize }

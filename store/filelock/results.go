@@ -1,0 +1,174 @@
+//go:build linux || darwin
+
+package filelock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+const (
+	resultSuffix  = ".result"
+	partialSuffix = ".partial-result" // a file that has not been renamed into place yet
+
+	maxResultHeader = 64 + driver.MaxNameLen // bytes in the expiry and key lines
+	swapsPerSweep   = 100                    // on average
+	filesPerSweep   = 1000
+)
+
+// Results implements [once.ResultProvider]. Each record is a file in the lock directory, readable by the directory's
+// group if the directory is, but never by other users. Writes are atomic and are synced to disk before they return.
+// [DefaultDir] is usually cleared at boot, so choose a persistent directory for results that must survive a restart.
+func (s *Store) Results(context.Context) (once.ResultStore, error) {
+	return &resultStore{dir: s.dir, perm: s.perm & 0o660}, nil
+}
+
+// A resultStore keeps one file per key: a line with the expiry in RFC 3339 format, a line with the key, and the value.
+// Writers hold a lock on the directory. Readers need none, because files are replaced by renaming.
+type resultStore struct {
+	dir  string
+	perm fs.FileMode
+}
+
+func (s *resultStore) path(key string) string {
+	return filepath.Join(s.dir, driver.EscapeName(key, 255-len(resultSuffix))+resultSuffix)
+}
+
+func (s *resultStore) Load(_ context.Context, key string) (string, error) {
+	e, err := readResult(s.path(key), once.MaxSize)
+	return e.Head, err
+}
+
+func (s *resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	dir, err := s.lockDir(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer dir.Close() //nolint:errcheck // opened read-only
+	if current, err := s.Load(ctx, key); err != nil || current != old {
+		return false, err
+	}
+	if rand.N(swapsPerSweep) == 0 {
+		s.sweep(dir)
+	}
+
+	f, err := os.CreateTemp(s.dir, "*"+partialSuffix)
+	if err != nil {
+		return false, err
+	}
+	_, err = fmt.Fprintf(f, "%s\n%s\n%s", time.Now().Add(ttl).UTC().Format(time.RFC3339Nano), key, value)
+	if err = errors.Join(err, f.Chmod(s.perm), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), s.path(key))
+	}
+	if err != nil {
+		_ = os.Remove(f.Name())
+		return false, err
+	}
+	err = dir.Sync()
+	return err == nil, err
+}
+
+// lockDir opens and locks the directory. It polls, because a blocking flock cannot be canceled.
+func (s *resultStore) lockDir(ctx context.Context) (*os.File, error) {
+	dir, err := os.Open(s.dir)
+	if err != nil {
+		return nil, err
+	}
+	for delay := time.Millisecond; ; delay = min(2*delay, 20*time.Millisecond) {
+		err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
+			return dir, nil
+		}
+		if errors.Is(err, syscall.EWOULDBLOCK) {
+			if driver.SleepJitter(ctx, delay) {
+				continue
+			}
+			err = fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+		}
+		_ = dir.Close()
+		return nil, fmt.Errorf("lock directory %s: %w", s.dir, err)
+	}
+}
+
+// sweep examines a random sample of the locked directory and removes expired results and files left by crashed
+// writers. Failures are left for a later sweep.
+func (s *resultStore) sweep(dir *os.File) {
+	names, _ := dir.Readdirnames(0)
+	for _, i := range rand.Perm(len(names))[:min(len(names), filesPerSweep)] {
+		switch path := filepath.Join(s.dir, names[i]); filepath.Ext(path) {
+		case partialSuffix:
+			_ = os.Remove(path)
+		case resultSuffix:
+			if e, err := readResult(path, 0); err == nil && e.Key == "" {
+				_ = os.Remove(path)
+			}
+		}
+	}
+}
+
+func (s *resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		files, err := os.ReadDir(s.dir)
+		if err != nil {
+			yield(once.Entry{}, err)
+			return
+		}
+		for _, f := range files {
+			if filepath.Ext(f.Name()) != resultSuffix {
+				continue
+			}
+			e, err := readResult(filepath.Join(s.dir, f.Name()), once.HeadSize)
+			if errors.Is(err, fs.ErrPermission) {
+				continue // another user's result
+			}
+			if err := errors.Join(err, ctx.Err()); err != nil {
+				yield(once.Entry{}, err)
+				return
+			}
+			if e.Key != "" && strings.HasPrefix(e.Key, prefix) && !yield(e, nil) {
+				return
+			}
+		}
+	}
+}
+
+func (s *resultStore) MaxValueSize() int { return once.MaxSize }
+
+// readResult reads a result file, including at least the first size bytes of its value. It returns the zero Entry if
+// the file is missing or has expired.
+func readResult(path string, size int64) (once.Entry, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return once.Entry{}, nil
+	} else if err != nil {
+		return once.Entry{}, err
+	}
+	defer f.Close() //nolint:errcheck // opened read-only
+	data, err := io.ReadAll(io.LimitReader(f, maxResultHeader+size))
+	if err != nil {
+		return once.Entry{}, err
+	}
+	fields := strings.SplitN(string(data), "\n", 3)
+	expiry, err := time.Parse(time.RFC3339Nano, fields[0])
+	if err != nil || len(fields) < 3 || fields[2] == "" {
+		return once.Entry{}, fmt.Errorf("corrupt result file %s: remove it to let its key run again", path)
+	}
+	remaining := time.Until(expiry)
+	if remaining <= 0 {
+		return once.Entry{}, nil
+	}
+	return once.Entry{Key: fields[1], Head: fields[2], ExpiresIn: remaining}, nil
+}

@@ -106,7 +106,7 @@ func postgres(mode pglock.Mode) store {
 			_, err = pool.Exec(ctx, rawTable)
 			err = errors.Join(err, pool.QueryRow(ctx, "SHOW server_version").Scan(&version))
 			version, _, _ = strings.Cut(version, " ")
-			return server{s.URL(), version + ", mode=" + string(mode), s.Remove}, err
+			return server{s.URL(), version + ", mode=" + string(mode), s.Close}, err
 		},
 		open: func(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
 			return pglock.Open(ctx, url+"?mode="+string(mode), o)

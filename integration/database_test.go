@@ -39,7 +39,7 @@ func TestPostgreSQL(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Remove)
+	t.Cleanup(s.Close)
 	testDatabase(t, &database{DB: connect(t, "pgx", s.URL()), postgres: true}, pglock.Open, s.URL())
 }
 

@@ -108,7 +108,7 @@ func TestOnceInDatabases(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer mariadb.Close()
-	defer postgres.Remove()
+	defer postgres.Close()
 	defer etcd.Remove()
 	for _, s.store = range []string{mariadb.URL(), postgres.URL(), postgres.URL() + "?mode=session"} {
 		s.start("once", s.store, "--", "sh", "-c", "echo ran; exit 3").ends(3, "ran")

@@ -27,7 +27,7 @@ func TestOnce(t *testing.T) {
 	}
 	t.Cleanup(redis.Remove) // after the subtests
 	t.Cleanup(mariadb.Close)
-	t.Cleanup(postgres.Remove)
+	t.Cleanup(postgres.Close)
 	for url, open := range map[string]func(ctx context.Context, url string) (driver.Store, error){
 		redis.URL(): redislock.OpenStore, mariadb.URL(): mysqllock.OpenStore, postgres.URL(): pglock.OpenStore,
 	} {

@@ -141,7 +141,7 @@ func start() (err error) {
 		return err
 	}
 	servers = map[string]server{"MariaDB": mariadb, "PostgreSQL": postgres, "Redis": redis}
-	cleanups = []func(){mariadb.Close, postgres.Remove, redis.Remove}
+	cleanups = []func(){mariadb.Close, postgres.Close, redis.Remove}
 	return nil
 }
 

@@ -23,7 +23,7 @@ func start(t *testing.T, args ...string) *pgtest.Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Remove)
+	t.Cleanup(s.Close)
 	return s
 }
 

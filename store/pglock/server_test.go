@@ -77,7 +77,7 @@ func TestSuitePooler(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(p.Remove)
+	t.Cleanup(p.Close)
 	refuses(t, p.URL()+"?mode=session", "pooler")
 	if w := open(t, p.URL()).Info().Warnings; len(w) != 1 || !strings.Contains(w[0], "pooler") {
 		t.Errorf("warnings %q", w)
@@ -92,7 +92,7 @@ func TestOpenRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(standby.Remove)
+	t.Cleanup(standby.Close)
 	do := admin(t, s)
 	do("CREATE ROLE guest LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC")
 	do("CREATE DATABASE looks")

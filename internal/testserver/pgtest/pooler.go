@@ -1,38 +1,19 @@
 package pgtest
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Pooler is a PgBouncer that has two connections to a server, and gives each transaction any of them.
-type Pooler struct {
-	url     string
-	process testserver.Process
-}
-
-// StartPooler starts a PgBouncer in front of the server.
-func (s *Server) StartPooler() (*Pooler, error) {
-	p := &Pooler{process: testserver.Process{Log: filepath.Join(filepath.Dir(s.Dir), "pooler")}}
-	path, err := exec.LookPath("pgbouncer")
-	if err != nil {
-		return nil, fmt.Errorf("tests need PgBouncer (Debian: apt-get install pgbouncer): %w", err)
-	}
-	for range 100 {
-		port := testserver.FreePort()
-		addr := testserver.Addr(port)
-		p.url = strings.Replace(s.URL(), testserver.Addr(s.Port), addr, 1)
-		config := p.process.Log + ".ini"
-		err = os.WriteFile(config, fmt.Appendf(nil, `
+const poolerConfig = `
 [databases]
 * = host=127.0.0.1 port=%d user=postgres
+
 [pgbouncer]
 listen_addr = 127.0.0.1
 listen_port = %d
@@ -41,25 +22,39 @@ auth_type = any
 pool_mode = transaction
 default_pool_size = 2
 max_client_conn = 500
-`, s.Port, port), 0o644)
-		if err == nil {
-			err = p.process.Start(s.command(path, config))
-		}
-		if err == nil {
-			err = p.process.WaitReady(func() bool {
-				c, err := net.Dial("tcp", addr)
-				return err == nil && c.Close() == nil
-			})
-		}
-		if !errors.Is(err, testserver.ErrExited) {
-			return p, err
-		}
+`
+
+// Pooler is a PgBouncer in transaction pooling mode with two server connections.
+type Pooler struct{ *testserver.Server }
+
+// StartPooler starts a PgBouncer in front of the server.
+func (s *Server) StartPooler() (*Pooler, error) {
+	path, err := exec.LookPath("pgbouncer")
+	if err != nil {
+		return nil, fmt.Errorf("PgBouncer is not installed (Debian: apt-get install pgbouncer): %w", err)
 	}
-	return nil, testserver.ErrExited
+	p, err := testserver.NewServer("pgbouncer")
+	if err != nil {
+		return nil, err
+	}
+	p.Command = func() *exec.Cmd {
+		config := filepath.Join(s.Dir, "pgbouncer.ini") // s.Dir is accessible to UID
+		cmd := Command(path, config)
+		if err := os.WriteFile(config, fmt.Appendf(nil, poolerConfig, s.Port, p.Port), 0o644); err != nil {
+			cmd.Err = err
+		}
+		return cmd
+	}
+	p.Ready = func() bool {
+		conn, err := net.Dial("tcp", p.Addr())
+		return err == nil && conn.Close() == nil
+	}
+	if err := p.Start(); err != nil {
+		p.Close()
+		return nil, err
+	}
+	return &Pooler{p}, nil
 }
 
-// URL opens the database postgres through the pooler.
-func (p *Pooler) URL() string { return p.url }
-
-// Remove ends the pooler.
-func (p *Pooler) Remove() { p.process.Kill() }
+// URL returns the URL that connects to the database postgres through the pooler.
+func (p *Pooler) URL() string { return "postgres://postgres@" + p.Addr() + "/postgres" }

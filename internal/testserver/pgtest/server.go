@@ -1,12 +1,15 @@
-// Package pgtest starts real PostgreSQL servers for tests, each in a folder of its own on a free port of 127.0.0.1.
+// Package pgtest starts real PostgreSQL servers for tests and benchmarks.
+//
+// The environment variable HOLDFAST_TEST_POSTGRES selects the installation: a directory name under .tools, or "system"
+// for the newest Debian package. The default is postgresql-18.
 package pgtest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,158 +19,195 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Server is one server. Its superuser is postgres, who needs no password.
-type Server struct {
-	Port int
-	Dir  string // of its data, and of its log beside it
+// UID is the user that runs the server when the tests run as root, which PostgreSQL does not allow. It is "nobody".
+const UID = 65534
 
-	bin     string
-	args    []string
-	process testserver.Process
-}
-
-// Start starts a server. args are more arguments, such as "-c", "fsync=off".
-func Start(args ...string) (*Server, error) {
-	return start(args, func(s *Server) error {
-		return s.run("initdb", "-D", s.Dir, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
-	})
-}
-
-// StartStandby starts a hot standby of another server.
-func StartStandby(primary *Server) (*Server, error) {
-	return start(nil, func(s *Server) error {
-		return s.run("pg_basebackup", "-D", s.Dir, "-R", "-c", "fast", "--no-sync", "-d", primary.URL())
-	})
-}
-
-func start(args []string, fill func(*Server) error) (*Server, error) {
-	found, err := filepath.Glob("/usr/lib/postgresql/*/bin")
-	if err != nil || found == nil {
-		return nil, errors.New("tests need PostgreSQL (Debian: apt-get install postgresql)")
+// BinDir returns the directory that contains the selected installation's programs.
+func BinDir() (string, error) {
+	if name := cmp.Or(os.Getenv("HOLDFAST_TEST_POSTGRES"), "postgresql-18"); name != "system" {
+		return testserver.Tool(filepath.Join(name, "bin"))
 	}
-	dir, err := testserver.TempDir("pgtest")
+	dirs, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
+	if dirs == nil {
+		return "", errors.New("PostgreSQL is not installed (Debian: apt-get install postgresql)")
+	}
+	return slices.Max(dirs), nil
+}
+
+// Command returns a command that runs the program at path, as [UID] if the caller is root.
+func Command(path string, args ...string) *exec.Cmd {
+	argv := append([]string{path}, args...)
+	if os.Getuid() == 0 {
+		id := strconv.Itoa(UID)
+		setpriv := []string{"setpriv", "--reuid=" + id, "--regid=" + id, "--clear-groups", "--pdeathsig=KILL"}
+		if !worldExecutable(path) {
+			// The installation is under a directory such as /root. The secure bit makes access(2) honor the capability.
+			setpriv = append(setpriv,
+				"--securebits=+no_setuid_fixup", "--inh-caps=+dac_override", "--ambient-caps=+dac_override")
+		}
+		argv = append(setpriv, argv...)
+	}
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir = "/"
+	return cmd
+}
+
+// worldExecutable reports whether any user may execute path and enter the directories above it.
+func worldExecutable(path string) bool {
+	resolved, _ := filepath.EvalSymlinks(path)
+	for _, p := range []string{path, resolved} {
+		for ; p != filepath.Dir(p); p = filepath.Dir(p) {
+			if info, err := os.Stat(p); err != nil || info.Mode()&0o001 == 0 {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// Server is a PostgreSQL server. Its superuser is postgres and needs no password. Its Unix socket is in Dir.
+type Server struct {
+	*testserver.Server
+
+	binDir string
+}
+
+// Start initializes and starts a server. The args, such as "-c", "fsync=off", are appended to its command line.
+func Start(args ...string) (*Server, error) {
+	return start(args, "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C")
+}
+
+// StartStandby starts a hot standby that replicates asynchronously from primary.
+func StartStandby(primary *Server) (*Server, error) {
+	return start(nil, "pg_basebackup", "-R", "-c", "fast", "-d", primary.URL())
+}
+
+// start creates the data directory with initProgram and starts a server on it.
+func start(args []string, initProgram string, initArgs ...string) (*Server, error) {
+	binDir, err := BinDir()
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Dir: filepath.Join(dir, "data"), bin: slices.Max(found)}
-	s.process.Log = filepath.Join(dir, "log")
-	if id, e := user.Lookup("postgres"); e == nil && os.Getuid() == 0 {
-		uid, _ := strconv.Atoi(id.Uid)
-		err = os.Chown(dir, uid, -1)
+	base, err := testserver.NewServer("pgtest")
+	if err != nil {
+		return nil, err
+	}
+	s := &Server{Server: base, binDir: binDir}
+	s.Command = func() *exec.Cmd {
+		return Command(filepath.Join(binDir, "postgres"), append([]string{
+			"-D", s.DataDir(), "-h", "127.0.0.1", "-p", strconv.Itoa(s.Port), "-k", s.Dir,
+			"-c", "max_connections=500", "-c", "shared_buffers=32MB", "-c", "dynamic_shared_memory_type=mmap",
+		}, args...)...)
+	}
+	s.Ready = func() bool {
+		pid, state := s.status()
+		return state == "ready" && syscall.Kill(pid, 0) == nil
+	}
+	if os.Getuid() == 0 {
+		err = os.Chown(s.Dir, UID, UID)
 	}
 	if err == nil {
-		err = fill(s)
+		err = s.Run(initProgram, append(initArgs, "--no-sync", "-D", s.DataDir())...)
 	}
 	if err == nil {
-		err = testserver.ErrExited
-	}
-	for try := 0; errors.Is(err, testserver.ErrExited) && try < 100; try++ { // until a port is free
-		s.Port = testserver.FreePort()
-		s.args = append([]string{
-			"-D", s.Dir, "-p", strconv.Itoa(s.Port), "-k", "", "-c", "listen_addresses=127.0.0.1",
-			"-c", "max_connections=500", "-c", "dynamic_shared_memory_type=mmap",
-		}, args...)
-		err = s.Launch()
+		err = s.Start()
 	}
 	if err != nil {
-		s.Remove()
+		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// command is one of the server's programs, which refuse to run as root.
-func (s *Server) command(path string, args ...string) *exec.Cmd {
-	words := append([]string{path}, args...)
-	if os.Getuid() == 0 {
-		words = append([]string{
-			"setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--pdeathsig=KILL", "--",
-		}, words...)
-	}
-	cmd := exec.Command(words[0], words[1:]...)
-	cmd.Dir = filepath.Dir(s.Dir)
-	return cmd
-}
+// URL returns the URL that connects to the database postgres as the superuser.
+func (s *Server) URL() string { return "postgres://postgres@" + s.Addr() + "/postgres" }
 
-func (s *Server) run(name string, args ...string) error {
-	if text, err := s.command(filepath.Join(s.bin, name), args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", name, err, text)
+// DataDir returns the server's data directory.
+func (s *Server) DataDir() string { return filepath.Join(s.Dir, "data") }
+
+// Run runs a program from the server's installation, such as pg_dump. An error includes the program's output.
+func (s *Server) Run(program string, args ...string) error {
+	if output, err := Command(filepath.Join(s.binDir, program), args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", program, err, output)
 	}
 	return nil
 }
 
-// Launch starts the server, again if it was killed, and returns when it answers.
-func (s *Server) Launch() error {
-	if err := s.process.Start(s.command(filepath.Join(s.bin, "postgres"), s.args...)); err != nil {
+// Promote turns a standby into a primary and waits until it accepts writes.
+func (s *Server) Promote() error { return s.Run("pg_ctl", "promote", "--wait", "-D", s.DataDir()) }
+
+// Demote restarts the server as a standby that follows no primary.
+func (s *Server) Demote() error {
+	if err := os.WriteFile(filepath.Join(s.DataDir(), "standby.signal"), nil, 0o644); err != nil {
 		return err
 	}
-	return s.process.WaitReady(func() bool {
-		pid, state := s.status()
-		return state == "ready" && syscall.Kill(pid, 0) == nil
-	})
+	return s.Restart()
 }
 
-// status is what the server writes down of itself.
-func (s *Server) status() (pid int, state string) {
-	text, _ := os.ReadFile(filepath.Join(s.Dir, "postmaster.pid"))
-	lines := append(strings.Split(string(text), "\n"), make([]string, 8)...)
-	pid, _ = strconv.Atoi(lines[0])
-	return pid, strings.TrimSpace(lines[7])
-}
-
-// URL opens the database postgres as its superuser.
-func (s *Server) URL() string { return "postgres://postgres@" + testserver.Addr(s.Port) + "/postgres" }
-
-// processes are the server's, the first of them its parent.
-func (s *Server) processes() []int {
-	parent, _ := s.status()
-	all := []int{parent}
-	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, path := range stats {
-		text, _ := os.ReadFile(path)
-		_, rest, _ := strings.Cut(string(text), ") ")
-		if words := strings.Fields(rest); len(words) > 1 && words[1] == strconv.Itoa(parent) {
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
-			all = append(all, pid)
-		}
-	}
-	return all
-}
-
-// Pause stops all processes of the server until resume is called.
+// Pause stops all of the server's processes until resume is called.
 func (s *Server) Pause() (resume func()) {
-	_ = s.process.Signal(syscall.SIGSTOP) // so that there are no new ones
-	all := s.processes()
+	resumePostmaster := s.Server.Pause() // first, so that it forks no more children
+	children := s.children()
 	signal := func(sig syscall.Signal) {
-		for _, pid := range all {
+		for _, pid := range children {
 			_ = syscall.Kill(pid, sig)
 		}
 	}
 	signal(syscall.SIGSTOP)
-	return func() { signal(syscall.SIGCONT) }
+	return func() {
+		signal(syscall.SIGCONT)
+		resumePostmaster()
+	}
 }
 
-// Kill ends the server as a crash does.
-func (s *Server) Kill() { s.process.Kill() }
-
-// Restart kills the server and starts it again.
+// Restart kills the server and starts it again with the same port and data.
 func (s *Server) Restart() error {
 	s.Kill()
 	var err error
-	late := testserver.WaitFor("the end of the old server's processes", func() bool {
-		err = s.Launch()
+	timeoutErr := testserver.WaitFor("the old server's backends to exit", func() bool {
+		err = s.Start()
 		return !errors.Is(err, testserver.ErrExited)
 	})
-	return errors.Join(err, late)
+	return errors.Join(err, timeoutErr)
 }
 
-// Remove ends the server and removes its folder.
-func (s *Server) Remove() {
-	_ = s.process.Signal(syscall.SIGQUIT) // it frees its shared memory
-	_ = testserver.WaitFor("its end", func() bool {
+// Close stops the server and removes its data.
+func (s *Server) Close() {
+	_ = s.Signal(syscall.SIGQUIT) // SIGKILL would leak its shared memory
+	_ = testserver.WaitFor("the server to exit", func() bool {
 		pid, _ := s.status()
 		return pid == 0 || syscall.Kill(pid, 0) != nil
 	})
-	s.process.Kill()
-	_ = os.RemoveAll(filepath.Dir(s.Dir))
+	s.Server.Close()
+}
+
+// status returns the process ID and state recorded in postmaster.pid, or zero values if the file is incomplete.
+func (s *Server) status() (pid int, state string) {
+	const pidLine, stateLine = 0, 7
+	content, _ := os.ReadFile(filepath.Join(s.DataDir(), "postmaster.pid"))
+	lines := strings.Split(string(content), "\n")
+	if len(lines) <= stateLine {
+		return 0, ""
+	}
+	pid, _ = strconv.Atoi(lines[pidLine])
+	return pid, strings.TrimSpace(lines[stateLine])
+}
+
+// children returns the process IDs of the postmaster's children.
+func (s *Server) children() []int {
+	postmaster, _ := s.status()
+	if postmaster == 0 {
+		return nil
+	}
+	var pids []int
+	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, path := range paths {
+		stat, _ := os.ReadFile(path)
+		_, rest, _ := strings.Cut(string(stat), ") ")
+		if fields := strings.Fields(rest); len(fields) > 1 && fields[1] == strconv.Itoa(postmaster) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }

@@ -18,11 +18,11 @@ func (i Instant) Sub(j Instant) time.Duration { return time.Duration(i - j) }
 // Go's monotonic clock stands still during suspend, but its wall clock does not. So the kernel's clock,
 // which costs 1 µs, is asked only when the two have moved apart by a millisecond.
 var (
-	start     = time.Now()
-	startWall = start.Round(0)
-	apart     atomic.Int64 // wall clock minus monotonic clock, when the kernel was asked last
-	suspended atomic.Int64 // how long the machine was suspended since the start
-	before    = suspendedTime()
+	start            = time.Now()
+	startWall        = start.Round(0)
+	lastDrift        atomic.Int64 // wall clock minus monotonic clock, when the kernel was asked last
+	suspended        atomic.Int64 // how long the machine was suspended since the start
+	suspendedAtStart = suspendedTime()
 )
 
 // bubbleStart keeps the instants of a testing/synctest bubble positive: its time lies before ours.
@@ -36,11 +36,11 @@ func Now() Instant {
 		return bubbleStart + Instant(sinceStart)
 	}
 	drift := now.Round(0).Sub(startWall) - sinceStart
-	if (drift - time.Duration(apart.Load())).Abs() > time.Millisecond {
-		if s := int64(suspendedTime() - before); s-suspended.Load() > int64(time.Millisecond) {
+	if (drift - time.Duration(lastDrift.Load())).Abs() > time.Millisecond {
+		if s := int64(suspendedTime() - suspendedAtStart); s-suspended.Load() > int64(time.Millisecond) {
 			suspended.Store(s)
 		}
-		apart.Store(int64(drift))
+		lastDrift.Store(int64(drift))
 	}
 	return Instant(sinceStart) + Instant(suspended.Load())
 }

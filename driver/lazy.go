@@ -16,10 +16,10 @@ func OpenLazy(ctx context.Context, open func(context.Context) (Store, error)) (S
 	if err == nil || !errors.Is(err, ErrUnavailable) {
 		return s, err
 	}
-	return &later{open: open, err: err, next: Now().Add(time.Second)}, nil
+	return &lazyStore{open: open, err: err, next: Now().Add(time.Second)}, nil
 }
 
-type later struct {
+type lazyStore struct {
 	open func(context.Context) (Store, error)
 
 	mu    sync.Mutex
@@ -28,7 +28,7 @@ type later struct {
 	next  Instant
 }
 
-func (l *later) get(ctx context.Context) (Store, error) {
+func (l *lazyStore) get(ctx context.Context) (Store, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.store == nil && Now() >= l.next {
@@ -38,7 +38,7 @@ func (l *later) get(ctx context.Context) (Store, error) {
 	return l.store, l.err
 }
 
-func (l *later) Acquire(ctx context.Context, r *Request) (*Hold, error) {
+func (l *lazyStore) Acquire(ctx context.Context, r *Request) (*Hold, error) {
 	s, err := l.get(ctx)
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (l *later) Acquire(ctx context.Context, r *Request) (*Hold, error) {
 	return s.Acquire(ctx, r)
 }
 
-func (l *later) Renew(ctx context.Context, holds []*Hold) []error {
+func (l *lazyStore) Renew(ctx context.Context, holds []*Hold) []error {
 	s, err := l.get(ctx)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(holds))
@@ -58,7 +58,7 @@ func (l *later) Renew(ctx context.Context, holds []*Hold) []error {
 	return errs
 }
 
-func (l *later) Release(ctx context.Context, h *Hold, delay time.Duration) error {
+func (l *lazyStore) Release(ctx context.Context, h *Hold, delay time.Duration) error {
 	s, err := l.get(ctx)
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (l *later) Release(ctx context.Context, h *Hold, delay time.Duration) error
 	return s.Release(ctx, h, delay)
 }
 
-func (l *later) List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error] {
+func (l *lazyStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error] {
 	s, err := l.get(ctx)
 	if err != nil {
 		return func(yield func(LockInfo, error) bool) { yield(LockInfo{}, err) }
@@ -75,7 +75,7 @@ func (l *later) List(ctx context.Context, prefix string, exact bool) iter.Seq2[L
 }
 
 // opened gives the store if it is open. It does not wait for one that is being opened.
-func (l *later) opened() Store {
+func (l *lazyStore) opened() Store {
 	if !l.mu.TryLock() {
 		return nil
 	}
@@ -83,14 +83,14 @@ func (l *later) opened() Store {
 	return l.store
 }
 
-func (l *later) Info() Info {
+func (l *lazyStore) Info() Info {
 	if s := l.opened(); s != nil {
 		return s.Info()
 	}
 	return Info{}
 }
 
-func (l *later) Close() error {
+func (l *lazyStore) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.next = Instant(1<<63 - 1) // nobody opens it again

@@ -66,16 +66,16 @@ func (b *broken) Release(ctx context.Context, h *driver.Hold, delay time.Duratio
 	return b.fault.release(ctx, b.Store, h)
 }
 
-// look gives the record of a name, which is empty if it is free.
-func look(ctx context.Context, s driver.Store, name string) (r driver.LockInfo) {
+// inspect gives the record of a name, which is empty if it is free.
+func inspect(ctx context.Context, s driver.Store, name string) (r driver.LockInfo) {
 	for r = range s.List(ctx, name, true) {
 		break
 	}
 	return r
 }
 
-// standBriefly puts r into the queue of its name.
-func standBriefly(ctx context.Context, s driver.Store, r driver.Request) {
+// enqueue puts r into the queue of its name.
+func enqueue(ctx context.Context, s driver.Store, r driver.Request) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
 	_, _ = s.Acquire(ctx, &r)
@@ -87,7 +87,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 	faults = map[string]fault{
 		"each client has a queue of its own": {
 			caughtBy: []func(*test){
-				oneHolderAtATime, readersShareAndWritersDoNot, semaphoreOfThreeNeverHasFour, manyGoroutinesAllGetTheirTurn,
+				oneHolderAtATime, readersExcludeWriters, semaphoreEnforcesLimit, manyGoroutinesAllAcquire,
 			},
 			request: func(r *driver.Request) { r.Name += r.Owner[:16] },
 		},
@@ -96,17 +96,17 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			request:  func(r *driver.Request) { r.Name = r.Name[:min(len(r.Name), 250)] },
 		},
 		"a release frees whoever holds": {
-			caughtBy: []func(*test){repeatedReleaseHarmsNobody, onlyTheExactOwnerRenewsOrReleases},
+			caughtBy: []func(*test){duplicateReleaseIsHarmless, onlyOwnerRenewsOrReleases},
 			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error {
 				other := *h
-				for _, p := range look(ctx, s, h.Name).Holders {
+				for _, p := range inspect(ctx, s, h.Name).Holders {
 					other.Owner = p.Owner
 				}
 				return s.Release(ctx, &other, 0)
 			},
 		},
 		"a renewal takes a free name": {
-			caughtBy: []func(*test){releaseStopsRenewals, repeatedReleaseHarmsNobody},
+			caughtBy: []func(*test){renewalDoesNotUndoRelease, duplicateReleaseIsHarmless},
 			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
 				errs := s.Renew(ctx, holds)
 				for i, h := range holds {
@@ -118,19 +118,19 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			},
 		},
 		"a renewal does not ask the store": {
-			caughtBy: []func(*test){holderIsToldOfABreak, handleMovesToAnotherClient, stoppedHolderIsToldThatItLost},
+			caughtBy: []func(*test){holderDetectsForcedRelease, detachedHoldMovesToAnotherClient, pausedHolderDetectsLoss},
 			renew: func(_ context.Context, _ driver.Store, holds []*driver.Hold) []error {
 				return make([]error, len(holds))
 			},
 		},
 		"a renewal gives one answer for all": {
-			caughtBy: []func(*test){thousandsOfNamesAreHeld},
+			caughtBy: []func(*test){thousandsOfLocksAreRenewed},
 			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
 				return slices.Repeat([]error{errors.Join(s.Renew(ctx, holds)...)}, len(holds))
 			},
 		},
 		"a renewal knows owners, and not their names": {
-			caughtBy: []func(*test){ownerMayHaveTwoNames},
+			caughtBy: []func(*test){ownerCanHoldTwoLocks},
 			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
 				errs := s.Renew(ctx, holds)
 				for i, h := range holds {
@@ -153,20 +153,20 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			},
 		},
 		"each request has an owner of its own": {
-			caughtBy: []func(*test){lostAnswerIsAskedForAgain},
+			caughtBy: []func(*test){acquireIsIdempotent},
 			request:  func(r *driver.Request) { r.Owner = random(16) + random(16) },
 		},
 		"the token stays the same": {
-			caughtBy: []func(*test){tokensGrow, storeThatRestartsKeepsItsPromises, listTellsWhoHolds},
+			caughtBy: []func(*test){tokensIncrease, clientsSurviveServerRestart, listReportsHolders},
 			hold:     func(h *driver.Hold) { h.Token = 1 },
 		},
 		"holds run out too early": {
-			caughtBy: []func(*test){holdLastsAsLongAsItIsTrusted},
+			caughtBy: []func(*test){holdOutlastsDeadline},
 			request:  func(r *driver.Request) { r.TTL /= 2 },
 			hold:     func(h *driver.Hold) { h.TTL *= 2 },
 		},
 		"a late answer is believed": {
-			caughtBy: []func(*test){stoppedWaiterDoesNotBelieveAnOldGrant, storeThatStandsStillComesBack},
+			caughtBy: []func(*test){pausedWaiterRejectsStaleGrant, clientsSurviveServerPause},
 			open:     func(c *remoteClient) { c.hangs = true },
 			hold:     func(h *driver.Hold) { h.ValidFrom = driver.Now() },
 		},
@@ -175,33 +175,33 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			request:  func(r *driver.Request) { r.TTL *= 100 },
 		},
 		"who gives up stays": {
-			caughtBy: []func(*test){waitersThatGiveUpOftenAreForgotten, cancelledAcquireLeavesNothing},
+			caughtBy: []func(*test){canceledWaitersDoNotBlockQueue, canceledAcquireLeavesNothing},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				h, err := s.Acquire(ctx, &r)
 				if r.Wait && ctx.Err() != nil {
 					r.Owner, r.TTL = random(16)+random(16), 100*r.TTL
-					standBriefly(context.Background(), s, r)
+					enqueue(context.Background(), s, r)
 				}
 				return h, err
 			},
 		},
-		"a cancelled request arrives after its release": {
-			caughtBy: []func(*test){waitCancelledAtTheReleaseLeavesNothing},
+		"a canceled request arrives after its release": {
+			caughtBy: []func(*test){cancelDuringGrantLeavesNothing},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				h, err := s.Acquire(ctx, &r)
 				if r.Wait && ctx.Err() != nil {
-					time.AfterFunc(5*time.Millisecond, func() { standBriefly(context.Background(), s, r) })
+					time.AfterFunc(5*time.Millisecond, func() { enqueue(context.Background(), s, r) })
 				}
 				return h, err
 			},
 		},
 		"a refused try waits": {
-			caughtBy: []func(*test){refusedTryLeavesNothing},
+			caughtBy: []func(*test){failedTryLeavesNothing},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				h, err := s.Acquire(ctx, &r)
 				if err != nil && !r.Wait {
 					r.Wait = true
-					standBriefly(ctx, s, r)
+					enqueue(ctx, s, r)
 				}
 				return h, err
 			},
@@ -221,12 +221,12 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			},
 		},
 		"waiters ask once": {
-			caughtBy: []func(*test){silentClientCanWait, liveWaitersKeepTheirPlace},
+			caughtBy: []func(*test){idleClientCanWait, waitersKeepTheirPosition},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				if r.Wait {
-					standBriefly(ctx, s, r)
+					enqueue(ctx, s, r)
 					for holder := ""; holder != r.Owner && driver.SleepJitter(ctx, 10*time.Millisecond); {
-						for _, p := range look(ctx, s, r.Name).Holders {
+						for _, p := range inspect(ctx, s, r.Name).Holders {
 							holder = p.Owner
 						}
 					}
@@ -235,16 +235,16 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			},
 		},
 		"readers pass by a waiting writer": {
-			caughtBy: []func(*test){limitsAreKeptInOneLine},
+			caughtBy: []func(*test){mixedLimitsShareOneQueue},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
-				if held := look(ctx, s, r.Name).Holders; r.Limit < 0 && len(held) > 0 && held[0].Limit < 0 {
+				if held := inspect(ctx, s, r.Name).Holders; r.Limit < 0 && len(held) > 0 && held[0].Limit < 0 {
 					r.Name += "/readers"
 				}
 				return s.Acquire(ctx, &r)
 			},
 		},
 		"readers exclude each other": {
-			caughtBy: []func(*test){releaseWakesAllReadersAtTheHead, readersShareAndWritersDoNot},
+			caughtBy: []func(*test){releaseWakesAllReaders, readersExcludeWriters},
 			request:  func(r *driver.Request) { r.Limit = max(r.Limit, 1) },
 		},
 		"a closed client leaves a goroutine": {
@@ -277,7 +277,7 @@ func TestBroken(t *testing.T) {
 			})]
 			caught[c.name()] = true
 			t.Run(name+"/"+c.name(), func(t *testing.T) {
-				if c.needs&alone == 0 {
+				if c.needs&serial == 0 {
 					t.Parallel()
 				}
 				server := serve(t, memlock.New()).server(time.Second)
@@ -286,7 +286,7 @@ func TestBroken(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				suite.patience = 3 * suite.TTL
+				suite.waitTimeout = 3 * suite.TTL
 				for range 3 { // some faults need luck
 					r := &recorder{TB: t}
 					if suite.run(r, c); r.Failed() {

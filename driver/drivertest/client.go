@@ -17,15 +17,15 @@ func random(n int) string { return rand.Text()[:n] }
 // client uses a store as package holdfast does, but without any help among its goroutines.
 type client struct {
 	driver.Store
-	id   string
-	ttl  time.Duration
-	undo *driver.Releaser
-	end  context.CancelFunc // of the renewals
-	once sync.Once          // for close
-	wg   sync.WaitGroup
+	id           string
+	ttl          time.Duration
+	releaser     *driver.Releaser
+	stopRenewals context.CancelFunc // of the renewals
+	closeOnce    sync.Once          // for close
+	wg           sync.WaitGroup
 
 	mu    sync.Mutex
-	holds map[*driver.Hold]driver.Instant // when each was proved last
+	holds map[*driver.Hold]driver.Instant // when each was confirmed last
 }
 
 func newClient(open Open, url string, ttl time.Duration) (*client, error) {
@@ -33,12 +33,12 @@ func newClient(open Open, url string, ttl time.Duration) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &client{Store: s, id: random(16), ttl: ttl, undo: driver.NewReleaser(s), holds: map[*driver.Hold]driver.Instant{}}
+	c := &client{Store: s, id: random(16), ttl: ttl, releaser: driver.NewReleaser(s), holds: map[*driver.Hold]driver.Instant{}}
 	ctx, cancel := context.WithCancel(context.Background())
-	c.end = cancel
+	c.stopRenewals = cancel
 	c.wg.Go(func() {
 		for driver.SleepJitter(ctx, ttl/4) {
-			c.renew()
+			c.renewAll()
 		}
 	})
 	return c, nil
@@ -56,13 +56,13 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 	for {
 		h, err := c.Acquire(ctx, r)
 		if err == nil {
-			proved := h.ValidFrom
-			if driver.Now().Sub(proved) > c.ttl/3 { // granted long ago, so perhaps dead already
-				proved = driver.Now()
-				err = c.prove(ctx, h)
+			confirmed := h.ValidFrom
+			if driver.Now().Sub(confirmed) > c.ttl/3 { // granted long ago, so perhaps dead already
+				confirmed = driver.Now()
+				err = c.renew(ctx, h)
 			}
 			if err == nil {
-				c.keep(h, proved)
+				c.track(h, confirmed)
 				return h, nil
 			}
 		}
@@ -74,7 +74,7 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 		case h == nil:
 			h = &driver.Hold{Request: *r}
 		}
-		c.undo.Release(h, 0)
+		c.releaser.Release(h, 0)
 		if ctx.Err() != nil || !errors.Is(err, driver.ErrUnavailable) && !errors.Is(err, driver.ErrLost) {
 			return nil, err
 		}
@@ -84,15 +84,15 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 	}
 }
 
-// keep has c renew h from now on.
-func (c *client) keep(h *driver.Hold, proved driver.Instant) {
+// track has c renew h from now on.
+func (c *client) track(h *driver.Hold, confirmed driver.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.holds[h] = proved
+	c.holds[h] = confirmed
 }
 
-// renew renews all holds at once, and forgets those that are lost.
-func (c *client) renew() {
+// renewAll renews all holds at once, and forgets those that are lost.
+func (c *client) renewAll() {
 	c.mu.Lock()
 	holds := slices.Collect(maps.Keys(c.holds))
 	c.mu.Unlock()
@@ -102,7 +102,7 @@ func (c *client) renew() {
 	var wg sync.WaitGroup
 	for batch := range slices.Chunk(holds, c.Info().MaxRenewBatch) {
 		wg.Go(func() {
-			proved := driver.Now()
+			confirmed := driver.Now()
 			errs := c.Renew(ctx, batch)
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -110,7 +110,7 @@ func (c *client) renew() {
 				if errors.Is(errs[i], driver.ErrLost) {
 					delete(c.holds, h)
 				} else if _, held := c.holds[h]; held && errs[i] == nil {
-					c.holds[h] = proved
+					c.holds[h] = confirmed
 				}
 			}
 		})
@@ -118,18 +118,18 @@ func (c *client) renew() {
 	wg.Wait()
 }
 
-// trusted tells until when the holder may trust h, which is long ago if it is lost.
-func (c *client) trusted(h *driver.Hold) driver.Instant {
+// deadline tells until when the holder may trust h, which is long ago if it is lost.
+func (c *client) deadline(h *driver.Hold) driver.Instant {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	proved, held := c.holds[h]
+	confirmed, held := c.holds[h]
 	switch {
 	case !held:
 		return 0
 	case h.NoExpiry:
-		return proved.Add(time.Hour)
+		return confirmed.Add(time.Hour)
 	}
-	return proved.Add(h.TTL*98/100 - 50*time.Millisecond)
+	return confirmed.Add(h.TTL*98/100 - 50*time.Millisecond)
 }
 
 // release ends a hold of c. Like prove, it asks until the store answers or ctx ends.
@@ -146,8 +146,8 @@ func (c *client) release(ctx context.Context, h *driver.Hold) error {
 	return err
 }
 
-// prove renews a hold.
-func (c *client) prove(ctx context.Context, h *driver.Hold) error {
+// renew renews a hold.
+func (c *client) renew(ctx context.Context, h *driver.Hold) error {
 	err := c.Renew(ctx, []*driver.Hold{h})[0]
 	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
 		err = c.Renew(ctx, []*driver.Hold{h})[0]
@@ -157,8 +157,8 @@ func (c *client) prove(ctx context.Context, h *driver.Hold) error {
 
 // close leaves the holds of c to run out.
 func (c *client) close(ctx context.Context) error {
-	c.end()
+	c.stopRenewals()
 	c.wg.Wait()
-	c.undo.Close(ctx)
+	c.releaser.Close(ctx)
 	return c.Close()
 }

@@ -50,8 +50,8 @@ var opener Open // of this test binary
 // Main runs the tests of a driver, or does the work of one of the processes that the suite starts.
 func Main(m *testing.M, open Open) {
 	opener = open
-	if text := os.Getenv(workVariable); text != "" {
-		work(text)
+	if text := os.Getenv(jobEnv); text != "" {
+		runJob(text)
 		os.Exit(0)
 	}
 	_ = flag.Set("test.parallel", "8") // most cases wait for something; the command line still wins
@@ -72,7 +72,7 @@ func Run(t *testing.T, s Server) {
 			continue
 		}
 		t.Run(c.name(), func(t *testing.T) {
-			if c.needs&alone == 0 {
+			if c.needs&serial == 0 {
 				t.Parallel()
 			}
 			suite.run(t, c)
@@ -88,9 +88,9 @@ type suite struct {
 	Server
 	open Open
 	info driver.Info
-	has  needs
+	has  features
 
-	patience time.Duration // for what must come: so long that a busy machine does not matter
+	waitTimeout time.Duration // for what must come: so long that a busy machine does not matter
 }
 
 func newSuite(open Open, s Server) (*suite, error) {
@@ -101,13 +101,13 @@ func newSuite(open Open, s Server) (*suite, error) {
 	}
 	u := &suite{Server: s, open: open, info: c.Info()}
 	u.TTL = max(u.TTL, u.info.MinTTL)
-	u.patience = 10 * u.TTL
-	ctx, cancel := context.WithTimeout(context.Background(), u.patience)
+	u.waitTimeout = 10 * u.TTL
+	ctx, cancel := context.WithTimeout(context.Background(), u.waitTimeout)
 	defer cancel()
 	h, err := c.acquire(ctx, c.request("drivertest/"+random(8), 1, false))
 	if err != nil {
 		return nil, err
 	}
-	u.has = u.offers(!h.NoExpiry) // only a hold tells that
+	u.has = u.detectFeatures(!h.NoExpiry) // only a hold tells that
 	return u, errors.Join(c.release(ctx, h), c.close(ctx))
 }

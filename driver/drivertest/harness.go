@@ -22,39 +22,39 @@ type test struct {
 	testing.TB
 	*suite
 	sync.WaitGroup
-	ctx   context.Context // ends with the case, or long after any should
-	names string          // what all names of the case begin with
+	ctx    context.Context // ends with the case, or long after any should
+	prefix string          // what all names of the case begin with
 
-	mu   sync.Mutex
-	over bool     // f has returned, so that what fails now does so because ctx has ended
-	ends []func() // what is to do at the end, the last first
+	mu       sync.Mutex
+	finished bool     // f has returned, so that what fails now does so because ctx has ended
+	cleanups []func() // what is to do at the end, the last first
 }
 
 // run runs a case, and looks whether it left something in the store.
 func (s *suite) run(tb testing.TB, c testCase) {
 	tb.Helper()
 	names := "drivertest/" + random(8) + "/"
-	s.part(tb, names, c.run)
-	if s.has&list != 0 && !tb.Failed() {
-		s.part(tb, names, nothingIsLeft)
+	s.runPhase(tb, names, c.run)
+	if s.has&needList != 0 && !tb.Failed() {
+		s.runPhase(tb, names, storeIsEmpty)
 	}
 }
 
-// part runs f in a goroutine of its own, so that Fatalf may be called from any, and ends what it started.
-func (s *suite) part(tb testing.TB, names string, f func(*test)) {
+// runPhase runs f in a goroutine of its own, so that Fatalf may be called from any, and ends what it started.
+func (s *suite) runPhase(tb testing.TB, names string, f func(*test)) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 40*s.TTL)
 	defer cancel()
-	t := &test{TB: tb, suite: s, ctx: ctx, names: names}
+	t := &test{TB: tb, suite: s, ctx: ctx, prefix: names}
 	var wg sync.WaitGroup
 	wg.Go(func() { f(t) })
 	wg.Wait()
 	t.mu.Lock()
-	t.over = true
+	t.finished = true
 	t.mu.Unlock()
 	cancel()
 	t.Wait()
-	for _, end := range slices.Backward(t.ends) {
+	for _, end := range slices.Backward(t.cleanups) {
 		end()
 	}
 }
@@ -64,7 +64,7 @@ func (t *test) Errorf(format string, args ...any) {
 	t.Helper()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.over {
+	if !t.finished {
 		t.TB.Errorf(format, args...)
 	}
 }
@@ -76,16 +76,16 @@ func (t *test) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-func (t *test) atEnd(f func()) {
+func (t *test) addCleanup(f func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.ends = append(t.ends, f)
+	t.cleanups = append(t.cleanups, f)
 }
 
-// nothingIsLeft waits until what dead clients left behind has run out, too.
-func nothingIsLeft(t *test) {
+// storeIsEmpty waits until what dead clients left behind has run out, too.
+func storeIsEmpty(t *test) {
 	c := t.client()
-	t.poll("the store is empty", func() bool { return len(t.records(c, t.names, false)) == 0 })
+	t.eventually("the store is empty", func() bool { return len(t.list(c, t.prefix, false)) == 0 })
 }
 
 // client opens one more client, until the end of the case.
@@ -95,7 +95,7 @@ func (t *test) client() *client {
 	if err != nil {
 		t.Fatalf("Open: %v", err)
 	}
-	t.atEnd(func() { t.close(c) })
+	t.addCleanup(func() { t.close(c) })
 	return c
 }
 
@@ -104,49 +104,49 @@ func (t *test) close(c *client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*t.TTL)
 	defer cancel()
-	c.once.Do(func() {
+	c.closeOnce.Do(func() {
 		if err := c.close(ctx); err != nil {
 			t.TB.Errorf("Close: %v", err)
 		}
 	})
 }
 
-func (t *test) ask(c *client, r *driver.Request) (*driver.Hold, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, t.patience)
+func (t *test) acquire(c *client, r *driver.Request) (*driver.Hold, error) {
+	ctx, cancel := context.WithTimeout(t.ctx, t.waitTimeout)
 	defer cancel()
 	return c.acquire(ctx, r)
 }
 
-// take waits for a name.
-func (t *test) take(c *client, name string, limit int) *driver.Hold {
+// mustAcquire waits for a name.
+func (t *test) mustAcquire(c *client, name string, limit int) *driver.Hold {
 	t.Helper()
-	h, err := t.ask(c, c.request(t.names+name, limit, true))
+	h, err := t.acquire(c, c.request(t.prefix+name, limit, true))
 	if err != nil {
 		t.Fatalf("%q was not granted: %v", name, err)
 	}
 	return h
 }
 
-// try asks once. It gives nil if the name is held.
-func (t *test) try(c *client, name string, limit int) *driver.Hold {
+// tryAcquire asks once. It gives nil if the name is held.
+func (t *test) tryAcquire(c *client, name string, limit int) *driver.Hold {
 	t.Helper()
-	h, err := t.ask(c, c.request(t.names+name, limit, false))
+	h, err := t.acquire(c, c.request(t.prefix+name, limit, false))
 	if err != nil && !errors.Is(err, driver.ErrHeld) {
 		t.Fatalf("a try of %q: %v", name, err)
 	}
 	return h
 }
 
-// refused is a try that must fail.
-func (t *test) refused(c *client, name string, limit int) {
+// wantHeld is a try that must fail.
+func (t *test) wantHeld(c *client, name string, limit int) {
 	t.Helper()
-	if t.try(c, name, limit) != nil {
+	if t.tryAcquire(c, name, limit) != nil {
 		t.Fatalf("%q was granted beside a hold that excludes it", name)
 	}
 }
 
-// free releases a hold that must exist.
-func (t *test) free(c *client, holds ...*driver.Hold) {
+// mustRelease releases a hold that must exist.
+func (t *test) mustRelease(c *client, holds ...*driver.Hold) {
 	t.Helper()
 	for _, h := range holds {
 		if err := c.release(t.ctx, h); err != nil {
@@ -155,19 +155,19 @@ func (t *test) free(c *client, holds ...*driver.Hold) {
 	}
 }
 
-// lost tests for the error that tells that there is nothing to renew or release.
-func (t *test) lost(what string, err error) {
+// wantLost tests for the error that tells that there is nothing to renew or release.
+func (t *test) wantLost(what string, err error) {
 	t.Helper()
 	if !errors.Is(err, driver.ErrLost) {
 		t.Errorf("%s: %v, want %v", what, err, driver.ErrLost)
 	}
 }
 
-// wait takes a name in the background. The channel gives the hold, or nil once ctx has ended.
-func (t *test) wait(ctx context.Context, c *client, name string, limit int) <-chan *driver.Hold {
+// acquireAsync takes a name in the background. The channel gives the hold, or nil once ctx has ended.
+func (t *test) acquireAsync(ctx context.Context, c *client, name string, limit int) <-chan *driver.Hold {
 	granted := make(chan *driver.Hold, 1)
 	t.Go(func() {
-		h, err := c.acquire(ctx, c.request(t.names+name, limit, true))
+		h, err := c.acquire(ctx, c.request(t.prefix+name, limit, true))
 		if err != nil && ctx.Err() == nil {
 			t.Errorf("a wait for %q: %v", name, err)
 		}
@@ -176,8 +176,8 @@ func (t *test) wait(ctx context.Context, c *client, name string, limit int) <-ch
 	return granted
 }
 
-// receive gives the hold of a wait that must end soon.
-func (t *test) receive(granted <-chan *driver.Hold, who string) *driver.Hold {
+// awaitGrant gives the hold of a wait that must end soon.
+func (t *test) awaitGrant(granted <-chan *driver.Hold, who string) *driver.Hold {
 	t.Helper()
 	select {
 	case h := <-granted:
@@ -185,31 +185,31 @@ func (t *test) receive(granted <-chan *driver.Hold, who string) *driver.Hold {
 			runtime.Goexit() // the wait failed, and said so
 		}
 		return h
-	case <-time.After(t.patience):
-		t.Fatalf("%s was not granted within %v", who, t.patience)
+	case <-time.After(t.waitTimeout):
+		t.Fatalf("%s was not granted within %v", who, t.waitTimeout)
 		return nil
 	}
 }
 
-// queued waits until n parties wait for a name, which a store with Queue and List tells. With others it waits for
+// awaitWaiters waits until n contenders wait for a name, which a store with Queue and List tells. With others it waits for
 // a moment.
-func (t *test) queued(c *client, name string, n int) {
+func (t *test) awaitWaiters(c *client, name string, n int) {
 	t.Helper()
-	if t.has&(queue|list) != queue|list {
+	if t.has&(needFair|needList) != needFair|needList {
 		driver.SleepJitter(t.ctx, t.TTL/4)
 		return
 	}
-	t.poll(strconv.Itoa(n)+" wait for "+strconv.Quote(name), func() bool {
+	t.eventually(strconv.Itoa(n)+" wait for "+strconv.Quote(name), func() bool {
 		waiting := 0
-		for _, r := range t.records(c, t.names+name, true) {
+		for _, r := range t.list(c, t.prefix+name, true) {
 			waiting += len(r.Waiters)
 		}
 		return waiting == n
 	})
 }
 
-// records is List, repeated until the store answers.
-func (t *test) records(c *client, prefix string, exact bool) []driver.LockInfo {
+// list is List, repeated until the store answers.
+func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 	t.Helper()
 	for {
 		var all []driver.LockInfo
@@ -226,12 +226,12 @@ func (t *test) records(c *client, prefix string, exact bool) []driver.LockInfo {
 	}
 }
 
-// poll waits until something is true.
-func (t *test) poll(what string, ok func() bool) {
+// eventually waits until something is true.
+func (t *test) eventually(what string, ok func() bool) {
 	t.Helper()
-	for begin := time.Now(); !ok(); driver.SleepJitter(t.ctx, 10*time.Millisecond) {
-		if time.Since(begin) > t.patience {
-			t.Fatalf("not after %v: %s", t.patience, what)
+	for start := time.Now(); !ok(); driver.SleepJitter(t.ctx, 10*time.Millisecond) {
+		if time.Since(start) > t.waitTimeout {
+			t.Fatalf("not after %v: %s", t.waitTimeout, what)
 		}
 	}
 }
@@ -244,7 +244,7 @@ func (t *test) counter() counter {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	t.atEnd(func() { _ = f.Close() })
+	t.addCleanup(func() { _ = f.Close() })
 	return counter{f}
 }
 
@@ -260,8 +260,8 @@ func (c counter) add() {
 	_, _ = c.WriteAt(binary.LittleEndian.AppendUint64(nil, next), 0)
 }
 
-// counted tests that a counter has had n additions, none of them beside another.
-func (t *test) counted(c counter, n uint64) {
+// wantCount tests that a counter has had n additions, none of them beside another.
+func (t *test) wantCount(c counter, n uint64) {
 	t.Helper()
 	if lost := n - c.value(); lost != 0 && !t.Failed() {
 		t.Errorf("%d of %d additions were lost: two held the lock at once", lost, n)

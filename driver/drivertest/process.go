@@ -16,21 +16,21 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-const workVariable = "HOLDFAST_DRIVERTEST_WORK" // what a process that the suite started is to do
+const jobEnv = "HOLDFAST_DRIVERTEST_WORK" // what a process that the suite started is to do
 
-// job is the work of a process: some goroutines take a name. With a Counter each adds to it in its turns, else it
+// job is the work of a process: some goroutines take a name. With a Counter each adds to it in its rounds, else it
 // keeps the name until it is lost.
 type job struct {
-	URL     string
-	TTL     time.Duration
-	Name    string
-	Parties int
-	Turns   int
-	Counter string
+	URL        string
+	TTL        time.Duration
+	Name       string
+	Contenders int
+	Rounds     int
+	Counter    string
 }
 
-// work does a job and tells its parent, a line for each event.
-func work(text string) {
+// runJob does a job and tells its parent, a line for each event.
+func runJob(text string) {
 	var j job
 	err := json.Unmarshal([]byte(text), &j)
 	if err == nil {
@@ -38,40 +38,40 @@ func work(text string) {
 			_, _ = io.Copy(io.Discard, os.Stdin)
 			os.Exit(3) // the parent is gone
 		}()
-		err = j.do()
+		err = j.run()
 	}
 	if err != nil {
-		say("fault", err)
+		report("fault", err)
 	}
 }
 
-func say(what ...any) { fmt.Fprintln(os.Stdout, what...) }
+func report(what ...any) { fmt.Fprintln(os.Stdout, what...) }
 
-func (j *job) do() error {
+func (j *job) run() error {
 	c, err := newClient(opener, j.URL, j.TTL)
 	if err != nil {
 		return err
 	}
-	party := func() error { return j.keep(c) }
+	contender := func() error { return j.holdUntilLost(c) }
 	if j.Counter != "" {
 		file, err := os.OpenFile(j.Counter, os.O_RDWR, 0)
 		if err != nil {
 			return err
 		}
-		party = func() error { return j.count(c, counter{file}) }
+		contender = func() error { return j.count(c, counter{file}) }
 	}
 	errs := make(chan error)
-	for range j.Parties {
-		go func() { errs <- party() }()
+	for range j.Contenders {
+		go func() { errs <- contender() }()
 	}
-	for range j.Parties {
+	for range j.Contenders {
 		err = errors.Join(err, <-errs)
 	}
 	return err
 }
 
 func (j *job) count(c *client, to counter) error {
-	for range j.Turns {
+	for range j.Rounds {
 		h, err := c.acquire(context.Background(), c.request(j.Name, 1, true))
 		if err != nil {
 			return err
@@ -80,25 +80,25 @@ func (j *job) count(c *client, to counter) error {
 		if err = c.release(context.Background(), h); err != nil {
 			return err
 		}
-		say("counted")
+		report("counted")
 	}
 	return nil
 }
 
-func (j *job) keep(c *client) error {
+func (j *job) holdUntilLost(c *client) error {
 	h, err := c.acquire(context.Background(), c.request(j.Name, 1, true))
 	if err != nil {
 		return err
 	}
-	say("held")
-	for c.trusted(h) != 0 {
+	report("held")
+	for c.deadline(h) != 0 {
 		driver.SleepJitter(context.Background(), 10*time.Millisecond)
 	}
-	say("lost")
+	report("lost")
 	if err = c.release(context.Background(), h); !errors.Is(err, driver.ErrLost) {
 		return fmt.Errorf("release of a lost lock: %w", err)
 	}
-	say("released")
+	report("released")
 	return nil
 }
 
@@ -118,7 +118,7 @@ func (t *test) start(j job) *process {
 		t.Fatalf("%v", err)
 	}
 	p := &process{t: t, cmd: exec.Command(os.Args[0]), lines: make(chan string, 1000)}
-	p.cmd.Env = append(os.Environ(), workVariable+"="+string(text))
+	p.cmd.Env = append(os.Environ(), jobEnv+"="+string(text))
 	p.cmd.Stderr = os.Stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // nobody else wakes it when it was stopped
 	_, inErr := p.cmd.StdinPipe()
@@ -137,7 +137,7 @@ func (t *test) start(j job) *process {
 			p.lines <- scanner.Text()
 		}
 	}()
-	t.atEnd(func() {
+	t.addCleanup(func() {
 		p.kill()
 		<-read
 		_ = p.cmd.Wait()
@@ -148,7 +148,7 @@ func (t *test) start(j job) *process {
 // expect waits for a line.
 func (p *process) expect(line string) {
 	p.t.Helper()
-	limit := time.After(p.t.patience)
+	limit := time.After(p.t.waitTimeout)
 	for {
 		select {
 		case got, ok := <-p.lines:
@@ -159,15 +159,15 @@ func (p *process) expect(line string) {
 				p.t.Fatalf("the process ended before it said %q", line)
 			}
 		case <-limit:
-			p.t.Fatalf("the process did not say %q within %v", line, p.t.patience)
+			p.t.Fatalf("the process did not say %q within %v", line, p.t.waitTimeout)
 		}
 	}
 }
 
 func (p *process) kill() { _ = p.cmd.Process.Kill() }
 
-// stop stops the process, and returns when it stands still.
-func (p *process) stop() {
+// pause stops the process, and returns when it stands still.
+func (p *process) pause() {
 	_ = p.cmd.Process.Signal(syscall.SIGSTOP)
 	var status syscall.WaitStatus
 	_, _ = syscall.Wait4(p.cmd.Process.Pid, &status, syscall.WUNTRACED, nil)

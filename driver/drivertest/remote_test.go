@@ -186,8 +186,8 @@ func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
 	}
 }
 
-// failure is the error that a remote had.
-func failure(text string) error {
+// decodeError is the error that a remote had.
+func decodeError(text string) error {
 	if by, ok := strings.CutPrefix(text, "held by "); ok && text != driver.ErrHeld.Error() {
 		return driver.HeldError(by)
 	}
@@ -208,7 +208,7 @@ func (c *remoteClient) Acquire(ctx context.Context, r *driver.Request) (*driver.
 		since := driver.Now()
 		reply, err := c.do(ctx, &Call{Op: "acquire", ID: random(16), Holds: []*driver.Hold{{Request: *r}}})
 		if err == nil {
-			err = failure(reply.Errs[0])
+			err = decodeError(reply.Errs[0])
 		}
 		switch {
 		case err == nil:
@@ -229,7 +229,7 @@ func (c *remoteClient) Renew(ctx context.Context, holds []*driver.Hold) []error 
 	reply, err := c.do(ctx, &Call{Op: "renew", Holds: holds})
 	for i := range errs {
 		if errs[i] = err; err == nil {
-			errs[i] = failure(reply.Errs[i])
+			errs[i] = decodeError(reply.Errs[i])
 		}
 	}
 	return errs
@@ -240,7 +240,7 @@ func (c *remoteClient) Release(ctx context.Context, h *driver.Hold, delay time.D
 	if err != nil {
 		return err
 	}
-	return failure(reply.Errs[0])
+	return decodeError(reply.Errs[0])
 }
 
 func (c *remoteClient) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// broken is a driver with a fault. What the fault does not change is as in the store.
+// broken wraps a correct driver and injects a fault.
 type broken struct {
 	driver.Store
 	fault fault
@@ -66,7 +66,7 @@ func (b *broken) Release(ctx context.Context, h *driver.Hold, delay time.Duratio
 	return b.fault.release(ctx, b.Store, h)
 }
 
-// inspect gives the record of a name, which is empty if it is free.
+// inspect returns the state of a lock, which is empty if the lock is free.
 func inspect(ctx context.Context, s driver.Store, name string) (r driver.LockInfo) {
 	for r = range s.List(ctx, name, true) {
 		break
@@ -74,7 +74,7 @@ func inspect(ctx context.Context, s driver.Store, name string) (r driver.LockInf
 	return r
 }
 
-// enqueue puts r into the queue of its name.
+// enqueue leaves a queue entry for r behind.
 func enqueue(ctx context.Context, s driver.Store, r driver.Request) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
@@ -83,30 +83,32 @@ func enqueue(ctx context.Context, s driver.Store, r driver.Request) {
 
 var faults map[string]fault
 
-func init() { //nolint:gochecknoinits // the faults and the drivers that have them refer to each other
+// The table is built in init to avoid an initialization cycle with openRemote.
+func init() {
 	faults = map[string]fault{
-		"each client has a queue of its own": {
+		"clients have separate queues": {
 			caughtBy: []func(*test){
 				oneHolderAtATime, readersExcludeWriters, semaphoreEnforcesLimit, manyGoroutinesAllAcquire,
+				closeLeavesRunningWorkItsLock,
 			},
 			request: func(r *driver.Request) { r.Name += r.Owner[:16] },
 		},
-		"long names are cut": {
+		"long names are truncated": {
 			caughtBy: []func(*test){namesDoNotCollide},
 			request:  func(r *driver.Request) { r.Name = r.Name[:min(len(r.Name), 250)] },
 		},
-		"a release frees whoever holds": {
-			caughtBy: []func(*test){duplicateReleaseIsHarmless, onlyOwnerRenewsOrReleases},
+		"release ignores the owner": {
+			caughtBy: []func(*test){duplicateReleaseIsHarmless, onlyOwnerRenewsOrReleases, staleHandleIsHarmless},
 			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error {
 				other := *h
 				for _, p := range inspect(ctx, s, h.Name).Holders {
-					other.Owner = p.Owner
+					other.Owner, other.Token = p.Owner, p.Token
 				}
 				return s.Release(ctx, &other, 0)
 			},
 		},
-		"a renewal takes a free name": {
-			caughtBy: []func(*test){renewalDoesNotUndoRelease, duplicateReleaseIsHarmless},
+		"renewal acquires a free lock": {
+			caughtBy: []func(*test){renewalDoesNotUndoRelease, duplicateReleaseIsHarmless, lateRenewalDoesNotReviveHold},
 			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
 				errs := s.Renew(ctx, holds)
 				for i, h := range holds {
@@ -117,19 +119,22 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				return errs
 			},
 		},
-		"a renewal does not ask the store": {
-			caughtBy: []func(*test){holderDetectsForcedRelease, detachedHoldMovesToAnotherClient, pausedHolderDetectsLoss},
+		"renewal skips the store": {
+			caughtBy: []func(*test){
+				holderDetectsForcedRelease, detachedHoldMovesToAnotherClient, pausedHolderDetectsLoss,
+				clientsTakeTurnsRenewing, contentionDoesNotStarveRenewal,
+			},
 			renew: func(_ context.Context, _ driver.Store, holds []*driver.Hold) []error {
 				return make([]error, len(holds))
 			},
 		},
-		"a renewal gives one answer for all": {
+		"renewal returns one result per batch": {
 			caughtBy: []func(*test){thousandsOfLocksAreRenewed},
 			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
 				return slices.Repeat([]error{errors.Join(s.Renew(ctx, holds)...)}, len(holds))
 			},
 		},
-		"a renewal knows owners, and not their names": {
+		"renewal ignores the name": {
 			caughtBy: []func(*test){ownerCanHoldTwoLocks},
 			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
 				errs := s.Renew(ctx, holds)
@@ -143,38 +148,47 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				return errs
 			},
 		},
-		"a renewal is for the same time for all": {
-			caughtBy: []func(*test){adoptedHoldKeepsItsTTL},
-			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
-				for _, h := range holds {
-					h.Request.TTL = time.Second
-				}
-				return s.Renew(ctx, holds)
-			},
+		"TTL is clamped": {
+			caughtBy: []func(*test){longTTLIsHonored, unsupportedTTLIsRejected, expiryNeverMovesEarlier},
+			request:  func(r *driver.Request) { r.TTL = time.Second },
 		},
-		"each request has an owner of its own": {
-			caughtBy: []func(*test){acquireIsIdempotent},
+		"token is not compared": {
+			caughtBy: []func(*test){tokenDistinguishesGrantsToOneOwner},
+			hold:     func(h *driver.Hold) { h.Token = 0 },
+		},
+		"release delay is ignored": {
+			caughtBy: []func(*test){
+				delayedReleaseShortensHold, delayedReleaseOutlivesClient, forcedReleaseEndsDelay, detachIsRejected,
+			},
+			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error { return s.Release(ctx, h, 0) },
+		},
+		"retries change the owner": {
+			caughtBy: []func(*test){acquireIsIdempotent, detachedWaitResumesOnAnotherClient},
 			request:  func(r *driver.Request) { r.Owner = random(16) + random(16) },
 		},
-		"the token stays the same": {
+		"token is constant": {
 			caughtBy: []func(*test){tokensIncrease, clientsSurviveServerRestart, listReportsHolders},
 			hold:     func(h *driver.Hold) { h.Token = 1 },
 		},
-		"holds run out too early": {
+		"holds expire early": {
 			caughtBy: []func(*test){holdOutlastsDeadline},
 			request:  func(r *driver.Request) { r.TTL /= 2 },
 			hold:     func(h *driver.Hold) { h.TTL *= 2 },
 		},
-		"a late answer is believed": {
+		"late responses are trusted": {
 			caughtBy: []func(*test){pausedWaiterRejectsStaleGrant, clientsSurviveServerPause},
 			open:     func(c *remoteClient) { c.hangs = true },
 			hold:     func(h *driver.Hold) { h.ValidFrom = driver.Now() },
 		},
-		"the dead stay for long": {
-			caughtBy: []func(*test){killedProcessCostsOneTTL},
-			request:  func(r *driver.Request) { r.TTL *= 100 },
+		"holds expire late": {
+			caughtBy: []func(*test){
+				killedProcessCostsOneTTL, newClientAcquiresExpiredLock, longTTLDoesNotExtendOtherHolds,
+				detachedHoldExpiresWhileClientLives,
+			},
+			request: func(r *driver.Request) { r.TTL *= 100 },
+			hold:    func(h *driver.Hold) { h.TTL /= 100 },
 		},
-		"who gives up stays": {
+		"canceled waiters stay queued": {
 			caughtBy: []func(*test){canceledWaitersDoNotBlockQueue, canceledAcquireLeavesNothing},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				h, err := s.Acquire(ctx, &r)
@@ -195,7 +209,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				return h, err
 			},
 		},
-		"a refused try waits": {
+		"failed attempts stay queued": {
 			caughtBy: []func(*test){failedTryLeavesNothing},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				h, err := s.Acquire(ctx, &r)
@@ -206,7 +220,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				return h, err
 			},
 		},
-		"waiters lose their place": {
+		"waiters lose their position": {
 			caughtBy: []func(*test){waitersAreServedInOrder},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				for {
@@ -220,7 +234,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				}
 			},
 		},
-		"waiters ask once": {
+		"waiters never refresh": {
 			caughtBy: []func(*test){idleClientCanWait, waitersKeepTheirPosition},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				if r.Wait {
@@ -234,7 +248,7 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 				return s.Acquire(ctx, &r)
 			},
 		},
-		"readers pass by a waiting writer": {
+		"readers overtake a waiting writer": {
 			caughtBy: []func(*test){mixedLimitsShareOneQueue},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				if held := inspect(ctx, s, r.Name).Holders; r.Limit < 0 && len(held) > 0 && held[0].Limit < 0 {
@@ -247,14 +261,14 @@ func init() { //nolint:gochecknoinits // the faults and the drivers that have th
 			caughtBy: []func(*test){releaseWakesAllReaders, readersExcludeWriters},
 			request:  func(r *driver.Request) { r.Limit = max(r.Limit, 1) },
 		},
-		"a closed client leaves a goroutine": {
+		"Close leaks a goroutine": {
 			caughtBy: []func(*test){closedClientLeavesNoGoroutine},
 			open:     func(*remoteClient) { go func() { select {} }() },
 		},
 	}
 }
 
-// recorder is a test that may fail.
+// recorder records failures instead of reporting them.
 type recorder struct {
 	testing.TB
 	failed atomic.Bool
@@ -267,7 +281,7 @@ func (r *recorder) Errorf(format string, args ...any) {
 	r.Logf(format, args...)
 }
 
-// TestBroken shows that each case fails on a store with a fault.
+// TestBroken checks that every case fails on at least one faulty driver.
 func TestBroken(t *testing.T) {
 	caught := map[string]bool{}
 	for name, f := range faults {
@@ -287,19 +301,19 @@ func TestBroken(t *testing.T) {
 					t.Fatal(err)
 				}
 				suite.waitTimeout = 3 * suite.TTL
-				for range 3 { // some faults need luck
+				for range 3 { // some faults depend on timing
 					r := &recorder{TB: t}
 					if suite.run(r, c); r.Failed() {
 						return
 					}
 				}
-				t.Error("the suite does not notice the fault")
+				t.Error("the case did not detect the fault")
 			})
 		}
 	}
 	for _, c := range cases {
 		if !caught[c.name()] {
-			t.Errorf("no fault shows what %s is good for", c.name())
+			t.Errorf("no fault exercises %s", c.name())
 		}
 	}
 }

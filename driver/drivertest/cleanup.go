@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// acquireAndCancel asks for a name with a ctx that ends after d, and gives up whatever comes of it.
+// acquireAndCancel waits for a lock for at most d, and releases it if it is granted.
 func (t *test) acquireAndCancel(c *client, name string, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, d)
@@ -21,11 +21,11 @@ func (t *test) acquireAndCancel(c *client, name string, d time.Duration) {
 	case err == nil:
 		t.mustRelease(c, h)
 	case !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrUnavailable):
-		t.Errorf("a canceled acquire: %v, want %v or %v", err, driver.ErrHeld, driver.ErrUnavailable)
+		t.Errorf("canceled Acquire = %v, want %v or %v", err, driver.ErrHeld, driver.ErrUnavailable)
 	}
 }
 
-// canceledAcquireLeavesNothing cancels requests for a free name while they are on their way.
+// canceledAcquireLeavesNothing cancels requests for a free lock while they are in flight.
 func canceledAcquireLeavesNothing(t *test) {
 	a, b := t.client(), t.client()
 	for range 100 {
@@ -34,7 +34,7 @@ func canceledAcquireLeavesNothing(t *test) {
 	t.mustRelease(b, t.mustAcquire(b, "job", 1))
 }
 
-// cancelDuringGrantLeavesNothing ends a wait when the holder goes, give or take a little.
+// cancelDuringGrantLeavesNothing cancels a wait at about the moment the holder releases the lock.
 func cancelDuringGrantLeavesNothing(t *test) {
 	a, b, c := t.client(), t.client(), t.client()
 	slow := 0
@@ -53,7 +53,7 @@ func cancelDuringGrantLeavesNothing(t *test) {
 		if took := time.Since(start); took > t.TTL/4 {
 			slow++
 			if slow > 10 {
-				t.Fatalf("again and again the next waits after a canceled wait, now %v", took)
+				t.Fatalf("canceled waits repeatedly delayed the next grant, most recently by %v", took)
 			}
 		}
 	}
@@ -68,7 +68,7 @@ func failedTryLeavesNothing(t *test) {
 	t.mustRelease(a, h)
 	next := t.tryAcquire(a, "job", 1)
 	if next == nil {
-		t.Fatalf("a try that was refused left something that holds the name or waits for it")
+		t.Fatalf("a failed attempt left a hold or queue entry behind")
 	}
 	t.mustRelease(a, next)
 }
@@ -88,23 +88,23 @@ func listReportsHolders(t *test) {
 	all := t.list(c, t.prefix+"a", false)
 	slices.SortFunc(all, func(a, b driver.LockInfo) int { return len(a.Name) - len(b.Name) })
 	if len(all) != 3 || all[0].Name != holds[0].Name {
-		t.Errorf("List of a prefix: %+v", all)
+		t.Errorf("List by prefix = %+v, want three locks", all)
 	}
 	one := t.list(c, holds[0].Name, true)
 	if len(one) != 1 || one[0].Name != holds[0].Name || len(one[0].Holders) != 1 {
-		t.Fatalf("List of a name: %+v", one)
+		t.Fatalf("List by name = %+v, want one lock with one holder", one)
 	}
 	p := one[0].Holders[0]
 	if p.Label != holds[0].Label || p.Owner != holds[0].Owner || p.Limit != 1 || p.Token != holds[0].Token {
-		t.Errorf("List gives %+v of %+v", p, holds[0])
+		t.Errorf("List reports holder %+v for hold %+v", p, holds[0])
 	}
 	t.mustRelease(c, holds...)
 	if left := t.list(c, t.prefix, false); len(left) > 0 {
-		t.Errorf("List after the release: %+v", left)
+		t.Errorf("List after Release = %+v, want none", left)
 	}
 }
 
-// acquireIsIdempotent cuts requests at any moment, and asks again with the same owner.
+// acquireIsIdempotent cancels requests at random moments and retries them with the same owner.
 func acquireIsIdempotent(t *test) {
 	c := t.client()
 	for range 50 {
@@ -114,14 +114,14 @@ func acquireIsIdempotent(t *test) {
 		cancel()
 		h, err := t.acquire(c, r)
 		if err != nil || first != nil && first.Token != h.Token {
-			t.Fatalf("asked again: %+v, %v, and before: %+v", h, err, first)
+			t.Fatalf("retried Acquire = %+v, %v; the first attempt returned %+v", h, err, first)
 		}
 		t.mustRelease(c, h)
-		c.releaser.Release(h, 0) // the first request may arrive as late as this
+		c.releaser.Release(h, 0) // the first request may still be in flight
 	}
 }
 
-// thousandsOfLocksAreRenewed renews them all in batches, of which one has been released.
+// thousandsOfLocksAreRenewed checks that batch renewals single out the one hold that was released.
 func thousandsOfLocksAreRenewed(t *test) {
 	const goroutines, each = 64, 156
 	c, err := newClient(t.open, t.URL, 15*t.TTL)
@@ -133,7 +133,7 @@ func thousandsOfLocksAreRenewed(t *test) {
 	start := time.Now()
 	for i := range parts {
 		t.Go(func() {
-			for len(parts[i]) < each && time.Since(start) < 2*t.TTL { // a slow store has fewer
+			for len(parts[i]) < each && time.Since(start) < 2*t.TTL { // use fewer locks on a slow store
 				parts[i] = append(parts[i], t.mustAcquire(c, random(20), 1))
 			}
 		})
@@ -141,16 +141,16 @@ func thousandsOfLocksAreRenewed(t *test) {
 	t.Wait()
 	holds := slices.Concat(parts...)
 	t.mustRelease(c, parts[0][0])
-	for batch := range slices.Chunk(holds, c.Info().MaxRenewBatch) {
+	for batch := range slices.Chunk(holds, max(c.Info().MaxRenewBatch, 1)) {
 		for i, err := range c.Renew(t.ctx, batch) {
 			if errors.Is(err, driver.ErrLost) != (batch[i] == holds[0]) {
-				t.Fatalf("renewal of %d holds, %q: %v", len(batch), batch[i].Name, err)
+				t.Fatalf("Renew of %d holds returned the wrong result for %q: %v", len(batch), batch[i].Name, err)
 			}
 		}
 	}
 	if t.has&needList != 0 {
 		if n := len(t.list(c, t.prefix, false)); n != len(holds)-1 {
-			t.Errorf("List gives %d of %d names", n, len(holds)-1)
+			t.Errorf("List returned %d locks, want %d", n, len(holds)-1)
 		}
 	}
 	parts[0] = parts[0][1:]
@@ -171,8 +171,8 @@ func closedClientLeavesNoGoroutine(t *test) {
 		t.acquireAndCancel(c, "b", 20*time.Millisecond)
 		t.close(c)
 	}
-	t.mustRelease(other, h) // a wait in the kernel ends only now
-	t.eventually("the goroutines of closed clients are gone", func() bool {
+	t.mustRelease(other, h) // unblocks waits in system calls, which cannot be canceled
+	t.eventually("the goroutines of closed clients to exit", func() bool {
 		return runtime.NumGoroutine() < before+clients/2
 	})
 }

@@ -14,18 +14,19 @@ import (
 
 func random(n int) string { return rand.Text()[:n] }
 
-// client uses a store as package holdfast does, but without any help among its goroutines.
+// client uses a store the way package holdfast does, but without a local queue, so every goroutine competes in the
+// store.
 type client struct {
 	driver.Store
 	id           string
 	ttl          time.Duration
 	releaser     *driver.Releaser
-	stopRenewals context.CancelFunc // of the renewals
-	closeOnce    sync.Once          // for close
+	stopRenewals context.CancelFunc
+	closeOnce    sync.Once
 	wg           sync.WaitGroup
 
 	mu    sync.Mutex
-	holds map[*driver.Hold]driver.Instant // when each was confirmed last
+	holds map[*driver.Hold]driver.Instant // when each tracked hold was last confirmed
 }
 
 func newClient(open Open, url string, ttl time.Duration) (*client, error) {
@@ -33,7 +34,9 @@ func newClient(open Open, url string, ttl time.Duration) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &client{Store: s, id: random(16), ttl: ttl, releaser: driver.NewReleaser(s), holds: map[*driver.Hold]driver.Instant{}}
+	c := &client{
+		Store: s, id: random(16), ttl: ttl, releaser: driver.NewReleaser(s), holds: map[*driver.Hold]driver.Instant{},
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.stopRenewals = cancel
 	c.wg.Go(func() {
@@ -50,27 +53,34 @@ func (c *client) request(name string, limit int, wait bool) *driver.Request {
 	}
 }
 
-// acquire asks until the store answers or ctx ends. It releases in the background what it gives up, and renews
-// what it gets until release or close.
+// acquire returns a hold that c renews until release or close.
 func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := c.acquireUntracked(ctx, r)
+	if err == nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.holds[h] = h.ValidFrom
+	}
+	return h, err
+}
+
+// acquireUntracked calls Acquire, retrying while the store is unavailable, and cleans up after failed attempts.
+func (c *client) acquireUntracked(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	for {
 		h, err := c.Acquire(ctx, r)
+		if now := driver.Now(); err == nil && now.Sub(h.ValidFrom) > r.TTL/3 { // the grant may have expired
+			renewed := *h
+			renewed.ValidFrom = now
+			h, err = &renewed, c.renew(ctx, h)
+		}
 		if err == nil {
-			confirmed := h.ValidFrom
-			if driver.Now().Sub(confirmed) > c.ttl/3 { // granted long ago, so perhaps dead already
-				confirmed = driver.Now()
-				err = c.renew(ctx, h)
-			}
-			if err == nil {
-				c.track(h, confirmed)
-				return h, nil
-			}
+			return h, nil
 		}
 		switch {
 		case h == nil && !r.Wait && errors.Is(err, driver.ErrHeld):
 			return nil, err
 		case h == nil && errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond):
-			continue // with the same owner, which keeps its place
+			continue // the same owner keeps its queue position
 		case h == nil:
 			h = &driver.Hold{Request: *r}
 		}
@@ -84,23 +94,16 @@ func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, 
 	}
 }
 
-// track has c renew h from now on.
-func (c *client) track(h *driver.Hold, confirmed driver.Instant) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.holds[h] = confirmed
-}
-
-// renewAll renews all holds at once, and forgets those that are lost.
+// renewAll renews the tracked holds and forgets those that are lost.
 func (c *client) renewAll() {
 	c.mu.Lock()
 	holds := slices.Collect(maps.Keys(c.holds))
 	c.mu.Unlock()
-	// The end of a ctx cuts the connection that some holds are, so it comes no sooner than that of the lease.
+	// Allow a whole TTL, because a timeout would end a connection-bound hold.
 	ctx, cancel := context.WithTimeout(context.Background(), c.ttl)
 	defer cancel()
 	var wg sync.WaitGroup
-	for batch := range slices.Chunk(holds, c.Info().MaxRenewBatch) {
+	for batch := range slices.Chunk(holds, max(c.Info().MaxRenewBatch, 1)) {
 		wg.Go(func() {
 			confirmed := driver.Now()
 			errs := c.Renew(ctx, batch)
@@ -118,21 +121,18 @@ func (c *client) renewAll() {
 	wg.Wait()
 }
 
-// deadline tells until when the holder may trust h, which is long ago if it is lost.
+// deadline returns the instant until which h can be trusted, or 0 if it is lost.
 func (c *client) deadline(h *driver.Hold) driver.Instant {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	confirmed, held := c.holds[h]
-	switch {
-	case !held:
+	if !held {
 		return 0
-	case h.NoExpiry:
-		return confirmed.Add(time.Hour)
 	}
-	return confirmed.Add(h.TTL*98/100 - 50*time.Millisecond)
+	return h.Deadline(confirmed)
 }
 
-// release ends a hold of c. Like prove, it asks until the store answers or ctx ends.
+// release stops renewing h and releases it, retrying while the store is unavailable.
 func (c *client) release(ctx context.Context, h *driver.Hold) error {
 	c.mu.Lock()
 	delete(c.holds, h)
@@ -140,13 +140,13 @@ func (c *client) release(ctx context.Context, h *driver.Hold) error {
 	err := c.Release(ctx, h, 0)
 	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
 		if err = c.Release(ctx, h, 0); errors.Is(err, driver.ErrLost) {
-			return nil // the call before did it, but its answer got lost
+			return nil // an earlier attempt succeeded, but its response was lost
 		}
 	}
 	return err
 }
 
-// renew renews a hold.
+// renew renews one hold, retrying while the store is unavailable.
 func (c *client) renew(ctx context.Context, h *driver.Hold) error {
 	err := c.Renew(ctx, []*driver.Hold{h})[0]
 	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond) {
@@ -155,7 +155,7 @@ func (c *client) renew(ctx context.Context, h *driver.Hold) error {
 	return err
 }
 
-// close leaves the holds of c to run out.
+// close closes the store and leaves the holds to expire.
 func (c *client) close(ctx context.Context) error {
 	c.stopRenewals()
 	c.wg.Wait()

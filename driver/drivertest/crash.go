@@ -2,7 +2,8 @@ package drivertest
 
 import "time"
 
-// killedProcessCostsOneTTL has a process that held a name and waited for it many more times than anybody waits TTLs.
+// killedProcessCostsOneTTL kills a process with a holder and many waiters. If they expired one after another, the final
+// acquire would time out.
 func killedProcessCostsOneTTL(t *test) {
 	const contenders = 50
 	c := t.client()
@@ -26,7 +27,7 @@ func pausedHolderDetectsLoss(t *test) {
 	t.mustRelease(a, h)
 }
 
-// pausedWaiterRejectsStaleGrant lets a waiter's turn come and go while its process stands still.
+// pausedWaiterRejectsStaleGrant lets a waiter's grant arrive and expire while its process is paused.
 func pausedWaiterRejectsStaleGrant(t *test) {
 	a, b := t.client(), t.client()
 	first := t.mustAcquire(a, "job", 1)
@@ -38,7 +39,7 @@ func pausedWaiterRejectsStaleGrant(t *test) {
 	p.resume()
 	select {
 	case line := <-p.lines:
-		t.Errorf("the process that was stopped says %q while another holds the name", line)
+		t.Errorf("the resumed process reported %q while another client held the lock", line)
 	case <-time.After(t.TTL / 2):
 	}
 	t.mustRelease(b, second)

@@ -1,21 +1,28 @@
-// Package drivertest is the suite that every store of Holdfast passes, against real servers.
+// Package drivertest is the conformance suite for implementations of [driver.Store].
 //
 //	func TestMain(m *testing.M) { drivertest.Main(m, open) }
 //
-//	func TestSuite(t *testing.T) {
-//		server := startServer(t) // ended by t.Cleanup: cases run on after Run has returned
+//	func TestConformance(t *testing.T) {
+//		server := startServer(t) // stop it with t.Cleanup: parallel cases continue after Run returns
 //		drivertest.Run(t, drivertest.Server{URL: server.URL(), Pause: server.Pause, Restart: server.Restart})
 //	}
 //
-// Each case is named after the law that it proves, so that -run TestSuite/Law5 runs those of the queue:
+// The cases are grouped by guarantee, so that -run TestConformance/Queue selects one group:
 //
-//  1. Exclusion. Conflicting holds of a name never live at the same time.
-//  2. Ownership. Only the exact owner renews or releases. A late or repeated call harms nobody.
-//  3. Fencing. The token grows with each grant of a name.
-//  4. Trust. The store keeps a hold for as long as its holder may trust it, and tells who has lost one.
-//  5. Queue. Waiters are served in order, at once, and dead ones cost about one TTL together.
-//  6. No leftovers. What is given up or released is gone from the store.
-//  7. Outages. Who waits goes on when the store is back, and errors tell held from down.
+//   - Exclusion: conflicting holds never exist at the same time.
+//   - Ownership: only the owner can renew or release, and late or duplicate calls are harmless.
+//   - Fencing: tokens increase with every grant.
+//   - Expiry: a hold lasts for its own TTL, and a confirmed expiry never moves earlier.
+//   - Detach: any client can renew or release a detached hold, and a release can be delayed.
+//   - Queue: waiters are served in order, and crashed waiters delay the queue by about one TTL in total.
+//   - Cleanup: canceled and released requests leave nothing behind.
+//   - Outage: waits resume after an outage, and errors distinguish a held lock from an unavailable store.
+//
+// Cases that need a feature missing from [driver.Info] or [Server] are not run.
+//
+// The suite runs 8 cases at a time, with up to 50 contenders for one lock, up to 10,000 locks at once, and TTLs of up
+// to 10 minutes. It waits 10 TTLs for each expected event, and expects a hold to be gone 4 seconds after its TTL. For
+// a slow store, raise [Server.TTL].
 package drivertest
 
 import (
@@ -31,44 +38,46 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Open opens one more client of the store at url. The TTL is that of all its requests.
+// Open opens a new client of the store at url. Most of its requests will use ttl; only stores with one session per
+// client need it.
 type Open func(url string, ttl time.Duration) (driver.Store, error)
 
-// Server is what the suite needs to know of a store and its servers.
+// Server describes the deployment under test.
 type Server struct {
-	URL string        // for Open
-	TTL time.Duration // of cases that wait for a lease to end; 2 s if it is 0
+	URL string        // passed to Open
+	TTL time.Duration // the TTL of most requests; the default is 2 seconds
 
-	Pause   func() (resume func()) // stops the servers; nil if there are none
-	Restart func()                 // kills the servers and starts them with their data; nil if they keep none
+	Pause   func() (resume func()) // pauses all servers; may be nil
+	Restart func()                 // kills all servers and restarts them with their data; may be nil
 
 	OneProcess bool // other processes cannot reach the store
 }
 
-var opener Open // of this test binary
+var opener Open // set by Main
 
-// Main runs the tests of a driver, or does the work of one of the processes that the suite starts.
+// Main registers open and runs the tests. Call it from TestMain; it does not return. The suite re-executes the test
+// binary to create processes that it can pause and kill, and Main runs their jobs too.
 func Main(m *testing.M, open Open) {
 	opener = open
 	if text := os.Getenv(jobEnv); text != "" {
 		runJob(text)
 		os.Exit(0)
 	}
-	_ = flag.Set("test.parallel", "8") // most cases wait for something; the command line still wins
+	_ = flag.Set("test.parallel", "8") // most cases are idle most of the time; -parallel overrides this
 	os.Exit(m.Run())
 }
 
-// Run runs the suite. The servers must live until the cleanup of t.
+// Run runs the suite as subtests of t. The servers must keep running until t is cleaned up.
 func Run(t *testing.T, s Server) {
 	t.Helper()
 	suite, err := newSuite(opener, s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var without []string
+	var omitted []string
 	for _, c := range cases {
-		if missing := c.needs &^ suite.has; missing != 0 {
-			without = append(without, c.name()+" ("+missing.String()+")")
+		if c.needs&^suite.has != 0 {
+			omitted = append(omitted, c.name())
 			continue
 		}
 		t.Run(c.name(), func(t *testing.T) {
@@ -78,19 +87,19 @@ func Run(t *testing.T, s Server) {
 			suite.run(t, c)
 		})
 	}
-	if without != nil {
-		t.Logf("left out, as the store lacks what they need:\n%s", strings.Join(without, "\n"))
+	if omitted != nil {
+		t.Logf("cases that do not apply to this store:\n%s", strings.Join(omitted, "\n"))
 	}
 }
 
-// suite is what all cases on one server share.
+// suite holds the state shared by all cases of one Run.
 type suite struct {
 	Server
 	open Open
 	info driver.Info
 	has  features
 
-	waitTimeout time.Duration // for what must come: so long that a busy machine does not matter
+	waitTimeout time.Duration // for expected events; long enough for a busy machine
 }
 
 func newSuite(open Open, s Server) (*suite, error) {
@@ -108,6 +117,6 @@ func newSuite(open Open, s Server) (*suite, error) {
 	if err != nil {
 		return nil, err
 	}
-	u.has = u.detectFeatures(!h.NoExpiry) // only a hold tells that
+	u.has = u.detectFeatures(!h.NoExpiry)
 	return u, errors.Join(c.release(ctx, h), c.close(ctx))
 }

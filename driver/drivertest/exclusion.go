@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// oneHolderAtATime has contenders in several clients, and in other processes if they can reach the store.
+// oneHolderAtATime increments a counter from several clients and, if possible, several processes.
 func oneHolderAtATime(t *test) {
 	const contenders, rounds = 8, 10
 	count, total := t.counter(), uint64(0)
@@ -88,7 +88,7 @@ func semaphoreEnforcesLimit(t *test) {
 				for range 10 {
 					h := t.mustAcquire(c, "pool", 3)
 					if n := inside.Add(1); n > 3 {
-						t.Errorf("%d hold a semaphore of 3", n)
+						t.Errorf("semaphore has %d holders, want at most 3", n)
 					}
 					driver.SleepJitter(t.ctx, time.Millisecond)
 					inside.Add(-1)

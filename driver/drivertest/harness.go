@@ -14,23 +14,24 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// test is one run of a case. Its WaitGroup is for goroutines that use it.
+// test is one run of a case. Start goroutines with its Go method, so that they finish before cleanup.
 type test struct {
 	testing.TB
 	*suite
 	sync.WaitGroup
-	ctx    context.Context // ends with the case, or long after any should
-	prefix string          // what all names of the case begin with
+	ctx    context.Context // canceled when the case ends or times out
+	prefix string          // of every lock name in the case
 
 	mu       sync.Mutex
-	finished bool     // f has returned, so that what fails now does so because ctx has ended
-	cleanups []func() // what is to do at the end, the last first
+	finished bool     // later failures come from the cancellation of ctx and are ignored
+	cleanups []func() // run in reverse order
 }
 
-// run runs a case, and looks whether it left something in the store.
+// run runs a case and then checks that it left nothing in the store.
 func (s *suite) run(tb testing.TB, c testCase) {
 	tb.Helper()
 	names := "drivertest/" + random(8) + "/"
@@ -40,7 +41,7 @@ func (s *suite) run(tb testing.TB, c testCase) {
 	}
 }
 
-// runPhase runs f in a goroutine of its own, so that Fatalf may be called from any, and ends what it started.
+// runPhase runs f and its cleanups. It uses a separate goroutine, because Fatalf exits the calling one.
 func (s *suite) runPhase(tb testing.TB, names string, f func(*test)) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 40*s.TTL)
@@ -59,7 +60,7 @@ func (s *suite) runPhase(tb testing.TB, names string, f func(*test)) {
 	}
 }
 
-// Errorf may be called from any goroutine.
+// Errorf reports a failure. It may be called from any goroutine.
 func (t *test) Errorf(format string, args ...any) {
 	t.Helper()
 	t.mu.Lock()
@@ -69,7 +70,7 @@ func (t *test) Errorf(format string, args ...any) {
 	}
 }
 
-// Fatalf ends the goroutine that calls it.
+// Fatalf reports a failure and exits the calling goroutine.
 func (t *test) Fatalf(format string, args ...any) {
 	t.Helper()
 	t.Errorf(format, args...)
@@ -82,13 +83,13 @@ func (t *test) addCleanup(f func()) {
 	t.cleanups = append(t.cleanups, f)
 }
 
-// storeIsEmpty waits until what dead clients left behind has run out, too.
+// storeIsEmpty waits until the case's locks, including those abandoned by closed clients, are gone.
 func storeIsEmpty(t *test) {
 	c := t.client()
-	t.eventually("the store is empty", func() bool { return len(t.list(c, t.prefix, false)) == 0 })
+	t.eventually("the store to be empty", func() bool { return len(t.list(c, t.prefix, false)) == 0 })
 }
 
-// client opens one more client, until the end of the case.
+// client opens a client that is closed when the case ends.
 func (t *test) client() *client {
 	t.Helper()
 	c, err := newClient(t.open, t.URL, t.TTL)
@@ -99,7 +100,33 @@ func (t *test) client() *client {
 	return c
 }
 
-// close closes c, if that has not been done.
+// publicClient opens a holdfast.Client that is closed when the case ends.
+func (t *test) publicClient() *holdfast.Client {
+	t.Helper()
+	store, err := t.open(t.URL, t.TTL)
+	t.check("Open", err)
+	locks, err := holdfast.New(store, &holdfast.Options{TTL: t.TTL})
+	t.check("New", err)
+	t.addCleanup(func() { _ = locks.Close() })
+	return locks
+}
+
+func (t *test) check(op string, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%s: %v", op, err)
+	}
+}
+
+// sleep lets time pass in the store. Use eventually to wait for anything observable.
+func (t *test) sleep(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-t.ctx.Done():
+	}
+}
+
+// close closes c unless it is already closed.
 func (t *test) close(c *client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*t.TTL)
@@ -117,7 +144,7 @@ func (t *test) acquire(c *client, r *driver.Request) (*driver.Hold, error) {
 	return c.acquire(ctx, r)
 }
 
-// mustAcquire waits for a name.
+// mustAcquire waits for a lock, which c then renews until it is released.
 func (t *test) mustAcquire(c *client, name string, limit int) *driver.Hold {
 	t.Helper()
 	h, err := t.acquire(c, c.request(t.prefix+name, limit, true))
@@ -127,35 +154,68 @@ func (t *test) mustAcquire(c *client, name string, limit int) *driver.Hold {
 	return h
 }
 
-// tryAcquire asks once. It gives nil if the name is held.
+// acquireUntracked returns a hold that c does not renew.
+func (t *test) acquireUntracked(c *client, r *driver.Request) *driver.Hold {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.ctx, t.waitTimeout)
+	defer cancel()
+	h, err := c.acquireUntracked(ctx, r)
+	t.check("Acquire "+r.Name, err)
+	return h
+}
+
+// acquireDetached returns a detached hold as another process would see it. The hold is not renewed.
+func (t *test) acquireDetached(c *client, name string, limit int, ttl time.Duration) *driver.Hold {
+	t.Helper()
+	r := c.request(t.prefix+name, limit, true)
+	r.TTL, r.Detached = ttl, true
+	return fromHandle(t.acquireUntracked(c, r))
+}
+
+// detach detaches an untracked hold and returns it as another process would see it.
+func (t *test) detach(c *client, h *driver.Hold) *driver.Hold {
+	t.Helper()
+	detached := *h
+	detached.Detached = true
+	t.mustRenew(c, &detached)
+	return fromHandle(h)
+}
+
+func (t *test) mustRenew(c *client, holds ...*driver.Hold) {
+	t.Helper()
+	for _, h := range holds {
+		t.check("Renew "+h.Name, c.renew(t.ctx, h))
+	}
+}
+
+// tryAcquire makes one attempt and returns nil if the lock is held.
 func (t *test) tryAcquire(c *client, name string, limit int) *driver.Hold {
 	t.Helper()
 	h, err := t.acquire(c, c.request(t.prefix+name, limit, false))
 	if err != nil && !errors.Is(err, driver.ErrHeld) {
-		t.Fatalf("a try of %q: %v", name, err)
+		t.Fatalf("Acquire %q without waiting: %v", name, err)
 	}
 	return h
 }
 
-// wantHeld is a try that must fail.
+// wantHeld checks that an attempt fails with ErrHeld.
 func (t *test) wantHeld(c *client, name string, limit int) {
 	t.Helper()
 	if t.tryAcquire(c, name, limit) != nil {
-		t.Fatalf("%q was granted beside a hold that excludes it", name)
+		t.Fatalf("%q was granted despite a conflicting hold", name)
 	}
 }
 
-// mustRelease releases a hold that must exist.
+// mustRelease releases holds and fails if any of them was lost.
 func (t *test) mustRelease(c *client, holds ...*driver.Hold) {
 	t.Helper()
 	for _, h := range holds {
 		if err := c.release(t.ctx, h); err != nil {
-			t.Fatalf("release of %q: %v", h.Name, err)
+			t.Fatalf("Release %q: %v", h.Name, err)
 		}
 	}
 }
 
-// wantLost tests for the error that tells that there is nothing to renew or release.
 func (t *test) wantLost(what string, err error) {
 	t.Helper()
 	if !errors.Is(err, driver.ErrLost) {
@@ -163,43 +223,43 @@ func (t *test) wantLost(what string, err error) {
 	}
 }
 
-// acquireAsync takes a name in the background. The channel gives the hold, or nil once ctx has ended.
+// acquireAsync waits for a lock in the background. The channel receives the hold, or nil if the wait fails or ctx is
+// done.
 func (t *test) acquireAsync(ctx context.Context, c *client, name string, limit int) <-chan *driver.Hold {
 	granted := make(chan *driver.Hold, 1)
 	t.Go(func() {
 		h, err := c.acquire(ctx, c.request(t.prefix+name, limit, true))
 		if err != nil && ctx.Err() == nil {
-			t.Errorf("a wait for %q: %v", name, err)
+			t.Errorf("Acquire %q: %v", name, err)
 		}
 		granted <- h
 	})
 	return granted
 }
 
-// awaitGrant gives the hold of a wait that must end soon.
-func (t *test) awaitGrant(granted <-chan *driver.Hold, who string) *driver.Hold {
+// awaitGrant returns the result of acquireAsync.
+func (t *test) awaitGrant(granted <-chan *driver.Hold, waiter string) *driver.Hold {
 	t.Helper()
 	select {
 	case h := <-granted:
 		if h == nil {
-			runtime.Goexit() // the wait failed, and said so
+			runtime.Goexit() // the failure has already been reported
 		}
 		return h
 	case <-time.After(t.waitTimeout):
-		t.Fatalf("%s was not granted within %v", who, t.waitTimeout)
+		t.Fatalf("%s did not get the lock within %v", waiter, t.waitTimeout)
 		return nil
 	}
 }
 
-// awaitWaiters waits until n contenders wait for a name, which a store with Queue and List tells. With others it waits for
-// a moment.
+// awaitWaiters waits until the lock has n waiters. If the store cannot list its queue, it sleeps briefly instead.
 func (t *test) awaitWaiters(c *client, name string, n int) {
 	t.Helper()
 	if t.has&(needFair|needList) != needFair|needList {
 		driver.SleepJitter(t.ctx, t.TTL/4)
 		return
 	}
-	t.eventually(strconv.Itoa(n)+" wait for "+strconv.Quote(name), func() bool {
+	t.eventually(strconv.Itoa(n)+" waiters on "+strconv.Quote(name), func() bool {
 		waiting := 0
 		for _, r := range t.list(c, t.prefix+name, true) {
 			waiting += len(r.Waiters)
@@ -208,7 +268,7 @@ func (t *test) awaitWaiters(c *client, name string, n int) {
 	})
 }
 
-// list is List, repeated until the store answers.
+// list calls List, retrying while the store is unavailable.
 func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 	t.Helper()
 	for {
@@ -226,17 +286,17 @@ func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 	}
 }
 
-// eventually waits until something is true.
+// eventually polls until ok returns true.
 func (t *test) eventually(what string, ok func() bool) {
 	t.Helper()
 	for start := time.Now(); !ok(); driver.SleepJitter(t.ctx, 10*time.Millisecond) {
 		if time.Since(start) > t.waitTimeout {
-			t.Fatalf("not after %v: %s", t.waitTimeout, what)
+			t.Fatalf("timed out after %v waiting for %s", t.waitTimeout, what)
 		}
 	}
 }
 
-// counter finds two holders at once: it is outside the lock, and its users read it and then write it.
+// counter is a number in a file. Increments are not atomic, so overlapping holders lose updates.
 type counter struct{ *os.File }
 
 func (t *test) counter() counter {
@@ -256,14 +316,13 @@ func (c counter) value() uint64 {
 
 func (c counter) add() {
 	next := c.value() + 1
-	driver.SleepJitter(context.Background(), 100*time.Microsecond) // here another holder would come in between
+	driver.SleepJitter(context.Background(), 100*time.Microsecond) // widen the window for a lost update
 	_, _ = c.WriteAt(binary.LittleEndian.AppendUint64(nil, next), 0)
 }
 
-// wantCount tests that a counter has had n additions, none of them beside another.
 func (t *test) wantCount(c counter, n uint64) {
 	t.Helper()
 	if lost := n - c.value(); lost != 0 && !t.Failed() {
-		t.Errorf("%d of %d additions were lost: two held the lock at once", lost, n)
+		t.Errorf("%d of %d increments were lost because holders overlapped", lost, n)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// clientsSurviveServerPause stops the store for longer than the TTL, under a holder and a waiter.
+// clientsSurviveServerPause pauses the servers for longer than the TTL while a lock has a holder and a waiter.
 func clientsSurviveServerPause(t *test) {
 	a, b := t.client(), t.client()
 	h := t.mustAcquire(a, "job", 1)
@@ -20,48 +20,51 @@ func clientsSurviveServerPause(t *test) {
 
 	start := time.Now()
 	r := a.request(t.prefix+"free", 1, true)
-	ctx, cancel := context.WithTimeout(t.ctx, t.waitTimeout)
+	if t.has&needLongTTL != 0 {
+		r.TTL = longTTL // the request timeout must not grow with the TTL
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, 4*driver.RequestTimeout)
 	defer cancel()
 	if _, err := a.Acquire(ctx, r); !errors.Is(err, driver.ErrUnavailable) || errors.Is(err, driver.ErrHeld) {
-		t.Errorf("acquire while the store stands still: %v, want %v", err, driver.ErrUnavailable)
+		t.Errorf("Acquire during the pause = %v, want %v", err, driver.ErrUnavailable)
 	}
-	if took := time.Since(start); took > 2*t.TTL {
-		t.Errorf("a store that stands still was noticed after %v, want a third of %v", took, t.TTL)
+	if took := time.Since(start); took > 3*driver.RequestTimeout {
+		t.Errorf("Acquire during the pause took %v, want about %v", took, driver.RequestTimeout)
 	}
 	ctx, cancel = context.WithTimeout(t.ctx, 10*time.Millisecond)
 	defer cancel()
 	start = time.Now()
 	if _, err := a.Acquire(ctx, r); !errors.Is(err, driver.ErrUnavailable) || time.Since(start) > t.TTL {
-		t.Errorf("acquire with a ctx of 10 ms while the store stands still: %v after %v", err, time.Since(start))
+		t.Errorf("Acquire with a 10ms timeout during the pause returned %v after %v", err, time.Since(start))
 	}
 	a.releaser.Release(&driver.Hold{Request: *r}, 0)
-	t.eventually("the holder's time is over", func() bool { return a.deadline(h) < driver.Now() })
+	t.eventually("the holder's deadline to pass", func() bool { return a.deadline(h) < driver.Now() })
 
 	resume()
 	if err := a.release(t.ctx, h); err != nil && !errors.Is(err, driver.ErrLost) {
-		t.Errorf("release after the store came back: %v", err)
+		t.Errorf("Release after the pause: %v", err)
 	}
-	t.mustRelease(b, t.awaitGrant(waiting, "the waiter, after the store came back,"))
+	t.mustRelease(b, t.awaitGrant(waiting, "the waiter"))
 	t.mustRelease(b, t.mustAcquire(b, "free", 1))
 }
 
-// clientsSurviveServerRestart looks at the hold, the waiter and the token from before.
+// clientsSurviveServerRestart checks that holds, waits and token order survive a restart.
 func clientsSurviveServerRestart(t *test) {
 	a, b := t.client(), t.client()
 	h := t.mustAcquire(a, "job", 1)
 	waiting := t.acquireAsync(t.ctx, b, "job", 1)
 	t.awaitWaiters(a, "job", 1)
-	trusted := a.deadline(h)
+	deadline := a.deadline(h)
 	t.Restart()
 	switch err := a.renew(t.ctx, h); {
 	case err == nil:
 		t.mustRelease(a, h)
-	case !errors.Is(err, driver.ErrLost) || t.has&needDetach != 0 && driver.Now() < trusted:
-		t.Errorf("renewal of a hold from before a restart: %v", err)
+	case !errors.Is(err, driver.ErrLost) || t.has&needDetach != 0 && driver.Now() < deadline:
+		t.Errorf("Renew after the restart: %v", err)
 	}
-	next := t.awaitGrant(waiting, "the waiter, after the store was restarted,")
+	next := t.awaitGrant(waiting, "the waiter")
 	if t.has&needFencing != 0 && next.Token <= h.Token {
-		t.Errorf("token %d after a restart, and %d before", next.Token, h.Token)
+		t.Errorf("token %d after the restart, want more than %d", next.Token, h.Token)
 	}
 	t.mustRelease(b, next)
 }

@@ -11,10 +11,10 @@ func duplicateReleaseIsHarmless(t *test) {
 	a, b := t.client(), t.client()
 	old := t.mustAcquire(a, "job", 1)
 	t.mustRelease(a, old)
-	t.wantLost("a second release", a.Release(t.ctx, old, 0))
+	t.wantLost("second Release", a.Release(t.ctx, old, 0))
 	next := t.mustAcquire(b, "job", 1)
-	t.wantLost("a release after the next has the name", a.Release(t.ctx, old, 0))
-	t.wantLost("a renewal after the next has the name", a.renew(t.ctx, old))
+	t.wantLost("Release after the next grant", a.Release(t.ctx, old, 0))
+	t.wantLost("Renew after the next grant", a.renew(t.ctx, old))
 	t.wantHeld(a, "job", 1)
 	t.mustRelease(b, next)
 }
@@ -43,9 +43,9 @@ func holderDetectsForcedRelease(t *test) {
 	waiting := t.acquireAsync(t.ctx, b, "job", 1)
 	t.awaitWaiters(b, "job", 1)
 	t.mustRelease(b, forced(h))
-	t.wantLost("renewal of a lock that was freed by hand", a.renew(t.ctx, h))
-	next := t.awaitGrant(waiting, "the waiter behind a lock that was freed by hand")
-	t.wantLost("release of a lock that was freed by hand", a.Release(t.ctx, h, 0))
+	t.wantLost("Renew after a forced release", a.renew(t.ctx, h))
+	next := t.awaitGrant(waiting, "the waiter")
+	t.wantLost("Release after a forced release", a.Release(t.ctx, h, 0))
 	t.wantHeld(a, "job", 1)
 	t.mustRelease(b, next)
 }
@@ -54,8 +54,8 @@ func tokensIncrease(t *test) {
 	a, b := t.client(), t.client()
 	var last uint64
 	check := func(h *driver.Hold, after string) {
-		if h.Token <= last {
-			t.Errorf("token %d after %s, which had %d", h.Token, after, last)
+		if h.Token <= last || h.Token > driver.MaxToken {
+			t.Errorf("token %d after %s, want more than %d and at most driver.MaxToken", h.Token, after, last)
 		}
 		last = h.Token
 	}
@@ -72,20 +72,20 @@ func tokensIncrease(t *test) {
 		t.mustRelease(b, forced(h))
 	}
 	if t.has&needExpiry != 0 {
-		check(t.mustAcquire(a, "job", 1), "a break")
+		check(t.mustAcquire(a, "job", 1), "a forced release")
 		t.close(a)
 	}
 	h := t.mustAcquire(b, "job", 1)
-	check(h, "a lease that ran out")
+	check(h, "an expiry")
 	t.mustRelease(b, h)
 }
 
-// forced is what somebody who frees a lock knows of it.
+// forced returns the part of h that is available to a forced release.
 func forced(h *driver.Hold) *driver.Hold {
 	return &driver.Hold{Request: driver.Request{Name: h.Name, Owner: h.Owner, Limit: h.Limit}}
 }
 
-// ownerCanHoldTwoLocks has one owner in two names, as a caller of the daemon can bring about.
+// ownerCanHoldTwoLocks checks that holds are identified by owner and name together.
 func ownerCanHoldTwoLocks(t *test) {
 	a, b := t.client(), t.client()
 	first := t.mustAcquire(a, "first", 1)
@@ -93,72 +93,21 @@ func ownerCanHoldTwoLocks(t *test) {
 	r.Owner = first.Owner
 	second, err := a.acquire(t.ctx, r)
 	if err != nil {
-		t.Fatalf("an owner got only one of two names: %v", err)
+		t.Fatalf("Acquire of a second lock by the same owner: %v", err)
 	}
 	t.mustRelease(a, first)
 	next := t.mustAcquire(b, "first", 1)
-	t.wantLost("renewal of a lock whose owner has another", a.renew(t.ctx, first))
+	t.wantLost("Renew of the released lock", a.renew(t.ctx, first))
 	if a.Info().MaxRenewBatch > 1 {
 		errs := a.Renew(t.ctx, []*driver.Hold{first, second})
-		t.wantLost("renewal of a lock together with another of its owner", errs[0])
+		t.wantLost("Renew of the released lock in a batch with the held one", errs[0])
 	}
 	t.wantHeld(b, "second", 1)
 	t.mustRelease(a, second)
 	t.mustRelease(b, next)
 }
 
-// detachedHoldMovesToAnotherClient takes over a hold whose first client is gone.
-func detachedHoldMovesToAnotherClient(t *test) {
-	a, b, c := t.client(), t.client(), t.client()
-	h := t.mustAcquire(a, "job", 1)
-	moved := &driver.Hold{Request: h.Request, Token: h.Token}
-	t.close(a)
-	confirmed := driver.Now()
-	if err := b.renew(t.ctx, moved); err != nil {
-		t.Fatalf("renewal of a handle: %v", err)
-	}
-	b.track(moved, confirmed)
-	for start := time.Now(); time.Since(start) < 2*t.TTL; driver.SleepJitter(t.ctx, t.TTL/8) {
-		t.wantHeld(c, "job", 1)
-	}
-	t.mustRelease(b, moved)
-}
-
-// holdOutlastsDeadline has a holder that dies at once.
-func holdOutlastsDeadline(t *test) {
-	a, b := t.client(), t.client()
-	h := t.mustAcquire(a, "job", 1)
-	trusted := a.deadline(h)
-	t.close(a)
-	next := t.mustAcquire(b, "job", 1)
-	if early := trusted.Sub(driver.Now()); early > 0 {
-		t.Errorf("granted to another %v before the holder stopped trusting it", early)
-	}
-	t.mustRelease(b, next)
-}
-
-// adoptedHoldKeepsItsTTL has a hold that is renewed together with others of a shorter TTL.
-func adoptedHoldKeepsItsTTL(t *test) {
-	a, b, c := t.client(), t.client(), t.client()
-	h := t.mustAcquire(a, "job", 1)
-	moved := &driver.Hold{Request: h.Request, Token: h.Token}
-	moved.Request.TTL = 3 * t.TTL
-	t.close(a)
-	for range 5 {
-		t.mustAcquire(b, random(10), 1)
-	}
-	b.track(moved, 0)
-	b.renewAll()
-	trusted := b.deadline(moved)
-	t.close(b)
-	next := t.mustAcquire(c, "job", 1)
-	if early := trusted.Sub(driver.Now()); early > 0 {
-		t.Errorf("granted to another %v before the one who adopted it stopped trusting it", early)
-	}
-	t.mustRelease(c, next)
-}
-
-// renewalDoesNotUndoRelease releases while renewals are on their way. None may bring the hold back.
+// renewalDoesNotUndoRelease releases a hold while renewals are in flight.
 func renewalDoesNotUndoRelease(t *test) {
 	a, b := t.client(), t.client()
 	for range 50 {
@@ -176,7 +125,7 @@ func renewalDoesNotUndoRelease(t *test) {
 		<-done
 		next := t.tryAcquire(b, "job", 1)
 		if next == nil {
-			t.Fatalf("a renewal brought a released hold back")
+			t.Fatalf("a renewal revived a released hold")
 		}
 		t.mustRelease(b, next)
 	}

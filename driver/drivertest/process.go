@@ -16,10 +16,10 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-const jobEnv = "HOLDFAST_DRIVERTEST_WORK" // what a process that the suite started is to do
+const jobEnv = "HOLDFAST_DRIVERTEST_JOB"
 
-// job is the work of a process: some goroutines take a name. With a Counter each adds to it in its rounds, else it
-// keeps the name until it is lost.
+// job is the work of a child process, in which Contenders goroutines acquire one lock. If Counter names a file, each
+// increments it Rounds times. Otherwise each keeps the lock until it is lost.
 type job struct {
 	URL        string
 	TTL        time.Duration
@@ -29,19 +29,19 @@ type job struct {
 	Counter    string
 }
 
-// runJob does a job and tells its parent, a line for each event.
+// runJob runs a JSON-encoded job and reports each event to the parent as a line on standard output.
 func runJob(text string) {
 	var j job
 	err := json.Unmarshal([]byte(text), &j)
 	if err == nil {
 		go func() {
 			_, _ = io.Copy(io.Discard, os.Stdin)
-			os.Exit(3) // the parent is gone
+			os.Exit(3) // the parent has exited
 		}()
 		err = j.run()
 	}
 	if err != nil {
-		report("fault", err)
+		report("error", err)
 	}
 }
 
@@ -102,14 +102,14 @@ func (j *job) holdUntilLost(c *client) error {
 	return nil
 }
 
-// process is a process that the suite started.
+// process is a child process that runs a job.
 type process struct {
 	t     *test
 	cmd   *exec.Cmd
 	lines chan string
 }
 
-// start starts a process, which is killed at the end of the case. Its faults are those of the case.
+// start starts a child process, which is killed when the case ends. Its errors fail the case.
 func (t *test) start(j job) *process {
 	t.Helper()
 	j.URL, j.TTL = t.URL, t.TTL
@@ -120,7 +120,7 @@ func (t *test) start(j job) *process {
 	p := &process{t: t, cmd: exec.Command(os.Args[0]), lines: make(chan string, 1000)}
 	p.cmd.Env = append(os.Environ(), jobEnv+"="+string(text))
 	p.cmd.Stderr = os.Stderr
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // nobody else wakes it when it was stopped
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a SIGCONT to the test's group must not resume it
 	_, inErr := p.cmd.StdinPipe()
 	out, outErr := p.cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, p.cmd.Start()); err != nil {
@@ -131,7 +131,7 @@ func (t *test) start(j job) *process {
 		defer close(read)
 		defer close(p.lines)
 		for scanner := bufio.NewScanner(out); scanner.Scan(); {
-			if strings.HasPrefix(scanner.Text(), "fault") {
+			if strings.HasPrefix(scanner.Text(), "error") {
 				t.Errorf("process: %s", scanner.Text())
 			}
 			p.lines <- scanner.Text()
@@ -145,7 +145,7 @@ func (t *test) start(j job) *process {
 	return p
 }
 
-// expect waits for a line.
+// expect waits until the process reports the given event.
 func (p *process) expect(line string) {
 	p.t.Helper()
 	limit := time.After(p.t.waitTimeout)
@@ -156,17 +156,17 @@ func (p *process) expect(line string) {
 				return
 			}
 			if !ok {
-				p.t.Fatalf("the process ended before it said %q", line)
+				p.t.Fatalf("the process exited without reporting %q", line)
 			}
 		case <-limit:
-			p.t.Fatalf("the process did not say %q within %v", line, p.t.waitTimeout)
+			p.t.Fatalf("the process did not report %q within %v", line, p.t.waitTimeout)
 		}
 	}
 }
 
 func (p *process) kill() { _ = p.cmd.Process.Kill() }
 
-// pause stops the process, and returns when it stands still.
+// pause stops the process and waits until the signal has taken effect.
 func (p *process) pause() {
 	_ = p.cmd.Process.Signal(syscall.SIGSTOP)
 	var status syscall.WaitStatus

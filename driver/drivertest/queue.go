@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 )
 
@@ -19,36 +18,37 @@ func waitersAreServedInOrder(t *test) {
 		queue = append(queue, t.acquireAsync(t.ctx, clients[i%3], "job", 1))
 		t.awaitWaiters(clients[0], "job", i+1)
 	}
+	t.sleep(t.TTL / 2) // long enough for every waiter to refresh its entry
 	if t.has&needList != 0 {
 		for i, p := range t.list(clients[0], holder.Name, true)[0].Waiters {
 			if p.Label != "client "+clients[i%3].id {
-				t.Errorf("List gives %q as number %d of the queue", p.Label, i+1)
+				t.Errorf("List reports the wrong waiter %q at position %d", p.Label, i+1)
 			}
 		}
 	}
 	t.mustRelease(clients[0], holder)
 	for i, waiting := range queue {
-		h := t.awaitGrant(waiting, "the next in the queue")
+		h := t.awaitGrant(waiting, "the next waiter")
 		t.mustRelease(clients[i%3], h)
 	}
 	last := t.tryAcquire(clients[0], "job", 1)
 	if last == nil {
-		t.Fatalf("a waiter that had its turn still stands in the queue")
+		t.Fatalf("a waiter is still queued after releasing the lock")
 	}
 	t.mustRelease(clients[0], last)
 }
 
-// idleClientCanWait has a client that did not use the store for longer than a TTL, and another that waits so long.
+// idleClientCanWait leaves a client idle for longer than a TTL and then makes it wait just as long.
 func idleClientCanWait(t *test) {
 	a, b := t.client(), t.client()
 	t.mustRelease(a, t.mustAcquire(a, "job", 1))
-	driver.SleepJitter(t.ctx, 5*t.TTL/2) // shortened by up to a half
+	t.sleep(3 * t.TTL / 2)
 	h := t.mustAcquire(b, "job", 1)
 	waiting := t.acquireAsync(t.ctx, a, "job", 1)
 	t.awaitWaiters(b, "job", 1)
-	driver.SleepJitter(t.ctx, 5*t.TTL/2) // shortened by up to a half
+	t.sleep(3 * t.TTL / 2)
 	t.mustRelease(b, h)
-	t.mustRelease(a, t.awaitGrant(waiting, "a client that was silent for longer than a TTL"))
+	t.mustRelease(a, t.awaitGrant(waiting, "the idle client"))
 }
 
 func releaseWakesAllReaders(t *test) {
@@ -61,14 +61,13 @@ func releaseWakesAllReaders(t *test) {
 	}
 	t.mustRelease(a, writer)
 	var holds []*driver.Hold
-	for _, waiting := range readers { // none is released before all have it
+	for _, waiting := range readers { // all readers must hold the lock at once
 		holds = append(holds, t.awaitGrant(waiting, "a reader at the head of the queue"))
 	}
 	t.mustRelease(b, holds...)
 }
 
-// waitersKeepTheirPosition has a holder that takes longer than any waiter's time in the store, and others that
-// come and go behind them.
+// waitersKeepTheirPosition keeps two waiters queued for several TTLs while others join and leave behind them.
 func waitersKeepTheirPosition(t *test) {
 	a, b, c := t.client(), t.client(), t.client()
 	h := t.mustAcquire(a, "job", 1)
@@ -84,7 +83,7 @@ func waitersKeepTheirPosition(t *test) {
 	t.mustRelease(c, t.awaitGrant(second, "the second waiter"))
 }
 
-// canceledWaitersDoNotBlockQueue repeats the waits so often that any time which adds up would show.
+// canceledWaitersDoNotBlockQueue cancels enough waits that any per-waiter delay would add up to a timeout.
 func canceledWaitersDoNotBlockQueue(t *test) {
 	a, b := t.client(), t.client()
 	h := t.mustAcquire(a, "job", 1)
@@ -100,20 +99,12 @@ func canceledWaitersDoNotBlockQueue(t *test) {
 	t.mustRelease(a, t.mustAcquire(a, "job", 1))
 }
 
-// manyGoroutinesAllAcquire uses the clients that users have, in which goroutines hand a lock on.
+// manyGoroutinesAllAcquire uses holdfast.Client, which hands locks off between goroutines.
 func manyGoroutinesAllAcquire(t *test) {
 	const clients, goroutines = 2, 500
 	count := t.counter()
 	for range clients {
-		store, err := t.open(t.URL, t.TTL)
-		if err != nil {
-			t.Fatalf("Open: %v", err)
-		}
-		locks, err := holdfast.New(store, &holdfast.Options{TTL: t.TTL})
-		if err != nil {
-			t.Fatalf("%v", err)
-		}
-		t.addCleanup(func() { _ = locks.Close() })
+		locks := t.publicClient()
 		for range goroutines {
 			t.Go(func() {
 				err := locks.Do(t.ctx, t.prefix+"job", func(context.Context) error {
@@ -130,33 +121,33 @@ func manyGoroutinesAllAcquire(t *test) {
 	t.wantCount(count, clients*goroutines)
 }
 
-// mixedLimitsShareOneQueue compares the holders with the rule at [driver.Request], while contenders of all kinds come,
-// go and give up.
+// mixedLimitsShareOneQueue checks the rule of [driver.CountHolders] while contenders with different limits join,
+// release and cancel at random.
 func mixedLimitsShareOneQueue(t *test) {
 	type contender struct {
 		limit   int
 		granted <-chan *driver.Hold
 		hold    *driver.Hold
-		giveUp  context.CancelFunc
+		cancel  context.CancelFunc
 	}
 	var queue []*contender
 	c, limits := t.client(), []int{1, -1, -1, 2, 3}
 	if t.has&needSemaphores == 0 {
 		limits = limits[:3]
 	}
-	seen := "" // the steps, for who has to understand a failure
+	seen := "" // the steps so far, for failure messages
 	for step := 0; step < 40 || len(queue) > 0; step++ {
 		if step < 40 && (len(queue) < 3 || rand.N(5) < 3) {
 			ctx, cancel := context.WithCancel(t.ctx)
 			defer cancel()
 			limit := limits[rand.N(len(limits))]
-			queue = append(queue, &contender{limit: limit, granted: t.acquireAsync(ctx, c, "mixed", limit), giveUp: cancel})
+			queue = append(queue, &contender{limit: limit, granted: t.acquireAsync(ctx, c, "mixed", limit), cancel: cancel})
 			seen += fmt.Sprintf(" +%d", limit)
 		} else {
 			i := rand.N(len(queue))
 			if p := queue[i]; p.hold != nil {
 				t.mustRelease(c, p.hold)
-			} else if p.giveUp(); <-p.granted != nil {
+			} else if p.cancel(); <-p.granted != nil {
 				t.Fatalf("#%d was granted too early:%s", i+1, seen)
 			}
 			queue = slices.Delete(queue, i, i+1)
@@ -177,6 +168,25 @@ func mixedLimitsShareOneQueue(t *test) {
 				}
 			}
 		}
-		t.awaitWaiters(c, "mixed", waiting) // those who gave up are gone, too
+		t.awaitWaiters(c, "mixed", waiting) // canceled waiters must have left
 	}
+}
+
+// contentionDoesNotStarveRenewal keeps two shared holds for longer than their TTL while other readers come and go.
+func contentionDoesNotStarveRenewal(t *test) {
+	a, b := t.client(), t.client()
+	first, second := t.mustAcquire(a, "doc", -1), t.mustAcquire(b, "doc", -1)
+	for range 4 {
+		c := t.client()
+		t.Go(func() {
+			for start := time.Now(); time.Since(start) < 3*t.TTL/2; {
+				h := t.mustAcquire(c, "doc", -1)
+				t.sleep(10 * time.Millisecond)
+				t.mustRelease(c, h)
+			}
+		})
+	}
+	t.Wait()
+	t.mustRelease(a, first)
+	t.mustRelease(b, second)
 }

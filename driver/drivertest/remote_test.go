@@ -16,25 +16,26 @@ import (
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// remote serves a memlock to all processes, so that the suite can be tried whole without a real server.
+// remote serves an in-memory store over a Unix socket, so that the whole suite can run without a real server.
 type remote struct {
 	store driver.Store
-	gate  sync.RWMutex // locked while the server stands still
+	gate  sync.RWMutex // locked while the server is paused
 	path  string
 
 	mu      sync.Mutex
 	conns   []net.Conn
-	cancels sync.Map // of the calls that wait, by ID
+	cancels sync.Map // cancel functions of pending acquires, by ID
 }
 
-// Call is a request to a remote, and Reply the answer. One of the fields of Reply is for each kind of call.
+// Call and Reply are the RPC messages.
 type (
 	Call struct {
-		Op     string // acquire, cancel, renew, release or list
-		ID     string // of an acquire, to cancel it
-		Holds  []*driver.Hold
-		Prefix string
-		Exact  bool
+		Op             string // acquire, cancel, renew, release or list
+		ID             string // identifies an acquire for cancellation
+		Holds          []*driver.Hold
+		Prefix         string
+		Exact          bool
+		Timeout, Delay time.Duration
 	}
 	Reply struct {
 		Hold    *driver.Hold
@@ -79,7 +80,7 @@ func (r *remote) pause() (resume func()) {
 	return r.gate.Unlock
 }
 
-// restart cuts all connections. The data of a memlock is where it was.
+// restart closes all connections and keeps the data.
 func (r *remote) restart() {
 	defer r.pause()()
 	r.mu.Lock()
@@ -90,14 +91,14 @@ func (r *remote) restart() {
 	r.conns = nil
 }
 
-// Do answers a call.
+// Do handles a call.
 func (r *remote) Do(call *Call, reply *Reply) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	ctx, errs := context.Background(), []error(nil)
 	switch call.Op {
 	case "acquire":
-		ctx, cancel := context.WithTimeout(ctx, call.Holds[0].Request.TTL/4)
+		ctx, cancel := context.WithTimeout(ctx, call.Timeout)
 		defer cancel()
 		r.cancels.Store(call.ID, cancel)
 		defer r.cancels.Delete(call.ID)
@@ -110,7 +111,7 @@ func (r *remote) Do(call *Call, reply *Reply) error {
 	case "renew":
 		errs = r.store.Renew(ctx, call.Holds)
 	case "release":
-		errs = []error{r.store.Release(ctx, call.Holds[0], 0)}
+		errs = []error{r.store.Release(ctx, call.Holds[0], call.Delay)}
 	case "list":
 		for record, err := range r.store.List(ctx, call.Prefix, call.Exact) {
 			reply.Records, errs = append(reply.Records, record), []error{err}
@@ -126,16 +127,16 @@ func (r *remote) Do(call *Call, reply *Reply) error {
 	return nil
 }
 
-// remoteClient is the driver of a remote.
+// remoteClient is the driver for a remote.
 type remoteClient struct {
 	path  string
 	ttl   time.Duration
-	hangs bool // a fault: requests are not bounded
+	hangs bool // a fault: requests never time out
 	mu    sync.Mutex
 	conn  *rpc.Client
 }
 
-// openRemote opens a remote by its path. The name of a fault may follow.
+// openRemote opens a remote by its socket path, optionally followed by "#" and the name of a fault.
 func openRemote(url string, ttl time.Duration) (driver.Store, error) {
 	path, fault, _ := strings.Cut(url, "#")
 	c := &remoteClient{path: path, ttl: ttl}
@@ -158,7 +159,7 @@ func (c *remoteClient) connection() (*rpc.Client, error) {
 func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
 	if !c.hangs {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.ttl/3)
+		ctx, cancel = context.WithTimeout(ctx, c.ttl)
 		defer cancel()
 	}
 	conn, err := c.connection()
@@ -186,13 +187,13 @@ func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
 	}
 }
 
-// decodeError is the error that a remote had.
+// decodeError reconstructs an error from its message.
 func decodeError(text string) error {
 	if by, ok := strings.CutPrefix(text, "held by "); ok && text != driver.ErrHeld.Error() {
 		return driver.HeldError(by)
 	}
-	for _, err := range []error{driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrUnsupported} {
-		if text == err.Error() {
+	for _, err := range []error{driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrInvalid} {
+		if strings.HasPrefix(text, err.Error()) {
 			return err
 		}
 	}
@@ -206,7 +207,8 @@ func (c *remoteClient) Acquire(ctx context.Context, r *driver.Request) (*driver.
 	var held error
 	for {
 		since := driver.Now()
-		reply, err := c.do(ctx, &Call{Op: "acquire", ID: random(16), Holds: []*driver.Hold{{Request: *r}}})
+		call := &Call{Op: "acquire", ID: random(16), Timeout: c.ttl / 4, Holds: []*driver.Hold{{Request: *r}}}
+		reply, err := c.do(ctx, call)
 		if err == nil {
 			err = decodeError(reply.Errs[0])
 		}
@@ -236,7 +238,7 @@ func (c *remoteClient) Renew(ctx context.Context, holds []*driver.Hold) []error 
 }
 
 func (c *remoteClient) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	reply, err := c.do(ctx, &Call{Op: "release", Holds: []*driver.Hold{h}})
+	reply, err := c.do(ctx, &Call{Op: "release", Delay: delay, Holds: []*driver.Hold{h}})
 	if err != nil {
 		return err
 	}

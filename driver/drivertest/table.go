@@ -3,12 +3,10 @@ package drivertest
 import (
 	"reflect"
 	"runtime"
-	"strconv"
 	"strings"
-	"unicode"
 )
 
-// features is what a case needs of the store or its servers. A store that lacks it is not asked.
+// features is a set of capabilities of a store and its servers. A case runs only if all that it needs are present.
 type features int
 
 const (
@@ -17,87 +15,112 @@ const (
 	needFair
 	needFencing
 	needDetach
+	needNoDetach
 	needList
 	needBreak
-	needOwnerLookup // the store knows a hold by its owner, and not by a connection
-	needExpiry      // holds run out
+	needOwnerLookup // holds are identified by their owner rather than by a connection
+	needExpiry
+	needLongTTL
 	needProcesses
 	needPause
 	needRestart
-	serial // no need, but runs while no other case does
+	serial // not a capability: the case must not run in parallel with others
 )
 
-var needNames = strings.Fields("Shared Semaphores Queue Tokens Handles List Break Batch TTL processes Pause Restart")
-
-func (n features) String() string {
-	var names []string
-	for i, name := range needNames {
-		if n&(1<<i) != 0 {
-			names = append(names, name)
-		}
-	}
-	return strings.Join(names, ", ")
-}
-
-func (s *suite) detectFeatures(runOut bool) features {
+func (s *suite) detectFeatures(holdsExpire bool) features {
+	_, longest := s.info.TTLRange()
 	has := serial
-	for i, ok := range []bool{
-		s.info.Shared, s.info.Semaphores, s.info.Fair, s.info.Fencing, s.info.Detach, s.info.List, s.info.Break,
-		s.info.MaxRenewBatch > 1, runOut, !s.OneProcess, s.Pause != nil, s.Restart != nil,
+	for feature, present := range map[features]bool{
+		needShared:      s.info.Shared,
+		needSemaphores:  s.info.Semaphores,
+		needFair:        s.info.Fair,
+		needFencing:     s.info.Fencing,
+		needDetach:      s.info.Detach,
+		needNoDetach:    !s.info.Detach,
+		needList:        s.info.List,
+		needBreak:       s.info.Break,
+		needOwnerLookup: !s.info.ConnectionBound,
+		needExpiry:      holdsExpire,
+		needLongTTL:     longest >= longTTL,
+		needProcesses:   !s.OneProcess,
+		needPause:       s.Pause != nil,
+		needRestart:     s.Restart != nil,
 	} {
-		if ok {
-			has |= 1 << i
+		if present {
+			has |= feature
 		}
 	}
 	return has
 }
 
 type testCase struct {
-	group int
+	group string
 	needs features
 	run   func(*test)
 }
 
-// name is made of the law and the function, such as Law1/OneHolderAtATime.
+// name returns the subtest name, such as "Exclusion/OneHolderAtATime".
 func (c testCase) name() string {
 	name := runtime.FuncForPC(reflect.ValueOf(c.run).Pointer()).Name()
-	letters := []rune(name[strings.LastIndex(name, ".")+1:])
-	letters[0] = unicode.ToUpper(letters[0])
-	return "Law" + strconv.Itoa(c.group) + "/" + string(letters)
+	name = name[strings.LastIndex(name, ".")+1:]
+	return c.group + "/" + strings.ToUpper(name[:1]) + name[1:]
 }
 
-// cases is the suite, and the one place that says what a store may skip.
+// cases lists the whole suite. It is the only place that determines which cases apply to a store.
 var cases = []testCase{
-	{1, 0, oneHolderAtATime},
-	{1, 0, namesDoNotCollide},
-	{1, needShared, readersExcludeWriters},
-	{1, needSemaphores, semaphoreEnforcesLimit},
-	{1, needShared | needFair | needList, mixedLimitsShareOneQueue},
-	{2, 0, duplicateReleaseIsHarmless},
-	{2, 0, onlyOwnerRenewsOrReleases},
-	{2, 0, ownerCanHoldTwoLocks},
-	{2, 0, renewalDoesNotUndoRelease},
-	{2, needBreak, holderDetectsForcedRelease},
-	{2, needDetach, detachedHoldMovesToAnotherClient},
-	{3, needFencing, tokensIncrease},
-	{4, needDetach | needExpiry, holdOutlastsDeadline},
-	{4, needDetach | needExpiry, adoptedHoldKeepsItsTTL},
-	{4, needProcesses | needExpiry, pausedHolderDetectsLoss},
-	{4, needProcesses | needExpiry, pausedWaiterRejectsStaleGrant},
-	{5, serial, manyGoroutinesAllAcquire},
-	{5, 0, canceledWaitersDoNotBlockQueue},
-	{5, needProcesses, killedProcessCostsOneTTL},
-	{5, needFair, waitersAreServedInOrder},
-	{5, 0, idleClientCanWait},
-	{5, needFair, waitersKeepTheirPosition},
-	{5, needFair | needShared, releaseWakesAllReaders},
-	{6, 0, canceledAcquireLeavesNothing},
-	{6, 0, cancelDuringGrantLeavesNothing},
-	{6, 0, failedTryLeavesNothing},
-	{6, needOwnerLookup | needFair, acquireIsIdempotent},
-	{6, serial | needOwnerLookup, thousandsOfLocksAreRenewed},
-	{6, needList, listReportsHolders},
-	{6, serial, closedClientLeavesNoGoroutine},
-	{7, serial | needPause | needExpiry, clientsSurviveServerPause},
-	{7, serial | needRestart, clientsSurviveServerRestart},
+	{"Exclusion", 0, oneHolderAtATime},
+	{"Exclusion", 0, namesDoNotCollide},
+	{"Exclusion", needShared, readersExcludeWriters},
+	{"Exclusion", needSemaphores, semaphoreEnforcesLimit},
+	{"Exclusion", needShared | needFair | needList, mixedLimitsShareOneQueue},
+
+	{"Ownership", 0, duplicateReleaseIsHarmless},
+	{"Ownership", 0, onlyOwnerRenewsOrReleases},
+	{"Ownership", 0, ownerCanHoldTwoLocks},
+	{"Ownership", 0, renewalDoesNotUndoRelease},
+	{"Ownership", needBreak, holderDetectsForcedRelease},
+
+	{"Fencing", needFencing, tokensIncrease},
+
+	{"Expiry", needOwnerLookup | needExpiry, holdOutlastsDeadline},
+	{"Expiry", needOwnerLookup | needExpiry, newClientAcquiresExpiredLock},
+	{"Expiry", needExpiry, unsupportedTTLIsRejected},
+	{"Expiry", needExpiry | needLongTTL, longTTLIsHonored},
+	{"Expiry", needDetach | needLongTTL, longTTLDoesNotExtendOtherHolds},
+	{"Expiry", needDetach | needLongTTL, expiryNeverMovesEarlier},
+	{"Expiry", needDetach | needLongTTL, lateRenewalDoesNotReviveHold},
+	{"Expiry", 0, closeLeavesRunningWorkItsLock},
+	{"Expiry", needProcesses | needExpiry, pausedHolderDetectsLoss},
+	{"Expiry", needProcesses | needExpiry, pausedWaiterRejectsStaleGrant},
+
+	{"Detach", needDetach | needLongTTL, detachedHoldMovesToAnotherClient},
+	{"Detach", needDetach, clientsTakeTurnsRenewing},
+	{"Detach", needDetach, detachedHoldExpiresWhileClientLives},
+	{"Detach", needDetach, staleHandleIsHarmless},
+	{"Detach", needDetach | needLongTTL | needFencing, tokenDistinguishesGrantsToOneOwner},
+	{"Detach", needDetach | needLongTTL | needFair | needList, detachedWaitResumesOnAnotherClient},
+	{"Detach", needDetach | needLongTTL, delayedReleaseShortensHold},
+	{"Detach", needDetach | needLongTTL, delayedReleaseOutlivesClient},
+	{"Detach", needDetach | needLongTTL | needList | needBreak, forcedReleaseEndsDelay},
+	{"Detach", needNoDetach, detachIsRejected},
+
+	{"Queue", serial, manyGoroutinesAllAcquire},
+	{"Queue", 0, canceledWaitersDoNotBlockQueue},
+	{"Queue", needProcesses, killedProcessCostsOneTTL},
+	{"Queue", needFair, waitersAreServedInOrder},
+	{"Queue", 0, idleClientCanWait},
+	{"Queue", needFair, waitersKeepTheirPosition},
+	{"Queue", needFair | needShared, releaseWakesAllReaders},
+	{"Queue", needShared, contentionDoesNotStarveRenewal},
+
+	{"Cleanup", 0, canceledAcquireLeavesNothing},
+	{"Cleanup", 0, cancelDuringGrantLeavesNothing},
+	{"Cleanup", 0, failedTryLeavesNothing},
+	{"Cleanup", needOwnerLookup | needFair, acquireIsIdempotent},
+	{"Cleanup", serial | needOwnerLookup, thousandsOfLocksAreRenewed},
+	{"Cleanup", needList, listReportsHolders},
+	{"Cleanup", serial, closedClientLeavesNoGoroutine},
+
+	{"Outage", serial | needPause | needExpiry, clientsSurviveServerPause},
+	{"Outage", serial | needRestart, clientsSurviveServerRestart},
 }

@@ -1,132 +1,129 @@
-// Package fallback uses a second lock store while the first one is down, or goes on without a lock.
+// Package fallback keeps an application running while its lock store is down, by switching to a secondary store or
+// by proceeding without a distributed lock.
 //
-//	store := fallback.New(first, second)        // another store
-//	store := fallback.New(first, fallback.None) // no lock at all
+//	store := fallback.New(primary, secondary)     // use another store
+//	store := fallback.New(primary, fallback.None) // fail open
 //
-// That is a choice against safety: processes that do not see the same store can hold the same name. Without this
-// package nobody gets a lock while its store is down. See [holdfast.Lease.Class] for what a lease is worth.
+// This trades safety for availability. Two processes can hold the same lock whenever they disagree about the primary
+// store: a lease from the primary stays valid into an outage, and a lease from the secondary outlasts the recovery.
+// Goroutines that share a Store always exclude each other. Lease.Class reports the class of the store that granted a
+// lock.
 //
-// While the stores change over, two may hold a name: one who got it in the first store before it went down may trust
-// it until its deadline, and one who got it in the second may keep it after the first is back.
+// A fallback store has no fencing tokens, fair queuing or detached holds.
 package fallback
 
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"iter"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// Store asks the first store, and the second one while the first is down.
+// Indexes into Store.stores.
+const (
+	primary = iota
+	secondary
+)
+
+// Store uses a primary store, and a secondary store while the primary is unavailable.
 type Store struct {
-	first, second driver.Store
-	undo          *driver.Releaser // of the first
-	probe         atomic.Int64     // an Instant: the first is down, and is tried again then; 0 if it is not down
+	stores [2]driver.Store
+	health *health
+	local  *memlock.Store // mirrors every grant, so that goroutines exclude each other across both stores
 }
 
-// New makes a store of two. Close closes both. The first may come from [driver.OpenLater], so that a program can start
-// while it is down.
-func New(first, second driver.Store) *Store {
-	s := &Store{first: first, second: second, undo: driver.NewReleaser(first)}
-	if first.Info().Name == "" {
-		s.probe.Store(1)
-	}
-	return s
+// New returns a store that falls back from primary to secondary. Closing it closes both. To let a program start
+// during an outage, open the primary with [driver.OpenLazy].
+func New(primary, secondary driver.Store) *Store {
+	return &Store{stores: [2]driver.Store{primary, secondary}, health: newHealth(primary), local: memlock.New()}
 }
 
-// part is the State of a hold.
-type part struct {
-	store *driver.Store // where it is in the Store; a store itself need not be comparable
+// origin is the State of a hold: the store that granted it and that store's own hold.
+type origin struct {
+	store int
 	hold  *driver.Hold
 }
 
-// patience is how long the first store may be silent when somebody asks whether it is up.
-const patience = time.Second
-
-// Acquire implements [driver.Store]. A name that is held in the first store is never sought in the second.
+// Acquire implements [driver.Store]. A lock that is held in the primary store is never requested from the secondary.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if s.up(ctx) {
-		h, err := s.first.Acquire(ctx, r)
-		if !errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil {
-			return wrap(&s.first, h), err
-		}
-		if h == nil {
-			h = &driver.Hold{Request: *r}
-		}
-		if s.answers(ctx, h) {
-			return nil, err // the caller may ask it again
-		}
-		s.undo.Release(h, 0)
-		s.probe.Store(int64(driver.Now().Add(patience)))
+	if r.Detached {
+		return nil, driver.ErrUnsupported
 	}
-	h, err := s.second.Acquire(ctx, r)
-	return wrap(&s.second, h), err
-}
-
-// up tells whether the first store is to be asked. While it is down, one caller a second finds out.
-func (s *Store) up(ctx context.Context) bool {
-	at := s.probe.Load()
-	now := driver.Now()
-	if at == 0 {
-		return true
+	if !s.health.up(ctx) {
+		return s.acquireFrom(ctx, secondary, r)
 	}
-	if int64(now) < at || !s.probe.CompareAndSwap(at, int64(now.Add(2*patience))) {
-		return false
+	h, err := s.acquireFrom(ctx, primary, r)
+	if !errors.Is(err, driver.ErrUnavailable) || errors.Is(ctx.Err(), context.Canceled) {
+		return h, err
 	}
-	up := s.answers(ctx, nothing())
-	if up {
-		s.probe.Store(0)
+	// One failed request is not an outage.
+	if s.health.startProbe().wait(ctx) || ctx.Err() != nil {
+		return h, err
 	}
-	return up
-}
-
-// nothing is a hold that nobody has.
-func nothing() *driver.Hold {
-	return &driver.Hold{Request: driver.Request{Name: "fallback", Owner: rand.Text() + "000000", TTL: patience}}
-}
-
-// answers tells whether the first store answers a release.
-func (s *Store) answers(ctx context.Context, h *driver.Hold) bool {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	return !errors.Is(s.first.Release(ctx, h, 0), driver.ErrUnavailable)
-}
-
-//nolint:gocritic // the pointer tells which store it is, as stores need not be comparable
-func wrap(store *driver.Store, h *driver.Hold) *driver.Hold {
+	leftover := &driver.Hold{Request: *r}
+	if h != nil {
+		o, _ := h.State.(origin)
+		leftover = o.hold
+	}
+	s.health.releaser.Release(leftover, 0)
+	h, err = s.acquireFrom(ctx, secondary, r)
 	if h == nil {
-		return nil
+		// Returning a hold makes the caller retry with a new owner, which the pending release cannot affect.
+		h = &driver.Hold{Request: *r}
 	}
-	outer := *h
-	outer.State, outer.Token = part{store, h}, 0
-	outer.Class = cmp.Or(h.Class, (*store).Info().Class)
-	return &outer
+	return h, err
 }
 
-// Renew implements [driver.Store].
+func (s *Store) acquireFrom(ctx context.Context, store int, r *driver.Request) (*driver.Hold, error) {
+	if ctx.Err() != nil {
+		return nil, driver.ErrUnavailable
+	}
+	inner, err := s.stores[store].Acquire(ctx, r)
+	if inner == nil {
+		return nil, err
+	}
+	h := *inner
+	h.State, h.Token = origin{store, inner}, 0
+	h.Class = cmp.Or(h.Class, s.stores[store].Info().Class)
+	if err == nil {
+		_, err = s.local.Acquire(ctx, &localHold(&h).Request)
+	}
+	return &h, err
+}
+
+// localHold returns the counterpart of h in Store.local. Its TTL is long because it must last until Release.
+func localHold(h *driver.Hold) *driver.Hold {
+	local := &driver.Hold{Request: h.Request}
+	local.TTL = driver.MaxTTL
+	return local
+}
+
+// Renew implements [driver.Store]. It calls the two stores concurrently, because one of them may be unresponsive.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	errs := make([]error, len(holds))
-	var wg sync.WaitGroup
-	for _, store := range []*driver.Store{&s.first, &s.second} {
-		var inner []*driver.Hold
-		var of []int
-		for i, h := range holds {
-			if p, ok := h.State.(part); !ok {
-				errs[i] = driver.ErrUnsupported
-			} else if p.store == store {
-				inner, of = append(inner, p.hold), append(of, i)
-			}
+	errs := slices.Repeat([]error{driver.ErrUnsupported}, len(holds))
+	var batches [2][]*driver.Hold
+	var positions [2][]int
+	for i, h := range holds {
+		if o, ok := h.State.(origin); ok && !h.Detached {
+			inner := *o.hold
+			inner.TTL = h.TTL
+			batches[o.store] = append(batches[o.store], &inner)
+			positions[o.store] = append(positions[o.store], i)
+			s.local.Renew(ctx, []*driver.Hold{localHold(h)})
 		}
-		if inner != nil {
-			wg.Go(func() { // one may be silent for as long as ctx allows
-				for k, err := range (*store).Renew(ctx, inner) {
-					errs[of[k]] = err
+	}
+	var wg sync.WaitGroup
+	for store, batch := range batches {
+		if len(batch) > 0 {
+			wg.Go(func() {
+				for i, err := range s.stores[store].Renew(ctx, batch) {
+					errs[positions[store][i]] = err
 				}
 			})
 		}
@@ -137,61 +134,78 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if p, ok := h.State.(part); ok {
-		return (*p.store).Release(ctx, p.hold, 0)
+	if delay > 0 {
+		return driver.ErrUnsupported
 	}
-	if s.probe.Load() != 0 { // what the first store may have runs out
-		return s.second.Release(ctx, h, 0)
+	_ = s.local.Release(ctx, localHold(h), 0)
+	if o, ok := h.State.(origin); ok {
+		return s.stores[o.store].Release(ctx, o.hold, 0)
 	}
-	first := s.first.Release(ctx, h, 0)
-	if err := s.second.Release(ctx, h, 0); err == nil {
+	// The owner may be in either store. During an outage, anything in the primary is left to expire.
+	secondaryErr := s.stores[secondary].Release(ctx, h, 0)
+	if !s.health.up(ctx) {
+		return secondaryErr
+	}
+	err := s.stores[primary].Release(ctx, h, 0)
+	if errors.Is(err, driver.ErrLost) && secondaryErr == nil {
 		return nil
 	}
-	return first
+	return err
 }
 
-// List implements [driver.Store]. It lists the first store, or the second if the first does not answer.
+// List implements [driver.Store]. It lists the primary store, or the secondary if the primary is unavailable.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		store := s.second
-		if s.up(ctx) && s.answers(ctx, nothing()) {
-			store = s.first
-		}
-		for r, err := range store.List(ctx, prefix, exact) {
-			for i := range r.Holders {
-				r.Holders[i].Token = 0
-			}
-			if !yield(r, err) {
-				return
-			}
+		if !s.health.up(ctx) || !s.listFrom(ctx, primary, prefix, exact, yield) {
+			s.listFrom(ctx, secondary, prefix, exact, yield)
 		}
 	}
 }
 
-// Info implements [driver.Store]. The class is that of the first store if it is open; each lease has its own.
-func (s *Store) Info() driver.Info {
-	info, second := s.first.Info(), s.second.Info()
-	if info.Name == "" {
-		info = second
-		info.Name = "a store that is down"
+// listFrom yields one store's locks. It returns false, having yielded nothing, if the primary store is down.
+func (s *Store) listFrom(
+	ctx context.Context, store int, prefix string, exact bool, yield func(driver.LockInfo, error) bool,
+) bool {
+	canFallBack := store == primary
+	for info, err := range s.stores[store].List(ctx, prefix, exact) {
+		if canFallBack && errors.Is(err, driver.ErrUnavailable) && !s.health.startProbe().wait(ctx) {
+			return false
+		}
+		canFallBack = false
+		for i := range info.Holders {
+			info.Holders[i].Token = 0
+		}
+		if !yield(info, err) {
+			break
+		}
 	}
-	info.Name += ", else " + second.Name
-	info.MaxRenewBatch = min(info.MaxRenewBatch, second.MaxRenewBatch)
-	info.MinTTL = max(info.MinTTL, second.MinTTL)
-	info.Shared = info.Shared && second.Shared
-	info.Semaphores = info.Semaphores && second.Semaphores
+	return true
+}
+
+// Info implements [driver.Store]. It reports the lock modes and TTLs that both stores support, and the class of the
+// primary store once that is open.
+func (s *Store) Info() driver.Info {
+	info, other := s.stores[primary].Info(), s.stores[secondary].Info()
+	if info.Name == "" {
+		info = other
+		info.Name = "unavailable store"
+	}
+	info.Name += " with fallback to " + other.Name
+	info.MaxRenewBatch = min(info.MaxRenewBatch, other.MaxRenewBatch)
+	info.ConnectionBound = info.ConnectionBound || other.ConnectionBound
+	info.MinTTL, info.MaxTTL = info.TTLRange()
+	shortest, longest := other.TTLRange()
+	info.MinTTL, info.MaxTTL = max(info.MinTTL, shortest), min(info.MaxTTL, longest)
+	info.Shared = info.Shared && other.Shared
+	info.Semaphores = info.Semaphores && other.Semaphores
 	info.Fair, info.Fencing, info.Detach = false, false, false
-	info.Warnings = append(info.Warnings, "While the first store is down, two may hold a name.")
+	info.Warnings = append(slices.Clip(info.Warnings),
+		"While the primary store is down, two processes can hold the same lock.")
 	return info
 }
 
 // Close implements [driver.Store].
 func (s *Store) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if s.probe.Load() != 0 { // what the first store may have runs out
-		cancel()
-	}
-	s.undo.Close(ctx)
-	return errors.Join(s.first.Close(), s.second.Close())
+	s.health.close()
+	return errors.Join(s.stores[primary].Close(), s.stores[secondary].Close())
 }

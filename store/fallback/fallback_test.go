@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -20,21 +22,23 @@ import (
 const down = "down"
 
 func TestMain(m *testing.M) {
-	first, second, dead := memlock.New(), memlock.New(), holdfasttest.New()
+	primary, secondary, dead := memlock.New(), memlock.New(), holdfasttest.New()
 	dead.SetDown(true)
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		if url == down {
-			return fallback.New(dead, second), nil
+			return fallback.New(dead, secondary), nil
 		}
-		return fallback.New(first, second), nil
+		return fallback.New(primary, secondary), nil
 	})
 }
 
-func TestSuite(t *testing.T)     { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
-func TestSuiteDown(t *testing.T) { drivertest.Run(t, drivertest.Server{URL: down, OneProcess: true}) }
+func TestConformance(t *testing.T) { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
+func TestConformanceDuringOutage(t *testing.T) {
+	drivertest.Run(t, drivertest.Server{URL: down, OneProcess: true})
+}
 
-func open(t *testing.T, first, second driver.Store) *holdfast.Client {
-	c, err := holdfast.New(fallback.New(first, second), &holdfast.Options{TTL: 3 * time.Second})
+func open(t *testing.T, primary, secondary driver.Store) *holdfast.Client {
+	c, err := holdfast.New(fallback.New(primary, secondary), &holdfast.Options{TTL: 3 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,60 +57,60 @@ func acquire(t *testing.T, c *holdfast.Client, class driver.Class) *holdfast.Lea
 	return l
 }
 
-// plain is a store that cannot be compared.
-type plain struct {
+// incomparable is a store whose type is not comparable.
+type incomparable struct {
 	driver.Store
 	_ []int
 }
 
-func TestSecondStore(t *testing.T) {
+func TestSecondaryStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := holdfasttest.New(), plain{Store: memlock.New()}
-		a, b := open(t, first, second), open(t, first, second)
+		primary, secondary := holdfasttest.New(), incomparable{Store: memlock.New()}
+		a, b := open(t, primary, secondary), open(t, primary, secondary)
 		defer a.Close()
 		defer b.Close()
 
 		old := acquire(t, a, driver.ClassB)
 		if _, err := b.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
-			t.Errorf("a name that is held: %v", err)
+			t.Errorf("Acquire of a held lock: %v", err)
 		}
-		first.SetDown(true)
-		acquire(t, b, driver.ClassB).Release() // the overlap that the package comment names
+		primary.SetDown(true)
+		acquire(t, b, driver.ClassB).Release() // the documented overlap when an outage begins
 		<-old.Context().Done()
 		l := acquire(t, b, driver.ClassB)
 		if _, err := a.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
-			t.Errorf("a name that is held in the second store: %v", err)
+			t.Errorf("Acquire of a lock held in the secondary store: %v", err)
 		}
 		time.Sleep(10 * time.Second)
 		if !l.Valid() {
-			t.Error("the second store's lease was not renewed")
+			t.Error("the secondary store's lease was not renewed")
 		}
 
-		first.SetDown(false)
+		primary.SetDown(false)
 		time.Sleep(2 * time.Second)
-		again := acquire(t, a, driver.ClassB) // the other overlap
+		again := acquire(t, a, driver.ClassB) // the documented overlap when an outage ends
 		if !l.Valid() {
-			t.Error("the second store's lease ended when the first came back")
+			t.Error("the secondary store's lease ended when the primary recovered")
 		}
 		l.Release()
 		again.Release()
 	})
 }
 
-func TestNoLock(t *testing.T) {
+func TestFailOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first := holdfasttest.New()
-		first.SetDown(true)
-		a, b := open(t, first, fallback.None), open(t, first, fallback.None)
+		primary := holdfasttest.New()
+		primary.SetDown(true)
+		a, b := open(t, primary, fallback.None), open(t, primary, fallback.None)
 		defer a.Close()
 		defer b.Close()
 		acquire(t, a, fallback.Unlocked)
 		acquire(t, b, fallback.Unlocked)
-		first.SetDown(false)
+		primary.SetDown(false)
 		time.Sleep(2 * time.Second)
 		if err := b.Do(context.Background(), "other", func(ctx context.Context) error {
 			if class := holdfast.FromContext(ctx).Class(); class != driver.ClassB {
-				t.Errorf("class %s after the store is back", class)
+				t.Errorf("class %s after the store recovered", class)
 			}
 			return nil
 		}); err != nil {
@@ -115,11 +119,11 @@ func TestNoLock(t *testing.T) {
 	})
 }
 
-// remote is a store that renews so many holds at once, and may be silent.
+// remote is a store with a limited batch size whose renewals can be made to hang.
 type remote struct {
 	*holdfasttest.Store
-	batch  int
-	silent atomic.Bool
+	batch int
+	hung  atomic.Bool
 }
 
 func (s *remote) Info() driver.Info {
@@ -129,7 +133,7 @@ func (s *remote) Info() driver.Info {
 }
 
 func (s *remote) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	if s.silent.Load() {
+	if s.hung.Load() {
 		<-ctx.Done()
 	}
 	if ctx.Err() != nil {
@@ -138,22 +142,23 @@ func (s *remote) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	return s.Store.Renew(ctx, holds[:min(len(holds), s.batch)])
 }
 
-// The first store was down at the start, so that nobody knew how many holds it renews at once.
-func TestRenewAfterOpenLater(t *testing.T) {
+// The primary store is down at startup, so its batch size is unknown when the client is created.
+func TestRenewAfterOpenLazy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second, up := &remote{Store: holdfasttest.New(), batch: 1}, &remote{Store: holdfasttest.New(), batch: 9}, false
+		primary, secondary := &remote{Store: holdfasttest.New(), batch: 1}, &remote{Store: holdfasttest.New(), batch: 9}
+		up := false
 		later, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 			if !up {
 				return nil, driver.ErrUnavailable
 			}
-			return first, nil
+			return primary, nil
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := open(t, later, second)
+		c := open(t, later, secondary)
 		defer c.Close()
-		kept := acquire(t, c, driver.ClassB) // in the second store
+		kept := acquire(t, c, driver.ClassB) // in the secondary store
 		up = true
 		time.Sleep(2 * time.Second)
 		leases := map[string]*holdfast.Lease{}
@@ -164,7 +169,7 @@ func TestRenewAfterOpenLater(t *testing.T) {
 		}
 		for name := range leases {
 			if name != "a" {
-				first.Lose(name)
+				primary.Lose(name)
 			}
 		}
 		time.Sleep(2 * time.Second)
@@ -176,10 +181,74 @@ func TestRenewAfterOpenLater(t *testing.T) {
 		if err := errors.Join(kept.Renew(t.Context()), leases["a"].Renew(t.Context())); err != nil {
 			t.Error(err)
 		}
-		first.silent.Store(true)
+		primary.hung.Store(true)
 		time.Sleep(10 * time.Second)
 		if leases["a"].Valid() || !kept.Valid() {
-			t.Error("a silent store:", leases["a"].Valid(), kept.Valid())
+			t.Error("validity with an unresponsive primary, want false true:", leases["a"].Valid(), kept.Valid())
 		}
 	})
+}
+
+func TestFailOpenRunsLocalWorkInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		primary := holdfasttest.New()
+		c := open(t, primary, fallback.None)
+		defer c.Close()
+		var running atomic.Int32
+		var wg sync.WaitGroup
+		for range 10 {
+			wg.Go(func() {
+				err := c.Do(t.Context(), "job", func(context.Context) error {
+					primary.SetDown(true) // the first holder's lease comes from the primary
+					defer running.Add(-1)
+					if running.Add(1) > 1 {
+						t.Error("two goroutines hold the lock")
+					}
+					time.Sleep(50 * time.Millisecond)
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+func TestPastOutageDoesNotSkipLocking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		primary := slowStore{holdfasttest.New()}
+		c := open(t, primary, fallback.None)
+		defer c.Close()
+		primary.SetDown(true)
+		acquire(t, c, fallback.Unlocked).Release()
+		primary.SetDown(false)
+		time.Sleep(10 * time.Second)
+		var wg sync.WaitGroup
+		for i := range 10 {
+			wg.Go(func() {
+				_ = c.Do(t.Context(), strconv.Itoa(i), func(ctx context.Context) error {
+					if holdfast.FromContext(ctx).Class() == fallback.Unlocked {
+						t.Error("ran without a lock although the primary store is healthy")
+					}
+					return nil
+				})
+			})
+		}
+		wg.Wait()
+	})
+}
+
+// slowStore adds network latency.
+type slowStore struct{ *holdfasttest.Store }
+
+func (s slowStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	time.Sleep(time.Millisecond)
+	return s.Store.Acquire(ctx, r)
+}
+
+func (s slowStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	time.Sleep(time.Millisecond)
+	return s.Store.Release(ctx, h, delay)
 }

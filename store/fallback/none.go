@@ -8,10 +8,10 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Unlocked is the class of a lease that is no lock.
+// Unlocked is the class of a lease that does not exclude other processes.
 const Unlocked driver.Class = "none"
 
-// None is a store that grants everything to everybody. Its leases have the class [Unlocked].
+// None is a secondary store that grants every request. Its leases have the class [Unlocked].
 var None driver.Store = none{}
 
 type none struct{}

@@ -1,0 +1,124 @@
+package fallback
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	probeInterval = time.Second     // minimum time between probes during an outage
+	staleAfter    = 2 * time.Second // age at which a failed probe no longer shows that the store is down
+	probeWait     = time.Second     // how long a caller waits for a probe before it uses the secondary store
+)
+
+// health tracks whether the primary store can grant locks.
+type health struct {
+	store    driver.Store
+	releaser *driver.Releaser
+	ctx      context.Context
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
+
+	mu       sync.Mutex
+	failedAt driver.Instant // when the latest probe failed; 0 if the store is up
+	probe    *probe         // the probe in flight, if any
+}
+
+type probe struct {
+	started driver.Instant
+	done    chan struct{}
+	up      bool // valid once done is closed
+}
+
+// wait reports whether the probe succeeds within probeWait of its start.
+func (p *probe) wait(ctx context.Context) bool {
+	select {
+	case <-p.done:
+		return p.up
+	case <-time.After(p.started.Add(probeWait).Sub(driver.Now())):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+func newHealth(store driver.Store) *health {
+	h := &health{store: store, releaser: driver.NewReleaser(store)}
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	if store.Info().Name == "" { // driver.OpenLazy has just failed to open it
+		h.failedAt = driver.Now()
+	}
+	return h
+}
+
+// up reports whether the store should be used. During an outage with steady traffic, probes run in the background.
+// After an idle period the last result is stale, so every caller waits for a new one.
+func (h *health) up(ctx context.Context) bool {
+	failedAt := h.lastFailure()
+	if failedAt == 0 {
+		return true
+	}
+	if driver.Now().Sub(failedAt) < probeInterval {
+		return false
+	}
+	p := h.startProbe()
+	return p.started.Sub(failedAt) >= staleAfter && p.wait(ctx)
+}
+
+func (h *health) lastFailure() driver.Instant {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.failedAt
+}
+
+// startProbe returns the probe in flight, starting one if necessary.
+func (h *health) startProbe() *probe {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.probe != nil {
+		return h.probe
+	}
+	p := &probe{started: driver.Now(), done: make(chan struct{})}
+	h.probe = p
+	h.wg.Go(func() {
+		defer close(p.done)
+		p.up = h.canAcquire()
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.probe, h.failedAt = nil, 0
+		if !p.up {
+			h.failedAt = driver.Now()
+		}
+	})
+	return p
+}
+
+// canAcquire tries a lock with a random name. A read would not do, because a replica serves reads.
+func (h *health) canAcquire() bool {
+	info := h.store.Info()
+	shortest, longest := info.TTLRange()
+	owner := (rand.Text() + rand.Text())[:driver.OwnerLen]
+	r := driver.Request{Name: "fallback-probe/" + owner, Owner: owner, TTL: min(max(shortest, 5*time.Second), longest)}
+	hold, err := h.store.Acquire(h.ctx, &r)
+	if hold == nil {
+		hold = &driver.Hold{Request: r}
+	}
+	h.releaser.Release(hold, 0)
+	return !errors.Is(err, driver.ErrUnavailable)
+}
+
+// close stops probing. It waits for pending releases only if the store is up.
+func (h *health) close() {
+	h.cancel()
+	h.wg.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), probeWait)
+	defer cancel()
+	if h.lastFailure() != 0 {
+		cancel()
+	}
+	h.releaser.Close(ctx)
+}

@@ -5,30 +5,30 @@ import (
 	"time"
 )
 
-// Instant is a reading of the clock by which a holder trusts its lease. It only grows, runs on while the
-// machine is suspended, and means nothing to another process.
+// Instant is a reading, in nanoseconds, of the monotonic clock used for lease deadlines. On Linux it includes time
+// spent in system suspend. It has no meaning outside this process.
 type Instant int64
 
 // Add returns the instant d later.
 func (i Instant) Add(d time.Duration) Instant { return i + Instant(d) }
 
-// Sub returns the time from j to i.
+// Sub returns the duration i-j.
 func (i Instant) Sub(j Instant) time.Duration { return time.Duration(i - j) }
 
-// Go's monotonic clock stands still during suspend, but its wall clock does not. So the kernel's clock,
-// which costs 1 µs, is asked only when the two have moved apart by a millisecond.
+// Go's monotonic clock stops during suspend, but its wall clock does not. Reading the suspended time from the kernel
+// costs about 1 µs, so Now does it only when the two clocks have drifted by a millisecond.
 var (
 	start            = time.Now()
 	startWall        = start.Round(0)
-	lastDrift        atomic.Int64 // wall clock minus monotonic clock, when the kernel was asked last
-	suspended        atomic.Int64 // how long the machine was suspended since the start
+	lastDrift        atomic.Int64 // wall clock minus monotonic clock at the last kernel reading
+	suspended        atomic.Int64 // total time suspended since start
 	suspendedAtStart = suspendedTime()
 )
 
-// bubbleStart keeps the instants of a testing/synctest bubble positive: its time lies before ours.
+// bubbleStart keeps instants positive inside a testing/synctest bubble, whose clock starts in the past.
 const bubbleStart = 1 << 60
 
-// Now reads the clock. Within a testing/synctest bubble it follows the bubble's time.
+// Now returns the current instant. Inside a testing/synctest bubble it follows the bubble's clock.
 func Now() Instant {
 	now := time.Now()
 	sinceStart := now.Sub(start)

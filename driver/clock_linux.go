@@ -6,13 +6,13 @@ import (
 	"unsafe"
 )
 
-// suspendedTime is how long the machine has been suspended since it was started.
+// suspendedTime returns the total time the machine has been suspended since boot.
 func suspendedTime() time.Duration {
 	const monotonic, boottime = 1, 7
 	for {
-		before, all, after := clock(monotonic), clock(boottime), clock(monotonic)
-		if after-before < time.Millisecond { // else the thread was interrupted in between
-			return all - (before+after)/2
+		before, boot, after := clock(monotonic), clock(boottime), clock(monotonic)
+		if after-before < time.Millisecond { // otherwise the thread was preempted between the readings
+			return boot - (before+after)/2
 		}
 	}
 }

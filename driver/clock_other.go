@@ -4,5 +4,5 @@ package driver
 
 import "time"
 
-// suspendedTime is not known here: a lease that a suspended machine holds is trusted for too long.
+// suspendedTime is unavailable on this platform, so a lease can appear valid after a suspend that outlasted it.
 func suspendedTime() time.Duration { return 0 }

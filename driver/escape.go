@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// EscapeName turns a name into one that any store takes, the same from every client: a-z, 0-9, "_", "-" and "."
-// stay, but for a "." at the beginning, and every other byte becomes %xx, so that url.PathUnescape gives the
-// name back. If that is longer than limit, which must be at least 64, it is "~" and a SHA-256 instead.
+// EscapeName encodes a lock name for stores that restrict the characters or length of keys. It keeps a-z, 0-9, "_", "-"
+// and any "." but a leading one, and writes every other byte as %xx, which url.PathUnescape reverses. If the result is
+// longer than limit, which must be at least 64, it returns "~" followed by the hexadecimal SHA-256 of the name,
+// truncated to fit. A store that rejects "_", "%" or "~" needs its own encoding.
 func EscapeName(name string, limit int) string {
 	var b strings.Builder
 	for i := range len(name) {

@@ -5,37 +5,53 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 )
 
-// OpenLazy calls open. If that fails with ErrUnavailable, it gives a store that answers so, and calls open again when
-// it is used, at most once a second. Its Info is empty until then.
+const reopenInterval = time.Second
+
+// OpenLazy calls open and returns its result, unless it fails with [ErrUnavailable]. In that case OpenLazy returns a
+// store that calls open again when it is used, at most once a second. Until a call succeeds, the store's methods
+// return the latest error and its Info is the zero value.
 func OpenLazy(ctx context.Context, open func(context.Context) (Store, error)) (Store, error) {
 	s, err := open(ctx)
-	if err == nil || !errors.Is(err, ErrUnavailable) {
+	if !errors.Is(err, ErrUnavailable) {
 		return s, err
 	}
-	return &lazyStore{open: open, err: err, next: Now().Add(time.Second)}, nil
+	return &lazyStore{open: open, opening: make(chan struct{}, 1), err: err, retryAt: Now().Add(reopenInterval)}, nil
 }
 
 type lazyStore struct {
-	open func(context.Context) (Store, error)
+	open  func(context.Context) (Store, error)
+	store atomic.Pointer[Store] // nil until open succeeds
 
-	mu    sync.Mutex
-	store Store
-	err   error // of the last open
-	next  Instant
+	opening chan struct{} // a cancelable mutex for the fields below
+	err     error
+	retryAt Instant
 }
 
 func (l *lazyStore) get(ctx context.Context) (Store, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.store == nil && Now() >= l.next {
-		l.store, l.err = l.open(ctx)
-		l.next = Now().Add(time.Second)
+	if s := l.store.Load(); s != nil {
+		return *s, nil
 	}
-	return l.store, l.err
+	select {
+	case l.opening <- struct{}{}:
+		defer func() { <-l.opening }()
+	case <-ctx.Done():
+		return nil, errors.Join(ErrUnavailable, ctx.Err())
+	}
+	if l.err != nil && Now() >= l.retryAt {
+		s, err := l.open(ctx)
+		if err == nil {
+			l.store.Store(&s)
+		}
+		l.err, l.retryAt = err, Now().Add(reopenInterval)
+	}
+	if l.err != nil {
+		return nil, l.err
+	}
+	return *l.store.Load(), nil
 }
 
 func (l *lazyStore) Acquire(ctx context.Context, r *Request) (*Hold, error) {
@@ -51,8 +67,9 @@ func (l *lazyStore) Renew(ctx context.Context, holds []*Hold) []error {
 	if err != nil {
 		return slices.Repeat([]error{err}, len(holds))
 	}
+	// The caller may have chosen its batch size before the store's limit was known.
 	var errs []error
-	for batch := range slices.Chunk(holds, max(s.Info().MaxRenewBatch, 1)) { // the caller may not have known it
+	for batch := range slices.Chunk(holds, max(s.Info().MaxRenewBatch, 1)) {
 		errs = append(errs, s.Renew(ctx, batch)...)
 	}
 	return errs
@@ -74,28 +91,19 @@ func (l *lazyStore) List(ctx context.Context, prefix string, exact bool) iter.Se
 	return s.List(ctx, prefix, exact)
 }
 
-// opened gives the store if it is open. It does not wait for one that is being opened.
-func (l *lazyStore) opened() Store {
-	if !l.mu.TryLock() {
-		return nil
-	}
-	defer l.mu.Unlock()
-	return l.store
-}
-
 func (l *lazyStore) Info() Info {
-	if s := l.opened(); s != nil {
-		return s.Info()
+	if s := l.store.Load(); s != nil {
+		return (*s).Info()
 	}
 	return Info{}
 }
 
 func (l *lazyStore) Close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.next = Instant(1<<63 - 1) // nobody opens it again
-	if l.store == nil {
-		return nil
+	l.opening <- struct{}{}
+	defer func() { <-l.opening }()
+	l.retryAt = Never
+	if s := l.store.Load(); s != nil {
+		return (*s).Close()
 	}
-	return l.store.Close()
+	return nil
 }

@@ -8,4 +8,4 @@ import (
 
 func TestMain(m *testing.M) { Main(m, openRemote) }
 
-func TestSuite(t *testing.T) { Run(t, serve(t, memlock.New()).server(0)) }
+func TestConformance(t *testing.T) { Run(t, serve(t, memlock.New()).server(0)) }

@@ -23,13 +23,13 @@ func TestDo(t *testing.T) {
 			if l := holdfast.FromContext(ctx); l == nil || l.Name() != "a" || !l.Valid() || l.Token() == 0 {
 				t.Errorf("lease %+v", l)
 			}
-			time.Sleep(10 * ttl) // renewed meanwhile
+			time.Sleep(10 * ttl) // the lease is renewed in the background
 			if ctx.Err() != nil {
 				t.Error("lost", context.Cause(ctx))
 			}
 			return boom
 		})
-		if err != boom { //nolint:errorlint // the very error
+		if err != boom { //nolint:errorlint // Do must not wrap the error
 			t.Errorf("%v", err)
 		}
 		func() {
@@ -41,12 +41,12 @@ func TestDo(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		err = c.Do(ctx, "a", func(ctx context.Context) error { cancel(); <-ctx.Done(); return ctx.Err() })
 		wantErr(t, err, context.Canceled)
-		wantErr(t, c.Do(ctx, "a", func(context.Context) error { panic("it runs") }), context.Canceled)
+		wantErr(t, c.Do(ctx, "a", func(context.Context) error { panic("fn called with a canceled context") }), context.Canceled)
 
 		wantErr(t, c.Do(t.Context(), "a", func(ctx context.Context) error {
 			s.Lose("a")
-			if d := ends(ctx); d > ttl/2 {
-				t.Errorf("told after %v", d)
+			if d := waitDone(ctx); d > ttl/2 {
+				t.Errorf("loss detected after %v", d)
 			}
 			return boom
 		}), boom, holdfast.ErrLost)
@@ -54,7 +54,7 @@ func TestDo(t *testing.T) {
 	})
 }
 
-// Goroutines of several clients count without a lost update, tokens grow, and no client is left out.
+// Under contention from several clients, tokens increase and every client gets a share of the grants.
 func TestExclusion(t *testing.T) {
 	s := memlock.New()
 	n, token, shares := 0, uint64(0), [3]int{}
@@ -93,16 +93,16 @@ func TestHeld(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		a, b := newClient(t, s, nil), newClient(t, s, nil)
 		acquire(t, a, "a", holdfast.Label("Ann"))
-		for _, c := range []*holdfast.Client{a, b} { // also where the process itself holds it
+		for _, c := range []*holdfast.Client{a, b} { // the holder is local for a and remote for b
 			_, err := c.Acquire(t.Context(), "a", holdfast.Wait(0))
 			wantErr(t, err, holdfast.ErrHeld)
 			if e, ok := errors.AsType[*holdfast.Error](err); !ok || e.Holder != "Ann" || e.Name != "a" {
 				t.Errorf("%+v", e)
 			}
-			begin := time.Now()
+			start := time.Now()
 			_, err = c.Acquire(t.Context(), "a", holdfast.Wait(10*ttl))
-			if wantErr(t, err, holdfast.ErrHeld); errors.Is(err, context.DeadlineExceeded) || time.Since(begin) != 10*ttl {
-				t.Errorf("%v after %v", err, time.Since(begin))
+			if wantErr(t, err, holdfast.ErrHeld); errors.Is(err, context.DeadlineExceeded) || time.Since(start) != 10*ttl {
+				t.Errorf("%v after %v", err, time.Since(start))
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
@@ -128,19 +128,19 @@ func TestOutage(t *testing.T) {
 			}
 		}
 		time.AfterFunc(time.Minute, func() { s.SetDown(false) })
-		l := acquire(t, c, "a") // goes on when the store is back
+		l := acquire(t, c, "a") // succeeds once the store recovers
 		s.SetDown(true)
 		time.Sleep(ttl / 2)
 		s.SetDown(false)
 		time.Sleep(10 * ttl)
 		if !l.Valid() {
-			t.Error("lost by a short outage")
+			t.Error("a short outage lost the lock")
 		}
 		wantErr(t, l.Release())
 		s.SetDown(true)
 		_, err := c.Acquire(t.Context(), "a", holdfast.Wait(0))
 		wantErr(t, err, holdfast.ErrUnavailable)
-		wantErr(t, c.Close()) // ends the outage for who counts clients
+		wantErr(t, c.Close()) // emits a final EventAvailable
 		want := "[unavailable failed failed available acquired unavailable available released unavailable failed available]"
 		if got := fmt.Sprint(events); got != want {
 			t.Errorf("events: %s", got)
@@ -148,8 +148,8 @@ func TestOutage(t *testing.T) {
 	})
 }
 
-// Who waits in the process, while another of its goroutines asks the store, is told whether the store is down.
-func TestOutageInLine(t *testing.T) {
+// A goroutine in the local queue can distinguish a held lock from an outage.
+func TestOutageInLocalQueue(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		other := holdfasttest.New()
 		other.Store = s.Store
@@ -191,7 +191,7 @@ func TestReentrant(t *testing.T) {
 	})
 }
 
-// hookContext calls a function each time that it is asked for a value.
+// hookContext calls hook on every call to Value.
 type hookContext struct {
 	context.Context
 	hook func()
@@ -202,7 +202,7 @@ func (c hookContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// An outer lease may be released, and its hold handed to another, while an inner one is made.
+// The enclosing lease may be released, and its hold handed off, while a reentrant acquire is in progress.
 func TestReentrantAfterRelease(t *testing.T) {
 	for at := range 4 {
 		bubble(t, func(t *testing.T, s *holdfasttest.Store) {
@@ -220,7 +220,7 @@ func TestReentrantAfterRelease(t *testing.T) {
 			inner, err := c.Acquire(ctx, "a", holdfast.Reentrant())
 			synctest.Wait()
 			if err == nil && inner.Valid() && len(next) == 1 {
-				t.Errorf("released at call %d: two hold the lock", at)
+				t.Errorf("released at call %d: the lock has two holders", at)
 			}
 			if err == nil {
 				_ = inner.Release()
@@ -254,16 +254,15 @@ func TestUnfair(t *testing.T) {
 		c := newClient(t, s, nil)
 		l := acquire(t, c, "a")
 		time.AfterFunc(time.Minute, func() { l.Release() })
-		begin := time.Now()
+		start := time.Now()
 		acquire(t, newClient(t, s, nil), "a", holdfast.Unfair())
-		if d := time.Since(begin) - time.Minute; d < 0 || d > time.Second {
+		if d := time.Since(start) - time.Minute; d < 0 || d > time.Second {
 			t.Errorf("%v after the release", d)
 		}
 	})
 }
 
-// Acquires that are given up at any moment leave nothing behind.
-func TestGiveUp(t *testing.T) {
+func TestCanceledAcquiresLeaveNothing(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		clients := []*holdfast.Client{newClient(t, s, nil), newClient(t, s, nil)}
 		var wg sync.WaitGroup
@@ -313,19 +312,19 @@ func TestAcquireAll(t *testing.T) {
 		all, err := c.AcquireAll(t.Context(), []string{"a", "b"}, holdfast.Wait(0))
 		wantErr(t, err)
 		s.Lose("a")
-		ends(all.Context())
+		waitDone(all.Context())
 		wantErr(t, context.Cause(all.Context()), holdfast.ErrLost)
 		if all.Valid() {
-			t.Error("valid, but one is lost")
+			t.Error("Valid = true after one lock was lost")
 		}
 		wantErr(t, all.All[1].Release())
 
 		b = acquire(t, c, "b")
-		time.AfterFunc(ttl, func() { s.Lose("a") }) // while b is waited for
+		time.AfterFunc(ttl, func() { s.Lose("a") }) // during the wait for b
 		time.AfterFunc(2*ttl, func() { _ = b.Release() })
 		all, err = c.AcquireAll(t.Context(), []string{"a", "b"})
 		if wantErr(t, err); !all.Valid() {
-			t.Error("acquired, but one is lost")
+			t.Error("AcquireAll returned a lost lock")
 		}
 	})
 }

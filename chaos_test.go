@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
-// TestChaos lets many goroutines of several processes ask in every way, give up, hold for long, and lose the
-// store meanwhile. No two conflicting leases may be valid together, and nothing may be left at the end.
+// TestChaos runs random acquires, cancellations and outages. Conflicting leases must never be valid at the same time,
+// and the store must end up empty.
 func TestChaos(t *testing.T) {
 	for range 10 {
 		bubble(t, chaos)
@@ -37,7 +37,7 @@ func chaos(t *testing.T, store *holdfasttest.Store) {
 		valid[h.Name()] = all
 		for _, o := range all {
 			if o.limit > 0 && len(all) > o.limit {
-				t.Errorf("%d hold %s, which has a limit of %d", len(all), h.Name(), o.limit)
+				t.Errorf("%d holders of %s, want at most %d", len(all), h.Name(), o.limit)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func chaos(t *testing.T, store *holdfasttest.Store) {
 		break
 	}
 	store.SetDown(false)
-	time.Sleep(3 * ttl) // what is not renewed by mistake has run out
+	time.Sleep(3 * ttl) // anything left after this is being renewed by mistake
 	for r := range store.List(context.Background(), "", false) {
 		t.Errorf("left behind: %+v", r)
 	}

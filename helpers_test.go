@@ -8,19 +8,19 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
 const ttl = 3 * time.Second
 
-// bubble runs a test in a synctest bubble, where time passes only while all wait, and where a goroutine that
-// stays is a failure.
+// bubble runs a test in a synctest bubble, which has a fake clock and fails the test if a goroutine leaks.
 func bubble(t *testing.T, test func(t *testing.T, store *holdfasttest.Store)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { test(t, holdfasttest.New()) })
 }
 
-func newClient(t *testing.T, s *holdfasttest.Store, o *holdfast.Options) *holdfast.Client {
+func newClient(t *testing.T, s driver.Store, o *holdfast.Options) *holdfast.Client {
 	t.Helper()
 	if o == nil {
 		o = &holdfast.Options{TTL: ttl, Label: "me"}
@@ -54,9 +54,9 @@ func wantErr(t *testing.T, err error, all ...error) {
 	}
 }
 
-// ends waits until ctx ends and tells how long that took.
-func ends(ctx context.Context) time.Duration {
-	begin := time.Now()
+// waitDone waits until ctx is done and returns how long that took.
+func waitDone(ctx context.Context) time.Duration {
+	start := time.Now()
 	<-ctx.Done()
-	return time.Since(begin)
+	return time.Since(start)
 }

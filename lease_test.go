@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// A lease whose store is gone ends before another can have the name.
+// During an outage, a lease ends before another client can acquire the lock.
 func TestDeadline(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		a, b := newClient(t, s, nil), newClient(t, s, nil)
@@ -26,18 +26,18 @@ func TestDeadline(t *testing.T) {
 		if !ok || time.Until(deadline) > ttl {
 			t.Errorf("deadline %v", deadline)
 		}
-		began := time.Now()
-		time.AfterFunc(ttl*7/10, func() { s.SetDown(false) }) // the lock has run out by itself
+		start := time.Now()
+		time.AfterFunc(ttl*7/10, func() { s.SetDown(false) })
 		got := make(chan time.Time)
 		go func() { acquire(t, b, "a"); got <- time.Now() }()
-		ends(l.Context())
+		waitDone(l.Context())
 		ended := time.Now()
 		wantErr(t, context.Cause(l.Context()), holdfast.ErrLost)
 		if l.Valid() || ended.After(deadline) || deadline.Sub(ended) > ttl/20 {
-			t.Errorf("ended after %v, deadline after %v", ended.Sub(began), deadline.Sub(began))
+			t.Errorf("ended after %v, deadline after %v", ended.Sub(start), deadline.Sub(start))
 		}
 		if !ended.Before(<-got) {
-			t.Error("another held the name before the lease had ended")
+			t.Error("the lock was granted again before the lease ended")
 		}
 		wantErr(t, l.Release(), holdfast.ErrLost)
 	})
@@ -52,7 +52,7 @@ func TestRelease(t *testing.T) {
 		wantErr(t, l.Renew(t.Context()), holdfast.ErrReleased)
 		wantErr(t, context.Cause(l.Context()), holdfast.ErrReleased)
 
-		l = acquire(t, c, "a") // a release that does not arrive is repeated
+		l = acquire(t, c, "a") // a failed release is retried
 		s.SetDown(true)
 		wantErr(t, l.Release(), holdfast.ErrUnavailable)
 		s.SetDown(false)
@@ -61,12 +61,12 @@ func TestRelease(t *testing.T) {
 		s.Lose("a")
 		wantErr(t, l.Renew(t.Context()), holdfast.ErrLost)
 		if l.Valid() {
-			t.Error("valid")
+			t.Error("Valid = true after Renew reported the loss")
 		}
 	})
 }
 
-func TestHandle(t *testing.T) {
+func TestDetachAndAdopt(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		c := newClient(t, s, &holdfast.Options{TTL: ttl, Prefix: "p/"})
 		l := acquire(t, c, "a")
@@ -92,26 +92,7 @@ func TestHandle(t *testing.T) {
 	})
 }
 
-// Who adopted a lock keeps it, though the client that it came from was cut off and lost its lease.
-func TestAdoptedFromTheLost(t *testing.T) {
-	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
-		first := holdfasttest.New()
-		first.Store = s.Store
-		text, err := acquire(t, newClient(t, first, nil), "a").Detach(t.Context())
-		wantErr(t, err)
-		l, err := newClient(t, s, nil).Adopt(t.Context(), text)
-		wantErr(t, err)
-		first.SetDown(true)
-		time.Sleep(2 * ttl)
-		first.SetDown(false)
-		time.Sleep(2 * ttl)
-		if !l.Valid() {
-			t.Error("lost")
-		}
-	})
-}
-
-// A lease whose lock was freed in the store ends before another goroutine gets the next one.
+// After a forced release, the old lease ends before another goroutine of the same client gets the lock.
 func TestGrantAfterLoss(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		c := newClient(t, s, nil)
@@ -127,14 +108,14 @@ func TestGrantAfterLoss(t *testing.T) {
 	})
 }
 
-func TestLookAndBreak(t *testing.T) {
+func TestInspectAndBreak(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		a := newClient(t, s, &holdfast.Options{TTL: ttl, Prefix: "p/", Label: "Ann"})
 		b := newClient(t, s, nil)
 		l := acquire(t, a, "x/1")
 		acquire(t, a, "x/2")
 		acquire(t, b, "x/1")
-		for range 3 { // two of them wait in the process, one in the store
+		for range 3 { // one waits in the store and two in the local queue
 			go a.Acquire(t.Context(), "x/1")
 		}
 		time.Sleep(time.Second)
@@ -152,8 +133,8 @@ func TestLookAndBreak(t *testing.T) {
 		}
 		wantErr(t, a.Break(t.Context(), "x/1", "somebody"), holdfast.ErrLost)
 		wantErr(t, a.Break(t.Context(), "x/1", r.Holders[0].Owner))
-		if d := ends(l.Context()); d > ttl/2 {
-			t.Errorf("told after %v", d)
+		if d := waitDone(l.Context()); d > ttl/2 {
+			t.Errorf("loss detected after %v", d)
 		}
 		if r, err = a.Inspect(t.Context(), "free"); err != nil || r.Name != "free" || r.Holders != nil {
 			t.Errorf("%+v, %v", r, err)
@@ -175,7 +156,7 @@ func TestLead(t *testing.T) {
 			}
 			s.Lose("leader/e")
 			<-ctx.Done()
-			return nil // also then it stands for election again
+			return nil // Lead campaigns again even without an error
 		}))
 		if p, err := c.Leader(t.Context(), "e"); terms != 3 || err != nil || p.Owner != "" {
 			t.Errorf("%d terms, then %+v, %v", terms, p, err)
@@ -185,7 +166,7 @@ func TestLead(t *testing.T) {
 	})
 }
 
-// Close ends waits, releases what is held and leaves no goroutine, which synctest would find.
+// Close interrupts waits and leaves unreleased locks to expire.
 func TestClose(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		a, b := newClient(t, s, nil), newClient(t, s, nil)
@@ -200,78 +181,79 @@ func TestClose(t *testing.T) {
 		wantErr(t, a.Close())
 		wantErr(t, <-first, holdfast.ErrClosed)
 		wantErr(t, <-second, holdfast.ErrClosed)
-		wantErr(t, <-other) // b has it now
+		wantErr(t, <-other)
 		wantErr(t, context.Cause(l.Context()), holdfast.ErrClosed)
 		wantErr(t, l.Release(), holdfast.ErrLost)
 		_, err := a.Acquire(t.Context(), "b")
 		wantErr(t, err, holdfast.ErrClosed)
 		s.SetDown(true)
-		begin := time.Now()
-		if wantErr(t, b.Close()); time.Since(begin) > 5*time.Second {
-			t.Errorf("Close took %v", time.Since(begin))
+		start := time.Now()
+		if wantErr(t, b.Close()); time.Since(start) > 5*time.Second {
+			t.Errorf("Close took %v", time.Since(start))
 		}
 	})
 }
 
-// silentStore does not answer while it is silent.
-type silentStore struct {
+// unresponsiveStore stops responding to Renew and Release while hung is set.
+type unresponsiveStore struct {
 	*memlock.Store
-	silent atomic.Bool
+	hung atomic.Bool
 }
 
-func (s *silentStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	if s.silent.Load() {
+func (s *unresponsiveStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	if s.hung.Load() {
 		<-ctx.Done()
 		return []error{driver.ErrUnavailable}
 	}
 	return s.Store.Renew(ctx, holds)
 }
 
-func (s *silentStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if s.silent.Load() {
+func (s *unresponsiveStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if s.hung.Load() {
 		<-ctx.Done()
 		return driver.ErrUnavailable
 	}
 	return s.Store.Release(ctx, h, delay)
 }
 
-func TestSilentStore(t *testing.T) {
+func TestUnresponsiveStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &silentStore{Store: memlock.New()}
+		s := &unresponsiveStore{Store: memlock.New()}
 		c, err := holdfast.New(s, &holdfast.Options{TTL: time.Hour})
 		wantErr(t, err)
 		l, b := acquire(t, c, "a"), acquire(t, c, "b")
 		text, err := l.Detach(t.Context())
 		wantErr(t, err)
-		s.silent.Store(true)
+		l = acquire(t, c, "c")
+		s.hung.Store(true)
 
-		// Acquire returns at once when ctx ends, also if it was handed the lock in that moment.
+		// Acquire returns as soon as ctx is canceled, even if a hand-off arrives at the same moment.
 		ctx, cancel := context.WithCancel(t.Context())
 		took := make(chan time.Duration, 1)
-		begin := time.Now()
+		start := time.Now()
 		go func() {
 			_, _ = c.Acquire(ctx, "b")
-			took <- time.Since(begin)
+			took <- time.Since(start)
 		}()
 		synctest.Wait()
 		cancel()
 		_ = b.Release()
 		if d := <-took; d > 0 {
-			t.Errorf("Acquire returned %v after the end of its context", d)
+			t.Errorf("Acquire returned %v after its context was canceled", d)
 		}
 
-		// Close ends the calls that wait for an answer.
+		// Close interrupts requests in flight.
 		go l.Renew(context.Background())
 		go c.Adopt(context.Background(), text)
 		synctest.Wait()
-		begin = time.Now()
-		if wantErr(t, c.Close()); time.Since(begin) > 10*time.Second {
-			t.Errorf("Close took %v", time.Since(begin))
+		start = time.Now()
+		if wantErr(t, c.Close()); time.Since(start) > 10*time.Second {
+			t.Errorf("Close took %v", time.Since(start))
 		}
 	})
 }
 
-// fileStore is like a store of files: locks do not run out, and there are no tokens.
+// fileStore mimics the file store: its locks never expire. It also has no tokens.
 type fileStore struct{ *memlock.Store }
 
 func (s fileStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
@@ -288,7 +270,7 @@ func (s fileStore) Info() driver.Info {
 	return driver.Info{Name: "files", MaxRenewBatch: 1, ConnectionBound: true}
 }
 
-func TestWithoutTTL(t *testing.T) {
+func TestHoldWithoutExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fileStore{memlock.New()}
 		c, err := holdfast.New(s, &holdfast.Options{TTL: ttl})
@@ -303,13 +285,13 @@ func TestWithoutTTL(t *testing.T) {
 		r, err := c.Inspect(t.Context(), "a")
 		wantErr(t, err)
 		wantErr(t, c.Break(t.Context(), "a", r.Holders[0].Owner))
-		if d := ends(l.Context()); d > ttl/2 {
-			t.Errorf("told after %v", d)
+		if d := waitDone(l.Context()); d > ttl/2 {
+			t.Errorf("loss detected after %v", d)
 		}
 	})
 }
 
-// lateStore grants what has nearly run out, or has, as a blocked call to a server may.
+// lateStore delays its first grant and its first renewal.
 type lateStore struct {
 	*memlock.Store
 	late, lateRenew time.Duration

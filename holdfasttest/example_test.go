@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
-// How a program tests that its work stops when the lock is lost.
+// This example checks that work stops when its lock is lost.
 func TestWorkStopsWhenTheLockIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := holdfasttest.New()

@@ -1,10 +1,10 @@
-// Package holdfasttest has a store in memory that loses locks and goes down when told, so that programs can
-// test what they do then.
+// Package holdfasttest provides an in-memory store with fault injection, for testing how an application handles
+// lost locks and store outages.
 //
 //	store := holdfasttest.New()
 //	locks, err := holdfast.New(store, nil)
 //
-// Within a testing/synctest bubble no test has to wait for a TTL.
+// The store works inside a testing/synctest bubble, where waiting for a TTL takes no real time.
 package holdfasttest
 
 import (
@@ -22,21 +22,21 @@ type Store struct {
 	*memlock.Store
 
 	mu   sync.Mutex
-	up   context.Context // ends when the store goes down
+	up   context.Context // canceled when the store goes down
 	stop context.CancelFunc
 }
 
-// New makes an empty store.
+// New returns an empty store.
 func New() *Store {
 	s := &Store{Store: memlock.New()}
 	s.up, s.stop = context.WithCancel(context.Background())
 	return s
 }
 
-// Lose frees the name that a client holds, with the prefix of that client. The holder learns it as from any
-// store: within a third of its TTL, or when it asks.
+// Lose forcibly releases the named lock; the name must include the client's prefix. As with a real store, the holder
+// notices at its next renewal, within about a third of its TTL.
 func (s *Store) Lose(name string) {
-	for r := range s.Store.List(context.Background(), name, true) { //nolint:errcheck // it has none
+	for r := range s.Store.List(context.Background(), name, true) {
 		for _, p := range r.Holders {
 			request := driver.Request{Name: name, Owner: p.Owner, Limit: p.Limit}
 			_ = s.Store.Release(context.Background(), &driver.Hold{Request: request}, 0)
@@ -44,7 +44,8 @@ func (s *Store) Lose(name string) {
 	}
 }
 
-// SetDown lets the store answer nobody, or again. Its locks run out meanwhile.
+// SetDown starts or ends an outage. During an outage every call fails with [driver.ErrUnavailable], and locks continue
+// to expire.
 func (s *Store) SetDown(down bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,8 +56,8 @@ func (s *Store) SetDown(down bool) {
 	}
 }
 
-// running gives a context that has ended if the store is down.
-func (s *Store) running() context.Context {
+// uptime returns a context that is canceled if the store is down or when it goes down.
+func (s *Store) uptime() context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.up
@@ -64,7 +65,7 @@ func (s *Store) running() context.Context {
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	up := s.running()
+	up := s.uptime()
 	if up.Err() != nil {
 		return nil, driver.ErrUnavailable
 	}
@@ -80,7 +81,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	if s.running().Err() != nil {
+	if s.uptime().Err() != nil {
 		errs := make([]error, len(holds))
 		for i := range errs {
 			errs[i] = driver.ErrUnavailable
@@ -92,7 +93,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if s.running().Err() != nil {
+	if s.uptime().Err() != nil {
 		return driver.ErrUnavailable
 	}
 	return s.Store.Release(ctx, h, delay)
@@ -100,7 +101,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 
 // List implements [driver.Store].
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
-	if s.running().Err() != nil {
+	if s.uptime().Err() != nil {
 		return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnavailable) }
 	}
 	return s.Store.List(ctx, prefix, exact)

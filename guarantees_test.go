@@ -1,0 +1,338 @@
+package holdfast_test
+
+import (
+	"context"
+	"os"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+)
+
+// hookStore lets a test observe or alter the calls to a store. Any hook may be nil.
+type hookStore struct {
+	driver.Store
+	latency time.Duration // of Acquire
+	onGrant func(*driver.Hold)
+	onRenew func(context.Context, []*driver.Hold)
+	onInfo  func(*driver.Info)
+	closed  atomic.Bool
+}
+
+func (s *hookStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	select {
+	case <-time.After(s.latency):
+	case <-ctx.Done():
+		return nil, driver.ErrUnavailable
+	}
+	h, err := s.Store.Acquire(ctx, r)
+	if err == nil && s.onGrant != nil {
+		s.onGrant(h)
+	}
+	return h, err
+}
+
+func (s *hookStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	if s.onRenew != nil {
+		s.onRenew(ctx, holds)
+	}
+	return s.Store.Renew(ctx, holds)
+}
+
+func (s *hookStore) Info() driver.Info {
+	info := s.Store.Info()
+	if s.onInfo != nil {
+		s.onInfo(&info)
+	}
+	return info
+}
+
+func (s *hookStore) Close() error {
+	s.closed.Store(true)
+	return nil
+}
+
+func wantHeld(t *testing.T, c *holdfast.Client, name string) {
+	t.Helper()
+	_, err := c.TryAcquire(t.Context(), name)
+	wantErr(t, err, holdfast.ErrHeld)
+}
+
+func wantExpiry(t *testing.T, c *holdfast.Client, name string, want time.Duration) {
+	t.Helper()
+	info, err := c.Inspect(t.Context(), name)
+	if err != nil || len(info.Holders) != 1 || info.Holders[0].ExpiresIn != want {
+		t.Errorf("Inspect(%q) = %+v, %v; want one holder that expires in %v", name, info, err, want)
+	}
+}
+
+func TestCloseWaitsForRunningWork(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c, other := newClient(t, s, nil), newClient(t, s, nil)
+		err := c.Lead(t.Context(), "e", func(ctx context.Context) error {
+			go c.Close()
+			<-ctx.Done()
+			time.Sleep(2 * time.Second) // longer than the TTL, so renewals must continue
+			wantHeld(t, other, "leader/e")
+			return nil
+		}, holdfast.TTL(time.Second))
+		wantErr(t, err, holdfast.ErrClosed)
+		acquire(t, other, "leader/e", holdfast.Wait(0))
+	})
+}
+
+func TestCloseDoesNotReleaseSlowWork(t *testing.T) {
+	for _, connectionBound := range []bool{false, true} {
+		bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+			store := &hookStore{Store: s, onInfo: func(i *driver.Info) { i.ConnectionBound = connectionBound }}
+			c, other := newClient(t, store, nil), newClient(t, s, nil)
+			err := c.Do(t.Context(), "a", func(context.Context) error {
+				wantErr(t, c.Close())
+				wantHeld(t, other, "a")
+				if store.closed.Load() == connectionBound {
+					t.Errorf("store closed = %t with ConnectionBound = %t", store.closed.Load(), connectionBound)
+				}
+				return nil
+			})
+			wantErr(t, err, holdfast.ErrClosed, holdfast.ErrLost)
+			if !store.closed.Load() {
+				t.Error("the store is still open after the last lease ended")
+			}
+		})
+	}
+}
+
+// After a process pause, the holder may run before the renewal loop does.
+func TestEveryMethodReportsMissedDeadline(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, nil)
+		for name, call := range map[string]func(*holdfast.Lease) error{
+			"Release": (*holdfast.Lease).Release,
+			"Renew":   func(l *holdfast.Lease) error { return l.Renew(t.Context()) },
+			"Context": func(l *holdfast.Lease) error { return context.Cause(l.Context()) },
+			"Detach":  func(l *holdfast.Lease) error { _, err := l.Detach(t.Context()); return err },
+		} {
+			l := acquire(t, c, name)
+			l.MissDeadline()
+			wantErr(t, call(l), holdfast.ErrLost)
+		}
+		terms := 0
+		wantErr(t, c.Lead(t.Context(), "e", func(ctx context.Context) error {
+			if terms++; terms == 1 {
+				holdfast.FromContext(ctx).MissDeadline()
+			}
+			return nil
+		}))
+		if terms != 2 {
+			t.Errorf("Lead ran %d terms, want 2", terms)
+		}
+	})
+}
+
+func TestLateConfirmationDoesNotReviveLease(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var l *holdfast.Lease
+		store := &hookStore{Store: s, onRenew: func(context.Context, []*driver.Hold) { l.MissDeadline() }}
+		l = acquire(t, newClient(t, store, nil), "a")
+		wantErr(t, l.Renew(t.Context()), holdfast.ErrLost)
+	})
+}
+
+func TestRenewalsAreBatchedByTTL(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, &hookStore{Store: s, onRenew: func(_ context.Context, holds []*driver.Hold) {
+			if len(holds) > 1 {
+				t.Errorf("one batch has TTLs %v and %v", holds[0].TTL, holds[1].TTL)
+			}
+		}}, nil)
+		var leases []*holdfast.Lease
+		for _, d := range []time.Duration{ttl / 10, ttl, 10 * ttl} {
+			leases = append(leases, acquire(t, c, d.String(), holdfast.TTL(d)))
+			wantExpiry(t, c, d.String(), d)
+		}
+		time.Sleep(20 * ttl)
+		for _, l := range leases {
+			wantErr(t, l.Release())
+		}
+		for _, d := range []time.Duration{-1, 0, time.Millisecond, 25 * time.Hour} {
+			_, err := c.Acquire(t.Context(), "a", holdfast.TTL(d))
+			wantErr(t, err, holdfast.ErrInvalid)
+		}
+	})
+}
+
+func TestUnbatchedStoreRetriesHungRenewal(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var hung atomic.Bool
+		store := &hookStore{Store: s, onInfo: func(i *driver.Info) { i.MaxRenewBatch = 1 }}
+		store.onRenew = func(ctx context.Context, _ []*driver.Hold) {
+			if !hung.Swap(true) {
+				<-ctx.Done()
+			}
+		}
+		l := acquire(t, newClient(t, store, nil), "a")
+		time.Sleep(2 * ttl)
+		wantErr(t, l.Release())
+	})
+}
+
+func TestQueueEntryDoesNotUseLongTTL(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, &holdfast.Options{TTL: time.Hour})
+		l := acquire(t, newClient(t, s, nil), "a")
+		go c.Acquire(t.Context(), "a")
+		synctest.Wait()
+		if info, _ := c.Inspect(t.Context(), "a"); info.Waiters[0].ExpiresIn != driver.DefaultTTL {
+			t.Errorf("queue entry expires in %v, want %v", info.Waiters[0].ExpiresIn, driver.DefaultTTL)
+		}
+		wantErr(t, l.Release())
+		synctest.Wait()
+		wantExpiry(t, c, "a", time.Hour)
+	})
+}
+
+type fileState struct{}
+
+func (fileState) Files() []*os.File { return []*os.File{os.Stdin} }
+
+func TestHandOffConditions(t *testing.T) {
+	for name, tt := range map[string]struct {
+		option      holdfast.AcquireOption
+		shareFiles  bool
+		delay       time.Duration
+		wantHandOff bool
+	}{
+		"same options":    {option: holdfast.TTL(ttl), wantHandOff: true},
+		"other TTL":       {option: holdfast.TTL(2 * ttl)},
+		"other label":     {option: holdfast.Label("other")},
+		"files shared":    {option: holdfast.TTL(ttl), shareFiles: true},
+		"delayed release": {option: holdfast.TTL(ttl), delay: time.Second},
+	} {
+		bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+			c := newClient(t, &hookStore{Store: s, onGrant: func(h *driver.Hold) { h.State = fileState{} }}, nil)
+			first := acquire(t, c, "a")
+			if tt.shareFiles {
+				first.Files()
+			}
+			time.AfterFunc(time.Millisecond, func() { first.ReleaseAfter(tt.delay) })
+			if got := acquire(t, c, "a", tt.option).Owner() == first.Owner(); got != tt.wantHandOff {
+				t.Errorf("%s: handed off = %t, want %t", name, got, tt.wantHandOff)
+			}
+		})
+	}
+}
+
+func TestShortWaitOnSlowStore(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		slow := &hookStore{Store: s, latency: 30 * time.Millisecond}
+		acquire(t, newClient(t, slow, nil), "a", holdfast.Wait(20*time.Millisecond))
+		for _, d := range []time.Duration{20 * time.Millisecond, 40 * time.Millisecond} {
+			_, err := newClient(t, slow, nil).Acquire(t.Context(), "a", holdfast.Wait(d))
+			wantErr(t, err, holdfast.ErrHeld)
+		}
+	})
+}
+
+func TestConcurrentTriesAllReportOutage(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, &hookStore{Store: s, latency: time.Second}, nil)
+		s.SetDown(true)
+		var wg sync.WaitGroup
+		for range 5 {
+			wg.Go(func() {
+				_, err := c.TryAcquire(t.Context(), "a")
+				wantErr(t, err, holdfast.ErrUnavailable)
+			})
+		}
+		wg.Wait()
+	})
+}
+
+func TestAcquireAllReturnsWhenContextIsDone(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		acquire(t, newClient(t, s, nil), "d")
+		store := &unresponsiveStore{Store: s.Store}
+		store.hung.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), ttl/6)
+		defer cancel()
+		start := time.Now()
+		_, err := newClient(t, store, nil).AcquireAll(ctx, []string{"a", "b", "c", "d"})
+		if wantErr(t, err, context.DeadlineExceeded); time.Since(start) != ttl/6 {
+			t.Errorf("AcquireAll returned after %v, want %v", time.Since(start), ttl/6)
+		}
+	})
+}
+
+func TestOversizedTokenIsRejected(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, &hookStore{Store: s, onGrant: func(h *driver.Hold) { h.Token = driver.MaxToken + 1 }}, nil)
+		if l, err := c.Acquire(t.Context(), "a"); err == nil {
+			t.Errorf("Acquire returned token %d, want an error", l.Token())
+		}
+	})
+}
+
+func TestAdoptKeepsTTLAndConfirmedExpiry(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, nil)
+		handle, err := acquire(t, c, "a", holdfast.TTL(time.Second)).Detach(t.Context())
+		wantErr(t, err)
+		_, err = c.Adopt(t.Context(), handle, holdfast.Shared())
+		wantErr(t, err, holdfast.ErrInvalid)
+		readopt := func(want time.Duration, opts ...holdfast.AcquireOption) {
+			l, err := c.Adopt(t.Context(), handle, opts...)
+			wantErr(t, err)
+			handle, err = l.Detach(t.Context())
+			wantErr(t, err)
+			wantExpiry(t, c, "a", want)
+		}
+		readopt(time.Second)
+		readopt(time.Hour, holdfast.TTL(time.Hour))
+		readopt(time.Hour, holdfast.TTL(time.Second))
+
+		// Cleanup after a lost lease must not cut the confirmed hour short either.
+		l, err := c.Adopt(t.Context(), handle)
+		wantErr(t, err)
+		l.MissDeadline()
+		time.Sleep(time.Minute)
+		wantExpiry(t, c, "a", 59*time.Minute)
+	})
+}
+
+func TestFailedDetachKeepsLease(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, nil)
+		l := acquire(t, c, "a")
+		nested, err := c.Acquire(l.Context(), "a", holdfast.Reentrant())
+		wantErr(t, err)
+		_, err = l.Detach(t.Context())
+		wantErr(t, err, holdfast.ErrInvalid)
+		wantErr(t, l.ReleaseAfter(time.Minute), holdfast.ErrInvalid)
+		wantErr(t, nested.Release())
+
+		s.SetDown(true)
+		_, err = l.Detach(t.Context())
+		wantErr(t, err, holdfast.ErrUnavailable)
+		s.SetDown(false)
+		time.Sleep(2 * ttl)
+		wantErr(t, l.Release())
+	})
+}
+
+func TestRetriedReleaseKeepsItsDelay(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, nil)
+		l := acquire(t, c, "a")
+		s.SetDown(true)
+		wantErr(t, l.ReleaseAfter(time.Minute), holdfast.ErrUnavailable)
+		time.Sleep(time.Second)
+		s.SetDown(false)
+		time.Sleep(9 * time.Second)
+		wantExpiry(t, c, "a", 50*time.Second)
+	})
+}

@@ -3,92 +3,130 @@ package redislock
 import (
 	"context"
 	"errors"
-	"fmt"
+	"slices"
 
 	"github.com/redis/rueidis"
-
-	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Client is what the store needs of a client of Redis. It may overrun its contexts, but it must not repeat a
-// command that may have arrived. Errors that are not an answer of the server match [driver.ErrUnavailable].
+// Client adapts a Redis client library for [NewFromAdapter]. Its methods must be safe for concurrent use, but need
+// not return promptly when ctx is done. Error replies from the server are passed through, and network errors must
+// match driver.ErrUnavailable.
 type Client interface {
-	// Do sends commands in one go and gives their replies in order. If keys is not 0, each command has so many
-	// keys from its fourth word on, all of one slot. Replies are int64, string, []any, nil, or an error.
-	Do(ctx context.Context, keys int, commands ...[]string) []any
+	// Do sends commands in one pipeline and returns their replies in order. A reply is an int64, a string, a []any,
+	// nil or an error. If numKeys is positive, each command has that many keys starting at index 3, as in EVAL, and
+	// they share a Cluster slot.
+	//
+	// Do must not resend a command that may have reached the server. After a READONLY error it should discard the
+	// connection, because the address may now lead to a new primary.
+	Do(ctx context.Context, numKeys int, commands ...[]string) []any
 
-	// Subscribe calls ready when the server has confirmed the subscription, also a repeated one, and message
-	// with what is published to the channel. It returns when the subscription is lost or ctx ends.
+	// Subscribe blocks until the subscription is lost or ctx is done. It calls ready each time the server confirms
+	// the subscription, including after a reconnect, and calls message with each payload published to the channel.
 	Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error
 
-	// Nodes gives the servers of a Cluster, at least all masters. Otherwise it gives nil.
+	// Nodes returns a client for each primary of a Cluster, and optionally for the replicas. For any other topology
+	// it returns nil.
 	Nodes(ctx context.Context) ([]Client, error)
 
+	// Close is called when the store is closed.
 	Close()
 }
 
-// client is a Client of rueidis.
-type client struct {
+// rueidisClient implements [Client] for rueidis.
+type rueidisClient struct {
 	rueidis.Client
-	own bool // Close closes it
+	onClose func() // nil if the client belongs to the application
 }
 
-func (c client) Do(ctx context.Context, keys int, commands ...[]string) []any {
-	built := make(rueidis.Commands, len(commands))
-	for i, words := range commands {
-		if keys == 0 {
-			built[i] = c.B().Arbitrary(words...).Build()
+// dial is rueidis.NewClient with a context.
+func dial(ctx context.Context, options rueidis.ClientOption) (rueidis.Client, error) {
+	clients, failed := make(chan rueidis.Client), make(chan error, 1)
+	go func() {
+		c, err := rueidis.NewClient(options)
+		if err != nil {
+			failed <- err
 		} else {
-			built[i] = c.B().Arbitrary(words[:3]...).Keys(words[3 : 3+keys]...).Args(words[3+keys:]...).Build()
+			select {
+			case clients <- c:
+				return
+			case <-ctx.Done():
+			}
+		}
+		if c != nil {
+			c.Close()
+		}
+	}()
+	select {
+	case c := <-clients:
+		return c, nil
+	case err := <-failed:
+		return nil, classify(wrapNetworkError(err))
+	case <-ctx.Done():
+		return nil, unavailable(ctx.Err())
+	}
+}
+
+func (c rueidisClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
+	built := make(rueidis.Commands, len(commands))
+	for i, args := range commands {
+		if end := firstKey + numKeys; numKeys > 0 {
+			built[i] = c.B().Arbitrary(args[:firstKey]...).Keys(args[firstKey:end]...).Args(args[end:]...).Build()
+		} else {
+			built[i] = c.B().Arbitrary(args...).Build()
 		}
 	}
-	if len(built) == 1 {
-		return []any{reply(c.Client.Do(ctx, built[0]))}
-	}
 	replies := make([]any, len(built))
-	for i, r := range c.DoMulti(ctx, built...) {
-		replies[i] = reply(r)
+	if len(built) == 1 {
+		replies[0] = toReply(c.Client.Do(ctx, built[0]))
+	} else {
+		for i, result := range c.DoMulti(ctx, built...) {
+			replies[i] = toReply(result)
+		}
+	}
+	if slices.ContainsFunc(replies, isDemoted) && c.Mode() == rueidis.ClientModeStandalone {
+		// rueidis cannot be told to reconnect, so have the server hang up. The PING fails once it has done so.
+		c.DoMulti(ctx, c.B().Quit().Build(), c.B().Ping().Build())
 	}
 	return replies
 }
 
-func reply(r rueidis.RedisResult) any {
-	value, err := r.ToAny()
+func toReply(result rueidis.RedisResult) any {
+	value, err := result.ToAny()
 	if err != nil && !rueidis.IsRedisNil(err) {
-		return answer(err)
+		return wrapNetworkError(err)
 	}
 	return value
 }
 
-// answer marks an error that is not an answer of the server.
-func answer(err error) error {
-	if e := (*rueidis.RedisError)(nil); err == nil || errors.As(err, &e) {
+// wrapNetworkError wraps err in ErrUnavailable unless it is nil or an error reply from the server.
+func wrapNetworkError(err error) error {
+	if reply := (*rueidis.RedisError)(nil); err == nil || errors.As(err, &reply) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	return unavailable(err)
 }
 
-func (c client) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {
+func (c rueidisClient) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {
 	ctx = rueidis.WithOnSubscriptionHook(ctx, func(s rueidis.PubSubSubscription) {
 		if s.Kind == "subscribe" {
 			ready()
 		}
 	})
 	subscribe := c.B().Subscribe().Channel(channel).Build()
-	return answer(c.Receive(ctx, subscribe, func(m rueidis.PubSubMessage) { message(m.Message) }))
+	return wrapNetworkError(c.Receive(ctx, subscribe, func(m rueidis.PubSubMessage) { message(m.Message) }))
 }
 
-func (c client) Nodes(context.Context) (nodes []Client, err error) {
+func (c rueidisClient) Nodes(context.Context) (nodes []Client, err error) {
 	if c.Mode() == rueidis.ClientModeCluster {
 		for _, node := range c.Client.Nodes() {
-			nodes = append(nodes, client{node, false})
+			nodes = append(nodes, rueidisClient{Client: node})
 		}
 	}
 	return nodes, nil
 }
 
-func (c client) Close() {
-	if c.own {
-		c.Client.Close()
+func (c rueidisClient) Close() {
+	if c.onClose != nil {
+		c.onClose()
 	}
 }

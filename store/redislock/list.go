@@ -3,55 +3,50 @@ package redislock
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// listPatience bounds each request of a list.
-const listPatience = 10 * time.Second
+// lockKeyPattern matches the part of a lock key that precedes the name, and has the same length.
+const lockKeyPattern = "holdfast:{??}:lock:"
 
-// List implements [driver.Store]. It goes through all keys of the database, 1,000 at a time.
+var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
+
+// List implements [driver.Store]. Unless exact is set, it scans the whole database, 1,000 keys at a time.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
 		if exact {
-			s.look(ctx, []string{prefix}, yield)
+			s.inspect(ctx, []string{prefix}, yield)
 			return
 		}
-		pattern := "holdfast:{??}:lock:" + escape.Replace(prefix) + "*"
-		for keys, err := range s.keys(ctx, pattern) {
+		for keys, err := range s.keys(ctx, lockKeyPattern+globEscaper.Replace(prefix)+"*") {
 			if err != nil {
 				yield(driver.LockInfo{}, err)
 				return
 			}
+			names := make([]string, len(keys))
 			for i, key := range keys {
-				keys[i] = key[len("holdfast:{00}:lock:"):]
+				names[i] = key[len(lockKeyPattern):]
 			}
-			if !s.look(ctx, keys, yield) {
+			if !s.inspect(ctx, names, yield) {
 				return
 			}
 		}
 	}
 }
 
-var escape = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
-
-// keys gives the keys that match a pattern, in pages.
+// keys yields pages of the keys that match a glob pattern, on all nodes.
 func (s *Store) keys(ctx context.Context, pattern string) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
-		nodes, err := s.client.Nodes(ctx)
+		nodes, err := s.nodes(ctx)
 		if err != nil {
-			yield(nil, failure(err))
+			yield(nil, err)
 			return
-		} else if nodes == nil {
-			nodes = []Client{s.client}
 		}
-		seen := map[string]bool{} // a scan may give a key twice, and so do replicas
+		seen := map[string]bool{} // SCAN can return a key twice, and replicas repeat their primary's keys
 		for _, node := range nodes {
 			for cursor := ""; cursor != "0"; {
 				scan := []string{"SCAN", cmp.Or(cursor, "0"), "MATCH", pattern, "COUNT", "1000"}
@@ -62,12 +57,12 @@ func (s *Store) keys(ctx context.Context, pattern string) iter.Seq2[[]string, er
 				}
 				page, _ := reply.([]any)
 				cursor = texts(page)[0]
-				fresh := slices.DeleteFunc(texts(page[1]), func(key string) bool {
-					old := seen[key]
+				keys := slices.DeleteFunc(texts(page[1]), func(key string) bool {
+					duplicate := seen[key]
 					seen[key] = true
-					return old
+					return duplicate
 				})
-				if len(fresh) > 0 && !yield(fresh, nil) {
+				if len(keys) > 0 && !yield(keys, nil) {
 					return
 				}
 			}
@@ -75,65 +70,60 @@ func (s *Store) keys(ctx context.Context, pattern string) iter.Seq2[[]string, er
 	}
 }
 
-// patiently is do within listPatience.
-func (s *Store) patiently(ctx context.Context, c Client, keys int, commands ...[]string) []any {
-	ctx, cancel := context.WithTimeout(ctx, listPatience)
+// nodes returns the nodes of a Cluster, or else the only server.
+func (s *Store) nodes(ctx context.Context) ([]Client, error) {
+	nodes, err := s.client.Nodes(ctx)
+	if err != nil {
+		return nil, classify(err)
+	}
+	if nodes == nil {
+		nodes = []Client{s.client}
+	}
+	return nodes, nil
+}
+
+// patiently calls do with the request timeout.
+func (s *Store) patiently(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
-	return s.do(ctx, c, keys, commands...)
+	return s.do(ctx, c, numKeys, commands...)
 }
 
-// texts gives the values of a reply that is a list.
-func texts(reply any) []string {
-	values, _ := reply.([]any)
-	all := make([]string, len(values))
-	for i, v := range values {
-		all[i] = fmt.Sprint(v)
-	}
-	return all
-}
-
-// look yields the records of names that are held.
-func (s *Store) look(ctx context.Context, names []string, yield func(driver.LockInfo, error) bool) bool {
-	calls := make([][]string, len(names))
+// inspect yields the named locks that have contenders, and reports whether iteration should continue.
+func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.LockInfo, error) bool) bool {
+	commands := make([][]string, len(names))
 	for i, name := range names {
-		calls[i] = s.lists.call(name)
+		commands[i] = listScript.command(name)
 	}
-	for i, reply := range s.run(ctx, listPatience, s.lists, calls...) {
+	for i, reply := range s.run(ctx, listScript, commands...) {
 		if err, ok := reply.(error); ok {
 			yield(driver.LockInfo{}, err)
 			return false
 		}
-		r := driver.LockInfo{Name: names[i]}
-		for p := texts(reply); len(p) >= 5; p = p[5:] {
-			if who := party(p); p[1] == "1" {
-				r.Holders = append(r.Holders, who)
+		info := driver.LockInfo{Name: names[i]}
+		rows, _ := reply.([]any)
+		for _, row := range rows {
+			if c, holds := parseContender(texts(row)); holds {
+				info.Holders = append(info.Holders, c)
 			} else {
-				r.Waiters = append(r.Waiters, who)
+				info.Waiters = append(info.Waiters, c)
 			}
 		}
-		if r.Holders != nil && !yield(r, nil) {
+		if len(rows) > 0 && !yield(info, nil) {
 			return false
 		}
 	}
 	return true
 }
 
-// party reads what the script says of one: owner, whether it holds, ms left, age in ms, and data.
-func party(p []string) driver.Contender {
-	data := append(strings.SplitN(p[4], " ", 5), make([]string, 5)...) // it may be missing
-	limit := int(number(data[1]))
-	if limit == anyNumber {
-		limit = -1
+// parseContender parses one row of the result of lua/list.lua.
+func parseContender(row []string) (c driver.Contender, holds bool) {
+	c = driver.Contender{
+		Owner: row[1], Label: row[2], Limit: int(parseInt(row[3])), Token: uint64(parseInt(row[4])),
+		TTL: milliseconds(row[5]), ExpiresIn: milliseconds(row[6]), Age: milliseconds(row[7]),
 	}
-	return driver.Contender{
-		Owner: p[0], Label: data[4], Limit: limit, Token: uint64(number(data[0])),
-		ExpiresIn: milliseconds(p[2]), Age: milliseconds(p[3]), TTL: milliseconds(data[2]),
+	if c.Limit == sharedLimit {
+		c.Limit = -1
 	}
+	return c, row[0] == "1"
 }
-
-func number(text string) int64 {
-	n, _ := strconv.ParseInt(text, 10, 64)
-	return n
-}
-
-func milliseconds(text string) time.Duration { return time.Duration(number(text)) * time.Millisecond }

@@ -3,12 +3,9 @@ package redislock
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,39 +48,22 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	type result struct {
-		rueidis.Client
-		error
+	c, err := dial(ctx, option)
+	if err != nil {
+		return nil, err
 	}
-	dialed := make(chan result, 1)
-	go func() {
-		c, err := rueidis.NewClient(option)
-		dialed <- result{c, err}
-	}()
-	var r result
-	select {
-	case r = <-dialed:
-	case <-ctx.Done():
-		go func() { // until the client has given up by itself
-			if late := <-dialed; late.Client != nil {
-				late.Close()
-			}
-		}()
-		return nil, fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+	s := NewFromAdapter(rueidisClient{c, c.Close}, c.Mode() == rueidis.ClientModeCluster)
+	s.ownsClient = true
+	info, err := s.readServerInfo(ctx)
+	if err == nil {
+		err = cmp.Or(info.check(s.cluster), s.checkPermissions(ctx))
 	}
-	if r.error != nil {
-		if r.Client != nil {
-			r.Close()
-		}
-		if rueidis.IsRedisNil(r.error) {
-			return nil, errors.New("the sentinels know no such master")
-		}
-		return nil, failure(answer(r.error))
-	}
-	s := New(r.Client)
-	s.client = client{Client: r.Client, own: true}
-	if err := s.check(ctx); err != nil {
+	if err != nil {
 		return nil, errors.Join(err, s.Close())
+	}
+	replicated := parseInt(info["connected_slaves"]) > 0
+	if s.info.Warnings = info.warnings(replicated); replicated {
+		s.info.Class = driver.ClassD
 	}
 	return s, nil
 }
@@ -164,80 +144,3 @@ func isSentinel(sentinels []string, port string) bool {
 	return slices.ContainsFunc(sentinels, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) })
 }
 
-var infoLine = regexp.MustCompile(`(?m)^(\w+):(.*?)\r?$`)
-
-// check looks whether the server can keep locks, and what is unsafe about it.
-func (s *Store) check(ctx context.Context) error {
-	node := s.client
-	nodes, err := s.client.Nodes(ctx)
-	if err != nil {
-		return failure(err)
-	}
-	if nodes != nil {
-		node = nodes[0]
-	}
-	reply := s.do(ctx, node, 0, []string{"INFO"})[0]
-	if err, ok := reply.(error); ok {
-		return fmt.Errorf("INFO: %w", err)
-	}
-	info := map[string]string{}
-	for _, m := range infoLine.FindAllStringSubmatch(fmt.Sprint(reply), -1) {
-		info[m[1]] = m[2]
-	}
-	var major, minor int
-	_, _ = fmt.Sscanf(info["redis_version"], "%d.%d", &major, &minor)
-	switch {
-	case info["redis_mode"] == "sentinel":
-		return errors.New("this is a sentinel: use redis+sentinel://HOST/MASTER")
-	case major < 6 || major == 6 && minor < 2:
-		return fmt.Errorf("%w: Redis %s is too old, 6.2 is needed", driver.ErrUnsupported, info["redis_version"])
-	case nodes == nil && info["cluster_enabled"] == "1":
-		return errors.New("this is a node of a Cluster: use redis+cluster://")
-	case nodes == nil && info["role"] == "slave":
-		return fmt.Errorf("this is a replica: use its master, %s:%s", info["master_host"], info["master_port"])
-	}
-	s.warn(info)
-	return s.rehearse(ctx)
-}
-
-func (s *Store) warn(info map[string]string) {
-	add := func(text string) { s.info.Warnings = append(s.info.Warnings, text) }
-	if info["maxmemory"] != "0" && info["maxmemory_policy"] != "noeviction" {
-		add("When its memory is full the server drops locks: set maxmemory-policy noeviction.")
-	}
-	if info["aof_enabled"] != "1" {
-		add("A restart of the server forgets locks: set appendonly yes.")
-	}
-	if info["connected_slaves"] != "0" {
-		s.info.Class = driver.ClassD
-		add("A failover may forget the newest locks, since replicas are written later.")
-	}
-}
-
-// rehearse does everything once that a lock may need, so that a missing right shows now.
-func (s *Store) rehearse(ctx context.Context) error {
-	name := "check/" + rand.Text()
-	calls := [][]string{
-		s.acquire.call(name, "a", "1", "1000", "-", ""),
-		s.acquire.call(name, "b", "1", "1000", s.channel, ""),
-		s.renew.call(name, "a", "1000"),
-		s.lists.call(name),
-		s.release.call(name, "a"),
-		s.release.call(name, "b"),
-	}
-	for i, sc := range []*script{s.acquire, s.acquire, s.renew, s.lists, s.release, s.release} {
-		calls[i][0], calls[i][1] = "EVAL", sc.source
-	}
-	for _, reply := range s.do(ctx, s.client, keyCount, calls...) {
-		if err, ok := reply.(error); ok {
-			return fmt.Errorf("a lock was tried: %w", err)
-		}
-	}
-	ctx, ready := context.WithCancel(ctx)
-	defer ready()
-	err := s.client.Subscribe(ctx, s.channel, ready, func(string) {})
-	if err != nil && !errors.Is(failure(err), driver.ErrUnavailable) {
-		return fmt.Errorf("SUBSCRIBE %s: %w", s.channel, err)
-	}
-	return nil
-}

@@ -1,10 +1,11 @@
-// Package redislock keeps locks in Redis 6.2 or later, or in Valkey: one server, a master that Sentinel watches,
-// or a Cluster.
+// Package redislock stores locks in Redis 6.2 or later or in Valkey. It supports a single server, Sentinel, Cluster,
+// and Redlock over independent servers.
 //
-//	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", nil)
+// Use [Open] to connect by URL, or [New] to share an existing rueidis client. Package goredislock adapts a go-redis
+// client.
 //
-// Around the program's own client of rueidis it is holdfast.New(redislock.New(client), nil). Package goredislock
-// does the same for go-redis.
+// Redis replicates asynchronously, so a failover can lose a lock and let a second holder acquire it. Use fencing
+// tokens if that would corrupt data.
 package redislock
 
 import (
@@ -22,167 +23,189 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Store is a lock store in Redis.
+const (
+	// sharedLimit represents a shared lock in the scripts, where limits are compared as numbers.
+	sharedLimit = 1_000_000_000
+
+	// noChannel is the notification channel of a request that does not wait.
+	noChannel = "-"
+
+	// clusterPollInterval bounds the delay when the subscription is on a Cluster node that is cut off from its peers.
+	clusterPollInterval = time.Second
+)
+
+// Store is a [driver.Store] backed by Redis or Valkey.
 type Store struct {
-	client                         Client
-	info                           driver.Info
-	acquire, renew, release, lists *script
-	answered                       atomic.Bool // the last request was, so the client is connected
-
-	channel string // on which the scripts call our waiters
-	ctx     context.Context
-	cancel  context.CancelFunc
-	start   sync.Once      // of the subscription, by the first who must wait
-	wg      sync.WaitGroup // the subscription
-
-	mu      sync.Mutex
-	waiters map[string]chan uint64 // by owner
-	hears   bool                   // the subscription has begun
-	refused error                  // why the server refuses it
+	client       Client
+	ownsClient   bool // the client was created by OpenStore
+	cluster      bool
+	info         driver.Info
+	subscription *subscription
+	connected    atomic.Bool // the most recent request succeeded
 }
 
-// New makes a store around a client of rueidis, which stays open when the store is closed. The client should
-// have the options AlwaysPipelining and PipelineMultiplex: -1.
+// New returns a store that uses an existing rueidis client. It does not contact the server, and closing the store
+// leaves the client open.
+//
+// Create the client with AlwaysPipelining set and a PipelineMultiplex of -1, so that the server receives commands in
+// order. For Sentinel, also set the Timeout and KeepAlive of Sentinel.Dialer; otherwise rueidis does not notice an
+// unreachable sentinel. If a standalone server has become a replica, the store makes the client reconnect.
 func New(c rueidis.Client) *Store {
-	return NewFromAdapter(client{Client: c}, c.Mode() == rueidis.ClientModeCluster)
+	return NewFromAdapter(rueidisClient{Client: c}, c.Mode() == rueidis.ClientModeCluster)
 }
 
-// NewFromAdapter makes a store around any other client.
+// NewFromAdapter returns a store that uses any Redis client library through the [Client] interface. Set cluster if
+// the client connects to a Redis Cluster. Closing the store calls c.Close.
 func NewFromAdapter(c Client, cluster bool) *Store {
 	s := &Store{
-		client:  c,
-		acquire: newScript(acquireLua, cluster),
-		renew:   newScript(renewLua, cluster),
-		release: newScript(releaseLua, cluster),
-		lists:   newScript(listLua, cluster),
-		channel: "holdfast:" + rand.Text(),
-		waiters: map[string]chan uint64{},
+		client: c, cluster: cluster, subscription: newSubscription(c),
 		info: driver.Info{
-			Name: "redis", Class: driver.ClassC, MaxRenewBatch: 500, MinTTL: 100 * time.Millisecond,
+			Name: "redis", Class: driver.ClassC, MaxRenewBatch: 500,
 			Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 		},
 	}
 	if cluster {
 		s.info.Class = driver.ClassD
 	}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// anyNumber stands for a limit of -1, so that limits can be compared.
-const anyNumber = 1_000_000_000
-
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
 	if !r.Wait {
-		h, _, err := s.ask(ctx, r, "-")
+		h, _, err := s.tryAcquire(ctx, r)
 		return h, err
 	}
-	called := s.await(r.Owner)
-	defer s.forget(r.Owner)
-	var held error
-	for {
-		channel, refused := s.subscription()
-		h, wait, err := s.ask(ctx, r, channel)
-		if !errors.Is(err, driver.ErrHeld) {
-			if err != nil && held != nil && ctx.Err() != nil {
-				err = held
-			}
-			return h, err
+	id := r.ID()
+	notified := s.subscription.register(id)
+	defer s.subscription.unregister(id, notified)
+	h, retryIn, err := s.tryAcquire(ctx, r)
+	for errors.Is(err, driver.ErrHeld) {
+		if err := s.subscription.start(); err != nil {
+			return nil, err
 		}
-		if refused != nil {
-			return nil, refused
-		}
-		held = err
-		s.start.Do(func() { s.wg.Go(s.subscribe) })
-		timer := time.NewTimer(wait)
+		held, polled := err, false
 		select {
-		case token := <-called:
-			if h != nil && token == h.Token {
-				timer.Stop()
+		case token := <-notified:
+			if token == h.Token {
 				return h, nil
 			}
-		case <-timer.C:
+		case <-time.After(retryIn):
+			polled = true
 		case <-ctx.Done():
-			timer.Stop()
 			return nil, held
 		}
-		timer.Stop()
+		h, retryIn, err = s.tryAcquire(ctx, r)
+		if err != nil && ctx.Err() != nil {
+			return nil, held
+		}
+		if err == nil && polled && s.cluster {
+			s.subscription.reconnect() // the notification may have been lost, so try another node
+		}
 	}
+	return h, err
 }
 
-// ask asks for a name once. With ErrHeld it gives the hold that r will have when it is called by its token, and tells
-// after how long to ask again. Without a channel, "-", r gets no place in the queue, for nobody could call it.
-func (s *Store) ask(ctx context.Context, r *driver.Request, channel string) (*driver.Hold, time.Duration, error) {
-	limit := max(r.Limit, 1)
-	if r.Limit < 0 {
-		limit = anyNumber
-	}
-	since := driver.Now()
-	h := &driver.Hold{Request: *r, ValidFrom: since}
-	call := s.acquire.call(r.Name, r.Owner, strconv.Itoa(limit), millis(r.TTL), channel, r.Label)
-	switch v := s.run(ctx, r.TTL/3, s.acquire, call)[0].(type) {
+// tryAcquire runs the acquire script once. For a waiter, it returns ErrHeld together with the hold that a
+// notification would grant and the time after which to call it again.
+func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Hold, retryIn time.Duration, _ error) {
+	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
+	switch reply := s.run(ctx, acquireScript, s.acquireCommand(r))[0].(type) {
 	case int64:
-		h.Token = uint64(v)
+		h.Token = uint64(reply)
 		return h, 0, nil
 	case []any:
-		answer := texts(v)
-		held := driver.HeldError(answer[0])
-		if channel == "-" {
-			return nil, r.TTL / 3, held
+		fields := texts(reply)
+		held := driver.HeldError(fields[0])
+		if !r.Wait {
+			return nil, 0, held
 		}
-		h.Token = uint64(number(answer[2]))
-		return h, milliseconds(answer[1]), held
+		h.Token, retryIn = uint64(parseInt(fields[1])), min(milliseconds(fields[2]), r.TTL/3)
+		if s.cluster {
+			retryIn = min(retryIn, clusterPollInterval)
+		}
+		return h, retryIn, held
 	case error:
-		return nil, 0, v
+		return nil, 0, reply
 	default:
-		return nil, 0, fmt.Errorf("unexpected answer %v", v)
+		return nil, 0, fmt.Errorf("unexpected reply %v", reply)
 	}
 }
 
-func millis(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
+func (s *Store) acquireCommand(r *driver.Request) []string {
+	limit, channel := max(r.Limit, 1), noChannel
+	if r.Limit < 0 {
+		limit = sharedLimit
+	}
+	if r.Wait {
+		channel = s.subscription.channel
+	}
+	return acquireScript.command(r.Name,
+		r.Owner, strconv.Itoa(limit), millis(r.TTL), channel, strconv.FormatBool(r.Detached), r.Label)
+}
 
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	calls := make([][]string, len(holds))
+	commands := make([][]string, len(holds))
 	for i, h := range holds {
-		calls[i] = s.renew.call(h.Name, h.Owner, millis(h.Request.TTL))
+		commands[i] = renewScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10), millis(h.TTL))
 	}
-	return results(s.run(ctx, holds[0].Request.TTL/3, s.renew, calls...))
+	errs := make([]error, len(holds))
+	if s.cluster {
+		// In a single pipeline, one unreachable shard would make the renewals on all the others time out.
+		var wg sync.WaitGroup
+		for i, command := range commands {
+			wg.Go(func() { errs[i] = holdError(s.run(ctx, renewScript, command)[0]) })
+		}
+		wg.Wait()
+		return errs
+	}
+	for i, reply := range s.run(ctx, renewScript, commands...) {
+		errs[i] = holdError(reply)
+	}
+	return errs
 }
 
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	return results(s.run(ctx, time.Minute, s.release, s.release.call(h.Name, h.Owner)))[0]
+	command := releaseScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10))
+	if delay > 0 {
+		command = append(command, millis(delay), ("released-" + rand.Text())[:driver.OwnerLen])
+	}
+	return holdError(s.run(ctx, releaseScript, command)[0])
 }
 
-func results(replies []any) []error {
-	errs := make([]error, len(replies))
-	for i, r := range replies {
-		if err, ok := r.(error); ok {
-			errs[i] = err
-		} else if r == int64(0) {
-			errs[i] = driver.ErrLost
-		}
+// holdError converts the reply of the renew or release script.
+func holdError(reply any) error {
+	if err, ok := reply.(error); ok {
+		return err
 	}
-	return errs
+	switch reply {
+	case int64(1):
+		return nil
+	case int64(0):
+		return driver.ErrLost
+	}
+	return fmt.Errorf("unexpected reply %v", reply)
 }
 
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info { return s.info }
 
-// Close implements [driver.Store].
+// Close implements [driver.Store]. It waits at most a second for an unresponsive server.
 func (s *Store) Close() error {
-	s.cancel()
 	closed := make(chan struct{})
 	go func() {
-		s.wg.Wait()
+		s.subscription.close()
 		s.client.Close()
 		close(closed)
 	}()
 	select {
 	case <-closed:
-	case <-time.After(time.Second): // the server is silent; the client gives up by itself
+	case <-time.After(time.Second):
 	}
 	return nil
 }

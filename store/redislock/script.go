@@ -1,24 +1,19 @@
 package redislock
 
 import (
-	"context"
 	"crypto/sha1"
 	_ "embed"
 	"encoding/hex"
-	"errors"
-	"fmt"
 	"hash/crc32"
-	"regexp"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/holdfast-go/holdfast/driver"
 )
 
 var (
-	//go:embed lua/common.lua
-	commonLua string
+	//go:embed lua/primary.lua
+	primaryLua string
+	//go:embed lua/queue.lua
+	queueLua string
 	//go:embed lua/acquire.lua
 	acquireLua string
 	//go:embed lua/renew.lua
@@ -27,98 +22,50 @@ var (
 	releaseLua string
 	//go:embed lua/list.lua
 	listLua string
+
+	acquireScript = newScript(acquireLua, keysPerLock+1) // also takes the token counter
+	renewScript   = newScript(renewLua, keysPerLock)
+	releaseScript = newScript(releaseLua, keysPerLock)
+	listScript    = newScript(listLua, keysPerLock)
 )
 
-type script struct{ sha, source string }
+const (
+	keysPerLock = 4 // described in lua/queue.lua
+	firstKey    = 3 // index of the first key in an EVAL or EVALSHA command
+)
 
-// newScript makes a script. In a Cluster the count of who hears a message leaves out those on other nodes.
-func newScript(source string, cluster bool) *script {
-	listeners := 1
-	if cluster {
-		listeners = 0
-	}
-	common := fmt.Sprintf("local listeners = %d\n", listeners) + commonLua
-	source = strings.Replace(source, "-- common\n", common, 1)
-	sum := sha1.Sum([]byte(source))
-	return &script{sha: hex.EncodeToString(sum[:]), source: source}
+// A script is a Lua script that operates on one lock.
+type script struct {
+	source, sha string
+	numKeys     int
 }
 
-// keyCount is how many keys a name has, and every script gets.
-const keyCount = 5
+func newScript(source string, numKeys int) *script {
+	source = primaryLua + strings.Replace(source, "-- include queue.lua\n", queueLua, 1)
+	sum := sha1.Sum([]byte(source))
+	return &script{source: source, sha: hex.EncodeToString(sum[:]), numKeys: numKeys}
+}
 
-// call makes the words of one run of a script. The names share 256 hash tags, and thus 256 counters.
-func (s *script) call(name string, args ...string) []string {
+// command returns the EVALSHA command that runs s on the named lock. Locks are spread over 256 hash tags, each with
+// one token counter, so that a lock and its counter are in the same Cluster slot.
+func (s *script) command(name string, args ...string) []string {
 	hash := crc32.ChecksumIEEE([]byte(name))
 	tag := "holdfast:{" + hex.EncodeToString([]byte{byte(hash)}) + "}:"
-	keys := tag + "lock:" + name + tag + "line:" + name + tag + "live:" + name + tag + "info:" + name + tag + "token"
-	size := len(tag) + len("lock:") + len(name)
-	words := make([]string, 0, 3+keyCount+len(args))
-	words = append(words, "EVALSHA", s.sha, strconv.Itoa(keyCount),
-		keys[:size], keys[size:2*size], keys[2*size:3*size], keys[3*size:4*size], keys[4*size:])
-	return append(words, args...)
+	command := make([]string, 0, firstKey+s.numKeys+len(args))
+	command = append(command, "EVALSHA", s.sha, strconv.Itoa(s.numKeys),
+		tag+"lock:"+name, tag+"queue:"+name, tag+"expiries:"+name, tag+"entries:"+name)
+	if s.numKeys > keysPerLock {
+		command = append(command, tag+"token")
+	}
+	return append(command, args...)
 }
 
-// run runs a script for each of the calls. It returns by the end of ctx and within limit.
-func (s *Store) run(ctx context.Context, limit time.Duration, sc *script, calls ...[]string) []any {
-	if end, ok := ctx.Deadline(); !ok || time.Until(end) > limit {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, limit)
-		defer cancel()
-	}
-	replies := s.do(ctx, s.client, keyCount, calls...)
-	for i, r := range replies {
-		err, _ := r.(error)
-		switch {
-		case err == nil:
-		case strings.HasPrefix(err.Error(), "NOSCRIPT"): // a new server, or after SCRIPT FLUSH
-			calls[i][0], calls[i][1] = "EVAL", sc.source
-			replies[i] = s.do(ctx, s.client, keyCount, calls[i])[0]
-		case strings.HasPrefix(err.Error(), "WRONGTYPE"):
-			replies[i] = fmt.Errorf("%w: %s, or a key beside it", err, calls[i][3])
-		}
-	}
-	return replies
+// withSource converts an EVALSHA command to EVAL, which does not depend on the server's script cache.
+func (s *script) withSource(command []string) []string {
+	return append([]string{"EVAL", s.source}, command[2:]...)
 }
 
-// do sends commands. A client may overrun ctx, but do does not.
-func (s *Store) do(ctx context.Context, c Client, keys int, commands ...[]string) []any {
-	var replies []any
-	if ours, _ := c.(client); ours.own && s.answered.Load() {
-		replies = c.Do(ctx, keys, commands...) // it overruns ctx only while it connects
-	} else {
-		done := make(chan []any, 1)
-		go func() { done <- c.Do(ctx, keys, commands...) }()
-		select {
-		case replies = <-done:
-		case <-ctx.Done():
-			replies = make([]any, len(commands))
-			for i := range replies {
-				replies[i] = fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
-			}
-		}
-	}
-	answered := true
-	for i, r := range replies {
-		if err, ok := r.(error); ok {
-			replies[i] = failure(err)
-			answered = false
-		}
-	}
-	if s.answered.Load() != answered {
-		s.answered.Store(answered)
-	}
-	return replies
-}
-
-// passing matches answers of a server that may change by themselves. Redis 6.2 has them amid the text if a script
-// met them.
-var passing = regexp.MustCompile(
-	"(READONLY|LOADING|MASTERDOWN|CLUSTERDOWN|TRYAGAIN|BUSY|OOM|NOREPLICAS|MISCONF|max number of clients) ")
-
-// failure makes such an answer ErrUnavailable.
-func failure(err error) error {
-	if errors.Is(err, driver.ErrUnavailable) || !passing.MatchString(err.Error()) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+// withLockKeyOnly converts a command to one that declares only the lock key, which suffices for an uncontended lock.
+func (s *script) withLockKeyOnly(command []string) []string {
+	return append([]string{"EVAL", s.source, "1", command[firstKey]}, command[firstKey+s.numKeys:]...)
 }

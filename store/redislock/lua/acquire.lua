@@ -1,60 +1,62 @@
--- Gives the token if owner holds now. Else {LABEL, WAIT, TOKEN}: who holds, after how many ms to ask again, and the
--- token with which owner is called when it holds. Without a channel for that, owner does not wait.
-local owner, limit, ttl, channel, label = unpack(ARGV)
+-- Acquires a lock, or creates or refreshes a queue entry. A channel of "-" means that the owner does not wait.
+--
+-- Returns the token if the owner holds the lock. Otherwise returns {LABEL} with a holder's label or, for a waiter,
+-- {LABEL, TOKEN, MILLISECONDS} with the token it will be granted and the time until the next contender expires.
+local owner, limit, ttl, channel, detached, label = unpack(ARGV)
+
+-- The token is the arrival time in microseconds, so it keeps increasing after data loss. KEYS[5] has the previous
+-- token, in case the clock has moved backward.
 local time = redis.call('TIME')
 local token = time[1] * 1000000 + time[2]
-local last = tonumber(redis.call('SET', KEYS[5], token, 'GET') or 0) or 0
-if last >= token then -- the clock was set back
-  token = last + 1
+local previous = tonumber(redis.call('SET', KEYS[5], token, 'GET') or 0) or 0
+if previous >= token then
+  token = previous + 1
   redis.call('SET', KEYS[5], token)
 end
-local data = string.format('%.0f %s %s %s %s', token, limit, ttl, channel, label)
-if redis.call('SET', KEYS[1], owner .. ' ' .. data, 'NX', 'PX', ttl) then
+local new_entry = string.format('%.0f %s %s - 0 %s', token, limit, ttl, label)
+if redis.call('SET', KEYS[1], owner .. ' ' .. new_entry, 'NX', 'PX', ttl) then
   return token
 end
--- common
-limit, ttl = tonumber(limit), tonumber(ttl)
-local now = milliseconds()
 
-local alone = redis.call('GET', record)
-if alone ~= '+' then
-  local holder, its = string.match(alone, '^(%S+) (.*)$')
-  local its_token, its_limit, its_label = string.match(its, '^(%d+) (%d+) %d+ %S+ (.*)$')
+-- include queue.lua
+
+local value = redis.call('GET', lock)
+if value ~= '+' then
+  local holder, text = string.match(value, '^(%S+) (.*)$')
+  local entry, remaining = decode(text), redis.call('PTTL', lock)
   if holder == owner then
-    redis.call('PEXPIRE', record, ttl)
-    return tonumber(its_token)
+    entry.ttl = ttl
+    redis.call('SET', lock, owner .. ' ' .. encode(entry), 'PX', math.max(remaining, tonumber(ttl)))
+    return tonumber(entry.token)
   end
-  if channel == '-' and (limit == 1 or its_limit == '1') then
-    return {its_label}
+  if channel == '-' and (limit == '1' or entry.limit == '1') then
+    return {entry.label}
   end
-  local left = redis.call('PTTL', record)
-  redis.call('DEL', line, live, info) -- somebody may have deleted only the record
-  redis.call('ZADD', line, its_limit, holder)
-  redis.call('HSET', info, holder, its)
-  redis.call('SET', record, '+')
-  stay(holder, now, left)
+  redis.call('DEL', queue, expiries, entries) -- left over if an operator deleted only the lock key
+  redis.call('ZADD', queue, entry.limit, holder)
+  put_entry(holder, entry, remaining)
+  redis.call('SET', lock, '+')
 end
 
-local place = redis.call('ZSCORE', line, owner)
-if place then
-  token = tonumber(string.match(redis.call('HGET', info, owner) or '', '^%d+')) or token
-else
-  redis.call('ZADD', line, token, owner)
-  redis.call('HSET', info, owner, data)
+remove_expired()
+local entry = get_entry(owner) or decode(new_entry)
+entry.ttl, entry.channel = ttl, channel -- a retry may come from another client
+entry.watched = detached == 'false' and channel ~= '-' and has_subscriber(channel) and '1' or '0'
+redis.call('ZADD', queue, 'NX', entry.token, owner)
+put_entry(owner, entry, ttl)
+advance(owner)
+local granted = is_holder(owner)
+if not granted and channel == '-' then
+  remove(owner)
+  advance()
 end
-stay(owner, now, ttl)
-if not place or tonumber(place) > waiters then
-  serve(now, owner)
-end
-if tonumber(redis.call('ZSCORE', line, owner)) < waiters then
-  return token
+update_key_expiry()
+if granted then
+  return tonumber(entry.token)
 end
 
-local holder = redis.call('ZRANGE', line, 0, 0)[1]
-local its_label = string.match(redis.call('HGET', info, holder) or '', '^%d+ %d+ %d+ %S+ (.*)$') or ''
+local holder = get_entry(redis.call('ZRANGE', queue, 0, 0)[1]) or {label = ''}
 if channel == '-' then
-  leave(owner)
-  return {its_label}
+  return {holder.label}
 end
-local first = tonumber(redis.call('ZRANGE', live, 0, 0, 'WITHSCORES')[2])
-return {its_label, math.min(first - now + 1, math.floor(ttl / 3)), token}
+return {holder.label, entry.token, score_at(expiries, 0) - now + 1}

@@ -1,26 +1,24 @@
--- Gives OWNER, "1" if it holds, the ms that it is believed to live, its age in ms, and DATA for each party.
--- common
-local now = milliseconds()
-local all = {}
-local function add(owner, holds, left, data)
-  local arrived = (tonumber(string.match(data, '^%d+')) or 0) / 1000
-  for _, value in ipairs({owner, holds, left, math.max(now - arrived, 0), data}) do
-    all[#all + 1] = value
-  end
+-- Returns {HOLDS, OWNER, LABEL, LIMIT, TOKEN, TTL, EXPIRES_IN, AGE} for each contender, in queue order. HOLDS is 1 for
+-- a holder and 0 for a waiter. Durations are in milliseconds.
+
+-- include queue.lua
+
+local contenders = {}
+local function add(holds, owner, e, expires_in)
+  local age = math.max(now - e.token / 1000, 0)
+  table.insert(contenders, {holds and 1 or 0, owner, e.label, e.limit, e.token, e.ttl, expires_in, age})
 end
 
-local alone = redis.call('GET', record)
-if alone and alone ~= '+' then
-  local owner, data = string.match(alone, '^(%S+) (.*)$')
-  add(owner, 1, redis.call('PTTL', record), data)
-elseif alone then
-  local parties = redis.call('ZRANGE', line, 0, -1, 'WITHSCORES')
-  for i = 1, #parties, 2 do
-    local owner = parties[i]
-    local left = (tonumber(redis.call('ZSCORE', live, owner)) or 0) - now
-    if left > 0 then
-      add(owner, tonumber(parties[i + 1]) < waiters and 1 or 0, left, redis.call('HGET', info, owner) or '')
+local value = redis.call('GET', lock)
+if value == '+' then
+  for _, owner in ipairs(redis.call('ZRANGE', queue, 0, -1)) do
+    local entry, expiry = get_entry(owner), tonumber(redis.call('ZSCORE', expiries, owner)) or 0
+    if entry and expiry >= now then
+      add(is_holder(owner), owner, entry, expiry - now)
     end
   end
+elseif value then
+  local owner, text = string.match(value, '^(%S+) (.*)$')
+  add(true, owner, decode(text), redis.call('PTTL', lock))
 end
-return all
+return contenders

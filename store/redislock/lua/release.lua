@@ -1,19 +1,41 @@
--- Ends the hold or the place of an owner. Gives 0 if there was none.
-local owner = ARGV[1]
-local alone = redis.call('GET', KEYS[1])
-if not alone then
-  return 0
-end
-if alone ~= '+' then
-  if string.match(alone, '^%S+') ~= owner then
+-- Removes a hold or queue entry. A token of 0 matches any grant. Returns 0 if there is nothing to remove.
+--
+-- With the optional arguments, a hold passes to the placeholder owner instead and expires in delay milliseconds.
+local owner, token, delay, placeholder = unpack(ARGV)
+local value = redis.call('GET', KEYS[1]) or ''
+if value ~= '+' then
+  local holder, held_token = string.match(value, '^(%S+) (%d+)')
+  if holder ~= owner or token ~= '0' and token ~= held_token then
     return 0
   end
-  return redis.call('DEL', KEYS[1])
+  if delay then
+    redis.call('PEXPIRE', KEYS[1], delay + 1000) -- lets the next write succeed on a full server; see renew.lua
+    redis.call('SET', KEYS[1], placeholder .. string.sub(value, #owner + 1), 'PX', delay)
+  else
+    redis.call('DEL', KEYS[1])
+  end
+  return 1
 end
--- common
-local found = leave(owner)
-serve(milliseconds())
-if redis.call('EXISTS', line) == 0 then
-  redis.call('DEL', record)
+
+-- include queue.lua
+
+remove_expired()
+local entry = get_entry(owner)
+local found = entry and (token == '0' or token == entry.token)
+if found and delay and is_holder(owner) then
+  redis.call('HDEL', entries, '')
+  redis.call('ZADD', queue, entry.limit, placeholder)
+  put_entry(placeholder, entry, delay)
+  for _, waiter in ipairs(redis.call('ZRANGEBYSCORE', queue, min_token, '+inf')) do
+    local waiting = get_entry(waiter)
+    if waiting then
+      notify(waiter, waiting, 0)
+    end
+  end
 end
-return found
+if found then
+  remove(owner)
+end
+advance()
+update_key_expiry()
+return found and 1 or 0

@@ -1,19 +1,30 @@
--- Lets a hold last for ttl ms from now on. Gives 0 if owner does not hold.
-local owner, ttl = ARGV[1], tonumber(ARGV[2])
-local alone = redis.call('GET', KEYS[1])
-if not alone then
-  return 0
-end
-if alone ~= '+' then
-  if string.match(alone, '^%S+') ~= owner then
+-- Makes a hold last at least ttl milliseconds. A token of 0 matches any grant. Returns 0 if there is no such hold.
+--
+-- A server that is out of memory rejects a script only if its first write can allocate, so each path starts with
+-- one that cannot.
+local owner, token, ttl = unpack(ARGV)
+local value = redis.call('GET', KEYS[1]) or ''
+if value ~= '+' then
+  local holder, held_token, limit, old_ttl, rest = string.match(value, '^(%S+) (%d+) (%d+) (%d+) (.*)$')
+  if holder ~= owner or token ~= '0' and token ~= held_token then
     return 0
   end
-  return redis.call('PEXPIRE', KEYS[1], ttl)
+  redis.call('PEXPIRE', KEYS[1], math.max(redis.call('PTTL', KEYS[1]), tonumber(ttl)))
+  if ttl ~= old_ttl then
+    redis.call('SET', KEYS[1], table.concat({owner, held_token, limit, ttl, rest}, ' '), 'KEEPTTL')
+  end
+  return 1
 end
--- common
-if (tonumber(redis.call('ZSCORE', line, owner)) or waiters) >= waiters then
-  return 0
+
+-- include queue.lua
+
+redis.call('HDEL', entries, '')
+remove_expired()
+local entry = get_entry(owner)
+local found = entry and (token == '0' or token == entry.token) and is_holder(owner)
+if found then
+  entry.ttl = ttl
+  put_entry(owner, entry, ttl)
 end
-redis.call('HDEL', info, '') -- a server that is full runs a script whose first write needs no memory
-stay(owner, milliseconds(), ttl)
-return 1
+update_key_expiry()
+return found and 1 or 0

@@ -1,0 +1,6 @@
+-- Rejects the script on a replica. Redis rejects only writes, and not even those with "replica-read-only no", so a
+-- replica could otherwise grant a lock or report one as lost. Scripts cannot call ROLE.
+local replication = redis.pcall('INFO', 'replication')
+if type(replication) == 'string' and string.find(replication, 'role:slave', 1, true) then
+  return redis.error_reply('READONLY the server is a replica')
+end

@@ -1,0 +1,116 @@
+-- Queue operations. Each script includes this file after its fast path for an uncontended lock.
+--
+-- An uncontended lock is a single string key:
+--
+--   lock       "OWNER ENTRY"
+--
+-- When a second contender arrives, that value becomes "+" and the contenders move to three more keys:
+--
+--   queue      sorted set of owners: holders scored by their limit, then waiters scored by their token
+--   expiries   sorted set of owners, scored by expiry in Unix milliseconds
+--   entries    hash from owner to ENTRY
+--
+-- An ENTRY is "TOKEN LIMIT TTL CHANNEL WATCHED LABEL". CHANNEL is where a waiter receives notifications. If WATCHED
+-- is 1, the waiter is presumed dead once that channel has no subscriber on this server.
+local lock, queue, expiries, entries = unpack(KEYS)
+if not queue then
+  return redis.error_reply('TRYAGAIN the keys of the lock are being migrated')
+end
+
+local min_token = 1e12 -- greater than every limit and less than every token
+local clock = redis.call('TIME')
+local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
+
+local function decode(text)
+  local e = {}
+  e.token, e.limit, e.ttl, e.channel, e.watched, e.label = string.match(text, '^(%d+) (%d+) (%d+) (%S+) (%d) (.*)$')
+  return e
+end
+
+local function encode(e)
+  return table.concat({e.token, e.limit, e.ttl, e.channel, e.watched, e.label}, ' ')
+end
+
+-- Returns the owner's entry, or false if there is none.
+local function get_entry(owner)
+  local text = redis.call('HGET', entries, owner)
+  return text and decode(text)
+end
+
+-- Stores the owner's entry and makes it last at least ttl milliseconds.
+local function put_entry(owner, entry, ttl)
+  redis.call('HSET', entries, owner, encode(entry))
+  redis.call('ZADD', expiries, 'GT', now + ttl, owner)
+end
+
+local function remove(owner)
+  redis.call('ZREM', queue, owner)
+  redis.call('ZREM', expiries, owner)
+  redis.call('HDEL', entries, owner)
+end
+
+local function remove_expired()
+  for _, owner in ipairs(redis.call('ZRANGEBYSCORE', expiries, '-inf', now - 1)) do
+    remove(owner)
+  end
+end
+
+local function is_holder(owner)
+  return (tonumber(redis.call('ZSCORE', queue, owner)) or min_token) < min_token
+end
+
+local function score_at(key, index)
+  return tonumber(redis.call('ZRANGE', key, index, index, 'WITHSCORES')[2])
+end
+
+local function has_subscriber(channel)
+  return (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) > 0
+end
+
+-- Tells a waiter that it holds the lock with the given token or, if that is 0, that it should repeat its request.
+local function notify(owner, entry, token)
+  redis.call('PUBLISH', entry.channel, token .. ' ' .. owner .. string.match(lock, ':lock:(.*)$'))
+end
+
+-- Grants the lock to waiters in order, as long as the number of holders stays within every holder's limit. The
+-- caller, if given, learns of its grant from the script's result.
+local function advance(caller)
+  local holders = redis.call('ZCOUNT', queue, '-inf', min_token)
+  while true do
+    local owner = redis.call('ZRANGE', queue, holders, holders)[1]
+    if not owner or holders >= score_at(queue, 0) then
+      return
+    end
+    local entry = get_entry(owner)
+    if not entry then
+      remove(owner)
+    elseif holders >= tonumber(entry.limit) then
+      return
+    elseif entry.watched == '1' and not has_subscriber(entry.channel) then
+      remove(owner)
+      notify(owner, entry, 0) -- after a failover, the waiter may still be subscribed through a replica
+    else
+      redis.call('ZADD', queue, entry.limit, owner)
+      holders = holders + 1
+      if owner ~= caller then
+        notify(owner, entry, entry.token)
+      end
+    end
+  end
+end
+
+-- Makes the four keys expire together shortly after the last contender. The slack lets most calls skip the update.
+local function update_key_expiry()
+  local last = score_at(expiries, -1)
+  if not last then
+    redis.call('DEL', lock)
+    return
+  end
+  local slack = math.floor((last - now) / 10) + 100
+  local current = now + redis.call('PTTL', expiries)
+  if current <= last or current > last + 2 * slack then
+    for i = 1, 4 do
+      redis.call('PEXPIREAT', KEYS[i], last + slack)
+    end
+  end
+end

@@ -1,0 +1,119 @@
+package redislock
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// A subscription delivers the scripts' notifications to a store's waiters over one Pub/Sub channel.
+type subscription struct {
+	client  Client
+	channel string
+	ctx     context.Context
+	cancel  context.CancelFunc
+	once    sync.Once
+	wg      sync.WaitGroup
+
+	mu         sync.Mutex
+	waiters    map[string][]chan uint64 // by request ID; a retry can overlap the original call
+	disconnect context.CancelFunc       // ends the current call to Subscribe
+	err        error                    // set while the server rejects the subscription
+}
+
+func newSubscription(c Client) *subscription {
+	s := &subscription{client: c, channel: "holdfast:" + rand.Text(), waiters: map[string][]chan uint64{}}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// register adds a waiter. The returned channel receives the waiter's token when it is granted the lock. Any other
+// value means that the waiter should repeat its request.
+func (s *subscription) register(id string) chan uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	notified := make(chan uint64, 1)
+	s.waiters[id] = append(s.waiters[id], notified)
+	return notified
+}
+
+func (s *subscription) unregister(id string, notified chan uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.waiters[id] = slices.DeleteFunc(s.waiters[id], func(c chan uint64) bool { return c == notified })
+	if len(s.waiters[id]) == 0 {
+		delete(s.waiters, id)
+	}
+}
+
+// start subscribes in the background on the first call. It returns an error if the server rejected the most recent
+// attempt to subscribe.
+func (s *subscription) start() error {
+	s.once.Do(func() { s.wg.Go(s.run) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
+}
+
+func (s *subscription) run() {
+	for s.ctx.Err() == nil {
+		ctx, cancel := context.WithCancel(s.ctx)
+		s.mu.Lock()
+		s.disconnect = cancel
+		s.mu.Unlock()
+		err := s.client.Subscribe(ctx, s.channel, func() { s.setResult(nil) }, s.deliver)
+		cancel()
+		if err != nil && !errors.Is(classify(err), driver.ErrUnavailable) {
+			s.setResult(fmt.Errorf("subscribe to %s: %w", s.channel, err))
+		}
+		driver.SleepJitter(s.ctx, 100*time.Millisecond)
+	}
+}
+
+// setResult records the result of subscribing and wakes all waiters, because they may have missed a notification.
+func (s *subscription) setResult(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.err = err
+	for _, waiters := range s.waiters {
+		notify(waiters, 0)
+	}
+}
+
+// deliver handles a message of the form "TOKEN REQUEST-ID".
+func (s *subscription) deliver(message string) {
+	token, id, _ := strings.Cut(message, " ")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	notify(s.waiters[id], uint64(parseInt(token)))
+}
+
+func notify(waiters []chan uint64, token uint64) {
+	for _, notified := range waiters {
+		select {
+		case notified <- token:
+		default: // the pending notification will wake the waiter
+		}
+	}
+}
+
+// reconnect replaces a subscription that may be attached to the wrong server.
+func (s *subscription) reconnect() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.disconnect != nil {
+		s.disconnect()
+	}
+}
+
+func (s *subscription) close() {
+	s.cancel()
+	s.wg.Wait()
+}

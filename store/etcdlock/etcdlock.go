@@ -1,52 +1,50 @@
-// Package etcdlock keeps locks in etcd 3.4 or later.
+// Package etcdlock stores locks in an etcd cluster. It supports every lock mode, fair queuing, fencing tokens and
+// detached holds, and tolerates the failure of any minority of the cluster's members.
 //
-//	locks, err := etcdlock.Open(ctx, "etcd://10.0.0.1,10.0.0.2,10.0.0.3", nil)
-//
-// Around the program's own client it is holdfast.New(etcdlock.New(client), nil).
+// Use [Open] to connect by URL, or [New] to use an existing etcd client. Acquiring, renewing and releasing a lock are
+// all writes, so the cluster must run with automatic compaction.
 package etcdlock
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
+	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
-// Store is a lock store in a cluster of etcd. Who holds a name or waits for it has a key below the name, on the one
-// lease of its client. The revision that created the key is the place in the queue and the token.
+// maxConcurrentRenewals lets one call to Renew fill a few transactions at a time without flooding the cluster.
+const maxConcurrentRenewals = 400
+
+const listPageSize = 1000
+
+// Store is a [driver.Store] backed by etcd.
+//
+// Each holder or waiter has one key under the lock's name. The revision that created the key is both its queue
+// position and its fencing token. The key is attached to an etcd lease that is never kept alive, and a renewal moves
+// it to a newer lease. The store therefore has no session, and any client can renew or release any hold.
 type Store struct {
-	client *clientv3.Client
-	close  func() error // for a client that is ours
-	writes batch.Group[clientv3.Op, clientv3.OpResponse]
-
-	mu     sync.Mutex
-	keys   map[string]string // of parties that asked for a name and did not release it, by id
-	owners map[string]string // the ids of these keys
-	mark   string            // at the end of new keys
-
-	lease         atomic.Pointer[lease]
-	turn          chan struct{} // holds one element while the lease is renewed
-	keepAlives    keepAliveStream
-	endKeepAlives context.CancelFunc // ends keepAlives
-	streams       atomic.Int64       // of watches: one more for each that failed
+	cluster    *cluster
+	leases     *leasePool
+	ownsClient bool
+	warnings   []string
 }
 
-// New makes a store around a client, which stays open when the store is closed.
+// New returns a store that uses the endpoints, credentials and dial options of client. It does not block, and closing
+// the store leaves client open.
+//
+// The store opens a separate connection so that it can avoid unhealthy members. If client.KV has been replaced, for
+// example by package namespace, requests go through client instead and may time out while a member is unhealthy.
 func New(client *clientv3.Client) *Store {
-	return &Store{
-		client: client, close: func() error { return nil }, turn: make(chan struct{}, 1),
-		keys: map[string]string{}, owners: map[string]string{}, mark: rand.Text(),
-	}
+	c := newCluster(client)
+	return &Store{cluster: c, leases: newLeasePool(c)}
 }
 
 // Info implements [driver.Store].
@@ -54,177 +52,197 @@ func (s *Store) Info() driver.Info {
 	return driver.Info{
 		Name: "etcd", Class: driver.ClassA, MaxRenewBatch: 100_000, MinTTL: time.Second,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
+		Warnings: s.warnings,
 	}
 }
+
+// holdState caches the last known version of a hold's entry, which saves a read on each renewal.
+type holdState = atomic.Pointer[entry]
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	w := watch{cancel: func() {}}
-	defer func() { w.cancel() }()
-	var held error
-	parties, err := s.join(ctx, r)
-	for err == nil {
-		i, l := parties.index(r.Owner), s.lease.Load()
-		joined := i >= 0 && parties[i].lease == l.id // else the lease was lost, or somebody deleted the key
-		switch {
-		case !joined && r.Wait:
-			parties, err = s.join(ctx, r)
-			continue
-		case !joined:
-			s.free(s.take(r))
-			return nil, parties.held()
-		case i < parties.holders():
-			return &driver.Hold{Request: *r, Token: parties[i].Token, ValidFrom: l.sent, State: l.id}, nil
-		case !r.Wait:
-			return &driver.Hold{Request: *r}, parties.held()
-		}
-		held = parties.held()
-		if before, ends := parties.before(i); w.key == before {
-			err = s.await(ctx, r, int64(parties[i].Token), &w, ends)
-		} else { // a watch tells what happens from now on, so look again
-			w.cancel()
-			w = s.watch(ctx, r, before)
-		}
-		if err == nil {
-			parties, err = s.look(ctx, r)
-		}
+	info := s.Info()
+	if err := info.CheckTTL(r.TTL); err != nil {
+		return nil, err
 	}
-	if held != nil && ctx.Err() != nil {
-		return nil, held
+	a := &acquisition{store: s, request: r}
+	h, err := a.run(ctx)
+	if errors.Is(err, driver.ErrUnavailable) && ctx.Err() != nil && a.heldErr != nil {
+		return nil, a.heldErr
 	}
-	return nil, err
-}
-
-// join puts the key of r and reads the line. If r does not wait, the key is put only if it will hold.
-func (s *Store) join(ctx context.Context, r *driver.Request) (line, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.TTL/3)
-	defer cancel()
-	renewed := driver.Now().Add(-r.TTL / 6)
-	k, look := s.keyOf(r), readLine(r.Name)
-	for last := int64(0); ; {
-		l, err := s.session(ctx, r.TTL, renewed)
-		if err != nil {
-			return nil, err
-		}
-		put := clientv3.OpPut(k, value(r), clientv3.WithLease(l.id))
-		var alone []clientv3.Cmp
-		if !r.Wait { // nobody has come after the last of those with whom it would hold
-			alone = append(alone, clientv3.Compare(clientv3.CreateRevision(keysOf(r.Name)), "<", last+1).WithPrefix())
-		}
-		answer, err := s.do(ctx, r.Name, clientv3.OpTxn(alone, []clientv3.Op{put, look}, []clientv3.Op{look}))
-		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			renewed = driver.Now()
-			continue
-		}
-		if err != nil {
-			return nil, s.fail(err)
-		}
-		txn := answer.Txn()
-		parties := newLine(txn.Responses[len(txn.Responses)-1].GetResponseRange().Kvs)
-		if txn.Succeeded || parties.index(r.Owner) >= 0 || !parties.admits(r) {
-			return parties, nil
-		}
-		last = int64(parties[len(parties)-1].Token)
-	}
-}
-
-func readLine(name string) clientv3.Op { return clientv3.OpGet(keysOf(name), clientv3.WithPrefix()) }
-
-func (s *Store) get(ctx context.Context, limit time.Duration, what clientv3.Op) ([]*mvccpb.KeyValue, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	answer, err := s.client.Do(ctx, what)
-	if err != nil {
-		return nil, s.fail(err)
-	}
-	return answer.Get().Kvs, nil
-}
-
-func (s *Store) look(ctx context.Context, r *driver.Request) (line, error) {
-	kvs, err := s.get(ctx, cmp.Or(r.TTL/3, patience), readLine(r.Name))
-	return newLine(kvs), err
+	return h, err
 }
 
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	l, err := s.session(ctx, holds[0].Request.TTL, driver.Now())
 	errs := make([]error, len(holds))
-	for i, h := range holds {
-		switch {
-		case err != nil:
-			errs[i] = err
-		case h.State == nil:
-			errs[i] = s.adopt(ctx, h, l)
-		case !l.owners[h.ID()]:
-			errs[i] = driver.ErrLost
-		}
+	pending := make(chan int, len(holds))
+	for i := range holds {
+		pending <- i
 	}
+	close(pending)
+	var wg sync.WaitGroup
+	for range min(len(holds), maxConcurrentRenewals) {
+		wg.Go(func() {
+			for i := range pending {
+				errs[i] = s.renew(ctx, holds[i])
+			}
+		})
+	}
+	wg.Wait()
 	return errs
 }
 
-// find gives what another client keeps for an owner, or ErrLost.
-func (s *Store) find(ctx context.Context, h *driver.Hold) (party, error) {
-	parties, err := s.look(ctx, &h.Request)
-	if i := parties.index(h.Owner); i >= 0 {
-		return parties[i], nil
+func (s *Store) renew(ctx context.Context, h *driver.Hold) error {
+	if ctx.Err() != nil {
+		return classify(ctx.Err())
 	}
-	return party{}, cmp.Or(err, driver.ErrLost)
-}
-
-// adopt moves the key of another client to our lease.
-func (s *Store) adopt(ctx context.Context, h *driver.Hold, l *lease) error {
-	p, err := s.find(ctx, h)
-	if err != nil {
-		return err
-	}
-	s.mu.Lock()
-	s.keys[h.ID()], s.owners[p.key] = p.key, h.ID()
-	s.mu.Unlock()
-	put := clientv3.OpPut(p.key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(l.id))
-	answer, err := s.do(ctx, h.Name, clientv3.OpTxn([]clientv3.Cmp{created(p)}, []clientv3.Op{put}, nil))
-	if err = s.fail(err); err == nil && !answer.Txn().Succeeded {
-		err = driver.ErrLost
-	}
-	if err != nil {
-		s.free(s.take(&h.Request)) // it may be ours already: then the next renewal of the lease deletes the key
-		return err
-	}
-	h.State = l.id
-	return nil
-}
-
-// Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	k := s.take(&h.Request)
-	write := clientv3.OpDelete(k)
-	if k == "" { // another client's, or one that was put late
-		p, err := s.find(ctx, h)
+	state, cached := h.State.(*holdState)
+	if !cached || !state.Load().matches(h) {
+		e, holding, err := s.find(ctx, h)
 		if err != nil {
 			return err
 		}
-		write = clientv3.OpTxn([]clientv3.Cmp{created(p)}, []clientv3.Op{clientv3.OpDelete(p.key)}, nil)
+		if !holding {
+			return driver.ErrLost
+		}
+		state = new(holdState)
+		state.Store(e)
 	}
-	defer s.free(k) // if the request fails, the next renewal of the lease deletes the key
-	answer, err := s.do(ctx, h.Name, write)
-	del, txn := answer.Del(), answer.Txn()
-	if del != nil && del.Deleted == 0 || txn != nil && !txn.Succeeded {
+	e, err := s.extend(ctx, state.Load(), h.TTL)
+	if err == nil {
+		state.Store(e)
+	}
+	return err
+}
+
+// extend makes e last for at least ttl from now and returns its new version. It returns ErrLost if e has expired or
+// been released.
+//
+// The lease is chosen after e was read, and the write requires that e has not changed since. Without that order, a
+// delayed write could undo a newer renewal by moving the key back to an older lease.
+func (s *Store) extend(ctx context.Context, e *entry, ttl time.Duration) (*entry, error) {
+	for {
+		l, err := s.leases.successor(ctx, e.lease, ttl)
+		if err != nil {
+			return nil, err
+		}
+		next := *e
+		next.lease, next.ttl = l, ttl
+		next.expiresAt = max(e.expiresAt, time.Now().Add(ttl).UnixMilli())
+		unchanged := clientv3.Compare(clientv3.ModRevision(e.key), "=", e.modRevision)
+		result, err := s.cluster.write(ctx, e.key, clientv3.OpTxn(
+			[]clientv3.Cmp{unchanged}, []clientv3.Op{next.put()}, []clientv3.Op{clientv3.OpGet(e.key)}))
+		switch {
+		case s.leases.discardIfMissing(l, err):
+			continue
+		case err != nil:
+			return nil, err
+		case result.Succeeded:
+			next.modRevision = result.Responses[0].GetResponsePut().Header.Revision
+			return &next, nil
+		}
+		current := parseQueue(result.keyValues())
+		if len(current) == 0 || current[0].owner != e.owner || current[0].token != e.token {
+			return nil, driver.ErrLost
+		}
+		e = current[0]
+	}
+}
+
+// Release implements [driver.Store]. The delay is rounded up to whole seconds.
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if h.Token != 0 && delay <= 0 {
+		// The entry is nearly always at its default key, in which case there is no need to read the queue.
+		e := &entry{key: defaultKey(&h.Request), owner: h.Owner, token: int64(h.Token)}
+		if err := s.endOwnership(ctx, e, clientv3.OpDelete(e.key)); !errors.Is(err, driver.ErrLost) {
+			return err
+		}
+	}
+	e, holding, err := s.find(ctx, h)
+	if err != nil {
+		return err
+	}
+	if delay <= 0 || !holding {
+		return s.endOwnership(ctx, e, clientv3.OpDelete(e.key))
+	}
+	retired := *e
+	retired.owner = (rand.Text() + rand.Text())[:driver.OwnerLen]
+	retired.expiresAt = time.Now().Add(delay).UnixMilli()
+	for {
+		if retired.lease, err = s.leases.grant(ctx, ceilSeconds(delay)); err != nil {
+			return err
+		}
+		if err := s.endOwnership(ctx, e, retired.put()); !s.leases.discardIfMissing(retired.lease, err) {
+			return err
+		}
+	}
+}
+
+// endOwnership applies op, which deletes e or replaces its owner. It returns ErrLost if e is already gone.
+func (s *Store) endOwnership(ctx context.Context, e *entry, op clientv3.Op) error {
+	result, err := s.cluster.write(ctx, e.key, clientv3.OpTxn(e.exists(), []clientv3.Op{op}, nil))
+	// If the request was sent twice, the first copy may be the reason that the entry is gone.
+	if err == nil && !result.Succeeded && !result.resent {
 		return driver.ErrLost
 	}
-	return s.fail(err)
+	return err
+}
+
+// find returns the entry for h and reports whether it holds the lock. It returns ErrLost if there is no such entry.
+func (s *Store) find(ctx context.Context, h *driver.Hold) (e *entry, holding bool, err error) {
+	q, err := s.readQueue(ctx, h.Name)
+	if err != nil {
+		return nil, false, err
+	}
+	i := q.index(h.Owner)
+	if i < 0 || !q[i].matches(h) {
+		return nil, false, driver.ErrLost
+	}
+	return q[i], i < q.holders(), nil
+}
+
+func (s *Store) readQueue(ctx context.Context, name string) (queue, error) {
+	response, err := s.cluster.read(ctx, getQueue(name))
+	return parseQueue(response.GetKvs()), err
+}
+
+// List implements [driver.Store]. Age and ExpiresIn are estimates based on the clients' clocks.
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	keyPrefix := rootPrefix + prefix
+	if exact {
+		keyPrefix = queuePrefix(prefix)
+	}
+	return func(yield func(driver.LockInfo, error) bool) {
+		var current string
+		var kvs []*mvccpb.KeyValue
+		flush := func() bool { return len(kvs) == 0 || yield(parseQueue(kvs).lockInfo(current), nil) }
+		for kv, err := range s.cluster.scan(ctx, keyPrefix, listPageSize) {
+			if err != nil {
+				yield(driver.LockInfo{Name: prefix}, err)
+				return
+			}
+			name, isEntry := lockName(string(kv.Key))
+			if !isEntry {
+				continue
+			}
+			if name != current {
+				if !flush() {
+					return
+				}
+				current, kvs = name, nil
+			}
+			kvs = append(kvs, kv)
+		}
+		flush()
+	}
 }
 
 // Close implements [driver.Store].
 func (s *Store) Close() error {
-	s.mu.Lock()
-	empty := len(s.keys) == 0
-	s.mu.Unlock()
-	if l := s.lease.Load(); l != nil && empty {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		_, _ = s.client.Revoke(ctx, l.id) // else it runs out
+	s.cluster.close()
+	if s.ownsClient {
+		return s.cluster.client.Close()
 	}
-	if s.endKeepAlives != nil {
-		s.endKeepAlives()
-	}
-	return s.close()
+	return nil
 }

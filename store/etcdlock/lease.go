@@ -2,169 +2,153 @@ package etcdlock
 
 import (
 	"context"
-	"strconv"
-	"strings"
+	"errors"
+	"maps"
+	"sync"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// lease is what is known of the lease of this client. It is not changed, but replaced.
+// A lease is an etcd lease that is granted once and left to expire.
+//
+// Keep-alives would be cheaper than moving keys between leases, but they bypass Raft. A deposed leader can
+// acknowledge one, and a leader that resumes after a pause can revoke a lease that its successor has extended
+// (https://github.com/etcd-io/etcd/issues/15247). No member considers a lease expired before its original TTL is up.
 type lease struct {
-	id     clientv3.LeaseID
-	ttl    time.Duration
-	sent   driver.Instant  // before the request that renewed it last
-	owners map[string]bool // the ids of the keys that it had after that
+	id      clientv3.LeaseID
+	seconds int64  // the minimum remaining lifetime when the lease was chosen for a key
+	term    uint64 // the Raft term in which the lease was granted
 }
 
-// session gives the lease of this client, renewed by a request that was sent at the given instant or later. One
-// request serves all who ask meanwhile.
-func (s *Store) session(ctx context.Context, ttl time.Duration, renewed driver.Instant) (*lease, error) {
-	if l := s.lease.Load(); l != nil && l.sent >= renewed {
-		return l, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, ttl/3)
-	defer cancel()
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return nil, s.fail(ctx.Err())
-	}
-	l := s.lease.Load()
-	if l != nil && l.sent >= renewed {
-		return l, nil
-	}
-	next := &lease{sent: driver.Now(), owners: map[string]bool{}}
-	if l != nil {
-		short, cancel := context.WithTimeout(ctx, ttl/6) // a silent server leaves time to try others
-		seconds, err := s.keepAlive(short, l.id)
-		cancel()
-		if err == nil && seconds > 0 {
-			next.id, next.ttl = l.id, time.Duration(seconds)*time.Second
-			err = s.readKeys(ctx, next)
+func ceilSeconds(d time.Duration) int64 { return int64((d-1)/time.Second) + 1 }
+
+// A leasePool lets keys that are written at about the same time, with the same TTL, share a lease.
+type leasePool struct {
+	cluster *cluster
+
+	mu     sync.Mutex
+	leases map[int64]*pooledLease // by TTL in seconds
+}
+
+// A pooledLease is modified only while leasePool.mu is held.
+type pooledLease struct {
+	usableUntil driver.Instant
+	ready       chan struct{} // closed once lease and err are final
+	lease       lease
+	err         error
+}
+
+func newLeasePool(c *cluster) *leasePool {
+	return &leasePool{cluster: c, leases: map[int64]*pooledLease{}}
+}
+
+// get returns a lease that lasts for at least ttl from the time of the call.
+//
+// Each lease is granted with some slack and shared until the slack is used up. The slack is one second or 0.1% of the
+// TTL, whichever is longer, which bounds the number of live leases for long TTLs.
+func (p *leasePool) get(ctx context.Context, ttl time.Duration) (lease, error) {
+	seconds := ceilSeconds(ttl)
+	slack := max(seconds/1000, 1)
+	for {
+		pooled, isNew := p.lookup(seconds, time.Duration(slack)*time.Second)
+		if isNew {
+			return p.fill(ctx, pooled, seconds, slack)
 		}
-		if err != nil {
-			return nil, s.fail(err)
-		}
-	}
-	if next.id == 0 {
-		granted, err := s.client.Grant(ctx, int64((ttl+time.Second-1)/time.Second))
-		if err != nil {
-			return nil, s.fail(err)
-		}
-		next.id, next.ttl = granted.ID, time.Duration(granted.TTL)*time.Second
-	}
-	s.lease.Store(next)
-	return next, nil
-}
-
-// readKeys reads the keys of a lease. It deletes those that are released: their put came late, or their release
-// was not answered.
-func (s *Store) readKeys(ctx context.Context, l *lease) error {
-	answer, err := s.client.TimeToLive(ctx, l.id, clientv3.WithAttachedKeys())
-	if err != nil {
-		return err
-	}
-	var late []string
-	s.mu.Lock()
-	for _, k := range answer.Keys {
-		if owner := s.owners[string(k)]; owner != "" {
-			l.owners[owner] = true
-		} else if !strings.HasSuffix(string(k), s.mark) { // else it was released now, and may be used again
-			late = append(late, string(k))
-		}
-	}
-	s.mu.Unlock()
-	for _, k := range late {
-		if _, err = s.client.Delete(ctx, k); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-type keepAliveStream = pb.Lease_LeaseKeepAliveClient
-
-// keepAlive renews a lease and gives its TTL in seconds, 0 if it is gone. The stream for it stays open, since each new
-// one costs a login. The caller has the turn.
-func (s *Store) keepAlive(ctx context.Context, id clientv3.LeaseID) (seconds int64, err error) {
-	old, life := s.keepAlives != nil, context.Background()
-	if !old {
-		life, s.endKeepAlives = context.WithCancel(life)
-	}
-	defer context.AfterFunc(ctx, s.endKeepAlives)()
-	if !old {
-		s.keepAlives, err = pb.NewLeaseClient(s.client.ActiveConnection()).LeaseKeepAlive(life)
-	}
-	if err == nil {
-		err = s.keepAlives.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)})
-	}
-	var answer *pb.LeaseKeepAliveResponse
-	if err == nil {
-		answer, err = s.keepAlives.Recv()
-	}
-	if err == nil {
-		return answer.TTL, nil
-	}
-	s.endKeepAlives()
-	s.keepAlives = nil
-	if old && ctx.Err() == nil { // its server was started again, or its login has run out
-		return s.keepAlive(ctx, id)
-	}
-	return 0, err
-}
-
-// watch tells of the ends of keys that begin with key.
-type watch struct {
-	key    string
-	events clientv3.WatchChan
-	cancel context.CancelFunc
-	stream int64
-}
-
-// watch returns when the watch has begun or failed. Watches share a stream, which keeps the login that it began
-// with, so that of a failed one is not used again.
-func (s *Store) watch(ctx context.Context, r *driver.Request, key string) watch {
-	w := watch{key: key, stream: s.streams.Load()}
-	ctx = metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "holdfast", strconv.FormatInt(w.stream, 10))
-	ctx, w.cancel = context.WithCancel(ctx)
-	defer time.AfterFunc(r.TTL/3, w.cancel).Stop()
-	w.events = s.client.Watch(ctx, key, clientv3.WithPrefix(), clientv3.WithFilterPut())
-	return w
-}
-
-// await returns after so many ends, or when there is another reason to look at the line.
-func (s *Store) await(ctx context.Context, r *driver.Request, place int64, w *watch, ends int) error {
-	ticker := time.NewTicker(r.TTL / 3)
-	defer ticker.Stop()
-	for ends > 0 {
 		select {
-		case answer := <-w.events:
-			if len(answer.Events) == 0 { // it failed, or ctx has ended
-				if w.key = ""; driver.SleepJitter(ctx, 100*time.Millisecond) {
-					s.streams.CompareAndSwap(w.stream, w.stream+1)
-				}
-				return nil
-			}
-			ends -= len(answer.Events)
-		case <-ticker.C:
-			l, err := s.session(ctx, r.TTL, driver.Now().Add(-r.TTL/6))
-			if err != nil || !l.owners[r.ID()] || w.key == keysOf(r.Name) {
-				return err
-			}
-			// The server of the watch may stand still.
-			kvs, err := s.get(ctx, r.TTL/3, clientv3.OpGet(w.key, clientv3.WithMaxCreateRev(place)))
-			if err != nil || len(kvs) == 0 {
-				return err
-			}
+		case <-pooled.ready:
 		case <-ctx.Done():
-			return nil
+			return lease{}, classify(ctx.Err())
+		}
+		if pooled.lease.id != clientv3.NoLease || pooled.err != nil {
+			return pooled.lease, pooled.err
 		}
 	}
-	return nil
+}
+
+// lookup returns the current lease for a TTL. If there is none, it adds a placeholder that the caller must fill.
+func (p *leasePool) lookup(seconds int64, slack time.Duration) (pooled *pooledLease, isNew bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := driver.Now()
+	if pooled = p.leases[seconds]; pooled != nil && now < pooled.usableUntil {
+		return pooled, false
+	}
+	maps.DeleteFunc(p.leases, func(_ int64, l *pooledLease) bool { return now >= l.usableUntil })
+	pooled = &pooledLease{usableUntil: now.Add(slack), ready: make(chan struct{})}
+	p.leases[seconds] = pooled
+	return pooled, true
+}
+
+// fill grants the lease for a placeholder and wakes the callers that are waiting for it.
+func (p *leasePool) fill(ctx context.Context, pooled *pooledLease, seconds, slack int64) (lease, error) {
+	l, err := p.grant(ctx, seconds+slack)
+	l.seconds = seconds
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pooled.lease = l
+	if err != nil {
+		pooled.usableUntil = 0
+		if ctx.Err() == nil { // otherwise the waiting callers try again themselves
+			pooled.err = err
+		}
+	}
+	close(pooled.ready)
+	return l, err
+}
+
+// grant returns a new lease that is not shared.
+func (p *leasePool) grant(ctx context.Context, seconds int64) (l lease, err error) {
+	_, err = p.cluster.do(ctx, func(ctx context.Context, m *member) error {
+		response, err := m.lessor.Grant(ctx, seconds)
+		if err == nil {
+			l = lease{id: response.ID, seconds: seconds, term: response.GetRaftTerm()}
+		}
+		return err
+	})
+	return l, err
+}
+
+// successor returns the lease to use when renewing a key that is attached to current. It lasts for at least ttl, and
+// until every expiry that has already been confirmed for the key.
+func (p *leasePool) successor(ctx context.Context, current lease, ttl time.Duration) (lease, error) {
+	if ceilSeconds(ttl) >= current.seconds {
+		return p.get(ctx, ttl)
+	}
+	response, err := p.timeToLive(ctx, current.id)
+	if err != nil {
+		return lease{}, err
+	}
+	switch remaining := response.TTL; { // rounded down; -1 if the lease is gone
+	case remaining < ceilSeconds(ttl):
+		return p.get(ctx, ttl)
+	case response.GetRaftTerm() != current.term:
+		// An election has extended the lease, but the previous leader could still revoke it at its original expiry.
+		return p.grant(ctx, min(remaining+1, current.seconds))
+	}
+	return current, nil
+}
+
+func (p *leasePool) timeToLive(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseTimeToLiveResponse, error) {
+	var response *clientv3.LeaseTimeToLiveResponse
+	_, err := p.cluster.do(ctx, func(ctx context.Context, m *member) (err error) {
+		response, err = m.lessor.TimeToLive(ctx, id)
+		return err
+	})
+	return response, err
+}
+
+// discardIfMissing reports whether err means that l has expired or been revoked, and if so removes l from the pool.
+func (p *leasePool) discardIfMissing(l lease, err error) bool {
+	if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.leases, func(_ int64, pooled *pooledLease) bool { return pooled.lease.id == l.id })
+	return true
 }

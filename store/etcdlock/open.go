@@ -5,26 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// patience bounds requests that do not tell a TTL.
-const patience = 10 * time.Second
+// maxHistory is the number of uncompacted revisions above which Info reports a warning.
+var maxHistory int64 = 100_000
 
-// Open makes a client of the locks in the cluster at a URL. o may be nil. See [OpenStore]: here the user needs no
-// rights but those for o.Prefix.
+// Open connects to the etcd cluster at url and returns a lock client. The options may be nil. See [OpenStore] for the
+// URL format and errors. The etcd user needs permissions only for keys that begin with "holdfast/" plus o.Prefix.
 func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
 	store, err := open(ctx, url, cmp.Or(o, &holdfast.Options{}).Prefix)
 	if err != nil {
@@ -33,92 +28,100 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 	return holdfast.New(store, o)
 }
 
-// OpenStore makes a store from a URL. It fails if the cluster does not answer within 10 seconds, is too old, or the
-// user may not read and write the keys that begin with "holdfast/":
+// OpenStore connects to the etcd cluster at url, which has one of these forms:
 //
-//	etcd://[USER:PASSWORD@]HOST[:2379],…
+//	etcd://[USER:PASSWORD@]HOST[:2379],HOST[:2379]
+//	etcd://[USER:PASSWORD@]https://HOST:2379,https://HOST:2379
+//	etcd+unix://[USER:PASSWORD@]/PATH
 //
-// With etcds it uses TLS. Parameters are password_file, password_env, ca, cert and key.
+// The schemes etcds and etcds+unix use TLS. A bare list of http, https, unix or unixs endpoints is also accepted. The
+// parameters are tls, ca, cert, key, password_file and password_env, as described in package dsn, and the etcdctl
+// flags cacert, insecure-skip-tls-verify, dial-timeout (default 10s), keepalive-time (10s) and keepalive-timeout (3s).
+//
+// OpenStore returns [driver.ErrInvalid] for a malformed URL, [driver.ErrUnavailable] if no member is healthy within
+// the dial timeout, and [driver.ErrUnsupported] if the server is older than 3.4. It also fails if the user cannot read
+// and write keys that begin with "holdfast/".
 func OpenStore(ctx context.Context, url string) (driver.Store, error) { return open(ctx, url, "") }
 
 func open(ctx context.Context, url, prefix string) (driver.Store, error) {
-	u := dsn.Parse(url, "2379", "etcd")
-	login, secure := u.Login(), u.TLS()
-	if u.Path != "" && u.Path != "/" {
-		u.Problem("a cluster has no path")
-	}
-	if err := u.Err(); err != nil {
-		return nil, err
-	}
-	user, password, err := login()
+	config, err := parseURL(url)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, config.DialTimeout)
 	defer cancel()
-	end, _ := ctx.Deadline()
-	client, err := clientv3.New(clientv3.Config{
-		Endpoints: u.Hosts, TLS: secure, Username: user, Password: password, Logger: zap.NewNop(),
-		DialTimeout:       max(time.Until(end), time.Millisecond),
-		DialKeepAliveTime: patience, DialKeepAliveTimeout: 2 * time.Second,
-		DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
-	})
+	client, err := newClient(ctx, config)
 	if err != nil {
-		return nil, failure(err)
+		return nil, fmt.Errorf("connect to etcd: %w", classify(err))
 	}
 	s := New(client)
-	s.close = client.Close
-	if err := s.check(ctx, root+prefix); err != nil {
-		return nil, errors.Join(err, s.Close())
+	s.ownsClient = true
+	for {
+		// Retry after a timeout, which an election can cause, but not if every member refuses the connection.
+		start := time.Now()
+		if err = s.checkServer(ctx, rootPrefix+prefix); err == nil {
+			return s, nil
+		}
+		if !errors.Is(err, driver.ErrUnavailable) || time.Since(start) < driver.RequestTimeout/2 || ctx.Err() != nil {
+			return nil, errors.Join(explainTLS(err), s.Close())
+		}
 	}
-	return s, nil
 }
 
-// check looks at the version, and at the rights for keys that begin with prefix.
-func (s *Store) check(ctx context.Context, prefix string) error {
-	// This fails at once if there is no connection. Some newer releases answer only administrators.
-	server, err := pb.NewMaintenanceClient(s.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
-	if err = s.fail(err); errors.Is(err, driver.ErrUnavailable) {
+// newClient is like clientv3.New, but ctx bounds the initial login without affecting the returned client.
+func newClient(ctx context.Context, config *clientv3.Config) (*clientv3.Client, error) {
+	lifetime, abort := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
+	stop := context.AfterFunc(ctx, abort)
+	config.Context = lifetime
+	client, err := clientv3.New(*config)
+	if !stop() && err == nil {
+		return nil, errors.Join(ctx.Err(), client.Close())
+	}
+	return client, err
+}
+
+// explainTLS names the remedies for a certificate error, which gRPC reports only as text.
+func explainTLS(err error) error {
+	if !strings.Contains(err.Error(), "failed to verify certificate") {
 		return err
 	}
-	var major, minor int
-	_, _ = fmt.Sscanf(server.GetVersion(), "%d.%d", &major, &minor)
-	if err == nil && (major < 3 || major == 3 && minor < 4) {
-		return fmt.Errorf("%w: etcd %s is too old, 3.4 is needed", driver.ErrUnsupported, server.GetVersion())
+	return fmt.Errorf("%w (add ca=FILE to the URL to trust a private CA, or tls=verify-ca to skip the host name check)", err)
+}
+
+// checkServer verifies the server's version and the user's permissions for keyPrefix, and records warnings.
+func (s *Store) checkServer(ctx context.Context, keyPrefix string) error {
+	if err := s.checkVersion(ctx); err != nil {
+		return err
 	}
-	// The server looks at the rights for all of this, and only reads.
-	_, err = s.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(prefix), "<", 0)).
-		Then(clientv3.OpPut(prefix, "")).Else(clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithLimit(1))).Commit()
+	// etcd checks permissions for both branches but runs only the empty one.
+	result, err := s.cluster.commit(ctx, clientv3.OpTxn(nil, nil, []clientv3.Op{
+		clientv3.OpPut(keyPrefix, ""), clientv3.OpGet(keyPrefix, clientv3.WithPrefix()),
+	}))
 	if err != nil {
-		return fmt.Errorf("read and write keys that begin with %s: %w", prefix, s.fail(err))
+		return fmt.Errorf("read and write keys that begin with %s: %w", keyPrefix, err)
+	}
+	if old := result.Header.Revision - maxHistory; old > 0 {
+		if _, err := s.cluster.read(ctx, clientv3.OpGet(keyPrefix, clientv3.WithRev(old))); err == nil {
+			s.warnings = append(s.warnings, fmt.Sprintf("etcd has more than %d uncompacted revisions, which slow down "+
+				"frequently used locks and can fill the database: run it with --auto-compaction-retention=1m", maxHistory))
+		}
 	}
 	return nil
 }
 
-// fail is failure. The next request tries to connect at once, though pauses between attempts grow to two minutes.
-func (s *Store) fail(err error) error {
-	err = failure(err)
-	if errors.Is(err, driver.ErrUnavailable) {
-		s.client.ActiveConnection().ResetConnectBackoff()
-	}
-	return err
-}
-
-// failure marks errors that may pass, and not those that the server would repeat.
-func failure(err error) error {
-	if err == nil || errors.Is(err, driver.ErrUnavailable) {
-		return err
-	}
-	err = rpctypes.Error(err)
-	code := status.Code(err)
-	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
-		code = known.Code()
-	}
-	switch code { //nolint:exhaustive // the others may pass
-	case codes.InvalidArgument, codes.PermissionDenied, codes.FailedPrecondition, codes.OutOfRange, codes.Unimplemented:
-		if !errors.Is(err, rpctypes.ErrAuthOldRevision) {
+func (s *Store) checkVersion(ctx context.Context) error {
+	var version string
+	_, err := s.cluster.do(ctx, func(ctx context.Context, m *member) error {
+		status, err := pb.NewMaintenanceClient(m.conn).Status(ctx, &pb.StatusRequest{})
+		version = status.GetVersion()
+		if err != nil && !m.connected() {
 			return err
 		}
+		return nil // some recent releases report their status only to administrators
+	})
+	var major, minor int
+	if n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor); n == 2 && (major < 3 || major == 3 && minor < 4) {
+		return fmt.Errorf("%w: etcd %s is too old; upgrade to 3.4 or later", driver.ErrUnsupported, version)
 	}
-	return fmt.Errorf("%w: %v", driver.ErrUnavailable, err) //nolint:errorlint // it may be the end of a ctx of ours
+	return err
 }

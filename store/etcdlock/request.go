@@ -2,72 +2,116 @@ package etcdlock
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
-	"strconv"
+	"iter"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// do carries out a delete or a transaction on the keys of a name. Two of the same name are never sent as one, in which
-// their keys would have the same revision.
-func (s *Store) do(ctx context.Context, name string, write clientv3.Op) (clientv3.OpResponse, error) {
-	answer, err := s.writes.Do(ctx, name, write, s.send)
-	if err != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.mark = rand.Text()
-	}
-	return answer, err
+// A txnResult is the outcome of one transaction.
+type txnResult struct {
+	*pb.TxnResponse
+
+	resent bool // an earlier copy of the request got no response, and may have been applied or still be in flight
 }
 
-func (s *Store) send(ctx context.Context, writes []clientv3.Op) ([]clientv3.OpResponse, error) {
-	if len(writes) == 1 {
-		answer, err := s.client.Do(ctx, writes[0])
-		return []clientv3.OpResponse{answer}, err
+// keyValues returns the keys read by the transaction's last operation.
+func (r txnResult) keyValues() []*mvccpb.KeyValue {
+	return r.Responses[len(r.Responses)-1].GetResponseRange().GetKvs()
+}
+
+// commit sends one transaction, which must be safe to apply twice.
+func (c *cluster) commit(ctx context.Context, txn clientv3.Op) (result txnResult, err error) {
+	result.resent, err = c.do(ctx, func(ctx context.Context, m *member) error {
+		response, err := m.kv.Do(ctx, txn)
+		result.TxnResponse = (*pb.TxnResponse)(response.Txn())
+		return err
+	})
+	return result, err
+}
+
+// write is like commit, but nests concurrent transactions in a single request. etcd evaluates all their conditions
+// before it applies any of them, so transactions that could conflict must have the same conflictKey.
+func (c *cluster) write(ctx context.Context, conflictKey string, txn clientv3.Op) (txnResult, error) {
+	return c.writes.Do(ctx, conflictKey, txn, c.sendWrites)
+}
+
+func (c *cluster) sendWrites(ctx context.Context, txns []clientv3.Op) ([]txnResult, error) {
+	if len(txns) == 1 {
+		result, err := c.commit(ctx, txns[0])
+		return []txnResult{result}, err
 	}
-	all, err := s.client.Txn(ctx).Then(writes...).Commit()
-	if err != nil && !errors.Is(failure(err), driver.ErrUnavailable) {
-		return nil, nil // one of them is refused
+	outer, err := c.commit(ctx, clientv3.OpTxn(nil, txns, nil))
+	if isTemporary(err) {
+		return nil, err
 	}
-	answers := make([]clientv3.OpResponse, len(writes))
-	for i := 0; i < len(writes) && err == nil; i++ {
-		if txn := all.Responses[i].GetResponseTxn(); txn != nil {
-			answers[i] = (*clientv3.TxnResponse)(txn).OpResponse()
-		} else {
-			answers[i] = (*clientv3.DeleteResponse)(all.Responses[i].GetResponseDeleteRange()).OpResponse()
+	var results []txnResult // stays nil if the server rejected the batch, which is then retried one by one
+	for _, response := range outer.GetResponses() {
+		results = append(results, txnResult{response.GetResponseTxn(), outer.resent})
+	}
+	return results, nil
+}
+
+// read performs a linearizable get. Concurrent reads share a request.
+func (c *cluster) read(ctx context.Context, get clientv3.Op) (*pb.RangeResponse, error) {
+	return c.reads.Do(ctx, string(get.KeyBytes()), get, c.sendReads)
+}
+
+func (c *cluster) sendReads(ctx context.Context, gets []clientv3.Op) ([]*pb.RangeResponse, error) {
+	outer, err := c.commit(ctx, clientv3.OpTxn(nil, gets, nil))
+	if isTemporary(err) || err != nil && len(gets) == 1 {
+		return nil, err
+	}
+	var results []*pb.RangeResponse // stays nil if the server rejected the batch, which is then retried one by one
+	for _, response := range outer.GetResponses() {
+		results = append(results, response.GetResponseRange())
+	}
+	return results, nil
+}
+
+// scan yields the keys under prefix in order, reading pageSize of them at a time.
+func (c *cluster) scan(ctx context.Context, prefix string, pageSize int64) iter.Seq2[*mvccpb.KeyValue, error] {
+	return func(yield func(*mvccpb.KeyValue, error) bool) {
+		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
+		for {
+			page, err := c.read(ctx, clientv3.OpGet(from, clientv3.WithRange(end), clientv3.WithLimit(pageSize)))
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, kv := range page.Kvs {
+				if !yield(kv, nil) {
+					return
+				}
+				from = string(kv.Key) + "\x00"
+			}
+			if !page.More {
+				return
+			}
 		}
 	}
-	return answers, err
 }
 
-// keyOf gives the key of a party. Until a compaction the server reads also the keys that were deleted, so those
-// that were released are used again. After a write without an answer, which may still arrive, new ones are made.
-func (s *Store) keyOf(r *driver.Request) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.keys[r.ID()]
-	for i := 0; k == "" || s.owners[k] != r.ID() && s.owners[k] != ""; i++ {
-		k = keysOf(r.Name) + strconv.Itoa(i) + s.mark
+// putInBackground creates an empty key that expires with l. It keeps retrying for the lifetime of l, or until the
+// cluster is closed.
+func (c *cluster) putInBackground(key string, l lease) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil {
+		return
 	}
-	s.keys[r.ID()], s.owners[k] = k, r.ID()
-	return k
-}
-
-// take gives the key of a party, which is to be deleted, or "".
-func (s *Store) take(r *driver.Request) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.keys[r.ID()]
-	delete(s.keys, r.ID())
-	return k
-}
-
-// free lets a key be used again.
-func (s *Store) free(key string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.owners, key)
+	c.wg.Go(func() {
+		ctx, cancel := context.WithTimeout(c.ctx, time.Duration(l.seconds)*time.Second)
+		defer cancel()
+		txn := clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(key, "", clientv3.WithLease(l.id))}, nil)
+		for {
+			if _, err := c.write(ctx, key, txn); !isTemporary(err) || !driver.SleepJitter(ctx, retryInterval) {
+				return
+			}
+		}
+	})
 }

@@ -1,0 +1,110 @@
+package etcdlock
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// A key consists of rootPrefix, the lock name, a separator and an ID. The separators are control characters, which
+// cannot occur in a name.
+const (
+	rootPrefix      = "holdfast/"
+	entrySeparator  = "\n" // followed by the owner
+	markerSeparator = "\t" // followed by the ID of a canceled request
+)
+
+func queuePrefix(name string) string { return rootPrefix + name + entrySeparator }
+
+// defaultKey returns the key for r's entry. The actual key has a suffix if a delayed release by the same owner still
+// occupies this one.
+func defaultKey(r *driver.Request) string { return queuePrefix(r.Name) + r.Owner }
+
+// lockName returns the lock name in an entry's key, and false for any other key.
+func lockName(key string) (string, bool) {
+	name, _, ok := strings.Cut(strings.TrimPrefix(key, rootPrefix), entrySeparator)
+	return name, ok
+}
+
+// An entry is one version of a holder's or waiter's key. It is immutable once it has been written.
+type entry struct {
+	key         string
+	token       int64 // the revision that created the key
+	modRevision int64
+	lease       lease
+
+	owner string
+	limit int
+	label string
+
+	// These fields are only displayed. The times are Unix milliseconds on the writer's clock.
+	ttl                  time.Duration
+	createdAt, expiresAt int64
+}
+
+func newEntry(key string, r *driver.Request, l lease) *entry {
+	now := time.Now()
+	return &entry{
+		key: key, lease: l, owner: r.Owner, limit: cmp.Or(r.Limit, 1), label: r.Label,
+		ttl: r.TTL, createdAt: now.UnixMilli(), expiresAt: now.Add(r.TTL).UnixMilli(),
+	}
+}
+
+// parseEntry decodes a key written by [entry.put]. A malformed value counts as an exclusive lock.
+func parseEntry(kv *mvccpb.KeyValue) *entry {
+	rest := string(kv.Value)
+	nextField := func() (field string) {
+		field, rest, _ = strings.Cut(rest, " ")
+		return field
+	}
+	nextInt := func() int64 {
+		n, _ := strconv.ParseInt(nextField(), 10, 64)
+		return n
+	}
+	e := &entry{key: string(kv.Key), token: kv.CreateRevision, modRevision: kv.ModRevision}
+	e.owner = nextField()
+	e.limit = cmp.Or(int(nextInt()), 1)
+	e.ttl, _ = time.ParseDuration(nextField())
+	e.createdAt, e.expiresAt = nextInt(), nextInt()
+	e.lease = lease{id: clientv3.LeaseID(kv.Lease), seconds: nextInt(), term: uint64(nextInt())}
+	e.label = rest
+	return e
+}
+
+// put returns the operation that writes e.
+func (e *entry) put() clientv3.Op {
+	value := fmt.Sprintf("%s %d %v %d %d %d %d %s",
+		e.owner, e.limit, e.ttl, e.createdAt, e.expiresAt, e.lease.seconds, e.lease.term, e.label)
+	return clientv3.OpPut(e.key, value, clientv3.WithLease(e.lease.id))
+}
+
+// exists returns conditions that are true while e's key has the same token and owner.
+func (e *entry) exists() []clientv3.Cmp {
+	return []clientv3.Cmp{
+		clientv3.Compare(clientv3.CreateRevision(e.key), "=", e.token),
+		// etcd cannot compare a prefix of a value, so these two test for the equivalent range.
+		clientv3.Compare(clientv3.Value(e.key), ">", e.owner+" "),
+		clientv3.Compare(clientv3.Value(e.key), "<", clientv3.GetPrefixRangeEnd(e.owner+" ")),
+	}
+}
+
+// matches reports whether e is the entry that h refers to.
+func (e *entry) matches(h *driver.Hold) bool {
+	name, _ := lockName(e.key)
+	return name == h.Name && e.owner == h.Owner && (h.Token == 0 || h.Token == uint64(e.token))
+}
+
+func (e *entry) contender() driver.Contender {
+	return driver.Contender{
+		Label: e.label, Owner: e.owner, Limit: e.limit, Token: uint64(e.token), TTL: e.ttl,
+		Age:       max(time.Since(time.UnixMilli(e.createdAt)), 0),
+		ExpiresIn: max(time.Until(time.UnixMilli(e.expiresAt)), 0),
+	}
+}

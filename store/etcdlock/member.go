@@ -1,0 +1,73 @@
+package etcdlock
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// A member is a connection to one server of the cluster.
+type member struct {
+	conn    *grpc.ClientConn // nil if requests go through the application's client
+	kv      clientv3.KV
+	lessor  clientv3.Lease
+	watcher clientv3.Watcher
+}
+
+// dialMember connects to endpoint and waits until the server is healthy.
+func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (*member, error) {
+	conn, err := client.Dial(endpoint)
+	if err != nil {
+		return nil, err
+	}
+	m := &member{
+		conn:    conn,
+		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), client),
+		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
+		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
+	}
+	if err := m.waitHealthy(ctx); err != nil {
+		m.close()
+		return nil, err
+	}
+	return m, nil
+}
+
+// waitHealthy blocks until the server completes a linearizable read, which shows that it is up to date and can reach
+// a majority. It waits out an election, but returns an error as soon as the connection fails.
+func (m *member) waitHealthy(ctx context.Context) error {
+	ctx = clientv3.WithRequireLeader(ctx)
+	for {
+		_, err := pb.NewKVClient(m.conn).Range(ctx, &pb.RangeRequest{Key: []byte(rootPrefix), CountOnly: true})
+		err = rpctypes.Error(err)
+		if err == nil || errorCode(err) == codes.PermissionDenied { // etcd checks permissions after the quorum
+			return nil
+		}
+		_, fromServer := errors.AsType[rpctypes.EtcdError](err)
+		if !fromServer || !isTemporary(err) || !driver.SleepJitter(ctx, retryInterval) {
+			return err
+		}
+	}
+}
+
+// connected reports whether m is non-nil and its connection is established.
+func (m *member) connected() bool {
+	return m != nil && (m.conn == nil || m.conn.GetState() == connectivity.Ready)
+}
+
+// close aborts the member's requests and watches. It does nothing if m is nil.
+func (m *member) close() {
+	if m != nil && m.conn != nil {
+		_ = m.conn.Close()
+		_ = m.watcher.Close()
+		_ = m.lessor.Close()
+	}
+}

@@ -1,0 +1,116 @@
+package etcdlock
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// MaxResultSize is the size in bytes of the largest idempotency record. It fits within etcd's default request limit
+// of 1.5 MiB.
+const MaxResultSize = 1 << 20
+
+const (
+	resultPrefix   = "holdfast-results/"
+	resultPageSize = 32 // small because etcd cannot return part of a value
+)
+
+// Results implements [once.ResultProvider]. Records are limited to [MaxResultSize] and stored under the key prefix
+// "holdfast-results/", which the etcd user must be able to read and write. Results does not contact the cluster.
+func (s *Store) Results(context.Context) (once.ResultStore, error) {
+	return resultStore{s.cluster, s.leases}, nil
+}
+
+type resultStore struct {
+	cluster *cluster
+	leases  *leasePool
+}
+
+func (resultStore) MaxValueSize() int { return MaxResultSize }
+
+func (r resultStore) Load(ctx context.Context, key string) (string, error) {
+	kv, err := r.get(ctx, resultPrefix+key)
+	return string(kv.Value), err
+}
+
+// get returns the zero KeyValue if key does not exist.
+func (r resultStore) get(ctx context.Context, key string) (mvccpb.KeyValue, error) {
+	response, err := r.cluster.read(ctx, clientv3.OpGet(key))
+	if err != nil {
+		return mvccpb.KeyValue{}, fmt.Errorf("read %s: %w", key, err)
+	}
+	if len(response.Kvs) == 0 {
+		return mvccpb.KeyValue{}, nil
+	}
+	return *response.Kvs[0], nil
+}
+
+// CompareAndSwap compares the old value on the client and its revision on the server, because two values may not fit
+// in one request.
+func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	if len(value) > MaxResultSize {
+		return false, fmt.Errorf("%w result of %d bytes: etcd stores at most %d", driver.ErrInvalid, len(value), MaxResultSize)
+	}
+	key = resultPrefix + key
+	for {
+		kv, err := r.get(ctx, key)
+		if err != nil || string(kv.Value) != old {
+			return false, err
+		}
+		l, err := r.leases.get(ctx, ttl)
+		if err != nil {
+			return false, err
+		}
+		result, err := r.cluster.commit(ctx, clientv3.OpTxn(
+			[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)},
+			[]clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(l.id))}, nil))
+		switch {
+		case r.leases.discardIfMissing(l, err) && !result.resent:
+		case err == nil && result.Succeeded:
+			return true, nil
+		case result.resent:
+			return false, fmt.Errorf("%w: write %s: outcome unknown", driver.ErrUnavailable, key)
+		case err != nil:
+			return false, fmt.Errorf("write %s: %w", key, err)
+		}
+	}
+}
+
+func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		remaining := map[int64]time.Duration{} // by lease ID
+		for kv, err := range r.cluster.scan(ctx, resultPrefix+prefix, resultPageSize) {
+			if err == nil && remaining[kv.Lease] == 0 {
+				remaining[kv.Lease], err = r.expiresIn(ctx, clientv3.LeaseID(kv.Lease))
+			}
+			if err != nil {
+				yield(once.Entry{}, err)
+				return
+			}
+			if !yield(once.Entry{
+				Key:       strings.TrimPrefix(string(kv.Key), resultPrefix),
+				Head:      string(kv.Value[:min(len(kv.Value), once.HeadSize)]),
+				ExpiresIn: remaining[kv.Lease],
+			}, nil) {
+				return
+			}
+		}
+	}
+}
+
+// expiresIn returns the remaining lifetime of a lease in whole seconds, and at least one.
+func (r resultStore) expiresIn(ctx context.Context, id clientv3.LeaseID) (time.Duration, error) {
+	response, err := r.leases.timeToLive(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	return time.Duration(max(response.TTL, 1)) * time.Second, nil
+}

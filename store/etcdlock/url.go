@@ -1,0 +1,90 @@
+package etcdlock
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
+)
+
+const (
+	defaultDialTimeout   = 10 * time.Second
+	defaultKeepAliveTime = 10 * time.Second // the shortest that gRPC allows
+)
+
+// parseURL converts a URL in the format described by [OpenStore] to a client configuration.
+func parseURL(url string) (*clientv3.Config, error) {
+	url, err := normalizeEndpoints(url)
+	if err != nil {
+		return nil, err
+	}
+	u := dsn.Parse(url, "2379", "etcd", "etcd+unix")
+	u.Alias("cacert", "ca", nil)
+	u.Alias("connect_timeout", "dial-timeout", nil)
+	if u.One("insecure-skip-tls-verify", "false", "true") == "true" {
+		u.Alias("insecure-skip-tls-verify", "tls", map[string]string{"true": "skip-verify"})
+	}
+	login := u.Login()
+	config := &clientv3.Config{
+		Endpoints:            u.Hosts,
+		TLS:                  u.TLS(),
+		DialTimeout:          cmp.Or(u.Duration("dial-timeout", 0), defaultDialTimeout),
+		DialKeepAliveTime:    u.Duration("keepalive-time", defaultKeepAliveTime),
+		DialKeepAliveTimeout: u.Duration("keepalive-timeout", driver.RequestTimeout),
+		DialOptions:          []grpc.DialOption{grpc.WithNoProxy()},
+		Logger:               zap.NewNop(),
+	}
+	switch hasPath := u.Path != "" && u.Path != "/"; {
+	case u.Scheme == "etcd+unix" && hasPath:
+		config.Endpoints = []string{"unix://" + u.Path}
+	case u.Scheme == "etcd+unix":
+		u.Problem("the socket path is missing")
+	case hasPath:
+		u.Problem("a path is not supported; use the prefix option to separate applications")
+	}
+	config.Username, config.Password, err = login()
+	if err == nil && (config.Username == "") != (config.Password == "") {
+		u.Problem("a user and a password must be given together")
+	}
+	return config, cmp.Or(u.Err(), err)
+}
+
+// endpointScheme matches the scheme of one endpoint in a list, together with the preceding delimiter.
+var endpointScheme = regexp.MustCompile(`(^|[@,])(https?|unixs?)://`)
+
+// normalizeEndpoints rewrites an etcdctl-style endpoint list, optionally preceded by "etcd://", so that it has a single
+// scheme. For example, "https://a,https://b" becomes "etcds://a,b". Other URLs are returned unchanged.
+func normalizeEndpoints(url string) (string, error) {
+	list, query, _ := strings.Cut(url, "?")
+	list, requireTLS := strings.CutPrefix(strings.TrimPrefix(list, "etcd://"), "etcds://")
+	matches := endpointScheme.FindAllStringSubmatch(list, -1)
+	if matches == nil {
+		return url, nil
+	}
+	kind := matches[0][2]
+	for _, match := range matches {
+		if match[2] != kind {
+			return "", fmt.Errorf("%w URL: endpoints mix %s:// and %s://; use one scheme", driver.ErrInvalid, kind, match[2])
+		}
+	}
+	scheme := "etcd"
+	if requireTLS || strings.HasSuffix(kind, "s") {
+		scheme += "s"
+	}
+	if strings.HasPrefix(kind, "unix") {
+		if len(matches) > 1 {
+			return "", fmt.Errorf("%w URL: only one Unix socket is supported", driver.ErrInvalid)
+		}
+		scheme += "+unix"
+	}
+	list = strings.ReplaceAll(endpointScheme.ReplaceAllString(list, "$1"), "/,", ",")
+	return scheme + "://" + list + "?" + query, nil
+}

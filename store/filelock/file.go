@@ -29,7 +29,7 @@ import (
 // Who finds the name held stays in the gate and looks again and again, and so keeps out all who come later.
 const (
 	recordSize = 2048 // a page has whole records, so that a process that is killed leaves no half of one
-	maxWaits   = 1000 // of a process in the kernel; each takes a thread
+	maxKernelWaits   = 1000 // of a process in the kernel; each takes a thread
 )
 
 var (
@@ -74,14 +74,14 @@ func openFile(path string, perm fs.FileMode) (*file, error) {
 // discard closes f, and removes the lock file if nobody uses it. Who has opened it meanwhile is told by check.
 func (f *file) discard() {
 	gate, _ := f.lock(setLock, 0, 1)
-	if free, _ := f.lock(getLock, 1, 0); gate && free && f.check() == nil {
+	if free, _ := f.lock(getLock, 1, 0); gate && free && f.checkPath() == nil {
 		_ = os.Remove(f.Name())
 	}
 	_ = f.Close()
 }
 
-// check fails with errRemoved if another file or none is at the path now.
-func (f *file) check() error {
+// checkPath fails with errRemoved if another file or none is at the path now.
+func (f *file) checkPath() error {
 	own, _ := f.Stat()
 	info, err := os.Stat(f.Name())
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(info, own) {
@@ -90,8 +90,8 @@ func (f *file) check() error {
 	return err
 }
 
-// take gives r what it asks for, if that is free, and the token. If it is not, f may be in the gate.
-func (f *file) take(r *driver.Request) (token uint64, err error) {
+// tryAcquire gives r what it asks for, if that is free, and the token. If it is not, f may be in the gate.
+func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 	limit, size, n := cmp.Or(r.Limit, 1), int64(1), int64(0)
 	if limit == 1 {
 		size = 0 // all bytes
@@ -99,10 +99,10 @@ func (f *file) take(r *driver.Request) (token uint64, err error) {
 	ok, err := f.lock(setLock, 0, size)
 	f.inGate = f.inGate || ok
 	if err == nil && (!ok || limit != 1) {
-		n, err = f.join(uint(limit))
+		n, err = f.claimRecord(uint(limit))
 	}
 	if err == nil {
-		token, err = f.next()
+		token, err = f.nextToken()
 	}
 	if err != nil {
 		return 0, err
@@ -118,24 +118,24 @@ func (f *file) take(r *driver.Request) (token uint64, err error) {
 	return token, err
 }
 
-// next gives a token: the time in units of 100 ns, or one more than the last. It fails as check does. If that was done
+// nextToken gives a token: the time in units of 100 ns, or one more than the last. It fails as check does. If that was done
 // within a second, it only looks whether the file was removed, or the clock set back.
-func (f *file) next() (uint64, error) {
+func (f *file) nextToken() (uint64, error) {
 	now, info := time.Now(), syscall.Stat_t{}
 	token, since := uint64(now.UnixNano()/100), now.Sub(f.checked)
 	if since < time.Second && now.Round(0).Sub(f.checked.Round(0)) > since-time.Millisecond &&
 		syscall.Fstat(int(f.Fd()), &info) == nil && info.Nlink > 0 {
 		return token, nil
 	}
-	last, _, _ := f.read(0)
+	last, _, _ := f.readRecord(0)
 	if last.Token < token {
 		f.checked = now
 	}
-	return max(token, last.Token+1), f.check()
+	return max(token, last.Token+1), f.checkPath()
 }
 
-// join locks a free record beside the holders, if there are fewer than all their limits. -1 is the highest.
-func (f *file) join(limit uint) (int64, error) {
+// claimRecord locks a free record beside the holders, if there are fewer than all their limits. -1 is the highest.
+func (f *file) claimRecord(limit uint) (int64, error) {
 	now, n := f.holders()
 	for _, p := range now.Holders {
 		limit = min(limit, uint(p.Limit))
@@ -154,7 +154,7 @@ func (f *file) join(limit uint) (int64, error) {
 // holders gives those who hold the name now, and a record that is free for one of several.
 func (f *file) holders() (r driver.LockInfo, free int64) {
 	for n := int64(0); ; n++ {
-		p, name, ok := f.read(n)
+		p, name, ok := f.readRecord(n)
 		if !ok {
 			return r, cmp.Or(free, max(n, 1))
 		}
@@ -169,8 +169,8 @@ func (f *file) holders() (r driver.LockInfo, free int64) {
 	}
 }
 
-// read reads record n, if the file has so many.
-func (f *file) read(n int64) (p driver.Contender, name string, ok bool) {
+// readRecord reads record n, if the file has so many.
+func (f *file) readRecord(n int64) (p driver.Contender, name string, ok bool) {
 	text := make([]byte, recordSize)
 	size, _ := f.ReadAt(text, n*recordSize)
 	line, _, _ := strings.Cut(string(text[:size]), "\n")
@@ -186,13 +186,13 @@ func (f *file) read(n int64) (p driver.Contender, name string, ok bool) {
 // The calls of fcntl for locks that belong to an open file: F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW.
 const getLock, setLock, waitLock = 0, 1, 2
 
-var calls = map[string][3]int{"linux": {36, 37, 38}, "darwin": {92, 90, 91}}[runtime.GOOS]
+var fcntlCommands = map[string][3]int{"linux": {36, 37, 38}, "darwin": {92, 90, 91}}[runtime.GOOS]
 
 // lock locks size bytes from start, or all if size is 0; with getLock it only looks. It gives false if another
 // has locked some of them, or a signal came.
 func (f *file) lock(call int, start, size int64) (bool, error) {
 	lock := syscall.Flock_t{Type: syscall.F_WRLCK, Start: start, Len: size}
-	err := syscall.FcntlFlock(f.Fd(), calls[call], &lock)
+	err := syscall.FcntlFlock(f.Fd(), fcntlCommands[call], &lock)
 	if errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EINTR) {
 		return false, nil
 	}
@@ -201,7 +201,7 @@ func (f *file) lock(call int, start, size int64) (bool, error) {
 
 // unlock leaves the gate, and unlocks size bytes from there, or all if size is 0.
 func (f *file) unlock(size int64) {
-	_ = syscall.FcntlFlock(f.Fd(), calls[setLock], &syscall.Flock_t{Type: syscall.F_UNLCK, Len: size})
+	_ = syscall.FcntlFlock(f.Fd(), fcntlCommands[setLock], &syscall.Flock_t{Type: syscall.F_UNLCK, Len: size})
 	f.inGate = false
 }
 
@@ -215,18 +215,18 @@ type gate struct {
 var (
 	gatesMu sync.Mutex
 	gates   = map[string]*gate{} // by path
-	waits   atomic.Int32         // in the kernel
+	kernelWaits   atomic.Int32         // in the kernel
 )
 
-// enter waits for the gate of the file of name. If ctx ends it fails with held.
-func (s *Store) enter(ctx context.Context, name string, held error) (f *file, err error) {
+// waitForGate waits for the gate of the file of name. If ctx ends it fails with held.
+func (s *Store) waitForGate(ctx context.Context, name string, held error) (f *file, err error) {
 	path := s.path(name)
 	gatesMu.Lock()
 	g := gates[path]
 	if g == nil {
 		g = &gate{ready: make(chan *file)}
 		gates[path] = g
-		go s.serve(g, path, name)
+		go s.serveGate(g, path, name)
 	}
 	g.waiting++
 	gatesMu.Unlock()
@@ -247,10 +247,10 @@ func (s *Store) enter(ctx context.Context, name string, held error) (f *file, er
 	return f, nil
 }
 
-// serve lets those who wait into the gate, one after the other.
-func (s *Store) serve(g *gate, path, name string) {
-	waits.Add(1)
-	defer waits.Add(-1)
+// serveGate lets those who wait into the gate, one after the other.
+func (s *Store) serveGate(g *gate, path, name string) {
+	kernelWaits.Add(1)
+	defer kernelWaits.Add(-1)
 	for left := 1; left > 0; {
 		f, err := s.open(name)
 		if err == nil {

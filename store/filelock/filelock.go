@@ -45,7 +45,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	}
 	f, err := s.open(r.Name)
 	for pause := time.Millisecond; err == nil; {
-		token, held := f.take(r)
+		token, held := f.tryAcquire(r)
 		again := errors.Is(held, errGate) || r.Wait && errors.Is(held, driver.ErrHeld)
 		switch {
 		case held == nil:
@@ -53,13 +53,13 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		case errors.Is(held, errRemoved):
 			_ = f.Close()
 			f, err = s.open(r.Name)
-		case again && !f.inGate && waits.Load() < maxWaits:
-			s.put(r.Name, f)
-			f, err = s.enter(ctx, r.Name, held)
+		case again && !f.inGate && kernelWaits.Load() < maxKernelWaits:
+			s.putIdle(r.Name, f)
+			f, err = s.waitForGate(ctx, r.Name, held)
 		case again && driver.SleepJitter(ctx, pause):
 			pause = min(2*pause, 50*time.Millisecond)
 		default:
-			s.put(r.Name, f)
+			s.putIdle(r.Name, f)
 			err = held
 		}
 	}
@@ -74,7 +74,7 @@ func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 			errs[i] = driver.ErrUnsupported
 		} else if f.token.Load() != h.Token {
 			errs[i] = driver.ErrLost
-		} else if errs[i] = f.check(); errs[i] == nil {
+		} else if errs[i] = f.checkPath(); errs[i] == nil {
 			_ = os.Chtimes(f.Name(), time.Now(), time.Now()) // for programs that remove old files
 		}
 	}
@@ -92,7 +92,7 @@ func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) 
 	case f.inherited.Load():
 		return f.Close()
 	}
-	s.put(h.Name, f)
+	s.putIdle(h.Name, f)
 	return nil
 }
 
@@ -149,8 +149,8 @@ func (s *Store) open(name string) (*file, error) {
 	return openFile(s.path(name), s.perm)
 }
 
-// put frees what f has locked, and keeps it for later.
-func (s *Store) put(name string, f *file) {
+// putIdle frees what f has locked, and keeps it for later.
+func (s *Store) putIdle(name string, f *file) {
 	f.unlock(0)
 	s.mu.Lock()
 	f, s.idle[name] = s.idle[name], f

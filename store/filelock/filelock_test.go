@@ -195,10 +195,10 @@ func TestDirectories(t *testing.T) {
 			t.Errorf("%s: %v, want %s", url, err, want)
 		}
 	}
-	if _, err := own(open); err == nil {
+	if _, err := ensurePrivateDir(open); err == nil {
 		t.Error("a directory that others may enter is taken as the default")
 	}
-	if _, err := own(filepath.Join(dir, "new")); err != nil {
+	if _, err := ensurePrivateDir(filepath.Join(dir, "new")); err != nil {
 		t.Error(err)
 	}
 }

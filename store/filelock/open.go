@@ -58,15 +58,15 @@ func New(dir string) (*Store, error) {
 // /tmp/holdfast-UID if this user can never have that. It fails if others may enter it.
 func DefaultDir() (string, error) {
 	name := fmt.Sprintf("holdfast-%d", os.Getuid())
-	dir, err := own("/run/lock/" + name)
+	dir, err := ensurePrivateDir("/run/lock/" + name)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
-		return own("/tmp/" + name)
+		return ensurePrivateDir("/tmp/" + name)
 	}
 	return dir, err
 }
 
-// own makes dir if it does not exist.
-func own(dir string) (string, error) {
+// ensurePrivateDir makes dir if it does not exist.
+func ensurePrivateDir(dir string) (string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}

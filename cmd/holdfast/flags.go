@@ -181,7 +181,10 @@ func (f *flags) check(cmd *cobra.Command, names ...string) error {
 		f.problem("the URL of the store is empty: --store or HOLDFAST_STORE")
 	}
 	if f.problems == nil && f.store == "" {
-		dir, err := filelock.DefaultDir()
+		dir, warning, err := filelock.DefaultDir()
+		if warning != "" {
+			fmt.Fprintln(os.Stderr, "holdfast: warning:", warning)
+		}
 		if err != nil {
 			return &message{Exit: 69, Event: "store", Text: err.Error()}
 		}

@@ -4,7 +4,6 @@ package filelock
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +11,6 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -20,41 +18,38 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// A lock file has a record for each holder, who has bytes of the file locked in the kernel:
+// A lock file contains one fixed-size record per holder. Byte-range locks determine which records are live:
 //
-//	byte 0      the gate, which everybody locks first; who comes later waits for it in the kernel
-//	byte 1      record 0, of an exclusive holder, who has all bytes locked; the last token stays there
-//	byte 1 + n  record n, of one of several holders, who leaves the gate when it is written
+//	byte 0      the gate, which every contender locks first
+//	byte 1      guards record 0, which belongs to an exclusive holder and always stores the latest token
+//	byte 1 + n  guards record n, which belongs to a shared or semaphore holder
 //
-// Who finds the name held stays in the gate and looks again and again, and so keeps out all who come later.
-const (
-	recordSize = 2048 // a page has whole records, so that a process that is killed leaves no half of one
-	maxKernelWaits   = 1000 // of a process in the kernel; each takes a thread
-)
+// An exclusive holder locks the whole file. Other holders unlock the gate after writing their record. A contender that
+// has the gate but finds the lock taken keeps the gate while it polls, so later arrivals cannot overtake it.
+const recordSize = 2048 // divides the page size, so a killed process never leaves a partial record
 
 var (
 	errRemoved = fmt.Errorf("%w: the lock file was removed", driver.ErrLost)
-	errGate    = fmt.Errorf("%w, or others wait for it", driver.ErrHeld)
+	errGate    = fmt.Errorf("%w or has waiters", driver.ErrHeld)
 )
 
-// file is an open lock file, and the State of a hold. Its locks belong to the open file and not to the process, so
-// that they exclude other goroutines, too, and pass to a child process with it.
+// file is an open lock file and the State of a hold. It uses open file description locks, which exclude other
+// goroutines as well as other processes and are inherited by a child process along with the file.
 type file struct {
 	*os.File
 	inGate    bool
-	checked   time.Time     // by next
-	token     atomic.Uint64 // of the hold
+	checked   time.Time     // when nextToken last made a full check
+	token     atomic.Uint64 // 0 unless the lock is held
 	inherited atomic.Bool
 }
 
-// Files gives the open file that keeps the lock. A child process that inherits it keeps the lock, too: after
-// Release the name stays taken until the child has closed the file or ended.
+// Files returns the open file for Lease.Files.
 func (f *file) Files() []*os.File {
 	f.inherited.Store(true)
 	return []*os.File{f.File}
 }
 
-// openFile opens a lock file, and makes it if perm is not 0.
+// openFile opens a lock file, creating it unless perm is 0.
 func openFile(path string, perm fs.FileMode) (*file, error) {
 	const flags = os.O_RDWR | syscall.O_NOFOLLOW
 	f, err := os.OpenFile(path, flags, 0)
@@ -63,7 +58,7 @@ func openFile(path string, perm fs.FileMode) (*file, error) {
 		if errors.Is(err, fs.ErrExist) {
 			return openFile(path, perm)
 		}
-		_ = f.Chmod(perm) // whatever the umask
+		_ = f.Chmod(perm) // override the umask
 	}
 	if err != nil {
 		return nil, err
@@ -71,7 +66,8 @@ func openFile(path string, perm fs.FileMode) (*file, error) {
 	return &file{File: f}, nil
 }
 
-// discard closes f, and removes the lock file if nobody uses it. Who has opened it meanwhile is told by check.
+// discard closes f and removes the lock file if it is unused. A process that has already opened the file detects the
+// removal with checkPath.
 func (f *file) discard() {
 	gate, _ := f.lock(setLock, 0, 1)
 	if free, _ := f.lock(getLock, 1, 0); gate && free && f.checkPath() == nil {
@@ -80,7 +76,7 @@ func (f *file) discard() {
 	_ = f.Close()
 }
 
-// checkPath fails with errRemoved if another file or none is at the path now.
+// checkPath returns errRemoved if the file has been removed or replaced.
 func (f *file) checkPath() error {
 	own, _ := f.Stat()
 	info, err := os.Stat(f.Name())
@@ -90,11 +86,11 @@ func (f *file) checkPath() error {
 	return err
 }
 
-// tryAcquire gives r what it asks for, if that is free, and the token. If it is not, f may be in the gate.
+// tryAcquire makes one attempt and returns the token. On failure, f may still have the gate locked.
 func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 	limit, size, n := cmp.Or(r.Limit, 1), int64(1), int64(0)
 	if limit == 1 {
-		size = 0 // all bytes
+		size = 0 // the whole file
 	}
 	ok, err := f.lock(setLock, 0, size)
 	f.inGate = f.inGate || ok
@@ -118,8 +114,9 @@ func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 	return token, err
 }
 
-// nextToken gives a token: the time in units of 100 ns, or one more than the last. It fails as check does. If that was done
-// within a second, it only looks whether the file was removed, or the clock set back.
+// nextToken returns the current time in units of 100 ns, or the latest token plus one if that is greater. It fails as
+// checkPath does. For a second after a full check, it verifies only that the file is still linked and that the clock
+// has not been set back.
 func (f *file) nextToken() (uint64, error) {
 	now, info := time.Now(), syscall.Stat_t{}
 	token, since := uint64(now.UnixNano()/100), now.Sub(f.checked)
@@ -134,14 +131,15 @@ func (f *file) nextToken() (uint64, error) {
 	return max(token, last.Token+1), f.checkPath()
 }
 
-// claimRecord locks a free record beside the holders, if there are fewer than all their limits. -1 is the highest.
+// claimRecord locks a free record and returns its index, unless that would exceed any limit. Limits are compared as
+// unsigned, which makes -1 (shared) the largest.
 func (f *file) claimRecord(limit uint) (int64, error) {
-	now, n := f.holders()
-	for _, p := range now.Holders {
+	info, n := f.holders()
+	for _, p := range info.Holders {
 		limit = min(limit, uint(p.Limit))
 	}
-	if uint(len(now.Holders)) >= limit {
-		return 0, driver.HeldError(now.Holders[0].Label)
+	if uint(len(info.Holders)) >= limit {
+		return 0, driver.HeldError(info.Holders[0].Label)
 	}
 	if f.inGate && limit > 1 {
 		if ok, err := f.lock(setLock, 1+n, 1); ok || err != nil {
@@ -151,7 +149,7 @@ func (f *file) claimRecord(limit uint) (int64, error) {
 	return 0, errGate
 }
 
-// holders gives those who hold the name now, and a record that is free for one of several.
+// holders returns the current holders and the index of a free record.
 func (f *file) holders() (r driver.LockInfo, free int64) {
 	for n := int64(0); ; n++ {
 		p, name, ok := f.readRecord(n)
@@ -169,7 +167,7 @@ func (f *file) holders() (r driver.LockInfo, free int64) {
 	}
 }
 
-// readRecord reads record n, if the file has so many.
+// readRecord reads record n and reports whether it exists.
 func (f *file) readRecord(n int64) (p driver.Contender, name string, ok bool) {
 	text := make([]byte, recordSize)
 	size, _ := f.ReadAt(text, n*recordSize)
@@ -183,13 +181,13 @@ func (f *file) readRecord(n int64) (p driver.Contender, name string, ok bool) {
 	return p, name, size > 0
 }
 
-// The calls of fcntl for locks that belong to an open file: F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW.
+// The indexes into fcntlCommands of F_OFD_GETLK, F_OFD_SETLK and F_OFD_SETLKW.
 const getLock, setLock, waitLock = 0, 1, 2
 
 var fcntlCommands = map[string][3]int{"linux": {36, 37, 38}, "darwin": {92, 90, 91}}[runtime.GOOS]
 
-// lock locks size bytes from start, or all if size is 0; with getLock it only looks. It gives false if another
-// has locked some of them, or a signal came.
+// lock locks size bytes from start, or the rest of the file if size is 0. With getLock it only tests the range. It
+// returns false if part of the range is locked elsewhere or a signal interrupted the wait.
 func (f *file) lock(call int, start, size int64) (bool, error) {
 	lock := syscall.Flock_t{Type: syscall.F_WRLCK, Start: start, Len: size}
 	err := syscall.FcntlFlock(f.Fd(), fcntlCommands[call], &lock)
@@ -199,73 +197,8 @@ func (f *file) lock(call int, start, size int64) (bool, error) {
 	return err == nil && (call != getLock || lock.Type == syscall.F_UNLCK), err
 }
 
-// unlock leaves the gate, and unlocks size bytes from there, or all if size is 0.
+// unlock unlocks the first size bytes, or the whole file if size is 0. Either includes the gate.
 func (f *file) unlock(size int64) {
 	_ = syscall.FcntlFlock(f.Fd(), fcntlCommands[setLock], &syscall.Flock_t{Type: syscall.F_UNLCK, Len: size})
 	f.inGate = false
-}
-
-// gate is where those of this process wait for the gate of a file. For each file one goroutine waits in the kernel.
-// That cannot be interrupted: it goes on when all have given up, and serves who comes next.
-type gate struct {
-	ready   chan *file
-	waiting int // those to whom nothing is sent yet
-}
-
-var (
-	gatesMu sync.Mutex
-	gates   = map[string]*gate{} // by path
-	kernelWaits   atomic.Int32         // in the kernel
-)
-
-// waitForGate waits for the gate of the file of name. If ctx ends it fails with held.
-func (s *Store) waitForGate(ctx context.Context, name string, held error) (f *file, err error) {
-	path := s.path(name)
-	gatesMu.Lock()
-	g := gates[path]
-	if g == nil {
-		g = &gate{ready: make(chan *file)}
-		gates[path] = g
-		go s.serveGate(g, path, name)
-	}
-	g.waiting++
-	gatesMu.Unlock()
-	select {
-	case f = <-g.ready:
-	case <-ctx.Done():
-		gatesMu.Lock()
-		defer gatesMu.Unlock()
-		if g.waiting > 0 {
-			g.waiting--
-			return nil, held
-		}
-		f = <-g.ready
-	}
-	if f == nil { // opening it failed
-		return s.open(name)
-	}
-	return f, nil
-}
-
-// serveGate lets those who wait into the gate, one after the other.
-func (s *Store) serveGate(g *gate, path, name string) {
-	kernelWaits.Add(1)
-	defer kernelWaits.Add(-1)
-	for left := 1; left > 0; {
-		f, err := s.open(name)
-		if err == nil {
-			f.inGate, _ = f.lock(waitLock, 0, 1)
-		}
-		gatesMu.Lock()
-		g.waiting--
-		if left = g.waiting; left <= 0 {
-			delete(gates, path)
-		}
-		gatesMu.Unlock()
-		if left >= 0 {
-			g.ready <- f
-		} else if err == nil {
-			f.discard()
-		}
-	}
 }

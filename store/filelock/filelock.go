@@ -1,7 +1,7 @@
 //go:build linux || darwin
 
-// Package filelock keeps locks in files, for the processes of one host. The kernel frees them when their
-// holder has died.
+// Package filelock provides a lock store for the processes of a single host, based on kernel file locks. It needs no
+// server, and a lock is freed as soon as its holder exits.
 package filelock
 
 import (
@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -20,16 +21,16 @@ import (
 
 const (
 	suffix  = ".lock"
-	maxIdle = 256 // files that a client keeps open
+	maxIdle = 256 // unlocked files kept open for reuse
 )
 
-// Store is one client of the lock files in a directory.
+// Store is a client of the lock files in one directory.
 type Store struct {
 	dir  string
-	perm fs.FileMode // of the files
+	perm fs.FileMode // for new files
 
 	mu   sync.Mutex
-	idle map[string]*file // by name, to be used again
+	idle map[string]*file // by lock name
 }
 
 func (s *Store) path(name string) string {
@@ -38,26 +39,38 @@ func (s *Store) path(name string) string {
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !r.Wait { // time for those who are in the gate for a moment only
+	if r.Detached {
+		return nil, driver.ErrUnsupported
+	}
+	h, err := s.acquire(ctx, r)
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		s.sweep()
+		return s.acquire(ctx, r)
+	}
+	return h, err
+}
+
+func (s *Store) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if !r.Wait { // even a single attempt must outwait contenders that are just passing through the gate
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, 100*time.Millisecond)
 		defer cancel()
 	}
 	f, err := s.open(r.Name)
-	for pause := time.Millisecond; err == nil; {
+	for backoff := time.Millisecond; err == nil; {
 		token, held := f.tryAcquire(r)
-		again := errors.Is(held, errGate) || r.Wait && errors.Is(held, driver.ErrHeld)
+		retry := errors.Is(held, errGate) || r.Wait && errors.Is(held, driver.ErrHeld)
 		switch {
 		case held == nil:
 			return &driver.Hold{Request: *r, Token: token, ValidFrom: driver.Now(), NoExpiry: true, State: f}, nil
 		case errors.Is(held, errRemoved):
 			_ = f.Close()
 			f, err = s.open(r.Name)
-		case again && !f.inGate && kernelWaits.Load() < maxKernelWaits:
+		case retry && !f.inGate && kernelWaits.Load() < maxKernelWaits:
 			s.putIdle(r.Name, f)
 			f, err = s.waitForGate(ctx, r.Name, held)
-		case again && driver.SleepJitter(ctx, pause):
-			pause = min(2*pause, 50*time.Millisecond)
+		case retry && driver.SleepJitter(ctx, backoff):
+			backoff = min(2*backoff, 50*time.Millisecond)
 		default:
 			s.putIdle(r.Name, f)
 			err = held
@@ -70,12 +83,12 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		if f, ok := h.State.(*file); !ok {
+		if f, ok := h.State.(*file); !ok || h.Detached {
 			errs[i] = driver.ErrUnsupported
 		} else if f.token.Load() != h.Token {
 			errs[i] = driver.ErrLost
 		} else if errs[i] = f.checkPath(); errs[i] == nil {
-			_ = os.Chtimes(f.Name(), time.Now(), time.Now()) // for programs that remove old files
+			_ = os.Chtimes(f.Name(), time.Now(), time.Now()) // keep temporary-file cleaners away
 		}
 	}
 	return errs
@@ -85,12 +98,17 @@ func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
 	f, ok := h.State.(*file)
 	switch {
-	case !ok:
+	case !ok || delay > 0:
 		return driver.ErrUnsupported
 	case !f.token.CompareAndSwap(h.Token, 0):
 		return driver.ErrLost
 	case f.inherited.Load():
-		return f.Close()
+		// Unlocking would take the lock from child processes too. Reopen the file to see whether any still has it.
+		err := f.Close()
+		if reopened, openErr := openFile(f.Name(), 0); openErr == nil {
+			reopened.discard()
+		}
+		return err
 	}
 	s.putIdle(h.Name, f)
 	return nil
@@ -101,7 +119,7 @@ func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[dri
 	return func(yield func(driver.LockInfo, error) bool) {
 		paths := []string{s.path(prefix)}
 		if !exact {
-			paths, _ = filepath.Glob(filepath.Join(s.dir, "*"+suffix))
+			paths = s.lockFiles()
 		}
 		for _, path := range paths {
 			var r driver.LockInfo
@@ -118,26 +136,57 @@ func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[dri
 	}
 }
 
+func (s *Store) lockFiles() (paths []string) {
+	entries, _ := os.ReadDir(s.dir)
+	for _, entry := range entries {
+		if strings.HasSuffix(entry.Name(), suffix) {
+			paths = append(paths, filepath.Join(s.dir, entry.Name()))
+		}
+	}
+	return paths
+}
+
+// sweep frees disk space by removing unused lock files, such as those left by crashed holders. It skips files without
+// a valid record, which may belong to another program.
+func (s *Store) sweep() {
+	s.discardIdle()
+	for _, path := range s.lockFiles() {
+		f, err := openFile(path, 0)
+		if err != nil {
+			continue
+		}
+		if _, name, _ := f.readRecord(0); name != "" && s.path(name) == path {
+			f.discard()
+		} else {
+			_ = f.Close()
+		}
+	}
+}
+
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	return driver.Info{
-		Name: "file", Class: driver.ClassB, MaxRenewBatch: 1, ConnectionBound: true, MinTTL: time.Millisecond,
+		Name: "file", Class: driver.ClassB, ConnectionBound: true,
 		Shared: true, Semaphores: true, Fencing: true, List: true,
 	}
 }
 
-// Close implements [driver.Store]. It removes the files that nobody uses.
+// Close implements [driver.Store]. It removes the unused files that this client has open.
 func (s *Store) Close() error {
+	s.discardIdle()
+	return nil
+}
+
+func (s *Store) discardIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.idle {
 		f.discard()
 	}
 	clear(s.idle)
-	return nil
 }
 
-// open gives the lock file of name, one that is open already if it can.
+// open returns the lock's file, reusing an idle one if possible.
 func (s *Store) open(name string) (*file, error) {
 	s.mu.Lock()
 	f := s.idle[name]
@@ -149,7 +198,7 @@ func (s *Store) open(name string) (*file, error) {
 	return openFile(s.path(name), s.perm)
 }
 
-// putIdle frees what f has locked, and keeps it for later.
+// putIdle unlocks f and keeps it open for reuse.
 func (s *Store) putIdle(name string, f *file) {
 	f.unlock(0)
 	s.mu.Lock()
@@ -160,6 +209,6 @@ func (s *Store) putIdle(name string, f *file) {
 		_ = f.Close()
 	}
 	if full {
-		_ = s.Close()
+		s.discardIdle()
 	}
 }

@@ -25,7 +25,9 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func TestSuite(t *testing.T) { drivertest.Run(t, drivertest.Server{URL: "file://" + t.TempDir()}) }
+func TestConformance(t *testing.T) {
+	drivertest.Run(t, drivertest.Server{URL: "file://" + t.TempDir()})
+}
 
 func openDir(t *testing.T, dir string) *holdfast.Client {
 	t.Helper()
@@ -37,7 +39,7 @@ func openDir(t *testing.T, dir string) *holdfast.Client {
 	return c
 }
 
-func take(t *testing.T, c *holdfast.Client, opts ...holdfast.AcquireOption) *holdfast.Lease {
+func acquire(t *testing.T, c *holdfast.Client, opts ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	lease, err := c.Acquire(t.Context(), "job", opts...)
 	if err != nil {
@@ -46,11 +48,11 @@ func take(t *testing.T, c *holdfast.Client, opts ...holdfast.AcquireOption) *hol
 	return lease
 }
 
-// A child process that has the file keeps the lock when its parent has released it or died.
+// A child process that inherits the file keeps the lock after its parent releases it.
 func TestChildKeepsTheLock(t *testing.T) {
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
-	lease := take(t, a)
+	lease := acquire(t, a)
 	child := exec.Command("cat")
 	child.ExtraFiles = lease.Files()
 	end, err := child.StdinPipe()
@@ -58,45 +60,45 @@ func TestChildKeepsTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err = b.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
-		t.Errorf("%v, want %v while the child lives", err, holdfast.ErrHeld)
+		t.Errorf("%v, want %v while the child is running", err, holdfast.ErrHeld)
 	}
 	if err = errors.Join(end.Close(), child.Wait()); err != nil {
 		t.Fatal(err)
 	}
-	_ = take(t, b).Release()
+	_ = acquire(t, b).Release()
 }
 
 func TestRemovedFileIsALostLock(t *testing.T) {
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
-	lease := take(t, a)
+	lease := acquire(t, a)
 	if err := os.Remove(filepath.Join(dir, "job.lock")); err != nil {
 		t.Fatal(err)
 	}
-	next := take(t, b)
+	next := acquire(t, b)
 	if err := lease.Renew(t.Context()); !errors.Is(err, holdfast.ErrLost) {
 		t.Errorf("renewal: %v, want %v", err, holdfast.ErrLost)
 	}
 	if err := next.Renew(t.Context()); err != nil {
-		t.Errorf("renewal of the next: %v", err)
+		t.Errorf("Renew by the next holder: %v", err)
 	}
 }
 
-// A wait in the kernel that nobody needs any more takes the lock for a moment when it becomes free.
-func TestTryAfterACancelledWait(t *testing.T) {
+// An abandoned kernel wait briefly takes the gate when the lock is released. That must not fail a single attempt.
+func TestTryAfterCanceledWait(t *testing.T) {
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
 	for range 300 {
-		lease := take(t, a)
+		lease := acquire(t, a)
 		if _, err := b.Acquire(t.Context(), "job", holdfast.Wait(time.Millisecond)); !errors.Is(err, holdfast.ErrHeld) {
 			t.Fatal(err)
 		}
 		_ = lease.Release()
-		_ = take(t, b, holdfast.Wait(0)).Release()
+		_ = acquire(t, b, holdfast.Wait(0)).Release()
 	}
 }
 
-// Readers that come all the time, each before the last has gone, do not keep a writer out.
+// A continuous stream of overlapping readers does not starve a writer.
 func TestWriterAmongReaders(t *testing.T) {
 	dir := t.TempDir()
 	readers, writer := openDir(t, dir), openDir(t, dir)
@@ -117,7 +119,7 @@ func TestWriterAmongReaders(t *testing.T) {
 				case started <- true:
 				default:
 				}
-			} else if last != nil { // the writer waits
+			} else if last != nil { // the writer is waiting
 				_ = last.Release()
 				last = nil
 			}
@@ -127,17 +129,17 @@ func TestWriterAmongReaders(t *testing.T) {
 		}
 	})
 	<-started
-	_ = take(t, writer).Release()
+	_ = acquire(t, writer).Release()
 }
 
 // Each client removes the file when it closes, while others wait for it.
 func TestClientsComeAndGo(t *testing.T) {
-	const clients, turns = 8, 50
+	const clients, rounds = 8, 50
 	dir, count := t.TempDir(), 0
 	var wg sync.WaitGroup
 	for range clients {
 		wg.Go(func() {
-			for range turns {
+			for range rounds {
 				c, err := Open(t.Context(), "file://"+dir, nil)
 				if err != nil {
 					t.Error(err)
@@ -156,12 +158,11 @@ func TestClientsComeAndGo(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if count != clients*turns {
-		t.Errorf("%d of %d additions were lost", clients*turns-count, clients*turns)
+	if count != clients*rounds {
+		t.Errorf("%d of %d increments were lost", clients*rounds-count, clients*rounds)
 	}
 }
 
-// Files that nobody uses do not stay.
 func TestNoFilesAreLeft(t *testing.T) {
 	dir := t.TempDir()
 	c := openDir(t, dir)
@@ -185,7 +186,7 @@ func TestDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	for url, want := range map[string]string{
-		"file://":                   "a directory is missing",
+		"file://":                   "missing directory",
 		"file://host/dir":           "not a host",
 		"file:///dir?x=1":           "unknown parameter",
 		"file://" + open:            "sticky bit",
@@ -196,9 +197,21 @@ func TestDirectories(t *testing.T) {
 		}
 	}
 	if _, err := ensurePrivateDir(open); err == nil {
-		t.Error("a directory that others may enter is taken as the default")
+		t.Error("ensurePrivateDir accepted a world-writable directory")
 	}
 	if _, err := ensurePrivateDir(filepath.Join(dir, "new")); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestInheritedFileIsRemovedOnRelease(t *testing.T) {
+	dir := t.TempDir()
+	lease := acquire(t, openDir(t, dir))
+	lease.Files()
+	if err := lease.Release(); err != nil {
+		t.Fatal(err)
+	}
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		t.Errorf("ReadDir = %v, %v; want an empty directory", files, err)
 	}
 }

@@ -1,0 +1,62 @@
+//go:build integration
+
+package filelock
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// mountTmpfs mounts a small file system that only the calling goroutine can see.
+func mountTmpfs(t *testing.T, dir string, flags uintptr) {
+	t.Helper()
+	runtime.LockOSThread() // never unlocked, so the thread and its namespace end with the test
+	if err := syscall.Unshare(syscall.CLONE_NEWNS); err != nil {
+		t.Fatalf("create a mount namespace (requires root): %v", err)
+	}
+	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", flags, "size=80k,mode=1777"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+}
+
+func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
+	dir := t.TempDir()
+	mountTmpfs(t, dir, 0)
+	foreign := filepath.Join(dir, "another-program.lock")
+	if err := os.WriteFile(foreign, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, err := New(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 100 {
+		h, err := s.Acquire(t.Context(), &driver.Request{Name: strconv.Itoa(i)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.State.(*file).Close() // as the kernel does when a process dies
+	}
+	if _, err := os.Stat(foreign); err != nil {
+		t.Errorf("the sweep removed another program's file: %v", err)
+	}
+}
+
+func TestDefaultDirWarnsWhenRunLockIsReadOnly(t *testing.T) {
+	mountTmpfs(t, "/run/lock", syscall.MS_RDONLY)
+	dir, warning, err := DefaultDir()
+	if err != nil || !strings.Contains(warning, dir) || !strings.Contains(warning, "/run/lock/holdfast-") {
+		t.Errorf("DefaultDir = %q, %q, %v; want a warning that names both directories", dir, warning, err)
+	}
+}

@@ -87,6 +87,14 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 	return u
 }
 
+// AddHosts consumes a parameter that may be repeated and appends its values to Hosts, using port as the default.
+func (u *URL) AddHosts(name, port string) {
+	if u.Text(name) != "" {
+		u.query.Set(name, strings.Join(u.query[name], ","))
+		u.addHosts(u.query.Get(name), port)
+	}
+}
+
 func (u *URL) addHosts(hosts, port string) {
 	for i, addr := range strings.Split(hosts, ",") {
 		host, p, err := net.SplitHostPort(addr)

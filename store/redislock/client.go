@@ -38,11 +38,11 @@ type rueidisClient struct {
 	onClose func() // nil if the client belongs to the application
 }
 
-// dial is rueidis.NewClient with a context.
-func dial(ctx context.Context, options rueidis.ClientOption) (rueidis.Client, error) {
+// newRueidis is rueidis.NewClient with a context.
+func newRueidis(ctx context.Context, options *rueidis.ClientOption) (rueidis.Client, error) {
 	clients, failed := make(chan rueidis.Client), make(chan error, 1)
 	go func() {
-		c, err := rueidis.NewClient(options)
+		c, err := rueidis.NewClient(*options)
 		if err != nil {
 			failed <- err
 		} else {

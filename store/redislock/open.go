@@ -1,15 +1,13 @@
 package redislock
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
-	"slices"
-	"strconv"
-	"strings"
-	"time"
+	"sync"
+	"sync/atomic"
 
 	"github.com/redis/rueidis"
 
@@ -19,7 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/quorum"
 )
 
-// Open makes a client of the locks in the Redis at a URL. o may be nil. See [OpenStore].
+// Open connects as [OpenStore] does and returns a lock client. The options may be nil.
 func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
 	store, err := OpenStore(ctx, url)
 	if err != nil {
@@ -28,119 +26,117 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 	return holdfast.New(store, o)
 }
 
-// OpenStore makes a store from a URL, and fails if the server does not answer or cannot keep locks:
+// OpenStore connects to the servers in url and checks that they can store locks. The URL has one of these forms:
 //
 //	redis://[USER:PASSWORD@]HOST[:6379][/DATABASE]
-//	redis+unix:///PATH/OF/SOCKET
-//	redis+sentinel://SENTINEL[:26379],…/MASTER
-//	redis+cluster://HOST[:6379],…
-//	redlock://HOST[:6379],HOST[:6379],HOST[:6379],…
+//	redis+unix://[USER:PASSWORD@]/PATH/TO/SOCKET
+//	redis+sentinel://[USER:PASSWORD@]SENTINEL[:26379],…/MASTER[/DATABASE]
+//	redis+cluster://[USER:PASSWORD@]HOST[:6379],…
+//	redlock://[USER:PASSWORD@]HOST[:6379],HOST[:6379],HOST[:6379],…[/DATABASE]
 //
-// The last is a majority of independent servers: see package quorum.
+// Write "rediss" or "redlocks" for TLS. "valkey" is a synonym for "redis", and "unix" for "redis+unix". The parameters
+// are those of package [dsn] plus the ones that go-redis, rueidis and redis-py use; docs/stores/redis.md lists them.
+// The result is a [*quorum.Store] for Redlock and a [*Store] otherwise.
 //
-// With rediss in place of redis it uses TLS. Parameters are db (a database, also for Sentinel and sockets),
-// password_file, password_env, ca, cert and key.
+// OpenStore returns [driver.ErrInvalid] for a bad URL, and [driver.ErrUnavailable] if the server does not respond or
+// is currently a replica. Unsafe server settings are reported in Info().Warnings.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
-	if scheme, rest, _ := strings.Cut(url, "://"); scheme == "redlock" || scheme == "redlocks" {
-		return openQuorum(ctx, "redis"+scheme[len("redlock"):]+"://", rest)
-	}
-	option, err := parse(url)
+	cfg, err := parseURL(url)
 	if err != nil {
 		return nil, err
 	}
-	c, err := dial(ctx, option)
-	if err != nil {
-		return nil, err
+	if cfg.topology == redlock {
+		return openRedlock(ctx, cfg)
 	}
-	s := NewFromAdapter(rueidisClient{c, c.Close}, c.Mode() == rueidis.ClientModeCluster)
-	s.ownsClient = true
+	s, info, err := open(ctx, cfg)
+	if info["cluster_enabled"] == "1" && cfg.topology == standalone && cfg.network == "tcp" {
+		cfg.topology = cluster // hosting providers use redis:// for clusters too
+		s, _, err = open(ctx, cfg)
+	}
+	return s, err
+}
+
+// open connects to one primary or Cluster. It returns the server's description even if it rejects the server.
+func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
+	s, err := connect(ctx, cfg)
+	if err != nil {
+		return nil, nil, dsn.ExplainTLS(err)
+	}
 	info, err := s.readServerInfo(ctx)
 	if err == nil {
-		err = cmp.Or(info.check(s.cluster), s.checkPermissions(ctx))
+		err = info.check(s.cluster)
+	}
+	if err == nil {
+		err = s.checkPermissions(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, info, errors.Join(err, s.Close())
 	}
-	replicated := parseInt(info["connected_slaves"]) > 0
-	if s.info.Warnings = info.warnings(replicated); replicated {
+	replicated := cfg.topology == sentinel || parseInt(info["connected_slaves"]) > 0
+	if replicated {
 		s.info.Class = driver.ClassD
+	}
+	s.info.Warnings = info.warnings(replicated)
+	return s, info, nil
+}
+
+func connect(ctx context.Context, cfg *config) (*Store, error) {
+	dial, stopWatching := cfg.dial, func() {}
+	if cfg.topology == sentinel {
+		w, err := watchSentinels(ctx, cfg)
+		if err != nil {
+			return nil, err
+		}
+		dial = func(ctx context.Context, _ string) (net.Conn, error) { return w.dialPrimary(ctx) }
+		stopWatching = w.close
+	}
+	connected := new(atomic.Bool)
+	options := cfg.clientOptions(cfg.addrs, cfg.login)
+	options.SelectDB = cfg.db
+	options.DialCtxFn = func(ctx context.Context, addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		connected.Store(false)
+		return dial(ctx, addr)
+	}
+	c, err := newRueidis(ctx, &options)
+	if err != nil {
+		stopWatching()
+		return nil, err
+	}
+	s := NewFromAdapter(rueidisClient{Client: c, onClose: func() {
+		c.Close()
+		stopWatching()
+	}}, c.Mode() == rueidis.ClientModeCluster)
+	if !s.cluster {
+		s.connected = connected
 	}
 	return s, nil
 }
 
-// openQuorum opens each of several servers by a URL of its own, which has all but the other hosts.
-func openQuorum(ctx context.Context, scheme, rest string) (driver.Store, error) {
-	end := strings.IndexAny(rest+"/", "/?#")
-	start := strings.LastIndex(rest[:end], "@") + 1
-	var open []func(context.Context) (driver.Store, error)
-	for host := range strings.SplitSeq(rest[start:end], ",") {
-		one := scheme + rest[:start] + host + rest[end:]
-		if _, err := parse(one); err != nil {
-			return nil, err
-		}
-		open = append(open, func(ctx context.Context) (driver.Store, error) { return OpenStore(ctx, one) })
+// openRedlock opens each host as one member of a quorum. A replica has the same replication ID as its primary, so
+// comparing the IDs detects both replication between members and two addresses for one server.
+func openRedlock(ctx context.Context, cfg *config) (driver.Store, error) {
+	var addrByID sync.Map
+	var members []func(context.Context) (driver.Store, error)
+	for _, addr := range cfg.addrs {
+		member := *cfg
+		member.topology, member.addrs = standalone, []string{addr}
+		members = append(members, func(ctx context.Context) (driver.Store, error) {
+			s, info, err := open(ctx, &member)
+			id := info["master_replid"]
+			other, _ := addrByID.LoadOrStore(id, addr)
+			if id == "" || other == addr {
+				return s, err
+			}
+			if s != nil {
+				_ = s.Close()
+			}
+			return nil, fmt.Errorf("%w Redlock: %s and %s are the same server or replicate it; use independent servers",
+				driver.ErrInvalid, other, addr)
+		})
 	}
-	return quorum.Open(ctx, open...)
+	s, err := quorum.Open(ctx, members...)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
 }
-
-func parse(url string) (o rueidis.ClientOption, err error) {
-	port := "6379"
-	if strings.Contains(url, "+sentinel://") {
-		port = "26379"
-	}
-	u := dsn.Parse(url, port, "redis", "redis+unix", "redis+sentinel", "redis+cluster")
-	login, db, path := u.Login(), u.Text("db"), strings.TrimPrefix(u.Path, "/")
-	o = rueidis.ClientOption{
-		InitAddress: u.Hosts, ClientName: "holdfast",
-		AlwaysPipelining: true, PipelineMultiplex: -1, // a release never overtakes its acquire
-		MaxFlushDelay: 20 * time.Microsecond, // goroutines that ask together share a write to the socket
-		DisableCache:  true, DisableRetry: true, ConnWriteTimeout: 5 * time.Second,
-		ReadBufferEachConn: 1 << 16, WriteBufferEachConn: 1 << 16,
-	}
-	if u.Scheme != "redis+unix" {
-		o.TLSConfig = u.TLS()
-	}
-	switch u.Scheme {
-	case "redis":
-		o.ForceSingleClient = true
-		if db == "" {
-			db = path
-		} else if path != "" {
-			u.Problem("more than one database")
-		}
-		if len(u.Hosts) > 1 {
-			u.Problem("several hosts need redis+sentinel:// or redis+cluster://")
-		}
-	case "redis+unix":
-		o.ForceSingleClient, o.InitAddress = true, []string{u.Path}
-		o.DialCtxFn = func(ctx context.Context, path string, d *net.Dialer, _ *tls.Config) (net.Conn, error) {
-			return d.DialContext(ctx, "unix", path)
-		}
-	case "redis+sentinel":
-		o.Sentinel = rueidis.SentinelOption{MasterSet: path, TLSConfig: o.TLSConfig, TopologyRefreshInterval: 5 * time.Second}
-		if path == "" {
-			u.Problem("the name of the master is missing: redis+sentinel://HOST/MASTER")
-		}
-	case "redis+cluster":
-		if path != "" {
-			u.Problem("a Cluster has no path")
-		}
-	}
-	if o.SelectDB, err = strconv.Atoi(cmp.Or(db, "0")); err != nil {
-		u.Problem("the database must be a number")
-	}
-	o.AuthCredentialsFn = func(c rueidis.AuthCredentialsContext) (a rueidis.AuthCredentials, err error) {
-		a.Username, a.Password, err = login()
-		if _, port, _ := net.SplitHostPort(c.Address.String()); o.Sentinel.MasterSet != "" && isSentinel(u.Hosts, port) {
-			a.Username = "" // it has users of its own
-		}
-		return a, err
-	}
-	return o, u.Err()
-}
-
-// isSentinel tells whether a port is that of a sentinel: the others, which they name, have the same as a rule.
-func isSentinel(sentinels []string, port string) bool {
-	return slices.ContainsFunc(sentinels, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) })
-}
-

@@ -37,11 +37,13 @@ const (
 // Store is a [driver.Store] backed by Redis or Valkey.
 type Store struct {
 	client       Client
-	ownsClient   bool // the client was created by OpenStore
 	cluster      bool
 	info         driver.Info
 	subscription *subscription
-	connected    atomic.Bool // the most recent request succeeded
+
+	// connected reports that the client is not dialing, and therefore honors contexts. It is nil for a Cluster and for
+	// the application's own client, where that is unknown.
+	connected *atomic.Bool
 }
 
 // New returns a store that uses an existing rueidis client. It does not contact the server, and closing the store

@@ -50,8 +50,7 @@ func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any
 // do is like c.Do, but returns as soon as ctx is done and classifies the errors.
 func (s *Store) do(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
 	var replies []any
-	if s.ownsClient && !s.cluster && s.connected.Load() {
-		// With the options that OpenStore sets, rueidis ignores ctx only while it connects.
+	if s.connected != nil && s.connected.Load() {
 		replies = c.Do(ctx, numKeys, commands...)
 	} else {
 		done := make(chan []any, 1)
@@ -68,7 +67,9 @@ func (s *Store) do(ctx context.Context, c Client, numKeys int, commands ...[]str
 			replies[i], connected = classify(err), false
 		}
 	}
-	s.connected.Store(connected)
+	if s.connected != nil {
+		s.connected.Store(connected)
+	}
 	if slices.ContainsFunc(replies, isDemoted) {
 		s.subscription.reconnect()
 	}

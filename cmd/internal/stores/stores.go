@@ -37,6 +37,8 @@ var openers = map[string]opener{
 	"postgresql": anyTTL(pglock.OpenStore),
 	"redis":      anyTTL(redislock.OpenStore),
 	"redlock":    anyTTL(redislock.OpenStore),
+	"unix":       anyTTL(redislock.OpenStore),
+	"valkey":     anyTTL(redislock.OpenStore),
 	"zk":         zklock.OpenStore,
 	"zookeeper":  zklock.OpenStore,
 }

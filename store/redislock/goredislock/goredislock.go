@@ -1,12 +1,11 @@
-// Package goredislock keeps locks in Redis or Valkey through the program's own client of go-redis:
-//
-//	locks, err := holdfast.New(goredislock.New(client), nil)
+// Package goredislock stores locks in Redis or Valkey through an existing go-redis client.
 package goredislock
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/redis/go-redis/v9"
@@ -15,31 +14,41 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// New makes a store around a client of one server, Sentinel or a Cluster, but not a Ring. The client stays open
-// when the store is closed.
+// New returns a store that uses a standalone, Sentinel or Cluster client. It does not contact the server, and closing
+// the store leaves the client open.
+//
+// A [redis.Ring] moves keys to another shard when one is unreachable, which would let two clients hold the same
+// lock. With a Ring, every operation returns [driver.ErrUnsupported].
 func New(c redis.UniversalClient) *redislock.Store {
 	_, cluster := c.(*redis.ClusterClient)
 	return redislock.NewFromAdapter(client{c}, cluster)
 }
 
+var errRing = fmt.Errorf("%w: a redis.Ring cannot guarantee mutual exclusion; use a client for one of its shards",
+	driver.ErrUnsupported)
+
+// client implements [redislock.Client].
 type client struct{ redis.UniversalClient }
 
-// once is a command that go-redis does not repeat by itself: the first time may have arrived.
-type once struct{ *redis.Cmd }
+// noRetryCmd is a command that go-redis must not resend, because the first attempt may have reached the server.
+type noRetryCmd struct{ *redis.Cmd }
 
-func (once) NoRetry() bool { return true }
+func (noRetryCmd) NoRetry() bool { return true }
 
 func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
-	cmds := make([]once, len(commands))
-	for i, words := range commands {
-		args := make([]any, len(words))
-		for j, word := range words {
-			args[j] = word
+	if _, ok := c.UniversalClient.(*redis.Ring); ok {
+		return slices.Repeat([]any{errRing}, len(commands))
+	}
+	cmds := make([]noRetryCmd, len(commands))
+	for i, command := range commands {
+		args := make([]any, len(command))
+		for j, arg := range command {
+			args[j] = arg
 		}
-		cmds[i] = once{redis.NewCmd(ctx, args...)}
+		cmds[i] = noRetryCmd{redis.NewCmd(ctx, args...)}
 	}
 	if len(cmds) == 1 {
-		_ = c.Process(ctx, cmds[0]) // the command has the error
+		_ = c.Process(ctx, cmds[0]) // the error is also stored in the command
 	} else {
 		pipe := c.Pipeline()
 		for _, cmd := range cmds {
@@ -51,14 +60,14 @@ func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 	for i, cmd := range cmds {
 		value, err := cmd.Result()
 		if replies[i] = value; err != nil && !errors.Is(err, redis.Nil) {
-			replies[i] = answer(err)
+			replies[i] = wrapNetworkError(err)
 		}
 	}
 	return replies
 }
 
-// answer marks an error that is not an answer of the server.
-func answer(err error) error {
+// wrapNetworkError wraps err in ErrUnavailable unless it is an error reply from the server.
+func wrapNetworkError(err error) error {
 	if e := redis.Error(nil); errors.As(err, &e) {
 		return err
 	}
@@ -67,16 +76,16 @@ func answer(err error) error {
 
 func (c client) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {
 	sub := c.UniversalClient.Subscribe(ctx, channel)
-	defer sub.Close() //nolint:errcheck // nothing is lost
+	defer sub.Close() //nolint:errcheck // the subscription is no longer needed
 	defer context.AfterFunc(ctx, func() { _ = sub.Close() })()
 	if _, err := sub.Receive(ctx); err != nil {
-		return answer(err)
+		return wrapNetworkError(err)
 	}
 	ready()
 	for m := range sub.ChannelWithSubscriptions() {
 		switch m := m.(type) {
 		case *redis.Subscription:
-			ready() // after a connection was lost
+			ready() // go-redis has reconnected
 		case *redis.Message:
 			message(m.Payload)
 		}

@@ -1,0 +1,225 @@
+package redislock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	sentinelPollInterval = time.Second
+
+	// epochLifetime is how long a configuration outranks older ones after the last sentinel reported it. Epochs
+	// restart from zero when the sentinels are redeployed.
+	epochLifetime = 10 * time.Second
+)
+
+// A sentinelWatcher tracks the address of a primary. It polls every sentinel and follows the one with the highest
+// configuration epoch, which is how sentinels settle disagreements among themselves; see "Configuration propagation"
+// in the Redis Sentinel documentation.
+//
+// Client libraries follow a single sentinel instead. If that sentinel is cut off from its peers together with the
+// old primary, they never learn of the failover.
+type sentinelWatcher struct {
+	cfg    *config
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu         sync.Mutex
+	discovered map[string]bool // by sentinel address
+	primary    *primary
+}
+
+// A primary is a server that the sentinels have designated.
+type primary struct {
+	addr       string
+	epoch      int64
+	reportedAt driver.Instant
+	ctx        context.Context // canceled when the server is replaced
+	cancel     context.CancelFunc
+}
+
+// watchSentinels starts a watcher and waits until it knows the primary. The first response may be out of date, so it
+// allows one more poll interval for a majority of the configured sentinels to respond.
+func watchSentinels(ctx context.Context, cfg *config) (*sentinelWatcher, error) {
+	w := &sentinelWatcher{cfg: cfg, discovered: map[string]bool{}}
+	w.ctx, w.cancel = context.WithCancel(context.Background())
+	results := make(chan error, len(cfg.addrs))
+	for _, addr := range cfg.addrs {
+		w.wg.Go(func() {
+			var once sync.Once
+			report := func(err error) { once.Do(func() { results <- err }) }
+			for w.ctx.Err() == nil {
+				report(fmt.Errorf("sentinel %s: %w", addr, w.watch(addr, func() { report(nil) })))
+				driver.SleepJitter(w.ctx, sentinelPollInterval)
+			}
+		})
+	}
+
+	var errs []error
+	var timeout <-chan time.Time
+	responses := 0
+	for responses <= len(cfg.addrs)/2 && responses+len(errs) < len(cfg.addrs) {
+		select {
+		case err := <-results:
+			if err != nil {
+				errs = append(errs, err)
+			} else if responses++; responses == 1 {
+				timeout = time.After(sentinelPollInterval)
+			}
+		case <-timeout:
+			return w, nil
+		case <-ctx.Done():
+			w.close()
+			return nil, unavailable(ctx.Err())
+		}
+	}
+	if responses == 0 {
+		w.close()
+		return nil, errors.Join(errs...)
+	}
+	return w, nil
+}
+
+// watch polls one sentinel until an error occurs, calling polled after each success. A failover event triggers an
+// immediate poll.
+func (w *sentinelWatcher) watch(addr string, polled func()) error {
+	options := w.cfg.clientOptions([]string{addr}, w.cfg.sentinelLogin)
+	c, err := newRueidis(w.ctx, &options)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	events := make(chan struct{}, 1)
+	w.wg.Go(func() {
+		subscribe := c.B().Subscribe().Channel("+promoted-slave", "+switch-master").Build()
+		for w.ctx.Err() == nil {
+			err := c.Receive(w.ctx, subscribe, func(rueidis.PubSubMessage) {
+				select {
+				case events <- struct{}{}:
+				default:
+				}
+			})
+			if _, rejected := rueidis.IsRedisErr(err); rejected || errors.Is(err, rueidis.ErrClosing) {
+				return
+			}
+			driver.SleepJitter(w.ctx, sentinelPollInterval)
+		}
+	})
+	for {
+		if err := w.poll(c); err != nil {
+			return classify(wrapNetworkError(err))
+		}
+		polled()
+		select {
+		case <-events:
+		case <-time.After(sentinelPollInterval):
+		case <-w.ctx.Done():
+			return w.ctx.Err()
+		}
+	}
+}
+
+func (w *sentinelWatcher) poll(c rueidis.Client) error {
+	ctx, cancel := context.WithTimeout(w.ctx, driver.RequestTimeout)
+	defer cancel()
+	command := func(name string) rueidis.Completed {
+		return c.B().Arbitrary("SENTINEL", name).Args(w.cfg.masterName).Build()
+	}
+	// During a failover, SENTINEL MASTER pairs the new epoch with the old address, so read the address separately.
+	results := c.DoMulti(ctx, command("MASTER"), command("GET-MASTER-ADDR-BY-NAME"), command("SENTINELS"))
+	master, masterErr := results[0].AsStrMap()
+	addr, addrErr := results[1].AsStrSlice()
+	if err := cmp.Or(masterErr, addrErr); err != nil {
+		return fmt.Errorf("look up master %q: %w", w.cfg.masterName, err)
+	}
+	if len(addr) != 2 {
+		return fmt.Errorf("unexpected master address %q", addr)
+	}
+	w.update(net.JoinHostPort(addr[0], addr[1]), parseInt(master["config-epoch"]))
+
+	peers, _ := results[2].ToArray() // discovery is optional
+	for _, peer := range peers {
+		if fields, err := peer.AsStrMap(); err == nil && fields["flags"] == "sentinel" { // not marked as down
+			w.discover(net.JoinHostPort(fields["ip"], fields["port"]))
+		}
+	}
+	return nil
+}
+
+// discover watches a sentinel that is not in the URL, for as long as it responds.
+func (w *sentinelWatcher) discover(addr string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.discovered[addr] || slices.Contains(w.cfg.addrs, addr) {
+		return
+	}
+	w.discovered[addr] = true
+	w.wg.Go(func() {
+		_ = w.watch(addr, func() {})
+		driver.SleepJitter(w.ctx, 5*sentinelPollInterval) // before it can be discovered again
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.discovered, addr)
+	})
+}
+
+// update records one sentinel's view. If that replaces the primary, connections to the old one are closed.
+func (w *sentinelWatcher) update(addr string, epoch int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := driver.Now()
+	if p := w.primary; p != nil {
+		current := epoch > p.epoch || epoch == p.epoch && addr == p.addr
+		if !current && now.Sub(p.reportedAt) < epochLifetime {
+			return
+		}
+		if addr == p.addr {
+			p.epoch, p.reportedAt = epoch, now
+			return
+		}
+		p.cancel()
+	}
+	w.primary = &primary{addr: addr, epoch: epoch, reportedAt: now}
+	w.primary.ctx, w.primary.cancel = context.WithCancel(w.ctx)
+}
+
+// dialPrimary returns a connection that is closed when its server stops being the primary.
+func (w *sentinelWatcher) dialPrimary(ctx context.Context) (net.Conn, error) {
+	w.mu.Lock()
+	p := w.primary
+	w.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.ctx, cancel)()
+	conn, err := w.cfg.dial(ctx, p.addr)
+	if err != nil {
+		return nil, err
+	}
+	return primaryConn{conn, context.AfterFunc(p.ctx, func() { _ = conn.Close() })}, nil
+}
+
+func (w *sentinelWatcher) close() {
+	w.cancel()
+	w.wg.Wait()
+}
+
+type primaryConn struct {
+	net.Conn
+	stopWatching func() bool
+}
+
+func (c primaryConn) Close() error {
+	c.stopWatching()
+	return c.Conn.Close()
+}

@@ -1,37 +1,36 @@
 package redistest
 
 import (
+	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// slots is how many a cluster has.
-const slots = 16384
+const numSlots = 16384
 
-// Cluster is three masters that share the slots, each with a replica if asked.
+// Cluster is a Redis Cluster with three shards.
 type Cluster struct {
-	Masters  []*Server
-	Replicas []*Server // the i-th of the i-th master
+	Primaries []*Server
+	Replicas  []*Server // empty, or one for each primary, in the same order
 }
 
-// StartCluster starts a cluster. args are for each server.
-func StartCluster(v Version, replicas bool, args ...string) (*Cluster, error) {
+// StartCluster starts a Cluster, optionally with one replica per shard. The arguments are passed to every node.
+func StartCluster(replicas bool, args ...string) (*Cluster, error) {
 	c := &Cluster{}
-	err := c.start(v, replicas, args)
+	err := c.start(replicas, args)
 	if err != nil {
-		c.Remove()
+		c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-func (c *Cluster) start(v Version, replicas bool, args []string) error {
-	own := append([]string{
+func (c *Cluster) start(replicas bool, args []string) error {
+	args = append([]string{
 		"--cluster-enabled", "yes", "--cluster-config-file", "nodes.conf", "--cluster-node-timeout", "2000",
-		"--repl-diskless-sync-delay", "0",
+		"--repl-ping-replica-period", "1", // a replica is not advertised until it has received data
 	}, args...)
 	n := 3
 	if replicas {
@@ -39,18 +38,18 @@ func (c *Cluster) start(v Version, replicas bool, args []string) error {
 	}
 	var all []*Server
 	for i := range n {
-		s, err := Start(v, own...)
+		s, err := Start(args...)
 		if err != nil {
 			return err
 		}
 		if all = append(all, s); i < 3 {
-			c.Masters = append(c.Masters, s)
+			c.Primaries = append(c.Primaries, s)
 		} else {
 			c.Replicas = append(c.Replicas, s)
 		}
 	}
-	for i, s := range c.Masters {
-		if err := s.own(i*slots/3, (i+1)*slots/3); err != nil {
+	for i, s := range c.Primaries {
+		if err := s.addSlots(i*numSlots/3, (i+1)*numSlots/3); err != nil {
 			return err
 		}
 		if _, err := s.Do("CLUSTER", "SET-CONFIG-EPOCH", strconv.Itoa(i+1)); err != nil {
@@ -63,34 +62,34 @@ func (c *Cluster) start(v Version, replicas bool, args []string) error {
 		}
 	}
 	for i, s := range c.Replicas {
-		id, err := c.Masters[i].Do("CLUSTER", "MYID")
+		id, err := c.Primaries[i].Do("CLUSTER", "MYID")
 		if err != nil {
 			return err
 		}
-		if err := testserver.WaitFor("a replica", func() bool {
+		if err := testserver.WaitFor("the replica to discover its primary", func() bool {
 			_, err := s.Do("CLUSTER", "REPLICATE", id)
 			return err == nil
 		}); err != nil {
 			return err
 		}
 	}
-	return c.Settled()
+	return c.waitReady()
 }
 
-// own takes the slots from from to below to.
-func (s *Server) own(from, to int) error {
-	words := []string{"CLUSTER", "ADDSLOTS"}
+// addSlots assigns the slots in the range [from, to) to s.
+func (s *Server) addSlots(from, to int) error {
+	command := []string{"CLUSTER", "ADDSLOTS"}
 	for slot := from; slot < to; slot++ {
-		words = append(words, strconv.Itoa(slot))
+		command = append(command, strconv.Itoa(slot))
 	}
-	_, err := s.Do(words...)
+	_, err := s.Do(command...)
 	return err
 }
 
-// Settled waits until every node knows all others and serves its slots.
-func (c *Cluster) Settled() error {
-	all := append(append([]*Server{}, c.Masters...), c.Replicas...)
-	return testserver.WaitFor("a cluster that serves", func() bool {
+// waitReady waits until every node knows all others and serves its slots.
+func (c *Cluster) waitReady() error {
+	all := slices.Concat(c.Primaries, c.Replicas)
+	return testserver.WaitFor("the cluster to become ready", func() bool {
 		for _, s := range all {
 			info, err := s.Do("CLUSTER", "INFO")
 			if err != nil || !strings.Contains(info, "cluster_state:ok") ||
@@ -98,7 +97,7 @@ func (c *Cluster) Settled() error {
 				return false
 			}
 			slots, err := s.Do("CLUSTER", "SLOTS")
-			for _, other := range all { // none is missing, none a master without slots
+			for _, other := range all { // every node must serve or replicate a slot range
 				if err != nil || !strings.Contains(slots+"\n", "\n"+strconv.Itoa(other.Port)+"\n") {
 					return false
 				}
@@ -113,16 +112,12 @@ func (c *Cluster) Settled() error {
 	})
 }
 
-// URL opens it.
-func (c *Cluster) URL() string {
-	return "redis+cluster://" + addrs(c.Masters)
-}
+// URL returns the store URL.
+func (c *Cluster) URL() string { return "redis+cluster://" + hostList(c.Primaries) }
 
-// Remove ends all and removes their folders.
-func (c *Cluster) Remove() {
-	var wg sync.WaitGroup
-	for _, s := range append(append([]*Server{}, c.Masters...), c.Replicas...) {
-		wg.Go(s.Remove)
+// Close kills all nodes and removes their data.
+func (c *Cluster) Close() {
+	for _, s := range slices.Concat(c.Primaries, c.Replicas) {
+		s.Close()
 	}
-	wg.Wait()
 }

@@ -13,9 +13,8 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Do runs one command over a connection of its own. A list is given line by
-// line.
-func (s *Server) Do(words ...string) (string, error) {
+// Do runs a command on a new connection. The elements of an array reply are joined with newlines.
+func (s *Server) Do(args ...string) (string, error) {
 	conn, err := net.DialTimeout("tcp", s.Addr(), time.Second)
 	if err != nil {
 		return "", err
@@ -23,25 +22,25 @@ func (s *Server) Do(words ...string) (string, error) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(testserver.WaitTimeout))
 	var b strings.Builder
-	fmt.Fprintf(&b, "*%d\r\n", len(words))
-	for _, word := range words {
-		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(word), word)
+	fmt.Fprintf(&b, "*%d\r\n", len(args))
+	for _, arg := range args {
+		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(arg), arg)
 	}
 	if _, err := io.WriteString(conn, b.String()); err != nil {
 		return "", err
 	}
-	return read(bufio.NewReader(conn))
+	return readReply(bufio.NewReader(conn))
 }
 
-// read reads one reply of RESP2.
-func read(r *bufio.Reader) (string, error) {
+// readReply reads one RESP2 reply.
+func readReply(r *bufio.Reader) (string, error) {
 	line, err := r.ReadString('\n')
 	if err != nil {
 		return "", err
 	}
 	line = strings.TrimSuffix(line, "\r\n")
 	if line == "" {
-		return "", errors.New("an empty reply")
+		return "", errors.New("empty reply")
 	}
 	rest := line[1:]
 	switch line[0] {
@@ -62,7 +61,7 @@ func read(r *bufio.Reader) (string, error) {
 		}
 		items := make([]string, 0, max(n, 0))
 		for range n {
-			item, err := read(r)
+			item, err := readReply(r)
 			if err != nil {
 				return "", err
 			}
@@ -73,9 +72,9 @@ func read(r *bufio.Reader) (string, error) {
 	return rest, nil
 }
 
-// Info is one value of INFO, "" if there is none.
+// Info returns one field of INFO, or "" if the field is absent or the server does not respond.
 func (s *Server) Info(key string) string {
-	text, _ := s.Do("INFO") // nothing is told
+	text, _ := s.Do("INFO")
 	for line := range strings.Lines(text) {
 		if value, ok := strings.CutPrefix(line, key+":"); ok {
 			return strings.TrimSpace(value)

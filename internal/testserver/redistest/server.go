@@ -1,137 +1,112 @@
-// Package redistest starts real Redis and Valkey servers for tests: one, some
-// behind Sentinel, or a cluster, each in folders of its own on free ports of
-// 127.0.0.1.
+// Package redistest starts Redis or Valkey servers for tests: standalone, under Sentinel, or as a Cluster. Each has
+// its own data directory and loopback port.
+//
+// The environment variable HOLDFAST_TEST_REDIS selects the version. It names a directory under .tools, such as
+// "valkey-9.1", or is "system" for the redis-server in PATH.
 package redistest
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Version is a make and version of the server.
-type Version string
+const defaultVersion = "redis-8.8"
 
-// The versions. Default is the redis-server that is installed, or the one that
-// HOLDFAST_REDIS_SERVER names; the others come by `make servers`.
-const (
-	Default  Version = ""
-	Redis62  Version = "redis-6.2.14"
-	Valkey91 Version = "valkey-9.1.2"
-)
-
-func (v Version) binary() (string, error) {
-	if v == Default {
-		if path := os.Getenv("HOLDFAST_REDIS_SERVER"); path != "" {
-			return path, nil
-		}
-		return "redis-server", nil
+// Binary returns the path of the selected server executable.
+func Binary() (string, error) {
+	version := cmp.Or(os.Getenv("HOLDFAST_TEST_REDIS"), defaultVersion)
+	if version == "system" {
+		return exec.LookPath("redis-server")
 	}
-	dir, err := testserver.Tool(string(v))
-	return filepath.Join(dir, "server"), err
+	dir, err := testserver.Tool(version)
+	return filepath.Join(dir, "bin", "redis-server"), err
 }
 
-// Server is one server.
+// Server is a Redis server or a sentinel.
 type Server struct {
-	Port    int
-	TLSPort int    // 0: it speaks no TLS
-	Dir     string // of its data and its log
-
-	binary  string
-	args    []string
-	process testserver.Process
+	*testserver.Server
+	TLSPort int // 0 without TLS
 }
 
-// Start starts a server that keeps nothing on disk unless args, which follow
-// ours, say so.
-func Start(v Version, args ...string) (*Server, error) {
-	return start(v, plainArgs(args))
+// Start starts a server with additional command-line arguments. Persistence is off unless they enable it.
+func Start(args ...string) (*Server, error) { return StartTLS(nil, args...) }
+
+// StartTLS is like [Start], but the server also listens on a TLS port unless t is nil.
+func StartTLS(t *TLS, args ...string) (*Server, error) {
+	return start(t, "save \"\"\nrepl-diskless-sync-delay 0\n", args)
 }
 
-func plainArgs(args []string) func(*Server) []string {
-	return func(s *Server) []string {
-		return append([]string{"--port", strconv.Itoa(s.Port), "--save", "", "--appendonly", "no"}, args...)
-	}
+// StartReplica starts a replica of primary and waits for the initial synchronization.
+func StartReplica(primary *Server, args ...string) (*Server, error) {
+	return startReplica(nil, primary, args)
 }
 
-// start tries ports until one is free.
-func start(v Version, args func(*Server) []string) (*Server, error) {
-	binary, err := v.binary()
+func startReplica(t *TLS, primary *Server, args []string) (*Server, error) {
+	s, err := StartTLS(t, append([]string{"--replicaof", "127.0.0.1", strconv.Itoa(primary.peerPort())}, args...)...)
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "redistest")
-	if err != nil {
-		return nil, err
-	}
-	s := &Server{Dir: dir, binary: binary}
-	s.process.Log = filepath.Join(dir, "log")
-	for range 100 {
-		s.Port = testserver.FreePort()
-		s.args = append(args(s), "--bind", "127.0.0.1", "--dir", dir, "--daemonize", "no", "--logfile", s.process.Log)
-		if err = s.Launch(); !errors.Is(err, testserver.ErrExited) {
-			break
-		}
-	}
-	if err != nil {
-		_ = os.RemoveAll(dir)
+	synchronized := func() bool { return s.Info("master_link_status") == "up" }
+	if err := testserver.WaitFor("the replica to synchronize", synchronized); err != nil {
+		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// Launch starts the server, again if it was killed, and returns when it
-// answers.
-func (s *Server) Launch() error {
-	cmd := exec.Command(s.binary, s.args...)
-	if err := s.process.Start(cmd); err != nil {
-		return fmt.Errorf("tests need a redis-server (Debian: apt-get install redis-server): %w", err)
+func start(t *TLS, config string, args []string) (*Server, error) {
+	binary, err := Binary()
+	if err != nil {
+		return nil, err
 	}
-	return s.process.WaitReady(s.answers)
+	base, err := testserver.NewServer("redistest")
+	if err != nil {
+		return nil, err
+	}
+	s := &Server{Server: base}
+	if t != nil {
+		s.TLSPort = testserver.FreePort()
+		config += t.config(s.TLSPort)
+	}
+	file := filepath.Join(s.Dir, "redis.conf")
+	s.Command = func() *exec.Cmd {
+		common := []string{file, "--port", strconv.Itoa(s.Port), "--bind", "127.0.0.1", "--dir", s.Dir}
+		return exec.Command(binary, append(common, args...)...)
+	}
+	s.Ready = func() bool { // the file name rules out another test's server on the same port
+		info, _ := s.Do("INFO")
+		return strings.Contains(info, file) && !strings.Contains(info, "\nloading:1")
+	}
+	if err = os.WriteFile(file, []byte(config), 0o600); err == nil {
+		err = s.Start()
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
 }
 
-// answers tells whether it is our server that listens, and has loaded its data.
-func (s *Server) answers() bool {
-	log, err := s.Do("CONFIG", "GET", "logfile")
-	return err == nil && strings.Contains(log, s.Dir) || isSentinel(s) && s.sentinelAnswers()
-}
-
-// Addr is host:port.
-func (s *Server) Addr() string { return testserver.Addr(s.Port) }
-
-// URL opens it.
+// URL returns the store URL for the plain port.
 func (s *Server) URL() string { return "redis://" + s.Addr() }
 
-// Signal sends one, such as SIGSTOP.
-func (s *Server) Signal(sig syscall.Signal) { _ = s.process.Signal(sig) }
+// TLSAddr returns the address of the TLS port as "host:port".
+func (s *Server) TLSAddr() string { return testserver.Addr(s.TLSPort) }
 
-// Kill ends it as a crash does.
-func (s *Server) Kill() { s.process.Kill() }
+// peerPort returns the port that the server announces to its peers and clients.
+func (s *Server) peerPort() int { return cmp.Or(s.TLSPort, s.Port) }
 
-// Restart kills it and starts it again.
-func (s *Server) Restart() error {
-	s.Kill()
-	return s.Launch()
-}
-
-// Remove ends it and removes its folder.
-func (s *Server) Remove() {
-	s.Kill()
-	_ = os.RemoveAll(s.Dir)
-}
-
-// removeAll removes the servers that were started.
-func removeAll(servers ...*Server) {
-	for _, s := range servers {
-		if s != nil {
-			s.Remove()
-		}
+// hostList returns the servers' addresses, separated by commas.
+func hostList(servers []*Server) string {
+	addrs := make([]string, len(servers))
+	for i, s := range servers {
+		addrs[i] = testserver.Addr(s.peerPort())
 	}
+	return strings.Join(addrs, ",")
 }

@@ -53,7 +53,7 @@ func startDaemon() (server, error) {
 	if err != nil {
 		return server{}, err
 	}
-	redis, err := redistest.Start(redistest.Default, "--unixsocket", dir+"/redis")
+	redis, err := redistest.Start("--unixsocket", dir+"/redis")
 	if err != nil {
 		return server{}, err
 	}
@@ -68,7 +68,7 @@ func startDaemon() (server, error) {
 	}
 	return server{dir, "before Redis, over unix sockets", func() {
 		process.Kill()
-		redis.Remove()
+		redis.Close()
 		_ = os.RemoveAll(dir)
 	}}, err
 }

@@ -32,12 +32,12 @@ const (
 var redis = store{
 	name: "Redis",
 	start: func() (server, error) {
-		s, err := redistest.Start(redistest.Default)
+		s, err := redistest.Start()
 		if err != nil {
 			return server{}, err
 		}
 		info, err := s.Do("INFO", "server")
-		return server{s.Addr(), regexp.MustCompile(`redis_version:(\S+)`).FindStringSubmatch(info)[1], s.Remove}, err
+		return server{s.Addr(), regexp.MustCompile(`redis_version:(\S+)`).FindStringSubmatch(info)[1], s.Close}, err
 	},
 	open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 		return redislock.Open(ctx, "redis://"+addr, o)

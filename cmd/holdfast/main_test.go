@@ -47,12 +47,12 @@ func fileShop(t *testing.T) *shop {
 // redisShop has a server of its own, and a user with a password.
 func redisShop(t *testing.T) (*shop, *redistest.Server) {
 	t.Parallel()
-	server, err := redistest.Start(redistest.Default, "--appendonly", "yes",
+	server, err := redistest.Start("--appendonly", "yes",
 		"--user", "shop", "on", ">hunter2", "~*", "&*", "+@all")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(server.Remove)
+	t.Cleanup(server.Close)
 	return &shop{t, "redis://shop:hunter2@" + server.Addr(), t.TempDir()}, server
 }
 

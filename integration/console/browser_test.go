@@ -66,11 +66,11 @@ type daemon struct {
 
 func startDaemon(t testing.TB, args ...string) *daemon {
 	t.Helper()
-	store, err := redistest.Start(redistest.Default)
+	store, err := redistest.Start()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(store.Remove)
+	t.Cleanup(store.Close)
 	d := &daemon{store: store, Process: &testserver.Process{Log: filepath.Join(t.TempDir(), "log")}}
 	lines := ""
 	token := func(args ...string) string {

@@ -19,13 +19,13 @@ import (
 
 // What ran once is listed from each store that keeps results.
 func TestOnce(t *testing.T) {
-	redis, err1 := redistest.Start(redistest.Default)
+	redis, err1 := redistest.Start()
 	mariadb, err2 := mysqltest.StartMariaDB()
 	postgres, err3 := pgtest.Start()
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(redis.Remove) // after the subtests
+	t.Cleanup(redis.Close) // after the subtests
 	t.Cleanup(mariadb.Close)
 	t.Cleanup(postgres.Close)
 	for url, open := range map[string]func(ctx context.Context, url string) (driver.Store, error){

@@ -53,12 +53,12 @@ func startTimeless(t *testing.T) *timeless {
 	t.Setenv("CLOCK", file)
 	t.Setenv("LD_PRELOAD", library)
 	socket := filepath.Join(dir, "redis") // is faster
-	server, err := redistest.Start(redistest.Default, "--unixsocket", socket)
+	server, err := redistest.Start("--unixsocket", socket)
 	_ = os.Unsetenv("LD_PRELOAD")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(server.Remove)
+	t.Cleanup(server.Close)
 	store, err := redislock.OpenStore(t.Context(), server.URL())
 	if err != nil {
 		t.Fatal(err)

@@ -136,12 +136,12 @@ var cleanups []func()
 func start() (err error) {
 	mariadb, err1 := mysqltest.StartMariaDB("--innodb-flush-log-at-trx-commit=2")
 	postgres, err2 := pgtest.Start("-c", "fsync=off")
-	redis, err3 := redistest.Start(redistest.Default, "--appendonly", "yes", "--appendfsync", "always")
+	redis, err3 := redistest.Start("--appendonly", "yes", "--appendfsync", "always")
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 	servers = map[string]server{"MariaDB": mariadb, "PostgreSQL": postgres, "Redis": redis}
-	cleanups = []func(){mariadb.Close, postgres.Close, redis.Remove}
+	cleanups = []func(){mariadb.Close, postgres.Close, redis.Close}
 	return nil
 }
 

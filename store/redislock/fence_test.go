@@ -13,7 +13,7 @@ import (
 
 // eachClient runs a test with each client of a Cluster.
 func eachClient(t *testing.T, test func(t *testing.T, s *redislock.Store)) {
-	c := started[*redistest.Cluster](t)(redistest.StartCluster(redistest.Default, false))
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
 	for _, url := range []string{c.URL(), goRedis + c.URL()} {
 		name, _, _ := strings.Cut(url, ":")
 		t.Run(name, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 func independent(t *testing.T, n int) (servers []*redistest.Server, url string) {
 	var hosts []string
 	for range n {
-		s := started[*redistest.Server](t)(redistest.Start(redistest.Default, "--appendonly", "yes"))
+		s := started[*redistest.Server](t)(redistest.Start("--appendonly", "yes"))
 		servers, hosts = append(servers, s), append(hosts, s.Addr())
 	}
 	return servers, "redlock://" + strings.Join(hosts, ",")

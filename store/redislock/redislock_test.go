@@ -60,7 +60,7 @@ func started[S interface{ Remove() }](t *testing.T) func(S, error) S {
 
 func TestSuite(t *testing.T) {
 	s := started[*redistest.Server](t)(
-		redistest.Start(redistest.Default, "--appendonly", "yes", "--appendfsync", "always"))
+		redistest.Start("--appendonly", "yes", "--appendfsync", "always"))
 	drivertest.Run(t, drivertest.Server{
 		URL: s.URL(),
 		Pause: func() func() {
@@ -91,13 +91,13 @@ func TestSuiteRedis62(t *testing.T) {
 }
 
 func TestSuiteSentinel(t *testing.T) {
-	s := started[*redistest.Replicated](t)(redistest.StartSentinel(redistest.Default))
+	s := started[*redistest.Replicated](t)(redistest.StartSentinel())
 	drivertest.Run(t, drivertest.Server{URL: s.URL()})
 	t.Run("Failover", func(t *testing.T) { failover(t, s.URL(), s.Failover) })
 }
 
 func TestSuiteCluster(t *testing.T) {
-	c := started[*redistest.Cluster](t)(redistest.StartCluster(redistest.Default, true, locker...))
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(true, locker...))
 	url := strings.Replace(c.URL(), "//", "//locker:p%40ss@", 1)
 	drivertest.Run(t, drivertest.Server{URL: url})
 	t.Run("Failover", func(t *testing.T) {
@@ -113,11 +113,11 @@ func TestSuiteCluster(t *testing.T) {
 }
 
 func TestSuiteGoRedis(t *testing.T) {
-	s := started[*redistest.Server](t)(redistest.Start(redistest.Default))
+	s := started[*redistest.Server](t)(redistest.Start())
 	drivertest.Run(t, drivertest.Server{URL: goRedis + s.URL()})
 }
 
 func TestSuiteGoRedisCluster(t *testing.T) {
-	c := started[*redistest.Cluster](t)(redistest.StartCluster(redistest.Default, false))
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
 	drivertest.Run(t, drivertest.Server{URL: goRedis + c.URL()})
 }

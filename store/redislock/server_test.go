@@ -81,7 +81,7 @@ func queued(t *testing.T, s driver.Store) {
 
 // A server that is full lets holders go on.
 func TestFullServer(t *testing.T) {
-	server := started[*redistest.Server](t)(redistest.Start(redistest.Default))
+	server := started[*redistest.Server](t)(redistest.Start())
 	s := opened(t, server.URL())
 	h := acquired(t, s, request("a", false))
 	next := make(chan *driver.Hold, 1)
@@ -105,7 +105,7 @@ func TestFullServer(t *testing.T) {
 
 // Keys that somebody deletes by hand are lost locks, and what is left of them harms nobody.
 func TestDeletedByHand(t *testing.T) {
-	server := started[*redistest.Server](t)(redistest.Start(redistest.Default))
+	server := started[*redistest.Server](t)(redistest.Start())
 	s := opened(t, server.URL())
 	for _, contended := range []bool{false, true} {
 		h := acquired(t, s, request("a", false))
@@ -148,7 +148,7 @@ func TestDeletedByHand(t *testing.T) {
 
 // A message that calls an owner to a place which it had before, and lost, gives it nothing.
 func TestOldCall(t *testing.T) {
-	server := started[*redistest.Server](t)(redistest.Start(redistest.Default))
+	server := started[*redistest.Server](t)(redistest.Start())
 	s := opened(t, server.URL())
 	first := acquired(t, s, request("a", false))
 	waiter := request("b", true)
@@ -193,7 +193,7 @@ func scripts(stats string) string {
 // A server that comes back without its data has lost all locks, and its tokens still grow, also if its clock has
 // been set back.
 func TestLostData(t *testing.T) {
-	server := started[*redistest.Server](t)(redistest.Start(redistest.Default))
+	server := started[*redistest.Server](t)(redistest.Start())
 	s := opened(t, server.URL())
 	h := acquired(t, s, request("a", false))
 	if err := server.Restart(); err != nil {
@@ -221,10 +221,10 @@ func TestLostData(t *testing.T) {
 
 // Open tells what is wrong with a server, and nothing secret.
 func TestOpenRefuses(t *testing.T) {
-	server := started[*redistest.Server](t)(redistest.Start(redistest.Default, append(locker,
+	server := started[*redistest.Server](t)(redistest.Start(append(locker,
 		"--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")...))
-	replica := started[*redistest.Server](t)(redistest.StartReplica(redistest.Default, server))
-	node := started[*redistest.Server](t)(redistest.Start(redistest.Default, "--cluster-enabled", "yes"))
+	replica := started[*redistest.Server](t)(redistest.StartReplica(server))
+	node := started[*redistest.Server](t)(redistest.Start("--cluster-enabled", "yes"))
 	addr := server.Addr()
 	if _, err := server.Do("ACL", "SETUSER", "mute", "on", ">secret", "~*", "+@all", "-publish"); err != nil {
 		t.Fatal(err)
@@ -257,12 +257,12 @@ func TestTLS(t *testing.T) {
 	}
 	files := &redistest.TLS{Cert: ca.File("server.crt"), Key: ca.File("server.key"), CA: ca.File("ca.crt")}
 	query := "?ca=" + ca.File("ca.crt") + "&cert=" + ca.File("client.crt") + "&key=" + ca.File("client.key")
-	server := started[*redistest.Server](t)(redistest.StartTLS(redistest.Default, files))
+	server := started[*redistest.Server](t)(redistest.StartTLS(files))
 	acquired(t, opened(t, "rediss://"+server.TLSAddr()+query), request("a", false))
 	if _, err := open("rediss://"+server.TLSAddr(), 0); err == nil || !strings.Contains(err.Error(), "certificate") {
 		t.Error(err)
 	}
-	sentinels := started[*redistest.Replicated](t)(redistest.StartSentinelTLS(redistest.Default, files, locker...))
+	sentinels := started[*redistest.Replicated](t)(redistest.StartSentinelTLS(files, locker...))
 	url := strings.Replace(sentinels.URL(), "//", "//locker:p%40ss@", 1) + query
 	acquired(t, opened(t, url), request("a", false))
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
 )
 
 // Do acquires the named lock as [Client.Acquire] does, calls fn, and releases the lock when fn returns or panics. If
@@ -224,10 +225,10 @@ func (a *acquisition) waitLocal(ctx context.Context, wait bool) (*queue, *hold, 
 func (a *acquisition) acquireFromStore(ctx, waitCtx context.Context, wait bool) (*driver.Hold, error) {
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		r := a.request
-		r.TTL, r.Wait = a.initialTTL(), wait && !a.unfair
+		r.TTL, r.Wait = claim.InitialTTL(a.client.store, a.ttl, a.client.opts.TTL), wait && !a.unfair
 		grant, err := a.callStore(waitCtx, &r)
 		if err == nil {
-			if grant, err = a.claim(ctx, grant); err == nil {
+			if grant, err = claim.Grant(ctx, a.client.store, grant, a.ttl); err == nil {
 				return grant, nil
 			}
 		}
@@ -244,16 +245,6 @@ func (a *acquisition) acquireFromStore(ctx, waitCtx context.Context, wait bool) 
 	}
 }
 
-// initialTTL returns the TTL for the queue entry and the unclaimed grant. It bounds how long the lock stays blocked
-// if the caller dies before the acquire returns.
-func (a *acquisition) initialTTL() time.Duration {
-	limit := min(a.client.opts.TTL, driver.DefaultTTL)
-	if a.ttl <= limit {
-		return a.ttl
-	}
-	return max(limit, a.client.store.Info().MinTTL)
-}
-
 // callStore calls Store.Acquire. A request interrupted by the end of the wait is no evidence of an outage, so in that
 // case callStore returns the previous reason for waiting.
 func (a *acquisition) callStore(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
@@ -264,27 +255,6 @@ func (a *acquisition) callStore(ctx context.Context, r *driver.Request) (*driver
 	a.client.recordHealth(ctx, err)
 	a.lastErr = err
 	return grant, err
-}
-
-// claim makes a grant usable, by renewing it if it lacks the requested TTL or is already due for renewal. It returns
-// the hold even on failure, for cleanup.
-func (a *acquisition) claim(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
-	if grant.Token > driver.MaxToken {
-		return grant, fmt.Errorf("the store returned fencing token %d, but the maximum is %d", grant.Token, driver.MaxToken)
-	}
-	now := driver.Now()
-	if grant.TTL == a.ttl && (grant.NoExpiry || now.Sub(grant.ValidFrom) < grant.TTL/3) {
-		return grant, nil
-	}
-	renewed := *grant
-	renewed.TTL, renewed.ValidFrom = a.ttl, now
-	ctx, cancel := context.WithTimeout(ctx, min(a.ttl/3, driver.RequestTimeout))
-	defer cancel()
-	err := a.client.store.Renew(ctx, []*driver.Hold{&renewed})[0]
-	if errors.Is(err, ErrLost) {
-		err = fmt.Errorf("%w: the lock expired before the grant arrived", ErrUnavailable)
-	}
-	return &renewed, err
 }
 
 // abandon releases h in the background and switches to a new owner, which that release cannot affect.

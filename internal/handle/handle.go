@@ -28,11 +28,12 @@ func Format(h *driver.Hold, handOffs uint8) string {
 	return base64.RawURLEncoding.EncodeToString(data)
 }
 
-// Parse decodes and validates a handle. The returned hold is detached and has no State. Errors match
+// Parse decodes and validates a handle or lease ID. The returned hold is detached and has no State. Errors match
 // [driver.ErrInvalid] and never quote the handle, which is a secret.
 func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
 	var p payload
-	data, err := base64.RawURLEncoding.DecodeString(strings.TrimSpace(s))
+	s, _, _ = strings.Cut(strings.TrimSpace(s), originSeparator)
+	data, err := base64.RawURLEncoding.DecodeString(s)
 	if err == nil {
 		err = json.Unmarshal(data, &p)
 	}

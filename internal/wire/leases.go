@@ -1,0 +1,69 @@
+package wire
+
+import "github.com/holdfast-go/holdfast/driver"
+
+// AcquireRequest is the body of POST /v1/acquire.
+type AcquireRequest struct {
+	Name  string `json:"name" minLength:"1" doc:"Lock name, such as orders/42; at most 1,024 bytes"`
+	Limit int    `json:"limit,omitempty" minimum:"-1" maximum:"1000000" doc:"Concurrent holders; default 1, -1 is shared"`
+	Owner string `json:"owner,omitempty" doc:"For drivers: the owner to record in the store. Replaces request_id"`
+	AcquireOptions
+}
+
+// AcquireOptions are the fields common to all requests that acquire a lock.
+type AcquireOptions struct {
+	Wait      Millis `json:"wait_ms,omitempty" minimum:"0" maximum:"3600000" doc:"How long to wait; 0 tries once"`
+	TTL       Millis `json:"ttl_ms,omitempty" minimum:"0" doc:"Lifetime without a renewal; see /v1/store for the range"`
+	Label     string `json:"label,omitempty" doc:"Human-readable holder name; at most 256 bytes"`
+	RequestID string `json:"request_id,omitempty" doc:"Random ID of this acquisition, which makes retries safe"`
+}
+
+// Lease is the response to a successful acquire or renewal.
+type Lease struct {
+	ID     string       `json:"id" doc:"Secret lease ID, used to renew and release the lock"`
+	Name   string       `json:"name"`
+	Token  uint64       `json:"token,string" doc:"Fencing token in decimal; 0 if the store has no fencing"`
+	TTL    Millis       `json:"ttl_ms" doc:"Remaining validity when the response was written"`
+	Waited Millis       `json:"waited_ms" doc:"Time spent in the daemon. Deadline = send time + waited_ms + ttl_ms"`
+	Class  driver.Class `json:"class,omitempty" doc:"Set if a fallback store of a weaker class granted the lock"`
+}
+
+// RenewRequest is the body of POST /v1/renew.
+type RenewRequest struct {
+	ID  string `json:"id" minLength:"1" doc:"Lease ID"`
+	TTL Millis `json:"ttl_ms,omitempty" minimum:"0" doc:"New TTL; defaults to the TTL recorded in the ID"`
+}
+
+// RenewManyRequest is the body of POST /v1/renew-many.
+type RenewManyRequest struct {
+	IDs []string `json:"ids" minItems:"1" maxItems:"1000" nullable:"false" doc:"Lease IDs"`
+}
+
+// RenewManyResponse is the response to POST /v1/renew-many.
+type RenewManyResponse struct {
+	Locks  []Renewal `json:"locks" nullable:"false" doc:"One result per ID, in order"`
+	Waited Millis    `json:"waited_ms" doc:"Time spent in the daemon"`
+}
+
+// Renewal is the result for one lease in a [RenewManyResponse].
+type Renewal struct {
+	Status int    `json:"status" doc:"The status code that /v1/renew would have returned"`
+	TTL    Millis `json:"ttl_ms" doc:"Remaining validity when the response was written"`
+	Detail string `json:"detail,omitempty" doc:"Explanation of a failure"`
+}
+
+// ReleaseRequest is the body of POST /v1/release.
+type ReleaseRequest struct {
+	ID        string `json:"id,omitempty" doc:"Lease ID. Alternatively, pass name, request_id and limit"`
+	Name      string `json:"name,omitempty" doc:"As passed to /v1/acquire"`
+	RequestID string `json:"request_id,omitempty" doc:"As passed to /v1/acquire"`
+	Limit     int    `json:"limit,omitempty" minimum:"-1" maximum:"1000000" doc:"As passed to /v1/acquire"`
+	Delay     Millis `json:"delay_ms,omitempty" minimum:"0" doc:"How long the lock stays taken after the release"`
+}
+
+// BreakRequest is the body of POST /v1/break.
+type BreakRequest struct {
+	Name   string `json:"name" minLength:"1"`
+	Owner  string `json:"owner" minLength:"1" maxLength:"256" doc:"The holder or waiter, as reported by /v1/lock"`
+	Reason string `json:"reason" minLength:"1" maxLength:"1000" doc:"Recorded in the audit log"`
+}

@@ -1,0 +1,98 @@
+package wire
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/token"
+)
+
+// LockList is the response to GET /v1/locks.
+type LockList struct {
+	Locks []Lock `json:"locks" nullable:"false"`
+	More  bool   `json:"more" doc:"Whether the limit truncated the list"`
+}
+
+// Lock is the JSON form of [driver.LockInfo].
+type Lock struct {
+	Name    string      `json:"name"`
+	Holders []Contender `json:"holders" nullable:"false"`
+	Waiters []Contender `json:"waiters" nullable:"false" doc:"In queue order; empty if the store has no queue"`
+}
+
+// NewLock converts a lock returned by a holdfast.Client.
+func NewLock(info *driver.LockInfo) Lock {
+	l := Lock{Name: info.Name, Holders: []Contender{}, Waiters: []Contender{}}
+	for i := range info.Holders {
+		l.Holders = append(l.Holders, NewContender(&info.Holders[i]))
+	}
+	for i := range info.Waiters {
+		l.Waiters = append(l.Waiters, NewContender(&info.Waiters[i]))
+	}
+	return l
+}
+
+// LockInfo returns the lock as a [driver.Store] reports it, with store tokens.
+func (l *Lock) LockInfo() driver.LockInfo {
+	return driver.LockInfo{Name: l.Name, Holders: storeContenders(l.Holders), Waiters: storeContenders(l.Waiters)}
+}
+
+// Contender is the JSON form of [driver.Contender].
+type Contender struct {
+	Label     string `json:"label"`
+	Owner     string `json:"owner,omitempty" doc:"Identifies the contender to /v1/break; hidden from viewers"`
+	Limit     int    `json:"limit" doc:"1 for an exclusive lock, n for a semaphore, -1 for a shared lock"`
+	Token     uint64 `json:"token,string,omitempty" doc:"The holder's fencing token in decimal"`
+	Age       Millis `json:"age_ms" doc:"Time since the lock was requested, including any wait"`
+	ExpiresIn Millis `json:"expires_in_ms,omitempty" doc:"Time until the entry expires unless it is renewed"`
+	TTL       Millis `json:"ttl_ms,omitempty" doc:"TTL of the latest acquire or renewal"`
+}
+
+// NewContender converts a contender returned by a holdfast.Client.
+func NewContender(c *driver.Contender) Contender {
+	return Contender{
+		Label: c.Label, Owner: c.Owner, Limit: c.Limit, Token: c.Token,
+		Age: WholeMillis(c.Age), ExpiresIn: WholeMillis(c.ExpiresIn), TTL: WholeMillis(c.TTL),
+	}
+}
+
+func storeContenders(contenders []Contender) (converted []driver.Contender) {
+	for _, c := range contenders {
+		storeToken, _ := token.Unpack(c.Token)
+		converted = append(converted, driver.Contender{
+			Label: c.Label, Owner: c.Owner, Limit: c.Limit, Token: storeToken,
+			Age: c.Age.Duration(), ExpiresIn: c.ExpiresIn.Duration(), TTL: c.TTL.Duration(),
+		})
+	}
+	return converted
+}
+
+// Fingerprint returns the hash that a daemon with access tokens lists in place of owner. The owner itself would be
+// enough to forge a lease ID, and so to release the lock without an audit record.
+func Fingerprint(owner string) string {
+	sum := sha256.Sum256([]byte(owner))
+	return hex.EncodeToString(sum[:driver.OwnerLen/2])
+}
+
+// SameOwner reports whether listed is owner or its fingerprint.
+func SameOwner(listed, owner string) bool {
+	return owner != "" && (listed == owner || listed == Fingerprint(owner))
+}
+
+// StoreInfo is the response to GET /v1/store.
+type StoreInfo struct {
+	Name         string       `json:"name" doc:"Kind of store, such as etcd"`
+	Class        driver.Class `json:"class" doc:"Strength of mutual exclusion, from A (consensus) to D (best effort)"`
+	TTL          Millis       `json:"ttl_ms" doc:"Default TTL"`
+	MinTTL       Millis       `json:"min_ttl_ms" doc:"Shortest TTL accepted"`
+	MaxTTL       Millis       `json:"max_ttl_ms" doc:"Longest TTL or release delay accepted"`
+	SessionBound bool         `json:"session_bound" doc:"Only the granting daemon can renew or release a lease"`
+	Shared       bool         `json:"shared" doc:"Supports shared locks"`
+	Semaphores   bool         `json:"semaphores" doc:"Supports limits greater than 1"`
+	Fair         bool         `json:"fair" doc:"Serves waiters in arrival order"`
+	Fencing      bool         `json:"fencing" doc:"Issues fencing tokens"`
+	List         bool         `json:"list" doc:"Supports /v1/locks"`
+	Break        bool         `json:"break" doc:"Supports /v1/break"`
+	Warnings     []string     `json:"warnings,omitempty" doc:"Unsafe settings, one message each"`
+}

@@ -1,0 +1,33 @@
+// Package wire defines the JSON messages and status codes of the daemon's HTTP API, which are shared by the daemon,
+// package daemonlock and the CLI. The struct tags are the source of the OpenAPI description and of the daemon's
+// request validation.
+package wire
+
+import (
+	"math"
+	"time"
+)
+
+// Request limits.
+const (
+	MaxBody       = 16 << 10  // bytes; fits the longest name and label even if JSON escapes every character
+	MaxRenewBody  = 512 << 10 // bytes in a RenewManyRequest
+	MaxRenewBatch = 1000      // lease IDs in a RenewManyRequest
+	MaxListLimit  = 1_000_000 // locks in a LockList
+)
+
+// Millis is a duration in milliseconds. Requests may contain fractions, because many languages compute durations in
+// floating point. Responses contain only whole numbers.
+type Millis float64
+
+// ToMillis converts d exactly.
+func ToMillis(d time.Duration) Millis { return Millis(d) / Millis(time.Millisecond) }
+
+// WholeMillis converts d, rounding down. It returns 0 for a negative duration.
+func WholeMillis(d time.Duration) Millis { return Millis(max(d, 0).Milliseconds()) }
+
+// Duration converts m. It saturates at about 146 years instead of overflowing, so that range checks reject huge values.
+func (m Millis) Duration() time.Duration {
+	const limit = 1 << 62
+	return time.Duration(max(-limit, min(math.Round(float64(m)*float64(time.Millisecond)), limit)))
+}

@@ -121,7 +121,7 @@ linters:
     generated: strict
     rules:
       # In a testing/synctest bubble Sleep moves the clock and costs nothing.
-      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|otelholdfast|server)/)?[^/]+_test\.go$
+      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|otelholdfast|server(/internal/\w+)?)/)?[^/]+_test\.go$
         linters: [forbidigo]
         text: time\.Sleep
       # Tests: a Close in a defer, and a result that only ends a wait, are what the reader expects there.

@@ -1,108 +1,166 @@
-// Package server lets programs of every language use locks: it is an HTTP API over any lock store. The program
-// holdfastd serves it.
+// Package server exposes a lock store to programs in any language through an HTTP API and the Redis protocol, and to
+// operators through a web console. The holdfastd command is built on it.
+//
+// A server keeps no state for the leases it grants, so any number of servers can share one store behind a load
+// balancer. The exceptions are session-bound stores (ZooKeeper, Hazelcast, SQL session modes and files), where only the
+// server that granted a lease can renew or release it.
 package server
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/console"
+	"github.com/holdfast-go/holdfast/server/internal/httpapi"
+	"github.com/holdfast-go/holdfast/server/internal/monitor"
+	"github.com/holdfast-go/holdfast/server/internal/resp"
+	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
-// Options are those of a server. The zero value, and nil, mean the defaults.
+// EventBroken reports a forced release. The event's Label is the name of the caller that requested it.
+const EventBroken = service.EventBroken
+
+// Options configures a [Server]. The zero value selects the defaults.
 type Options struct {
-	// TTL is how long a lock lasts that its holder does not renew. 0 means 30 s. See [holdfast.Options].
+	// TTL is the lifetime of a lease whose caller does not choose one, and the TTL of connection-scoped locks. The
+	// default is 30 seconds, or the nearest value that the store and MaxTTL allow.
 	TTL time.Duration
 
-	// Tokens tell who may do what. Without any, everybody who can connect may do everything. With some, only
-	// those who come by a unix socket need none.
-	Tokens []Token
+	// MaxTTL is the longest TTL or release delay that a caller may request. Longer ones are rejected. The default, and
+	// the upper limit, is 24 hours. The store may impose a lower limit.
+	MaxTTL time.Duration
 
-	// Hosts are names by which browsers may call a server without Tokens, beside localhost and addresses.
-	Hosts []string
+	// AccessTokens lists the callers that may use the server, on every listener including Unix sockets. If it is nil,
+	// authentication is off and every caller is an administrator. An empty, non-nil slice is an error.
+	AccessTokens []AccessToken
 
-	// MaxLocks is how many locks each identity may have or wait for at a time. 0 means 10,000.
+	// AllowedHosts lists the Host header values to accept when authentication is off, in addition to localhost and IP
+	// addresses.
+	AllowedHosts []string
+
+	// MaxLocks limits what each identity can have open on this server: waiting requests, event streams,
+	// connection-scoped locks, and leases on session-bound stores. Other leases do not count. The default is 10,000.
 	MaxLocks int
 
-	// Metrics is served at /metrics, for those who may look. nil means none.
+	// Metrics, if not nil, is served at /metrics to callers of any role.
 	Metrics http.Handler
 
-	// Logger gets breaks and outages. nil means none.
+	// Logger receives forced releases, rejected callers and store outages. If it is nil, nothing is logged.
 	Logger *slog.Logger
 
-	// OnEvent is called with what happens to locks that are taken by this server. It must not block.
+	// OnEvent is called for the operations that this server performs, and must not block. A lease may expire silently
+	// or end on another server, so events cannot be used to count held locks; see [Server.Contenders].
 	OnEvent func(holdfast.Event)
 }
 
-// Server serves the locks of a store.
-type Server struct {
-	store  driver.Store
-	locks  *holdfast.Client // of the same store, for locks that this process renews by itself
-	o      Options
-	events events
-	log    *slog.Logger
-	usage  usage
-	watch  *watch
-	down   atomic.Bool // the store did not answer the last request
-
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
-	wg     sync.WaitGroup // what uses the store in the background
-
-	mu     sync.Mutex
-	closed bool
-	leases map[string]*lease // by their owner and name
-	next   *round            // of renewals, not begun
-	turn   sync.Mutex        // of the round that runs
+func (o *Options) validate() error {
+	switch {
+	case o.AccessTokens != nil && len(o.AccessTokens) == 0:
+		return fmt.Errorf("%w access tokens: the list is empty; add at least one", driver.ErrInvalid)
+	case o.MaxLocks < 0:
+		return fmt.Errorf("%w lock quota %d: must not be negative", driver.ErrInvalid, o.MaxLocks)
+	}
+	return nil
 }
 
-// New makes a server, which closes the store when it is closed, and so does New if it fails. o may be nil.
-func New(store driver.Store, o *Options) (*Server, error) {
-	if o == nil {
-		o = &Options{}
+// Server serves the locks of one store. It is safe for concurrent use.
+type Server struct {
+	svc     *service.Service
+	monitor *monitor.Monitor
+	mux     *http.ServeMux
+}
+
+// New returns a server for store and starts polling the store for the console. A nil opts selects the defaults. The
+// server takes ownership of the store: [Server.Close] closes it, and so does New if it fails. Invalid options result
+// in an error matching [holdfast.ErrInvalid].
+func New(store driver.Store, opts *Options) (*Server, error) {
+	if opts == nil {
+		opts = &Options{}
 	}
-	s := &Server{store: store, o: *o, log: o.Logger, leases: map[string]*lease{}}
-	if s.log == nil {
-		s.log = slog.New(slog.DiscardHandler)
+	if err := opts.validate(); err != nil {
+		return nil, errors.Join(err, store.Close())
 	}
-	s.watch = newWatch(s)
-	s.ctx, s.cancel = context.WithCancel(context.Background())
-	var err error
-	s.locks, err = holdfast.New(store, &holdfast.Options{TTL: o.TTL, Logger: s.log, OnEvent: s.event})
+	svc, err := service.New(store, &service.Options{
+		Auth: auth.New(opts.AccessTokens, opts.AllowedHosts),
+		TTL:  opts.TTL, MaxTTL: opts.MaxTTL, MaxLocks: opts.MaxLocks, Logger: opts.Logger, OnEvent: opts.OnEvent,
+	})
 	if err != nil {
 		return nil, err
 	}
+	s := &Server{svc: svc, monitor: monitor.New(svc), mux: http.NewServeMux()}
+	svc.OnBreak = s.monitor.RecordBreak
+	svc.Go(s.monitor.Run)
+	s.mux.Handle("/", httpapi.New(svc, opts.Metrics))
+	console.Register(s.mux, svc, s.monitor)
 	return s, nil
 }
 
-// Close ends all waits and closes the store. Leases of the HTTP API stay, as far as the store keeps them without us,
-// and the next server over the store goes on with them.
-func (s *Server) Close() error {
-	s.mu.Lock()
-	s.closed = true
-	s.mu.Unlock()
-	s.cancel()
-	s.wg.Wait()
-	return s.locks.Close()
+// bodyTimeout limits how long a client may take to send a request body.
+const bodyTimeout = 5 * time.Second
+
+// Handler returns the handler for the HTTP API and the console. It sets its own deadline for request bodies. Set
+// ReadHeaderTimeout and IdleTimeout on the [http.Server], but not WriteTimeout, which would interrupt waits.
+func (s *Server) Handler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength != 0 {
+			// Package http clears the deadline at the end of the body.
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
+		}
+		s.mux.ServeHTTP(w, r)
+	})
 }
 
-// heard notes whether the store answered a request, unless its caller ended it.
-func (s *Server) heard(ctx context.Context, err error) {
-	down := errors.Is(err, holdfast.ErrUnavailable)
-	if ctx.Err() != nil || s.down.Swap(down) == down {
-		return
-	}
-	if down {
-		s.log.Warn("lock store does not answer", "error", err)
-		s.event(holdfast.Event{Type: holdfast.EventUnavailable, Err: err})
-	} else {
-		s.log.Info("lock store answers again")
-		s.event(holdfast.Event{Type: holdfast.EventAvailable})
-	}
+// ServeRESP serves the Redis protocol on l. It blocks until l or the server is closed, and then returns nil.
+// Established connections stay open until the server is closed. Enable TCP keep-alives on l, or a client whose host
+// fails keeps its connection-scoped locks indefinitely.
+func (s *Server) ServeRESP(l net.Listener) error {
+	resp.Serve(s.svc, l)
+	return nil
 }
+
+// Info describes the store as the server's callers experience it, including the range of TTLs they may request.
+func (s *Server) Info() holdfast.StoreInfo { return s.svc.Info() }
+
+// Contenders returns the number of holders and waiters in the whole store, as of the latest poll. It does not block.
+// Both numbers are 0 if the store cannot list its locks.
+func (s *Server) Contenders() (holders, waiters int) {
+	for _, l := range s.monitor.Locks() {
+		holders += len(l.Holders)
+		waiters += l.Waiting
+	}
+	return holders, waiters
+}
+
+// SetAccessTokens replaces the access tokens. Callers whose tokens were removed or changed lose their waits, streams
+// and Redis connections, and their locks are left to expire. An empty list rejects every caller.
+//
+// SetAccessTokens cannot turn authentication on or off. It returns [holdfast.ErrInvalid] if the server was created
+// without access tokens.
+func (s *Server) SetAccessTokens(tokens []AccessToken) error {
+	if !s.svc.Auth.Required() {
+		return fmt.Errorf("%w operation: the server was started without access tokens", driver.ErrInvalid)
+	}
+	s.svc.Auth.SetTokens(tokens)
+	return nil
+}
+
+// Drain begins a graceful shutdown. From then on /healthz fails, acquires are rejected as unavailable, and waits and
+// event streams end. Renewals and releases continue to work, so keep the listeners open until Drain returns, then shut
+// down the [http.Server] and call [Server.Close].
+//
+// On most stores Drain returns immediately. File locks and SQL session locks cannot outlive the server, so there it
+// blocks until all of them have been released or have expired, and returns an error if ctx is done first.
+func (s *Server) Drain(ctx context.Context) error { return s.svc.Drain(ctx) }
+
+// Close ends all waits and Redis connections, waits for store calls in flight, and closes the store. It does not free
+// callers' locks, except as described for [Server.Drain]: leases remain valid, and connection-scoped locks expire after
+// one TTL.
+func (s *Server) Close() error { return s.svc.Close() }

@@ -67,7 +67,7 @@ func command() *cobra.Command {
 	f.StringVar(&d.tokens, "tokens", "", "`file` with who may call; see holdfastd token --help")
 	f.StringVar(&d.cert, "tls-cert", "", "`file` with the certificate, for TLS")
 	f.StringVar(&d.key, "tls-key", "", "`file` with its key")
-	f.StringSliceVar(&d.options.Hosts, "host", nil, "`names` by which callers without a token may call, beside localhost")
+	f.StringSliceVar(&d.options.AllowedHosts, "host", nil, "`names` by which callers without a token may call, beside localhost")
 	f.BoolVar(&d.unsafe, "unsafe-network", false,
 		"serve other hosts without tokens or TLS: everybody on the network can take and free locks")
 	root.AddCommand(d.tokenCommand())
@@ -123,7 +123,7 @@ func (d *daemon) run(ctx context.Context) error {
 	if d.tokens != "" {
 		text, err := os.ReadFile(d.tokens)
 		if err == nil {
-			d.options.Tokens, err = server.ParseTokens(string(text))
+			d.options.AccessTokens, err = server.ParseAccessTokens(string(text))
 		}
 		if err != nil {
 			return fmt.Errorf("--tokens: %w", err)
@@ -161,7 +161,7 @@ func (d *daemon) tokenCommand() *cobra.Command {
 		Long: "Make a token for a caller. Its line for the file of --tokens goes to stdout, the secret to stderr:\n\n" +
 			"  holdfastd token shop --prefix shop/ >>/etc/holdfast/tokens",
 		RunE: func(_ *cobra.Command, args []string) error {
-			secret, line, err := server.NewToken(args[0], server.Role(d.role), d.prefix)
+			secret, line, err := server.NewAccessToken(args[0], server.Role(d.role), d.prefix)
 			if err != nil {
 				return err
 			}

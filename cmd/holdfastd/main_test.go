@@ -264,7 +264,7 @@ func TestTokensAndTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	secret, line, err := server.NewToken("shop", server.User, "shop/")
+	secret, line, err := server.NewAccessToken("shop", server.RoleUser, "shop/")
 	if err == nil {
 		err = os.WriteFile(dir+"/tokens", []byte(line), 0o600)
 	}

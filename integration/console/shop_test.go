@@ -203,15 +203,15 @@ func (s *shop) live(t *testing.T) {
 	defer cancel()
 	s.ctx = ctx
 	s.sleep(time.Until(now.Add(-29 * time.Hour)))
-	secret, line, err := server.NewToken("mia", server.Admin, "")
+	secret, line, err := server.NewAccessToken("mia", server.RoleAdmin, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	tokens, err := server.ParseTokens(line)
+	tokens, err := server.ParseAccessTokens(line)
 	if err != nil {
 		t.Fatal(err)
 	}
-	daemon, err := server.New(store{redislock.NewFromAdapter(s.redis, false), s.redis}, &server.Options{Tokens: tokens})
+	daemon, err := server.New(store{redislock.NewFromAdapter(s.redis, false), s.redis}, &server.Options{AccessTokens: tokens})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,7 +253,7 @@ func TestShop(t *testing.T) {
 	s := &shop{redis: startTimeless(t), pages: map[string]string{}}
 	synctest.Test(t, s.live)
 	mux := http.NewServeMux()
-	mux.Handle("/assets/", http.FileServer(http.Dir("../../server/console")))
+	mux.Handle("/assets/", http.FileServer(http.Dir("../../server/internal/console")))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("live") {
 			w.Header().Set("Content-Type", "text/event-stream")

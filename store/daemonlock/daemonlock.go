@@ -1,181 +1,241 @@
-// Package daemonlock takes locks through a holdfastd, so that programs need no way to its store. The daemon's HTTP
-// API is in docs/daemon/running.md.
+// Package daemonlock provides locks through the HTTP API of holdfastd, so that applications need neither a client
+// library nor credentials for the store behind it. Given several daemons, it fails over between them without losing
+// locks or queue positions.
 //
-//	locks, err := daemonlock.Open(ctx, "holdfast://127.0.0.1", nil)
+// Guarantees and capabilities are those of the daemon's store; see [holdfast.Client.Info].
 package daemonlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"net/http"
 	"net/url"
-	"strconv"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// Store is a lock store behind a daemon.
+// Store is a [driver.Store] backed by one or more daemons.
 type Store struct {
-	client *http.Client
-	base   string // what all URLs begin with
-	token  func() (user, secret string, err error)
+	client *client
 	info   driver.Info
-	ttl    time.Duration // the longest that the daemon can keep
 }
 
-// lock is what the daemon tells of a lock that was taken or renewed.
-type lock struct {
-	ID     string `json:"id"`
-	Token  uint64 `json:"token,string"`
-	TTL    int64  `json:"ttl_ms"`
-	Waited int64  `json:"waited_ms"`
-}
+const (
+	// maxPollWait limits each request of a wait, so that proxies do not time out and a hung daemon is noticed before
+	// the queue entry expires.
+	maxPollWait = 10 * time.Second
 
-// longestWait is what the daemon takes for one request.
-const longestWait = time.Hour
+	// lookupDelay is how long a waiting Acquire goes without a response before it looks up the holder.
+	lookupDelay = 5 * time.Millisecond
+
+	// bulkTimeout is the time allowed for requests that scan the store.
+	bulkTimeout = 30 * time.Second
+)
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if r.TTL/2 > s.ttl {
-		return nil, fmt.Errorf("%w TTL %v: this daemon keeps locks for %v", driver.ErrInvalid, r.TTL, s.ttl)
+	if err := s.info.CheckTTL(r.TTL); err != nil {
+		return nil, err
 	}
-	// The first request tells whether the daemon answers, and whether the name is held.
-	try, cancel := context.WithTimeout(ctx, r.TTL/3)
-	defer cancel()
-	h, err := s.ask(try, r, 0)
-	for held := err; r.Wait && errors.Is(err, driver.ErrHeld); {
-		h, err = s.ask(ctx, r, longestWait)
-		if err != nil && !driver.SleepJitter(ctx, 10*time.Millisecond) {
-			return nil, held
+	// An interrupted wait must report whether the lock was held. A single attempt finds that out, but would cost a
+	// retried request its queue position, so stores with a visible queue get a concurrent lookup instead.
+	var held error
+	stopLookup := func() error { return nil }
+	if r.Wait && s.info.Fair && s.info.List {
+		stopLookup = s.startLookup(ctx, r.Name)
+	} else {
+		h, err := s.acquire(ctx, r, 0)
+		if !r.Wait || !errors.Is(err, driver.ErrHeld) {
+			return h, err
 		}
+		held = err
 	}
-	return h, err
+	for {
+		h, err := s.acquire(ctx, r, min(r.TTL/3, maxPollWait))
+		if errors.Is(err, driver.ErrHeld) {
+			held = err
+			continue
+		}
+		held = cmp.Or(held, stopLookup())
+		if err != nil && ctx.Err() != nil {
+			err = cmp.Or(held, err)
+		}
+		return h, err
+	}
 }
 
-func (s *Store) ask(ctx context.Context, r *driver.Request, wait time.Duration) (*driver.Hold, error) {
-	var l lock
-	sent := driver.Now()
-	err := s.call(ctx, http.MethodPost, "/v1/acquire", map[string]any{
-		"name": r.Name, "request": r.Owner, "label": r.Label, "limit": r.Limit,
-		"ttl_ms": r.TTL.Milliseconds(), "wait_ms": wait.Milliseconds(),
-	}, &l)
+// startLookup looks up a lock in the background. The stop function returns ErrHeld if the lookup has found a holder.
+func (s *Store) startLookup(ctx context.Context, name string) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	result := make(chan error, 1)
+	timer := time.AfterFunc(lookupDelay, func() {
+		defer close(result)
+		if lock, err := s.inspect(ctx, name); err == nil && len(lock.Holders) > 0 {
+			result <- driver.HeldError(lock.Holders[0].Label)
+		}
+	})
+	return func() error {
+		cancel()
+		if timer.Stop() {
+			return nil
+		}
+		return <-result
+	}
+}
+
+// acquire sends one request, which waits in the daemon for up to the given time.
+func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Duration) (*driver.Hold, error) {
+	var lease wire.Lease
+	c := &call{path: "/v1/acquire", response: &lease, extraTime: wait, request: wire.AcquireRequest{
+		Name: r.Name, Limit: r.Limit, Owner: r.Owner,
+		AcquireOptions: wire.AcquireOptions{Label: r.Label, TTL: wire.ToMillis(r.TTL), Wait: wire.ToMillis(wait)},
+	}}
+	err := s.client.do(ctx, c)
+	if err == nil && lease.ID == "" {
+		err = errors.New("the response contains no lease; check that the URL points to holdfastd")
+	}
 	if err != nil {
 		return nil, err
 	}
-	return &driver.Hold{
-		Request: *r, Token: l.Token >> 8, ValidFrom: sent.Add(milliseconds(l.Waited)), State: known,
-	}, nil
+	h := &driver.Hold{Request: *r, Class: lease.Class, State: handle.OriginOf(lease.ID)}
+	h.Token, _ = token.Unpack(lease.Token)
+	// Choose ValidFrom so that the hold's deadline is the one the daemon confirmed.
+	now := driver.Now()
+	deadline := min(c.sent.Add(lease.Waited.Duration()), now).Add(lease.TTL.Duration())
+	h.ValidFrom = now.Add(deadline.Sub(h.Deadline(now)))
+	return h, nil
 }
 
-// known is the State of holds whose TTL comes from the daemon, and not from a handle.
-const known = "known"
-
-func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+// leaseID builds the ID from the hold, whose TTL may have changed since the daemon granted it.
+func leaseID(h *driver.Hold) string {
+	origin, _ := h.State.(handle.Origin)
+	return handle.Format(h, 0) + origin.String()
+}
 
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	ids, errs := make([]string, len(holds)), make([]error, len(holds))
+	var errs []error
+	var ids []string
+	size := 0
 	for i, h := range holds {
-		ids[i] = handle.Format(h, 0)
-	}
-	var answer struct {
-		Locks []struct {
-			Status int
-			TTL    int64 `json:"ttl_ms"`
-		}
-		Waited int64 `json:"waited_ms"`
-	}
-	err := s.call(ctx, http.MethodPost, "/v1/renew-many", map[string]any{"ids": ids}, &answer)
-	if err == nil && len(answer.Locks) != len(holds) {
-		err = fmt.Errorf("%w: it answered for %d of %d locks", driver.ErrUnavailable, len(answer.Locks), len(holds))
-	}
-	for i, h := range holds {
-		if errs[i] = err; err != nil {
-			continue
-		}
-		l := answer.Locks[i]
-		if l.Status != http.StatusOK {
-			errs[i] = failure(l.Status, nil)
-			continue
-		}
-		if h.State == nil {
-			h.State = known
-		}
-		if milliseconds(l.TTL+answer.Waited+10) < h.TTL {
-			errs[i] = fmt.Errorf("%w: it was restarted with a shorter TTL", driver.ErrUnavailable)
+		id := leaseID(h)
+		ids, size = append(ids, id), size+len(id)+len(`"",`)
+		if i == len(holds)-1 || size > wire.MaxRenewBody-wire.MaxBody {
+			errs = append(errs, s.renew(ctx, ids)...)
+			ids, size = nil, 0
 		}
 	}
 	return errs
 }
 
-// Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if h.Label == "" { // it is a break: holders have a label
-		return s.call(ctx, http.MethodPost, "/v1/break", map[string]any{
-			"name": h.Name, "owner": h.Owner, "reason": "asked for by another program",
-		}, nil)
+// renew renews leases in one request, and tries other daemons as long as any result is inconclusive.
+func (s *Store) renew(ctx context.Context, ids []string) []error {
+	errs, settled := make([]error, len(ids)), make([]bool, len(ids))
+	var response wire.RenewManyResponse
+	collect := func() (unavailable error) {
+		if len(response.Locks) != len(ids) {
+			return fmt.Errorf("the daemon returned %d results for %d leases", len(response.Locks), len(ids))
+		}
+		for i, result := range response.Locks {
+			switch problem := wire.NewProblem(result.Status, result.Detail); {
+			case settled[i]:
+			case result.Status == http.StatusOK:
+				settled[i] = true
+			case errors.Is(problem, driver.ErrUnavailable):
+				unavailable = problem
+			default:
+				errs[i], settled[i] = problem, true
+			}
+		}
+		return unavailable
 	}
-	return s.call(ctx, http.MethodPost, "/v1/release", map[string]any{"id": handle.Format(h, 0)}, nil)
+	err := s.client.do(ctx, &call{
+		path: "/v1/renew-many", request: wire.RenewManyRequest{IDs: ids}, response: &response, check: collect,
+	})
+	for i := range errs {
+		if !settled[i] {
+			errs[i] = err
+		}
+	}
+	return errs
 }
 
-type record struct {
-	Name             string
-	Holders, Waiters []party
+// Release implements [driver.Store]. A forced release requires the admin role.
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	c := &call{path: "/v1/release", request: wire.ReleaseRequest{ID: leaseID(h), Delay: wire.ToMillis(delay)}}
+	if forced := h.TTL == 0; forced {
+		c = &call{path: "/v1/break", request: wire.BreakRequest{Name: h.Name, Owner: h.Owner, Reason: breakReason(ctx)}}
+	}
+	err := s.client.do(ctx, c)
+	if c.maybeTwice && errors.Is(err, driver.ErrLost) {
+		return nil // presumably released by the attempt whose response was lost
+	}
+	return err
 }
 
-type party struct {
-	Label, Owner, Token string
-	Limit               int
-	Age                 int64 `json:"age_ms"`
-	Left                int64 `json:"left_ms"`
-	TTL                 int64 `json:"ttl_ms"`
+type breakReasonKey struct{}
+
+// WithBreakReason returns a context that makes [holdfast.Client.Break] record reason, of at most 1,000 characters, in
+// the daemon's audit log. Other stores ignore it.
+func WithBreakReason(ctx context.Context, reason string) context.Context {
+	return context.WithValue(ctx, breakReasonKey{}, reason)
 }
 
-// List implements [driver.Store]. The daemon tells owners only to those who may free locks.
+func breakReason(ctx context.Context) string {
+	reason, _ := ctx.Value(breakReasonKey{}).(string)
+	return cmp.Or(reason, "no reason given")
+}
+
+// List implements [driver.Store]. A daemon with access tokens reports a hash in place of each owner, which a forced
+// release accepts, and reports no owners to viewers.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		var list struct{ Locks []record }
-		var err error
 		if exact {
-			list.Locks = make([]record, 1)
-			err = s.call(ctx, http.MethodGet, "/v1/lock?name="+url.QueryEscape(prefix), nil, &list.Locks[0])
-		} else {
-			err = s.call(ctx, http.MethodGet, "/v1/locks?limit=1000000&prefix="+url.QueryEscape(prefix), nil, &list)
+			if lock, err := s.inspect(ctx, prefix); err != nil || len(lock.Holders)+len(lock.Waiters) > 0 {
+				yield(lock.LockInfo(), err)
+			}
+			return
+		}
+		var list wire.LockList
+		err := s.client.do(ctx, &call{path: "/v1/locks" + listQuery(prefix), response: &list, extraTime: bulkTimeout})
+		if err == nil && list.More {
+			err = errTooManyMatches
 		}
 		if err != nil {
 			yield(driver.LockInfo{}, err)
 			return
 		}
-		for _, r := range list.Locks {
-			record := driver.LockInfo{Name: r.Name, Holders: parties(r.Holders), Waiters: parties(r.Waiters)}
-			if len(r.Holders)+len(r.Waiters) > 0 && !yield(record, nil) {
+		for _, lock := range list.Locks {
+			if !yield(lock.LockInfo(), nil) {
 				return
 			}
 		}
 	}
 }
 
-func parties(from []party) []driver.Contender {
-	var list []driver.Contender
-	for _, p := range from {
-		token, _ := strconv.ParseUint(p.Token, 10, 64) // "" is 0
-		list = append(list, driver.Contender{
-			Label: p.Label, Owner: p.Owner, Limit: p.Limit, Token: token >> 8,
-			Age: milliseconds(p.Age), ExpiresIn: milliseconds(p.Left), TTL: milliseconds(p.TTL),
-		})
-	}
-	return list
+var errTooManyMatches = fmt.Errorf("more than %d names match; use a longer prefix", wire.MaxListLimit)
+
+func listQuery(prefix string) string {
+	return fmt.Sprintf("?limit=%d&prefix=%s", wire.MaxListLimit, url.QueryEscape(prefix))
 }
 
-// Info implements [driver.Store].
+func (s *Store) inspect(ctx context.Context, name string) (*wire.Lock, error) {
+	lock := &wire.Lock{}
+	return lock, s.client.do(ctx, &call{path: "/v1/lock?name=" + url.QueryEscape(name), response: lock})
+}
+
+// Info implements [driver.Store]. It returns what the daemon reported when the store was opened.
 func (s *Store) Info() driver.Info { return s.info }
 
 // Close implements [driver.Store].
 func (s *Store) Close() error {
-	s.client.CloseIdleConnections()
+	s.client.transport.CloseIdleConnections()
 	return nil
 }

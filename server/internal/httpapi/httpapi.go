@@ -1,0 +1,201 @@
+// Package httpapi serves the daemon's HTTP API and its OpenAPI description.
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/leases"
+	"github.com/holdfast-go/holdfast/server/internal/service"
+)
+
+// public marks a route that requires no access token.
+const public auth.Action = ""
+
+// A route describes an endpoint. Each path has exactly one.
+type route struct {
+	method string
+	action auth.Action // checked against the caller's role before the body is read
+}
+
+type handler struct {
+	svc         *service.Service
+	leases      *leases.Manager
+	api         huma.API
+	mux         *http.ServeMux
+	routes      map[string]route // by path
+	crossOrigin http.CrossOriginProtection
+}
+
+// New returns the API's handler. If metrics is not nil, it is served at /metrics.
+func New(svc *service.Service, metrics http.Handler) http.Handler {
+	h := &handler{svc: svc, leases: leases.New(svc), mux: http.NewServeMux(), routes: map[string]route{}}
+	h.api = humago.New(h.mux, newConfig())
+	h.routes["/openapi.json"] = route{method: http.MethodGet, action: public}
+	if metrics != nil {
+		h.routes["/metrics"] = route{method: http.MethodGet, action: auth.View}
+		h.mux.Handle("GET /metrics", metrics)
+	}
+	h.registerLeases()
+	h.registerInspection()
+	h.registerEvents()
+	return h
+}
+
+func newConfig() huma.Config {
+	config := huma.DefaultConfig("Holdfast", "1")
+	config.Info.Description = "Distributed locks over HTTP. All durations are in milliseconds."
+	config.DocsPath, config.SchemasPath, config.CreateHooks = "", "", nil
+	config.Formats = map[string]huma.Format{
+		"json":             huma.DefaultJSONFormat,
+		"application/json": huma.DefaultJSONFormat,
+
+		"application/x-www-form-urlencoded": huma.DefaultJSONFormat, // how curl -d labels a JSON body
+	}
+	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
+	config.Security = []map[string][]string{{"token": {}}, {}}
+	config.Transformers = []huma.Transformer{summarizeErrors}
+	return config
+}
+
+// maxReportedErrors is the number of validation errors in one response.
+const maxReportedErrors = 10
+
+// summarizeErrors converts huma's validation errors to a wire.Problem. In their original form, each one repeats the
+// input, so a small request could produce a huge response.
+func summarizeErrors(_ huma.Context, _ string, response any) (any, error) {
+	model, ok := response.(*huma.ErrorModel)
+	if !ok {
+		return response, nil
+	}
+	details := []string{model.Detail}
+	for _, e := range model.Errors[:min(len(model.Errors), maxReportedErrors)] {
+		if e != nil {
+			details = append(details, fmt.Sprintf("%.64s: %.200s", e.Location, e.Message))
+		}
+	}
+	return wire.NewProblem(model.Status, strings.Join(details, "; ")), nil
+}
+
+// A message is a request or response that consists of a JSON body.
+type message[T any] struct{ Body T }
+
+// noContent is a request or response without a body.
+type noContent = struct{}
+
+// operation records a route and returns its description for huma.
+func (h *handler) operation(method, path string, action auth.Action, summary string) huma.Operation {
+	h.routes[path] = route{method, action}
+	problem := h.api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[wire.Problem](), true, "")
+	return huma.Operation{
+		Method: method, Path: path, Summary: summary, MaxBodyBytes: wire.MaxBody,
+		OperationID: strings.ToLower(method) + strings.ReplaceAll(strings.TrimPrefix(path, "/v1"), "/", "-"),
+		Responses: map[string]*huma.Response{
+			"default": {Description: "Error", Content: map[string]*huma.MediaType{wire.ProblemType: {Schema: problem}}},
+		},
+	}
+}
+
+func (h *handler) get(path string, action auth.Action, summary string) huma.Operation {
+	return h.operation(http.MethodGet, path, action, summary)
+}
+
+func (h *handler) post(path string, action auth.Action, summary string) huma.Operation {
+	return h.operation(http.MethodPost, path, action, summary)
+}
+
+// withLargeBody raises an operation's size limit. It also turns off schema validation, which allocates many times the
+// size of the body, so the handler must validate its input.
+func withLargeBody(op huma.Operation, maxBytes int64) huma.Operation {
+	op.MaxBodyBytes, op.SkipValidateBody, op.BodyReadTimeout = maxBytes, true, 30*time.Second
+	return op
+}
+
+// register adds an endpoint. The caller passed to serve is nil on public routes.
+func register[I, O any](h *handler, op huma.Operation, serve func(context.Context, *auth.Caller, *I) (*O, error)) {
+	huma.Register(h.api, op, func(ctx context.Context, in *I) (*O, error) {
+		if err := h.svc.Begin(); err != nil {
+			return nil, wire.ProblemOf(err)
+		}
+		defer h.svc.End()
+		out, err := serve(ctx, callerOf(ctx), in)
+		if err != nil {
+			return nil, wire.ProblemOf(err)
+		}
+		return out, nil
+	})
+}
+
+type callerKey struct{}
+
+func callerOf(ctx context.Context) *auth.Caller {
+	caller, _ := ctx.Value(callerKey{}).(*auth.Caller)
+	return caller
+}
+
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	route, found := h.routes[r.URL.Path]
+	switch {
+	case !found:
+		reject(w, wire.NewProblem(http.StatusNotFound, fmt.Sprintf("unknown path %.64q; see /openapi.json", r.URL.Path)))
+	case r.Method != route.method && (r.Method != http.MethodHead || route.method != http.MethodGet):
+		w.Header().Set("Allow", route.method)
+		reject(w, wire.NewProblem(http.StatusMethodNotAllowed, r.URL.Path+" requires "+route.method))
+	case route.action == public:
+		if h.svc.Auth.Required() {
+			w.Header().Set("Connection", "close") // see reject
+		}
+		h.mux.ServeHTTP(w, r)
+	default:
+		caller, err := h.authorize(r, route.action)
+		if err != nil {
+			h.svc.Log.Warn("request rejected", "path", r.URL.Path, "remote", r.RemoteAddr,
+				"forwarded_for", fmt.Sprintf("%.200s", r.Header.Get("X-Forwarded-For")), "error", err)
+			reject(w, wire.ProblemOf(err))
+			return
+		}
+		h.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, caller)))
+	}
+}
+
+// authorize authenticates the sender of r and checks that its role permits the action.
+func (h *handler) authorize(r *http.Request, action auth.Action) (*auth.Caller, error) {
+	if h.crossOrigin.Check(r) != nil {
+		return nil, fmt.Errorf("%w: cross-origin browser requests are not allowed", wire.ErrForbidden)
+	}
+	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		_, secret, _ = r.BasicAuth()
+	}
+	caller, err := h.svc.Auth.Authenticate(secret)
+	if err != nil {
+		return nil, err
+	}
+	if secret == "" && !h.svc.Auth.AllowsHost(r.Host) {
+		return nil, fmt.Errorf("%w: unknown host %.100q; use localhost or an IP address, or allow the name with --host",
+			wire.ErrForbidden, r.Host)
+	}
+	return caller, caller.AuthorizeRole(action)
+}
+
+// reject responds without reading the body. It closes the connection, so that unauthorized clients cannot use up the
+// daemon's connection limit with idle connections.
+func reject(w http.ResponseWriter, p *wire.Problem) {
+	if p.Status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Basic realm="Holdfast: use the access token as the password"`)
+	}
+	w.Header().Set("Connection", "close")
+	w.Header().Set("Content-Type", wire.ProblemType)
+	w.WriteHeader(p.Status)
+	_ = json.NewEncoder(w).Encode(p)
+}

@@ -1,0 +1,90 @@
+package httpapi
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/leases"
+)
+
+func (h *handler) registerLeases() {
+	register(h, h.post("/v1/acquire", auth.Use, "Acquire a lock"), h.acquire)
+	register(h, h.post("/v1/renew", auth.Use, "Renew a lease"), h.renew)
+	register(h, withLargeBody(h.post("/v1/renew-many", auth.Use, "Renew several leases"), wire.MaxRenewBody), h.renewMany)
+	register(h, h.post("/v1/release", auth.Use, "Release a lock or leave its queue"), h.release)
+	register(h, h.post("/v1/break", auth.Break, "Forcibly release a lock"), h.breakLock)
+}
+
+func newLeaseRequest(name string, opts *wire.AcquireOptions) *leases.Request {
+	return &leases.Request{
+		Name: name, Label: opts.Label, TTL: opts.TTL.Duration(), Wait: opts.Wait.Duration(), RequestID: opts.RequestID,
+	}
+}
+
+func (h *handler) acquire(
+	ctx context.Context, caller *auth.Caller, in *message[wire.AcquireRequest],
+) (*message[wire.Lease], error) {
+	start := driver.Now()
+	r := newLeaseRequest(in.Body.Name, &in.Body.AcquireOptions)
+	r.Limit, r.Owner = in.Body.Limit, in.Body.Owner
+	lease, err := h.leases.Acquire(ctx, caller, r)
+	if err != nil {
+		return nil, err
+	}
+	return &message[wire.Lease]{lease.Response(start)}, nil
+}
+
+func (h *handler) renew(
+	ctx context.Context, caller *auth.Caller, in *message[wire.RenewRequest],
+) (*message[wire.Lease], error) {
+	start := driver.Now()
+	lease, err := h.leases.Renew(ctx, caller, in.Body.ID, in.Body.TTL.Duration())
+	if err != nil {
+		return nil, err
+	}
+	return &message[wire.Lease]{lease.Response(start)}, nil
+}
+
+func (h *handler) renewMany(
+	ctx context.Context, caller *auth.Caller, in *message[wire.RenewManyRequest],
+) (*message[wire.RenewManyResponse], error) {
+	if n := len(in.Body.IDs); n == 0 || n > wire.MaxRenewBatch {
+		return nil, fmt.Errorf("%w ids: found %d, expected 1 to %d", driver.ErrInvalid, n, wire.MaxRenewBatch)
+	}
+	start := driver.Now()
+	renewals := h.leases.RenewMany(ctx, caller, in.Body.IDs)
+	now := driver.Now()
+	response := wire.RenewManyResponse{Waited: wire.WholeMillis(now.Sub(start))}
+	for _, r := range renewals {
+		result := wire.Renewal{Status: wire.StatusOf(r.Err)}
+		if r.Err != nil {
+			result.Detail = r.Err.Error()
+		} else {
+			result.TTL = wire.WholeMillis(r.Lease.Deadline().Sub(now))
+		}
+		response.Locks = append(response.Locks, result)
+	}
+	return &message[wire.RenewManyResponse]{response}, nil
+}
+
+func (h *handler) release(
+	ctx context.Context, caller *auth.Caller, in *message[wire.ReleaseRequest],
+) (*noContent, error) {
+	switch body := &in.Body; {
+	case body.ID != "" && body.Name == "" && body.RequestID == "":
+		return nil, h.leases.Release(ctx, caller, body.ID, body.Delay.Duration())
+	case body.ID == "" && body.Name != "" && body.RequestID != "":
+		r := &leases.Request{Name: body.Name, Limit: body.Limit, RequestID: body.RequestID}
+		return nil, h.leases.ReleaseRequest(ctx, caller, r, body.Delay.Duration())
+	}
+	return nil, fmt.Errorf("%w request: pass either id, or name and request_id", driver.ErrInvalid)
+}
+
+func (h *handler) breakLock(
+	ctx context.Context, caller *auth.Caller, in *message[wire.BreakRequest],
+) (*noContent, error) {
+	return nil, h.svc.Break(ctx, caller, in.Body.Name, in.Body.Owner, in.Body.Reason)
+}

@@ -1,0 +1,97 @@
+// Package leases implements locks that callers renew themselves.
+//
+// It is stateless. Each operation acts on a detached hold in the store, and the lease ID carries everything needed to
+// find that hold, so any daemon can serve any request. Expiry is left to the store.
+package leases
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/service"
+)
+
+// Lease is a hold that belongs to one of the daemon's callers.
+type Lease struct {
+	hold     *driver.Hold
+	handOffs uint8 // nonzero if the ID is a handle from the library
+	origin   handle.Origin
+}
+
+// ID returns the lease ID, which is a secret.
+func (l *Lease) ID() string { return handle.Format(l.hold, l.handOffs) + l.origin.String() }
+
+// Token returns the fencing token, or 0 if the store has no fencing.
+func (l *Lease) Token() uint64 { return token.Pack(l.hold.Token, l.handOffs) }
+
+// Deadline returns the instant until which the caller may trust the lease.
+func (l *Lease) Deadline() driver.Instant { return l.hold.Deadline(l.hold.ValidFrom) }
+
+// Response describes the lease to a caller whose request arrived at start.
+func (l *Lease) Response(start driver.Instant) wire.Lease {
+	now := driver.Now()
+	return wire.Lease{
+		ID: l.ID(), Name: l.hold.Name, Token: l.Token(), Class: l.hold.Class,
+		TTL: wire.WholeMillis(l.Deadline().Sub(now)), Waited: wire.WholeMillis(min(now, l.Deadline()).Sub(start)),
+	}
+}
+
+// Manager acquires, renews and releases leases. Its methods authorize the caller and validate their arguments before
+// they contact the store.
+type Manager struct{ svc *service.Service }
+
+// New returns a manager for the store of svc.
+func New(svc *service.Service) *Manager { return &Manager{svc} }
+
+// resolve parses a lease ID and checks that the caller may use it on this daemon.
+func (m *Manager) resolve(ctx context.Context, caller *auth.Caller, id string) (*Lease, error) {
+	h, handOffs, err := handle.Parse(id)
+	if err != nil {
+		return nil, fmt.Errorf("%w lease ID: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
+	}
+	if err := caller.Authorize(auth.Use, h.Name); err != nil {
+		return nil, err
+	}
+	if err := m.checkMode(h.Limit); err != nil {
+		return nil, err
+	}
+	l := &Lease{hold: h, handOffs: handOffs, origin: handle.OriginOf(id)}
+	if !m.svc.SessionBound() || l.origin.Daemon == "" || l.origin.Daemon == m.svc.ID {
+		return l, nil
+	}
+	// The granting daemon may have exited. If the store shows that the hold is gone, the caller needs to know now.
+	info, err := m.svc.Inspect(ctx, caller, h.Name)
+	mayBeHold := func(c holdfast.Contender) bool { return c.Token == 0 || c.Token == token.Pack(h.Token, 0) }
+	if err == nil && !slices.ContainsFunc(info.Holders, mayBeHold) {
+		return nil, driver.ErrLost
+	}
+	return nil, wire.ErrMisdirected
+}
+
+// checkMode rejects a limit that the store could not have granted. Drivers check that only when acquiring.
+func (m *Manager) checkMode(limit int) error {
+	if info := m.svc.Store.Info(); limit < 0 && !info.Shared || limit > 1 && !info.Semaphores {
+		return fmt.Errorf("%w: limit %d", driver.ErrUnsupported, limit)
+	}
+	return nil
+}
+
+// emitEnd reports that a lease was released or lost. The hold time is 0 if the caller did not pass a full lease ID.
+func (m *Manager) emitEnd(ctx context.Context, eventType holdfast.EventType, l *Lease, err error) {
+	e := holdfast.Event{
+		Type: eventType, Context: ctx, Name: l.hold.Name, Label: l.hold.Label, Token: l.Token(), Err: err,
+		Class: m.svc.Store.Info().Class,
+	}
+	if !l.origin.GrantedAt.IsZero() {
+		e.Duration = max(time.Since(l.origin.GrantedAt), 0)
+	}
+	m.svc.Emit(e)
+}

@@ -1,0 +1,53 @@
+package leases
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// Release ends the lease with the given ID. With a positive delay, the lock stays taken for that long. Release returns
+// an error matching [driver.ErrLost] if the lease has already ended.
+func (m *Manager) Release(ctx context.Context, caller *auth.Caller, id string, delay time.Duration) error {
+	l, err := m.resolve(ctx, caller, id)
+	if err != nil {
+		return err
+	}
+	return m.release(ctx, l, delay)
+}
+
+// ReleaseRequest is like Release, but finds the hold or queue entry by the Name, Limit and RequestID that created it.
+func (m *Manager) ReleaseRequest(ctx context.Context, caller *auth.Caller, r *Request, delay time.Duration) error {
+	request, err := m.storeRequest(caller, r)
+	if err != nil {
+		return err
+	}
+	return m.release(ctx, &Lease{hold: &driver.Hold{Request: *request}}, delay)
+}
+
+func (m *Manager) release(ctx context.Context, l *Lease, delay time.Duration) error {
+	if err := m.CheckDelay(delay); err != nil {
+		return err
+	}
+	// Complete the release even if the caller does not wait for the response.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), driver.RequestTimeout)
+	defer cancel()
+	err := m.svc.Store.Release(ctx, l.hold, delay)
+	m.svc.RecordHealth(ctx, err)
+	if err == nil {
+		m.emitEnd(ctx, holdfast.EventReleased, l, nil)
+	}
+	return err
+}
+
+// CheckDelay returns an error matching [driver.ErrInvalid] if a release delay is negative or exceeds the maximum TTL.
+func (m *Manager) CheckDelay(delay time.Duration) error {
+	if longest := m.svc.Info().MaxTTL; delay < 0 || delay > longest {
+		return fmt.Errorf("%w delay %v: must be between 0 and %v", driver.ErrInvalid, delay, longest)
+	}
+	return nil
+}

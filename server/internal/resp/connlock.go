@@ -1,0 +1,114 @@
+package resp
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/leases"
+)
+
+// A connLock is a connection-scoped lock, which the daemon renews for as long as the connection is open.
+type connLock struct {
+	lease     *holdfast.Lease
+	freeQuota func()
+}
+
+// reply returns the fencing token. Without fencing it returns OK, because "0" is false in PHP.
+func (l *connLock) reply() any {
+	if l.lease.Token() == 0 {
+		return replyOK
+	}
+	return strconv.FormatUint(l.lease.Token(), 10)
+}
+
+func (l *connLock) release(delay time.Duration) error {
+	defer l.freeQuota()
+	return l.lease.ReleaseAfter(delay)
+}
+
+// leaveToExpire gives up the lock but keeps it taken for one more TTL.
+func (l *connLock) leaveToExpire() { _ = l.release(l.lease.TTL()) }
+
+func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
+	if err := c.caller.Authorize(auth.Use, r.Name); err != nil {
+		return nil, err
+	}
+	if r.RequestID != "" {
+		return nil, fmt.Errorf("%w option REQUEST: requires TTL", driver.ErrInvalid)
+	}
+	if previous := c.locks[r.Name]; previous != nil {
+		if previous.lease.Valid() {
+			return nil, replyError(fmt.Sprintf("INVALID this connection already holds %q", r.Name))
+		}
+		delete(c.locks, r.Name)
+		previous.freeQuota()
+	}
+	freeQuota, err := c.svc.Quota.Reserve(c.caller)
+	if err != nil {
+		return nil, err
+	}
+	mode := holdfast.Limit(max(r.Limit, 1))
+	if r.Limit < 0 {
+		mode = holdfast.Shared()
+	}
+	ctx, cancel := c.svc.WaitContext(c.ctx, c.caller)
+	defer cancel()
+	lease, err := c.svc.Locks.Acquire(ctx, r.Name, mode, holdfast.Label(r.Label), holdfast.Wait(r.Wait))
+	if err != nil {
+		freeQuota()
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	l := &connLock{lease, freeQuota}
+	if ctx.Err() != nil {
+		_ = l.release(0)
+		return nil, context.Cause(ctx)
+	}
+	c.locks[r.Name] = l
+	return l.reply(), nil
+}
+
+func (c *conn) findLock(name string) (*connLock, error) {
+	if err := c.caller.Authorize(auth.Use, name); err != nil {
+		return nil, err
+	}
+	if l := c.locks[name]; l != nil {
+		return l, nil
+	}
+	return nil, replyError(fmt.Sprintf("LOST this connection does not hold %.64q", name))
+}
+
+// check confirms a lock with the store, so that it notices a forced release at once.
+func (c *conn) check(args []string) any {
+	l, err := c.findLock(args[0])
+	if err == nil {
+		err = l.lease.Renew(c.ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return l.reply()
+}
+
+func (c *conn) unlock(args []string) any {
+	o, err := parseOptions(args[1:], "DELAY")
+	if err != nil {
+		return err
+	}
+	l, err := c.findLock(args[0])
+	if err := cmp.Or(err, c.leases.CheckDelay(o.delay)); err != nil {
+		return err
+	}
+	delete(c.locks, args[0])
+	// If the store is unavailable, the release continues in the background.
+	if err := l.release(o.delay); err != nil && !errors.Is(err, driver.ErrUnavailable) {
+		return err
+	}
+	return replyOK
+}

@@ -1,0 +1,147 @@
+// Package resp serves locks over the Redis serialization protocol, versions 2 and 3, as specified at
+// https://redis.io/docs/latest/develop/reference/protocol-spec/.
+package resp
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/leases"
+	"github.com/holdfast-go/holdfast/server/internal/service"
+)
+
+// ioTimeout limits the time to authenticate, to finish sending a command, and to accept a reply.
+const ioTimeout = 10 * time.Second
+
+// Serve accepts connections until l or svc is closed. Accepted connections are served until svc is closed.
+func Serve(svc *service.Service, l net.Listener) {
+	defer context.AfterFunc(svc.Running(), func() { _ = l.Close() })()
+	for {
+		netConn, err := l.Accept()
+		switch {
+		case err == nil:
+			go serveConn(svc, netConn)
+		case errors.Is(err, net.ErrClosed) || svc.Running().Err() != nil:
+			return
+		default: // for example, too many open files
+			svc.Log.Warn("cannot accept a connection", "address", l.Addr(), "error", err)
+			driver.SleepJitter(svc.Running(), time.Second)
+		}
+	}
+}
+
+// A conn is a client connection, served by one goroutine.
+type conn struct {
+	net.Conn
+	svc          *service.Service
+	leases       *leases.Manager
+	reader       *bufio.Reader
+	authDeadline time.Time
+	version      int                  // of the protocol
+	caller       *auth.Caller         // nil until the client authenticates
+	clientName   string               // set by CLIENT SETNAME
+	locks        map[string]*connLock // by name
+
+	ctx            context.Context // canceling it closes the connection
+	cancel         context.CancelFunc
+	stopRevocation func() bool
+}
+
+func serveConn(svc *service.Service, netConn net.Conn) {
+	if svc.Begin() != nil {
+		_ = netConn.Close()
+		return
+	}
+	defer svc.End()
+	c := &conn{
+		Conn: netConn, svc: svc, leases: leases.New(svc), reader: bufio.NewReader(netConn),
+		authDeadline: time.Now().Add(ioTimeout), version: 2, locks: map[string]*connLock{},
+		stopRevocation: func() bool { return false },
+	}
+	c.caller, _ = svc.Auth.Authenticate("")
+	c.ctx, c.cancel = context.WithCancel(svc.Running())
+	defer c.cancel()
+	context.AfterFunc(c.ctx, func() { _ = c.Close() })
+
+	finished := c.serve()
+	c.stopRevocation()
+	var wg sync.WaitGroup
+	for _, l := range c.locks {
+		if finished {
+			wg.Go(func() { _ = l.release(0) })
+		} else {
+			wg.Go(l.leaveToExpire)
+		}
+	}
+	wg.Wait()
+}
+
+// serve executes commands until the connection ends. It reports whether the client has finished with its locks, which
+// is the case only if the client closed the connection between commands. After any other ending, such as a shutdown,
+// a network failure or a client-side read timeout, the client may still be working.
+func (c *conn) serve() (finished bool) {
+	for {
+		var idleDeadline time.Time
+		if c.caller == nil {
+			idleDeadline = c.authDeadline
+		}
+		_ = c.SetReadDeadline(idleDeadline)
+		if _, err := c.reader.Peek(1); err != nil {
+			return c.ctx.Err() == nil && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+				errors.Is(err, syscall.ECONNRESET))
+		}
+		_ = c.SetReadDeadline(time.Now().Add(ioTimeout))
+		args, err := readCommand(c.reader)
+		if err != nil {
+			if reply, ok := errors.AsType[replyError](err); ok {
+				_ = c.write(reply)
+			}
+			return false
+		}
+		if strings.EqualFold(args[0], "QUIT") {
+			_ = c.write(replyOK)
+			return true
+		}
+		if c.write(c.execute(args)) != nil || c.ctx.Err() != nil {
+			return false
+		}
+	}
+}
+
+func (c *conn) write(reply any) error {
+	_ = c.SetWriteDeadline(time.Now().Add(ioTimeout))
+	_, err := c.Write(appendReply(nil, reply, c.version))
+	return err
+}
+
+// watchDisconnect cancels c.ctx if the client disconnects before stop is called. Commands that arrive in the meantime
+// stay in the read buffer, and a client that overflows it is disconnected.
+func (c *conn) watchDisconnect() (stop func()) {
+	_ = c.SetReadDeadline(time.Time{})
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		var err error
+		for err == nil {
+			_, err = c.reader.Peek(c.reader.Buffered() + 1)
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			_ = c.Close()
+			c.cancel()
+		}
+	}()
+	return func() {
+		_ = c.SetReadDeadline(time.Unix(1, 0))
+		<-done
+	}
+}

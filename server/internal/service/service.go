@@ -1,0 +1,195 @@
+// Package service contains the state and operations shared by the HTTP API, the Redis port and the console.
+package service
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/session"
+)
+
+// ErrShuttingDown is returned for requests that a draining or closed daemon no longer serves.
+var ErrShuttingDown = fmt.Errorf("%w: the daemon is shutting down", driver.ErrUnavailable)
+
+// Options configures a [Service]. Auth is required; package server documents the other fields and their defaults.
+type Options struct {
+	Auth        *auth.Authenticator
+	TTL, MaxTTL time.Duration
+	MaxLocks    int
+	Logger      *slog.Logger
+	OnEvent     func(holdfast.Event)
+}
+
+// Service gives the daemon's front ends access to one store. It is safe for concurrent use.
+type Service struct {
+	ID       string           // random; identifies this run of the daemon
+	Store    driver.Store     // always supports detached holds
+	Locks    *holdfast.Client // a client of Store, for locks that the daemon renews itself
+	Releaser *driver.Releaser // usable only between Begin and End
+	Auth     *auth.Authenticator
+	Log      *slog.Logger
+	Events   EventLog
+	Quota    Quota
+
+	// OnBreak, if set before the service is used, is called after every forced release.
+	OnBreak func(*AuditRecord)
+
+	backend   driver.Store   // the store passed to New
+	adapter   *session.Store // nil unless the backend is session-bound
+	maxTTL    time.Duration
+	onEvent   func(holdfast.Event)
+	results   atomic.Pointer[once.ResultStore]
+	pollSlots chan struct{}
+	down      atomic.Bool
+	health    cache[struct{}]
+	audit     cache[[]AuditRecord]
+	// localAudit holds the audit records that could not be written to the backend.
+	localAudit once.ResultStore
+
+	serving, running         context.Context
+	stopServing, stopRunning context.CancelFunc
+	mu                       sync.RWMutex // orders Begin and Close
+	wg                       sync.WaitGroup
+	closeOnce                sync.Once
+}
+
+// New returns a service that takes ownership of store. If New fails, it closes the store.
+func New(store driver.Store, opts *Options) (*Service, error) {
+	s := &Service{
+		ID:         rand.Text()[:12],
+		Store:      store,
+		Auth:       opts.Auth,
+		Log:        cmp.Or(opts.Logger, slog.New(slog.DiscardHandler)),
+		Quota:      Quota{limit: cmp.Or(opts.MaxLocks, defaultQuota), used: map[string]int{}},
+		backend:    store,
+		maxTTL:     cmp.Or(opts.MaxTTL, driver.MaxTTL),
+		onEvent:    opts.OnEvent,
+		pollSlots:  make(chan struct{}, maxConcurrentPolls),
+		localAudit: once.NewMemoryStore(),
+	}
+	if !store.Info().Detach {
+		s.adapter = session.New(store)
+		s.Store = s.adapter
+	}
+	info := s.Info()
+	ttl := cmp.Or(opts.TTL, min(max(driver.DefaultTTL, info.MinTTL), info.MaxTTL))
+	if shortest := max(ttl, info.MinTTL); s.maxTTL < shortest || s.maxTTL > driver.MaxTTL {
+		err := fmt.Errorf("%w maximum TTL %v: must be between %v and %v", driver.ErrInvalid, s.maxTTL, shortest, driver.MaxTTL)
+		return nil, errors.Join(err, s.Store.Close())
+	}
+	var err error
+	if s.Locks, err = holdfast.New(s.Store, &holdfast.Options{TTL: ttl, OnEvent: s.Emit}); err != nil {
+		return nil, err
+	}
+	s.Releaser = driver.NewReleaser(s.Store)
+	s.running, s.stopRunning = context.WithCancel(context.Background())
+	s.serving, s.stopServing = context.WithCancel(s.running)
+	return s, nil
+}
+
+// Info describes the store as the daemon's callers experience it. MinTTL and MaxTTL are always set.
+func (s *Service) Info() driver.Info {
+	info := s.Store.Info()
+	info.MinTTL, info.MaxTTL = info.TTLRange()
+	info.MaxTTL = min(info.MaxTTL, s.maxTTL)
+	if info.Name == "memory" || s.SessionBound() && s.backend.Info().ConnectionBound {
+		info.Class = driver.ClassD
+		info.Warnings = append(slices.Clip(info.Warnings),
+			"Locks are freed when this daemon exits, while their holders may still be working")
+	}
+	return info
+}
+
+// SessionBound reports whether leases can be renewed and released only through the daemon that granted them.
+func (s *Service) SessionBound() bool { return s.adapter != nil }
+
+// Results returns the result store that accompanies the lock store, or an error matching [driver.ErrUnsupported].
+func (s *Service) Results(ctx context.Context) (once.ResultStore, error) {
+	if s.results.Load() == nil {
+		ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+		defer cancel()
+		results, err := once.ResultsOf(ctx, s.backend)
+		if err != nil {
+			return nil, err
+		}
+		s.results.CompareAndSwap(nil, &results)
+	}
+	return *s.results.Load(), nil
+}
+
+// Serving returns a context that is canceled by Drain or Close. Waits and streams must end when it is done.
+func (s *Service) Serving() context.Context { return s.serving }
+
+// Running returns a context that is canceled by Close.
+func (s *Service) Running() context.Context { return s.running }
+
+// Begin registers a request that uses the store, or returns [ErrShuttingDown] after Close. Close waits for the
+// matching call to End.
+func (s *Service) Begin() error {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.running.Err() != nil {
+		return ErrShuttingDown
+	}
+	s.wg.Add(1)
+	return nil
+}
+
+// End completes a successful call to Begin.
+func (s *Service) End() { s.wg.Done() }
+
+// Go runs f in a goroutine that Close waits for. It must not be called once Close has been.
+func (s *Service) Go(f func()) { s.wg.Go(f) }
+
+// WaitContext returns the context for a request that may block. In addition to ctx, shutdown and the revocation of
+// the caller's access token cancel it, with the error to report as the cause.
+func (s *Service) WaitContext(ctx context.Context, caller *auth.Caller) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	if s.serving.Err() != nil {
+		cancel(ErrShuttingDown) // AfterFunc is asynchronous
+	}
+	stopShutdown := context.AfterFunc(s.serving, func() { cancel(ErrShuttingDown) })
+	stopRevocation := context.AfterFunc(caller.Valid, func() { cancel(wire.ErrUnauthenticated) })
+	return ctx, func() {
+		stopShutdown()
+		stopRevocation()
+		cancel(nil)
+	}
+}
+
+// Drain stops granting locks. If closing the store would free the locks already granted, it waits until they have
+// ended, and returns an error if ctx is done first.
+func (s *Service) Drain(ctx context.Context) error {
+	s.stopServing()
+	if s.adapter == nil {
+		return nil
+	}
+	return s.adapter.Drain(ctx)
+}
+
+// Close waits for requests in flight and closes the store without releasing any caller's lock.
+func (s *Service) Close() error {
+	s.closeOnce.Do(func() {
+		s.mu.Lock()
+		s.stopRunning()
+		s.mu.Unlock()
+		s.wg.Wait()
+		ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
+		defer cancel()
+		s.Releaser.Close(ctx)
+	})
+	return s.Locks.Close()
+}

@@ -1,0 +1,208 @@
+// Package session adapts stores whose holds belong to a session, connection or open file, so that the daemon can
+// treat them like stores with detached holds.
+//
+// The adapter keeps each hold in the daemon's session and releases it when its TTL elapses. It has no renewal loop:
+// every confirmation it gives follows a confirmation by the store for at least as long, so it never promises a time
+// beyond the session's deadline.
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// Store is a [driver.Store] whose holds expire individually and can be identified by name and owner alone. Unlike true
+// detached holds, they are known only to this Store.
+type Store struct {
+	backend  driver.Store
+	releaser *driver.Releaser
+	wg       sync.WaitGroup // calls to the backend that outlive their request
+
+	mu       sync.Mutex
+	byCaller map[string]*entry // by the ID of the caller's request; excludes retired entries
+	entries  map[string]*entry // by the owner known to the backend
+}
+
+// New returns an adapter that takes ownership of backend.
+func New(backend driver.Store) *Store {
+	return &Store{
+		backend: backend, releaser: driver.NewReleaser(backend),
+		byCaller: map[string]*entry{}, entries: map[string]*entry{},
+	}
+}
+
+// Info implements [driver.Store].
+func (s *Store) Info() driver.Info {
+	info := s.backend.Info()
+	info.MinTTL, info.MaxRenewBatch, info.Detach, info.ConnectionBound = 0, 1, true, false
+	return info
+}
+
+// backendTTL returns the shortest TTL that the backend accepts and that covers ttl.
+func (s *Store) backendTTL(ttl time.Duration) time.Duration {
+	return max(ttl, s.backend.Info().MinTTL, driver.MinTTL)
+}
+
+// Acquire implements [driver.Store]. The wait continues for one TTL after ctx is done, so that a retry keeps its
+// queue position.
+func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	info := s.Info()
+	if err := info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
+	for {
+		e := s.join(r)
+		h, err := e.await(ctx, r)
+		e.leave(r.TTL)
+		if !errors.Is(err, driver.ErrLost) {
+			return h, err
+		}
+	}
+}
+
+// join returns the entry for r, starting a new one if necessary, and keeps it from expiring until leave is called.
+func (s *Store) join(r *driver.Request) *entry {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.byCaller[r.ID()]
+	if e == nil {
+		e = newEntry(s, r)
+		s.byCaller[r.ID()], s.entries[e.backendOwner] = e, e
+		s.wg.Go(e.acquire)
+	}
+	e.callers++
+	return e
+}
+
+// find returns the unexpired entry for h, or nil.
+func (s *Store) find(h *driver.Hold) *entry {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.byCaller[h.ID()]
+	if e == nil && isForced(h) {
+		e = s.entries[h.Owner]
+	}
+	if e == nil || e.request.Name != h.Name || e.expired() {
+		return nil
+	}
+	if h.Token != 0 && (e.hold == nil || e.hold.Token != h.Token) {
+		return nil
+	}
+	return e
+}
+
+// isForced reports whether h is the argument of a forced release.
+func isForced(h *driver.Hold) bool { return h.TTL == 0 }
+
+// Renew implements [driver.Store].
+func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	errs := make([]error, len(holds))
+	for i, h := range holds {
+		errs[i] = driver.ErrLost
+		if e := s.find(h); e != nil {
+			errs[i] = e.renew(ctx, h.TTL)
+		}
+	}
+	return errs
+}
+
+// Release implements [driver.Store].
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	e := s.find(h)
+	switch {
+	case e == nil && isForced(h):
+		return s.backend.Release(ctx, h, 0)
+	case e == nil:
+		return driver.ErrLost
+	case delay > 0 && e.grant() != nil:
+		return e.retire(ctx, delay)
+	}
+	return e.release(ctx, isForced(h))
+}
+
+// List implements [driver.Store]. It reports this adapter's entries with their callers' owners and TTLs.
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		for info, err := range s.backend.List(ctx, prefix, exact) {
+			s.describe(info.Holders)
+			s.describe(info.Waiters)
+			if !yield(info, err) {
+				return
+			}
+		}
+	}
+}
+
+func (s *Store) describe(contenders []driver.Contender) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range contenders {
+		c := &contenders[i]
+		if e := s.entries[c.Owner]; e != nil {
+			c.TTL, c.ExpiresIn = e.ttl, max(e.expiry.Sub(driver.Now()), 0)
+			if e.owned() {
+				c.Owner = e.request.Owner
+			}
+		}
+	}
+}
+
+// AfterEnd arranges for f to be called when the hold or queue entry for r ends. It does nothing and returns false if
+// there is no such entry or it already has a function.
+func (s *Store) AfterEnd(r *driver.Request, f func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.byCaller[r.ID()]
+	if e == nil || e.afterEnd != nil {
+		return false
+	}
+	e.afterEnd = f
+	return true
+}
+
+// Drain abandons all waits. If closing the backend would free its locks, Drain then blocks until every hold has been
+// released or has expired, and returns an error if ctx is done first.
+func (s *Store) Drain(ctx context.Context) error {
+	for {
+		held := s.discardUnconfirmed()
+		if held == 0 || !s.backend.Info().ConnectionBound {
+			return nil
+		}
+		if !driver.SleepJitter(ctx, 50*time.Millisecond) {
+			return fmt.Errorf("%d locks are still held and will be freed when the daemon exits: %w", held, ctx.Err())
+		}
+	}
+}
+
+// discardUnconfirmed discards the entries that no caller relies on, and returns how many remain.
+func (s *Store) discardUnconfirmed() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		if !e.confirmed && e.callers == 0 {
+			e.discard()
+		}
+	}
+	return len(s.entries)
+}
+
+// Close implements [driver.Store]. Confirmed holds are left to expire with the session.
+func (s *Store) Close() error {
+	s.discardUnconfirmed()
+	s.mu.Lock()
+	for _, e := range s.entries {
+		e.end()
+	}
+	s.mu.Unlock()
+	s.wg.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
+	defer cancel()
+	s.releaser.Close(ctx)
+	return s.backend.Close()
+}

@@ -336,3 +336,14 @@ func TestRetriedReleaseKeepsItsDelay(t *testing.T) {
 		wantExpiry(t, c, "a", 50*time.Second)
 	})
 }
+
+func TestLossFoundByReleaseEmitsEventLost(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var last holdfast.EventType
+		l := acquire(t, newClient(t, s, &holdfast.Options{OnEvent: func(e holdfast.Event) { last = e.Type }}), "a")
+		s.Lose("a")
+		if wantErr(t, l.Release(), holdfast.ErrLost); last != holdfast.EventLost {
+			t.Errorf("last event = %s, want %s", last, holdfast.EventLost)
+		}
+	})
+}

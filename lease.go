@@ -220,7 +220,11 @@ func (l *Lease) ReleaseAfter(delay time.Duration) error {
 	} else {
 		c.mu.Unlock()
 	}
-	l.emit(EventReleased, err)
+	if errors.Is(err, ErrLost) {
+		l.emit(EventLost, err)
+	} else {
+		l.emit(EventReleased, err)
+	}
 	return err
 }
 

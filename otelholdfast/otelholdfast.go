@@ -1,4 +1,4 @@
-// Package otelholdfast gives OpenTelemetry metrics and spans of a client's locks.
+// Package otelholdfast records OpenTelemetry metrics and spans for a Holdfast client.
 //
 //	observe, err := otelholdfast.OnEvent(nil)
 //	if err != nil {
@@ -6,7 +6,7 @@
 //	}
 //	locks, err := redislock.Open(ctx, url, &holdfast.Options{OnEvent: observe})
 //
-// See docs/guides/observability.md for what there is.
+// The metrics are listed in docs/guides/observability.md.
 package otelholdfast
 
 import (
@@ -25,19 +25,19 @@ import (
 	"github.com/holdfast-go/holdfast"
 )
 
-// Options say where metrics and spans go. The zero value, and nil, mean the defaults.
+// Options configures the instrumentation. The zero value selects the defaults.
 type Options struct {
-	Meters  metric.MeterProvider // nil means the global one
-	Tracers trace.TracerProvider // nil means the global one
+	Meters  metric.MeterProvider // defaults to the global provider
+	Tracers trace.TracerProvider // defaults to the global provider
 
-	// Group gives metrics the attribute holdfast.group, such as "orders" for the lock "orders/42". Each result
-	// costs series of its own, so there should be few. nil means none: the names of locks are only in spans.
+	// Group, if not nil, maps a lock name to the holdfast.group metric attribute, such as "orders" for "orders/42".
+	// Every distinct value creates new time series, so keep the set small.
 	Group func(name string) string
 }
 
 const scope = "github.com/holdfast-go/holdfast/otelholdfast"
 
-// Seconds. The defaults of OpenTelemetry are made for milliseconds.
+// The bucket boundaries are in seconds; OpenTelemetry's defaults assume milliseconds.
 var buckets = metric.WithExplicitBucketBoundaries(
 	0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 7200)
 
@@ -49,8 +49,8 @@ type observer struct {
 	waitTime, holdTime  metric.Float64Histogram
 }
 
-// OnEvent gives the hook for [holdfast.Options]. Several clients may share it. It fails if the meter provider
-// refuses an instrument.
+// OnEvent returns a hook for [holdfast.Options.OnEvent], which several clients may share. A nil o selects the defaults.
+// It returns an error if the meter provider rejects an instrument.
 func OnEvent(o *Options) (func(holdfast.Event), error) {
 	if o == nil {
 		o = &Options{}
@@ -59,23 +59,23 @@ func OnEvent(o *Options) (func(holdfast.Event), error) {
 	ob := &observer{group: o.Group, tracer: cmp.Or(o.Tracers, otel.GetTracerProvider()).Tracer(scope)}
 	var errs [7]error
 	ob.waiting, errs[0] = m.Int64UpDownCounter("holdfast.waiting", metric.WithUnit("{acquire}"),
-		metric.WithDescription("Acquires that wait now."))
+		metric.WithDescription("Number of acquires in progress."))
 	ob.held, errs[1] = m.Int64UpDownCounter("holdfast.held", metric.WithUnit("{lock}"),
-		metric.WithDescription("Locks that are held now."))
+		metric.WithDescription("Number of locks currently held."))
 	ob.waitTime, errs[2] = m.Float64Histogram("holdfast.wait.duration", metric.WithUnit("s"), buckets,
-		metric.WithDescription("How long acquires waited."))
+		metric.WithDescription("Time spent waiting for a lock."))
 	ob.holdTime, errs[3] = m.Float64Histogram("holdfast.hold.duration", metric.WithUnit("s"), buckets,
-		metric.WithDescription("How long locks were held."))
+		metric.WithDescription("Time spent holding a lock."))
 	ob.lost, errs[4] = m.Int64Counter("holdfast.lost", metric.WithUnit("{lock}"),
-		metric.WithDescription("Locks that were lost before their release."))
+		metric.WithDescription("Number of locks lost before release."))
 	ob.down, errs[5] = m.Int64UpDownCounter("holdfast.store.down", metric.WithUnit("{client}"),
-		metric.WithDescription("Clients whose store does not answer now."))
+		metric.WithDescription("Number of clients whose store is unavailable."))
 	ob.outages, errs[6] = m.Int64Counter("holdfast.store.outages", metric.WithUnit("{outage}"),
-		metric.WithDescription("How often the store stopped answering."))
+		metric.WithDescription("Number of store outages."))
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("otelholdfast: %w", err)
 	}
-	// A counter that is not there before the first event hides that event from rate().
+	// Export the counters from the start, or Prometheus's rate() would miss the first increment.
 	ob.lost.Add(context.Background(), 0)
 	ob.outages.Add(context.Background(), 0)
 	return ob.observe, nil
@@ -91,9 +91,9 @@ func (ob *observer) observe(e holdfast.Event) {
 		attrs = append(attrs, attribute.String("holdfast.group", ob.group(e.Name)))
 	}
 	lock := metric.WithAttributes(attrs...)
-	why := errorType(&e)
-	if why != "" {
-		attrs = append(attrs, attribute.String("error.type", why))
+	reason := errorType(&e)
+	if reason != "" {
+		attrs = append(attrs, attribute.String("error.type", reason))
 	}
 	result := metric.WithAttributes(attrs...)
 	switch e.Type {
@@ -102,14 +102,14 @@ func (ob *observer) observe(e holdfast.Event) {
 	case holdfast.EventAcquired, holdfast.EventFailed:
 		ob.waiting.Add(ctx, -1, lock)
 		ob.waitTime.Record(ctx, e.Duration.Seconds(), result)
-		ob.span(&e, "holdfast.wait", why)
+		ob.span(&e, "holdfast.wait", reason)
 		if e.Type == holdfast.EventAcquired {
 			ob.held.Add(ctx, 1, lock)
 		}
 	case holdfast.EventReleased, holdfast.EventLost:
 		ob.held.Add(ctx, -1, lock)
 		ob.holdTime.Record(ctx, e.Duration.Seconds(), result)
-		ob.span(&e, "holdfast.hold", why)
+		ob.span(&e, "holdfast.hold", reason)
 		if e.Type == holdfast.EventLost {
 			ob.lost.Add(ctx, 1, lock)
 		}
@@ -121,7 +121,8 @@ func (ob *observer) observe(e holdfast.Event) {
 	}
 }
 
-// errorType is why a wait or a hold ended badly. A release that the store did not answer is no fault of the hold.
+// errorType returns the error.type attribute for e, or "" on success. A hold whose release timed out counts as a
+// success.
 func errorType(e *holdfast.Event) string {
 	switch {
 	case e.Type == holdfast.EventLost:
@@ -136,17 +137,17 @@ func errorType(e *holdfast.Event) string {
 	return "other"
 }
 
-// span makes the span of what has just ended, if the acquire was part of a trace.
-func (ob *observer) span(e *holdfast.Event, name, why string) {
+// span records the wait or hold that e completes, if the acquire was part of a trace.
+func (ob *observer) span(e *holdfast.Event, name, reason string) {
 	if !trace.SpanContextFromContext(e.Context).IsValid() {
 		return
 	}
 	now := time.Now()
 	_, span := ob.tracer.Start(e.Context, name, trace.WithTimestamp(now.Add(-e.Duration)), trace.WithAttributes(
 		attribute.String("holdfast.name", e.Name), attribute.String("holdfast.token", fmt.Sprint(e.Token))))
-	if why != "" {
-		span.SetAttributes(attribute.String("error.type", why))
-		if why != "held" { // which is an answer, and no fault
+	if reason != "" {
+		span.SetAttributes(attribute.String("error.type", reason))
+		if reason != "held" { // contention is not an error
 			span.SetStatus(codes.Error, e.Err.Error())
 		}
 	}

@@ -25,7 +25,7 @@ func key(name string, attributes attribute.Set) string {
 	return strings.TrimSpace(name + " " + attributes.Encoded(attribute.DefaultEncoder()))
 }
 
-// read gives all points as "name attributes" with their value; of a histogram "count/sum".
+// read returns all data points, keyed by "name attributes". A histogram's value is "count/sum".
 func read(t *testing.T, r *metric.ManualReader) map[string]string {
 	t.Helper()
 	var all metricdata.ResourceMetrics
@@ -56,7 +56,7 @@ func want(t *testing.T, r *metric.ManualReader, points map[string]string) {
 	got := read(t, r)
 	for _, k := range slices.Sorted(maps.Keys(points)) {
 		if got[k] != points[k] {
-			t.Errorf("%s is %q, not %q; all: %v", k, got[k], points[k], got)
+			t.Errorf("%s = %q, want %q; all points: %v", k, got[k], points[k], got)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func TestMetricsAndSpans(t *testing.T) {
 		store.SetDown(false)
 		last, err := locks.Acquire(t.Context(), "b")
 		want(t, reader, map[string]string{"held": "1", "store.down": "0"})
-		locks.Close() // releases it
+		locks.Close()
 		want(t, reader, map[string]string{"held": "0"})
 		if err != nil || last.Valid() {
 			t.Error(err, last)
@@ -144,9 +144,11 @@ func TestGroup(t *testing.T) {
 	}
 	defer locks.Close()
 	for _, name := range []string{"orders/1", "orders/2", "mail/1"} {
-		if _, err := locks.Acquire(t.Context(), name); err != nil {
+		lease, err := locks.Acquire(t.Context(), name)
+		if err != nil {
 			t.Fatal(err)
 		}
+		defer lease.Release()
 	}
 	want(t, reader, map[string]string{"held holdfast.group=orders": "2", "held holdfast.group=mail": "1"})
 }

@@ -1,6 +1,5 @@
-// Package testserver runs the servers that tests and benchmarks need: as child
-// processes that end with ours, on free ports of 127.0.0.1, in folders of their
-// own. What is particular to one kind of server has a package of its own beside it.
+// Package testserver runs servers for tests and benchmarks. Each is a child process with a loopback port and a
+// temporary directory, and is killed when the test process exits. Subpackages provide the individual fixtures.
 package testserver
 
 import (
@@ -15,18 +14,15 @@ import (
 	"time"
 )
 
-// WaitTimeout bounds what is waited for; a busy machine may need much.
+// WaitTimeout limits every wait. It is generous so that tests pass on a busy machine.
 const WaitTimeout = time.Minute
 
-// ErrExited says that a server ended before it served, as it does on a port that is
-// taken.
-var ErrExited = errors.New("the server ended")
+// ErrExited means that a server exited before it was ready, for example because its port was in use.
+var ErrExited = errors.New("server exited")
 
-// Process is a server that runs, or has been ended. Its methods may be called at
-// any time.
+// Process is a restartable server process. It is safe for concurrent use.
 type Process struct {
-	// Log is the file that gets what the server prints, if it writes none itself; the
-	// end of either is told when it does not start.
+	// Log is the file that receives the server's output. Startup errors include its last lines.
 	Log string
 
 	mu     sync.Mutex
@@ -34,7 +30,7 @@ type Process struct {
 	exited chan struct{}
 }
 
-// Start starts the server, if it does not run.
+// Start runs cmd unless the process is already running.
 func (p *Process) Start(cmd *exec.Cmd) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -45,59 +41,59 @@ func (p *Process) Start(cmd *exec.Cmd) error {
 	if err != nil {
 		return err
 	}
-	defer log.Close() //nolint:errcheck // nothing is lost
+	defer log.Close() //nolint:errcheck // the child has its own descriptor
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
-		_ = cmd.Wait() // its log says why
-		close(ended)
+		_ = cmd.Wait() // the log has the details
+		close(exited)
 	}()
-	p.cmd, p.exited = cmd, ended
+	p.cmd, p.exited = cmd, exited
 	return nil
 }
 
-// hasExited tells whether the server ended by itself; under mu.
+// hasExited reports whether the process has exited. The caller must hold mu.
 func (p *Process) hasExited() bool {
 	if p.cmd.Process.Signal(syscall.Signal(0)) == nil {
 		return false
 	}
-	<-p.exited // at once
+	<-p.exited
 	return true
 }
 
-// WaitReady waits until the server serves; if it does not, it is ended.
-func (p *Process) WaitReady(serves func() bool) error {
+// WaitReady polls until ready returns true. On a timeout, it kills the process.
+func (p *Process) WaitReady(ready func() bool) error {
 	p.mu.Lock()
-	ended := p.exited
+	exited := p.exited
 	p.mu.Unlock()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(WaitTimeout); time.Now().Before(end); {
 		select {
-		case <-ended:
+		case <-exited:
 			p.Kill()
 			return fmt.Errorf("%w: %s", ErrExited, p.logTail())
 		case <-tick.C:
-			if serves() {
+			if ready() {
 				return nil
 			}
 		}
 	}
 	p.Kill()
-	return fmt.Errorf("the server does not serve: %s", p.logTail())
+	return fmt.Errorf("server did not become ready: %s", p.logTail())
 }
 
 func (p *Process) logTail() []byte {
 	text, _ := os.ReadFile(p.Log)
-	const most = 4000
-	return text[max(0, len(text)-most):]
+	const maxLen = 4000
+	return text[max(0, len(text)-maxLen):]
 }
 
-// Kill ends it as a crash does, and waits until it is gone.
+// Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,7 +104,7 @@ func (p *Process) Kill() {
 	}
 }
 
-// Signal sends it one, if it runs. After SIGSTOP it stands still when Signal returns.
+// Signal sends sig if the process is running. For SIGSTOP, it waits until every thread has stopped.
 func (p *Process) Signal(sig syscall.Signal) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,10 +114,10 @@ func (p *Process) Signal(sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil || sig != syscall.SIGSTOP {
 		return err
 	}
-	return WaitFor("the server stands still", func() bool { return p.hasExited() || stopped(p.cmd.Process.Pid) })
+	return WaitFor("the server to stop", func() bool { return p.hasExited() || stopped(p.cmd.Process.Pid) })
 }
 
-// stopped tells whether all threads of a process stand still.
+// stopped reports whether all threads of a process are stopped.
 func stopped(pid int) bool {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	if err != nil || len(threads) == 0 {
@@ -137,13 +133,13 @@ func stopped(pid int) bool {
 	return true
 }
 
-// WaitFor polls for a condition.
+// WaitFor polls until ok returns true, for at most [WaitTimeout].
 func WaitFor(what string, ok func() bool) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(WaitTimeout); !ok(); <-tick.C {
 		if time.Now().After(end) {
-			return errors.New("not in time: " + what)
+			return errors.New("timed out waiting for " + what)
 		}
 	}
 	return nil

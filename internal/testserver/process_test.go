@@ -9,15 +9,14 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// A server that has ended by itself is started again.
-func TestBeginAgain(t *testing.T) {
+func TestStartAfterExit(t *testing.T) {
 	p := &testserver.Process{Log: filepath.Join(t.TempDir(), "log")}
 	defer p.Kill()
 	for range 2 {
 		if err := p.Start(exec.CommandContext(t.Context(), "true")); err != nil {
 			t.Fatal(err)
 		}
-		if err := testserver.WaitFor("its end", func() bool { return p.Signal(0) != nil }); err != nil {
+		if err := testserver.WaitFor("the process to exit", func() bool { return p.Signal(0) != nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -25,6 +24,6 @@ func TestBeginAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.WaitReady(func() bool { return true }); errors.Is(err, testserver.ErrExited) {
-		t.Errorf("not started again: %v", err)
+		t.Errorf("the process was not restarted: %v", err)
 	}
 }

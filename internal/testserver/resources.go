@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 )
 
-// Tool is the path of a server that `make servers` has put into the checkout.
+// Tool returns the path of a file or directory that "make servers" has installed under .tools.
 func Tool(name string) (string, error) {
 	for dir := "."; ; dir = filepath.Join(dir, "..") {
 		here, err := filepath.Abs(dir)
@@ -26,12 +26,12 @@ func Tool(name string) (string, error) {
 			return path, err
 		}
 		if here == "/" {
-			return "", errors.New("tests need the whole checkout: no go.work above")
+			return "", errors.New("tests need the whole checkout: go.work not found in any parent directory")
 		}
 	}
 }
 
-// TempDir makes a folder for a server, in memory where there is such a thing.
+// TempDir creates a directory for server data, in memory if /dev/shm is available.
 func TempDir(prefix string) (string, error) {
 	if dir, err := os.MkdirTemp("/dev/shm", prefix); err == nil {
 		return dir, nil
@@ -39,15 +39,13 @@ func TempDir(prefix string) (string, error) {
 	return os.MkdirTemp("", prefix)
 }
 
-// nextPort begins somewhere, so that two runs at once seldom meet.
+// nextPort starts at an offset derived from the process ID, so that concurrent test binaries rarely collide.
 var nextPort atomic.Int64
 
 func init() { nextPort.Store(int64(os.Getpid() % 1000 * 20)) }
 
-// FreePort is a port on which nobody listens now, and which the kernel gives to no
-// outgoing connection: a server that is started again finds it free. So is the one
-// 10,000 above it, which the nodes of a Redis Cluster use among themselves. 0 if all
-// are taken.
+// FreePort returns an unused port, or 0 if there is none. The port is below the ephemeral range, so no outgoing
+// connection can take it while a server restarts. The same applies to the Redis Cluster bus port, 10,000 higher.
 func FreePort() int {
 	const first, ports = 10_000, 10_000
 	for range ports {
@@ -60,5 +58,5 @@ func FreePort() int {
 	return 0
 }
 
-// Addr is a port of this machine alone.
+// Addr returns the loopback address for port.
 func Addr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }

@@ -1,0 +1,52 @@
+//go:build linux || darwin
+
+// Leader demonstrates leader election. Start it in several terminals: one process leads, and another takes over when
+// you stop it. It uses the file store so that it needs no server; any other store works the same way.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/store/filelock"
+)
+
+func main() {
+	dir := flag.String("dir", filepath.Join(os.TempDir(), "holdfast-leader-example"), "absolute path of the lock directory")
+	flag.Parse()
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	fmt.Println("campaigning")
+	err := campaign(ctx, *dir, func(token uint64) { fmt.Println("leading with fencing token", token) })
+	stop()
+	if !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+}
+
+// campaign calls work once a second while this process is the leader, until ctx is done.
+func campaign(ctx context.Context, dir string, work func(token uint64)) error {
+	locks, err := filelock.Open(ctx, "file://"+dir, nil)
+	if err != nil {
+		return err
+	}
+	err = locks.Lead(ctx, "scheduler", func(ctx context.Context) error {
+		for {
+			work(holdfast.FromContext(ctx).Token())
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done(): // leadership was lost, or the program is shutting down
+				return ctx.Err()
+			}
+		}
+	})
+	return errors.Join(err, locks.Close())
+}

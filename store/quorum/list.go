@@ -9,43 +9,40 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// List implements [driver.Store]. A name is held by whom a majority of the members that answer names.
+// List implements [driver.Store]. It reports each owner that may have a majority, counting members that do not
+// respond in its favor. Waiters are not reported.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		votes := map[string]map[string][]driver.Contender{} // by name and owner, from each member
-		var last error
-		answered := 0
-		for _, m := range s.members {
-			var err error
-			for r, e := range m.List(ctx, prefix, exact) {
-				if err = e; err != nil {
-					last = err
-					break
+		lists := make([][]driver.LockInfo, len(s.members))
+		v := votes(gather(ctx, len(s.members), func(ctx context.Context, i int) error {
+			for info, err := range s.members[i].List(ctx, prefix, exact) {
+				if err != nil {
+					lists[i] = nil
+					return err
 				}
-				if votes[r.Name] == nil {
-					votes[r.Name] = map[string][]driver.Contender{}
-				}
-				for _, p := range r.Holders {
-					p.Token = 0
-					votes[r.Name][p.Owner] = append(votes[r.Name][p.Owner], p)
-				}
+				lists[i] = append(lists[i], info)
 			}
-			if err == nil {
-				answered++
-			}
-		}
-		if answered < s.majority() {
-			yield(driver.LockInfo{Name: prefix}, last)
+			return nil
+		}))
+		if v.count(nil) < v.majority() {
+			yield(driver.LockInfo{}, v.noMajority())
 			return
 		}
-		for _, name := range slices.Sorted(maps.Keys(votes)) {
-			r := driver.LockInfo{Name: name}
-			for _, owner := range slices.Sorted(maps.Keys(votes[name])) {
-				if parties := votes[name][owner]; len(parties) > answered/2 {
-					r.Holders = append(r.Holders, parties[0])
+
+		needed := v.majority() - (len(v) - v.count(nil))
+		parts := map[[2]string]int{} // by name and owner
+		holders := map[string][]driver.Contender{}
+		for _, info := range slices.Concat(lists...) {
+			for _, c := range info.Holders {
+				key := [2]string{info.Name, c.Owner}
+				if parts[key]++; parts[key] == needed {
+					c.Token = 0
+					holders[info.Name] = append(holders[info.Name], c)
 				}
 			}
-			if r.Holders != nil && !yield(r, nil) {
+		}
+		for _, name := range slices.Sorted(maps.Keys(holders)) {
+			if !yield(driver.LockInfo{Name: name, Holders: holders[name]}, nil) {
 				return
 			}
 		}

@@ -41,16 +41,16 @@ func open(t *testing.T, members ...driver.Store) *holdfast.Client {
 
 func acquire(t *testing.T, c *holdfast.Client) *holdfast.Lease {
 	t.Helper()
-	l, err := c.Acquire(t.Context(), "job", holdfast.Wait(0))
+	l, err := c.TryAcquire(t.Context(), "job")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
-// Why a quorum is class D: one member never had the lock and another forgets it, since it restarts without its data or
-// its clock jumps forward. Then two hold the lock at once.
-func TestTwoHoldersAfterMemberForgets(t *testing.T) {
+// This test demonstrates why a quorum is class D. One member never granted the lock and another loses it, as it would
+// in a restart without persistence or a clock jump. Together they form a second majority.
+func TestTwoHoldersAfterMemberLosesData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two, three := holdfasttest.New(), holdfasttest.New(), holdfasttest.New()
 		a, b := open(t, one, two, three), open(t, one, two, three)
@@ -58,32 +58,30 @@ func TestTwoHoldersAfterMemberForgets(t *testing.T) {
 		defer b.Close()
 		three.SetDown(true)
 		first := acquire(t, a)
-		synctest.Wait() // three was asked, too
 		three.SetDown(false)
 		two.Lose("job")
 		second := acquire(t, b)
 		if !first.Valid() || !second.Valid() {
-			t.Error("this is better than its documentation")
+			t.Error("want two valid leases, as documented")
 		}
 		<-first.Context().Done() // at its next renewal
 		if !second.Valid() {
-			t.Error("the second lost the lock too")
+			t.Error("the second lease was lost too")
 		}
 	})
 }
 
-func TestOneServerTwice(t *testing.T) {
+func TestDuplicateMemberIsRejected(t *testing.T) {
 	one, two := memlock.New(), memlock.New()
 	if _, err := quorum.New(t.Context(), one, two, one); !errors.Is(err, driver.ErrInvalid) {
 		t.Error(err)
 	}
 }
 
-// Two programs that want the same names in another order do not wait for each other.
-func TestAllNamesInAnyOrder(t *testing.T) {
+func TestAcquireAllDoesNotDeadlock(t *testing.T) {
 	members := []driver.Store{memlock.New(), memlock.New(), memlock.New()}
 	var wg sync.WaitGroup
-	alone := 0
+	rounds := 0
 	for _, names := range [][]string{{"a", "b"}, {"b", "a"}} {
 		c := open(t, members...)
 		defer c.Close()
@@ -94,19 +92,19 @@ func TestAllNamesInAnyOrder(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				alone++
+				rounds++
 				if err := all.Release(); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
-	if wg.Wait(); alone != 2000 {
-		t.Errorf("%d rounds of 2000", alone)
+	if wg.Wait(); rounds != 2000 {
+		t.Errorf("%d rounds, want 2000", rounds)
 	}
 }
 
-// slow is a store that is well but takes its time.
+// slow is a healthy store with high, variable latency.
 type slow struct{ driver.Store }
 
 func (s slow) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
@@ -119,8 +117,7 @@ func (s slow) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, err
 	return s.Store.Acquire(ctx, r)
 }
 
-// A member that never had its part does not make a release fail while another one is slow.
-func TestReleaseWaitsForWhoDecides(t *testing.T) {
+func TestReleaseWithSlowMemberAndMissingPart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		third := holdfasttest.New()
 		c := open(t, memlock.New(), slow{memlock.New()}, third)
@@ -134,8 +131,7 @@ func TestReleaseWaitsForWhoDecides(t *testing.T) {
 	})
 }
 
-// A member that was down when a lock was taken gets its part when it is back, and keeps it.
-func TestMemberComesBack(t *testing.T) {
+func TestHoldIsRepairedOnRecoveredMember(t *testing.T) {
 	for outage := 10 * time.Second; outage < 14*time.Second; outage += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			one, two, three := holdfasttest.New(), holdfasttest.New(), holdfasttest.New()
@@ -153,19 +149,18 @@ func TestMemberComesBack(t *testing.T) {
 					has = true
 				}
 				if had && !has {
-					t.Fatal("the part is gone after an outage of", outage)
+					t.Fatal("the repaired part disappeared after an outage of", outage)
 				}
 				had = has
 			}
 			if !had {
-				t.Error("there is no part after an outage of", outage)
+				t.Error("the hold was not repaired after an outage of", outage)
 			}
 		})
 	}
 }
 
-// Members that answer late now and then are not all taken for dead.
-func TestSlowMembers(t *testing.T) {
+func TestSlowMembersStayAvailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, slow{memlock.New()}, slow{memlock.New()}, slow{memlock.New()})
 		defer c.Close()
@@ -176,7 +171,7 @@ func TestSlowMembers(t *testing.T) {
 					lease, err := c.Acquire(t.Context(), fmt.Sprint(i), holdfast.Wait(0))
 					if err == nil {
 						_ = lease.Release()
-					} else if !errors.Is(err, holdfast.ErrHeld) { // the release before may be on its way
+					} else if !errors.Is(err, holdfast.ErrHeld) { // the previous release may still be in flight
 						t.Error(err)
 						return
 					}
@@ -187,8 +182,7 @@ func TestSlowMembers(t *testing.T) {
 	})
 }
 
-// A member that did not answer has granted nothing, also when it is asked again.
-func TestSilentMemberIsNoVote(t *testing.T) {
+func TestFailedRequestIsNotAVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two, three := holdfasttest.New(), holdfasttest.New(), holdfasttest.New()
 		c := open(t, one, two, three)
@@ -205,7 +199,7 @@ func TestSilentMemberIsNoVote(t *testing.T) {
 		two.SetDown(true)
 		time.AfterFunc(time.Second, func() { _ = held[0].Release() })
 		if l, err := c.Acquire(t.Context(), "job", holdfast.Wait(5*time.Second)); err == nil {
-			t.Errorf("one of three members is enough for %s", l.Name())
+			t.Errorf("acquired %s with one vote out of three", l.Name())
 		}
 	})
 }

@@ -12,120 +12,171 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// poll asks all members at once about n holds, and gives the answer of the majority for each. It returns when that
-// is clear, or when ctx ends, and the other calls go on for limit. Once a majority has answered, it waits only a
-// little for the rest.
-func (s *Store) poll(
-	ctx context.Context, limit time.Duration, n int, ask func(ctx context.Context, i int, m *member) []error,
-) []error {
-	type answer struct {
-		i    int
-		errs []error
+// Votes that are recorded without a response from the member.
+var (
+	errPending = fmt.Errorf("%w: no response", driver.ErrUnavailable)
+	errSkipped = fmt.Errorf("%w: a recent request failed", driver.ErrUnavailable)
+	errNoPart  = fmt.Errorf("%w: not granted by this member", driver.ErrLost)
+)
+
+func wasSent(vote error) bool {
+	return !errors.Is(vote, errPending) && !errors.Is(vote, errSkipped) && !errors.Is(vote, errNoPart)
+}
+
+// votes contains each member's result for one operation on one hold.
+type votes []error
+
+func (v votes) majority() int { return len(v)/2 + 1 }
+
+// count returns the number of votes that match target. A nil target counts successes.
+func (v votes) count(target error) (n int) {
+	for _, err := range v {
+		if errors.Is(err, target) {
+			n++
+		}
 	}
-	coming := make(chan answer, len(s.members))
-	answered := make([]atomic.Bool, len(s.members))
-	begin := driver.Now()
-	for i, m := range s.members {
+	return n
+}
+
+// acquired returns the overall result of an acquire.
+func (v votes) acquired() error {
+	switch granted := v.count(nil); {
+	case granted >= v.majority():
+		return nil
+	case granted+v.count(driver.ErrHeld) >= v.majority():
+		return v[slices.IndexFunc(v, func(err error) bool { return errors.Is(err, driver.ErrHeld) })]
+	}
+	return v.noMajority()
+}
+
+// arbiter returns the index of the first member that responded to an acquire, or -1.
+func (v votes) arbiter() int {
+	return slices.IndexFunc(v, func(err error) bool { return err == nil || errors.Is(err, driver.ErrHeld) })
+}
+
+// lost reports whether the hold lacks a majority even if every member that failed to respond still has it.
+func (v votes) lost() bool { return len(v)-v.count(driver.ErrLost) < v.majority() }
+
+// renewed returns the overall result of a renewal.
+func (v votes) renewed() error {
+	switch {
+	case v.count(nil) >= v.majority():
+		return nil
+	case v.lost():
+		return driver.ErrLost
+	}
+	return v.noMajority()
+}
+
+// released returns the overall result of a release, which succeeds once a majority no longer has the hold.
+func (v votes) released() error {
+	switch {
+	case v.lost():
+		return driver.ErrLost
+	case v.count(nil)+v.count(driver.ErrLost) >= v.majority():
+		return nil
+	}
+	return v.noMajority()
+}
+
+// noMajority returns an error that wraps the members' failures.
+func (v votes) noMajority() error {
+	var errs []error
+	for i, err := range v {
+		if err != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrLost) {
+			errs = append(errs, memberError(i, err))
+		}
+	}
+	return fmt.Errorf("no majority: %w", errors.Join(errs...))
+}
+
+// gracePeriod returns how much longer to wait for the remaining members once a majority has responded.
+func gracePeriod(start driver.Instant) time.Duration {
+	return 200*time.Millisecond + 2*driver.Now().Sub(start)
+}
+
+// vote is broadcast for a single hold.
+func (s *Store) vote(ctx context.Context, result func(votes) error, call func(context.Context, *member) error) votes {
+	return s.broadcast(ctx, 1, result, func(ctx context.Context, m *member) []error { return []error{call(ctx, m)} })[0]
+}
+
+// broadcast calls all members concurrently and returns the votes for each of n holds. The operation is decided when
+// result no longer returns ErrUnavailable for any hold. After that, broadcast waits only for members that are not
+// suspected, and suspects those that exceed the grace period. Calls still in flight continue in the background.
+func (s *Store) broadcast(
+	ctx context.Context, n int, result func(votes) error, call func(context.Context, *member) []error,
+) []votes {
+	type response struct {
+		member *member
+		errs   []error
+	}
+	responses := make(chan response, len(s.members))
+	start := driver.Now()
+	var graceEnd atomic.Int64 // an Instant
+	graceEnd.Store(int64(driver.Never))
+	for _, m := range s.members {
 		m.calls.Go(func() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+			ctx, cancel := context.WithTimeout(m.ctx, driver.RequestTimeout)
 			defer cancel()
-			defer context.AfterFunc(m.ctx, cancel)()
-			errs := ask(ctx, i, m)
-			answered[i].Store(true)
-			coming <- answer{i, errs}
+			errs := call(ctx, m)
+			if i := slices.IndexFunc(errs, wasSent); i >= 0 && int64(driver.Now()) < graceEnd.Load() {
+				m.recordResult(errs[i])
+			}
+			responses <- response{m, errs}
 		})
 	}
-	answers := make([][]error, len(s.members))
-	results := make([]error, n)
-	var late <-chan time.Time // once the name is refused, those who are silent are not waited for
-	for count := 1; ; count++ {
+
+	all := make([]votes, n)
+	for i := range all {
+		all[i] = slices.Repeat(votes{errPending}, len(s.members))
+	}
+	undecided := func(v votes) bool { return errors.Is(result(v), driver.ErrUnavailable) }
+	var graceOver <-chan time.Time
+	for pending, anySent := slices.Clone(s.members), false; len(pending) > 0; {
 		select {
-		case a := <-coming:
-			answers[a.i] = a.errs
-		case <-late:
-			fill(answers, n)
+		case r := <-responses:
+			for i, err := range r.errs {
+				all[i][r.member.index], anySent = err, anySent || wasSent(err)
+			}
+			pending = slices.DeleteFunc(pending, func(m *member) bool { return m == r.member })
+		case <-graceOver:
+			for _, m := range pending {
+				m.suspect()
+			}
+			return all
 		case <-ctx.Done():
-			fill(answers, n)
+			return all
 		}
-		done := true
-		for k := range results {
-			var known bool
-			results[k], known = s.result(answers, k)
-			done = done && known
+		if len(pending) > len(s.members)/2 || slices.ContainsFunc(all, undecided) {
+			continue
 		}
-		patience := max(100*time.Millisecond, 2*driver.Now().Sub(begin))
-		if count == s.majority() {
-			time.AfterFunc(5*patience, func() {
-				for i, m := range s.members {
-					if !answered[i].Load() {
-						m.silent.Store(int64(driver.Now().Add(time.Second)))
-					}
-				}
-			})
+		if graceOver == nil && anySent {
+			grace := gracePeriod(start)
+			graceOver = time.After(grace)
+			graceEnd.Store(int64(driver.Now().Add(grace)))
 		}
-		if done {
-			return results
-		}
-		if late == nil && errors.Is(results[0], driver.ErrHeld) {
-			late = time.After(patience)
+		if !slices.ContainsFunc(pending, func(m *member) bool { return !m.suspected() }) {
+			break
 		}
 	}
+	return all
 }
 
-// fill notes who has not answered.
-func fill(answers [][]error, n int) {
-	for i := range answers {
-		if answers[i] == nil {
-			answers[i] = slices.Repeat([]error{driver.ErrUnavailable}, n)
-		}
-	}
-}
-
-// gather asks for n answers at once, and returns all errors. When most are there, the rest get a little more time.
-func gather(ctx context.Context, n int, ask func(ctx context.Context, i int) error) []error {
+// gather makes n concurrent calls and waits for all of them. Once a majority has succeeded, it cancels the rest
+// after a grace period.
+func gather(ctx context.Context, n int, call func(ctx context.Context, i int) error) []error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
-	var good atomic.Int32
-	begin, errs := time.Now(), make([]error, n)
+	var succeeded atomic.Int32
+	start, errs := driver.Now(), make([]error, n)
 	for i := range errs {
 		wg.Go(func() {
-			if errs[i] = ask(ctx, i); errs[i] == nil && int(good.Add(1)) == n/2+1 {
-				time.AfterFunc(100*time.Millisecond+3*time.Since(begin), cancel)
+			if errs[i] = call(ctx, i); errs[i] == nil && int(succeeded.Add(1)) == votes(errs).majority() {
+				time.AfterFunc(gracePeriod(start), cancel)
 			}
 		})
 	}
 	wg.Wait()
 	return errs
-}
-
-// result is what a majority says of hold k, and whether the answers that are missing cannot change it.
-func (s *Store) result(answers [][]error, k int) (err error, known bool) {
-	yes, no, missing := 0, 0, 0 // missing: no answer yet
-	var refusal, all error
-	for i, errs := range answers {
-		switch {
-		case errs == nil:
-			missing++
-		case errs[k] == nil:
-			yes++
-		case errors.Is(errs[k], driver.ErrHeld), errors.Is(errs[k], driver.ErrLost):
-			no++
-			refusal = errs[k]
-		default:
-			all = errors.Join(all, fmt.Errorf("member %d: %w", i+1, errs[k]))
-		}
-	}
-	most, down := s.majority(), len(answers)-yes-no-missing
-	switch {
-	case yes >= most:
-		return nil, true
-	case errors.Is(refusal, driver.ErrLost): // surely, only if those that are down cannot keep it
-		if yes+missing+down < most {
-			return refusal, true
-		}
-	case yes+no >= most && refusal != nil:
-		return refusal, yes+missing < most
-	}
-	return fmt.Errorf("%w: no majority: %w", driver.ErrUnavailable, all), missing == 0 || down > len(answers)-most
 }

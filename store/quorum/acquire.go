@@ -1,0 +1,173 @@
+package quorum
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// maxBackoff bounds the retries of the waiter at the head of the queue, which take about twice as long in total.
+const maxBackoff = 64 * time.Millisecond
+
+// Acquire implements [driver.Store]. It requests the lock from all members at once.
+//
+// Waiters queue at a single member, the arbiter, which is the first member that responds. Queues on several members
+// would each grant their part to a different waiter, and none might ever reach a majority.
+//
+// The returned hold has a different owner from r. A failed call cleans up after itself, and repeating a successful
+// call competes with the first hold instead of returning it.
+func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	switch {
+	case r.Detached:
+		return nil, errNoDetach
+	case r.Limit > 1:
+		return nil, fmt.Errorf("%w: a quorum has no semaphores", driver.ErrUnsupported)
+	case r.Limit < 0 && !s.info.Shared:
+		return nil, fmt.Errorf("%w: a member of the quorum has no shared locks", driver.ErrUnsupported)
+	}
+	if err := s.info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
+	var h *hold
+	var err error
+	if r.Wait {
+		h, err = s.wait(ctx, r)
+	} else {
+		h, _, err = s.try(ctx, r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h.granted(), nil
+}
+
+// collect requests the missing parts of h. It skips suspected members unless their votes are needed.
+func (s *Store) collect(ctx context.Context, h *hold) votes {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	v := s.vote(ctx, votes.acquired, func(ctx context.Context, m *member) error {
+		if h.grantFrom(m) == nil && !m.shouldTry() {
+			return errSkipped
+		}
+		return h.acquirePart(ctx, m, false)
+	})
+	if v.count(errSkipped) == 0 || !errors.Is(v.acquired(), driver.ErrUnavailable) || ctx.Err() != nil {
+		return v
+	}
+	return s.vote(ctx, votes.acquired, func(ctx context.Context, m *member) error {
+		return h.acquirePart(ctx, m, false)
+	})
+}
+
+// try makes one attempt without queuing. Any majority suffices, because the arbiter may have a stale hold whose
+// release it missed during an outage.
+func (s *Store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter int, _ error) {
+	h := newHold(s.ctx, r, len(s.members))
+	v := s.collect(ctx, h)
+	if v.acquired() == nil && v[v.arbiter()] != nil && !r.Exclusive() {
+		// The arbiter may instead have a writer waiting for other readers, and overtaking it could starve it.
+		_ = s.release(ctx, h)
+		if !s.isFree(ctx, r) {
+			return nil, v.arbiter(), v[v.arbiter()]
+		}
+		h = newHold(s.ctx, r, len(s.members))
+		v = s.collect(ctx, h)
+	}
+	if err := v.acquired(); err != nil {
+		_ = s.release(ctx, h)
+		return nil, v.arbiter(), err
+	}
+	return h, v.arbiter(), nil
+}
+
+// isFree reports whether the lock has no holders, by briefly acquiring it exclusively.
+func (s *Store) isFree(ctx context.Context, r *driver.Request) bool {
+	exclusive := *r
+	exclusive.Limit = 1
+	h, _, err := s.try(ctx, &exclusive)
+	return err == nil && s.release(ctx, h) == nil
+}
+
+// wait blocks until it has a majority, ctx is done, or a majority is unavailable.
+func (s *Store) wait(ctx context.Context, r *driver.Request) (*hold, error) {
+	var held error
+	for h := newHold(s.ctx, r, len(s.members)); ; {
+		arbiter, err := s.claim(ctx, h)
+		if err == nil {
+			return h, nil
+		}
+		_ = s.release(ctx, h)
+		var complete bool
+		if errors.Is(err, driver.ErrHeld) {
+			held = err
+			h, complete, err = s.queue(ctx, r, s.members[arbiter])
+		}
+		if err != nil && held != nil && ctx.Err() != nil {
+			return nil, held
+		}
+		if err != nil || complete {
+			return h, err
+		}
+	}
+}
+
+// claim collects a majority that includes the arbiter, so that it overtakes no waiter. While h has the arbiter's part,
+// claim retries the others, where the previous holder's release may still be in flight. It gives up soon, because
+// the lock may have a holder that needs the arbiter's part for a repair.
+func (s *Store) claim(ctx context.Context, h *hold) (arbiter int, _ error) {
+	var held error
+	for backoff := time.Millisecond; ; backoff *= 2 {
+		v := s.collect(ctx, h)
+		err := v.acquired()
+		if err != nil && !errors.Is(err, driver.ErrHeld) {
+			if held != nil && ctx.Err() != nil {
+				err = held
+			}
+			return arbiter, err
+		}
+		if arbiter, held = v.arbiter(), err; v[arbiter] != nil {
+			return arbiter, v[arbiter]
+		}
+		if err == nil || backoff > maxBackoff || !driver.SleepJitter(ctx, backoff) {
+			return arbiter, err
+		}
+	}
+}
+
+// queue waits in the arbiter's queue and returns a hold with the arbiter's part. Meanwhile it periodically tries all
+// members. If that succeeds it returns a complete hold, and if the arbiter has failed or changed, an empty one.
+func (s *Store) queue(ctx context.Context, r *driver.Request, arbiter *member) (_ *hold, complete bool, _ error) {
+	queued := newHold(s.ctx, r, len(s.members))
+	done := make(chan error, 1)
+	arbiter.calls.Go(func() { done <- queued.acquirePart(queued.ctx, arbiter, true) })
+
+	err := driver.ErrHeld
+	var h *hold
+	for current := arbiter.index; current == arbiter.index && errors.Is(err, driver.ErrHeld); {
+		select {
+		case err = <-done:
+			if err == nil {
+				return queued, false, nil
+			}
+			if errors.Is(err, driver.ErrUnavailable) {
+				arbiter.suspect()
+				err = nil
+			}
+		case <-time.After(probeInterval):
+			h, current, err = s.try(ctx, r)
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
+	_ = s.release(ctx, queued)
+	switch {
+	case h != nil:
+		return h, true, nil
+	case err != nil && !errors.Is(err, driver.ErrHeld):
+		return nil, false, err
+	}
+	return newHold(s.ctx, r, len(s.members)), false, nil
+}

@@ -1,0 +1,258 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/store/quorum"
+)
+
+// States of a remote member.
+const (
+	up int32 = iota
+	refusing
+	unresponsive
+)
+
+// remote simulates a server behind a network with a round trip of 10 to 20 ms. It keeps its data during outages.
+type remote struct {
+	driver.Store
+	state atomic.Int32
+}
+
+func newRemotes() []*remote {
+	return []*remote{{Store: memlock.New()}, {Store: memlock.New()}, {Store: memlock.New()}}
+}
+
+// transmit simulates sending one message and reports whether it arrived.
+func (r *remote) transmit(ctx context.Context) bool {
+	if r.state.Load() == unresponsive {
+		driver.SleepJitter(ctx, 2*driver.RequestTimeout)
+		return false
+	}
+	return driver.SleepJitter(ctx, 10*time.Millisecond) && r.state.Load() == up
+}
+
+func (r *remote) Acquire(ctx context.Context, request *driver.Request) (*driver.Hold, error) {
+	if r.transmit(ctx) {
+		if h, err := r.Store.Acquire(ctx, request); r.transmit(ctx) {
+			return h, err
+		}
+	}
+	return nil, driver.ErrUnavailable
+}
+
+func (r *remote) Renew(ctx context.Context, holds []*driver.Hold) (errs []error) {
+	if r.transmit(ctx) {
+		if errs := r.Store.Renew(ctx, holds); r.transmit(ctx) {
+			return errs
+		}
+	}
+	for range holds {
+		errs = append(errs, driver.ErrUnavailable)
+	}
+	return errs
+}
+
+func (r *remote) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if r.transmit(ctx) {
+		if err := r.Store.Release(ctx, h, delay); r.transmit(ctx) {
+			return err
+		}
+	}
+	return driver.ErrUnavailable
+}
+
+// connect returns a client with the default TTL.
+func connect(t *testing.T, members []*remote) *holdfast.Client {
+	store, err := quorum.New(t.Context(), members[0], members[1], members[2])
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := holdfast.New(store, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// contend starts n clients that repeatedly call fn under the named lock until the test ends.
+func contend(t *testing.T, members []*remote, n int, name string, fn func(), opts ...holdfast.AcquireOption) {
+	for range n {
+		c := connect(t, members)
+		var wg sync.WaitGroup
+		t.Cleanup(wg.Wait)
+		wg.Go(func() {
+			for t.Context().Err() == nil {
+				err := c.Do(t.Context(), name, func(context.Context) error { fn(); return nil }, opts...)
+				if err != nil && t.Context().Err() == nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+}
+
+// plant creates a hold on one member only, as a missed release would.
+func plant(t *testing.T, m *remote, ttl time.Duration) {
+	r := &driver.Request{Name: "job", Owner: "stale", TTL: ttl, Wait: true}
+	if _, err := m.Store.Acquire(t.Context(), r); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestNoLivelockWithOneMemberDown(t *testing.T) {
+	for range 5 {
+		synctest.Test(t, func(t *testing.T) {
+			members := newRemotes()
+			members[2].state.Store(refusing)
+			var grants atomic.Int32
+			contend(t, members, 12, "job", func() { grants.Add(1) })
+			plant(t, members[1], 2*time.Second)
+			time.Sleep(3 * time.Second)
+			grants.Store(0)
+			time.Sleep(5 * time.Second)
+			if n := grants.Load(); n < 50 {
+				t.Errorf("%d grants in 5 seconds, want at least 50", n)
+			}
+		})
+	}
+}
+
+func TestHoldSurvivesRollingRestart(t *testing.T) {
+	for first := range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			members := newRemotes()
+			members[first].state.Store(refusing)
+			lease := acquire(t, connect(t, members))
+			t.Cleanup(func() { lease.Release() })
+			contend(t, members, 12, "job", func() { t.Error("a waiter acquired the lock") })
+			for i := first; i < first+3; i++ {
+				members[i%3].state.Store(up)
+				time.Sleep(time.Second)
+				members[(i+1)%3].state.Store(unresponsive)
+				time.Sleep(40 * time.Second)
+			}
+			if !lease.Valid() {
+				t.Errorf("lock lost in a rolling restart that began with member %d", first+1)
+			}
+		})
+	}
+}
+
+func TestRandomMinorityFaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		const writerWeight = 100
+		var active, lastGrant atomic.Int64
+		work := func(weight int64) func() {
+			return func() {
+				lastGrant.Store(int64(driver.Now()))
+				if active.Add(weight) > writerWeight {
+					t.Error("conflicting holders")
+				}
+				time.Sleep(100 * time.Millisecond)
+				active.Add(-weight)
+			}
+		}
+		contend(t, members, 4, "job", work(writerWeight))
+		contend(t, members, 2, "job", work(1), holdfast.Shared())
+		contend(t, members, 2, "long", func() { driver.SleepJitter(t.Context(), 2*time.Minute) })
+		for range 30 {
+			m := members[rand.N(3)]
+			m.state.Store(refusing + rand.N[int32](2))
+			for range rand.N(40) {
+				time.Sleep(time.Second)
+				if gap := driver.Now().Sub(driver.Instant(lastGrant.Load())); gap > 10*time.Second {
+					t.Fatalf("no grant for %v", gap)
+				}
+			}
+			m.state.Store(up)
+			time.Sleep(rand.N(5 * time.Second))
+		}
+	})
+}
+
+func TestStaleHoldOnOneMemberDoesNotBlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		plant(t, members[0], time.Hour)
+		c := connect(t, members)
+		for _, mode := range []holdfast.AcquireOption{holdfast.Limit(1), holdfast.Shared()} {
+			for _, wait := range []time.Duration{0, 5 * time.Second} {
+				lease, err := c.Acquire(t.Context(), "job", mode, holdfast.Wait(wait))
+				if err != nil {
+					t.Fatal(err)
+				}
+				lease.Release()
+			}
+		}
+	})
+}
+
+func TestReadersDoNotStarveWriter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		contend(t, members, 4, "job", func() { driver.SleepJitter(t.Context(), 5*time.Second) }, holdfast.Shared())
+		lease, err := connect(t, members).Acquire(t.Context(), "job", holdfast.Wait(30*time.Second))
+		if err != nil {
+			t.Fatal(err)
+		}
+		lease.Release()
+	})
+}
+
+func TestDeadMemberDoesNotAccumulateGoroutines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		members[1].state.Store(refusing)
+		c := connect(t, members)
+		before := runtime.NumGoroutine()
+		for i := range 1000 {
+			if err := c.Do(t.Context(), fmt.Sprint(i), func(context.Context) error { return nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := runtime.NumGoroutine() - before; n > 100 {
+			t.Errorf("%d more goroutines than before", n)
+		}
+	})
+}
+
+func TestRepairDoesNotReviveExpiredHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		s, err := quorum.New(t.Context(), members[0], members[1], members[2])
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+		h, err := s.Acquire(t.Context(), &driver.Request{Name: "job", TTL: 5 * time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		members[1].state.Store(refusing)
+		members[2].state.Store(refusing)
+		for second := range 20 {
+			if second == 10 {
+				members[1].state.Store(up)
+			}
+			if err := s.Renew(t.Context(), []*driver.Hold{h})[0]; !errors.Is(err, driver.ErrUnavailable) {
+				t.Fatalf("Renew after %d seconds = %v, want ErrUnavailable", second, err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}

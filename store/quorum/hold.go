@@ -1,0 +1,177 @@
+package quorum
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// A hold is one attempt to collect a majority, and the State of the resulting [driver.Hold].
+//
+// Each attempt uses a new owner. A failed attempt must release what it obtained, and with a shared owner a delayed
+// release could remove a part that a later attempt has counted toward its majority.
+type hold struct {
+	ctx    context.Context // for waits on members; canceled when the hold ends
+	cancel context.CancelFunc
+
+	mu      sync.Mutex
+	request driver.Request
+	parts   []part         // by member index
+	expiry  driver.Instant // until when a majority is known to keep the hold; Never until it is granted
+	ended   bool
+}
+
+// A part is the state of a hold on one member.
+type part struct {
+	grant     *driver.Hold // nil unless the member has granted the lock
+	inFlight  bool         // an Acquire is in progress
+	uncertain bool         // a failed Acquire may have left a hold or queue entry
+	owner     string       // replaces the hold's owner after a discard
+}
+
+func newHold(ctx context.Context, r *driver.Request, members int) *hold {
+	h := &hold{request: *r, parts: make([]part, members), expiry: driver.Never}
+	h.request.Owner = newOwner()
+	h.ctx, h.cancel = context.WithCancel(ctx)
+	return h
+}
+
+// holdOf returns the state of a grant, or nil if the grant is detached or comes from elsewhere.
+func holdOf(grant *driver.Hold) *hold {
+	if h, ok := grant.State.(*hold); ok && !grant.Detached {
+		return h
+	}
+	return nil
+}
+
+// requestFor returns the request to send to m. The caller must hold h.mu.
+func (h *hold) requestFor(m *member, wait bool) driver.Request {
+	r := h.request
+	r.Owner, r.Wait = cmp.Or(h.parts[m.index].owner, r.Owner), wait
+	return r
+}
+
+// acquirePart requests the lock from m, unless m has granted it or a request is in flight.
+func (h *hold) acquirePart(ctx context.Context, m *member, wait bool) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := &h.parts[m.index]
+	switch {
+	case h.ended || p.inFlight:
+		return errPending
+	case p.grant != nil:
+		return nil
+	}
+	r := h.requestFor(m, wait)
+	p.inFlight = true
+	h.mu.Unlock()
+	grant, err := m.Acquire(ctx, &r)
+	h.mu.Lock()
+	p.inFlight = false
+
+	switch {
+	case err == nil && !h.ended && driver.Now() < h.expiry:
+		p.grant = grant
+	case grant != nil:
+		h.discard(m, grant)
+	case wait || !errors.Is(err, driver.ErrHeld):
+		p.uncertain = true
+	}
+	if h.ended && p.uncertain {
+		h.discard(m, &driver.Hold{Request: r})
+	}
+	return err
+}
+
+// discard releases a part in the background. Any later request to m uses an owner that the release cannot affect.
+// The caller must hold h.mu.
+func (h *hold) discard(m *member, grant *driver.Hold) {
+	m.releaser.Release(grant, 0)
+	h.parts[m.index] = part{owner: newOwner()}
+}
+
+// granted returns the hold for the caller, which is valid only as long as its oldest part.
+func (h *hold) granted() *driver.Hold {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	grant := &driver.Hold{Request: h.request, State: h, ValidFrom: driver.Now()}
+	for _, p := range h.parts {
+		if p.grant != nil {
+			grant.ValidFrom = min(grant.ValidFrom, p.grant.ValidFrom)
+		}
+	}
+	h.expiry = grant.Deadline(grant.ValidFrom)
+	return grant
+}
+
+// grantFrom returns m's grant, or nil if there is none or the hold has ended.
+func (h *hold) grantFrom(m *member) *driver.Hold {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ended {
+		return nil
+	}
+	return h.parts[m.index].grant
+}
+
+// extend records a successful renewal that was sent at the given instant.
+func (h *hold) extend(sent driver.Instant, ttl time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.request.TTL = ttl
+	h.expiry = max(h.expiry, (&driver.Hold{Request: h.request}).Deadline(sent))
+}
+
+// lose records that m no longer has the given grant.
+func (h *hold) lose(m *member, grant *driver.Hold) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch p := &h.parts[m.index]; {
+	case p.grant != grant || h.ended:
+	case grant.State != nil: // the member's driver has resources to free
+		h.discard(m, grant)
+	default:
+		p.grant = nil
+	}
+}
+
+// repair starts to acquire m's part if it is missing. It joins the member's queue, because waiters may be passing
+// that part among themselves. A repair counts only if it completes before the hold expires, since after that another
+// client may have held the lock.
+func (h *hold) repair(m *member) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	remaining := h.expiry.Sub(driver.Now())
+	if p := h.parts[m.index]; p.grant != nil || p.inFlight || remaining <= 0 {
+		return
+	}
+	m.calls.Go(func() {
+		ctx, cancel := context.WithTimeout(h.ctx, remaining)
+		defer cancel()
+		_ = h.acquirePart(ctx, m, true) // the next renewal tries again
+	})
+}
+
+// end stops further requests and cleans up uncertain parts. It returns the grants that the caller must release, by
+// member index, and reports whether this is the first call. Requests in flight clean up after themselves.
+func (h *hold) end(members []*member) (grants []*driver.Hold, first bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	first, h.ended = !h.ended, true
+	h.cancel()
+	grants = make([]*driver.Hold, len(members))
+	for i, m := range members {
+		if p := h.parts[i]; p.grant != nil {
+			grant := *p.grant
+			grant.TTL = h.request.TTL
+			grants[i] = &grant
+		} else if p.uncertain && !p.inFlight {
+			h.discard(m, &driver.Hold{Request: h.requestFor(m, false)})
+		}
+	}
+	return grants, first
+}

@@ -108,7 +108,7 @@ func TestStoreAway(t *testing.T) {
 	}
 	waiter := s.start("run", "--wait", "1h", "L", "--", "echo", "ran")
 	waiter.says("trying again")
-	if err := server.Launch(); err != nil {
+	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
 	waiter.ends(0, "ran")

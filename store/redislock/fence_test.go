@@ -1,3 +1,5 @@
+//go:build integration
+
 package redislock_test
 
 import (
@@ -22,7 +24,7 @@ func eachClient(t *testing.T, test func(t *testing.T, s *redislock.Store)) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { _ = store.Close() })
-			if c, ok := store.(closing); ok {
+			if c, ok := store.(goRedisStore); ok {
 				store = c.Store
 			}
 			test(t, store.(*redislock.Store))

@@ -1,0 +1,172 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
+)
+
+func TestMain(m *testing.M) { drivertest.Main(m, open) }
+
+// goRedis is a URL prefix that makes open use go-redis.
+const goRedis = "go-"
+
+func open(url string, _ time.Duration) (driver.Store, error) {
+	if strings.HasPrefix(url, goRedis) {
+		_, hosts, _ := strings.Cut(url, "://")
+		c := redis.NewUniversalClient(&redis.UniversalOptions{Addrs: strings.Split(hosts, ",")})
+		return goRedisStore{goredislock.New(c), c}, nil
+	}
+	return redislock.OpenStore(context.Background(), url)
+}
+
+// goRedisStore closes its client along with the store.
+type goRedisStore struct {
+	driver.Store
+	client redis.UniversalClient
+}
+
+func (s goRedisStore) Close() error { return errors.Join(s.Store.Close(), s.client.Close()) }
+
+// documentedUser creates a user with the permissions listed in docs/stores/redis.md.
+var documentedUser = strings.Fields("--user locker on >p@ss resetchannels ~holdfast:* &holdfast:* " +
+	"+@read +@write +@scripting +@pubsub +@connection +select +time +info +cluster")
+
+func asDocumentedUser(url string) string { return strings.Replace(url, "//", "//locker:p%40ss@", 1) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantError(t *testing.T, op string, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("%s = %v, want %v", op, err, want)
+	}
+}
+
+// started returns a function that checks the result of starting a fixture and closes the fixture after the test.
+func started[S interface{ Close() }](t *testing.T) func(S, error) S {
+	return func(s S, err error) S {
+		t.Helper()
+		must(t, err)
+		t.Cleanup(s.Close)
+		return s
+	}
+}
+
+func startServer(t *testing.T, args ...string) *redistest.Server {
+	t.Helper()
+	return started[*redistest.Server](t)(redistest.Start(args...))
+}
+
+func startReplica(t *testing.T, primary *redistest.Server, args ...string) *redistest.Server {
+	t.Helper()
+	return started[*redistest.Server](t)(redistest.StartReplica(primary, args...))
+}
+
+func mustDo(t *testing.T, s *redistest.Server, args ...string) string {
+	t.Helper()
+	reply, err := s.Do(args...)
+	must(t, err)
+	return reply
+}
+
+// retry repeats call while it returns ErrUnavailable, and returns its final result.
+func retry(t *testing.T, call func() error) (err error) {
+	_ = testserver.WaitFor("the store", func() bool {
+		err = call()
+		return !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(t.Context(), 50*time.Millisecond)
+	})
+	return err
+}
+
+func mustOpen(t *testing.T, url string) (s driver.Store) {
+	t.Helper()
+	must(t, retry(t, func() (err error) {
+		s, err = open(url, 0)
+		return err
+	}))
+	t.Cleanup(func() { s.Close() })
+	return s
+}
+
+// request returns a request whose TTL is so long that a waiter depends on notifications.
+func request(owner string) *driver.Request {
+	return &driver.Request{Name: "job", Owner: owner, Label: "test", TTL: time.Hour}
+}
+
+func mustAcquire(t *testing.T, s driver.Store, owner string) (h *driver.Hold) {
+	t.Helper()
+	must(t, retry(t, func() (err error) {
+		h, err = s.Acquire(t.Context(), request(owner))
+		return err
+	}))
+	return h
+}
+
+func renew(t *testing.T, s driver.Store, h *driver.Hold) error {
+	return retry(t, func() error { return s.Renew(t.Context(), []*driver.Hold{h})[0] })
+}
+
+func release(t *testing.T, s driver.Store, h *driver.Hold) error {
+	return retry(t, func() error { return s.Release(t.Context(), h, 0) })
+}
+
+// inspect returns the state of the lock "job", or the zero value after an error.
+func inspect(t *testing.T, s driver.Store) driver.LockInfo {
+	for info := range s.List(t.Context(), "job", true) {
+		return info
+	}
+	return driver.LockInfo{}
+}
+
+// enqueue starts a waiter and returns once it is queued. The channel receives its hold, or nil on failure.
+func enqueue(t *testing.T, s driver.Store, owner string) <-chan *driver.Hold {
+	t.Helper()
+	granted := make(chan *driver.Hold, 1)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		ctx, cancel := context.WithTimeout(t.Context(), testserver.WaitTimeout)
+		defer cancel()
+		r := request(owner)
+		r.Wait = true
+		var h *driver.Hold
+		_ = retry(t, func() (err error) {
+			h, err = s.Acquire(ctx, r)
+			return err
+		})
+		granted <- h
+	})
+	must(t, testserver.WaitFor("the waiter to queue", func() bool { return len(inspect(t, s).Waiters) == 1 }))
+	return granted
+}
+
+// wantHandOff releases h and checks that the waiter gets a real hold with a higher token.
+func wantHandOff(t *testing.T, s driver.Store, h *driver.Hold, waiter <-chan *driver.Hold) {
+	t.Helper()
+	must(t, release(t, s, h))
+	next := <-waiter
+	if next == nil || next.Token <= h.Token {
+		t.Fatalf("the waiter got %+v after token %d", next, h.Token)
+	}
+	wantError(t, "Renew of the waiter's hold", renew(t, s, next), nil)
+}

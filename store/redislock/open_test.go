@@ -1,0 +1,86 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+)
+
+func wantOpenError(t *testing.T, url, want string) {
+	t.Helper()
+	_, err := open(url, 0)
+	if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+		t.Errorf("OpenStore(%q) = %v, want an error with %q and without the password", url, err, want)
+	}
+}
+
+func TestOpenErrors(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, documentedUser...)
+	sentinel := started[*redistest.Server](t)(redistest.StartSentinel(nil, server))
+	mustDo(t, server, "ACL", "SETUSER", "mute", "on", ">secret", "~*", "+@all", "-publish")
+	addr := server.Addr()
+	wantOpenError(t, startReplica(t, server).URL(), "use its primary, "+addr)
+	wantOpenError(t, "redis://locker:secret@"+addr, "WRONGPASS")
+	wantOpenError(t, "redis://mute:secret@"+addr, "test lock")
+	wantOpenError(t, "redis://127.0.0.1:1", "refused")
+	wantOpenError(t, sentinel.URL(), "use redis+sentinel://")
+	wantOpenError(t, "redis+sentinel://"+addr+"/main", "unknown command")
+	wantOpenError(t, "redis+sentinel://"+sentinel.Addr()+"/typo", `master "typo"`)
+}
+
+func TestOpenDetectsCluster(t *testing.T) {
+	t.Parallel()
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
+	for _, node := range c.Primaries {
+		mustAcquire(t, mustOpen(t, node.URL()), "a")
+	}
+	wantOpenError(t, strings.Replace(c.URL(), "redis+cluster", "redlock", 1), "Cluster node")
+}
+
+func TestWarnings(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
+	startReplica(t, server)
+	for _, setting := range []string{
+		"maxmemory-policy noeviction", "appendonly yes", "appendfsync always",
+		"min-replicas-to-write 1", "min-replicas-max-lag 2",
+	} {
+		warnings := func() string { return strings.Join(mustOpen(t, server.URL()).Info().Warnings, "\n") }
+		if w := warnings(); !strings.Contains(w, setting) {
+			t.Errorf("no warning recommends %s:\n%s", setting, w)
+		}
+		mustDo(t, server, strings.Fields("CONFIG SET "+setting)...)
+		if w := warnings(); strings.Contains(w, setting) {
+			t.Errorf("a warning still recommends %s:\n%s", setting, w)
+		}
+	}
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	ca, err := certtest.New(t.TempDir(), "server", "client")
+	must(t, err)
+	files := &redistest.TLS{Cert: ca.File("server.crt"), Key: ca.File("server.key"), CA: ca.File("ca.crt")}
+	server := started[*redistest.Server](t)(redistest.StartTLS(files, documentedUser...))
+	sentinel := started[*redistest.Server](t)(redistest.StartSentinel(files, server, "requirepass p@ss"))
+	query, trust := "?cert="+ca.File("client.crt")+"&key="+ca.File("client.key"), "&ca="+files.CA
+	wrongName := fmt.Sprintf("rediss://localhost:%d%s", server.TLSPort, query)
+	for _, url := range []string{
+		"valkeys://" + server.TLSAddr() + query + trust,
+		asDocumentedUser("rediss+sentinel://" + sentinel.TLSAddr() + "/main" + query + trust),
+		wrongName + trust + "&tls=verify-ca",
+		wrongName + trust + "&ssl_check_hostname=False",
+		wrongName + "&ssl_cert_reqs=none",
+		wrongName + "&skip_verify=true",
+	} {
+		mustAcquire(t, mustOpen(t, url), "a")
+	}
+	wantOpenError(t, wrongName+trust, "tls=verify-ca")
+	wantOpenError(t, wrongName+"&tls=verify-ca", "ca=FILE")
+}

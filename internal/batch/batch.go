@@ -1,4 +1,4 @@
-// Package batch lets the writes that goroutines begin while another is under way share a request.
+// Package batch combines concurrent operations into a single request.
 package batch
 
 import (
@@ -12,79 +12,89 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Group carries out writes of one kind.
-type Group[W, A any] struct {
-	busy atomic.Int32 // how many call Do
-	mu   sync.Mutex
-	next *batch[W, A] // takes more writes
+const (
+	maxSize     = 100 // below etcd's default limit of 128 operations per transaction
+	gracePeriod = 100 * time.Millisecond
+)
+
+// Send applies ops atomically and returns one result per operation. If the server rejects a batch because of one of
+// its operations, Send returns nil, nil, and each operation is then sent separately.
+type Send[Op, Result any] func(ctx context.Context, ops []Op) ([]Result, error)
+
+// Group batches operations of one type. The zero value is ready to use.
+type Group[Op, Result any] struct {
+	callers atomic.Int32 // goroutines inside Do
+
+	mu      sync.Mutex
+	pending *batch[Op, Result] // the batch that still accepts operations, if any
 }
 
-type batch[W, A any] struct {
-	writes  []W
-	keys    map[string]bool
-	done    chan struct{} // closed when the rest is set
-	answers []A
+type batch[Op, Result any] struct {
+	ops  []Op
+	keys map[string]bool
+
+	done    chan struct{} // closed once results and err are set
+	results []Result
 	err     error
 }
 
-// Send carries out writes, all or none, and gives an answer for each. If it refused several because of one of them,
-// both results are nil, and each is sent alone.
-type Send[W, A any] func(ctx context.Context, writes []W) ([]A, error)
-
-// Do carries out a write. Those with the same key never share a request. It goes on for 100 ms when ctx has ended, as
-// what undoes the write must not overtake it. When that fails, the write may still be on its way.
-func (g *Group[W, A]) Do(ctx context.Context, key string, write W, send Send[W, A]) (answer A, err error) {
-	defer g.busy.Add(-1)
-	late, cancel := context.WithCancel(context.WithoutCancel(ctx)) // no deadline, which gRPC would send: that takes time
+// Do sends op and returns its result. If other calls are in progress, op may share a request with operations that
+// have different keys. All callers must pass an equivalent send function.
+//
+// When ctx is done, Do waits another 100 ms for the response, so that the caller's cleanup does not overtake op. If
+// there is still no response, it returns an error and op may remain in flight.
+func (g *Group[Op, Result]) Do(ctx context.Context, key string, op Op, send Send[Op, Result]) (Result, error) {
+	var zero Result
+	graceCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(100*time.Millisecond, cancel) })()
-	var answers []A
-	i := 0
-	if g.busy.Add(1) > 1 {
-		var b *batch[W, A]
-		b, i = g.join(key, write, send)
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(gracePeriod, cancel) })()
+
+	defer g.callers.Add(-1)
+	if g.callers.Add(1) > 1 {
+		b, i := g.enqueue(key, op, send)
 		select {
 		case <-b.done:
-			answers, err = b.answers, b.err
-		case <-late.Done():
-			err = fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+		case <-graceCtx.Done():
+			return zero, fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+		}
+		if b.err != nil {
+			return zero, b.err
+		}
+		if b.results != nil {
+			return b.results[i], nil
 		}
 	}
-	if answers == nil && err == nil {
-		i = 0
-		answers, err = send(late, []W{write})
-	}
+	results, err := send(graceCtx, []Op{op})
 	if err != nil {
-		return answer, err
+		return zero, err
 	}
-	return answers[i], nil
+	return results[0], nil
 }
 
-// join adds a write to the next batch, and gives its place there.
-func (g *Group[W, A]) join(key string, write W, send Send[W, A]) (b *batch[W, A], i int) {
+// enqueue adds op to the pending batch, or to a new one, and returns the batch and op's index in it.
+func (g *Group[Op, Result]) enqueue(key string, op Op, send Send[Op, Result]) (b *batch[Op, Result], index int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	b = g.next
-	if b == nil || b.keys[key] || len(b.writes) == 100 {
-		b = &batch[W, A]{keys: map[string]bool{}, done: make(chan struct{})}
-		g.next = b
-		go g.send(b, send)
+	b = g.pending
+	if b == nil || b.keys[key] || len(b.ops) == maxSize {
+		b = &batch[Op, Result]{keys: map[string]bool{}, done: make(chan struct{})}
+		g.pending = b
+		go g.flush(b, send)
 	}
-	b.writes, b.keys[key] = append(b.writes, write), true
-	return b, len(b.writes) - 1
+	b.ops, b.keys[key] = append(b.ops, op), true
+	return b, len(b.ops) - 1
 }
 
-// send sends a batch when the other goroutines have had their turn.
-func (g *Group[W, A]) send(b *batch[W, A], send Send[W, A]) {
+// flush yields so that other runnable goroutines can join b, and then sends it.
+func (g *Group[Op, Result]) flush(b *batch[Op, Result], send Send[Op, Result]) {
 	runtime.Gosched()
 	g.mu.Lock()
-	if g.next == b {
-		g.next = nil
+	if g.pending == b {
+		g.pending = nil
 	}
 	g.mu.Unlock()
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
 	defer cancel()
-	defer time.AfterFunc(10*time.Second, cancel).Stop()
-	b.answers, b.err = send(ctx, b.writes)
+	b.results, b.err = send(ctx, b.ops)
 	close(b.done)
 }

@@ -14,33 +14,33 @@ import (
 	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
-// TestGroup begins many writes at once. The context of each ends before the answer.
-func TestGroup(t *testing.T) {
+// Each context is done before its response arrives, but the response falls within the grace period.
+func TestConcurrentRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var group batch.Group[string, string]
 		send := func(ctx context.Context, writes []string) ([]string, error) {
 			driver.SleepJitter(t.Context(), 40*time.Millisecond)
-			if len(writes) > 1 && slices.Contains(writes, "c refused") {
+			if len(writes) > 1 && slices.Contains(writes, "c rejected") {
 				return nil, nil
 			}
 			keys := map[string]bool{}
 			for _, w := range writes {
 				if keys[w[:1]] {
-					t.Errorf("a request with a key twice: %q", writes)
+					t.Errorf("duplicate key in batch: %q", writes)
 				}
 				keys[w[:1]] = true
 			}
 			return writes, ctx.Err()
 		}
 		var wg sync.WaitGroup
-		for _, write := range []string{"a 1", "a 2", "a 3", "b 1", "b 2", "c refused", "d 1"} {
+		for _, write := range []string{"a 1", "a 2", "a 3", "b 1", "b 2", "c rejected", "d 1"} {
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				defer cancel()
-				answer, err := group.Do(ctx, write[:1], write, send)
-				if answer != write || err != nil {
-					t.Errorf("the answer to %q is %q, %v", write, answer, err)
+				result, err := group.Do(ctx, write[:1], write, send)
+				if result != write || err != nil {
+					t.Errorf("Do(%q) = %q, %v", write, result, err)
 				}
 			})
 		}
@@ -48,8 +48,7 @@ func TestGroup(t *testing.T) {
 	})
 }
 
-// TestSilentServer ends the contexts of writes that are never answered.
-func TestSilentServer(t *testing.T) {
+func TestUnresponsiveServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var group batch.Group[int, int]
@@ -57,7 +56,7 @@ func TestSilentServer(t *testing.T) {
 			<-ctx.Done()
 			return nil, fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
 		}
-		begin := time.Now()
+		start := time.Now()
 		var wg sync.WaitGroup
 		for i := range 3 {
 			wg.Go(func() {
@@ -69,9 +68,9 @@ func TestSilentServer(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if took := time.Since(begin); took != 1100*time.Millisecond {
-			t.Errorf("gave up after %v", took)
+		if elapsed := time.Since(start); elapsed != 1100*time.Millisecond {
+			t.Errorf("Do returned after %v, want 1.1s", elapsed)
 		}
-		driver.SleepJitter(context.Background(), 20*time.Second) // then the requests end, too
+		driver.SleepJitter(context.Background(), 20*time.Second) // let the batches time out
 	})
 }

@@ -27,7 +27,7 @@ var etcd = store{
 		}
 		text, err := c.Nodes[0].Get("/version")
 		version := regexp.MustCompile(`"etcdserver":"([^"]+)"`).FindStringSubmatch(text)
-		return server{c.Nodes[0].Addr, version[1], c.Remove}, err
+		return server{c.Nodes[0].Addr(), version[1], c.Close}, err
 	},
 	open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 		return etcdlock.Open(ctx, "etcd://"+addr, o)

@@ -93,7 +93,7 @@ var memcached = store{
 			return server{}, err
 		}
 		text, err := exec.Command("memcached", "--version").Output()
-		return server{s.Addr(), strings.TrimPrefix(string(text), "memcached "), s.Remove}, err
+		return server{s.Addr(), strings.TrimPrefix(string(text), "memcached "), s.Close}, err
 	},
 	open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 		return memcachelock.Open(ctx, "memcached://"+addr, o)

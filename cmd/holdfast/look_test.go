@@ -93,7 +93,7 @@ func TestDoctor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer etcd.Remove()
+	defer etcd.Close()
 	zookeeper, err := zktest.Start()
 	if err != nil {
 		t.Fatal(err)

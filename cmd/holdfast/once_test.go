@@ -109,7 +109,7 @@ func TestOnceInDatabases(t *testing.T) {
 	}
 	defer mariadb.Close()
 	defer postgres.Close()
-	defer etcd.Remove()
+	defer etcd.Close()
 	for _, s.store = range []string{mariadb.URL(), postgres.URL(), postgres.URL() + "?mode=session"} {
 		s.start("once", s.store, "--", "sh", "-c", "echo ran; exit 3").ends(3, "ran")
 		s.start("once", s.store, "--", "echo", "again").ends(3, "ran")

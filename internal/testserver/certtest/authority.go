@@ -1,4 +1,4 @@
-// Package certtest issues certificates for tests of TLS.
+// Package certtest issues certificates for TLS tests.
 package certtest
 
 import (
@@ -16,15 +16,15 @@ import (
 	"time"
 )
 
-// Authority signs what it is asked to, with files in a folder. Its own certificate is
-// the file ca.crt.
+// Authority is a certificate authority that keeps PEM files in a directory. Its own certificate is in ca.crt.
 type Authority struct {
 	dir  string
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// New makes an authority, and issues certificates for names.
+// New creates an authority in dir and writes NAME.crt and NAME.key for each name. The certificates are valid for an
+// hour, both for a server at 127.0.0.1 and for a client with the common name NAME.
 func New(dir string, names ...string) (*Authority, error) {
 	a := &Authority{dir: dir}
 	for _, name := range append([]string{"ca"}, names...) {
@@ -35,11 +35,10 @@ func New(dir string, names ...string) (*Authority, error) {
 	return a, nil
 }
 
-// File is the path of a file in the folder.
+// File returns the path of a file in the authority's directory.
 func (a *Authority) File(name string) string { return filepath.Join(a.dir, name) }
 
-// issue writes NAME.crt and NAME.key, good for an hour, for a server on 127.0.0.1 or
-// a client who is called NAME. The first is the authority's own.
+// issue writes NAME.crt and NAME.key. The first certificate is self-signed and signs the others.
 func (a *Authority) issue(name string) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -67,6 +66,6 @@ func (a *Authority) issue(name string) error {
 	return errors.Join(a.write(name+".crt", "CERTIFICATE", der), a.write(name+".key", "EC PRIVATE KEY", keyDER))
 }
 
-func (a *Authority) write(file, kind string, der []byte) error {
-	return os.WriteFile(a.File(file), pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600)
+func (a *Authority) write(file, blockType string, der []byte) error {
+	return os.WriteFile(a.File(file), pem.EncodeToMemory(&pem.Block{Type: blockType, Bytes: der}), 0o600)
 }

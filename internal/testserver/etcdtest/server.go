@@ -1,5 +1,4 @@
-// Package etcdtest starts real etcd servers for tests, one or a cluster, on free loopback ports and in folders of
-// their own. They end with the process.
+// Package etcdtest runs etcd clusters for tests, on free loopback ports and in temporary directories.
 package etcdtest
 
 import (
@@ -12,162 +11,174 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Cluster is one server or more.
-type Cluster struct{ Nodes []*Node }
+// Cluster is an etcd cluster with one or more members.
+type Cluster struct {
+	Nodes []*Node
 
-// Node is one server.
-type Node struct {
-	Addr   string // of its clients
-	Secure string // of those that come over TLS, if a certificate is among the arguments
-
-	binary, dir, peer string
-	args              []string
-	process           testserver.Process
+	binary string
 }
 
-func freeAddr() string { return testserver.Addr(testserver.FreePort()) }
-
-// Start starts so many servers, with more arguments. With --cert-file=PATH among them they serve TLS too.
-func Start(nodes int, args ...string) (c *Cluster, err error) {
+// Start starts a cluster of the given size and waits until it is healthy. The args are passed to every member. If they
+// include --cert-file=PATH, the members also serve TLS on [Node.TLSAddr].
+func Start(size int, args ...string) (*Cluster, error) {
 	binary, err := testserver.Tool("etcd-v3.6.16")
 	if err != nil {
 		return nil, err
 	}
-	for range 5 { // a port may be taken meanwhile
-		if c, err = try(binary, nodes, args); err == nil {
+	for range 3 { // another process may take one of the ports first
+		c := &Cluster{binary: binary}
+		if err = c.addNodes(size, args); err == nil {
+			err = c.Start()
+		}
+		if err == nil {
 			return c, nil
 		}
+		c.Close()
 	}
 	return nil, err
 }
 
-func try(binary string, nodes int, args []string) (*Cluster, error) {
-	c := &Cluster{}
-	var members []string
-	for i := range nodes {
-		dir, err := testserver.TempDir("etcdtest")
+func (c *Cluster) addNodes(size int, args []string) error {
+	if size == 1 {
+		// A single member cannot miss a heartbeat, so it can use short timeouts and start quickly.
+		args = append([]string{"--heartbeat-interval=10", "--election-timeout=100"}, args...)
+	}
+	for i := range size {
+		server, err := testserver.NewServer("etcdtest")
 		if err != nil {
-			return nil, err
+			return err
 		}
-		n := &Node{binary: binary, dir: dir, Addr: freeAddr(), peer: freeAddr()}
+		n := &Node{Server: server, name: fmt.Sprint("node", i), peerURL: "http://" + testserver.Addr(testserver.FreePort())}
+		n.Port = testserver.FreePort()
+		clientURLs := "http://" + n.Addr() + ",unix://" + n.Socket()
 		if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--cert-file=") }) {
-			n.Secure = freeAddr()
+			n.TLSAddr = testserver.Addr(testserver.FreePort())
+			clientURLs += ",https://" + n.TLSAddr
 		}
-		n.process.Log = filepath.Join(dir, "log")
+		n.Ready = func() bool { return n.pageContains("/health", `"true"`) }
+		n.Command = func() *exec.Cmd {
+			return exec.Command(c.binary, slices.Concat(c.memberFlags(n), []string{
+				"--log-level=error", "--listen-peer-urls=" + n.peerURL,
+				"--listen-client-urls=" + clientURLs, "--advertise-client-urls=http://" + n.Addr(),
+			}, args)...)
+		}
 		c.Nodes = append(c.Nodes, n)
-		members = append(members, fmt.Sprintf("n%d=http://%s", i, n.peer))
 	}
-	// One server elects itself at once; several on a busy machine would miss each
-	// other's heartbeats. Leases of a second are granted either way.
-	heartbeat, election := "10", "100"
-	if nodes > 1 {
-		heartbeat, election = "50", "500"
-	}
-	for i, n := range c.Nodes {
-		n.args = append([]string{
-			"--name", fmt.Sprintf("n%d", i), "--data-dir", filepath.Join(n.dir, "data"), "--log-level", "error",
-			"--listen-client-urls", n.listens(), "--advertise-client-urls", "http://" + n.Addr,
-			"--listen-peer-urls", "http://" + n.peer, "--initial-advertise-peer-urls", "http://" + n.peer,
-			"--initial-cluster", strings.Join(members, ","), "--heartbeat-interval", heartbeat, "--election-timeout", election,
-		}, args...)
-	}
-	if err := c.Start(); err != nil {
-		c.Remove()
-		return nil, err
-	}
-	return c, nil
+	return nil
 }
 
-func (n *Node) listens() string {
-	if n.Secure == "" {
-		return "http://" + n.Addr
+// memberFlags returns the flags that identify n to both the server and the restore command.
+func (c *Cluster) memberFlags(n *Node) []string {
+	peers := make([]string, len(c.Nodes))
+	for i, peer := range c.Nodes {
+		peers[i] = peer.name + "=" + peer.peerURL
 	}
-	return "http://" + n.Addr + ",https://" + n.Secure
+	return []string{
+		"--name=" + n.name, "--data-dir=" + n.dataDir(),
+		"--initial-advertise-peer-urls=" + n.peerURL, "--initial-cluster=" + strings.Join(peers, ","),
+	}
 }
 
-// Start starts all servers that do not run.
+// Start starts the members that are not running and waits until all are healthy.
 func (c *Cluster) Start() error {
 	for _, n := range c.Nodes {
-		if err := n.Start(); err != nil {
+		if err := n.Process.Start(n.Command()); err != nil {
 			return err
 		}
 	}
 	for _, n := range c.Nodes {
-		if err := n.process.WaitReady(n.serves); err != nil {
+		if err := n.WaitReady(n.Ready); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Start starts the server, if it does not run, and does not wait for it.
-func (n *Node) Start() error {
-	if err := n.process.Start(exec.Command(n.binary, n.args...)); err != nil { //nolint:noctx // ended by Kill
-		return fmt.Errorf("tests need an etcd server (make servers): %w", err)
-	}
-	return nil
-}
-
-func (n *Node) serves() bool {
-	text, err := n.Get("/health")
-	return err == nil && strings.Contains(text, `"true"`)
-}
-
-// Get reads one of the pages that the server has for people and metrics.
-func (n *Node) Get(path string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Addr+path, http.NoBody)
-	if err != nil {
-		return "", err
-	}
-	answer, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer answer.Body.Close() //nolint:errcheck // read to its end
-	text, err := io.ReadAll(answer.Body)
-	return string(text), err
-}
-
-// Kill ends it as a crash does.
-func (n *Node) Kill() { n.process.Kill() }
-
-// Signal stops a server, or lets it go on.
-func (n *Node) Signal(sig syscall.Signal) error { return n.process.Signal(sig) }
-
-// Kill ends all.
+// Kill kills all members.
 func (c *Cluster) Kill() {
 	for _, n := range c.Nodes {
 		n.Kill()
 	}
 }
 
-// Restart kills all, and starts them with their data.
-func (c *Cluster) Restart(context.Context) error {
+// Restart kills all members and starts them again with their data.
+func (c *Cluster) Restart() error {
 	c.Kill()
 	return c.Start()
 }
 
-// Remove ends all, and deletes their data.
-func (c *Cluster) Remove() {
+// Restore kills all members and starts them again from a snapshot file. The args are passed to
+// "etcdutl snapshot restore".
+func (c *Cluster) Restore(snapshot string, args ...string) error {
 	c.Kill()
 	for _, n := range c.Nodes {
-		_ = os.RemoveAll(n.dir)
+		if err := os.RemoveAll(n.dataDir()); err != nil {
+			return err
+		}
+		cmd := exec.Command(c.binary, slices.Concat([]string{"snapshot", "restore", snapshot}, c.memberFlags(n), args)...)
+		if output, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("restore %s: %w: %s", n.name, err, output)
+		}
+	}
+	return c.Start()
+}
+
+// Close kills all members and removes their data.
+func (c *Cluster) Close() {
+	for _, n := range c.Nodes {
+		n.Close()
 	}
 }
 
-// URL is what Open takes.
+// URL returns a store URL that lists all members.
 func (c *Cluster) URL() string {
 	hosts := make([]string, len(c.Nodes))
 	for i, n := range c.Nodes {
-		hosts[i] = n.Addr
+		hosts[i] = n.Addr()
 	}
 	return "etcd://" + strings.Join(hosts, ",")
+}
+
+// Node is one member of a cluster.
+type Node struct {
+	*testserver.Server
+
+	TLSAddr string // empty unless the cluster was started with a certificate
+
+	name, peerURL string
+}
+
+// Socket returns the path of the Unix socket on which the member serves clients.
+func (n *Node) Socket() string { return filepath.Join(n.Dir, "socket") }
+
+func (n *Node) dataDir() string { return filepath.Join(n.Dir, "data") }
+
+// IsLeader reports whether the member responds and considers itself the leader.
+func (n *Node) IsLeader() bool { return n.pageContains("/metrics", "\netcd_server_is_leader 1") }
+
+func (n *Node) pageContains(path, text string) bool {
+	body, err := n.Get(path)
+	return err == nil && strings.Contains(body, text)
+}
+
+// Get returns the body of one of the member's HTTP endpoints, such as /version. It times out after a second.
+func (n *Node) Get(path string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Addr()+path, http.NoBody)
+	if err != nil {
+		return "", err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close() //nolint:errcheck // read-only
+	body, err := io.ReadAll(response.Body)
+	return string(body), err
 }

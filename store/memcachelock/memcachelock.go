@@ -1,20 +1,19 @@
-// Package memcachelock keeps locks in memcached, for work that may now and then run twice: memcached forgets locks
-// when it restarts or its memory is full, and another may have them then at once (class D). There are no fencing
-// tokens, no shared locks and no semaphores.
+// Package memcachelock stores exclusive locks in memcached 1.6 or later.
 //
-//	locks, err := memcachelock.Open(ctx, "memcached://HOST", nil)
+// memcached loses locks when it restarts or runs out of memory, and another client can then acquire them immediately
+// (class D). Use it only for work that may occasionally run twice. It has no fencing tokens, shared locks, semaphores
+// or fair queuing.
 //
-// Around the program's own client it is holdfast.New(memcachelock.New(client), nil).
+// Use [Open] to connect by URL, or [New] to use an existing gomemcache client.
 package memcachelock
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"iter"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -22,158 +21,21 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Store is a lock store in memcached, of class D: see the package.
-type Store struct{ client *memcache.Client }
+var errCASDisabled = fmt.Errorf("%w: CAS is disabled; restart memcached without -C (--disable-cas)", driver.ErrUnsupported)
 
-// New makes a store of class D around the program's own client, which may still be used when the store is closed. All
-// programs that share locks need the same servers in the same order. The client should keep as many idle connections
-// as there are calls at once (MaxIdleConns): by default it keeps 2, and makes a new one for each other call.
-func New(client *memcache.Client) *Store { return &Store{client} }
+// Store is a [driver.Store] backed by memcached.
+//
+// Each lock is one item. Its value is the owner, a space and the label, and its flags record the expiration with which
+// it was last written.
+type Store struct{ client client }
 
-// A lock is an item. Its value is the owner, a space and the label.
-
-func key(name string) string { return "holdfast:" + driver.EscapeName(name, 200) }
-
-// removed is the expiration of an item that is to end at once.
-const removed = -1
-
-// seconds is the expiration of an item that surely lasts for ttl. The server counts whole seconds, of which the first
-// may be over at once, and now and then counts two in one.
-func seconds(ttl time.Duration) int32 { return int32((ttl+time.Second-1)/time.Second) + 2 }
-
-// Acquire implements [driver.Store].
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !r.Exclusive() {
-		return nil, fmt.Errorf("%w: memcached has exclusive locks only", driver.ErrUnsupported)
-	}
-	if r.Wait {
-		return driver.Poll(ctx, func() (*driver.Hold, error) { return s.try(ctx, r) })
-	}
-	return s.try(ctx, r)
-}
-
-func (s *Store) try(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.TTL/3)
-	defer cancel()
-	request := *r // for a call that is left behind
-	since := driver.Now()
-	err := s.call(ctx, func() error {
-		err := s.client.Add(&memcache.Item{
-			Key: key(request.Name), Value: []byte(request.Owner + " " + request.Label), Expiration: seconds(request.TTL),
-		})
-		if errors.Is(err, memcache.ErrNotStored) { // perhaps it is the owner's, and the answer to him got lost
-			err = s.extend(&request, seconds(request.TTL))
-		}
-		return err
-	})
-	if holder, ok := errors.AsType[driver.HeldError](err); ok {
-		return nil, holder
-	}
-	if errors.Is(err, driver.ErrLost) { // it ended meanwhile
-		return nil, driver.ErrHeld
-	}
-	if err != nil {
-		return nil, err
-	}
-	return &driver.Hold{Request: request, ValidFrom: since}, nil
-}
-
-// extend gives the item of an owner a new expiration. If the item is not his, it fails with ErrLost and HeldBy.
-func (s *Store) extend(r *driver.Request, expiration int32) error {
-	for {
-		item, err := s.client.Get(key(r.Name))
-		if err == nil {
-			if owner, label, _ := strings.Cut(string(item.Value), " "); owner != r.Owner {
-				return fmt.Errorf("%w: %w", driver.ErrLost, driver.HeldError(label))
-			}
-			item.Expiration = expiration
-			err = s.client.CompareAndSwap(item)
-		}
-		if !errors.Is(err, memcache.ErrCASConflict) { // else it was renewed or released meanwhile
-			return err
-		}
-	}
-}
-
-// Renew implements [driver.Store].
-func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	errs := make([]error, len(holds))
-	for i, h := range holds {
-		errs[i] = s.change(ctx, h, seconds(h.Request.TTL))
-	}
-	return errs
-}
-
-// Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	return s.change(ctx, h, removed)
-}
-
-func (s *Store) change(ctx context.Context, h *driver.Hold, expiration int32) error {
-	request := h.Request
-	return s.call(ctx, func() error { return s.extend(&request, expiration) })
-}
-
-// call runs f, again if its connection was one that a restarted server has closed. It leaves f behind when ctx ends:
-// the client knows no ctx, but gives up by itself.
-func (s *Store) call(ctx context.Context, f func() error) error {
-	if ctx.Err() != nil {
-		return fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
-	}
-	done := make(chan error, 1)
-	go func() {
-		err := f()
-		closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-		if closed && ctx.Err() == nil {
-			_ = s.client.Close() // its idle connections: it goes on with new ones
-			err = f()
-		}
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return failure(err)
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
-	}
-}
-
-// failure translates an error of the client.
-func failure(err error) error {
-	switch {
-	case err == nil, errors.Is(err, driver.ErrLost):
-		return err
-	case errors.Is(err, memcache.ErrCacheMiss), errors.Is(err, memcache.ErrNotStored):
-		return driver.ErrLost
-	case errors.Is(err, memcache.ErrNoServers), strings.Contains(err.Error(), "unexpected response"):
-		return err // the server refuses
-	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
-}
-
-// List implements [driver.Store]. It can look at one name, but memcached cannot list them.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
-	return func(yield func(driver.LockInfo, error) bool) {
-		if !exact {
-			yield(driver.LockInfo{}, fmt.Errorf("%w: memcached cannot list names", driver.ErrUnsupported))
-			return
-		}
-		found := make(chan string, 1)
-		err := s.call(ctx, func() error {
-			item, err := s.client.Get(key(prefix))
-			if err == nil {
-				found <- string(item.Value)
-			}
-			return err
-		})
-		switch {
-		case err == nil:
-			owner, label, _ := strings.Cut(<-found, " ")
-			yield(driver.LockInfo{Name: prefix, Holders: []driver.Contender{{Label: label, Owner: owner, Limit: 1}}}, nil)
-		case !errors.Is(err, driver.ErrLost):
-			yield(driver.LockInfo{}, err)
-		}
-	}
+// New returns a store that uses c, which must have been created with the given servers. It does not block, and c
+// remains usable after the store is closed.
+//
+// All programs that share locks must list the same servers in the same order. Set c.MaxIdleConns to the expected
+// number of concurrent calls, because the default of 2 makes every other call open a new connection.
+func New(c *memcache.Client, servers memcache.ServerSelector) *Store {
+	return &Store{client{c, servers}}
 }
 
 // Info implements [driver.Store].
@@ -181,11 +43,153 @@ func (s *Store) Info() driver.Info {
 	return driver.Info{
 		Name: "memcached", Class: driver.ClassD, MaxRenewBatch: 100, MinTTL: time.Second, Detach: true, Break: true,
 		Warnings: []string{
-			"memcached forgets locks when it restarts or its memory is full, and has no fencing tokens: " +
-				"use it only for work that may run twice.",
+			"memcached loses locks when it restarts or runs out of memory, and has no fencing tokens: " +
+				"use it only for work that may run twice",
 		},
 	}
 }
 
-// Close implements [driver.Store]. It closes the connections of the client, which makes new ones if it is used again.
-func (s *Store) Close() error { return s.client.Close() }
+// Acquire implements [driver.Store].
+func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if !r.Exclusive() {
+		return nil, fmt.Errorf("%w: memcached has only exclusive locks", driver.ErrUnsupported)
+	}
+	info := s.Info()
+	if err := info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
+	if r.Wait {
+		return driver.Poll(ctx, func() (*driver.Hold, error) { return s.tryAcquire(ctx, r) })
+	}
+	return s.tryAcquire(ctx, r)
+}
+
+func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
+	item := &memcache.Item{Key: itemKey(r.Name), Value: formatValue(r.Owner, r.Label)}
+	setTTL(item, r.TTL)
+	for {
+		err := s.client.add(ctx, item)
+		if errors.Is(err, memcache.ErrNotStored) {
+			err = s.extend(ctx, r) // succeeds if an earlier attempt by this owner created the item
+		}
+		if err == nil {
+			return h, nil
+		}
+		if !errors.Is(err, memcache.ErrCacheMiss) { // a miss means that the lock has just become free
+			return nil, err
+		}
+	}
+}
+
+// Renew implements [driver.Store].
+func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	errs := make([]error, len(holds))
+	for i, h := range holds {
+		errs[i] = lostIfNotOwner(s.extend(ctx, &h.Request))
+	}
+	return errs
+}
+
+// extend makes the owner's item last for at least r.TTL, without shortening it.
+func (s *Store) extend(ctx context.Context, r *driver.Request) error {
+	return s.update(ctx, r, func(item *memcache.Item) error {
+		previous := item.Flags
+		setTTL(item, r.TTL)
+		if item.Flags < previous {
+			remaining, err := s.client.remainingSeconds(ctx, item)
+			if err != nil || remaining >= item.Expiration {
+				return err
+			}
+		}
+		return s.client.compareAndSwap(ctx, item)
+	})
+}
+
+// Release implements [driver.Store]. A delayed release takes effect up to three seconds late.
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	return lostIfNotOwner(s.update(ctx, &h.Request, func(item *memcache.Item) error {
+		if delay > 0 {
+			_, label := parseValue(item.Value)
+			item.Value = formatValue(randomOwner(), label)
+			setTTL(item, delay)
+		} else {
+			item.Expiration = -1 // expires immediately; the delete command cannot be made conditional
+		}
+		return s.client.compareAndSwap(ctx, item)
+	}))
+}
+
+// update reads the lock's item and passes it to write, starting over after a CAS conflict. It returns ErrHeld if the
+// item has another owner, and memcache.ErrCacheMiss if there is no item.
+func (s *Store) update(ctx context.Context, r *driver.Request, write func(*memcache.Item) error) error {
+	for {
+		item, err := s.client.get(ctx, itemKey(r.Name))
+		if err != nil {
+			return err
+		}
+		if item.CasID == 0 {
+			return errCASDisabled
+		}
+		if owner, label := parseValue(item.Value); owner != r.Owner {
+			return driver.HeldError(label)
+		}
+		if err := write(item); !errors.Is(err, memcache.ErrCASConflict) {
+			return err
+		}
+	}
+}
+
+func lostIfNotOwner(err error) error {
+	if errors.Is(err, driver.ErrHeld) || errors.Is(err, memcache.ErrCacheMiss) {
+		return driver.ErrLost
+	}
+	return err
+}
+
+// List implements [driver.Store]. It supports only exact lookups, because memcached cannot list keys by prefix.
+func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		if !exact {
+			yield(driver.LockInfo{}, fmt.Errorf("%w: memcached cannot list locks", driver.ErrUnsupported))
+			return
+		}
+		ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+		defer cancel()
+		switch item, err := s.client.get(ctx, itemKey(prefix)); {
+		case err == nil:
+			owner, label := parseValue(item.Value)
+			yield(driver.LockInfo{Name: prefix, Holders: []driver.Contender{{Label: label, Owner: owner, Limit: 1}}}, nil)
+		case !errors.Is(err, memcache.ErrCacheMiss):
+			yield(driver.LockInfo{}, err)
+		}
+	}
+}
+
+// Close implements [driver.Store]. It closes the client's idle connections.
+func (s *Store) Close() error { return s.client.pool.Close() }
+
+// itemKey returns the key for a lock, within memcached's limit of 250 bytes.
+func itemKey(name string) string { return "holdfast:" + driver.EscapeName(name, 200) }
+
+func formatValue(owner, label string) []byte { return []byte(owner + " " + label) }
+
+func parseValue(value []byte) (owner, label string) {
+	owner, label, _ = strings.Cut(string(value), " ")
+	return owner, label
+}
+
+func randomOwner() string { return (rand.Text() + rand.Text())[:driver.OwnerLen] }
+
+// setTTL sets an expiration that lasts for at least ttl. It adds two seconds because the server's clock counts whole
+// seconds: the next tick may be imminent, and a tick occasionally advances the clock by two.
+func setTTL(item *memcache.Item, ttl time.Duration) {
+	item.Expiration = int32((ttl+time.Second-1)/time.Second) + 2
+	item.Flags = uint32(item.Expiration)
+}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package memcachelock_test
 
 import (
@@ -6,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
 )
@@ -29,7 +34,7 @@ func start(t *testing.T, args ...string) *memcachedtest.Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Remove)
+	t.Cleanup(s.Close)
 	return s
 }
 
@@ -48,12 +53,11 @@ func open(t *testing.T, url string) *holdfast.Client {
 	return c
 }
 
-// TestForgottenLock has a server forget a lock in the two ways that the documentation names. The next gets the name at
-// once, and the holder learns it at his next renewal.
-func TestForgottenLock(t *testing.T) {
-	for name, forget := range map[string]func(*memcachedtest.Server) error{
-		"restart": (*memcachedtest.Server).Restart,
-		"full":    fill,
+// When the server loses a lock, another client gets it immediately and the holder finds out at its next renewal.
+func TestDataLoss(t *testing.T) {
+	for name, loseData := range map[string]func(*memcachedtest.Server) error{
+		"restart":  (*memcachedtest.Server).Restart,
+		"eviction": fill,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := start(t, "-m", "2")
@@ -62,7 +66,7 @@ func TestForgottenLock(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err = forget(s); err != nil {
+			if err = loseData(s); err != nil {
 				t.Fatal(err)
 			}
 			next, err := b.Acquire(t.Context(), "job")
@@ -70,7 +74,7 @@ func TestForgottenLock(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err = old.Renew(t.Context()); !errors.Is(err, holdfast.ErrLost) || old.Valid() {
-				t.Errorf("renewal of a lock that the server forgot: %v", err)
+				t.Errorf("Renew = %v, want ErrLost", err)
 			}
 			if err = next.Release(); err != nil {
 				t.Error(err)
@@ -79,7 +83,7 @@ func TestForgottenLock(t *testing.T) {
 	}
 }
 
-// fill writes items of many sizes, until there is no room for older ones.
+// fill writes items of many sizes, so that all older items are evicted.
 func fill(s *memcachedtest.Server) error {
 	conn, err := net.Dial("tcp", s.Addr())
 	if err != nil {
@@ -92,12 +96,12 @@ func fill(s *memcachedtest.Server) error {
 	}
 	fmt.Fprint(w, "version\r\n")
 	if err = w.Flush(); err == nil {
-		_, err = conn.Read(make([]byte, 1)) // the answer to the last
+		_, err = conn.Read(make([]byte, 1)) // wait until the server has processed everything
 	}
 	return err
 }
 
-func TestLookAndBreak(t *testing.T) {
+func TestInspectAndBreak(t *testing.T) {
 	s := start(t)
 	a, b := open(t, s.URL()), open(t, s.URL())
 	lease, err := a.Acquire(t.Context(), "job", holdfast.Label("a b"))
@@ -130,16 +134,69 @@ func TestLookAndBreak(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
-	for url, want := range map[string]string{
-		"memcached://user:p4ss@host/x?y=1": "a user or password is not supported; nothing may follow the host but " +
-			"parameters; unknown parameter \"y\"",
-		"memcached://a,b":         "several hosts",
-		"memcached://127.0.0.1:1": "refused",
-	} {
-		_, err := memcachelock.Open(t.Context(), url, nil)
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "p4ss") {
-			t.Errorf("%s: %v, want %s", url, err, want)
+func TestCASDisabled(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	_, err := memcachelock.OpenStore(ctx, start(t, "-C").URL())
+	if !errors.Is(err, driver.ErrUnsupported) || !strings.Contains(err.Error(), "CAS is disabled") {
+		t.Errorf("OpenStore = %v, want an error about CAS", err)
+	}
+}
+
+// checkConnections exercises both kinds of connection: the pooled ones, and the temporary one that reads a TTL.
+func checkConnections(t *testing.T, url string) {
+	t.Helper()
+	locks := open(t, url)
+	lease, err := locks.Acquire(t.Context(), "job", holdfast.TTL(time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	handle, err := lease.Detach(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if lease, err = locks.Adopt(t.Context(), handle, holdfast.TTL(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	if err := lease.Release(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestUnixSocket(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "socket")
+	start(t, "-s", socket)
+	checkConnections(t, "memcached+unix://"+socket)
+}
+
+func TestTLS(t *testing.T) {
+	ca, err := certtest.New(t.TempDir(), "server")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := start(t, "-Z", "-o", "ssl_chain_cert="+ca.File("server.crt")+",ssl_key="+ca.File("server.key"))
+	wrongHost := fmt.Sprintf("memcacheds://localhost:%d?ca=%s", s.Port, ca.File("ca.crt"))
+	checkConnections(t, s.URL()+"?tls=true&ca="+ca.File("ca.crt"))
+	checkConnections(t, s.URL()+"?tls=skip-verify")
+	checkConnections(t, wrongHost+"&tls=verify-ca")
+	for _, url := range []string{wrongHost, s.URL() + "?tls=verify-ca"} {
+		if _, err := memcachelock.OpenStore(t.Context(), url); !strings.Contains(fmt.Sprint(err), "ca=FILE") {
+			t.Errorf("OpenStore(%q) = %v, want a certificate error", url, err)
+		}
+	}
+}
+
+func TestAuthentication(t *testing.T) {
+	users := filepath.Join(t.TempDir(), "users")
+	if err := os.WriteFile(users, []byte("app:s3cret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := start(t, "-Y", users)
+	checkConnections(t, "memcached://app:s3cret@"+s.Addr())
+	for _, url := range []string{s.URL(), "memcached://app:wrong@" + s.Addr()} {
+		_, err := memcachelock.OpenStore(t.Context(), url)
+		if !strings.Contains(fmt.Sprint(err), "authentication failed") || errors.Is(err, driver.ErrUnavailable) {
+			t.Errorf("OpenStore(%q) = %v, want an authentication error", url, err)
 		}
 	}
 }

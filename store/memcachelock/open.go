@@ -1,10 +1,12 @@
 package memcachelock
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"time"
 
@@ -15,8 +17,10 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// Open makes a client of the locks in the memcached at a URL. o may be nil. Two may have a lock after a restart of the
-// server or when its memory is full (class D). See [OpenStore].
+const maxIdleConns = 64
+
+// Open connects to the memcached server at url and returns a lock client. The options may be nil. See [OpenStore] for
+// the URL format and errors, and the package documentation for the faults that can produce two holders.
 func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
 	store, err := OpenStore(ctx, url)
 	if err != nil {
@@ -25,30 +29,26 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 	return holdfast.New(store, o)
 }
 
-// OpenStore makes a store of class D from a URL, and fails if the server does not answer or refuses a lock:
+// OpenStore connects to the memcached server at url, which has one of these forms:
 //
-//	memcached://HOST[:11211]
+//	memcached://[USER:PASSWORD@]HOST[:11211]
+//	memcached+unix://[USER:PASSWORD@]/PATH
 //
-// With memcacheds it uses TLS. Parameters are ca, cert and key.
+// The scheme memcacheds uses TLS, and memcache is a synonym for memcached. The parameters are tls, ca, cert, key,
+// password_file and password_env, as described in package dsn, and timeout and connect_timeout, which can shorten the
+// 3-second limit on each call.
+//
+// OpenStore acquires and releases a test lock. It returns [driver.ErrInvalid] for a malformed URL,
+// [driver.ErrUnavailable] if the server does not respond, and [driver.ErrUnsupported] if the server has CAS disabled.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
-	u := dsn.Parse(url, "11211", "memcached")
-	secure := u.TLS()
-	if len(u.Hosts) > 1 {
-		u.Problem("several hosts are not supported")
-	}
-	if u.Path != "" && u.Path != "/" {
-		u.Problem("nothing may follow the host but parameters")
-	}
-	if err := u.Err(); err != nil {
+	e, err := parseURL(url)
+	if err != nil {
 		return nil, err
 	}
-	client := memcache.NewFromSelector(server(u.Hosts[0]))
-	client.Timeout, client.MaxIdleConns = time.Second, 64
-	if secure != nil {
-		client.DialContext = (&tls.Dialer{Config: secure}).DialContext
-	}
-	s := New(client)
-	h, err := s.Acquire(ctx, &driver.Request{Name: "check/" + rand.Text(), Owner: rand.Text(), TTL: 10 * time.Second})
+	c := memcache.NewFromSelector(e)
+	c.DialContext, c.Timeout, c.MaxIdleConns = e.dial, e.timeout, maxIdleConns
+	s := New(c, e)
+	h, err := s.Acquire(ctx, &driver.Request{Name: "check/" + rand.Text(), Owner: randomOwner(), TTL: driver.DefaultTTL})
 	if err == nil {
 		err = s.Release(ctx, h, 0)
 	}
@@ -58,10 +58,75 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	return s, nil
 }
 
-// server is HOST:PORT, the one server of a client. Its name is looked up for each connection.
-type server string
+// An endpoint is a single server. It implements net.Addr and memcache.ServerSelector and, unlike memcache.ServerList,
+// resolves the host name for every new connection.
+type endpoint struct {
+	network, address        string
+	tls                     *tls.Config
+	login                   func() (user, password string, err error)
+	timeout, connectTimeout time.Duration
+}
 
-func (s server) Network() string                     { return "tcp" }
-func (s server) String() string                      { return string(s) }
-func (s server) PickServer(string) (net.Addr, error) { return s, nil }
-func (s server) Each(f func(net.Addr) error) error   { return f(s) }
+func parseURL(url string) (*endpoint, error) {
+	u := dsn.Parse(url, "11211", "memcached", "memcached+unix", "memcache")
+	e := &endpoint{
+		tls: u.TLS(), login: u.Login(),
+		timeout: cmp.Or(u.Duration("timeout", 0), driver.RequestTimeout), connectTimeout: u.Duration("connect_timeout", 0),
+	}
+	if len(u.Hosts) > 1 {
+		u.Problem("multiple hosts are not supported; choose one server for locks")
+	}
+	switch hasPath := u.Path != "" && u.Path != "/"; {
+	case u.Scheme == "memcached+unix":
+		e.network, e.address = "unix", u.Path
+		if !hasPath {
+			u.Problem("the socket path is missing")
+		}
+		if e.tls != nil {
+			u.Problem("memcached does not support TLS on a Unix socket")
+		}
+	case hasPath:
+		u.Problem("a path is not supported; use memcached+unix:///PATH for a Unix socket")
+	case len(u.Hosts) == 1:
+		e.network, e.address = "tcp", u.Hosts[0]
+	}
+	return e, u.Err()
+}
+
+func (e *endpoint) Network() string                     { return e.network }
+func (e *endpoint) String() string                      { return e.address }
+func (e *endpoint) PickServer(string) (net.Addr, error) { return e, nil }
+func (e *endpoint) Each(f func(net.Addr) error) error   { return f(e) }
+
+func (e *endpoint) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: e.connectTimeout}
+	dial := dialer.DialContext
+	if e.tls != nil {
+		dial = (&tls.Dialer{NetDialer: dialer, Config: e.tls}).DialContext
+	}
+	conn, err := dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	if err := e.authenticate(ctx, conn); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// authenticate logs in if the URL has credentials. In the text protocol, a login is a set command whose value is the
+// user and password (see "Authentication" in memcached's protocol.txt). The negative expiration keeps a server without
+// authentication from storing them.
+func (e *endpoint) authenticate(ctx context.Context, conn net.Conn) error {
+	user, password, err := e.login()
+	if err != nil || user+password == "" {
+		return err
+	}
+	credentials := user + " " + password
+	reply, err := roundTrip(ctx, conn, fmt.Sprintf("set holdfast-login 0 -1 %d\r\n%s", len(credentials), credentials))
+	if err == nil && reply != "STORED" {
+		return fmt.Errorf("%w: check the user and password", errAuth)
+	}
+	return err
+}

@@ -1,0 +1,130 @@
+package memcachelock
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
+)
+
+var errAuth = errors.New("memcached authentication failed")
+
+// A client adds contexts, reconnection and error classification to a gomemcache client.
+type client struct {
+	pool    *memcache.Client
+	servers memcache.ServerSelector
+}
+
+func (c client) add(ctx context.Context, item *memcache.Item) error {
+	return c.call(ctx, func() error { return c.pool.Add(item) })
+}
+
+func (c client) compareAndSwap(ctx context.Context, item *memcache.Item) error {
+	return c.call(ctx, func() error { return c.pool.CompareAndSwap(item) })
+}
+
+func (c client) get(ctx context.Context, key string) (*memcache.Item, error) {
+	var item *memcache.Item
+	err := c.call(ctx, func() (err error) {
+		item, err = c.pool.Get(key)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return item, nil
+}
+
+// call runs command, and retries it once if the server had closed the pooled connection. gomemcache does not support
+// contexts, so when ctx is done the command is left to finish or time out in the background.
+func (c client) call(ctx context.Context, command func() error) error {
+	if ctx.Err() != nil {
+		return classify(ctx.Err())
+	}
+	done := make(chan error, 1)
+	go func() {
+		err := command()
+		closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+		if closed && ctx.Err() == nil {
+			_ = c.pool.Close() // the other idle connections are probably stale too
+			err = command()
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return classify(err)
+	case <-ctx.Done():
+		return classify(ctx.Err())
+	}
+}
+
+// remainingSeconds returns the time until item expires, or memcache.ErrCASConflict if it has changed.
+//
+// This requires the meta get command (https://docs.memcached.org/protocols/meta/), which gomemcache lacks. It is
+// needed only after a hold's TTL has been reduced, so it uses a temporary connection.
+func (c client) remainingSeconds(ctx context.Context, item *memcache.Item) (int32, error) {
+	addr, err := c.servers.PickServer(item.Key)
+	if err != nil {
+		return 0, err
+	}
+	dial := c.pool.DialContext
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
+	conn, err := dial(ctx, addr.Network(), addr.String())
+	if err != nil {
+		return 0, classify(err)
+	}
+	defer conn.Close() //nolint:errcheck // read-only
+	reply, err := roundTrip(ctx, conn, "mg "+item.Key+" c t")
+	if err != nil {
+		return 0, classify(err)
+	}
+	status, flags, _ := strings.Cut(reply, " ")
+	if status == "EN" {
+		return 0, memcache.ErrCacheMiss
+	}
+	var casID uint64
+	var seconds int32
+	if _, err := fmt.Sscanf(flags, "c%d t%d", &casID, &seconds); err != nil {
+		return 0, fmt.Errorf("%w: reducing a TTL requires memcached 1.6; meta get returned %q", driver.ErrUnsupported, reply)
+	}
+	if casID != item.CasID {
+		return 0, memcache.ErrCASConflict
+	}
+	return seconds, nil
+}
+
+// roundTrip sends a command and returns its one-line reply. It closes conn if ctx is done first.
+func roundTrip(ctx context.Context, conn net.Conn, command string) (string, error) {
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if _, err := io.WriteString(conn, command+"\r\n"); err != nil {
+		return "", err
+	}
+	reply, err := bufio.NewReader(conn).ReadString('\n')
+	return strings.TrimSpace(reply), err
+}
+
+// classify converts network errors and timeouts to ErrUnavailable.
+func classify(err error) error {
+	switch {
+	case err == nil, errors.Is(err, memcache.ErrCacheMiss), errors.Is(err, memcache.ErrNotStored),
+		errors.Is(err, memcache.ErrCASConflict), errors.Is(err, memcache.ErrNoServers), errors.Is(err, errAuth):
+		return err
+	case strings.Contains(err.Error(), "CLIENT_ERROR unauthenticated"):
+		return fmt.Errorf("%w: the server requires a user and a password", errAuth)
+	case strings.Contains(err.Error(), "unexpected response"): // the server rejected the command
+		return err
+	}
+	return fmt.Errorf("%w: %w", driver.ErrUnavailable, dsn.ExplainTLS(err))
+}

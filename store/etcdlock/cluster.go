@@ -150,6 +150,8 @@ func (c *cluster) selectMember() error {
 			pending++ // it stays in the race, in case the whole cluster is slow
 		}
 	}
+	// Logins use the client's own connection, whose reconnection delay grows to two minutes during an outage.
+	c.client.ActiveConnection().ResetConnectBackoff()
 	for _, endpoint := range endpoints {
 		c.wg.Go(func() {
 			m, err := dialMember(ctx, c.client, endpoint)

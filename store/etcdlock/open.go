@@ -10,13 +10,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 )
 
 // maxHistory is the number of uncompacted revisions above which Info reports a warning.
-var maxHistory int64 = 100_000
+const maxHistory = 100_000
 
 // Open connects to the etcd cluster at url and returns a lock client. The options may be nil. See [OpenStore] for the
 // URL format and errors. The etcd user needs permissions only for keys that begin with "holdfast/" plus o.Prefix.
@@ -52,7 +53,7 @@ func open(ctx context.Context, url, prefix string) (driver.Store, error) {
 	defer cancel()
 	client, err := newClient(ctx, config)
 	if err != nil {
-		return nil, fmt.Errorf("connect to etcd: %w", classify(err))
+		return nil, fmt.Errorf("connect to etcd: %w", explainTLS(classify(err)))
 	}
 	s := New(client)
 	s.ownsClient = true
@@ -73,11 +74,25 @@ func newClient(ctx context.Context, config *clientv3.Config) (*clientv3.Client, 
 	lifetime, abort := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
 	stop := context.AfterFunc(ctx, abort)
 	config.Context = lifetime
+	config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(limitLogin))
 	client, err := clientv3.New(*config)
 	if !stop() && err == nil {
 		return nil, errors.Join(ctx.Err(), client.Close())
 	}
 	return client, err
+}
+
+// limitLogin is a gRPC interceptor for logins, which the etcd client sends through its own balancer. It lets the client
+// move past an unresponsive member, and report why a connection failed instead of timing out.
+func limitLogin(ctx context.Context, method string, request, response any,
+	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	if _, isLogin := request.(*pb.AuthenticateRequest); !isLogin {
+		return invoke(ctx, method, request, response, conn, opts...)
+	}
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	return invoke(ctx, method, request, response, conn, append(opts, grpc.WaitForReady(false))...)
 }
 
 // explainTLS names the remedies for a certificate error, which gRPC reports only as text.

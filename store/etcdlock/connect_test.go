@@ -1,0 +1,126 @@
+//go:build integration
+
+package etcdlock_test
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+)
+
+func TestUnixSocket(t *testing.T) {
+	t.Parallel()
+	socket := start(t, 1).Nodes[0].Socket()
+	check(t, must(open(t, "etcd+unix://"+socket, nil).Acquire(t.Context(), "job")).Release())
+	if _, err := etcdlock.OpenStore(t.Context(), "etcd+unix://"+socket+"?tls=skip-verify&dial-timeout=2s"); err == nil {
+		t.Error("connected to a plaintext socket although the URL requires TLS")
+	}
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	ca := must(certtest.New(t.TempDir(), "server", "client"))
+	addr := start(t, 1, "--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key"),
+		"--trusted-ca-file="+ca.File("ca.crt"), "--client-cert-auth").Nodes[0].TLSAddr
+	identity, trust := "?cert="+ca.File("client.crt")+"&key="+ca.File("client.key"), "&cacert="+ca.File("ca.crt")
+	wrongHost := "etcds://" + strings.Replace(addr, "127.0.0.1", "localhost", 1) + identity
+	for _, url := range []string{
+		"etcd://https://" + addr + identity + trust,
+		wrongHost + trust + "&tls=verify-ca",
+		wrongHost + "&insecure-skip-tls-verify=true",
+	} {
+		check(t, must(open(t, url, nil).Acquire(t.Context(), "job")).Release())
+	}
+	for url, want := range map[string]string{
+		wrongHost + trust:               "tls=verify-ca",
+		wrongHost + "&tls=verify-ca":    "ca=FILE",
+		"etcds://app:secret@" + addr:    "ca=FILE",
+		"etcds://" + addr + "?" + trust: "unavailable", // no client certificate
+	} {
+		if _, err := etcdlock.OpenStore(t.Context(), url); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("OpenStore(%q) = %v, want an error with %q", url, err, want)
+		}
+	}
+}
+
+// startWithAuth starts a server on which the user shop, with the password p@ss, may use locks that begin with "shop/".
+// Auth tokens expire after two seconds.
+func startWithAuth(t *testing.T) (addr string) {
+	t.Helper()
+	signingKey := filepath.Join(t.TempDir(), "key")
+	check(t, os.WriteFile(signingKey, []byte(rand.Text()), 0o600))
+	c := start(t, 1, "--bcrypt-cost=4", "--auth-token=jwt,sign-method=HS256,ttl=2s,priv-key="+signingKey)
+	admin, ctx := newClient(t, c), t.Context()
+	for _, user := range []string{"root", "shop"} {
+		must(admin.RoleAdd(ctx, user))
+		must(admin.UserAdd(ctx, user, "p@ss"))
+		must(admin.UserGrantRole(ctx, user, user))
+	}
+	must(admin.RoleGrantPermission(ctx, "shop", "holdfast/shop/",
+		clientv3.GetPrefixRangeEnd("holdfast/shop/"), clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(admin.AuthEnable(ctx))
+	return c.Nodes[0].Addr()
+}
+
+func TestOpenChecksCredentials(t *testing.T) {
+	t.Parallel()
+	addr := startWithAuth(t)
+	for login, want := range map[string]string{
+		"":             "user name is empty",
+		"shop:wrong@":  "authentication failed",
+		"shop:p%40ss@": "keys that begin with holdfast/: etcdserver: permission denied",
+	} {
+		_, err := etcdlock.OpenStore(t.Context(), "etcd://"+login+addr)
+		if !strings.Contains(fmt.Sprint(err), want) || errors.Is(err, driver.ErrUnavailable) {
+			t.Errorf("OpenStore as %q = %v, want a permanent error with %q", login, err, want)
+		}
+	}
+}
+
+// The second watch starts on a stream whose auth token has expired.
+func TestAuthTokenExpiry(t *testing.T) {
+	t.Parallel()
+	url, ctx := "etcd://shop:p%40ss@"+startWithAuth(t), t.Context()
+	a, b := open(t, url, &holdfast.Options{Prefix: "shop/"}), open(t, url, &holdfast.Options{Prefix: "shop/"})
+	first, second := must(a.Acquire(ctx, "first")), must(a.Acquire(ctx, "second"))
+	firstWaiter, loggedIn := startWaiter(t, b, "first"), time.Now()
+	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
+	secondWaiter, queued := startWaiter(t, b, "second"), time.Now()
+	check(t, errors.Join(first.Renew(ctx), first.Release(), second.Release(), <-firstWaiter, <-secondWaiter))
+	if elapsed := time.Since(queued); elapsed > b.TTL()/4 {
+		t.Errorf("the waiters took %v, so they were not woken by their watches", elapsed)
+	}
+}
+
+func TestPermissionErrorSparesRestOfBatch(t *testing.T) {
+	t.Parallel()
+	store := open(t, "etcd://shop:p%40ss@"+startWithAuth(t), &holdfast.Options{Prefix: "shop/"}).Store()
+	var wg sync.WaitGroup
+	for i := range 20 {
+		wg.Go(func() {
+			if _, err := store.Acquire(t.Context(), newRequest(fmt.Sprint("shop/", i))); err != nil {
+				t.Error(err)
+			}
+		})
+		wg.Go(func() {
+			_, err := store.Acquire(t.Context(), newRequest(fmt.Sprint("other/", i)))
+			if !strings.Contains(fmt.Sprint(err), "permission denied") {
+				t.Errorf("Acquire outside the permitted prefix = %v", err)
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,242 @@
+//go:build integration
+
+package etcdlock_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+)
+
+func roles(t *testing.T, c *etcdtest.Cluster) (leader *etcdtest.Node, followers []*etcdtest.Node) {
+	t.Helper()
+	var i int
+	waitFor(t, "a leader", func() bool {
+		i = slices.IndexFunc(c.Nodes, (*etcdtest.Node).IsLeader)
+		return i >= 0
+	})
+	return c.Nodes[i], slices.Delete(slices.Clone(c.Nodes), i, i+1)
+}
+
+// openThrough returns a lock client that knows all members of c but is connected to the given one.
+func openThrough(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node) *holdfast.Client {
+	t.Helper()
+	client := newClient(t, c)
+	client.SetEndpoints(n.Addr())
+	locks := must(holdfast.New(etcdlock.New(client), nil))
+	t.Cleanup(func() { _ = locks.Close() })
+	must(locks.Inspect(t.Context(), "connect"))
+	client.SetEndpoints(c.Nodes[0].Addr(), c.Nodes[1].Addr(), c.Nodes[2].Addr())
+	return locks
+}
+
+func TestMemberFailure(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"PausedLeader", "PausedFollower", "KilledLeader"} {
+		t.Run(fault, func(t *testing.T) {
+			t.Parallel()
+			c, ctx := start(t, 3), t.Context()
+			victim, followers := roles(t, c)
+			if fault == "PausedFollower" {
+				victim = followers[0]
+			}
+			locks := openThrough(t, c, victim)
+			lease := must(locks.Acquire(ctx, "job"))
+			waiter := startWaiter(t, openThrough(t, c, victim), "job")
+			if fault == "KilledLeader" {
+				victim.Kill()
+			} else {
+				defer victim.Pause()()
+			}
+
+			// Once the client has recovered, no request may go to the failed member again.
+			waitFor(t, "a renewal", func() bool { return lease.Renew(ctx) == nil })
+			for range 20 {
+				other, err := locks.TryAcquire(ctx, "other")
+				check(t, err)
+				check(t, other.Release())
+			}
+			check(t, errors.Join(lease.Release(), <-waiter))
+			open(t, c.URL(), nil)
+		})
+	}
+}
+
+// The only endpoint is a load balancer, which sends new connections to a healthy member but keeps existing ones open.
+func TestFailoverBehindLoadBalancer(t *testing.T) {
+	t.Parallel()
+	leader, followers := roles(t, start(t, 3))
+	balancer := must(testserver.NewRelay(followers[0].Addr()))
+	t.Cleanup(balancer.Close)
+	lease := must(open(t, "etcd://"+balancer.Addr()+"?keepalive-time=1h", nil).Acquire(t.Context(), "job"))
+	balancer.SetTarget(leader.Addr())
+	defer followers[0].Pause()()
+	waitFor(t, "a renewal", func() bool { return lease.Renew(t.Context()) == nil })
+	check(t, lease.Release())
+}
+
+// A leader that loses its majority keeps acknowledging keep-alives until its election timeout.
+func TestLeaderWithoutMajorityConfirmsNothing(t *testing.T) {
+	t.Parallel()
+	leader, followers := roles(t, start(t, 3))
+	store := open(t, "etcd://"+leader.Addr(), nil).Store()
+	h := must(store.Acquire(t.Context(), newRequest("job")))
+	for _, n := range followers {
+		n.Kill()
+	}
+	var wg sync.WaitGroup
+	for _, ttl := range []time.Duration{h.TTL, h.TTL / 10} {
+		wg.Go(func() {
+			if err := renew(t.Context(), store, h, ttl); !errors.Is(err, driver.ErrUnavailable) {
+				t.Errorf("Renew with TTL %v = %v, want ErrUnavailable", ttl, err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func TestTimeoutIsIndependentOfTTL(t *testing.T) {
+	t.Parallel()
+	c := start(t, 1)
+	store := open(t, c.URL(), nil).Store()
+	defer c.Nodes[0].Pause()()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*driver.RequestTimeout)
+	defer cancel()
+	if _, err := store.Acquire(ctx, newRequest("job")); !errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil {
+		t.Errorf("Acquire = %v with context error %v, want a prompt ErrUnavailable", err, ctx.Err())
+	}
+}
+
+// A txnTrap fails one transaction as if the connection had broken, and keeps the request for a later replay.
+type txnTrap struct {
+	armed   atomic.Bool
+	deliver bool // lose the response instead of the request
+	request *pb.TxnRequest
+}
+
+func (p *txnTrap) intercept(ctx context.Context, method string, request, response any,
+	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	txn, ok := request.(*pb.TxnRequest)
+	if !ok || len(txn.Compare) == 0 || !p.armed.Swap(false) {
+		return invoke(ctx, method, request, response, conn, opts...)
+	}
+	p.request = txn
+	if p.deliver {
+		_ = invoke(ctx, method, request, response, conn, opts...)
+	}
+	return status.Error(codes.Unavailable, "connection lost")
+}
+
+func TestLostResponses(t *testing.T) {
+	t.Parallel()
+	trap, ctx := &txnTrap{deliver: true}, t.Context()
+	store := newStore(t, newClient(t, start(t, 1), grpc.WithChainUnaryInterceptor(trap.intercept)))
+	trap.armed.Store(true)
+	h := must(store.Acquire(ctx, newRequest("job")))
+	trap.armed.Store(true)
+	check(t, renew(ctx, store, h, h.TTL))
+	trap.armed.Store(true)
+	check(t, store.Release(ctx, h, 0))
+	for info, err := range store.List(ctx, "", false) {
+		t.Errorf("List after Release yields %v, %v", info, err)
+	}
+}
+
+func TestDelayedAcquireDoesNotBlockLock(t *testing.T) {
+	t.Parallel()
+	trap, ctx := new(txnTrap), t.Context()
+	client := newClient(t, start(t, 1), grpc.WithChainUnaryInterceptor(trap.intercept))
+	store := newStore(t, client)
+	trap.armed.Store(true)
+	check(t, store.Release(ctx, must(store.Acquire(ctx, newRequest("job"))), 0))
+	waitFor(t, "the cancel marker", func() bool {
+		return must(client.Get(ctx, "holdfast/job\t", clientv3.WithPrefix())).Count > 0
+	})
+	must(pb.NewKVClient(client.ActiveConnection()).Txn(ctx, trap.request))
+	_, err := store.Acquire(ctx, newRequest("job"))
+	check(t, err)
+}
+
+func TestRenewalNeverShortens(t *testing.T) {
+	t.Parallel()
+	c, trap, ctx := start(t, 1), new(txnTrap), t.Context()
+	client := newClient(t, c, grpc.WithChainUnaryInterceptor(trap.intercept))
+	store := newStore(t, client)
+	checkLease := func(after string) clientv3.LeaseID {
+		t.Helper()
+		id := clientv3.LeaseID(must(client.Get(ctx, "holdfast/job\n", clientv3.WithPrefix())).Kvs[0].Lease)
+		if seconds := must(client.TimeToLive(ctx, id)).TTL; seconds < 3000 {
+			t.Errorf("after %s, the hold expires in %d s, want about an hour", after, seconds)
+		}
+		return id
+	}
+	h := must(store.Acquire(ctx, newRequest("job")))
+	trap.armed.Store(true)
+	check(t, renew(ctx, store, h, h.TTL))
+	check(t, renew(ctx, newStore(t, client), &driver.Hold{Request: h.Request}, time.Hour))
+	must(pb.NewKVClient(client.ActiveConnection()).Txn(ctx, trap.request))
+	original := checkLease("a delayed renewal")
+
+	check(t, renew(ctx, store, h, h.TTL))
+	if checkLease("a shorter renewal") != original {
+		t.Error("a shorter renewal replaced the lease")
+	}
+	check(t, c.Restart())
+	check(t, renew(ctx, store, h, h.TTL))
+	if checkLease("an election") == original {
+		t.Error("the hold still depends on a lease from the previous term")
+	}
+}
+
+// TestSnapshotRestore follows the procedure in docs/stores/etcd.md, and shows that a plain restore repeats tokens.
+func TestSnapshotRestore(t *testing.T) {
+	t.Parallel()
+	c, ctx := start(t, 1), t.Context()
+	operator := newClient(t, c)
+	store := newStore(t, operator)
+	restored := must(store.Acquire(ctx, newRequest("job")))
+	snapshot, stream := filepath.Join(t.TempDir(), "snapshot.db"), must(operator.SnapshotWithVersion(ctx)).Snapshot
+	check(t, errors.Join(os.WriteFile(snapshot, must(io.ReadAll(stream)), 0o600), stream.Close()))
+	last := restored
+	for range 5 {
+		check(t, store.Release(ctx, last, 0))
+		last = must(store.Acquire(ctx, newRequest("job")))
+	}
+
+	tokenAfterRestore := func(args ...string) uint64 {
+		check(t, c.Restore(snapshot, args...))
+		must(operator.Delete(ctx, "holdfast/", clientv3.WithPrefix()))
+		for _, h := range []*driver.Hold{restored, last} {
+			if err := renew(ctx, store, h, h.TTL); !errors.Is(err, driver.ErrLost) {
+				t.Errorf("Renew after the restore = %v, want ErrLost", err)
+			}
+		}
+		return must(store.Acquire(ctx, newRequest("job"))).Token
+	}
+	if token := tokenAfterRestore(); token > last.Token {
+		t.Errorf("token after a plain restore = %d, want at most %d", token, last.Token)
+	}
+	if token := tokenAfterRestore("--bump-revision=1000000000", "--mark-compacted"); token <= last.Token {
+		t.Errorf("token after a restore with a revision bump = %d, want more than %d", token, last.Token)
+	}
+}

@@ -1,0 +1,82 @@
+package etcdlock_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// fakeServer implements the requests made by OpenStore.
+type fakeServer struct {
+	pb.KVServer
+	pb.MaintenanceServer
+
+	version             string
+	revision, compacted int64
+}
+
+func (f *fakeServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+	return &pb.StatusResponse{Version: f.version}, nil
+}
+
+func (f *fakeServer) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return &pb.RangeResponse{}, nil
+}
+
+func (f *fakeServer) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if len(r.Success) > 0 && r.Success[0].GetRequestRange().GetRevision() < f.compacted {
+		return nil, rpctypes.ErrGRPCCompacted
+	}
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: f.revision}, Responses: []*pb.ResponseOp{{}}}, nil
+}
+
+func (f *fakeServer) start(t *testing.T) (url string) {
+	t.Helper()
+	listener := must(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))
+	server := grpc.NewServer()
+	t.Cleanup(server.Stop)
+	pb.RegisterKVServer(server, f)
+	pb.RegisterMaintenanceServer(server, f)
+	go func() { _ = server.Serve(listener) }()
+	return "etcd://" + listener.Addr().String()
+}
+
+func TestOldServer(t *testing.T) {
+	_, err := etcdlock.OpenStore(t.Context(), (&fakeServer{version: "3.3.27"}).start(t))
+	if !errors.Is(err, driver.ErrUnsupported) || !strings.Contains(err.Error(), "3.3.27 is too old") {
+		t.Errorf("OpenStore = %v, want ErrUnsupported", err)
+	}
+}
+
+func TestCompactionWarning(t *testing.T) {
+	for compacted, want := range map[int64]int{0: 1, 990_000: 0} {
+		store := must(etcdlock.OpenStore(t.Context(), (&fakeServer{revision: 1_000_000, compacted: compacted}).start(t)))
+		if warnings := store.Info().Warnings; len(warnings) != want {
+			t.Errorf("compacted at %d: got warnings %q, want %d", compacted, warnings, want)
+		}
+		_ = store.Close()
+	}
+}
+
+func TestConnectionRefused(t *testing.T) {
+	_, err := etcdlock.OpenStore(t.Context(), "etcd://127.0.0.1:1,127.0.0.1:2")
+	if !errors.Is(err, driver.ErrUnavailable) || !strings.Contains(err.Error(), "refused") {
+		t.Errorf("OpenStore = %v, want ErrUnavailable with the cause", err)
+	}
+}

@@ -1,0 +1,32 @@
+package topology
+
+import (
+	"slices"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+)
+
+func memcachedTopology() Topology {
+	return Topology{
+		Name: "memcached", Rate: 100,
+		Faults:      slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
+		Unavoidable: unavoidable{}.add(twoHolders, restartAll),
+		New: func(c Config) (Cluster, error) {
+			hosts, err := c.Network.AddHosts("memcached", 1)
+			return memcached{hosts}, err
+		},
+	}
+}
+
+type memcached struct{ servers }
+
+func (m memcached) URL() string { return "memcached://" + m.servers[0].IP }
+
+func (m memcached) Roles() (leader, follower *sandbox.Host, err error) { return m.servers[0], nil, nil }
+
+func (m memcached) Repair() error {
+	command := func(*sandbox.Host) []string { return []string{"memcached", "--user=root", "--threads=1"} }
+	return m.start("memcached", command, func(h *sandbox.Host) error {
+		return expectReply(h.IP+":11211", "version\r\nquit\r\n", "VERSION")
+	})
+}

@@ -1,0 +1,84 @@
+package topology
+
+import (
+	"errors"
+	"os"
+	"syscall"
+
+	_ "github.com/jackc/pgx/v5/stdlib" // the administrative connection
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+)
+
+// postgres uses streaming replication. Clients list both hosts in their URL.
+type postgres struct{ sqlPair }
+
+func newPostgres(c Config, mode string) (Cluster, error) {
+	p := &postgres{sqlPair{mode: mode, driver: "pgx", adminDSN: "postgres://postgres@%s/postgres?sslmode=disable"}}
+	if err := p.addHosts(c.Network, "postgres"); err != nil {
+		return nil, err
+	}
+	err := p.primary.Run(p.tool("initdb", "-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync", "--wal-segsize=1")...)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.primary.WriteFile("data/pg_hba.conf", "host all all all trust\nhost replication all all trust\n")
+}
+
+// tool returns the command line for a PostgreSQL program, which refuses to run as root.
+func (p *postgres) tool(name string, args ...string) []string {
+	return append([]string{
+		"setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups",
+		sandbox.Tools + "/postgresql-18/bin/" + name, "-D", "data",
+	}, args...)
+}
+
+func (p *postgres) command(h *sandbox.Host) []string {
+	return p.tool("postgres", "-h", h.IP, "-k", "", "--shared_buffers=32MB", "--wal_keep_size=32MB",
+		"--max_connections=300", "--primary_conninfo=user=postgres host="+p.except(h)[0].IP)
+}
+
+func (p *postgres) URL() string {
+	return "postgres://postgres@" + sandbox.IPs(p.servers) + "/postgres?mode=" + p.mode
+}
+
+// Repair rebuilds a stopped replica from a base backup, because it may be a former primary whose data has diverged.
+func (p *postgres) Repair() error {
+	if err := (servers{p.primary}).start("postgres", p.command, p.ping); err != nil {
+		return err
+	}
+	if !p.replica.Running("postgres") {
+		backup := p.tool("pg_basebackup", "-h", p.primary.IP, "-U", "postgres", "-c", "fast", "--no-sync", "--no-manifest")
+		if err := errors.Join(os.RemoveAll(p.replica.Dir+"/data"), p.replica.Run(backup...)); err != nil {
+			return err
+		}
+	}
+	if err := p.startReplica(); err != nil {
+		return err
+	}
+	return retry("wait for replication", func() error {
+		return p.expectRow(p.primary, "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'")
+	})
+}
+
+func (p *postgres) startReplica() error {
+	if err := p.replica.Run("install", "--owner=nobody", "/dev/null", "data/standby.signal"); err != nil {
+		return err
+	}
+	return servers{p.replica}.start("postgres", p.command, p.ping)
+}
+
+func (p *postgres) promote(*sandbox.Host) error {
+	p.swapRoles()
+	return p.expectRow(p.primary, "SELECT 1 WHERE pg_promote()")
+}
+
+// switchover shuts the primary down cleanly, which sends all of its WAL. It restarts as a standby before the promotion,
+// so that clients find it running but read-only.
+func (p *postgres) switchover(from, to *sandbox.Host) error {
+	p.swapRoles()
+	if err := errors.Join(from.Stop(syscall.SIGINT), p.startReplica()); err != nil {
+		return err
+	}
+	return p.expectRow(to, "SELECT 1 WHERE pg_promote()")
+}

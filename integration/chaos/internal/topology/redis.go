@@ -1,0 +1,107 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/redis/rueidis"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+)
+
+func redisTopology() Topology {
+	return Topology{
+		Name: "redis", Rate: 200, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
+		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, redisDurable) },
+	}
+}
+
+// Redlock has no leader. The leader faults hit the first member, where waiters queue.
+func redlockTopology() Topology {
+	return Topology{
+		Name: "redlock", Rate: 80, Quorum: true,
+		Faults: slices.Concat(serverFaults, workerFaults,
+			[]Fault{splitLeader, killFollower, pauseFollower, cutFollower, restartAll, rollingRestart}),
+		New: func(c Config) (Cluster, error) { return newRedis(c, "redlock", 3, redisDurable) },
+	}
+}
+
+func unsafeRedisTopology() Topology {
+	return Topology{
+		Name: "unsafe-redis", Rate: 50, Faults: []Fault{restartAll},
+		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, "") },
+	}
+}
+
+const (
+	redisPort = ":6379"
+
+	redisBase    = "protected-mode no\nsave \"\"\nrepl-diskless-sync-delay 0\n"
+	redisDurable = "appendonly yes\nappendfsync always\nauto-aof-rewrite-min-size 4mb\n"
+)
+
+// redis is a set of independent Redis servers.
+type redis struct {
+	servers
+
+	scheme string
+}
+
+func newRedis(c Config, scheme string, count int, config string) (redis, error) {
+	hosts, err := c.Network.AddHosts("redis", count)
+	for _, h := range hosts {
+		err = errors.Join(err, h.WriteFile("redis.conf", redisBase+config))
+	}
+	return redis{hosts, scheme}, err
+}
+
+func (r redis) URL() string { return r.scheme + "://" + sandbox.IPs(r.servers) }
+
+func (r redis) Roles() (leader, follower *sandbox.Host, err error) {
+	return r.findLeader(isRedisPrimary)
+}
+
+func (r redis) Repair() error {
+	command := func(*sandbox.Host) []string { return []string{"redis-server", "./redis.conf"} }
+	return r.start("redis", command, func(h *sandbox.Host) error { return redisExpect(h.IP+redisPort, "PING", "PONG") })
+}
+
+func isRedisPrimary(h *sandbox.Host) bool {
+	return redisExpect(h.IP+redisPort, "INFO replication", "role:master") == nil
+}
+
+// checkRedisReplication returns an error if h is a replica that is not connected to its primary.
+func checkRedisReplication(h *sandbox.Host) error {
+	if isRedisPrimary(h) {
+		return nil
+	}
+	return redisExpect(h.IP+redisPort, "INFO replication", "master_link_status:up")
+}
+
+// redisCall sends a command, given as space-separated words, on a new connection and formats the reply as text.
+func redisCall(addr, command string) (string, error) {
+	client, err := rueidis.NewClient(rueidis.ClientOption{
+		InitAddress: []string{addr}, ForceSingleClient: true, DisableCache: true, DisableRetry: true,
+		PipelineMultiplex: -1, RingScaleEachConn: 1, ReadBufferEachConn: 4096, WriteBufferEachConn: 4096,
+	})
+	if err != nil {
+		return "", err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	reply, err := client.Do(ctx, client.B().Arbitrary(strings.Fields(command)...).Build()).ToAny()
+	return fmt.Sprint(reply), err
+}
+
+// redisExpect sends a command and checks that the reply contains want.
+func redisExpect(addr, command, want string) error {
+	reply, err := redisCall(addr, command)
+	if err == nil && !strings.Contains(reply, want) {
+		return fmt.Errorf("%s: got %q, want %q", command, reply, want)
+	}
+	return err
+}

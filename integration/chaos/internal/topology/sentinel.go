@@ -1,0 +1,94 @@
+package topology
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+)
+
+// Replication is asynchronous, so any promotion can lose the latest grants. SENTINEL FAILOVER also promotes a replica
+// without stopping the primary, so both issue tokens for a moment.
+func sentinelTopology() Topology {
+	return Topology{
+		Name: "sentinel", Rate: 120, New: newSentinel,
+		Faults: slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, cutFollower, switchover, restartAll}),
+		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...).add(twoHolders, switchover).
+			add([]history.Kind{history.TokenRegression}, switchover),
+	}
+}
+
+// sentinel is a primary and two replicas, with a sentinel on each host.
+type sentinel struct{ redis }
+
+const (
+	sentinelPort = ":26379"
+
+	// An isolated primary stops accepting writes before the sentinels replace it.
+	sentinelRedisConfig = redisDurable + "min-replicas-to-write 1\nmin-replicas-max-lag 2\n"
+	sentinelConfig      = `
+sentinel monitor locks %s 6379 2
+sentinel down-after-milliseconds locks 5000
+sentinel failover-timeout locks 5000
+`
+)
+
+func newSentinel(c Config) (Cluster, error) {
+	r, err := newRedis(c, "redis+sentinel", 3, sentinelRedisConfig)
+	if err != nil {
+		return nil, err
+	}
+	primary := r.servers[0]
+	for _, h := range r.servers {
+		err = errors.Join(err, h.WriteFile("sentinel.conf", fmt.Sprintf(sentinelConfig, primary.IP)))
+	}
+	for _, h := range r.except(primary) {
+		err = errors.Join(err, h.WriteFile("redis.conf", redisBase+sentinelRedisConfig+"replicaof "+primary.IP+" 6379\n"))
+	}
+	return sentinel{r}, err
+}
+
+func (s sentinel) URL() string { return s.redis.URL() + "/locks" }
+
+func (s sentinel) Repair() error {
+	if err := s.redis.Repair(); err != nil {
+		return err
+	}
+	command := func(*sandbox.Host) []string { return []string{"redis-server", "./sentinel.conf", "--sentinel"} }
+	return s.start("sentinel", command, s.checkHealth)
+}
+
+// checkHealth returns an error unless h is ready to take part in another failover.
+func (s sentinel) checkHealth(h *sandbox.Host) error {
+	primaries := slices.DeleteFunc(s.except(), func(h *sandbox.Host) bool { return !isRedisPrimary(h) })
+	if len(primaries) != 1 {
+		return fmt.Errorf("%d primaries", len(primaries))
+	}
+	primary, addr := primaries[0].IP+redisPort, h.IP+sentinelPort
+	replicas, err := redisCall(addr, "SENTINEL REPLICAS locks")
+	if err == nil && strings.Count(replicas, "flags:slave ") != 2 {
+		err = fmt.Errorf("unhealthy replicas: %s", replicas)
+	}
+	return errors.Join(err, checkRedisReplication(h),
+		redisExpect(primary, "INFO replication", "min_slaves_good_slaves:2"),
+		redisExpect(addr, "INFO sentinel", "status=ok,address="+primary+",slaves=2,sentinels=3"),
+		redisExpect(addr, "INFO sentinel", "sentinel_tilt:0")) // a paused sentinel abstains for 30 seconds
+}
+
+func (s sentinel) promote(failed *sandbox.Host) error {
+	_, _, err := s.except(failed).findLeader(isRedisPrimary)
+	return err
+}
+
+func (s sentinel) switchover(from, to *sandbox.Host) error {
+	err := retry("start a failover", func() error {
+		return redisExpect(to.IP+sentinelPort, "SENTINEL FAILOVER locks", "OK")
+	})
+	if err != nil {
+		return err
+	}
+	return s.promote(from)
+}

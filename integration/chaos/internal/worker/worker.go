@@ -1,0 +1,130 @@
+// Package worker implements the client processes of a fault test. A worker runs every workload that the store
+// supports, using only Holdfast's public API, and records what it observes.
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+	"github.com/holdfast-go/holdfast/store/hazelcastlock"
+	"github.com/holdfast-go/holdfast/store/memcachelock"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+	"github.com/holdfast-go/holdfast/store/pglock"
+	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/zklock"
+)
+
+var openers = map[string]func(context.Context, string, *holdfast.Options) (*holdfast.Client, error){
+	"etcd":           etcdlock.Open,
+	"hazelcast":      hazelcastlock.Open,
+	"memcached":      memcachelock.Open,
+	"mysql":          mysqllock.Open,
+	"postgres":       pglock.Open,
+	"redis":          redislock.Open,
+	"redis+cluster":  redislock.Open,
+	"redis+sentinel": redislock.Open,
+	"redlock":        redislock.Open,
+	"zookeeper":      zklock.Open,
+}
+
+// Open returns a client for a store URL. It retries until ctx is done while the store is unavailable.
+func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {
+	scheme, _, _ := strings.Cut(url, "://")
+	open := openers[scheme]
+	if open == nil {
+		return nil, fmt.Errorf("unknown URL scheme %q: add it to worker.openers", scheme)
+	}
+	for {
+		client, err := open(ctx, url, opts)
+		if !errors.Is(err, holdfast.ErrUnavailable) || !sleep(ctx, retryDelay) {
+			return client, err
+		}
+		log.Print(err)
+	}
+}
+
+// Config configures a worker.
+type Config struct {
+	Name    string
+	Peer    string // the worker whose long-lived lock this one tries to take
+	URL     string
+	TTL     time.Duration
+	Rate    float64 // attempts per second, summed over the paced workloads
+	Seed    uint64
+	History string // the file to which events are appended
+	Dir     string // a directory shared by all workers, for counters and handles
+}
+
+const retryDelay = 500 * time.Millisecond
+
+type worker struct {
+	Config
+
+	client   *holdfast.Client
+	events   *os.File
+	counters counters
+}
+
+// Run runs the workloads until ctx is done. It exits the process if it cannot record an event.
+func Run(ctx context.Context, config Config) error {
+	events, err := os.OpenFile(config.History, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	client, err := Open(ctx, config.URL, &holdfast.Options{TTL: config.TTL, Label: config.Name, Logger: slog.Default()})
+	if err != nil {
+		return err
+	}
+	w := &worker{Config: config, client: client, events: events, counters: counters{dir: config.Dir}}
+
+	workloads := pacedWorkloads(client.Info())
+	interval := time.Duration(float64(len(workloads)) / config.Rate * float64(time.Second))
+	for i, load := range workloads {
+		w.record(history.Event{Type: history.Joined, Name: load.name})
+		a := &actor{worker: w, name: load.name, interval: interval, rand: rand.New(rand.NewPCG(config.Seed, uint64(i)))}
+		go a.loop(ctx, load.attempt)
+	}
+	w.record(history.Event{Type: history.Joined, Name: longPrefix + w.Name})
+	go w.holdLong(ctx)
+	go w.challenge(ctx)
+	w.probe(ctx)
+	return client.Close()
+}
+
+func (w *worker) record(e history.Event) {
+	e.Worker, e.At = w.Name, history.Now()
+	if err := history.Write(w.events, e); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// checkError records err unless it is nil or an error that callers must expect during a fault.
+func (w *worker) checkError(name string, err error) {
+	for _, expected := range []error{nil, holdfast.ErrHeld, holdfast.ErrUnavailable, holdfast.ErrLost, context.Canceled} {
+		if errors.Is(err, expected) {
+			return
+		}
+	}
+	w.record(history.Event{Type: history.Failed, Name: name, Err: err.Error()})
+}
+
+// sleep waits for d or until ctx is done, and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	if d > 0 {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}

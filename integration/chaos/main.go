@@ -1,0 +1,99 @@
+// Chaos tests Holdfast's guarantees by injecting faults into real servers while worker processes acquire locks.
+// It requires Linux, root, iproute2 and nftables, and must be run inside the checkout:
+//
+//	go run ./integration/chaos -topologies etcd -faults isolate-follower -ttl 30s
+//
+// It exits with status 1 if any run fails. See docs/reference/fault-tests.md for the method and the latest results.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"os"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
+)
+
+func main() {
+	runChildRole()
+	log.SetFlags(log.Ltime)
+
+	var c campaign
+	flag.StringVar(&c.topologies, "topologies", "", "comma-separated topology `names` (default all)")
+	flag.StringVar(&c.faults, "faults", "", "comma-separated fault `names` (default all)")
+	flag.StringVar(&c.ttls, "ttl", "30s,6s", "comma-separated `durations`; each topology runs once per TTL")
+	flag.IntVar(&c.parallel, "parallel", 14, "maximum number of concurrent runs")
+	flag.Uint64Var(&c.base.Seed, "seed", 0, "seed for the fault schedule and the workloads (default random)")
+	flag.IntVar(&c.base.Rounds, "rounds", 1, "number of times each fault is injected in a run")
+	flag.Float64Var(&c.base.Load, "load", 1, "multiplier for each topology's request rate")
+	flag.StringVar(&c.base.Worker, "worker", "", "`path` of another build of this program to use for the workers")
+	flag.StringVar(&c.base.Logs, "logs", "", "save the history and logs of failed runs in this `directory`")
+	page := flag.String("write", "", "update the rows for these runs in the results table of this Markdown `file`")
+	flag.Parse()
+	if flag.NArg() > 0 {
+		log.Fatalf("unexpected argument %q: see -help", flag.Arg(0))
+	}
+	if c.base.Seed == 0 {
+		c.base.Seed = 1 + rand.Uint64N(999_999)
+	}
+	specs, err := c.plan()
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	log.Printf("seed %d, %d runs", c.base.Seed, len(specs))
+	results := c.run(context.Background(), specs)
+	fmt.Print("\n", renderTable(mergeRows(nil, results)))
+	var failures []error
+	for _, r := range results {
+		failures = append(failures, r.failure())
+	}
+	if *page != "" {
+		failures = append(failures, updatePage(*page, results))
+	}
+	if err := errors.Join(failures...); err != nil {
+		log.Fatal("FAIL\n", err)
+	}
+}
+
+// The program starts copies of itself with one of these roles and a JSON configuration as arguments.
+const (
+	roleController = "role=controller"
+	roleWorker     = "role=worker"
+)
+
+// runChildRole performs this process's role and exits. It returns only if the process has no role.
+func runChildRole() {
+	if len(os.Args) != 3 || !strings.HasPrefix(os.Args[1], "role=") {
+		return
+	}
+	decode := func(config any) {
+		if err := json.Unmarshal([]byte(os.Args[2]), config); err != nil {
+			log.Fatal(err)
+		}
+	}
+	var err error
+	switch os.Args[1] {
+	case roleController:
+		var s spec
+		decode(&s)
+		log.SetFlags(log.Ltime | log.Lmsgprefix)
+		log.SetPrefix(fmt.Sprintf("%-21s", s))
+		err = json.NewEncoder(os.Stdout).Encode(control(s))
+	case roleWorker:
+		var config worker.Config
+		decode(&config)
+		log.SetFlags(log.Ltime | log.Lmicroseconds)
+		err = worker.Run(context.Background(), config)
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	os.Exit(0)
+}

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+)
+
+// A result is the outcome of one run.
+type result struct {
+	history.Report
+
+	Spec spec
+	Err  string // why the run could not be completed, if so
+}
+
+// verdict summarizes the result in a few words.
+func (r result) verdict() string {
+	var reasons []string
+	if r.Err != "" {
+		reasons = append(reasons, "incomplete")
+	}
+	for _, v := range r.Violations {
+		if !slices.Contains(reasons, string(v.Kind)) {
+			reasons = append(reasons, string(v.Kind))
+		}
+	}
+	if len(reasons) == 0 {
+		return "pass"
+	}
+	return "FAIL: " + strings.Join(reasons, ", ")
+}
+
+// failure returns nil if the run passed. Otherwise the error shows how to repeat the run and, for each fault, the first
+// few violations of each kind.
+func (r result) failure() error {
+	if r.Err == "" && len(r.Violations) == 0 {
+		return nil
+	}
+	lines := []string{fmt.Sprintf("%v: %d violations; repeat with: go run ./integration/chaos %s",
+		r.Spec, len(r.Violations), r.Spec.flags())}
+	if r.Err != "" {
+		lines = append(lines, r.Err)
+	}
+	shown := map[string]int{}
+	for _, v := range r.Violations {
+		group := fmt.Sprint(v.Kind, v.Fault)
+		if shown[group]++; shown[group] <= 3 {
+			lines = append(lines, v.String())
+		}
+	}
+	return errors.New(strings.Join(lines, "\n"))
+}
+
+// A row holds the cells of one line of the results table. The first two identify the run.
+type row []string
+
+var header = row{
+	"Topology", "TTL", "Holds", "Faults", "Violations", "Unavoidable", "Lost locks",
+	"Minority outage", "After promotion", "Longest outage", "Seed", "Result",
+}
+
+func (r result) row() row {
+	return row{
+		r.Spec.Topology, r.Spec.TTL.String(), strconv.Itoa(r.Holds), strconv.Itoa(r.Faults),
+		safetyCounts(r.Violations), safetyCounts(r.Unavoidable), strconv.Itoa(r.LostLocks),
+		seconds(r.MinorityOutage), seconds(r.PromotionOutage), seconds(r.LongestOutage),
+		strconv.FormatUint(r.Spec.Seed, 10), r.verdict(),
+	}
+}
+
+func safetyCounts(violations []history.Violation) string {
+	return fmt.Sprintf("%d / %d / %d", history.Count(violations, history.Overlap),
+		history.Count(violations, history.TokenRegression), history.Count(violations, history.LostUpdate))
+}
+
+func seconds(d time.Duration) string {
+	if d == 0 {
+		return "–"
+	}
+	return fmt.Sprintf("%.1f s", d.Seconds())
+}
+
+// mergeRows adds a row for each result, replacing any existing row with the same topology and TTL.
+func mergeRows(rows []row, results []result) []row {
+	compare := func(a, b row) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) }
+	for _, r := range results {
+		added := r.row()
+		rows = slices.DeleteFunc(rows, func(old row) bool { return compare(old, added) == 0 })
+		rows = append(rows, added)
+	}
+	slices.SortFunc(rows, compare)
+	return rows
+}
+
+// renderTable formats rows as a Markdown table followed by their totals.
+func renderTable(rows []row) string {
+	var table strings.Builder
+	fmt.Fprintf(&table, "| %s |\n|%s\n", strings.Join(header, " | "), strings.Repeat("---|", len(header)))
+	for _, r := range rows {
+		fmt.Fprintf(&table, "| %s |\n", strings.Join(r, " | "))
+	}
+	total := func(column string) (sum int) {
+		for _, r := range rows {
+			n, _ := strconv.Atoi(r[slices.Index(header, column)])
+			sum += n
+		}
+		return sum
+	}
+	fmt.Fprintf(&table, "\nTotal: %d holds and %d faults.\n", total("Holds"), total("Faults"))
+	return table.String()
+}
+
+// parseTable is the inverse of renderTable.
+func parseTable(table string) []row {
+	var rows []row
+	for line := range strings.Lines(table) {
+		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
+		if len(cells) == len(header) && cells[0] != header[0] {
+			rows = append(rows, cells)
+		}
+	}
+	return rows
+}
+
+const (
+	tableBegin = "<!-- begin results -->\n"
+	tableEnd   = "<!-- end results -->\n"
+)
+
+// updatePage merges results into the table between the markers in a Markdown file.
+func updatePage(path string, results []result) error {
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	before, rest, _ := strings.Cut(string(page), tableBegin)
+	table, after, ok := strings.Cut(rest, tableEnd)
+	if !ok {
+		return fmt.Errorf("%s has no results table: add the lines %q and %q", path, tableBegin, tableEnd)
+	}
+	table = renderTable(mergeRows(parseTable(table), results))
+	return os.WriteFile(path, []byte(before+tableBegin+"\n"+table+"\n"+tableEnd+after), 0o644)
+}

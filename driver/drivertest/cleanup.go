@@ -125,6 +125,9 @@ func acquireIsIdempotent(t *test) {
 func thousandsOfLocksAreRenewed(t *test) {
 	const goroutines, each = 64, 156
 	c, err := newClient(t.open, t.URL, 15*t.TTL)
+	if errors.Is(err, driver.ErrInvalid) { // the servers limit the TTL of a session
+		c, err = newClient(t.open, t.URL, t.TTL)
+	}
 	if err != nil {
 		t.Fatalf("Open: %v", err)
 	}

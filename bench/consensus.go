@@ -84,8 +84,8 @@ var zookeeper = store{
 		if err != nil {
 			return server{}, err
 		}
-		version := regexp.MustCompile(`version: ([0-9.]+)`).FindStringSubmatch(s.Word("srvr"))
-		return server{s.Addr(), version[1], s.Remove}, nil
+		version := regexp.MustCompile(`version: ([0-9.]+)`).FindStringSubmatch(s.Admin("srvr"))
+		return server{s.Addr(), version[1], s.Close}, nil
 	},
 	open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 		return zklock.Open(ctx, "zookeeper://"+addr, o)

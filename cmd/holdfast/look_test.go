@@ -98,7 +98,7 @@ func TestDoctor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer zookeeper.Remove()
+	defer zookeeper.Close()
 	for _, store := range []string{etcd.URL(), zookeeper.URL()} {
 		s.store = store
 		s.start("doctor").ends(0, "class     A", "a waiter has it ")

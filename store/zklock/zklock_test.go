@@ -1,55 +1,53 @@
-package zklock_test
+//go:build integration
+
+package zklock
 
 import (
-	"context"
-	"syscall"
 	"testing"
-	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
-	"github.com/holdfast-go/holdfast/store/zklock"
 )
 
-func open(url string, _ time.Duration) (driver.Store, error) {
-	return zklock.OpenStore(context.Background(), url, 0)
-}
-
-func TestMain(m *testing.M) { drivertest.Main(m, open) }
-
-func start(t *testing.T) *zktest.Server {
-	t.Helper()
-	s, err := zktest.Start()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.Remove)
-	return s
-}
-
+// TestSuite uses an ensemble, where a client may read from a server that lags behind the leader.
 func TestSuite(t *testing.T) {
-	s := start(t)
+	e, err := zktest.StartEnsemble()
+	check(t, err)
+	t.Cleanup(e.Close)
 	drivertest.Run(t, drivertest.Server{
-		URL: s.URL(),
+		URL: e.URL(),
 		Pause: func() func() {
-			_ = s.Signal(syscall.SIGSTOP)
-			return func() { _ = s.Signal(syscall.SIGCONT) }
+			resume := pause(e...)
+			return func() {
+				resume()
+				if _, _, err := e.Leader(); err != nil {
+					t.Error(err)
+				}
+			}
 		},
 		Restart: func() {
-			if err := s.Restart(); err != nil {
+			kill(e...)
+			if err := e.Start(); err != nil {
 				t.Error(err)
 			}
 		},
 	})
 }
 
-// On three servers a client may read what the others have not told its server yet.
-func TestSuiteOnEnsemble(t *testing.T) {
-	servers, err := zktest.StartEnsemble()
-	if err != nil {
-		t.Fatal(err)
+func pause(servers ...*zktest.Server) (resume func()) {
+	var resumes []func()
+	for _, s := range servers {
+		resumes = append(resumes, s.Pause())
 	}
-	t.Cleanup(servers.Remove)
-	drivertest.Run(t, drivertest.Server{URL: servers.URL()})
+	return func() {
+		for _, resume := range resumes {
+			resume()
+		}
+	}
+}
+
+func kill(servers ...*zktest.Server) {
+	for _, s := range servers {
+		s.Kill()
+	}
 }

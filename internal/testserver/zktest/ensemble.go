@@ -12,50 +12,51 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// Ensemble is three servers.
+// Ensemble is a group of replicated servers.
 type Ensemble []*Server
 
-// StartEnsemble starts three servers that know each other.
-func StartEnsemble() (Ensemble, error) {
-	e := make(Ensemble, 3)
-	lines := []string{"initLimit=50", "syncLimit=10"}
-	for i := range e {
-		s, err := newServer()
+// StartEnsemble starts three servers with the given additional JVM flags. They detect a failed peer after 4 seconds.
+func StartEnsemble(jvmFlags ...string) (Ensemble, error) {
+	var e Ensemble
+	config := []string{"initLimit=50", "syncLimit=20"}
+	for id := 1; id <= 3; id++ {
+		s, err := New(jvmFlags...)
+		if err == nil {
+			e, s.Port = append(e, s), testserver.FreePort()
+			err = os.WriteFile(filepath.Join(s.Dir, "myid"), []byte(strconv.Itoa(id)), 0o600)
+		}
 		if err != nil {
+			e.Close()
 			return nil, err
 		}
-		e[i] = s
-		peers, election := testserver.FreePort(), testserver.FreePort()
-		lines = append(lines, fmt.Sprintf("server.%d=127.0.0.1:%d:%d;127.0.0.1:%d", i+1, peers, election, s.Port))
+		config = append(config, fmt.Sprintf("server.%d=127.0.0.1:%d:%d", id, testserver.FreePort(), testserver.FreePort()))
 	}
+	for _, s := range e {
+		s.Config = config
+	}
+	if err := e.Start(); err != nil {
+		e.Close()
+		return nil, err
+	}
+	return e, nil
+}
+
+// Start starts any servers that are not running and waits until all have joined.
+func (e Ensemble) Start() error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(e))
 	for i, s := range e {
-		wg.Go(func() { errs[i] = s.join(i+1, lines) })
+		wg.Go(func() { errs[i] = s.Start() })
 	}
 	wg.Wait()
-	err := errors.Join(errs...)
-	if err != nil {
-		e.Remove()
+	if err := errors.Join(errs...); err != nil {
+		return err
 	}
-	return e, err
+	_, _, err := e.Leader()
+	return err
 }
 
-func (s *Server) join(id int, lines []string) error {
-	data := filepath.Join(s.Dir, "data")
-	if err := os.MkdirAll(data, 0o700); err != nil {
-		return err
-	}
-	if err := os.WriteFile(filepath.Join(data, "myid"), []byte(strconv.Itoa(id)), 0o600); err != nil {
-		return err
-	}
-	if err := s.configure(lines...); err != nil {
-		return err
-	}
-	return s.Start()
-}
-
-// URL opens the ensemble by all of its servers.
+// URL returns a store URL that lists all servers.
 func (e Ensemble) URL() string {
 	var addrs []string
 	for _, s := range e {
@@ -64,9 +65,9 @@ func (e Ensemble) URL() string {
 	return "zookeeper://" + strings.Join(addrs, ",") + "/holdfast"
 }
 
-// Leader waits until one leads and the others follow.
+// Leader waits until one server is the leader and all others are followers.
 func (e Ensemble) Leader() (leader *Server, followers []*Server, err error) {
-	err = testserver.WaitFor("a leader, and the others follow", func() bool {
+	err = testserver.WaitFor("all servers have joined the ensemble", func() bool {
 		leader, followers = nil, nil
 		for _, s := range e {
 			switch s.Mode() {
@@ -81,9 +82,9 @@ func (e Ensemble) Leader() (leader *Server, followers []*Server, err error) {
 	return leader, followers, err
 }
 
-// Remove ends all and deletes their data.
-func (e Ensemble) Remove() {
+// Close kills all servers and removes their data.
+func (e Ensemble) Close() {
 	for _, s := range e {
-		s.Remove()
+		s.Close()
 	}
 }

@@ -5,21 +5,21 @@ import (
 	"slices"
 )
 
-// Together carries out a write, and then perhaps a GetChildren. Those that goroutines begin while others are under way
-// are sent as one request with all writes and one with all reads, which costs the servers little more than one of each.
-// Since all nodes of a request are made by one transaction, it has no list twice.
-func (s *Session) Together(ctx context.Context, ops ...Op) ([]Reply, error) {
-	return s.groups.Do(ctx, string(ops[len(ops)-1].body), ops, s.sendAll)
+// DoBatched is like Do for one write, optionally followed by a GetChildren. Concurrent calls are combined into one
+// multi-write and one multi-read, which cost the servers little more than a single call. Nodes created together share
+// a zxid, so calls that list the same directory are never combined.
+func (s *Session) DoBatched(ctx context.Context, ops ...Op) ([]Reply, error) {
+	return s.batches.Do(ctx, string(ops[len(ops)-1].body), ops, s.sendBatch)
 }
 
-func (s *Session) sendAll(ctx context.Context, groups [][]Op) ([][]Reply, error) {
-	if len(groups) == 1 {
-		replies, err := s.Do(ctx, groups[0]...)
+func (s *Session) sendBatch(ctx context.Context, calls [][]Op) ([][]Reply, error) {
+	if len(calls) == 1 {
+		replies, err := s.Do(ctx, calls[0]...)
 		return [][]Reply{replies}, err
 	}
 	var writes, reads []Op
-	for _, g := range groups {
-		writes, reads = append(writes, g[0]), append(reads, g[1:]...)
+	for _, call := range calls {
+		writes, reads = append(writes, call[0]), append(reads, call[1:]...)
 	}
 	ops := []Op{multi(opMulti, writes)}
 	if reads != nil {
@@ -29,14 +29,14 @@ func (s *Session) sendAll(ctx context.Context, groups [][]Op) ([][]Reply, error)
 	if err != nil {
 		return nil, err
 	}
-	made, lists := replies[0].parts(len(writes)), replies[len(replies)-1].parts(len(reads))
-	if slices.ContainsFunc(made, func(r Reply) bool { return r.Err != nil }) {
-		return nil, nil // one of them is refused
+	written, lists := replies[0].parts(len(writes)), replies[len(replies)-1].parts(len(reads))
+	if slices.ContainsFunc(written, func(r Reply) bool { return r.Err != nil }) {
+		return nil, nil // one write failed the transaction, so each is retried separately
 	}
-	answers := make([][]Reply, len(groups))
-	for i, g := range groups {
-		n := len(g) - 1
-		answers[i], lists = slices.Concat(made[i:i+1], lists[:n]), lists[n:]
+	results := make([][]Reply, len(calls))
+	for i, call := range calls {
+		n := len(call) - 1
+		results[i], lists = slices.Concat(written[i:i+1], lists[:n]), lists[n:]
 	}
-	return answers, nil
+	return results, nil
 }

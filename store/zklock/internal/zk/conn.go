@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"sync"
 	"time"
@@ -14,53 +15,53 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// conn is a connection to one server, which answers requests in their order.
+// conn is a connection to one server, which replies to requests in order.
 type conn struct {
 	net  net.Conn
 	in   *bufio.Reader
-	ctx  context.Context // ends with the connection; its cause says why
+	ctx  context.Context // canceled, with the reason as its cause, when the connection fails
 	fail context.CancelCauseFunc
 
-	mu      sync.Mutex
-	out     []byte        // to be written
-	more    chan struct{} // has an element if there is something in out
-	xid     int32
-	waiting []request // for their answers, in order
-	watches map[string]*watched
+	mu       sync.Mutex
+	out      []byte        // encoded requests that have not been written yet
+	flush    chan struct{} // signals writeLoop that out has data
+	xid      int32
+	inFlight []request // in the order sent
+	watches  map[string]*nodeWatch
 }
 
-// request is one that is not answered yet.
+// request is an operation that awaits its reply.
 type request struct {
 	*call
 	i, xid int32
 	sent   driver.Instant
-	path   string // that it watches
+	path   string // set if the request registers a watch
 }
 
-// call is requests that were made together.
+// call is a group of pipelined requests.
 type call struct {
 	replies []Reply
-	done    chan struct{} // closed when all are answered
+	done    chan struct{} // closed when all replies have arrived
 }
 
-// watched is a node whose end or change the server will tell.
-type watched struct {
-	ctx context.Context // ends then, or with the connection
-	end context.CancelFunc
+// nodeWatch is a server-side watch, shared by all goroutines that wait for the same node.
+type nodeWatch struct {
+	ctx  context.Context // canceled when the watch fires
+	fire context.CancelFunc
 }
 
-// These answer no request.
+// Reserved request IDs, used by messages outside the ordered stream of replies.
 const (
 	xidWatch = -1
 	xidAuth  = -4
 )
 
-// maxFrame is more than any answer should have: 100,000 names of children are 6 MB.
+// maxFrame bounds the size of a reply. For comparison, a list of 100,000 children takes about 10 MB.
 const maxFrame = 1 << 28
 
-// newConn makes a connection that ends with ctx.
+// newConn wraps n and closes it when ctx is done.
 func newConn(ctx context.Context, n net.Conn) *conn {
-	c := &conn{net: n, in: bufio.NewReader(n), more: make(chan struct{}, 1), watches: map[string]*watched{}}
+	c := &conn{net: n, in: bufio.NewReader(n), flush: make(chan struct{}, 1), watches: map[string]*nodeWatch{}}
 	c.ctx, c.fail = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() { _ = n.Close() })
 	return c
@@ -71,23 +72,23 @@ func appendFrame(b []byte, xid int32, op Op) []byte {
 	return append(b, op.body...)
 }
 
-// send queues requests. The caller has the mutex.
+// send queues requests. The caller must hold c.mu.
 func (c *conn) send(ops []Op) *call {
 	r := &call{replies: make([]Reply, len(ops)), done: make(chan struct{})}
 	now := driver.Now()
 	for i, op := range ops {
-		c.xid = c.xid&(1<<31-1) + 1
+		c.xid = c.xid%math.MaxInt32 + 1
 		c.out = appendFrame(c.out, c.xid, op)
-		c.waiting = append(c.waiting, request{r, int32(i), c.xid, now, op.path})
+		c.inFlight = append(c.inFlight, request{r, int32(i), c.xid, now, op.path})
 	}
 	select {
-	case c.more <- struct{}{}:
+	case c.flush <- struct{}{}:
 	default:
 	}
 	return r
 }
 
-// do sends requests together and waits for the answers.
+// do pipelines requests and waits for their replies.
 func (c *conn) do(ctx context.Context, ops []Op) ([]Reply, error) {
 	c.mu.Lock()
 	r := c.send(ops)
@@ -104,8 +105,8 @@ func (c *conn) do(ctx context.Context, ops []Op) ([]Reply, error) {
 
 func unavailable(err error) error { return fmt.Errorf("%w: zookeeper: %w", driver.ErrUnavailable, err) }
 
-// await returns when one of the nodes is gone or changed, or when the connection or ctx ends.
-func (c *conn) await(ctx context.Context, paths []string) {
+// watch blocks until one of the nodes is deleted or changed, the connection fails, or ctx is done.
+func (c *conn) watch(ctx context.Context, paths []string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stops := []func() bool{context.AfterFunc(c.ctx, cancel)}
@@ -114,8 +115,8 @@ func (c *conn) await(ctx context.Context, paths []string) {
 	for _, path := range paths {
 		w := c.watches[path]
 		if w == nil {
-			w = &watched{}
-			w.ctx, w.end = context.WithCancel(context.Background())
+			w = &nodeWatch{}
+			w.ctx, w.fire = context.WithCancel(context.Background())
 			c.watches[path] = w
 			ops = append(ops, watch(path))
 		}
@@ -131,14 +132,15 @@ func (c *conn) await(ctx context.Context, paths []string) {
 	}
 }
 
-// write writes what is queued, and a sync now and then, so that the servers keep the session.
-func (c *conn) write(beat time.Duration) {
-	ticker := time.NewTicker(beat)
+// writeLoop writes queued requests and periodic heartbeats. A heartbeat is a sync rather than a ping, so that it goes
+// unanswered when the server is cut off from its leader.
+func (c *conn) writeLoop(heartbeatInterval time.Duration) {
+	ticker := time.NewTicker(heartbeatInterval)
 	defer ticker.Stop()
 	var spare []byte
 	for {
 		select {
-		case <-c.more:
+		case <-c.flush:
 		case <-ticker.C:
 			c.mu.Lock()
 			c.send([]Op{Sync("/")})
@@ -147,35 +149,35 @@ func (c *conn) write(beat time.Duration) {
 			return
 		}
 		c.mu.Lock()
-		part := c.out
+		data := c.out
 		c.out = spare[:0]
 		c.mu.Unlock()
-		if len(part) > 0 {
-			if _, err := c.net.Write(part); err != nil {
+		if len(data) > 0 {
+			if _, err := c.net.Write(data); err != nil {
 				c.fail(err)
 			}
 		}
-		spare = part
+		spare = data
 	}
 }
 
 // readFrame reads one message.
 func (c *conn) readFrame() ([]byte, error) {
-	head := make([]byte, 4)
-	if _, err := io.ReadFull(c.in, head); err != nil {
+	header := make([]byte, 4)
+	if _, err := io.ReadFull(c.in, header); err != nil {
 		return nil, err
 	}
-	size := binary.BigEndian.Uint32(head)
+	size := binary.BigEndian.Uint32(header)
 	if size > maxFrame {
-		return nil, fmt.Errorf("an answer of %d bytes", size)
+		return nil, fmt.Errorf("reply of %d bytes is too large", size)
 	}
 	frame := make([]byte, size)
 	_, err := io.ReadFull(c.in, frame)
 	return frame, err
 }
 
-// take handles a message. It gives when the request that it answers was sent, and its transaction.
-func (c *conn) take(frame []byte) (sent driver.Instant, zxid int64, err error) {
+// dispatch handles one message. For a reply, it returns when the request was sent and the zxid that the server reported.
+func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err error) {
 	d := decoder{b: frame}
 	xid, zxid, code := d.int(), d.long(), ErrorCode(d.int())
 	c.mu.Lock()
@@ -184,22 +186,22 @@ func (c *conn) take(frame []byte) (sent driver.Instant, zxid int64, err error) {
 	case d.err != nil:
 		return 0, 0, d.err
 	case xid == xidWatch:
-		d.take(4 + 4) // all that happens to a node is the same to us
-		c.told(d.text())
+		d.take(4 + 4) // skip the event type and session state
+		c.fireWatch(d.text())
 		return 0, 0, d.err
 	case xid == xidAuth && code != 0:
 		return 0, 0, code
 	case xid == xidAuth:
 		return 0, 0, nil
-	case len(c.waiting) == 0 || c.waiting[0].xid != xid:
-		return 0, 0, errors.New("an answer out of order")
+	case len(c.inFlight) == 0 || c.inFlight[0].xid != xid:
+		return 0, 0, errors.New("reply out of order")
 	}
-	r := c.waiting[0]
-	c.waiting = c.waiting[1:]
+	r := c.inFlight[0]
+	c.inFlight = c.inFlight[1:]
 	r.replies[r.i].Zxid, r.replies[r.i].body = zxid, d.b
 	if code != 0 {
 		r.replies[r.i].Err = code
-		c.told(r.path) // there is nothing to watch
+		c.fireWatch(r.path) // a failed request registers no watch
 	}
 	if int(r.i) == len(r.replies)-1 {
 		close(r.done)
@@ -207,10 +209,10 @@ func (c *conn) take(frame []byte) (sent driver.Instant, zxid int64, err error) {
 	return r.sent, zxid, nil
 }
 
-// told ends a watch.
-func (c *conn) told(path string) {
+// fireWatch wakes the goroutines watching path. The caller must hold c.mu.
+func (c *conn) fireWatch(path string) {
 	if w := c.watches[path]; w != nil {
-		w.end()
+		w.fire()
 		delete(c.watches, path)
 	}
 }

@@ -1,5 +1,5 @@
-// Package zk is a ZooKeeper client as far as locks need one: it has one session, repeats no request, and keeps the
-// order of all that it sends.
+// Package zk is a minimal ZooKeeper client for locks. It preserves the order of requests, never retries one, and
+// never replaces an expired session.
 package zk
 
 import (
@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -17,74 +18,75 @@ import (
 	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
-// Config says how to reach the servers.
+// Config describes how to connect to an ensemble.
 type Config struct {
 	Servers []string // HOST:PORT
 	TLS     *tls.Config
 	Login   func() (user, password string, err error)
-	Timeout time.Duration // of the session, which the servers may change
+
+	ConnectTimeout time.Duration // per server, including the handshake
+	TTL            time.Duration // how long holders trust the session without contact; less than SessionTimeout
+	SessionTimeout time.Duration // whole milliseconds; a server that offers a different value is not used
 }
 
-// ErrOver says that the session has ended, and its nodes with it.
-var ErrOver = errors.New("the session has ended")
+// ErrExpired means that the session can no longer be used and its ephemeral nodes must be considered deleted.
+var ErrExpired = errors.New("session expired")
 
-// Session is one session, over one connection at a time.
+// SessionTimeoutError means that a server does not allow the requested session timeout.
+type SessionTimeoutError struct{ Requested, Offered time.Duration }
+
+func (e SessionTimeoutError) Error() string {
+	return fmt.Sprintf("server offers a session timeout of %v instead of %v", e.Offered, e.Requested)
+}
+
+// Session is a ZooKeeper session. It uses one connection at a time and reconnects in the background.
 type Session struct {
-	config Config
-	groups batch.Group[[]Op, []Reply]
-	ctx    context.Context // ends with the session
-	end    context.CancelFunc
-	wg     sync.WaitGroup
+	config  Config
+	batches batch.Group[[]Op, []Reply]
+	ctx     context.Context // canceled on expiry or Disconnect
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
 
 	mu      sync.Mutex
-	conn    *conn         // nil if there is none
-	down    error         // why none of the servers could be reached
-	changed chan struct{} // closed when conn or down change
+	conn    *conn         // nil while disconnected
+	dialErr error         // set if the last attempt reached no server
+	changed chan struct{} // closed when conn or dialErr changes
 	id      int64
-	timeout time.Duration // as granted
 
-	// Only run uses these.
-	password []byte
-	zxid     int64          // of the last transaction that was seen
-	heard    driver.Instant // when the last request that was answered was sent
+	// The remaining fields belong to the goroutine that executes run.
+	password    []byte
+	zxid        int64          // the latest transaction seen
+	lastContact driver.Instant // when the most recently acknowledged request was sent
 }
 
-// Open begins to make a session.
+// Open returns a new session and starts connecting in the background.
 func Open(config Config) *Session {
-	s := &Session{config: config, timeout: config.Timeout, password: make([]byte, 16), changed: make(chan struct{})}
+	s := &Session{config: config, password: make([]byte, 16), changed: make(chan struct{})}
 	s.config.Servers = slices.Clone(config.Servers)
 	rand.Shuffle(len(s.config.Servers), func(i, j int) {
 		s.config.Servers[i], s.config.Servers[j] = s.config.Servers[j], s.config.Servers[i]
 	})
-	s.ctx, s.end = context.WithCancel(context.Background())
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.run)
 	return s
 }
 
-// ID is the number of the session, once a request has been answered.
+// ID returns the session ID, or 0 before the first connection.
 func (s *Session) ID() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.id
 }
 
-// Timeout is how long the servers keep the session if they do not hear of it, once a request has been answered.
-func (s *Session) Timeout() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.timeout
-}
+// Expired reports whether the session has expired or Disconnect has been called.
+func (s *Session) Expired() bool { return s.ctx.Err() != nil }
 
-// patience is how long a server may be silent. It is asked four times as often.
-func (s *Session) patience() time.Duration { return min(s.Timeout()/4, 10*time.Second) }
-
-// Over tells whether the session has ended.
-func (s *Session) Over() bool { return s.ctx.Err() != nil }
-
-// Do sends requests together, which are carried out in order, and gives the answers. All errors match
-// [driver.ErrUnavailable]; after one the requests may have been carried out or not. If the session has ended, it
-// matches [ErrOver] too. A server that does not answer for a quarter of the timeout, or for 10 s, is given up.
+// Do pipelines one or more requests, which the server executes in order, and waits up to [driver.RequestTimeout] for
+// the replies. Every error matches [driver.ErrUnavailable] and leaves the outcome unknown. If the session has expired,
+// the error also matches [ErrExpired].
 func (s *Session) Do(ctx context.Context, ops ...Op) ([]Reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
 	c, err := s.connected(ctx)
 	if err != nil {
 		return nil, unavailable(err)
@@ -92,25 +94,33 @@ func (s *Session) Do(ctx context.Context, ops ...Op) ([]Reply, error) {
 	return c.do(ctx, ops)
 }
 
-// Await returns when one of the nodes is gone or changed, and also when the connection breaks or ctx ends.
-func (s *Session) Await(ctx context.Context, paths ...string) {
+// Watch blocks until one of the nodes is deleted or changed, the connection fails, or ctx is done.
+func (s *Session) Watch(ctx context.Context, paths ...string) {
 	if c, err := s.connected(ctx); err == nil {
-		c.await(ctx, paths)
+		c.watch(ctx, paths)
 	}
+}
+
+// WaitConnected blocks until the session is connected, every server has been tried, or ctx is done.
+func (s *Session) WaitConnected(ctx context.Context) error {
+	if _, err := s.connected(ctx); err != nil {
+		return unavailable(err)
+	}
+	return nil
 }
 
 func (s *Session) connected(ctx context.Context) (*conn, error) {
 	for {
 		s.mu.Lock()
-		c, down, changed := s.conn, s.down, s.changed
+		c, dialErr, changed := s.conn, s.dialErr, s.changed
 		s.mu.Unlock()
 		switch {
-		case s.Over():
-			return nil, ErrOver
+		case s.Expired():
+			return nil, ErrExpired
 		case c != nil:
 			return c, nil
-		case down != nil:
-			return nil, down
+		case dialErr != nil:
+			return nil, dialErr
 		}
 		select {
 		case <-changed:
@@ -121,26 +131,26 @@ func (s *Session) connected(ctx context.Context) (*conn, error) {
 	}
 }
 
-func (s *Session) set(c *conn, down error) {
+func (s *Session) setConn(c *conn, dialErr error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.conn, s.down = c, down
+	s.conn, s.dialErr = c, dialErr
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// run keeps the session connected until it is over.
+// run keeps the session connected until it expires.
 func (s *Session) run() {
-	defer s.end()
+	defer s.cancel()
 	for {
 		c, err := s.dialAll()
-		if errors.Is(err, ErrOver) {
+		if errors.Is(err, ErrExpired) {
 			return
 		}
-		s.set(c, err)
+		s.setConn(c, err)
 		if err == nil {
 			s.serve(c)
-			s.set(nil, nil)
+			s.setConn(nil, nil)
 		}
 		if !driver.SleepJitter(s.ctx, 200*time.Millisecond) {
 			return
@@ -148,34 +158,35 @@ func (s *Session) run() {
 	}
 }
 
-// serve reads from a connection until it breaks.
+// serve reads from a connection until it fails or the server stops responding.
 func (s *Session) serve(c *conn) {
-	patience := s.patience()
-	s.wg.Go(func() { c.write(patience / 4) })
+	// Give up on a server early enough to move the session to another one.
+	readTimeout := min(s.config.SessionTimeout/4, driver.RequestTimeout)
+	s.wg.Go(func() { c.writeLoop(readTimeout / 4) })
 	for {
-		_ = c.net.SetReadDeadline(time.Now().Add(patience))
+		_ = c.net.SetReadDeadline(time.Now().Add(readTimeout))
 		frame, err := c.readFrame()
 		var sent driver.Instant
 		var zxid int64
 		if err == nil {
-			sent, zxid, err = c.take(frame)
+			sent, zxid, err = c.dispatch(frame)
 		}
 		if err != nil {
 			c.fail(err)
 			return
 		}
-		s.heard, s.zxid = max(s.heard, sent), max(s.zxid, zxid)
+		s.lastContact, s.zxid = max(s.lastContact, sent), max(s.zxid, zxid)
 	}
 }
 
-// dialAll tries each server once, and begins with another one each time.
+// dialAll tries each server once, starting after the one used last.
 func (s *Session) dialAll() (*conn, error) {
 	var errs []error
 	for range s.config.Servers {
 		addr := s.config.Servers[0]
 		s.config.Servers = append(s.config.Servers[1:], addr)
 		c, err := s.dial(addr)
-		if err == nil || errors.Is(err, ErrOver) {
+		if err == nil || errors.Is(err, ErrExpired) {
 			return c, err
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
@@ -184,21 +195,21 @@ func (s *Session) dialAll() (*conn, error) {
 }
 
 func (s *Session) dial(addr string) (*conn, error) {
-	limit := max(s.patience()/time.Duration(len(s.config.Servers)), time.Second)
-	ctx, cancel := context.WithTimeout(s.ctx, limit)
+	deadline := time.Now().Add(s.config.ConnectTimeout)
+	ctx, cancel := context.WithDeadline(s.ctx, deadline)
 	defer cancel()
 	dial := (&net.Dialer{}).DialContext
 	if s.config.TLS != nil {
 		dial = (&tls.Dialer{Config: s.config.TLS}).DialContext
 	}
-	began := driver.Now()
+	start := driver.Now()
 	n, err := dial(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
-	_ = n.SetDeadline(time.Now().Add(limit))
+	_ = n.SetDeadline(deadline)
 	c := newConn(s.ctx, n)
-	if err = s.shakeHands(c, began); err != nil {
+	if err = s.handshake(c, start); err != nil {
 		c.fail(err)
 		return nil, err
 	}
@@ -206,41 +217,46 @@ func (s *Session) dial(addr string) (*conn, error) {
 	return c, nil
 }
 
-// shakeHands begins the session or goes on with it.
-func (s *Session) shakeHands(c *conn, began driver.Instant) error {
-	// After so long a silence nobody trusts in the session any more, and who gave up a node may have given up to
-	// delete it. So the session is ended. A server that lost its data would refuse who saw more than it has.
-	stale := s.id != 0 && began.Sub(s.heard) > s.timeout*3/4
+// handshake creates or resumes the session.
+func (s *Session) handshake(c *conn, start driver.Instant) error {
+	// After this long without contact, no holder trusts the session, so it is resumed only to be closed. Forgetting
+	// the zxid lets the client reach an ensemble that has lost data, because a server rejects clients that have seen
+	// later transactions than its own.
+	stale := s.id != 0 && start.Sub(s.lastContact) > s.config.TTL
 	if stale {
 		s.zxid = 0
 	}
 	hello := appendLong(appendInt(nil, 0), s.zxid)
-	hello = appendLong(appendInt(hello, int32(s.timeout.Milliseconds())), s.id)
-	hello = append(appendBytes(hello, s.password), 0) // a server without a leader is of no use
+	hello = appendLong(appendInt(hello, int32(s.config.SessionTimeout.Milliseconds())), s.id)
+	hello = append(appendBytes(hello, s.password), 0) // do not accept a read-only server
 	if _, err := c.net.Write(appendBytes(nil, hello)); err != nil {
 		return err
 	}
 	frame, err := c.readFrame()
-	if err != nil {
+	if stale && errors.Is(err, os.ErrDeadlineExceeded) {
+		return ErrExpired // if only the replies are being lost, further attempts would keep the session alive
+	} else if err != nil {
 		return err
 	}
 	d := decoder{b: frame}
-	d.int() // the version of the protocol
+	d.int() // skip the protocol version
 	timeout, id, password := time.Duration(d.int())*time.Millisecond, d.long(), d.text()
 	switch {
 	case d.err != nil:
 		return d.err
 	case timeout <= 0:
-		return ErrOver
-	case stale, s.id != 0 && timeout < s.timeout:
-		_, _ = c.net.Write(appendFrame(nil, 1, Op{code: opClose}))
-		_, _ = c.readFrame() // if it fails, the session runs out
-		return ErrOver
+		return ErrExpired
+	case stale:
+		_, _ = c.net.Write(appendFrame(nil, 1, CloseSession()))
+		_, _ = c.readFrame() // on failure, the session expires
+		return ErrExpired
+	case timeout != s.config.SessionTimeout:
+		return SessionTimeoutError{s.config.SessionTimeout, timeout}
 	}
 	s.mu.Lock()
-	s.id, s.timeout = id, timeout
+	s.id = id
 	s.mu.Unlock()
-	s.password, s.heard = []byte(password), began
+	s.password, s.lastContact = []byte(password), start
 	user, password, err := s.config.Login()
 	if err == nil && user != "" {
 		b := appendBytes(appendBytes(appendInt(nil, 0), "digest"), user+":"+password)
@@ -249,15 +265,9 @@ func (s *Session) shakeHands(c *conn, began driver.Instant) error {
 	return err
 }
 
-// Close ends the session. If it still has nodes, the servers delete them when its timeout is over.
-func (s *Session) Close() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	if replies, err := s.Do(ctx, GetEphemerals("/")); err == nil {
-		if nodes, err := replies[0].List(); err == nil && len(nodes) == 0 {
-			_, _ = s.Do(ctx, Op{code: opClose})
-		}
-	}
-	s.end()
+// Disconnect closes the connection and waits for its goroutines. Unless [CloseSession] was sent, the servers keep the
+// session and its nodes until the session timeout elapses.
+func (s *Session) Disconnect() {
+	s.cancel()
 	s.wg.Wait()
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// The requests that are sent, by their numbers in the protocol.
+// Operation codes. The wire format is defined by zookeeper.jute and ZooDefs.java in the ZooKeeper sources.
 const (
 	opCreate          = 1
 	opDelete          = 2
@@ -25,36 +25,36 @@ const (
 	opClose           = -11
 )
 
-// Mode is the kind of a node.
+// Mode is the type of node to create.
 type Mode int32
 
-// The kinds of nodes. The server deletes a container some time after its last child has gone.
+// Node types. The server deletes a container some time after its last child is deleted.
 const (
 	Persistent          Mode = 0
 	EphemeralSequential Mode = 3
 	Container           Mode = 4
 )
 
-// ACL says who may do everything with a node; others may do nothing.
+// ACL identifies the only principal with access to a node. That principal has every permission.
 type ACL struct{ Scheme, ID string }
 
-// The usual ACLs.
+// Predefined ACLs.
 var (
 	Anyone  = ACL{"world", "anyone"}
-	Creator = ACL{"auth", ""} // the user who made the node
+	Creator = ACL{"auth", ""} // the authenticated user that created the node
 )
 
 // Op is a request. Paths begin with a slash.
 type Op struct {
 	code int32
 	body []byte
-	path string // that is watched
+	path string // set if the request registers a watch
 }
 
-// Create makes a node. A sequential one gets a number at the end of its name.
+// Create creates a node. The server appends a sequence number to the name of a sequential node.
 func Create(path string, data []byte, acl ACL, mode Mode) Op {
 	b := appendBytes(appendBytes(nil, path), data)
-	b = appendBytes(appendBytes(appendInt(appendInt(b, 1), 31), acl.Scheme), acl.ID) // one entry, all rights
+	b = appendBytes(appendBytes(appendInt(appendInt(b, 1), 31), acl.Scheme), acl.ID) // one entry, all permissions
 	op := Op{code: opCreate, body: appendInt(b, int32(mode))}
 	if mode == Container {
 		op.code = opCreateContainer
@@ -72,26 +72,29 @@ func watch(path string) Op {
 	return Op{code: opGetData, body: append(appendBytes(nil, path), 1), path: path}
 }
 
-// GetChildren lists the names of a node's children, in no order.
+// GetChildren lists the names of a node's children, in unspecified order.
 func GetChildren(path string) Op {
 	return Op{code: opGetChildren, body: append(appendBytes(nil, path), 0)}
 }
 
-// GetEphemerals lists the paths of the session's own ephemeral nodes that begin with prefix, in no order.
+// GetEphemerals lists the paths of the session's own ephemeral nodes that begin with prefix, in unspecified order.
 func GetEphemerals(prefix string) Op {
 	return Op{code: opGetEphemerals, body: appendBytes(nil, prefix)}
 }
 
-// Sync lets the requests after it see all that was written before.
+// Sync makes the server catch up with its leader before it handles later requests.
 func Sync(path string) Op { return Op{code: opSync, body: appendBytes(nil, path)} }
 
-// Check changes nothing, but the answer proves as that of any write that a majority of the servers took part and
-// that the session lived. The node must exist.
+// Check verifies that a node exists. It is committed like a write, so success proves that the server has a quorum
+// and that the session is alive.
 func Check(path string) Op {
 	return multi(opMulti, []Op{{code: opCheck, body: appendInt(appendBytes(nil, path), -1)}})
 }
 
-// multi makes one request of several writes, which are carried out all or not at all, or of several reads.
+// CloseSession ends the session and deletes its ephemeral nodes.
+func CloseSession() Op { return Op{code: opClose} }
+
+// multi combines several reads, or several writes that are applied atomically, into one request.
 func multi(code int32, ops []Op) Op {
 	var b []byte
 	for _, op := range ops {
@@ -100,44 +103,44 @@ func multi(code int32, ops []Op) Op {
 	return Op{code: code, body: appendInt(append(appendInt(b, -1), 1), -1)}
 }
 
-// Stat is what the server knows of a node beside its data.
+// Stat is a node's metadata.
 type Stat struct {
-	Czxid int64 // the number of the transaction that made the node
-	Ctime int64 // when, in ms since 1970
-	Owner int64 // the session of an ephemeral node
+	Czxid int64 // the ID of the transaction that created the node
+	Ctime int64 // the creation time, in Unix milliseconds
+	Owner int64 // the session that owns an ephemeral node
 }
 
-// Reply is the answer to a request.
+// Reply is the server's response to a request.
 type Reply struct {
 	Err  error // an ErrorCode, or nil
-	Zxid int64 // the number of the transaction, if it was a write
+	Zxid int64 // the transaction ID of a write, or the server's latest for a read
 	body []byte
 }
 
-var errShort = errors.New("zookeeper: an answer is too short")
+var errTruncated = errors.New("zookeeper: truncated reply")
 
-// Path reads the answer to Create.
+// Path decodes the reply to Create.
 func (r *Reply) Path() (string, error) {
 	d := decoder{b: r.body}
 	path := d.text()
 	return path, cmp.Or(r.Err, d.err)
 }
 
-// Node reads the answer to GetData.
-func (r *Reply) Node() (text string, stat Stat, err error) {
+// Node decodes the reply to GetData.
+func (r *Reply) Node() (data string, stat Stat, err error) {
 	if r.Err != nil {
 		return "", stat, r.Err
 	}
 	d := decoder{b: r.body}
-	text, stat.Czxid = d.text(), d.long()
+	data, stat.Czxid = d.text(), d.long()
 	d.take(8)
 	stat.Ctime = d.long()
 	d.take(8 + 3*4)
 	stat.Owner = d.long()
-	return text, stat, d.err
+	return data, stat, d.err
 }
 
-// List reads the answer to GetChildren and GetEphemerals.
+// List decodes the reply to GetChildren and GetEphemerals.
 func (r *Reply) List() ([]string, error) {
 	if r.Err != nil {
 		return nil, r.Err
@@ -145,7 +148,7 @@ func (r *Reply) List() ([]string, error) {
 	d := decoder{b: r.body}
 	n := int(d.int())
 	if n < 0 || n > len(r.body)/4 {
-		return nil, errShort
+		return nil, errTruncated
 	}
 	list := make([]string, n)
 	for i := range list {
@@ -154,10 +157,10 @@ func (r *Reply) List() ([]string, error) {
 	return list, d.err
 }
 
-// Checked reads the answer to Check.
-func (r *Reply) Checked() error { return r.parts(1)[0].Err }
+// CheckErr returns the outcome of a Check.
+func (r *Reply) CheckErr() error { return r.parts(1)[0].Err }
 
-// parts reads the answer to multi.
+// parts splits the reply to a multi request into its n results.
 func (r *Reply) parts(n int) []Reply {
 	d, parts := decoder{b: r.body, err: r.Err}, make([]Reply, n)
 	for i := range parts {
@@ -170,7 +173,7 @@ func (r *Reply) parts(n int) []Reply {
 		case opCreate:
 			d.text()
 		case opGetChildren:
-			for left := d.int(); left > 0 && d.err == nil; left-- {
+			for remaining := d.int(); remaining > 0 && d.err == nil; remaining-- {
 				d.text()
 			}
 		}
@@ -190,7 +193,7 @@ func appendBytes[T string | []byte](b []byte, data T) []byte {
 	return append(appendInt(b, int32(len(data))), data...)
 }
 
-// decoder reads the parts of an answer. After an error it gives zeros.
+// decoder reads the fields of a reply. After an error, its methods return zero values.
 type decoder struct {
 	b   []byte
 	err error
@@ -198,7 +201,7 @@ type decoder struct {
 
 func (d *decoder) take(n int) []byte {
 	if n < 0 || n > len(d.b) {
-		d.err, d.b = errShort, nil
+		d.err, d.b = errTruncated, nil
 		return make([]byte, 8)
 	}
 	part := d.b[:n]
@@ -210,12 +213,12 @@ func (d *decoder) int() int32 { return int32(binary.BigEndian.Uint32(d.take(4)))
 
 func (d *decoder) long() int64 { return int64(binary.BigEndian.Uint64(d.take(8))) }
 
-func (d *decoder) text() string { return string(d.take(max(0, int(d.int())))) } // -1 means none
+func (d *decoder) text() string { return string(d.take(max(0, int(d.int())))) } // a length of -1 means null
 
-// ErrorCode is an error that the server answered.
+// ErrorCode is an error returned by the server.
 type ErrorCode int32
 
-// Codes that the server answers.
+// Server error codes.
 const (
 	errConnectionLoss   ErrorCode = -4
 	ErrUnimplemented    ErrorCode = -6
@@ -234,13 +237,13 @@ func (c ErrorCode) Error() string {
 	case ErrNoNode:
 		return "zookeeper: no such node"
 	case errNoAuth:
-		return "zookeeper: no permission"
+		return "zookeeper: permission denied"
 	default:
 		return "zookeeper: error " + strconv.Itoa(int(c))
 	}
 }
 
-// Is makes errors that may pass match [driver.ErrUnavailable].
+// Is makes temporary errors match [driver.ErrUnavailable].
 func (c ErrorCode) Is(target error) bool {
 	switch c {
 	case errConnectionLoss, errOperationTimeout, errSessionExpired, errSessionMoved, errNotReadOnly, errThrottled:

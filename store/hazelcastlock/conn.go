@@ -3,304 +3,166 @@ package hazelcastlock
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// patience is how long a member may be silent before another one is asked.
-const patience = 5 * time.Second
-
-var errSilent = errors.New("no answer")
+var errTimeout = errors.New("the member did not respond in time")
 
 func unavailable(err error) error { return fmt.Errorf("%w: hazelcast: %w", driver.ErrUnavailable, err) }
 
-// conn is a connection to one member, which answers requests in any order.
-//
-// If the member is silent for too long the connection is left: its requests fail, and new ones go to another member.
-// But it is read on until the last answer, since the member may still carry out what it was asked.
+// conn is a connection to one member, which may respond to requests in any order. It is closed as soon as a request
+// times out or the member reports that it cannot serve one, so that the next request goes to another member.
 type conn struct {
-	store   *Store
-	net     net.Conn
-	cluster string // its id
-	writing sync.Mutex
+	net       net.Conn
+	in        *bufio.Reader
+	clusterID string
 
-	// The store's mutex guards these.
-	left    error // why there are no more requests
-	last    uint64
-	calls   map[uint64]*call // that are not answered yet
-	watched bool             // Read wakes up when the next answer is late
+	mu       sync.Mutex
+	err      error // why the connection was closed
+	lastID   uint64
+	inFlight map[uint64]*call // by correlation ID
 }
 
-// call is a request that was sent. The store's mutex guards what is not set from the beginning.
+func newConn(n net.Conn) *conn {
+	return &conn{net: n, in: bufio.NewReader(n), inFlight: map[uint64]*call{}}
+}
+
+// A call is a request and its eventual result.
 type call struct {
-	session *session // that it proves alive
-	party   *party   // for which it asks for a lock
-	parked  bool     // the answer comes when the lock is free
-	sent    driver.Instant
+	blocking bool        // the member responds only when the lock is granted, so no timeout applies
+	onResult func(*call) // if not nil, runs before done is closed
 
-	done   chan struct{} // closed when there is an answer or err
-	answer message
-	err    error
+	sent     driver.Instant
+	timeout  *time.Timer
+	done     chan struct{} // closed once response and err are set
+	response message
+	err      error
 }
 
-func newCall(x *session) *call { return &call{session: x, done: make(chan struct{})} }
-
-// finish gives the first answer or error to who waits. The store's mutex is held.
-func (c *call) finish(answer message, err error) {
-	if c.answer == nil && c.err == nil {
-		c.answer, c.err = answer, err
-		close(c.done)
+func (r *call) finish(response message, err error) {
+	if r.timeout != nil {
+		r.timeout.Stop()
 	}
+	r.response, r.err = response, err
+	if r.onResult != nil {
+		r.onResult(r)
+	}
+	close(r.done)
 }
 
-func (c *call) finished() bool { return c.answer != nil || c.err != nil }
-
-// wait waits for the answer.
-func (c *call) wait(ctx context.Context) (message, error) {
+func (r *call) wait(ctx context.Context) (message, error) {
 	select {
-	case <-c.done:
-		return c.answer, c.err
+	case <-r.done:
+		return r.response, r.err
 	case <-ctx.Done():
 		return nil, unavailable(ctx.Err())
 	}
 }
 
-// send sends a request. If the connection has been left, the call fails, but the request goes out.
-func (c *conn) send(m message, r *call) {
-	c.store.mu.Lock()
-	r.sent = driver.Now()
-	if c.left != nil {
-		r.finish(nil, c.left)
+// send writes m and returns r, which receives the result.
+func (c *conn) send(m message, r *call) *call {
+	r.sent, r.done = driver.Now(), make(chan struct{})
+	c.mu.Lock()
+	if err := c.err; err != nil {
+		c.mu.Unlock()
+		r.finish(nil, err)
+		return r
 	}
-	c.last++
-	id := c.last
-	c.calls[id] = r
-	if !c.watched && !r.parked && c.left == nil {
-		c.watched = true
-		_ = c.net.SetReadDeadline(time.Now().Add(patience))
+	c.lastID++
+	data := m.encode(c.lastID)
+	c.inFlight[c.lastID] = r
+	if !r.blocking {
+		r.timeout = time.AfterFunc(driver.RequestTimeout, func() { c.close(errTimeout) })
 	}
-	c.store.mu.Unlock()
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	_ = c.net.SetWriteDeadline(time.Now().Add(patience))
-	if _, err := c.net.Write(m.encode(id)); err != nil {
-		_ = c.net.Close() // so the reader ends all calls
+	c.mu.Unlock()
+
+	_ = c.net.SetWriteDeadline(time.Now().Add(driver.RequestTimeout))
+	if _, err := c.net.Write(data); err != nil {
+		c.close(err)
 	}
+	return r
 }
 
-// leave ends the use of the connection. The store's mutex is held.
-func (c *conn) leave(why error) {
-	if c.left != nil {
-		return
-	}
-	c.left = unavailable(why)
-	for _, r := range c.calls {
-		r.finish(nil, c.left)
-	}
-}
-
-// Read reads from the member. It fails only if the connection is broken.
-func (c *conn) Read(b []byte) (int, error) {
+// readLoop delivers responses until the connection is closed.
+func (c *conn) readLoop() {
 	for {
-		n, err := c.net.Read(b)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-			return n, err
-		}
-		c.look()
-	}
-}
-
-// look leaves the connection if an answer is late.
-func (c *conn) look() {
-	c.store.mu.Lock()
-	defer c.store.mu.Unlock()
-	now, next := driver.Now(), patience
-	c.watched = false
-	for _, r := range c.calls {
-		if !r.parked {
-			c.watched = true
-			next = min(next, patience-now.Sub(r.sent))
-		}
-	}
-	deadline := time.Time{}
-	if next <= 0 {
-		c.leave(errSilent)
-	} else if c.watched {
-		deadline = time.Now().Add(next)
-	}
-	_ = c.net.SetReadDeadline(deadline)
-}
-
-// serve takes answers until the connection is broken, or left and without calls.
-func (c *conn) serve(in *bufio.Reader) {
-	defer context.AfterFunc(c.store.ctx, func() { _ = c.net.Close() })()
-	defer c.net.Close() //nolint:errcheck // nothing is lost
-	for {
-		m, err := readMessage(in)
-		if err == nil && m[0].flags&flagWhole == flagWhole {
-			err = c.take(m)
-		}
+		m, err := readMessage(c.in)
 		if err != nil {
-			c.store.mu.Lock()
-			c.leave(err)
-			c.store.mu.Unlock()
+			c.close(err)
 			return
 		}
-	}
-}
-
-var errDone = errors.New("all is answered")
-
-// take gives an answer to its call. Nobody waits for a lock that comes after its party is over: it is given back.
-func (c *conn) take(m message) error {
-	s := c.store
-	s.mu.Lock()
-	r := c.calls[m.id()]
-	if r == nil {
-		s.mu.Unlock()
-		return nil
-	}
-	delete(c.calls, m.id())
-	err := m.err()
-	if x := r.session; x != nil && err == nil {
-		x.heard = max(x.heard, r.sent)
-	} else if x != nil && errors.Is(err, errOver) {
-		x.over = true
-	}
-	r.finish(m, err)
-	back := r.party != nil && r.party.over && err == nil && m.long(0) > 0
-	idle := c.left != nil && len(c.calls) == 0
-	s.mu.Unlock()
-	if back {
-		c.send(r.party.unlock(), newCall(r.session))
-	} else if idle {
-		return errDone
-	}
-	return nil
-}
-
-// connected gives the connection for new requests.
-func (s *Store) connected(ctx context.Context) (*conn, error) {
-	if c := s.current(); c != nil {
-		return c, nil
-	}
-	if !s.dialing.enter(ctx) {
-		return nil, unavailable(ctx.Err())
-	}
-	defer s.dialing.leave()
-	if c := s.current(); c != nil {
-		return c, nil
-	}
-	c, err := s.dialAll(ctx)
-	if err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.conn = c
-	return c, nil
-}
-
-func (s *Store) current() *conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conn == nil || s.conn.left != nil {
-		return nil
-	}
-	return s.conn
-}
-
-// dialAll tries each member once, and begins with another one each time.
-func (s *Store) dialAll(ctx context.Context) (*conn, error) {
-	var errs []error
-	for range s.hosts {
-		addr := s.hosts[0]
-		s.hosts = append(s.hosts[1:], addr)
-		c, err := s.dial(ctx, addr)
-		if err == nil || errors.Is(err, errRefused) {
-			return c, err
+		if m[0].flags&flagUnfragmented != flagUnfragmented {
+			continue
 		}
-		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
-		if ctx.Err() != nil {
-			break // else the next call would begin with the same one, which may be silent
+		if err = m.err(); errors.Is(err, driver.ErrUnavailable) {
+			c.close(err)
+			return
+		}
+		c.mu.Lock()
+		r := c.inFlight[m.id()]
+		delete(c.inFlight, m.id())
+		c.mu.Unlock()
+		if r != nil {
+			r.finish(m, err)
 		}
 	}
-	return nil, unavailable(errors.Join(errs...))
 }
 
-func (s *Store) dial(ctx context.Context, addr string) (*conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	dial := (&net.Dialer{}).DialContext
-	if s.tls != nil {
-		dial = (&tls.Dialer{Config: s.tls}).DialContext
+// close closes the connection and fails all calls in flight. The member may still execute them.
+func (c *conn) close(cause error) {
+	err := unavailable(cause)
+	c.mu.Lock()
+	calls := c.inFlight
+	c.err, c.inFlight = err, nil
+	c.mu.Unlock()
+	for _, r := range calls {
+		r.finish(nil, err)
 	}
-	n, err := dial(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	stop := context.AfterFunc(ctx, func() { _ = n.Close() })
-	c := &conn{store: s, net: n, calls: map[uint64]*call{}}
-	in := bufio.NewReader(c)
-	err = s.authenticate(c, in)
-	if !stop() {
-		err = errSilent // whatever the connection says, which is closed
-	}
-	if err != nil {
-		_ = n.Close()
-		return nil, err
-	}
-	s.wg.Go(func() { c.serve(in) })
-	return c, nil
+	_ = c.net.Close()
 }
 
-var errRefused = errors.New("hazelcast refuses the client")
+func (c *conn) closed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err != nil
+}
 
-// authenticate is the first request on a connection.
-func (s *Store) authenticate(c *conn, in *bufio.Reader) error {
-	user, password, err := s.login()
+var errAuthentication = errors.New("hazelcast: authentication failed")
+
+// authenticate performs the handshake and records the cluster's ID. It must be called before readLoop.
+func (c *conn) authenticate(clientID uuid, clusterName, user, password string) error {
+	const serializationVersion = 1
+	m := newRequest(opAuthenticate, append(clientID[:], serializationVersion),
+		text(clusterName), nullableText(user), nullableText(password),
+		text("GOH"), text("5.4.0"), text("holdfast"), // client type, version and name
+		frame{flagBegin, nil}, frame{flagEnd, nil}) // no labels
+	if _, err := c.net.Write(append([]byte("CP2"), m.encode(0)...)); err != nil {
+		return err
+	}
+	m, err := readMessage(c.in)
 	if err != nil {
 		return err
 	}
-	m := request(opAuthenticate, append(s.id[:], 1), text(s.cluster), optional(user), optional(password),
-		text("GOH"), text("5.4.0"), text("holdfast"), frame{flagBegin, nil}, frame{flagEnd, nil})
-	if _, err = c.net.Write(append([]byte("CP2"), m.encode(0)...)); err != nil {
-		return err
-	}
-	if m, err = readMessage(in); err != nil {
-		return err
-	}
-	const status, cluster = answerHead, answerHead + 1 + 17 + 1 + 4
-	head := m[0].data
-	switch {
+	// The cluster ID follows the status, member ID, serialization version and partition count.
+	const clusterIDOffset = 1 + len(uuid{}) + 1 + 4
+	const badCredentials = 1
+	switch fields := m[0].data[responseHeaderLen:]; {
 	case m.err() != nil:
 		return m.err()
-	case len(head) < cluster+17:
-		return errors.New("not a member of Hazelcast")
-	case head[status] != 0:
-		return fmt.Errorf("%w: wrong name of the cluster (%q), user or password", errRefused, s.cluster)
-	}
-	c.cluster = string(head[cluster : cluster+17])
-	return nil
-}
-
-// gate lets one in at a time.
-type gate chan struct{}
-
-func (g gate) enter(ctx context.Context) bool {
-	select {
-	case g <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
+	case len(fields) < clusterIDOffset+len(uuid{}):
+		return errors.New("not a Hazelcast member")
+	case fields[0] == badCredentials:
+		return fmt.Errorf("%w: check the cluster name (%q), user and password", errAuthentication, clusterName)
+	case fields[0] != 0:
+		return fmt.Errorf("the member rejected the client with status %d", fields[0])
+	default:
+		c.clusterID = string(fields[clusterIDOffset:][:len(uuid{})])
+		return nil
 	}
 }
-
-func (g gate) leave() { <-g }

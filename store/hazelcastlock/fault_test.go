@@ -1,223 +1,165 @@
-package hazelcastlock_test
+//go:build integration
+
+package hazelcastlock
 
 import (
 	"context"
-	"crypto/tls"
-	"errors"
-	"io"
+	"fmt"
 	"net"
-	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
-	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 )
 
-// kept is how long the members keep the session of a dead client.
-const kept = 40 * time.Second
-
-func openClient(t *testing.T, url string) *holdfast.Client {
-	t.Helper()
-	c, err := hazelcastlock.Open(t.Context(), url, &holdfast.Options{TTL: 6 * time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-// take fails before the cluster would end the session of a lock that nobody knows of.
-func take(t *testing.T, c *holdfast.Client, name string) *holdfast.Lease {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), kept/2)
-	defer cancel()
-	l, err := c.Acquire(ctx, name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
-
-// One member stands still, then the one dies that leads the others, then another one. Each client is connected to one
-// of the two that die.
+// TestFaults uses one cluster with the settings that docs/stores/hazelcast.md recommends.
 func TestFaults(t *testing.T) {
-	servers := start(t, hazelcasttest.OldVersion, kept)
-	take(t, openClient(t, servers.URL(0)), "first") // there is a leader from now on
-	leader, err := servers.Leader()
-	if err != nil {
-		t.Fatal(err)
-	}
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	take(t, openClient(t, strings.Replace(servers.URL(0), "://", "://"+silent.Addr().String()+",", 1)), "silent")
-	clients := []*holdfast.Client{openClient(t, servers.URL(leader)), openClient(t, servers.URL(leader+1))}
-	t.Run("Pause", func(t *testing.T) { testPause(t, servers[(leader+1)%3], clients) })
-	t.Run("OneDies", func(t *testing.T) { testOneDies(t, servers[leader], clients) })
-	t.Run("TwoDie", func(t *testing.T) { testTwoDie(t, servers[(leader+1)%3], clients) })
-}
-
-// A member takes a lock that it was asked for long ago, when the client has had the lock from another one.
-func testPause(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Client) {
-	if err := m.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	defer m.Signal(syscall.SIGCONT) // if the next line fails
-	err := take(t, clients[1], "late").Release()
-	if err = errors.Join(err, m.Signal(syscall.SIGCONT)); err != nil {
-		t.Fatal(err)
-	}
-	for begin := time.Now(); time.Since(begin) < time.Second; driver.SleepJitter(t.Context(), 10*time.Millisecond) {
-		if err := take(t, clients[0], "late").Release(); err != nil {
-			t.Fatal(err)
+	t.Parallel()
+	c := startCluster(t, driver.DefaultTTL,
+		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5")
+	t.Run("Client", func(t *testing.T) {
+		for name, test := range map[string]func(*testing.T, hazelcasttest.Cluster){
+			"SessionTTL":         testSessionTTL,
+			"FailedRelease":      testFailedRelease,
+			"LostGrant":          testLostGrant,
+			"LateRequest":        testLateRequest,
+			"UnresponsiveMember": testUnresponsiveMember,
+		} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				test(t, c)
+			})
 		}
+	})
+	t.Run("MemberLoss", func(t *testing.T) { testMemberLoss(t, c) })
+}
+
+func testSessionTTL(t *testing.T, c hazelcasttest.Cluster) {
+	_, err := OpenStore(t.Context(), c.URL(0), time.Minute)
+	wantError(t, "OpenStore with a longer TTL than the members'", err, driver.ErrInvalid)
+	for ttl, want := range map[time.Duration]int{10 * time.Second: 1, driver.DefaultTTL: 0} {
+		s, err := OpenStore(t.Context(), c.URL(0), ttl)
+		check(t, err)
+		if got := s.Info().Warnings; len(got) != want {
+			t.Errorf("TTL %v: got warnings %q, want %d", ttl, got, want)
+		}
+		check(t, s.Close())
 	}
 }
 
-// busy takes and releases a lock in both clients until stop is called, and gives the number of turns.
-func busy(t *testing.T, clients []*holdfast.Client) (turns *atomic.Int64, stop func()) {
-	turns = new(atomic.Int64)
-	ctx, cancel := context.WithCancel(t.Context())
-	var inside atomic.Bool
+// openRelayed opens a store through a relay. The store holds a lock that must survive the test, so the test cannot
+// pass by losing the session.
+func openRelayed(t *testing.T, c hazelcasttest.Cluster) (driver.Store, *testserver.Relay) {
+	t.Helper()
+	relay := newRelay(t, c[0].Addr())
+	s := openStore(t, "hazelcast://"+relay.Addr()+"/locks")
+	kept := acquire(t, s, waitRequest(t, "kept"))
+	t.Cleanup(func() { check(t, retry(func() error { return s.Release(context.Background(), kept, 0) })) })
+	return s, relay
+}
+
+// A lock whose release failed is freed without a retry.
+func testFailedRelease(t *testing.T, c hazelcasttest.Cluster) {
+	a, relay := openRelayed(t, c)
+	h := acquire(t, a, waitRequest(t, "job"))
+	relay.SetTarget("127.0.0.1:1")
+	relay.Disconnect()
+	wantError(t, "Release", a.Release(t.Context(), h, 0), driver.ErrUnavailable)
+	relay.SetTarget(c[0].Addr())
+	acquire(t, openStore(t, c.URL(0)), waitRequest(t, "job"))
+}
+
+// enqueue leaves r waiting for a lock that is held.
+func enqueue(t *testing.T, s driver.Store, r *driver.Request) {
+	t.Helper()
+	wantError(t, "Acquire", retry(func() error {
+		_, err := s.Acquire(shortContext(t), r)
+		return err
+	}), driver.ErrHeld)
+}
+
+// A waiter gives up while its grant is in flight, and then the connection breaks.
+func testLostGrant(t *testing.T, c hazelcasttest.Cluster) {
+	a, relay := openRelayed(t, c)
+	b := openStore(t, c.URL(0))
+	first, r := acquire(t, b, waitRequest(t, "job")), waitRequest(t, "job")
+	enqueue(t, a, r)
+	relay.SetLatency(2 * time.Second)
+	check(t, b.Release(t.Context(), first, 0))
+	enqueue(t, b, waitRequest(t, "kept")) // a round trip, during which the relay holds back the grant
+	relay.SetLatency(0)
+	_ = a.Release(shortContext(t), &driver.Hold{Request: *r}, 0)
+	relay.Disconnect()
+	_ = retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
+	acquire(t, b, waitRequest(t, "job"))
+}
+
+// A lock request takes effect after its release has completed, and the response is lost.
+func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
+	a, relay := openRelayed(t, c)
+	r := waitRequest(t, "job")
+	relay.SetLatency(time.Second)
+	_, err := a.Acquire(shortContext(t), r)
+	wantError(t, "Acquire", err, driver.ErrUnavailable)
+	store := a.(*Store)
+	store.mu.Lock()
+	sess := store.session
+	late := sess.contenders[r.ID()].lockRequest()
+	store.mu.Unlock()
+	relay.Disconnect()
+	relay.SetLatency(0)
+	_ = retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
+
+	// Replay the request, as a member would after a pause.
+	response, err := store.invoke(t.Context(), sess, late)
+	if err != nil || response.long(0) == 0 {
+		t.Fatalf("the late request did not obtain the lock: %v", err)
+	}
+	acquire(t, openStore(t, c.URL(0)), waitRequest(t, "job"))
+}
+
+// A client skips a member that never responds, and leaves one that stops responding.
+func testUnresponsiveMember(t *testing.T, c hazelcasttest.Cluster) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	defer silent.Close()
+	relay := newRelay(t, c[0].Addr())
+	s := openStore(t, fmt.Sprintf("hazelcast://%s,%s,%s/locks", silent.Addr(), relay.Addr(), c[1].Addr()))
+	h := acquire(t, s, waitRequest(t, "job"))
+	relay.SetLatency(2 * time.Second)
+	check(t, retry(func() error { return renew(t, s, h) }))
+}
+
+// Locks survive a leader that stops responding. When a second member fails, the last neither grants nor confirms.
+func testMemberLoss(t *testing.T, c hazelcasttest.Cluster) {
+	leader, err := c.Leader()
+	check(t, err)
+	a, b := openStore(t, c.URL(leader)), openStore(t, c.URL(leader+1))
+	h, waiter := acquire(t, a, waitRequest(t, "job")), waitRequest(t, "job")
+	enqueue(t, b, waiter)
+
+	start := time.Now()
+	c[leader].Pause()
+	check(t, retry(func() error { return renew(t, a, h) }))
+	check(t, a.Release(t.Context(), h, 0))
+	next := acquire(t, b, waiter)
+	if next.Token <= h.Token {
+		t.Errorf("token %d follows %d", next.Token, h.Token)
+	}
+	t.Logf("grants resumed after %v", time.Since(start))
+
+	c[leader].Kill()
+	c[(leader+2)%len(c)].Kill()
 	var wg sync.WaitGroup
-	for _, c := range clients {
+	wg.Go(func() { wantError(t, "Renew", renew(t, b, next), driver.ErrUnavailable) })
+	for _, r := range []*driver.Request{waiter, waitRequest(t, "free")} {
 		wg.Go(func() {
-			for ctx.Err() == nil {
-				err := c.Do(ctx, "busy", func(context.Context) error {
-					if inside.Swap(true) {
-						t.Error("two hold the lock")
-					}
-					turns.Add(1)
-					inside.Store(false)
-					return nil
-				})
-				if err != nil && ctx.Err() == nil {
-					t.Error(err)
-					return
-				}
-			}
+			_, err := b.Acquire(t.Context(), r)
+			wantError(t, "Acquire "+r.Name, err, driver.ErrUnavailable)
 		})
 	}
-	return turns, func() { cancel(); wg.Wait() }
-}
-
-func testOneDies(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Client) {
-	turns, stop := busy(t, clients)
-	defer stop()
-	held := []*holdfast.Lease{take(t, clients[0], "a"), take(t, clients[1], "b")}
-	waited := make(chan *holdfast.Lease)
-	for i, name := range []string{"b", "a"} {
-		go func() {
-			l, err := clients[i].Acquire(t.Context(), name)
-			if err != nil {
-				t.Error(err)
-			}
-			waited <- l
-		}()
-	}
-	driver.SleepJitter(t.Context(), 200*time.Millisecond)
-	m.Kill()
-	before := turns.Load()
-	for _, l := range held {
-		err := l.Renew(t.Context())
-		for errors.Is(err, holdfast.ErrUnavailable) && driver.SleepJitter(t.Context(), 20*time.Millisecond) {
-			err = l.Renew(t.Context())
-		}
-		if err = errors.Join(err, l.Release()); err != nil {
-			t.Errorf("renewal and release after a member died: %v", err)
-		}
-		if next := <-waited; next != nil && next.Token() <= l.Token() {
-			t.Errorf("token %d after %d", next.Token(), l.Token())
-		}
-	}
-	if err := testserver.WaitFor("the others go on", func() bool { return turns.Load() > before+100 }); err != nil {
-		t.Error(err)
-	}
-}
-
-// Without a majority nothing hangs, and errors tell it.
-func testTwoDie(t *testing.T, m *hazelcasttest.Member, clients []*holdfast.Client) {
-	held, other := take(t, clients[0], "c"), take(t, clients[0], "d")
-	waited := make(chan error)
-	go func() {
-		_, err := clients[1].Acquire(t.Context(), "c", holdfast.Wait(4*time.Second))
-		waited <- err
-	}()
-	driver.SleepJitter(t.Context(), 200*time.Millisecond)
-	m.Kill()
-	begin := time.Now()
-	if err := other.Release(); !errors.Is(err, holdfast.ErrUnavailable) {
-		t.Errorf("release: %v", err)
-	}
-	if err := <-waited; !errors.Is(err, holdfast.ErrHeld) && !errors.Is(err, holdfast.ErrUnavailable) {
-		t.Errorf("wait: %v", err)
-	}
-	_, err := clients[0].Acquire(t.Context(), "e", holdfast.Wait(100*time.Millisecond))
-	if !errors.Is(err, holdfast.ErrUnavailable) {
-		t.Errorf("acquire: %v", err)
-	}
-	<-held.Context().Done()
-	if took := time.Since(begin); !errors.Is(context.Cause(held.Context()), holdfast.ErrLost) || took > 20*time.Second {
-		t.Errorf("the holder learned after %v: %v", took, context.Cause(held.Context()))
-	}
-}
-
-func TestOpenTellsWhatIsWrong(t *testing.T) {
-	server := start(t, hazelcasttest.Version, 0)
-	addr := testserver.Addr(server[0].Port)
-	ca, err := certtest.New(t.TempDir(), "server")
-	if err != nil {
-		t.Fatal(err)
-	}
-	secure := proxyTLS(t, addr, ca)
-	for url, want := range map[string]string{
-		"hazelcast://ann:secret@h:x/dev?group=c": "host 1 is missing, or not HOST or HOST:PORT; " +
-			`unknown parameter "group"`,
-		"hazelcast://" + testserver.Addr(testserver.FreePort()):     "connection refused",
-		"hazelcast://ann:secret@" + addr:                            `wrong name of the cluster ("dev")`,
-		server.URL(0):                                               "cp-member-count",
-		"hazelcasts://" + secure + "/locks?ca=" + ca.File("ca.crt"): "cp-member-count",
-		"hazelcasts://" + secure + "/locks":                         "certificate",
-	} {
-		_, err := hazelcastlock.OpenStore(t.Context(), url, 0)
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: %v, want %s", url, err, want)
-		}
-	}
-}
-
-// proxyTLS stands for a member with TLS, which only the Enterprise Edition has.
-func proxyTLS(t *testing.T, addr string, ca *certtest.Authority) string {
-	pair, err := tls.LoadX509KeyPair(ca.File("server.crt"), ca.File("server.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			if out, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", addr); err == nil {
-				go func() { _, _ = io.Copy(out, in); _ = out.Close() }()
-				go func() { _, _ = io.Copy(in, out); _ = in.Close() }()
-			}
-		}
-	}()
-	return l.Addr().String()
+	wg.Wait()
 }

@@ -1,13 +1,14 @@
-// Package hazelcastlock keeps locks in the CP Subsystem of Hazelcast, as its FencedLocks.
+// Package hazelcastlock stores locks in Hazelcast's CP Subsystem.
 //
-// The locks are those that programs in other languages know by the same name. The page docs/stores/hazelcast.md has
-// URLs, limits, and which editions have the CP Subsystem.
+// Each lock is the FencedLock of the same name in the default CP group, so it also excludes programs that use
+// Hazelcast's own clients. Locks are exclusive. All locks of a client share one CP session, and therefore one TTL.
+//
+// See docs/stores/hazelcast.md for guarantees, member settings and the editions that include the CP Subsystem.
 package hazelcastlock
 
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"iter"
 	"sync"
@@ -16,222 +17,117 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Store is a lock store on a Hazelcast cluster.
+var errSessionBound = fmt.Errorf("%w: a Hazelcast lock cannot outlive its client's session", driver.ErrUnsupported)
+
+// Store is a [driver.Store] backed by a Hazelcast cluster. Create one with [OpenStore].
 type Store struct {
-	hosts         []string // the next to be asked is the first; guarded by dialing
-	tls           *tls.Config
-	login         func() (user, password string, err error)
-	cluster, name string // of the cluster, and of this client for people
-	id            uuid   // of this client
+	hosts          []string
+	nextHost       int // used only by the dial attempt in progress
+	tls            *tls.Config
+	login          func() (user, password string, err error)
+	connectTimeout time.Duration
+	clusterName    string
+	clientName     string // shown in the cluster's list of sessions
+	clientID       uuid
+	ttl            time.Duration
 
-	ctx    context.Context // of all connections
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	ctx            context.Context // canceled by Close
+	cancel         context.CancelFunc
+	wg             sync.WaitGroup
+	sessionLock    chan struct{} // a cancelable mutex that serializes session creation
+	orphansChanged chan struct{}
 
-	dialing, making gate // for connections and sessions
-
-	mu      sync.Mutex
-	conn    *conn
-	session *session
-	threads int64 // the number of parties so far
+	mu           sync.Mutex
+	lastDial     *dialAttempt
+	session      *session
+	lastThreadID int64
+	orphans      map[*contender]driver.Instant // retired contenders that may hold a lock, and when to unlock each
 }
 
-// Info implements [driver.Store].
+// Info implements [driver.Store]. It includes a warning if the members keep sessions for longer than the TTL.
 func (s *Store) Info() driver.Info {
 	info := driver.Info{
-		Name: "hazelcast", Class: driver.ClassA, MaxRenewBatch: 1 << 20, MinTTL: time.Second, Fair: true, Fencing: true,
+		Name: "hazelcast", Class: driver.ClassA, MinTTL: s.ttl, MaxTTL: s.ttl, MaxRenewBatch: 1 << 20,
+		Fair: true, Fencing: true,
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.session != nil && s.session.ttl > time.Minute {
-		info.Warnings = []string{fmt.Sprintf("a client that dies keeps its locks for %v: "+
-			"lower session-time-to-live-seconds of the CP Subsystem", s.session.ttl)}
+	if s.session.ttl >= s.ttl+time.Second { // the setting is in whole seconds
+		info.Warnings = []string{fmt.Sprintf("a crashed client keeps its locks for %v instead of its TTL of %v; "+
+			"lower session-time-to-live-seconds on the Hazelcast members", s.session.ttl, s.ttl)}
 	}
 	return info
 }
 
-// Acquire implements [driver.Store].
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+// checkRequest rejects a request that a FencedLock in the client's session cannot honor.
+func (s *Store) checkRequest(r *driver.Request) error {
+	if r.Detached {
+		return errSessionBound
+	}
 	if !r.Exclusive() {
-		return nil, fmt.Errorf("%w: a FencedLock of Hazelcast is exclusive", driver.ErrUnsupported)
+		return fmt.Errorf("%w: Hazelcast locks are always exclusive", driver.ErrUnsupported)
 	}
-	held := false // the cluster has answered that
-	for {
-		p, err := s.join(ctx, r)
-		if err == nil {
-			held = held || p.waits
-			var h *driver.Hold
-			if h, err = s.lock(ctx, p, r); h != nil {
-				return h, nil
-			}
-		}
-		switch {
-		case errors.Is(err, errOver): // the cluster ends sessions that hold nothing now and then
-		case err != nil && held && ctx.Err() != nil:
-			return nil, driver.ErrHeld
-		case err != nil:
-			return nil, err
-		case !r.Wait:
-			return nil, driver.ErrHeld
-		}
-	}
+	limits := driver.Info{MinTTL: s.ttl, MaxTTL: s.ttl}
+	return limits.CheckTTL(r.TTL)
 }
 
-// join gives the party of an owner in a session that lives.
-func (s *Store) join(ctx context.Context, r *driver.Request) (*party, error) {
-	x, err := s.live(ctx, r.TTL, driver.Now().Add(-r.TTL/3))
-	if err != nil {
-		return nil, err
+// find returns the contender that matches h's owner, name and token, or nil. The caller must hold s.mu.
+func (s *Store) find(h *driver.Hold) *contender {
+	c := s.session.contenders[h.ID()]
+	if c == nil || s.session.expired || h.Token != 0 && h.Token != c.token {
+		return nil
 	}
-	if x.ttl < r.TTL {
-		return nil, fmt.Errorf("%w TTL %v: the members allow at most %v, by session-time-to-live-seconds of the CP "+
-			"Subsystem", driver.ErrInvalid, r.TTL, x.ttl)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := x.parties[r.ID()]
-	if p == nil {
-		s.threads++
-		p = &party{session: x, name: r.Name, thread: s.threads, uid: newUUID()}
-		x.parties[r.ID()] = p
-	}
-	return p, nil
-}
-
-// lock asks for the lock of a party, or goes on to wait for what it asked before. It gives nil if the lock is held.
-func (s *Store) lock(ctx context.Context, p *party, r *driver.Request) (*driver.Hold, error) {
-	c := s.request(ctx, p)
-	tick := time.NewTicker(r.TTL / 3)
-	defer tick.Stop()
-	for {
-		select {
-		case <-c.done:
-			return s.granted(p, r)
-		case <-ctx.Done():
-			return nil, unavailable(ctx.Err())
-		case <-tick.C:
-			if !c.parked {
-				return nil, unavailable(errSilent)
-			}
-			// Only other requests than the one that waits keep the session.
-			x, err := s.live(ctx, r.TTL, driver.Now().Add(-r.TTL/4))
-			if err == nil && x != p.session {
-				err = errOver
-			}
-			if err != nil {
-				return nil, err
-			}
-		}
-	}
-}
-
-// request gives the request for the lock of a party. If it failed, it is repeated, which keeps what it got.
-func (s *Store) request(ctx context.Context, p *party) *call {
-	s.mu.Lock()
-	c, wait := p.call, int64(0)
-	if c != nil && !errors.Is(c.err, driver.ErrUnavailable) {
-		s.mu.Unlock()
-		return c
-	}
-	c = newCall(p.session)
-	c.party, c.parked, p.call = p, p.waits, c
-	s.mu.Unlock()
-	if c.parked {
-		wait = -1
-	}
-	s.send(ctx, p.tryLock(p.uid, wait), c)
 	return c
 }
 
-// granted reads the answer to the request for a lock.
-func (s *Store) granted(p *party, r *driver.Request) (*driver.Hold, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p.call.err != nil {
-		return nil, p.call.err
-	}
-	if token := p.call.answer.long(0); token > 0 {
-		return &driver.Hold{Request: *r, Token: uint64(token), ValidFrom: p.session.heard, State: p}, nil
-	}
-	p.waits, p.call, p.uid = r.Wait, nil, newUUID()
-	if !r.Wait {
-		p.over = true
-		delete(p.session.parties, r.ID())
-	}
-	return nil, nil //nolint:nilnil // see lock
-}
-
-// Renew implements [driver.Store]. One request proves all holds of the client.
+// Renew implements [driver.Store]. One heartbeat, committed by a majority, confirms any number of holds.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	_, err := s.live(ctx, holds[0].Request.TTL, driver.Now())
+	s.mu.Lock()
+	sess := s.session
+	s.mu.Unlock()
+	err := s.heartbeat(ctx, sess, 0)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		if p, ok := h.State.(*party); !ok {
-			errs[i] = driver.ErrUnsupported
-		} else if errs[i] = err; p.over || p.session != s.session || p.session.over {
+		if invalid := s.checkRequest(&h.Request); invalid != nil {
+			errs[i] = invalid
+		} else if c := s.find(h); c == nil || c.token == 0 || c.session != sess {
 			errs[i] = driver.ErrLost
+		} else {
+			errs[i] = err
 		}
 	}
 	return errs
 }
 
-// Release implements [driver.Store].
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	s.mu.Lock()
-	x := s.session
-	if x == nil || x.over || x.parties[h.ID()] == nil {
-		s.mu.Unlock()
-		return driver.ErrLost
-	}
-	p, r := x.parties[h.ID()], newCall(x)
-	p.over = true // from now on, a lock that comes late is given back: see take
-	m := p.unlock()
-	if p.call == nil {
-		r.finish(nil, errNotHeld)
-	} else if !p.call.finished() {
-		m, r.party = p.tryLock(newUUID(), 0), p // another request for its lock ends a wait
-	}
-	s.mu.Unlock()
-	if !r.finished() {
-		s.send(ctx, m, r)
-	}
-	_, err := r.wait(ctx)
-	if errors.Is(err, errNotHeld) || errors.Is(err, errOver) {
-		err = driver.ErrLost
-	}
-	if !errors.Is(err, driver.ErrUnavailable) {
-		s.mu.Lock()
-		delete(x.parties, h.ID())
-		s.mu.Unlock()
-	}
-	return err
-}
-
-// List implements [driver.Store]. A client of Hazelcast cannot list locks.
+// List implements [driver.Store]. It always yields [driver.ErrUnsupported].
 func (s *Store) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		yield(driver.LockInfo{}, fmt.Errorf("%w: the members do not list locks", driver.ErrUnsupported))
+		yield(driver.LockInfo{}, fmt.Errorf("%w: Hazelcast clients cannot list locks", driver.ErrUnsupported))
 	}
 }
 
-// Close implements [driver.Store].
+// Close implements [driver.Store]. It closes the session if all holds have been released, and otherwise leaves it to
+// expire. It blocks for at most a second.
 func (s *Store) Close() error {
 	s.mu.Lock()
-	x, held := s.session, false
-	if x != nil {
-		for _, p := range x.parties {
-			held = held || !p.over
-		}
+	sess, holding := s.session, false
+	for _, c := range sess.contenders {
+		holding = holding || c.token != 0
 	}
 	s.mu.Unlock()
-	if x != nil && !held {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	if !holding {
+		ctx, cancel := context.WithTimeout(s.ctx, time.Second)
 		defer cancel()
-		_ = s.end(ctx, x) // else it runs out
+		_, _ = s.invoke(ctx, sess, sess.request(opCloseSession)) // on failure, the session expires
 	}
+	s.disconnect()
+	return nil
+}
+
+func (s *Store) disconnect() {
 	s.cancel()
 	s.wg.Wait()
-	return nil
 }

@@ -1,58 +1,90 @@
-package hazelcastlock_test
+//go:build integration
+
+package hazelcastlock
 
 import (
-	"context"
-	"syscall"
+	"crypto/tls"
+	"io"
+	"net"
+	"strings"
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
-	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 )
 
-// ttl is how long the members of the suite keep the session of a dead client.
-const ttl = 2 * time.Second
-
-// short asks for no longer TTL than the members keep. One case of the suite wants more.
-type short struct{ driver.Store }
-
-func (s short) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	less := *r
-	less.TTL = min(r.TTL, ttl)
-	return s.Store.Acquire(ctx, &less)
-}
-
-func open(url string, _ time.Duration) (driver.Store, error) {
-	s, err := hazelcastlock.OpenStore(context.Background(), url, 0)
-	return short{s}, err
-}
-
-func TestMain(m *testing.M) { drivertest.Main(m, open) }
-
-func start(t *testing.T, version string, kept time.Duration) hazelcasttest.Cluster {
-	t.Helper()
-	c, err := hazelcasttest.Start(version, kept)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Remove)
+func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) hazelcasttest.Cluster {
+	tb.Helper()
+	c, err := hazelcasttest.Start(sessionTTL, jvmFlags...)
+	check(tb, err)
+	tb.Cleanup(c.Close)
+	check(tb, retry(func() error { // the first client creates the CP group, which is slow on a cold JVM
+		s, err := OpenStore(tb.Context(), c.URL(0), sessionTTL)
+		if err != nil {
+			return err
+		}
+		return s.Close()
+	}))
 	return c
 }
 
 func TestSuite(t *testing.T) {
-	c := start(t, hazelcasttest.Version, ttl)
-	signal := func(sig syscall.Signal) {
-		for _, m := range c {
-			_ = m.Signal(sig)
+	const ttl = 2 * time.Second
+	c := startCluster(t, ttl)
+	drivertest.Run(t, drivertest.Server{URL: c.URL(0), TTL: ttl, Pause: c.Pause})
+}
+
+func TestOpenErrors(t *testing.T) {
+	t.Parallel()
+	c, err := hazelcasttest.StartWithoutCP()
+	check(t, err)
+	t.Cleanup(c.Close)
+	ca, err := certtest.New(t.TempDir(), "server")
+	check(t, err)
+	tlsURL := "hazelcasts://" + proxyTLS(t, c[0].Addr(), ca) + "/locks"
+	for url, want := range map[string]string{
+		"hazelcast://ann:secret@" + c[0].Addr(): `cluster name ("dev")`,
+		c.URL(0):                                "cp-member-count",
+		tlsURL + "?ca=" + ca.File("ca.crt"):     "cp-member-count",
+		tlsURL + "?tls=skip-verify":             "cp-member-count",
+	} {
+		err := retry(func() error {
+			_, err := OpenStore(t.Context(), url, 0)
+			return err
+		})
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("OpenStore(%q) = %v, want %q and no password", url, err, want)
 		}
 	}
-	drivertest.Run(t, drivertest.Server{
-		URL: c.URL(0), TTL: ttl,
-		Pause: func() func() {
-			signal(syscall.SIGSTOP)
-			return func() { signal(syscall.SIGCONT) }
-		},
-	})
+	if _, err := OpenStore(t.Context(), tlsURL, 0); err == nil || !strings.Contains(err.Error(), "certificate") {
+		t.Errorf("OpenStore with an untrusted server = %v, want a certificate error", err)
+	}
+}
+
+// proxyTLS terminates TLS in front of a member, because only the Enterprise Edition supports TLS itself.
+func proxyTLS(t *testing.T, addr string, ca *certtest.Authority) string {
+	pair, err := tls.LoadX509KeyPair(ca.File("server.crt"), ca.File("server.key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		for {
+			in, err := l.Accept()
+			if err != nil {
+				return
+			}
+			if out, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", addr); err == nil {
+				go func() { _, _ = io.Copy(out, in); _ = out.Close() }()
+				go func() { _, _ = io.Copy(in, out); _ = in.Close() }()
+			}
+		}
+	}()
+	return l.Addr().String()
 }

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// The requests that are sent, by their numbers in the protocol.
+// Message types, as defined by the Hazelcast Open Binary Client Protocol, version 2.
 const (
 	opAuthenticate  = 0x000100
 	opCreateGroup   = 0x1e0100
@@ -21,41 +22,41 @@ const (
 	opUnlock        = 0x070300
 )
 
-// The flags of a frame.
+// Frame flags.
 const (
-	flagWhole = 0xc000 // of the first frame: the message is not a fragment
-	flagFinal = 0x2000 // of the last frame
-	flagBegin = 0x1000
-	flagEnd   = 0x0800
-	flagNull  = 0x0400
+	flagUnfragmented = 0xc000 // set on the first frame of an unfragmented message
+	flagFinal        = 0x2000 // set on the last frame
+	flagBegin        = 0x1000
+	flagEnd          = 0x0800
+	flagNull         = 0x0400
 )
 
-// frame is a part of a message. The first one has all numbers; each text has a frame of its own.
+// frame is a part of a message. The first frame holds all fixed-size fields, and each string has its own frame.
 type frame struct {
 	flags uint16
 	data  []byte
 }
 
-// message is a request or an answer.
+// message is a request or a response.
 type message []frame
 
-// maxMessage is more than any answer should have: the largest lists the members and partitions.
+// maxMessage bounds the size of a response. The largest expected one lists the members and partitions.
 const maxMessage = 1 << 22
 
-// Where the numbers begin in the first frame of an answer.
-const answerHead = 4 + 8 + 1
+// responseHeaderLen is the size of the message type, correlation ID and backup count that begin a response.
+const responseHeaderLen = 4 + 8 + 1
 
-// request makes a message of numbers and more frames. Its id is set when it is sent.
-func request(op uint32, numbers []byte, rest ...frame) message {
-	head := binary.LittleEndian.AppendUint32(make([]byte, 0, 64), op)
-	head = binary.LittleEndian.AppendUint64(head, 0)
-	head = binary.LittleEndian.AppendUint32(head, 1<<32-1) // for no partition
-	return append(message{{flagWhole, append(head, numbers...)}}, rest...)
+// newRequest builds a message from its fixed-size fields and remaining frames. The correlation ID is set by encode.
+func newRequest(op uint32, fields []byte, rest ...frame) message {
+	header := binary.LittleEndian.AppendUint32(make([]byte, 0, 64), op)
+	header = binary.LittleEndian.AppendUint64(header, 0)
+	header = binary.LittleEndian.AppendUint32(header, 1<<32-1) // no partition
+	return append(message{{flagUnfragmented, append(header, fields...)}}, rest...)
 }
 
 func text(s string) frame { return frame{0, []byte(s)} }
 
-func optional(s string) frame {
+func nullableText(s string) frame {
 	if s == "" {
 		return frame{flagNull, nil}
 	}
@@ -66,10 +67,14 @@ func appendLong[T int64 | uint64](b []byte, v T) []byte {
 	return binary.LittleEndian.AppendUint64(b, uint64(v))
 }
 
-// uuid is one as it is sent.
+// uuid is a UUID in wire format: a null flag followed by 16 bytes.
 type uuid [17]byte
 
-// encode gives the bytes of a request.
+func newUUID() uuid {
+	return uuid(appendLong(appendLong([]byte{0}, rand.Uint64()), rand.Uint64()))
+}
+
+// encode sets the correlation ID and returns the message in wire format.
 func (m message) encode(id uint64) []byte {
 	binary.LittleEndian.PutUint64(m[0].data[4:], id)
 	b := make([]byte, 0, 256)
@@ -83,27 +88,27 @@ func (m message) encode(id uint64) []byte {
 	return b
 }
 
-// readMessage reads one message, which has at least a complete head.
+// readMessage reads one message, and verifies that it has a complete header.
 func readMessage(in io.Reader) (message, error) {
 	var m message
-	head := make([]byte, 6)
-	for left := maxMessage; ; {
-		if _, err := io.ReadFull(in, head); err != nil {
+	header := make([]byte, 6)
+	for remaining := maxMessage; ; {
+		if _, err := io.ReadFull(in, header); err != nil {
 			return nil, err
 		}
-		size, flags := int(binary.LittleEndian.Uint32(head)), binary.LittleEndian.Uint16(head[4:])
-		if left -= size; size < len(head) || left < 0 {
-			return nil, errors.New("an answer of a wrong size")
+		size, flags := int(binary.LittleEndian.Uint32(header)), binary.LittleEndian.Uint16(header[4:])
+		if remaining -= size; size < len(header) || remaining < 0 {
+			return nil, errors.New("invalid response size")
 		}
-		f := frame{flags &^ flagFinal, make([]byte, size-len(head))}
+		f := frame{flags &^ flagFinal, make([]byte, size-len(header))}
 		if _, err := io.ReadFull(in, f.data); err != nil {
 			return nil, err
 		}
 		if m = append(m, f); flags&flagFinal == 0 {
 			continue
 		}
-		if len(m[0].data) < answerHead {
-			return nil, errors.New("an answer without a head")
+		if len(m[0].data) < responseHeaderLen {
+			return nil, errors.New("truncated response header")
 		}
 		return m, nil
 	}
@@ -111,23 +116,28 @@ func readMessage(in io.Reader) (message, error) {
 
 func (m message) id() uint64 { return binary.LittleEndian.Uint64(m[0].data[4:]) }
 
-// long gives the number that begins so many bytes after the head; 0 if there is none.
-func (m message) long(at int) int64 {
-	if b := m[0].data[answerHead:]; len(b) >= at+8 {
-		return int64(binary.LittleEndian.Uint64(b[at:]))
+// long returns the 64-bit field at the given offset after the header, or 0 if the response is too short.
+func (m message) long(offset int) int64 {
+	if b := m[0].data[responseHeaderLen:]; len(b) >= offset+8 {
+		return int64(binary.LittleEndian.Uint64(b[offset:]))
 	}
 	return 0
 }
 
-// group gives the id of a CP group as it is sent, and its name.
+// boolean returns the value of a response that consists of one boolean.
+func (m message) boolean() bool {
+	return len(m[0].data) > responseHeaderLen && m[0].data[responseHeaderLen] != 0
+}
+
+// group decodes a response that contains a CP group, and returns the group's ID in wire format and its name.
 func (m message) group() (id message, name string, err error) {
 	if len(m) < 5 || m[1].flags&flagBegin == 0 || m[len(m)-1].flags&flagEnd == 0 {
-		return nil, "", errors.New("an answer without a CP group")
+		return nil, "", errors.New("hazelcast: response contains no CP group")
 	}
 	return slices.Clone(m[1:]), string(m[3].data), nil
 }
 
-// err is the error that the message tells, or nil. Its causes follow in the message, which do not matter.
+// err returns the error in a response, without its chain of causes, or nil.
 func (m message) err() error {
 	switch {
 	case binary.LittleEndian.Uint32(m[0].data) != 0:
@@ -139,7 +149,7 @@ func (m message) err() error {
 	return &serverError{code, fmt.Sprintf("%.200s: %.500s", m[4].data, m[5].data)}
 }
 
-// serverError is an error that a member answered.
+// serverError is an error returned by a member.
 type serverError struct {
 	code uint32
 	text string
@@ -147,22 +157,28 @@ type serverError struct {
 
 func (e *serverError) Error() string { return fmt.Sprintf("hazelcast: error %d: %s", e.code, e.text) }
 
-// These are not errors to the user.
+// Conditions that the driver handles itself.
 var (
-	errOver    = errors.New("hazelcast: the session has ended")
-	errNotHeld = errors.New("hazelcast: not held")
+	errSessionExpired = errors.New("hazelcast: session expired")
+	errNotOwner       = errors.New("hazelcast: not the lock owner")
+	errWaitCanceled   = errors.New("hazelcast: wait canceled")
 )
 
-// Is gives a meaning to the codes that have one here. After ErrUnavailable the request may have been carried out.
+// Is classifies the protocol's error codes. After [driver.ErrUnavailable], the outcome of the request is unknown.
 func (e *serverError) Is(target error) bool {
 	switch e.code {
-	case 85, 89: // the session, the CP group
-		return target == errOver
-	case 26: // the lock
-		return target == errNotHeld
-	case 61: // the request
+	case 85, 89: // session expired, CP group destroyed
+		return target == errSessionExpired
+	case 86: // wait key canceled
+		return target == errWaitCanceled
+	case 26: // illegal monitor state
+		return target == errNotOwner
+	case 61: // unsupported operation
 		return target == driver.ErrUnsupported
-	case 8, 19, 22, 33, 38, 39, 46, 47, 52, 53, 62, 80, 82, 86, 90, 91, 93:
+	case 8, 19, 33, 39, 53, 62, 79, 82, // membership changes
+		22, 38, 47, 50, 52, 54, // network errors and timeouts
+		20, 44, 46, // overload and other retryable errors
+		80, 90, 91, 92, 93: // Raft leader changes
 		return target == driver.ErrUnavailable
 	default:
 		return false

@@ -15,35 +15,71 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// Open makes a client of the locks in the cluster at a URL. o may be nil. See [OpenStore].
-func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
-	store, err := OpenStore(ctx, url, cmp.Or(o, &holdfast.Options{}).TTL)
+// Open connects to the cluster at url and returns a client whose locks all have the TTL in opts. A nil opts selects
+// the defaults. See [OpenStore] for the URL format and errors.
+func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {
+	store, err := OpenStore(ctx, url, cmp.Or(opts, &holdfast.Options{}).TTL)
 	if err != nil {
 		return nil, err
 	}
-	return holdfast.New(store, o)
+	return holdfast.New(store, opts)
 }
 
-// OpenStore makes a store from a URL, and fails if no member answers, or if the cluster has no CP Subsystem:
+// OpenStore connects to the cluster at url and blocks until it has a session. The store accepts only requests with
+// the given ttl, which must be at least a second; zero means [driver.DefaultTTL]. The URL has the form
 //
-//	hazelcast://[USER:PASSWORD@]HOST[:5701],…[/CLUSTER]
+//	hazelcast://[USER:PASSWORD@]HOST[:5701][,HOST...][/CLUSTER][?PARAMETERS]
 //
-// CLUSTER is the name of the cluster, dev if it is not given. With hazelcasts it uses TLS. Parameters are
-// password_file, password_env, ca, cert and key.
+// CLUSTER is the cluster name, which defaults to dev. The scheme hazelcasts uses TLS. The parameters are
+// password_file, password_env, tls, ca, cert, key and connect_timeout.
+//
+// OpenStore returns [driver.ErrUnavailable] if no member with a quorum responds, [driver.ErrUnsupported] if the
+// cluster has no CP Subsystem, and [driver.ErrInvalid] for a malformed URL or a TTL that exceeds the members'
+// session-time-to-live-seconds.
 func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	u := dsn.Parse(url, "5701", "hazelcast")
-	host, _ := os.Hostname()
-	s := &Store{
-		hosts: u.Hosts, tls: u.TLS(), login: u.Login(), cluster: cmp.Or(strings.Trim(u.Path, "/"), "dev"), id: newUUID(),
-		name:    fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid()),
-		dialing: make(gate, 1), making: make(gate, 1),
-	}
-	if err := u.Err(); err != nil {
+	s, err := newStore(url, cmp.Or(ttl, driver.DefaultTTL))
+	if err != nil {
 		return nil, err
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	if _, err := s.live(ctx, cmp.Or(ttl, driver.DefaultTTL), driver.Now()); err != nil {
-		return nil, errors.Join(err, s.Close())
+	for range s.hosts { // a member may accept the connection but have no quorum
+		if _, err = s.connect(ctx); err != nil {
+			break
+		}
+		if _, err = s.currentSession(ctx); !errors.Is(err, driver.ErrUnavailable) {
+			break
+		}
 	}
+	if err != nil {
+		s.disconnect()
+		return nil, err
+	}
+	s.wg.Go(s.sweepLoop)
 	return s, nil
+}
+
+// newStore validates the URL and TTL and returns an unconnected store.
+func newStore(url string, ttl time.Duration) (*Store, error) {
+	u := dsn.Parse(url, "5701", "hazelcast")
+	u.Alias("timeout", "connect_timeout", nil)
+	connectTimeout := driver.RequestTimeout
+	if len(u.Hosts) > 1 {
+		connectTimeout = time.Second // leave time to try the other members
+	}
+	host, _ := os.Hostname()
+	s := &Store{
+		hosts:          u.Hosts,
+		tls:            u.TLS(),
+		login:          u.Login(),
+		connectTimeout: cmp.Or(u.Duration("connect_timeout", 0), connectTimeout),
+		clusterName:    cmp.Or(strings.Trim(u.Path, "/"), "dev"),
+		clientName:     fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid()),
+		clientID:       newUUID(),
+		ttl:            ttl,
+		sessionLock:    make(chan struct{}, 1),
+		orphansChanged: make(chan struct{}, 1),
+		orphans:        map[*contender]driver.Instant{},
+	}
+	limits := driver.Info{MinTTL: time.Second}
+	return s, errors.Join(u.Err(), limits.CheckTTL(ttl))
 }

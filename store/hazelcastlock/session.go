@@ -4,158 +4,136 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// session is what the cluster keeps the locks of a client with. The store's mutex guards what may change.
+// A session is a CP session, which owns all locks of a client. Every request in the session extends it.
 type session struct {
-	cluster string
-	group   message // the id of its CP group
-	id      int64
-	ttl     time.Duration // since the last request, as the members are configured
+	clusterID string
+	group     message // the CP group's ID in wire format
+	id        int64
+	ttl       time.Duration // as configured on the members
 
-	heard   driver.Instant // when the last request was sent that proved it
-	over    bool
-	parties map[string]*party // by the ids of their requests: all that may have something in the cluster
+	// The remaining fields are guarded by Store.mu.
+	confirmedAt driver.Instant // when the most recent successful request was sent
+	expired     bool
+	contenders  map[string]*contender // by request ID
 }
 
-// party is an owner that holds a name, waits for it, or has asked for it. In Hazelcast it is a thread of its own, so
-// no request for one party can change another. The store's mutex guards what may change.
-type party struct {
-	session *session
-	name    string
-	thread  int64
-	waits   bool // it has been refused, and stands in the queue from then on
-	over    bool // it is released
-	uid     uuid // of its request for the lock. Repeated with it, the request has the same answer
-	call    *call
+// request builds a heartbeat or close request.
+func (sess *session) request(op uint32) message {
+	return newRequest(op, appendLong(nil, sess.id), sess.group...)
 }
 
-func newUUID() uuid {
-	return uuid(appendLong(appendLong([]byte{0}, rand.Uint64()), rand.Uint64()))
-}
-
-func (p *party) request(op uint32, uid uuid, more ...byte) message {
-	numbers := appendLong(appendLong(make([]byte, 0, 64), p.session.id), p.thread)
-	return request(op, append(append(numbers, uid[:]...), more...), append(p.session.group, text(p.name))...)
-}
-
-// tryLock waits for the lock for so many milliseconds, and if they are negative for ever.
-func (p *party) tryLock(uid uuid, wait int64) message {
-	return p.request(opTryLock, uid, appendLong(nil, wait)...)
-}
-
-func (p *party) unlock() message { return p.request(opUnlock, newUUID()) }
-
-// send sends a request to a member of the session's cluster.
-func (s *Store) send(ctx context.Context, m message, r *call) {
-	c, err := s.connected(ctx)
-	if err == nil && r.session.cluster == c.cluster {
-		c.send(m, r)
-		return
+// observe updates the session from the result of one of its requests. The caller must hold Store.mu.
+func (sess *session) observe(r *call) {
+	if r.err == nil {
+		sess.confirmedAt = max(sess.confirmedAt, r.sent)
+	} else if errors.Is(r.err, errSessionExpired) {
+		sess.expired = true
 	}
+}
+
+// connectSession returns a connection to the session's cluster. If the cluster has been replaced, the session counts
+// as expired, because the new cluster may have assigned its ID to another client.
+func (s *Store) connectSession(ctx context.Context, sess *session) (*conn, error) {
+	c, err := s.connect(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil { // another cluster, which may have given the number of the session to another client
-		r.session.over, err = true, errOver
+	if sess.expired || err == nil && c.clusterID != sess.clusterID {
+		sess.expired = true
+		return nil, errSessionExpired
 	}
-	r.finish(nil, err)
+	return c, err
 }
 
-func (s *Store) ask(ctx context.Context, x *session, m message) (message, error) {
-	r := newCall(x)
-	s.send(ctx, m, r)
-	return r.wait(ctx)
-}
-
-// proved gives the session if it lived at an instant.
-func (s *Store) proved(since driver.Instant) *session {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if x := s.session; x != nil && !x.over && x.heard >= since {
-		return x
-	}
-	return nil
-}
-
-// live gives a session that lives at or after an instant. It answers within a third of the TTL.
-//
-// After a silence of more than the TTL nobody trusts in the session any more, and who gave up a lock may have given up
-// to release it. So the session is ended.
-func (s *Store) live(ctx context.Context, ttl time.Duration, since driver.Instant) (*session, error) {
-	if x := s.proved(since); x != nil {
-		return x, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, ttl/3)
+// invoke sends a request in a session and waits up to [driver.RequestTimeout] for the response.
+func (s *Store) invoke(ctx context.Context, sess *session, m message) (message, error) {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
-	if !s.making.enter(ctx) {
-		return nil, unavailable(errSilent)
+	c, err := s.connectSession(ctx, sess)
+	if err != nil {
+		return nil, err
 	}
-	defer s.making.leave()
-	if x := s.proved(since); x != nil {
-		return x, nil
-	}
-	if x := s.proved(0); x != nil && s.proved(driver.Now().Add(-ttl)) == nil {
-		if err := s.end(ctx, x); err != nil {
-			return nil, err
-		}
-	} else if x != nil {
-		_, err := s.ask(ctx, x, request(opHeartbeat, appendLong(nil, x.id), x.group...))
-		if !errors.Is(err, errOver) {
-			return x, err
-		}
-	}
-	return s.begin(ctx)
+	return c.send(m, &call{onResult: func(r *call) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		sess.observe(r)
+	}}).wait(ctx)
 }
 
-// end ends a session, and with it all that it has.
-func (s *Store) end(ctx context.Context, x *session) error {
-	nobody := &session{cluster: x.cluster} // the answer does not prove that x lives
-	_, err := s.ask(ctx, nobody, request(opCloseSession, appendLong(nil, x.id), x.group...))
-	if errors.Is(err, errOver) {
+// heartbeat extends the session, unless a request sent within maxAge has already done so.
+func (s *Store) heartbeat(ctx context.Context, sess *session, maxAge time.Duration) error {
+	s.mu.Lock()
+	recent := driver.Now().Sub(sess.confirmedAt) < maxAge
+	s.mu.Unlock()
+	if recent {
 		return nil
 	}
+	_, err := s.invoke(ctx, sess, sess.request(opHeartbeat))
 	return err
 }
 
-var errNoCP = fmt.Errorf("%w: FencedLock needs the CP Subsystem of Hazelcast: up to 5.4 set cp-member-count to 3 or "+
-	"more, from 5.5 on use the Enterprise Edition", driver.ErrUnsupported)
-
-// begin makes a new session.
-func (s *Store) begin(ctx context.Context) (*session, error) {
-	c, err := s.connected(ctx)
+// currentSession returns the client's session, creating one if there is none or it is known to have expired.
+func (s *Store) currentSession(ctx context.Context) (*session, error) {
+	select {
+	case s.sessionLock <- struct{}{}:
+		defer func() { <-s.sessionLock }()
+	case <-ctx.Done():
+		return nil, unavailable(ctx.Err())
+	}
+	s.mu.Lock()
+	sess := s.session
+	usable := sess != nil && !sess.expired
+	s.mu.Unlock()
+	if usable {
+		return sess, nil
+	}
+	sess, err := s.createSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	x := &session{cluster: c.cluster, parties: map[string]*party{}}
-	answer, err := s.ask(ctx, x, request(opCreateGroup, nil, text("holdfast")))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.session = sess
+	return sess, nil
+}
+
+var errNoCPSubsystem = fmt.Errorf("%w: the Hazelcast cluster has no CP Subsystem; set cp-member-count to 3 or more "+
+	"(from version 5.5, this requires the Enterprise Edition)", driver.ErrUnsupported)
+
+func (s *Store) createSession(ctx context.Context) (*session, error) {
+	c, err := s.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	response, err := c.send(newRequest(opCreateGroup, nil, text("holdfast")), &call{}).wait(ctx)
 	if errors.Is(err, driver.ErrUnsupported) {
-		return nil, errNoCP
+		return nil, errNoCPSubsystem
 	} else if err != nil {
 		return nil, err
 	}
-	group, name, err := answer.group()
+	group, name, err := response.group()
 	if err != nil {
 		return nil, err
 	}
-	if name != "default" { // that of the lock: the members keep locks without the CP Subsystem, and may lose them
-		return nil, errNoCP
+	if name != "default" { // in unsafe mode, which can lose locks, the group is named after the object
+		return nil, errNoCPSubsystem
 	}
-	x.group = slices.Clip(group)
-	answer, err = s.ask(ctx, x, request(opCreateSession, nil, append(x.group, text(s.name))...))
+	sess := &session{
+		clusterID: c.clusterID, group: slices.Clip(group), confirmedAt: driver.Now(), contenders: map[string]*contender{},
+	}
+	response, err = c.send(newRequest(opCreateSession, nil, append(sess.group, text(s.clientName))...), &call{}).wait(ctx)
 	if err != nil {
 		return nil, err
 	}
-	x.id, x.ttl = answer.long(0), time.Duration(answer.long(8))*time.Millisecond
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.session != nil {
-		s.session.over = true
+	sess.id, sess.ttl = response.long(0), time.Duration(response.long(8))*time.Millisecond
+	if sess.ttl < s.ttl {
+		return nil, fmt.Errorf("%w TTL %v: use at most %v, or raise session-time-to-live-seconds on the Hazelcast members",
+			driver.ErrInvalid, s.ttl, sess.ttl)
 	}
-	s.session = x
-	return x, nil
+	return sess, nil
 }

@@ -1,0 +1,41 @@
+package hazelcastlock
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func TestInvalidURL(t *testing.T) {
+	for url, want := range map[string]string{
+		"hazelcast://ann:secret@h:x":        "host",
+		"hazelcast://ann:secret@h?tsl=true": "tsl",
+		"hazelcast://h?tls=maybe":           "tls",
+		"hazelcast://h?timeout=soon":        "timeout",
+	} {
+		_, err := OpenStore(t.Context(), url, 0)
+		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), "secret") {
+			t.Errorf("OpenStore(%q) = %v, want ErrInvalid with %q and no password", url, err, want)
+		}
+	}
+}
+
+func TestConnectTimeoutIgnoresTTL(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err = OpenStore(ctx, "hazelcast://"+silent.Addr().String()+"?connect_timeout=50ms", time.Hour)
+	if !errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil {
+		t.Errorf("OpenStore = %v, want ErrUnavailable before the context expires", err)
+	}
+}

@@ -1,0 +1,117 @@
+package hazelcastlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// minUnlockBackoff is the shortest interval between background attempts to unlock an orphan.
+const minUnlockBackoff = 100 * time.Millisecond
+
+// Release implements [driver.Store]. If it fails, the store keeps trying in the background.
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if delay > 0 {
+		return errSessionBound
+	}
+	s.mu.Lock()
+	c := s.find(h)
+	if c != nil {
+		c.retire(&h.Request)
+	} else if previous, ok := h.State.(*contender); ok && previous.token == h.Token {
+		if _, orphaned := s.orphans[previous]; orphaned {
+			c = previous // the caller is retrying a failed release
+		}
+	}
+	waiter := c != nil && c.queued && c.token == 0
+	s.mu.Unlock()
+
+	if c == nil && h.TTL == 0 {
+		return fmt.Errorf("%w: Hazelcast cannot release another client's lock", driver.ErrUnsupported)
+	} else if c == nil {
+		return driver.ErrLost
+	}
+	switch err := s.unlock(ctx, c); {
+	case errors.Is(err, errNotOwner) && waiter:
+		return nil
+	case errors.Is(err, errNotOwner), errors.Is(err, errSessionExpired):
+		return driver.ErrLost
+	default:
+		return err
+	}
+}
+
+// unlock removes a retired contender's hold or queue entry.
+//
+// If that fails, or if a lock request could still take effect afterward, the contender becomes an orphan and
+// sweepLoop unlocks it again. A paused or partitioned member can execute a request arbitrarily late, so a contender
+// that never received a response remains an orphan until the session ends.
+func (s *Store) unlock(ctx context.Context, c *contender) error {
+	s.mu.Lock()
+	unresolved := c.unresolved
+	s.mu.Unlock()
+
+	response, err := s.invoke(ctx, c.session, c.unlockRequest())
+	for err == nil && response.boolean() { // a FencedLock is reentrant
+		response, err = s.invoke(ctx, c.session, c.unlockRequest())
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case c.session.expired, unresolved == 0 && (err == nil || errors.Is(err, errNotOwner)):
+		delete(s.orphans, c)
+	case c.unresolved < unresolved:
+		s.scheduleUnlock(c, 0)
+	case errors.Is(err, driver.ErrUnavailable):
+		s.scheduleUnlock(c, minUnlockBackoff)
+	default:
+		age := driver.Now().Sub(c.retiredAt)
+		s.scheduleUnlock(c, min(minUnlockBackoff+age/8, s.ttl/3))
+	}
+	return err
+}
+
+// scheduleUnlock makes sweepLoop unlock c after the given delay. The caller must hold s.mu.
+func (s *Store) scheduleUnlock(c *contender, delay time.Duration) {
+	s.orphans[c] = driver.Now().Add(delay)
+	select {
+	case s.orphansChanged <- struct{}{}:
+	default:
+	}
+}
+
+// sweepLoop unlocks orphans as they fall due, until the store is closed.
+func (s *Store) sweepLoop() {
+	for s.ctx.Err() == nil {
+		due, wait := s.dueOrphans()
+		for _, c := range due {
+			if errors.Is(s.unlock(s.ctx, c), driver.ErrUnavailable) {
+				driver.SleepJitter(s.ctx, minUnlockBackoff)
+				break
+			}
+		}
+		select {
+		case <-time.After(wait):
+		case <-s.orphansChanged:
+		case <-s.ctx.Done():
+		}
+	}
+}
+
+// dueOrphans returns the orphans to unlock now, and how long to wait before checking again.
+func (s *Store) dueOrphans() (due []*contender, wait time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, wait := driver.Now(), s.ttl
+	for c, at := range s.orphans {
+		if at <= now {
+			due = append(due, c)
+		}
+		wait = min(wait, at.Sub(now))
+	}
+	return due, wait
+}

@@ -68,7 +68,8 @@ func TestTLS(t *testing.T) {
 	must(t, err)
 	files := &redistest.TLS{Cert: ca.File("server.crt"), Key: ca.File("server.key"), CA: ca.File("ca.crt")}
 	server := started[*redistest.Server](t)(redistest.StartTLS(files, documentedUser...))
-	sentinel := started[*redistest.Server](t)(redistest.StartSentinel(files, server, "requirepass p@ss"))
+	sentinel := started[*redistest.Server](t)(redistest.StartSentinel(files, server))
+	mustDo(t, sentinel, "ACL", "SETUSER", "default", ">p@ss")
 	query, trust := "?cert="+ca.File("client.crt")+"&key="+ca.File("client.key"), "&ca="+files.CA
 	wrongName := fmt.Sprintf("rediss://localhost:%d%s", server.TLSPort, query)
 	for _, url := range []string{

@@ -1,19 +1,12 @@
-// Package fence lets a resource refuse the writes of an old lock holder.
+// Package fence rejects writes from a process that has lost its lock but has not noticed yet.
 //
-// A process can be stopped right before it writes, for longer than its lock lasts. When it goes on, another holds the
-// lock and has written. Only the resource can notice that: each grant of a name has a larger token than the one before
-// ([holdfast.Lease.Token]), so it refuses a token that is smaller than the largest it has seen.
+// A process can be paused just before a write for so long that its lock expires and another holder writes first. Only
+// the resource can detect this. Every grant of a lock carries a larger fencing token than the one before, so the
+// resource remembers the largest token it has seen and rejects smaller ones. The technique is described in Martin
+// Kleppmann's "How to do distributed locking" (2016).
 //
-//	err := sqlrow.Tx(ctx, db, nil, func(tx *sql.Tx) error {
-//		if err := fence.SQL(ctx, tx, lease.Name(), lease.Token()); err != nil {
-//			return err // ErrStale: another has written since
-//		}
-//		_, err := tx.ExecContext(ctx, "UPDATE …")
-//		return err
-//	})
-//
-// [Handler] does it for an HTTP server, and [redislock.Store.Fenced] for a write to Redis. Take tokens of exclusive
-// locks only.
+// [Check] and [CheckColumn] protect SQL transactions, [Handler] protects HTTP resources, and [redislock.Store.Fenced]
+// protects Redis keys. All tokens for a resource must come from the same exclusive lock in the same store.
 //
 // [redislock.Store.Fenced]: https://pkg.go.dev/github.com/holdfast-go/holdfast/store/redislock#Store.Fenced
 package fence
@@ -23,56 +16,107 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
+	"github.com/holdfast-go/holdfast/sqlrow"
 )
 
-// ErrStale says that the resource has seen a larger token: the lock was lost, and a later holder has written.
-var ErrStale = errors.New("the lock was lost: a later holder has written")
+// ErrStale means that the resource has already seen a larger token, so the caller has lost its lock.
+var ErrStale = errors.New("stale fencing token: the lock has a newer holder")
 
-// Schema makes the table that [SQL] uses, in MySQL, MariaDB and PostgreSQL.
-const Schema = `CREATE TABLE IF NOT EXISTS holdfast_fence (name VARCHAR(255) PRIMARY KEY, token BIGINT NOT NULL)`
+// Statements that create the table used by [Check], which holds one row per name.
+const (
+	MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_fence (name VARBINARY(1024) PRIMARY KEY, token BIGINT NOT NULL) " +
+		"ENGINE=InnoDB ROW_FORMAT=DYNAMIC;\n"
+	PostgresSchema = "CREATE TABLE IF NOT EXISTS holdfast_fence (name TEXT PRIMARY KEY, token BIGINT NOT NULL);\n"
+)
 
-const insert = `INSERT INTO holdfast_fence (name, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE
-	token = CASE WHEN VALUES(token) > holdfast_fence.token THEN VALUES(token) ELSE holdfast_fence.token END`
-
-// Check fails with [ErrStale] if a transaction with a larger token for name was committed before; then roll back. Else tx
-// may write: other transactions that ask for name wait for its end. Call it first in the transaction. The table of
-// [Schema] keeps a row for each name.
-func Check(ctx context.Context, tx *sql.Tx, name string, token uint64) error {
-	translate, err := sqldialect.Translator(ctx, tx)
+// Check records token as the latest for the named resource, or returns [ErrStale] if a larger one has been committed.
+// Other transactions that check the same name block until tx ends. Call Check first in the transaction, and roll back
+// after any error. The table must already exist; see [MySQLSchema] and [PostgresSchema].
+//
+// Check returns [driver.ErrInvalid] if tx is not a transaction, token is 0 or does not fit in a BIGINT, or name is
+// longer than 1,024 bytes or contains control characters.
+func Check(ctx context.Context, tx sqlrow.Conn, name string, token uint64) error {
+	err := errors.Join(tx.RequireTx(), validateToken(token), driver.CheckText("name", name, driver.MaxNameLen))
 	if err != nil {
 		return err
 	}
-	name = driver.EscapeName(name, 255)
-	if _, err := tx.ExecContext(ctx, translate(insert), name, token); err != nil {
-		return err
+	latest, err := raiseToken(ctx, tx, name, int64(token))
+	switch {
+	case sqldialect.IsMissingTable(err):
+		return fmt.Errorf("%w (create it with the output of holdfast schema)", err)
+	case latest > token:
+		return ErrStale
 	}
-	return CheckColumn(ctx, tx, token, "holdfast_fence", "token", translate("name = ?"), name)
+	return err
 }
 
-// CheckColumn is [SQL] with a BIGINT column of the program's own table in place of a table of ours. It keeps the largest
-// token in the row that the condition where finds:
-//
-//	err := fence.Column(ctx, tx, lease.Token(), "items", "lock_token", "id = ?", 7)
-//
-// If there is no such row, that is [sql.ErrNoRows]. table, column and where are put into the statement as they are.
-func CheckColumn(ctx context.Context, tx *sql.Tx, token uint64, table, column, where string, args ...any) error {
-	if token == 0 {
-		return fmt.Errorf("%w fencing token 0: the lock store has no tokens", driver.ErrInvalid)
+// raiseToken locks the row for name, raises its token to at least token, and returns the resulting value.
+func raiseToken(ctx context.Context, tx sqlrow.Conn, name string, token int64) (latest uint64, err error) {
+	if tx.IsPostgres() {
+		err = tx.QueryRowContext(ctx, `INSERT INTO holdfast_fence AS f (name, token) VALUES ($1, $2)
+			ON CONFLICT (name) DO UPDATE SET token = GREATEST(f.token, excluded.token) RETURNING token`,
+			name, token).Scan(&latest)
+		return latest, err
 	}
-	var newest sql.Null[uint64]
-	row := tx.QueryRowContext(ctx, "SELECT "+column+" FROM "+table+" WHERE "+where+" FOR UPDATE", args...)
-	if err := row.Scan(&newest); err != nil {
+	_, err = tx.ExecContext(ctx, `INSERT INTO holdfast_fence (name, token) VALUES (?, ?)
+		ON DUPLICATE KEY UPDATE token = GREATEST(token, ?)`, name, token, token)
+	if err == nil {
+		err = tx.QueryRowContext(ctx, "SELECT token FROM holdfast_fence WHERE name = ? FOR UPDATE", name).Scan(&latest)
+	}
+	return latest, err
+}
+
+// CheckColumn is like [Check], but stores the token in a BIGINT column of the application's own table, where NULL
+// counts as 0. It locks every row that matches the condition where, and returns [ErrStale] if any has a larger token.
+// It returns [sql.ErrNoRows] if no row matches, and [sqlrow.ErrConflict] if a matching row appears during the call.
+//
+// The condition uses the server's positional placeholders for args. table, column and where are inserted into the SQL
+// verbatim, so they must never come from untrusted input.
+func CheckColumn(ctx context.Context, tx sqlrow.Conn, token uint64, table, column, where string, args ...any) error {
+	if err := errors.Join(tx.RequireTx(), validateToken(token)); err != nil {
 		return err
 	}
-	switch {
-	case newest.V > token:
-		return ErrStale
-	case newest.V == token:
-		return nil
+	stored := "COALESCE(" + column + ", 0)"
+	placeholder, updateArgs := "?", append([]any{int64(token)}, args...)
+	if tx.IsPostgres() {
+		placeholder, updateArgs = fmt.Sprintf("$%d", len(args)+1), append(slices.Clip(args), int64(token))
 	}
-	_, err := tx.ExecContext(ctx, fmt.Sprintf("UPDATE %s SET %s = %d WHERE %s", table, column, token, where), args...)
-	return err
+	update := fmt.Sprintf("UPDATE %s SET %s = GREATEST(%s, %s) WHERE %s", table, column, stored, placeholder, where)
+	if _, err := tx.ExecContext(ctx, update, updateArgs...); err != nil {
+		return err
+	}
+
+	query := fmt.Sprintf("SELECT MIN(%s), MAX(%s) FROM %s WHERE %s", stored, stored, table, where)
+	if !tx.IsPostgres() {
+		query += " FOR UPDATE" // otherwise InnoDB reads rows that the update left unchanged from an old snapshot
+	}
+	var lowest, highest sql.NullInt64
+	switch err := tx.QueryRowContext(ctx, query, args...).Scan(&lowest, &highest); {
+	case err != nil:
+		return err
+	case !highest.Valid:
+		return sql.ErrNoRows
+	case highest.Int64 > int64(token):
+		return ErrStale
+	case highest.Int64 < int64(token): // outside strict mode, MySQL silently clamps a value that does not fit
+		return fmt.Errorf("%w column %s: it did not store token %d; use BIGINT", driver.ErrInvalid, column, token)
+	case lowest != highest:
+		return sqlrow.ErrConflict
+	}
+	return nil
+}
+
+func validateToken(token uint64) error {
+	switch {
+	case token == 0:
+		return fmt.Errorf("%w fencing token 0: use a lock store that issues tokens", driver.ErrInvalid)
+	case token > math.MaxInt64:
+		return fmt.Errorf("%w fencing token %d: must fit in a BIGINT", driver.ErrInvalid, token)
+	}
+	return nil
 }

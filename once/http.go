@@ -2,167 +2,204 @@ package once
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
-	"maps"
+	"log/slog"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
-// A Handler gives a request that is repeated with the same header Idempotency-Key the answer of the first one: status,
-// headers and body. A replay has the header Idempotency-Replayed: true.
+// Handler is HTTP middleware that runs Next once per Idempotency-Key header. A retry receives the first response's
+// status, headers (except Set-Cookie) and body, plus "Idempotent-Replayed: true". GET, HEAD, OPTIONS and TRACE requests
+// pass through unchanged.
 //
-//	http.Handle("/payments/", &once.Handler{Runner: payments, Next: pay, User: userOf})
+// Handler follows the IETF draft "The Idempotency-Key HTTP Header Field" and reports its own errors as RFC 9457
+// problem details:
 //
-// It follows the IETF draft "The Idempotency-Key HTTP Header Field": 400 if a POST or PATCH has no key, 409 while the
-// first request runs, 422 if the method, the URL or the body is another one. Furthermore, 413 says that the body is
-// larger than [MaxSize], 500 that the first request was interrupted and may not run again, and 503 that the locks or
-// results do not answer. These errors are JSON as in RFC 9457.
+//   - 400 if the key is invalid, or missing from a POST or PATCH request
+//   - 409 while another request with the key is running
+//   - 413 if the request body exceeds [MaxSize]
+//   - 422 if the key was used with a different method, URL or body; the boundary of a multipart form is ignored
+//   - 500 if an interrupted request may not run again, or earlier middleware consumed a body other than a form
+//   - 503 if a store is unavailable or Next was canceled
 //
-// The work goes on when its client has gone. An answer from status 500 on is not kept: a repeat runs again, or is
-// refused with AtMostOnce. Of an answer whose body is larger than 6 MB only status and headers are kept, and a replay
-// says so. Answers are sent when they are complete, so Next cannot stream.
+// Unlike the draft, Handler does not replay server errors. A 5xx response or a panic counts as an interrupted run, so
+// a retry calls Next again unless [Runner.AtMostOnce] is set.
+//
+// Next keeps running if the client disconnects. Its context is canceled at the request's deadline, when the lock is
+// lost, and when the lock client is closed; after that, only an explicitly written 2xx or 3xx response is stored.
+// Responses are buffered, so Flush does nothing. A body that does not fit in the result store (about three quarters of
+// [Runner.MaxResultSize]) is replaced in replays by a short notice.
 type Handler struct {
 	Runner *Runner
 	Next   http.Handler
 
-	// User tells who sends a request, by the login and not by what the request says: nobody gets another's answers. nil
-	// is for a service with one user.
+	// User returns the authenticated identity behind a request. Keys are scoped to it, so that one user cannot obtain
+	// another's responses. Leave it nil only if the service has a single user.
 	User func(*http.Request) string
 
-	// Optional lets any request without a key through.
+	// Optional lets POST and PATCH requests without a key pass through.
 	Optional bool
+
+	// Retryable reports whether a status means that Next rejected the request without acting on it. Such a response is
+	// not stored, and the key can be used again even with AtMostOnce. If nil, the statuses are 401, 408, 425 and 429.
+	Retryable func(status int) bool
+
+	// Logger receives errors whose cause the response does not reveal, such as a failure to store it. If nil,
+	// slog.Default is used.
+	Logger *slog.Logger
 }
 
-// maxBody leaves room for base64 and the headers.
-const maxBody = 6_000_000
-
-// answer is what is kept of an HTTP response. It is a [http.ResponseWriter].
-type answer struct {
-	Status int
-	Head   http.Header
-	Body   []byte
-}
-
-func (a *answer) Header() http.Header { return a.Head }
-
-func (a *answer) WriteHeader(status int) {
-	if a.Status == 0 && status >= http.StatusOK {
-		a.Status = status
-	}
-}
-
-func (a *answer) Write(data []byte) (int, error) {
-	a.WriteHeader(http.StatusOK)
-	a.Body = append(a.Body, data...)
-	return len(data), nil
-}
-
-func (a *answer) send(w http.ResponseWriter) {
-	maps.Copy(w.Header(), a.Head)
-	w.WriteHeader(a.Status)
-	_, _ = w.Write(a.Body) // the client may be gone
-}
-
-var errServer = errors.New("the answer is an error of the server")
+var (
+	errServerError = errors.New("handler responded with a server error")
+	errAborted     = errors.New("handler was canceled before it succeeded")
+)
 
 // ServeHTTP implements [http.Handler].
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	key := strings.Trim(r.Header.Get("Idempotency-Key"), `"`) // the draft wants quotes, and many clients have none
-	if key == "" && (h.Optional || r.Method != http.MethodPost && r.Method != http.MethodPatch) {
+	key := strings.Trim(r.Header.Get("Idempotency-Key"), `"`) // the draft requires quotes, but many clients omit them
+	if h.passesThrough(r.Method, key) {
 		h.Next.ServeHTTP(w, r)
 		return
-	} else if key == "" {
-		refuse(w, http.StatusBadRequest, "the header Idempotency-Key is missing")
+	}
+	if key == "" {
+		writeProblem(w, http.StatusBadRequest, "missing Idempotency-Key header")
 		return
 	}
 	if h.User != nil {
 		key = url.PathEscape(h.User(r)) + "/" + key
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxSize))
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		refuse(w, http.StatusRequestEntityTooLarge, err.Error())
+	body, err := io.ReadAll(http.MaxBytesReader(w, cmp.Or[io.ReadCloser](r.Body, http.NoBody), MaxSize))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		writeProblem(w, http.StatusRequestEntityTooLarge, err.Error())
 		return
 	} else if err != nil {
-		refuse(w, http.StatusBadRequest, "the body cannot be read: "+err.Error())
+		writeProblem(w, http.StatusBadRequest, "read request body: "+err.Error())
 		return
 	}
-	first, kept, err := h.serve(w.Header(), r, key, body)
-	switch {
-	case errors.Is(err, holdfast.ErrLost): // the answer of the other run will be kept
-		explain(w, holdfast.ErrHeld)
-	case first != nil:
-		first.send(w) // also if it could not be kept
-	case err != nil:
-		explain(w, err)
-	default:
-		w.Header().Set("Idempotency-Replayed", "true")
-		kept.send(w)
-	}
+	h.serve(w, r, "http/"+key, body)
 }
 
-// serve gives the answer of this request, if it ran, or the one that was kept. The headers that are there already, by
-// a handler around this one, are not kept unless Next changes them.
-func (h *Handler) serve(head http.Header, r *http.Request, key string, body []byte) (first, kept *answer, err error) {
-	payload := append([]byte(r.Method+" "+r.URL.RequestURI()+"\n"), body...)
+func (h *Handler) passesThrough(method, key string) bool {
+	switch method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return true
+	case http.MethodPost, http.MethodPatch:
+		return key == "" && h.Optional
+	}
+	return key == ""
+}
+
+func (h *Handler) serve(w http.ResponseWriter, r *http.Request, key string, body []byte) {
+	payload, err := fingerprint(r, body)
+	if err != nil {
+		h.log(r, err)
+		writeProblem(w, http.StatusInternalServerError, "the request cannot be compared with earlier ones")
+		return
+	}
 	ctx := context.WithoutCancel(r.Context())
-	kept, err = Do(ctx, h.Runner.WithPayload(payload), "http/"+key, func(ctx context.Context) (*answer, error) {
-		a := &answer{Head: head.Clone()}
-		r := r.WithContext(ctx)
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		h.Next.ServeHTTP(a, r)
-		a.WriteHeader(http.StatusOK)
-		maps.DeleteFunc(a.Head, func(name string, values []string) bool { return slices.Equal(values, head[name]) })
-		first = a
-		if a.Status >= http.StatusInternalServerError {
-			return nil, errServer
+	if deadline, ok := r.Context().Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+	}
+
+	var fresh *response // set if Next ran and produced a response to send
+	stored, err := Do(ctx, h.Runner.WithPayload(payload), key, func(ctx context.Context) (_ response, err error) {
+		if fresh, err = h.callNext(ctx, w, r, body); err != nil {
+			return response{}, err
 		}
-		return a.shortened(), nil
+		return fresh.forReplay(h.Runner.MaxResultSize()), nil
 	}, holdfast.Wait(0))
-	return first, kept, err
+
+	if errors.Is(err, ErrNotRecorded) {
+		h.log(r, err)
+	}
+	switch {
+	case errors.Is(err, runrecord.ErrSuperseded):
+		h.writeError(w, r, holdfast.ErrHeld) // retries will see the other run's response, so do not contradict it
+	case fresh != nil:
+		fresh.send(w)
+	case err != nil:
+		h.writeError(w, r, err)
+	default:
+		w.Header().Set("Idempotent-Replayed", "true")
+		stored.send(w)
+	}
 }
 
-// shortened gives what is kept.
-func (a *answer) shortened() *answer {
-	if len(a.Body) <= maxBody {
-		return a
+// callNext runs Next and returns the response to send, if any, and an error if that response must not be stored.
+func (h *Handler) callNext(
+	ctx context.Context, w http.ResponseWriter, r *http.Request, body []byte,
+) (*response, error) {
+	rec := &recorder{client: w, header: w.Header().Clone()}
+	inner := r.WithContext(ctx)
+	inner.Body = io.NopCloser(bytes.NewReader(body))
+	defer func() { r.MultipartForm = inner.MultipartForm }() // lets the server remove temporary files
+	h.Next.ServeHTTP(rec, inner)
+
+	// A canceled handler often returns without writing anything, which must not be mistaken for 200 OK.
+	canceled := !holdfast.FromContext(ctx).Valid() || ctx.Err() != nil
+	if canceled && (rec.status == 0 || rec.status >= http.StatusBadRequest) {
+		return nil, errors.Join(errAborted, context.Cause(ctx))
 	}
-	short := &answer{Status: a.Status, Head: a.Head.Clone(), Body: []byte("The answer was too large to keep.\n")}
-	short.Head.Set("Content-Type", "text/plain; charset=utf-8")
-	for _, name := range []string{"Content-Length", "Content-Encoding", "Etag"} {
-		short.Head.Del(name)
+	resp := rec.response()
+	switch {
+	case h.isRetryable(resp.Status):
+		return resp, ErrNoEffect
+	case resp.Status >= http.StatusInternalServerError:
+		return resp, errServerError
 	}
-	return short
+	return resp, nil
 }
 
-func explain(w http.ResponseWriter, err error) {
+func (h *Handler) isRetryable(status int) bool {
+	if h.Retryable != nil {
+		return h.Retryable(status)
+	}
+	return status == http.StatusUnauthorized || status == http.StatusRequestTimeout ||
+		status == http.StatusTooEarly || status == http.StatusTooManyRequests
+}
+
+func (h *Handler) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	switch {
 	case errors.Is(err, holdfast.ErrHeld):
-		w.Header().Set("Retry-After", "1")
-		refuse(w, http.StatusConflict, "a request with this Idempotency-Key is running")
+		writeProblem(w, http.StatusConflict, "another request with this Idempotency-Key is in progress")
 	case errors.Is(err, ErrMismatch):
-		refuse(w, http.StatusUnprocessableEntity, "this Idempotency-Key was used for another request")
+		writeProblem(w, http.StatusUnprocessableEntity, "this Idempotency-Key was already used for a different request")
 	case errors.Is(err, ErrInterrupted):
-		refuse(w, http.StatusInternalServerError,
-			"the first request with this Idempotency-Key was interrupted, and nobody knows how far it came")
-	case errors.Is(err, ErrTooLarge): // by its headers
-		refuse(w, http.StatusInternalServerError, ErrTooLarge.Error())
+		writeProblem(w, http.StatusInternalServerError, ErrInterrupted.Error())
+	case errors.Is(err, ErrTooLarge): // the headers alone did not fit
+		writeProblem(w, http.StatusInternalServerError, ErrTooLarge.Error())
 	case errors.Is(err, holdfast.ErrInvalid):
-		refuse(w, http.StatusBadRequest, "this Idempotency-Key is too long or has control characters")
+		h.log(r, err)
+		writeProblem(w, http.StatusBadRequest, "the Idempotency-Key is too long or contains invalid characters")
+	case errors.Is(err, errAborted):
+		h.log(r, err)
+		writeProblem(w, http.StatusServiceUnavailable, "the request was interrupted; retry with the same Idempotency-Key")
 	default:
-		w.Header().Set("Retry-After", "1")
-		refuse(w, http.StatusServiceUnavailable, "the request was not begun; try again")
+		h.log(r, err)
+		writeProblem(w, http.StatusServiceUnavailable, "the request was not started; retry with the same Idempotency-Key")
 	}
 }
 
-// refuse answers with an error as in RFC 9457.
-func refuse(w http.ResponseWriter, status int, detail string) {
+func (h *Handler) log(r *http.Request, err error) {
+	logger := cmp.Or(h.Logger, slog.Default())
+	logger.ErrorContext(r.Context(), "idempotency error", "method", r.Method, "path", r.URL.Path, "error", err)
+}
+
+// writeProblem sends an RFC 9457 error response.
+func writeProblem(w http.ResponseWriter, status int, detail string) {
+	if status == http.StatusConflict || status == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "1")
+	}
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(map[string]any{"status": status, "title": http.StatusText(status), "detail": detail})

@@ -2,155 +2,255 @@ package once_test
 
 import (
 	"bytes"
-	"crypto/rand"
+	"context"
 	"io"
+	"log/slog"
+	"mime/multipart"
 	"net/http"
 	"net/http/httptest"
-	"reflect"
-	"strconv"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
+	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// service is an HTTP server that counts its work.
+// A service is a fixture with a once.Handler in front of next.
 type service struct {
-	*testing.T
-	*httptest.Server
-	handler        *once.Handler
-	requests, runs atomic.Int64
+	*fixture
+	handler    *once.Handler
+	middleware http.HandlerFunc // runs before the handler
+	next       http.HandlerFunc
+	log        strings.Builder
 }
 
-func serve(t *testing.T, next http.HandlerFunc) *service {
-	locks, err := holdfast.New(memlock.New(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { locks.Close() })
-	s := &service{T: t}
-	s.handler = &once.Handler{
-		Runner: &once.Runner{Locks: locks, Results: once.NewMemoryStore()},
-		User:   func(r *http.Request) string { name, _, _ := r.BasicAuth(); return name },
-		Next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			s.runs.Add(1)
-			next(w, r)
-		}),
-	}
-	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Vary", "Origin")
-		w.Header().Set("X-Request", strconv.FormatInt(s.requests.Add(1), 10))
-		s.handler.ServeHTTP(w, r)
-	}))
-	t.Cleanup(s.Close)
-	return s
+func withService(t *testing.T, test func(*service)) {
+	withFixture(t, func(f *fixture) {
+		s := &service{fixture: f, next: respond(201), middleware: func(http.ResponseWriter, *http.Request) {}}
+		s.handler = &once.Handler{
+			Runner: f.Runner,
+			Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
+			Next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				f.runs++
+				s.next(w, r)
+			}),
+		}
+		test(s)
+	})
 }
 
-// post gives the status, the headers and the body, and fails if the number of runs is another one then.
-func (s *service) post(user, key, path, body string, status int, runs int64) (http.Header, []byte) {
+func respond(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+}
+
+func request(method, path, key, body string) *http.Request {
+	r := httptest.NewRequest(method, path, strings.NewReader(body))
+	r.Header.Set("Idempotency-Key", key)
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	return r
+}
+
+func post(body string) *http.Request { return request("POST", "/", "k", body) }
+
+// send serves r and checks the status and the total number of runs.
+func (s *service) send(r *http.Request, status, runs int) *httptest.ResponseRecorder {
 	s.Helper()
-	r, _ := http.NewRequestWithContext(s.Context(), http.MethodPost, s.URL+path, strings.NewReader(body))
-	r.SetBasicAuth(user, "")
-	if key != "" {
-		r.Header.Set("Idempotency-Key", key)
+	w := httptest.NewRecorder()
+	s.middleware(w, r)
+	s.handler.ServeHTTP(w, r)
+	if w.Code != status || s.runs != runs {
+		s.Errorf("status %d after %d runs, want %d after %d: %.200s", w.Code, s.runs, status, runs, w.Body)
 	}
-	answer, err := s.Client().Do(r)
-	if err != nil {
-		s.Fatal(err)
-	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if err != nil || answer.StatusCode != status || s.runs.Load() != runs {
-		s.Errorf("%s %s %s: %v, status %d after %d runs, want %d after %d: %.100q",
-			user, key, path, err, answer.StatusCode, s.runs.Load(), status, runs, text)
-	}
-	return answer.Header, text
+	return w
 }
 
-func TestReplayIsTheSameAnswer(t *testing.T) {
-	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		size, _ := strconv.Atoi(r.URL.Query().Get("size"))
-		if size == 0 {
-			w.WriteHeader(http.StatusNoContent)
-			return
+func TestHandlerReplay(t *testing.T) {
+	withService(t, func(s *service) {
+		s.middleware = func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Vary", "Origin")
+			w.Header().Set("X-Removed", "1")
+			w.Header().Set("X-Request", r.Header.Get("Idempotency-Key"))
 		}
-		w.Header().Set("Location", "/orders/7")
-		w.Header().Set("Content-Disposition", `attachment; filename="a,b.txt"`)
-		w.Header()["X-Two"] = []string{"a, b", "c"}
-		w.Header().Add("Vary", "Accept")
-		w.WriteHeader(http.StatusCreated)
-		_, _ = io.CopyN(w, rand.Reader, int64(size))
+		s.next = func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Add("Vary", "Accept")
+			w.Header().Del("X-Removed")
+			w.Header().Set("Set-Cookie", "session=secret")
+			io.Copy(w, r.Body)
+			w.(http.Flusher).Flush()
+		}
+		if first := s.send(post("\x00\xff"), 200, 1); first.Header().Get("Set-Cookie") == "" {
+			s.Error("the first response has no cookie")
+		}
+		replay := s.send(request("POST", "/", `"k"`, "\x00\xff"), 200, 1)
+		for name, want := range (http.Header{
+			"Vary": {"Origin", "Accept"}, "X-Request": {`"k"`}, "Idempotent-Replayed": {"true"},
+			"X-Removed": nil, "Set-Cookie": nil,
+		}) {
+			if got := replay.Header()[name]; !slices.Equal(got, want) {
+				s.Errorf("replayed %s = %q, want %q", name, got, want)
+			}
+		}
+		if got := replay.Body.String(); got != "\x00\xff" {
+			s.Errorf("replayed body = %q", got)
+		}
+
+		large := strings.Repeat("x", s.MaxResultSize())
+		for _, want := range []string{large, "too large to store"} {
+			if got := s.send(request("POST", "/", "large", large), 200, 2).Body.String(); !strings.Contains(got, want) {
+				s.Errorf("body = %.60q, want %.60q", got, want)
+			}
+		}
 	})
-	for i, size := range []string{"0", "10", "3000000", "6000000"} {
-		status := http.StatusCreated
-		if size == "0" {
-			status = http.StatusNoContent
+}
+
+func TestHandlerRejections(t *testing.T) {
+	withService(t, func(s *service) {
+		s.send(request("POST", "/", "", ""), 400, 0)
+		s.send(request("POST", "/", strings.Repeat("k", 2000), ""), 400, 0)
+		s.send(post(strings.Repeat("x", once.MaxSize+1)), 413, 0)
+		s.next = func(http.ResponseWriter, *http.Request) {
+			if s.send(post("a"), 409, 1).Header().Get("Retry-After") == "" {
+				s.Error("409 without Retry-After")
+			}
 		}
-		head, body := s.post("ann", size, "/?size="+size, "", status, int64(i+1))
-		again, same := s.post("ann", `"`+size+`"`, "/?size="+size, "", status, int64(i+1))
-		if again.Get("Idempotency-Replayed") != "true" {
-			t.Error("the replay is not marked")
+		s.send(post("a"), 200, 1)
+		s.send(post("b"), 422, 1)
+		s.send(request("POST", "/other", "k", "a"), 422, 1)
+		s.send(request("PUT", "/", "k", "a"), 422, 1)
+	})
+}
+
+func TestHandlerScope(t *testing.T) {
+	withService(t, func(s *service) {
+		s.handler.Optional = true
+		s.handler.User = func(r *http.Request) string { return r.Host }
+		s.send(request("GET", "/", "k", ""), 201, 1)
+		s.send(request("GET", "/", "k", ""), 201, 2)
+		s.send(request("POST", "/", "", ""), 201, 3)
+		s.send(request("POST", "http://ann/", "k", ""), 201, 4)
+		s.send(request("POST", "http://bob/", "k", ""), 201, 5)
+	})
+}
+
+func TestHandlerRetryableStatuses(t *testing.T) {
+	withService(t, func(s *service) {
+		s.AtMostOnce = true
+		for i, status := range []int{401, 408, 425, 429} {
+			s.next = respond(status)
+			s.send(post(""), status, i+1)
 		}
-		again.Del("Idempotency-Replayed")
-		again["Date"] = head["Date"]
-		if head.Get("X-Request") == again.Get("X-Request") || status == http.StatusCreated && len(head["Vary"]) != 2 {
-			t.Errorf("headers from outside: %v, then %v", head, again)
-		}
-		again["X-Request"] = head["X-Request"]
-		if !reflect.DeepEqual(head, again) || !bytes.Equal(body, same) {
-			t.Errorf("%v and %d bytes, then %v and %d bytes", head, len(body), again, len(same))
-		}
-	}
-	s.post("ann", "large", "/?size=6000001", "", http.StatusCreated, 5)
-	if head, body := s.post("ann", "large", "/?size=6000001", "", http.StatusCreated, 5); //
-	head.Get("Location") != "/orders/7" || string(body) != "The answer was too large to keep.\n" {
-		t.Errorf("%v, %.100q", head, body)
+		s.handler.Retryable = func(status int) bool { return status == 503 }
+		s.next = respond(503)
+		s.send(post(""), 503, 5)
+		s.next = respond(402)
+		s.send(post(""), 402, 6)
+		s.send(post(""), 402, 6)
+	})
+}
+
+func TestHandlerServerError(t *testing.T) {
+	withService(t, func(s *service) {
+		s.next = respond(502)
+		s.send(post(""), 502, 1)
+		s.send(post(""), 502, 2)
+		s.AtMostOnce = true
+		s.send(post(""), 500, 2)
+	})
+}
+
+func TestHandlerCanceled(t *testing.T) {
+	for name, interrupt := range map[string]func(*service){
+		"lock lost":     func(s *service) { s.lockStore.Lose("once/http/k") },
+		"client closed": func(s *service) { go s.Locks.Close() },
+		"deadline":      func(*service) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withService(t, func(s *service) {
+				for i, c := range []struct{ written, want int }{{0, 503}, {400, 503}, {201, 201}} {
+					s.next = func(w http.ResponseWriter, r *http.Request) {
+						interrupt(s)
+						<-r.Context().Done()
+						if c.written != 0 {
+							w.WriteHeader(c.written)
+						}
+					}
+					ctx, cancel := context.WithTimeout(s.Context(), time.Hour)
+					s.send(post("").WithContext(ctx), c.want, i+1)
+					cancel()
+					s.Locks = s.newClient("")
+				}
+				s.send(post(""), 201, 3)
+			})
+		})
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	begun, end := make(chan struct{}), make(chan struct{})
-	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/slow":
-			close(begun)
-			<-end
-		case "/heads":
-			w.Header().Set("X", strings.Repeat("<", once.MaxSize/6))
-		case "/broken":
-			http.Error(w, "broken", http.StatusInternalServerError)
+func TestHandlerIgnoresDisconnect(t *testing.T) {
+	withService(t, func(s *service) {
+		ctx, disconnect := context.WithCancel(s.Context())
+		s.next = func(http.ResponseWriter, *http.Request) { disconnect() }
+		s.send(post("").WithContext(ctx), 200, 1)
+		s.send(post(""), 200, 1)
+	})
+}
+
+func TestHandlerLogsOutage(t *testing.T) {
+	withService(t, func(s *service) {
+		s.next = func(http.ResponseWriter, *http.Request) { s.results.down.Store(true) }
+		s.send(post(""), 200, 1)
+		s.send(post(""), 503, 1)
+		if log := s.log.String(); strings.Count(log, "store unavailable") != 2 {
+			s.Errorf("want two logged outages, got:\n%s", log)
 		}
 	})
-	s.post("ann", "", "/", "", http.StatusBadRequest, 0)
-	s.post("ann", "k", "/", "2 apples", http.StatusOK, 1)
-	s.post("ann", "k", "/", "3 apples", http.StatusUnprocessableEntity, 1)
-	s.post("ann", "k", "/other", "2 apples", http.StatusUnprocessableEntity, 1)
-	s.post("bob", "k", "/", "3 apples", http.StatusOK, 2)
-	s.post("ann", strings.Repeat("k", 2000), "/", "", http.StatusBadRequest, 2)
-	s.post("ann", "big", "/", strings.Repeat("x", once.MaxSize+1), http.StatusRequestEntityTooLarge, 2)
+}
 
-	s.post("ann", "broken", "/broken", "", http.StatusInternalServerError, 3)
-	s.post("ann", "broken", "/broken", "", http.StatusInternalServerError, 4)
-	s.handler.Runner.AtMostOnce = true
-	if _, body := s.post("ann", "broken", "/broken", "", http.StatusInternalServerError, 4); //
-	!bytes.Contains(body, []byte("interrupted")) {
-		t.Errorf("%s", body)
+func upload(amount, content string) *http.Request {
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	form.WriteField("amount", amount)
+	file, _ := form.CreateFormFile("file", "receipt.txt")
+	io.WriteString(file, content)
+	form.Close()
+	r := request("POST", "/", "upload", body.String())
+	r.Header.Set("Content-Type", form.FormDataContentType())
+	return r
+}
+
+func TestHandlerForms(t *testing.T) {
+	for name, middleware := range map[string]http.HandlerFunc{
+		"unread":        func(http.ResponseWriter, *http.Request) {},
+		"ParseForm":     func(_ http.ResponseWriter, r *http.Request) { r.ParseForm() },
+		"PostFormValue": func(_ http.ResponseWriter, r *http.Request) { r.PostFormValue("csrf") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withService(t, func(s *service) {
+				s.middleware = middleware
+				s.next = func(_ http.ResponseWriter, r *http.Request) {
+					r.ParseMultipartForm(1 << 20)
+					if got := r.PostFormValue("amount"); got != "5" {
+						s.Errorf("amount = %q, want 5", got)
+					}
+				}
+				s.send(post("amount=5"), 200, 1)
+				s.send(post("amount=5"), 200, 1)
+				s.send(post("amount=9"), 422, 1)
+				s.send(upload("5", "a"), 200, 2)
+				s.send(upload("5", "a"), 200, 2)
+				s.send(upload("9", "a"), 422, 2)
+				s.send(upload("5", "b"), 422, 2)
+			})
+		})
 	}
+}
 
-	go func() {
-		<-begun
-		head, _ := s.post("ann", "slow", "/slow", "", http.StatusConflict, 5)
-		if head.Get("Retry-After") == "" {
-			t.Error("409 without Retry-After")
-		}
-		close(end)
-	}()
-	s.post("ann", "slow", "/slow", "", http.StatusOK, 5)
-	s.post("ann", "heads", "/heads", "", http.StatusOK, 6)
-	s.post("ann", "heads", "/heads", "", http.StatusInternalServerError, 6)
-	s.handler.Optional = true
-	s.post("ann", "", "/", "", http.StatusOK, 7)
+func TestHandlerRejectsConsumedBody(t *testing.T) {
+	withService(t, func(s *service) {
+		s.middleware = func(_ http.ResponseWriter, r *http.Request) { io.ReadAll(r.Body) }
+		s.send(post("a"), 500, 0)
+		chunked := post("a")
+		chunked.ContentLength = -1
+		s.send(chunked, 500, 0)
+	})
 }

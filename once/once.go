@@ -1,246 +1,238 @@
-// Package once runs a function once for each key, whatever asks for it again: a client that repeats a request, a queue
-// that delivers a message twice, a job that three hosts start. The first result goes to every repeat, across processes,
-// also to those that come while the function runs.
+// Package once provides idempotent execution across processes. It deduplicates retried requests, redelivered messages
+// and repeated jobs: the first call for a key runs the work, and later calls receive its stored result.
 //
-//	payments := &once.Runner{Locks: locks, Results: results}
-//
-//	receipt, err := once.Do(ctx, payments, "payment/"+id, func(ctx context.Context) (Receipt, error) {
-//		return charge(ctx, order)
-//	})
-//
-// If the process dies while the function runs, nobody can know how far it came. Then the next caller runs it again, or
-// gets [ErrInterrupted]: [Runner.AtMostOnce] decides. Where the work is a change in an SQL database there is no such
-// doubt: [Tx] keeps the result in the same transaction. [Handler] is for HTTP requests with an Idempotency-Key.
+// [Do] runs arbitrary work under a distributed lock. If the process crashes midway, the outcome is unknown, and
+// [Runner.AtMostOnce] decides whether the work runs again. [Tx] removes that uncertainty for work confined to one SQL
+// database by storing the result in the same transaction. [Handler] applies Do to HTTP requests that carry an
+// Idempotency-Key header.
 package once
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
-// The errors of a key; test with errors.Is.
+// Errors used by this package; test for them with [errors.Is].
 var (
-	ErrInterrupted = errors.New("a run was interrupted, and nobody knows how far it came") // with AtMostOnce
-	ErrMismatch    = errors.New("the key was used for something else")                     // see Runner.For
-	ErrTooLarge    = errors.New("it was done, but the result was too large to keep")       // only repeats get it
+	// ErrInterrupted means that an earlier run did not complete and must not be repeated. See [Runner.AtMostOnce].
+	ErrInterrupted = runrecord.ErrInterrupted
+
+	// ErrMismatch means that the key was already used with a different payload. See [Runner.WithPayload].
+	ErrMismatch = runrecord.ErrMismatch
+
+	// ErrTooLarge means that an earlier run completed with a result larger than [Runner.MaxResultSize].
+	ErrTooLarge = runrecord.ErrTooLarge
+
+	// ErrUnencodable means that an earlier run completed with a result that [json.Marshal] rejected.
+	ErrUnencodable = runrecord.ErrUnencodable
+
+	// ErrNotRecorded means that this call completed the work but could not confirm that its result was stored.
+	ErrNotRecorded = errors.New("work completed, but recording its result failed")
+
+	// ErrNoEffect is for the work function to return, usually wrapped, when it fails before causing any side effect.
+	// The run then does not count, even with [Runner.AtMostOnce].
+	ErrNoEffect = errors.New("run had no effect")
 )
 
-// A Runner says where results are kept and for how long. Runners that share keys need the same locks and results.
+// Runner configures where results are stored and for how long. It is safe for concurrent use as long as its fields do
+// not change. Runners that share keys must use the same lock store, client prefix and result store.
 type Runner struct {
-	Locks   *holdfast.Client // a run holds the lock once/KEY
+	// Locks provides the lock that a run holds, named LockPrefix plus the key. Its prefix also applies to results.
+	// It may be nil if the runner is used only with Tx.
+	Locks *holdfast.Client
+
+	// Results stores a record for each key. It is required.
 	Results ResultStore
 
-	// Retention is how long a result is kept, at most 100 years; then the key is new. 0 means 24 hours.
+	// Retention is how long a result is stored, after which the key can run again. The default is 24 hours, and the
+	// value is capped at 100 years. An unfinished run is remembered for Retention plus 24 hours from its start.
 	Retention time.Duration
 
-	// AtMostOnce does not run the function again after a crash, a panic or an error. Repeats get ErrInterrupted, until
-	// Retention and 24 hours have gone by since it began, or Forget is called, which the function may do itself if it did
-	// nothing. Without AtMostOnce the next caller runs the function again.
+	// AtMostOnce prevents the work from running again after an error, a panic or a crash. Later calls, even from
+	// runners without this setting, return ErrInterrupted until the record expires or Forget is called. By default,
+	// the next call runs the work again.
 	AtMostOnce bool
 
-	payload string
+	payloadHash string
 }
 
-// WithPayload gives a Runner for keys that belong to a payload, such as the body of a request. A repeat with another payload
-// gets [ErrMismatch].
+// WithPayload returns a copy of r that binds keys to a payload, such as a request body. Reusing a key with a different
+// payload fails with [ErrMismatch]. Only the payload's SHA-256 digest is stored.
 func (r *Runner) WithPayload(payload []byte) *Runner {
-	sum := sha256.Sum256(payload)
-	tied := *r
-	tied.payload = hex.EncodeToString(sum[:])
-	return &tied
+	bound := *r
+	bound.payloadHash = runrecord.HashPayload(payload)
+	return &bound
 }
 
-// Do runs fn, or gives the result of the run of key that has ended. While another runs it, Do waits for the result;
-// with [holdfast.Wait](0) it fails with [holdfast.ErrHeld] instead. The result must survive encoding/json.
+// MaxResultSize returns the size in bytes of the largest JSON-encoded result that r can store.
+func (r *Runner) MaxResultSize() int { return runrecord.MaxResultSize(r.Results) }
+
+// Forget erases the record of key so that it can run again. It returns the erased run, without ExpiresAt, or the zero
+// Run if there was none. A run in progress continues, but its result is not stored.
+func (r *Runner) Forget(ctx context.Context, key string) (Run, error) {
+	attempt, err := r.newAttempt(key)
+	if err != nil {
+		return Run{}, wrap(key, err)
+	}
+	record, err := runrecord.Forget(ctx, r.Results, attempt.Name)
+	if err != nil || record.RunID == "" {
+		return Run{}, wrap(key, err)
+	}
+	return newRun(attempt.Name, record), nil
+}
+
+func (r *Runner) newAttempt(key string) (*runrecord.Attempt, error) {
+	switch {
+	case r.Results == nil:
+		return nil, fmt.Errorf("%w runner: Results is nil; see ResultsOf and NewSQLStore", holdfast.ErrInvalid)
+	case key == "":
+		return nil, fmt.Errorf("%w key: must not be empty", holdfast.ErrInvalid)
+	}
+	attempt := &runrecord.Attempt{
+		Store: r.Results, Name: LockPrefix + key, RunID: rand.Text(),
+		Payload: r.payloadHash, Retention: r.Retention, AtMostOnce: r.AtMostOnce,
+	}
+	if r.Locks != nil {
+		attempt.Name = r.Locks.Prefix() + attempt.Name
+	}
+	return attempt, attempt.Validate()
+}
+
+// Do returns the stored result for key if there is one, and otherwise calls fn and stores its result. While another
+// caller is running the key, Do waits as [holdfast.Client.Acquire] does; with [holdfast.Wait](0) it returns
+// [holdfast.ErrHeld] instead. The lock is always exclusive. The key must be nonempty and form a valid lock name.
 //
-// An error of fn is no result: it goes to its caller alone. What is final, such as a card that was declined, belongs in
-// the result. The ctx of fn ends with the caller's and when the lock is lost.
+// The result must survive a round trip through [encoding/json]. If it is too large or cannot be encoded, this call
+// still succeeds, and later calls return [ErrTooLarge] or [ErrUnencodable] without running fn.
 //
-// If fn has ended but its result could not be kept, Do returns both the result and an error: [holdfast.ErrLost] if
-// another has taken over or the key was forgotten, else that of Results. Then a repeat does as after a crash.
-func Do[T any](ctx context.Context, r *Runner, key string, fn func(ctx context.Context) (T, error),
-	opts ...holdfast.AcquireOption,
-) (result T, err error) {
-	kept, err := r.do(ctx, key, func(ctx context.Context) (text []byte, err error) {
+// The context passed to fn is canceled when ctx is, when the lock is lost, and when the client is closed. If fn stops
+// early it must return an error, because nil records the work as done. An error or panic reaches only this caller and
+// leaves the run interrupted (but see [ErrNoEffect]), so put final outcomes such as a declined card in the result.
+//
+// If the result store is unavailable when fn returns, Do retries for 30 seconds even if ctx is done, and beyond that
+// for up to the lock's TTL unless fn's context is canceled. If it gives up, it returns both the result and
+// [ErrNotRecorded]. That error also matches [holdfast.ErrLost] if another run took over or the key was forgotten.
+func Do[T any](
+	ctx context.Context, r *Runner, key string, fn func(ctx context.Context) (T, error), opts ...holdfast.AcquireOption,
+) (T, error) {
+	return runJSON(key, fn, func(work workFunc) ([]byte, error) { return r.do(ctx, key, work, opts) })
+}
+
+// A workFunc runs the caller's function and returns its result as JSON, or nil if it cannot be encoded.
+type workFunc func(context.Context) ([]byte, error)
+
+// runJSON adapts fn for run, which either calls it and returns nil, or returns a stored result to decode.
+func runJSON[T any](key string, fn func(context.Context) (T, error), run func(workFunc) ([]byte, error)) (T, error) {
+	var result T
+	stored, err := run(func(ctx context.Context) (encoded []byte, err error) {
 		if result, err = fn(ctx); err == nil {
-			text, err = json.Marshal(result)
+			encoded, _ = json.Marshal(&result) // the work is done even if this fails
 		}
-		return text, err
-	}, opts)
-	if err == nil && kept != nil {
-		err = json.Unmarshal(kept, &result)
+		return encoded, err
+	})
+	if stored != nil {
+		if err = json.Unmarshal(stored, &result); err != nil {
+			err = fmt.Errorf("decode stored result: %w", err)
+		}
 	}
 	return result, wrap(key, err)
 }
 
-func wrap(key string, err error) error {
-	if err != nil {
-		err = fmt.Errorf("once %q: %w", key, err)
+func (r *Runner) do(ctx context.Context, key string, work workFunc, opts []holdfast.AcquireOption) ([]byte, error) {
+	if r.Locks == nil {
+		return nil, fmt.Errorf("%w runner: Locks is nil", holdfast.ErrInvalid)
 	}
-	return err
-}
-
-// Forget lets key run again, and gives what was known of it: a Run without Key if that was nothing. A run that is under
-// way goes on, but its result is not kept.
-func (r *Runner) Forget(ctx context.Context, key string) (Run, error) {
-	for {
-		old, err := r.Results.Load(ctx, key)
-		known := newRun(key, old, 0)
-		if err != nil || known.Key == "" {
-			return Run{}, wrap(key, err)
-		}
-		if ok, err := r.Results.CompareAndSwap(ctx, key, old, record{}.text(), time.Minute); ok || err != nil {
-			return known, wrap(key, err)
-		}
-	}
-}
-
-// record is what is kept: a line of JSON, and behind it the result. Without Run it stands for none.
-type record struct {
-	Run      string `json:"run,omitempty"`     // a random id
-	Payload  string `json:"payload,omitempty"` // its SHA-256
-	Done     bool   `json:"done,omitempty"`    // else the run has begun
-	TooLarge bool   `json:"too_large,omitempty"`
-	result   []byte // JSON
-
-	// WithPayload people; see Run.
-	By         string    `json:"by,omitempty"`
-	At         time.Time `json:"at,omitzero"`
-	AtMostOnce bool      `json:"at_most_once,omitempty"`
-}
-
-func (r record) text() string {
-	line, _ := json.Marshal(r) // it has nothing that could fail
-	return string(line) + "\n" + string(r.result)
-}
-
-func (r *Runner) begin() record {
-	return record{Run: rand.Text(), Payload: r.payload, By: program(), At: now(), AtMostOnce: r.AtMostOnce}
-}
-
-func now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
-
-// finish gives the record of a run that has ended.
-func (r record) finish(result []byte) record {
-	r.Done, r.TooLarge, r.At = true, len(result) > MaxSize, now()
-	if !r.TooLarge {
-		r.result = result
-	}
-	return r
-}
-
-// check reads a record.
-func (r *Runner) check(text string) (rec record, err error) {
-	if text != "" {
-		line, result, _ := strings.Cut(text, "\n")
-		err = json.Unmarshal([]byte(line), &rec)
-		rec.result = []byte(result)
-	}
-	switch {
-	case err != nil:
-	case r.payload != "" && rec.Payload != "" && rec.Payload != r.payload:
-		err = ErrMismatch
-	case rec.TooLarge:
-		err = ErrTooLarge
-	}
-	return rec, err
-}
-
-func (r *Runner) keep() time.Duration {
-	return min(cmp.Or(r.Retention, 24*time.Hour), 100*365*24*time.Hour)
-}
-
-// do gives the result that was kept, or calls run and gives nil.
-func (r *Runner) do(
-	ctx context.Context, key string, run func(context.Context) ([]byte, error), opts []holdfast.AcquireOption,
-) (kept []byte, err error) {
-	if _, rec, err := r.load(ctx, key); err != nil || rec.Done {
-		return rec.result, err
-	}
-	entered := false
-	lock := r.Locks.Do(ctx, "once/"+key, func(ctx context.Context) error {
-		entered = true
-		kept, err = r.locked(ctx, key, run)
-		return err
-	}, opts...)
-	if entered && err == nil {
-		return kept, nil // a lock that is lost now is no matter
-	}
-	return nil, lock
-}
-
-// locked does the same under the lock.
-func (r *Runner) locked(
-	ctx context.Context, key string, run func(context.Context) ([]byte, error),
-) (kept []byte, err error) {
-	mark := r.begin()
-	mark.By = holdfast.FromContext(ctx).Label()
-	for begun := false; ; {
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx) // another may have the lock
-		}
-		if begun {
-			break
-		}
-		text, rec, err := r.load(ctx, key)
-		if err == nil && rec.Run != "" && !rec.Done && r.AtMostOnce {
-			err = ErrInterrupted
-		}
-		if err != nil || rec.Done {
-			return rec.result, err
-		}
-		// The mark outlives the longest run that is likely.
-		if begun, err = r.swap(ctx, key, text, mark.text(), r.keep()+24*time.Hour); err != nil {
-			return nil, err
-		}
-	}
-	result, err := run(ctx)
+	attempt, err := r.newAttempt(key)
 	if err != nil {
 		return nil, err
 	}
-	ok, err := r.swap(context.WithoutCancel(ctx), key, mark.text(), mark.finish(result).text(), r.keep())
-	if err != nil {
-		return nil, fmt.Errorf("it was done, but the result could not be kept: %w", err)
-	} else if !ok {
-		return nil, fmt.Errorf("%w: another runs it too, or it was forgotten", holdfast.ErrLost)
+	// During an outage, go on to the lock, which waits for the store as long as the caller's options allow.
+	stored, err := attempt.Lookup(ctx)
+	if stored != nil || err != nil && !errors.Is(err, holdfast.ErrUnavailable) {
+		return stored, err
+	}
+
+	succeeded := false
+	err = r.Locks.Do(ctx, LockPrefix+key, func(ctx context.Context) (err error) {
+		stored, err = runLocked(ctx, attempt, work)
+		succeeded = err == nil
+		return err
+	}, append(slices.Clip(opts), holdfast.Limit(1))...)
+	if succeeded {
+		return stored, nil // the result is stored, so it does not matter if the lock was lost
+	}
+	return nil, err
+}
+
+// runLocked runs and records the work unless it finds a stored result. ctx carries the key's lease.
+func runLocked(ctx context.Context, attempt *runrecord.Attempt, work workFunc) ([]byte, error) {
+	lease := holdfast.FromContext(ctx)
+	attempt.Label = lease.Label()
+	if stored, err := attempt.Begin(ctx, lease.Valid); stored != nil || err != nil {
+		return stored, err
+	}
+	result, err := work(ctx)
+
+	recordCtx, cancel := recordingContext(ctx, lease.TTL())
+	defer cancel()
+	switch {
+	case hadNoEffect(err):
+		return nil, errors.Join(err, attempt.Retract(recordCtx))
+	case err != nil:
+		return nil, err
+	}
+	if err := attempt.Finish(recordCtx, result); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotRecorded, err)
 	}
 	return nil, nil
 }
 
-// load gives the record of key, and its text.
-func (r *Runner) load(ctx context.Context, key string) (text string, rec record, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	if text, err = r.Results.Load(ctx, key); err == nil {
-		rec, err = r.check(text)
+// minRecordingTime is long enough to outlast a typical database failover.
+const minRecordingTime = 30 * time.Second
+
+// recordingContext returns the context for storing a run's outcome. It lasts for minRecordingTime, and then until ttl
+// has elapsed or leaseCtx is done.
+func recordingContext(leaseCtx context.Context, ttl time.Duration) (context.Context, context.CancelFunc) {
+	minimum := minRecordingTime
+	if errors.Is(context.Cause(leaseCtx), holdfast.ErrClosed) {
+		minimum = driver.RequestTimeout // the program is shutting down, and the result store may be closed
 	}
-	return text, rec, err
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(leaseCtx), max(minimum, ttl))
+	timer := time.AfterFunc(minimum, func() { context.AfterFunc(leaseCtx, cancel) })
+	return ctx, func() {
+		timer.Stop()
+		cancel()
+	}
 }
 
-// swap tries for 10 seconds. The answer to an earlier attempt may have been lost, so it looks what is there.
-func (r *Runner) swap(ctx context.Context, key, old, text string, keep time.Duration) (ok bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	for {
-		ok, err = r.Results.CompareAndSwap(ctx, key, old, text, keep)
-		if err == nil && !ok {
-			var present string
-			present, err = r.Results.Load(ctx, key)
-			ok = present == text
-		}
-		if err == nil || !driver.SleepJitter(ctx, 200*time.Millisecond) {
-			return ok, err
-		}
+// hadNoEffect reports whether a work function returned ErrNoEffect. An error passed up from a nested run says nothing
+// about the enclosing run's side effects, so it does not count.
+func hadNoEffect(err error) bool {
+	_, nested := errors.AsType[*keyError](err)
+	return !nested && errors.Is(err, ErrNoEffect)
+}
+
+// A keyError adds the idempotency key to an error.
+type keyError struct {
+	key string
+	err error
+}
+
+func (e *keyError) Error() string { return fmt.Sprintf("once %.200q: %v", e.key, e.err) }
+func (e *keyError) Unwrap() error { return e.err }
+
+func wrap(key string, err error) error {
+	if err == nil {
+		return nil
 	}
+	return &keyError{key, err}
 }

@@ -3,6 +3,7 @@ package once_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"strings"
 	"sync"
@@ -13,213 +14,362 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/once"
 )
 
-var errDown = errors.New("down")
+var errWork = errors.New("work failed")
 
-// flaky is results that can be down.
-type flaky struct {
+// faultyStore injects faults into a result store.
+type faultyStore struct {
 	once.ResultStore
 	down atomic.Bool
+
+	// intercept, if set, wraps every call. It performs the call by invoking apply, and returns the error to report.
+	intercept func(ctx context.Context, apply func()) error
 }
 
-func (f *flaky) Load(ctx context.Context, key string) (string, error) {
-	if f.down.Load() {
-		return "", errDown
+func (s *faultyStore) call(ctx context.Context, apply func()) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case s.down.Load():
+		return holdfast.ErrUnavailable
+	case s.intercept != nil:
+		return s.intercept(ctx, apply)
 	}
-	return f.ResultStore.Load(ctx, key)
+	apply()
+	return nil
 }
 
-func (f *flaky) CompareAndSwap(ctx context.Context, key, old, text string, keep time.Duration) (bool, error) {
-	if f.down.Load() {
-		return false, errDown
-	}
-	return f.ResultStore.CompareAndSwap(ctx, key, old, text, keep)
+func (s *faultyStore) Load(ctx context.Context, key string) (value string, err error) {
+	err = s.call(ctx, func() { value, _ = s.ResultStore.Load(context.Background(), key) })
+	return value, err
 }
 
-// shop runs work once, and counts how often it began.
-type shop struct {
+func (s *faultyStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	var swapped bool
+	err := s.call(ctx, func() { swapped, _ = s.ResultStore.CompareAndSwap(context.Background(), key, old, value, ttl) })
+	return swapped && err == nil, err
+}
+
+func (s *faultyStore) MaxValueSize() int { return 64 << 10 }
+
+// A fixture runs work for the key "k" and counts how often the work starts.
+type fixture struct {
 	*testing.T
 	*once.Runner
-	store   *holdfasttest.Store
-	results *flaky
-	runs    int
+	lockStore *holdfasttest.Store
+	results   *faultyStore
+	runs      int
 }
 
-// open runs a test in a bubble, where waiting takes no time.
-func open(t *testing.T, test func(*shop)) {
+// withFixture runs a test in a synctest bubble.
+func withFixture(t *testing.T, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &shop{T: t, store: holdfasttest.New(), results: &flaky{ResultStore: once.NewMemoryStore()}}
-		locks, err := holdfast.New(s.store, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer locks.Close()
-		s.Runner = &once.Runner{Locks: locks, Results: s.results}
-		test(s)
+		f := &fixture{T: t, lockStore: holdfasttest.New(), results: &faultyStore{ResultStore: once.NewMemoryStore()}}
+		f.Runner = &once.Runner{Locks: f.newClient(""), Results: f.results}
+		test(f)
 	})
 }
 
-// do asks for the work. Its result is the number of the run, unless work fails.
-func (s *shop) do(r *once.Runner, work func(ctx context.Context) error, opts ...holdfast.AcquireOption) (int, error) {
-	return once.Do(s.Context(), r, "k", func(ctx context.Context) (int, error) {
-		s.runs++
-		run := s.runs
+func (f *fixture) newClient(prefix string) *holdfast.Client {
+	locks, err := holdfast.New(f.lockStore, &holdfast.Options{Prefix: prefix})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Cleanup(func() { locks.Close() })
+	return locks
+}
+
+// do calls once.Do with a function whose result is the number of its run.
+func (f *fixture) do(ctx context.Context, work workFunc, opts ...holdfast.AcquireOption) (int, error) {
+	return once.Do(ctx, f.Runner, "k", func(ctx context.Context) (int, error) {
+		f.runs++
+		run := f.runs
 		return run, work(ctx)
 	}, opts...)
 }
 
-func (s *shop) want(run int, want error) func(int, error) {
-	s.Helper()
-	return func(got int, err error) {
-		s.Helper()
-		if got != run || !errors.Is(err, want) {
-			s.Errorf("got %d, %v; want %d, %v", got, err, run, want)
+func (f *fixture) want(wantRun int, wantErr error, work workFunc, opts ...holdfast.AcquireOption) {
+	f.Helper()
+	if run, err := f.do(f.Context(), work, opts...); run != wantRun || !errors.Is(err, wantErr) {
+		f.Errorf("Do = %d, %v; want %d, %v", run, err, wantRun, wantErr)
+	}
+}
+
+type workFunc func(context.Context) error
+
+func succeed(context.Context) error { return nil }
+
+func fail(err error) workFunc { return func(context.Context) error { return err } }
+
+func TestConcurrentCallsShareResult(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			f.want(1, nil, func(context.Context) error { <-time.After(time.Hour); return nil }, holdfast.Shared())
+		})
+		synctest.Wait()
+		f.want(0, holdfast.ErrHeld, succeed, holdfast.Wait(0), holdfast.Shared())
+		for range 20 {
+			wg.Go(func() { f.want(1, nil, succeed) })
+		}
+		wg.Wait()
+	})
+}
+
+func TestRetention(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, nil, succeed)
+		f.Retention = math.MaxInt64
+		for _, run := range []int{1, 2, 2, 2} {
+			<-time.After(23 * time.Hour)
+			f.want(run, nil, succeed)
+		}
+		f.Retention = -1
+		f.want(0, holdfast.ErrInvalid, succeed)
+	})
+}
+
+// TestFaultAtEveryStep injects each fault into each store call of a run. The record must stay truthful: across that
+// call and the next, the work runs exactly once and is never reported as interrupted.
+func TestFaultAtEveryStep(t *testing.T) {
+	const storeCalls = 5
+	for _, fault := range []string{"none", "canceled", "lock lost", "client closed", "outage"} {
+		for _, delivery := range []string{"delivered", "request lost", "response lost", "request delayed"} {
+			for step := range storeCalls {
+				t.Run(fmt.Sprintf("%s/%s/%d", fault, delivery, step), func(t *testing.T) {
+					withFixture(t, func(f *fixture) { f.testFault(fault, delivery, step) })
+				})
+			}
 		}
 	}
 }
 
-func ok(context.Context) error { return nil }
+func (f *fixture) testFault(fault, delivery string, step int) {
+	f.AtMostOnce = true
+	ctx, cancel := context.WithCancel(f.Context())
+	defer cancel()
+	calls, delayed := 0, func() {}
+	f.results.intercept = func(_ context.Context, apply func()) error {
+		if calls++; calls != step+1 {
+			apply()
+			return nil
+		}
+		switch fault {
+		case "canceled":
+			cancel()
+		case "lock lost":
+			f.lockStore.Lose("once/k")
+			<-time.After(2 * time.Second)
+		case "client closed":
+			go f.Locks.Close()
+			synctest.Wait()
+		case "outage":
+			f.results.down.Store(true)
+			time.AfterFunc(15*time.Second, func() { f.results.down.Store(false) })
+		}
+		switch delivery {
+		case "delivered":
+			apply()
+			return nil
+		case "response lost":
+			apply()
+		case "request delayed":
+			delayed = apply
+		}
+		return holdfast.ErrUnavailable
+	}
+	if _, err := f.do(ctx, succeed, holdfast.TTL(time.Second)); (err == nil) != (f.runs == 1) || calls <= step {
+		f.Errorf("Do = %v after %d runs and %d store calls", err, f.runs, calls)
+	}
+	<-time.After(time.Minute)
+	delayed()
+	f.Locks = f.newClient("")
+	f.want(1, nil, succeed)
+}
 
-func TestRepeats(t *testing.T) {
-	open(t, func(s *shop) {
-		var all sync.WaitGroup
-		begun := make(chan struct{})
-		all.Go(func() {
-			s.want(1, nil)(s.do(s.Runner, func(context.Context) error { close(begun); <-time.After(time.Hour); return nil }))
+func TestInterruptedRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		interrupt func(f *fixture, cancel func())
+		want      error
+	}{
+		"panic":           {func(*fixture, func()) { panic(errWork) }, errWork},
+		"canceled":        {func(_ *fixture, cancel func()) { cancel() }, context.Canceled},
+		"lock lost":       {func(f *fixture, _ func()) { f.lockStore.Lose("once/k") }, holdfast.ErrLost},
+		"lock store down": {func(f *fixture, _ func()) { f.lockStore.SetDown(true) }, holdfast.ErrLost},
+		"client closed":   {func(f *fixture, _ func()) { go f.Locks.Close() }, holdfast.ErrClosed},
+	} {
+		for _, atMostOnce := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/AtMostOnce=", atMostOnce), func(t *testing.T) {
+				withFixture(t, func(f *fixture) {
+					f.AtMostOnce = atMostOnce
+					ctx, cancel := context.WithCancel(f.Context())
+					defer cancel()
+					var err error
+					func() {
+						defer func() {
+							if panicked, ok := recover().(error); ok {
+								err = panicked
+							}
+						}()
+						_, err = f.do(ctx, func(ctx context.Context) error {
+							c.interrupt(f, cancel)
+							<-ctx.Done()
+							return ctx.Err()
+						})
+					}()
+					if !errors.Is(err, c.want) {
+						f.Errorf("Do = %v, want %v", err, c.want)
+					}
+					f.lockStore.SetDown(false)
+					f.Locks, f.AtMostOnce = f.newClient(""), false
+					if atMostOnce {
+						f.want(0, once.ErrInterrupted, succeed)
+						if run, err := f.Forget(f.Context(), "k"); run.Key != "k" || run.Done || err != nil {
+							f.Errorf("Forget = %+v, %v", run, err)
+						}
+					}
+					f.want(2, nil, succeed)
+				})
+			})
+		}
+	}
+}
+
+func TestErrNoEffect(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.AtMostOnce = true
+		f.want(1, once.ErrNoEffect, fail(once.ErrNoEffect))
+		f.want(2, once.ErrNoEffect, func(ctx context.Context) error {
+			_, err := once.Do(ctx, f.Runner, "nested", func(context.Context) (int, error) { return 0, once.ErrNoEffect })
+			return err
 		})
-		<-begun
-		s.want(0, holdfast.ErrHeld)(s.do(s.Runner, ok, holdfast.Wait(0)))
-		for range 20 {
-			all.Go(func() { s.want(1, nil)(s.do(s.Runner, ok)) })
-		}
-		all.Wait()
-		s.want(1, nil)(s.do(s.Runner, ok))
-		s.Retention = math.MaxInt64
-		for range 2 {
-			<-time.After(25 * time.Hour)
-			s.want(2, nil)(s.do(s.Runner, ok))
-		}
+		f.want(0, once.ErrInterrupted, succeed)
 	})
 }
 
-// After an error or a panic the work runs again, or never.
-func TestInterrupted(t *testing.T) {
-	open(t, func(s *shop) {
-		careful := *s.Runner
-		careful.AtMostOnce = true
-		fail := errors.New("x")
-		s.want(1, fail)(s.do(s.Runner, func(context.Context) error { return fail }))
-		func() {
-			defer func() { _ = recover() }()
-			_, _ = s.do(s.Runner, func(context.Context) error { panic("x") })
-		}()
-		s.want(0, once.ErrInterrupted)(s.do(&careful, ok))
-		s.want(3, nil)(s.do(s.Runner, ok))
-		s.want(3, nil)(s.do(&careful, ok))
-		if known, err := s.Forget(s.Context(), "k"); err != nil || known.Key != "k" {
-			t.Error(err)
-		}
-		s.want(4, nil)(s.do(&careful, ok))
-	})
-}
-
-// A caller that goes away ends its own run, and the next in the line begins.
-func TestCallerGone(t *testing.T) {
-	open(t, func(s *shop) {
-		ctx, leave := context.WithCancel(s.Context())
-		go once.Do(ctx, s.Runner, "k", func(ctx context.Context) (int, error) { <-ctx.Done(); return 0, ctx.Err() })
-		synctest.Wait()
-		go leave()
-		s.want(1, nil)(s.do(s.Runner, ok))
+func TestErrNoEffectKeepsEarlierInterruption(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, errWork, fail(errWork))
+		f.want(2, once.ErrNoEffect, fail(once.ErrNoEffect))
+		f.AtMostOnce = true
+		f.want(0, once.ErrInterrupted, succeed)
 	})
 }
 
 func TestPayload(t *testing.T) {
-	open(t, func(s *shop) {
-		s.want(1, nil)(s.do(s.WithPayload([]byte("2 apples")), ok))
-		s.want(1, nil)(s.do(s.WithPayload([]byte("2 apples")), ok))
-		s.want(0, once.ErrMismatch)(s.do(s.WithPayload([]byte("3 apples")), ok))
+	withFixture(t, func(f *fixture) {
+		f.Runner = f.WithPayload([]byte("2 apples"))
+		f.want(1, nil, succeed)
+		f.want(1, nil, succeed)
+		f.Runner = f.WithPayload([]byte("3 apples"))
+		f.want(0, once.ErrMismatch, succeed)
 	})
 }
 
-func TestTooLarge(t *testing.T) {
-	open(t, func(s *shop) {
-		for _, want := range []error{nil, once.ErrTooLarge} {
-			text, err := once.Do(s.Context(), s.Runner, "k", func(context.Context) (string, error) {
-				return strings.Repeat("x", once.MaxSize), nil
-			})
-			if !errors.Is(err, want) || err == nil && len(text) != once.MaxSize {
-				t.Errorf("%d bytes, %v; want %v", len(text), err, want)
+func TestClientPrefixSeparatesResults(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, nil, succeed)
+		f.Forget(f.Context(), "k")
+		f.Locks = f.newClient("shop/")
+		f.want(2, nil, succeed)
+		for run, err := range once.Runs(f.Context(), f.Results) {
+			if run.Key != "shop/k" || run.Lock != "shop/once/k" || time.Until(run.ExpiresAt) != 24*time.Hour {
+				f.Errorf("Runs yielded %+v, %v", run, err)
+			}
+		}
+		f.Locks = f.newClient("")
+		f.want(3, nil, succeed)
+	})
+}
+
+func TestUnstorableResult(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		largest := strings.Repeat("x", f.MaxResultSize()-len(`""`))
+		for repeatErr, result := range map[error]any{
+			nil: largest, once.ErrTooLarge: largest + "x", once.ErrUnencodable: math.NaN(),
+		} {
+			runs := 0
+			work := func(context.Context) (any, error) { runs++; return result, nil }
+			for _, want := range []error{nil, repeatErr} {
+				if _, err := once.Do(f.Context(), f.Runner, fmt.Sprint(repeatErr), work); !errors.Is(err, want) || runs != 1 {
+					f.Errorf("Do = %v after %d runs, want %v after 1", err, runs, want)
+				}
 			}
 		}
 	})
 }
 
-// The results are down before, during and after the work, for a moment and for long.
-func TestDown(t *testing.T) {
-	open(t, func(s *shop) {
-		s.results.down.Store(true)
-		s.want(0, errDown)(s.do(s.Runner, ok))
-		s.results.down.Store(false)
-		s.want(1, errDown)(s.do(s.Runner, func(context.Context) error { s.results.down.Store(true); return nil }))
-		s.results.down.Store(false)
-		s.want(2, nil)(s.do(s.Runner, func(context.Context) error {
-			s.results.down.Store(true)
-			time.AfterFunc(5*time.Second, func() { s.results.down.Store(false) })
+func TestOutageAfterWork(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		startOutage := func(context.Context) error {
+			f.results.down.Store(true)
+			time.AfterFunc(55*time.Second, func() { f.results.down.Store(false) })
 			return nil
-		}))
-		s.want(2, nil)(s.do(s.Runner, ok))
+		}
+		f.want(1, once.ErrNotRecorded, startOutage)
+		f.want(0, holdfast.ErrUnavailable, succeed)
+		<-time.After(time.Minute)
+		f.want(2, nil, startOutage, holdfast.TTL(time.Minute))
+		f.want(2, nil, succeed)
 	})
 }
 
-type silent struct{ once.ResultStore }
-
-func (silent) Load(ctx context.Context, _ string) (string, error) { <-ctx.Done(); return "", ctx.Err() }
-
-func TestSilent(t *testing.T) {
-	open(t, func(s *shop) {
-		s.Results = silent{}
-		s.want(0, context.DeadlineExceeded)(s.do(s.Runner, ok))
+func TestUnresponsiveResultStore(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.results.intercept = func(ctx context.Context, _ func()) error { <-ctx.Done(); return ctx.Err() }
+		f.want(0, holdfast.ErrUnavailable, succeed)
 	})
 }
 
-// The same for the locks. A result that was kept counts, though the lock was lost meanwhile.
-func TestLocksDown(t *testing.T) {
-	open(t, func(s *shop) {
-		s.store.SetDown(true)
-		s.want(0, holdfast.ErrUnavailable)(s.do(s.Runner, ok, holdfast.Wait(time.Second)))
-		s.store.SetDown(false)
-		s.want(1, context.Canceled)(s.do(s.Runner, func(ctx context.Context) error {
-			s.store.SetDown(true)
-			<-ctx.Done()
-			return ctx.Err()
-		}))
-		s.store.SetDown(false)
-		s.want(2, nil)(s.do(s.Runner, func(ctx context.Context) error {
-			s.store.SetDown(true)
+func TestResultOutlivesLockAndRecord(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, nil, func(ctx context.Context) error {
+			f.lockStore.SetDown(true)
+			f.results.ResultStore = once.NewMemoryStore()
 			<-ctx.Done()
 			return nil
-		}))
-		s.want(2, nil)(s.do(s.Runner, ok))
+		})
+		f.want(1, nil, succeed)
 	})
 }
 
-// Who was taken for dead, or whose key was forgotten, cannot replace the result of the next.
-func TestTakenOver(t *testing.T) {
-	open(t, func(s *shop) {
-		s.want(1, holdfast.ErrLost)(s.do(s.Runner, func(ctx context.Context) error {
-			s.store.Lose("once/k")
-			s.want(2, nil)(s.do(s.Runner, ok))
-			return nil
-		}))
-		s.want(2, nil)(s.do(s.Runner, ok))
-		_, _ = s.Forget(s.Context(), "k")
-		s.want(3, holdfast.ErrLost)(s.do(s.Runner, func(ctx context.Context) error {
-			_, err := s.Forget(ctx, "k")
+func TestSupersededRunCannotStoreResult(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, holdfast.ErrLost, func(ctx context.Context) error {
+			_, err := f.Forget(ctx, "k")
 			return err
-		}))
-		s.want(4, nil)(s.do(s.Runner, ok))
+		})
+		f.want(2, holdfast.ErrLost, func(context.Context) error {
+			f.lockStore.Lose("once/k")
+			f.want(3, nil, succeed)
+			return nil
+		})
+		f.want(3, nil, succeed)
+	})
+}
+
+// A stateless daemon serves each step, possibly twice, with no state but the run ID.
+func TestStepsInSeparateProcesses(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		attempt := func(id string) *runrecord.Attempt {
+			return &runrecord.Attempt{Store: f.Results, Name: "once/k", RunID: id, AtMostOnce: true}
+		}
+		if err := attempt("unknown").Finish(f.Context(), []byte("1")); !errors.Is(err, holdfast.ErrLost) {
+			f.Errorf("Finish without Begin = %v, want ErrLost", err)
+		}
+		for range 2 {
+			if result, err := attempt("id").Begin(f.Context(), func() bool { return true }); result != nil || err != nil {
+				f.Errorf("Begin = %q, %v", result, err)
+			}
+		}
+		for _, result := range []string{"42", "43"} {
+			if err := attempt("id").Finish(f.Context(), []byte(result)); err != nil {
+				f.Error(err)
+			}
+		}
+		f.want(42, nil, succeed)
 	})
 }

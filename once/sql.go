@@ -3,229 +3,263 @@ package once
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"database/sql"
-	"encoding/json"
+	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
 	"iter"
 	"math/rand/v2"
-	"net/url"
 	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
 
-// The table of [SQL], for administrators whose programs may make none. Its column until has seconds since 1970, by the
-// server's clock.
-var (
-	MySQLSchema = `CREATE TABLE IF NOT EXISTS holdfast_once ` +
-		`(name VARCHAR(255) PRIMARY KEY, data LONGBLOB NOT NULL, until BIGINT NOT NULL` + index + ") ENGINE=InnoDB;\n"
-	PostgresSchema = sqldialect.Postgres(strings.Replace(MySQLSchema, index, "", 1)) +
-		"CREATE INDEX IF NOT EXISTS holdfast_once_until ON holdfast_once (until);\n"
+const (
+	scanPageSize   = 1000
+	writesPerSweep = 100 // on average
+	rowsPerSweep   = 200
 )
 
-const index = ", INDEX holdfast_once_until (until)"
+var errReadOnly = errors.New("the database server is read-only")
 
-// claim writes a row if there is none, or one whose time is over. Others who do that wait for the end of the
-// transaction.
-const claim = `INSERT INTO holdfast_once (name, data, until) VALUES (?, ?, UNIX_TIMESTAMP() + ?)
-	ON DUPLICATE KEY UPDATE
-	data = CASE WHEN holdfast_once.until < UNIX_TIMESTAMP() THEN VALUES(data) ELSE holdfast_once.data END,
-	until = CASE WHEN holdfast_once.until < UNIX_TIMESTAMP() THEN VALUES(until) ELSE holdfast_once.until END`
-
-// NewSQLStore keeps results in the table holdfast_once of MySQL, MariaDB or PostgreSQL, which it makes if it is missing. Old
-// rows are removed by the way. The connections must have autocommit on, as is the default.
+// NewSQLStore returns a result store backed by the holdfast_once table in MySQL, MariaDB or PostgreSQL, and creates
+// the table if it is missing. The caller keeps ownership of db. For a pgx pool, pass stdlib.OpenDBFromPool(pool).
+//
+// Expired rows are deleted in small batches as new ones are written. On MySQL, a record is limited to half of
+// max_allowed_packet. A read-only server is never trusted: the store closes the connection and returns
+// [driver.ErrUnavailable], so that a later call can reach the new primary.
 func NewSQLStore(ctx context.Context, db *sql.DB) (ResultStore, error) {
-	translate, err := sqldialect.Translator(ctx, db)
-	if err != nil {
+	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	s := &sqlStore{db: db, dialect: postgresDialect, autocommit: true, maxValueSize: MaxSize}
+	if err := s.detectServer(ctx); err != nil {
+		return nil, classifySQL(err)
+	}
+	if err := s.ensureTable(ctx); err != nil {
 		return nil, err
 	}
-	var commits bool
-	if err := db.QueryRowContext(ctx, translate("SELECT @@autocommit")).Scan(&commits); err != nil {
-		return nil, err
-	}
-	if !commits {
-		return nil, fmt.Errorf("%w: results need connections with autocommit=1, which mode=row has not", driver.ErrInvalid)
-	}
-	t, schema := &table{db, translate}, MySQLSchema
-	if translate(schema) != schema {
-		schema = PostgresSchema
-	}
-	if _, err = t.Load(ctx, ""); err == nil {
-		return t, nil
-	}
-	var denied error
-	for statement := range strings.SplitSeq(strings.TrimSpace(schema), "\n") {
-		_, err = db.ExecContext(ctx, statement)
-		denied = cmp.Or(denied, err)
-	}
-	if _, err = t.Load(ctx, ""); err != nil {
-		return nil, fmt.Errorf("a table is missing, and making it failed: %w. An administrator can: %s",
-			errors.Join(denied, err), schema)
-	}
-	return t, nil
+	return s, nil
 }
 
-type table struct {
-	db        *sql.DB
-	translate func(string) string
+type sqlStore struct {
+	*dialect
+	db           *sql.DB
+	autocommit   bool
+	maxValueSize int
 }
 
-// seconds rounds up.
-func seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
-
-func (t *table) Load(ctx context.Context, key string) (string, error) {
-	return t.load(ctx, t.db, key, "")
-}
-
-func (t *table) load(ctx context.Context, db sqldialect.DB, key, lock string) (string, error) {
-	var text []byte
-	query := t.translate("SELECT data FROM holdfast_once WHERE name = ? AND until >= UNIX_TIMESTAMP()" + lock)
-	err := db.QueryRowContext(ctx, query, driver.EscapeName(key, 255)).Scan(&text)
-	if errors.Is(err, sql.ErrNoRows) {
-		err = nil
+func (s *sqlStore) detectServer(ctx context.Context) error {
+	var version string
+	err := s.db.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version)
+	if err != nil || strings.Contains(version, "PostgreSQL") {
+		return err
 	}
-	return string(text), err
+	var maxPacket int
+	err = s.db.QueryRowContext(ctx, "SELECT @@autocommit, @@max_allowed_packet").Scan(&s.autocommit, &maxPacket)
+	s.dialect = mysqlDialect
+	s.maxValueSize = min(MaxSize, maxPacket/2-2*driver.MaxNameLen) // escaping can double the size of the arguments
+	return err
 }
 
-func (t *table) MaxValueSize() int { return MaxSize }
-
-func (t *table) Scan(ctx context.Context, prefix string) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		err := t.scan(ctx, func(key, head string, ttl time.Duration) bool {
-			return !strings.HasPrefix(key, prefix) || yield(Entry{key, head, ttl}, nil)
-		})
-		if err != nil {
-			yield(Entry{}, err)
-		}
+func (s *sqlStore) ensureTable(ctx context.Context) error {
+	if _, err := s.Load(ctx, ""); !sqldialect.IsMissingTable(err) {
+		return err
 	}
-}
-
-func (t *table) scan(ctx context.Context, yield func(key, text string, left time.Duration) bool) error {
-	query := t.translate(`SELECT name, SUBSTRING(data, 1, 2000), until - UNIX_TIMESTAMP() FROM holdfast_once
-		WHERE name > ? AND until >= UNIX_TIMESTAMP() ORDER BY name LIMIT 1000`)
-	for last, more := "", true; more; {
-		rows, err := t.db.QueryContext(ctx, query, last)
-		if err != nil {
-			return err
-		}
-		for more = false; rows.Next(); {
-			var text []byte
-			var left int64
-			if err = rows.Scan(&last, &text, &left); err != nil {
-				break
-			}
-			key, _ := url.PathUnescape(last) // as driver.Key says
-			if more = yield(key, string(text), time.Duration(left)*time.Second); !more {
-				break
-			}
-		}
-		if err := errors.Join(err, rows.Err(), rows.Close()); err != nil {
-			return err
-		}
+	var createErr error
+	for statement := range strings.Lines(s.schema) {
+		_, err := s.db.ExecContext(ctx, statement)
+		createErr = cmp.Or(createErr, classifySQL(err))
+	}
+	// Creation can fail because another client won the race, so check again.
+	if _, err := s.Load(ctx, ""); err != nil {
+		return fmt.Errorf("create result table: %w (ask an administrator to run: %s)",
+			cmp.Or(createErr, err), strings.TrimSpace(s.schema))
 	}
 	return nil
 }
 
-func (t *table) CompareAndSwap(ctx context.Context, key, old, text string, keep time.Duration) (ok bool, err error) {
-	err = sqlrow.Retry(ctx, func() error {
-		if old == "" {
-			now, err := t.claim(ctx, t.db, key, text, keep)
-			ok = now == text
+func classifySQL(err error) error {
+	if err != nil && sqldialect.IsTemporary(err) {
+		return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	}
+	return err
+}
+
+// onPrimary calls fn with a connection to a writable server, retrying after deadlocks.
+func (s *sqlStore) onPrimary(ctx context.Context, fn func(context.Context, *sql.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	return classifySQL(sqlrow.Retry(ctx, func() error {
+		conn, err := s.db.Conn(ctx)
+		if err != nil {
 			return err
 		}
-		err := t.set(ctx, t.db, key, old, text, keep)
-		if ok = err == nil; errors.Is(err, sqlrow.ErrConflict) {
-			return nil
+		defer conn.Close() //nolint:errcheck // only returns the connection to the pool
+		if err = s.checkPrimary(ctx, conn); err == nil {
+			err = fn(ctx, conn)
+		}
+		if err == nil && !s.autocommit {
+			_, err = conn.ExecContext(ctx, "COMMIT")
+		}
+		if err != nil {
+			// Discard the connection, which may lead to a demoted server or have a transaction open.
+			_ = conn.Raw(func(any) error { return sqldriver.ErrBadConn })
 		}
 		return err
-	})
-	t.clean(ctx)
-	return ok, err
+	}))
 }
 
-// claim gives the text that is there in the end.
-func (t *table) claim(ctx context.Context, db sqldialect.DB, key, text string, keep time.Duration) (string, error) {
-	_, err := db.ExecContext(ctx, t.translate(claim), driver.EscapeName(key, 255), []byte(text), seconds(keep))
-	if err != nil {
+// checkPrimary returns errReadOnly on a replica. Writes need the check too, because MySQL's read_only setting does not
+// apply to privileged users.
+func (s *sqlStore) checkPrimary(ctx context.Context, conn *sql.Conn) error {
+	var primary bool
+	if err := conn.QueryRowContext(ctx, s.isPrimary).Scan(&primary); err != nil || primary {
+		return err
+	}
+	if s.dialect == postgresDialect {
+		// Closing the connection is not enough when it is borrowed from a pgx pool.
+		_, _ = conn.ExecContext(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
+	}
+	return errReadOnly
+}
+
+func (s *sqlStore) MaxValueSize() int { return s.maxValueSize }
+
+func (s *sqlStore) Load(ctx context.Context, key string) (value string, err error) {
+	err = s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+		value, err = scanValue(conn.QueryRowContext(ctx, s.loadQuery(), key))
+		return err
+	})
+	return value, err
+}
+
+func (s *sqlStore) loadQuery() string {
+	return s.bind("SELECT data FROM holdfast_once WHERE name = ? AND expires_at >= " + s.now)
+}
+
+func scanValue(row sqlrow.Row) (string, error) {
+	var value []byte
+	if err := row.Scan(&value); err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return "", err
 	}
-	return t.load(ctx, db, key, " FOR UPDATE")
+	return string(value), nil
 }
 
-func (t *table) set(ctx context.Context, db sqldialect.DB, key, old, text string, keep time.Duration) error {
-	const update = "UPDATE holdfast_once SET data = ?, until = UNIX_TIMESTAMP() + ? WHERE name = ? AND data = ?"
-	return sqlrow.Update(ctx, db, t.translate(update), []byte(text), seconds(keep), driver.EscapeName(key, 255), []byte(old))
-}
-
-// clean removes up to 200 rows whose time is over, in one of a hundred calls. It locks these rows only. If it fails,
-// another call will do it.
-func (t *table) clean(ctx context.Context) {
-	if rand.N(100) != 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	const over = "until < UNIX_TIMESTAMP()"
-	rows, err := t.db.QueryContext(ctx, t.translate("SELECT name FROM holdfast_once WHERE "+over+" LIMIT 200"))
+func (s *sqlStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	var swapped bool
+	err := s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+		swapped, err = s.swap(ctx, conn, key, old, value, ttl)
+		return err
+	})
 	if err != nil {
-		return
+		return false, err
 	}
-	defer rows.Close() //nolint:errcheck // nothing is lost
-	var names []string
+	if rand.N(writesPerSweep) == 0 {
+		s.sweep(ctx)
+	}
+	return swapped, nil
+}
+
+// swap implements CompareAndSwap on a connection or transaction.
+func (s *sqlStore) swap(ctx context.Context, db sqlrow.Execer, key, old, value string, ttl time.Duration) (bool, error) {
+	if old != "" {
+		// Comparing digests avoids sending two large values in one packet.
+		update := fmt.Sprintf("UPDATE holdfast_once SET data = ?, expires_at = ? + %s "+
+			"WHERE name = ? AND %s = ? AND expires_at >= %[1]s", s.now, s.dataHash)
+		return s.exec(ctx, db, update, []byte(value), ceilSeconds(ttl), key, fmt.Sprintf("%x", sha256.Sum256([]byte(old))))
+	}
+	row := []any{key, []byte(value), ceilSeconds(ttl)}
+	if inserted, err := s.exec(ctx, db, s.insertOrIgnore, row...); inserted || err != nil {
+		return inserted, err
+	}
+	if err := s.deleteExpired(ctx, db, key); err != nil {
+		return false, err
+	}
+	return s.exec(ctx, db, s.insertOrIgnore, row...)
+}
+
+// exec executes a statement and reports whether it affected a row.
+func (s *sqlStore) exec(ctx context.Context, db sqlrow.Execer, statement string, args ...any) (bool, error) {
+	err := sqlrow.Update(ctx, db, s.bind(statement), args...)
+	if errors.Is(err, sqlrow.ErrConflict) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func ceilSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
+
+func (s *sqlStore) Scan(ctx context.Context, prefix string) iter.Seq2[Entry, error] {
+	clauses := fmt.Sprintf("WHERE name >= ? AND expires_at >= %s ORDER BY name LIMIT %d", s.now, scanPageSize)
+	return func(yield func(Entry, error) bool) {
+		for from := prefix; ; {
+			var page []Entry
+			err := s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+				page, err = s.selectEntries(ctx, conn, clauses, from)
+				return err
+			})
+			if err != nil {
+				yield(Entry{}, err)
+				return
+			}
+			for _, e := range page {
+				if !strings.HasPrefix(e.Key, prefix) || !yield(e, nil) {
+					return
+				}
+			}
+			if len(page) < scanPageSize {
+				return
+			}
+			from = page[len(page)-1].Key + "\x01" // sorts before every later key, since keys have no control characters
+		}
+	}
+}
+
+func (s *sqlStore) selectEntries(ctx context.Context, conn *sql.Conn, clauses string, args ...any) ([]Entry, error) {
+	query := fmt.Sprintf("SELECT name, SUBSTRING(data, 1, %d), expires_at - %s FROM holdfast_once ", HeadSize, s.now)
+	rows, err := conn.QueryContext(ctx, s.bind(query+clauses), args...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close() //nolint:errcheck // reported by rows.Err
+	var entries []Entry
 	for rows.Next() {
-		var name string
-		_ = rows.Scan(&name)
-		names = append(names, "'"+name+"'") // driver.Key leaves nothing to escape
+		var e Entry
+		var seconds int64
+		if err := rows.Scan(&e.Key, &e.Head, &seconds); err != nil {
+			return nil, err
+		}
+		e.ExpiresIn = time.Duration(seconds) * time.Second
+		entries = append(entries, e)
 	}
-	if names != nil {
-		in := "name IN (" + strings.Join(names, ", ") + ")"
-		_, _ = t.db.ExecContext(ctx, t.translate("DELETE FROM holdfast_once WHERE "+in+" AND "+over))
-	}
+	return entries, rows.Err()
 }
 
-// Tx is [Do] in a transaction of the program, for work that changes nothing but its database. The result is committed
-// with the changes of fn or not at all, so the work has its effect exactly once, whatever dies at whatever moment. That
-// is also the way to handle a message that may be delivered twice.
-//
-//	err := sqlrow.Tx(ctx, db, nil, func(tx *sql.Tx) error {
-//		_, err := once.Tx(ctx, orders, tx, "order/"+id, func(ctx context.Context) (int, error) {
-//			return ship(ctx, tx, order)
-//		})
-//		return err
-//	})
-//
-// r.Results must be those of [SQL] for the same database; r.Locks is not used. A repeat waits for the end of the first
-// transaction. After an error the transaction must be rolled back; [sqlrow.Tx] does that, and repeats it after a
-// deadlock.
-func Tx[T any](
-	ctx context.Context, r *Runner, tx *sql.Tx, key string, fn func(ctx context.Context) (T, error),
-) (result T, err error) {
-	t, ok := r.Results.(*table)
-	if !ok {
-		return result, fmt.Errorf("once %q: %w: Tx needs the results of once.SQL", key, driver.ErrUnsupported)
-	}
-	text, err := t.claim(ctx, tx, key, r.begin().text(), r.keep())
-	if err != nil {
-		return result, wrap(key, err)
-	}
-	rec, err := r.check(text)
-	if err == nil && rec.Done {
-		err = json.Unmarshal(rec.result, &result)
-	}
-	if err != nil || rec.Done {
-		return result, wrap(key, err)
-	}
-	if result, err = fn(ctx); err != nil {
-		return result, err
-	}
-	kept, err := json.Marshal(result)
-	if err == nil {
-		err = t.set(ctx, tx, key, text, r.begin().finish(kept).text(), r.keep())
-	}
-	go t.clean(context.WithoutCancel(ctx)) // on another connection, for which tx must not wait
-	return result, wrap(key, err)
+// sweep deletes a batch of expired rows, leaving failures to a later sweep. It deletes by primary key, because a range
+// delete would take gap locks that block the application's transactions.
+func (s *sqlStore) sweep(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	_ = s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) error {
+		expired, err := s.selectEntries(ctx, conn, fmt.Sprintf("WHERE expires_at < %s LIMIT %d", s.now, rowsPerSweep))
+		if err != nil || len(expired) == 0 {
+			return err
+		}
+		keys := make([]any, len(expired))
+		for i, e := range expired {
+			keys[i] = e.Key
+		}
+		return s.deleteExpired(ctx, conn, keys...)
+	})
+}
+
+func (s *sqlStore) deleteExpired(ctx context.Context, db sqlrow.Execer, keys ...any) error {
+	list := "?" + strings.Repeat(", ?", len(keys)-1)
+	_, err := s.exec(ctx, db, "DELETE FROM holdfast_once WHERE name IN ("+list+") AND expires_at < "+s.now, keys...)
+	return err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
 // LockPrefix is prepended to a key to form the name of its lock. The key's record is stored under the full lock name,
@@ -15,8 +16,8 @@ const LockPrefix = "once/"
 
 // Size limits, in bytes.
 const (
-	MaxSize  = 8 << 20 // the largest record in any result store
-	HeadSize = 4096    // how much of each value Scan must return
+	MaxSize  = 8 << 20                 // the largest record in any result store
+	HeadSize = runrecord.MaxHeaderSize // how much of each value Scan must return: 4 KiB
 )
 
 // ResultStore is a key-value store with expiry that holds one record per idempotency key. Use [ResultsOf] or

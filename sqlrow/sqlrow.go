@@ -1,30 +1,9 @@
-// Package sqlrow changes rows that others change at the same time, in the program's own tables and with its own SQL.
-// Where the thing to protect is a row, that is safer than a lock beside the database. It works with any driver of
-// database/sql.
+// Package sqlrow coordinates concurrent changes to an application's own SQL tables. When the resource to protect is
+// in the database, this is safer than a distributed lock, which can expire while its holder is still writing.
 //
-// With a row lock, which others wait for:
-//
-//	err := sqlrow.Tx(ctx, db, nil, func(tx *sql.Tx) error {
-//		var stock int
-//		err := tx.QueryRowContext(ctx, "SELECT stock FROM items WHERE id = ? FOR UPDATE", id).Scan(&stock)
-//		if err != nil {
-//			return err
-//		}
-//		_, err = tx.ExecContext(ctx, "UPDATE items SET stock = ? WHERE id = ?", stock-1, id)
-//		return err
-//	})
-//
-// With an optimistic update, which locks nothing while the program thinks:
-//
-//	err := sqlrow.Retry(ctx, func() error {
-//		var stock, version int
-//		err := db.QueryRowContext(ctx, "SELECT stock, version FROM items WHERE id = ?", id).Scan(&stock, &version)
-//		if err != nil {
-//			return err
-//		}
-//		return sqlrow.Update(ctx, db, "UPDATE items SET stock = ?, version = version + 1 WHERE id = ? AND version = ?",
-//			stock-1, id, version)
-//	})
+// [Update] performs a conditional update, and [Retry] turns it into optimistic locking. [Tx] runs a transaction and
+// retries it after a deadlock. [Lock] takes a named lock until the end of a transaction. [Conn] adapts database/sql,
+// sqlx, GORM and native pgx for this package and for packages fence and once.
 package sqlrow
 
 import (
@@ -32,39 +11,38 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"regexp"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
-// ErrConflict says that an update found no row: another has changed or deleted it since it was read. It is not
-// holdfast.ErrConflict, which is about locks.
-var ErrConflict = errors.New("the row was changed by another")
+// ErrConflict means that a conditional update matched no row, typically because the row was changed or deleted after
+// it was read.
+var ErrConflict = errors.New("row was modified concurrently")
 
-// attempts is how often something is tried. The pauses between them are about 2 seconds together.
-const attempts = 20
+const maxAttempts = 20
 
-// Execer runs statements, as a *sql.DB, a *sql.Conn and a *sql.Tx do.
+// Execer executes statements. It is implemented by [*sql.DB], [*sql.Conn], [*sql.Tx] and [Conn].
 type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// Tx runs fn in a transaction, which is committed if fn returns nil and else rolled back. After a deadlock or a
-// serialization failure it runs fn again in a new transaction, at most 20 times in all, which takes about 2 seconds
-// longer than the statements. So fn must return the errors of its statements, wrapped if it likes, and change nothing
-// outside the transaction. opts may be nil.
+// Tx calls fn in a transaction, which it commits if fn returns nil and otherwise rolls back. A nil opts selects the
+// defaults. With sqlx, GORM or pgx, wrap that library's transaction in [Retry] instead.
 //
-// It knows such a failure in PostgreSQL, CockroachDB, MySQL and MariaDB. A lock wait that ran out is none.
+// After a deadlock or serialization failure on PostgreSQL, MySQL or MariaDB, Tx calls fn again in a new transaction,
+// for at most 20 attempts with about 2 seconds of backoff in total. A lock wait timeout is not retried. fn must return
+// the errors of its statements, optionally wrapped, and have no side effects outside the transaction.
 //
-// If the connection breaks during the commit, Tx fails, and the transaction may have been committed or not.
+// If the connection fails during the commit, Tx returns an error and the transaction may or may not have committed.
 func Tx(ctx context.Context, db *sql.DB, opts *sql.TxOptions, fn func(tx *sql.Tx) error) error {
-	return repeat(ctx, rolledBack, func() error {
+	return retry(ctx, sqldialect.IsConflict, func() error {
 		tx, err := db.BeginTx(ctx, opts)
 		if err != nil {
 			return err
 		}
-		defer tx.Rollback() //nolint:errcheck // it does nothing after a commit
+		defer tx.Rollback() //nolint:errcheck // a no-op after Commit
 		if err := fn(tx); err != nil {
 			return err
 		}
@@ -72,11 +50,10 @@ func Tx(ctx context.Context, db *sql.DB, opts *sql.TxOptions, fn func(tx *sql.Tx
 	})
 }
 
-// Update runs a statement that changes a row only if it is still as it was read. If it changes none, that is
-// [ErrConflict].
+// Update executes a conditional statement and returns [ErrConflict] if it affects no rows.
 //
-// The statement should set something new each time, such as version = version + 1: MySQL and MariaDB do not count
-// rows that an UPDATE leaves as they were, unless the data source name has clientFoundRows=true.
+// The statement should always change a value, as in "version = version + 1". MySQL and MariaDB do not count rows that
+// an UPDATE leaves unchanged, unless the data source name sets clientFoundRows=true.
 func Update(ctx context.Context, db Execer, query string, args ...any) error {
 	result, err := db.ExecContext(ctx, query, args...)
 	if err != nil {
@@ -89,43 +66,26 @@ func Update(ctx context.Context, db Execer, query string, args ...any) error {
 	return err
 }
 
-// Retry calls fn, which reads a row and updates it, again after [ErrConflict] and after what [Tx] repeats, at most 20
-// times in all. The last error is returned.
+// Retry calls fn and retries it after [ErrConflict], a deadlock or a serialization failure, with the same limits as
+// [Tx]. It returns the last error, which also matches ctx.Err() if ctx ended the retries.
 //
-// Do not call it within a transaction, which may go on reading the old row. Around one it is right, also around one of
-// another library, such as GORM or pgx.
+// Call Retry around a transaction, never inside one, where fn might keep reading the same snapshot.
 func Retry(ctx context.Context, fn func() error) error {
-	return repeat(ctx, func(err error) bool { return errors.Is(err, ErrConflict) || rolledBack(err) }, fn)
+	return retry(ctx, func(err error) bool { return errors.Is(err, ErrConflict) || sqldialect.IsConflict(err) }, fn)
 }
 
-// repeat calls fn until it gives nil or an error that is not to be repeated.
-func repeat(ctx context.Context, again func(error) bool, fn func() error) error {
-	pause := 2 * time.Millisecond
-	for i := 1; ; i++ {
+func retry(ctx context.Context, retryable func(error) bool, fn func() error) error {
+	backoff := 2 * time.Millisecond
+	for attempt := 1; ; attempt++ {
 		err := fn()
 		switch {
-		case err == nil || !again(err):
+		case err == nil || !retryable(err):
 			return err
-		case i == attempts:
-			return fmt.Errorf("given up after %d attempts: %w", attempts, err)
-		case !driver.SleepJitter(ctx, pause):
+		case attempt == maxAttempts:
+			return fmt.Errorf("gave up after %d attempts: %w", maxAttempts, err)
+		case !driver.SleepJitter(ctx, backoff):
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
-		pause = min(2*pause, 200*time.Millisecond)
+		backoff = min(2*backoff, 200*time.Millisecond)
 	}
-}
-
-// mysqlErrors are those after which a transaction is to be repeated. The driver has them as a number in its own type:
-// 1213 a deadlock, 1020 a row that has changed since the snapshot (MariaDB).
-var mysqlErrors = regexp.MustCompile(`\bError (1020|1213)\b`)
-
-// rolledBack tells whether err ended a transaction that may succeed if it is repeated.
-func rolledBack(err error) bool {
-	if e, ok := errors.AsType[interface {
-		error
-		SQLState() string
-	}](err); ok {
-		return e.SQLState() == "40001" || e.SQLState() == "40P01"
-	}
-	return mysqlErrors.MatchString(err.Error())
 }

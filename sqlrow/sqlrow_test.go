@@ -11,13 +11,13 @@ import (
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
 
-// state is an error as the drivers of PostgreSQL give it.
-type state string
+// sqlState imitates an error from a PostgreSQL driver.
+type sqlState string
 
-func (s state) Error() string    { return "it failed" }
-func (s state) SQLState() string { return string(s) }
+func (s sqlState) Error() string    { return "SQLSTATE " + string(s) }
+func (s sqlState) SQLState() string { return string(s) }
 
-// What is repeated, and how often. Package integration has transactions on real servers.
+// The integration module tests transactions against real servers.
 func TestRetry(t *testing.T) {
 	for _, c := range []struct {
 		err   error
@@ -26,9 +26,9 @@ func TestRetry(t *testing.T) {
 		{nil, 1},
 		{errors.New("sold out"), 1},
 		{sqlrow.ErrConflict, 20},
-		{state("40001"), 20}, // serialization failure
-		{state("40P01"), 20}, // deadlock
-		{state("55P03"), 1},  // lock not available
+		{sqlState("40001"), 20}, // serialization failure
+		{sqlState("40P01"), 20}, // deadlock
+		{sqlState("55P03"), 1},  // lock not available
 		{errors.New("Error 1213 (40001): Deadlock found when trying to get lock"), 20},
 		{errors.New("Error 1020 (HY000): Record has changed since last read in table 'items'"), 20},
 		{errors.New("Error 1205 (HY000): Lock wait timeout exceeded"), 1},
@@ -50,7 +50,7 @@ func TestRetry(t *testing.T) {
 	}
 }
 
-func TestRetryEndsWithContext(t *testing.T) {
+func TestRetryStopsWhenCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()

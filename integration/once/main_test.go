@@ -1,18 +1,16 @@
-// Package once_test shows packages once and fence on real servers: each example stands beside the naive version that
-// fails. Processes are killed and stopped on the way.
+//go:build integration
+
+// Package once_test tests packages once, fence and sqlrow against real servers.
 package once_test
 
 import (
-	"bufio"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
-	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,236 +19,211 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/fence"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// place is where a program has its locks, its results and perhaps its tables.
-type place struct {
-	*once.Runner
-	server server // nil in a child
-	url    string
-	db     *sql.DB          // nil in Redis
-	redis  *redislock.Store // nil elsewhere
+// lockTTL is how long a killed process keeps its locks. It is long enough for live ones to renew on a busy machine.
+const lockTTL = 5 * time.Second
+
+type server interface {
+	Addr() string
+	URL() string
+	Restart() error
+	Close()
 }
 
-// ttl is how long a killed process keeps its locks. A busy machine must not take living ones for dead.
-const ttl = 5 * time.Second
+var (
+	serverStarters = map[string]func() (server, error){
+		"MySQL":      func() (server, error) { return mysqltest.Start() },
+		"MariaDB":    func() (server, error) { return mysqltest.StartMariaDB() },
+		"PostgreSQL": func() (server, error) { return pgtest.Start("-c", "fsync=off") },
+		"Redis": func() (server, error) {
+			return redistest.Start("--appendonly", "yes", "--appendfsync", "always")
+		},
+	}
+	servers       sync.Map // by name; started on first use and shared by all tests
+	databaseCount atomic.Int64
+)
 
-func open(ctx context.Context, url string) (*place, error) {
-	p, err := openTables(ctx, url)
-	if err != nil {
-		return nil, err
+func TestMain(m *testing.M) {
+	if role := os.Getenv("HOLDFAST_TEST_ROLE"); role != "" {
+		if err := runChild(role); err != nil {
+			fmt.Println(err)
+			os.Exit(1)
+		}
+		return
 	}
-	options := &holdfast.Options{TTL: ttl}
-	switch {
-	case p.redis != nil:
-		p.Locks, err = holdfast.New(p.redis, options)
-	case p.postgres():
-		p.Locks, err = pglock.Open(ctx, url, options)
-	default:
-		p.Locks, err = mysqllock.Open(ctx, url, options)
+	m.Run()
+	for _, s := range servers.Range {
+		s.(server).Close()
 	}
-	return p, err
 }
 
-func (p *place) postgres() bool { return strings.HasPrefix(p.url, "postgres") }
+// An app is an application's connection to one server, which holds its locks, results and tables.
+type app struct {
+	once.Runner
+	server      server // nil in a child process
+	url         string
+	driver, dsn string  // arguments for sql.Open
+	db          *sql.DB // nil on Redis
+}
 
-// openTables has no locks, which once.Tx does not need.
-func openTables(ctx context.Context, url string) (p *place, err error) {
-	p = &place{url: url, Runner: &once.Runner{}}
-	scheme, rest, _ := strings.Cut(url, "://")
-	switch scheme {
-	case "redis":
-		store, err := redislock.OpenStore(ctx, url)
-		if err != nil {
+func openApp(ctx context.Context, url string) (a *app, err error) {
+	a = &app{url: url}
+	openLocks := redislock.Open
+	switch scheme, rest, _ := strings.Cut(url, "://"); scheme {
+	case "mysql":
+		openLocks, a.driver, a.dsn = mysqllock.Open, "mysql", strings.NewReplacer("@", "@tcp(", "/", ")/").Replace(rest)
+	case "postgres":
+		openLocks, a.driver, a.dsn = pglock.Open, "pgx", url
+	}
+	if a.driver != "" {
+		if a.db, err = sql.Open(a.driver, a.dsn); err != nil {
 			return nil, err
 		}
-		p.redis, _ = store.(*redislock.Store)
-		p.Results = p.redis
-		return p, nil
-	case "mysql":
-		user, addr, _ := strings.Cut(rest, "@")
-		addr, name, _ := strings.Cut(addr, "/")
-		p.db, err = sql.Open("mysql", user+"@tcp("+addr+")/"+name)
-	case "postgres":
-		p.db, err = sql.Open("pgx", url)
+		a.db.SetMaxOpenConns(20)
+		a.db.SetMaxIdleConns(20)
 	}
-	if err != nil {
-		return nil, err
+	if a.Locks, err = openLocks(ctx, url, &holdfast.Options{TTL: lockTTL}); err == nil {
+		a.Results, err = once.ResultsOf(ctx, a.Locks.Store())
 	}
-	p.db.SetMaxOpenConns(30)
-	p.db.SetMaxIdleConns(30)
-	p.Results, err = once.NewSQLStore(ctx, p.db)
-	return p, err
+	return a, err
 }
 
-func (p *place) close() {
-	_ = p.Locks.Close()
-	if p.db != nil {
-		_ = p.db.Close()
-	}
+func newApp(t *testing.T, url string) *app {
+	t.Helper()
+	a, err := openApp(t.Context(), url)
+	must(t, err)
+	t.Cleanup(func() {
+		a.Locks.Close()
+		if a.db != nil {
+			a.db.Close()
+		}
+	})
+	return a
 }
 
-// sql writes the arguments of a statement as the database wants them: PostgreSQL numbers them.
-func (p *place) sql(statement string) string {
-	for i := 1; p.postgres() && strings.Contains(statement, "?"); i++ {
-		statement = strings.Replace(statement, "?", "$"+strconv.Itoa(i), 1)
+func (a *app) isPostgres() bool { return a.driver == "pgx" }
+
+// bind converts question marks to the server's placeholders.
+func (a *app) bind(query string) string {
+	if a.isPostgres() {
+		return sqldialect.NumberPlaceholders(query)
 	}
-	return statement
+	return query
 }
 
-func (p *place) execute(t *testing.T, statements ...string) {
+func (a *app) conn(q sqlrow.Querier) sqlrow.Conn {
+	if a.isPostgres() {
+		return sqlrow.Postgres(q)
+	}
+	return sqlrow.MySQL(q)
+}
+
+// transact implements txRunner with database/sql.
+func (a *app) transact(ctx context.Context, fn func(sqlrow.Conn) error) error {
+	return sqlrow.Tx(ctx, a.db, nil, func(tx *sql.Tx) error { return fn(a.conn(tx)) })
+}
+
+func (a *app) exec(t *testing.T, statements ...string) {
 	t.Helper()
 	for _, statement := range statements {
-		if _, err := p.db.ExecContext(t.Context(), statement); err != nil {
+		if _, err := a.db.ExecContext(t.Context(), statement); err != nil {
 			t.Fatalf("%s: %v", statement, err)
 		}
 	}
 }
 
-// count gives a number that the database has.
-func (p *place) count(t *testing.T, query string) (n int) {
+func (a *app) queryInt(t *testing.T, query string) (n int) {
 	t.Helper()
-	if err := p.db.QueryRowContext(t.Context(), query).Scan(&n); err != nil {
-		t.Fatalf("%s: %v", query, err)
-	}
+	must(t, a.db.QueryRowContext(t.Context(), query).Scan(&n))
 	return n
 }
 
-type server interface {
-	URL() string
-	Restart() error
+func (a *app) wantInt(t *testing.T, query string, want int) {
+	t.Helper()
+	if got := a.queryInt(t, query); got != want {
+		t.Errorf("%s = %d, want %d", query, got, want)
+	}
 }
 
-// servers are started once, by name.
-var servers = map[string]server{}
-
-var cleanups []func()
-
-func start() (err error) {
-	mariadb, err1 := mysqltest.StartMariaDB("--innodb-flush-log-at-trx-commit=2")
-	postgres, err2 := pgtest.Start("-c", "fsync=off")
-	redis, err3 := redistest.Start("--appendonly", "yes", "--appendfsync", "always")
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return err
-	}
-	servers = map[string]server{"MariaDB": mariadb, "PostgreSQL": postgres, "Redis": redis}
-	cleanups = []func(){mariadb.Close, postgres.Close, redis.Close}
-	return nil
-}
-
-func TestMain(m *testing.M) {
-	if role := os.Getenv("HOLDFAST_TEST_ROLE"); role != "" {
-		if err := play(role); err != nil {
-			fmt.Println(err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
-	code := 1
-	if err := start(); err != nil {
-		fmt.Println(err)
-	} else {
-		code = m.Run()
-	}
-	for _, cleanup := range cleanups {
-		cleanup()
-	}
-	os.Exit(code)
-}
-
-var databases atomic.Int64
-
-// empty gives the URL of a new database, so that tests can run several times.
-func empty(t *testing.T, s server) string {
+// newEmptyApp connects to a database that contains only Holdfast's tables, all empty.
+func newEmptyApp(t *testing.T, s server) *app {
+	a := newApp(t, s.URL())
 	if redis, ok := s.(*redistest.Server); ok {
-		if _, err := redis.Do("FLUSHALL"); err != nil {
-			t.Fatal(err)
-		}
-		return s.URL()
+		_, err := redis.Do("FLUSHALL")
+		must(t, err)
+		return a
 	}
-	p, err := openTables(t.Context(), s.URL())
-	if err != nil {
-		t.Fatal(err)
+	name := fmt.Sprint("test", databaseCount.Add(1))
+	options, schema := "", once.PostgresSchema+fence.PostgresSchema
+	if !a.isPostgres() {
+		options = " CHARACTER SET utf8mb4 COLLATE utf8mb4_lithuanian_ci" // considers "i" and "y" equal
+		schema = once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
 	}
-	defer p.db.Close()
-	name := fmt.Sprint("test", databases.Add(1))
-	p.execute(t, "CREATE DATABASE "+name)
-	return s.URL()[:strings.LastIndex(s.URL(), "/")+1] + name
+	a.exec(t, "CREATE DATABASE "+name+options)
+	a = newApp(t, a.url[:strings.LastIndex(a.url, "/")+1]+name)
+	for statement := range strings.Lines(schema) {
+		a.exec(t, statement)
+	}
+	return a
 }
 
-// each runs a test in each place that has tables, or in all.
-func each(t *testing.T, tables bool, test func(t *testing.T, p *place)) {
-	for name, s := range servers {
-		if tables && name == "Redis" {
-			continue
-		}
+func forServers(t *testing.T, test func(*testing.T, *app), names ...string) {
+	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
-			p, err := open(t.Context(), empty(t, s))
-			if err != nil {
-				t.Fatal(err)
+			t.Parallel()
+			s, ok := servers.Load(name)
+			if !ok {
+				var err error
+				s, err = serverStarters[name]()
+				must(t, err)
+				servers.Store(name, s)
 			}
-			p.server = s
-			t.Cleanup(p.close)
-			test(t, p)
+			a := newEmptyApp(t, s.(server))
+			a.server = s.(server)
+			test(t, a)
 		})
 	}
 }
 
-// child is another process.
-type child struct {
-	*exec.Cmd
-	in  io.WriteCloser
-	out *bufio.Scanner
+func forEachDatabase(t *testing.T, test func(*testing.T, *app)) {
+	forServers(t, test, "MySQL", "MariaDB", "PostgreSQL")
 }
 
-// spawn starts a process that plays a role, and returns when it says that it is ready.
-func spawn(t *testing.T, role string, p *place, env ...string) *child {
+func forEachServer(t *testing.T, test func(*testing.T, *app)) {
+	forEachDatabase(t, test)
+	forServers(t, test, "Redis")
+}
+
+func must(t *testing.T, err error) {
 	t.Helper()
-	c := &child{Cmd: exec.Command(os.Args[0])}
-	c.Env = append(os.Environ(), "HOLDFAST_TEST_ROLE="+role, "HOLDFAST_TEST_URL="+p.url)
-	c.Env = append(c.Env, env...)
-	c.Stderr = os.Stderr
-	in, err1 := c.StdinPipe()
-	out, err2 := c.StdoutPipe()
-	if err := errors.Join(err1, err2, c.Start()); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
-	c.in, c.out = in, bufio.NewScanner(out)
-	if !c.out.Scan() || c.out.Text() != "ready" {
-		c.kill()
-		t.Fatalf("%s: %q", role, c.out.Text())
-	}
-	return c
 }
 
-func (c *child) kill() {
-	_ = c.Process.Kill()
-	_ = c.Wait()
+func wantError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("error = %v, want %v", got, want)
+	}
 }
 
-// play is the main function of a child.
-func play(role string) error {
-	start := open
-	if strings.HasPrefix(role, "consume") {
-		start = openTables
+// concurrently calls fn from n goroutines and waits for them.
+func concurrently(t *testing.T, n int, fn func(i int) error) {
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { wantError(t, fn(i), nil) })
 	}
-	p, err := start(context.Background(), os.Getenv("HOLDFAST_TEST_URL"))
-	if err != nil {
-		return err
-	}
-	return roles[role](context.Background(), p)
-}
-
-var roles = map[string]func(ctx context.Context, p *place) error{
-	"consume":        consume,
-	"consumeNaively": consumeNaively,
-	"work":           work,
-	"hold":           hold,
+	wg.Wait()
 }

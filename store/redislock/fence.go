@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/fence"
 )
 
-// fencedLua runs the command in ARGV from 2 on, unless a larger token than ARGV[1] has come before.
+// fencedLua runs the command in ARGV[2] onward, unless KEYS[2] holds a larger token than ARGV[1].
 const fencedLua = `
 if (redis.call('GET', KEYS[2]) or '') > ARGV[1] then
   return redis.error_reply('STALE token')
@@ -19,22 +19,30 @@ end
 redis.call('SET', KEYS[2], ARGV[1])
 return redis.call(unpack(ARGV, 2))`
 
-// Fenced runs a command that writes, whose second word is its only key, unless the key was written with a larger token
-// before: then it fails with [fence.ErrStale]. The token is that of an exclusive lease:
+// Fenced runs a write command whose only key is its first argument, or returns [fence.ErrStale] if that key has been
+// written with a larger token. The reply is an int64, a string, a []any or nil. The token must come from an exclusive
+// lock:
 //
 //	_, err := store.Fenced(ctx, lease.Token(), "SET", "stock/7", "41")
 //
-// The largest token is kept beside the key, as {KEY}:token. The result is an int64, a string, []any or nil.
+// The largest token is stored in "holdfast:fence:{KEY}", or in "holdfast:fence:tagged:KEY" if the key has a hash tag.
+// It never expires, because a stale holder must not be able to recreate a deleted key.
+//
+// Fenced returns [driver.ErrInvalid] if the token is 0, the key is missing, or the key contains "}" but no hash tag.
 func (s *Store) Fenced(ctx context.Context, token uint64, command ...string) (any, error) {
-	if token == 0 || len(command) < 2 {
-		return nil, fmt.Errorf("%w: a command with a key, and a token, are needed", driver.ErrInvalid)
+	if token == 0 || len(command) < 2 || command[1] == "" {
+		return nil, fmt.Errorf("%w arguments: Fenced needs a nonzero token and a command with a key", driver.ErrInvalid)
 	}
+	// Both keys must hash to the same Redis Cluster slot.
 	key := command[1]
-	guard := "{" + key + "}:token"
-	if i := strings.Index(key, "{"); i >= 0 && strings.Index(key[i:], "}") > 1 {
-		guard = key + ":token" // the key has a hash tag of its own
+	guard := "holdfast:fence:{" + key + "}"
+	if _, rest, _ := strings.Cut(key, "{"); strings.Index(rest, "}") > 0 {
+		guard = "holdfast:fence:tagged:" + key
+	} else if strings.Contains(key, "}") {
+		return nil, fmt.Errorf(`%w key %q: a key that contains "}" needs a nonempty hash tag`, driver.ErrInvalid, key)
 	}
-	args := append([]string{fmt.Sprintf("%020d", token)}, command...) // as texts, for Lua's numbers are not exact
+	// Lua numbers cannot represent every token, so tokens are compared as fixed-width strings.
+	args := append([]string{fmt.Sprintf("%020d", token)}, command...)
 	reply, err := s.eval(ctx, fencedLua, []string{key, guard}, args...)
 	if err != nil && strings.Contains(err.Error(), "STALE token") {
 		err = fence.ErrStale
@@ -42,7 +50,7 @@ func (s *Store) Fenced(ctx context.Context, token uint64, command ...string) (an
 	return reply, err
 }
 
-// eval runs a script once.
+// eval runs a script without retrying. The timeout allows for values of several megabytes.
 func (s *Store) eval(ctx context.Context, script string, keys []string, args ...string) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

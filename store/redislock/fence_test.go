@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// eachClient runs a test with each client of a Cluster.
+// eachClient runs a test against a Redis Cluster with each supported client library.
 func eachClient(t *testing.T, test func(t *testing.T, s *redislock.Store)) {
 	c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
 	for _, url := range []string{c.URL(), goRedis + c.URL()} {
@@ -46,6 +46,9 @@ func TestFenced(t *testing.T) {
 			if n, err := s.Fenced(t.Context(), 1<<60, "INCRBY", key, "10"); n != int64(14) {
 				t.Errorf("%s is %v, want 14: %v", key, n, err)
 			}
+		}
+		if n, err := s.Fenced(t.Context(), 1, "INCR", "{stock}/"+t.Name()+":token"); n != int64(1) {
+			t.Errorf("an application key collides with a stored token: INCR = %v, %v", n, err)
 		}
 		if _, err := s.Fenced(t.Context(), 0, "INCR", "x"); !errors.Is(err, driver.ErrInvalid) {
 			t.Errorf("token 0: %v", err)

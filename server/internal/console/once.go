@@ -28,12 +28,12 @@ var runsTable = table[*monitor.Run]{
 	},
 	orders: map[string]func(a, b *monitor.Run) int{
 		"name":   func(a, b *monitor.Run) int { return cmp.Compare(a.Key, b.Key) },
-		"holder": func(a, b *monitor.Run) int { return cmp.Compare(a.By, b.By) },
-		"until":  func(a, b *monitor.Run) int { return a.Until.Compare(b.Until) },
+		"holder": func(a, b *monitor.Run) int { return cmp.Compare(a.Label, b.Label) },
+		"until":  func(a, b *monitor.Run) int { return a.ExpiresAt.Compare(b.ExpiresAt) },
 	},
 	order: "since",
 	matches: func(r *monitor.Run, q string) bool {
-		return strings.Contains(strings.ToLower(r.Key), q) || strings.Contains(strings.ToLower(r.By), q)
+		return strings.Contains(strings.ToLower(r.Key), q) || strings.Contains(strings.ToLower(r.Label), q)
 	},
 }
 
@@ -76,9 +76,9 @@ func (r *request) oncePage(v *pageView) {
 func (r *request) run(run *monitor.Run) runRow {
 	row := runRow{
 		ID: id("run", run.Key), Key: newName(run.Key), State: r.t(run.State), Interrupted: run.State == "interrupted",
-		By: newClient(run.By), Since: r.clock(run.At), Until: r.clock(run.Until),
+		By: newClient(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
 	}
-	row.Since.Text, row.Until.Text = r.day(run.At), r.day(run.Until)
+	row.Since.Text, row.Until.Text = r.day(run.UpdatedAt), r.day(run.ExpiresAt)
 	if row.Key.URL = ""; run.Lock != "" && r.who.Authorize(auth.View, run.Lock) == nil {
 		row.Key.URL = newName(run.Lock).URL
 	}

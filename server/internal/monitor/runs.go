@@ -63,7 +63,7 @@ func (w *Monitor) lookOnce(ctx context.Context) (list []*Run, err error) {
 		}
 		list = append(list, state(r))
 	}
-	slices.SortFunc(list, func(a, b *Run) int { return b.At.Compare(a.At) })
+	slices.SortFunc(list, func(a, b *Run) int { return b.UpdatedAt.Compare(a.UpdatedAt) })
 	return list, nil
 }
 
@@ -86,7 +86,7 @@ func (w *Monitor) states() func(once.Run) *Run {
 			state = "done"
 		case looked.IsZero():
 			state = "running or interrupted"
-		case lock != "" || looked.Sub(r.At) < 10*time.Second: // its lock may be newer
+		case lock != "" || looked.Sub(r.UpdatedAt) < 10*time.Second: // its lock may be newer
 			state = "running"
 		case !r.AtMostOnce:
 			state = "interrupted, runs again"

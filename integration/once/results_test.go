@@ -1,0 +1,116 @@
+//go:build integration
+
+package once_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/once/oncetest"
+	"github.com/holdfast-go/holdfast/sqlrow"
+)
+
+func TestResultStore(t *testing.T) {
+	forEachServer(t, func(t *testing.T, a *app) {
+		oncetest.Run(t, func(t *testing.T) once.ResultStore { return newApp(t, a.url).Results })
+	})
+}
+
+func TestResultStoreWithUnusualSettings(t *testing.T) {
+	forServers(t, func(t *testing.T, a *app) {
+		oncetest.Run(t, func(t *testing.T) once.ResultStore {
+			db, err := sql.Open("mysql", a.dsn+"?autocommit=0&clientFoundRows=true&interpolateParams=true&charset=latin1")
+			must(t, err)
+			t.Cleanup(func() { db.Close() })
+			results, err := once.NewSQLStore(t.Context(), db)
+			must(t, err)
+			return results
+		})
+	}, "MariaDB")
+}
+
+func TestExpiredRowsAreDeleted(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		a.exec(t, "INSERT INTO holdfast_once VALUES ('a', 'x', 0), ('it''s', 'x', 0)")
+		writes := 0
+		for ; writes < 5000 && a.queryInt(t, "SELECT MIN(expires_at) FROM holdfast_once") == 0; writes++ {
+			_, err := a.Results.CompareAndSwap(t.Context(), strconv.Itoa(writes), "", "x", time.Hour)
+			must(t, err)
+		}
+		a.wantInt(t, "SELECT COUNT(*) FROM holdfast_once", writes)
+	})
+}
+
+func TestResultSurvivesServerRestart(t *testing.T) {
+	forEachServer(t, func(t *testing.T, a *app) {
+		runs := 0
+		for range 2 {
+			result, err := once.Do(t.Context(), &a.Runner, "k", func(context.Context) (int, error) {
+				runs++
+				return runs, a.server.Restart()
+			})
+			if result != 1 || err != nil {
+				t.Errorf("Do = %d, %v; want 1", result, err)
+			}
+		}
+	})
+}
+
+// In a switchover, the old primary becomes read-only and the address moves, but existing connections stay open.
+func TestResultStoreFollowsSwitchover(t *testing.T) {
+	forEachServer(t, func(t *testing.T, a *app) {
+		ctx := t.Context()
+		key := fmt.Sprint("switchover/", databaseCount.Add(1))
+		_, err := newApp(t, a.server.URL()).Results.CompareAndSwap(ctx, key, "", "current", time.Hour)
+		must(t, err)
+
+		old, err := serverStarters[filepath.Base(t.Name())]()
+		must(t, err)
+		t.Cleanup(old.Close)
+		relay, err := testserver.NewRelay(old.Addr())
+		must(t, err)
+		t.Cleanup(relay.Close)
+		client := newApp(t, strings.Replace(old.URL(), old.Addr(), relay.Addr(), 1))
+		_, err = client.Results.CompareAndSwap(ctx, key, "", "stale", time.Hour)
+		must(t, err)
+
+		switch old := old.(type) {
+		case *redistest.Server:
+			_, err = old.Do("REPLICAOF", "127.0.0.1", "1")
+			must(t, err)
+		case *pgtest.Server:
+			must(t, old.Demote())
+			must(t, testserver.WaitFor("the standby", func() bool { return client.db.Ping() == nil }))
+			if client.transact(ctx, func(tx sqlrow.Conn) error { return sqlrow.Lock(ctx, tx, "k") }) == nil {
+				t.Error("sqlrow.Lock succeeded on a standby")
+			}
+			_, err = once.NewSQLStore(ctx, client.db)
+			wantError(t, err, holdfast.ErrUnavailable)
+		default:
+			client.exec(t, "SET GLOBAL read_only = 1")
+		}
+		for _, expected := range []string{"stale", "current"} {
+			_, err = client.Results.Load(ctx, key)
+			wantError(t, err, holdfast.ErrUnavailable)
+			_, err = client.Results.CompareAndSwap(ctx, key, expected, "lost", time.Hour)
+			wantError(t, err, holdfast.ErrUnavailable)
+		}
+
+		relay.SetTarget(a.server.Addr())
+		must(t, testserver.WaitFor("the new primary", func() bool {
+			value, _ := client.Results.Load(ctx, key)
+			return value == "current"
+		}))
+	})
+}

@@ -1,0 +1,160 @@
+package runrecord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// ErrSuperseded means that the record no longer belongs to the attempt. It matches [driver.ErrLost].
+var ErrSuperseded = fmt.Errorf("%w: another run has taken over, or the key was forgotten", driver.ErrLost)
+
+// Attempt is one caller's attempt to run the work for a key. It is not safe for concurrent use. A process that only
+// calls Finish or Retract needs just Store, Name and RunID.
+type Attempt struct {
+	Store Store
+	Name  string // the full lock name
+
+	// RunID must be nonempty, at most 128 bytes long, and unique to one grant of the lock. It is stored in the clear,
+	// so a stateless caller should use a hash of the lock's owner and token.
+	RunID string
+
+	Label      string        // the lock holder's label
+	Payload    string        // from HashPayload, or "" to match any payload
+	Retention  time.Duration // 0 means 24 hours; capped at 100 years
+	AtMostOnce bool
+
+	began bool // Begin succeeded on this value
+}
+
+// Validate returns an error matching [driver.ErrInvalid] if the name or retention is invalid.
+func (a *Attempt) Validate() error {
+	if a.Retention < 0 {
+		return fmt.Errorf("%w retention %v: must not be negative", driver.ErrInvalid, a.Retention)
+	}
+	return driver.CheckText("key", a.Name, driver.MaxNameLen)
+}
+
+// Started returns the record that marks this attempt as running.
+func (a *Attempt) Started() Record {
+	return Record{
+		RunID: a.RunID, Payload: a.Payload, Label: a.Label, UpdatedAt: now(), AtMostOnce: a.AtMostOnce,
+		Retention: min(cmp.Or(a.Retention, defaultRetention), maxRetention),
+	}
+}
+
+// Replay returns the result in r, or nil if no run has completed. It returns [ErrMismatch], [ErrTooLarge] or
+// [ErrUnencodable] if this attempt can neither run nor have the result.
+func (a *Attempt) Replay(r Record) ([]byte, error) {
+	switch {
+	case a.Payload != "" && r.Payload != "" && a.Payload != r.Payload:
+		return nil, ErrMismatch
+	case r.TooLarge:
+		return nil, ErrTooLarge
+	case r.Unencodable:
+		return nil, ErrUnencodable
+	case r.Done:
+		return r.Result, nil
+	}
+	return nil, nil
+}
+
+// Lookup loads the record and applies [Attempt.Replay]. It needs no lock and does not retry.
+func (a *Attempt) Lookup(ctx context.Context) (result []byte, err error) {
+	err = tryUpdate(ctx, a.Store, a.Name, func(current Record) (_ *Record, err error) {
+		result, err = a.Replay(current)
+		return nil, err
+	})
+	return result, err
+}
+
+// Begin records that the run has started and returns nil, nil, after which the caller does the work. Otherwise it
+// returns what [Attempt.Replay] would, [ErrInterrupted], or a store error after retrying for [RequestTimeout].
+//
+// The caller must hold the lock; held reports whether its deadline is still ahead. If the lock is lost, ctx is done or
+// the store fails, Begin spends up to another RequestTimeout undoing its write, so that work which never started is
+// not reported as interrupted.
+func (a *Attempt) Begin(ctx context.Context, held func() bool) (result []byte, err error) {
+	mayStart := func() error {
+		if !held() {
+			return driver.ErrLost
+		}
+		return context.Cause(ctx)
+	}
+	retryCtx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+	var replaced *Record // set once a write has been attempted
+	err = update(retryCtx, a.Store, a.Name, func(current Record) (_ *Record, err error) {
+		if result, err = a.Replay(current); result != nil || err != nil || current.RunID == a.RunID {
+			return nil, err
+		}
+		// Checking the lock after the read proves that an unfinished record is a predecessor's, not a successor's.
+		if err := mayStart(); err != nil {
+			return nil, err
+		}
+		if current.RunID != "" && (a.AtMostOnce || current.AtMostOnce) {
+			return nil, ErrInterrupted
+		}
+		started := a.Started()
+		started.PreviousID, replaced = current.RunID, &current
+		return &started, nil
+	})
+	if result != nil {
+		return result, nil
+	}
+	if err = cmp.Or(mayStart(), err); err != nil && replaced != nil {
+		err = errors.Join(err, a.restore(ctx, replaced))
+	}
+	a.began = err == nil
+	return nil, err
+}
+
+// restore puts back the record that Begin tried to replace. It rewrites the record even if it looks untouched, because
+// Begin's write may still be in flight; the new nonce makes that write fail.
+func (a *Attempt) restore(ctx context.Context, replaced *Record) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), RequestTimeout)
+	defer cancel()
+	err := update(ctx, a.Store, a.Name, func(current Record) (*Record, error) {
+		if !current.Done && (current.RunID == a.RunID || current.Nonce == replaced.Nonce) {
+			return replaced, nil
+		}
+		return nil, nil
+	})
+	if err != nil {
+		return fmt.Errorf("the run did not start, but may be reported as interrupted: %w", err)
+	}
+	return nil
+}
+
+// Finish records the run's result as [Record.Finished] describes, retrying until ctx is done while the store is
+// unavailable. It succeeds even if the lock has expired, and changes nothing if the run is already finished. It returns
+// [ErrSuperseded] if another run has begun or the key was forgotten.
+func (a *Attempt) Finish(ctx context.Context, result []byte) error {
+	return update(ctx, a.Store, a.Name, func(current Record) (*Record, error) {
+		if a.began && current.Nonce == "" {
+			current = a.Started() // the record expired or was lost in a failover, but the result still stands
+		}
+		switch {
+		case current.RunID != a.RunID:
+			return nil, ErrSuperseded
+		case current.Done:
+			return nil, nil
+		}
+		return new(current.Finished(result, a.Store)), nil
+	})
+}
+
+// Retract undoes Begin for a run that had no effect, so that the key can run again even with AtMostOnce. It retries
+// like Finish, and does nothing if the run has finished or been superseded.
+func (a *Attempt) Retract(ctx context.Context) error {
+	return update(ctx, a.Store, a.Name, func(current Record) (*Record, error) {
+		if current.RunID != a.RunID || current.Done {
+			return nil, nil
+		}
+		return new(current.retracted()), nil
+	})
+}

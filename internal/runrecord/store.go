@@ -1,0 +1,81 @@
+package runrecord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// Store is the part of once.ResultStore that the protocol uses.
+type Store interface {
+	Load(ctx context.Context, key string) (string, error)
+	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error)
+	MaxValueSize() int
+}
+
+// RequestTimeout limits one call to a Store. It exceeds [driver.RequestTimeout] because a record can be megabytes long.
+const RequestTimeout = 10 * time.Second
+
+const retryInterval = 200 * time.Millisecond
+
+// MaxResultSize returns the size in bytes of the largest result that fits in store.
+func MaxResultSize(store Store) int { return store.MaxValueSize() - MaxHeaderSize }
+
+func load(ctx context.Context, store Store, name string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+	value, err := store.Load(ctx, name)
+	return value, classify(err)
+}
+
+func swap(ctx context.Context, store Store, name, old string, r Record) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+	swapped, err := store.CompareAndSwap(ctx, name, old, r.Encode(), r.TTL())
+	return swapped, classify(err)
+}
+
+// classify makes a timeout match ErrUnavailable.
+func classify(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, driver.ErrUnavailable) {
+		return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	}
+	return err
+}
+
+// An editFunc returns the record that should replace current, or nil to leave it unchanged.
+type editFunc func(current Record) (*Record, error)
+
+// update applies edit to the named record atomically, retrying until ctx is done while the store is unavailable. A
+// write that reported an error may have taken effect, so edit must recognize its own output.
+func update(ctx context.Context, store Store, name string, edit editFunc) error {
+	for {
+		err := tryUpdate(ctx, store, name, edit)
+		if !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(ctx, retryInterval) {
+			return err
+		}
+	}
+}
+
+func tryUpdate(ctx context.Context, store Store, name string, edit editFunc) error {
+	for {
+		value, err := load(ctx, store, name)
+		if err != nil {
+			return err
+		}
+		current, err := Parse(value)
+		if err != nil {
+			return err
+		}
+		next, err := edit(current)
+		if next == nil || err != nil {
+			return err
+		}
+		if swapped, err := swap(ctx, store, name, value, *next); swapped || err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package once
+
+import "github.com/holdfast-go/holdfast/internal/sqldialect"
+
+// Statements that create the table used by [NewSQLStore], one per line, for applications that lack permission to create
+// it. The expires_at column is in Unix seconds by the server's clock.
+const (
+	MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_once (name VARBINARY(1024) PRIMARY KEY, data LONGBLOB NOT NULL, " +
+		"expires_at BIGINT NOT NULL, INDEX holdfast_once_expires_at (expires_at)) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;\n"
+	PostgresSchema = `CREATE TABLE IF NOT EXISTS holdfast_once (name TEXT COLLATE "C" PRIMARY KEY, ` +
+		"data BYTEA NOT NULL, expires_at BIGINT NOT NULL);\n" +
+		"CREATE INDEX IF NOT EXISTS holdfast_once_expires_at ON holdfast_once (expires_at);\n"
+)
+
+// A dialect holds the SQL that differs between databases.
+type dialect struct {
+	schema    string
+	now       string // the current time in Unix seconds, rounded down
+	dataHash  string // the SHA-256 digest of the data column, in hexadecimal
+	isPrimary string // a query that reports whether the server accepts writes
+
+	// These insert a row from a name, data and a TTL in seconds. Both leave an existing row unchanged.
+	insertOrIgnore string
+	insertOrLock   string
+
+	bind func(query string) string // converts question marks to the server's placeholders
+}
+
+const (
+	mysqlNow    = "UNIX_TIMESTAMP()"
+	postgresNow = "floor(extract(epoch FROM statement_timestamp()))::bigint"
+	insertRow   = "INTO holdfast_once (name, data, expires_at) VALUES (?, ?, ? + "
+)
+
+var mysqlDialect = &dialect{
+	schema:         MySQLSchema,
+	now:            mysqlNow,
+	dataHash:       "SHA2(data, 256)",
+	isPrimary:      "SELECT CONCAT(@@read_only) IN ('0', 'OFF') AND NOT @@innodb_read_only",
+	insertOrIgnore: "INSERT IGNORE " + insertRow + mysqlNow + ")",
+	insertOrLock:   "INSERT " + insertRow + mysqlNow + ") ON DUPLICATE KEY UPDATE name = name",
+	bind:           func(query string) string { return query },
+}
+
+var postgresDialect = &dialect{
+	schema:         PostgresSchema,
+	now:            postgresNow,
+	dataHash:       "encode(sha256(data), 'hex')",
+	isPrimary:      "SELECT current_setting('transaction_read_only') = 'off'",
+	insertOrIgnore: "INSERT " + insertRow + postgresNow + ") ON CONFLICT (name) DO NOTHING",
+	insertOrLock:   "INSERT " + insertRow + postgresNow + ") ON CONFLICT (name) DO UPDATE SET data = '' WHERE false",
+	bind:           sqldialect.NumberPlaceholders,
+}

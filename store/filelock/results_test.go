@@ -1,0 +1,61 @@
+//go:build linux || darwin
+
+package filelock_test
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/once/oncetest"
+	"github.com/holdfast-go/holdfast/store/filelock"
+)
+
+func openResults(t *testing.T, url string) once.ResultStore {
+	t.Helper()
+	store, err := filelock.OpenStore(t.Context(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { store.Close() })
+	results, err := once.ResultsOf(t.Context(), store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return results
+}
+
+func TestResultStore(t *testing.T) {
+	url := "file://" + t.TempDir()
+	oncetest.Run(t, func(t *testing.T) once.ResultStore { return openResults(t, url) })
+}
+
+func TestResultsSurviveCopy(t *testing.T) {
+	dir, copied := t.TempDir(), t.TempDir()
+	if _, err := openResults(t, "file://"+dir+"/a%20b").CompareAndSwap(t.Context(), "k", "", "v", time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.CopyFS(copied, os.DirFS(dir+"/a b")); err != nil {
+		t.Fatal(err)
+	}
+	if value, err := openResults(t, "file://"+copied).Load(t.Context(), "k"); value != "v" {
+		t.Errorf("Load = %q, %v; want v", value, err)
+	}
+}
+
+func TestExpiredResultsAreRemoved(t *testing.T) {
+	dir := t.TempDir()
+	results := openResults(t, "file://"+dir)
+	for i := range 5000 {
+		if _, err := results.CompareAndSwap(t.Context(), strconv.Itoa(i), "", "v", time.Nanosecond); err != nil {
+			t.Fatal(err)
+		}
+		if files, _ := filepath.Glob(dir + "/*.result"); len(files) <= i {
+			return
+		}
+	}
+	t.Error("no expired result was removed")
+}

@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -14,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
@@ -22,80 +19,100 @@ import (
 )
 
 func (a *app) onceCommand() *cobra.Command {
-	o := &once.Runner{}
+	runner := &once.Runner{}
 	forget := false
 	cmd := &cobra.Command{
 		Use:   "once [FLAGS] KEY -- COMMAND [ARG...]",
-		Short: "Run a command once for a key: repeats get its output and exit status",
+		Short: "Run a command once per key and replay its output",
+		Long: `Run COMMAND unless it has already completed for KEY. Later and concurrent calls
+receive its output and exit status, even if it failed. A run that is interrupted
+by a signal, a crash or the loss of its lock is repeated by the next call.
+
+Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL or files.`,
+		Example: `  holdfast once "report/$(date +%F)" -- ./send-report
+  holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
+  holdfast once --forget payout/42`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if forget {
-				return a.forget(cmd, args, o)
+				return a.forget(cmd, args, runner)
 			}
-			return a.once(cmd, args, o)
+			return a.once(cmd, args, runner)
 		},
 		DisableFlagsInUseLine: true,
 	}
-	set, all := cmd.Flags(), pflag.NewFlagSet("", pflag.ContinueOnError)
-	a.lockFlags(all, "forever")
+	set, lockFlags := cmd.Flags(), pflag.NewFlagSet("", pflag.ContinueOnError)
+	a.lockFlags(lockFlags, "forever")
 	for _, name := range []string{"wait", "ttl", "label"} {
-		set.AddFlag(all.Lookup(name))
+		set.AddFlag(lockFlags.Lookup(name))
 	}
 	a.commandFlags(set)
-	a.flag(set, "keep", "time", "24h", "how long the key is remembered", duration(&o.Retention))
-	set.BoolVar(&o.AtMostOnce, "at-most-once", false, "do not run it again after an interrupted run")
-	set.BoolVar(&forget, "forget", false, "let KEY run again")
+	a.flag(set, "retention", "duration", "24h", "how long to store the result", duration(&runner.Retention))
+	set.BoolVar(&runner.AtMostOnce, "at-most-once", false, "never repeat an interrupted run; exit with status 78 instead")
+	set.BoolVar(&forget, "forget", false, "erase the record of KEY so that it can run again")
 	return cmd
 }
 
-const oncePrefix = "once/" // of the lock
-
-// output is what is kept of a command.
-type output struct {
-	Status         int
-	Stdout, Stderr []byte
-	Cut            bool // there was more
+// A commandResult is the stored outcome of a command.
+type commandResult struct {
+	Status    int    `json:"status"`
+	Stdout    []byte `json:"stdout"`
+	Stderr    []byte `json:"stderr"`
+	Truncated bool   `json:"truncated,omitempty"`
 }
 
-var errUnfinished = errors.New("a signal ended the command")
+// outputLimit returns how many bytes of each output stream can be stored.
+func outputLimit(runner *once.Runner) int {
+	const maxOutput, jsonOverhead = 3_000_000, 100
+	perStream := (runner.MaxResultSize() - jsonOverhead) / 2
+	return min(maxOutput, perStream/4*3) // JSON encodes bytes in base64
+}
 
-// once runs a command, or gives what it did before. A command that a signal ended has no result.
-func (a *app) once(cmd *cobra.Command, args []string, o *once.Runner) error {
+var errSignaled = errors.New("command was interrupted by a signal")
+
+// once runs a command or replays its stored result.
+func (a *app) once(cmd *cobra.Command, args []string, runner *once.Runner) error {
+	// The key comes first, or follows an initial "--" if it begins with a hyphen. prepare expects the lock name.
 	if cmd.ArgsLenAtDash() == 1 && args[0] != "" {
-		args = slices.Concat([]string{oncePrefix + args[0]}, args[1:])
+		args = slices.Concat([]string{once.LockPrefix + args[0]}, args[1:])
 	}
 	c, names, command, err := a.prepare(cmd, args)
 	if err != nil {
 		return err
 	}
-	key := strings.TrimPrefix(names[0], oncePrefix)
-	name := oncePrefix + key
-	defer c.Close() //nolint:errcheck // the lock is released, or runs out
-	if err := a.keepIn(c, o); err != nil {
+	defer c.Close() //nolint:errcheck // an unreleased lock expires
+	key := strings.TrimPrefix(names[0], once.LockPrefix)
+	name := once.LockPrefix + key
+	if err := a.bindRunner(c, runner); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(context.Background())
-	defer cancel(nil)
-	begin := context.AfterFunc(a.ctx, func() { cancel(context.Cause(a.ctx)) })
-	var telling sync.WaitGroup
-	waiting, got := context.WithCancel(ctx)
+
+	// A signal cancels ctx, except while the command is running, when the command handles it.
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	stopCanceling := context.AfterFunc(a.ctx, cancel)
+	var progress sync.WaitGroup
+	waitCtx, stopProgress := context.WithCancel(ctx)
 	if !a.quiet && a.wait != 0 {
-		telling.Go(func() { a.tellWait(waiting, c, name) })
+		progress.Go(func() { a.tellWait(waitCtx, c, name) })
 	}
 	ran := false
-	out, err := once.Do(ctx, o, key, func(ctx context.Context) (*output, error) {
-		got()
-		telling.Wait()
-		if !begin() { // from now on the command gets the signals
-			return nil, context.Cause(a.ctx)
+	var outputErr error
+	result, err := once.Do(ctx, runner, key, func(ctx context.Context) (result commandResult, err error) {
+		stopProgress()
+		progress.Wait()
+		if ran = stopCanceling(); !ran {
+			return result, once.ErrNoEffect
 		}
-		ran = true
-		return a.record(c, holdfast.FromContext(ctx), command)
+		defer context.AfterFunc(a.ctx, cancel)
+		result, outputErr, err = a.runCaptured(c, holdfast.FromContext(ctx), command, outputLimit(runner))
+		return result, err
 	}, a.request()...)
-	got()
-	telling.Wait()
+	stopProgress()
+	progress.Wait()
+
 	switch {
-	case errors.Is(err, errUnfinished):
-		return nil
+	case errors.Is(err, errSignaled):
+		return nil // a.result has the exit status
 	case a.ctx.Err() != nil && !ran:
 		return context.Cause(a.ctx)
 	case errors.Is(err, once.ErrInterrupted):
@@ -103,132 +120,91 @@ func (a *app) once(cmd *cobra.Command, args []string, o *once.Runner) error {
 			"%v; to run it again: holdfast once --forget %s", err, printable(key))}
 	case errors.Is(err, holdfast.ErrHeld):
 		return a.busy(c, name, err)
-	case err != nil || ran:
-		return err
-	}
-	return a.replay(out)
-}
-
-// record runs a command, passes its output on and keeps it.
-func (a *app) record(c *client, lease *holdfast.Lease, command []string) (*output, error) {
-	stdout, err := listen(unix.Stdout)
-	if err != nil {
-		return nil, err
-	}
-	stderr, err := listen(unix.Stderr)
-	if err != nil {
-		stdout.end()
-		return nil, err
-	}
-	a.result, err = a.supervise(c, []*holdfast.Lease{lease}, command)
-	stdout.end()
-	stderr.end()
-	switch {
 	case err != nil:
-		return nil, err
-	case a.result.Expired || lease.Context().Err() != nil:
-		return nil, a.lost(c, lease.Name())
-	case a.ctx.Err() != nil || a.result.Status.Signaled():
-		return nil, errUnfinished
+		return err
+	case outputErr != nil:
+		return &message{Exit: 74, Event: "output", Text: outputErr.Error() + "; repeat the call to get the stored output"}
+	case !ran:
+		a.replay(result)
 	}
-	return &output{a.result.Code(), stdout.Bytes(), stderr.Bytes(), stdout.cut || stderr.cut}, nil
-}
-
-func (a *app) replay(out *output) error {
-	if terminal(os.Stderr) {
-		a.say(&message{Event: "replayed", Text: "it ran before; this is what it said"})
-	}
-	_, _ = a.out.Write(out.Stdout) // an error is found at the end
-	_, _ = os.Stderr.Write(out.Stderr)
-	if out.Cut {
-		a.say(&message{Event: "cut", Text: "there was more output than is kept"})
-	}
-	a.result = supervise.Result{Status: syscall.WaitStatus(out.Status << 8)}
 	return nil
 }
 
-func (a *app) forget(cmd *cobra.Command, args []string, o *once.Runner) error {
+// runCaptured runs a command and captures up to limit bytes of each output stream. outputErr reports a failure to
+// forward the output, which does not affect the result.
+func (a *app) runCaptured(
+	c *client, lease *holdfast.Lease, command []string, limit int,
+) (result commandResult, outputErr, err error) {
+	stdout, err := captureOutput(syscall.Stdout, limit)
+	if err != nil {
+		return result, nil, errors.Join(err, once.ErrNoEffect)
+	}
+	stderr, err := captureOutput(syscall.Stderr, limit)
+	if err != nil {
+		return result, stdout.stop(), errors.Join(err, once.ErrNoEffect)
+	}
+	a.result, err = a.supervise(c, []*holdfast.Lease{lease}, command)
+	// Decide now: the command has finished, whatever happens while a slow reader drains its output.
+	lost, signaled := a.result.Expired || lease.Context().Err() != nil, a.ctx.Err() != nil || a.result.Status.Signaled()
+	outputErr = errors.Join(stdout.stop(), stderr.stop())
+	switch {
+	case err != nil: // the command could not be started
+		err = errors.Join(err, once.ErrNoEffect)
+	case lost:
+		err = a.lost(c, lease.Name())
+	case signaled:
+		err = errSignaled
+	}
+	return commandResult{a.result.Code(), stdout.data, stderr.data, stdout.truncated || stderr.truncated}, outputErr, err
+}
+
+func (a *app) replay(result commandResult) {
+	if terminal(os.Stderr) {
+		a.say(&message{Event: "replayed", Text: "the command has already run; replaying its output"})
+	}
+	_, _ = a.out.Write(result.Stdout)
+	_ = a.out.Flush() // main reports write errors
+	_, _ = os.Stderr.Write(result.Stderr)
+	if result.Truncated {
+		a.report(&message{Event: "truncated", Text: "the stored output is truncated"})
+	}
+	a.result = supervise.Result{Status: syscall.WaitStatus(result.Status << 8)}
+}
+
+func (a *app) forget(cmd *cobra.Command, args []string, runner *once.Runner) error {
 	if len(args) != 1 || args[0] == "" {
 		a.problem("once --forget takes one KEY")
 		args = []string{""}
 	}
-	if err := a.check(cmd, args[0]); err != nil {
+	key := args[0]
+	if err := a.check(cmd, key); err != nil {
 		return err
 	}
 	c, err := a.open()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is held
-	if err := a.keepIn(c, o); err != nil {
+	defer c.Close() //nolint:errcheck // no lock is held
+	if err := a.bindRunner(c, runner); err != nil {
 		return err
 	}
-	run, err := o.Forget(a.ctx, args[0])
+	run, err := runner.Forget(a.ctx, key)
 	if err != nil || run.Done {
 		return err
 	}
-	key := printable(args[0])
 	if run.Key == "" {
-		return &message{Exit: 1, Event: "unknown", Name: args[0], Text: fmt.Sprintf("%s knows no key %s", c.Info().Name, key)}
+		return &message{Exit: 1, Event: "unknown", Name: key, Text: "no run is recorded for key " + printable(key)}
 	}
-	if r, err := c.Inspect(a.ctx, oncePrefix+args[0]); err == nil && len(r.Holders) > 0 {
-		a.say(&message{Event: "running", Name: r.Name, Text: key + " still runs; its result will not be kept"})
+	if lock, err := c.Inspect(a.ctx, once.LockPrefix+key); err == nil && len(lock.Holders) > 0 {
+		text := printable(key) + " is still running; its result will not be stored"
+		a.say(&message{Event: "running", Name: lock.Name, Text: text})
 	}
 	return nil
 }
 
-// keepIn has results kept where the locks are.
-func (a *app) keepIn(c *client, o *once.Runner) (err error) {
-	o.Locks = c.Client
-	o.Results, err = once.ResultsOf(a.ctx, c.asks.Store)
+// bindRunner makes runner keep both its locks and its results in c's store.
+func (a *app) bindRunner(c *client, runner *once.Runner) (err error) {
+	runner.Locks = c.Client
+	runner.Results, err = once.ResultsOf(a.ctx, c.asks.Store)
 	return err
-}
-
-// maxOutput is how many bytes are kept of each of stdout and stderr.
-const maxOutput = 3_000_000
-
-// listener passes on what is written to a descriptor, and keeps the beginning.
-type listener struct {
-	bytes.Buffer
-	cut  bool
-	fd   int
-	old  *os.File
-	done chan struct{}
-}
-
-func listen(fd int) (*listener, error) {
-	r, w, err := os.Pipe()
-	if err != nil {
-		return nil, err
-	}
-	defer w.Close() //nolint:errcheck // it goes on as fd
-	old, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)
-	if err == nil {
-		err = unix.Dup2(int(w.Fd()), fd)
-	}
-	if err != nil {
-		_ = r.Close()
-		return nil, err
-	}
-	l := &listener{fd: fd, old: os.NewFile(uintptr(old), "output"), done: make(chan struct{})}
-	go func() {
-		defer close(l.done)
-		_, _ = io.Copy(io.MultiWriter(l.old, l), r)
-		_ = r.Close() // if nobody reads the output, the command learns it
-	}()
-	return l, nil
-}
-
-func (l *listener) Write(data []byte) (int, error) {
-	n := min(len(data), maxOutput-l.Len())
-	l.cut = l.cut || n < len(data)
-	l.Buffer.Write(data[:n])
-	return len(data), nil
-}
-
-// end gives the descriptor back when all that was written has been passed on.
-func (l *listener) end() {
-	_ = unix.Dup2(int(l.old.Fd()), l.fd)
-	<-l.done
-	_ = l.old.Close()
 }

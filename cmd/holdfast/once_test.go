@@ -15,13 +15,13 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 )
 
-// log gives what the commands have written to the file log.
+// log returns the contents of the file "log", to which test commands append.
 func (s *shop) log() string {
 	text, _ := os.ReadFile(filepath.Join(s.dir, "log"))
 	return string(text)
 }
 
-// A repeat gives the same bytes and the same status, and runs nothing.
+// A repeated call replays the output and exit status without running the command.
 func TestOnce(t *testing.T) {
 	eachShop(t, func(s *shop) {
 		var outs, errs [2]bytes.Buffer
@@ -39,21 +39,21 @@ func TestOnce(t *testing.T) {
 		}
 		s.start("once", "--prefix", "other/", "k", "--", "echo", "other").ends(0, "other")
 		s.start("once", "--forget", "k").ends(0)
-		s.start("once", "--forget", "k").ends(1, "knows no key k")
+		s.start("once", "--forget", "k").ends(1, "no run is recorded for key k")
 		s.start("once", "k", "--", "echo", "again").ends(0, "again")
 		s.start("once", "k", "--", "echo", "never").ends(0, "again")
 		s.start("once", "long", "--", "sh", "-c", "head -c 3000001 /dev/zero").ends(0)
-		s.start("once", "long", "--", "true").ends(0, "there was more output than is kept")
+		s.start("once", "long", "--", "true").ends(0, "output is truncated")
 		s.start("once", "outer", "--", "holdfast", "once", "outer", "--", "echo", "inner").ends(0, "inner")
 	})
 }
 
-// The group that shares the locks of a directory shares the results.
+// A group that shares a lock directory also shares its results.
 func TestOnceShared(t *testing.T) {
 	dir := t.TempDir()
 	err := os.Chmod(dir, 0o770)
 	out, failed := exec.Command(binary, "once", "--store", "file://"+dir, "k", "--", "true").CombinedOutput()
-	info, missing := os.Stat(filepath.Join(dir, "k.once"))
+	info, missing := os.Stat(filepath.Join(dir, "once%2fk.result"))
 	if err = errors.Join(err, failed, missing); err != nil || info.Mode() != 0o660 {
 		t.Errorf("%v, %v, %s", err, info, out)
 	}
@@ -93,12 +93,12 @@ func TestOnceInterrupted(t *testing.T) {
 
 		busy := s.start("once", "busy", "--", "sh", "-c", "echo begun; sleep 1000")
 		busy.says("begun")
-		s.start("once", "--forget", "busy").ends(0, "busy still runs")
+		s.start("once", "--forget", "busy").ends(0, "busy is still running")
 		_ = busy.Process.Kill()
 	})
 }
 
-// The results are in the database that has the locks. etcd keeps none.
+// Results are stored in the same database as the locks, in every mode.
 func TestOnceInDatabases(t *testing.T) {
 	s := fileShop(t)
 	mariadb, err1 := mysqltest.StartMariaDB()
@@ -110,22 +110,41 @@ func TestOnceInDatabases(t *testing.T) {
 	defer mariadb.Close()
 	defer postgres.Close()
 	defer etcd.Close()
-	for _, s.store = range []string{mariadb.URL(), postgres.URL(), postgres.URL() + "?mode=session"} {
+	for _, s.store = range []string{
+		etcd.URL(), mariadb.URL(), mariadb.URL() + "?mode=row", postgres.URL(), postgres.URL() + "?mode=session",
+	} {
 		s.start("once", s.store, "--", "sh", "-c", "echo ran; exit 3").ends(3, "ran")
 		s.start("once", s.store, "--", "echo", "again").ends(3, "ran")
 		s.start("once", "--forget", s.store).ends(0)
 		s.start("once", s.store, "--", "echo", "again").ends(0, "again")
 	}
-	// The last of them does not tell who holds a lock.
+	// Session mode does not report lock owners.
 	s.start("run", "L", "--", "holdfast", "run", "L", "--", "true").ends(64, "would wait for itself")
 	s.start("run", "L", "--", "holdfast", "run", "M", "--", "echo", "ran").ends(0, "ran")
-	s.store = etcd.URL()
-	s.start("once", "k", "--", "echo", "ran").ends(64, "etcd keeps locks but no results")
-	s.store = mariadb.URL() + "?mode=row"
-	s.start("once", "k", "--", "echo", "ran").ends(64, "results need connections with autocommit=1")
 }
 
-func TestBadOnce(t *testing.T) {
+func TestOnceOutlivesItsReader(t *testing.T) {
+	s := fileShop(t)
+	s.launch("sh", "-c", "holdfast once pipe -- seq 100000 | head -1").ends(0)
+	s.launch("sh", "-c", "holdfast once full -- seq 100000 >/dev/full").ends(74, "no space left")
+	for _, key := range []string{"pipe", "full"} {
+		s.start("once", key, "--", "false").ends(0, "\n99999\n100000\n")
+	}
+}
+
+func TestOnceCommandNotStarted(t *testing.T) {
+	s := fileShop(t)
+	s.launch("sh", "-c", "echo '#!/missing' >job; chmod +x job; holdfast once --at-most-once k -- ./job").ends(127)
+	s.start("once", "--at-most-once", "k", "--", "echo", "started").ends(0, "started")
+}
+
+func TestSchemaIsComplete(t *testing.T) {
+	s := fileShop(t)
+	s.start("schema", "--store", "mysql://").ends(0, "holdfast_once", "holdfast_fence", "holdfast_tx_lock")
+	s.start("schema", "--store", "postgres://").ends(0, "holdfast_once", "holdfast_fence")
+}
+
+func TestOnceUsageErrors(t *testing.T) {
 	s := fileShop(t)
 	s.start("once", "k", "echo", "ran").ends(64, "holdfast once k -- echo ran")
 	s.start("once", "--forget").ends(64, "once --forget takes one KEY")

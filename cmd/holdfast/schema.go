@@ -6,24 +6,32 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 func (a *app) schemaCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "schema", Short: "Print the tables that a database needs, for those who make them by hand",
+		Use:   "schema",
+		Short: "Print the SQL that creates Holdfast's tables",
+		Long: `Print the statements that create the tables for locks, idempotency records,
+fencing tokens and transaction locks. Only the scheme of the store URL is used,
+and the database is not contacted. The statements are safe to run repeatedly.`,
+		Example: `  holdfast schema --store postgres:// | psql shop
+  holdfast schema --store mysql:// | mysql shop`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			schema := ""
 			switch {
-			case strings.HasPrefix(a.store, "mysql"):
-				schema = mysqllock.Schema + once.MySQLSchema
+			case strings.HasPrefix(a.store, "mysql"), strings.HasPrefix(a.store, "mariadb"):
+				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
 			case strings.HasPrefix(a.store, "postgres"):
-				schema = pglock.Schema + once.PostgresSchema
+				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
 			default:
-				a.problem("only mysql:// and postgres:// have tables")
+				a.problem("only mysql:// and postgres:// have tables; select one with --store")
 			}
 			if err := a.check(cmd); err != nil {
 				return err

@@ -109,6 +109,7 @@ linters:
             - "!${config-path}/cmd/**"
             - "!${config-path}/integration/**"
             - "!${config-path}/bench/**"
+            - "!${config-path}/examples/**"
           allow: [$gostd, github.com/holdfast-go/holdfast]
         # Imports run one way: driver, holdfast, everything else.
         driver:

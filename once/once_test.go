@@ -373,3 +373,38 @@ func TestStepsInSeparateProcesses(t *testing.T) {
 		f.want(42, nil, succeed)
 	})
 }
+
+func TestAbandonedBeginDoesNotUndoItsRetry(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		first := runrecord.Attempt{Store: f.Results, Name: "once/k", RunID: "id", AtMostOnce: true}
+		retry, held := first, func() bool { return true }
+		ctx, cancel := context.WithCancel(f.Context())
+		defer cancel()
+		calls := 0
+		f.results.intercept = func(_ context.Context, apply func()) error {
+			apply()
+			if calls++; calls == 2 { // the first call's write
+				cancel()
+				retry.Begin(f.Context(), held)
+			}
+			return nil
+		}
+		if _, err := first.Begin(ctx, held); !errors.Is(err, context.Canceled) {
+			f.Errorf("Begin = %v, want context.Canceled", err)
+		}
+		f.want(0, once.ErrInterrupted, succeed)
+	})
+}
+
+func TestCorruptRecord(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.Results.CompareAndSwap(f.Context(), "once/k", "", "garbage", time.Hour)
+		if _, err := f.do(f.Context(), succeed); err == nil || f.runs != 0 {
+			f.Errorf("Do = %v after %d runs, want an error and no run", err, f.runs)
+		}
+		if run, err := f.Forget(f.Context(), "k"); run.Key != "k" || err != nil {
+			f.Errorf("Forget = %+v, %v", run, err)
+		}
+		f.want(1, nil, succeed)
+	})
+}

@@ -71,7 +71,7 @@ var errSignaled = errors.New("command was interrupted by a signal")
 
 // once runs a command or replays its stored result.
 func (a *app) once(cmd *cobra.Command, args []string, runner *once.Runner) error {
-	// The key comes first, or follows an initial "--" if it begins with a hyphen. prepare expects the lock name.
+	// prepare expects a lock name rather than a key.
 	if cmd.ArgsLenAtDash() == 1 && args[0] != "" {
 		args = slices.Concat([]string{once.LockPrefix + args[0]}, args[1:])
 	}

@@ -3,6 +3,7 @@ package runrecord
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -87,27 +88,32 @@ func (a *Attempt) Begin(ctx context.Context, held func() bool) (result []byte, e
 	}
 	retryCtx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
+	beginID := rand.Text()
 	var replaced *Record // set once a write has been attempted
 	err = update(retryCtx, a.Store, a.Name, func(current Record) (_ *Record, err error) {
-		if result, err = a.Replay(current); result != nil || err != nil || current.RunID == a.RunID {
+		if result, err = a.Replay(current); result != nil || err != nil || current.BeginID == beginID {
 			return nil, err
 		}
 		// Checking the lock after the read proves that an unfinished record is a predecessor's, not a successor's.
 		if err := mayStart(); err != nil {
 			return nil, err
 		}
-		if current.RunID != "" && (a.AtMostOnce || current.AtMostOnce) {
+		started := a.Started()
+		started.BeginID, started.PreviousID = beginID, current.RunID
+		if current.RunID == a.RunID {
+			// This call is a retry. Take over the record, so that the first call cannot undo it when it fails.
+			started.PreviousID = current.PreviousID
+		} else if current.RunID != "" && (a.AtMostOnce || current.AtMostOnce) {
 			return nil, ErrInterrupted
 		}
-		started := a.Started()
-		started.PreviousID, replaced = current.RunID, &current
+		replaced = &current
 		return &started, nil
 	})
 	if result != nil {
 		return result, nil
 	}
 	if err = cmp.Or(mayStart(), err); err != nil && replaced != nil {
-		err = errors.Join(err, a.restore(ctx, replaced))
+		err = errors.Join(err, a.restore(ctx, beginID, replaced))
 	}
 	a.began = err == nil
 	return nil, err
@@ -115,11 +121,11 @@ func (a *Attempt) Begin(ctx context.Context, held func() bool) (result []byte, e
 
 // restore puts back the record that Begin tried to replace. It rewrites the record even if it looks untouched, because
 // Begin's write may still be in flight; the new nonce makes that write fail.
-func (a *Attempt) restore(ctx context.Context, replaced *Record) error {
+func (a *Attempt) restore(ctx context.Context, beginID string, replaced *Record) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), RequestTimeout)
 	defer cancel()
 	err := update(ctx, a.Store, a.Name, func(current Record) (*Record, error) {
-		if !current.Done && (current.RunID == a.RunID || current.Nonce == replaced.Nonce) {
+		if !current.Done && (current.BeginID == beginID || current.Nonce == replaced.Nonce) {
 			return replaced, nil
 		}
 		return nil, nil

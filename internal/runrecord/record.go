@@ -47,6 +47,7 @@ const (
 // write that expects a missing key to succeed.
 type Record struct {
 	RunID      string        `json:"run,omitempty"`
+	BeginID    string        `json:"begin,omitempty"`    // distinguishes repeated calls to Begin for one run
 	PreviousID string        `json:"previous,omitempty"` // the interrupted run that this one replaced
 	Payload    string        `json:"payload,omitempty"`  // see HashPayload
 	Label      string        `json:"label,omitempty"`
@@ -131,7 +132,9 @@ func Forget(ctx context.Context, store Store, name string) (Record, error) {
 			return Record{}, err
 		}
 		r, err := Parse(value)
-		if err == nil && r.RunID == "" {
+		if err != nil {
+			r.RunID = "corrupt"
+		} else if r.RunID == "" {
 			return Record{}, nil
 		}
 		if swapped, err := swap(ctx, store, name, value, Record{}); swapped || err != nil {

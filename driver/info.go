@@ -11,6 +11,10 @@ type Info struct {
 	Name  string // the kind of store, such as "redis"
 	Class Class
 
+	// Location says where on the server the locks are kept, such as "database shop, schema public". It is empty if the
+	// URL alone determines that.
+	Location string
+
 	// MinTTL and MaxTTL bound the TTLs the store can honor. Zero means that only the package's [MinTTL] or [MaxTTL]
 	// applies. A store that keeps all holds in one session sets both to that session's TTL.
 	MinTTL, MaxTTL time.Duration

@@ -1,3 +1,5 @@
+//go:build integration
+
 package pglock_test
 
 import (
@@ -7,7 +9,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -17,31 +18,22 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func start(t *testing.T, args ...string) *pgtest.Server {
-	t.Helper()
-	s, err := pgtest.Start(args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.Close)
-	return s
-}
-
-func suite(t *testing.T, mode string, ttl time.Duration) {
-	s := start(t)
-	drivertest.Run(t, drivertest.Server{
-		URL:   s.URL() + "?mode=" + mode,
-		TTL:   ttl,
-		Pause: s.Pause,
-		Restart: func() {
-			if err := s.Restart(); err != nil {
-				t.Error(err)
+func TestConformance(t *testing.T) {
+	for _, mode := range modes {
+		t.Run(mode, func(t *testing.T) {
+			s := startServer(t)
+			restart := func() {
+				if err := s.Restart(); err != nil {
+					t.Error(err)
+				}
 			}
-		},
+			drivertest.Run(t, drivertest.Server{URL: s.URL() + "?mode=" + mode, Pause: s.Pause, Restart: restart})
+		})
+	}
+	// Behind a pooler there are no notifications, and the isolation level and schema must be set per transaction.
+	t.Run("pooler", func(t *testing.T) {
+		s := startServer(t, "-c", "default_transaction_isolation=serializable")
+		execute(t, s.URL(), "CREATE SCHEMA locks")
+		drivertest.Run(t, drivertest.Server{URL: startPooler(t, s).URL() + "?schema=locks"})
 	})
 }
-
-func TestSuiteLease(t *testing.T) { suite(t, "lease", 2*time.Second) }
-
-// The longer TTL is for the order of the queue: each wait opens a connection, and the suite only pauses between them.
-func TestSuiteSession(t *testing.T) { suite(t, "session", 4*time.Second) }

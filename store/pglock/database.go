@@ -2,14 +2,13 @@ package pglock
 
 import (
 	"context"
-	"crypto/rand"
+	"database/sql"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -17,183 +16,258 @@ import (
 	"github.com/holdfast-go/holdfast/once"
 )
 
-// Schema makes what the modes need: the sequence is for both. The first use runs it, if the user may create tables.
-const Schema = `CREATE SEQUENCE IF NOT EXISTS holdfast_tokens;
-CREATE TABLE IF NOT EXISTS holdfast_locks (
-	name    text COLLATE "C" PRIMARY KEY,
-	parties jsonb NOT NULL -- who holds the name or waits for it, in order of arrival; times are since 1970, in µs
-) WITH (toast_tuple_target = 8160);
-`
+// maxResultConns limits the connections used by the result store.
+const maxResultConns = 8
 
-// patience bounds requests that do not tell a TTL.
-const patience = 10 * time.Second
-
-// database is what both modes share.
+// A database is the part of a store that both modes share.
 type database struct {
-	pool   *pgxpool.Pool
-	info   driver.Info
-	pooler bool // in between, which may give each transaction another connection
+	connector *connector
+	pool      *pgxpool.Pool
+	results   *sql.DB // separate from pool, so that locks and results cannot crowd each other out
+
+	info         driver.Info
+	schema       string
+	behindPooler bool   // consecutive transactions may run in different server sessions
+	missingGrant string // the statements that would allow this user to take locks; empty if it already can
+
+	ctx    context.Context // canceled by Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup // background goroutines
 }
 
-func open(ctx context.Context, config *pgxpool.Config, mode Mode) (driver.Store, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	d := &database{info: driver.Info{
-		Name: "postgres", Class: driver.ClassB, MaxRenewBatch: 1, ConnectionBound: true, MinTTL: 200 * time.Millisecond,
-		Shared: true, Fair: true, Fencing: true,
-	}}
-	var s driver.Store
-	if mode == Session {
-		held, before := &sessions{database: d}, config.BeforeConnect
-		s = held
-		config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
-			held.settings(c)
-			if before == nil {
-				return nil
-			}
-			return before(ctx, c)
-		}
-	} else {
-		d.info.Class, d.info.MaxRenewBatch, d.info.ConnectionBound = driver.ClassC, 1000, false
-		d.info.Semaphores, d.info.Detach, d.info.List, d.info.Break = true, true, true, true
-		held := &leases{database: d, channel: "holdfast_" + rand.Text()}
-		held.ctx, held.cancel = context.WithCancel(context.Background())
-		s = held
-		// To cut a request costs the connection, and the release that undoes it could overtake it.
-		config.ConnConfig.BuildContextWatcherHandler = func(c *pgconn.PgConn) ctxwatch.Handler {
-			return &pgconn.DeadlineContextWatcherHandler{Conn: c.Conn(), DeadlineDelay: 100 * time.Millisecond}
-		}
-	}
+// openDatabase connects, finds or creates the lock table, and checks the server's configuration.
+func openDatabase(ctx context.Context, cfg *config, info *driver.Info, settings map[string]string) (*database, error) {
+	d := &database{connector: newConnector(cfg.pool, settings), info: *info}
 	var err error
-	if d.pool, err = pgxpool.NewWithConfig(ctx, config); err != nil {
+	if d.pool, err = pgxpool.NewWithConfig(ctx, cfg.pool); err != nil {
 		return nil, err
 	}
-	if err = d.check(ctx, mode); err == nil && d.pooler { // prepared statements would be on another connection, too
-		d.pool.Close()
-		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
-		d.pool, err = pgxpool.NewWithConfig(ctx, config)
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+
+	opts := []stdlib.OptionOpenDB{stdlib.OptionAfterConnect(cfg.pool.AfterConnect)}
+	if cfg.pool.BeforeConnect != nil {
+		opts = append(opts, stdlib.OptionBeforeConnect(cfg.pool.BeforeConnect))
 	}
-	if err == nil { // a missing table or right shows now
-		var h *driver.Hold
-		h, err = s.Acquire(ctx, &driver.Request{Name: "check/" + rand.Text(), Owner: rand.Text(), TTL: patience})
-		if err == nil {
-			err = errors.Join(s.Renew(ctx, []*driver.Hold{h})[0], s.Release(ctx, h, 0))
-		}
+	d.results = stdlib.OpenDB(*cfg.pool.ConnConfig, opts...)
+	d.results.SetMaxOpenConns(maxResultConns)
+	d.results.SetMaxIdleConns(maxResultConns)
+	d.results.SetConnMaxIdleTime(time.Minute)
+
+	if err := d.setUp(ctx, cfg); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
-	if err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
-	// Those who ask for a name remove its dead, but nobody may ask again. An error does not matter.
-	_, _ = d.pool.Exec(ctx, "DELETE FROM holdfast_locks WHERE NOT EXISTS (SELECT FROM jsonb_array_elements(parties) p "+
-		"WHERE (p->'until')::bigint > "+nowSQL+" - 86400000000)", pgx.QueryExecModeExec)
-	d.pool.Reset() // the settings of the first connections are for another TTL
-	return s, nil
+	return d, nil
 }
 
-const checkSQL = `
-SELECT pg_backend_pid(), current_setting('server_version_num')::int, pg_is_in_recovery(),
-	current_setting('transaction_read_only')::bool,
-	'off' IN (current_setting('fsync'), current_setting('synchronous_commit')),
-	current_setting('synchronous_standby_names') = '' AND EXISTS (SELECT FROM pg_stat_replication)`
-
-// check looks whether the server can keep locks, and what is unsafe about it.
-func (d *database) check(ctx context.Context, mode Mode) error {
-	c, err := d.pool.Acquire(ctx)
+func (d *database) setUp(ctx context.Context, cfg *config) error {
+	pooled, err := d.pool.Acquire(ctx)
 	if err != nil {
-		return failure(err)
+		return classify(err)
 	}
-	defer c.Release()
-	var pid uint32
-	var version int
-	var standby, readOnly, forgets, replicas bool
-	err = c.QueryRow(ctx, checkSQL, pgx.QueryExecModeExec).Scan(&pid, &version, &standby, &readOnly, &forgets, &replicas)
-	d.pooler = pid != c.Conn().PgConn().PID()
+	defer d.release(pooled)
+	conn := pooled.Conn()
+	ctx, cancel := context.WithTimeout(ctx, 3*driver.RequestTimeout)
+	defer cancel()
+
+	if err := d.checkServer(ctx, conn, cfg.mode); err != nil {
+		return err
+	}
+	var others []string
+	if d.schema, others, err = ensureSchema(ctx, conn, cfg.schema); err != nil {
+		return err
+	}
+	if len(others) > 0 {
+		d.warn("This client uses the lock table in schema %q, but there are others in %q. Clients of different "+
+			"schemas share neither leases nor fencing tokens: give all of them the same schema=NAME.", d.schema, others)
+	}
+	if err := d.checkPrivileges(ctx, conn, cfg.mode); err != nil {
+		return err
+	}
+	d.connector.set("search_path", quoteIdentifier(d.schema))
+	return classify(d.connector.configure(ctx, conn))
+}
+
+const serverSQL = `
+SELECT pg_backend_pid(), current_setting('server_version_num')::int / 10000,
+	'off' IN (current_setting('fsync'), current_setting('synchronous_commit')),
+	(current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') IN ('off', 'local'))
+		AND EXISTS (SELECT FROM pg_stat_replication)`
+
+// checkServer rejects a server that cannot support mode and records warnings about unsafe settings.
+func (d *database) checkServer(ctx context.Context, conn *pgx.Conn, mode Mode) error {
+	var (
+		pid                       uint32
+		version                   int
+		notDurable, asyncReplicas bool
+	)
+	row := conn.QueryRow(ctx, serverSQL, pgx.QueryExecModeSimpleProtocol)
+	if err := row.Scan(&pid, &version, &notDurable, &asyncReplicas); err != nil {
+		return classify(err)
+	}
+	d.behindPooler = pid != conn.PgConn().PID()
 	switch {
-	case err != nil:
-		return failure(err)
-	case version < 140000:
-		return fmt.Errorf("%w: PostgreSQL %d is too old, 14 is needed", driver.ErrUnsupported, version/10000)
-	case standby:
-		return errors.New("this is a standby, which shares no lock with its primary: connect to that")
-	case readOnly:
-		return errors.New("the database is read-only: set default_transaction_read_only to off")
-	case d.pooler && mode == Session:
-		return errors.New("a pooler such as PgBouncer may mix up the connections that keep the locks: " +
-			"connect directly, or use mode=lease")
+	case version < 14:
+		return fmt.Errorf("%w: PostgreSQL %d; version 14 or later is required", driver.ErrUnsupported, version)
+	case d.behindPooler && mode == Session:
+		return errors.New("mode=session is unsafe behind a connection pooler such as PgBouncer; " +
+			"connect directly or use mode=lease")
+	case d.behindPooler:
+		d.warn("Waiters poll because a connection pooler such as PgBouncer may drop notifications: " +
+			"connect directly for faster hand-offs.")
 	}
-	if forgets && mode == Lease {
-		d.warn("A crash of the server forgets the newest locks: set fsync and synchronous_commit to on.")
+	risk := "can lose recently granted locks"
+	if mode == Session {
+		risk = "can set the token sequence back, so that token order depends on the server's clock"
 	}
-	if replicas && mode == Lease {
-		d.warn("A failover may forget the newest locks: set synchronous_standby_names.")
+	if notDurable {
+		d.warn("A server crash %s: set fsync and synchronous_commit to on.", risk)
 	}
-	if d.pooler {
-		d.warn("A pooler such as PgBouncer may swallow notifications, so waiters ask often: connect directly.")
+	if asyncReplicas {
+		d.warn("A failover %s: set synchronous_standby_names, and set synchronous_commit to on.", risk)
 	}
 	return nil
 }
 
-func (d *database) warn(text string) { d.info.Warnings = append(d.info.Warnings, text) }
+const privilegesSQL = `
+SELECT current_database(), current_user, bool_and(has_schema_privilege(n.oid, 'USAGE')), bool_and(CASE relkind
+	WHEN 'S' THEN has_sequence_privilege(c.oid, 'UPDATE')
+	ELSE NOT $2 OR has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT')
+		AND has_table_privilege(c.oid, 'UPDATE') AND has_table_privilege(c.oid, 'DELETE') END)
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE nspname = $1 AND relname IN ('holdfast_locks', 'holdfast_tokens')`
+
+// checkPrivileges returns an error if the user cannot access the schema. Missing write privileges only cause a
+// warning, so that a monitoring user can list locks.
+func (d *database) checkPrivileges(ctx context.Context, conn *pgx.Conn, mode Mode) error {
+	var name, user string
+	var canAccess, canLock bool
+	err := conn.QueryRow(ctx, privilegesSQL, d.schema, mode == Lease).Scan(&name, &user, &canAccess, &canLock)
+	if err != nil {
+		return classify(err)
+	}
+	d.info.Location = fmt.Sprintf("database %s, schema %s", name, d.schema)
+	grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %[1]s TO %[2]s; GRANT UPDATE ON %[1]s.holdfast_tokens TO %[2]s; "+
+		"GRANT SELECT, INSERT, UPDATE, DELETE ON %[1]s.holdfast_locks TO %[2]s",
+		quoteIdentifier(d.schema), quoteIdentifier(user))
+	if !canAccess {
+		return fmt.Errorf("the lock table is in schema %q, which user %q cannot access; use schema=NAME to keep "+
+			"separate locks, or ask an administrator to run: %s", d.schema, user, grant)
+	}
+	if !canLock {
+		d.missingGrant = grant
+		d.warn("User %q cannot acquire locks. Ask an administrator to run: %s", user, grant)
+	}
+	return nil
+}
+
+func (d *database) warn(format string, args ...any) {
+	d.info.Warnings = append(d.info.Warnings, fmt.Sprintf(format, args...))
+}
+
+// request calls fn with a pooled connection, allowing one request timeout in total. On success it returns the
+// connection, which the caller must release.
+//
+// If the connection turns out to be broken or its server read-only, request calls fn once more on a new connection. It
+// does the same after recreating a lock table that was dropped.
+func (d *database) request(ctx context.Context, fn func(context.Context, *pgx.Conn) error) (*pgxpool.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	for retried := false; ; retried = true {
+		conn, err := d.pool.Acquire(ctx)
+		if err != nil {
+			return nil, classify(err)
+		}
+		if err = fn(ctx, conn.Conn()); err == nil {
+			return conn, nil
+		}
+
+		retry := false
+		switch {
+		case conn.Conn().IsClosed() && !errors.Is(ctx.Err(), context.Canceled):
+			d.pool.Reset() // the other connections lead to the same server
+			retry = true
+		case sqlState(err) == undefinedTable:
+			_, _, createErr := ensureSchema(ctx, conn.Conn(), d.schema)
+			retry = createErr == nil
+		case sqlState(err) == insufficientPrivilege && d.missingGrant != "":
+			err = fmt.Errorf("%w (ask an administrator to run: %s)", err, d.missingGrant)
+		}
+		if d.info.ConnectionBound {
+			d.discard(conn) // advisory locks survive a failed statement
+		} else {
+			d.release(conn)
+		}
+		if !retry || retried || ctx.Err() != nil {
+			return nil, classify(err)
+		}
+	}
+}
+
+// release returns conn to the pool unless it is broken.
+func (d *database) release(conn *pgxpool.Conn) {
+	if conn.Conn().IsClosed() {
+		d.discard(conn)
+	} else {
+		conn.Release()
+	}
+}
+
+// discard closes conn and frees its place in the pool at once. The pool itself would wait up to 15 seconds for an
+// unresponsive server.
+func (d *database) discard(conn *pgxpool.Conn) { d.connector.disconnect(conn.Hijack()) }
+
+// every calls fn in the background at the given interval until the store is closed.
+func (d *database) every(interval time.Duration, fn func(context.Context)) {
+	d.wg.Go(func() {
+		for {
+			select {
+			case <-time.After(interval):
+				fn(d.ctx)
+			case <-d.ctx.Done():
+				return
+			}
+		}
+	})
+}
 
 // Info implements [driver.Store].
 func (d *database) Info() driver.Info { return d.info }
 
-// Results keeps the results of package once in the same database.
+// Results returns a result store for package once in the same database. It is valid until the store is closed.
 func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
-	db := stdlib.OpenDBFromPool(d.pool)
-	results, err := once.NewSQLStore(ctx, db)
-	if err != nil {
-		_ = db.Close()
+	if d.behindPooler {
+		if err := d.checkResultSchema(ctx); err != nil {
+			return nil, err
+		}
 	}
-	return results, err
+	return once.NewSQLStore(ctx, d.results)
 }
 
-// Close implements [driver.Store]. It does not wait for a server that is silent.
+const resultSchemaSQL = `
+SELECT coalesce(min(nspname::text), current_schema(), '')
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass('holdfast_once')`
+
+// checkResultSchema verifies that the role's own search path leads to the store's schema. Otherwise clients that share
+// locks might not share results.
+func (d *database) checkResultSchema(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	var schema string
+	if err := d.results.QueryRowContext(ctx, resultSchemaSQL).Scan(&schema); err != nil || schema == d.schema {
+		return classify(err)
+	}
+	return fmt.Errorf("cannot store results in schema %q through a connection pooler; connect directly, "+
+		"or put that schema first with ALTER ROLE ... SET search_path", d.schema)
+}
+
+// Close implements [driver.Store].
 func (d *database) Close() error {
-	go d.pool.Close()
+	d.cancel()
+	d.wg.Wait()
+	d.pool.Close()
+	_ = d.results.Close() // fails only for connections that are already broken
 	return nil
 }
 
-// try calls f for at most limit. It calls f again after a conflict with others, on a connection that the server had
-// closed, and when it has made the table.
-func (d *database) try(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for {
-		err := f(ctx)
-		switch code(err) {
-		case "40001", "40P01", "57P05":
-			if driver.SleepJitter(ctx, 10*time.Millisecond) {
-				continue
-			}
-		case "42P01":
-			// Two that make it at once would disturb each other.
-			const turn = "SELECT pg_advisory_xact_lock(1752132708, 0);\n"
-			if _, err = d.pool.Exec(ctx, turn+Schema, pgx.QueryExecModeSimpleProtocol); err == nil {
-				continue
-			}
-			err = fmt.Errorf("%w: an administrator must make the table holdfast_locks: see `holdfast schema`", err)
-		}
-		return failure(err)
-	}
-}
-
-// code is the SQLSTATE of an answer of the server, "" if err is none.
-func code(err error) string {
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return e.Code
-	}
-	return ""
-}
-
-// failure marks errors that may pass: those that are no answer, and answers of some classes, from a lost connection to
-// a shutdown.
-func failure(err error) error {
-	switch code(err)[:min(len(code(err)), 2)] {
-	case "", "08", "25", "40", "53", "55", "57", "58":
-		if err != nil && !errors.Is(err, driver.ErrUnavailable) {
-			return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
-		}
-	}
-	return err
-}
+// millis returns d in milliseconds, rounded up.
+func millis(d time.Duration) int64 { return (d + time.Millisecond - 1).Milliseconds() }

@@ -1,262 +1,231 @@
 package pglock
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// leases keeps locks as rows of a table, one for each name. Who is alone comes and goes by one cheap statement. All
-// changes are made by single statements, which read and write the newest row, whatever the isolation of the database.
-type leases struct {
-	*database
-
-	channel string // on which our waiters are notified
-	ctx     context.Context
-	cancel  context.CancelFunc
-	start   sync.Once   // of the subscription, by the first who must wait
-	listens atomic.Bool // the subscription has begun
-	waiters sync.Map    // the channels of those who wait, by owner
-}
-
-// party holds a name or waits for it. Times are in microseconds since 1970, by the server's clock.
-type party struct {
-	driver.Contender       // without times. A Limit of 0 is any number
-	Since, Until     int64 // it arrived, and is believed to live
-}
-
-func holders(line []party) int {
-	return driver.CountHolders(line, func(p party) int { return p.Limit })
-}
-
-// limit is nil, which means null, if any number may hold together.
-func limit(r *driver.Request) any {
-	if r.Limit < 0 {
-		return nil
-	}
-	return max(r.Limit, 1)
-}
-
 const (
-	nowSQL = `(extract(epoch FROM statement_timestamp()) * 1000000)::bigint`
+	defaultLeaseConns = 16
+	sweepInterval     = driver.DefaultTTL
 
-	// partySQL is a new party. The lock is until the end of the transaction, so that tokens grow in the order in which
-	// they are written.
-	partySQL = `CASE WHEN pg_advisory_xact_lock(1752132708, hashtext($1)) IS NOT NULL THEN jsonb_build_array(
-	jsonb_build_object('owner', $2::text, 'label', $3::text, 'limit', $4::int, 'token', nextval('holdfast_tokens'),
-		'since', ` + nowSQL + `, 'until', ` + nowSQL + ` + $5::bigint, 'channel', $6::text)) END`
-
-	// takeSQL takes a name that nobody has.
-	takeSQL = `INSERT INTO holdfast_locks (name, parties) VALUES ($1, ` + partySQL + `)
-ON CONFLICT DO NOTHING RETURNING (parties->0->'token')::bigint`
-
-	// joinSQL removes the dead and lets owner live for one more TTL. It adds it if it waits or holds then.
-	joinSQL = `
-UPDATE holdfast_locks SET parties = (
-	SELECT coalesce(jsonb_agg(CASE p->>'owner' WHEN $2 THEN
-			p || jsonb_build_object('until', ` + nowSQL + ` + $5::bigint) ELSE p END), '[]') ||
-		CASE WHEN bool_or(p->>'owner' = $2) OR NOT $7 AND count(*) >= least(min((p->>'limit')::int), $4::int)
-		THEN '[]' ELSE ` + partySQL + ` END
-	FROM jsonb_array_elements(parties) p WHERE p->>'owner' = $2 OR (p->'until')::bigint > ` + nowSQL + `)
-WHERE name = $1 RETURNING parties, ` + nowSQL
+	// Without notifications, a waiter polls at an interval proportional to its queue position.
+	pollIntervalPerWaiter = 20 * time.Millisecond
+	maxPollInterval       = 500 * time.Millisecond
 )
 
+// A leaseStore keeps one row per holder or waiter. The queue logic is in schema.sql.
+type leaseStore struct {
+	*database
+
+	listener     *listener
+	acquireSlots chan struct{} // keeps part of the pool free for renewals and releases
+}
+
+func openLeaseStore(ctx context.Context, cfg *config) (driver.Store, error) {
+	cfg.pool.MaxConns = cmp.Or(cfg.maxConns, defaultLeaseConns)
+	// With the simple protocol, a whole transaction is one message. It works behind any pooler, and a client that
+	// disappears halfway through sending it cannot leave a queue locked.
+	cfg.pool.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	// Interrupting a request closes its connection, and the release that cleans up after it could overtake it.
+	cfg.pool.ConnConfig.BuildContextWatcherHandler = func(c *pgconn.PgConn) ctxwatch.Handler {
+		return &pgconn.DeadlineContextWatcherHandler{Conn: c.Conn(), DeadlineDelay: cancelGracePeriod}
+	}
+	info := &driver.Info{
+		Name: "postgres", Class: driver.ClassC, MaxRenewBatch: 1000,
+		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
+	}
+	// A lock timeout just below the request timeout distinguishes a locked table from an unresponsive server.
+	d, err := openDatabase(ctx, cfg, info, map[string]string{"lock_timeout": "2750ms"})
+	if err != nil {
+		return nil, err
+	}
+	s := &leaseStore{database: d, listener: newListener(d)}
+	s.acquireSlots = make(chan struct{}, int(cfg.pool.MaxConns)*3/4)
+	if d.missingGrant == "" {
+		s.sweep(ctx)
+		s.every(sweepInterval, s.sweep)
+	}
+	return s, nil
+}
+
+// query runs one statement in its own transaction and passes the result to scan. The statement may run twice.
+func (s *leaseStore) query(ctx context.Context, scan func(pgx.Rows) error, sql string, args ...any) (retried bool, _ error) {
+	attempts := 0
+	conn, err := s.request(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		attempts++
+		var batch pgx.Batch
+		if s.behindPooler { // session settings are not available
+			batch.Queue("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+			batch.Queue("SET LOCAL search_path = " + quoteIdentifier(s.schema))
+		}
+		batch.Queue(sql, args...).Query(scan)
+		return conn.SendBatch(ctx, &batch).Close()
+	})
+	if err == nil {
+		s.release(conn)
+	}
+	return attempts > 1, err
+}
+
+// into returns a scan function for a statement that returns at most one row.
+func into(dest ...any) func(pgx.Rows) error {
+	return func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, dest, func() error { return nil })
+		return err
+	}
+}
+
 // Acquire implements [driver.Store].
-func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	called := make(chan struct{}, 1)
-	s.waiters.Store(r.Owner, called)
-	defer s.waiters.Delete(r.Owner)
+func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := errors.Join(r.Validate(), s.info.CheckTTL(r.TTL)); err != nil {
+		return nil, err
+	}
+	wake, unsubscribe := s.listener.subscribe(r.Owner)
+	defer unsubscribe()
 	var held error
 	for {
-		h, wait, err := s.ask(ctx, r, held != nil)
-		if !errors.Is(err, driver.ErrHeld) || !r.Wait {
-			if err != nil && held != nil && ctx.Err() != nil {
-				err = held
-			}
+		h, retryIn, err := s.tryAcquire(ctx, r)
+		if err != nil && held != nil && ctx.Err() != nil {
+			return nil, held
+		}
+		if !r.Wait || !errors.Is(err, driver.ErrHeld) {
 			return h, err
 		}
 		held = err
+		if !s.behindPooler {
+			s.listener.start()
+		}
 		select {
-		case <-called:
-		case <-time.After(wait):
+		case <-wake:
+		case <-time.After(retryIn):
 		case <-ctx.Done():
 			return nil, held
 		}
 	}
 }
 
-// ask asks for a name once. With ErrHeld it tells after how long to ask again.
-func (s *leases) ask(ctx context.Context, r *driver.Request, waits bool) (*driver.Hold, time.Duration, error) {
-	h := &driver.Hold{Request: *r}
-	var line []party
-	var now int64
-	err := s.try(ctx, r.TTL/3, func(ctx context.Context) error {
-		for ; ; waits = !waits { // one of the statements finds the name, unless others come and go
-			h.ValidFrom, line = driver.Now(), nil
-			args := []any{r.Name, r.Owner, r.Label, limit(r), r.TTL.Microseconds(), s.channel, r.Wait}
-			sql, to := joinSQL, []any{&line, &now}
-			if !waits {
-				sql, args, to = takeSQL, args[:6], []any{&h.Token}
-			}
-			if err := s.pool.QueryRow(ctx, sql, args...).Scan(to...); !errors.Is(err, pgx.ErrNoRows) {
-				return err
-			}
-		}
-	})
+// tryAcquire creates or refreshes the queue entry for r. If the lock is held, a waiter should call it again when it
+// is notified or retryIn has elapsed.
+func (s *leaseStore) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Hold, retryIn time.Duration, _ error) {
+	select {
+	case s.acquireSlots <- struct{}{}:
+		defer func() { <-s.acquireSlots }()
+	case <-time.After(driver.RequestTimeout):
+		return nil, 0, fmt.Errorf("%w: timed out waiting for a free connection", driver.ErrUnavailable)
+	case <-ctx.Done():
+		return nil, 0, classify(ctx.Err())
+	}
+
+	var (
+		holder                        pgtype.Text
+		waitersAhead, expiresInMillis pgtype.Int8
+	)
+	limit := pgtype.Int8{Int64: int64(max(r.Limit, 1)), Valid: r.Limit >= 0}
+	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
+	_, err := s.query(ctx, into(&h.Token, &holder, &waitersAhead, &expiresInMillis),
+		"SELECT * FROM holdfast_acquire($1, $2, $3, $4, $5, $6, $7)",
+		r.Name, r.Owner, r.Label, limit, millis(r.TTL), r.Wait, s.listener.channel)
 	if err != nil {
 		return nil, 0, err
 	}
-	if line == nil {
+	if h.Token != 0 {
 		return h, 0, nil
 	}
-	held, i := holders(line), slices.IndexFunc(line, func(p party) bool { return p.Owner == r.Owner })
-	if i >= 0 && i < held {
-		h.Token = line[i].Token
-		return h, 0, nil
+	retryIn = min(h.ValidFrom.Add(r.TTL/3).Sub(driver.Now()), time.Duration(expiresInMillis.Int64)*time.Millisecond)
+	if !s.listener.connected.Load() {
+		retryIn = min(retryIn, time.Duration(waitersAhead.Int64+1)*pollIntervalPerWaiter, maxPollInterval)
 	}
-	if r.Wait && !s.pooler {
-		s.start.Do(func() { go s.subscribe() })
-	}
-	wait := r.TTL / 3
-	for _, p := range line[:max(i, 0)] {
-		wait = min(wait, time.Duration(p.Until-now)*time.Microsecond)
-	}
-	if !s.listens.Load() {
-		wait = min(wait, time.Duration(i-held+1)*50*time.Millisecond, 500*time.Millisecond)
-	}
-	return nil, wait + time.Millisecond, driver.HeldError(line[0].Label)
+	return nil, retryIn, driver.HeldError(holder.String)
 }
 
+// renewSQL locks only the holders' own rows, so a renewal never queues behind other contenders. It locks them in key
+// order, so overlapping batches cannot deadlock. It returns the indexes of the holds that it renewed.
 const renewSQL = `
-UPDATE holdfast_locks SET parties = (
-	SELECT jsonb_agg(CASE WHEN p->>'owner' = ANY($2::text[]) THEN
-		p || jsonb_build_object('until', ` + nowSQL + ` + $3::bigint) ELSE p END)
-	FROM jsonb_array_elements(parties) p)
-WHERE name = ANY($1::text[]) AND parties <> '[]'
-RETURNING name, ARRAY(SELECT p->>'owner' FROM jsonb_array_elements(parties) p)`
+WITH live AS (
+	SELECT name, owner, index
+	FROM unnest($1::int[], $2::text[], $3::text[], $4::bigint[]) AS hold (index, name, owner, token)
+	JOIN holdfast_locks l USING (name, owner)
+	WHERE hold.token IN (0, l.token) AND granted AND expires_at > clock_timestamp()
+	ORDER BY name, owner FOR UPDATE OF l
+), renewed AS (
+	UPDATE holdfast_locks l
+	SET expires_at = greatest(expires_at, clock_timestamp() + $5::bigint * interval '1 millisecond'), ttl_ms = $5
+	FROM live WHERE l.name = live.name AND l.owner = live.owner
+)
+SELECT ARRAY(SELECT index FROM live)`
 
 // Renew implements [driver.Store].
-func (s *leases) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	names, owners := make([]string, len(holds)), make([]string, len(holds))
-	ttl, renewed := time.Duration(0), map[string]bool{}
-	for i, h := range holds {
-		names[i], owners[i] = h.Name, h.Owner
-		ttl = max(ttl, h.Request.TTL) // that of an adopted hold may be longer
+func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	ttl := holds[0].TTL
+	if err := s.info.CheckTTL(ttl); err != nil {
+		return slices.Repeat([]error{err}, len(holds))
 	}
-	err := s.try(ctx, ttl/3, func(ctx context.Context) error {
-		rows, _ := s.pool.Query(ctx, renewSQL, names, owners, ttl.Microseconds()) // ForEachRow gives its error
-		var name string
-		var line []string
-		_, err := pgx.ForEachRow(rows, []any{&name, &line}, func() error {
-			for _, owner := range line {
-				renewed[owner+name] = true
-			}
-			return nil
-		})
-		return err
-	})
-	errs := make([]error, len(holds))
+	var (
+		indexes, renewed []int
+		names, owners    []string
+		tokens           []uint64
+	)
 	for i, h := range holds {
-		if errs[i] = err; err == nil && !renewed[h.ID()] {
-			errs[i] = driver.ErrLost
+		if wellFormed(h) {
+			indexes, tokens = append(indexes, i), append(tokens, h.Token)
+			names, owners = append(names, h.Name), append(owners, h.Owner)
 		}
+	}
+	_, err := s.query(ctx, into(&renewed), renewSQL, indexes, names, owners, tokens, millis(ttl))
+	if half := len(holds) / 2; half > 0 && sqlState(err) == untranslatableCharacter {
+		// The database's encoding cannot represent one of the names. Isolate it.
+		return append(s.Renew(ctx, holds[:half]), s.Renew(ctx, holds[half:])...)
+	}
+	if err != nil {
+		return slices.Repeat([]error{err}, len(holds))
+	}
+	errs := slices.Repeat([]error{driver.ErrLost}, len(holds))
+	for _, i := range renewed {
+		errs[i] = nil
 	}
 	return errs
 }
 
-const (
-	asyncSQL = `set_config('synchronous_commit', 'off', true) <> ''`
+// wellFormed reports whether h could have been granted. A forged hold might make the server reject a whole statement.
+func wellFormed(h *driver.Hold) bool {
+	key := driver.Request{Name: h.Name, Owner: h.Owner}
+	return h.Token <= driver.MaxToken && key.Validate() == nil
+}
 
-	// freeSQL removes the name if nobody else is there.
-	freeSQL = `DELETE FROM holdfast_locks
-WHERE name = $1 AND jsonb_array_length(parties) < 2 AND coalesce(parties->0->>'owner', $2) = $2 AND ` + asyncSQL
-
-	// leaveSQL removes owner from the line, and notifies those who did not hold before and do now.
-	leaveSQL = `
-WITH l AS (
-	UPDATE holdfast_locks SET parties = (
-		SELECT coalesce(jsonb_agg(p), '[]') FROM jsonb_array_elements(parties) p WHERE p->>'owner' <> $2)
-	WHERE name = $1 AND parties @> jsonb_build_array(jsonb_build_object('owner', $2::text)) AND ` + asyncSQL + `
-	RETURNING parties
-), line AS (
-	SELECT p->>'owner' AS owner, p->>'channel' AS channel, n, min((p->>'limit')::int) OVER (ORDER BY n) AS smallest
-	FROM l, jsonb_array_elements(parties) WITH ORDINALITY AS e (p, n)
-)
-SELECT (SELECT jsonb_array_length(parties) FROM l),
-	(SELECT count(pg_notify(channel, owner)) FROM line
-		WHERE (n <= smallest) IS NOT FALSE AND (n < least(smallest, $3::int)) IS FALSE)`
-)
-
-// Release implements [driver.Store]. It does not wait for the disk, as the next who writes does.
-func (s *leases) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	lost := false
-	err := s.try(ctx, patience, func(ctx context.Context) error {
-		done, err := s.pool.Exec(ctx, freeSQL, h.Name, h.Owner)
-		if err != nil || done.RowsAffected() > 0 {
-			return err
-		}
-		var others *int // null if it was not there
-		err = s.pool.QueryRow(ctx, leaveSQL, h.Name, h.Owner, limit(&h.Request)).Scan(&others, nil)
-		lost = others == nil
-		if err == nil && !lost && *others == 0 {
-			_, err = s.pool.Exec(ctx, freeSQL, h.Name, h.Owner)
-		}
-		return err
-	})
-	if err == nil && lost {
+// Release implements [driver.Store].
+func (s *leaseStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if !wellFormed(h) {
 		return driver.ErrLost
 	}
-	return err
-}
-
-// Close implements [driver.Store].
-func (s *leases) Close() error {
-	s.cancel()
-	return s.database.Close()
-}
-
-// subscribe receives the notifications of those who release. They only wake a waiter, which then asks. Who waited while
-// nobody listened may have been notified in vain, so all ask when a subscription begins or ends.
-func (s *leases) subscribe() {
-	for s.ctx.Err() == nil {
-		if c, err := s.pool.Acquire(s.ctx); err == nil {
-			conn := c.Hijack()
-			_, err = conn.Exec(s.ctx, "LISTEN "+pgx.Identifier{s.channel}.Sanitize())
-			s.listens.Store(err == nil)
-			s.wake("")
-			for err == nil {
-				var n *pgconn.Notification
-				if n, err = conn.WaitForNotification(s.ctx); err == nil {
-					s.wake(n.Payload)
-				}
-			}
-			s.listens.Store(false)
-			s.wake("")
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			_ = conn.Close(ctx)
-			cancel()
-		}
-		driver.SleepJitter(s.ctx, 100*time.Millisecond)
+	var released bool
+	retried, err := s.query(ctx, into(&released),
+		"SELECT holdfast_release($1, $2, $3, $4)", h.Name, h.Owner, h.Token, millis(delay))
+	switch {
+	case err != nil || released:
+		return err
+	case retried: // the first attempt may have succeeded, so this is no evidence of a loss
+		return fmt.Errorf("%w: the connection failed during the release", driver.ErrUnavailable)
 	}
+	return driver.ErrLost
 }
 
-// wake lets a waiter ask, or all if owner is "".
-func (s *leases) wake(owner string) {
-	s.waiters.Range(func(o, called any) bool {
-		if c, ok := called.(chan struct{}); ok && (o == owner || owner == "") {
-			select {
-			case c <- struct{}{}:
-			default: // it will ask anyway
-			}
-		}
-		return true
-	})
+const sweepSQL = `
+DELETE FROM holdfast_locks WHERE ctid = ANY (ARRAY(
+	SELECT ctid FROM holdfast_locks WHERE expires_at <= now() LIMIT 50000 FOR UPDATE SKIP LOCKED))`
+
+// sweep deletes expired rows, which would otherwise remain until their lock is used again.
+func (s *leaseStore) sweep(ctx context.Context) {
+	_, _ = s.query(ctx, into(), sweepSQL) // on failure, the next sweep catches up
 }

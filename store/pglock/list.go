@@ -1,11 +1,8 @@
 package pglock
 
 import (
-	"cmp"
 	"context"
 	"iter"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,51 +10,74 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-const listSQL = `SELECT name, parties, ` + nowSQL + ` FROM holdfast_locks WHERE name >= $1 ORDER BY name LIMIT $2`
+// listPageSize is the number of locks read by one query.
+const listPageSize = 500
+
+const listSQL = `
+SELECT name, owner, label, coalesce(max_holders, -1), token, ttl_ms,
+	ceil(date_part('epoch', clock_timestamp() - requested_at) * 1000)::bigint,
+	greatest(floor(date_part('epoch', expires_at - clock_timestamp()) * 1000), 1)::bigint
+FROM holdfast_locks
+WHERE expires_at > now() AND name = ANY (ARRAY(
+	SELECT DISTINCT name FROM holdfast_locks
+	WHERE name >= $1 AND starts_with(name, $1) AND (NOT $2 OR name = $1) AND name > $3 AND expires_at > now()
+	ORDER BY name LIMIT $4))
+ORDER BY name, token`
 
 // List implements [driver.Store].
-func (s *leases) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+func (s *leaseStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		for from, names := prefix, 1; ; names = 1000 {
-			page, err := s.page(ctx, from, names)
-			if err != nil {
-				yield(driver.LockInfo{Name: prefix}, err)
+		if err := driver.CheckText("prefix", prefix, driver.MaxNameLen); err != nil {
+			yield(driver.LockInfo{}, err)
+			return
+		}
+		var page []driver.LockInfo
+		scan := func(rows pgx.Rows) (err error) {
+			page, err = scanLocks(rows)
+			return err
+		}
+		for after := ""; ; after = page[len(page)-1].Name {
+			if _, err := s.query(ctx, scan, listSQL, prefix, exact, after, listPageSize); err != nil {
+				yield(driver.LockInfo{}, err)
 				return
 			}
-			for _, r := range page {
-				if exact && r.Name != prefix || !strings.HasPrefix(r.Name, prefix) {
+			for _, lock := range page {
+				if !yield(lock, nil) {
 					return
 				}
-				if len(r.Holders) > 0 && !yield(r, nil) { // else all are dead
-					return
-				}
-				from = r.Name + "\x01" // which no name has in it
 			}
-			if exact || len(page) == 0 {
+			if len(page) < listPageSize {
 				return
 			}
 		}
 	}
 }
 
-func (s *leases) page(ctx context.Context, from string, names int) (page []driver.LockInfo, err error) {
-	err = s.try(ctx, patience, func(ctx context.Context) error {
-		rows, _ := s.pool.Query(ctx, listSQL, from, names) // CollectRows gives its error
-		page, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (r driver.LockInfo, err error) {
-			var line []party
-			var now int64
-			err = row.Scan(&r.Name, &line, &now)
-			line = slices.DeleteFunc(line, func(p party) bool { return p.Until <= now })
-			all, n := make([]driver.Contender, len(line)), holders(line)
-			for i, p := range line {
-				p.Limit = cmp.Or(p.Limit, -1)
-				p.Age, p.ExpiresIn = time.Duration(now-p.Since)*time.Microsecond, time.Duration(p.Until-now)*time.Microsecond
-				all[i] = p.Contender
-			}
-			r.Holders, r.Waiters = all[:n:n], all[n:]
-			return r, err
-		})
-		return err
+// scanLocks groups the rows of listSQL by lock.
+func scanLocks(rows pgx.Rows) ([]driver.LockInfo, error) {
+	var (
+		names               []string
+		queues              = map[string][]driver.Contender{}
+		name                string
+		c                   driver.Contender
+		ttl, age, expiresIn int64
+	)
+	dest := []any{&name, &c.Owner, &c.Label, &c.Limit, &c.Token, &ttl, &age, &expiresIn}
+	_, err := pgx.ForEachRow(rows, dest, func() error {
+		c.TTL = time.Duration(ttl) * time.Millisecond
+		c.Age = time.Duration(age) * time.Millisecond
+		c.ExpiresIn = time.Duration(expiresIn) * time.Millisecond
+		if queues[name] == nil {
+			names = append(names, name)
+		}
+		queues[name] = append(queues[name], c)
+		return nil
 	})
-	return page, err
+	locks := make([]driver.LockInfo, len(names))
+	for i, name := range names {
+		queue := queues[name]
+		n := driver.CountHolders(queue, func(c driver.Contender) int { return c.Limit })
+		locks[i] = driver.LockInfo{Name: name, Holders: queue[:n:n], Waiters: queue[n:]}
+	}
+	return locks, err
 }

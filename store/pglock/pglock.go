@@ -1,114 +1,115 @@
-// Package pglock keeps locks in PostgreSQL 14 or later, in one of two modes: [Lease] or [Session].
+// Package pglock stores locks in PostgreSQL 14 or later, either as expiring rows ([Lease]) or as advisory locks
+// ([Session]).
 //
-//	locks, err := pglock.Open(ctx, "postgres://user:password@host/database", nil)
-//
-// For a program that has a pool already it is:
-//
-//	store, err := pglock.New(ctx, pool, pglock.Lease)
-//	locks, err := holdfast.New(store, nil)
+// Use [Open] with a connection string, [New] with a pgx pool, or [NewFromDB] with database/sql, sqlx or GORM. In each
+// case the store opens its own connections, so an application that exhausts its pool does not lose its locks.
 package pglock
 
 import (
-	"cmp"
 	"context"
-	"crypto/tls"
+	"database/sql"
 	"fmt"
-	"net"
-	"net/url"
-	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// Mode is how a store keeps its locks.
+// Mode selects how locks are stored. Clients that use different modes do not exclude each other.
 type Mode string
 
-// The modes. The documentation says when to take which.
 const (
-	Lease   Mode = "lease"   // rows of a table, which run out
-	Session Mode = "session" // advisory locks, each on a connection of its own
+	// Lease stores each hold as a row that expires unless it is renewed. It supports every kind of lock, works behind
+	// a connection pooler, and keeps locks across reconnects. By default it uses up to 16 connections, plus one for
+	// notifications.
+	Lease Mode = "lease"
+
+	// Session stores each hold as an advisory lock, which the server frees as soon as its connection closes. Every
+	// holder and waiter occupies a connection, up to 64 by default. Semaphores, detached holds, listing and forced
+	// release are not supported.
+	Session Mode = "session"
 )
 
-// maxConns is how many connections a store may have.
-var maxConns = map[Mode]int32{Lease: 16, Session: 64}
+// Open connects as [OpenStore] does and returns a client for the store. A nil opts selects the defaults.
+func Open(ctx context.Context, connString string, opts *holdfast.Options) (*holdfast.Client, error) {
+	store, err := OpenStore(ctx, connString)
+	if err != nil {
+		return nil, err
+	}
+	return holdfast.New(store, opts)
+}
 
-// New makes a store that connects as pool does, and fails if the server does not answer or cannot keep locks. It has
-// connections of its own, at most 16, or 64 with [Session]: a program that has used up its pool must not lose locks.
+// OpenStore connects to a database and runs [Schema] if the lock table is missing. It accepts both forms of libpq
+// connection string, and takes missing values from the PG* environment variables:
+//
+//	postgres://user:password@host1,host2:5433/database?sslmode=verify-full
+//	host=/run/postgresql dbname=database
+//
+// The store uses the first host that accepts writes. In addition to libpq's parameters, it recognizes:
+//
+//	mode=lease|session   see Mode; the default is lease
+//	schema=NAME          the schema that contains the lock table
+//	max_conns=N          the size of the connection pool, at least 2
+//	password_file=PATH   a file that contains the password, read for every connection
+//	password_env=NAME    an environment variable that contains the password
+//	tls, ca, cert, key   the TLS parameters common to all stores
+//
+// OpenStore returns [driver.ErrInvalid] for a malformed string or an unknown parameter, and [driver.ErrUnavailable] if
+// no writable server responds within connect_timeout. That defaults to 5 seconds, or to 2 seconds per host if there
+// are several.
+func OpenStore(ctx context.Context, connString string) (driver.Store, error) {
+	cfg, err := parseConnString(connString)
+	if err != nil {
+		return nil, err
+	}
+	return open(ctx, cfg)
+}
+
+// New returns a store that connects with pool's configuration, including its BeforeConnect and AfterConnect hooks. It
+// never uses or closes pool itself. New blocks and fails as [OpenStore] does.
 func New(ctx context.Context, pool *pgxpool.Pool, mode Mode) (driver.Store, error) {
-	config := pool.Config()
-	config.MaxConns, config.MinConns, config.MinIdleConns = maxConns[mode], 0, 0
-	return open(ctx, config, mode)
+	return open(ctx, &config{pool: pool.Config(), mode: mode})
 }
 
-// Open makes a client of the locks in the database at a URL. o may be nil. See [OpenStore].
-func Open(ctx context.Context, rawURL string, o *holdfast.Options) (*holdfast.Client, error) {
-	store, err := OpenStore(ctx, rawURL)
+// NewFromDB returns a store that connects with the same settings as db. It borrows one connection to read them, and
+// does not use or close db afterward. NewFromDB blocks and fails as [OpenStore] does.
+//
+// The database must use pgx's driver, as GORM does by default; otherwise NewFromDB returns [driver.ErrUnsupported].
+// With another driver, such as lib/pq, pass the same connection string to [OpenStore]. Connection hooks are not
+// accessible through db, so use [New] if a hook supplies short-lived credentials.
+func NewFromDB(ctx context.Context, db *sql.DB, mode Mode) (driver.Store, error) {
+	poolConfig, err := pgxpool.ParseConfig("")
 	if err != nil {
 		return nil, err
 	}
-	return holdfast.New(store, o)
-}
-
-// OpenStore makes a store from a URL, and fails if the server does not answer or cannot keep locks:
-//
-//	postgres://[USER:PASSWORD@]HOST[:5432],…[/DATABASE][?mode=lease|session]
-//
-// Of several hosts it uses the primary. Other parameters are max_conns, password_file, password_env, tls, ca, cert
-// and key.
-func OpenStore(ctx context.Context, rawURL string) (driver.Store, error) {
-	u := dsn.Parse(rawURL, "5432", "postgres", "postgresql")
-	login, secure := u.Login(), u.TLS()
-	mode := Mode(u.One("mode", string(Lease), string(Session)))
-	conns := maxConns[mode]
-	if text := u.Text("max_conns"); text != "" {
-		if _, err := fmt.Sscan(text, &conns); err != nil || conns < 2 {
-			u.Problem("max_conns must be a number from 2 on")
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, classify(err)
+	}
+	err = conn.Raw(func(driverConn any) error {
+		c, ok := driverConn.(interface{ Conn() *pgx.Conn })
+		if !ok {
+			return fmt.Errorf("%w: database/sql driver %T; use github.com/jackc/pgx/v5/stdlib, "+
+				"or pass the connection string to pglock.Open", driver.ErrUnsupported, db.Driver())
 		}
-	}
-	if u.Text("sslmode") != "" {
-		u.Problem("write tls=true or tls=false in place of sslmode")
-	}
-	if err := u.Err(); err != nil {
-		return nil, err
-	}
-	plain := url.URL{
-		Scheme: "postgres", Host: strings.Join(u.Hosts, ","), Path: u.Path,
-		RawQuery: "sslmode=disable&application_name=holdfast&connect_timeout=10",
-	}
-	if len(u.Hosts) > 1 {
-		plain.RawQuery += "&target_session_attrs=primary"
-	}
-	config, err := pgxpool.ParseConfig(plain.String())
+		poolConfig.ConnConfig = c.Conn().Config()
+		return nil
+	})
+	_ = conn.Close()
 	if err != nil {
 		return nil, err
 	}
-	config.MaxConns, config.MaxConnIdleTime = conns, time.Minute
-	config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
-		user, password, err := login()
-		c.User, c.Password = cmp.Or(user, c.User), cmp.Or(password, c.Password)
-		return err
-	}
-	c := config.ConnConfig
-	// A connection on which somebody waits must notice that the server's host is gone.
-	alive := net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
-	c.DialFunc = (&net.Dialer{KeepAliveConfig: alive}).DialContext
-	if secure != nil {
-		c.TLSConfig = named(secure, c.Host)
-		for _, f := range c.Fallbacks {
-			f.TLSConfig = named(secure, f.Host)
-		}
-	}
-	return open(ctx, config, mode)
+	return open(ctx, &config{pool: poolConfig, mode: mode})
 }
 
-func named(c *tls.Config, host string) *tls.Config {
-	c = c.Clone()
-	c.ServerName = host
-	return c
+func open(ctx context.Context, cfg *config) (driver.Store, error) {
+	switch cfg.mode {
+	case Lease:
+		return openLeaseStore(ctx, cfg)
+	case Session:
+		return openSessionStore(ctx, cfg)
+	}
+	return nil, fmt.Errorf("%w mode %q: must be %s or %s", driver.ErrInvalid, cfg.mode, Lease, Session)
 }

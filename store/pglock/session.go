@@ -1,155 +1,314 @@
 package pglock
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
+	"net"
 	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// sessions keeps locks as advisory locks, each on a connection of its own.
-type sessions struct {
-	*database
-	ttl atomic.Int64 // of the requests
-}
-
-// settings are those of our connections. The server ends one that is silent for longer than its lock is trusted, and
-// never a wait.
-func (s *sessions) settings(c *pgx.ConnConfig) {
-	if ttl := time.Duration(s.ttl.Load()); ttl > 0 {
-		c.RuntimeParams["idle_session_timeout"] = strconv.FormatInt((ttl + time.Second).Milliseconds(), 10)
-		c.RuntimeParams["statement_timeout"], c.RuntimeParams["lock_timeout"] = "0", "0"
-	}
-}
-
-// session is the state of a hold.
-type session struct {
-	turn chan struct{} // holds one element while the connection is in use
-	conn *pgxpool.Conn // nil when it has ended
-}
-
 const (
-	trySQL = `
-SELECT CASE WHEN pg_try_advisory_lock%s(hashtextextended($1, 0)) THEN nextval('holdfast_tokens') ELSE 0 END`
-	waitSQL   = `SELECT pg_advisory_lock%s(hashtextextended($1, 0)), nextval('holdfast_tokens')`
-	unlockSQL = `SELECT pg_advisory_unlock%s(hashtextextended($1, 0))`
+	defaultSessionConns = 64
+	probeInterval       = 5 * time.Second
+
+	// pooledIdleTimeout applies to a session without a lock. The pool normally closes it sooner.
+	pooledIdleTimeout = "5min"
 )
 
-// statement is one of them for a shared or an exclusive lock.
-func statement(text string, r *driver.Request) string {
-	kind := ""
-	if r.Limit < 0 {
-		kind = "_shared"
+// sessionSettings keep the server's TCP timeouts from ending a partitioned holder's session before its TTL.
+var sessionSettings = map[string]string{
+	"idle_session_timeout":    pooledIdleTimeout,
+	"tcp_keepalives_idle":     "7200",
+	"tcp_keepalives_interval": "7200",
+	"tcp_keepalives_count":    "12",
+	"tcp_user_timeout":        strconv.FormatInt(driver.MaxTTL.Milliseconds(), 10),
+}
+
+// A waiter should notice a dead connection quickly, whereas a holder should outlast a partition.
+var (
+	waiterKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second, Count: 5}
+	holderKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: time.Minute, Count: 127}
+)
+
+// In these statements, $1 is the lock name, $2 is the idle timeout, and %s is "_shared" or empty.
+const (
+	// A read-only server must not report the lock as held, so there the token function is called in order to fail.
+	tryLockSQL = `
+SELECT set_config('idle_session_timeout', $2, false), holdfast_next_token()
+WHERE pg_try_advisory_lock%s(hashtextextended($1, 0)) OR current_setting('transaction_read_only')::bool`
+
+	// The TCP settings last only for the wait. They remove an unreachable waiter from the queue.
+	lockSQL = `
+SELECT set_config('tcp_keepalives_idle', '5', true) || set_config('tcp_keepalives_interval', '1', true) ||
+		set_config('tcp_user_timeout', '10000', true) || set_config('idle_session_timeout', $2, false),
+	pg_advisory_lock%s(hashtextextended($1, 0)), holdfast_next_token()`
+
+	unlockSQL = `SELECT pg_advisory_unlock%s(hashtextextended($1, 0)), set_config('idle_session_timeout', $2, false)`
+)
+
+const extendSQL = `SELECT set_config('idle_session_timeout', $1, false), current_setting('transaction_read_only')::bool`
+
+// forRequest returns the shared or exclusive variant of a statement.
+func forRequest(sql string, r *driver.Request) string {
+	if r.Exclusive() {
+		return fmt.Sprintf(sql, "")
 	}
-	return fmt.Sprintf(text, kind)
+	return fmt.Sprintf(sql, "_shared")
+}
+
+func idleTimeout(d time.Duration) string { return strconv.FormatInt(millis(d), 10) }
+
+// A sessionStore keeps each hold as an advisory lock on a dedicated connection. The TTL is the session's
+// idle_session_timeout, which every renewal restarts.
+type sessionStore struct {
+	*database
+
+	occupied atomic.Int32 // connections that hold or wait for a lock
+}
+
+func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
+	cfg.pool.MaxConns = cmp.Or(cfg.maxConns, defaultSessionConns)
+	if cc := cfg.pool.ConnConfig; cc.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol {
+		cc.DefaultQueryExecMode = pgx.QueryExecModeExec // see wait
+	}
+	info := &driver.Info{
+		Name: "postgres", Class: driver.ClassB, ConnectionBound: true, Shared: true, Fair: true, Fencing: true,
+	}
+	d, err := openDatabase(ctx, cfg, info, sessionSettings)
+	if err != nil {
+		return nil, err
+	}
+	s := &sessionStore{database: d}
+	s.every(probeInterval, s.probe)
+	return s, nil
+}
+
+// probe detects a failover that the sessions cannot see: a waiter cannot tell a frozen server from a long wait, and a
+// holder's server may not know that it was replaced. If the probe reaches a new primary, the connector closes them.
+func (s *sessionStore) probe(ctx context.Context) {
+	if s.occupied.Load() == 0 {
+		return
+	}
+	if conn, err := s.connector.connect(ctx); err == nil {
+		s.connector.disconnect(conn)
+	}
+}
+
+func requiresLeaseMode(feature string) error {
+	return fmt.Errorf("%w: %s requires mode=lease", driver.ErrUnsupported, feature)
+}
+
+func (s *sessionStore) checkSupported(r *driver.Request) error {
+	switch {
+	case r.Limit > 1:
+		return requiresLeaseMode("a semaphore")
+	case r.Detached:
+		return requiresLeaseMode("a detached hold")
+	}
+	return s.info.CheckTTL(r.TTL)
 }
 
 // Acquire implements [driver.Store].
-func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if r.Limit > 1 {
-		return nil, fmt.Errorf("%w: a semaphore needs mode=lease", driver.ErrUnsupported)
-	}
-	if p := s.pool.Stat(); p.AcquiredConns() >= p.MaxConns() {
-		return nil, fmt.Errorf("all %d connections hold a lock or wait for one: raise max_conns, or use mode=lease",
-			p.MaxConns())
-	}
-	s.ttl.Store(int64(r.TTL))
-	c := &session{turn: make(chan struct{}, 1)}
-	h := &driver.Hold{Request: *r, State: c}
-	err := s.try(ctx, r.TTL/3, func(ctx context.Context) (err error) {
-		if c.conn == nil {
-			if c.conn, err = s.pool.Acquire(ctx); err != nil {
-				return err
-			}
-		}
-		h.ValidFrom = driver.Now()
-		return c.conn.QueryRow(ctx, statement(trySQL, r), r.Name).Scan(&h.Token)
-	})
-	if c.conn == nil {
+func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := errors.Join(r.Validate(), s.checkSupported(r)); err != nil {
 		return nil, err
 	}
-	held := err == nil && h.Token == 0
+	h := &driver.Hold{Request: *r}
+	if limit := s.connector.config.MaxConns; s.occupied.Load() >= limit {
+		return nil, fmt.Errorf("all %d connections are holding or waiting for a lock; raise max_conns or use mode=lease",
+			limit)
+	}
+	conn, err := s.request(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		h.Token, h.ValidFrom = 0, driver.Now()
+		err := conn.QueryRow(ctx, forRequest(tryLockSQL, r), r.Name, idleTimeout(r.TTL)).Scan(nil, &h.Token)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if h.Token == 0 && !r.Wait {
+		s.release(conn)
+		return nil, driver.ErrHeld
+	}
+	s.occupied.Add(1)
+	if h.Token == 0 {
+		if err := s.wait(ctx, conn, h); err != nil {
+			s.occupied.Add(-1)
+			s.discard(conn) // the lock may have been granted at the last moment
+			return nil, err
+		}
+	}
+	h.State = newSession(s, conn, h)
+	return h, nil
+}
+
+// wait blocks in the server's queue until the lock is granted, and then completes h.
+func (s *sessionStore) wait(ctx context.Context, conn *pgxpool.Conn, h *driver.Hold) error {
+	setKeepAlive(conn, waiterKeepAlive)
+	h.ValidFrom = driver.Now()
+	err := conn.QueryRow(ctx, forRequest(lockSQL, &h.Request), h.Name, idleTimeout(h.TTL)).Scan(nil, nil, &h.Token)
+	if err != nil && ctx.Err() != nil {
+		return driver.ErrHeld
+	}
+	// The server may have been demoted during the wait. With the extended protocol, it reports the changed setting
+	// along with the result.
+	if err == nil && conn.Conn().PgConn().ParameterStatus("default_transaction_read_only") == "on" {
+		err = pgconn.ErrReadOnlyConnection
+	}
+	return classify(err)
+}
+
+func setKeepAlive(conn *pgxpool.Conn, config net.KeepAliveConfig) {
+	if tcp, ok := socket(conn.Conn().PgConn()).(*net.TCPConn); ok {
+		_ = tcp.SetKeepAliveConfig(config) // not every operating system supports every option
+	}
+}
+
+// Renew implements [driver.Store].
+func (s *sessionStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	h := holds[0]
+	if err := s.checkSupported(&h.Request); err != nil {
+		return []error{err}
+	}
+	sess := sessionOf(h)
+	if sess == nil {
+		return []error{driver.ErrLost}
+	}
+	return []error{sess.renew(ctx, h.TTL)}
+}
+
+// Release implements [driver.Store].
+func (s *sessionStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	sess := sessionOf(h)
 	switch {
-	case held && !r.Wait:
-		c.conn.Release()
-		return nil, driver.ErrHeld
-	case held:
-		h.ValidFrom = driver.Now()
-		err = c.conn.QueryRow(ctx, statement(waitSQL, r), r.Name).Scan(nil, &h.Token)
-	}
-	if err == nil {
-		return h, nil
-	}
-	c.drop()
-	if held && ctx.Err() != nil {
-		return nil, driver.ErrHeld
-	}
-	return nil, failure(err)
-}
-
-// drop closes the connection, which may have a lock.
-func (c *session) drop() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = c.conn.Conn().Close(ctx)
-	c.conn.Release()
-	c.conn = nil
-}
-
-// use runs f when nobody else uses the connection of a hold. If f fails, the connection is closed, and with it
-// the lock is gone.
-func use(ctx context.Context, h *driver.Hold, f func(*session) error) error {
-	c, ok := h.State.(*session)
-	if !ok {
-		return driver.ErrUnsupported
-	}
-	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
-		return failure(ctx.Err())
-	}
-	if c.conn == nil {
+	case delay > 0:
+		return requiresLeaseMode("a delayed release")
+	case h.State == nil && h.TTL == 0:
+		return requiresLeaseMode("a forced release")
+	case sess == nil:
 		return driver.ErrLost
 	}
-	err := f(c)
+	return sess.unlock(ctx)
+}
+
+// List implements [driver.Store].
+func (s *sessionStore) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		yield(driver.LockInfo{}, requiresLeaseMode("listing locks"))
+	}
+}
+
+// A session is the connection that holds one advisory lock.
+type session struct {
+	store       *sessionStore
+	request     driver.Request
+	token       uint64
+	stopCleanup func() bool
+
+	busy   chan struct{}  // a mutex for the remaining fields
+	conn   *pgxpool.Conn  // nil once the hold has ended
+	expiry driver.Instant // the latest expiry confirmed to the holder
+}
+
+func newSession(store *sessionStore, conn *pgxpool.Conn, h *driver.Hold) *session {
+	setKeepAlive(conn, holderKeepAlive)
+	s := &session{
+		store: store, request: h.Request, token: h.Token,
+		busy: make(chan struct{}, 1), conn: conn, expiry: driver.Now().Add(h.TTL),
+	}
+	s.stopCleanup = context.AfterFunc(store.ctx, s.close)
+	return s
+}
+
+// sessionOf returns the session that was granted h, or nil if there is none.
+func sessionOf(h *driver.Hold) *session {
+	s, ok := h.State.(*session)
+	if !ok || s.request.ID() != h.ID() || h.Token != 0 && h.Token != s.token {
+		return nil
+	}
+	return s
+}
+
+func (s *session) renew(ctx context.Context, ttl time.Duration) error {
+	return s.use(ctx, func() error {
+		now := driver.Now()
+		s.expiry = max(s.expiry, now.Add(ttl))
+		var readOnly bool
+		err := s.conn.QueryRow(ctx, extendSQL, idleTimeout(s.expiry.Sub(now))).Scan(nil, &readOnly)
+		if readOnly {
+			return pgconn.ErrReadOnlyConnection // demoted; advisory locks do not carry over to the next primary
+		}
+		return err
+	})
+}
+
+func (s *session) unlock(ctx context.Context) error {
+	s.stopCleanup()
+	err := s.use(ctx, func() error {
+		_, err := s.conn.Exec(ctx, forRequest(unlockSQL, &s.request), s.request.Name, pooledIdleTimeout)
+		if err == nil {
+			s.store.release(s.takeConn())
+		}
+		return err
+	})
+	if err != nil {
+		go s.close() // a renewal may still be using the connection
+	}
+	return err
+}
+
+// use calls fn with exclusive use of the connection. If fn fails, use closes the connection, which frees the lock.
+func (s *session) use(ctx context.Context, fn func() error) error {
+	select {
+	case s.busy <- struct{}{}:
+		defer func() { <-s.busy }()
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
+		return classify(ctx.Err())
+	}
+	if s.conn == nil {
+		return driver.ErrLost
+	}
+	err := fn()
 	if err == nil {
 		return nil
 	}
-	c.drop()
-	if ctx.Err() != nil { // the server may not know yet
-		return failure(ctx.Err())
+	s.stopCleanup()
+	s.store.discard(s.takeConn())
+	if ctx.Err() != nil { // the server may not have noticed yet
+		return classify(ctx.Err())
 	}
 	return fmt.Errorf("%w: %w", driver.ErrLost, err)
 }
 
-// Renew implements [driver.Store].
-func (s *sessions) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	return []error{use(ctx, holds[0], func(c *session) error { return c.conn.Ping(ctx) })}
-}
-
-// Release implements [driver.Store].
-func (s *sessions) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	return use(ctx, h, func(c *session) error {
-		if _, err := c.conn.Exec(ctx, statement(unlockSQL, &h.Request), h.Name); err != nil {
-			return err
-		}
-		c.conn.Release()
-		c.conn = nil
-		return nil
-	})
-}
-
-// List implements [driver.Store].
-func (s *sessions) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
-	return func(yield func(driver.LockInfo, error) bool) {
-		yield(driver.LockInfo{}, fmt.Errorf("%w: only mode=lease can list", driver.ErrUnsupported))
+// close ends the hold by closing its connection.
+func (s *session) close() {
+	s.busy <- struct{}{}
+	defer func() { <-s.busy }()
+	if s.conn != nil {
+		s.store.discard(s.takeConn())
 	}
+}
+
+// takeConn ends the hold and returns its connection.
+func (s *session) takeConn() *pgxpool.Conn {
+	conn := s.conn
+	s.conn = nil
+	s.store.occupied.Add(-1)
+	return conn
 }

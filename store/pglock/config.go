@@ -1,0 +1,220 @@
+package pglock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
+)
+
+// A config describes the store to open.
+type config struct {
+	pool     *pgxpool.Config
+	mode     Mode
+	schema   string // empty selects the default
+	maxConns int32  // zero selects the mode's default
+}
+
+// serverParams are the server settings that applications commonly put in a connection string. pgx would forward any
+// name, but a pooler may ignore a misspelled one. Other settings can be passed in the options parameter.
+var serverParams = []string{
+	"application_name", "client_encoding", "client_min_messages", "datestyle", "default_transaction_isolation",
+	"extra_float_digits", "idle_in_transaction_session_timeout", "idle_session_timeout", "intervalstyle", "jit",
+	"lock_timeout", "options", "plan_cache_mode", "role", "search_path", "standard_conforming_strings",
+	"statement_timeout", "synchronous_commit", "timezone", "transaction_timeout", "work_mem",
+}
+
+// ignoredParams tune other clients. They affect neither security nor which database is used.
+var ignoredParams = []string{
+	"keepalives", "keepalives_count", "keepalives_idle", "keepalives_interval", "tcp_user_timeout", // libpq
+	"fallback_application_name", "load_balance_hosts", "sslcompression", // libpq
+	"connection_limit", "pgbouncer", "pool_timeout", "socket_timeout", "statement_cache_size", // Prisma
+	"encoding", "pool", "prepared_statements", // Rails
+	"charset", "serverVersion", // Doctrine
+	"binary_parameters", // lib/pq
+	"prepareThreshold",  // JDBC
+	"uselibpqcompat",    // node-postgres
+	"supa",              // Supabase
+}
+
+// unsupportedEnv are the libpq security settings that pgx would silently ignore, each with its harmless values.
+var unsupportedEnv = map[string][]string{
+	"PGGSSENCMODE":            {"disable", "prefer"},
+	"PGREQUIREPEER":           nil,
+	"PGREQUIRESSL":            {"0"},
+	"PGSSLCRL":                nil,
+	"PGSSLCRLDIR":             nil,
+	"PGSSLMINPROTOCOLVERSION": {"TLSv1", "TLSv1.1", "TLSv1.2"},
+}
+
+// sslModes maps the values of the tls parameter to those of sslmode.
+var sslModes = map[string]string{
+	"false": "disable", "skip-verify": "require", "verify-ca": "verify-ca", "verify-full": "verify-full",
+	"true": "verify-full",
+}
+
+var (
+	// schemePattern also matches the schemes used by JDBC and SQLAlchemy.
+	schemePattern  = regexp.MustCompile(`^(jdbc:)?postgres(ql)?(\+(psycopg2?|asyncpg|pg8000))?://`)
+	keywordPattern = regexp.MustCompile(`^\s*\w+\s*=`)
+	sslModePattern = regexp.MustCompile(`(^|[?&\s'])ssl(mode)?\s*=`)
+)
+
+const (
+	scheme     = "postgres://"
+	escapeHint = "write characters such as @ / ? # % in a password as %xx in a URL, " +
+		"or put the password in single quotes in a keyword/value string"
+)
+
+// parseConnString parses a connection string with pgx and interprets the parameters that pgx does not recognize.
+func parseConnString(connString string) (*config, error) {
+	connString, err := normalize(connString)
+	if err != nil {
+		return nil, err
+	}
+	pool, err := parsePoolConfig(connString)
+	if err != nil {
+		return nil, err
+	}
+	settings, own := map[string]string{}, url.Values{}
+	for name, value := range pool.ConnConfig.RuntimeParams {
+		switch {
+		case strings.Contains(name, "@"): // probably the end of a password
+			return nil, invalidURL(escapeHint)
+		case slices.Contains(serverParams, strings.ToLower(name)):
+			settings[name] = value
+		case !slices.Contains(ignoredParams, name):
+			own.Set(name, value)
+		}
+	}
+
+	u := dsn.Parse(scheme+"?"+own.Encode(), "", "postgres")
+	u.Alias("currentSchema", "schema", nil)
+	u.One("gssencmode", "disable", "prefer")
+	cfg := &config{mode: Mode(u.One("mode", string(Lease), string(Session))), schema: u.Text("schema")}
+	if value := u.Text("max_conns"); value != "" {
+		n, err := strconv.ParseInt(value, 10, 32)
+		if err != nil || n < 2 {
+			u.Problem("max_conns must be a number of at least 2, not %q", value)
+		}
+		cfg.maxConns = int32(n)
+	}
+	checkEnv(u)
+	login, hostAddr := u.Login(), cmp.Or(u.Text("hostaddr"), os.Getenv("PGHOSTADDR"))
+	if strings.Contains(hostAddr, ",") {
+		u.Problem("hostaddr must be a single address; list several servers in host")
+	} else if hostAddr != "" && strings.HasPrefix(pool.ConnConfig.Host, "/") {
+		connString = withParam(connString, "host", hostAddr)
+	}
+	connString = translateTLS(connString, u)
+	if err := u.Err(); err != nil {
+		return nil, err
+	}
+
+	if cfg.pool, err = parsePoolConfig(connString); err != nil {
+		return nil, err
+	}
+	cfg.pool.ConnConfig.RuntimeParams = settings
+	if hostAddr != "" {
+		cfg.pool.ConnConfig.LookupFunc = func(context.Context, string) ([]string, error) { return []string{hostAddr}, nil }
+	}
+	cfg.pool.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+		_, password, err := login()
+		c.Password = cmp.Or(password, c.Password)
+		return err
+	}
+	return cfg, nil
+}
+
+// normalize returns a connection string in a form that pgx accepts. It makes sure that no part of a password is taken
+// for a host or database name, because those appear in error messages.
+func normalize(connString string) (string, error) {
+	if keywordPattern.MatchString(connString) {
+		return connString, nil
+	}
+	prefix := schemePattern.FindString(connString)
+	if prefix == "" {
+		return "", invalidURL("must begin with postgres:// or postgresql://, or consist of keyword=value pairs")
+	}
+	rest := connString[len(prefix):]
+	authority, tail, _ := strings.Cut(rest, "/")
+	if database, _, _ := strings.Cut(tail, "?"); strings.Contains(database, "@") {
+		return "", invalidURL(escapeHint)
+	}
+	return scheme + strings.Replace(rest, "@", "%40", max(strings.Count(authority, "@")-1, 0)), nil
+}
+
+// parsePoolConfig calls pgx's parser and removes the input from its errors, since pgx cannot reliably redact the
+// password in a malformed string.
+func parsePoolConfig(connString string) (*pgxpool.Config, error) {
+	pool, err := pgxpool.ParseConfig(connString)
+	if err == nil {
+		return pool, nil
+	}
+	if parseErr, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
+		parseErr.ConnString = ""
+	}
+	problem := strings.TrimPrefix(err.Error(), "cannot parse ``: ")
+	if strings.HasPrefix(problem, "failed to parse as") {
+		problem = "syntax error; " + escapeHint
+	}
+	return nil, invalidURL(problem)
+}
+
+// translateTLS consumes the TLS parameters common to all stores and appends libpq's equivalents to connString.
+func translateTLS(connString string, u *dsn.URL) string {
+	hasSSLMode := sslModePattern.MatchString(connString)
+	u.Alias("tls", "sslmode", sslModes)
+	mode := u.Text("sslmode")
+	if mode != "" {
+		if hasSSLMode {
+			u.Problem("tls conflicts with sslmode; remove one of them")
+		}
+		connString = withParam(connString, "sslmode", mode)
+	}
+	for name, libpqName := range map[string]string{"ca": "sslrootcert", "cert": "sslcert", "key": "sslkey"} {
+		if path := u.Text(name); path != "" {
+			if mode == "" || mode == "disable" {
+				u.Problem("%s requires tls=true; with sslmode, use %s", name, libpqName)
+			}
+			connString = withParam(connString, libpqName, path)
+		}
+	}
+	return connString
+}
+
+func checkEnv(u *dsn.URL) {
+	for name, harmless := range unsupportedEnv {
+		if value := os.Getenv(name); value != "" && !slices.Contains(harmless, value) {
+			u.Problem("environment variable %s=%s is not supported; unset it and use sslmode", name, value)
+		}
+	}
+}
+
+// withParam appends a parameter to a normalized connection string.
+func withParam(connString, name, value string) string {
+	if !strings.HasPrefix(connString, scheme) {
+		return connString + " " + name + "='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
+	}
+	separator := "?"
+	if strings.Contains(connString, "?") {
+		separator = "&"
+	}
+	return strings.TrimSuffix(connString, "&") + separator + name + "=" +
+		strings.ReplaceAll(url.QueryEscape(value), "+", "%20")
+}
+
+func invalidURL(problem string) error { return fmt.Errorf("%w URL: %s", driver.ErrInvalid, problem) }

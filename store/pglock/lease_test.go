@@ -1,0 +1,148 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func TestRepeatedAcquireNotifiesEveryClient(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	a, b := openStore(t, s.URL()), openStore(t, s.URL())
+	h, r := acquire(t, a, "job"), newRequest("job")
+	first, second, third := startWaiter(t, a, r), startWaiter(t, b, r), startWaiter(t, b, r)
+	awaitListeners(t, s, 2)
+	if err := renew(t, a, &driver.Hold{Request: *r}); !errors.Is(err, driver.ErrLost) {
+		t.Fatalf("Renew of a waiter = %v, want ErrLost", err)
+	}
+	check(t, a.Release(t.Context(), h, 0))
+	if token := first().Token; second().Token != token || third().Token != token {
+		t.Error("repeats of one request got different tokens")
+	}
+}
+
+func TestBadHoldDoesNotFailBatch(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	execute(t, s.URL(), "CREATE DATABASE latin TEMPLATE template0 ENCODING LATIN1")
+	store := openStore(t, "postgres://postgres@"+s.Addr()+"/latin")
+	holds := []*driver.Hold{acquire(t, store, `é'"\ $1 {,} --`), {Request: *newRequest("job"), Token: 1 << 63}}
+	for _, name := range []string{"a\x00b", "\xff", "锁", "NULL"} {
+		holds = append(holds, &driver.Hold{Request: *newRequest(name)})
+	}
+	for i, err := range store.Renew(t.Context(), holds) {
+		if (err == nil) != (i == 0) {
+			t.Errorf("Renew(%q) = %v", holds[i].Name, err)
+		}
+	}
+}
+
+func TestSemaphoreAttemptsDoNotDeadlock(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "-c", "deadlock_timeout=50ms", "-c", "default_transaction_isolation=serializable")
+	var wg sync.WaitGroup
+	for range 8 {
+		store := openStore(t, s.URL())
+		wg.Go(func() {
+			for range 200 {
+				r := newRequest("job")
+				r.Limit = 3
+				h, err := store.Acquire(t.Context(), r)
+				if err == nil {
+					err = errors.Join(store.Renew(t.Context(), []*driver.Hold{h})[0], store.Release(t.Context(), h, 0))
+				}
+				if err != nil && !errors.Is(err, driver.ErrHeld) {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	serverLog, err := os.ReadFile(s.Log)
+	check(t, err)
+	if n := strings.Count(string(serverLog), "ERROR:"); n > 0 {
+		t.Errorf("the server aborted %d transactions", n)
+	}
+}
+
+func TestRenewalBypassesBlockedAcquires(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL()+"?max_conns=2")
+	h := acquire(t, store, "job")
+	execute(t, s.URL(), "BEGIN", "SELECT holdfast_lock_queue('job')")
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	for range 20 {
+		wg.Go(func() { _, _ = store.Acquire(ctx, newRequest("job")) })
+	}
+	awaitSQL(t, s.URL(), "count(*) > 0 FROM pg_locks WHERE NOT granted")
+	check(t, store.Renew(t.Context(), []*driver.Hold{h})[0])
+}
+
+func TestExpiredRowsAreSwept(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL())
+	for i := range 50 {
+		acquire(t, store, fmt.Sprint("active/", i))
+		check(t, store.Release(t.Context(), acquire(t, store, fmt.Sprint("expired/", i)), time.Millisecond))
+	}
+	awaitSQL(t, s.URL(), "count(*) = 50 FROM holdfast_locks WHERE expires_at < now()")
+	openStore(t, s.URL())
+	awaitSQL(t, s.URL(), "count(*) = 50 AND bool_and(name LIKE 'active/%') FROM holdfast_locks")
+}
+
+func TestLockedTableIsExplained(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL())
+	h := acquire(t, store, "job")
+	execute(t, s.URL(), "BEGIN", "LOCK TABLE holdfast_locks")
+	eventually(t, "an error that names the table", func() bool {
+		err := store.Renew(t.Context(), []*driver.Hold{h})[0]
+		return errors.Is(err, driver.ErrUnavailable) && strings.Contains(err.Error(), "holdfast_locks may be locked")
+	})
+}
+
+func TestDumpUnderLockAndRestore(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	leases, sessions := openStore(t, s.URL()), openStore(t, s.URL()+"?mode=session")
+	lease, session := acquire(t, leases, "backup"), acquire(t, sessions, "backup")
+
+	// Stall pg_dump on an application table, once it has its snapshot and has locked the lock table.
+	execute(t, s.URL(), "CREATE TABLE orders ()", "CREATE DATABASE restored")
+	blocker := connect(t, s.URL())
+	_, err := blocker.Exec(t.Context(), "BEGIN; LOCK TABLE orders")
+	check(t, err)
+	dump, done := filepath.Join(s.Dir, "dump"), make(chan error, 1)
+	go func() { done <- s.Run("pg_dump", "-Fc", "-f", dump, s.URL()) }()
+	awaitSQL(t, s.URL(), `count(*) = 1 FROM pg_locks JOIN pg_stat_activity USING (pid)
+		WHERE relation = 'holdfast_locks'::regclass AND application_name = 'pg_dump'`)
+	check(t, renew(t, leases, lease))
+	check(t, renew(t, sessions, session))
+	check(t, leases.Release(t.Context(), acquire(t, leases, "job"), 0))
+	check(t, errors.Join(blocker.Close(t.Context()), <-done))
+
+	afterDump := acquire(t, leases, "job")
+	restoredURL := "postgres://postgres@" + s.Addr() + "/restored"
+	check(t, s.Run("pg_restore", "-d", restoredURL, dump))
+	execute(t, restoredURL, "SELECT pg_sleep(0.1)") // the documented minimum outage for token order
+	restored := openStore(t, restoredURL)
+	check(t, renew(t, restored, lease))
+	wantLaterToken(t, acquire(t, restored, "job"), afterDump)
+}

@@ -1,0 +1,183 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/store/pglock"
+)
+
+func TestConnectionStrings(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	acquire(t, openStore(t, s.URL()), "job")
+	port := strconv.Itoa(s.Port)
+	for _, connString := range []string{
+		s.URL() + "?sslmode=disable&connect_timeout=10&application_name=shop",
+		s.URL() + "?schema=public&connection_limit=1&pgbouncer=true",
+		s.URL() + "?options=-c%20statement_timeout%3D5s&client_encoding=SJIS&target_session_attrs=any",
+		"postgresql://postgres@/postgres?host=" + s.Dir + "&port=" + port,
+		"jdbc:postgresql://" + s.Addr() + "/postgres?user=postgres&currentSchema=public",
+		"host=127.0.0.1 user=postgres dbname=postgres TimeZone=UTC port=" + port,
+		"hostaddr=127.0.0.1 user=postgres port=" + port,
+	} {
+		wantHeld(t, openStore(t, connString), "job")
+	}
+	wantRejected(t, s.URL()+"?dbname=none", `database "none" does not exist`)
+	wantRejected(t, s.URL()+"?sslmode=require", "TLS")
+	wantRejected(t, s.URL()+"?tls=true", "TLS")
+	wantRejected(t, s.URL()+"?channel_binding=require", "channel")
+	wantRejected(t, s.URL()+"?schema=none", `schema "none"`)
+}
+
+func TestTLSAndPassword(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	ca, err := certtest.New(t.TempDir(), "server")
+	check(t, err)
+	// The server must own its key, so have it write the files.
+	install := func(name, content string) {
+		execute(t, s.URL(), fmt.Sprintf(
+			`COPY (SELECT string_to_table('%s', E'\n')) TO PROGRAM 'umask 077; cat >%s'`, content, name))
+	}
+	for _, name := range []string{"server.crt", "server.key"} {
+		content, err := os.ReadFile(ca.File(name))
+		check(t, err)
+		install(name, string(content))
+	}
+	install("pg_hba.conf", "hostssl all locker all scram-sha-256\nhost all postgres all trust")
+	execute(t, s.URL(), "CREATE ROLE locker SUPERUSER LOGIN PASSWORD 'p@ss secret'",
+		"ALTER SYSTEM SET ssl = on", "SELECT pg_reload_conf()")
+	awaitSQL(t, s.URL(), "current_setting('ssl')::bool")
+	passwordFile := filepath.Join(t.TempDir(), "password")
+	check(t, os.WriteFile(passwordFile, []byte("p@ss secret\n"), 0o600))
+
+	url, root := urlFor("locker:p%40ss%20secret", s.Addr()), ca.File("ca.crt")
+	wrongName := url + "?host=db.invalid&hostaddr=127.0.0.1"
+	for _, url := range []string{
+		url,
+		url + "?sslmode=require&channel_binding=require",
+		url + "?sslmode=verify-full&sslrootcert=" + root,
+		url + "?mode=session&tls=true&ca=" + root,
+		wrongName + "&sslmode=verify-ca&sslrootcert=" + root,
+		wrongName + "&tls=verify-ca&ca=" + root,
+		wrongName + "&tls=skip-verify",
+		urlFor("locker", s.Addr()) + "?password_file=" + passwordFile,
+	} {
+		store := openStore(t, url)
+		acquire(t, store, url)
+		_, err := openResults(t, store)
+		check(t, err)
+	}
+	wantRejected(t, urlFor("locker:secret", s.Addr()), "password authentication failed")
+	wantRejected(t, url+"?sslmode=disable", "no pg_hba.conf entry")
+	wantRejected(t, url+"?sslmode=verify-full", "sslrootcert")
+	wantRejected(t, url+"?sslmode=verify-ca", "unknown authority")
+	wantRejected(t, wrongName+"&tls=true&ca="+root, "verify-ca")
+}
+
+func TestPooler(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	url := startPooler(t, s).URL()
+	wantRejected(t, url+"?mode=session", "pooler")
+	store := openStore(t, url)
+	wantWarning(t, store, "pooler")
+	_, err := openResults(t, store)
+	check(t, err)
+
+	execute(t, s.URL(), "CREATE SCHEMA other")
+	_, err = openResults(t, openStore(t, url+"?schema=other"))
+	wantError(t, err, "search_path")
+	// None of the store's settings may leak to the pooler's other clients.
+	awaitSQL(t, url+"?default_query_exec_mode=simple_protocol",
+		"current_schema() = 'public' AND current_setting('lock_timeout') = '0'")
+}
+
+func TestUsersShareOneLockTable(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	for _, user := range []string{"web", "jobs", "third"} {
+		execute(t, s.URL(), "CREATE ROLE "+user+" LOGIN", "CREATE SCHEMA AUTHORIZATION "+user)
+	}
+	acquire(t, openStore(t, urlFor("web", s.Addr())), "job")
+
+	jobs := urlFor("jobs", s.Addr())
+	_, err := pglock.OpenStore(t.Context(), jobs)
+	if err == nil {
+		t.Fatal("a second user silently got its own lock table")
+	}
+	_, grants, _ := strings.Cut(err.Error(), "to run: ")
+	execute(t, s.URL(), grants)
+	store := openStore(t, jobs)
+	wantHeld(t, store, "job")
+	acquire(t, store, "other")
+	if got, want := store.Info().Location, "database postgres, schema web"; got != want {
+		t.Errorf("Location = %q, want %q", got, want)
+	}
+
+	for _, query := range []string{"?search_path=jobs", "?schema=jobs", "?options=-csearch_path%3Djobs"} {
+		separate := openStore(t, jobs+query)
+		check(t, separate.Release(t.Context(), acquire(t, separate, "job"), 0))
+		wantWarning(t, separate, `"web"`)
+	}
+	wantRejected(t, urlFor("third", s.Addr()), "schema=NAME")
+	wantRejected(t, jobs, "schema=NAME") // must not silently move from the table that it used before
+}
+
+func TestConcurrentOpensCreateOneTable(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	users := []string{"a", "b", "c", "d"}
+	for _, user := range users {
+		execute(t, s.URL(), "CREATE ROLE "+user+" SUPERUSER LOGIN", "CREATE SCHEMA AUTHORIZATION "+user)
+	}
+	errs := make(chan error, len(users))
+	for _, user := range users {
+		go func() {
+			store, err := pglock.OpenStore(t.Context(), urlFor(user, s.Addr()))
+			if err == nil {
+				err = store.Close()
+			}
+			errs <- err
+		}()
+	}
+	for range users {
+		check(t, <-errs)
+	}
+	awaitSQL(t, s.URL(), "count(*) = 1 FROM pg_tables WHERE tablename = 'holdfast_locks'")
+}
+
+func TestMinimalPrivileges(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	execute(t, s.URL(), "CREATE ROLE guest LOGIN", "REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+	guest := urlFor("guest", s.Addr())
+	wantRejected(t, guest, "holdfast schema")
+
+	execute(t, s.URL(), pglock.Schema, pglock.Schema, "GRANT SELECT ON holdfast_locks TO guest")
+	acquire(t, openStore(t, s.URL()), "job")
+	viewer, listed := openStore(t, guest), 0
+	for _, err := range viewer.List(t.Context(), "", false) {
+		check(t, err)
+		listed++
+	}
+	if listed != 1 {
+		t.Errorf("listed %d locks with only SELECT, want 1", listed)
+	}
+	wantWarning(t, viewer, "GRANT")
+	_, err := viewer.Acquire(t.Context(), newRequest("other"))
+	wantError(t, err, "GRANT")
+
+	execute(t, s.URL(), "GRANT UPDATE ON holdfast_tokens TO guest")
+	acquire(t, openStore(t, guest+"?mode=session"), "other")
+	execute(t, s.URL(), "GRANT INSERT, UPDATE, DELETE ON holdfast_locks TO guest")
+	acquire(t, openStore(t, guest), "other")
+}

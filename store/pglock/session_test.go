@@ -1,0 +1,85 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func TestSessionTimeoutFollowsEachHold(t *testing.T) {
+	t.Parallel()
+	url := startServer(t).URL() + "?mode=session"
+	store := openStore(t, url)
+	acquireFor := func(name string, ttl time.Duration) *driver.Hold {
+		r := newRequest(name)
+		r.TTL = ttl
+		return startWaiter(t, store, r)()
+	}
+	const short = 2 * time.Second
+	check(t, store.Release(t.Context(), acquireFor("previous", short), 0))
+	reused := acquireFor("reused connection", time.Hour)
+	extended := acquireFor("extended", short)
+	extended.TTL = time.Hour
+	check(t, renew(t, store, extended))
+	notShortened := acquireFor("not shortened", time.Hour)
+	notShortened.TTL = short
+	check(t, renew(t, store, notShortened))
+
+	acquireFor("expires", short+time.Second)
+	acquire(t, openStore(t, url), "expires")
+	for _, h := range []*driver.Hold{reused, extended, notShortened} {
+		if err := renew(t, store, h); err != nil {
+			t.Errorf("%s: %v", h.Name, err)
+		}
+	}
+}
+
+func TestKilledWaiterFreesItsConnection(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	acquire(t, openStore(t, s.URL()+"?mode=session"), "job")
+	relay := startRelay(t, s)
+	startWaiter(t, openStore(t, urlFor("postgres", relay.Addr())+"?mode=session"), newRequest("job"))
+	awaitSessionWaiters(t, s, 1)
+	relay.Close() // like SIGKILL, this closes the connection without a cancel request
+	awaitSessionWaiters(t, s, 0)
+}
+
+func TestServerTimeoutsAreOverridden(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	execute(t, s.URL(), "CREATE ROLE limited SUPERUSER LOGIN", `DO $$ DECLARE setting text; BEGIN
+		FOR setting IN SELECT name FROM pg_settings WHERE name ~ '^(statement|lock|transaction|idle.*session)_timeout' LOOP
+			EXECUTE format('ALTER ROLE limited SET %s = 1000', setting);
+		END LOOP; END $$`)
+	for _, mode := range modes {
+		store := openStore(t, urlFor("limited", s.Addr())+"?mode="+mode)
+		h, r := acquire(t, store, "job"), newRequest("job")
+		r.Wait = true
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		_, err := store.Acquire(ctx, r)
+		cancel()
+		if !errors.Is(err, driver.ErrHeld) {
+			t.Errorf("%s: a long wait returned %v, want ErrHeld", mode, err)
+		}
+		check(t, renew(t, store, h))
+	}
+}
+
+func TestSessionConnectionLimit(t *testing.T) {
+	t.Parallel()
+	store := openStore(t, startServer(t).URL()+"?mode=session&max_conns=2")
+	acquire(t, store, "a")
+	h := acquire(t, store, "b")
+	_, err := store.Acquire(t.Context(), newRequest("c"))
+	wantError(t, err, "max_conns")
+	_, err = openResults(t, store)
+	check(t, err)
+	check(t, store.Release(t.Context(), h, 0))
+	acquire(t, store, "c")
+}

@@ -5,6 +5,7 @@
 package pgtest
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
@@ -74,16 +76,39 @@ type Server struct {
 
 // Start initializes and starts a server. The args, such as "-c", "fsync=off", are appended to its command line.
 func Start(args ...string) (*Server, error) {
-	return start(args, "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C")
+	return start(args, (*Server).initialize)
+}
+
+// template is a tar archive of a new data directory. Extracting it is much faster than running initdb again.
+var template struct {
+	sync.Mutex
+	archive []byte
+}
+
+func (s *Server) initialize() error {
+	template.Lock()
+	defer template.Unlock()
+	if template.archive != nil {
+		extract := exec.Command("tar", "-xf", "-", "-C", s.Dir)
+		extract.Stdin, extract.Stderr = bytes.NewReader(template.archive), os.Stderr
+		return extract.Run()
+	}
+	err := s.Run("initdb", "-D", s.DataDir(), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
+	if err == nil {
+		template.archive, err = exec.Command("tar", "-cf", "-", "-C", s.Dir, "data").Output()
+	}
+	return err
 }
 
 // StartStandby starts a hot standby that replicates asynchronously from primary.
 func StartStandby(primary *Server) (*Server, error) {
-	return start(nil, "pg_basebackup", "-R", "-c", "fast", "-d", primary.URL())
+	return start(nil, func(s *Server) error {
+		return s.Run("pg_basebackup", "-D", s.DataDir(), "-R", "-c", "fast", "--no-sync", "-d", primary.URL())
+	})
 }
 
-// start creates the data directory with initProgram and starts a server on it.
-func start(args []string, initProgram string, initArgs ...string) (*Server, error) {
+// start creates the data directory with initialize and starts a server on it.
+func start(args []string, initialize func(*Server) error) (*Server, error) {
 	binDir, err := BinDir()
 	if err != nil {
 		return nil, err
@@ -107,7 +132,7 @@ func start(args []string, initProgram string, initArgs ...string) (*Server, erro
 		err = os.Chown(s.Dir, UID, UID)
 	}
 	if err == nil {
-		err = s.Run(initProgram, append(initArgs, "--no-sync", "-D", s.DataDir())...)
+		err = initialize(s)
 	}
 	if err == nil {
 		err = s.Start()

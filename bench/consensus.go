@@ -33,7 +33,7 @@ var etcd = store{
 		return etcdlock.Open(ctx, "etcd://"+addr, o)
 	},
 	peers: []locker{{"concurrency.Mutex", "go.etcd.io/etcd/client/v3", openEtcdMutex}},
-	raw: locker{"put if absent, delete", "", func(addr string) (pair, error) {
+	baseline: locker{"put if absent, delete", "", func(addr string) (cycle, error) {
 		client, err := dialEtcd(addr)
 		return func(name string) error {
 			absent := clientv3.Compare(clientv3.CreateRevision(name), "=", 0)
@@ -45,9 +45,9 @@ var etcd = store{
 			return err
 		}, err
 	}},
-	goals: [5]float64{0.95, 1.2, 20, 20, 2},
-	times: []float64{1.4},
-	keeps: true,
+	speedupTargets:  [5]float64{0.95, 1.2, 20, 20, 2},
+	overheadTargets: []float64{1.4},
+	measureRenewal:  true,
 }
 
 func dialEtcd(addr string) (*clientv3.Client, error) {
@@ -55,7 +55,7 @@ func dialEtcd(addr string) (*clientv3.Client, error) {
 }
 
 // openEtcdMutex has a session for each caller, since two mutexes of one session do not exclude each other.
-func openEtcdMutex(addr string) (pair, error) {
+func openEtcdMutex(addr string) (cycle, error) {
 	ctx := context.Background()
 	client, err := dialEtcd(addr)
 	idle := make(chan *concurrency.Session, 64)
@@ -90,29 +90,29 @@ var zookeeper = store{
 	open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 		return zklock.Open(ctx, "zookeeper://"+addr, o)
 	},
-	peers: []locker{{"go-zookeeper's Lock", "github.com/go-zookeeper/zk", func(addr string) (pair, error) {
+	peers: []locker{{"go-zookeeper's Lock", "github.com/go-zookeeper/zk", func(addr string) (cycle, error) {
 		conn, _, err := zk.Connect([]string{addr}, ttl, zk.WithLogInfo(false))
 		return func(name string) error {
-			lock := zk.NewLock(conn, node(name), zk.WorldACL(zk.PermAll))
+			lock := zk.NewLock(conn, znodePath(name), zk.WorldACL(zk.PermAll))
 			if err := lock.Lock(); err != nil {
 				return err
 			}
 			return lock.Unlock()
 		}, err
 	}}},
-	raw: locker{"create, delete", "", func(addr string) (pair, error) {
+	baseline: locker{"create, delete", "", func(addr string) (cycle, error) {
 		conn, _, err := zk.Connect([]string{addr}, ttl, zk.WithLogInfo(false))
 		return func(name string) error {
-			name = node("raw/" + name)
+			name = znodePath("raw/" + name)
 			if _, err := conn.Create(name, nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
 				return err
 			}
 			return conn.Delete(name, -1)
 		}, err
 	}},
-	goals: [5]float64{0.95, 1.5, 20, 20, 1.5},
-	times: []float64{1.4},
-	keeps: true,
+	speedupTargets:  [5]float64{0.95, 1.5, 20, 20, 1.5},
+	overheadTargets: []float64{1.4},
+	measureRenewal:  true,
 }
 
-func node(name string) string { return "/" + strings.ReplaceAll(name, "/", "-") }
+func znodePath(name string) string { return "/" + strings.ReplaceAll(name, "/", "-") }

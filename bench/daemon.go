@@ -19,11 +19,11 @@ import (
 var daemon = store{
 	name:  "holdfastd",
 	start: startDaemon,
-	own:   "HTTP",
+	label: "HTTP",
 	open: func(ctx context.Context, dir string, o *holdfast.Options) (*holdfast.Client, error) {
 		return daemonlock.Open(ctx, "holdfast+unix://"+dir+"/http", o)
 	},
-	peers: []locker{{"protocol of Redis", "", func(dir string) (pair, error) {
+	peers: []locker{{"protocol of Redis", "", func(dir string) (cycle, error) {
 		ctx := context.Background()
 		conn := goredis.NewClient(&goredis.Options{Network: "unix", Addr: dir + "/resp"}).Conn()
 		return func(name string) error {
@@ -33,9 +33,9 @@ var daemon = store{
 			return conn.Do(ctx, "UNLOCK", name).Err()
 		}, nil
 	}}},
-	raw:   locker{"Redis itself", "", opener(openSocket).pair},
-	jobs:  []int{freeName},
-	times: []float64{3, 2},
+	baseline:        locker{"Redis itself", "", opener(openSocket).cycle},
+	workloads:       []int{uncontended},
+	overheadTargets: []float64{3, 2},
 }
 
 func openSocket(ctx context.Context, dir string, o *holdfast.Options) (*holdfast.Client, error) {

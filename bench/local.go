@@ -22,7 +22,7 @@ var memory = store{
 	open: func(_ context.Context, _ string, o *holdfast.Options) (*holdfast.Client, error) {
 		return holdfast.New(memlock.New(), o)
 	},
-	raw: locker{"a channel for each name", "", func(string) (pair, error) {
+	baseline: locker{"a channel for each name", "", func(string) (cycle, error) {
 		var names sync.Map
 		return func(name string) error {
 			lock, ok := names.Load(name)
@@ -35,8 +35,8 @@ var memory = store{
 			return nil
 		}, nil
 	}},
-	jobs:  []int{freeName, ownNames, oneProcess},
-	keeps: true,
+	workloads:      []int{uncontended, distinctLocks, oneProcess},
+	measureRenewal: true,
 }
 
 var file = store{
@@ -48,7 +48,7 @@ var file = store{
 	open: func(ctx context.Context, dir string, o *holdfast.Options) (*holdfast.Client, error) {
 		return filelock.Open(ctx, "file://"+dir+"/holdfast", o)
 	},
-	peers: []locker{{"gofrs/flock", "github.com/gofrs/flock", func(dir string) (pair, error) {
+	peers: []locker{{"gofrs/flock", "github.com/gofrs/flock", func(dir string) (cycle, error) {
 		return func(name string) error {
 			lock := flock.New(filepath.Join(dir, filepath.Base(name)))
 			if err := lock.Lock(); err != nil {
@@ -57,7 +57,7 @@ var file = store{
 			return lock.Unlock()
 		}, nil
 	}}},
-	raw: locker{"open, flock, close", "", func(dir string) (pair, error) {
+	baseline: locker{"open, flock, close", "", func(dir string) (cycle, error) {
 		return func(name string) error {
 			path := filepath.Join(dir, filepath.Base(name))
 			fd, err := syscall.Open(path, syscall.O_RDWR|syscall.O_CREAT|syscall.O_CLOEXEC, 0o600)
@@ -67,7 +67,7 @@ var file = store{
 			return errors.Join(syscall.Flock(fd, syscall.LOCK_EX), syscall.Close(fd))
 		}, nil
 	}},
-	goals: [5]float64{1.2, 1.3, 0, 0, 1.5},
-	times: []float64{1.4},
-	keeps: true,
+	speedupTargets:  [5]float64{1.2, 1.3, 0, 0, 1.5},
+	overheadTargets: []float64{1.4},
+	measureRenewal:  true,
 }

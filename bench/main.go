@@ -19,16 +19,16 @@ import (
 
 // store is a place for locks, and the ways to lock a name there.
 type store struct {
-	name  string
-	start func() (server, error)
-	own   string // what the column of Holdfast is called, if not so
-	open  opener
-	peers []locker
-	raw   locker     // the cheapest commands that lock and unlock, with no regard for what can go wrong; may be missing
-	jobs  []int      // what is done; nil means all
-	goals [5]float64 // how fast Holdfast should be beside the best peer, job by job; 0 is no goal
-	times []float64  // how many times as long as raw a free name may take, by Holdfast and by the first peers
-	keeps bool       // also measure what it takes to keep many locks
+	name            string
+	start           func() (server, error)
+	label           string // what the column of Holdfast is called, if not so
+	open            opener
+	peers           []locker
+	baseline        locker     // the cheapest commands that lock and unlock, with no regard for what can go wrong; may be missing
+	workloads       []int      // what is done; nil means all
+	speedupTargets  [5]float64 // how fast Holdfast should be beside the best peer, job by job; 0 is no goal
+	overheadTargets []float64  // how many times as long as raw a free name may take, by Holdfast and by the first peers
+	measureRenewal  bool       // also measure what it takes to keep many locks
 
 	// statements tells how many the server has run until now. It may be missing.
 	statements func(addr string) (float64, error)
@@ -44,23 +44,23 @@ type server struct {
 // locker is one way to lock. What it opens ends with the process.
 type locker struct {
 	name, module string
-	open         func(addr string) (pair, error)
+	open         func(addr string) (cycle, error)
 }
 
 // pair locks a name and unlocks it.
-type pair func(name string) error
+type cycle func(name string) error
 
 // lockers are all ways to lock a name in the store, Holdfast first and the raw commands last.
 func (s *store) lockers() []locker {
-	all := append([]locker{{cmp.Or(s.own, "Holdfast"), "", s.open.pair}}, s.peers...)
-	if s.raw.open != nil {
-		all = append(all, s.raw)
+	all := append([]locker{{cmp.Or(s.label, "Holdfast"), "", s.open.cycle}}, s.peers...)
+	if s.baseline.open != nil {
+		all = append(all, s.baseline)
 	}
 	return all
 }
 
 // pair locks with Holdfast.
-func (open opener) pair(addr string) (pair, error) {
+func (open opener) cycle(addr string) (cycle, error) {
 	ctx := context.Background()
 	locks, err := open(ctx, addr, nil)
 	return func(name string) error {
@@ -79,7 +79,7 @@ var stores = []store{
 
 func main() {
 	if len(os.Args) == 3 && os.Args[1] == "worker" {
-		work(os.Args[2])
+		runWorker(os.Args[2])
 		return
 	}
 	rounds := flag.Int("rounds", 5, "how often each library does each job")

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	ttl  = 30 * time.Second
-	poll = time.Millisecond // of libraries that ask again and again: with longer pauses they do less
+	ttl           = 30 * time.Second
+	retryInterval = time.Millisecond // of libraries that ask again and again: with longer pauses they do less
 )
 
 var redis = store{
@@ -47,7 +47,7 @@ var redis = store{
 		{"bsm/redislock", "github.com/bsm/redislock", openBSM},
 		{"redsync", "github.com/go-redsync/redsync/v4", openRedsync},
 	},
-	raw: locker{"SET NX, DEL", "", func(addr string) (pair, error) {
+	baseline: locker{"SET NX, DEL", "", func(addr string) (cycle, error) {
 		ctx := context.Background()
 		client, err := rueidis.NewClient(rueidis.ClientOption{
 			InitAddress: []string{addr}, ForceSingleClient: true, DisableCache: true,
@@ -60,9 +60,9 @@ var redis = store{
 			return client.Do(ctx, client.B().Del().Key(name).Build()).Error()
 		}, err
 	}},
-	goals: [5]float64{0.95, 1.5, 20, 20, 2},
-	times: []float64{1.4},
-	keeps: true,
+	speedupTargets:  [5]float64{0.95, 1.5, 20, 20, 2},
+	overheadTargets: []float64{1.4},
+	measureRenewal:  true,
 }
 
 var redlock = store{
@@ -80,9 +80,9 @@ var redlock = store{
 	open: func(ctx context.Context, addrs string, o *holdfast.Options) (*holdfast.Client, error) {
 		return redislock.Open(ctx, "redlock://"+addrs, o)
 	},
-	peers: []locker{{"redsync", "github.com/go-redsync/redsync/v4", openRedsync}},
-	jobs:  []int{freeName, ownNames, manyProcesses},
-	goals: [5]float64{ownNames: 1.5, manyProcesses: 10},
+	peers:          []locker{{"redsync", "github.com/go-redsync/redsync/v4", openRedsync}},
+	workloads:      []int{uncontended, distinctLocks, manyProcesses},
+	speedupTargets: [5]float64{distinctLocks: 1.5, manyProcesses: 10},
 }
 
 var memcached = store{
@@ -98,7 +98,7 @@ var memcached = store{
 	open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 		return memcachelock.Open(ctx, "memcached://"+addr, o)
 	},
-	raw: locker{"add, delete", "", func(addr string) (pair, error) {
+	baseline: locker{"add, delete", "", func(addr string) (cycle, error) {
 		client := memcache.New(addr)
 		return func(name string) error {
 			if err := client.Add(&memcache.Item{Key: name, Expiration: int32(ttl.Seconds())}); err != nil {
@@ -107,11 +107,11 @@ var memcached = store{
 			return client.Delete(name)
 		}, nil
 	}},
-	jobs:  []int{freeName},
-	times: []float64{1.4},
+	workloads:       []int{uncontended},
+	overheadTargets: []float64{1.4},
 }
 
-func openRueidislock(addr string) (pair, error) {
+func openRueidislock(addr string) (cycle, error) {
 	locker, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		ClientOption: rueidis.ClientOption{InitAddress: []string{addr}, ForceSingleClient: true},
 		KeyMajority:  1, KeyValidity: ttl, NoLoopTracking: true,
@@ -131,12 +131,12 @@ func openRueidislock(addr string) (pair, error) {
 	}, err
 }
 
-func openBSM(addr string) (pair, error) {
+func openBSM(addr string) (cycle, error) {
 	ctx := context.Background()
 	client := goredis.NewClient(&goredis.Options{Addr: addr})
 	locker := bsm.New(client)
 	return func(name string) error {
-		lock, err := locker.Obtain(ctx, name, ttl, &bsm.Options{RetryStrategy: bsm.LinearBackoff(poll)})
+		lock, err := locker.Obtain(ctx, name, ttl, &bsm.Options{RetryStrategy: bsm.LinearBackoff(retryInterval)})
 		if err != nil {
 			return err
 		}
@@ -144,14 +144,14 @@ func openBSM(addr string) (pair, error) {
 	}, nil
 }
 
-func openRedsync(addrs string) (pair, error) {
+func openRedsync(addrs string) (cycle, error) {
 	var pools []redsyncredis.Pool
 	for addr := range strings.SplitSeq(addrs, ",") {
 		pools = append(pools, goredispool.NewPool(goredis.NewClient(&goredis.Options{Addr: addr})))
 	}
 	locks := redsync.New(pools...)
 	return func(name string) error {
-		m := locks.NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(1e6), redsync.WithRetryDelay(poll))
+		m := locks.NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(1e6), redsync.WithRetryDelay(retryInterval))
 		if err := m.Lock(); err != nil {
 			return err
 		}

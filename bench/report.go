@@ -14,23 +14,23 @@ import (
 )
 
 // job is a row of a table: goroutines of some processes that lock and unlock for a while.
-type job struct {
+type workload struct {
 	name               string
 	processes, callers int
-	own                bool // each caller has a name of its own
+	distinctLocks      bool // each caller has a name of its own
 }
 
 const (
-	freeName = iota
-	ownNames
+	uncontended = iota
+	distinctLocks
 	oneProcess
 	fourProcesses
 	manyProcesses
 )
 
-var jobs = [...]job{
-	freeName:      {"free name, µs", 1, 1, true},
-	ownNames:      {"64 names, 64 goroutines", 1, 64, true},
+var workloads = [...]workload{
+	uncontended:   {"free name, µs", 1, 1, true},
+	distinctLocks: {"64 names, 64 goroutines", 1, 64, true},
 	oneProcess:    {"one name, 16 goroutines", 1, 16, false},
 	fourProcesses: {"one name, 4 processes × 4 goroutines", 4, 4, false},
 	manyProcesses: {"one name, 16 processes", 16, 1, false},
@@ -79,46 +79,46 @@ func measure(n, rounds int) (string, error) {
 	for _, l := range lockers {
 		fmt.Fprint(&table, " | ", strings.TrimSpace(l.name+" "+version(l.module)))
 	}
-	line := "|---" + strings.Repeat("|---:", len(lockers))
-	if s.compares() {
+	separator := "|---" + strings.Repeat("|---:", len(lockers))
+	if s.hasPeers() {
 		table.WriteString(" | beside the best")
-		line += "|---:"
+		separator += "|---:"
 	}
-	table.WriteString(" |\n" + line + "|\n")
-	var free []figure
-	at, starts := server{stop: func() {}}, 0
-	defer func() { at.stop() }()
-	for i, j := range jobs {
-		if s.jobs != nil && !slices.Contains(s.jobs, i) {
+	table.WriteString(" |\n" + separator + "|\n")
+	var uncontendedSamples []sample
+	srv, starts := server{stop: func() {}}, 0
+	defer func() { srv.stop() }()
+	for i, w := range workloads {
+		if s.workloads != nil && !slices.Contains(s.workloads, i) {
 			continue
 		}
-		t, warmUp := &task{Store: n, Callers: j.callers, Own: j.own}, 0
+		t, warmUp := &task{Store: n, Callers: w.callers, DistinctLocks: w.distinctLocks}, 0
 		if starts++; starts <= 2 { // the first job is done on one core
-			useCores(starts == 1)
+			setAffinity(starts == 1)
 			next, err := s.start()
 			if err != nil {
 				return "", err
 			}
-			at.stop()
-			at, warmUp = next, 1 // a server in Java is slow at first
+			srv.stop()
+			srv, warmUp = next, 1 // a server in Java is slow at first
 		}
-		t.Addr = at.addr
-		figures, err := compare(t, j.processes, warmUp, rounds)
+		t.Addr = srv.addr
+		samples, err := compare(t, w.processes, warmUp, rounds)
 		if err != nil {
 			return "", err
 		}
-		if i == freeName {
-			free = figures
+		if i == uncontended {
+			uncontendedSamples = samples
 		}
-		fmt.Fprintf(&table, "| %s |", j.name)
-		for _, f := range figures {
-			fmt.Fprintf(&table, " %s |", f.text(&j))
+		fmt.Fprintf(&table, "| %s |", w.name)
+		for _, f := range samples {
+			fmt.Fprintf(&table, " %s |", f.text(&w))
 		}
-		table.WriteString(s.beside(i, figures) + "\n")
+		table.WriteString(s.speedupCell(i, samples) + "\n")
 	}
-	notes := s.besideRaw(free)
-	if s.keeps {
-		text, err := keep(&task{Store: n, Addr: at.addr, Hold: true})
+	notes := s.overheadNotes(uncontendedSamples)
+	if s.measureRenewal {
+		text, err := measureRenewal(&task{Store: n, Addr: srv.addr, Hold: true})
 		if err != nil {
 			return "", err
 		}
@@ -127,27 +127,27 @@ func measure(n, rounds int) (string, error) {
 	if notes != "" {
 		notes = "\n" + notes
 	}
-	return fmt.Sprintf("\n## %s\n\n|%s%s", strings.TrimSpace(s.name+" "+at.version), &table, notes), nil
+	return fmt.Sprintf("\n## %s\n\n|%s%s", strings.TrimSpace(s.name+" "+srv.version), &table, notes), nil
 }
 
 // besideRaw compares what a free name takes with the raw commands.
-func (s *store) besideRaw(free []figure) (text string) {
-	for i, goal := range s.times {
-		times := free[len(free)-1].rate / free[i].rate
+func (s *store) overheadNotes(uncontendedSamples []sample) (text string) {
+	for i, target := range s.overheadTargets {
+		times := uncontendedSamples[len(uncontendedSamples)-1].rate / uncontendedSamples[i].rate
 		text += fmt.Sprintf("- A free name takes %.1f times as long with %s as with %s (goal: at most %v, %s).\n",
-			times, s.lockers()[i].name, s.raw.name, goal, met(times <= goal))
+			times, s.lockers()[i].name, s.baseline.name, target, met(times <= target))
 	}
 	return text
 }
 
 // keep tells what it takes to keep many locks.
-func keep(t *task) (string, error) {
+func measureRenewal(t *task) (string, error) {
 	results, err := run(t, 1)
 	if err != nil {
 		return "", err
 	}
-	window, r := heldWindow().Seconds(), results[0]
-	share, rate := 100*r.CPU.Seconds()/window, r.Ran/window
+	window, r := renewalWindow().Seconds(), results[0]
+	share, rate := 100*r.CPU.Seconds()/window, r.Statements/window
 	text := fmt.Sprintf("- To keep 10,000 locks takes %.2f %% of a core (goal: at most 1 %%, %s)", share, met(share <= 1))
 	if stores[t.Store].statements != nil {
 		text += fmt.Sprintf("\n  and %.0f statements a second (goal: at most 50, %s)", rate, met(rate <= 50))
@@ -157,16 +157,16 @@ func keep(t *task) (string, error) {
 
 // figure is how often a library locked in a second, and the share of the caller who was served least. It is 0 if
 // the library failed.
-type figure struct{ rate, least float64 }
+type sample struct{ rate, minShare float64 }
 
 // compare lets the lockers take turns at a task, and gives the median of the rounds for each.
-func compare(t *task, processes, warmUp, rounds int) ([]figure, error) {
+func compare(t *task, processes, warmUp, rounds int) ([]sample, error) {
 	s := &stores[t.Store]
 	lockers := len(s.lockers())
-	all, medians := make([][]figure, lockers), make([]figure, lockers)
+	all, medians := make([][]sample, lockers), make([]sample, lockers)
 	for i := range (warmUp + rounds) * lockers {
 		t.Locker = i % lockers
-		if t.Locker > len(s.peers) && !t.Own { // the raw commands do not wait
+		if t.Locker > len(s.peers) && !t.DistinctLocks { // the raw commands do not wait
 			continue
 		}
 		results, err := run(t, processes)
@@ -178,43 +178,43 @@ func compare(t *task, processes, warmUp, rounds int) ([]figure, error) {
 			continue
 		}
 		if i >= warmUp*lockers {
-			all[t.Locker] = append(all[t.Locker], newFigure(results))
+			all[t.Locker] = append(all[t.Locker], newSample(results))
 		}
 	}
-	for i, figures := range all {
-		if len(figures) > 0 {
-			slices.SortFunc(figures, func(a, b figure) int { return cmp.Compare(a.rate, b.rate) })
-			medians[i] = figures[len(figures)/2]
+	for i, samples := range all {
+		if len(samples) > 0 {
+			slices.SortFunc(samples, func(a, b sample) int { return cmp.Compare(a.rate, b.rate) })
+			medians[i] = samples[len(samples)/2]
 		}
 	}
 	return medians, nil
 }
 
-func newFigure(results []result) figure {
-	callers, total, least := 0, 0.0, math.Inf(1)
+func newSample(results []result) sample {
+	callers, total, minShare := 0, 0.0, math.Inf(1)
 	for _, r := range results {
-		for _, n := range r.Pairs {
-			callers, total, least = callers+1, total+n, min(least, n)
+		for _, n := range r.Cycles {
+			callers, total, minShare = callers+1, total+n, min(minShare, n)
 		}
 	}
 	if callers == 1 {
-		return figure{1 / results[0].Median.Seconds(), 1}
+		return sample{1 / results[0].Median.Seconds(), 1}
 	}
-	return figure{total / window.Seconds(), least * float64(callers) / total}
+	return sample{total / window.Seconds(), minShare * float64(callers) / total}
 }
 
-func (f figure) text(j *job) string {
+func (f sample) text(w *workload) string {
 	switch {
 	case f.rate == 0:
 		return "–"
-	case j.callers*j.processes == 1 && f.rate <= 1000:
+	case w.callers*w.processes == 1 && f.rate <= 1000:
 		return thousands(1e6 / f.rate)
-	case j.callers*j.processes == 1:
+	case w.callers*w.processes == 1:
 		return fmt.Sprintf("%.3g", 1e6/f.rate)
-	case j.own:
+	case w.distinctLocks:
 		return thousands(f.rate)
 	}
-	return fmt.Sprintf("%s (%.0f %%)", thousands(f.rate), 100*f.least)
+	return fmt.Sprintf("%s (%.0f %%)", thousands(f.rate), 100*f.minShare)
 }
 
 func thousands(v float64) string {
@@ -226,24 +226,24 @@ func thousands(v float64) string {
 }
 
 // compares tells whether the peers are other libraries.
-func (s *store) compares() bool { return len(s.peers) > 0 && s.own == "" }
+func (s *store) hasPeers() bool { return len(s.peers) > 0 && s.label == "" }
 
 // beside compares Holdfast with the best peer, and with the goal.
-func (s *store) beside(job int, figures []figure) string {
-	if !s.compares() {
+func (s *store) speedupCell(workload int, samples []sample) string {
+	if !s.hasPeers() {
 		return ""
 	}
 	best := 0.0
-	for _, f := range figures[1 : 1+len(s.peers)] {
+	for _, f := range samples[1 : 1+len(s.peers)] {
 		best = max(best, f.rate)
 	}
 	if best == 0 { // all failed
 		return " – |"
 	}
-	ratio := figures[0].rate / best
+	ratio := samples[0].rate / best
 	text := fmt.Sprintf(" %.2f ×", ratio)
-	if goal := s.goals[job]; goal > 0 {
-		text += fmt.Sprintf(", goal %v: %s", goal, met(ratio >= goal))
+	if target := s.speedupTargets[workload]; target > 0 {
+		text += fmt.Sprintf(", goal %v: %s", target, met(ratio >= target))
 	}
 	return text + " |"
 }

@@ -18,8 +18,8 @@ import (
 
 // The raw commands of the modes that keep locks in a table.
 const (
-	rawTable = "CREATE TABLE raw (name VARCHAR(64) PRIMARY KEY)"
-	rawNames = "INSERT, DELETE"
+	baselineTable = "CREATE TABLE raw (name VARCHAR(64) PRIMARY KEY)"
+	baselineName  = "INSERT, DELETE"
 )
 
 func mysql(mode string) store {
@@ -35,7 +35,7 @@ func mysql(mode string) store {
 				return server{}, err
 			}
 			defer db.Close() //nolint:errcheck // nothing is lost
-			_, err = db.Exec(rawTable)
+			_, err = db.Exec(baselineTable)
 			version := ""
 			err = errors.Join(err, db.QueryRow("SELECT VERSION()").Scan(&version))
 			version, _, _ = strings.Cut(version, "-")
@@ -44,24 +44,24 @@ func mysql(mode string) store {
 		open: func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error) {
 			return mysqllock.Open(ctx, "mysql://root@"+addr+"/test?mode="+mode, o)
 		},
-		jobs: []int{freeName, manyProcesses},
+		workloads: []int{uncontended, manyProcesses},
 	}
 	if mode == "lease" {
-		s.raw = locker{rawNames, "", mysqlPair("?interpolateParams=true",
+		s.baseline = locker{baselineName, "", mysqlCycle("?interpolateParams=true",
 			"INSERT INTO raw VALUES (?)", "DELETE FROM raw WHERE name = ?")}
-		s.times, s.keeps, s.statements = []float64{1.25}, true, mysqlStatements
+		s.overheadTargets, s.measureRenewal, s.statements = []float64{1.25}, true, mysqlStatements
 		return s
 	}
-	s.peers = []locker{{"GET_LOCK, RELEASE_LOCK", "", mysqlPair("", "SELECT GET_LOCK(?, 30)", "SELECT RELEASE_LOCK(?)")}}
+	s.peers = []locker{{"GET_LOCK, RELEASE_LOCK", "", mysqlCycle("", "SELECT GET_LOCK(?, 30)", "SELECT RELEASE_LOCK(?)")}}
 	if mode == "session" {
-		s.goals = [5]float64{freeName: 1.4, manyProcesses: 1.5}
+		s.speedupTargets = [5]float64{uncontended: 1.4, manyProcesses: 1.5}
 	}
 	return s
 }
 
 // mysqlPair runs two statements on a connection of the pool, as most programs do.
-func mysqlPair(params, lock, unlock string) func(string) (pair, error) {
-	return func(addr string) (pair, error) {
+func mysqlCycle(params, lock, unlock string) func(string) (cycle, error) {
+	return func(addr string) (cycle, error) {
 		ctx := context.Background()
 		db, err := sql.Open("mysql", "root@tcp("+addr+")/test"+params)
 		return func(name string) error {
@@ -103,7 +103,7 @@ func postgres(mode pglock.Mode) store {
 				return server{}, err
 			}
 			defer pool.Close()
-			_, err = pool.Exec(ctx, rawTable)
+			_, err = pool.Exec(ctx, baselineTable)
 			err = errors.Join(err, pool.QueryRow(ctx, "SHOW server_version").Scan(&version))
 			version, _, _ = strings.Cut(version, " ")
 			return server{s.URL(), version + ", mode=" + string(mode), s.Close}, err
@@ -111,22 +111,22 @@ func postgres(mode pglock.Mode) store {
 		open: func(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
 			return pglock.Open(ctx, url+"?mode="+string(mode), o)
 		},
-		jobs: []int{freeName, manyProcesses},
+		workloads: []int{uncontended, manyProcesses},
 	}
 	if mode == pglock.Lease {
-		s.raw = locker{rawNames, "", pgxPair("INSERT INTO raw VALUES ($1)", "DELETE FROM raw WHERE name = $1")}
-		s.times, s.keeps = []float64{1}, true
+		s.baseline = locker{baselineName, "", pgxCycle("INSERT INTO raw VALUES ($1)", "DELETE FROM raw WHERE name = $1")}
+		s.overheadTargets, s.measureRenewal = []float64{1}, true
 		return s
 	}
-	s.peers = []locker{{"pg_advisory_lock, …unlock", "", pgxPair(
+	s.peers = []locker{{"pg_advisory_lock, …unlock", "", pgxCycle(
 		"SELECT pg_advisory_lock(hashtextextended($1, 0))", "SELECT pg_advisory_unlock(hashtextextended($1, 0))")}}
-	s.goals = [5]float64{freeName: 0.8}
+	s.speedupTargets = [5]float64{uncontended: 0.8}
 	return s
 }
 
 // pgxPair is mysqlPair with pgx.
-func pgxPair(lock, unlock string) func(string) (pair, error) {
-	return func(url string) (pair, error) {
+func pgxCycle(lock, unlock string) func(string) (cycle, error) {
+	return func(url string) (cycle, error) {
 		ctx := context.Background()
 		pool, err := pgxpool.New(ctx, url)
 		return func(name string) error {

@@ -22,7 +22,7 @@ import (
 var window = 500 * time.Millisecond
 
 // heldWindow is a third of the default TTL, if window is not changed: each lock is renewed once.
-func heldWindow() time.Duration { return 20 * window }
+func renewalWindow() time.Duration { return 20 * window }
 
 // task is what one worker does, a process.
 type task struct {
@@ -30,17 +30,17 @@ type task struct {
 	Addr          string
 	Window        time.Duration
 	Callers       int  // goroutines
-	Own           bool // each has a name of its own, in place of one for all
+	DistinctLocks bool // each has a name of its own, in place of one for all
 	Hold          bool // hold many locks and do nothing
 }
 
 // result is what a worker prints: an empty one when it is ready, and what it did.
 type result struct {
-	Pairs  []float64     // how often each caller locked and unlocked
-	Median time.Duration // of a pair
-	CPU    time.Duration
-	Ran    float64 // statements, by the server
-	Err    string
+	Cycles     []float64     // how often each caller locked and unlocked
+	Median     time.Duration // of a pair
+	CPU        time.Duration
+	Statements float64 // statements, by the server
+	Err        string
 }
 
 // run lets workers begin the same task together.
@@ -50,22 +50,22 @@ func run(t *task, workers int) ([]result, error) {
 	t.Window = window
 	text, err := json.Marshal(t)
 	exe, err1 := os.Executable()
-	in, begin, err2 := os.Pipe() // they begin when it ends
+	in, startSignal, err2 := os.Pipe() // they begin when it ends
 	lines, out, err3 := os.Pipe()
 	if err := errors.Join(err, err1, err2, err3); err != nil {
 		return nil, err
 	}
-	var ended sync.WaitGroup
-	defer ended.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for range workers {
 		cmd := exec.CommandContext(ctx, exe, "worker", string(text))
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, os.Stderr
 		if err := cmd.Start(); err != nil {
 			return nil, err
 		}
-		ended.Go(func() { _ = cmd.Wait() }) // it tells its result itself
+		wg.Go(func() { _ = cmd.Wait() }) // it tells its result itself
 	}
-	defer begin.Close() //nolint:errcheck // nothing is written
+	defer startSignal.Close() //nolint:errcheck // nothing is written
 	_, _ = in.Close(), out.Close()
 	defer lines.Close() //nolint:errcheck // only read
 	results, decoder := make([]result, workers), json.NewDecoder(lines)
@@ -78,13 +78,13 @@ func run(t *task, workers int) ([]result, error) {
 				return nil, errors.New(results[i].Err)
 			}
 		}
-		_ = begin.Close()
+		_ = startSignal.Close()
 	}
 	return results, nil
 }
 
 // work is a worker.
-func work(text string) {
+func runWorker(text string) {
 	var t task
 	err := json.Unmarshal([]byte(text), &t)
 	window = t.Window
@@ -100,7 +100,7 @@ func work(text string) {
 	_ = json.NewEncoder(os.Stdout).Encode(r)
 }
 
-func awaitOthers() {
+func awaitStart() {
 	_ = json.NewEncoder(os.Stdout).Encode(result{})
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
@@ -112,40 +112,40 @@ func contend(t *task) (r result, err error) {
 		return r, err
 	}
 	name := func(caller int) string {
-		if t.Own {
+		if t.DistinctLocks {
 			return "own/" + strconv.Itoa(caller)
 		}
 		return "one"
 	}
 	// Who comes to a name first may have to make things for it.
-	if err := together(t.Callers, func(i int) error { return lock(name(i)) }); err != nil {
+	if err := concurrently(t.Callers, func(i int) error { return lock(name(i)) }); err != nil {
 		return r, err
 	}
-	awaitOthers()
-	r.Pairs = make([]float64, t.Callers)
-	var took [1 << 14]time.Duration // the last ones of the first caller
-	var over atomic.Bool
-	time.AfterFunc(window, func() { over.Store(true) })
-	err = together(t.Callers, func(i int) error {
-		for before := time.Now(); ; r.Pairs[i]++ {
-			if err := lock(name(i)); err != nil || over.Load() {
+	awaitStart()
+	r.Cycles = make([]float64, t.Callers)
+	var latencies [1 << 14]time.Duration // the last ones of the first caller
+	var done atomic.Bool
+	time.AfterFunc(window, func() { done.Store(true) })
+	err = concurrently(t.Callers, func(i int) error {
+		for before := time.Now(); ; r.Cycles[i]++ {
+			if err := lock(name(i)); err != nil || done.Load() {
 				return err
 			}
 			if i == 0 {
 				now := time.Now()
-				took[int(r.Pairs[0])%len(took)] = now.Sub(before)
+				latencies[int(r.Cycles[0])%len(latencies)] = now.Sub(before)
 				before = now
 			}
 		}
 	})
-	if n := min(int(r.Pairs[0]), len(took)); n > 0 {
-		slices.Sort(took[:n])
-		r.Median = took[n/2]
+	if n := min(int(r.Cycles[0]), len(latencies)); n > 0 {
+		slices.Sort(latencies[:n])
+		r.Median = latencies[n/2]
 	}
 	return r, err
 }
 
-func together(callers int, f func(i int) error) error {
+func concurrently(callers int, f func(i int) error) error {
 	errs := make([]error, callers)
 	var wg sync.WaitGroup
 	for i := range callers {
@@ -162,7 +162,7 @@ func hold(t *task) (r result, err error) {
 	if err != nil {
 		return r, err
 	}
-	err = together(20, func(caller int) error {
+	err = concurrently(20, func(caller int) error {
 		for i := range 500 {
 			if _, err := locks.Acquire(ctx, fmt.Sprintf("held/%d/%d", caller, i)); err != nil {
 				return err
@@ -173,17 +173,17 @@ func hold(t *task) (r result, err error) {
 	if err != nil {
 		return r, err
 	}
-	awaitOthers()
+	awaitStart()
 	count := s.statements
 	if count == nil {
 		count = func(string) (float64, error) { return 0, nil }
 	}
-	ran, err1 := count(t.Addr)
+	before, err1 := count(t.Addr)
 	cpu := cpuTime()
-	<-time.After(heldWindow())
+	<-time.After(renewalWindow())
 	r.CPU = cpuTime() - cpu
-	r.Ran, err = count(t.Addr)
-	r.Ran -= ran
+	r.Statements, err = count(t.Addr)
+	r.Statements -= before
 	return r, errors.Join(err, err1)
 }
 
@@ -199,9 +199,9 @@ var allCores = func() (cores unix.CPUSet) {
 }()
 
 // useCores lets what this goroutine starts from now on run on one core, or on all. It must keep its thread.
-func useCores(one bool) {
+func setAffinity(singleCore bool) {
 	cores := allCores
-	for i := 0; one && cores.Count() > 1; i++ {
+	for i := 0; singleCore && cores.Count() > 1; i++ {
 		cores.Clear(i)
 	}
 	_ = unix.SchedSetaffinity(0, &cores)

@@ -54,7 +54,7 @@ func dialEtcd(addr string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Endpoints: []string{addr}, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
 }
 
-// openEtcdMutex has a session for each caller, since two mutexes of one session do not exclude each other.
+// openEtcdMutex uses one session per caller, because mutexes that share a session do not exclude each other.
 func openEtcdMutex(addr string) (cycle, error) {
 	ctx := context.Background()
 	client, err := dialEtcd(addr)

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// daemon is holdfastd before a Redis. Its address is a folder, with a unix socket for each way to lock.
+// daemon is holdfastd backed by Redis. Its address is a directory with one Unix socket per protocol.
 var daemon = store{
 	name:  "holdfastd",
 	start: startDaemon,
@@ -23,7 +23,7 @@ var daemon = store{
 	open: func(ctx context.Context, dir string, o *holdfast.Options) (*holdfast.Client, error) {
 		return daemonlock.Open(ctx, "holdfast+unix://"+dir+"/http", o)
 	},
-	peers: []locker{{"protocol of Redis", "", func(dir string) (cycle, error) {
+	peers: []locker{{"RESP", "", func(dir string) (cycle, error) {
 		ctx := context.Background()
 		conn := goredis.NewClient(&goredis.Options{Network: "unix", Addr: dir + "/resp"}).Conn()
 		return func(name string) error {
@@ -33,7 +33,7 @@ var daemon = store{
 			return conn.Do(ctx, "UNLOCK", name).Err()
 		}, nil
 	}}},
-	baseline:        locker{"Redis itself", "", opener(openSocket).cycle},
+	baseline:        locker{"direct Redis access", "", opener(openSocket).cycle},
 	workloads:       []int{uncontended},
 	overheadTargets: []float64{3, 2},
 }
@@ -66,7 +66,7 @@ func startDaemon() (server, error) {
 			return err == nil
 		})
 	}
-	return server{dir, "before Redis, over unix sockets", func() {
+	return server{dir, "backed by Redis, over Unix sockets", func() {
 		process.Kill()
 		redis.Close()
 		_ = os.RemoveAll(dir)

@@ -22,7 +22,7 @@ var memory = store{
 	open: func(_ context.Context, _ string, o *holdfast.Options) (*holdfast.Client, error) {
 		return holdfast.New(memlock.New(), o)
 	},
-	baseline: locker{"a channel for each name", "", func(string) (cycle, error) {
+	baseline: locker{"one channel per lock", "", func(string) (cycle, error) {
 		var names sync.Map
 		return func(name string) error {
 			lock, ok := names.Load(name)

@@ -1,5 +1,5 @@
-// Command bench compares Holdfast with other lock libraries on the same servers, side by side, and writes
-// docs/reference/benchmarks.md. Run it with make bench. With names of stores as arguments it measures only those.
+// Bench compares the latency and throughput of Holdfast with other lock libraries on the same servers. Run it with
+// make bench. Arguments, such as "redis", restrict it to those stores.
 package main
 
 import (
@@ -14,23 +14,24 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/bench/internal/page"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
-// store is a place for locks, and the ways to lock a name there.
+// A store is a kind of server and the libraries to compare on it.
 type store struct {
 	name            string
 	start           func() (server, error)
-	label           string // what the column of Holdfast is called, if not so
+	label           string // the heading of the first column; the default is "Holdfast"
 	open            opener
 	peers           []locker
-	baseline        locker     // the cheapest commands that lock and unlock, with no regard for what can go wrong; may be missing
-	workloads       []int      // what is done; nil means all
-	speedupTargets  [5]float64 // how fast Holdfast should be beside the best peer, job by job; 0 is no goal
-	overheadTargets []float64  // how many times as long as raw a free name may take, by Holdfast and by the first peers
-	measureRenewal  bool       // also measure what it takes to keep many locks
+	baseline        locker     // optional: the cheapest commands that lock and unlock, ignoring faults
+	workloads       []int      // nil means all
+	speedupTargets  [5]float64 // by workload, relative to the fastest peer; 0 means no target
+	overheadTargets []float64  // by locker, the largest uncontended latency relative to the baseline
+	measureRenewal  bool       // also measure the cost of holding many locks
 
-	// statements tells how many the server has run until now. It may be missing.
+	// statements, if set, returns the number of statements that the server has executed.
 	statements func(addr string) (float64, error)
 }
 
@@ -41,16 +42,16 @@ type server struct {
 	stop          func()
 }
 
-// locker is one way to lock. What it opens ends with the process.
+// A locker is one lock implementation. Its connections stay open until the worker exits.
 type locker struct {
 	name, module string
 	open         func(addr string) (cycle, error)
 }
 
-// pair locks a name and unlocks it.
+// A cycle acquires and releases the named lock.
 type cycle func(name string) error
 
-// lockers are all ways to lock a name in the store, Holdfast first and the raw commands last.
+// lockers returns Holdfast, the peers and the baseline, in that order.
 func (s *store) lockers() []locker {
 	all := append([]locker{{cmp.Or(s.label, "Holdfast"), "", s.open.cycle}}, s.peers...)
 	if s.baseline.open != nil {
@@ -59,7 +60,7 @@ func (s *store) lockers() []locker {
 	return all
 }
 
-// pair locks with Holdfast.
+// cycle opens a Holdfast client and returns a cycle that uses it.
 func (open opener) cycle(addr string) (cycle, error) {
 	ctx := context.Background()
 	locks, err := open(ctx, addr, nil)
@@ -82,28 +83,28 @@ func main() {
 		runWorker(os.Args[2])
 		return
 	}
-	rounds := flag.Int("rounds", 5, "how often each library does each job")
-	flag.DurationVar(&window, "window", window, "how long each library does a job")
-	write := flag.String("write", "", "also write the page to this `file`")
+	rounds := flag.Int("rounds", 5, "number of runs per library and workload")
+	flag.DurationVar(&window, "window", window, "length of each run")
+	write := flag.String("write", "", "also replace this benchmark's section of the Markdown `file`")
 	flag.Parse()
-	runtime.LockOSThread() // for useCores
+	runtime.LockOSThread() // for setAffinity
 	var failed error
-	page := header(*rounds)
-	fmt.Print(page)
+	section := fmt.Sprintf(introduction, *rounds, window, page.Environment())
+	fmt.Print(section)
 	for i := range stores {
 		if flag.NArg() > 0 && !slices.Contains(flag.Args(), strings.ToLower(stores[i].name)) {
 			continue
 		}
 		text, err := measure(i, *rounds)
-		if err != nil { // the others are still measured
+		if err != nil { // continue with the remaining stores
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", stores[i].name, err))
 			continue
 		}
 		fmt.Print(text)
-		page += text
+		section += text
 	}
 	if *write != "" {
-		failed = errors.Join(failed, os.WriteFile(*write, []byte(page), 0o644)) //nolint:gosec // a page for all to read
+		failed = errors.Join(failed, page.WriteSection(*write, section))
 	}
 	if failed != nil {
 		fmt.Fprintln(os.Stderr, "bench:", failed)

@@ -26,7 +26,7 @@ import (
 
 const (
 	ttl           = 30 * time.Second
-	retryInterval = time.Millisecond // of libraries that ask again and again: with longer pauses they do less
+	retryInterval = time.Millisecond // for libraries that poll; a longer interval lowers their throughput
 )
 
 var redis = store{
@@ -71,7 +71,7 @@ var redlock = store{
 		a, err1 := redis.start()
 		b, err2 := redis.start()
 		c, err3 := redis.start()
-		return server{a.addr + "," + b.addr + "," + c.addr, "on three servers of Redis " + a.version, func() {
+		return server{a.addr + "," + b.addr + "," + c.addr, "on 3 × Redis " + a.version, func() {
 			a.stop()
 			b.stop()
 			c.stop()
@@ -117,7 +117,7 @@ func openRueidislock(addr string) (cycle, error) {
 		KeyMajority:  1, KeyValidity: ttl, NoLoopTracking: true,
 	})
 	return func(name string) error {
-		for { // now and then it misses a wake-up, and would wait for ever
+		for { // rueidislock occasionally misses a wake-up, so retry after a timeout
 			ctx, stop := context.WithTimeout(context.Background(), time.Second)
 			_, unlock, err := locker.WithContext(ctx, name)
 			if err == nil {

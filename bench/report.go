@@ -5,19 +5,18 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"regexp"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
-	"time"
+
+	"github.com/holdfast-go/holdfast/bench/internal/page"
 )
 
-// job is a row of a table: goroutines of some processes that lock and unlock for a while.
+// A workload is one table row: a number of processes, each with goroutines that lock and unlock in a loop.
 type workload struct {
 	name               string
 	processes, callers int
-	distinctLocks      bool // each caller has a name of its own
+	distinctLocks      bool // each goroutine uses a different lock
 }
 
 const (
@@ -29,49 +28,42 @@ const (
 )
 
 var workloads = [...]workload{
-	uncontended:   {"free name, µs", 1, 1, true},
-	distinctLocks: {"64 names, 64 goroutines", 1, 64, true},
-	oneProcess:    {"one name, 16 goroutines", 1, 16, false},
-	fourProcesses: {"one name, 4 processes × 4 goroutines", 4, 4, false},
-	manyProcesses: {"one name, 16 processes", 16, 1, false},
+	uncontended:   {"uncontended, µs", 1, 1, true},
+	distinctLocks: {"64 locks, 64 goroutines", 1, 64, true},
+	oneProcess:    {"one lock, 16 goroutines", 1, 16, false},
+	fourProcesses: {"one lock, 4 processes × 4 goroutines", 4, 4, false},
+	manyProcesses: {"one lock, 16 processes", 16, 1, false},
 }
 
-const page = `# Benchmarks
+const introduction = `## Latency and throughput
 
-How quick Holdfast is beside other lock libraries and beside the bare commands of each store, and how quick it should
-be. Written by %s on %s: %d cores (%s), %s. Servers and callers share the machine, and the
-servers keep their data in memory. The columns of a table take turns, %d times %v each, and a figure is the median.
-Compare within a row only: the machine and the hour change them all.
+These tables compare Holdfast with other lock libraries and with each store's bare commands, over loopback. The
+libraries take turns, for %d runs of %v each, and every figure is the median.
 
-- **Free name**: one goroutine locks and unlocks a name that nobody else wants, on one core with the server, so that
-  only work counts. Less is better. In all other rows it is the number of locks a second, and more is better.
-- **64 names**: goroutines of one process have a name each.
-- **One name**: all want the same name, and unlock it at once. In brackets is what the caller got who was served least,
-  where 100 %% is an equal share. Goroutines of one process hand a lock of Holdfast to each other for up to 10 ms before
-  the store decides again. Between processes the store decides each time.
-- Columns such as "SET NX, DEL" are the cheapest commands that take a name and free it. They do not wait, renew, or
-  look whose lock it is.
-- **Beside the best** compares the first column with the best other library: with 2 × it locks twice as often.
+%s
 
-Most goals that are missed ask for the speed of commands that do less. A lock of Holdfast has a fencing token, a queue,
-and an owner that is checked:
+- **Uncontended** is the time for one goroutine to acquire and release a free lock. It shares one core with the server,
+  so the figure reflects CPU cost. Lower is better. All other rows show acquisitions per second, and higher is better.
+- **64 locks**: each goroutine of one process uses a different lock.
+- **One lock**: all callers compete for one lock and release it immediately. The percentage is the least-served caller's
+  share, where 100%% is perfectly fair. Holdfast passes a lock between the goroutines of a process for up to 10 ms before
+  it returns to the store. Between processes, every hand-off goes through the store.
+- Baseline columns such as "SET NX, DEL" are the cheapest commands that take and free a lock. They do not wait, renew,
+  or check ownership.
+- **vs. fastest peer** is Holdfast's rate divided by that of the fastest other library.
 
-- In Redis that takes scripts. The smallest two that give a token and check an owner take 85 µs, where SET NX and DEL
-  take 66.
-- In PostgreSQL, INSERT and DELETE with all columns that this needs take 1.2 times as long as with the name alone.
-- Files: the other library tries again and again, and whoever tries more often wins. Here callers wait in order.
-- The daemon: a proxy that does nothing but pass calls on takes 3.8 times as long as Redis itself with HTTP, and 2.1
-  times with the protocol of Redis.
+Most missed targets are comparisons with commands that do less. A Holdfast lock has a fencing token, a queue and an
+ownership check:
+
+- On Redis these require scripts. The smallest pair of scripts that issues a token and checks the owner takes 85 µs,
+  compared with 66 µs for SET NX and DEL.
+- On PostgreSQL, each acquire and release also locks and reads the queue.
+- With files, the other library favors whichever caller retries most often, whereas Holdfast serves waiters in order.
+- For the daemon, a proxy that only forwards calls already takes 3.8 times as long as direct Redis access over HTTP, and
+  2.1 times as long over the Redis protocol (RESP).
 `
 
-func header(rounds int) string {
-	cpu, _ := os.ReadFile("/proc/cpuinfo")
-	model := append(regexp.MustCompile(`model name\s*: (.*)`).FindStringSubmatch(string(cpu)), "", "unknown")[1]
-	return fmt.Sprintf(page, "`make bench`", time.Now().Format(time.DateOnly), runtime.NumCPU(), model, runtime.Version(),
-		rounds, window)
-}
-
-// measure gives the part of the page about one store.
+// measure runs the workloads of stores[n] and returns the results as Markdown.
 func measure(n, rounds int) (string, error) {
 	s := &stores[n]
 	lockers := s.lockers()
@@ -81,7 +73,7 @@ func measure(n, rounds int) (string, error) {
 	}
 	separator := "|---" + strings.Repeat("|---:", len(lockers))
 	if s.hasPeers() {
-		table.WriteString(" | beside the best")
+		table.WriteString(" | vs. fastest peer")
 		separator += "|---:"
 	}
 	table.WriteString(" |\n" + separator + "|\n")
@@ -93,14 +85,14 @@ func measure(n, rounds int) (string, error) {
 			continue
 		}
 		t, warmUp := &task{Store: n, Callers: w.callers, DistinctLocks: w.distinctLocks}, 0
-		if starts++; starts <= 2 { // the first job is done on one core
+		if starts++; starts <= 2 { // the first workload runs on one core, so restart the server for the second
 			setAffinity(starts == 1)
 			next, err := s.start()
 			if err != nil {
 				return "", err
 			}
 			srv.stop()
-			srv, warmUp = next, 1 // a server in Java is slow at first
+			srv, warmUp = next, 1 // a JVM needs a warm-up round
 		}
 		t.Addr = srv.addr
 		samples, err := compare(t, w.processes, warmUp, rounds)
@@ -127,20 +119,20 @@ func measure(n, rounds int) (string, error) {
 	if notes != "" {
 		notes = "\n" + notes
 	}
-	return fmt.Sprintf("\n## %s\n\n|%s%s", strings.TrimSpace(s.name+" "+srv.version), &table, notes), nil
+	return fmt.Sprintf("\n### %s\n\n|%s%s", strings.TrimSpace(s.name+" "+srv.version), &table, notes), nil
 }
 
-// besideRaw compares what a free name takes with the raw commands.
+// overheadNotes compares the uncontended latencies with the baseline.
 func (s *store) overheadNotes(uncontendedSamples []sample) (text string) {
 	for i, target := range s.overheadTargets {
 		times := uncontendedSamples[len(uncontendedSamples)-1].rate / uncontendedSamples[i].rate
-		text += fmt.Sprintf("- A free name takes %.1f times as long with %s as with %s (goal: at most %v, %s).\n",
-			times, s.lockers()[i].name, s.baseline.name, target, met(times <= target))
+		text += fmt.Sprintf("- An uncontended cycle takes %.1f times as long with %s as with %s (target: at most %v, %s).\n",
+			times, s.lockers()[i].name, s.baseline.name, target, page.Verdict(times <= target))
 	}
 	return text
 }
 
-// keep tells what it takes to keep many locks.
+// measureRenewal reports the cost of holding 10,000 locks.
 func measureRenewal(t *task) (string, error) {
 	results, err := run(t, 1)
 	if err != nil {
@@ -148,25 +140,27 @@ func measureRenewal(t *task) (string, error) {
 	}
 	window, r := renewalWindow().Seconds(), results[0]
 	share, rate := 100*r.CPU.Seconds()/window, r.Statements/window
-	text := fmt.Sprintf("- To keep 10,000 locks takes %.2f %% of a core (goal: at most 1 %%, %s)", share, met(share <= 1))
+	text := fmt.Sprintf("- Renewing 10,000 locks uses %.2f%% of a core (target: at most 1%%, %s)",
+		share, page.Verdict(share <= 1))
 	if stores[t.Store].statements != nil {
-		text += fmt.Sprintf("\n  and %.0f statements a second (goal: at most 50, %s)", rate, met(rate <= 50))
+		text += fmt.Sprintf("\n  and %.0f statements per second (target: at most 50, %s)",
+			rate, page.Verdict(rate <= 50))
 	}
 	return text + ".\n", nil
 }
 
-// figure is how often a library locked in a second, and the share of the caller who was served least. It is 0 if
+// A sample is a library's cycles per second and the least-served caller's fraction of an equal share. It is zero if
 // the library failed.
 type sample struct{ rate, minShare float64 }
 
-// compare lets the lockers take turns at a task, and gives the median of the rounds for each.
+// compare runs the task with each locker in turn and returns the median sample for each.
 func compare(t *task, processes, warmUp, rounds int) ([]sample, error) {
 	s := &stores[t.Store]
 	lockers := len(s.lockers())
 	all, medians := make([][]sample, lockers), make([]sample, lockers)
 	for i := range (warmUp + rounds) * lockers {
 		t.Locker = i % lockers
-		if t.Locker > len(s.peers) && !t.DistinctLocks { // the raw commands do not wait
+		if t.Locker > len(s.peers) && !t.DistinctLocks { // the baseline cannot wait for a lock
 			continue
 		}
 		results, err := run(t, processes)
@@ -214,7 +208,7 @@ func (f sample) text(w *workload) string {
 	case w.distinctLocks:
 		return thousands(f.rate)
 	}
-	return fmt.Sprintf("%s (%.0f %%)", thousands(f.rate), 100*f.minShare)
+	return fmt.Sprintf("%s (%.0f%%)", thousands(f.rate), 100*f.minShare)
 }
 
 func thousands(v float64) string {
@@ -225,10 +219,10 @@ func thousands(v float64) string {
 	return text
 }
 
-// compares tells whether the peers are other libraries.
+// hasPeers reports whether the other columns are competing libraries.
 func (s *store) hasPeers() bool { return len(s.peers) > 0 && s.label == "" }
 
-// beside compares Holdfast with the best peer, and with the goal.
+// speedupCell returns the table cell that compares Holdfast with the fastest peer and with the target.
 func (s *store) speedupCell(workload int, samples []sample) string {
 	if !s.hasPeers() {
 		return ""
@@ -237,25 +231,18 @@ func (s *store) speedupCell(workload int, samples []sample) string {
 	for _, f := range samples[1 : 1+len(s.peers)] {
 		best = max(best, f.rate)
 	}
-	if best == 0 { // all failed
+	if best == 0 { // every peer failed
 		return " – |"
 	}
 	ratio := samples[0].rate / best
 	text := fmt.Sprintf(" %.2f ×", ratio)
 	if target := s.speedupTargets[workload]; target > 0 {
-		text += fmt.Sprintf(", goal %v: %s", target, met(ratio >= target))
+		text += fmt.Sprintf(", target %v: %s", target, page.Verdict(ratio >= target))
 	}
 	return text + " |"
 }
 
-func met(ok bool) string {
-	if ok {
-		return "met"
-	}
-	return "**missed**"
-}
-
-// version is that of a module that this program is built with.
+// version returns the version of a module linked into this program, or "" if there is none.
 func version(module string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, m := range info.Deps {

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
-// The raw commands of the modes that keep locks in a table.
+// The baseline for the lease modes.
 const (
 	baselineTable = "CREATE TABLE raw (name VARCHAR(64) PRIMARY KEY)"
 	baselineName  = "INSERT, DELETE"
@@ -34,7 +34,7 @@ func mysql(mode string) store {
 			if err != nil {
 				return server{}, err
 			}
-			defer db.Close() //nolint:errcheck // nothing is lost
+			defer db.Close() //nolint:errcheck // no pending writes
 			_, err = db.Exec(baselineTable)
 			version := ""
 			err = errors.Join(err, db.QueryRow("SELECT VERSION()").Scan(&version))
@@ -59,7 +59,7 @@ func mysql(mode string) store {
 	return s
 }
 
-// mysqlPair runs two statements on a connection of the pool, as most programs do.
+// mysqlCycle runs the lock and unlock statements on one pooled connection, as most applications do.
 func mysqlCycle(params, lock, unlock string) func(string) (cycle, error) {
 	return func(addr string) (cycle, error) {
 		ctx := context.Background()
@@ -69,7 +69,7 @@ func mysqlCycle(params, lock, unlock string) func(string) (cycle, error) {
 			if err != nil {
 				return err
 			}
-			defer conn.Close() //nolint:errcheck // it goes back to the pool
+			defer conn.Close() //nolint:errcheck // returns the connection to the pool
 			if _, err := conn.ExecContext(ctx, lock, name); err != nil {
 				return err
 			}
@@ -84,7 +84,7 @@ func mysqlStatements(addr string) (n float64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	defer db.Close() //nolint:errcheck // only read
+	defer db.Close() //nolint:errcheck // read-only
 	err = db.QueryRow("SHOW GLOBAL STATUS LIKE 'Questions'").Scan(new(string), &n)
 	return n, err
 }
@@ -124,7 +124,7 @@ func postgres(mode pglock.Mode) store {
 	return s
 }
 
-// pgxPair is mysqlPair with pgx.
+// pgxCycle is the equivalent of mysqlCycle for pgx.
 func pgxCycle(lock, unlock string) func(string) (cycle, error) {
 	return func(url string) (cycle, error) {
 		ctx := context.Background()

@@ -18,39 +18,39 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// window is the time of one library in one round.
+// window is how long each library runs in each round.
 var window = 500 * time.Millisecond
 
-// heldWindow is a third of the default TTL, if window is not changed: each lock is renewed once.
+// renewalWindow returns how long to measure renewals. By default it is a third of the TTL: one renewal per lock.
 func renewalWindow() time.Duration { return 20 * window }
 
-// task is what one worker does, a process.
+// A task is the input of a worker process.
 type task struct {
 	Store, Locker int
 	Addr          string
 	Window        time.Duration
 	Callers       int  // goroutines
-	DistinctLocks bool // each has a name of its own, in place of one for all
-	Hold          bool // hold many locks and do nothing
+	DistinctLocks bool // each goroutine uses a different lock
+	Hold          bool // hold many locks instead of cycling
 }
 
-// result is what a worker prints: an empty one when it is ready, and what it did.
+// A result is the output of a worker. The worker first prints an empty result to signal that it is ready.
 type result struct {
-	Cycles     []float64     // how often each caller locked and unlocked
-	Median     time.Duration // of a pair
+	Cycles     []float64     // completed cycles, by caller
+	Median     time.Duration // latency of one cycle
 	CPU        time.Duration
-	Statements float64 // statements, by the server
+	Statements float64 // executed by the server
 	Err        string
 }
 
-// run lets workers begin the same task together.
+// run starts the task in several worker processes at once and returns their results.
 func run(t *task, workers int) ([]result, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	t.Window = window
 	text, err := json.Marshal(t)
 	exe, err1 := os.Executable()
-	in, startSignal, err2 := os.Pipe() // they begin when it ends
+	in, startSignal, err2 := os.Pipe() // closing it starts the workers
 	lines, out, err3 := os.Pipe()
 	if err := errors.Join(err, err1, err2, err3); err != nil {
 		return nil, err
@@ -63,11 +63,11 @@ func run(t *task, workers int) ([]result, error) {
 		if err := cmd.Start(); err != nil {
 			return nil, err
 		}
-		wg.Go(func() { _ = cmd.Wait() }) // it tells its result itself
+		wg.Go(func() { _ = cmd.Wait() }) // failures are reported in the result
 	}
 	defer startSignal.Close() //nolint:errcheck // nothing is written
 	_, _ = in.Close(), out.Close()
-	defer lines.Close() //nolint:errcheck // only read
+	defer lines.Close() //nolint:errcheck // read-only
 	results, decoder := make([]result, workers), json.NewDecoder(lines)
 	for range 2 {
 		for i := range results {
@@ -83,7 +83,7 @@ func run(t *task, workers int) ([]result, error) {
 	return results, nil
 }
 
-// work is a worker.
+// runWorker runs a JSON-encoded task and prints its result.
 func runWorker(text string) {
 	var t task
 	err := json.Unmarshal([]byte(text), &t)
@@ -105,7 +105,7 @@ func awaitStart() {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-// contend locks and unlocks until the time is over.
+// contend locks and unlocks in a loop for one window.
 func contend(t *task) (r result, err error) {
 	lock, err := stores[t.Store].lockers()[t.Locker].open(t.Addr)
 	if err != nil {
@@ -117,13 +117,13 @@ func contend(t *task) (r result, err error) {
 		}
 		return "one"
 	}
-	// Who comes to a name first may have to make things for it.
+	// Keep one-time setup for each lock out of the measurement.
 	if err := concurrently(t.Callers, func(i int) error { return lock(name(i)) }); err != nil {
 		return r, err
 	}
 	awaitStart()
 	r.Cycles = make([]float64, t.Callers)
-	var latencies [1 << 14]time.Duration // the last ones of the first caller
+	var latencies [1 << 14]time.Duration // a ring buffer of the first caller's latencies
 	var done atomic.Bool
 	time.AfterFunc(window, func() { done.Store(true) })
 	err = concurrently(t.Callers, func(i int) error {
@@ -155,7 +155,7 @@ func concurrently(callers int, f func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// hold measures what it takes to keep many locks.
+// hold acquires 10,000 locks and measures the CPU time and statements needed to renew them.
 func hold(t *task) (r result, err error) {
 	ctx, s := context.Background(), &stores[t.Store]
 	locks, err := s.open(ctx, t.Addr, nil)
@@ -198,7 +198,7 @@ var allCores = func() (cores unix.CPUSet) {
 	return cores
 }()
 
-// useCores lets what this goroutine starts from now on run on one core, or on all. It must keep its thread.
+// setAffinity restricts future child processes to one core, or allows all. The caller must be locked to its thread.
 func setAffinity(singleCore bool) {
 	cores := allCores
 	for i := 0; singleCore && cores.Count() > 1; i++ {

@@ -27,6 +27,7 @@ var promises = map[driver.Class]string{
 // diagnosis is the JSON of doctor.
 type diagnosis struct {
 	Store    string   `json:"store"`
+	Location string   `json:"location,omitempty"`
 	Class    string   `json:"class"`
 	Promise  string   `json:"promise"`
 	Has      []string `json:"abilities"`
@@ -59,6 +60,9 @@ func (a *app) doctorCommand() *cobra.Command {
 			if !a.json {
 				fmt.Fprintf(a.out, "store     %s\nclass     %s: %s\nhas       %s\nlacks     %s\n",
 					d.Store, d.Class, d.Promise, strings.Join(d.Has, ", "), strings.Join(d.Lacks, ", "))
+				if d.Location != "" {
+					fmt.Fprintf(a.out, "location  %s\n", d.Location)
+				}
 				for _, w := range d.Warnings {
 					fmt.Fprintf(a.out, "unsafe    %s\n", w)
 				}
@@ -77,6 +81,7 @@ func (a *app) doctorCommand() *cobra.Command {
 
 func newDiagnosis(info driver.Info) *diagnosis {
 	d := &diagnosis{Store: info.Name, Class: string(info.Class), Promise: promises[info.Class], Warnings: info.Warnings}
+	d.Location = info.Location
 	for _, ability := range []struct {
 		name string
 		has  bool

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/sqlrow"
@@ -26,9 +27,9 @@ and the database is not contacted. The statements are safe to run repeatedly.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			schema := ""
 			switch {
-			case strings.HasPrefix(a.store, "mysql"), strings.HasPrefix(a.store, "mariadb"):
+			case strings.HasPrefix(stores.Scheme(a.store), "mysql"), strings.HasPrefix(stores.Scheme(a.store), "mariadb"):
 				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
-			case strings.HasPrefix(a.store, "postgres"):
+			case strings.HasPrefix(stores.Scheme(a.store), "postgres"):
 				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
 			default:
 				a.problem("only mysql:// and postgres:// have tables; select one with --store")

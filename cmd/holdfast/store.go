@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -134,12 +133,10 @@ func (a *app) open() (*client, error) {
 
 // misopened says which store could not be opened, without its password.
 func (a *app) misopened(err error) error {
-	scheme, place, _ := strings.Cut(a.store, "://")
 	if errors.Is(err, holdfast.ErrInvalid) {
 		return fmt.Errorf("--store or HOLDFAST_STORE: %w", err)
 	}
-	place, _, _ = strings.Cut(place[strings.LastIndex(place, "@")+1:], "?")
-	return fmt.Errorf("%s://%s: %w", scheme, place, err)
+	return fmt.Errorf("%s: %w", stores.Redact(a.store), err)
 }
 
 func (a *app) client(store driver.Store) (*client, error) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -63,16 +64,43 @@ func openMemory(_ context.Context, url string) (driver.Store, error) {
 // The ttl is the client's default TTL, or zero for [driver.DefaultTTL]. ZooKeeper and Hazelcast use it for their
 // session and accept no other; the remaining stores ignore it.
 func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	scheme, _, ok := strings.Cut(url, "://")
-	scheme, _, _ = strings.Cut(scheme, "+")
+	scheme := Scheme(url)
 	open := openers[scheme]
 	if open == nil {
 		open = openers[strings.TrimSuffix(scheme, "s")]
 	}
-	if open == nil || !ok {
+	if open == nil {
 		return nil, fmt.Errorf("%w URL: must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
 	}
 	return open(ctx, url, ttl)
+}
+
+// libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".
+var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)
+
+// Scheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
+// URL, it returns the scheme of the store that accepts it, or "" if there is none.
+func Scheme(url string) string {
+	if libpqKeywords.MatchString(url) {
+		return "postgres"
+	}
+	scheme, _, ok := strings.Cut(strings.TrimPrefix(url, "jdbc:"), "://")
+	if !ok {
+		return ""
+	}
+	scheme, _, _ = strings.Cut(scheme, "+")
+	return scheme
+}
+
+// Redact returns url without its credentials and parameters, for use in messages. If they cannot be separated reliably,
+// it returns only the scheme.
+func Redact(url string) string {
+	base, query, _ := strings.Cut(url, "?")
+	scheme, location, ok := strings.Cut(base, "://")
+	if !ok || strings.Contains(scheme, "=") || strings.Contains(query, "@") {
+		return Scheme(url)
+	}
+	return scheme + "://" + location[strings.LastIndex(location, "@")+1:]
 }
 
 // Schemes returns the supported URL schemes in alphabetical order.

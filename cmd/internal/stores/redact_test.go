@@ -1,0 +1,17 @@
+package stores
+
+import "testing"
+
+func TestRedact(t *testing.T) {
+	for url, want := range map[string]string{
+		"redis://user:secret@host/0":             "redis://host/0",
+		"jdbc:postgresql://host?password=secret": "jdbc:postgresql://host",
+		"postgres://host/db?password=a@secret":   "postgres",
+		"postgres://user:secret?@host":           "postgres",
+		"host=db password=secret://":             "postgres",
+	} {
+		if got := Redact(url); got != want {
+			t.Errorf("Redact(%q) = %q, want %q", url, got, want)
+		}
+	}
+}

@@ -196,6 +196,18 @@ func (u *URL) Alias(alias, name string, values map[string]string) {
 	u.query.Set(name, value)
 }
 
+// Set replaces the value of a parameter, for drivers that derive it from several others.
+func (u *URL) Set(name, value string) {
+	if values := u.query[name]; len(values) > 0 {
+		values[0] = value // Err still reports a repeated parameter
+	} else if u.query != nil {
+		u.query.Set(name, value)
+	}
+}
+
+// HasTLSScheme reports whether the URL uses the TLS variant of its scheme.
+func (u *URL) HasTLSScheme() bool { return u.tlsScheme }
+
 // Rest consumes and returns all remaining parameters, for a client library to parse. The caller becomes responsible
 // for rejecting unknown ones.
 func (u *URL) Rest() url.Values {

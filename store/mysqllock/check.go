@@ -2,89 +2,145 @@ package mysqllock
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
+	"database/sql"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// open gives the store, if the server can keep locks.
-func (d *database) open(ctx context.Context) (driver.Store, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, MaxRenewBatch: 1, ConnectionBound: true, MinTTL: time.Second, Fencing: true}
-	d.schema = rowSchema
-	var s driver.Store = &sessions{d}
-	if d.mode == byLease {
-		d.info = driver.Info{
-			Name: "mysql", Class: driver.ClassC, MaxRenewBatch: 500, MinTTL: time.Second,
-			Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
+const openTimeout = 10 * time.Second
+
+// checkServer verifies that the server can keep locks safely, records warnings in d.info, and creates the given
+// tables if they are missing. Otherwise it only reads, so that listing locks requires just the SELECT privilege.
+func (d *database) checkServer(ctx context.Context, tables ...string) error {
+	conn, err := d.checkOut(ctx, openTimeout, func(ctx context.Context, conn *sql.Conn) error {
+		var name sql.NullString
+		if err := queryPrimary(ctx, conn, "SELECT DATABASE(), "+readOnlySQL, &name); err != nil {
+			return err
 		}
-		d.schema = lockSchema
-	}
-	err := d.check(ctx)
-	if err == nil && d.mode == byLease {
-		s, err = newLeases(ctx, d)
-	}
-	if err == nil { // a missing table or right shows now
-		var h *driver.Hold
-		h, err = s.Acquire(ctx, &driver.Request{Name: "check/holdfast", Owner: rand.Text(), TTL: patience})
-		if err == nil {
-			err = errors.Join(s.Renew(ctx, []*driver.Hold{h})[0], s.Release(ctx, h, 0))
-		} else if errors.Is(err, driver.ErrHeld) { // by another who opens a store
-			err = nil
+		server, err := inspectServer(ctx, conn)
+		if err != nil {
+			return err
 		}
-	}
+		if err := server.check(d.mode); err != nil {
+			return err
+		}
+		d.name, d.mariaDB, d.info.Warnings = name.String, server.isMariaDB(), server.warnings(d.mode)
+		if len(tables) > 0 {
+			_, err = conn.ExecContext(ctx, "SELECT 1 FROM "+strings.Join(tables, ", ")+" LIMIT 0")
+		}
+		return err
+	})
 	if err != nil {
-		return nil, errors.Join(err, s.Close())
+		return err
+	}
+	return conn.Close()
+}
+
+// A serverConfig describes the settings and topology that affect the safety of locks.
+type serverConfig struct {
+	vars        map[string]string // system and status variables, by lowercase name
+	isReplica   bool
+	hasReplicas bool
+}
+
+func inspectServer(ctx context.Context, conn *sql.Conn) (*serverConfig, error) {
+	s := &serverConfig{vars: map[string]string{}}
+	for _, query := range []string{
+		`SHOW VARIABLES WHERE variable_name IN ('version', 'autocommit', 'sql_mode', 'innodb_flush_log_at_trx_commit',
+			'log_bin', 'sync_binlog', 'binlog_format', 'kill_idle_transaction', 'group_replication_group_name',
+			'group_replication_single_primary_mode', 'group_replication_unreachable_majority_timeout')`,
+		`SHOW GLOBAL STATUS WHERE variable_name IN ('wsrep_cluster_size', 'Slaves_connected',
+			'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')`,
+	} {
+		err := forEachRow(ctx, conn, query, func(rows *sql.Rows) error {
+			var name, value sql.NullString
+			err := rows.Scan(&name, &value)
+			s.vars[strings.ToLower(name.String)] = value.String
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	// The SHOW REPLICA statements need privileges that the user may lack, and they affect only the warnings.
+	s.isReplica, _ = hasRows(ctx, conn, "SHOW REPLICA STATUS")
+	if s.isMariaDB() {
+		s.hasReplicas = s.number("slaves_connected") > 0
+	} else {
+		s.hasReplicas, _ = hasRows(ctx, conn, "SHOW REPLICAS")
 	}
 	return s, nil
 }
 
-// check looks whether the server can keep locks, and what is unsafe about it.
-func (d *database) check(ctx context.Context) error {
-	var version string
-	var readOnly, commits, runs, forgets bool
-	err := d.QueryRowContext(ctx, "SELECT VERSION(), @@read_only, @@autocommit, SLEEP(0.001) + (SYSDATE(6) > NOW(6)), "+
-		"@@innodb_flush_log_at_trx_commit <> 1").Scan(&version, &readOnly, &commits, &runs, &forgets)
-	if err != nil {
-		return d.failure(err)
-	}
+// number returns the value of a numeric variable, or 0 if the server does not have it.
+func (s *serverConfig) number(name string) int {
+	n, _ := strconv.Atoi(s.vars[name])
+	return n
+}
+
+func (s *serverConfig) isOn(name string) bool { return s.vars[name] == "ON" }
+
+func (s *serverConfig) isMariaDB() bool { return strings.Contains(s.vars["version"], "MariaDB") }
+
+func (s *serverConfig) isGroupMember() bool { return s.vars["group_replication_group_name"] != "" }
+
+func (s *serverConfig) isMultiPrimary() bool {
+	return s.number("wsrep_cluster_size") > 1 || s.isGroupMember() && !s.isOn("group_replication_single_primary_mode")
+}
+
+// check returns an error if the mode cannot work safely on the server.
+func (s *serverConfig) check(mode string) error {
 	var major, minor int
-	_, _ = fmt.Sscanf(strings.TrimPrefix(version, "5.5.5-"), "%d.%d", &major, &minor)
+	_, _ = fmt.Sscanf(s.vars["version"], "%d.%d", &major, &minor)
 	switch {
-	case major < 8 || strings.Contains(version, "MariaDB") && major == 10 && minor < 11:
-		return fmt.Errorf("%w: version %s is too old: MySQL 8 or MariaDB 10.11 is needed", driver.ErrUnsupported, version)
-	case readOnly:
-		return errors.New("this server is read-only, as replicas are: use the one that it follows")
-	case d.mode == byLease && !commits:
-		return fmt.Errorf("%w: the connections need autocommit=1", driver.ErrInvalid)
-	case d.mode != byLease && !runs:
-		return fmt.Errorf("%w: the server runs with sysdate-is-now: use mode=lease", driver.ErrUnsupported)
-	case d.mode != byLease && d.finds(ctx, "SHOW STATUS WHERE variable_name = 'wsrep_cluster_size' AND value > 1"):
-		return fmt.Errorf("%w: each server of a Galera cluster has such locks of its own: use mode=lease",
+	case major < 8 || s.isMariaDB() && major == 10 && minor < 11:
+		return fmt.Errorf("%w: server version %s is too old; upgrade to MySQL 8.0 or MariaDB 10.11",
+			driver.ErrUnsupported, s.vars["version"])
+	case !s.isOn("autocommit"):
+		return fmt.Errorf("%w connection: autocommit is off; add autocommit=1 to the data source name", driver.ErrInvalid)
+	case mode == modeLease && strings.Contains(s.vars["sql_mode"], "SIMULTANEOUS_ASSIGNMENT"):
+		return fmt.Errorf("%w: sql_mode includes SIMULTANEOUS_ASSIGNMENT; add sql_mode=TRADITIONAL to the URL",
 			driver.ErrUnsupported)
-	}
-	if d.mode == byLease && forgets {
-		d.warn("A crash of the server may forget the locks of the last second: set innodb_flush_log_at_trx_commit = 1.")
-	}
-	if d.finds(ctx, "SHOW REPLICA STATUS") {
-		d.warn("This server follows another one: all clients must use the same of them.")
+	case mode != modeLease && s.isMultiPrimary():
+		return fmt.Errorf("%w: with mode=%s, every primary of a Galera or multi-primary Group Replication cluster "+
+			"would grant the same lock; use mode=lease", driver.ErrUnsupported, mode)
+	case mode == modeRow && s.number("kill_idle_transaction") > 0:
+		return fmt.Errorf("%w: kill_idle_transaction would disconnect healthy holders; use mode=lease or mode=session",
+			driver.ErrUnsupported)
 	}
 	return nil
 }
 
-func (d *database) warn(text string) { d.info.Warnings = append(d.info.Warnings, text) }
-
-// finds tells whether a statement gives a row.
-func (d *database) finds(ctx context.Context, statement string) bool {
-	rows, err := d.QueryContext(ctx, statement)
-	if err != nil {
-		return false // the user may not know
+func (s *serverConfig) warnings(mode string) []string {
+	var warnings []string
+	warnIf := func(unsafe bool, message string) {
+		if unsafe {
+			warnings = append(warnings, message)
+		}
 	}
-	defer rows.Close() //nolint:errcheck // nothing is lost
-	return rows.Next()
+	warnIf(s.isReplica, "This server is a writable replica, so it and its source can grant the same lock. "+
+		"Set read_only = ON on every server except the primary.")
+	if mode != modeLease {
+		warnIf(s.hasReplicas, "Locks in mode="+mode+" are not replicated, so a failover frees them before their holders "+
+			"notice. Use mode=lease to keep locks through a failover.")
+		warnIf(s.isGroupMember() && s.number("group_replication_unreachable_majority_timeout") == 0,
+			"A primary that is cut off from its group keeps granting locks. "+
+				"Set group_replication_unreachable_majority_timeout, or use mode=lease.")
+		return warnings
+	}
+	warnIf(s.number("innodb_flush_log_at_trx_commit")%2 == 0, // 1 and MariaDB's 3 flush at commit
+		"A crash can lose the locks granted in the last second. Set innodb_flush_log_at_trx_commit = 1.")
+	warnIf(s.isOn("log_bin") && s.number("sync_binlog") != 1,
+		"A crash of the server's host can lose recently granted locks. Set sync_binlog = 1.")
+	warnIf(s.hasReplicas && !s.isOn("rpl_semi_sync_master_status") && !s.isOn("rpl_semi_sync_source_status"),
+		"Replication is asynchronous, so a failover can lose recently granted locks. Enable semisynchronous replication.")
+	warnIf(s.isOn("log_bin") && s.vars["binlog_format"] == "STATEMENT",
+		"With binlog_format = STATEMENT, the server logs a warning for every lock operation. Use ROW or MIXED.")
+	warnIf(s.isMultiPrimary(), "This cluster has several primaries, each of which expires locks by its own clock. "+
+		"Route all clients to the same one.")
+	return warnings
 }

@@ -1,95 +1,94 @@
 package mysqllock
 
 import (
-	"cmp"
 	"context"
 	sqldriver "database/sql/driver"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"sync/atomic"
+	"time"
 
 	"github.com/go-sql-driver/mysql"
 )
 
-// connector makes connections that know their socket.
-type connector struct{ *mysql.Config }
-
-// conn is a connection that can run a statement without package sql. That and the client wake several goroutines for
-// each statement whose ctx can end, which takes longer than the statement.
-type conn struct {
-	mysqlConn
-	socket net.Conn
+// dialer uses TCP keepalives that detect a vanished host within 11 seconds.
+var dialer = net.Dialer{
+	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3},
 }
 
-type mysqlConn interface {
-	sqldriver.Conn
-	sqldriver.ConnBeginTx
-	sqldriver.ConnPrepareContext
-	sqldriver.ExecerContext
-	sqldriver.NamedValueChecker
-	sqldriver.QueryerContext
-	sqldriver.SessionResetter
-	sqldriver.Validator
+// A connector opens connections to whichever of the configured servers is writable.
+type connector struct {
+	*config
+	primary atomic.Int64 // the index of the address to try first
 }
 
 // Driver implements [sqldriver.Connector].
-func (c connector) Driver() sqldriver.Driver { return mysql.MySQLDriver{} }
+func (c *connector) Driver() sqldriver.Driver { return mysql.MySQLDriver{} }
 
 // Connect implements [sqldriver.Connector].
-func (c connector) Connect(ctx context.Context) (sqldriver.Conn, error) {
-	made, config := &conn{}, c.Clone()
-	config.DialFunc = func(ctx context.Context, network, addr string) (_ net.Conn, err error) {
-		made.socket, err = c.DialFunc(ctx, network, addr)
-		return made.socket, err
+func (c *connector) Connect(ctx context.Context) (sqldriver.Conn, error) {
+	var errs []error
+	for i := c.primary.Load(); ; {
+		conn, err := c.connect(ctx, c.addrs[i])
+		if err == nil {
+			c.primary.Store(i)
+			return conn, nil
+		}
+		if len(c.addrs) > 1 {
+			err = fmt.Errorf("%s: %w", c.addrs[i], err)
+		}
+		// Advance even if ctx is done, so that an unresponsive server cannot use up every call's timeout.
+		next := (i + 1) % int64(len(c.addrs))
+		c.primary.CompareAndSwap(i, next)
+		if errs = append(errs, err); len(errs) == len(c.addrs) || ctx.Err() != nil {
+			return nil, errors.Join(errs...)
+		}
+		i = next
 	}
-	plain, err := mysql.NewConnector(config)
+}
+
+// connect returns a connection to addr, or errReadOnly if that server is not writable.
+func (c *connector) connect(ctx context.Context, addr string) (_ sqldriver.Conn, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.mysql.Timeout)
+	defer cancel()
+	config := c.mysql.Clone()
+	if config.User, config.Passwd, err = c.login(); err != nil {
+		return nil, err
+	}
+	config.Addr, config.DialFunc, config.Logger = addr, dialer.DialContext, &mysql.NopLogger{}
+	config.MultiStatements = c.mode != modeLease
+	config.RejectReadOnly = true
+	// Short lock timeouts keep abandoned statements from piling up in the server while a table is locked.
+	err = config.Apply(mysql.AddParam("autocommit", "1"),
+		mysql.AddParam("lock_wait_timeout", "1"), mysql.AddParam("innodb_lock_wait_timeout", "3"))
 	if err != nil {
 		return nil, err
 	}
-	inner, err := plain.Connect(ctx)
-	made.mysqlConn, _ = inner.(mysqlConn) // it is one, unless there is an error
-	return made, err
-}
-
-// within makes a call that knows no ctx. If ctx ends before, the connection is closed.
-func within[T any](ctx context.Context, c *conn, call func() (T, error)) (T, error) {
-	stop := context.AfterFunc(ctx, func() { _ = c.socket.Close() })
-	answer, err := call()
-	if !stop() {
-		return answer, ctx.Err()
+	inner, err := mysql.NewConnector(config)
+	if err != nil {
+		return nil, err
 	}
-	return answer, err
+	conn, err := inner.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkPrimary(ctx, conn); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
 }
 
-// run gives the first value that a statement answers, or nil.
-func (c *conn) run(ctx context.Context, statement string) (sqldriver.Value, error) {
-	return within(ctx, c, func() (sqldriver.Value, error) {
-		answer := []sqldriver.Value{nil}
-		rows, err := c.QueryContext(context.Background(), statement, nil)
-		if err == nil {
-			if err = rows.Next(answer); errors.Is(err, io.EOF) {
-				err = nil
-			}
-			err = cmp.Or(err, rows.Close())
-		}
-		return answer[0], err
-	})
-}
-
-// prepared is a statement that runs so too.
-type prepared struct {
-	sqldriver.Stmt
-	conn *conn
-}
-
-// PrepareContext implements [sqldriver.ConnPrepareContext].
-func (c *conn) PrepareContext(ctx context.Context, statement string) (sqldriver.Stmt, error) {
-	s, err := c.mysqlConn.PrepareContext(ctx, statement)
-	return prepared{s, c}, err
-}
-
-// ExecContext implements [sqldriver.StmtExecContext].
-func (p prepared) ExecContext(ctx context.Context, args []sqldriver.NamedValue) (sqldriver.Result, error) {
-	s, _ := p.Stmt.(sqldriver.StmtExecContext) // it is one
-	return within(ctx, p.conn, func() (sqldriver.Result, error) { return s.ExecContext(context.Background(), args) })
+func checkPrimary(ctx context.Context, conn sqldriver.Conn) error {
+	queryer, _ := conn.(sqldriver.QueryerContext) // every connection from the driver implements it
+	rows, err := queryer.QueryContext(ctx, "SELECT 1 FROM DUAL WHERE NOT "+readOnlySQL, nil)
+	if err != nil {
+		return err
+	}
+	if err = rows.Next(make([]sqldriver.Value, 1)); errors.Is(err, io.EOF) {
+		err = errReadOnly
+	}
+	return errors.Join(err, rows.Close())
 }

@@ -3,121 +3,193 @@ package mysqllock
 import (
 	"context"
 	"database/sql"
+	sqldriver "database/sql/driver"
+	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
-
-	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/once"
 )
 
-// Schema makes the tables, of which mode=lease uses the first and mode=row the second. A store makes its table when it
-// is missing, if it may.
-const Schema = lockSchema + rowSchema
-
-const lockSchema = `CREATE TABLE IF NOT EXISTS holdfast_locks (
-  name    VARBINARY(1024) NOT NULL PRIMARY KEY,
-  owner   VARCHAR(64)     NOT NULL COMMENT 'a random id, of one acquire',
-  label   VARCHAR(256)    NOT NULL COMMENT 'who holds the name',
-  places  INT             NOT NULL COMMENT 'how many may hold it together; -1: any number; 0: it is free',
-  token   BIGINT UNSIGNED NOT NULL COMMENT 'the fencing token: its time in microseconds since 1970',
-  until   DATETIME(6)     NOT NULL COMMENT 'UTC',
-  version BIGINT UNSIGNED NOT NULL,
-  others  MEDIUMTEXT      NOT NULL COMMENT 'who also holds it, or waits for it'
-) ENGINE=InnoDB ROW_FORMAT=DYNAMIC DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin;
-`
-
-const rowSchema = `CREATE TABLE IF NOT EXISTS holdfast_rows (
-  name VARBINARY(1024) NOT NULL PRIMARY KEY
-) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;
-`
-
-// patience bounds requests that do not tell a TTL.
-const patience = 10 * time.Second
-
-// The numbers of the server's errors that are handled.
 const (
-	errNoTable     = 1146
-	errNoThread    = 1094
-	errLockTimeout = 1205 // also of NOWAIT, in MariaDB
-	errDeadlock    = 1213
-	errRange       = 1690
-	errNoWait      = 3572
+	// nowSQL is the time at which the statement started, in Unix microseconds. It is independent of the time zone.
+	nowSQL = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
+
+	// readOnlySQL is true on a replica or a demoted primary. Some MariaDB versions report read_only as a string.
+	readOnlySQL = "(CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only)"
+
+	// writableSQL is a condition of every write, because privileged users are exempt from read_only. It is also true in
+	// a replication thread, which has no user, so that statement-based replication applies the write.
+	writableSQL = "((NOT " + readOnlySQL + ") OR IFNULL(LENGTH(USER()), 0) < 2)"
 )
 
-func number(err error) uint16 {
-	if e, ok := errors.AsType[*mysql.MySQLError](err); ok {
-		return e.Number
-	}
-	return 0
-}
+// literal returns s as a hexadecimal SQL literal. Unlike a quoted string, it is independent of the connection's
+// character set and SQL mode. Unlike a placeholder, it needs no round trip to prepare the statement.
+func literal(s string) string { return "x'" + hex.EncodeToString([]byte(s)) + "'" }
 
-// database is what all modes share.
+// A database is the part of a store that is common to all modes.
 type database struct {
-	*sql.DB
-	own    bool // it was opened for us, with our settings
+	db     *sql.DB
+	ownsDB bool
 	mode   string
-	schema string
+	schema string // the statements that create the mode's tables
 	info   driver.Info
-	ttl    atomic.Int64 // of the requests
+
+	// The remaining fields are set by checkServer.
+	name    string // the default database
+	mariaDB bool
 }
 
 // Info implements [driver.Store].
 func (d *database) Info() driver.Info { return d.info }
 
-// Results keeps the results of package once in the same database.
+// Results returns a result store for package once in the same database.
 func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
-	return once.NewSQLStore(ctx, d.DB)
+	return once.NewSQLStore(ctx, d.db)
 }
 
 // Close implements [driver.Store].
 func (d *database) Close() error {
-	if d.own {
-		_ = d.DB.Close() // tells of connections that were lost
+	if d.ownsDB {
+		_ = d.db.Close() // fails only for connections that are already broken
 	}
 	return nil
 }
 
-// try makes a call that does everything by one statement. It makes the table if it is missing, and repeats the call
-// if the server chose it as the victim of a deadlock.
-func (d *database) try(ctx context.Context, limit time.Duration, call func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// do calls op with a pooled connection and a context that is limited to the request timeout. It may call op more
+// than once, and returns a classified error.
+func (d *database) do(ctx context.Context, op func(context.Context, *sql.Conn) error) error {
+	conn, err := d.checkOut(ctx, driver.RequestTimeout, op)
+	if conn != nil {
+		_ = conn.Close()
+	}
+	return err
+}
+
+// unresponsiveAfter is how long a request must go unanswered before its timeout counts against the server.
+const unresponsiveAfter = 200 * time.Millisecond
+
+// checkOut is like do but leaves the connection for the caller to close. The connection is nil unless the error is
+// nil, ErrHeld or ErrLost.
+func (d *database) checkOut(
+	ctx context.Context, timeout time.Duration, op func(context.Context, *sql.Conn) error,
+) (*sql.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for {
-		err := call(ctx)
-		switch number(err) {
-		case errDeadlock:
-		case errNoTable:
-			if _, err := d.ExecContext(ctx, d.schema); err != nil {
-				return fmt.Errorf("a table is missing, and making it failed: %w. An administrator can: %s",
-					d.failure(err), strings.Join(strings.Fields(d.schema), " "))
+	for retried := false; ; retried = true {
+		conn, err := d.db.Conn(ctx)
+		if err != nil {
+			if pool := d.db.Stats(); pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections {
+				err = fmt.Errorf("all %d connections are in use (raise max_conns or SetMaxOpenConns): %w", pool.InUse, err)
 			}
-		default:
-			return d.failure(err)
+			return nil, classify(err)
 		}
-		if !driver.SleepJitter(ctx, time.Millisecond) {
-			return d.failure(ctx.Err())
+		sent := driver.Now()
+		err = classify(d.run(ctx, conn, op))
+		if err == nil || errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrLost) {
+			return conn, err
+		}
+		discard(conn)
+
+		// With rejectReadOnly, go-sql-driver/mysql reports a read-only server as ErrBadConn.
+		demoted := errors.Is(err, errReadOnly) || errors.Is(err, sqldriver.ErrBadConn)
+		if demoted || errors.Is(err, context.DeadlineExceeded) && driver.Now().Sub(sent) > unresponsiveAfter {
+			d.discardIdle()
+		}
+		if !demoted || retried {
+			return nil, err
 		}
 	}
 }
 
-// failure marks errors that may pass: those that are no answer, and answers of most classes.
-func (d *database) failure(err error) error {
-	if err == nil || errors.Is(err, driver.ErrUnavailable) || errors.Is(err, driver.ErrHeld) {
+// run calls op, and calls it again after a write conflict or after creating a missing table.
+func (d *database) run(ctx context.Context, conn *sql.Conn, op func(context.Context, *sql.Conn) error) error {
+	for created := false; ; {
+		switch err := op(ctx, conn); {
+		case hasCode(err, codeDeadlock, codeCertificationFailed) && driver.SleepJitter(ctx, time.Millisecond):
+		case hasCode(err, codeNoSuchTable) && !created:
+			if err := d.createTables(ctx, conn); err != nil {
+				return err
+			}
+			created = true
+		default:
+			return err
+		}
+	}
+}
+
+func (d *database) createTables(ctx context.Context, conn *sql.Conn) error {
+	if err := checkWritable(ctx, conn); err != nil {
 		return err
 	}
-	e, answered := errors.AsType[*mysql.MySQLError](err)
-	switch p := d.Stats(); {
-	case !answered && p.InUse >= p.MaxOpenConnections && p.MaxOpenConnections > 0:
-		err = fmt.Errorf("all %d connections are in use, SetMaxOpenConns or max_conns allows more: %w", p.InUse, err)
-	case answered && slices.Contains([]string{"22", "23", "28", "42"}, string(e.SQLState[:2])) &&
-		!strings.Contains(e.Message, "max_user_connections"):
+	for statement := range strings.SplitSeq(strings.TrimSuffix(d.schema, ";\n"), ";\n") {
+		if _, err := conn.ExecContext(ctx, statement); err != nil {
+			return fmt.Errorf("create lock table: %w (ask an administrator to run: %s)",
+				err, strings.Join(strings.Fields(d.schema), " "))
+		}
+	}
+	return nil
+}
+
+// discardIdle closes the pool's idle connections, which may all lead to a former primary. It does not change the
+// pool's settings, because the pool may belong to the application.
+func (d *database) discardIdle() {
+	// Conn blocks only if another goroutine takes the last idle connection first.
+	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
+	defer cancel()
+	for n := d.db.Stats().Idle; n > 0 && d.db.Stats().Idle > 0; n-- {
+		conn, err := d.db.Conn(ctx)
+		if err != nil {
+			return
+		}
+		discard(conn)
+	}
+}
+
+// discard closes conn instead of returning it to the pool.
+func discard(conn *sql.Conn) { _ = conn.Raw(func(any) error { return sqldriver.ErrBadConn }) }
+
+// checkWritable returns errReadOnly if conn leads to a read-only server.
+func checkWritable(ctx context.Context, conn *sql.Conn) error {
+	return queryPrimary(ctx, conn, "SELECT "+readOnlySQL)
+}
+
+// queryPrimary runs a single-row query whose last column is readOnlySQL, and scans the other columns into dest. It
+// returns errReadOnly if the server is read-only.
+func queryPrimary(ctx context.Context, conn *sql.Conn, query string, dest ...any) error {
+	var readOnly bool
+	if err := conn.QueryRowContext(ctx, query).Scan(append(dest, &readOnly)...); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	if readOnly {
+		return errReadOnly
+	}
+	return nil
+}
+
+// forEachRow runs query and calls scan for each row.
+func forEachRow(ctx context.Context, conn *sql.Conn, query string, scan func(*sql.Rows) error) error {
+	rows, err := conn.QueryContext(ctx, query)
+	if err != nil {
+		return err
+	}
+	defer rows.Close() //nolint:errcheck // rows.Err reports failures
+	for rows.Next() {
+		if err := scan(rows); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+// hasRows reports whether query returns any rows.
+func hasRows(ctx context.Context, conn *sql.Conn, query string) (found bool, err error) {
+	err = forEachRow(ctx, conn, query, func(*sql.Rows) error {
+		found = true
+		return nil
+	})
+	return found, err
 }

@@ -1,204 +1,177 @@
 package mysqllock
 
 import (
-	"cmp"
 	"context"
+	cryptorand "crypto/rand"
 	"database/sql"
 	"errors"
+	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// leases is the store of mode=lease. The first party of a name has the columns of its row, since most are alone, and
-// the others stand in one column as JSON. Who is alone comes and goes by one statement, and one renews many. Other
-// changes are made here, and written by a statement that does nothing if the row has changed meanwhile. The row of a
-// free name stays for a while, since its version makes tokens grow.
-type leases struct {
+// A leaseStore implements mode=lease. It keeps no state about holds, so any client can renew or release them.
+//
+// Entries are only ever appended to a queue, which means that a holder remains one for as long as its entry exists.
+// A waiter can therefore learn of its grant by reading, without a write.
+type leaseStore struct {
 	*database
-	take, free *sql.Stmt    // prepared, since they are what most locks take
-	cleaned    atomic.Value // the name up to which clean has looked
+	tableName string
+	sweeping  sync.Mutex // held while a background sweep runs
 }
 
-const (
-	// takeSQL takes a free name, and fails if it is not free, since then the version is out of range. Its clock is that
-	// of its beginning, and it may have waited for others. Columns are set from left to right.
-	takeSQL = "INSERT INTO holdfast_locks (name, owner, label, places, token, version, until, others) " +
-		"VALUES (?, ?, UNHEX(?), ?, LAST_INSERT_ID(" + now + "), token, UTC_TIMESTAMP(6) + INTERVAL ? MICROSECOND, '[]') " +
-		"ON DUPLICATE KEY UPDATE version = GREATEST(version + 1, VALUES(token)) + places * 18446744073709551615, " +
-		"token = LAST_INSERT_ID(version), owner = VALUES(owner), label = VALUES(label), places = VALUES(places), " +
-		"until = VALUES(until)"
-	freeSQL = "UPDATE holdfast_locks SET places = 0, until = '1970-01-01', version = version + 1 " +
-		"WHERE name = ? AND owner = ? AND places <> 0 AND others = '[]'"
-)
-
-// newLeases makes the table too, if it is missing.
-func newLeases(ctx context.Context, d *database) (*leases, error) {
-	s := &leases{database: d}
-	err := s.try(ctx, patience, func(ctx context.Context) (err error) {
-		if s.take, err = s.PrepareContext(ctx, takeSQL); err == nil {
-			s.free, err = s.PrepareContext(ctx, freeSQL)
-		}
-		return err
-	})
-	return s, err
-}
-
-// Close implements [driver.Store].
-func (s *leases) Close() error {
-	for _, prepared := range []*sql.Stmt{s.take, s.free} {
-		if prepared != nil {
-			_ = prepared.Close()
-		}
+func newLeaseStore(ctx context.Context, d *database) (driver.Store, error) {
+	d.schema = leaseSchema
+	d.info = driver.Info{
+		Name: "mysql", Class: driver.ClassC, MinTTL: time.Second, MaxRenewBatch: 500,
+		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
-	return s.database.Close()
+	if err := d.checkServer(ctx, "holdfast_locks"); err != nil {
+		return nil, err
+	}
+	// The name is qualified because an application that shares the pool may run USE on its connections.
+	return &leaseStore{database: d, tableName: "`" + strings.ReplaceAll(d.name, "`", "``") + "`.holdfast_locks"}, nil
+}
+
+func (s *leaseStore) withTable(ctx context.Context, op func(context.Context, table) error) error {
+	return s.do(ctx, func(ctx context.Context, conn *sql.Conn) error { return op(ctx, table{conn, s.tableName}) })
 }
 
 // Acquire implements [driver.Store].
-func (s *leases) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	var held error
-	asked, last, step := driver.Now(), 0, time.Duration(0)
-	for moved := asked; ; {
-		h, ahead, err := s.ask(ctx, r, held == nil)
-		if err != nil && held != nil && ctx.Err() != nil {
-			return nil, held
+func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
+	s.maybeSweep(r.Name)
+	a := &acquisition{request: r}
+	for {
+		sent := driver.Now()
+		err := s.withTable(ctx, a.attempt)
+		switch {
+		case err == nil:
+			return a.hold, nil
+		case a.held != nil && ctx.Err() != nil:
+			return nil, a.held
+		case !r.Wait || !errors.Is(err, driver.ErrHeld):
+			return nil, err
 		}
-		if !r.Wait || !errors.Is(err, driver.ErrHeld) {
-			return h, err
-		}
-		held = err
-		// The further back one stands, the less often he asks; and the slower the line moves, the less often do all.
-		now := driver.Now()
-		if ahead < last {
-			step, moved = now.Sub(asked)/time.Duration(last-ahead), now
-		}
-		if ahead == 1 {
-			step = 0 // the next one must not be late
-		}
-		asked, last = now, ahead
-		pause := min(max(2*time.Millisecond, step/8, now.Sub(moved)/16), 100*time.Millisecond)
-		if !driver.SleepJitter(ctx, min(time.Duration(ahead)*pause, r.TTL/4)) {
-			return nil, held
+		if sleep := a.pollInterval - driver.Now().Sub(sent); sleep > 0 && !driver.SleepJitter(ctx, sleep) {
+			return nil, err
 		}
 	}
 }
 
-// ask asks for a name once. With ErrHeld it tells how many must go before r holds.
-func (s *leases) ask(ctx context.Context, r *driver.Request, first bool) (h *driver.Hold, ahead int, err error) {
-	h = &driver.Hold{Request: *r}
-	limit := min(r.TTL/3, patience)
-	for ; ; first = true {
-		h.ValidFrom = driver.Now()
-		if first {
-			_, h.Token, err = s.exec(ctx, limit, s.take.ExecContext,
-				[]byte(r.Name), r.Owner, hex(r.Label), cmp.Or(r.Limit, 1), r.TTL.Microseconds())
-			if err == nil {
-				return h, 0, nil
-			}
-			if number(err) != errRange {
-				return nil, 0, err
-			}
-		}
-		err = s.edit(ctx, r.Name, limit, func(l *line) error {
-			i := l.index(r.Owner)
-			if i < 0 {
-				i = l.join(r)
-			}
-			if i >= 0 && l.left(i) < r.TTL*2/3 {
-				l.extend(i, r.TTL)
-			}
-			if holders := l.holders(); i < 0 || i >= holders {
-				ahead = i - holders + 1
-				return driver.HeldError(l.parties[0].Label)
-			}
-			h.Token = l.parties[i].Token
-			h.ValidFrom = l.asked.Add(l.left(i) - r.TTL)
-			return nil
-		})
-		if err == nil {
-			return h, 0, nil
-		}
-		if !errors.Is(err, driver.ErrLost) { // else the row was removed meanwhile
-			return nil, ahead, err
-		}
+// Renew implements [driver.Store]. It normally takes one read and one write for the whole batch.
+func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	if err := s.info.CheckTTL(holds[0].TTL); err != nil {
+		return slices.Repeat([]error{err}, len(holds))
 	}
-}
-
-// Renew implements [driver.Store]. One statement renews all that are the first of their names. If it did not find some,
-// halves are tried.
-func (s *leases) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	ttl, n := time.Duration(0), len(holds)
-	args := make([]any, 1+2*n)
+	r := &renewal{holds: holds, ttl: micros(holds[0].TTL), results: map[*driver.Hold]error{}}
+	err := s.withTable(ctx, r.run)
+	errs := make([]error, len(holds))
 	for i, h := range holds {
-		ttl = max(ttl, h.Request.TTL) // that of an adopted hold may be longer
-		args[1+i], args[1+n+i] = []byte(h.Name), h.Owner
-	}
-	args[0] = ttl.Microseconds()
-	marks := strings.Repeat(", ?", n)[2:]
-	statement := "UPDATE holdfast_locks SET until = UTC_TIMESTAMP(6) + INTERVAL ? MICROSECOND, version = version + 1 " +
-		"WHERE name IN (" + marks + ") AND owner IN (" + marks + ") AND until > UTC_TIMESTAMP(6)"
-	found, _, err := s.exec(ctx, ttl/3, func(ctx context.Context, args ...any) (sql.Result, error) {
-		return s.ExecContext(ctx, statement, args...)
-	}, args...)
-	switch {
-	case err != nil:
-		return slices.Repeat([]error{err}, n)
-	case found == n:
-		return make([]error, n)
-	case n > 1:
-		return append(s.Renew(ctx, holds[:n/2]), s.Renew(ctx, holds[n/2:])...)
-	}
-	return []error{s.edit(ctx, holds[0].Name, ttl/3, func(l *line) error {
-		i := l.index(holds[0].Owner)
-		if i < 0 || i >= l.holders() {
-			return driver.ErrLost
+		var settled bool
+		if errs[i], settled = r.results[h]; !settled {
+			errs[i] = err
 		}
-		l.extend(i, ttl)
-		return nil
-	})}
+	}
+	return errs
 }
 
 // Release implements [driver.Store].
-func (s *leases) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	n, _, err := s.exec(ctx, patience, s.free.ExecContext, []byte(h.Name), h.Owner)
-	if n > 0 || err != nil {
-		s.clean(ctx)
-		return err
-	}
-	return s.edit(ctx, h.Name, patience, func(l *line) error {
-		i := l.index(h.Owner)
-		if i < 0 {
-			return driver.ErrLost
+func (s *leaseStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	return s.withTable(ctx, func(ctx context.Context, t table) error {
+		for {
+			if delay <= 0 {
+				if left, err := t.leave(ctx, h); left || err != nil {
+					return err
+				}
+			}
+			// After a write that changed nothing, the read distinguishes a lost hold from a read-only server.
+			q, err := t.read(ctx, h.Name)
+			if err != nil {
+				return err
+			}
+			i := q.find(h.Owner, h.Token)
+			if i < 0 {
+				return driver.ErrLost
+			}
+			if delay <= 0 || !q.isHolder(i) {
+				delay = 0
+				continue
+			}
+			retired := q.entries[i]
+			retired.owner = ("released-" + cryptorand.Text())[:driver.OwnerLen]
+			retired.expiry = q.now + micros(delay)
+			if swapped, err := t.swap(ctx, map[string][]edit{h.Name: {{q.entries[i], retired}}}); swapped || err != nil {
+				return err
+			}
 		}
-		l.parties, l.changed = slices.Delete(l.parties, i, i+1), true
-		return nil
 	})
 }
 
-// clean removes rows of names that nobody had for ten minutes: requests from before then are over, so tokens grow
-// without them. One of a hundred calls looks at the next 200 rows. If it fails, another will do it.
-func (s *leases) clean(ctx context.Context) {
-	if rand.N(100) != 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	last, _ := s.cleaned.Load().(string)
-	lines, _ := s.read(ctx, "name > ? ORDER BY name LIMIT 200", []byte(last))
-	last = "" // after the last row it begins again
-	var names []any
-	for _, l := range lines {
-		if last = l.name; len(l.parties) == 0 && l.version+600e6 < uint64(l.now) {
-			names = append(names, []byte(l.name))
+// List implements [driver.Store].
+func (s *leaseStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		from, to := prefix, prefix+"\xff" // UTF-8 never contains this byte
+		if exact {
+			to = prefix + "\x00"
+		}
+		for {
+			var page []*queue
+			err := s.withTable(ctx, func(ctx context.Context, t table) (err error) {
+				page, err = t.scan(ctx,
+					fmt.Sprintf("name >= %s AND name < %s ORDER BY name LIMIT %d", literal(from), literal(to), pageSize))
+				return err
+			})
+			if err != nil {
+				yield(driver.LockInfo{Name: prefix}, err)
+				return
+			}
+			for _, q := range page {
+				if info := q.lockInfo(); len(info.Holders) > 0 && !yield(info, nil) {
+					return
+				}
+				from = q.name + "\x00"
+			}
+			if len(page) < pageSize {
+				return
+			}
 		}
 	}
-	s.cleaned.Store(last)
-	if names != nil {
-		_, _ = s.ExecContext(ctx, "DELETE FROM holdfast_locks WHERE name IN (?"+strings.Repeat(", ?", len(names)-1)+
-			") AND until < UTC_TIMESTAMP(6) AND version < "+now+" - 600000000", names...)
+}
+
+// acquiresPerSweep is smaller than pageSize, so that sweeps can delete rows faster than acquires create them.
+const acquiresPerSweep = 100
+
+// maybeSweep occasionally deletes old rows in the background. The choice is random so that short-lived clients do
+// their share. It also evicts the expired entries of the named lock, because shared holders that never have to wait
+// would not notice them.
+func (s *leaseStore) maybeSweep(name string) {
+	if rand.N(acquiresPerSweep) != 0 || !s.sweeping.TryLock() {
+		return
 	}
+	go func() {
+		defer s.sweeping.Unlock()
+		// A later sweep makes up for a failed one.
+		_ = s.withTable(context.Background(), func(ctx context.Context, t table) error {
+			if _, err := t.readLive(ctx, name); err != nil {
+				return err
+			}
+			return t.sweep(ctx)
+		})
+	}()
+}
+
+// Close implements [driver.Store]. It lets a running sweep finish.
+func (s *leaseStore) Close() error {
+	s.sweeping.Lock()
+	defer s.sweeping.Unlock()
+	return s.database.Close()
 }

@@ -1,97 +1,87 @@
-// Package mysqllock keeps locks in MySQL 8 or MariaDB 10.11, or later.
+// Package mysqllock stores distributed locks in MySQL 8.0 or later, or MariaDB 10.11 or later.
 //
-//	locks, err := mysqllock.Open(ctx, "mysql://USER:PASSWORD@HOST/DATABASE", nil)
+// Use [Open] to connect by URL, or [New] to share an existing *sql.DB. The URL's mode parameter selects one of three
+// implementations:
 //
-// For a program that has a *sql.DB already it is:
+//   - lease, the default, keeps each lock's queue in a table row. It supports every feature of package holdfast and
+//     needs only a few connections.
+//   - session uses GET_LOCK. Locks are exclusive, each holder and waiter occupies a connection, and a lock is freed as
+//     soon as its connection closes.
+//   - row behaves like session but uses SELECT FOR UPDATE, so lock names are scoped to a database.
 //
-//	store, err := mysqllock.New(ctx, db)
-//	locks, err := holdfast.New(store, nil)
+// The modes do not see each other's locks, so all clients of a lock must use the same mode.
 package mysqllock
 
 import (
 	"context"
 	"database/sql"
-	"net"
-	"strconv"
-	"strings"
-	"time"
-
-	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// The modes, which are how the server keeps locks. Clients that share names need the same mode.
 const (
-	byLease = "lease"   // a row with an expiry. Does everything, and needs no connection of its own
-	byName  = "session" // GET_LOCK: free the moment its holder dies. Exclusive; a connection each
-	byRow   = "row"     // SELECT … FOR UPDATE on a row for each name: the same
+	modeLease   = "lease"
+	modeSession = "session"
+	modeRow     = "row"
 )
 
-// New makes a store with mode=lease around a database of go-sql-driver/mysql, which stays open when the store is
-// closed. It fails as [OpenStore] does, which has the other modes too: those need connections of their own.
-func New(ctx context.Context, db *sql.DB) (driver.Store, error) {
-	return (&database{DB: db, mode: byLease}).open(ctx)
-}
+// Schema contains the CREATE TABLE statements for the lease and row modes, each terminated by a semicolon and a
+// newline. A store creates its missing tables itself if the user has the CREATE privilege.
+const Schema = leaseSchema + rowSchema
 
-// Open makes a client of the locks in the database at a URL. o may be nil. See [OpenStore].
-func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
+// Open returns a client for the store at url. The options may be nil. See [OpenStore] for the URL and the errors.
+func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {
 	store, err := OpenStore(ctx, url)
 	if err != nil {
 		return nil, err
 	}
-	return holdfast.New(store, o)
+	return holdfast.New(store, opts)
 }
 
-// OpenStore makes a store from a URL. It fails if the server does not answer within 10 seconds, is too old or
-// read-only, or if the user lacks a right:
+// OpenStore connects to the server at url, checks its configuration, and creates any missing tables. It accepts URLs
+// and go-sql-driver/mysql data source names:
 //
-//	mysql://[USER:PASSWORD@]HOST[:3306]/DATABASE[?mode=lease|session|row]
+//	mysql://USER:PASSWORD@HOST:3306/DATABASE?mode=session&ssl-mode=VERIFY_IDENTITY
+//	mysql://USER:PASSWORD@localhost/DATABASE?socket=/run/mysqld/mysqld.sock
+//	USER:PASSWORD@tcp(HOST:3306)/DATABASE?tls=true
 //
-// With mysqls it uses TLS. Other parameters are max_conns, password_file, password_env, ca, cert and key.
+// The page docs/stores/mysql.md lists every form and parameter.
+//
+// OpenStore returns [driver.ErrInvalid] for a malformed URL, [driver.ErrUnavailable] if the server is read-only or
+// does not respond within 10 seconds, and [driver.ErrUnsupported] if the server is too old or its replication
+// topology is unsafe for the mode.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
-	u := dsn.Parse(url, "3306", "mysql")
-	login := u.Login()
-	config := mysql.NewConfig()
-	config.Net, config.DBName, config.TLS = "tcp", strings.TrimPrefix(u.Path, "/"), u.TLS()
-	config.Logger, config.InterpolateParams, config.Timeout = &mysql.NopLogger{}, true, patience
-	mode, conns := u.One("mode", byLease, byName, byRow), 64
-	if mode == byLease {
-		conns = 16
-	}
-	if text := u.Text("max_conns"); text != "" {
-		var err error
-		if conns, err = strconv.Atoi(text); err != nil || conns < 1 {
-			u.Problem("max_conns must be a number from 1")
-		}
-	}
-	if len(u.Hosts) > 1 {
-		u.Problem("several hosts are not supported")
-	}
-	if config.DBName == "" && mode != byName {
-		u.Problem("the database is missing: mysql://HOST/DATABASE")
-	}
-	if err := u.Err(); err != nil {
+	c, err := parseURL(url)
+	if err != nil {
 		return nil, err
 	}
-	config.Addr = u.Hosts[0]
-	// A server that has vanished is noticed after 11 seconds, also by those who wait for its answer.
-	alive := net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
-	config.DialFunc = (&net.Dialer{KeepAliveConfig: alive}).DialContext
-	d := &database{mode: mode, own: true}
-	connect := func(_ context.Context, c *mysql.Config) (err error) {
-		c.Params = d.settings()
-		c.User, c.Passwd, err = login()
-		return err
+	poolSize := c.maxConns
+	if c.mode != modeLease {
+		poolSize += spareConns
 	}
-	if err := config.Apply(mysql.BeforeConnect(connect)); err != nil {
-		return nil, err
+	db := sql.OpenDB(&connector{config: c})
+	db.SetMaxOpenConns(poolSize)
+	db.SetMaxIdleConns(poolSize)
+
+	var store driver.Store
+	if d := (&database{db: db, ownsDB: true, mode: c.mode}); c.mode == modeLease {
+		store, err = newLeaseStore(ctx, d)
+	} else {
+		store, err = newSessionStore(ctx, d, c.maxConns)
 	}
-	d.DB = sql.OpenDB(connector{config})
-	d.SetMaxOpenConns(conns)
-	d.SetMaxIdleConns(-1) // the settings of the first connections are for another TTL
-	defer d.SetMaxIdleConns(conns)
-	return d.open(ctx)
+	if err != nil {
+		_ = db.Close()
+	}
+	return store, err
+}
+
+// New returns a lease-mode store that uses db, which must come from go-sql-driver/mysql and have autocommit enabled.
+// It performs the same checks as [OpenStore]. Closing the store does not close db.
+//
+// The pool needs spare capacity, because a lock is lost if its renewal cannot get a connection in time. When the
+// server becomes read-only or stops responding, the store closes the pool's idle connections in order to reach the
+// new primary.
+func New(ctx context.Context, db *sql.DB) (driver.Store, error) {
+	return newLeaseStore(ctx, &database{db: db, mode: modeLease})
 }

@@ -1,191 +1,141 @@
 package mysqllock
 
 import (
-	"cmp"
-	"context"
-	"database/sql"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"iter"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// party holds a name or waits for it.
-type party struct {
-	Owner, Label string
-	Limit        int
-	Token        uint64 // the time of its arrival
-	Until        int64  // it is believed to live until then
+var errMalformedQueue = errors.New("malformed row in holdfast_locks")
+
+// An entry is a holder or a waiter. The queue column is a concatenation of entries in the format
+//
+//	<newline>OWNER TOKEN EXPIRY TTL<tab>LIMIT LABEL
+//
+// Labels cannot contain control characters, so SQL's string functions can find an owner by the newline that precedes
+// it and a limit by the tab.
+type entry struct {
+	owner  string
+	token  int64 // assigned on arrival: the server's clock in Unix microseconds, or the previous token plus one
+	expiry int64 // Unix microseconds
+	ttl    int64 // microseconds
+	limit  int
+	label  string
 }
 
-// line is the row of a name: who holds it or waits for it, in order of arrival. Times are in microseconds since 1970,
-// by the server's clock.
-type line struct {
-	name    string
-	version uint64 // at least as large as all tokens so far
-	now     int64
-	asked   driver.Instant // our time before now
-	parties []party
-	changed bool // it is to be written
+func (e entry) String() string {
+	return fmt.Sprintf("\n%s %d %d %d%s%s", e.owner, e.token, e.expiry, e.ttl, limitMarker(e.limit), e.label)
 }
 
-// next is the version of the line that is written, and the token of who joins it.
-func (l *line) next() uint64 { return max(l.version+1, uint64(l.now)) }
-
-func (l *line) index(owner string) int {
-	return slices.IndexFunc(l.parties, func(p party) bool { return p.Owner == owner })
+// extended returns a copy of e that has the given TTL and lasts at least until expiry.
+func (e entry) extended(expiry, ttl int64) entry {
+	e.expiry, e.ttl = max(e.expiry, expiry), ttl
+	return e
 }
 
-func (l *line) holders() int {
-	return driver.CountHolders(l.parties, func(p party) int { return p.Limit })
-}
-
-// join adds r at the end, and gives its place. If it does not wait, it is added only if it holds then, or else -1.
-func (l *line) join(r *driver.Request) int {
-	n := len(l.parties)
-	l.parties = append(l.parties, party{Owner: r.Owner, Label: r.Label, Limit: cmp.Or(r.Limit, 1), Token: l.next()})
-	if !r.Wait && l.holders() <= n {
-		l.parties = l.parties[:n]
-		return -1
+// entryPrefix returns the text with which the owner's entry begins. A zero token matches any token.
+func entryPrefix(owner string, token uint64) string {
+	if token == 0 {
+		return "\n" + owner + " "
 	}
-	return n
+	return fmt.Sprintf("\n%s %d ", owner, token)
 }
 
-// extend lets the party at i live for one more TTL.
-func (l *line) extend(i int, ttl time.Duration) {
-	l.parties[i].Until, l.changed = l.now+ttl.Microseconds(), true
-}
+// limitMarker returns the text that identifies entries with the given limit.
+func limitMarker(limit int) string { return "\t" + strconv.Itoa(limit) + " " }
 
-// left is how long the party at i is still believed to live.
-func (l *line) left(i int) time.Duration {
-	return time.Duration(l.parties[i].Until-l.now) * time.Microsecond
-}
-
-// hex is for UNHEX: the character set of the connection may lack some of the text.
-func hex[T string | []byte](text T) string { return fmt.Sprintf("%x", text) }
-
-// now is the server's clock, whatever the time zone of the connection.
-const now = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
-
-// read gives lines without the parties whose time is over.
-func (s *leases) read(ctx context.Context, where string, args ...any) (lines []*line, err error) {
-	asked := driver.Now()
-	rows, err := s.QueryContext(ctx, "SELECT name, version, "+now+", owner, CAST(label AS BINARY), places, token, "+
-		"TIMESTAMPDIFF(MICROSECOND, '1970-01-01', until), CAST(others AS BINARY) FROM holdfast_locks WHERE "+where, args...)
-	if err != nil {
-		return nil, err
+func parseEntries(column string) ([]entry, error) {
+	lines := strings.Split(column, "\n")
+	if lines[0] != "" {
+		return nil, fmt.Errorf("%w: unexpected text %.100q", errMalformedQueue, lines[0])
 	}
-	defer rows.Close() //nolint:errcheck // rows.Err tells
-	for rows.Next() {
-		l := line{asked: asked}
-		var p party
-		var others []byte
-		err := rows.Scan(&l.name, &l.version, &l.now, &p.Owner, &p.Label, &p.Limit, &p.Token, &p.Until, &others)
-		if err == nil {
-			err = json.Unmarshal(others, &l.parties)
+	entries := make([]entry, 0, len(lines)-1)
+	for _, line := range lines[1:] {
+		owner, rest, valid := strings.Cut(line, " ")
+		number := func(terminator string) int64 {
+			field, after, found := strings.Cut(rest, terminator)
+			n, err := strconv.ParseInt(field, 10, 64)
+			rest, valid = after, valid && found && err == nil
+			return n
 		}
-		if err != nil {
-			return nil, err
+		e := entry{owner: owner, token: number(" "), expiry: number(" "), ttl: number("\t"), limit: int(number(" "))}
+		if !valid {
+			return nil, fmt.Errorf("%w: invalid entry %.100q", errMalformedQueue, line)
 		}
-		all := slices.Insert(l.parties, 0, p)
-		l.parties = slices.DeleteFunc(slices.Clone(all), func(p party) bool { return p.Until <= l.now })
-		l.changed = len(l.parties) < len(all) && p.Limit != 0 // else the name is free
-		lines = append(lines, &l)
+		e.label = rest
+		entries = append(entries, e)
 	}
-	return lines, rows.Err()
+	return entries, nil
 }
 
-// edit reads the line of a name, has f change it, and writes it, again if another was quicker. It gives the error of f,
-// or ErrLost if there is no line. One that only lost parties whose time was over is written too, before the next may
-// believe that it holds: a renewal may be on its way.
-func (s *leases) edit(ctx context.Context, name string, limit time.Duration, f func(*line) error) (result error) {
-	err := s.try(ctx, limit, func(ctx context.Context) error {
-		for {
-			lines, err := s.read(ctx, "name = ?", []byte(name))
-			if err != nil || len(lines) == 0 {
-				result = driver.ErrLost
-				return err
-			}
-			result = f(lines[0])
-			if !lines[0].changed {
-				return nil
-			}
-			if n, err := s.write(ctx, lines[0]); n > 0 || err != nil {
-				return err
-			}
-		}
+func countHolders(entries []entry) int {
+	return driver.CountHolders(entries, func(e entry) int { return e.limit })
+}
+
+// micros returns d in microseconds, rounded up.
+func micros(d time.Duration) int64 { return (d + time.Microsecond - 1).Microseconds() }
+
+// A queue is a snapshot of one lock's row.
+type queue struct {
+	name      string
+	entries   []entry // in arrival order, including expired entries that have not been evicted
+	lastToken int64
+	now       int64          // the server's clock when the row was read, in Unix microseconds
+	readAt    driver.Instant // the local clock just before that
+}
+
+func (q *queue) expiresIn(e entry) time.Duration {
+	return time.Duration(e.expiry-q.now) * time.Microsecond
+}
+
+func (q *queue) isExpired(e entry) bool { return e.expiry <= q.now }
+
+// find returns the index of the owner's unexpired entry, or -1. A zero token matches any token.
+func (q *queue) find(owner string, token uint64) int {
+	return slices.IndexFunc(q.entries, func(e entry) bool {
+		return e.owner == owner && (token == 0 || token == uint64(e.token)) && !q.isExpired(e)
 	})
-	return cmp.Or(err, result)
 }
 
-// write replaces the line that was read. It gives 0 if that has changed.
-func (s *leases) write(ctx context.Context, l *line) (int64, error) {
-	all := append(l.parties, party{})[:max(len(l.parties), 1)] // an empty one is that of a free name
-	p := all[0]
-	others, _ := json.Marshal(all[1:]) // it cannot fail
-	changed, err := s.ExecContext(ctx, "UPDATE holdfast_locks SET owner = ?, label = UNHEX(?), places = ?, token = ?, "+
-		"until = '1970-01-01' + INTERVAL ? MICROSECOND, others = UNHEX(?), version = ? WHERE name = ? AND version = ?",
-		p.Owner, hex(p.Label), p.Limit, p.Token, p.Until, hex(others), l.next(), []byte(l.name), l.version)
-	if err != nil {
-		return 0, err
+// isHolder reports whether i is the index of a holder.
+func (q *queue) isHolder(i int) bool { return i >= 0 && i < countHolders(q.entries) }
+
+// admits reports whether a new entry with the given limit would hold the lock immediately.
+func (q *queue) admits(limit int) bool {
+	return countHolders(append(slices.Clip(q.entries), entry{limit: limit})) > len(q.entries)
+}
+
+// turnsBefore returns how many successive groups of holders precede the entry at index i.
+func (q *queue) turnsBefore(i int) int {
+	turns := 0
+	for served := countHolders(q.entries); served <= i; served += countHolders(q.entries[served:]) {
+		turns++
 	}
-	return changed.RowsAffected()
+	return turns
 }
 
-// exec runs a statement that changes rows. It gives their number and what LAST_INSERT_ID was set to.
-func (s *leases) exec(
-	ctx context.Context, limit time.Duration, run func(context.Context, ...any) (sql.Result, error), args ...any,
-) (int, uint64, error) {
-	var rows, id int64
-	err := s.try(ctx, limit, func(ctx context.Context) error {
-		result, err := run(ctx, args...)
-		if err == nil {
-			rows, _ = result.RowsAffected() // they do not fail
-			id, _ = result.LastInsertId()
-		}
-		return err
-	})
-	return int(rows), uint64(id), err
-}
+// live returns the unexpired entries.
+func (q *queue) live() []entry { return slices.DeleteFunc(slices.Clone(q.entries), q.isExpired) }
 
-// List implements [driver.Store].
-func (s *leases) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
-	return func(yield func(driver.LockInfo, error) bool) {
-		from, to := prefix, prefix+"\xff" // which is in no name
-		if exact {
-			to = prefix + "\x00"
-		}
-		for {
-			var lines []*line
-			err := s.try(ctx, patience, func(ctx context.Context) (err error) {
-				lines, err = s.read(ctx, "name >= ? AND name < ? ORDER BY name LIMIT 1000", []byte(from), []byte(to))
-				return err
-			})
-			if err != nil {
-				yield(driver.LockInfo{Name: prefix}, err) // though some lines may have been read
-				return
-			}
-			if len(lines) == 0 {
-				return
-			}
-			for _, l := range lines {
-				if len(l.parties) > 0 && !yield(l.record(), nil) {
-					return
-				}
-				from = l.name + "\x00"
-			}
+func (q *queue) lockInfo() driver.LockInfo {
+	live := q.live()
+	holders := countHolders(live)
+	contenders := make([]driver.Contender, len(live))
+	for i, e := range live {
+		contenders[i] = driver.Contender{
+			Label:     e.label,
+			Owner:     e.owner,
+			Limit:     e.limit,
+			Token:     uint64(e.token),
+			Age:       time.Duration(max(q.now-e.token, 0)) * time.Microsecond,
+			ExpiresIn: q.expiresIn(e),
+			TTL:       time.Duration(e.ttl) * time.Microsecond,
 		}
 	}
-}
-
-func (l *line) record() driver.LockInfo {
-	all, n := make([]driver.Contender, len(l.parties)), l.holders()
-	for i, p := range l.parties {
-		age := time.Duration(l.now-int64(p.Token)) * time.Microsecond
-		all[i] = driver.Contender{Label: p.Label, Owner: p.Owner, Limit: p.Limit, Token: p.Token, Age: age, ExpiresIn: l.left(i)}
-	}
-	return driver.LockInfo{Name: l.name, Holders: all[:n:n], Waiters: all[n:]}
+	return driver.LockInfo{Name: q.name, Holders: contenders[:holders:holders], Waiters: contenders[holders:]}
 }

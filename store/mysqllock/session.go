@@ -1,220 +1,235 @@
 package mysqllock
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
-	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
 	"iter"
-	"strconv"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// sessions is the store of the modes session and row, in which a hold is a connection.
-type sessions struct{ *database }
+const (
+	// maxServerWait bounds how long one statement waits for a lock. Between statements, a waiter notices a failover and
+	// the server notices a dead waiter. The price is that the waiter rejoins the server's queue at the back.
+	maxServerWait = 10 * time.Second
 
-// session is the state of a hold.
-type session struct {
-	*sql.Conn
-	turn chan struct{} // has an element while a call uses the connection
+	// spareConns is the number of connections beyond max_conns, for canceling waits and for the result store.
+	spareConns = 2
+)
+
+// A sessionStore implements mode=session and mode=row, in which a hold is a connection. The connection's wait_timeout
+// enforces the TTL.
+type sessionStore struct {
+	*database
+	locker locker
+	slots  chan struct{} // has one element for each holder and waiter
 }
 
-// longestWait is that of one statement, in seconds.
-const longestWait = 1200
+func newSessionStore(ctx context.Context, d *database, maxConns int) (driver.Store, error) {
+	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, MinTTL: time.Second, ConnectionBound: true, Fencing: true}
+	s := &sessionStore{database: d, locker: namedLocker{}, slots: make(chan struct{}, maxConns)}
+	var tables []string
+	if d.mode == modeRow {
+		s.locker, d.schema, tables = rowLocker{}, rowSchema, []string{"holdfast_rows", "holdfast_canary"}
+	}
+	if err := d.checkServer(ctx, tables...); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
 
-// settings are those of our connections. The server ends one that is silent for longer than its lock is trusted.
-func (d *database) settings() map[string]string {
-	if d.mode == byLease {
-		return map[string]string{"autocommit": "1"}
+func (s *sessionStore) checkRequest(r *driver.Request) error {
+	switch {
+	case !r.Exclusive():
+		return s.unsupported("shared locks and semaphores")
+	case r.Detached:
+		return s.unsupported("detached holds")
 	}
-	seconds := (time.Duration(d.ttl.Load()) + 2*time.Second - 1) / time.Second
-	return map[string]string{
-		"autocommit":               map[string]string{byName: "1", byRow: "0"}[d.mode],
-		"innodb_lock_wait_timeout": strconv.Itoa(longestWait),
-		"time_zone":                "'+00:00'",
-		"wait_timeout":             strconv.Itoa(int(seconds)),
-	}
+	return s.info.CheckTTL(r.TTL)
+}
+
+func (s *sessionStore) unsupported(feature string) error {
+	return fmt.Errorf("%w: %s require mode=lease, not mode=%s", driver.ErrUnsupported, feature, s.mode)
 }
 
 // Acquire implements [driver.Store].
-func (s *sessions) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !r.Exclusive() {
-		return nil, fmt.Errorf("%w: with mode=%s all locks are exclusive", driver.ErrUnsupported, s.mode)
+func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.checkRequest(r); err != nil {
+		return nil, err
 	}
-	if p := s.Stats(); p.InUse >= p.MaxOpenConnections {
-		return nil, fmt.Errorf("%d connections hold locks or wait for them: max_conns allows more", p.InUse)
-	}
-	s.ttl.Store(int64(r.TTL))
-	first, cancel := context.WithTimeout(ctx, r.TTL/3)
-	defer cancel()
-	made, err := s.Conn(first)
-	if err != nil {
-		return nil, s.failure(err)
-	}
-	// The first statement shows whether the server answers. It waits for a second, if there is time: who gets the name
-	// by then needs no other statement.
-	seconds := 0
-	if end, ok := ctx.Deadline(); r.Wait && s.mode == byName && (!ok || time.Until(end) > 2*time.Second) {
-		seconds = 1
-	}
-	c := &session{made, make(chan struct{}, 1)}
-	h := &driver.Hold{Request: *r, ValidFrom: driver.Now(), State: c}
-	h.Token, err = s.lock(ctx, c, r, seconds)
-	var held error
-	for r.Wait && errors.Is(err, driver.ErrHeld) {
-		held, h.ValidFrom = err, driver.Now()
-		h.Token, err = s.lock(ctx, c, r, longestWait)
-	}
-	if err == nil {
-		return h, nil
-	}
-	if errors.Is(err, driver.ErrHeld) {
-		_ = c.Close() // another may use it
-	} else {
-		c.drop()
-	}
-	if held == nil && seconds > 0 && ctx.Err() != nil { // the server may wait, or stand still
-		short, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second/4)
-		defer cancel()
-		if s.kill(short, r.Owner) == nil {
-			held = driver.ErrHeld
-		}
-	}
-	if held != nil && ctx.Err() != nil {
-		return nil, held // the server may go on waiting, until Release
-	}
-	return nil, err
-}
-
-// lock waits for so many seconds. Its statement begins with a comment by which Release finds it.
-func (s *sessions) lock(ctx context.Context, c *session, r *driver.Request, seconds int) (token uint64, err error) {
-	// The token is the time after the wait: only SYSDATE runs on during a statement.
-	const clock = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', SYSDATE(6))"
-	statement := fmt.Sprintf("%sIF(GET_LOCK('%s', %d), %s, 0)", comment(r.Owner), key(r), seconds, clock)
-	if s.mode == byRow {
-		statement = fmt.Sprintf("%s%s FROM holdfast_rows WHERE name = x'%x' FOR UPDATE", comment(r.Owner), clock, r.Name)
-		if seconds == 0 {
-			statement += " NOWAIT"
-		}
-	}
-	err = s.try(ctx, r.TTL/3+time.Duration(seconds)*time.Second, func(ctx context.Context) error {
-		answer, err := c.run(ctx, statement)
-		for err == nil && answer == nil {
-			if err = c.insert(ctx, r.Name); err == nil {
-				answer, err = c.run(ctx, statement)
-			}
-		}
-		now, _ := answer.(int64)
-		token = uint64(now)
-		if n := number(err); n == errLockTimeout || n == errNoWait || err == nil && token == 0 {
-			return driver.ErrHeld
-		}
-		return err
-	})
-	return token, err
-}
-
-func comment(owner string) string { return "SELECT /* " + driver.EscapeName(owner, 64) + " */ " }
-
-func key(r *driver.Request) string { return driver.EscapeName(r.Name, 64) }
-
-// insert makes the row of a name, which is never removed. The statement before has locked the gap where it belongs,
-// and another may have made and locked the row meanwhile.
-func (c *session) insert(ctx context.Context, name string) error {
-	for _, statement := range []string{
-		"COMMIT", "SET SESSION innodb_lock_wait_timeout = 1",
-		fmt.Sprintf("INSERT IGNORE INTO holdfast_rows (name) VALUES (x'%x')", name),
-		"COMMIT", fmt.Sprint("SET SESSION innodb_lock_wait_timeout = ", longestWait),
-	} {
-		if _, err := c.run(ctx, statement); err != nil && number(err) != errLockTimeout {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *session) run(ctx context.Context, statement string) (answer sqldriver.Value, err error) {
-	err = c.Raw(func(inner any) (err error) {
-		ours, _ := inner.(*conn) // they all are
-		answer, err = ours.run(ctx, statement)
-		return err
-	})
-	return answer, err
-}
-
-// drop closes a connection that may hold a lock.
-func (c *session) drop() { _ = c.Raw(func(any) error { return sqldriver.ErrBadConn }) }
-
-// use runs a statement when no other call uses the connection of a hold. If it fails, the connection is closed, and
-// with it the lock is gone.
-func (s *sessions) use(ctx context.Context, c *session, statement string) error {
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
-		return s.failure(ctx.Err())
+	case s.slots <- struct{}{}:
+	default:
+		return nil, fmt.Errorf("all %d connections are holding or waiting for locks; raise max_conns", cap(s.slots))
 	}
-	_, err := c.run(ctx, statement)
-	if err == nil {
+	h, err := s.acquire(ctx, r)
+	if err != nil {
+		<-s.slots
+	}
+	return h, err
+}
+
+// acquire starts with a statement that does not block, in order to distinguish a held lock from a silent server.
+func (s *sessionStore) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h := &driver.Hold{Request: *r}
+	for wait := time.Duration(0); ; {
+		conn, err := s.checkOut(ctx, wait+driver.RequestTimeout, func(ctx context.Context, conn *sql.Conn) (err error) {
+			h.ValidFrom = driver.Now()
+			h.Token, err = s.locker.lock(ctx, conn, r, s.timeoutsSQL(r.TTL), seconds(wait))
+			if errors.Is(err, driver.ErrHeld) && !r.Wait {
+				_, resetErr := conn.ExecContext(ctx, "SET wait_timeout = DEFAULT")
+				return cmp.Or(resetErr, err)
+			}
+			return cmp.Or(err, ctx.Err()) // cancellation can close the connection after a successful query
+		})
+		if err == nil {
+			h.State = &session{conn: conn, token: h.Token, expiry: driver.Now().Add(r.TTL), busy: make(chan struct{}, 1)}
+			return h, nil
+		}
+		if conn != nil {
+			_ = conn.Close()
+		}
+		if wait > 0 && ctx.Err() != nil {
+			return nil, driver.ErrHeld
+		}
+		if !r.Wait || !errors.Is(err, driver.ErrHeld) {
+			return nil, err
+		}
+		wait = min(r.TTL, maxServerWait)
+	}
+}
+
+// timeoutsSQL returns assignments that make the server close an idle connection after the TTL, and that disable the
+// timeouts that would interrupt a healthy holder or waiter.
+func (s *sessionStore) timeoutsSQL(ttl time.Duration) string {
+	others := "max_execution_time = 0"
+	if s.mariaDB {
+		others = "max_statement_time = 0, idle_transaction_timeout = 0, " +
+			"idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0"
+	}
+	return fmt.Sprintf("wait_timeout = %d, %s", seconds(ttl), others)
+}
+
+// seconds returns d in seconds, rounded up.
+func seconds(d time.Duration) int { return int((d + time.Second - 1) / time.Second) }
+
+// A session is the state of a hold.
+type session struct {
+	token uint64
+	busy  chan struct{} // has an element while a call is using the remaining fields
+
+	conn   *sql.Conn      // nil once the hold has ended
+	expiry driver.Instant // the latest confirmed expiry
+}
+
+// use calls op with exclusive access to the session of h, or returns ErrLost if the hold has ended.
+func use(ctx context.Context, h *driver.Hold, op func(*session) error) error {
+	c, ok := h.State.(*session)
+	if !ok || h.Token != 0 && h.Token != c.token {
+		return driver.ErrLost
+	}
+	// An idle session is used even if ctx is done, so that a failed release still closes the connection.
+	select {
+	case c.busy <- struct{}{}:
+	default:
+		select {
+		case c.busy <- struct{}{}:
+		case <-ctx.Done():
+			return classify(ctx.Err())
+		}
+	}
+	defer func() { <-c.busy }()
+	if c.conn == nil {
+		return driver.ErrLost
+	}
+	return op(c)
+}
+
+// end ends a session whose last statement returned err. After a failure it closes the connection, which frees the
+// lock, and returns the error to report.
+func (s *sessionStore) end(ctx context.Context, c *session, err error) error {
+	if err != nil {
+		discard(c.conn)
+	}
+	_ = c.conn.Close()
+	c.conn = nil
+	<-s.slots
+	switch {
+	case err == nil:
 		return nil
-	}
-	c.drop()
-	if ctx.Err() != nil { // the server may not know yet
-		return s.failure(ctx.Err())
+	case ctx.Err() != nil: // the server may not have noticed yet
+		return classify(ctx.Err())
+	case errors.Is(err, errReadOnly):
+		return fmt.Errorf("%w: the server has become read-only", driver.ErrLost)
 	}
 	return fmt.Errorf("%w: %w", driver.ErrLost, err)
 }
 
-// Renew implements [driver.Store]. A connection that answers has its lock.
-func (s *sessions) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	c, ok := holds[0].State.(*session)
-	if !ok {
-		return []error{driver.ErrUnsupported}
+// Renew implements [driver.Store]. A connection that responds still has its lock.
+func (s *sessionStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	h := holds[0]
+	if err := errors.Join(s.checkRequest(&h.Request), classify(ctx.Err())); err != nil {
+		return []error{err}
 	}
-	return []error{s.use(ctx, c, "DO 0")}
+	return []error{use(ctx, h, func(c *session) error {
+		// Every statement restarts the idle timer, so the timeout must also cover what earlier renewals confirmed.
+		now := driver.Now()
+		c.expiry = max(c.expiry, now.Add(h.TTL))
+		query := fmt.Sprintf("SET wait_timeout = %d; SELECT %s", seconds(c.expiry.Sub(now)), readOnlySQL)
+		err := queryPrimary(ctx, c.conn, query)
+		if err == nil {
+			err = s.locker.checkBlocking(ctx, c.conn)
+		}
+		// Cancellation can close the connection after a successful query.
+		if ctx.Err() == nil && (err == nil || errors.Is(err, errTableLocked)) {
+			return err
+		}
+		return s.end(ctx, c, cmp.Or(err, ctx.Err()))
+	})}
 }
 
 // Release implements [driver.Store].
-func (s *sessions) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	c, ok := h.State.(*session)
-	if !ok {
-		return s.kill(ctx, h.Owner)
+func (s *sessionStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	switch {
+	case delay > 0:
+		return s.unsupported("delayed releases")
+	case h.State == nil && h.TTL == 0:
+		return s.unsupported("forced releases")
+	case h.State == nil:
+		return s.cancelWait(ctx, &h.Request)
 	}
-	statement := "COMMIT"
-	if s.mode == byName {
-		statement = "DO RELEASE_LOCK('" + key(&h.Request) + "')"
-	}
-	err := s.use(ctx, c, statement)
-	if err == nil {
-		err = c.Close()
-	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	return use(ctx, h, func(c *session) error {
+		_, err := c.conn.ExecContext(ctx, s.locker.unlockSQL(h.Name))
+		return s.end(ctx, c, err)
+	})
 }
 
-// kill ends the statement of a wait that was given up: the server would go on waiting.
-func (s *sessions) kill(ctx context.Context, owner string) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	var id int64
-	const find = "SELECT id FROM information_schema.processlist WHERE LEFT(info, ?) = ?"
-	begin := comment(owner)
-	err := s.QueryRowContext(ctx, find, len(begin), begin).Scan(&id)
-	if errors.Is(err, sql.ErrNoRows) {
-		return driver.ErrLost
-	}
-	if err == nil {
-		_, err = s.ExecContext(ctx, "KILL "+strconv.FormatInt(id, 10))
-	}
-	if number(err) == errNoThread { // it has ended
-		return nil
-	}
-	return s.failure(err)
+// cancelWait kills the server thread of an abandoned wait. The client has already closed the connection, but InnoDB
+// does not notice that while it waits.
+func (s *sessionStore) cancelWait(ctx context.Context, r *driver.Request) error {
+	return s.do(ctx, func(ctx context.Context, conn *sql.Conn) error {
+		var id int64
+		query := "SELECT id FROM information_schema.processlist WHERE LOCATE(" + literal(waitTag(r)) + ", info)"
+		err := conn.QueryRowContext(ctx, query).Scan(&id)
+		if err == nil {
+			_, err = conn.ExecContext(ctx, fmt.Sprint("KILL ", id))
+		}
+		if errors.Is(err, sql.ErrNoRows) || hasCode(err, codeNoSuchThread) {
+			return driver.ErrLost
+		}
+		return err
+	})
 }
 
 // List implements [driver.Store].
-func (s *sessions) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
-	return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnsupported) }
+func (s *sessionStore) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		yield(driver.LockInfo{}, s.unsupported("lock listings"))
+	}
 }

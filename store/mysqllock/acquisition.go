@@ -1,0 +1,124 @@
+package mysqllock
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// An acquisition is the state of one call to Acquire in the lease mode.
+type acquisition struct {
+	request *driver.Request
+	hold    *driver.Hold // set when the lock is granted
+	held    error        // the latest ErrHeld
+
+	queued bool // the owner is believed to have an entry
+	fresh  bool // this call created or extended that entry
+
+	pacer        pacer
+	pollInterval time.Duration // from the start of the latest attempt to the start of the next
+}
+
+// attempt sets a.hold or returns ErrHeld. It takes one statement to acquire a free lock or to poll, and two to join
+// the queue.
+func (a *acquisition) attempt(ctx context.Context, t table) error {
+	r := a.request
+	var seen []entry
+	for {
+		if !a.queued {
+			if err := a.join(ctx, t, seen); a.hold != nil || err != nil {
+				return err
+			}
+		}
+		q, err := t.readLive(ctx, r.Name)
+		if err != nil {
+			return err
+		}
+		i := q.find(r.Owner, 0)
+		if a.queued = i >= 0; !a.queued {
+			if !r.Wait && !q.admits(cmp.Or(r.Limit, 1)) {
+				return driver.HeldError(q.entries[0].label)
+			}
+			seen = q.entries
+			continue
+		}
+		current, err := a.refresh(ctx, t, q, i)
+		if err != nil {
+			return err
+		}
+		if current {
+			return a.conclude(q, i)
+		}
+	}
+}
+
+// join adds the owner to the queue, and sets a.hold if that grants the lock.
+func (a *acquisition) join(ctx context.Context, t table, seen []entry) error {
+	sent := driver.Now()
+	token, queued, err := t.join(ctx, a.request, seen)
+	a.fresh = queued
+	if token != 0 {
+		a.hold = &driver.Hold{Request: *a.request, Token: token, ValidFrom: sent}
+	}
+	return err
+}
+
+// refresh extends the entry at index i if an earlier call created it or a quarter of its TTL has elapsed. It returns
+// false if the entry has changed since q was read.
+func (a *acquisition) refresh(ctx context.Context, t table, q *queue, i int) (current bool, err error) {
+	e, ttl := q.entries[i], a.request.TTL
+	extended := e.extended(q.now+micros(ttl), micros(ttl))
+	if extended == e || a.fresh && q.expiresIn(e) > ttl*3/4 {
+		return true, nil
+	}
+	a.fresh, err = t.swap(ctx, map[string][]edit{q.name: {{e, extended}}})
+	q.entries[i] = extended
+	return a.fresh, err
+}
+
+// conclude sets a.hold if the entry at index i holds the lock. Otherwise it schedules a poll and returns ErrHeld.
+func (a *acquisition) conclude(q *queue, i int) error {
+	e, ttl := q.entries[i], a.request.TTL
+	elapsed := max(ttl-q.expiresIn(e), 0) // since the entry was last extended
+	if q.isHolder(i) {
+		a.hold = &driver.Hold{Request: *a.request, Token: uint64(e.token), ValidFrom: q.readAt.Add(-elapsed)}
+		return nil
+	}
+	waitersAhead := i - countHolders(q.entries)
+	a.pollInterval = min(a.pacer.next(q.readAt, q.turnsBefore(i), waitersAhead), ttl/3-elapsed)
+	a.held = driver.HeldError(q.entries[0].label)
+	return a.held
+}
+
+// The bounds of a waiter's polling interval.
+const (
+	minPollInterval      = 500 * time.Microsecond // multiplied by the waiter's position
+	maxPollInterval      = time.Second
+	maxIntervalPerTurn   = 50 * time.Millisecond
+	stallBackoffFraction = 16 // a stalled queue is polled at this fraction of the stall's length
+)
+
+// A pacer chooses a waiter's polling intervals. It sleeps for a third of the expected time until the waiter is next
+// in line, so the number of polls per grant grows only logarithmically with the length of the queue. The next in line
+// polls continuously at first, and backs off while the queue does not advance.
+type pacer struct {
+	turns      int // as of the latest poll; 0 before the first
+	advancedAt driver.Instant
+	turnTime   time.Duration // the estimated duration of one turn
+}
+
+// next records a poll that found the given number of turns and waiters ahead, and returns the interval to the next.
+func (p *pacer) next(now driver.Instant, turns, waitersAhead int) time.Duration {
+	if turns < p.turns {
+		p.turnTime = now.Sub(p.advancedAt) / time.Duration(p.turns-turns)
+	}
+	if turns != p.turns {
+		p.turns, p.advancedAt = turns, now
+	}
+	backoff := min(now.Sub(p.advancedAt)/stallBackoffFraction, maxIntervalPerTurn)
+	perTurn := min(max(p.turnTime/3, backoff), maxIntervalPerTurn)
+	interval := max(backoff+time.Duration(turns-1)*perTurn, time.Duration(waitersAhead+1)*minPollInterval)
+	return min(interval, maxPollInterval)
+}

@@ -1,0 +1,192 @@
+//go:build integration
+
+package mysqllock_test
+
+import (
+	"database/sql"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+)
+
+func startReplicated(t *testing.T, f flavor, format string) (primary, replica *server) {
+	t.Helper()
+	primary = f.start(t, "--log-bin=binlog", "--sync-binlog=0", "--binlog-format="+format)
+	replica = f.start(t, "--read-only")
+	change := fmt.Sprint("SOURCE_HOST='127.0.0.1', SOURCE_USER='root', SOURCE_PORT=", primary.Port)
+	if replica.MariaDB {
+		replica.exec(t, "CHANGE MASTER TO "+strings.ReplaceAll(change, "SOURCE", "MASTER"), "START REPLICA")
+	} else {
+		replica.exec(t, "CHANGE REPLICATION SOURCE TO "+change, "START REPLICA")
+	}
+	return primary, replica
+}
+
+// catchUp waits until the replica has applied everything that the primary has committed.
+func catchUp(t *testing.T, primary, replica *server, marker string) {
+	t.Helper()
+	primary.exec(t, "CREATE DATABASE "+marker)
+	waitFor(t, "the replica to catch up", func() bool {
+		return replica.count(t, "information_schema.schemata WHERE schema_name = '"+marker+"'") == 1
+	})
+}
+
+// warmPool returns a pool with many idle connections.
+func warmPool(t *testing.T, dsn string) *sql.DB {
+	t.Helper()
+	const size = 8
+	db := connect(t, dsn)
+	db.SetMaxIdleConns(size)
+	for range size {
+		conn, err := db.Conn(t.Context())
+		check(t, err)
+		defer conn.Close()
+	}
+	return db
+}
+
+func TestSwitchover(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		for _, format := range []string{"ROW", "STATEMENT"} {
+			t.Run(format, func(t *testing.T) { testSwitchover(t, f, format) })
+		}
+	})
+}
+
+// The address moves to a promoted replica, while existing connections stay with the demoted primary.
+func testSwitchover(t *testing.T, f flavor, format string) {
+	primary, replica := startReplicated(t, f, format)
+	primary.exec(t, "CREATE USER app", "GRANT ALL ON test.* TO app")
+	catchUp(t, primary, replica, "started")
+	relay := primary.relay(t)
+
+	stores := map[string]driver.Store{}
+	for _, user := range []string{"app", "root"} { // root is exempt from read_only
+		for _, mode := range modes {
+			stores[user+"-"+mode] = open(t, "mysql://"+user+"@"+relay.Addr()+"/test?mode="+mode)
+		}
+		stores[user+"-pool"] = wrap(t, warmPool(t, user+"@tcp("+relay.Addr()+")/test"))
+	}
+	stores["hosts"] = open(t, "mysql://app@"+replica.Addr()+","+primary.Addr()+"/test")
+	holds := map[string]*driver.Hold{}
+	for name, store := range stores {
+		holds[name] = acquire(t, store, request(name))
+		check(t, renew(t, store, holds[name]))
+		check(t, store.Release(t.Context(), acquire(t, store, request("released")), 0))
+	}
+	for _, want := range []string{"sync_binlog", "asynchronous"} {
+		if warnings := fmt.Sprint(stores["root-lease"].Info().Warnings); !strings.Contains(warnings, want) {
+			t.Errorf("warnings %s do not mention %q", warnings, want)
+		}
+	}
+
+	primary.exec(t, "SET GLOBAL read_only = ON")
+	catchUp(t, primary, replica, "demoted")
+	replica.exec(t, "STOP REPLICA", "SET GLOBAL read_only = OFF")
+	relay.SetTarget(replica.Addr())
+
+	for name, store := range stores {
+		t.Run(name, func(t *testing.T) {
+			h := holds[name]
+			if err := renew(t, store, h); store.Info().ConnectionBound {
+				wantError(t, err, driver.ErrLost, "read-only")
+			} else {
+				check(t, err)
+				check(t, store.Release(t.Context(), h, 0))
+			}
+			next := acquire(t, store, request("released"))
+			if next.Token <= h.Token {
+				t.Errorf("got token %d after %d", next.Token, h.Token)
+			}
+			mode := "lease"
+			if store.Info().ConnectionBound {
+				_, mode, _ = strings.Cut(name, "-")
+			}
+			_, err := open(t, replica.url(mode)).Acquire(t.Context(), request("released"))
+			wantError(t, err, driver.ErrHeld, "")
+			check(t, store.Release(t.Context(), next, 0))
+		})
+	}
+}
+
+// A read-only server grants, confirms and writes nothing, even for a user who is exempt from read_only.
+func TestReadOnlyServer(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		s := f.start(t)
+		pool := wrap(t, connect(t, s.DSN()))
+		stores := []driver.Store{pool, open(t, s.url("lease")), open(t, s.url("session")), open(t, s.url("row"))}
+		lease := acquire(t, pool, request("held"))
+
+		sessions := open(t, s.url("session"))
+		held := acquire(t, sessions, request("held"))
+		waited := make(chan error, 1)
+		go func() {
+			r := request("held")
+			r.Wait = true
+			_, err := sessions.Acquire(t.Context(), r)
+			waited <- err
+		}()
+		waitFor(t, "the wait to begin", func() bool {
+			return s.count(t, "information_schema.processlist WHERE state = 'User lock'") > 0
+		})
+
+		s.exec(t, "SET GLOBAL read_only = ON")
+		check(t, sessions.Release(t.Context(), held, 0))
+		wantError(t, <-waited, driver.ErrUnavailable, "read-only")
+		for _, store := range stores {
+			_, err := store.Acquire(t.Context(), request("free"))
+			wantError(t, err, driver.ErrUnavailable, "read-only")
+		}
+		wantError(t, renew(t, pool, lease), driver.ErrUnavailable, "read-only")
+		wantError(t, pool.Release(t.Context(), lease, 0), driver.ErrUnavailable, "read-only")
+		_, err := mysqllock.OpenStore(t.Context(), s.URL())
+		wantError(t, err, driver.ErrUnavailable, "read-only")
+		if n := s.count(t, "holdfast_locks WHERE name = 'free'") + s.count(t, "holdfast_rows WHERE name = 'free'"); n > 0 {
+			t.Errorf("%d rows were written to the read-only server", n)
+		}
+
+		s.exec(t, "SET GLOBAL read_only = OFF")
+		check(t, renew(t, pool, lease))
+	})
+}
+
+func TestInnoDBReadOnly(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		_, err := mysqllock.OpenStore(t.Context(), f.start(t, "--innodb-read-only").url("session"))
+		wantError(t, err, driver.ErrUnavailable, "read-only")
+	})
+}
+
+// One timeout is enough to abandon all pooled connections to a frozen server.
+func TestFrozenServer(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		old, promoted := f.start(t), f.start(t)
+		open(t, promoted.URL())
+		relay := old.relay(t)
+		store := wrap(t, warmPool(t, "root@tcp("+relay.Addr()+")/test"))
+		defer old.Pause()()
+		relay.SetTarget(promoted.Addr())
+		_, err := store.Acquire(t.Context(), request("job"))
+		wantError(t, err, driver.ErrUnavailable, "")
+		acquire(t, store, request("job"))
+	})
+}
+
+func TestMultiPrimaryGroup(t *testing.T) {
+	t.Parallel()
+	s := flavor(mysqltest.Start).start(t, "--plugin-load-add=group_replication.so", "--performance-schema=ON",
+		"--loose-group-replication-group-name=11111111-2222-3333-4444-555555555555",
+		"--loose-group-replication-single-primary-mode=OFF", "--loose-group-replication-start-on-boot=OFF")
+	open(t, s.url("lease"))
+	if s.MariaDB { // selected by HOLDFAST_TEST_MYSQL; it has no Group Replication
+		return
+	}
+	for _, mode := range []string{"session", "row"} {
+		_, err := mysqllock.OpenStore(t.Context(), s.url(mode))
+		wantError(t, err, driver.ErrUnsupported, "mode=lease")
+	}
+}

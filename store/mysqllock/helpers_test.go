@@ -1,0 +1,155 @@
+//go:build integration
+
+package mysqllock_test
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+)
+
+func TestMain(m *testing.M) {
+	_ = mysql.SetLogger(&mysql.NopLogger{}) // the tests break connections on purpose
+	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
+		return mysqllock.OpenStore(context.Background(), url)
+	})
+}
+
+var modes = []string{"lease", "session", "row"}
+
+// A flavor starts either MySQL or MariaDB.
+type flavor func(args ...string) (*mysqltest.Server, error)
+
+func forEachFlavor(t *testing.T, test func(*testing.T, flavor)) {
+	t.Helper()
+	t.Parallel()
+	for name, f := range map[string]flavor{"MySQL": mysqltest.Start, "MariaDB": mysqltest.StartMariaDB} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, f)
+		})
+	}
+}
+
+// A server is a database on a test server, with an administrator's connection pool.
+type server struct {
+	*mysqltest.Server
+	database string
+	admin    *sql.DB
+}
+
+func (f flavor) start(t *testing.T, args ...string) *server {
+	t.Helper()
+	s, err := f(append([]string{"--performance-schema=OFF"}, args...)...)
+	check(t, err)
+	t.Cleanup(s.Close)
+	return &server{s, "test", connect(t, s.DSN()+"?autocommit=1")}
+}
+
+// newDatabase creates another database on the same server.
+func (s *server) newDatabase(t *testing.T, name string) *server {
+	t.Helper()
+	s.exec(t, "CREATE DATABASE "+name)
+	return &server{s.Server, name, connect(t, "root@tcp("+s.Addr()+")/"+name)}
+}
+
+func (s *server) url(mode string) string {
+	return "mysql://root@" + s.Addr() + "/" + s.database + "?mode=" + mode
+}
+
+func (s *server) exec(t *testing.T, statements ...string) {
+	t.Helper()
+	for _, statement := range statements {
+		if _, err := s.admin.ExecContext(t.Context(), statement); err != nil {
+			t.Fatalf("%s: %v", statement, err)
+		}
+	}
+}
+
+// count returns the number of rows in a FROM clause.
+func (s *server) count(t *testing.T, from string) (n int) {
+	t.Helper()
+	check(t, s.admin.QueryRowContext(t.Context(), "SELECT COUNT(*) FROM "+from).Scan(&n))
+	return n
+}
+
+func (s *server) relay(t *testing.T) *testserver.Relay {
+	t.Helper()
+	r, err := testserver.NewRelay(s.Addr())
+	check(t, err)
+	t.Cleanup(r.Close)
+	return r
+}
+
+func connect(t *testing.T, dsn string) *sql.DB {
+	t.Helper()
+	db, err := sql.Open("mysql", dsn)
+	check(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func open(t *testing.T, url string) driver.Store {
+	t.Helper()
+	store, err := mysqllock.OpenStore(t.Context(), url)
+	check(t, err)
+	t.Cleanup(func() { _ = store.Close() })
+	return store
+}
+
+func wrap(t *testing.T, db *sql.DB) driver.Store {
+	t.Helper()
+	store, err := mysqllock.New(t.Context(), db)
+	check(t, err)
+	t.Cleanup(func() { _ = store.Close() })
+	return store
+}
+
+func request(name string) *driver.Request {
+	return &driver.Request{Name: name, Owner: (rand.Text() + rand.Text())[:driver.OwnerLen], TTL: 5 * time.Minute}
+}
+
+func acquire(t *testing.T, s driver.Store, r *driver.Request) *driver.Hold {
+	t.Helper()
+	h, err := s.Acquire(t.Context(), r)
+	check(t, err)
+	t.Cleanup(func() { _ = s.Release(t.Context(), h, 0) }) // closes the hold's connection, if it has one
+	return h
+}
+
+func renew(t *testing.T, s driver.Store, holds ...*driver.Hold) error {
+	t.Helper()
+	return errors.Join(s.Renew(t.Context(), holds)...)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantError checks that err contains text and, unless target is nil, matches target.
+func wantError(t *testing.T, err, target error, text string) {
+	t.Helper()
+	if err == nil || target != nil && !errors.Is(err, target) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got error %v, want %v containing %q", err, target, text)
+	}
+}
+
+func waitFor(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	check(t, testserver.WaitFor(what, done))
+}

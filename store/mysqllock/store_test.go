@@ -1,0 +1,393 @@
+//go:build integration
+
+package mysqllock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+)
+
+// TestStore runs the tests that can share a server. Each gets its own database.
+func TestStore(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		shared := f.start(t)
+		for name, test := range map[string]func(*testing.T, *server){
+			"SlowSharedHolder":    testSlowSharedHolder,
+			"ManySharedHolds":     testManySharedHolds,
+			"TokenAheadOfClock":   testTokenAheadOfClock,
+			"Sweep":               testSweep,
+			"DroppedTable":        testDroppedTable,
+			"CanceledList":        testCanceledList,
+			"BrokenConnection":    testBrokenConnection,
+			"PooledConnectionTTL": testPooledConnectionTTL,
+			"AbandonedWait":       testAbandonedWait,
+			"PoolExhausted":       testPoolExhausted,
+			"PoolChangesDatabase": testPoolChangesDatabase,
+			"Privileges":          testPrivileges,
+			"ConnectionStrings":   testConnectionStrings,
+			"LockedTable":         testLockedTable,
+			"BlockedDump":         testBlockedDump,
+		} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				test(t, shared.newDatabase(t, name))
+			})
+		}
+	})
+}
+
+func sharedRequest(name string) *driver.Request {
+	r := request(name)
+	r.Limit = -1
+	return r
+}
+
+// A distant holder can renew and release although the row changes many times per round trip.
+func testSlowSharedHolder(t *testing.T, s *server) {
+	relay := s.relay(t)
+	near, far := open(t, s.url("lease")), open(t, "mysql://root@"+relay.Addr()+"/"+s.database)
+	acquire(t, near, sharedRequest("job"))
+	h := acquire(t, far, sharedRequest("job"))
+	relay.SetLatency(100 * time.Millisecond)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		for driver.SleepJitter(ctx, 5*time.Millisecond) {
+			if h, err := near.Acquire(ctx, sharedRequest("job")); err == nil {
+				_ = near.Release(ctx, h, 0)
+			}
+		}
+	})
+	check(t, far.Renew(ctx, []*driver.Hold{h})[0])
+	check(t, far.Release(ctx, h, 0))
+}
+
+// One batch renews more holds of a lock than fit in a statement.
+func testManySharedHolds(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	holds := make([]*driver.Hold, 250)
+	for i := range holds {
+		holds[i] = acquire(t, store, sharedRequest("job"))
+		holds[i].TTL = time.Hour
+	}
+	check(t, renew(t, store, holds...))
+	for info, err := range store.List(t.Context(), "job", true) {
+		check(t, err)
+		for i, c := range info.Holders {
+			if c.ExpiresIn < 30*time.Minute {
+				t.Fatalf("holder %d expires in %v, want about an hour", i, c.ExpiresIn)
+			}
+		}
+	}
+}
+
+// Tokens increase even if the previous token came from a server whose clock was ahead.
+func testTokenAheadOfClock(t *testing.T, s *server) {
+	const hour = 3_600_000_000
+	store := open(t, s.url("lease"))
+	before := acquire(t, store, request("job"))
+	check(t, store.Release(t.Context(), before, 0))
+	s.exec(t, fmt.Sprint("UPDATE holdfast_locks SET token = token + ", hour))
+	if after := acquire(t, store, request("job")); after.Token <= before.Token+hour {
+		t.Errorf("got token %d, want more than %d", after.Token, before.Token+hour)
+	}
+}
+
+// Short-lived clients delete old rows, even when more than a page of long-held locks comes first.
+func testSweep(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	for i := range 600 {
+		acquire(t, store, request(fmt.Sprint("held", i)))
+	}
+	check(t, store.Release(t.Context(), acquire(t, store, request("old/released")), 0))
+	check(t, store.Release(t.Context(), acquire(t, store, request("old/expired")), time.Microsecond))
+	s.exec(t, "UPDATE holdfast_locks SET last_used = 1")
+	check(t, store.Release(t.Context(), acquire(t, store, request("recent")), 0))
+
+	waitFor(t, "the old rows to be deleted", func() bool {
+		client := wrap(t, s.admin)
+		for range 20 {
+			_, _ = client.Acquire(t.Context(), request("held0"))
+		}
+		check(t, client.Close())
+		return s.count(t, "holdfast_locks WHERE name LIKE 'old/%'") == 0
+	})
+	if n := s.count(t, "holdfast_locks"); n != 601 {
+		t.Errorf("%d rows remain, want 601", n)
+	}
+}
+
+func testDroppedTable(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	before := acquire(t, store, request("job"))
+	s.exec(t, "DROP TABLE holdfast_locks")
+	wantError(t, renew(t, store, before), driver.ErrLost, "")
+	if after := acquire(t, store, request("job")); after.Token <= before.Token {
+		t.Errorf("got token %d after %d", after.Token, before.Token)
+	}
+}
+
+func testCanceledList(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	acquire(t, store, request("job"))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, err := range store.List(ctx, "", false) {
+		wantError(t, err, driver.ErrUnavailable, "canceled")
+	}
+}
+
+func testBrokenConnection(t *testing.T, s *server) {
+	relay := s.relay(t)
+	for _, mode := range modes {
+		store := open(t, "mysql://root@"+relay.Addr()+"/"+s.database+"?mode="+mode)
+		h := acquire(t, store, request(s.database))
+		relay.Disconnect()
+		if mode == "lease" {
+			waitFor(t, "a renewal on a new connection", func() bool { return renew(t, store, h) == nil })
+		} else {
+			wantError(t, renew(t, store, h), driver.ErrLost, "")
+		}
+	}
+}
+
+// outlast returns after the server has expired a hold with the given TTL.
+func outlast(t *testing.T, s *server, ttl time.Duration) {
+	t.Helper()
+	store, r := open(t, s.url("lease")), request("timer")
+	r.TTL = ttl
+	acquire(t, store, r)
+	r = request("timer")
+	r.Wait = true
+	acquire(t, store, r)
+}
+
+// A hold gets its own TTL, whatever its connection was used for before.
+func testPooledConnectionTTL(t *testing.T, s *server) {
+	holds := map[driver.Store]*driver.Hold{}
+	for _, mode := range []string{"session", "row"} {
+		store, short := open(t, s.url(mode)), request(s.database)
+		short.TTL = 2 * time.Second
+		check(t, store.Release(t.Context(), acquire(t, store, short), 0))
+		_, err := store.(interface {
+			Results(context.Context) (once.ResultStore, error)
+		}).Results(t.Context())
+		if err != nil {
+			t.Errorf("mode=%s: Results: %v", mode, err)
+		}
+		holds[store] = acquire(t, store, request(s.database))
+	}
+	outlast(t, s, 4*time.Second)
+	for store, h := range holds {
+		check(t, renew(t, store, h))
+	}
+}
+
+// A wait does not outlive its client in the server, whether or not the client cleans up.
+func testAbandonedWait(t *testing.T, s *server) {
+	const waiters = "information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() " +
+		"AND time > 0 AND (info LIKE '%GET_LOCK%' OR info LIKE '%FOR UPDATE%')"
+	for _, tt := range []struct {
+		mode    string
+		ttl     time.Duration
+		release bool
+	}{{"session", time.Minute, false}, {"row", 3 * time.Second, false}, {"row", time.Minute, true}} {
+		store, r := open(t, s.url(tt.mode)), request(fmt.Sprint(s.database, tt))
+		acquire(t, store, request(r.Name))
+		r.Wait, r.TTL = true, tt.ttl
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() {
+			_, err := store.Acquire(ctx, r)
+			result <- err
+		}()
+		waitFor(t, "the wait to begin", func() bool { return s.count(t, waiters+" AND info NOT LIKE '%NOWAIT%'") > 0 })
+		cancel()
+		wantError(t, <-result, driver.ErrHeld, "")
+		if tt.release {
+			check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
+		}
+		waitFor(t, "the server to end the wait", func() bool { return s.count(t, waiters) == 0 })
+	}
+}
+
+func testPoolExhausted(t *testing.T, s *server) {
+	s.admin.SetMaxOpenConns(1)
+	store := wrap(t, s.admin)
+	conn, err := s.admin.Conn(t.Context())
+	check(t, err)
+	_, err = store.Acquire(t.Context(), request("job"))
+	wantError(t, err, driver.ErrUnavailable, "SetMaxOpenConns")
+	check(t, conn.Close())
+	acquire(t, store, request("job"))
+
+	store = open(t, s.url("row")+"&max_conns=1")
+	h := acquire(t, store, request("a"))
+	_, err = store.Acquire(t.Context(), request("b"))
+	wantError(t, err, nil, "max_conns")
+	check(t, store.Release(t.Context(), h, 0))
+	acquire(t, store, request("b"))
+}
+
+// The store keeps using its own table when the application runs USE on a shared connection.
+func testPoolChangesDatabase(t *testing.T, s *server) {
+	s.admin.SetMaxOpenConns(1)
+	store := wrap(t, s.admin)
+	acquire(t, store, sharedRequest("job"))
+	s.exec(t, "USE test")
+	r := request("job")
+	_, err := store.Acquire(t.Context(), r)
+	wantError(t, err, driver.ErrHeld, "")
+}
+
+func testPrivileges(t *testing.T, s *server) {
+	s.exec(t, "CREATE USER locker IDENTIFIED BY 'p@ss'", "GRANT SELECT, INSERT, UPDATE, DELETE ON `Privileges`.* TO locker",
+		"CREATE USER viewer", "GRANT SELECT ON `Privileges`.* TO viewer")
+	url := func(user, mode string) string { return strings.Replace(s.url(mode), "root", user, 1) }
+	for url, want := range map[string]string{
+		url("locker:wrong", "lease"):  "Access denied",
+		url("locker:p%40ss", "lease"): "CREATE TABLE IF NOT EXISTS holdfast_locks",
+		url("locker:p%40ss", "row"):   "CREATE TABLE IF NOT EXISTS holdfast_rows",
+	} {
+		_, err := mysqllock.OpenStore(t.Context(), url)
+		wantError(t, err, nil, want)
+		if errors.Is(err, driver.ErrUnavailable) {
+			t.Errorf("%v is reported as temporary", err)
+		}
+	}
+	s.exec(t, strings.Split(strings.TrimSpace(mysqllock.Schema), ";\n")...)
+	for _, mode := range modes {
+		store := open(t, url("locker:p%40ss", mode))
+		check(t, renew(t, store, acquire(t, store, request(s.database))))
+	}
+
+	viewer, listed := open(t, url("viewer", "lease")), 0
+	for _, err := range viewer.List(t.Context(), "", false) {
+		check(t, err)
+		listed++
+	}
+	if listed != 1 {
+		t.Errorf("a user with only SELECT listed %d locks, want 1", listed)
+	}
+	_, err := viewer.Acquire(t.Context(), request("job"))
+	wantError(t, err, nil, "denied")
+}
+
+func testConnectionStrings(t *testing.T, s *server) {
+	for _, url := range []string{
+		"mariadb://root@" + s.Addr() + "/test?charset=utf8mb4&connect_timeout=10",
+		"mysql://root@localhost/test?socket=" + s.Socket(),
+		"root@unix(" + s.Socket() + ")/test?parseTime=true&time_zone=%27%2B01%3A00%27",
+		"mysql://root@127.0.0.1:1," + s.Addr() + "/test",
+	} {
+		acquire(t, open(t, url), request(url))
+	}
+	if s.MariaDB { // which has no certificate by default
+		_, err := mysqllock.OpenStore(t.Context(), s.URL()+"?ssl-mode=REQUIRED")
+		wantError(t, err, nil, "does not support TLS")
+		return
+	}
+	s.exec(t, "CREATE USER secure REQUIRE SSL", "GRANT ALL ON test.* TO secure")
+	url, ca := "mysql://secure@"+s.Addr()+"/test?", filepath.Join(s.DataDir(), "ca.pem")
+	for _, query := range []string{"", "ssl-mode=REQUIRED", "useSSL=true", "ssl-ca=" + ca, "tls=verify-ca&ca=" + ca} {
+		open(t, url+query)
+	}
+	for query, want := range map[string]string{
+		"ssl-mode=DISABLED":                     "Access denied",
+		"ssl-mode=VERIFY_CA":                    "ca=FILE",
+		"sslaccept=strict":                      "tls=skip-verify",
+		"ssl-mode=VERIFY_IDENTITY&ssl-ca=" + ca: "tls=verify-ca",
+	} {
+		_, err := mysqllock.OpenStore(t.Context(), url+query)
+		wantError(t, err, nil, want)
+	}
+}
+
+// While a dump has the tables locked, errors name the cause and the remedy.
+func testLockedTable(t *testing.T, s *server) {
+	leases, rows := open(t, s.url("lease")), open(t, s.url("row"))
+	h := acquire(t, leases, request("job"))
+	dump, err := s.admin.Conn(t.Context())
+	check(t, err)
+	defer dump.Close()
+	_, err = dump.ExecContext(t.Context(), "LOCK TABLES holdfast_locks READ LOCAL, holdfast_rows READ LOCAL")
+	check(t, err)
+
+	wantError(t, renew(t, leases, h), driver.ErrUnavailable, "--single-transaction")
+	wantError(t, renew(t, wrap(t, s.admin), h), driver.ErrUnavailable, "--single-transaction")
+	_, err = rows.Acquire(t.Context(), request("job"))
+	wantError(t, err, driver.ErrUnavailable, "--single-transaction")
+
+	_, err = dump.ExecContext(t.Context(), "UNLOCK TABLES")
+	check(t, err)
+	check(t, renew(t, leases, h))
+}
+
+// A row-mode holder stops renewing when it blocks another user's dump.
+func testBlockedDump(t *testing.T, s *server) {
+	s.exec(t, "CREATE USER holder", "GRANT ALL ON "+s.database+".* TO holder")
+	store := open(t, strings.Replace(s.url("row"), "root", "holder", 1))
+	h := acquire(t, store, request("backup"))
+	check(t, renew(t, store, h))
+	dumped := make(chan error, 1)
+	go func() {
+		_, err := s.admin.ExecContext(t.Context(), "LOCK TABLES holdfast_canary READ LOCAL, holdfast_rows READ LOCAL")
+		dumped <- err
+	}()
+	waitFor(t, "a renewal to fail", func() bool { return renew(t, store, h) != nil })
+	wantError(t, renew(t, store, h), driver.ErrUnavailable, "--single-transaction")
+	check(t, store.Release(t.Context(), h, 0))
+	check(t, <-dumped)
+}
+
+// TestUnusualSettings uses server and connection settings that change how statements behave.
+func TestUnusualSettings(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		s := f.start(t, "--transaction-isolation=SERIALIZABLE", "--autocommit=0", "--completion-type=CHAIN",
+			"--default-storage-engine=MyISAM", "--character-set-server=latin1", "--default-time-zone=+05:30",
+			"--sql-mode=ANSI,TRADITIONAL,NO_BACKSLASH_ESCAPES,HIGH_NOT_PRECEDENCE", "--sysdate-is-now", "--wait-timeout=3",
+			"--loose-innodb-force-primary-key", "--loose-sql-require-primary-key", "--loose-idle-transaction-timeout=2",
+			"--loose-idle-readonly-transaction-timeout=2", "--loose-idle-write-transaction-timeout=2")
+		_, err := mysqllock.New(t.Context(), connect(t, s.DSN()))
+		wantError(t, err, driver.ErrInvalid, "autocommit")
+
+		stores := map[string]driver.Store{"pool": wrap(t, connect(t, s.DSN()+"?autocommit=1&parseTime=true&charset=gbk&"+
+			"loc=Local&time_zone=%27-08%3A00%27&clientFoundRows=true&sql_safe_updates=1&sql_mode=%27%27"))}
+		for _, mode := range modes {
+			stores[mode] = open(t, s.url(mode))
+		}
+		const label = `\'" ü 🔒`
+		holds := map[*driver.Hold]driver.Store{}
+		for kind, store := range stores {
+			for _, name := range []string{"job", "JOB", "job ", "jöb", "🔒", "🔓", `it's "\`, strings.Repeat("é", 500)} {
+				r := request(kind + name)
+				r.Label = label
+				holds[acquire(t, store, r)] = store
+				_, err := store.Acquire(t.Context(), request(r.Name))
+				wantError(t, err, driver.ErrHeld, "")
+				if store.Info().List {
+					wantError(t, err, driver.ErrHeld, label)
+				}
+			}
+		}
+		outlast(t, s, 4*time.Second) // longer than the server's idle timeouts
+		for h, store := range holds {
+			check(t, renew(t, store, h))
+			check(t, store.Release(t.Context(), h, 0))
+			wantError(t, store.Release(t.Context(), h, 0), driver.ErrLost, "")
+		}
+	})
+}

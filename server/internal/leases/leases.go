@@ -7,7 +7,6 @@ package leases
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -25,6 +24,21 @@ type Lease struct {
 	handOffs uint8 // nonzero if the ID is a handle from the library
 	origin   handle.Origin
 }
+
+// Parse decodes and validates a lease ID. It does not check that the lease exists.
+func Parse(id string) (*Lease, error) {
+	h, handOffs, err := handle.Parse(id)
+	if err != nil {
+		return nil, fmt.Errorf("%w lease ID: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
+	}
+	return &Lease{hold: h, handOffs: handOffs, origin: handle.OriginOf(id)}, nil
+}
+
+// Name returns the lock name.
+func (l *Lease) Name() string { return l.hold.Name }
+
+// GrantID identifies this grant of the lock. Unlike the lease ID, it never changes and is not a secret.
+func (l *Lease) GrantID() string { return wire.Fingerprint(fmt.Sprint(l.hold.Owner, "/", l.Token())) }
 
 // ID returns the lease ID, which is a secret.
 func (l *Lease) ID() string { return handle.Format(l.hold, l.handOffs) + l.origin.String() }
@@ -52,28 +66,23 @@ type Manager struct{ svc *service.Service }
 func New(svc *service.Service) *Manager { return &Manager{svc} }
 
 // resolve parses a lease ID and checks that the caller may use it on this daemon.
-func (m *Manager) resolve(ctx context.Context, caller *auth.Caller, id string) (*Lease, error) {
-	h, handOffs, err := handle.Parse(id)
+func (m *Manager) resolve(caller *auth.Caller, id string) (*Lease, error) {
+	l, err := Parse(id)
 	if err != nil {
-		return nil, fmt.Errorf("%w lease ID: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
+		return nil, err
 	}
+	h := l.hold
 	if err := caller.Authorize(auth.Use, h.Name); err != nil {
 		return nil, err
 	}
 	if err := m.checkMode(h.Limit); err != nil {
 		return nil, err
 	}
-	l := &Lease{hold: h, handOffs: handOffs, origin: handle.OriginOf(id)}
-	if !m.svc.SessionBound() || l.origin.Daemon == "" || l.origin.Daemon == m.svc.ID {
-		return l, nil
+	// If the store can list its locks, the session adapter finds out whether the other daemon still has the hold.
+	if l.origin.Daemon != "" && l.origin.Daemon != m.svc.ID && !m.svc.Store.Info().List {
+		return nil, wire.ErrMisdirected
 	}
-	// The granting daemon may have exited. If the store shows that the hold is gone, the caller needs to know now.
-	info, err := m.svc.Inspect(ctx, caller, h.Name)
-	mayBeHold := func(c holdfast.Contender) bool { return c.Token == 0 || c.Token == token.Pack(h.Token, 0) }
-	if err == nil && !slices.ContainsFunc(info.Holders, mayBeHold) {
-		return nil, driver.ErrLost
-	}
-	return nil, wire.ErrMisdirected
+	return l, nil
 }
 
 // checkMode rejects a limit that the store could not have granted. Drivers check that only when acquiring.

@@ -13,7 +13,7 @@ import (
 // Release ends the lease with the given ID. With a positive delay, the lock stays taken for that long. Release returns
 // an error matching [driver.ErrLost] if the lease has already ended.
 func (m *Manager) Release(ctx context.Context, caller *auth.Caller, id string, delay time.Duration) error {
-	l, err := m.resolve(ctx, caller, id)
+	l, err := m.resolve(caller, id)
 	if err != nil {
 		return err
 	}

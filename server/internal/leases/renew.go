@@ -28,7 +28,7 @@ type Renewal struct {
 func (m *Manager) Renew(ctx context.Context, caller *auth.Caller, id string, ttl time.Duration) (*Lease, error) {
 	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
-	r := m.prepareRenewal(ctx, caller, id, ttl)
+	r := m.prepareRenewal(caller, id, ttl)
 	if r.Err == nil {
 		m.renewBatch(ctx, []*Renewal{r})
 	}
@@ -49,7 +49,7 @@ func (m *Manager) RenewMany(ctx context.Context, caller *auth.Caller, ids []stri
 	groups, seen := map[group][]*Renewal{}, map[string]int{}
 	results := make([]*Renewal, len(ids))
 	for i, id := range ids {
-		results[i] = m.prepareRenewal(ctx, caller, id, 0)
+		results[i] = m.prepareRenewal(caller, id, 0)
 		if results[i].Err == nil {
 			h := results[i].Lease.hold
 			g := group{h.TTL, seen[h.ID()]}
@@ -73,8 +73,8 @@ func (m *Manager) RenewMany(ctx context.Context, caller *auth.Caller, ids []stri
 	return results
 }
 
-func (m *Manager) prepareRenewal(ctx context.Context, caller *auth.Caller, id string, ttl time.Duration) *Renewal {
-	l, err := m.resolve(ctx, caller, id)
+func (m *Manager) prepareRenewal(caller *auth.Caller, id string, ttl time.Duration) *Renewal {
+	l, err := m.resolve(caller, id)
 	if err != nil {
 		return &Renewal{Err: err}
 	}

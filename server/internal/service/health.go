@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
@@ -56,7 +57,7 @@ func (s *Service) probe() error {
 // RecordHealth records whether the store responded to a call made with ctx. It ignores canceled calls.
 func (s *Service) RecordHealth(ctx context.Context, err error) {
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(ctx.Err(), context.Canceled), errors.Is(err, wire.ErrMisdirected):
 	case errors.Is(err, driver.ErrUnavailable):
 		s.Emit(holdfast.Event{Type: holdfast.EventUnavailable, Err: err})
 	case s.Down():

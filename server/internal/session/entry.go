@@ -3,13 +3,11 @@ package session
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // An entry is one caller's wait for a lock and the hold that results from it.
@@ -39,7 +37,7 @@ type entry struct {
 
 func newEntry(s *Store, r *driver.Request) *entry {
 	e := &entry{
-		store: s, request: *r, backendOwner: wire.Fingerprint(rand.Text()),
+		store: s, request: *r, backendOwner: s.newBackendOwner(r.Owner),
 		decided: make(chan struct{}), renewing: make(chan struct{}, 1),
 		err: driver.ErrUnavailable, ttl: r.TTL, expiry: driver.Now().Add(r.TTL),
 	}

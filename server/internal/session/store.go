@@ -8,18 +8,23 @@ package session
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // Store is a [driver.Store] whose holds expire individually and can be identified by name and owner alone. Unlike true
 // detached holds, they are known only to this Store.
 type Store struct {
+	id       string // random
 	backend  driver.Store
 	releaser *driver.Releaser
 	wg       sync.WaitGroup // calls to the backend that outlive their request
@@ -32,7 +37,7 @@ type Store struct {
 // New returns an adapter that takes ownership of backend.
 func New(backend driver.Store) *Store {
 	return &Store{
-		backend: backend, releaser: driver.NewReleaser(backend),
+		id: rand.Text()[:10], backend: backend, releaser: driver.NewReleaser(backend),
 		byCaller: map[string]*entry{}, entries: map[string]*entry{},
 	}
 }
@@ -97,6 +102,33 @@ func (s *Store) find(h *driver.Hold) *entry {
 	return e
 }
 
+// newBackendOwner returns a unique owner from which notFound can recognize the caller's owner and this adapter.
+func (s *Store) newBackendOwner(owner string) string {
+	return (ownerTag(owner) + s.id + rand.Text())[:driver.OwnerLen]
+}
+
+func ownerTag(owner string) string { return wire.Fingerprint(owner)[:10] }
+
+// notFound returns the error for a hold without an entry: [wire.ErrMisdirected] if the backend lists it under another
+// daemon's adapter, and otherwise ErrLost.
+func (s *Store) notFound(ctx context.Context, h *driver.Hold) error {
+	if !s.backend.Info().List {
+		return driver.ErrLost
+	}
+	tag := ownerTag(h.Owner)
+	for info, err := range s.backend.List(ctx, h.Name, true) {
+		if err != nil {
+			return err
+		}
+		for _, c := range slices.Concat(info.Holders, info.Waiters) {
+			if rest, ok := strings.CutPrefix(c.Owner, tag); ok && !strings.HasPrefix(rest, s.id) {
+				return wire.ErrMisdirected
+			}
+		}
+	}
+	return driver.ErrLost
+}
+
 // isForced reports whether h is the argument of a forced release.
 func isForced(h *driver.Hold) bool { return h.TTL == 0 }
 
@@ -104,9 +136,10 @@ func isForced(h *driver.Hold) bool { return h.TTL == 0 }
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		errs[i] = driver.ErrLost
 		if e := s.find(h); e != nil {
 			errs[i] = e.renew(ctx, h.TTL)
+		} else {
+			errs[i] = s.notFound(ctx, h)
 		}
 	}
 	return errs
@@ -119,7 +152,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	case e == nil && isForced(h):
 		return s.backend.Release(ctx, h, 0)
 	case e == nil:
-		return driver.ErrLost
+		return s.notFound(ctx, h)
 	case delay > 0 && e.grant() != nil:
 		return e.retire(ctx, delay)
 	}

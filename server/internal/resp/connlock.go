@@ -54,13 +54,9 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	mode := holdfast.Limit(max(r.Limit, 1))
-	if r.Limit < 0 {
-		mode = holdfast.Shared()
-	}
 	ctx, cancel := c.svc.WaitContext(c.ctx, c.caller)
 	defer cancel()
-	lease, err := c.svc.Locks.Acquire(ctx, r.Name, mode, holdfast.Label(r.Label), holdfast.Wait(r.Wait))
+	lease, err := c.svc.Locks.Acquire(ctx, r.Name, acquireOptions(r)...)
 	if err != nil {
 		freeQuota()
 		return nil, cmp.Or(context.Cause(ctx), err)
@@ -72,6 +68,19 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 	}
 	c.locks[r.Name] = l
 	return l.reply(), nil
+}
+
+func acquireOptions(r *leases.Request) []holdfast.AcquireOption {
+	mode := holdfast.Limit(max(r.Limit, 1))
+	if r.Limit < 0 {
+		mode = holdfast.Shared()
+	}
+	opts := []holdfast.AcquireOption{mode, holdfast.Label(r.Label), holdfast.Wait(r.Wait)}
+	if r.Wait == 0 {
+		// Bypass the client's local queue, which does not learn of a forced release until the next renewal.
+		opts = append(opts, holdfast.Unfair())
+	}
+	return opts
 }
 
 func (c *conn) findLock(name string) (*connLock, error) {

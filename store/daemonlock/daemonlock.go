@@ -220,7 +220,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 	}
 }
 
-var errTooManyMatches = fmt.Errorf("more than %d names match; use a longer prefix", wire.MaxListLimit)
+var errTooManyMatches = errors.New("too many names match for the daemon to list; use a longer prefix")
 
 func listQuery(prefix string) string {
 	return fmt.Sprintf("?limit=%d&prefix=%s", wire.MaxListLimit, url.QueryEscape(prefix))

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"reflect"
+	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -49,6 +51,8 @@ func New(svc *service.Service, metrics http.Handler) http.Handler {
 	h.registerLeases()
 	h.registerInspection()
 	h.registerEvents()
+	h.registerOnce()
+	h.registerResults()
 	return h
 }
 
@@ -114,10 +118,23 @@ func (h *handler) post(path string, action auth.Action, summary string) huma.Ope
 	return h.operation(http.MethodPost, path, action, summary)
 }
 
+// maxLargeBodies is how many large requests an endpoint reads at a time for each identity. It bounds their memory use.
+const maxLargeBodies = 4
+
 // withLargeBody raises an operation's size limit. It also turns off schema validation, which allocates many times the
 // size of the body, so the handler must validate its input.
 func withLargeBody(op huma.Operation, maxBytes int64) huma.Operation {
 	op.MaxBodyBytes, op.SkipValidateBody, op.BodyReadTimeout = maxBytes, true, 30*time.Second
+	var slotsByCaller sync.Map
+	op.Middlewares = huma.Middlewares{func(ctx huma.Context, next func(huma.Context)) {
+		if size, err := strconv.Atoi(ctx.Header("Content-Length")); err != nil || size > wire.MaxBody {
+			value, _ := slotsByCaller.LoadOrStore(callerOf(ctx.Context()).Name, make(chan struct{}, maxLargeBodies))
+			slots, _ := value.(chan struct{})
+			slots <- struct{}{}
+			defer func() { <-slots }()
+		}
+		next(ctx)
+	}}
 	return op
 }
 

@@ -1,0 +1,37 @@
+package wire
+
+// ResultsInfo is the response to GET /v1/results.
+type ResultsInfo struct {
+	MaxValueSize int `json:"max_value_size" doc:"Size limit of a record, in bytes"`
+}
+
+// LoadResponse is the response to GET /v1/results/load.
+type LoadResponse struct {
+	Value []byte `json:"value,omitempty" doc:"Absent if the key does not exist"`
+}
+
+// SwapRequest is the body of POST /v1/results/swap.
+type SwapRequest struct {
+	Key   string `json:"key"`
+	Old   []byte `json:"old,omitempty" doc:"Expected current value; omit if the key must not exist"`
+	Value []byte `json:"value"`
+	TTL   Millis `json:"ttl_ms" doc:"How long to keep the value"`
+}
+
+// SwapResponse is the response to POST /v1/results/swap.
+type SwapResponse struct {
+	Swapped bool `json:"swapped"`
+}
+
+// ScanResponse is the response to GET /v1/results/scan.
+type ScanResponse struct {
+	Entries []ScanEntry `json:"entries" nullable:"false"`
+	More    bool        `json:"more" doc:"Whether the limit, or a total size of 64 MiB, truncated the list"`
+}
+
+// ScanEntry is one key in a [ScanResponse].
+type ScanEntry struct {
+	Key       string `json:"key"`
+	Head      []byte `json:"head" doc:"The first 4,096 bytes of the value"`
+	ExpiresIn Millis `json:"expires_in_ms"`
+}

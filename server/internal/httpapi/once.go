@@ -1,0 +1,150 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/leases"
+)
+
+func (h *handler) registerOnce() {
+	register(h, h.post("/v1/once/begin", auth.Use, "Start an idempotent run, or get its stored result"), h.beginRun)
+	finish := h.post("/v1/once/finish", auth.Use, "Store a run's result and release its lock")
+	register(h, withLargeBody(finish, once.MaxSize+wire.MaxBody), h.finishRun)
+	register(h, h.post("/v1/once/forget", auth.Use, "Erase a key's record so that it can run again"), h.forgetRun)
+}
+
+// RunKey identifies an idempotent run. It is exported because huma ignores unexported embedded structs.
+type RunKey struct {
+	Key    string `json:"key" minLength:"1" doc:"Idempotency key"`
+	Prefix string `json:"prefix,omitempty" doc:"The lock and the record are named prefix + once/ + key"`
+}
+
+func (k *RunKey) name() string { return k.Prefix + once.LockPrefix + k.Key }
+
+type beginRequest struct {
+	RunKey
+	wire.AcquireOptions
+	PayloadHash string      `json:"payload_sha256,omitempty" pattern:"^[0-9a-f]{64}$" doc:"Binds the key to a payload"`
+	Retention   wire.Millis `json:"retention_ms,omitempty" minimum:"0" doc:"How long to keep the result; default 24 h"`
+	AtMostOnce  bool        `json:"at_most_once,omitempty" doc:"Never repeat an interrupted run"`
+}
+
+type beginResponse struct {
+	State  string          `json:"state" enum:"started,done" doc:"If started, do the work and call /v1/once/finish"`
+	Lease  *wire.Lease     `json:"lease,omitempty" doc:"With started, the run's lease"`
+	Result json.RawMessage `json:"result,omitempty" doc:"With done, the stored result"`
+}
+
+// conflictCodes lists the reasons why a key can neither run nor be replayed.
+var conflictCodes = map[string]error{
+	"interrupted": runrecord.ErrInterrupted,
+	"mismatch":    runrecord.ErrMismatch,
+	"too_large":   runrecord.ErrTooLarge,
+	"unencodable": runrecord.ErrUnencodable,
+}
+
+// replay returns the response for a run that did not start.
+func replay(result []byte, err error) (*message[beginResponse], error) {
+	for code, conflict := range conflictCodes {
+		if errors.Is(err, conflict) {
+			problem := wire.NewProblem(http.StatusConflict, err.Error())
+			problem.Code = code
+			return nil, problem
+		}
+	}
+	if err == nil && !json.Valid(result) {
+		err = errors.New("the stored result is not valid JSON; forget the key to let it run again")
+	}
+	return &message[beginResponse]{beginResponse{State: "done", Result: result}}, err
+}
+
+func (h *handler) beginRun(
+	ctx context.Context, caller *auth.Caller, in *message[beginRequest],
+) (*message[beginResponse], error) {
+	start, body := driver.Now(), &in.Body
+	results, err := h.resultsFor(ctx, caller, body.name())
+	if err != nil {
+		return nil, err
+	}
+	attempt := &runrecord.Attempt{
+		Store: results, Name: body.name(), Label: cmp.Or(body.Label, caller.Name), Payload: body.PayloadHash,
+		Retention: body.Retention.Duration(), AtMostOnce: body.AtMostOnce, SharedRunID: body.RequestID != "",
+	}
+	// During an outage, go on to the lock, which waits for the store as long as the caller allows.
+	if result, err := attempt.Lookup(ctx); result != nil || err != nil && !errors.Is(err, driver.ErrUnavailable) {
+		return replay(result, err)
+	}
+	lease, err := h.leases.Acquire(ctx, caller, newLeaseRequest(attempt.Name, &body.AcquireOptions))
+	if err != nil {
+		return nil, err
+	}
+	attempt.RunID = lease.GrantID()
+	result, err := attempt.Begin(ctx, func() bool { return driver.Now() < lease.Deadline() })
+	if result == nil && err == nil {
+		return &message[beginResponse]{beginResponse{State: "started", Lease: new(lease.Response(start))}}, nil
+	}
+	// A retry with the same request ID may be using the lease, unless the record shows that it cannot run either.
+	if !attempt.SharedRunID || result != nil || errors.Is(err, runrecord.ErrInterrupted) {
+		_ = h.leases.Release(ctx, caller, lease.ID(), 0)
+	}
+	return replay(result, err)
+}
+
+type finishRequest struct {
+	ID       string          `json:"id" doc:"Lease ID from /v1/once/begin"`
+	Result   json.RawMessage `json:"result,omitempty" doc:"Any JSON value, including null"`
+	NoEffect bool            `json:"no_effect,omitempty" doc:"Instead of a result: the run did nothing and does not count"`
+}
+
+func (h *handler) finishRun(ctx context.Context, caller *auth.Caller, in *message[finishRequest]) (*noContent, error) {
+	body := &in.Body
+	if body.NoEffect == (body.Result != nil) {
+		return nil, fmt.Errorf("%w request: pass either result, which may be null, or no_effect", driver.ErrInvalid)
+	}
+	lease, err := leases.Parse(body.ID)
+	if err != nil {
+		return nil, err
+	}
+	// The work is done, so record it even if the caller disconnects.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), runrecord.RequestTimeout)
+	defer cancel()
+	results, err := h.resultsFor(ctx, caller, lease.Name())
+	if err != nil {
+		return nil, err
+	}
+	attempt := &runrecord.Attempt{Store: results, Name: lease.Name(), RunID: lease.GrantID()}
+	if body.NoEffect {
+		err = attempt.Retract(ctx)
+	} else {
+		err = attempt.Finish(ctx, body.Result)
+	}
+	if err == nil || errors.Is(err, runrecord.ErrSuperseded) {
+		_ = h.leases.Release(ctx, caller, body.ID, 0) // on failure, the lock expires
+	}
+	return nil, err
+}
+
+type forgetResponse struct {
+	Found bool `json:"found" doc:"Whether the key had a record"`
+}
+
+func (h *handler) forgetRun(
+	ctx context.Context, caller *auth.Caller, in *message[RunKey],
+) (*message[forgetResponse], error) {
+	results, err := h.resultsFor(ctx, caller, in.Body.name())
+	if err != nil {
+		return nil, err
+	}
+	record, err := runrecord.Forget(ctx, results, in.Body.name())
+	return &message[forgetResponse]{forgetResponse{Found: record.RunID != ""}}, err
+}

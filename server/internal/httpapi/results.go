@@ -1,0 +1,115 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+const (
+	maxSwapBody  = 3 * once.MaxSize // two values in base64
+	maxResultTTL = 101 * 365 * 24 * time.Hour
+	maxScanSize  = 64 << 20
+)
+
+// registerResults exposes the result store itself, so that package once works unchanged on top of package daemonlock.
+// Records may contain secrets, so viewers cannot read them.
+func (h *handler) registerResults() {
+	register(h, h.get("/v1/results", auth.Use, "For drivers: describe the result store"), h.resultsInfo)
+	register(h, h.get("/v1/results/load", auth.Use, "For drivers: read a record"), h.loadResult)
+	register(h, h.get("/v1/results/scan", auth.Use, "For drivers: list records"), h.scanResults)
+	swap := h.post("/v1/results/swap", auth.Use, "For drivers: compare and swap a record")
+	register(h, withLargeBody(swap, maxSwapBody), h.swapResult)
+}
+
+// resultsFor returns the result store if key is valid and the caller may use it.
+func (h *handler) resultsFor(ctx context.Context, caller *auth.Caller, key string) (once.ResultStore, error) {
+	if err := cmp.Or(caller.Authorize(auth.Use, key), driver.CheckText("key", key, driver.MaxNameLen)); err != nil {
+		return nil, err
+	}
+	return h.svc.Results(ctx)
+}
+
+func (h *handler) resultsInfo(ctx context.Context, _ *auth.Caller, _ *noContent) (*message[wire.ResultsInfo], error) {
+	results, err := h.svc.Results(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &message[wire.ResultsInfo]{wire.ResultsInfo{MaxValueSize: results.MaxValueSize()}}, nil
+}
+
+type loadQuery struct {
+	Key string `query:"key" required:"true" minLength:"1"`
+}
+
+func (h *handler) loadResult(
+	ctx context.Context, caller *auth.Caller, in *loadQuery,
+) (*message[wire.LoadResponse], error) {
+	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	results, err := h.resultsFor(ctx, caller, in.Key)
+	if err != nil {
+		return nil, err
+	}
+	value, err := results.Load(ctx, in.Key)
+	return &message[wire.LoadResponse]{wire.LoadResponse{Value: []byte(value)}}, err
+}
+
+func (h *handler) swapResult(
+	ctx context.Context, caller *auth.Caller, in *message[wire.SwapRequest],
+) (*message[wire.SwapResponse], error) {
+	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	key, old, value, ttl := in.Body.Key, string(in.Body.Old), string(in.Body.Value), in.Body.TTL.Duration()
+	results, err := h.resultsFor(ctx, caller, key)
+	switch {
+	case err != nil:
+		return nil, err
+	case key == "" || value == "" || value == old:
+		return nil, fmt.Errorf("%w request: key and value are required, and value must differ from old", driver.ErrInvalid)
+	case max(len(old), len(value)) > results.MaxValueSize():
+		return nil, fmt.Errorf("%w value: must be at most %d bytes", driver.ErrInvalid, results.MaxValueSize())
+	case ttl <= 0 || ttl > maxResultTTL:
+		return nil, fmt.Errorf("%w TTL %v: must be positive and at most 101 years", driver.ErrInvalid, ttl)
+	}
+	swapped, err := results.CompareAndSwap(ctx, key, old, value, ttl)
+	return &message[wire.SwapResponse]{wire.SwapResponse{Swapped: swapped}}, err
+}
+
+func (h *handler) scanResults(
+	ctx context.Context, caller *auth.Caller, in *listQuery,
+) (*message[wire.ScanResponse], error) {
+	ctx, cancel := h.svc.WaitContext(ctx, caller)
+	defer cancel()
+	if strings.HasPrefix(caller.Prefix, in.Prefix) {
+		in.Prefix = caller.Prefix
+	}
+	results, err := h.resultsFor(ctx, caller, in.Prefix)
+	if err != nil {
+		return nil, err
+	}
+	response, size := wire.ScanResponse{Entries: []wire.ScanEntry{}}, 0
+	for e, err := range results.Scan(ctx, in.Prefix) {
+		if err != nil {
+			return nil, err
+		}
+		if caller.Authorize(auth.Use, e.Key) != nil {
+			continue
+		}
+		if response.More = len(response.Entries) == in.Limit || size > maxScanSize; response.More {
+			break
+		}
+		head := []byte(e.Head[:min(len(e.Head), once.HeadSize)])
+		entry := wire.ScanEntry{Key: e.Key, Head: head, ExpiresIn: wire.WholeMillis(e.ExpiresIn)}
+		response.Entries, size = append(response.Entries, entry), size+len(e.Key)+len(head)
+	}
+	return &message[wire.ScanResponse]{response}, nil
+}

@@ -1,0 +1,55 @@
+package daemonlock
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// The tests that need a daemon, including the conformance suite, are in package server.
+
+func TestURLs(t *testing.T) {
+	for url, want := range map[string][]string{
+		"holdfast://a":                       {"http://a:4653"},
+		"holdfast://:secret@a,b:1,[::1]/":    {"http://a:4653", "http://b:1", "http://[::1]:4653"},
+		"holdfasts://a:443,b/tools/locks/":   {"https://a:443/tools/locks", "https://b:4653/tools/locks"},
+		"holdfast://a?tls=skip-verify":       {"https://a:4653"},
+		"holdfast+unix:///run/holdfast.sock": {"http://localhost"},
+	} {
+		if c, err := newClient(url); err != nil || !slices.Equal(c.baseURLs, want) {
+			t.Errorf("newClient(%q) = %v, %v; want %v", url, c.baseURLs, err, want)
+		}
+	}
+	for _, url := range []string{"holdfast://", "holdfast://a?unknown=1", "redis://a"} {
+		if _, err := newClient(url); !errors.Is(err, driver.ErrInvalid) {
+			t.Errorf("newClient(%q) = %v, want ErrInvalid", url, err)
+		}
+	}
+}
+
+func TestReleaseWithLostResponse(t *testing.T) {
+	var requests atomic.Int32
+	daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(http.StatusGone)
+	}))
+	defer daemon.Close()
+	c, _ := newClient("holdfast://" + daemon.Listener.Addr().String())
+	s := &Store{client: c}
+	defer s.Close()
+	h := &driver.Hold{Request: driver.Request{Name: "a", TTL: time.Minute}}
+	if err := s.Release(t.Context(), h, 0); err != nil {
+		t.Errorf("retried Release = %v, want nil", err)
+	}
+	if err := s.Release(t.Context(), h, 0); !errors.Is(err, driver.ErrLost) {
+		t.Errorf("second Release = %v, want ErrLost", err)
+	}
+}

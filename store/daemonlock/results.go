@@ -1,0 +1,75 @@
+package daemonlock
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/url"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// transferTime is added to the timeout of requests that carry a record, which can be megabytes long.
+const transferTime = 4 * time.Second
+
+// Results implements [once.ResultProvider]. The records are kept in the daemon's store, where they are shared with
+// clients that connect to it directly. Results returns [driver.ErrUnsupported] if that store cannot keep them.
+func (s *Store) Results(ctx context.Context) (once.ResultStore, error) {
+	var info wire.ResultsInfo
+	if err := s.client.do(ctx, &call{path: "/v1/results", response: &info}); err != nil {
+		return nil, err
+	}
+	return &resultStore{s.client, info.MaxValueSize}, nil
+}
+
+type resultStore struct {
+	client       *client
+	maxValueSize int
+}
+
+func (r *resultStore) MaxValueSize() int { return r.maxValueSize }
+
+func (r *resultStore) Load(ctx context.Context, key string) (string, error) {
+	var response wire.LoadResponse
+	err := r.client.do(ctx, &call{
+		path: "/v1/results/load?key=" + url.QueryEscape(key), response: &response, extraTime: transferTime,
+	})
+	return string(response.Value), err
+}
+
+func (r *resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	var response wire.SwapResponse
+	c := &call{
+		path: "/v1/results/swap", response: &response,
+		extraTime: transferTime * time.Duration(1+(len(old)+len(value))>>20), // once more per MiB
+		request:   wire.SwapRequest{Key: key, Old: []byte(old), Value: []byte(value), TTL: wire.ToMillis(ttl)},
+	}
+	err := r.client.do(ctx, c)
+	if err == nil && !response.Swapped && c.maybeTwice {
+		return false, fmt.Errorf("%w: a response was lost, so the outcome of the write is unknown", driver.ErrUnavailable)
+	}
+	return response.Swapped, err
+}
+
+func (r *resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		var response wire.ScanResponse
+		c := &call{path: "/v1/results/scan" + listQuery(prefix), response: &response, extraTime: bulkTimeout}
+		err := r.client.do(ctx, c)
+		if err == nil && response.More {
+			err = errTooManyMatches
+		}
+		if err != nil {
+			yield(once.Entry{}, err)
+			return
+		}
+		for _, e := range response.Entries {
+			if !yield(once.Entry{Key: e.Key, Head: string(e.Head), ExpiresIn: e.ExpiresIn.Duration()}, nil) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,163 @@
+package server
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/once/oncetest"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+func TestMain(m *testing.M) {
+	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
+		return daemonlock.OpenStore(context.Background(), url)
+	})
+}
+
+// serveRoundRobin returns the URL of three daemons that take turns serving requests under a sub-path.
+func serveRoundRobin(t *testing.T, store driver.Store) string {
+	daemons := []*daemon{newDaemon(t, store, nil), newDaemon(t, store, nil), newDaemon(t, store, nil)}
+	var requests atomic.Int64
+	balancer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		daemons[int(requests.Add(1))%len(daemons)].Handler().ServeHTTP(w, r)
+	})
+	return "holdfast://" + listen(t, http.StripPrefix("/locks", balancer)) + "/locks"
+}
+
+func TestConformanceRoundRobin(t *testing.T) {
+	drivertest.Run(t, drivertest.Server{URL: serveRoundRobin(t, memlock.New()), TTL: 3 * time.Second})
+}
+
+func TestConformanceSessionBound(t *testing.T) {
+	d := newDaemon(t, sessionStore{Store: memlock.New()}, &Options{MaxLocks: 20_000})
+	drivertest.Run(t, drivertest.Server{URL: "holdfast://" + listen(t, d.Handler()), TTL: 3 * time.Second})
+}
+
+// smallResults lowers the size limit, which keeps the suite's largest requests quick under the race detector.
+type smallResults struct{ once.ResultStore }
+
+func (smallResults) MaxValueSize() int { return 256 << 10 }
+
+func TestResultStoreConformance(t *testing.T) {
+	store := newStore()
+	store.results = smallResults{store.results}
+	url := serveRoundRobin(t, store)
+	oncetest.Run(t, func(t *testing.T) once.ResultStore {
+		results, err := once.ResultsOf(t.Context(), openClient(t, url).Store())
+		must(t, err)
+		return results
+	})
+}
+
+func openClient(t *testing.T, url string) *holdfast.Client {
+	t.Helper()
+	locks, err := daemonlock.Open(t.Context(), url, nil)
+	must(t, err)
+	t.Cleanup(func() { locks.Close() })
+	return locks
+}
+
+// faultyHandler switches from next to fault while failing is set.
+func faultyHandler(failing *atomic.Bool, fault http.HandlerFunc, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if failing.Load() {
+			fault(w, r)
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+func crash(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+
+func TestFailover(t *testing.T) {
+	unreachable := newStore()
+	unreachable.SetDown(true)
+	for name, fault := range map[string]http.HandlerFunc{
+		"crashed":     crash,
+		"partitioned": newDaemon(t, unreachable, nil).Handler().ServeHTTP,
+		"hung": func(_ http.ResponseWriter, r *http.Request) {
+			io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := newReplicas(t, nil)
+			var failing atomic.Bool
+			locks := openClient(t, "holdfast://"+listen(t, faultyHandler(&failing, fault, a.Handler()))+","+listen(t, b.Handler()))
+			lease, err := locks.Acquire(t.Context(), "a")
+			must(t, err)
+			failing.Store(true)
+			must(t, lease.Renew(t.Context()))
+			must(t, lease.Release())
+		})
+	}
+}
+
+func TestClientFindsGrantingDaemon(t *testing.T) {
+	store := sessionStore{Store: newStore()}
+	var failing atomic.Bool
+	first := listen(t, faultyHandler(&failing, crash, newDaemon(t, store, nil).Handler()))
+	locks := openClient(t, "holdfast://"+first+","+listen(t, newDaemon(t, store, nil).Handler()))
+	onFirst, err := locks.Acquire(t.Context(), "a")
+	must(t, err)
+	failing.Store(true)
+	onSecond, err := locks.Acquire(t.Context(), "b")
+	must(t, err)
+	failing.Store(false)
+	must(t, errors.Join(onFirst.Renew(t.Context()), onSecond.Renew(t.Context()), onFirst.Release()))
+
+	// A handle does not say which daemon granted the lock.
+	id, err := onSecond.Detach(t.Context())
+	must(t, err)
+	if _, err := openClient(t, "holdfast://"+first).Adopt(t.Context(), id); !errors.Is(err, wire.ErrMisdirected) {
+		t.Errorf("Adopt through the wrong daemon = %v, want ErrMisdirected", err)
+	}
+}
+
+func TestClientTLSModes(t *testing.T) {
+	web := httptest.NewUnstartedServer(newDaemon(t, newStore(), nil).Handler())
+	web.Config.ErrorLog = log.New(io.Discard, "", 0)
+	web.StartTLS()
+	defer web.Close()
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}), 0o600))
+	rightName := "holdfasts://" + web.Listener.Addr().String()
+	wrongName := strings.Replace(rightName, "127.0.0.1", "localhost", 1)
+	openClient(t, rightName+"?ca="+ca)
+	openClient(t, wrongName+"?tls=verify-ca&ca="+ca)
+	openClient(t, wrongName+"?tls=skip-verify")
+	for _, url := range []string{rightName, wrongName + "?ca=" + ca} {
+		if _, err := daemonlock.OpenStore(t.Context(), url); err == nil {
+			t.Errorf("OpenStore(%q) accepted the certificate", url)
+		}
+	}
+}
+
+func TestClientBreak(t *testing.T) {
+	d := newDaemon(t, sessionStore{Store: newStore()}, tenants()).as("admin")
+	d.post(200, "/v1/acquire", `{"name":"a"}`)
+	locks := openClient(t, "holdfast://:admin@"+listen(t, d.Handler()))
+	info, err := locks.Inspect(t.Context(), "a")
+	must(t, err)
+	must(t, locks.Break(daemonlock.WithBreakReason(t.Context(), "stuck"), "a", info.Holders[0].Owner))
+	equal(t, "reason", d.get(200, "/v1/audit").Records[0].Reason, "stuck")
+	d.post(200, "/v1/acquire", `{"name":"a"}`)
+}

@@ -1,0 +1,242 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func TestLeaseLifecycle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		lease := a.post(200, "/v1/acquire", `{"name":"orders/42","label":"web-1"}`)
+		equal(t, "validity", lease.TTL, 29_350)
+		equal(t, "holder", b.post(423, "/v1/acquire", `{"name":"orders/42"}`).Holder, "web-1")
+		equal(t, "listed token", b.get(200, "/v1/lock?name=orders/42").Holders[0].Token, lease.Token)
+		equal(t, "listed locks", len(b.get(200, "/v1/locks?prefix=orders/").Locks), 1)
+		equal(t, "renewed lease", b.post(200, "/v1/renew", `{"id":%q}`, lease.ID).Lease, lease.Lease)
+		b.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+		a.post(410, "/v1/release", `{"id":%q}`, lease.ID)
+		a.post(410, "/v1/renew", `{"id":%q}`, lease.ID)
+	})
+}
+
+func TestRenewalOnAnotherDaemonStands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, &Options{TTL: 6 * time.Second})
+		lease := a.post(200, "/v1/acquire", `{"name":"a"}`)
+		time.Sleep(4 * time.Second)
+		b.post(200, "/v1/renew", `{"id":%q}`, lease.ID)
+		must(t, b.Close())
+		equal(t, "time until free", a.timeUntilFree("a"), 6*time.Second)
+	})
+}
+
+func TestStaleIDDoesNotAffectNextHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		old := a.post(200, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+		a.post(204, "/v1/release", `{"name":"a","request_id":"r"}`)
+		a.post(200, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+		b.post(410, "/v1/release", `{"id":%q}`, old.ID)
+		b.post(410, "/v1/renew", `{"id":%q}`, old.ID)
+		b.post(423, "/v1/acquire", `{"name":"a"}`)
+	})
+}
+
+func TestRetryOnAnotherDaemonKeepsPositionAndLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		first := a.post(200, "/v1/acquire", `{"name":"a"}`)
+		const request = `{"name":"a","request_id":"r","wait_ms":1000}`
+		_, disconnect := a.start("/v1/acquire", request)
+		a.start("/v1/acquire", `{"name":"a","wait_ms":60000}`)
+		disconnect()
+		b.post(423, "/v1/acquire", request)
+		retry, _ := b.start("/v1/acquire", request)
+		a.post(204, "/v1/release", `{"id":%q}`, first.ID)
+		lease := <-retry
+		equal(t, "status", lease.status, 200)
+		time.Sleep(10 * time.Second)
+		equal(t, "token of a further retry", a.post(200, "/v1/acquire", request).Token, lease.Token)
+	})
+}
+
+func TestAbandonedWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		lease := a.post(200, "/v1/acquire", `{"name":"a"}`)
+		_, disconnect := a.start("/v1/acquire", `{"name":"a","wait_ms":60000}`)
+		disconnect()
+		a.post(423, "/v1/acquire", `{"name":"a","wait_ms":1}`)
+		a.post(423, "/v1/acquire", `{"name":"a","wait_ms":1,"request_id":"r","limit":-1}`)
+		b.post(204, "/v1/release", `{"name":"a","request_id":"r","limit":-1}`)
+		equal(t, "waiters", len(a.get(200, "/v1/lock?name=a").Waiters), 0)
+
+		// An entry that is never withdrawn blocks the queue for the default TTL, not the requested one.
+		_, disconnect = a.start("/v1/acquire", `{"name":"a","wait_ms":1,"request_id":"r","ttl_ms":600000}`)
+		disconnect()
+		a.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+		equal(t, "time until free", b.timeUntilFree("a"), 30*time.Second)
+	})
+}
+
+func TestCallerChoosesTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, &Options{MaxTTL: 10 * time.Minute})
+		a.post(422, "/v1/acquire", `{"name":"a","ttl_ms":600001}`)
+		lease := a.post(200, "/v1/acquire", `{"name":"a","ttl_ms":300000.0}`)
+		b.post(422, "/v1/renew", `{"id":%q,"ttl_ms":600001}`, lease.ID)
+		b.post(200, "/v1/renew", `{"id":%q,"ttl_ms":1000}`, lease.ID)
+		equal(t, "time until free", a.timeUntilFree("a"), 5*time.Minute)
+
+		lease = a.post(200, "/v1/acquire", `{"name":"b"}`)
+		lease = b.post(200, "/v1/renew", `{"id":%q,"ttl_ms":600000}`, lease.ID)
+		time.Sleep(time.Minute)
+		a.post(200, "/v1/renew", `{"id":%q}`, lease.ID)
+		equal(t, "time until free", a.timeUntilFree("b"), 10*time.Minute)
+	})
+}
+
+func TestDelayedRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, store := range []driver.Store{newStore(), sessionStore{Store: newStore()}} {
+			d := newDaemon(t, store, &Options{MaxTTL: 20 * time.Second})
+			lease := d.post(200, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+			d.post(422, "/v1/release", `{"id":%q,"delay_ms":20001}`, lease.ID)
+			d.post(204, "/v1/release", `{"id":%q,"delay_ms":5000}`, lease.ID)
+			d.post(410, "/v1/release", `{"id":%q}`, lease.ID)
+			d.post(423, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+			equal(t, "time until free", d.timeUntilFree("a"), 5*time.Second)
+		}
+	})
+}
+
+func TestRetryAfterBreakConsultsStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, sessionBound := range []bool{false, true} {
+			backend := newStore()
+			var store driver.Store = backend
+			if sessionBound {
+				store = sessionStore{Store: backend}
+			}
+			d := newDaemon(t, store, nil)
+			d.post(200, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+			backend.Lose("a")
+			d.post(200, "/v1/acquire", `{"name":"a"}`)
+			d.post(423, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+		}
+	})
+}
+
+// hookStore calls a function before each Acquire.
+type hookStore struct {
+	driver.Store
+	before func(context.Context) error
+}
+
+func (s hookStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.before(ctx); err != nil {
+		return nil, err
+	}
+	return s.Store.Acquire(ctx, r)
+}
+
+func TestWaitShorterThanRoundTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, hookStore{newStore(), func(ctx context.Context) error {
+			if !driver.SleepJitter(ctx, 100*time.Millisecond) {
+				return driver.ErrUnavailable
+			}
+			return nil
+		}}, nil)
+		d.post(200, "/v1/acquire", `{"name":"a","wait_ms":1}`)
+		d.post(423, "/v1/acquire", `{"name":"a","wait_ms":1}`)
+	})
+}
+
+func TestStoreOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		d := newDaemon(t, store, nil)
+		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+		waiter, _ := d.start("/v1/acquire", `{"name":"a","wait_ms":60000}`)
+		store.SetDown(true)
+		time.Sleep(5 * time.Second)
+		d.post(503, "/v1/acquire", `{"name":"b"}`)
+		d.post(503, "/v1/renew", `{"id":%q}`, lease.ID)
+		d.post(503, "/v1/release", `{"id":%q}`, lease.ID)
+		store.SetDown(false)
+		d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+		equal(t, "waiter's status", (<-waiter).status, 200)
+	})
+}
+
+func TestLeaseIDsAreHandles(t *testing.T) {
+	store := newStore()
+	d := newDaemon(t, store, nil)
+	locks, err := holdfast.New(store, nil)
+	must(t, err)
+	defer locks.Close()
+	lease, err := locks.Adopt(t.Context(), d.post(200, "/v1/acquire", `{"name":"a"}`).ID)
+	must(t, err)
+	id, err := lease.Detach(t.Context())
+	must(t, err)
+	equal(t, "token", d.post(200, "/v1/renew", `{"id":%q}`, id).Token, lease.Token())
+}
+
+func TestSessionBoundLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := sessionStore{Store: newStore()}
+		a, b := newDaemon(t, store, &Options{MaxLocks: 1}), newDaemon(t, store, nil)
+		a.post(422, "/v1/acquire", `{"name":"a","ttl_ms":30001}`)
+		lease := a.post(200, "/v1/acquire", `{"name":"a","ttl_ms":5000,"request_id":"r"}`)
+		a.post(429, "/v1/acquire", `{"name":"b"}`)
+		b.post(421, "/v1/renew", `{"id":%q}`, lease.ID)
+		b.post(421, "/v1/release", `{"name":"a","request_id":"r"}`)
+		b.post(421, "/v1/release", `{"id":%q}`, lease.ID)
+		b.post(423, "/v1/acquire", `{"name":"a","request_id":"r"}`)
+		equal(t, "time until free", b.timeUntilFree("a"), 5*time.Second)
+		a.post(410, "/v1/renew", `{"id":%q}`, lease.ID)
+		b.post(410, "/v1/renew", `{"id":%q}`, lease.ID)
+
+		a.post(200, "/v1/acquire", `{"name":"b"}`)
+		must(t, a.Drain(t.Context()))
+		must(t, a.Close())
+		equal(t, "time until free after shutdown", b.timeUntilFree("b"), 30*time.Second)
+	})
+}
+
+// forgetfulStore grants every request and keeps nothing, so any growth in memory is the daemon's.
+type forgetfulStore struct{ driver.Store }
+
+func (forgetfulStore) Acquire(_ context.Context, r *driver.Request) (*driver.Hold, error) {
+	return &driver.Hold{Request: *r, Token: 1, ValidFrom: driver.Now()}, nil
+}
+
+func TestNoMemoryPerLease(t *testing.T) {
+	d := newDaemon(t, forgetfulStore{newStore()}, tenants()).as("admin")
+	heapAfter := func(leases int) int64 {
+		for range leases {
+			d.post(200, "/v1/acquire", `{"name":%q}`, rand.Text())
+		}
+		runtime.GC()
+		runtime.GC() // empties sync.Pool's victim caches
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	const leases = 20_000
+	before := heapAfter(3000) // fills the event buffer
+	growth := heapAfter(leases) - before
+	t.Logf("the heap grew by %d bytes", growth)
+	if growth/leases >= driver.OwnerLen {
+		t.Errorf("the daemon keeps %d bytes per lease", growth/leases)
+	}
+}

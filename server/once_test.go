@@ -1,0 +1,102 @@
+package server
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+func TestOnceSharesRecordsWithGo(t *testing.T) {
+	store := newStore()
+	d := newDaemon(t, store, tenants()).as("shop")
+	remote, err := daemonlock.OpenStore(t.Context(), "holdfast://:shop@"+listen(t, d.Handler()))
+	must(t, err)
+	for key, store := range map[string]driver.Store{"direct": store, "remote": remote} {
+		locks, err := holdfast.New(store, &holdfast.Options{Prefix: "shop/"})
+		must(t, err)
+		defer locks.Close()
+		results, err := once.ResultsOf(t.Context(), store)
+		must(t, err)
+		runner := (&once.Runner{Locks: locks, Results: results}).WithPayload([]byte("order"))
+		do := func() int64 {
+			n, err := once.Do(t.Context(), runner, key, func(context.Context) (int64, error) { return 7, nil })
+			must(t, err)
+			return n
+		}
+		const begin = `{"prefix":"shop/","key":%q,"payload_sha256":%q}`
+		do()
+		equal(t, "result from Go", string(d.post(200, "/v1/once/begin", begin, key, sha256Hex("order")).Result), "7")
+		equal(t, "code", d.post(409, "/v1/once/begin", begin, key, sha256Hex("other")).Code, "mismatch")
+		d.post(200, "/v1/once/forget", `{"prefix":"shop/","key":%q}`, key)
+		id := d.post(200, "/v1/once/begin", begin, key, sha256Hex("order")).Run.ID
+		d.post(204, "/v1/once/finish", `{"id":%q,"result":9007199254740993}`, id)
+		equal(t, "result from HTTP", do(), 9007199254740993)
+	}
+}
+
+func TestOnceAcrossDaemons(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		const begin = `{"key":"k","request_id":"r","at_most_once":true}`
+		run := a.post(200, "/v1/once/begin", begin).Run
+		equal(t, "token of a retry", b.post(200, "/v1/once/begin", begin).Run.Token, run.Token)
+		b.post(423, "/v1/once/begin", `{"key":"k"}`)
+		waiter, _ := a.start("/v1/once/begin", `{"key":"k","request_id":"other","wait_ms":1000}`)
+		id := b.post(200, "/v1/renew", `{"id":%q,"ttl_ms":60000}`, run.ID).ID
+		b.post(422, "/v1/once/finish", `{"id":%q}`, id)
+		b.post(204, "/v1/once/finish", `{"id":%q,"result":null}`, id)
+		a.post(204, "/v1/once/finish", `{"id":%q,"result":2}`, id)
+		equal(t, "waiter's result", string((<-waiter).Result), "null")
+		equal(t, "time until free", a.timeUntilFree("once/k"), 0)
+	})
+}
+
+func TestOnceInterrupted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		const strict = `{"key":"strict","at_most_once":true}`
+		d.post(204, "/v1/once/finish", `{"id":%q,"no_effect":true}`, d.post(200, "/v1/once/begin", strict).Run.ID)
+		late, superseded := d.post(200, "/v1/once/begin", strict), d.post(200, "/v1/once/begin", `{"key":"k"}`)
+		time.Sleep(time.Minute)
+		equal(t, "code", d.post(409, "/v1/once/begin", strict).Code, "interrupted")
+		d.post(204, "/v1/once/finish", `{"id":%q,"result":1}`, late.Run.ID)
+		equal(t, "state", d.post(200, "/v1/once/begin", `{"key":"k"}`).State, "started")
+		d.post(410, "/v1/once/finish", `{"id":%q,"result":1}`, superseded.Run.ID)
+	})
+}
+
+// stallingResults applies its first write but does not respond to it.
+type stallingResults struct {
+	once.ResultStore
+	stalled atomic.Bool
+}
+
+func (s *stallingResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	swapped, err := s.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+	if !s.stalled.Swap(true) {
+		<-ctx.Done()
+		return false, driver.ErrUnavailable
+	}
+	return swapped, err
+}
+
+func TestFailedBeginDoesNotUndoItsRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		store.results = &stallingResults{ResultStore: store.results}
+		d := newDaemon(t, store, nil)
+		const begin = `{"key":"k","request_id":"r"}`
+		first, _ := d.start("/v1/once/begin", begin)
+		id := d.post(200, "/v1/once/begin", begin).Run.ID
+		equal(t, "status of the first attempt", (<-first).status, 503)
+		d.post(200, "/v1/renew", `{"id":%q}`, id)
+		d.post(204, "/v1/once/finish", `{"id":%q,"result":1}`, id)
+	})
+}

@@ -1,0 +1,131 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+)
+
+func TestInvalidOptions(t *testing.T) {
+	noTokens, err := ParseAccessTokens("# all revoked\n")
+	must(t, err)
+	for _, opts := range []Options{
+		{AccessTokens: noTokens}, {MaxLocks: -1}, {MaxTTL: -1}, {MaxTTL: 25 * time.Hour}, {TTL: time.Hour, MaxTTL: time.Minute},
+	} {
+		if _, err := New(newStore(), &opts); !errors.Is(err, holdfast.ErrInvalid) {
+			t.Errorf("New(%+v) = %v, want ErrInvalid", opts, err)
+		}
+	}
+}
+
+func TestHealthRequiresWritableStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var storeErr error
+		probes := 0
+		d := newDaemon(t, hookStore{newStore(), func(context.Context) error {
+			probes++
+			return storeErr
+		}}, tenants())
+		d.get(200, "/healthz")
+		d.get(200, "/healthz")
+		equal(t, "probes", probes, 1)
+		storeErr = errors.New("db.internal is read-only")
+		time.Sleep(time.Second)
+		equal(t, "reveals the error", strings.Contains(d.get(503, "/healthz").text, "db.internal"), false)
+		d.get(200, "/livez")
+		storeErr = nil
+		time.Sleep(time.Second)
+		d.get(200, "/healthz")
+	})
+}
+
+func TestDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, sessionStore{newStore(), true}, nil)
+		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+		conn := d.dialRESP()
+		conn.expect("LOCK b", anyToken)
+		waiter, _ := d.start("/v1/acquire", `{"name":"a","wait_ms":60000,"request_id":"r"}`)
+		drained := func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return d.Drain(ctx) == nil
+		}
+		equal(t, "drained with two locks held", drained(), false)
+		equal(t, "waiter's status", (<-waiter).status, 503)
+		d.get(503, "/healthz")
+		d.get(200, "/livez")
+		d.post(503, "/v1/acquire", `{"name":"c"}`)
+		conn.expect("LOCK c", "UNAVAILABLE .*")
+		d.post(200, "/v1/renew", `{"id":%q}`, lease.ID)
+		d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+		equal(t, "drained with one lock held", drained(), false)
+		conn.expect("UNLOCK b", "OK")
+		equal(t, "drained", drained(), true)
+	})
+}
+
+func TestLongPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		poll, _ := b.start("/v1/lock?name=a&wait_ms=60000", "")
+		lease := a.post(200, "/v1/acquire", `{"name":"a"}`)
+		start := time.Now()
+		equal(t, "new holder", (<-poll).Holders[0].Token, lease.Token)
+		path := fmt.Sprintf("/v1/lock?name=a&token=%d&wait_ms=20000", lease.Token)
+		equal(t, "holders at the timeout", len(b.get(200, path).Holders), 1)
+		equal(t, "holders after expiry", len(b.get(200, path).Holders), 0)
+		equal(t, "elapsed time", time.Since(start).Round(time.Second), 30*time.Second)
+	})
+}
+
+func TestEventStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, tenants())
+		// read returns what a viewer receives while the given locks are acquired.
+		read := func(d *daemon, lastID string, names ...string) string {
+			stream, disconnect := d.as("viewer").with("Last-Event-ID", lastID).start("/v1/events", "")
+			for _, name := range names {
+				d.as("admin").post(200, "/v1/acquire", `{"name":%q}`, name)
+			}
+			synctest.Wait()
+			disconnect()
+			r := <-stream
+			equal(t, "X-Accel-Buffering", r.header.Get("X-Accel-Buffering"), "no")
+			return r.text
+		}
+		names := func(text string) string {
+			return strings.Join(regexp.MustCompile(`\w+/\d`).FindAllString(text, -1), " ")
+		}
+		text := read(a, "", "bank/1", "shop/1", "shop/2")
+		equal(t, "events", names(text), "shop/1 shop/2")
+		firstID := regexp.MustCompile(`id: (\S+)`).FindStringSubmatch(text)[1]
+		equal(t, "events after resuming", names(read(a, firstID, "shop/3")), "shop/2 shop/3")
+		equal(t, "events on another daemon", names(read(b, firstID, "shop/4")), "shop/4")
+		equal(t, "events after an unknown ID", names(read(b, "20", "shop/5")), "shop/5")
+	})
+}
+
+func TestOpenAPI(t *testing.T) {
+	var served bytes.Buffer
+	must(t, json.Indent(&served, []byte(newDaemon(t, newStore(), nil).get(200, "/openapi.json").text+"\n"), "", "  "))
+	const path = "../docs/reference/openapi.json"
+	if os.Getenv("UPDATE") != "" {
+		must(t, os.WriteFile(path, served.Bytes(), 0o644))
+	}
+	committed, err := os.ReadFile(path)
+	must(t, err)
+	if !bytes.Equal(committed, served.Bytes()) {
+		t.Errorf("%s is out of date; run UPDATE=1 go test -run TestOpenAPI", path)
+	}
+}

@@ -87,7 +87,8 @@ func (a *acquisition) conclude(q *queue, i int) error {
 		return nil
 	}
 	waitersAhead := i - countHolders(q.entries)
-	a.pollInterval = min(a.pacer.next(q.readAt, q.turnsBefore(i), waitersAhead), ttl/3-elapsed)
+	interval := a.pacer.next(q.readAt, driver.Now().Sub(q.readAt), q.turnsBefore(i), waitersAhead)
+	a.pollInterval = min(interval, ttl/3-elapsed)
 	a.held = driver.HeldError(q.entries[0].label)
 	return a.held
 }
@@ -110,7 +111,7 @@ type pacer struct {
 }
 
 // next records a poll that found the given number of turns and waiters ahead, and returns the interval to the next.
-func (p *pacer) next(now driver.Instant, turns, waitersAhead int) time.Duration {
+func (p *pacer) next(now driver.Instant, latency time.Duration, turns, waitersAhead int) time.Duration {
 	if turns < p.turns {
 		p.turnTime = now.Sub(p.advancedAt) / time.Duration(p.turns-turns)
 	}
@@ -119,6 +120,7 @@ func (p *pacer) next(now driver.Instant, turns, waitersAhead int) time.Duration 
 	}
 	backoff := min(now.Sub(p.advancedAt)/stallBackoffFraction, maxIntervalPerTurn)
 	perTurn := min(max(p.turnTime/3, backoff), maxIntervalPerTurn)
+	perTurn = max(perTurn, latency/3) // a turn takes at least a round trip, so an overloaded server gets fewer polls
 	interval := max(backoff+time.Duration(turns-1)*perTurn, time.Duration(waitersAhead+1)*minPollInterval)
 	return min(interval, maxPollInterval)
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
 
+// The suites run one at a time, because they count the goroutines of the whole process.
 func TestConformance(t *testing.T) {
-	forEachFlavor(t, func(t *testing.T, f flavor) {
+	for name, f := range flavors {
 		for _, mode := range modes {
-			t.Run(mode, func(t *testing.T) {
-				t.Parallel()
+			t.Run(name+"/"+mode, func(t *testing.T) {
 				s := f.start(t)
 				drivertest.Run(t, drivertest.Server{URL: s.url(mode), Pause: s.Pause, Restart: func() {
 					if err := s.Restart(); err != nil {
@@ -21,5 +21,5 @@ func TestConformance(t *testing.T) {
 				}})
 			})
 		}
-	})
+	}
 }

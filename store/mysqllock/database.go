@@ -22,8 +22,8 @@ const (
 	readOnlySQL = "(CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only)"
 
 	// writableSQL is a condition of every write, because privileged users are exempt from read_only. It is also true in
-	// a replication thread, which has no user, so that statement-based replication applies the write.
-	writableSQL = "((NOT " + readOnlySQL + ") OR IFNULL(LENGTH(USER()), 0) < 2)"
+	// a replication thread, which has no client host, so that statement-based replication applies the write.
+	writableSQL = "((NOT " + readOnlySQL + ") OR IFNULL(USER(), '@') NOT LIKE '%@_%')"
 )
 
 // literal returns s as a hexadecimal SQL literal. Unlike a quoted string, it is independent of the connection's

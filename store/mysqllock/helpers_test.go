@@ -32,10 +32,12 @@ var modes = []string{"lease", "session", "row"}
 // A flavor starts either MySQL or MariaDB.
 type flavor func(args ...string) (*mysqltest.Server, error)
 
+var flavors = map[string]flavor{"MySQL": mysqltest.Start, "MariaDB": mysqltest.StartMariaDB}
+
 func forEachFlavor(t *testing.T, test func(*testing.T, flavor)) {
 	t.Helper()
 	t.Parallel()
-	for name, f := range map[string]flavor{"MySQL": mysqltest.Start, "MariaDB": mysqltest.StartMariaDB} {
+	for name, f := range flavors {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, f)

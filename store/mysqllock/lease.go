@@ -1,6 +1,7 @@
 package mysqllock
 
 import (
+	"cmp"
 	"context"
 	cryptorand "crypto/rand"
 	"database/sql"
@@ -43,16 +44,24 @@ func (s *leaseStore) withTable(ctx context.Context, op func(context.Context, tab
 	return s.do(ctx, func(ctx context.Context, conn *sql.Conn) error { return op(ctx, table{conn, s.tableName}) })
 }
 
+// cancelGrace is how long a canceled Acquire lets an attempt in flight finish. Interrupting a statement closes its
+// connection, and allows the caller's Release to overtake it.
+const cancelGrace = 100 * time.Millisecond
+
 // Acquire implements [driver.Store].
 func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.CheckTTL(r.TTL); err != nil {
+	if err := cmp.Or(s.info.CheckTTL(r.TTL), classify(ctx.Err())); err != nil {
 		return nil, err
 	}
+	attemptCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, cancel) })()
+
 	s.maybeSweep(r.Name)
 	a := &acquisition{request: r}
 	for {
 		sent := driver.Now()
-		err := s.withTable(ctx, a.attempt)
+		err := s.withTable(attemptCtx, a.attempt)
 		switch {
 		case err == nil:
 			return a.hold, nil

@@ -43,7 +43,7 @@ func TestPacer(t *testing.T) {
 	)
 	for ; elapsed < turns*turnTime; polls++ {
 		remaining := turns - int(elapsed/turnTime)
-		elapsed += p.next(driver.Instant(0).Add(elapsed), remaining, remaining-1)
+		elapsed += p.next(driver.Instant(0).Add(elapsed), 0, remaining, remaining-1)
 	}
 	if late := elapsed - turns*turnTime; late > time.Millisecond || polls > 40 {
 		t.Errorf("the waiter polled %d times and was %v late", polls, late)

@@ -31,9 +31,11 @@ var openers = map[string]opener{
 	"file":       anyTTL(filelock.OpenStore),
 	"hazelcast":  hazelcastlock.OpenStore,
 	"holdfast":   anyTTL(daemonlock.OpenStore),
+	"mariadb":    anyTTL(mysqllock.OpenStore),
 	"memcached":  anyTTL(memcachelock.OpenStore),
 	"memory":     anyTTL(openMemory),
 	"mysql":      anyTTL(mysqllock.OpenStore),
+	"mysql2":     anyTTL(mysqllock.OpenStore),
 	"postgres":   anyTTL(pglock.OpenStore),
 	"postgresql": anyTTL(pglock.OpenStore),
 	"redis":      anyTTL(redislock.OpenStore),
@@ -78,6 +80,9 @@ func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, err
 // libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".
 var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)
 
+// mysqlDataSource matches a go-sql-driver/mysql data source name such as "user:password@tcp(db:3306)/shop".
+var mysqlDataSource = regexp.MustCompile(`(^|@)(tcp[46]?|unix)\(|@/`)
+
 // Scheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
 // URL, it returns the scheme of the store that accepts it, or "" if there is none.
 func Scheme(url string) string {
@@ -86,6 +91,9 @@ func Scheme(url string) string {
 	}
 	scheme, _, ok := strings.Cut(strings.TrimPrefix(url, "jdbc:"), "://")
 	if !ok {
+		if mysqlDataSource.MatchString(url) {
+			return "mysql"
+		}
 		return ""
 	}
 	scheme, _, _ = strings.Cut(scheme, "+")

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -16,6 +17,7 @@ type Host struct {
 	Name string
 	IP   string
 	Dir  string // the working directory of its processes, which survives Kill
+	UID  int    // the user that its processes run as
 
 	network  *Network
 	services map[string]*service
@@ -29,7 +31,8 @@ type service struct {
 func (h *Host) namespace() string { return "/run/netns/" + h.Name }
 
 func (h *Host) command(argv []string) *exec.Cmd {
-	cmd := exec.Command("nsenter", append([]string{"--net=" + h.namespace(), "--"}, argv...)...)
+	flags := []string{"--net=" + h.namespace(), fmt.Sprint("--setuid=", h.UID), "--"}
+	cmd := exec.Command("nsenter", slices.Concat(flags, argv)...)
 	cmd.Dir = h.Dir
 	return cmd
 }
@@ -46,8 +49,7 @@ func (h *Host) Start(name string, argv ...string) error {
 	if err != nil {
 		return err
 	}
-	cmd := h.command(argv)
-	cmd.Env = append(os.Environ(), h.network.Env...)
+	cmd := h.command(slices.Concat([]string{"env"}, h.network.Env, argv))
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := errors.Join(cmd.Start(), log.Close()); err != nil {
 		return err

@@ -18,6 +18,8 @@ func newPostgres(c Config, mode string) (Cluster, error) {
 	if err := p.addHosts(c.Network, "postgres"); err != nil {
 		return nil, err
 	}
+	const nobody = 65534 // PostgreSQL refuses to run as root
+	p.primary.UID, p.replica.UID = nobody, nobody
 	err := p.primary.Run(p.tool("initdb", "-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync", "--wal-segsize=1")...)
 	if err != nil {
 		return nil, err
@@ -25,12 +27,9 @@ func newPostgres(c Config, mode string) (Cluster, error) {
 	return p, p.primary.WriteFile("data/pg_hba.conf", "host all all all trust\nhost replication all all trust\n")
 }
 
-// tool returns the command line for a PostgreSQL program, which refuses to run as root.
+// tool returns the command line for a PostgreSQL program.
 func (p *postgres) tool(name string, args ...string) []string {
-	return append([]string{
-		"setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups",
-		sandbox.Tools + "/postgresql-18/bin/" + name, "-D", "data",
-	}, args...)
+	return append([]string{sandbox.Tools + "/postgresql-18/bin/" + name, "-D", "data"}, args...)
 }
 
 func (p *postgres) command(h *sandbox.Host) []string {
@@ -62,7 +61,7 @@ func (p *postgres) Repair() error {
 }
 
 func (p *postgres) startReplica() error {
-	if err := p.replica.Run("install", "--owner=nobody", "/dev/null", "data/standby.signal"); err != nil {
+	if err := p.replica.Run("touch", "data/standby.signal"); err != nil {
 		return err
 	}
 	return servers{p.replica}.start("postgres", p.command, p.ping)

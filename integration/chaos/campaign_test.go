@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/topology"
+)
+
+func TestSeedDeterminesSchedule(t *testing.T) {
+	schedule := func(seed uint64) (names []string) {
+		for _, f := range (spec{Seed: seed, Rounds: 2}).schedule(topology.All()[0]) {
+			names = append(names, f.Name)
+		}
+		return names
+	}
+	if a, b := schedule(1), schedule(1); !slices.Equal(a, b) {
+		t.Errorf("one seed produced both %v and %v", a, b)
+	}
+	if a, b := schedule(1), schedule(2); slices.Equal(a, b) {
+		t.Errorf("two seeds both produced %v", a)
+	}
+}
+
+func TestPlan(t *testing.T) {
+	for _, test := range []struct{ topologies, faults, ttls, want string }{
+		{"redis,etcd", "", "30s,6s", "[redis/30s etcd/30s redis/6s etcd/6s]"},
+		{"redis,etcd", "switchover", "6s", "[etcd/6s]"},
+		{"redis", "switchover", "6s", `unknown fault "switchover"`},
+		{"oracle", "", "6s", `unknown topology "oracle"`},
+		{"redis", "", "6", `invalid -ttl "6"`},
+	} {
+		c := campaign{test.topologies, test.faults, test.ttls, 1, spec{Rounds: 1, Load: 1}}
+		if got := fmt.Sprint(c.plan()); !strings.Contains(got, test.want) {
+			t.Errorf("plan() = %s, want %s", got, test.want)
+		}
+	}
+}
+
+func TestUpdatePageReplacesOnlyRerunRows(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "page.md")
+	if err := os.WriteFile(path, []byte("before\n"+tableBegin+tableEnd+"after\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run := func(name string, ttl time.Duration, holds int) result {
+		return result{Spec: spec{Topology: name, TTL: ttl}, Report: history.Report{Holds: holds, Faults: 1}}
+	}
+	for _, results := range [][]result{
+		{run("etcd", 6*time.Second, 1), run("etcd", 30*time.Second, 20), run("redis", 6*time.Second, 300)},
+		{run("etcd", 6*time.Second, 4)},
+	} {
+		if err := updatePage(path, results); err != nil {
+			t.Fatal(err)
+		}
+	}
+	page, _ := os.ReadFile(path)
+	for _, want := range []string{"before\n", "| etcd | 6s | 4 |", "324 holds and 3 faults", "after\n"} {
+		if !strings.Contains(string(page), want) {
+			t.Errorf("page does not contain %q:\n%s", want, page)
+		}
+	}
+}

@@ -19,7 +19,8 @@ import (
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, driver.DefaultTTL,
-		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5")
+		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5",
+		"-Dhazelcast.io.output.thread.count=32")
 	t.Run("Client", func(t *testing.T) {
 		for name, test := range map[string]func(*testing.T, hazelcasttest.Cluster){
 			"SessionTTL":         testSessionTTL,

@@ -38,6 +38,9 @@ hazelcast:
     hazelcast.partition.count: 11
     hazelcast.event.thread.count: 1
     hazelcast.io.thread.count: 1
+    hazelcast.io.output.thread.count: 32
+    hazelcast.heartbeat.interval.seconds: 1
+    hazelcast.max.no.heartbeat.seconds: 5
     hazelcast.raft.leadership.rebalance.period: 36000
   network:
     port: {port: 5701, auto-increment: false}

@@ -1,16 +1,14 @@
 #!/bin/bash
-coproc redis-cli -p 4654 # a lock ends with its connection, so one redis-cli stays for the whole script
-ask() { echo "$*" >&"${COPROC[1]}" && read -r reply <&"${COPROC[0]}"; }
+set -eu
+locks() { redis-cli -e -p "${HOLDFAST_REDIS_PORT:-4654}" "$@"; } # -e turns an error reply into a nonzero exit status
 
-ask LOCK orders/42 WAIT 5000
-if [[ $reply != [0-9]* ]]; then
-	echo "somebody else works on it: $reply"
+lease=$(locks LOCK orders/42 TTL 60000 WAIT 30000)
+if [[ -z $lease ]]; then
+	echo "orders/42 is busy" >&2
 	exit 1
 fi
-echo working
-ask CHECK orders/42
-if [[ $reply != [0-9]* ]]; then
-	echo "the lock was lost: $reply"
-	exit 1
-fi
-ask UNLOCK orders/42
+{ read -r id; read -r token; } <<<"$lease"
+trap 'locks RELEASE "$id" >/dev/null' EXIT
+
+echo "working with fencing token $token"
+locks RENEW "$id" >/dev/null # fails if the lock was lost

@@ -1,11 +1,14 @@
-// Package languages_test runs the programs that docs/daemon/clients/php.md and its sisters show, on a real daemon.
+//go:build integration
+
+// Package languages_test runs the example programs for other languages against a server, with each client library's
+// default settings.
 package languages_test
 
 import (
-	"bufio"
 	"bytes"
-	"errors"
 	"fmt"
+	"net"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"os/user"
@@ -13,147 +16,217 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
-	"github.com/redis/go-redis/v9"
-
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/server"
 )
 
-// start starts a server that ends with the test.
-func start(t *testing.T, serves func() bool, command string, args ...string) *testserver.Process {
+const (
+	examplesDir = "../../examples/"
+	lockName    = "orders/42"
+	working     = "working with fencing token "
+)
+
+func must(t *testing.T, err error) {
 	t.Helper()
-	p := &testserver.Process{Log: filepath.Join(t.TempDir(), "log")}
-	err := p.Start(exec.Command(command, args...))
-	if err == nil {
-		t.Cleanup(p.Kill)
-		err = p.WaitReady(serves)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return p
 }
 
-// startDaemon gives a client of a daemon whose locks are free within a minute only if they are let go.
-func startDaemon(t *testing.T) *redis.Client {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), "holdfastd")
-	build := exec.Command("go", "build", "-C", "../../cmd", "-o", binary, "./holdfastd")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	address := testserver.Addr(testserver.FreePort())
-	client := redis.NewClient(&redis.Options{Addr: address, ReadTimeout: -1})
-	t.Cleanup(func() { client.Close() })
-	start(t, func() bool { return client.Ping(t.Context()).Err() == nil }, binary,
-		"--store", "memory://", "--ttl", "1h", "--redis-listen", address, "--listen", testserver.Addr(testserver.FreePort()))
-	return client
+	data, err := os.ReadFile(path)
+	must(t, err)
+	return string(data)
 }
 
-// program writes a program of this folder to another, for this daemon and with a change.
-func program(t *testing.T, name string, daemon *redis.Client, before, after string) string {
+func tool(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, port, _ := strings.Cut(daemon.Options().Addr, ":")
-	changed := strings.NewReplacer("4654", port, before, after).Replace(string(text))
-	path := filepath.Join(t.TempDir(), name)
-	if err = os.WriteFile(path, []byte(changed), 0o644); err != nil || !strings.Contains(changed, after) {
-		t.Fatal("not written, or not changed: ", path, err)
-	}
+	path, err := testserver.Tool(name)
+	must(t, err)
 	return path
 }
 
-// wantFree takes the lock of the programs, which nobody may have for long, and lets it go.
-func wantFree(t *testing.T, daemon *redis.Client) {
-	t.Helper()
-	conn := daemon.Conn() // goes back to the pool, and would keep the lock there
-	defer conn.Close()
-	err := conn.Do(t.Context(), "LOCK", "orders/42", "WAIT", "60000").Err()
-	if err = errors.Join(err, conn.Do(t.Context(), "UNLOCK", "orders/42").Err()); err != nil {
-		t.Error("still held: ", err)
-	}
+type daemon struct {
+	t     *testing.T
+	store *holdfasttest.Store
+	locks *holdfast.Client
+	env   []string // points the examples to the daemon and to their libraries
 }
 
-func TestPrograms(t *testing.T) {
-	daemon := startDaemon(t)
-	for _, p := range []struct{ page, name, command, work, longWork string }{
-		{"php.md", "lock.php", "php", `"working\n";`, `"working\n"; sleep(100);`},
-		{"python.md", "lock.py", "/usr/bin/python3", "flush=True)", "flush=True); import time; time.sleep(100)"},
-		{"node.md", "lock.js", "node", "log('working');", "log('working'); await new Promise((r) => setTimeout(r, 1e5));"},
-		{"shell.md", "lock.sh", "bash", "echo working", "echo working; sleep 100"},
+// startDaemon starts a server whose connection-scoped locks do not expire during a test.
+func startDaemon(t *testing.T) *daemon {
+	t.Helper()
+	store := holdfasttest.New()
+	s, err := server.New(store, &server.Options{TTL: time.Hour})
+	must(t, err)
+	web := httptest.NewServer(s.Handler())
+	t.Cleanup(web.Close)
+	t.Cleanup(func() { s.Close() })
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	go s.ServeRESP(l)
+	locks, err := holdfast.New(store, nil)
+	must(t, err)
+	t.Cleanup(func() { locks.Close() })
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	return &daemon{t, store, locks, []string{
+		"HOLDFAST_REDIS_PORT=" + port,
+		"HOLDFAST_HTTP_URL=" + web.URL,
+		"no_proxy=127.0.0.1",
+		"PYTHONPATH=" + tool(t, "python-clients") + ":" + examplesDir + "python",
+		"PYTHONDONTWRITEBYTECODE=1",
+		"NODE_PATH=" + tool(t, "node-clients/node_modules"),
+		"CLASSPATH=" + tool(t, "java-clients") + "/*",
+	}}
+}
+
+// start starts a program that is killed at the end of the test. Read stdout only after the program has exited.
+func (d *daemon) start(name string, args ...string) (cmd *exec.Cmd, stdout *strings.Builder) {
+	d.t.Helper()
+	cmd, stdout = exec.CommandContext(d.t.Context(), name, args...), &strings.Builder{}
+	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), d.env...), stdout, d.t.Output(), 10*time.Second
+	must(d.t, cmd.Start())
+	d.t.Cleanup(func() { cmd.Wait() })
+	return cmd, stdout
+}
+
+func (d *daemon) inspect() holdfast.LockInfo {
+	info, err := d.locks.Inspect(d.t.Context(), lockName)
+	must(d.t, err)
+	return info
+}
+
+func (d *daemon) isFree() bool { return len(d.inspect().Holders) == 0 }
+
+func olderThan(contenders []holdfast.Contender, age time.Duration) bool {
+	return len(contenders) > 0 && contenders[0].Age > age
+}
+
+// Each example keeps its queue position for longer than the read timeouts of redis-py and Jedis, then finishes.
+func TestExamples(t *testing.T) {
+	for example, interpreter := range map[string]string{
+		"java/Lock.java":      "java",
+		"node/ioredis.js":     "node",
+		"node/node-redis.js":  "node",
+		"php/connection.php":  "php",
+		"php/phpredis.php":    "php",
+		"php/predis.php":      "php",
+		"python/http_lock.py": "python3",
+		"python/lock.py":      "python3",
+		"shell/lock.sh":       "bash",
 	} {
-		t.Run(p.name, func(t *testing.T) {
-			text, _ := os.ReadFile(p.name)
-			page, err := os.ReadFile("../../docs/daemon/clients/" + p.page)
-			_, block, _ := bytes.Cut(page, []byte("```"))
-			if _, block, _ = bytes.Cut(block, []byte("\n")); err != nil || !bytes.HasPrefix(block, append(text, "```\n"...)) {
-				t.Errorf("docs/%s does not begin with %s: %v", p.page, p.name, err)
+		t.Run(example, func(t *testing.T) {
+			t.Parallel()
+			page := "../../docs/daemon/clients/" + filepath.Dir(example) + ".md"
+			if !strings.Contains(readFile(t, page), readFile(t, examplesDir+example)) {
+				t.Errorf("%s does not show the current %s", page, example)
 			}
-
-			cmd := exec.Command(p.command, program(t, p.name, daemon, "orders/42", "orders/42"))
-			cmd.Env = append(os.Environ(), "NODE_PATH=/usr/share/nodejs")
-			if out, err := cmd.CombinedOutput(); err != nil || string(out) != "working\n" {
-				t.Errorf("%v: %s", err, out)
+			d := startDaemon(t)
+			lease, err := d.locks.Acquire(t.Context(), lockName)
+			must(t, err)
+			defer lease.Release()
+			cmd, stdout := d.start(interpreter, examplesDir+example)
+			must(t, testserver.WaitFor("a long wait", func() bool { return olderThan(d.inspect().Waiters, 6*time.Second) }))
+			must(t, lease.Release())
+			must(t, cmd.Wait())
+			var fencingToken uint64
+			if _, err := fmt.Sscanf(stdout.String(), working+"%d\n", &fencingToken); err != nil || fencingToken <= lease.Token() {
+				t.Errorf("output = %q, want a token above %d", stdout, lease.Token())
 			}
-
-			// Killed at work.
-			cmd = exec.Command(p.command, program(t, p.name, daemon, p.work, p.longWork))
-			cmd.Env = append(os.Environ(), "NODE_PATH=/usr/share/nodejs")
-			cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-			out, err := cmd.StdoutPipe()
-			if err == nil {
-				err = cmd.Start()
+			if !d.isFree() {
+				t.Error("the example did not release the lock")
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // what it has started
-			if line, err := bufio.NewReader(out).ReadString('\n'); line != "working\n" {
-				t.Error(line, err)
-			}
-			if err = daemon.Do(t.Context(), "LOCK", "orders/42").Err(); !errors.Is(err, redis.Nil) {
-				t.Error("not held at work: ", err)
-			}
-			cmd.Process.Kill()
-			wantFree(t, daemon)
 		})
 	}
 }
 
-// A worker of php-fpm lives on when a script ends, but its lock does not.
+func TestPythonRenewsUntilLost(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t)
+	cmd, _ := d.start("python3", "-c", `
+import time, http_lock
+with http_lock.Lock("orders/42", ttl_ms=4000) as lock:
+    while lock.valid(): time.sleep(0.05)`)
+	must(t, testserver.WaitFor("a renewal", func() bool { return olderThan(d.inspect().Holders, 5*time.Second) }))
+	d.store.Lose(lockName)
+	must(t, cmd.Wait())
+}
+
+// When a wait exceeds its socket timeout, redis-py silently reconnects. The old connection's locks must stay taken.
+func TestSilentReconnectDoesNotFreeLocks(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t)
+	lease, err := d.locks.Acquire(t.Context(), "busy")
+	must(t, err)
+	must(t, lease.ReleaseAfter(time.Hour))
+	d.start("python3", "-c", `
+import os, redis
+locks = redis.Redis("127.0.0.1", int(os.environ["HOLDFAST_REDIS_PORT"]), single_connection_client=True)
+locks.execute_command("LOCK", "orders/42")
+locks.execute_command("LOCK", "busy", "WAIT", 60000)`)
+	must(t, testserver.WaitFor("a long hold", func() bool { return olderThan(d.inspect().Holders, 8*time.Second) }))
+}
+
+// phpScript returns the path of a copy of the connection-scoped example that runs statement while it holds the lock.
+func phpScript(t *testing.T, statement string) string {
+	t.Helper()
+	source, _, _ := strings.Cut(readFile(t, examplesDir+"php/connection.php"), "$locks->rawCommand('CHECK'")
+	path := filepath.Join(t.TempDir(), "script.php")
+	must(t, os.WriteFile(path, []byte(source+statement), 0o644))
+	return path
+}
+
+func TestKilledProcessReleasesLock(t *testing.T) {
+	d := startDaemon(t)
+	marker := filepath.Join(t.TempDir(), "locked")
+	cmd, _ := d.start("php", phpScript(t, fmt.Sprintf("touch(%q); sleep(1000);", marker)))
+	must(t, testserver.WaitFor("the script to hold the lock", func() bool { return exists(marker) }))
+	must(t, cmd.Process.Kill())
+	must(t, testserver.WaitFor("the release", d.isFree))
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// A php-fpm worker survives a fatal error in a script, but the script's lock does not.
 func TestPHPFPM(t *testing.T) {
-	daemon := startDaemon(t)
-	dir := t.TempDir()
-	me, _ := user.Current()
+	d, dir := startDaemon(t), t.TempDir()
+	account, err := user.Current()
+	must(t, err)
 	socket, config := filepath.Join(dir, "socket"), filepath.Join(dir, "config")
-	os.WriteFile(config, fmt.Appendf(nil, "[global]\ndaemonize = no\nerror_log = /dev/stderr\n[www]\nuser = %s\n"+
-		"listen = %s\npm = static\npm.max_children = 1\n", me.Username, socket), 0o600)
-	request := func(script string) string {
-		cmd := exec.Command("cgi-fcgi", "-bind", "-connect", socket)
-		cmd.Env = []string{"REQUEST_METHOD=GET", "SCRIPT_FILENAME=" + script}
-		out, _ := cmd.CombinedOutput()
-		return string(out)
+	must(t, os.WriteFile(config, fmt.Appendf(nil, `[global]
+daemonize = no
+error_log = %s/log
+[www]
+user = %s
+listen = %s
+clear_env = no
+pm = static
+pm.max_children = 1
+`, dir, account.Username, socket), 0o600))
+	binaries, _ := filepath.Glob("/usr/sbin/php-fpm*")
+	if len(binaries) == 0 {
+		t.Fatal("php-fpm is not installed; run make servers")
 	}
-	fpm, _ := filepath.Glob("/usr/sbin/php-fpm*")
-	if len(fpm) == 0 {
-		t.Fatal("no php-fpm: make servers installs it")
-	}
-	listens := func() bool { _, err := os.Stat(socket); return err == nil }
-	server := start(t, listens, fpm[0], "--allow-to-run-as-root", "--fpm-config", config)
-	defer func() { // its workers would outlive a kill
-		server.Signal(syscall.SIGTERM)
-		if err := testserver.WaitFor("php-fpm ends", func() bool { return !listens() }); err != nil {
-			t.Error(err)
-		}
-	}()
+	fpm, _ := d.start(binaries[0], "--allow-to-run-as-root", "--fpm-config", config)
+	defer fpm.Wait()
+	defer fpm.Process.Signal(syscall.SIGTERM) // its workers would survive SIGKILL
+	must(t, testserver.WaitFor("php-fpm to listen", func() bool { return exists(socket) }))
+
 	for range 2 {
-		if out := request(program(t, "lock.php", daemon, `"working\n";`, `"working\n"; nothing();`)); !strings.Contains(
-			out, "working") || !strings.Contains(out, "nothing()") {
-			t.Error(out)
+		request := exec.Command("cgi-fcgi", "-bind", "-connect", socket)
+		request.Env = []string{"REQUEST_METHOD=GET", "SCRIPT_FILENAME=" + phpScript(t, "missing();")}
+		output, _ := request.CombinedOutput()
+		if !bytes.Contains(output, []byte(working)) || !bytes.Contains(output, []byte("missing()")) {
+			t.Errorf("output = %q, want a token and a fatal error", output)
 		}
-		wantFree(t, daemon)
+		must(t, testserver.WaitFor("the release", d.isFree))
 	}
 }

@@ -29,10 +29,6 @@ type Attempt struct {
 	Retention  time.Duration // 0 means 24 hours; capped at 100 years
 	AtMostOnce bool
 
-	// SharedRunID reports that a retry in another process may use the same RunID. A failed Begin then leaves its write
-	// in place, because that retry may have started the work.
-	SharedRunID bool
-
 	began bool // Begin succeeded on this value
 }
 
@@ -116,7 +112,7 @@ func (a *Attempt) Begin(ctx context.Context, held func() bool) (result []byte, e
 	if result != nil {
 		return result, nil
 	}
-	if err = cmp.Or(mayStart(), err); err != nil && replaced != nil && !a.SharedRunID {
+	if err = cmp.Or(mayStart(), err); err != nil && replaced != nil {
 		err = errors.Join(err, a.restore(ctx, beginID, replaced))
 	}
 	a.began = err == nil

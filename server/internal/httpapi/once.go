@@ -78,7 +78,7 @@ func (h *handler) beginRun(
 	}
 	attempt := &runrecord.Attempt{
 		Store: results, Name: body.name(), Label: cmp.Or(body.Label, caller.Name), Payload: body.PayloadHash,
-		Retention: body.Retention.Duration(), AtMostOnce: body.AtMostOnce, SharedRunID: body.RequestID != "",
+		Retention: body.Retention.Duration(), AtMostOnce: body.AtMostOnce,
 	}
 	// During an outage, go on to the lock, which waits for the store as long as the caller allows.
 	if result, err := attempt.Lookup(ctx); result != nil || err != nil && !errors.Is(err, driver.ErrUnavailable) {
@@ -94,7 +94,7 @@ func (h *handler) beginRun(
 		return &message[beginResponse]{beginResponse{State: "started", Lease: new(lease.Response(start))}}, nil
 	}
 	// A retry with the same request ID may be using the lease, unless the record shows that it cannot run either.
-	if !attempt.SharedRunID || result != nil || errors.Is(err, runrecord.ErrInterrupted) {
+	if body.RequestID == "" || result != nil || errors.Is(err, runrecord.ErrInterrupted) {
 		_ = h.leases.Release(ctx, caller, lease.ID(), 0)
 	}
 	return replay(result, err)

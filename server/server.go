@@ -2,8 +2,8 @@
 // operators through a web console. The holdfastd command is built on it.
 //
 // A server keeps no state for the leases it grants, so any number of servers can share one store behind a load
-// balancer. The exceptions are session-bound stores (ZooKeeper, Hazelcast, SQL session modes and files), where only the
-// server that granted a lease can renew or release it.
+// balancer. The exceptions are session-bound stores (ZooKeeper, Hazelcast, Redlock, SQL session modes and files),
+// where only the server that granted a lease can renew or release it.
 package server
 
 import (

@@ -69,7 +69,7 @@ func (a *app) print(lease *holdfast.Lease) error {
 	if a.json {
 		deadline, _ := lease.Deadline()
 		printJSON(a.out, map[string]any{
-			"name": lease.Name(), "handle": handle, "token": token, "left_ms": time.Until(deadline).Milliseconds(),
+			"name": lease.Name(), "handle": handle, "token": token, "expires_in_ms": time.Until(deadline).Milliseconds(),
 		})
 	} else {
 		name := strings.ReplaceAll(lease.Name(), "'", `'\''`)

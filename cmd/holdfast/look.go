@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 // one reads the only argument of a command, and opens the store to look at it.
@@ -102,13 +104,13 @@ func (a *app) printRecord(r *holdfast.LockInfo) {
 		Waiters []*party `json:"waiters,omitempty"`
 	}{Name: r.Name, Holders: []*party{}}
 	for i := range r.Holders {
-		out.Holders = append(out.Holders, newParty(&r.Holders[i], true))
+		out.Holders = append(out.Holders, newParty(&r.Holders[i]))
 		if out.Mode = mode(r.Holders[0].Limit); out.Mode == "semaphore" {
 			out.Limit = r.Holders[0].Limit
 		}
 	}
 	for i := range r.Waiters {
-		out.Waiters = append(out.Waiters, newParty(&r.Waiters[i], false))
+		out.Waiters = append(out.Waiters, newParty(&r.Waiters[i]))
 	}
 	printJSON(a.out, out)
 }
@@ -191,13 +193,14 @@ func (a *app) free(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	i := slices.IndexFunc(r.Holders, func(p holdfast.Contender) bool {
-		return (a.owner == "" || a.owner == p.Owner) && (a.token == "" || a.token == strconv.FormatUint(p.Token, 10))
+		return (a.owner == "" || wire.SameOwner(p.Owner, a.owner)) &&
+			(a.token == "" || a.token == strconv.FormatUint(p.Token, 10))
 	})
 	if i >= 0 && !c.Info().Break {
 		return &message{Exit: 64, Event: "usage", Name: name, Text: "a lock in the " + c.Info().Name +
 			" store can only be freed by ending its process: " + state(&r)}
 	} else if i >= 0 {
-		err = c.Break(a.ctx, name, r.Holders[i].Owner)
+		err = c.Break(daemonlock.WithBreakReason(a.ctx, a.reason), name, r.Holders[i].Owner)
 	}
 	if i < 0 || errors.Is(err, holdfast.ErrLost) {
 		return &message{Exit: 1, Event: "unchanged", Name: name, Text: "nothing was changed: " + state(&r)}
@@ -212,6 +215,6 @@ func (a *app) free(cmd *cobra.Command, args []string) error {
 	if who.TTL > 0 {
 		text += fmt.Sprintf("; it may go on for %s until it learns that", short(who.TTL/3))
 	}
-	a.say(&message{Event: "broken", Name: name, Text: text, Holder: newParty(who, true)})
+	a.say(&message{Event: "broken", Name: name, Text: text, Holder: newParty(who)})
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 func (a *app) runCommand() *cobra.Command {
@@ -268,7 +269,9 @@ func (a *app) within(c *client, name string) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
-	i := slices.IndexFunc(r.Holders, func(p holdfast.Contender) bool { return slices.Contains(owners, p.Owner) })
+	i := slices.IndexFunc(r.Holders, func(p holdfast.Contender) bool {
+		return slices.ContainsFunc(owners, func(owner string) bool { return wire.SameOwner(p.Owner, owner) })
+	})
 	if i < 0 {
 		return false, nil
 	}

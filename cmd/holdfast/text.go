@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // message goes to stderr. As an error it ends holdfast with its status.
@@ -66,31 +67,21 @@ func explain(err error) *message {
 	return &message{Exit: 69, Event: "store", Text: text}
 }
 
-// party is the JSON of who holds a name or waits for it.
+// party is a holder or waiter in JSON output. It extends the HTTP API's form with fields derived from it.
 type party struct {
-	Owner string `json:"owner"`
-	Label string `json:"label,omitempty"`
-	Host  string `json:"host,omitempty"`
-	PID   int    `json:"pid,omitempty"`
-	Token string `json:"token,omitempty"`
-	Mode  string `json:"mode"`
-	Age   int64  `json:"held_ms,omitempty"`
-	Waits int64  `json:"waited_ms,omitempty"`
-	Left  int64  `json:"left_ms,omitempty"`
+	wire.Contender
+	Mode string `json:"mode"`
+	Host string `json:"host,omitempty"`
+	PID  int    `json:"pid,omitempty"`
 }
 
 var defaultLabel = regexp.MustCompile(`^([^/]+)/.+\[(\d+)\]$`)
 
-func newParty(p *holdfast.Contender, holds bool) *party {
-	out := &party{Owner: p.Owner, Label: p.Label, Mode: mode(p.Limit), Left: p.ExpiresIn.Milliseconds()}
+func newParty(p *holdfast.Contender) *party {
+	out := &party{Contender: wire.NewContender(p), Mode: mode(p.Limit)}
 	if m := defaultLabel.FindStringSubmatch(p.Label); m != nil {
 		out.Host = m[1]
 		out.PID, _ = strconv.Atoi(m[2])
-	}
-	if holds {
-		out.Token, out.Age = strconv.FormatUint(p.Token, 10), p.Age.Milliseconds()
-	} else {
-		out.Waits = p.Age.Milliseconds()
 	}
 	return out
 }

@@ -64,7 +64,7 @@ func (a *app) busy(c *client, name string, err error) *message {
 	defer cancel()
 	m := &message{Exit: 75, Event: "busy", Name: name, Text: printable(name) + " was held by somebody else"}
 	if r, e := c.Inspect(ctx, name); e == nil && len(r.Holders) > 0 {
-		m.Text, m.Holder = state(&r), newParty(&r.Holders[0], true)
+		m.Text, m.Holder = state(&r), newParty(&r.Holders[0])
 	} else if e, ok := errors.AsType[*holdfast.Error](err); ok && e.Holder != "" {
 		m.Text = printable(name) + " was held by " + printable(e.Holder)
 	}
@@ -114,7 +114,7 @@ func (a *app) tellWait(ctx context.Context, c *client, name string) {
 			continue
 		}
 		if !a.elects {
-			a.say(&message{Event: "waiting", Name: name, Text: text, Holder: newParty(&r.Holders[0], true)})
+			a.say(&message{Event: "waiting", Name: name, Text: text, Holder: newParty(&r.Holders[0])})
 		}
 		return
 	}

@@ -79,7 +79,7 @@ func (a *app) change(event, name string, p *holdfast.Contender) {
 			Time   time.Time `json:"time"`
 			Name   string    `json:"name,omitempty"`
 			Holder *party    `json:"holder"`
-		}{event, at, name, newParty(p, true)})
+		}{event, at, name, newParty(p)})
 	case event == "gap":
 		fmt.Fprintf(a.out, "%s gap of %s: changes may be missing\n", at.Format("15:04:05.000"), short(p.Age))
 	default:

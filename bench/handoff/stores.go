@@ -10,8 +10,10 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib" // registers "pgx"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -40,8 +42,20 @@ var (
 		{"postgres", sqlModes, sqlTargets, startPostgres},
 		{"mysql", sqlModes, sqlTargets, func() (*server, error) { return startMySQL(mysqltest.Start) }},
 		{"mariadb", sqlModes, sqlTargets, func() (*server, error) { return startMySQL(mysqltest.StartMariaDB) }},
+		{"etcd", []string{"lease"}, map[string]map[int]float64{"lease": {16: 1.6, 128: 2}}, startEtcd},
 	}
 )
+
+func startEtcd() (*server, error) {
+	c, err := etcdtest.Start(1)
+	if err != nil {
+		return nil, err
+	}
+	open := func(ctx context.Context, addr, _ string) (*holdfast.Client, error) {
+		return etcdlock.Open(ctx, "etcd://"+addr, nil)
+	}
+	return &server{title: "etcd " + etcdtest.Version, addr: c.Nodes[0].Addr(), open: open, close: c.Close}, nil
+}
 
 func startPostgres() (*server, error) {
 	s, err := pgtest.Start()

@@ -32,6 +32,7 @@ var openers = map[string]opener{
 	"hazelcast":  hazelcastlock.OpenStore,
 	"holdfast":   anyTTL(daemonlock.OpenStore),
 	"mariadb":    anyTTL(mysqllock.OpenStore),
+	"memcache":   anyTTL(memcachelock.OpenStore),
 	"memcached":  anyTTL(memcachelock.OpenStore),
 	"memory":     anyTTL(openMemory),
 	"mysql":      anyTTL(mysqllock.OpenStore),

@@ -135,29 +135,29 @@ func TestRetryAfterBreakConsultsStore(t *testing.T) {
 	})
 }
 
-// hookStore calls a function before each Acquire.
-type hookStore struct {
-	driver.Store
-	before func(context.Context) error
+// slowStore applies an acquire at once but delays the response, and delays releases.
+type slowStore struct{ driver.Store }
+
+func (s slowStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := s.Store.Acquire(ctx, r)
+	if !driver.SleepJitter(ctx, 100*time.Millisecond) {
+		return nil, driver.ErrUnavailable
+	}
+	return h, err
 }
 
-func (s hookStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.before(ctx); err != nil {
-		return nil, err
-	}
-	return s.Store.Acquire(ctx, r)
+func (s slowStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	driver.SleepJitter(ctx, 100*time.Millisecond)
+	return s.Store.Release(ctx, h, delay)
 }
 
 func TestWaitShorterThanRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDaemon(t, hookStore{newStore(), func(ctx context.Context) error {
-			if !driver.SleepJitter(ctx, 100*time.Millisecond) {
-				return driver.ErrUnavailable
-			}
-			return nil
-		}}, nil)
-		d.post(200, "/v1/acquire", `{"name":"a","wait_ms":1}`)
-		d.post(423, "/v1/acquire", `{"name":"a","wait_ms":1}`)
+		for _, store := range []driver.Store{slowStore{newStore()}, sessionStore{Store: slowStore{newStore()}}} {
+			d := newDaemon(t, store, nil)
+			d.post(200, "/v1/acquire", `{"name":"a","wait_ms":1}`)
+			d.post(423, "/v1/acquire", `{"name":"a","wait_ms":1}`)
+		}
 	})
 }
 

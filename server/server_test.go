@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 )
 
 func TestInvalidOptions(t *testing.T) {
@@ -26,6 +27,19 @@ func TestInvalidOptions(t *testing.T) {
 			t.Errorf("New(%+v) = %v, want ErrInvalid", opts, err)
 		}
 	}
+}
+
+// hookStore calls a function before each Acquire.
+type hookStore struct {
+	driver.Store
+	before func(context.Context) error
+}
+
+func (s hookStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.before(ctx); err != nil {
+		return nil, err
+	}
+	return s.Store.Acquire(ctx, r)
 }
 
 func TestHealthRequiresWritableStore(t *testing.T) {

@@ -114,21 +114,21 @@ type acquisition struct {
 	idempotent bool
 }
 
-// run obtains a hold, waiting up to the given time.
-func (a *acquisition) run(ctx context.Context, wait time.Duration) (*driver.Hold, error) {
+// run obtains a hold, waiting up to the given time, and cleans up after a failure.
+func (a *acquisition) run(ctx context.Context, wait time.Duration) (h *driver.Hold, err error) {
 	if wait > 0 {
-		h, err := a.wait(ctx, wait)
-		if wait >= driver.RequestTimeout || ctx.Err() != nil || !errors.Is(err, driver.ErrUnavailable) {
-			return h, err
-		}
-		// The wait may have been too short for the store to respond, so allow one attempt a full timeout. That
-		// attempt cannot come first, because it would cost a retried request its queue position.
+		h, err = a.wait(ctx, wait)
 	}
-	callCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	h, err := a.attempt(ctx, callCtx, false)
-	a.svc.RecordHealth(ctx, err)
-	if err != nil && (h != nil || !errors.Is(err, driver.ErrHeld)) {
+	// If the wait was too short for the store to respond, allow one attempt a full timeout. That attempt cannot come
+	// first, because it would cost a retried request its queue position.
+	tooShort := wait < driver.RequestTimeout && h == nil && ctx.Err() == nil && errors.Is(err, driver.ErrUnavailable)
+	if wait == 0 || tooShort {
+		callCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+		defer cancel()
+		h, err = a.attempt(ctx, callCtx, false)
+		a.svc.RecordHealth(ctx, err)
+	}
+	if err != nil && (wait > 0 || h != nil || !errors.Is(err, driver.ErrHeld)) {
 		a.abandon(h)
 	}
 	return h, err
@@ -143,13 +143,9 @@ func (a *acquisition) wait(ctx context.Context, timeout time.Duration) (*driver.
 		if waitCtx.Err() == nil {
 			a.svc.RecordHealth(ctx, err)
 		}
-		if err == nil {
-			return h, nil
-		}
 		temporary := errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrUnavailable)
 		if !temporary || !driver.SleepJitter(waitCtx, retryDelay) {
-			a.abandon(h)
-			return nil, err
+			return h, err
 		}
 		if h != nil {
 			a.abandon(h)

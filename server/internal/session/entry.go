@@ -21,6 +21,7 @@ type entry struct {
 
 	ctx      context.Context // canceled when the entry ends
 	cancel   context.CancelFunc
+	queued   chan struct{} // closed when the backend has reported the lock as held and the wait begins
 	decided  chan struct{} // closed when the backend has granted the lock or the attempt has failed
 	renewing chan struct{} // a semaphore that serializes renewals
 
@@ -38,7 +39,7 @@ type entry struct {
 func newEntry(s *Store, r *driver.Request) *entry {
 	e := &entry{
 		store: s, request: *r, backendOwner: s.newBackendOwner(r.Owner),
-		decided: make(chan struct{}), renewing: make(chan struct{}, 1),
+		queued: make(chan struct{}), decided: make(chan struct{}), renewing: make(chan struct{}, 1),
 		err: driver.ErrUnavailable, ttl: r.TTL, expiry: driver.Now().Add(r.TTL),
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -57,6 +58,7 @@ func (e *entry) acquire() {
 		s.mu.Lock()
 		e.err = err
 		s.mu.Unlock()
+		close(e.queued)
 		r.Wait = true
 		h, err = s.backend.Acquire(e.ctx, &r)
 	}
@@ -77,11 +79,14 @@ func (e *entry) acquire() {
 // await returns the hold for r, which created the entry or is a retry. It returns ErrLost if the entry was granted but
 // has since ended.
 func (e *entry) await(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if r.Wait || !e.request.Wait {
-		select {
-		case <-e.decided:
-		case <-ctx.Done():
-		}
+	queued := e.queued
+	if r.Wait {
+		queued = nil
+	}
+	select {
+	case <-queued:
+	case <-e.decided:
+	case <-ctx.Done():
 	}
 	e.store.mu.Lock()
 	grant, err := e.hold, e.err

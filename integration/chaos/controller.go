@@ -112,7 +112,7 @@ func (c *controller) startWorker(i int) error {
 	config, err := json.Marshal(worker.Config{
 		Name: h.Name, Peer: c.workers[(i+1)%workerCount].Name,
 		URL: c.cluster.URL(), TTL: c.spec.TTL, Rate: c.topology.Rate * c.spec.Load / workerCount, Seed: c.rand.Uint64(),
-		History: historyFile, Dir: sandbox.Dir,
+		History: historyFile, Dir: sandbox.Dir, NeverCancel: i == 0,
 	})
 	if err != nil {
 		return err

@@ -63,6 +63,10 @@ type Config struct {
 	Seed    uint64
 	History string // the file to which events are appended
 	Dir     string // a directory shared by all workers, for counters and handles
+
+	// NeverCancel omits canceled and timed waits. They make some drivers replace connections, which would hide a failure
+	// to drop stale connections after a failover.
+	NeverCancel bool
 }
 
 const retryDelay = 500 * time.Millisecond
@@ -87,7 +91,7 @@ func Run(ctx context.Context, config Config) error {
 	}
 	w := &worker{Config: config, client: client, events: events, counters: counters{dir: config.Dir}}
 
-	workloads := pacedWorkloads(client.Info())
+	workloads := w.pacedWorkloads()
 	interval := time.Duration(float64(len(workloads)) / config.Rate * float64(time.Second))
 	for i, load := range workloads {
 		w.record(history.Event{Type: history.Joined, Name: load.name})

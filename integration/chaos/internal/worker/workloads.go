@@ -18,14 +18,17 @@ type workload struct {
 }
 
 // pacedWorkloads returns the workloads that the store supports. Every worker runs them on the same lock names.
-func pacedWorkloads(info holdfast.StoreInfo) []workload {
+func (w *worker) pacedWorkloads() []workload {
 	workloads := []workload{
 		{history.ContendedName, (*actor).exclusive},
 		{history.ContendedName, (*actor).exclusive}, // a second goroutine exercises local hand-off
 		{"try-once", (*actor).tryOnce},
-		{"canceled", (*actor).canceledWait},
 		{holdfast.LeaderPrefix + "election", (*actor).election},
 	}
+	if !w.NeverCancel {
+		workloads = append(workloads, workload{"canceled", (*actor).canceledWait})
+	}
+	info := w.client.Info()
 	if info.Shared {
 		workloads = append(workloads, workload{"read-write", (*actor).readWrite})
 	}
@@ -123,8 +126,12 @@ func (w *worker) holdLong(ctx context.Context) {
 
 // challenge waits for the peer's long-lived lock, so that an early expiry shows up as an overlap.
 func (w *worker) challenge(ctx context.Context) {
+	var opts []holdfast.AcquireOption
+	if !w.NeverCancel {
+		opts = append(opts, holdfast.Wait(w.TTL))
+	}
 	for sleep(ctx, retryDelay) {
-		_ = w.withLock(ctx, longPrefix+w.Peer, 1, 0, holdfast.Wait(3*time.Second))
+		_ = w.withLock(ctx, longPrefix+w.Peer, 1, 0, opts...)
 	}
 }
 

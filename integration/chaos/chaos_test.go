@@ -1,0 +1,90 @@
+//go:build integration
+
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+)
+
+var seed = flag.Uint64("seed", 1, "seed for the fault schedule and the workloads")
+
+func TestMain(m *testing.M) {
+	runChildRole()
+	os.Exit(m.Run())
+}
+
+// TestFaults is a short campaign. Its TTL is below the default, so it asserts safety and eventual progress but not the
+// availability targets, which depend on the machine's load.
+func TestFaults(t *testing.T) {
+	// The runs mostly wait, so more of them can run at once than t.Parallel allows.
+	var group errgroup.Group
+	group.SetLimit(8)
+	for _, test := range []struct{ topology, faults string }{
+		{"hazelcast", "kill-leader,cut-worker"},
+		{"sentinel", "cut-leader,split-leader"},
+		{"etcd", "isolate-follower,split-leader,restart-all,pause-worker"},
+		{"redis-cluster", "kill-leader,switchover"},
+		{"redlock", "pause-leader,kill-follower,split-leader"},
+		{"redis", "restart-all,mute-leader,pause-worker"},
+		{"postgres-lease", "isolate-leader,switchover,kill-worker"},
+		{"mysql-lease", "isolate-leader,switchover,deafen-worker"},
+		{"zookeeper", "split-leader,kill-follower,pause-worker"},
+		{"mariadb-lease", "cut-leader,restart-all"},
+		{"mariadb-session", "switchover,cut-worker"},
+		{"postgres-session", "cut-leader,pause-worker"},
+		{"mysql-session", "kill-leader,pause-worker"},
+		{"memcached", "pause-leader,cut-worker"},
+	} {
+		group.Go(func() error {
+			t.Run(test.topology, func(t *testing.T) {
+				s := spec{
+					Topology: test.topology, Faults: splitList(test.faults), TTL: 5 * time.Second,
+					Seed: *seed, Rounds: 1, Load: 0.5,
+				}
+				r := s.run(t.Context(), t.Output())
+				if err := r.failure(); err != nil {
+					t.Fatal(err)
+				}
+				if r.Faults != len(s.Faults) {
+					t.Errorf("injected %d faults, want %d", r.Faults, len(s.Faults))
+				}
+			})
+			return nil
+		})
+	}
+	group.Wait()
+}
+
+func TestDetectsUnsafeDeployments(t *testing.T) {
+	for _, test := range []struct {
+		spec spec
+		want []history.Kind
+	}{
+		// Leases overlap only until the holder's next renewal, so use a longer TTL and more than one attempt.
+		{
+			spec{Topology: "unsafe-redis", TTL: 15 * time.Second, Rounds: 3},
+			[]history.Kind{history.Overlap, history.LostUpdate},
+		},
+		{spec{Topology: "unsafe-etcd", TTL: 5 * time.Second, Rounds: 1}, []history.Kind{history.TokenRegression}},
+	} {
+		t.Run(test.spec.Topology, func(t *testing.T) {
+			t.Parallel()
+			test.spec.Seed, test.spec.Load = *seed, 1
+			failure := fmt.Sprint(test.spec.run(t.Context(), t.Output()).failure())
+			for _, want := range append(test.want, "-seed") {
+				if !strings.Contains(failure, string(want)) {
+					t.Errorf("failure does not mention %q:\n%s", want, failure)
+				}
+			}
+		})
+	}
+}

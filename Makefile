@@ -58,6 +58,10 @@ tidy: ## go mod tidy in every module
 bench: servers ## compare with other lock libraries, side by side, and write docs/reference/benchmarks.md
 	cd bench && go run . $(BENCHFLAGS) -write ../docs/reference/benchmarks.md
 
+.PHONY: chaos
+chaos: servers ## run the fault campaign as root and update docs/reference/fault-tests.md (see CHAOSFLAGS=-help)
+	go run ./integration/chaos -write docs/reference/fault-tests.md -logs .tools/chaos-logs $(CHAOSFLAGS)
+
 .PHONY: screenshots
 screenshots: servers ## make the pictures of the console in docs/images
 	@$(call debian,/usr/share/fonts/opentype/inter,fonts-inter)

@@ -78,8 +78,10 @@ func runChild(role string) error {
 	}
 	// Simulate a queue that redelivers messages. Each child's range overlaps the next child's.
 	index, err := strconv.Atoi(os.Args[1])
-	fmt.Println("ready")
-	for err == nil || errors.Is(err, holdfast.ErrHeld) {
+	for handled := 0; err == nil || errors.Is(err, holdfast.ErrHeld); handled++ {
+		if handled == 1 {
+			fmt.Println("ready")
+		}
 		message := index*messagesPerChild + rand.N(2*messagesPerChild)
 		if role == "consumer" {
 			err = a.consume(ctx, message)

@@ -166,7 +166,9 @@ func (s *sqlStore) CompareAndSwap(ctx context.Context, key, old, value string, t
 }
 
 // swap implements CompareAndSwap on a connection or transaction.
-func (s *sqlStore) swap(ctx context.Context, db sqlrow.Execer, key, old, value string, ttl time.Duration) (bool, error) {
+func (s *sqlStore) swap(
+	ctx context.Context, db sqlrow.Execer, key, old, value string, ttl time.Duration,
+) (bool, error) {
 	if old != "" {
 		// Comparing digests avoids sending two large values in one packet.
 		update := fmt.Sprintf("UPDATE holdfast_once SET data = ?, expires_at = ? + %s "+

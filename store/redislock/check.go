@@ -27,7 +27,7 @@ func (s *Store) readServerInfo(ctx context.Context) (serverInfo, error) {
 	results := make(chan []any, len(nodes))
 	for _, node := range nodes {
 		go func() {
-			results <- s.patiently(ctx, node, 0, []string{"INFO"},
+			results <- s.doWithTimeout(ctx, node, 0, []string{"INFO"},
 				[]string{"CONFIG", "GET", "appendfsync"}, []string{"CONFIG", "GET", "min-replicas-max-lag"})
 		}()
 	}
@@ -54,7 +54,7 @@ func parseServerInfo(infoReply any, configReplies []any) serverInfo {
 			for name, value := range settings {
 				info[name] = fmt.Sprint(value)
 			}
-		} else if pair := texts(reply); len(pair) == 2 {
+		} else if pair := toStrings(reply); len(pair) == 2 {
 			info[pair[0]] = pair[1]
 		}
 	}
@@ -122,7 +122,7 @@ func (s *Store) checkPermissions(ctx context.Context) error {
 	for _, reply := range s.do(ctx, s.client, keysPerLock,
 		acquire("holder"),
 		acquire("waiter"),
-		renewScript.withSource(renewScript.command(name, "holder", "0", millis(time.Second))),
+		renewScript.withSource(renewScript.command(name, "holder", "0", formatMillis(time.Second))),
 		listScript.withSource(listScript.command(name)),
 		releaseScript.withSource(releaseScript.command(name, "holder", "0")),
 		releaseScript.withSource(releaseScript.command(name, "waiter", "0")),

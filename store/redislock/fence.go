@@ -54,8 +54,8 @@ func (s *Store) Fenced(ctx context.Context, token uint64, command ...string) (an
 func (s *Store) eval(ctx context.Context, script string, keys []string, args ...string) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	words := append([]string{"EVAL", script, strconv.Itoa(len(keys))}, keys...)
-	reply := s.do(ctx, s.client, len(keys), append(words, args...))[0]
+	command := append([]string{"EVAL", script, strconv.Itoa(len(keys))}, keys...)
+	reply := s.do(ctx, s.client, len(keys), append(command, args...))[0]
 	if err, ok := reply.(error); ok {
 		return nil, err
 	}

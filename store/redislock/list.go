@@ -22,7 +22,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			s.inspect(ctx, []string{prefix}, yield)
 			return
 		}
-		for keys, err := range s.keys(ctx, lockKeyPattern+globEscaper.Replace(prefix)+"*") {
+		for keys, err := range s.scanKeys(ctx, lockKeyPattern+globEscaper.Replace(prefix)+"*") {
 			if err != nil {
 				yield(driver.LockInfo{}, err)
 				return
@@ -38,8 +38,8 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 	}
 }
 
-// keys yields pages of the keys that match a glob pattern, on all nodes.
-func (s *Store) keys(ctx context.Context, pattern string) iter.Seq2[[]string, error] {
+// scanKeys yields pages of the keys that match a glob pattern, on all nodes.
+func (s *Store) scanKeys(ctx context.Context, pattern string) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
 		nodes, err := s.nodes(ctx)
 		if err != nil {
@@ -50,14 +50,14 @@ func (s *Store) keys(ctx context.Context, pattern string) iter.Seq2[[]string, er
 		for _, node := range nodes {
 			for cursor := ""; cursor != "0"; {
 				scan := []string{"SCAN", cmp.Or(cursor, "0"), "MATCH", pattern, "COUNT", "1000"}
-				reply := s.patiently(ctx, node, 0, scan)[0]
+				reply := s.doWithTimeout(ctx, node, 0, scan)[0]
 				if err, ok := reply.(error); ok {
 					yield(nil, err)
 					return
 				}
 				page, _ := reply.([]any)
-				cursor = texts(page)[0]
-				keys := slices.DeleteFunc(texts(page[1]), func(key string) bool {
+				cursor = toStrings(page)[0]
+				keys := slices.DeleteFunc(toStrings(page[1]), func(key string) bool {
 					duplicate := seen[key]
 					seen[key] = true
 					return duplicate
@@ -82,8 +82,8 @@ func (s *Store) nodes(ctx context.Context) ([]Client, error) {
 	return nodes, nil
 }
 
-// patiently calls do with the request timeout.
-func (s *Store) patiently(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
+// doWithTimeout calls do with the request timeout.
+func (s *Store) doWithTimeout(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
 	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
 	return s.do(ctx, c, numKeys, commands...)
@@ -103,7 +103,7 @@ func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.L
 		info := driver.LockInfo{Name: names[i]}
 		rows, _ := reply.([]any)
 		for _, row := range rows {
-			if c, holds := parseContender(texts(row)); holds {
+			if c, holds := parseContender(toStrings(row)); holds {
 				info.Holders = append(info.Holders, c)
 			} else {
 				info.Waiters = append(info.Waiters, c)
@@ -120,7 +120,7 @@ func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.L
 func parseContender(row []string) (c driver.Contender, holds bool) {
 	c = driver.Contender{
 		Owner: row[1], Label: row[2], Limit: int(parseInt(row[3])), Token: uint64(parseInt(row[4])),
-		TTL: milliseconds(row[5]), ExpiresIn: milliseconds(row[6]), Age: milliseconds(row[7]),
+		TTL: parseMillis(row[5]), ExpiresIn: parseMillis(row[6]), Age: parseMillis(row[7]),
 	}
 	if c.Limit == sharedLimit {
 		c.Limit = -1

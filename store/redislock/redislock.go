@@ -120,12 +120,12 @@ func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Ho
 		h.Token = uint64(reply)
 		return h, 0, nil
 	case []any:
-		fields := texts(reply)
+		fields := toStrings(reply)
 		held := driver.HeldError(fields[0])
 		if !r.Wait {
 			return nil, 0, held
 		}
-		h.Token, retryIn = uint64(parseInt(fields[1])), min(milliseconds(fields[2]), r.TTL/3)
+		h.Token, retryIn = uint64(parseInt(fields[1])), min(parseMillis(fields[2]), r.TTL/3)
 		if s.cluster {
 			retryIn = min(retryIn, clusterPollInterval)
 		}
@@ -146,14 +146,14 @@ func (s *Store) acquireCommand(r *driver.Request) []string {
 		channel = s.subscription.channel
 	}
 	return acquireScript.command(r.Name,
-		r.Owner, strconv.Itoa(limit), millis(r.TTL), channel, strconv.FormatBool(r.Detached), r.Label)
+		r.Owner, strconv.Itoa(limit), formatMillis(r.TTL), channel, strconv.FormatBool(r.Detached), r.Label)
 }
 
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	commands := make([][]string, len(holds))
 	for i, h := range holds {
-		commands[i] = renewScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10), millis(h.TTL))
+		commands[i] = renewScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10), formatMillis(h.TTL))
 	}
 	errs := make([]error, len(holds))
 	if s.cluster {
@@ -175,7 +175,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	command := releaseScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10))
 	if delay > 0 {
-		command = append(command, millis(delay), ("released-" + rand.Text())[:driver.OwnerLen])
+		command = append(command, formatMillis(delay), ("released-" + rand.Text())[:driver.OwnerLen])
 	}
 	return holdError(s.run(ctx, releaseScript, command)[0])
 }

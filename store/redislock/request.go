@@ -101,8 +101,8 @@ func classify(err error) error {
 
 func unavailable(err error) error { return fmt.Errorf("%w: %w", driver.ErrUnavailable, err) }
 
-// texts returns the elements of an array reply as strings.
-func texts(reply any) []string {
+// toStrings returns the elements of an array reply as strings.
+func toStrings(reply any) []string {
 	values, _ := reply.([]any)
 	result := make([]string, len(values))
 	for i, v := range values {
@@ -117,10 +117,10 @@ func parseInt(s string) int64 {
 	return n
 }
 
-func milliseconds(s string) time.Duration { return time.Duration(parseInt(s)) * time.Millisecond }
+func parseMillis(s string) time.Duration { return time.Duration(parseInt(s)) * time.Millisecond }
 
-// millis formats d as a number of milliseconds, rounding up.
-func millis(d time.Duration) string {
+// formatMillis formats d as a number of milliseconds, rounding up.
+func formatMillis(d time.Duration) string {
 	ms := d.Milliseconds()
 	if d%time.Millisecond > 0 {
 		ms++

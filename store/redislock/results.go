@@ -39,13 +39,13 @@ func (r resultStore) Load(ctx context.Context, key string) (string, error) {
 }
 
 func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	reply, err := r.store.eval(ctx, compareAndSwapLua, []string{resultPrefix + key}, old, value, millis(ttl))
+	reply, err := r.store.eval(ctx, compareAndSwapLua, []string{resultPrefix + key}, old, value, formatMillis(ttl))
 	return reply == int64(1), err
 }
 
 func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
 	return func(yield func(once.Entry, error) bool) {
-		for keys, err := range r.store.keys(ctx, resultPrefix+"*") {
+		for keys, err := range r.store.scanKeys(ctx, resultPrefix+"*") {
 			if err != nil {
 				yield(once.Entry{}, err)
 				return
@@ -56,13 +56,13 @@ func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Ent
 					calls = append(calls, []string{"EVAL", headLua, "1", key, strconv.Itoa(once.HeadSize - 1)})
 				}
 			}
-			for i, reply := range r.store.patiently(ctx, r.store.client, 1, calls...) {
+			for i, reply := range r.store.doWithTimeout(ctx, r.store.client, 1, calls...) {
 				if err, ok := reply.(error); ok {
 					yield(once.Entry{}, err)
 					return
 				}
-				fields := texts(reply)
-				e := once.Entry{Key: calls[i][3][len(resultPrefix):], Head: fields[0], ExpiresIn: milliseconds(fields[1])}
+				fields := toStrings(reply)
+				e := once.Entry{Key: calls[i][3][len(resultPrefix):], Head: fields[0], ExpiresIn: parseMillis(fields[1])}
 				if e.Head != "" && !yield(e, nil) { // an empty head means that the key has just expired
 					return
 				}

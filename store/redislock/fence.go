@@ -50,11 +50,11 @@ func (s *Store) Fenced(ctx context.Context, token uint64, command ...string) (an
 	return reply, err
 }
 
-// eval runs a script without retrying. The timeout allows for values of several megabytes.
+// eval runs a script on the primary, without retrying. The timeout allows for values of several megabytes.
 func (s *Store) eval(ctx context.Context, script string, keys []string, args ...string) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	command := append([]string{"EVAL", script, strconv.Itoa(len(keys))}, keys...)
+	command := append([]string{"EVAL", primaryLua + script, strconv.Itoa(len(keys))}, keys...)
 	reply := s.do(ctx, s.client, len(keys), append(command, args...))[0]
 	if err, ok := reply.(error); ok {
 		return nil, err

@@ -82,13 +82,6 @@ func (s *Store) nodes(ctx context.Context) ([]Client, error) {
 	return nodes, nil
 }
 
-// doWithTimeout calls do with the request timeout.
-func (s *Store) doWithTimeout(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	return s.do(ctx, c, numKeys, commands...)
-}
-
 // inspect yields the named locks that have contenders, and reports whether iteration should continue.
 func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.LockInfo, error) bool) bool {
 	commands := make([][]string, len(names))

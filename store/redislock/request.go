@@ -76,6 +76,13 @@ func (s *Store) do(ctx context.Context, c Client, numKeys int, commands ...[]str
 	return replies
 }
 
+// doWithTimeout calls do with the request timeout.
+func (s *Store) doWithTimeout(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	return s.do(ctx, c, numKeys, commands...)
+}
+
 // hasCode reports whether reply is an error with the given Redis error code. The code is not always a prefix: Redis
 // 6.2 wraps errors raised inside a script.
 func hasCode(reply any, code string) bool {

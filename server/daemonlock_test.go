@@ -47,7 +47,7 @@ func TestConformanceRoundRobin(t *testing.T) {
 
 func TestConformanceSessionBound(t *testing.T) {
 	d := newDaemon(t, sessionStore{Store: memlock.New()}, &Options{MaxLocks: 20_000})
-	drivertest.Run(t, drivertest.Server{URL: "holdfast://" + listen(t, d.Handler()), TTL: 3 * time.Second})
+	drivertest.Run(t, drivertest.Server{URL: "holdfast://" + listen(t, d.Handler())})
 }
 
 // smallResults lowers the size limit, which keeps the suite's largest requests quick under the race detector.

@@ -53,6 +53,13 @@ func New(svc *service.Service, metrics http.Handler) http.Handler {
 	h.registerEvents()
 	h.registerOnce()
 	h.registerResults()
+
+	// Fencing tokens use the JSON option ",string", which huma does not reflect in its schemas.
+	for _, schema := range h.api.OpenAPI().Components.Schemas.Map() {
+		if property := schema.Properties["token"]; property != nil {
+			*property = huma.Schema{Type: huma.TypeString, Pattern: "^[0-9]+$", Description: property.Description}
+		}
+	}
 	return h
 }
 

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 
@@ -98,4 +99,9 @@ func (s *ownStore) Close() error {
 	}
 	s.server.Close()
 	return errors.Join(append(errs, s.lock.Close())...)
+}
+
+// Results implements [once.ResultProvider], which embedding driver.Store does not promote.
+func (s *ownStore) Results(ctx context.Context) (once.ResultStore, error) {
+	return once.ResultsOf(ctx, s.Store)
 }

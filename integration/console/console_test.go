@@ -21,7 +21,7 @@ const hard = "<img src=x onerror=alert(1)>/\u202egpj.exe/👩‍👩‍👧/مف
 // Every page is readable for all, in both themes, on a phone, in Chinese, and whatever a lock is called.
 func TestPages(t *testing.T) {
 	d := startDaemon(t)
-	tool, err := testserver.Tool("axe-4.14.1.js")
+	tool, err := testserver.Tool("node-clients/node_modules/axe-core/axe.min.js")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -87,7 +87,7 @@ func (s *sessionStore) acquire(ctx context.Context, r *driver.Request) (*driver.
 			return cmp.Or(err, ctx.Err()) // cancellation can close the connection after a successful query
 		})
 		if err == nil {
-			h.State = &session{conn: conn, token: h.Token, expiry: driver.Now().Add(r.TTL), busy: make(chan struct{}, 1)}
+			h.State = s.newSession(conn, h)
 			return h, nil
 		}
 		if conn != nil {
@@ -124,6 +124,25 @@ type session struct {
 
 	conn   *sql.Conn      // nil once the hold has ended
 	expiry driver.Instant // the latest confirmed expiry
+	reaper *time.Timer
+}
+
+// newSession returns the session for a new hold. If the hold expires without being released, even after Close, the
+// session frees its connection and its slot.
+func (s *sessionStore) newSession(conn *sql.Conn, h *driver.Hold) *session {
+	c := &session{conn: conn, token: h.Token, expiry: driver.Now().Add(h.TTL), busy: make(chan struct{}, 1)}
+	c.busy <- struct{}{}
+	defer func() { <-c.busy }()
+	c.reaper = time.AfterFunc(h.TTL, func() {
+		_ = use(context.Background(), &driver.Hold{State: c}, func(c *session) error {
+			if remaining := c.expiry.Sub(driver.Now()); remaining > 0 {
+				c.reaper.Reset(remaining)
+				return nil
+			}
+			return s.end(context.Background(), c, driver.ErrLost)
+		})
+	})
+	return c
 }
 
 // use calls op with exclusive access to the session of h, or returns ErrLost if the hold has ended.
@@ -157,6 +176,7 @@ func (s *sessionStore) end(ctx context.Context, c *session, err error) error {
 	}
 	_ = c.conn.Close()
 	c.conn = nil
+	c.reaper.Stop()
 	<-s.slots
 	switch {
 	case err == nil:

@@ -239,7 +239,15 @@ func testPoolExhausted(t *testing.T, s *server) {
 	_, err = store.Acquire(t.Context(), request("b"))
 	wantError(t, err, nil, "max_conns")
 	check(t, store.Release(t.Context(), h, 0))
-	acquire(t, store, request("b"))
+
+	expiring := request("b")
+	expiring.TTL = 2 * time.Second
+	acquire(t, store, expiring)
+	waitFor(t, "the expired hold to free its connection", func() bool {
+		h, err = store.Acquire(t.Context(), request("c"))
+		return err == nil
+	})
+	check(t, store.Release(t.Context(), h, 0))
 }
 
 // The store keeps using its own table when the application runs USE on a shared connection.

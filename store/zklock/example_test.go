@@ -12,7 +12,8 @@ import (
 func ExampleOpen() {
 	ctx := context.Background()
 	// All locks of the client share one session, so the TTL is chosen here.
-	locks, err := zklock.Open(ctx, "zookeeper://10.0.0.1,10.0.0.2,10.0.0.3", &holdfast.Options{TTL: 30 * time.Second})
+	opts := &holdfast.Options{TTL: 30 * time.Second}
+	locks, err := zklock.Open(ctx, "zookeeper://10.0.0.1,10.0.0.2,10.0.0.3", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

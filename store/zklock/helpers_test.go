@@ -56,7 +56,9 @@ func openStore(tb testing.TB, url string) (s driver.Store) {
 
 // waitRequest returns a blocking request with a new owner, for a lock that is private to the test.
 func waitRequest(tb testing.TB, name string) *driver.Request {
-	return &driver.Request{Name: tb.Name() + "/" + name, Owner: "a_b-c_" + rand.Text()[:26], TTL: driver.DefaultTTL, Wait: true}
+	return &driver.Request{
+		Name: tb.Name() + "/" + name, Owner: "a_b-c_" + rand.Text()[:26], TTL: driver.DefaultTTL, Wait: true,
+	}
 }
 
 // acquire obtains a lock. It gives up before a session would expire, so that expiry cannot hide a leaked lock.

@@ -176,7 +176,7 @@ func (c *conn) readFrame() ([]byte, error) {
 	return frame, err
 }
 
-// dispatch handles one message. For a reply, it returns when the request was sent and the zxid that the server reported.
+// dispatch handles one message. For a reply, it returns when the request was sent and the server's zxid.
 func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err error) {
 	d := decoder{b: frame}
 	xid, zxid, code := d.int(), d.long(), ErrorCode(d.int())

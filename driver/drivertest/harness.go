@@ -255,11 +255,14 @@ func (t *test) awaitGrant(granted <-chan *driver.Hold, waiter string) *driver.Ho
 // awaitWaiters waits until the lock has n waiters. If the store cannot list its queue, it sleeps briefly instead.
 func (t *test) awaitWaiters(c *client, name string, n int) {
 	t.Helper()
-	if t.has&(needFair|needList) != needFair|needList {
+	if t.Waiters == nil && t.has&(needFair|needList) != needFair|needList {
 		driver.SleepJitter(t.ctx, t.TTL/4)
 		return
 	}
 	t.eventually(strconv.Itoa(n)+" waiters on "+strconv.Quote(name), func() bool {
+		if t.Waiters != nil {
+			return t.Waiters(t.prefix+name) == n
+		}
 		waiting := 0
 		for _, r := range t.list(c, t.prefix+name, true) {
 			waiting += len(r.Waiters)

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/sqlrow"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 // A txRunner calls fn in a transaction and retries it after a deadlock. The functions below show how to obtain a
@@ -94,6 +95,23 @@ func TestLibraries(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestPostgresStoreFromLibraries(t *testing.T) {
+	forServers(t, func(t *testing.T, a *app) {
+		orm, err := gorm.Open(postgres.Open(a.url), &gorm.Config{PrepareStmt: true})
+		must(t, err)
+		gormDB, err := orm.DB()
+		must(t, err)
+		for _, db := range []*sql.DB{gormDB, sqlx.MustOpen("pgx", a.url).DB} {
+			store, err := pglock.NewFromDB(t.Context(), db, pglock.Lease)
+			must(t, err)
+			locks, err := holdfast.New(store, nil)
+			must(t, err)
+			must(t, locks.Do(t.Context(), "job", db.PingContext))
+			must(t, errors.Join(locks.Close(), db.Close()))
+		}
+	}, "PostgreSQL")
 }
 
 var errRollback = errors.New("roll back")

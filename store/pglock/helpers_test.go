@@ -16,7 +16,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
-	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -190,15 +189,4 @@ func wantWarning(t *testing.T, store driver.Store, want string) {
 	if warnings := store.Info().Warnings; !strings.Contains(strings.Join(warnings, "\n"), want) {
 		t.Errorf("warnings = %q, want one about %q", warnings, want)
 	}
-}
-
-func openResults(t *testing.T, store driver.Store) (once.ResultStore, error) {
-	t.Helper()
-	provider, ok := store.(interface {
-		Results(context.Context) (once.ResultStore, error)
-	})
-	if !ok {
-		t.Fatal("the store has no Results method")
-	}
-	return provider.Results(t.Context())
 }

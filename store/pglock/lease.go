@@ -61,7 +61,9 @@ func openLeaseStore(ctx context.Context, cfg *config) (driver.Store, error) {
 }
 
 // query runs one statement in its own transaction and passes the result to scan. The statement may run twice.
-func (s *leaseStore) query(ctx context.Context, scan func(pgx.Rows) error, sql string, args ...any) (retried bool, _ error) {
+func (s *leaseStore) query(
+	ctx context.Context, scan func(pgx.Rows) error, sql string, args ...any,
+) (retried bool, _ error) {
 	attempts := 0
 	conn, err := s.request(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		attempts++
@@ -97,18 +99,24 @@ func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Ho
 	var held error
 	for {
 		h, retryIn, err := s.tryAcquire(ctx, r)
-		if err != nil && held != nil && ctx.Err() != nil {
+		switch {
+		case err == nil:
+			return h, nil
+		case held != nil && ctx.Err() != nil:
 			return nil, held
-		}
-		if !r.Wait || !errors.Is(err, driver.ErrHeld) {
-			return h, err
+		case !r.Wait || !errors.Is(err, driver.ErrHeld):
+			return nil, err
 		}
 		held = err
 		if !s.behindPooler {
 			s.listener.start()
 		}
 		select {
-		case <-wake:
+		case granted := <-wake:
+			// The server notifies only after the grant has committed. The hold keeps the queue entry's expiry.
+			if granted == h.Token && driver.Now().Sub(h.ValidFrom) < r.TTL/3 {
+				return h, nil
+			}
 		case <-time.After(retryIn):
 		case <-ctx.Done():
 			return nil, held
@@ -116,9 +124,9 @@ func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Ho
 	}
 }
 
-// tryAcquire creates or refreshes the queue entry for r. If the lock is held, a waiter should call it again when it
-// is notified or retryIn has elapsed.
-func (s *leaseStore) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Hold, retryIn time.Duration, _ error) {
+// tryAcquire creates or refreshes the queue entry for r. If the lock is held, it also returns the hold that the entry
+// will become when it is granted, and the time until the entry should be checked again.
+func (s *leaseStore) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold, time.Duration, error) {
 	select {
 	case s.acquireSlots <- struct{}{}:
 		defer func() { <-s.acquireSlots }()
@@ -129,25 +137,27 @@ func (s *leaseStore) tryAcquire(ctx context.Context, r *driver.Request) (_ *driv
 	}
 
 	var (
-		holder                        pgtype.Text
-		waitersAhead, expiresInMillis pgtype.Int8
+		holder                               pgtype.Text
+		granted                              bool
+		token, waitersAhead, expiresInMillis pgtype.Int8
 	)
 	limit := pgtype.Int8{Int64: int64(max(r.Limit, 1)), Valid: r.Limit >= 0}
 	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
-	_, err := s.query(ctx, into(&h.Token, &holder, &waitersAhead, &expiresInMillis),
+	_, err := s.query(ctx, into(&granted, &token, &holder, &waitersAhead, &expiresInMillis),
 		"SELECT * FROM holdfast_acquire($1, $2, $3, $4, $5, $6, $7)",
 		r.Name, r.Owner, r.Label, limit, millis(r.TTL), r.Wait, s.listener.channel)
 	if err != nil {
 		return nil, 0, err
 	}
-	if h.Token != 0 {
+	h.Token = uint64(max(token.Int64, 0))
+	if granted {
 		return h, 0, nil
 	}
-	retryIn = min(h.ValidFrom.Add(r.TTL/3).Sub(driver.Now()), time.Duration(expiresInMillis.Int64)*time.Millisecond)
+	retryIn := min(h.ValidFrom.Add(r.TTL/3).Sub(driver.Now()), time.Duration(expiresInMillis.Int64)*time.Millisecond)
 	if !s.listener.connected.Load() {
 		retryIn = min(retryIn, time.Duration(waitersAhead.Int64+1)*pollIntervalPerWaiter, maxPollInterval)
 	}
-	return nil, retryIn, driver.HeldError(holder.String)
+	return h, retryIn, driver.HeldError(holder.String)
 }
 
 // renewSQL locks only the holders' own rows, so a renewal never queues behind other contenders. It locks them in key

@@ -146,3 +146,20 @@ func TestDumpUnderLockAndRestore(t *testing.T) {
 	check(t, renew(t, restored, lease))
 	wantLaterToken(t, acquire(t, restored, "job"), afterDump)
 }
+
+func TestNotificationForEarlierGrantIsIgnored(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL())
+	h := acquire(t, store, "job")
+	await := startWaiter(t, store, newRequest("job"))
+	awaitListeners(t, s, 1)
+	for range 3 {
+		// A waiter that distrusts the notification refreshes its entry, which restores ttl_ms.
+		execute(t, s.URL(), `UPDATE holdfast_locks SET ttl_ms = 0 WHERE NOT granted
+			RETURNING pg_notify(channels[1], owner || ' ' || token - 1)`)
+		awaitSQL(t, s.URL(), "bool_and(ttl_ms > 0) FROM holdfast_locks")
+	}
+	check(t, store.Release(t.Context(), h, 0))
+	check(t, renew(t, store, await()))
+}

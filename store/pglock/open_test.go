@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -73,7 +74,7 @@ func TestTLSAndPassword(t *testing.T) {
 	} {
 		store := openStore(t, url)
 		acquire(t, store, url)
-		_, err := openResults(t, store)
+		_, err := once.ResultsOf(t.Context(), store)
 		check(t, err)
 	}
 	wantRejected(t, urlFor("locker:secret", s.Addr()), "password authentication failed")
@@ -90,11 +91,11 @@ func TestPooler(t *testing.T) {
 	wantRejected(t, url+"?mode=session", "pooler")
 	store := openStore(t, url)
 	wantWarning(t, store, "pooler")
-	_, err := openResults(t, store)
+	_, err := once.ResultsOf(t.Context(), store)
 	check(t, err)
 
 	execute(t, s.URL(), "CREATE SCHEMA other")
-	_, err = openResults(t, openStore(t, url+"?schema=other"))
+	_, err = once.ResultsOf(t.Context(), openStore(t, url+"?schema=other"))
 	wantError(t, err, "search_path")
 	// None of the store's settings may leak to the pooler's other clients.
 	awaitSQL(t, url+"?default_query_exec_mode=simple_protocol",

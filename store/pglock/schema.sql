@@ -52,56 +52,56 @@ DECLARE
 BEGIN
     DELETE FROM holdfast_locks WHERE name = p_name AND expires_at <= p_now;
     FOR v_entry IN
-        SELECT owner, max_holders, granted, channels FROM holdfast_locks WHERE name = p_name ORDER BY token
+        SELECT owner, token, max_holders, granted, channels FROM holdfast_locks WHERE name = p_name ORDER BY token
     LOOP
         v_position := v_position + 1;
         v_limit := least(v_limit, v_entry.max_holders);
         EXIT WHEN v_position > v_limit;
         CONTINUE WHEN v_entry.granted;
         UPDATE holdfast_locks SET granted = true WHERE name = p_name AND owner = v_entry.owner;
-        PERFORM pg_notify(channel, v_entry.owner) FROM unnest(v_entry.channels) AS channel;
+        PERFORM pg_notify(channel, v_entry.owner || ' ' || v_entry.token) FROM unnest(v_entry.channels) AS channel;
     END LOOP;
 END $$;
 
--- Creates or extends the owner's entry. If the owner holds the lock, r_token is its token. Otherwise r_token is 0 and
--- the other results describe the entries ahead: the first label, the number of waiters, and the earliest expiry.
+-- Creates or extends the owner's entry, and returns whether it holds the lock and its token. If it does not hold the
+-- lock, the other results describe the entries ahead: the first label, the number of waiters, and the earliest expiry.
 --
 -- The planner settings keep plans that were cached while the table was nearly empty from scanning all of it later.
 CREATE OR REPLACE FUNCTION holdfast_acquire(
     p_name text, p_owner text, p_label text, p_limit integer, p_ttl_ms bigint, p_wait boolean, p_channel text,
-    OUT r_token bigint, OUT r_holder text, OUT r_waiters integer, OUT r_expires_in_ms bigint
+    OUT r_granted boolean, OUT r_token bigint, OUT r_holder text, OUT r_waiters integer, OUT r_expires_in_ms bigint
 ) LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := holdfast_lock_queue(p_name);
     v_expiry timestamptz := v_now + p_ttl_ms * interval '1 millisecond';
-    v_granted boolean := true;
     v_last_token bigint;
 BEGIN
+    r_granted := true;
     IF EXISTS (SELECT FROM holdfast_locks WHERE name = p_name) THEN
         PERFORM holdfast_advance(p_name, v_now);
         UPDATE holdfast_locks
         SET expires_at = greatest(expires_at, v_expiry), ttl_ms = p_ttl_ms,
             channels = array_remove(channels, p_channel) || p_channel
         WHERE name = p_name AND owner = p_owner
-        RETURNING token, granted INTO r_token, v_granted;
+        RETURNING token, granted INTO r_token, r_granted;
         IF NOT FOUND THEN
-            SELECT (count(*) < least(min(max_holders), p_limit)) IS NOT FALSE, max(token) INTO v_granted, v_last_token
+            SELECT (count(*) < least(min(max_holders), p_limit)) IS NOT FALSE, max(token) INTO r_granted, v_last_token
             FROM holdfast_locks WHERE name = p_name;
-        ELSIF NOT v_granted AND NOT p_wait THEN
+        ELSIF NOT r_granted AND NOT p_wait THEN
             PERFORM holdfast_release(p_name, p_owner, 0, 0);
         END IF;
     END IF;
 
-    IF r_token IS NULL AND (v_granted OR p_wait) THEN
+    IF r_token IS NULL AND (r_granted OR p_wait) THEN
         r_token := greatest(holdfast_next_token(), v_last_token + 1);
         INSERT INTO holdfast_locks
-        VALUES (p_name, p_owner, p_label, p_limit, r_token, v_granted, v_now, v_expiry, p_ttl_ms, ARRAY[p_channel]);
+        VALUES (p_name, p_owner, p_label, p_limit, r_token, r_granted, v_now, v_expiry, p_ttl_ms, ARRAY[p_channel]);
     END IF;
 
-    IF NOT v_granted THEN
-        SELECT 0, (array_agg(label ORDER BY token) FILTER (WHERE granted))[1], count(*) FILTER (WHERE NOT granted),
+    IF NOT r_granted THEN
+        SELECT (array_agg(label ORDER BY token) FILTER (WHERE granted))[1], count(*) FILTER (WHERE NOT granted),
             ceil(date_part('epoch', min(expires_at) - v_now) * 1000)
-        INTO r_token, r_holder, r_waiters, r_expires_in_ms
+        INTO r_holder, r_waiters, r_expires_in_ms
         FROM holdfast_locks WHERE name = p_name AND (r_token IS NULL OR token < r_token);
     END IF;
 END $$;

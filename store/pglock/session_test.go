@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
 )
 
 func TestSessionTimeoutFollowsEachHold(t *testing.T) {
@@ -78,7 +79,7 @@ func TestSessionConnectionLimit(t *testing.T) {
 	h := acquire(t, store, "b")
 	_, err := store.Acquire(t.Context(), newRequest("c"))
 	wantError(t, err, "max_conns")
-	_, err = openResults(t, store)
+	_, err = once.ResultsOf(t.Context(), store)
 	check(t, err)
 	check(t, store.Release(t.Context(), h, 0))
 	acquire(t, store, "c")

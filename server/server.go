@@ -28,6 +28,10 @@ import (
 // EventBroken reports a forced release. The event's Label is the name of the caller that requested it.
 const EventBroken = service.EventBroken
 
+// Member describes one daemon of a cluster: its Name and peer Address, whether it is the reporting daemon (Self) or the
+// Leader, and whether it is Healthy. If it is not, Problem says why.
+type Member = service.Member
+
 // Options configures a [Server]. The zero value selects the defaults.
 type Options struct {
 	// TTL is the lifetime of a lease whose caller does not choose one, and the TTL of connection-scoped locks. The
@@ -52,6 +56,10 @@ type Options struct {
 
 	// Metrics, if not nil, is served at /metrics to callers of any role.
 	Metrics http.Handler
+
+	// Members, if not nil, returns the members of this server's cluster for display in the console. It must be safe
+	// for concurrent use and return promptly.
+	Members func(context.Context) ([]Member, error)
 
 	// Logger receives forced releases, rejected callers and store outages. If it is nil, nothing is logged.
 	Logger *slog.Logger

@@ -311,7 +311,7 @@ func TestConnections(t *testing.T) {
 	redis := testserver.Addr(testserver.FreePort())
 	p := startDaemon(t, "--redis-listen", redis, "--max-connections", "3")
 	for _, c := range []struct{ address, request, answer, refusal string }{
-		{p.address, "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 204", "HTTP/1.1 503"},
+		{p.address, "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 200", "HTTP/1.1 503"},
 		{redis, "*1\r\n$4\r\nPING\r\n", "+PONG", "-ERR max number of clients"},
 	} {
 		ask := func() (conn net.Conn, served bool) {

@@ -101,7 +101,8 @@ func TestFailover(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a, b := newReplicas(t, nil)
 			var failing atomic.Bool
-			locks := openClient(t, "holdfast://"+listen(t, faultyHandler(&failing, fault, a.Handler()))+","+listen(t, b.Handler()))
+			first := listen(t, faultyHandler(&failing, fault, a.Handler()))
+			locks := openClient(t, "holdfast://"+first+","+listen(t, b.Handler()))
 			lease, err := locks.Acquire(t.Context(), "a")
 			must(t, err)
 			failing.Store(true)

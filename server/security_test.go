@@ -34,7 +34,9 @@ func TestAccessTokenFile(t *testing.T) {
 	must(t, err)
 	newDaemon(t, newStore(), &Options{AccessTokens: tokens}).as(secret).post(200, "/v1/acquire", `{"name":"shop/1"}`)
 	hash := sha256Hex("x")
-	for _, text := range []string{secret, "a root * " + hash, "a user p " + hash, "a user * " + secret, line + "\n" + line} {
+	for _, text := range []string{
+		secret, "a root * " + hash, "a user p " + hash, "a user * " + secret, line + "\n" + line,
+	} {
 		if _, err := ParseAccessTokens(text); err == nil || strings.Contains(err.Error(), secret) {
 			t.Errorf("ParseAccessTokens(%q) = %v, want an error without the secret", text, err)
 		}
@@ -221,7 +223,8 @@ func TestBodyDeadline(t *testing.T) {
 			conn, start := l.dial(), time.Now()
 			defer conn.Close()
 			conn.SetDeadline(start.Add(time.Hour))
-			fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n%s", path, header, length, body)
+			fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n%s",
+				path, header, length, body)
 			io.Copy(io.Discard, conn)
 			return time.Since(start)
 		}

@@ -21,7 +21,11 @@ func TestInvalidOptions(t *testing.T) {
 	noTokens, err := ParseAccessTokens("# all revoked\n")
 	must(t, err)
 	for _, opts := range []Options{
-		{AccessTokens: noTokens}, {MaxLocks: -1}, {MaxTTL: -1}, {MaxTTL: 25 * time.Hour}, {TTL: time.Hour, MaxTTL: time.Minute},
+		{AccessTokens: noTokens},
+		{MaxLocks: -1},
+		{MaxTTL: -1},
+		{MaxTTL: 25 * time.Hour},
+		{TTL: time.Hour, MaxTTL: time.Minute},
 	} {
 		if _, err := New(newStore(), &opts); !errors.Is(err, holdfast.ErrInvalid) {
 			t.Errorf("New(%+v) = %v, want ErrInvalid", opts, err)

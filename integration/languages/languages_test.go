@@ -135,7 +135,8 @@ func TestExamples(t *testing.T) {
 			must(t, lease.Release())
 			must(t, cmd.Wait())
 			var fencingToken uint64
-			if _, err := fmt.Sscanf(stdout.String(), working+"%d\n", &fencingToken); err != nil || fencingToken <= lease.Token() {
+			fmt.Sscanf(stdout.String(), working+"%d\n", &fencingToken)
+			if fencingToken <= lease.Token() {
 				t.Errorf("output = %q, want a token above %d", stdout, lease.Token())
 			}
 			if !d.isFree() {

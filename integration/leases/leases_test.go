@@ -115,7 +115,8 @@ func (d daemon) send(ctx context.Context, path, body string) *response {
 	if body == "" {
 		method = http.MethodGet
 	}
-	request := httptest.NewRequestWithContext(ctx, method, "http://localhost"+expand(path), strings.NewReader(expand(body)))
+	url := "http://localhost" + expand(path)
+	request := httptest.NewRequestWithContext(ctx, method, url, strings.NewReader(expand(body)))
 	w, sent := httptest.NewRecorder(), time.Now()
 	d.handler.ServeHTTP(w, request)
 	r := &response{status: w.Code, text: w.Body.String()}

@@ -67,7 +67,7 @@ type Problem struct {
 	Title  string `json:"title" doc:"Name of the status code"`
 	Detail string `json:"detail" doc:"Human-readable explanation"`
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
-	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable" doc:"With status 409, the cause"`
+	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable" doc:"Cause of a 409"`
 }
 
 // NewProblem returns a problem with the given HTTP status code.

@@ -87,7 +87,8 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	info := s.Info()
 	ttl := cmp.Or(opts.TTL, min(max(driver.DefaultTTL, info.MinTTL), info.MaxTTL))
 	if shortest := max(ttl, info.MinTTL); s.maxTTL < shortest || s.maxTTL > driver.MaxTTL {
-		err := fmt.Errorf("%w maximum TTL %v: must be between %v and %v", driver.ErrInvalid, s.maxTTL, shortest, driver.MaxTTL)
+		err := fmt.Errorf("%w maximum TTL %v: must be between %v and %v",
+			driver.ErrInvalid, s.maxTTL, shortest, driver.MaxTTL)
 		return nil, errors.Join(err, s.Store.Close())
 	}
 	var err error

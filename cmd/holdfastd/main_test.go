@@ -244,11 +244,10 @@ func TestHandle(t *testing.T) {
 		} else {
 			lease, err = locks.Adopt(t.Context(), handle)
 		}
-		if err == nil {
+		if err == nil && step < 2 {
 			handle, err = lease.Detach(t.Context())
-		}
-		if step == 2 {
-			err = errors.Join(err, lease.Release())
+		} else if err == nil {
+			err = lease.Release()
 		}
 		if err = errors.Join(err, locks.Close()); err != nil {
 			t.Fatalf("client %d: %v", step+1, err)
@@ -278,7 +277,8 @@ func TestTokensAndTLS(t *testing.T) {
 	if err == nil || errors.Is(err, holdfast.ErrUnavailable) {
 		t.Errorf("a wrong token: %v", err)
 	}
-	for _, url := range []string{"holdfasts://:" + secret + rest, "holdfast+unix://" + dir + "/socket"} {
+	t.Setenv("KEY", secret)
+	for _, url := range []string{"holdfasts://:" + secret + rest, "holdfast+unix://" + dir + "/socket?password_env=KEY"} {
 		locks, err := daemonlock.Open(t.Context(), url, nil)
 		if err != nil {
 			t.Fatal(err)

@@ -19,12 +19,14 @@ import (
 
 const (
 	workerCount = 3
+	workerRate  = 6 // paced attempts per second and worker
 	historyFile = sandbox.LogDir + "/history.jsonl"
 )
 
 // A controller performs one run. It is the first process in the run's sandbox.
 type controller struct {
 	spec     spec
+	started  history.Time
 	rand     *rand.Rand
 	topology topology.Topology
 	config   topology.Config
@@ -36,7 +38,7 @@ type controller struct {
 
 // control performs a run and checks its history, even if an error cut it short.
 func control(s spec) result {
-	c := &controller{spec: s, rand: rand.New(rand.NewPCG(s.Seed, 0)), history: history.New()}
+	c := &controller{spec: s, started: history.Now(), rand: rand.New(rand.NewPCG(s.Seed, 0)), history: history.New()}
 	r := result{Spec: s}
 	if err := c.run(); err != nil {
 		r.Err = err.Error()
@@ -87,6 +89,7 @@ func (c *controller) setUp() error {
 	if err != nil {
 		return err
 	}
+	network.Env = []string{"GOMAXPROCS=1"} // keeps dozens of mostly idle Go processes from spinning
 	c.config = topology.Config{Network: network, TTL: c.spec.TTL}
 	if c.topology, err = topology.Find(c.spec.Topology); err != nil {
 		return err
@@ -111,7 +114,8 @@ func (c *controller) startWorker(i int) error {
 	h := c.workers[i]
 	config, err := json.Marshal(worker.Config{
 		Name: h.Name, Peer: c.workers[(i+1)%workerCount].Name,
-		URL: c.cluster.URL(), TTL: c.spec.TTL, Rate: c.topology.Rate * c.spec.Load / workerCount, Seed: c.rand.Uint64(),
+		URL: c.cluster.URL(), TTL: c.spec.TTL, Seed: c.rand.Uint64(),
+		Rate: workerRate * c.spec.Load, Burst: int(float64(c.topology.Burst) * c.spec.Load), Epoch: c.started,
 		History: historyFile, Dir: sandbox.Dir, NeverCancel: i == 0,
 	})
 	if err != nil {

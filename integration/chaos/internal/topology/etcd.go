@@ -14,7 +14,7 @@ import (
 
 func etcdTopology() Topology {
 	return Topology{
-		Name: "etcd", Rate: 30, Quorum: true,
+		Name: "etcd", Burst: 12, Quorum: true,
 		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, []Fault{switchover, restartAll, rollingRestart}),
 		New:    func(c Config) (Cluster, error) { return newEtcd(c, 3) },
 	}
@@ -27,7 +27,7 @@ func unsafeEtcdTopology() Topology {
 		return errors.Join(os.RemoveAll(in.Leader.Dir+"/data"), in.Cluster.Repair())
 	}
 	return Topology{
-		Name: "unsafe-etcd", Rate: 30, Faults: []Fault{{"wipe", wipe}},
+		Name: "unsafe-etcd", Burst: 12, Faults: []Fault{{"wipe", wipe}},
 		New: func(c Config) (Cluster, error) { return newEtcd(c, 1) },
 	}
 }

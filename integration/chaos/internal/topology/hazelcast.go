@@ -16,7 +16,7 @@ import (
 // because the availability targets do not cover Hazelcast.
 func hazelcastTopology() Topology {
 	return Topology{
-		Name: "hazelcast", Rate: 20, New: newHazelcast,
+		Name: "hazelcast", Burst: 8, New: newHazelcast,
 		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults),
 	}
 }
@@ -52,7 +52,7 @@ hazelcast:
     cp-member-count: 3
     session-time-to-live-seconds: %.0f
     session-heartbeat-interval-seconds: 1
-    raft-algorithm: {leader-election-timeout-in-millis: 1000, leader-heartbeat-period-in-millis: 1000}
+    raft-algorithm: {leader-election-timeout-in-millis: 500, leader-heartbeat-period-in-millis: 1000}
 `
 
 func newHazelcast(c Config) (Cluster, error) {

@@ -8,7 +8,7 @@ import (
 
 func memcachedTopology() Topology {
 	return Topology{
-		Name: "memcached", Rate: 100,
+		Name: "memcached", Burst: 30,
 		Faults:      slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
 		Unavoidable: unavoidable{}.add(twoHolders, restartAll),
 		New: func(c Config) (Cluster, error) {

@@ -14,7 +14,7 @@ import (
 
 func redisTopology() Topology {
 	return Topology{
-		Name: "redis", Rate: 200, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
+		Name: "redis", Burst: 200, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, redisDurable) },
 	}
 }
@@ -22,7 +22,7 @@ func redisTopology() Topology {
 // Redlock has no leader. The leader faults hit the first member, where waiters queue.
 func redlockTopology() Topology {
 	return Topology{
-		Name: "redlock", Rate: 80, Quorum: true,
+		Name: "redlock", Burst: 40, Quorum: true,
 		Faults: slices.Concat(serverFaults, workerFaults,
 			[]Fault{splitLeader, killFollower, pauseFollower, cutFollower, restartAll, rollingRestart}),
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redlock", 3, redisDurable) },
@@ -31,7 +31,7 @@ func redlockTopology() Topology {
 
 func unsafeRedisTopology() Topology {
 	return Topology{
-		Name: "unsafe-redis", Rate: 50, Faults: []Fault{restartAll},
+		Name: "unsafe-redis", Burst: 10, Faults: []Fault{restartAll},
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, "") },
 	}
 }

@@ -13,7 +13,7 @@ import (
 // Replication is asynchronous, so an automatic failover can lose the latest grants. CLUSTER FAILOVER waits for them.
 func redisClusterTopology() Topology {
 	return Topology{
-		Name: "redis-cluster", Rate: 120, New: newRedisCluster,
+		Name: "redis-cluster", Burst: 80, New: newRedisCluster,
 		Faults:      slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, cutFollower, switchover, restartAll}),
 		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...),
 	}

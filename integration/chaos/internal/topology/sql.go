@@ -21,7 +21,7 @@ func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cl
 		excused.add(twoHolders, switchover, restartAll).add(lost, leaderFaults...).add(lost, switchover)
 	}
 	return Topology{
-		Name: server + "-" + mode, Rate: 30,
+		Name: server + "-" + mode, Burst: 4,
 		Faults:      slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, switchover, restartAll}),
 		Unavoidable: excused,
 		New:         func(c Config) (Cluster, error) { return newCluster(c, mode) },

@@ -20,8 +20,8 @@ import (
 // Topology describes a deployment and the faults to test it with.
 type Topology struct {
 	Name   string
-	Rate   float64 // acquire attempts per second from all workers together, chosen to use little CPU
-	Quorum bool    // any majority of the servers can grant and renew locks
+	Burst  int  // attempts in each worker's once-a-second burst; lower for stores that need more CPU
+	Quorum bool // any majority of the servers can grant and renew locks
 	Faults []Fault
 
 	// Unavoidable maps the name of a fault to the violations that no client could prevent during it. Every entry must

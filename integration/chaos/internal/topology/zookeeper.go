@@ -15,7 +15,7 @@ import (
 
 func zookeeperTopology() Topology {
 	return Topology{
-		Name: "zookeeper", Rate: 30, Quorum: true, New: newZooKeeper,
+		Name: "zookeeper", Burst: 20, Quorum: true, New: newZooKeeper,
 		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, []Fault{restartAll, rollingRestart}),
 	}
 }

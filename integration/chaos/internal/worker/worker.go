@@ -59,7 +59,9 @@ type Config struct {
 	Peer    string // the worker whose long-lived lock this one tries to take
 	URL     string
 	TTL     time.Duration
-	Rate    float64 // attempts per second, summed over the paced workloads
+	Rate    float64      // attempts per second, summed over the paced workloads
+	Burst   int          // attempts in each burst
+	Epoch   history.Time // all workers start a burst at this time and every second afterward
 	Seed    uint64
 	History string // the file to which events are appended
 	Dir     string // a directory shared by all workers, for counters and handles
@@ -101,6 +103,7 @@ func Run(ctx context.Context, config Config) error {
 	w.record(history.Event{Type: history.Joined, Name: longPrefix + w.Name})
 	go w.holdLong(ctx)
 	go w.challenge(ctx)
+	go w.bursts(ctx)
 	w.probe(ctx)
 	return client.Close()
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 )
@@ -113,6 +115,22 @@ func (a *actor) election(ctx context.Context) {
 		return nil
 	})
 	a.checkError(a.name, err)
+}
+
+// bursts makes many concurrent attempts at the same moment as the other workers, which exercises the drivers'
+// pipelining, batching and connection pools.
+func (w *worker) bursts(ctx context.Context) {
+	const concurrency = 32
+	for sleep(ctx, time.Second-history.Now().Sub(w.Epoch)%time.Second) {
+		var group errgroup.Group
+		group.SetLimit(concurrency)
+		for _, i := range rand.Perm(4 * w.Burst)[:w.Burst] {
+			group.Go(func() error {
+				return w.withLock(ctx, fmt.Sprint("burst/", i), 1, 2*time.Millisecond, holdfast.Wait(0))
+			})
+		}
+		_ = group.Wait()
+	}
 }
 
 const longPrefix = "long/"

@@ -95,6 +95,16 @@ func (h *Host) Kill() {
 		<-s.exited
 	}
 	h.services = nil
+	reapOrphans()
+}
+
+// reapOrphans collects the dead children of killed servers, which is the duty of a PID namespace's first process.
+func reapOrphans() {
+	for {
+		if pid, _ := syscall.Wait4(-1, nil, syscall.WNOHANG, nil); pid <= 0 {
+			return
+		}
+	}
 }
 
 // Killed reports whether no service has been started since the last call to Kill. It is false after a mere crash.

@@ -31,6 +31,7 @@ func Command(ctx context.Context, args ...string) *exec.Cmd {
 		Cloneflags:   syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC,
 		Unshareflags: syscall.CLONE_NEWNS, // unlike Cloneflags, this also stops mounts from propagating
 		Pdeathsig:    syscall.SIGKILL,
+		Setsid:       true, // where the scheduler groups by session, a busy sandbox then cannot starve the others
 	}
 	cmd.Env = append(os.Environ(), "HOLDFAST_SANDBOX=1")
 	return cmd

@@ -22,11 +22,14 @@ type mysqlFlavor struct {
 }
 
 func newMySQL(c Config, mode string) (Cluster, error) {
-	mysqld := []string{sandbox.Tools + "/mysql-8.4/bin/mysqld", "--no-defaults", "--innodb-redo-log-capacity=16M"}
+	mysqld := []string{
+		sandbox.Tools + "/mysql-8.4/bin/mysqld", "--no-defaults", "--innodb-redo-log-capacity=16M",
+		"--innodb-log-writer-threads=OFF", "--innodb-log-spin-cpu-pct-hwm=0", "--performance-schema=OFF", // to save CPU
+	}
 	return newMySQLPair(c, mode, mysqlFlavor{
 		name:         "mysql",
 		install:      slices.Concat(mysqld, []string{"--initialize-insecure"}),
-		server:       slices.Concat(mysqld, []string{"--mysqlx=OFF", "--replica-parallel-workers=0", "--innodb-log-writer-threads=OFF", "--innodb-log-spin-cpu-pct-hwm=0"}),
+		server:       append(mysqld, "--mysqlx=OFF", "--replica-parallel-workers=0"),
 		binlogStatus: "SHOW BINARY LOG STATUS",
 		changeSource: "CHANGE REPLICATION SOURCE TO SOURCE_USER='admin', SOURCE_HOST='%s', " +
 			"SOURCE_LOG_FILE='%s', SOURCE_LOG_POS=%d",
@@ -105,7 +108,8 @@ func (m *mysql) Repair() error {
 	if err != nil {
 		return err
 	}
-	if err := m.exec(m.replica, "STOP REPLICA; RESET REPLICA ALL; DROP DATABASE locks; CREATE DATABASE locks"); err != nil {
+	const reset = "STOP REPLICA; RESET REPLICA ALL; DROP DATABASE locks; CREATE DATABASE locks"
+	if err := m.exec(m.replica, reset); err != nil {
 		return err
 	}
 	tables, err := m.query(m.primary, "SHOW TABLES FROM locks")
@@ -135,7 +139,8 @@ func (m *mysql) copyTable(table string) error {
 		return err
 	}
 	tuple := ",(" + strings.Repeat(",?", len(rows[0]))[1:] + ")"
-	return m.exec(m.replica, "INSERT INTO "+table+" VALUES "+strings.Repeat(tuple, len(rows))[1:], slices.Concat(rows...)...)
+	insert := "INSERT INTO " + table + " VALUES " + strings.Repeat(tuple, len(rows))[1:]
+	return m.exec(m.replica, insert, slices.Concat(rows...)...)
 }
 
 func (m *mysql) binlogPosition() (file, position any, err error) {

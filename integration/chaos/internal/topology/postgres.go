@@ -38,7 +38,7 @@ func (p *postgres) command(h *sandbox.Host) []string {
 }
 
 func (p *postgres) URL() string {
-	return "postgres://postgres@" + sandbox.IPs(p.servers) + "/postgres?mode=" + p.mode
+	return "postgres://postgres@" + sandbox.IPs(p.servers) + "/postgres?sslmode=disable&mode=" + p.mode
 }
 
 // Repair rebuilds a stopped replica from a base backup, because it may be a former primary whose data has diverged.

@@ -5,4 +5,4 @@ import "embed"
 // consoleFiles has the console's templates, and below assets what browsers fetch.
 //
 //go:embed *.html zh.txt assets
-var consoleFiles embed.FS
+var files embed.FS

@@ -25,17 +25,17 @@ import (
 )
 
 // T gives a label of a template in the language of the page.
-func (v *pageView) T(english string) string { return (&reader{lang: v.Lang}).t(english) }
+func (v *pageView) T(english string) string { return (&locale{lang: v.Lang}).translate(english) }
 
 // templates are those of the console, and build changes with its files.
 var templates = sync.OnceValues(func() (list *template.Template, build string) {
 	sum := sha256.New()
-	_ = fs.WalkDir(consoleFiles, ".", func(path string, _ fs.DirEntry, _ error) error {
-		text, _ := consoleFiles.ReadFile(path)
+	_ = fs.WalkDir(files, ".", func(path string, _ fs.DirEntry, _ error) error {
+		text, _ := files.ReadFile(path)
 		_, _ = sum.Write(text)
 		return nil
 	})
-	return template.Must(template.ParseFS(consoleFiles, "*.html")), hex.EncodeToString(sum.Sum(nil)[:6])
+	return template.Must(template.ParseFS(files, "*.html")), hex.EncodeToString(sum.Sum(nil)[:6])
 })
 
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
@@ -46,22 +46,22 @@ const maxBody = 16 << 10
 
 // console is the state shared by all pages.
 type console struct {
-	s       *service.Service
+	svc     *service.Service
 	monitor *monitor.Monitor
 	csrfKey string
 }
 
 // Register adds the console's pages and assets to mux.
 func Register(mux *http.ServeMux, s *service.Service, m *monitor.Monitor) {
-	c := &console{s: s, monitor: m, csrfKey: rand.Text()}
+	c := &console{svc: s, monitor: m, csrfKey: rand.Text()}
 	mux.HandleFunc("GET /assets/", func(w http.ResponseWriter, r *http.Request) {
 		if _, build := templates(); r.URL.Query().Get("v") == build {
 			w.Header().Set("Cache-Control", "max-age=31536000, immutable")
 		}
-		http.FileServerFS(consoleFiles).ServeHTTP(w, r)
+		http.FileServerFS(files).ServeHTTP(w, r)
 	})
 	for pattern, view := range map[string]func(*request, *pageView){
-		"GET /{$}": (*request).locksPage, "GET /lock": (*request).lockPage, "POST /lock": (*request).freeLock,
+		"GET /{$}": (*request).locksPage, "GET /lock": (*request).lockPage, "POST /lock": (*request).breakLock,
 		"GET /overview": (*request).overviewPage, "GET /once": (*request).oncePage, "GET /log": (*request).logPage,
 		"GET /signin": (*request).signIn, "POST /signin": (*request).signIn, "POST /signout": (*request).signOut,
 	} {
@@ -71,20 +71,20 @@ func Register(mux *http.ServeMux, s *service.Service, m *monitor.Monitor) {
 
 // request is a page that somebody asks for.
 type request struct {
-	reader
+	locale
 	*http.Request
 	*console
-	w      http.ResponseWriter
-	who    *auth.Caller // nil: a stranger
-	secret string
-	values url.Values // of the address
-	status int        // of the answer, if it is not 200
-	next   string     // where to go instead
+	w        http.ResponseWriter
+	caller   *auth.Caller // nil: a stranger
+	secret   string
+	query    url.Values // of the address
+	status   int        // of the answer, if it is not 200
+	redirect string     // where to go instead
 }
 
 // page answers a request for a page: by the page itself, by its updates, or by another address.
 func (c *console) page(w http.ResponseWriter, h *http.Request, view func(*request, *pageView)) {
-	r := &request{Request: h, console: c, w: w, values: h.URL.Query(), secret: cookie(h, "holdfast")}
+	r := &request{Request: h, console: c, w: w, query: h.URL.Query(), secret: cookie(h, "holdfast")}
 	minutes, _ := strconv.Atoi(cookie(h, "zone"))
 	r.zone, r.lang = time.FixedZone("", minutes*60), cookie(h, "lang")
 	if r.lang == "" && strings.HasPrefix(h.Header.Get("Accept-Language"), "zh") {
@@ -95,41 +95,41 @@ func (c *console) page(w http.ResponseWriter, h *http.Request, view func(*reques
 	w.Header().Set("Referrer-Policy", "same-origin")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	var err error
-	if r.who, err = c.s.Auth.Authenticate(r.secret); err != nil { // the cookie may be that of another server of this host
+	if r.caller, err = c.svc.Auth.Authenticate(r.secret); err != nil { // the cookie may be that of another server of this host
 		r.secret = ""
-		r.who, _ = c.s.Auth.Authenticate("")
+		r.caller, _ = c.svc.Auth.Authenticate("")
 	}
 	var sites http.CrossOriginProtection
 	h.Body = http.MaxBytesReader(w, h.Body, maxBody)
 	signing := h.URL.Path == "/signin"
 	switch {
-	case r.secret == "" && r.who != nil && !c.s.Auth.AllowsHost(h.Host):
+	case r.secret == "" && r.caller != nil && !c.svc.Auth.AllowsHost(h.Host):
 		http.Error(w, "call the server as localhost or by its address, not as "+h.Host, http.StatusForbidden)
 		return
 	case r.prefers():
 	case sites.Check(h) != nil:
 		view = (*request).refused
-	case r.who == nil && r.values.Has("live"):
+	case r.caller == nil && r.query.Has("live"):
 		w.WriteHeader(http.StatusUnauthorized)
 		return
-	case r.who == nil && !signing:
-		r.next = "/signin?next=" + url.QueryEscape(h.URL.RequestURI())
+	case r.caller == nil && !signing:
+		r.redirect = "/signin?next=" + url.QueryEscape(h.URL.RequestURI())
 	case h.Method == http.MethodPost && !signing && !hmac.Equal([]byte(h.PostFormValue("csrf")), []byte(r.csrf())):
 		view = (*request).refused
-	case h.Method == http.MethodGet && r.values.Has("live"):
+	case h.Method == http.MethodGet && r.query.Has("live"):
 		r.updates(view)
 		return
 	}
-	if r.next == "" {
+	if r.redirect == "" {
 		text := r.render(view, "")
-		if r.next == "" {
+		if r.redirect == "" {
 			w.Header().Set("Content-Type", "text/html; charset=utf-8")
 			w.WriteHeader(cmp.Or(r.status, http.StatusOK))
 			_, _ = w.Write(text)
 			return
 		}
 	}
-	http.Redirect(w, h, r.next, http.StatusSeeOther)
+	http.Redirect(w, h, r.redirect, http.StatusSeeOther)
 }
 
 func cookie(h *http.Request, name string) string {
@@ -150,14 +150,14 @@ func (r *request) setCookie(name, value string, age time.Duration) {
 // prefers keeps a language or theme that the address has, and goes to the address without it.
 func (r *request) prefers() bool {
 	for field, allowed := range map[string]string{"lang": "en zh", "theme": "light dark system"} {
-		if value := r.values.Get(field); r.Method == http.MethodGet && r.values.Has(field) {
+		if value := r.query.Get(field); r.Method == http.MethodGet && r.query.Has(field) {
 			if strings.Contains(allowed, value) {
 				r.setCookie(field, value, 365*24*time.Hour)
 			}
-			r.next = r.with(field, "")
+			r.redirect = r.urlWith(field, "")
 		}
 	}
-	return r.next != ""
+	return r.redirect != ""
 }
 
 // csrf is a secret that only pages of this server have.
@@ -168,10 +168,10 @@ func (r *request) csrf() string {
 }
 
 // with gives the address of this page with another value of a field, and without its place in a list.
-func (r *request) with(field, value string) string {
+func (r *request) urlWith(field, value string) string {
 	v := url.Values{}
 	for _, f := range []string{"q", "show", "sort", "range", "name", "next"} {
-		if old := r.values.Get(f); old != "" {
+		if old := r.query.Get(f); old != "" {
 			v.Set(f, old)
 		}
 	}
@@ -185,7 +185,7 @@ func (r *request) with(field, value string) string {
 }
 
 // and gives an address to which a field can be added.
-func and(address string) string {
+func queryPrefix(address string) string {
 	if strings.Contains(address, "?") {
 		return address + "&"
 	}
@@ -198,17 +198,17 @@ func (r *request) render(view func(*request, *pageView), suffix string) []byte {
 	list, build := templates()
 	v := &pageView{
 		Title: "Holdfast", Lang: cmp.Or(r.lang, "en"), Theme: cookie(r.Request, "theme"), Build: build,
-		Now: r.clock(r.now).At, Path: and(r.with("", "")), CSRF: r.csrf(),
-		Who: r.who, Leave: r.secret != "", Stream: r.stream,
+		Now: r.clock(r.now).At, Path: queryPrefix(r.urlWith("", "")), CSRF: r.csrf(),
+		Who: r.caller, Leave: r.secret != "", Stream: r.stream,
 	}
 	if v.Theme == "system" {
 		v.Theme = ""
 	}
-	if r.who != nil {
+	if r.caller != nil {
 		r.monitor.Touch()
 		v.Store = r.store()
-		v.Live = and(r.with("", "")) + "live=1"
-		if page := r.values.Get("page"); page != "" {
+		v.Live = queryPrefix(r.urlWith("", "")) + "live=1"
+		if page := r.query.Get("page"); page != "" {
 			v.Live += "&page=" + url.QueryEscape(page)
 		}
 	}
@@ -218,18 +218,18 @@ func (r *request) render(view func(*request, *pageView), suffix string) []byte {
 	}
 	var text bytes.Buffer
 	if err := list.ExecuteTemplate(&text, v.Page+suffix, v); err != nil {
-		r.s.Log.Error("console", "page", v.Page, "error", err)
+		r.svc.Log.Error("console", "page", v.Page, "error", err)
 	}
 	return text.Bytes()
 }
 
 func (r *request) store() storeView {
 	status := r.monitor.Status()
-	name := storeName(r.s.Store.Info().Name)
-	if status.Err != nil && !errors.Is(status.Err, holdfast.ErrUnsupported) || r.s.Down() {
-		return storeView{Down: true, Text: r.f("%s does not answer", name)}
+	name := storeName(r.svc.Store.Info().Name)
+	if status.Err != nil && !errors.Is(status.Err, holdfast.ErrUnsupported) || r.svc.Down() {
+		return storeView{Down: true, Text: r.sprintf("%s does not answer", name)}
 	}
-	v := storeView{Text: r.f("%s answers", name)}
+	v := storeView{Text: r.sprintf("%s answers", name)}
 	if status.Latency > 0 {
 		v.Took = strconv.FormatFloat(float64(status.Latency)/1e6, 'f', 1, 64) + " ms"
 	}
@@ -273,7 +273,7 @@ func (r *request) updates(view func(*request, *pageView)) {
 				look = nil
 			case <-r.Context().Done():
 				return
-			case <-r.s.Serving().Done():
+			case <-r.svc.Serving().Done():
 				return
 			}
 		}

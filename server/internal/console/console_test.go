@@ -429,7 +429,7 @@ func TestChinese(t *testing.T) {
 			if call, ok := n.(*ast.CallExpr); ok {
 				f := types.ExprString(call.Fun)
 				for i, a := range call.Args {
-					if slices.Contains([]string{"r.t", "r.f", "r.n", "r.say", "draw", "add"}, f) && (f != "r.n" || i != 1) {
+					if slices.Contains([]string{"r.translate", "r.sprintf", "r.plural", "r.markup", "draw", "add"}, f) && (f != "r.plural" || i != 1) {
 						check(literal(a))
 					}
 				}
@@ -444,9 +444,9 @@ func TestChinese(t *testing.T) {
 	} {
 		check(state)
 	}
-	pages, _ := fs.Glob(consoleFiles, "*.html")
+	pages, _ := fs.Glob(files, "*.html")
 	for _, file := range pages {
-		text, _ := consoleFiles.ReadFile(file)
+		text, _ := files.ReadFile(file)
 		for _, m := range regexp.MustCompile(`\.T "([^"]*)"`).FindAllSubmatch(text, -1) {
 			check(string(m[1]))
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // reader is who reads a page, and when.
-type reader struct {
+type locale struct {
 	lang   string
 	zone   *time.Location
 	now    time.Time
@@ -22,7 +22,7 @@ type reader struct {
 // chinese has the texts of the console by their English ones, which stand in the code and the templates.
 var chinese = func() map[string]string {
 	list := map[string]string{}
-	text, _ := consoleFiles.ReadFile("zh.txt")
+	text, _ := files.ReadFile("zh.txt")
 	for line := range strings.Lines(string(text)) {
 		english, chinese, _ := strings.Cut(strings.TrimSpace(line), " | ")
 		list[english] = chinese
@@ -31,7 +31,7 @@ var chinese = func() map[string]string {
 }()
 
 // t gives a text in the reader's language.
-func (r *reader) t(english string) string {
+func (r *locale) translate(english string) string {
 	if text, ok := chinese[english]; ok && r.lang == "zh" {
 		return text
 	}
@@ -39,18 +39,20 @@ func (r *reader) t(english string) string {
 }
 
 // f is t for a format. The Chinese one may use the arguments in another order.
-func (r *reader) f(english string, args ...any) string { return fmt.Sprintf(r.t(english), args...) }
+func (r *locale) sprintf(english string, args ...any) string {
+	return fmt.Sprintf(r.translate(english), args...)
+}
 
 // n is f for a number and more arguments, with an English text for 1, which has only the others.
-func (r *reader) n(n int, one, more string, args ...any) string {
+func (r *locale) plural(n int, one, more string, args ...any) string {
 	if n == 1 && r.lang != "zh" {
 		return fmt.Sprintf(one, args...)
 	}
-	return r.f(more, append([]any{r.number(n)}, args...)...)
+	return r.sprintf(more, append([]any{r.number(n)}, args...)...)
 }
 
 // number writes 18204 as 18,204.
-func (r *reader) number(n int) string {
+func (r *locale) number(n int) string {
 	s := strconv.Itoa(n)
 	for i := len(s) - 3; i > 0; i -= 3 {
 		s = s[:i] + "," + s[i:]
@@ -58,20 +60,20 @@ func (r *reader) number(n int) string {
 	return s
 }
 
-var marks = regexp.MustCompile("\\*\\*|!!|`|%(?:\\[(\\d)\\])?s")
+var markupPattern = regexp.MustCompile("\\*\\*|!!|`|%(?:\\[(\\d)\\])?s")
 
 // say makes a sentence: **strong**, !!wrong!!, `code`, and %s or %[1]s for a string, a moment or a sentence.
-func (r *reader) say(english string, args ...any) (list []part) {
-	var style part
-	add := func(p part) {
+func (r *locale) markup(english string, args ...any) (list []span) {
+	var style span
+	add := func(p span) {
 		if p.Text != "" || p.Time != nil {
 			p.Strong, p.Warn, p.Code = p.Strong || style.Strong, p.Warn || style.Warn, p.Code || style.Code
 			list = append(list, p)
 		}
 	}
-	text, begin, next := r.t(english), 0, 0
-	for _, m := range marks.FindAllStringSubmatchIndex(text, -1) {
-		add(part{Text: text[begin:m[0]]})
+	text, begin, next := r.translate(english), 0, 0
+	for _, m := range markupPattern.FindAllStringSubmatchIndex(text, -1) {
+		add(span{Text: text[begin:m[0]]})
 		begin = m[1]
 		switch text[m[0]:m[1]] {
 		case "**":
@@ -85,24 +87,24 @@ func (r *reader) say(english string, args ...any) (list []part) {
 				next = int(text[m[2]] - '1')
 			}
 			switch a := args[next].(type) {
-			case moment:
-				add(part{Time: &a})
-			case []part:
+			case timeView:
+				add(span{Time: &a})
+			case []span:
 				for _, p := range a {
 					add(p)
 				}
 			default:
-				add(part{Text: fmt.Sprint(a)})
+				add(span{Text: fmt.Sprint(a)})
 			}
 			next++
 		}
 	}
-	add(part{Text: text[begin:]})
+	add(span{Text: text[begin:]})
 	return list
 }
 
 // plain is a sentence without styles, for labels of pictures.
-func plain(list []part) string {
+func plainText(list []span) string {
 	var b strings.Builder
 	for _, p := range list {
 		if b.WriteString(p.Text); p.Time != nil {
@@ -113,7 +115,7 @@ func plain(list []part) string {
 }
 
 // took writes a duration with two units at most: 0.8s, 38s, 14m, 5m 03s, 12h 36m, 6d 04h.
-func (r *reader) took(d time.Duration) string {
+func (r *locale) duration(d time.Duration) string {
 	units := [...]string{"s", "m", "h", "d"}
 	if r.lang == "zh" {
 		units = [...]string{"秒", "分", "小时", "天"}
@@ -142,37 +144,37 @@ func (r *reader) took(d time.Duration) string {
 }
 
 // since is the age of t, which grows, and until the time left to it.
-func (r *reader) since(t time.Time) moment { return r.ticking(t, "up", r.now.Sub(t)) }
-func (r *reader) until(t time.Time) moment { return r.ticking(t, "down", t.Sub(r.now)) }
+func (r *locale) since(t time.Time) timeView { return r.ticking(t, "up", r.now.Sub(t)) }
+func (r *locale) until(t time.Time) timeView { return r.ticking(t, "down", t.Sub(r.now)) }
 
-func (r *reader) ticking(t time.Time, ticks string, d time.Duration) moment {
+func (r *locale) ticking(t time.Time, ticks string, d time.Duration) timeView {
 	m := r.clock(t)
-	if m.Text, m.Ticks = r.took(d), ticks; r.stream {
+	if m.Text, m.Ticks = r.duration(d), ticks; r.stream {
 		m.Text = ""
 	}
 	return m
 }
 
 // clock is the time of t, or its day if that is not today.
-func (r *reader) clock(t time.Time) moment {
+func (r *locale) clock(t time.Time) timeView {
 	t = t.In(r.zone)
-	m := moment{At: t.UTC().Format("2006-01-02T15:04:05.000Z"), Title: t.Format("2006-01-02 15:04:05 -07:00")}
+	m := timeView{At: t.UTC().Format("2006-01-02T15:04:05.000Z"), Title: t.Format("2006-01-02 15:04:05 -07:00")}
 	if m.Text = t.Format(time.TimeOnly); t.YearDay() != r.now.In(r.zone).YearDay() {
-		m.Text = t.Format(r.t("2 Jan"))
+		m.Text = t.Format(r.translate("2 Jan"))
 	}
 	return m
 }
 
 // day is the time of t without seconds, and its day if that is not today.
-func (r *reader) day(t time.Time) string {
+func (r *locale) dateTime(t time.Time) string {
 	if t = t.In(r.zone); t.YearDay() == r.now.In(r.zone).YearDay() {
 		return t.Format("15:04")
 	}
-	return t.Format(r.t("2 Jan, 15:04"))
+	return t.Format(r.translate("2 Jan, 15:04"))
 }
 
 // visible writes characters that are not seen, or change the order of others, as \u202e.
-func visible(text string) string {
+func escapeInvisible(text string) string {
 	var b strings.Builder
 	for _, c := range text {
 		if c == unicode.ReplacementChar || !unicode.IsPrint(c) && c != '\u200d' {
@@ -185,7 +187,7 @@ func visible(text string) string {
 }
 
 // newClient prepares a label for display.
-func newClient(label string) client {
-	program, pid := monitor.SplitLabel(visible(label))
-	return client{program, pid}
+func newLabelView(label string) labelView {
+	program, pid := monitor.SplitLabel(escapeInvisible(label))
+	return labelView{program, pid}
 }

@@ -43,44 +43,44 @@ func (r *request) oncePage(v *pageView) {
 	var mine []*monitor.Run
 	interrupted := 0
 	for _, run := range all {
-		if strings.HasPrefix(run.Key, r.who.Prefix) {
+		if strings.HasPrefix(run.Key, r.caller.Prefix) {
 			mine = append(mine, run)
 			if run.State == "interrupted" {
 				interrupted++
 			}
 		}
 	}
-	v.Page, v.Title, v.Once = "once", r.t("Once")+" · Holdfast", &onceView{}
+	v.Page, v.Title, v.Once = "once", r.translate("Once")+" · Holdfast", &onceView{}
 	list, rows := runsTable.show(r, mine)
 	v.List = list
 	for _, run := range rows {
 		v.Once.Rows = append(v.Once.Rows, r.run(run))
 	}
 	if interrupted > 0 {
-		v.Once.Note = r.say("**%s** Find out what they did. Then `holdfast once --forget KEY` lets them run again.",
-			r.n(interrupted, "1 run was interrupted and may run at most once.",
+		v.Once.Note = r.markup("**%s** Find out what they did. Then `holdfast once --forget KEY` lets them run again.",
+			r.plural(interrupted, "1 run was interrupted and may run at most once.",
 				"%s runs were interrupted and may run at most once."))
 	}
 	switch {
 	case errors.Is(err, holdfast.ErrUnsupported):
-		list.Empty = r.say("This store has no list of what ran once. Redis, MySQL and PostgreSQL have one.")
+		list.Empty = r.markup("This store has no list of what ran once. Redis, MySQL and PostgreSQL have one.")
 	case err != nil:
-		list.Empty = r.say("!!It cannot be read:!! %s", visible(err.Error()))
+		list.Empty = r.markup("!!It cannot be read:!! %s", escapeInvisible(err.Error()))
 	case list.Query+list.Hidden["show"] != "":
-		list.Empty = r.say("There are none now.")
+		list.Empty = r.markup("There are none now.")
 	default:
-		list.Empty = r.say("No key is remembered.")
+		list.Empty = r.markup("No key is remembered.")
 	}
 }
 
 func (r *request) run(run *monitor.Run) runRow {
 	row := runRow{
-		ID: id("run", run.Key), Key: newName(run.Key), State: r.t(run.State), Interrupted: run.State == "interrupted",
-		By: newClient(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
+		ID: elementID("run", run.Key), Key: newNameView(run.Key), State: r.translate(run.State), Interrupted: run.State == "interrupted",
+		By: newLabelView(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
 	}
-	row.Since.Text, row.Until.Text = r.day(run.UpdatedAt), r.day(run.ExpiresAt)
-	if row.Key.URL = ""; run.Lock != "" && r.who.Authorize(auth.View, run.Lock) == nil {
-		row.Key.URL = newName(run.Lock).URL
+	row.Since.Text, row.Until.Text = r.dateTime(run.UpdatedAt), r.dateTime(run.ExpiresAt)
+	if row.Key.URL = ""; run.Lock != "" && r.caller.Authorize(auth.View, run.Lock) == nil {
+		row.Key.URL = newNameView(run.Lock).URL
 	}
 	return row
 }

@@ -16,11 +16,11 @@ import (
 
 // overviewPage answers six questions.
 func (r *request) overviewPage(v *pageView) {
-	day := r.values.Get("range") == "day"
+	day := r.query.Get("range") == "day"
 	o := &overviewView{Ranges: []link{
-		{r.t("1 hour"), "", r.with("range", ""), !day}, {r.t("24 hours"), "", r.with("range", "day"), day},
+		{r.translate("1 hour"), "", r.urlWith("range", ""), !day}, {r.translate("24 hours"), "", r.urlWith("range", "day"), day},
 	}}
-	v.Page, v.Title, v.Overview = "overview", r.t("Overview")+" · Holdfast", o
+	v.Page, v.Title, v.Overview = "overview", r.translate("Overview")+" · Holdfast", o
 	r.charts(o, day)
 	r.spent(o)
 	r.losses(o)
@@ -35,11 +35,11 @@ func (r *request) charts(o *overviewView, day bool) {
 	}
 	all, minutes := r.monitor.Locks(), r.monitor.Stats()
 	draw := func(c *chart, question, label string, lines ...line) {
-		c.Question, c.Label, c.Head = r.t(question), r.t(label), []string{r.t("Time")}
+		c.Question, c.Label, c.Head = r.translate(question), r.translate(label), []string{r.translate("Time")}
 		_, zone := r.now.In(r.zone).Zone()
 		data := map[string]any{"lines": lines, "zone": zone / 60}
 		if c == &o.Wait {
-			data["limit"], data["limitLabel"], data["unit"] = monitor.TooLong.Seconds(), r.t("too long: over 1 minute"), "s"
+			data["limit"], data["limitLabel"], data["unit"] = monitor.TooLong.Seconds(), r.translate("too long: over 1 minute"), "s"
 		}
 		var x []int64
 		for at := last - 59*step; at <= last; at += step {
@@ -62,8 +62,8 @@ func (r *request) charts(o *overviewView, day bool) {
 	draw(&o.Wait, "Does anybody wait too long?", "The longest wait",
 		line{Kind: "warn", of: func(m *monitor.Minute) float64 { return m.Wait.Seconds() }})
 	draw(&o.Much, "How much is locked?", "Who holds and who waits",
-		line{Label: r.t("held"), Kind: "held", of: func(m *monitor.Minute) float64 { return float64(m.Held) }},
-		line{Label: r.t("waiting"), Kind: "warn", of: func(m *monitor.Minute) float64 { return float64(m.Waiting) }})
+		line{Label: r.translate("held"), Kind: "held", of: func(m *monitor.Minute) float64 { return float64(m.Held) }},
+		line{Label: r.translate("waiting"), Kind: "warn", of: func(m *monitor.Minute) float64 { return float64(m.Waiting) }})
 	before, unit, label := &minutes[(last-1)%int64(len(minutes))], 1, "Hand-overs a minute"
 	if before.Changes >= 120 {
 		unit, label = 60, "Hand-overs a second"
@@ -78,11 +78,11 @@ func (r *request) charts(o *overviewView, day bool) {
 	r.answers(o, all)
 	switch {
 	case before.At != last-1:
-		o.Fast.Answer = r.say("Not known yet")
+		o.Fast.Answer = r.markup("Not known yet")
 	case unit == 1:
-		o.Fast.Answer = r.say("%s a minute", r.number(before.Changes))
+		o.Fast.Answer = r.markup("%s a minute", r.number(before.Changes))
 	default:
-		o.Fast.Answer = r.say("%s a second", r.number((before.Changes+unit/2)/unit))
+		o.Fast.Answer = r.markup("%s a second", r.number((before.Changes+unit/2)/unit))
 	}
 }
 
@@ -112,23 +112,23 @@ func (l *line) add(minutes *[24 * 60]monitor.Minute, at, step int64) string {
 
 // answers are those to the first two questions.
 func (r *request) answers(o *overviewView, all []*monitor.Lock) {
-	o.Wait.Answer = r.say("No, nobody waits")
+	o.Wait.Answer = r.markup("No, nobody waits")
 	holds, waits := 0, 0
 	for _, l := range all {
-		if !strings.HasPrefix(l.Name, r.who.Prefix) {
+		if !strings.HasPrefix(l.Name, r.caller.Prefix) {
 			continue
 		}
 		if holds == 0 && l.WaitingSince(r.now) != r.now { // the longest wait
-			o.Wait.Answer = r.say("No, %s at most", r.since(l.WaitingSince(r.now)))
+			o.Wait.Answer = r.markup("No, %s at most", r.since(l.WaitingSince(r.now)))
 			if o.Wait.Warn = l.WaitsLong; l.WaitsLong {
-				o.Wait.Answer = r.say("Yes: %s for %s", r.since(l.WaitingSince(r.now)), visible(l.Name))
+				o.Wait.Answer = r.markup("Yes: %s for %s", r.since(l.WaitingSince(r.now)), escapeInvisible(l.Name))
 			}
 		}
 		if holds += len(l.Holders); !l.Election() {
 			waits += l.Waiting
 		}
 	}
-	o.Much.Answer = r.say("%s held, %s wait", r.number(holds), r.number(waits))
+	o.Much.Answer = r.markup("%s held, %s wait", r.number(holds), r.number(waits))
 }
 
 // spent tells for which names people wait most.
@@ -141,45 +141,45 @@ func (r *request) spent(o *overviewView) {
 			}
 		}
 	}
-	o.Spent = proof{Question: r.t("Where is most time spent waiting?"), Answer: r.say("Nobody waited in the last hour")}
+	o.Spent = panel{Question: r.translate("Where is most time spent waiting?"), Answer: r.markup("Nobody waited in the last hour")}
 	maps.DeleteFunc(times, func(name string, _ time.Duration) bool {
-		return !strings.HasPrefix(name, r.who.Prefix) || strings.HasPrefix(name, monitor.ElectionPrefix)
+		return !strings.HasPrefix(name, r.caller.Prefix) || strings.HasPrefix(name, monitor.ElectionPrefix)
 	})
 	names := slices.SortedFunc(maps.Keys(times), func(a, b string) int {
 		return cmp.Or(cmp.Compare(times[b], times[a]), cmp.Compare(a, b))
 	})
 	for i, name := range names[:min(len(names), 5)] {
 		if i == 0 {
-			o.Spent.Answer = r.say("%s, %s in all", visible(name), r.took(times[name]))
+			o.Spent.Answer = r.markup("%s, %s in all", escapeInvisible(name), r.duration(times[name]))
 		}
 		width := percent(float64(times[name]) / float64(times[names[0]]))
-		o.Spent.Bars = append(o.Spent.Bars, spent{newName(name), width, r.took(times[name])})
+		o.Spent.Bars = append(o.Spent.Bars, spent{newNameView(name), width, r.duration(times[name])})
 	}
 }
 
 // losses tells who lost a lock in the last day.
 func (r *request) losses(o *overviewView) {
 	notes := r.monitor.Notes()
-	o.Lost.Question = r.t("Did anybody lose a lock?")
+	o.Lost.Question = r.translate("Did anybody lose a lock?")
 	count := 0
 	for _, n := range slices.Backward(notes) {
-		if n.Kind == "signed in" || r.now.Sub(n.At) > 24*time.Hour || !strings.HasPrefix(n.Name, r.who.Prefix) {
+		if n.Kind == "signed in" || r.now.Sub(n.At) > 24*time.Hour || !strings.HasPrefix(n.Name, r.caller.Prefix) {
 			continue
 		}
-		text := r.f("%s: not renewed", newClient(n.Who).Text)
+		text := r.sprintf("%s: not renewed", newLabelView(n.Who).Text)
 		if n.Kind == "freed" {
-			text = r.f("freed by %s", visible(n.Who))
+			text = r.sprintf("freed by %s", escapeInvisible(n.Who))
 		}
 		if count++; count <= 5 {
-			o.Lost.Events = append(o.Lost.Events, lost{r.clock(n.At), newName(n.Name), text})
+			o.Lost.Events = append(o.Lost.Events, lost{r.clock(n.At), newNameView(n.Name), text})
 		}
 	}
-	since := r.t("in 24 hours")
+	since := r.translate("in 24 hours")
 	if r.now.Sub(r.monitor.Status().StartedAt) < 24*time.Hour {
-		since = r.f("since %s", r.day(r.monitor.Status().StartedAt))
+		since = r.sprintf("since %s", r.dateTime(r.monitor.Status().StartedAt))
 	}
-	if o.Lost.Answer = r.say("Nobody %s", since); count > 0 {
-		o.Lost.Answer = r.say(r.n(count, "1 time %s", "%s times %s", since))
+	if o.Lost.Answer = r.markup("Nobody %s", since); count > 0 {
+		o.Lost.Answer = r.markup(r.plural(count, "1 time %s", "%s times %s", since))
 	}
 }
 
@@ -194,10 +194,10 @@ func storeName(name string) string {
 
 // promises tells what the store can do, and what is set in an unsafe way.
 func (r *request) promises(o *overviewView) {
-	info, p := r.s.Store.Info(), &o.Promise
-	p.Question = r.t("What does the store promise?")
+	info, p := r.svc.Store.Info(), &o.Promise
+	p.Question = r.translate("What does the store promise?")
 	add := func(ok bool, text string, args ...any) {
-		p.Promises = append(p.Promises, checked{OK: ok, Text: r.say(text, args...)})
+		p.Promises = append(p.Promises, checkItem{OK: ok, Text: r.markup(text, args...)})
 	}
 	switch info.Class {
 	case driver.ClassA:
@@ -207,7 +207,7 @@ func (r *request) promises(o *overviewView) {
 	default:
 		add(false, "**Two may hold the same lock after a fault.**")
 	}
-	add(true, "A dead holder’s lock is free after %s at most.", r.took(r.s.Locks.TTL()))
+	add(true, "A dead holder’s lock is free after %s at most.", r.duration(r.svc.Locks.TTL()))
 	if info.Fair {
 		add(true, "Who waits first is served first.")
 	}
@@ -217,9 +217,9 @@ func (r *request) promises(o *overviewView) {
 	for _, w := range info.Warnings {
 		add(false, "**%s**", w)
 	}
-	p.Answer = r.say("%s: nothing is set in an unsafe way", storeName(info.Name))
+	p.Answer = r.markup("%s: nothing is set in an unsafe way", storeName(info.Name))
 	if n := len(info.Warnings); n > 0 {
 		p.Warn = true
-		p.Answer = r.say("%s: %s", storeName(info.Name), r.n(n, "1 setting is unsafe", "%s settings are unsafe"))
+		p.Answer = r.markup("%s: %s", storeName(info.Name), r.plural(n, "1 setting is unsafe", "%s settings are unsafe"))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-const rowsOfPage = 50
+const pageSize = 50
 
 // table says how a list is shown: locks, or the runs of package once.
 type table[T any] struct {
@@ -28,14 +28,14 @@ type filter[T any] struct {
 
 // show makes the list that the address asks for, and gives the rows of its page.
 func (t *table[T]) show(r *request, all []T) (*listView, []T) {
-	v := &listView{Action: r.URL.Path, Search: r.t(t.search), Query: r.values.Get("q"), Hidden: map[string]string{}}
+	v := &listView{Action: r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{}}
 	for _, f := range []string{"show", "sort"} {
-		if value := r.values.Get(f); value != "" {
+		if value := r.query.Get(f); value != "" {
 			v.Hidden[f] = value
 		}
 	}
 	var list []T
-	counts, show, q := make([]int, len(t.filters)), r.values.Get("show"), strings.ToLower(v.Query)
+	counts, show, q := make([]int, len(t.filters)), r.query.Get("show"), strings.ToLower(v.Query)
 	for _, row := range all {
 		if q != "" && !t.matches(row, q) {
 			continue
@@ -49,7 +49,7 @@ func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 		}
 	}
 	for i, f := range t.filters {
-		v.Filters = append(v.Filters, link{r.t(f.text), r.number(counts[i]), r.with("show", f.key), f.key == show})
+		v.Filters = append(v.Filters, link{r.translate(f.text), r.number(counts[i]), r.urlWith("show", f.key), f.key == show})
 	}
 	t.sort(r, v, list)
 	return v, t.page(r, v, list)
@@ -57,11 +57,11 @@ func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 
 // sort sorts a list by the field "sort", and tells the columns.
 func (t *table[T]) sort(r *request, v *listView, list []T) {
-	by, reverse := strings.CutPrefix(cmp.Or(r.values.Get("sort"), t.order), "-")
+	by, reverse := strings.CutPrefix(cmp.Or(r.query.Get("sort"), t.order), "-")
 	for _, c := range t.columns {
 		order, natural := t.orders[c.Key], c.Sorted
-		if c.Text, c.Sorted = r.t(c.Text), ""; natural != "" {
-			c.URL = r.with("sort", c.Key)
+		if c.Text, c.Sorted = r.translate(c.Text), ""; natural != "" {
+			c.URL = r.urlWith("sort", c.Key)
 		}
 		if natural != "" && c.Key == by {
 			if order != nil {
@@ -71,7 +71,7 @@ func (t *table[T]) sort(r *request, v *listView, list []T) {
 				slices.Reverse(list)
 				c.Sorted = map[string]string{"ascending": "descending", "descending": "ascending"}[natural]
 			} else {
-				c.URL = r.with("sort", "-"+c.Key)
+				c.URL = r.urlWith("sort", "-"+c.Key)
 			}
 		}
 		v.Columns = append(v.Columns, c)
@@ -80,12 +80,12 @@ func (t *table[T]) sort(r *request, v *listView, list []T) {
 
 // page gives the rows of the field "page".
 func (t *table[T]) page(r *request, v *listView, list []T) []T {
-	page, _ := strconv.Atoi(r.values.Get("page"))
-	page = min(max(page, 1), max((len(list)+rowsOfPage-1)/rowsOfPage, 1))
-	from, to := (page-1)*rowsOfPage, min(page*rowsOfPage, len(list))
-	address := func(page int) string { return and(r.with("", "")) + "page=" + strconv.Itoa(page) }
-	if v.Footer = r.n(len(list), t.one, t.more); len(list) > rowsOfPage {
-		v.Footer = r.f("%s–%s of %s", r.number(from+1), r.number(to), v.Footer)
+	page, _ := strconv.Atoi(r.query.Get("page"))
+	page = min(max(page, 1), max((len(list)+pageSize-1)/pageSize, 1))
+	from, to := (page-1)*pageSize, min(page*pageSize, len(list))
+	address := func(page int) string { return queryPrefix(r.urlWith("", "")) + "page=" + strconv.Itoa(page) }
+	if v.Footer = r.plural(len(list), t.one, t.more); len(list) > pageSize {
+		v.Footer = r.sprintf("%s–%s of %s", r.number(from+1), r.number(to), v.Footer)
 	}
 	if page > 1 {
 		v.Back = address(page - 1)

@@ -11,7 +11,7 @@ import (
 )
 
 // picture shows who held a lock in the last hour.
-func (r *request) picture(l *monitor.Lock, p *monitor.History) picture {
+func (r *request) timeline(l *monitor.Lock, p *monitor.History) timeline {
 	now := r.now.Truncate(10 * time.Second) // so that it seldom changes
 	last := lastSlot(now)
 	for i := range l.Holders {
@@ -26,21 +26,21 @@ func (r *request) picture(l *monitor.Lock, p *monitor.History) picture {
 			p.Waited.Add(q.Since, now)
 		}
 	}
-	v := picture{Label: plain(r.holds(l))}
+	v := timeline{Label: plainText(r.describeHolders(l))}
 	for i := range 6 {
 		at := time.Unix(0, (last-monitor.Slots+1+int64(i)*monitor.Slots/6)*int64(monitor.Slot))
 		v.Axis = append(v.Axis, tick{percent(float64(i) / 6), at.In(r.zone).Format("15:04")})
 	}
-	v.Axis = append(v.Axis, tick{"100", r.t("now")})
-	holder := newClient(l.Holder()).Text
+	v.Axis = append(v.Axis, tick{"100", r.translate("now")})
+	holder := newLabelView(l.Holder()).Text
 	order := map[string]int{holder: -1}
 	order[""] = 1 // all others
 	slices.SortFunc(p.Lanes, func(a, b monitor.Track) int {
-		return cmp.Or(order[visible(a.Label)]-order[visible(b.Label)], int(b.Total(last)-a.Total(last)))
+		return cmp.Or(order[escapeInvisible(a.Label)]-order[escapeInvisible(b.Label)], int(b.Total(last)-a.Total(last)))
 	})
 	for i := range p.Lanes {
 		t, late := &p.Lanes[i], int64(math.MaxInt64)
-		holds := visible(t.Label) == holder && holder != ""
+		holds := escapeInvisible(t.Label) == holder && holder != ""
 		if l.Late && holds {
 			late = l.HeldSince(now).UnixNano() / int64(monitor.Slot)
 		}
@@ -49,10 +49,10 @@ func (r *request) picture(l *monitor.Lock, p *monitor.History) picture {
 			held := r.since(l.HeldSince(now))
 			a.Now = &held
 		}
-		a.Label = cmp.Or(a.Label, r.t("others"))
+		a.Label = cmp.Or(a.Label, r.translate("others"))
 		v.Lanes = append(v.Lanes, a)
 	}
-	p.Waited.Label = r.t("Waiting")
+	p.Waited.Label = r.translate("Waiting")
 	v.Lanes = append(v.Lanes, r.lane(&p.Waited, now, math.MaxInt64, l.Waiting))
 	return v
 }
@@ -69,14 +69,14 @@ func percent(share float64) string {
 // as high as the lane.
 func (r *request) lane(t *monitor.Track, now time.Time, late int64, wait int) lane {
 	last, full, waiting := lastSlot(now), 0, wait >= 0
-	v, most := lane{Label: visible(t.Label), Waiting: waiting, Late: late <= last, Total: r.took(t.Total(last))}, float32(0)
+	v, most := lane{Label: escapeInvisible(t.Label), Waiting: waiting, Late: late <= last, Total: r.duration(t.Total(last))}, float32(0)
 	for s := last - monitor.Slots + 1; s <= last+1; s++ { // it may have ended since now
 		share, longest := t.At(s)
 		if v.longest = max(v.longest, longest); waiting {
 			most = max(most, share)
 		}
 	}
-	if v.Longest = r.took(v.longest); waiting {
+	if v.Longest = r.duration(v.longest); waiting {
 		v.Longest = strconv.Itoa(max(wait, int(math.Round(float64(most)))))
 	}
 	for i := range int64(monitor.Slots) {
@@ -105,7 +105,7 @@ func (r *request) lane(t *monitor.Track, now time.Time, late int64, wait int) la
 // lostAt tells where somebody lost the lock last.
 func lostAt(p *monitor.History, label string, last int64) string {
 	for _, n := range slices.Backward(p.Notes) {
-		if s := n.At.UnixNano() / int64(monitor.Slot); n.Kind == "lost" && newClient(n.Who).Text == visible(label) && s > last-monitor.Slots {
+		if s := n.At.UnixNano() / int64(monitor.Slot); n.Kind == "lost" && newLabelView(n.Who).Text == escapeInvisible(label) && s > last-monitor.Slots {
 			return percent(min(float64(s-last+monitor.Slots)/monitor.Slots, 1))
 		}
 	}

@@ -36,17 +36,17 @@ type pageView struct {
 }
 
 // part is a piece of a sentence.
-type part struct {
+type span struct {
 	Text   string
 	Strong bool
 	Warn   bool // with Strong: in the colour of what is wrong
 	Code   bool // to type or copy
 	Link   string
-	Time   *moment
+	Time   *timeView
 }
 
 // moment is a time, or an age that the browser goes on counting.
-type moment struct {
+type timeView struct {
 	Text  string // "14:31:38", "12 Dec", "5m 03s"
 	At    string // the time in RFC 3339, for datetime="…"
 	Title string // the exact time, for people
@@ -54,14 +54,14 @@ type moment struct {
 }
 
 // lockName is that of a lock.
-type lockName struct {
+type nameView struct {
 	Full  string   // for titles, with control characters as \u202e
 	Parts []string // between the slashes, made safe in the same way. The last one counts
 	URL   string   // of its page
 }
 
 // client is the label of a holder or waiter.
-type client struct {
+type labelView struct {
 	Text string // "wh-2/stock-sync"
 	PID  string // "2213", or ""
 }
@@ -83,9 +83,9 @@ type storeView struct {
 type locksView struct {
 	Headline string // it changes only with the number or kind of what is wrong
 	Well     string // what "All is well" means, or ""
-	Wrong    []wrongView
+	Wrong    []alertView
 	More     *link  // "and 3 more"
-	Down     []part // if the store does not answer: what follows from it …
+	Down     []span // if the store does not answer: what follows from it …
 	DownWhy  string // … its own words …
 	AsOf     string // … and "As it was at 14:35:58"
 
@@ -100,16 +100,16 @@ type listView struct {
 	Hidden  map[string]string // the other fields of the search form
 	Filters []link
 	Columns []column
-	Empty   []part // in place of the table
+	Empty   []span // in place of the table
 	Footer  string // "18 locks", "1–50 of 18,204 locks"
 	Back    string // addresses of pages, or ""
 	Next    string
 }
 
-type wrongView struct {
+type alertView struct {
 	ID   string
-	Name lockName
-	Text []part
+	Name nameView
+	Text []span
 }
 
 type column struct {
@@ -121,34 +121,34 @@ type column struct {
 
 type lockRow struct {
 	ID      string // in the document, the same as long as the lock is held
-	Name    lockName
+	Name    nameView
 	Kind    string // "election", "shared", "semaphore 4 of 4" or ""
-	Holder  client
+	Holder  labelView
 	More    string // "+ 3 more" or ""
-	Ends    []part // "not renewed, ends in 7s", or none
-	Held    moment
+	Ends    []span // "not renewed, ends in 7s", or none
+	Held    timeView
 	Late    bool // Held is too long
-	Since   moment
+	Since   timeView
 	Waiting string // "7", "2 stand by" or ""
 	StandBy bool
-	Longest moment // wait
-	TooLong bool   // Longest is
+	Longest timeView // wait
+	TooLong bool     // Longest is
 }
 
 type lockView struct {
-	Name    lockName
+	Name    nameView
 	Old     string // why this is not how it is now, or ""
-	Answer  []part
-	Freed   *freedView // what came of a freeing in the last minutes
-	Picture picture
-	Queue   []queued
-	Events  []happening
+	Answer  []span
+	Freed   *breakView // what came of a freeing in the last minutes
+	Picture timeline
+	Queue   []waiterRow
+	Events  []eventRow
 	Since   string // "History since 16 Dec, 08:02"
 	Holders []holderView
 }
 
 // picture is the last hour. All positions and sizes are percents, such as "12.5".
-type picture struct {
+type timeline struct {
 	Label string // the picture in a sentence
 	Lanes []lane // the last one is who waited
 	Axis  []tick
@@ -157,8 +157,8 @@ type picture struct {
 type lane struct {
 	Label   string
 	Bars    []bar
-	Longest string  // "5m 03s"; for who waited, the most at a time
-	Now     *moment // in place of Longest: the hold that goes on is the longest
+	Longest string    // "5m 03s"; for who waited, the most at a time
+	Now     *timeView // in place of Longest: the hold that goes on is the longest
 	longest time.Duration
 	Total   string // for the table: how long it was held in all
 	Late    bool   // Longest is too long
@@ -173,17 +173,17 @@ type bar struct {
 
 type tick struct{ X, Text string }
 
-type queued struct {
+type waiterRow struct {
 	ID    string
 	Place int
-	Who   client
-	Waits moment
+	Who   labelView
+	Waits timeView
 }
 
-type happening struct {
-	Time  moment
-	Who   client // before the text; may be empty
-	Text  []part
+type eventRow struct {
+	Time  timeView
+	Who   labelView // before the text; may be empty
+	Text  []span
 	Quiet bool // ordinary hand-overs
 	Bad   bool // a lost lock
 }
@@ -191,18 +191,18 @@ type happening struct {
 type holderView struct {
 	ID                     string
 	Host, Program, Process string
-	Since                  moment
-	Lease                  []part // "renewed 4s ago, 26s left"
+	Since                  timeView
+	Lease                  []span // "renewed 4s ago, 26s left"
 	Token, Owner           string // "" if there is none, or it is not for this reader
 	Others                 *link  // "1 more lock held by wh-2"
-	Safe                   []part // is it safe to free?
-	IfFreed                [][]part
-	Form                   *freeForm // nil: who reads may not free it; then Refused says so
+	Safe                   []span // is it safe to free?
+	IfFreed                [][]span
+	Form                   *breakForm // nil: who reads may not free it; then Refused says so
 	Refused                string
 }
 
 // freeForm posts to URL: csrf, owner, token, typed, reason.
-type freeForm struct {
+type breakForm struct {
 	URL, Owner, Token string
 	Type              string // what must be typed: the name, or the token
 	Typed, Reason     string // as they were sent last
@@ -211,15 +211,15 @@ type freeForm struct {
 	Open              bool
 }
 
-type freedView struct {
-	Headline []part // "You freed it at 14:37:02"
-	Lines    []checked
+type breakView struct {
+	Headline []span // "You freed it at 14:37:02"
+	Lines    []checkItem
 }
 
 // checked is a sentence with a tick (OK) or an exclamation mark.
-type checked struct {
+type checkItem struct {
 	OK   bool
-	Text []part
+	Text []span
 }
 
 type overviewView struct {
@@ -227,15 +227,15 @@ type overviewView struct {
 	Wait    chart
 	Much    chart
 	Fast    chart
-	Spent   proof
-	Lost    proof
-	Promise proof
+	Spent   panel
+	Lost    panel
+	Promise panel
 }
 
 // chart is a question, its answer, and the proof for uPlot.
 type chart struct {
 	Question string
-	Answer   []part
+	Answer   []span
 	Warn     bool
 	Label    string // the picture in a sentence
 	// Data is JSON: {"x": [seconds since 1970, …], "lines": [{"label": "held", "kind": "held" or "warn",
@@ -246,41 +246,41 @@ type chart struct {
 	Table [][]string // with at most a dozen rows
 }
 
-type proof struct {
+type panel struct {
 	Question string
-	Answer   []part
+	Answer   []span
 	Warn     bool
 	Bars     []spent
 	Events   []lost
-	Promises []checked
+	Promises []checkItem
 }
 
 type spent struct {
-	Name  lockName
+	Name  nameView
 	Width string // percent
 	Time  string
 }
 
 type lost struct {
-	Time moment
-	Name lockName
+	Time timeView
+	Name nameView
 	Text string
 }
 
 // onceView shows the runs of package once.
 type onceView struct {
-	Note []part // what to do about those that were interrupted, or none
+	Note []span // what to do about those that were interrupted, or none
 	Rows []runRow
 }
 
 type runRow struct {
 	ID          string
-	Key         lockName // its URL is that of the lock, if somebody runs it
+	Key         nameView // its URL is that of the lock, if somebody runs it
 	State       string
 	Interrupted bool
-	By          client
-	Since       moment
-	Until       moment // the key is remembered
+	By          labelView
+	Since       timeView
+	Until       timeView // the key is remembered
 }
 
 type logView struct {
@@ -292,9 +292,9 @@ type logView struct {
 }
 
 type logRow struct {
-	Time moment
+	Time timeView
 	Who  string
 	Text string // "freed it from wh-2/stock-sync", "signed in"
-	Name *lockName
+	Name *nameView
 	Why  string
 }

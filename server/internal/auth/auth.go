@@ -19,6 +19,8 @@ type Caller struct {
 	// Valid is canceled when the caller's access token is revoked or its permissions change.
 	Valid  context.Context
 	revoke context.CancelFunc
+
+	sessionKey sessionKey
 }
 
 // Local is the caller on a daemon without access tokens, and the identity of the daemon's own background work.
@@ -51,7 +53,7 @@ func (a *Authenticator) SetTokens(tokens []AccessToken) {
 	for _, t := range tokens {
 		caller := a.callers[t.Hash]
 		if caller == nil || caller.Identity != t.Identity {
-			caller = &Caller{Identity: t.Identity}
+			caller = &Caller{Identity: t.Identity, sessionKey: newSessionKey(t)}
 			caller.Valid, caller.revoke = context.WithCancel(context.Background())
 		}
 		callers[t.Hash] = caller

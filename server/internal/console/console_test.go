@@ -168,7 +168,7 @@ func TestConsoleHungLock(t *testing.T) {
 		b.want(409, "")
 		time.Sleep(30 * time.Second)
 		b.want(200, b.open("/lock?name=stock/sku-771"), "The lease of wh-2/stock-sync has ended.")
-		b.want(200, b.open("/log"), "local", "freed it from wh-2/stock-sync[2213]", "it hangs")
+		b.want(200, b.open("/log"), "local", "removed wh-2/stock-sync[2213]", "it hangs")
 		b.want(200, b.open("/overview"), "stock/sku-771", "freed by local")
 	})
 }
@@ -301,7 +301,7 @@ func TestConsoleOnce(t *testing.T) {
 		go do("b/now", "x", func() { <-end })
 		defer close(end)
 		time.Sleep(time.Second)
-		b.cookies = []string{"holdfast=" + all}
+		b.open("/signin", "token", all)
 		b.want(200, b.open("/once"), "1 run was interrupted and", "All 64", "Interrupted 2", "1–50 of 64 keys",
 			"b/now running")
 		if strings.Contains(b.got.Body.String(), "secret") {
@@ -310,7 +310,7 @@ func TestConsoleOnce(t *testing.T) {
 		b.want(200, b.open("/once?page=2"), "51–64 of 64 keys")
 		b.want(200, b.open("/once?q=a/5&show=done&sort=name"), "11 keys", "a/5 done", "[")
 		b.want(200, b.open("/once?show=large"), "b/large too large")
-		b.cookies = []string{"holdfast=" + secret}
+		b.open("/signin", "token", secret)
 		b.want(200, b.open("/once"), "All 4", "b/crashed interrupted", "b/failed interrupted, runs again")
 	})
 }
@@ -339,17 +339,17 @@ func TestConsoleSignIn(t *testing.T) {
 		time.Sleep(4 * time.Second)
 
 		b.open("/lock?name=orders/42")
-		if to := b.got.Header().Get("Location"); b.got.Code != 303 || to != "/signin?next=%2Flock%3Fname%3Dorders%2F42" {
+		if to := b.got.Header().Get("Location"); b.got.Code != 303 || to != "./signin?next=%2Flock%3Fname%3Dorders%2F42" {
 			t.Errorf("a stranger goes to %q", to)
 		}
 		b.open("/?live=1")
 		b.want(401, "")
-		b.want(401, b.open("/signin", "token", "guessed"), "No such token.")
+		b.want(401, b.open("/signin", "token", "guessed"), "Invalid access token.")
 		for next, want := range map[string]string{
 			"//evil.example": "/", `/\evil.example`: "/", "/\t/evil.example": "/", "/lock?name=a%2Fb": "/lock?name=a%2Fb",
 		} {
 			b.open("/signin", "token", secrets["tom"], "next", next)
-			if to := b.got.Header().Get("Location"); to != want {
+			if to := b.got.Header().Get("Location"); to != "."+want {
 				t.Errorf("after signing in, %q leads to %q", next, to)
 			}
 		}
@@ -375,7 +375,7 @@ func TestConsoleSignIn(t *testing.T) {
 		b.want(403, "")
 		b.open("/log?lang=zh")
 		b.want(303, "")
-		b.want(200, b.open("/log"), "mia", "登录")
+		b.want(200, b.open("/log"), "mia", "审计日志")
 	})
 }
 

@@ -21,7 +21,7 @@ func (r *request) lockPage(v *pageView) {
 	name := r.query.Get("name")
 	v.Page, v.Title = "lock", escapeInvisible(name)+" · Holdfast"
 	if name == "" || r.caller.Authorize(auth.View, name) != nil {
-		r.status, v.Page, v.Live, v.Error = http.StatusNotFound, "missing", "", r.translate("You may not see this lock.")
+		r.status, v.Page, v.Live, v.Error = http.StatusNotFound, "error", "", r.translate("You may not see this lock.")
 		return
 	}
 	l, err := r.monitor.Lock(r.Context(), name)
@@ -61,7 +61,7 @@ func (r *request) holder(l *monitor.Lock, h *monitor.Contender) holderView {
 	if !h.Expiry.IsZero() {
 		v.Lease = r.markup("renewed %s ago, %s left", renewed, r.until(h.Expiry))
 	}
-	v.Others = &link{Text: r.sprintf("All locks of %s", v.Host), URL: "/?q=" + url.QueryEscape(v.Host+"/")}
+	v.Others = &link{Text: r.sprintf("All locks of %s", v.Host), URL: "./?q=" + url.QueryEscape(v.Host+"/")}
 	switch {
 	case h.Failing(r.now):
 		v.Safe = r.markup("**No need: it frees itself in %s.** The holder no longer renews.", r.until(h.Expiry))

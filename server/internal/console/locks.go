@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 const cannotList = "This store cannot tell who holds its locks"
 
 func newNameView(name string) nameView {
-	n := nameView{Full: escapeInvisible(name), URL: "/lock?name=" + url.QueryEscape(name)}
+	n := nameView{Full: escapeInvisible(name), URL: "./lock?name=" + url.QueryEscape(name)}
 	n.Parts = strings.Split(n.Full, "/")
 	return n
 }
@@ -91,7 +92,7 @@ func (r *request) locksPage(v *pageView) {
 		list.Empty = r.markup("There are none now.")
 	default:
 		scheme := "holdfast"
-		if r.TLS != nil {
+		if r.usesTLS() {
 			scheme = "holdfasts"
 		}
 		try := "holdfast --store " + scheme + "://" + escapeInvisible(r.Host) + " run demo -- sleep 60"
@@ -128,9 +129,9 @@ func (r *request) headline(v *locksView, wrong []*monitor.Lock, answered time.Ti
 		v.Wrong = append(v.Wrong, alertView{elementID("wrong", l.Name), newNameView(l.Name), text})
 	}
 	if more := len(wrong) - 5; more > 0 {
-		v.More = &link{Text: r.sprintf("and %s more", r.number(more)), URL: "/?show=long"}
+		v.More = &link{Text: r.sprintf("and %s more", r.number(more)), URL: "./?show=long"}
 		if wrong[5].WaitsLong {
-			v.More.URL = "/?show=waited"
+			v.More.URL = "./?show=waited"
 		}
 	}
 }
@@ -204,4 +205,16 @@ func (r *request) kind(l *monitor.Lock) string {
 		return r.sprintf("semaphore %s of %s", r.number(len(l.Holders)), r.number(limit))
 	}
 	return ""
+}
+func (r *request) storeStatus() storeView {
+	status := r.monitor.Status()
+	name := storeName(r.svc.Store.Info().Name)
+	if status.Err != nil && !errors.Is(status.Err, holdfast.ErrUnsupported) || r.svc.Down() {
+		return storeView{Down: true, Text: r.sprintf("%s does not answer", name)}
+	}
+	v := storeView{Text: r.sprintf("%s answers", name)}
+	if status.Latency > 0 {
+		v.Took = strconv.FormatFloat(float64(status.Latency)/1e6, 'f', 1, 64) + " ms"
+	}
+	return v
 }

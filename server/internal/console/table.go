@@ -28,7 +28,7 @@ type filter[T any] struct {
 
 // show makes the list that the address asks for, and gives the rows of its page.
 func (t *table[T]) show(r *request, all []T) (*listView, []T) {
-	v := &listView{Action: r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{}}
+	v := &listView{Action: "." + r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{}}
 	for _, f := range []string{"show", "sort"} {
 		if value := r.query.Get(f); value != "" {
 			v.Hidden[f] = value
@@ -83,7 +83,7 @@ func (t *table[T]) page(r *request, v *listView, list []T) []T {
 	page, _ := strconv.Atoi(r.query.Get("page"))
 	page = min(max(page, 1), max((len(list)+pageSize-1)/pageSize, 1))
 	from, to := (page-1)*pageSize, min(page*pageSize, len(list))
-	address := func(page int) string { return queryPrefix(r.urlWith("", "")) + "page=" + strconv.Itoa(page) }
+	address := func(page int) string { return queryPrefix(r.pageURL()) + "page=" + strconv.Itoa(page) }
 	if v.Footer = r.plural(len(list), t.one, t.more); len(list) > pageSize {
 		v.Footer = r.sprintf("%s–%s of %s", r.number(from+1), r.number(to), v.Footer)
 	}

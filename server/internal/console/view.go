@@ -284,17 +284,15 @@ type runRow struct {
 }
 
 type logView struct {
-	Query   string // the field "q"
-	Columns []column
-	Rows    []logRow
-	Empty   string
-	Since   string
+	Note []span
+	Rows []logRow
 }
 
 type logRow struct {
-	Time timeView
-	Who  string
-	Text string // "freed it from wh-2/stock-sync", "signed in"
-	Name *nameView
-	Why  string
+	Time                 timeView
+	User, Action, Reason string
+	Name                 nameView
 }
+
+// T translates a template's static text.
+func (v *pageView) T(english string) string { return (&locale{lang: v.Lang}).translate(english) }

@@ -17,7 +17,7 @@
   const zone = "zone=" + -new Date().getTimezoneOffset();
   const known = () => document.cookie.split("; ").includes(zone);
   if (!known()) {
-    document.cookie = zone + "; path=/; samesite=lax; max-age=31536000";
+    document.cookie = zone + "; samesite=lax; max-age=31536000";
     if (known()) location.reload();
   }
 

@@ -1,0 +1,53 @@
+package console
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/server/internal/service"
+)
+
+var auditTable = table[service.AuditRecord]{
+	search: "User, lock or reason", one: "1 forced release", more: "%s forced releases",
+	filters: []filter[service.AuditRecord]{{"", "All", func(service.AuditRecord) bool { return true }}},
+	columns: []column{
+		{Key: "time", Text: "Time"},
+		{Key: "user", Text: "User"},
+		{Key: "action", Text: "Action"},
+		{Key: "name", Text: "Name"},
+		{Key: "reason", Text: "Reason"},
+	},
+	matches: func(record service.AuditRecord, query string) bool {
+		text := strings.Join([]string{record.Name, record.Caller, record.Label, record.Reason}, "\n")
+		return strings.Contains(strings.ToLower(text), query)
+	},
+}
+
+// logPage lists the forced releases in the audit log.
+func (r *request) logPage(v *pageView) {
+	v.Page, v.Title, v.Log = "log", r.translate("Audit log")+" · Holdfast", &logView{}
+	records, err := r.svc.AuditLog(r.caller)
+	if err != nil {
+		v.Log.Note = r.markup("!!This list may be incomplete:!! %s", escapeInvisible(err.Error()))
+	} else if _, err := r.svc.Results(r.Context()); err != nil {
+		v.Log.Note = r.markup("This store cannot save audit records. Showing this daemon’s records since %s.",
+			r.dateTime(r.monitor.Status().StartedAt))
+	} else {
+		v.Log.Note = r.markup("Forced releases through any daemon in the last %s days.",
+			int(service.AuditRetention/(24*time.Hour)))
+	}
+	v.List, records = auditTable.show(r, records)
+	v.List.Empty = r.markup("No forced releases found.")
+	for _, record := range records {
+		holder := cmp.Or(escapeInvisible(record.Label), "?")
+		row := logRow{
+			Time: r.clock(record.Time), User: escapeInvisible(record.Caller), Action: r.sprintf("removed %s", holder),
+			Name: newNameView(record.Name), Reason: escapeInvisible(record.Reason),
+		}
+		if record.Unconfirmed {
+			row.Action = r.sprintf("tried to remove %s; outcome unknown", holder)
+		}
+		v.Log.Rows = append(v.Log.Rows, row)
+	}
+}

@@ -1,0 +1,84 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+const (
+	updateInterval    = time.Second
+	heartbeatInterval = 15 * time.Second // keeps proxies from closing an idle stream, and detects departed clients
+	writeTimeout      = 10 * time.Second
+)
+
+// serveUpdates streams the changes to a page as server-sent events. It returns when the client disconnects, the
+// session expires or is revoked, or the daemon shuts down.
+func (r *request) serveUpdates(page pageFunc) {
+	freeQuota, err := r.svc.Quota.Reserve(r.caller)
+	if err != nil {
+		r.fail(wire.StatusOf(err), err.Error())
+		return
+	}
+	defer freeQuota()
+	ctx, cancel := r.svc.WaitContext(r.Context(), r.caller)
+	defer cancel()
+	if !r.sessionExpiry.IsZero() {
+		defer time.AfterFunc(time.Until(r.sessionExpiry), cancel).Stop()
+	}
+
+	r.stream = true
+	r.w.Header().Set("Content-Type", "text/event-stream")
+	r.w.Header().Set("X-Accel-Buffering", "no") // turns off nginx's response buffering
+	controller := http.NewResponseController(r.w)
+	sent := sentFragments{}
+	var lastWrite time.Time
+	for ctx.Err() == nil {
+		polled := r.monitor.Updated()
+		html, err := r.render(page)
+		if err != nil {
+			return
+		}
+		if event := sent.update(string(html)); event != "" || time.Since(lastWrite) >= heartbeatInterval {
+			lastWrite = time.Now()
+			_ = controller.SetWriteDeadline(lastWrite.Add(writeTimeout))
+			if _, err := io.WriteString(r.w, cmp.Or(event, ":\n")+"\n"); err != nil || controller.Flush() != nil {
+				return
+			}
+			_ = controller.SetWriteDeadline(time.Time{}) // HTTP/2 would reset the idle stream at the deadline
+		}
+		wait(ctx, nil, updateInterval)
+		if r.URL.Path != "/lock" { // the lock page queries the store itself
+			wait(ctx, polled, heartbeatInterval-updateInterval)
+		}
+	}
+}
+
+// wait blocks until ctx is done, ready is closed or the timeout elapses.
+func wait(ctx context.Context, ready <-chan struct{}, timeout time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-ready:
+	case <-time.After(timeout):
+	}
+}
+
+// sentFragments holds the HTML fragments that a client is displaying, by position in the page.
+type sentFragments map[int]string
+
+// update records the fragments in html and returns the changed ones as the data lines of an event.
+func (sent sentFragments) update(html string) string {
+	var event strings.Builder
+	for i, fragment := range strings.SplitAfter(html, "</hx-partial>") {
+		if fragment = strings.TrimSpace(fragment); sent[i] != fragment {
+			sent[i] = fragment
+			event.WriteString("data: " + strings.ReplaceAll(fragment, "\n", "\ndata: ") + "\n")
+		}
+	}
+	return event.String()
+}

@@ -419,8 +419,8 @@ func TestChinese(t *testing.T) {
 			t.Errorf("%q: \"\",", english)
 		}
 	}
-	files, _ := filepath.Glob("*.go")
-	for _, file := range files {
+	sources, _ := filepath.Glob("*.go")
+	for _, file := range sources {
 		tree, err := parser.ParseFile(source.NewFileSet(), file, nil, 0)
 		if err != nil {
 			t.Fatal(err)

@@ -18,6 +18,9 @@ import (
 
 var errAuth = errors.New("memcached authentication failed")
 
+// tooManyConnections is what a server at its connection limit sends in place of any reply.
+const tooManyConnections = "ERROR Too many open connections"
+
 // A client adds contexts, reconnection and error classification to a gomemcache client.
 type client struct {
 	pool    *memcache.Client
@@ -112,6 +115,9 @@ func roundTrip(ctx context.Context, conn net.Conn, command string) (string, erro
 		return "", err
 	}
 	reply, err := bufio.NewReader(conn).ReadString('\n')
+	if strings.HasPrefix(reply, tooManyConnections) {
+		return "", errors.New(tooManyConnections)
+	}
 	return strings.TrimSpace(reply), err
 }
 
@@ -123,6 +129,8 @@ func classify(err error) error {
 		return err
 	case strings.Contains(err.Error(), "CLIENT_ERROR unauthenticated"):
 		return fmt.Errorf("%w: the server requires a user and a password", errAuth)
+	case strings.Contains(err.Error(), tooManyConnections):
+		return fmt.Errorf("%w: memcached has reached its connection limit (--conn-limit)", driver.ErrUnavailable)
 	case strings.Contains(err.Error(), "unexpected response"): // the server rejected the command
 		return err
 	}

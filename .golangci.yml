@@ -1,4 +1,4 @@
-# golangci-lint, pinned in the Makefile. The list is explicit: a new version of the tool adds nothing by itself.
+# The golangci-lint version is pinned in the Makefile. Linters are listed explicitly so that an upgrade adds none.
 version: "2"
 
 run:
@@ -37,10 +37,10 @@ linters:
     - exhaustive
     - gocritic
     - bodyclose
-    # What may be used where.
+    # Restricted APIs and imports.
     - forbidigo
     - depguard
-    # Reading.
+    # Readability.
     - revive
     - godot
     - misspell
@@ -88,14 +88,14 @@ linters:
       analyze-types: true
       forbid:
         - pattern: ^time\.Sleep$
-          msg: it cannot be cancelled; wait for a channel or a timer, and for ctx. In tests poll, or use testing/synctest
+          msg: Sleep cannot be canceled; select on a timer and ctx. In tests, poll or use testing/synctest
         - pattern: ^testing\.(common|T|B|TB)\.Skip(f|Now)?$
-          msg: a test that is skipped proves nothing and looks green; what is missing is a failure
+          msg: a skipped test looks like a pass; fail instead, or use the integration build tag
         - pattern: ^context\.TODO$
           msg: pass the caller's context on
     depguard:
       rules:
-        # The root module costs its user no other module.
+        # The root module has no dependencies.
         root:
           list-mode: strict
           files:
@@ -116,15 +116,15 @@ linters:
           files: ["**/driver/*.go"]
           deny:
             - pkg: github.com/holdfast-go/holdfast
-              desc: driver is below all other packages
+              desc: driver must not depend on other Holdfast packages
 
   exclusions:
     generated: strict
     rules:
-      # In a testing/synctest bubble Sleep moves the clock and costs nothing.
+      # In a testing/synctest bubble, Sleep only advances the fake clock.
       - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|otelholdfast|server(/internal/\w+)?)/)?[^/]+_test\.go$
         linters: [forbidigo]
         text: time\.Sleep
-      # Tests: a Close in a defer, and a result that only ends a wait, are what the reader expects there.
+      # Unchecked cleanup errors and long functions are acceptable in tests.
       - path: (_test\.go|drivertest/.*)$
         linters: [errcheck, funlen, gocritic]

@@ -1,6 +1,9 @@
 package history
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // replicationLag is the age at which a grant is assumed to have reached a healthy replica.
 const replicationLag = time.Second
@@ -10,7 +13,7 @@ func shouldSurvive(h *hold, f *Fault) bool {
 	switch {
 	case f == nil:
 		return true
-	case !f.KeepsLocks || f.Worker == h.Worker:
+	case !f.KeepsLocks || f.Worker == h.Worker || slices.Contains(f.Unavoidable, LostLock):
 		return false
 	}
 	return f.Promoted == 0 || h.At.Add(replicationLag) < f.Start

@@ -144,6 +144,7 @@ func TestLostLocks(t *testing.T) {
 		"minority down":    {Fault{Start: at(10), KeepsLocks: true}, 1},
 		"holder cut off":   {Fault{Start: at(10), KeepsLocks: true, Worker: "a"}, 0},
 		"peer cut off":     {Fault{Start: at(10), KeepsLocks: true, Worker: "b"}, 1},
+		"session lock":     {Fault{Start: at(10), KeepsLocks: true, Unavoidable: []Kind{LostLock}}, 0},
 		"replicated":       {Fault{Start: at(10), KeepsLocks: true, Promoted: at(12)}, 1},
 		"not replicated":   {Fault{Start: at(1.1), KeepsLocks: true, Promoted: at(12)}, 0},
 	} {

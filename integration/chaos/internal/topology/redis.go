@@ -14,7 +14,7 @@ import (
 
 func redisTopology() Topology {
 	return Topology{
-		Name: "redis", Burst: 200, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
+		Name: "redis", Burst: 400, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, redisDurable) },
 	}
 }

@@ -14,7 +14,7 @@ import (
 // without stopping the primary, so both issue tokens for a moment.
 func sentinelTopology() Topology {
 	return Topology{
-		Name: "sentinel", Burst: 100, New: newSentinel,
+		Name: "sentinel", Burst: 140, New: newSentinel,
 		Faults: slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, cutFollower, switchover, restartAll}),
 		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...).add(twoHolders, switchover).
 			add([]history.Kind{history.TokenRegression}, switchover),

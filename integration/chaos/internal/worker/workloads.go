@@ -96,8 +96,11 @@ func (a *actor) semaphore(ctx context.Context) {
 // canceledWait cancels an acquire, either while its first request is in flight or while it is queued.
 func (a *actor) canceledWait(ctx context.Context) {
 	delay := a.upTo(a.interval / 3)
-	if a.rand.IntN(4) == 0 {
+	switch a.rand.IntN(4) {
+	case 0:
 		delay = a.upTo(time.Millisecond)
+	case 1:
+		delay = a.TTL // lets the workload make progress on a slow machine
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

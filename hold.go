@@ -18,14 +18,16 @@ var errNotRenewed = fmt.Errorf("%w: not renewed before its deadline", ErrLost)
 type hold struct {
 	*driver.Hold // immutable
 
-	client   *Client
-	queue    *queue       // nil if the hold was acquired outside the local queue
-	deadline atomic.Int64 // the Instant until which the hold can be trusted
+	client    *Client
+	queue     *queue       // nil if the hold was acquired outside the local queue
+	deadline  atomic.Int64 // the Instant until which the hold can be trusted
+	lossCause error        // set at most once, before the leases enter stateLost
 
 	// The remaining fields are guarded by client.mu.
 	leases      []*Lease
 	confirmedAt driver.Instant // when the last successful acquire or renewal was sent
 	renewal     chan struct{}  // non-nil while a renewal is in flight; closed when it completes
+	renewalErr  error          // the result of the latest renewal
 	handOffs    uint8
 	noHandOff   bool           // another process may share the hold
 	detaching   bool           // Detach has asked the store to detach the hold
@@ -102,8 +104,9 @@ func (h *hold) release(delay time.Duration) error {
 	return err
 }
 
-// lose ends the hold's leases with ErrLost. If the hold merely missed its deadline, the store may still have it, and
-// cleanup waits for the full TTL so that no other holder starts while this one's work is winding down.
+// lose ends the hold's leases with cause, which must match ErrLost. If the hold merely missed its deadline, the store
+// may still have it, and cleanup waits for the full TTL so that no other holder starts while this one's work is
+// winding down.
 func (h *hold) lose(cause error) {
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
@@ -113,10 +116,15 @@ func (h *hold) lose(cause error) {
 	h.ended = true
 	if errors.Is(cause, errNotRenewed) {
 		h.cleanupAt = h.confirmedAt.Add(h.TTL)
+		if h.renewalErr != nil {
+			// Keep only the text: a loss is final, so it must not match the temporary ErrUnavailable.
+			cause = fmt.Errorf("%w: %s", cause, h.renewalErr.Error())
+		}
 	}
+	h.lossCause = cause
 	for _, l := range h.leases {
 		l.end(stateLost)
-		l.cancel(ErrLost)
+		l.cancel(cause)
 		go l.emit(EventLost, cause) // a slow hook must not delay renewals
 	}
 	h.leases = nil

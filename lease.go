@@ -105,7 +105,8 @@ func (l *Lease) Token() uint64 { return l.token }
 func (l *Lease) Class() Class { return cmp.Or(l.hold.Class, l.client.info.Class) }
 
 // Context returns a context that carries the values of the acquiring context. It is canceled when the lease ends or
-// the client is closed, with [ErrReleased], [ErrLost] or [ErrClosed] as its [context.Cause].
+// the client is closed, with a [context.Cause] that matches [ErrReleased], [ErrLost] or [ErrClosed]. If the lock was
+// lost because renewals failed, the cause's message includes the store's last error.
 func (l *Lease) Context() context.Context {
 	l.checkDeadline()
 	return l.ctx
@@ -154,6 +155,14 @@ func (l *Lease) Files() []*os.File {
 // valid until its deadline.
 func (l *Lease) Renew(ctx context.Context) error {
 	return l.client.wrap("renew", l.Name(), l.renew(ctx))
+}
+
+// LastRenewalError returns the error from the most recently completed renewal, or nil if it succeeded or there has
+// been none. It explains why [Lease.Deadline] is not advancing. It does not contact the store.
+func (l *Lease) LastRenewalError() error {
+	l.client.mu.Lock()
+	defer l.client.mu.Unlock()
+	return l.hold.renewalErr
 }
 
 // renew waits for any renewal in flight and then sends a new one.
@@ -267,7 +276,7 @@ func (l *Lease) stateErr() error {
 	case stateReleased:
 		return ErrReleased
 	}
-	return ErrLost
+	return cmp.Or(l.hold.lossCause, ErrLost)
 }
 
 func (l *Lease) emit(eventType EventType, err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -327,6 +328,22 @@ func TestLateGrant(t *testing.T) {
 			}
 			wantErr(t, l.Release())
 			wantErr(t, c.Close())
+		}
+	})
+}
+
+func TestLossReportsLastRenewalError(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		lease := acquire(t, newClient(t, store, nil), "a")
+		store.SetDown(true)
+		waitDone(lease.Context())
+		renewalErr := lease.LastRenewalError()
+		wantErr(t, renewalErr, holdfast.ErrUnavailable)
+		for _, err := range []error{context.Cause(lease.Context()), lease.Release()} {
+			wantErr(t, err, holdfast.ErrLost)
+			if errors.Is(err, holdfast.ErrUnavailable) || !strings.Contains(err.Error(), renewalErr.Error()) {
+				t.Errorf("got %q, want a permanent error that quotes %q", err, renewalErr)
+			}
 		}
 	})
 }

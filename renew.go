@@ -108,7 +108,7 @@ func (c *Client) renew(holds []*hold) []error {
 	c.mu.Lock()
 	for i, h := range holds {
 		close(h.renewal)
-		h.renewal = nil
+		h.renewal, h.renewalErr = nil, errs[i]
 		// A confirmation that arrives after the deadline must not revive the lease.
 		if errs[i] == nil && !h.ended && h.validAt(driver.Now()) {
 			h.extendDeadline(sent)

@@ -30,6 +30,7 @@ func (d *database) checkServer(ctx context.Context, tables ...string) error {
 		}
 		d.name, d.mariaDB, d.info.Warnings = name.String, server.isMariaDB(), server.warnings(d.mode)
 		if len(tables) > 0 {
+			d.info.Location = "database " + d.name
 			_, err = conn.ExecContext(ctx, "SELECT 1 FROM "+strings.Join(tables, ", ")+" LIMIT 0")
 		}
 		return err

@@ -132,8 +132,9 @@ func (s *Store) createSession(ctx context.Context) (*session, error) {
 	}
 	sess.id, sess.ttl = response.long(0), time.Duration(response.long(8))*time.Millisecond
 	if sess.ttl < s.ttl {
-		return nil, fmt.Errorf("%w TTL %v: use at most %v, or raise session-time-to-live-seconds on the Hazelcast members",
-			driver.ErrInvalid, s.ttl, sess.ttl)
+		return nil, &driver.SessionTTLError{
+			Requested: s.ttl, Nearest: sess.ttl, Remedy: "raise session-time-to-live-seconds on the Hazelcast members",
+		}
 	}
 	return sess, nil
 }

@@ -128,10 +128,12 @@ func (s *Store) explainTimeout(err error) error {
 	if !errors.As(err, &offer) {
 		return err
 	}
-	bound, remedy := "at most", "raise maxSessionTimeout"
+	remedy := "raise maxSessionTimeout"
 	if offer.Offered > offer.Requested {
-		bound, remedy = "at least", "lower minSessionTimeout"
+		remedy = "lower minSessionTimeout"
 	}
-	return fmt.Errorf("%w TTL %v: use %s %v, or %s to %d on the ZooKeeper servers",
-		driver.ErrInvalid, s.ttl, bound, offer.Offered*3/4, remedy, offer.Requested.Milliseconds())
+	return &driver.SessionTTLError{
+		Requested: s.ttl, Nearest: offer.Offered * 3 / 4,
+		Remedy: fmt.Sprintf("%s to %d on the ZooKeeper servers", remedy, offer.Requested.Milliseconds()),
+	}
 }

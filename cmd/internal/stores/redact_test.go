@@ -9,6 +9,11 @@ func TestRedact(t *testing.T) {
 		"postgres://host/db?password=a@secret":   "postgres",
 		"postgres://user:secret?@host":           "postgres",
 		"host=db password=secret://":             "postgres",
+		"redis://host:6379,password=secret":      "redis",
+		"redis://user:1secret":                   "redis",
+		"mysql://host/db;password=secret":        "mysql",
+		"user:secret://x@tcp(db)/shop":           "mysql",
+		"etcd://u:secret@a:1,[::1]:2/app":        "etcd://a:1,[::1]:2/app",
 	} {
 		if got := Redact(url); got != want {
 			t.Errorf("Redact(%q) = %q, want %q", url, got, want)

@@ -3,6 +3,7 @@ package stores
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -64,8 +65,8 @@ func openMemory(_ context.Context, url string) (driver.Store, error) {
 // Open opens the store at url. It returns ErrInvalid for a malformed URL, without contacting the store, and
 // ErrUnavailable if the store does not respond. All clients of memory:// in a process share one store.
 //
-// The ttl is the client's default TTL, or zero for [driver.DefaultTTL]. ZooKeeper and Hazelcast use it for their
-// session and accept no other; the remaining stores ignore it.
+// The ttl is the client's default TTL, which ZooKeeper and Hazelcast use for their session and the remaining stores
+// ignore. Zero selects [driver.DefaultTTL] or the nearest value that the server allows.
 func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	scheme := Scheme(url)
 	open := openers[scheme]
@@ -75,7 +76,11 @@ func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, err
 	if open == nil {
 		return nil, fmt.Errorf("%w URL: must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
 	}
-	return open(ctx, url, ttl)
+	store, err := open(ctx, url, ttl)
+	if rejected, ok := errors.AsType[*driver.SessionTTLError](err); ok && ttl == 0 {
+		return open(ctx, url, rejected.Nearest)
+	}
+	return store, err
 }
 
 // libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".
@@ -91,7 +96,7 @@ func Scheme(url string) string {
 		return "postgres"
 	}
 	scheme, _, ok := strings.Cut(strings.TrimPrefix(url, "jdbc:"), "://")
-	if !ok {
+	if !ok || strings.ContainsAny(scheme, ":@") {
 		if mysqlDataSource.MatchString(url) {
 			return "mysql"
 		}
@@ -101,15 +106,20 @@ func Scheme(url string) string {
 	return scheme
 }
 
+// plainLocation matches a list of hosts with numeric ports, followed by an optional path.
+var plainLocation = regexp.MustCompile(`^(([\w.-]+|\[[\w:.%]+\])(:\d+\b)?,?)*(/[^:;=&#]*)?$`)
+
 // Redact returns url without its credentials and parameters, for use in messages. If they cannot be separated reliably,
 // it returns only the scheme.
 func Redact(url string) string {
 	base, query, _ := strings.Cut(url, "?")
 	scheme, location, ok := strings.Cut(base, "://")
-	if !ok || strings.Contains(scheme, "=") || strings.Contains(query, "@") {
+	location = location[strings.LastIndex(location, "@")+1:]
+	isURL := ok && !strings.ContainsAny(strings.TrimPrefix(scheme, "jdbc:"), "=:@")
+	if !isURL || strings.Contains(query, "@") || !plainLocation.MatchString(location) {
 		return Scheme(url)
 	}
-	return scheme + "://" + location[strings.LastIndex(location, "@")+1:]
+	return scheme + "://" + location
 }
 
 // Schemes returns the supported URL schemes in alphabetical order.

@@ -95,7 +95,7 @@ func (a *app) prepare(cmd *cobra.Command, args []string) (c *client, names, comm
 	if err := a.check(cmd, names...); err != nil {
 		return nil, nil, nil, err
 	}
-	if err := supervise.Look(command[0]); err != nil {
+	if err := supervise.Check(command[0]); err != nil {
 		return nil, nil, nil, err
 	}
 	if a.label == "" {
@@ -170,7 +170,7 @@ func (a *app) supervise(c *client, leases []*holdfast.Lease, args []string) (sup
 			"HOLDFAST_STORE=" + a.store, "HOLDFAST_PREFIX=" + a.prefix,
 			"HOLDFAST_OWNER=" + strings.Join(owners, " "), "HOLDFAST_OUTER=" + strings.Join(outer(), " "),
 		},
-		Tell: func(event, text string) { a.report(&message{Event: event, Text: text, Name: name}) },
+		Notify: func(event, text string) { a.report(&message{Event: event, Text: text, Name: name}) },
 	})
 	if err != nil {
 		return supervise.Result{}, err // Close releases the locks
@@ -178,10 +178,10 @@ func (a *app) supervise(c *client, leases []*holdfast.Lease, args []string) (sup
 	a.running.Store(true)
 	defer a.running.Store(false)
 	if a.ctx.Err() != nil { // the signal came before the command could get it
-		run.End()
+		run.Terminate()
 	}
 	for _, l := range leases {
-		defer context.AfterFunc(l.Context(), run.End)() //nolint:gocritic // for all of the run
+		defer context.AfterFunc(l.Context(), run.Terminate)() //nolint:gocritic // for all of the run
 	}
 	ended := make(chan struct{})
 	go a.extend(leases, run, ended)

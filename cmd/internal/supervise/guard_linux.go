@@ -23,28 +23,28 @@ const guardName = "lock-guard"
 const (
 	never = time.Duration(math.MaxInt64)
 	// What the command leaves behind may end by itself for so long, such as a tee that writes the last lines of a log.
-	leaveAfter = 200 * time.Millisecond
+	leftoverDelay = 200 * time.Millisecond
 )
 
-// aloneAfter is how long the guard waits when the parent got a signal. One to the process group reaches the guard and
+// forwardDelay is how long the guard waits when the parent got a signal. One to the process group reaches the guard and
 // the command almost at once, too; if none came, the guard sends it to the command.
-var aloneAfter = 50 * time.Millisecond
+var forwardDelay = 50 * time.Millisecond
 
 func init() {
-	if action(syscall.SIGINT, nil) == ignore { // a shell ignores both for a background job, and Go keeps only one so
+	if sigaction(syscall.SIGINT, nil) == sigIgnore { // a shell ignores both for a background job, and Go keeps only one so
 		signal.Ignore(syscall.SIGQUIT)
 	}
 	if len(os.Args) > 4 && os.Args[0] == guardName {
-		serve(os.Args[1], os.Args[2], os.Args[3], os.Args[4:])
+		runGuard(os.Args[1], os.Args[2], os.Args[3], os.Args[4:])
 	}
 	if os.Getpid() == 1 {
-		reap()
+		startReaper()
 	}
 }
 
 // A guard is the state of the guard process. One goroutine owns it. All times are by now.
 type guard struct {
-	hunt
+	killer
 	conn    *os.File
 	parent  int  // who started the guard
 	command int  // the pid
@@ -52,31 +52,31 @@ type guard struct {
 	status  syscall.WaitStatus
 	grace   time.Duration
 
-	deadline      time.Duration // until when the lock may be trusted
-	endAt, killAt time.Duration // when to send TERM and KILL to all
-	got           map[syscall.Signal]time.Duration
+	deadline       time.Duration // until when the lock may be trusted
+	termAt, killAt time.Duration // when to send TERM and KILL to all
+	deliveredAt    map[syscall.Signal]time.Duration
 }
 
 // serve is the life of the guard process. It does not return.
-func serve(socket, grace, path string, args []string) {
+func runGuard(socket, grace, path string, args []string) {
 	runtime.LockOSThread() // the command is killed when the thread that started it ends
 	signals := make(chan os.Signal, 16)
-	signal.Notify(signals, heeded(append(passed, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)...)...)
+	signal.Notify(signals, notIgnored(append(forwardedSignals, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)...)...)
 	fd, _ := strconv.Atoi(socket)
 	syscall.CloseOnExec(fd)
 	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0)
 	g := &guard{
 		conn: os.NewFile(uintptr(fd), "parent"), parent: os.Getppid(),
-		deadline: never, endAt: never, killAt: never, got: map[syscall.Signal]time.Duration{},
+		deadline: never, termAt: never, killAt: never, deliveredAt: map[syscall.Signal]time.Duration{},
 	}
 	g.grace, _ = time.ParseDuration(grace)
-	g.tell = func(event, text string) { _, _ = fmt.Fprintln(g.conn, event, text) }
+	g.notify = func(event, text string) { _, _ = fmt.Fprintln(g.conn, event, text) }
 	if err := g.start(path, args); err != nil {
-		g.tell(explain(path, err))
+		g.notify(describeExecError(path, err))
 		os.Exit(1)
 	}
 	g.loop(signals)
-	g.tell("ended", strconv.Itoa(int(g.status)))
+	g.notify("ended", strconv.Itoa(int(g.status)))
 	os.Exit(0)
 }
 
@@ -107,7 +107,7 @@ func (g *guard) start(path string, args []string) error {
 
 // explain says why a program was not started, as an exit status and a text. One that is there but "does not exist" has
 // an interpreter that does not, often because of a carriage return at the end of its first line.
-func explain(path string, err error) (status, text string) {
+func describeExecError(path string, err error) (status, text string) {
 	if !errors.Is(err, syscall.ENOENT) {
 		return "126", path + ": cannot be run: " + err.Error()
 	}
@@ -122,13 +122,13 @@ func explain(path string, err error) (status, text string) {
 }
 
 func (g *guard) loop(signals <-chan os.Signal) {
-	changes, orders, relayed := make(chan syscall.WaitStatus), make(chan string), make(chan syscall.Signal)
+	changes, requests, relayed := make(chan syscall.WaitStatus), make(chan string), make(chan syscall.Signal)
 	go g.reap(changes)
 	go func() {
 		for lines := bufio.NewScanner(g.conn); lines.Scan(); {
-			orders <- lines.Text()
+			requests <- lines.Text()
 		}
-		close(orders)
+		close(requests)
 	}()
 	for {
 		select {
@@ -136,37 +136,37 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			if !ok {
 				return
 			}
-			g.changed(status)
-		case order, ok := <-orders:
-			word, number, _ := strings.Cut(order, " ")
+			g.handleStatus(status)
+		case request, ok := <-requests:
+			verb, number, _ := strings.Cut(request, " ")
 			n, _ := strconv.ParseInt(number, 10, 64)
 			switch {
 			case !ok: // the parent is dead
-				orders, g.killAt = nil, 0
-			case word == "signal":
-				time.AfterFunc(aloneAfter, func() { relayed <- syscall.Signal(n) })
-			case word == "until":
+				requests, g.killAt = nil, 0
+			case verb == "signal":
+				time.AfterFunc(forwardDelay, func() { relayed <- syscall.Signal(n) })
+			case verb == "until":
 				g.extend(time.Duration(n))
 			case g.killAt == never: // end
-				g.endAt = 0
+				g.termAt = 0
 			}
 		case s := <-signals:
-			if n, _ := s.(syscall.Signal); g.together() {
-				g.got[n] = now()
+			if n, _ := s.(syscall.Signal); g.sharesProcessGroup() {
+				g.deliveredAt[n] = now()
 			}
 		case s := <-relayed:
-			if g.running && now()-g.got[s] > 10*aloneAfter { // the parent may have been slow to tell
-				g.got[s] = now()
+			if g.running && now()-g.deliveredAt[s] > 10*forwardDelay { // the parent may have been slow to notify
+				g.deliveredAt[s] = now()
 				_ = syscall.Kill(g.command, s)
 			}
-		case <-time.After(g.next()):
+		case <-time.After(g.nextWakeup()):
 		}
-		g.act()
+		g.enforceDeadlines()
 	}
 }
 
 // together tells whether the command gets what is sent to the guard's process group.
-func (g *guard) together() bool {
+func (g *guard) sharesProcessGroup() bool {
 	group, err := syscall.Getpgid(g.command)
 	return err == nil && group == syscall.Getpgrp()
 }
@@ -188,7 +188,7 @@ func (g *guard) reap(changes chan<- syscall.WaitStatus) {
 }
 
 // changed keeps the parent in step with the command, so that the shell sees the whole job stop and go on.
-func (g *guard) changed(status syscall.WaitStatus) {
+func (g *guard) handleStatus(status syscall.WaitStatus) {
 	s := syscall.SIGCONT
 	switch {
 	case status.Stopped():
@@ -197,7 +197,7 @@ func (g *guard) changed(status syscall.WaitStatus) {
 		}
 	case !status.Continued():
 		g.status, g.running = status, false
-		g.endAt = min(g.endAt, now()+leaveAfter)
+		g.termAt = min(g.termAt, now()+leftoverDelay)
 	}
 	if os.Getppid() == g.parent {
 		_ = syscall.Kill(g.parent, s)
@@ -207,21 +207,21 @@ func (g *guard) changed(status syscall.WaitStatus) {
 func (g *guard) extend(deadline time.Duration) {
 	g.deadline = deadline
 	if g.running && g.killAt == never {
-		g.endAt = deadline - min(g.grace, (deadline-now())*3/10)
+		g.termAt = deadline - min(g.grace, (deadline-now())*3/10)
 	}
 }
 
 // act does what is due.
-func (g *guard) act() {
+func (g *guard) enforceDeadlines() {
 	t := now()
-	if t >= g.endAt {
-		if g.running && g.endAt > 0 {
-			g.tell("expired", "")
+	if t >= g.termAt {
+		if g.running && g.termAt > 0 {
+			g.notify("expired", "")
 		}
-		g.endAt, g.killAt = never, min(g.killAt, t+g.grace)
+		g.termAt, g.killAt = never, min(g.killAt, t+g.grace)
 		names := signalAll(descendants(), syscall.SIGTERM, syscall.SIGCONT)
 		if !g.running && names != "" {
-			g.tell("left", "ending what the command left behind: "+names)
+			g.notify("left", "ending what the command left behind: "+names)
 		}
 	}
 	if t >= min(g.killAt, g.deadline) {
@@ -230,8 +230,8 @@ func (g *guard) act() {
 }
 
 // next is how long nothing is due.
-func (g *guard) next() time.Duration {
-	wait := max(min(g.endAt, g.killAt, g.deadline)-now(), g.pause())
+func (g *guard) nextWakeup() time.Duration {
+	wait := max(min(g.termAt, g.killAt, g.deadline)-now(), g.sweepInterval())
 	if g.deadline != never { // timers stand still while the machine is suspended
 		wait = min(wait, 250*time.Millisecond)
 	}

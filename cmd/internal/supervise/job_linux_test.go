@@ -18,7 +18,7 @@ type job struct {
 	*exec.Cmd
 	t    *testing.T
 	dir  string // has the files lock and output
-	seen int    // how much of the output shows has passed
+	seen int    // how much of the output waitForOutput has forwardedSignals
 }
 
 // start runs a program in a session of its own. $RUN is this binary as `holdfast run`; the lock is $LOCK.
@@ -63,7 +63,7 @@ func (j *job) read(name string) string {
 }
 
 // until polls for up to a minute: the machine may be busy.
-func (j *job) until(what string, done func() bool) {
+func (j *job) waitFor(what string, done func() bool) {
 	j.t.Helper()
 	for end := time.Now().Add(time.Minute); !done(); <-time.After(2 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -72,10 +72,10 @@ func (j *job) until(what string, done func() bool) {
 	}
 }
 
-// shows waits for a text in the output, after the one that it waited for last.
-func (j *job) shows(text string) {
+// waitForOutput waits for a text in the output, after the one that it waited for last.
+func (j *job) waitForOutput(text string) {
 	j.t.Helper()
-	j.until(strconv.Quote(text), func() bool {
+	j.waitFor(strconv.Quote(text), func() bool {
 		i := strings.Index(j.read("output")[j.seen:], text)
 		if i >= 0 {
 			j.seen += i + len(text)
@@ -86,13 +86,13 @@ func (j *job) shows(text string) {
 
 // up waits for `$RUN sh -c 'echo $$ >$LOCK.pid; echo up; …'`, and until the guard is in its process group, as a signal
 // before that may reach the command twice.
-func (j *job) up() (run, guard, command int) {
+func (j *job) waitStarted() (run, guard, command int) {
 	j.t.Helper()
-	j.shows("up")
+	j.waitForOutput("up")
 	command, _ = strconv.Atoi(strings.TrimSpace(j.read("lock.pid")))
 	_, guard = readProcess(command)
 	_, run = readProcess(guard)
-	j.until("the guard", func() bool {
+	j.waitFor("the guard", func() bool {
 		group, err := syscall.Getpgid(guard)
 		want, _ := syscall.Getpgid(run)
 		return err == nil && group == want
@@ -102,20 +102,20 @@ func (j *job) up() (run, guard, command int) {
 
 // ends waits for the end, which must be with an exit status, or by a signal: 128 + its number. Then all that the
 // command started must be dead: it would have the lock's descriptor.
-func (j *job) ends(code int) (output string) {
+func (j *job) wantExit(code int) (output string) {
 	j.t.Helper()
 	_ = j.Wait()
 	status, _ := j.ProcessState.Sys().(syscall.WaitStatus)
 	if got := (Result{Status: status}).Code(); got != code || status.Signaled() != (code > 128 && code < 160) {
 		j.t.Errorf("ended with %v, want %d", j.ProcessState, code)
 	}
-	if !j.free() {
+	if !j.lockIsFree() {
 		j.t.Error("something is left")
 	}
 	return j.read("output")
 }
 
-func (j *job) free() bool {
+func (j *job) lockIsFree() bool {
 	f, err := os.OpenFile(filepath.Join(j.dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		j.t.Fatal(err)
@@ -165,14 +165,14 @@ func onTerminal(t *testing.T, name string, args ...string) terminal {
 	return terminal{j, master, closed}
 }
 
-func (t terminal) ends(code int) (output string) {
+func (t terminal) wantExit(code int) (output string) {
 	t.t.Helper()
-	t.job.ends(code)
+	t.job.wantExit(code)
 	<-t.closed
 	return t.read("output")
 }
 
-func (t terminal) types(keys string) {
+func (t terminal) send(keys string) {
 	t.t.Helper()
 	if _, err := t.master.WriteString(keys); err != nil {
 		t.t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 // A test that sends a signal to several processes may be held up between two of them. This comes before any init, and
 // so before the guard's work.
 var _ = func() bool {
-	aloneAfter = time.Second
+	forwardDelay = time.Second
 	return true
 }()
 
@@ -32,7 +32,7 @@ func run(args []string) {
 	grace := flags.Duration("grace", time.Minute, "")
 	extend := flags.Duration("extend", 0, "")
 	_ = flags.Parse(args)
-	if err := Look(flags.Arg(0)); err != nil {
+	if err := Check(flags.Arg(0)); err != nil {
 		fail(err)
 	}
 	f, err := os.OpenFile(os.Getenv("LOCK"), os.O_RDWR|os.O_CREATE, 0o600)
@@ -44,7 +44,7 @@ func run(args []string) {
 	}
 	r, err := Start(Command{
 		Args: flags.Args(), Env: []string{"ADDED=by run"}, Files: []*os.File{f}, Grace: *grace,
-		Tell: func(event, text string) { fmt.Fprintln(os.Stderr, event+": "+text) },
+		Notify: func(event, text string) { fmt.Fprintln(os.Stderr, event+": "+text) },
 	})
 	if err != nil {
 		fail(err)
@@ -54,7 +54,7 @@ func run(args []string) {
 	go func() {
 		for range lose {
 			if *extend == 0 {
-				r.End()
+				r.Terminate()
 				continue
 			}
 			r.Extend(*extend)

@@ -1,6 +1,6 @@
 package supervise
 
-// This package must not import os/exec: Go initializes packages in the order of their paths when their imports are
+// This package must not import os/exec: Go initializes packages in the request of their paths when their imports are
 // done, and the guard would start only after all the stores' clients were set up.
 import (
 	"bufio"
@@ -19,15 +19,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Look finds mistakes before the lock is asked for. It returns an *Error if the program cannot be run, or if /proc,
+// Check finds mistakes before the lock is asked for. It returns an *Error if the program cannot be run, or if /proc,
 // which the guard needs, is not usable. A name without a slash is looked up in PATH.
-func Look(name string) error {
-	_, err := find(name)
+func Check(name string) error {
+	_, err := lookPath(name)
 	return err
 }
 
 // find returns the path of a program.
-func find(name string) (string, error) {
+func lookPath(name string) (string, error) {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
 		return "", &Error{70, "/proc is not mounted, or belongs to another pid namespace: " +
 			"without it, what the command starts could not be ended"}
@@ -58,7 +58,7 @@ func find(name string) (string, error) {
 	return "", result
 }
 
-// A Run is a command that was started. Extend and End may be called from any goroutine, also after Wait.
+// A Run is a command that was started. Extend and Terminate may be called from any goroutine, also after Wait.
 type Run struct {
 	Command
 	pid     int      // of the guard
@@ -67,11 +67,11 @@ type Run struct {
 }
 
 // Start starts the command. From now to the end of Wait, HUP, INT, QUIT, TERM, USR1 and USR2 do not end this process.
-// The command gets them by the process group; one that came to this process alone is passed on 50 ms later, unless the
+// The command gets them by the process group; one that came to this process alone is forwardedSignals on 50 ms later, unless the
 // command got the same signal within the last half second. In its first milliseconds it may get one twice. An error is
 // an *Error.
 func Start(c Command) (*Run, error) {
-	path, err := find(c.Args[0])
+	path, err := lookPath(c.Args[0])
 	if err != nil {
 		return nil, err
 	}
@@ -82,10 +82,10 @@ func Start(c Command) (*Run, error) {
 	r := &Run{Command: c, guard: os.NewFile(uintptr(pair[0]), "guard"), signals: make(chan os.Signal, 16)}
 	// TSTP is caught since the guard stops us when the command has stopped, and PIPE since a message to nobody must not
 	// end us.
-	signal.Notify(r.signals, heeded(append(passed, syscall.SIGTSTP, syscall.SIGPIPE)...)...)
+	signal.Notify(r.signals, notIgnored(append(forwardedSignals, syscall.SIGTSTP, syscall.SIGPIPE)...)...)
 	go func() {
 		for s := range r.signals {
-			if n, _ := s.(syscall.Signal); slices.Contains(passed, n) {
+			if n, _ := s.(syscall.Signal); slices.Contains(forwardedSignals, n) {
 				r.send("signal", int64(n))
 			}
 		}
@@ -100,7 +100,7 @@ func Start(c Command) (*Run, error) {
 }
 
 func (r *Run) startGuard(path string, socket int) error {
-	reap()
+	startReaper()
 	// What the guard leaves behind if it is killed becomes our child.
 	err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 	// Descriptors are inherited by their numbers, so that those which the command knows of do not change.
@@ -131,23 +131,23 @@ func (r *Run) startGuard(path string, socket int) error {
 }
 
 // send sends a line. An error means that the guard is gone, which Wait finds.
-func (r *Run) send(order string, n int64) { _, _ = fmt.Fprintln(r.guard, order, n) }
+func (r *Run) send(request string, n int64) { _, _ = fmt.Fprintln(r.guard, request, n) }
 
 // Extend tells for how long from now the lock may be trusted. When that time has run out, all are killed. Before
 // that they get TERM, earlier by the grace but at most by 0.3 of d; no later Extend undoes that. Without any call, as
 // for a file lock, the command may run for ever.
 func (r *Run) Extend(d time.Duration) { r.send("until", int64(now()+d)) }
 
-// End ends the command and all its descendants: TERM now, KILL after the grace, or earlier when the time given to
+// Terminate ends the command and all its descendants: TERM now, KILL after the grace, or earlier when the time given to
 // Extend runs out. It does not wait. It is for a lock that was lost, and for a limit of time.
-func (r *Run) End() { r.send("end", 0) }
+func (r *Run) Terminate() { r.send("end", 0) }
 
 // Wait waits until the command and all its descendants are dead and reaped. It must be called once.
 func (r *Run) Wait() Result {
 	defer r.close()
-	tell := r.Tell
-	if tell == nil {
-		tell = func(string, string) {}
+	notify := r.Notify
+	if notify == nil {
+		notify = func(string, string) {}
 	}
 	result := Result{Status: syscall.WaitStatus(syscall.SIGKILL)}
 	ended := false
@@ -162,7 +162,7 @@ func (r *Run) Wait() Result {
 			status, _ := strconv.Atoi(text)
 			result.Status, ended = syscall.WaitStatus(status), true
 		default:
-			tell(event, text)
+			notify(event, text)
 		}
 	}
 	// The guard has closed the socket, but maybe not yet the descriptors of the lock.
@@ -170,9 +170,9 @@ func (r *Run) Wait() Result {
 		err = unix.Waitid(unix.P_PID, r.pid, nil, unix.WEXITED|unix.WNOWAIT, nil)
 	}
 	if !ended { // all children are killed, also those from before Start, if there were any
-		tell("guard", "the guard process was killed: killing the command")
-		for h := (hunt{tell: tell}); !childless(); <-time.After(h.pause()) {
-			h.sweep()
+		notify("guard", "the guard process was killed: killing the command")
+		for k := (killer{notify: notify}); !childless(); <-time.After(k.sweepInterval()) {
+			k.sweep()
 		}
 	}
 	return result
@@ -192,7 +192,7 @@ func (r *Run) close() {
 }
 
 // reap reaps all children of this process from now on, also orphans, which come to process 1 and to subreapers.
-var reap = sync.OnceFunc(func() {
+var startReaper = sync.OnceFunc(func() {
 	changes := make(chan os.Signal, 1)
 	signal.Notify(changes, syscall.SIGCHLD)
 	go func() {
@@ -209,7 +209,7 @@ var reap = sync.OnceFunc(func() {
 func (r Result) Exit() {
 	if r.Err == nil && r.Status.Signaled() && os.Getpid() != 1 { // process 1 cannot kill itself
 		_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // the command's core file is enough
-		action(r.Status.Signal(), new([4]uint64))
+		sigaction(r.Status.Signal(), new([4]uint64))
 		_ = syscall.Kill(os.Getpid(), r.Status.Signal())
 		<-time.After(time.Second) // unless our caller has blocked the signal, we are dead by now
 	}

@@ -3,13 +3,13 @@
 // The command is the child of a small guard process, which is this program started again. The guard ends all
 // descendants of the command when the command has ended, when the lock is lost, and when this process dies, even
 // by kill -9. The command stays in the caller's process group and session, so the terminal, ^C, ^Z and nohup work as
-// they do without us. It needs Linux; elsewhere Look and Start fail.
+// they do without us. It needs Linux; elsewhere Check and Start fail.
 //
-//	err := supervise.Look(args[0])                                 // before the lock is asked for
+//	err := supervise.Check(args[0])                                 // before the lock is asked for
 //	ctx, stop := signal.NotifyContext(ctx, supervise.Signals()...) // until the lock is released
 //	…                                                              // get the lock, unless ctx ends
 //	run, err := supervise.Start(supervise.Command{Args: args, Grace: 10 * time.Second})
-//	if ctx.Err() != nil { run.End() }                              // a signal came just before Start
+//	if ctx.Err() != nil { run.Terminate() }                              // a signal came just before Start
 //	run.Extend(left)                                               // now and after each renewal
 //	result := run.Wait()                                           // all are dead now: release the lock
 //	result.Exit()
@@ -29,14 +29,14 @@ import (
 
 // A Command says what to run, and how.
 type Command struct {
-	Args  []string      // the program, found as by Look, and its arguments
+	Args  []string      // the program, found as by Check, and its arguments
 	Env   []string      // NAME=value, in addition to our own environment or in place of what is there
 	Files []*os.File    // stay open in the guard and the command: the descriptors of a file lock
 	Grace time.Duration // from TERM to KILL
-	// Tell, if not nil, is called by Wait with what a person should know at once, as a word for programs and a text:
+	// Notify, if not nil, is called by Wait with what a person should know at once, as a word for programs and a text:
 	// "left" (the command left processes behind, which are being ended), "stuck" (processes cannot be killed and are
 	// waited for), "guard" (the guard was killed; the command is being killed too).
-	Tell func(event, text string)
+	Notify func(event, text string)
 }
 
 // An Error says why a command cannot be run.

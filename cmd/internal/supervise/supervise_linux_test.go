@@ -37,16 +37,16 @@ func TestStatus(t *testing.T) {
 		// A helper that is about to end may do so.
 		{"bash -c 'exec > >(sleep 0.01; cat); echo last'", 0, "last\n"},
 	} {
-		if got := start(t, "sh", "-c", "exec $RUN "+c.command).ends(c.code); got != c.output {
+		if got := start(t, "sh", "-c", "exec $RUN "+c.command).wantExit(c.code); got != c.output {
 			t.Errorf("%s: output %q, want %q", c.command, got, c.output)
 		}
 	}
 }
 
 // Daemons are ended too, also those that ignore TERM.
-func TestLeftBehind(t *testing.T) {
+func TestLeftoverProcesses(t *testing.T) {
 	out := start(t, "sh", "-c", `exec $RUN -grace 200ms sh -c '
-		setsid sleep 60 & (trap "" TERM; setsid sh -c "sleep 61; sleep 62" &); exit 3'`).ends(3)
+		setsid sleep 60 & (trap "" TERM; setsid sh -c "sleep 61; sleep 62" &); exit 3'`).wantExit(3)
 	if !strings.HasPrefix(out, "left: ") || !strings.Contains(out, `"sleep" (pid `) {
 		t.Errorf("output %q", out)
 	}
@@ -54,14 +54,14 @@ func TestLeftBehind(t *testing.T) {
 
 // Whichever process is killed, nothing is left of the run.
 func TestKill(t *testing.T) {
-	for i, who := range []string{"run", "guard", "command"} {
-		t.Run(who, func(t *testing.T) {
+	for i, victim := range []string{"run", "guard", "command"} {
+		t.Run(victim, func(t *testing.T) {
 			j := start(t, "sh", "-c", `exec $RUN -grace 100ms sh -c '
 				(setsid sleep 60 &); (trap "" TERM; sleep 60 &); echo $$ >$LOCK.pid; echo up; sleep 60; true'`)
-			run, guard, command := j.up()
+			run, guard, command := j.waitStarted()
 			_ = syscall.Kill([]int{run, guard, command}[i], syscall.SIGKILL)
-			j.until("the end", j.free)
-			if out := j.ends(137); strings.Contains(out, "guard: ") != (who == "guard") {
+			j.waitFor("the end", j.lockIsFree)
+			if out := j.wantExit(137); strings.Contains(out, "guard: ") != (victim == "guard") {
 				t.Errorf("output %q", out)
 			}
 		})
@@ -69,12 +69,12 @@ func TestKill(t *testing.T) {
 }
 
 // When the lock is lost, the command gets TERM, and KILL after the grace.
-func TestLost(t *testing.T) {
+func TestTerminate(t *testing.T) {
 	j := start(t, "sh", "-c", `exec $RUN -grace 1s sh -c '
 		trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
-	j.shows("up")
+	j.waitForOutput("up")
 	_ = j.Process.Signal(syscall.SIGWINCH)
-	if out := j.ends(137); strings.Count(out, "got TERM") != 1 || strings.Contains(out, "expired") {
+	if out := j.wantExit(137); strings.Count(out, "got TERM") != 1 || strings.Contains(out, "expired") {
 		t.Errorf("output %q", out)
 	}
 }
@@ -84,13 +84,13 @@ func TestDeadline(t *testing.T) {
 	for _, stop := range []bool{false, true} {
 		j := start(t, "sh", "-c", `exec $RUN -extend 3s sh -c '
 			trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
-		j.shows("up")
+		j.waitForOutput("up")
 		_ = j.Process.Signal(syscall.SIGWINCH)
-		j.shows("extended")
+		j.waitForOutput("extended")
 		if stop {
 			_ = j.Process.Signal(syscall.SIGSTOP)
 		}
-		if out := j.ends(137); !strings.HasSuffix(out, "got TERM\nexpired\n") {
+		if out := j.wantExit(137); !strings.HasSuffix(out, "got TERM\nexpired\n") {
 			t.Errorf("output %q", out)
 		}
 	}
@@ -108,15 +108,15 @@ func TestSignalsOnce(t *testing.T) {
 			t.Parallel()
 			j := start(t, "sh", "-c", `exec $RUN sh -c 'trap "echo INT" INT; trap "echo HUP" HUP; trap "exit 3" TERM
 				echo $$ >$LOCK.pid; echo up; while :; do sleep 0.01; done'`)
-			run, guard, command := j.up()
+			run, guard, command := j.waitStarted()
 			for s, text := range map[syscall.Signal]string{syscall.SIGINT: "INT", syscall.SIGHUP: "HUP"} {
 				for _, pid := range targets(run, guard, command) {
 					_ = syscall.Kill(pid, s)
 				}
-				j.shows(text)
+				j.waitForOutput(text)
 			}
 			_ = j.Process.Signal(syscall.SIGTERM) // comes after a second INT, if there is one
-			if out := j.ends(3); strings.Count(out, "INT") != 1 || strings.Count(out, "HUP") != 1 {
+			if out := j.wantExit(3); strings.Count(out, "INT") != 1 || strings.Count(out, "HUP") != 1 {
 				t.Errorf("output %q", out)
 			}
 		})
@@ -134,7 +134,7 @@ func TestInherits(t *testing.T) {
 			"$@" find /proc/self/fd ! -lname "*/lock" ! -lname "/proc/*" -printf "%f "
 			"$@" env | grep -v ^_= | sort
 		}
-		probe; echo =====; probe $RUN`).ends(0)
+		probe; echo =====; probe $RUN`).wantExit(0)
 	bare, wrapped, _ := strings.Cut(out, "=====\n")
 	if want := strings.Replace(bare, "ADDED=before", "ADDED=by run", 1); wrapped != want || bare == want {
 		t.Errorf("got %s\nwant %s", wrapped, want)
@@ -142,20 +142,20 @@ func TestInherits(t *testing.T) {
 }
 
 // As process 1, run reaps strangers, too, and ends on TERM.
-func TestProcessOne(t *testing.T) {
+func TestPID1(t *testing.T) {
 	j := start(t, "unshare", "-rpf", "--mount-proc", "sh", "-c", `
 		(for i in 1 2 3 4 5 6 7 8 9; do (true &); done; : >$LOCK.done) &
 		exec $RUN sh -c '
 			until [ -e $LOCK.done ] && ! grep -q "^State:.Z" /proc/[0-9]*/status; do sleep 0.01; done
 			echo clean; kill -TERM 1; sleep 60; true'`)
-	j.shows("clean")
+	j.waitForOutput("clean")
 	if _ = j.Wait(); j.ProcessState.ExitCode() != 143 {
 		t.Error(j.ProcessState)
 	}
 }
 
 func TestNoProc(t *testing.T) {
-	out := start(t, "unshare", "-rm", "sh", "-c", "mount -t tmpfs none /proc; exec $RUN echo started").ends(70)
+	out := start(t, "unshare", "-rm", "sh", "-c", "mount -t tmpfs none /proc; exec $RUN echo started").wantExit(70)
 	if !strings.Contains(out, "/proc is not mounted") {
 		t.Errorf("output %q", out)
 	}

@@ -11,19 +11,19 @@ import (
 // A Run is a command that was started.
 type Run struct{}
 
-// Look returns an *Error.
-func Look(string) error {
+// Check returns an *Error.
+func Check(string) error {
 	return &Error{70, "a command can be run under a lock on Linux only: elsewhere, what it starts could not be ended"}
 }
 
 // Start returns an *Error.
-func Start(c Command) (*Run, error) { return nil, Look(c.Args[0]) }
+func Start(c Command) (*Run, error) { return nil, Check(c.Args[0]) }
 
 // Extend does nothing.
 func (*Run) Extend(time.Duration) {}
 
-// End does nothing.
-func (*Run) End() {}
+// Terminate does nothing.
+func (*Run) Terminate() {}
 
 // Wait returns at once.
 func (*Run) Wait() Result { return Result{} }

@@ -6,12 +6,12 @@ import (
 )
 
 // ^C that ends the command ends the script around it, as it does without us.
-func TestInterruptEndsScript(t *testing.T) {
+func TestInterruptAbortsScript(t *testing.T) {
 	for _, shell := range []string{"bash", "dash"} {
 		term := onTerminal(t, shell, "-c", `for i in 1 2 3; do $RUN sh -c 'echo "u"p; sleep 60'; done; echo "went" on`)
-		term.shows("up")
-		term.types("\x03")
-		if out := term.ends(130); strings.Contains(out, "went on") || strings.Count(out, "up") != 1 {
+		term.waitForOutput("up")
+		term.send("\x03")
+		if out := term.wantExit(130); strings.Contains(out, "went on") || strings.Count(out, "up") != 1 {
 			t.Errorf("%s: %q", shell, out)
 		}
 	}
@@ -21,13 +21,13 @@ func TestInterruptEndsScript(t *testing.T) {
 func TestInterruptHandled(t *testing.T) {
 	term := onTerminal(t, "bash", "-c", `$RUN sh -c '
 		trap "echo got INT" INT; echo $$ >$LOCK.pid; echo up; while :; do sleep 0.01; done'; echo status $?`)
-	term.up()
+	term.waitStarted()
 	for range 4 {
-		term.types("\x03")
-		term.shows("got INT")
+		term.send("\x03")
+		term.waitForOutput("got INT")
 	}
-	term.types("\x1c") // ^\
-	if out := term.ends(0); strings.Count(out, "got INT\r\n") != 4 || !strings.Contains(out, "status 131") {
+	term.send("\x1c") // ^\
+	if out := term.wantExit(0); strings.Count(out, "got INT\r\n") != 4 || !strings.Contains(out, "status 131") {
 		t.Errorf("%q", out)
 	}
 }
@@ -35,28 +35,28 @@ func TestInterruptHandled(t *testing.T) {
 // ^Z stops the job, and bg and fg go on with it, in a shell with job control.
 func TestJobControl(t *testing.T) {
 	term := onTerminal(t, "bash", "--norc", "--noprofile", "-i")
-	term.shows("ready> ")
-	term.types(`$RUN sh -c 'echo "u"p; while read x; do echo "read" $x; done'` + "\n")
-	term.shows("up")
-	term.types("\x1a")
-	term.shows("Stopped")
-	term.shows("ready> ")
-	if term.free() {
+	term.waitForOutput("ready> ")
+	term.send(`$RUN sh -c 'echo "u"p; while read x; do echo "read" $x; done'` + "\n")
+	term.waitForOutput("up")
+	term.send("\x1a")
+	term.waitForOutput("Stopped")
+	term.waitForOutput("ready> ")
+	if term.lockIsFree() {
 		t.Error("the lock is free while the job is stopped")
 	}
-	term.types("bg\n")
-	term.until("the second stop, as the job reads from the terminal", func() bool {
-		term.types("jobs\n")
-		term.shows("ready> ")
+	term.send("bg\n")
+	term.waitFor("the second stop, as the job reads from the terminal", func() bool {
+		term.send("jobs\n")
+		term.waitForOutput("ready> ")
 		return strings.Count(term.read("output"), "Stopped") > 1
 	})
-	term.types("fg\n")
-	term.types("one\n")
-	term.shows("read one")
-	term.types("\x04")
-	term.shows("ready> ")
-	term.types("exit\n")
-	term.ends(0)
+	term.send("fg\n")
+	term.send("one\n")
+	term.waitForOutput("read one")
+	term.send("\x04")
+	term.waitForOutput("ready> ")
+	term.send("exit\n")
+	term.wantExit(0)
 }
 
 // A background job of a script survives ^C and ^\.
@@ -64,13 +64,13 @@ func TestBackgroundJob(t *testing.T) {
 	term := onTerminal(t, "dash", "-c", `trap "echo script" INT QUIT
 		$RUN sh -c 'echo up; until [ -e $LOCK.go ]; do sleep 0.01; done; echo survived' &
 		wait; wait; : >$LOCK.go; wait`)
-	term.shows("up")
-	term.types("\x03")
-	term.shows("script")
-	term.types("\x1c")
-	term.shows("script")
-	term.shows("survived")
-	term.ends(0)
+	term.waitForOutput("up")
+	term.send("\x03")
+	term.waitForOutput("script")
+	term.send("\x1c")
+	term.waitForOutput("script")
+	term.waitForOutput("survived")
+	term.wantExit(0)
 }
 
 // When the terminal is closed, the command ends, unless nohup says otherwise.
@@ -79,9 +79,9 @@ func TestHangup(t *testing.T) {
 		term := onTerminal(t, "bash", "-c", nohup+`$RUN sh -c '
 			echo started >/dev/tty; while true >/dev/tty; do sleep 0.01; done 2>/dev/null
 			sleep 0.2; echo yes >$LOCK.survived'; true`)
-		term.shows("started")
+		term.waitForOutput("started")
 		term.master.Close()
-		term.until("the end", term.free)
+		term.waitFor("the end", term.lockIsFree)
 		if survived := term.read("lock.survived") != ""; survived != (nohup != "") {
 			t.Errorf("%q: survived: %t", nohup, survived)
 		}

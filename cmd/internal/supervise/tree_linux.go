@@ -66,28 +66,28 @@ func signalAll(all []process, signals ...syscall.Signal) string {
 	return strings.Join(names, ", ")
 }
 
-// A hunt kills all descendants of this process, in sweeps, as they may start others meanwhile.
-type hunt struct {
-	tell  func(event, text string)
-	began time.Duration
-	stuck bool
+// A killer kills all descendants of this process, in sweeps, as they may start others meanwhile.
+type killer struct {
+	notify    func(event, text string)
+	startedAt time.Duration
+	stuck     bool
 }
 
 // sweep kills what is there now.
-func (h *hunt) sweep() {
-	if h.began == 0 {
-		h.began = now()
+func (k *killer) sweep() {
+	if k.startedAt == 0 {
+		k.startedAt = now()
 	}
 	names := signalAll(descendants(), syscall.SIGKILL)
-	if names != "" && !h.stuck && now()-h.began > time.Second {
-		h.stuck = true
-		h.tell("stuck", "cannot kill "+names+": the lock is kept until this ends")
+	if names != "" && !k.stuck && now()-k.startedAt > time.Second {
+		k.stuck = true
+		k.notify("stuck", "cannot kill "+names+": the lock is kept until this ends")
 	}
 }
 
 // pause is how long to wait before the next sweep.
-func (h *hunt) pause() time.Duration {
-	if h.stuck {
+func (k *killer) sweepInterval() time.Duration {
+	if k.stuck {
 		return 100 * time.Millisecond
 	}
 	return 2 * time.Millisecond

@@ -17,21 +17,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardName is the guard's name. It does not contain ours, so that a signal by that name does not reach the guard.
+// guardName is the guard's process name. It omits "holdfast" so that killing processes by that name spares the guard.
 const guardName = "lock-guard"
 
 const (
 	never = time.Duration(math.MaxInt64)
-	// What the command leaves behind may end by itself for so long, such as a tee that writes the last lines of a log.
+	// leftoverDelay is how long descendants get to exit by themselves after the command, such as a tee that is writing
+	// the last lines of a log.
 	leftoverDelay = 200 * time.Millisecond
 )
 
-// forwardDelay is how long the guard waits when the parent got a signal. One to the process group reaches the guard and
-// the command almost at once, too; if none came, the guard sends it to the command.
+// forwardDelay is how long the guard waits before forwarding a signal that the parent received. If the guard receives
+// the same signal in the meantime, it was sent to the process group and the command already has it.
 var forwardDelay = 50 * time.Millisecond
 
 func init() {
-	if sigaction(syscall.SIGINT, nil) == sigIgnore { // a shell ignores both for a background job, and Go keeps only one so
+	if sigaction(syscall.SIGINT, nil) == sigIgnore { // shells ignore both in background jobs, but Go preserves only SIGINT
 		signal.Ignore(syscall.SIGQUIT)
 	}
 	if len(os.Args) > 4 && os.Args[0] == guardName {
@@ -42,24 +43,24 @@ func init() {
 	}
 }
 
-// A guard is the state of the guard process. One goroutine owns it. All times are by now.
+// A guard is the state of the guard process, owned by one goroutine. Points in time are readings of the now function.
 type guard struct {
 	killer
 	conn    *os.File
-	parent  int  // who started the guard
-	command int  // the pid
-	running bool // the command was not reaped
+	parent  int  // process ID
+	command int  // process ID
+	running bool // the command has not been reaped
 	status  syscall.WaitStatus
 	grace   time.Duration
 
-	deadline       time.Duration // until when the lock may be trusted
-	termAt, killAt time.Duration // when to send TERM and KILL to all
+	deadline       time.Duration // when the lock can no longer be trusted
+	termAt, killAt time.Duration // when to send SIGTERM and SIGKILL to all descendants
 	deliveredAt    map[syscall.Signal]time.Duration
 }
 
-// serve is the life of the guard process. It does not return.
+// runGuard is the main function of the guard process. It does not return.
 func runGuard(socket, grace, path string, args []string) {
-	runtime.LockOSThread() // the command is killed when the thread that started it ends
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the command exits
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, notIgnored(append(forwardedSignals, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)...)...)
 	fd, _ := strconv.Atoi(socket)
@@ -76,12 +77,12 @@ func runGuard(socket, grace, path string, args []string) {
 		os.Exit(1)
 	}
 	g.loop(signals)
-	g.notify("ended", strconv.Itoa(int(g.status)))
+	g.notify("exited", strconv.Itoa(int(g.status)))
 	os.Exit(0)
 }
 
-// start starts the command in the parent's process group, and then joins that too. So what comes to the guard by the
-// group has come to the command.
+// start starts the command in the parent's process group and then joins that group. This order ensures that any group
+// signal the guard receives has also reached the command.
 func (g *guard) start(path string, args []string) error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return err
@@ -95,7 +96,7 @@ func (g *guard) start(path string, args []string) error {
 		Sys: &syscall.SysProcAttr{Setpgid: group != 0, Pgid: group, Pdeathsig: syscall.SIGKILL},
 	}
 	g.command, err = syscall.ForkExec(path, args, attr)
-	if errors.Is(err, syscall.ENOEXEC) { // a script without a first line, as a shell treats it
+	if errors.Is(err, syscall.ENOEXEC) { // like a shell, accept a script without a #! line
 		g.command, err = syscall.ForkExec("/bin/sh", append([]string{"sh", path}, args[1:]...), attr)
 	}
 	g.running = err == nil
@@ -105,11 +106,11 @@ func (g *guard) start(path string, args []string) error {
 	return err
 }
 
-// explain says why a program was not started, as an exit status and a text. One that is there but "does not exist" has
-// an interpreter that does not, often because of a carriage return at the end of its first line.
+// describeExecError returns the exit status and message for a failed exec. ENOENT for a file that exists means that its
+// interpreter is missing, often because the #! line ends in a carriage return.
 func describeExecError(path string, err error) (status, text string) {
 	if !errors.Is(err, syscall.ENOENT) {
-		return "126", path + ": cannot be run: " + err.Error()
+		return "126", path + ": cannot execute: " + err.Error()
 	}
 	interpreter := "dynamic loader"
 	if f, err := os.Open(path); err == nil {
@@ -141,13 +142,13 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			verb, number, _ := strings.Cut(request, " ")
 			n, _ := strconv.ParseInt(number, 10, 64)
 			switch {
-			case !ok: // the parent is dead
+			case !ok: // the parent has died
 				requests, g.killAt = nil, 0
 			case verb == "signal":
 				time.AfterFunc(forwardDelay, func() { relayed <- syscall.Signal(n) })
-			case verb == "until":
+			case verb == "deadline":
 				g.extend(time.Duration(n))
-			case g.killAt == never: // end
+			case g.killAt == never: // "terminate"
 				g.termAt = 0
 			}
 		case s := <-signals:
@@ -155,7 +156,7 @@ func (g *guard) loop(signals <-chan os.Signal) {
 				g.deliveredAt[n] = now()
 			}
 		case s := <-relayed:
-			if g.running && now()-g.deliveredAt[s] > 10*forwardDelay { // the parent may have been slow to notify
+			if g.running && now()-g.deliveredAt[s] > 10*forwardDelay { // allow for a slow parent
 				g.deliveredAt[s] = now()
 				_ = syscall.Kill(g.command, s)
 			}
@@ -165,14 +166,14 @@ func (g *guard) loop(signals <-chan os.Signal) {
 	}
 }
 
-// together tells whether the command gets what is sent to the guard's process group.
+// sharesProcessGroup reports whether the command is in the guard's process group.
 func (g *guard) sharesProcessGroup() bool {
 	group, err := syscall.Getpgid(g.command)
 	return err == nil && group == syscall.Getpgrp()
 }
 
-// reap reports the changes of the command, and reaps all children. Orphans become the guard's children before their
-// parent can be reaped, so when none is left, all descendants are dead.
+// reap reaps all children, sends the command's status changes, and closes the channel when no children remain. Orphans
+// are reparented to the guard before their parent can be reaped, so at that point all descendants have exited.
 func (g *guard) reap(changes chan<- syscall.WaitStatus) {
 	for {
 		var status syscall.WaitStatus
@@ -187,12 +188,13 @@ func (g *guard) reap(changes chan<- syscall.WaitStatus) {
 	}
 }
 
-// changed keeps the parent in step with the command, so that the shell sees the whole job stop and go on.
+// handleStatus records the command's exit. It also stops and continues the parent along with the command, so that the
+// shell's job control sees them as one job.
 func (g *guard) handleStatus(status syscall.WaitStatus) {
 	s := syscall.SIGCONT
 	switch {
 	case status.Stopped():
-		if s = syscall.SIGSTOP; status.StopSignal() == s { // not by ^Z, but by somebody who meant the command alone
+		if s = syscall.SIGSTOP; status.StopSignal() == s { // aimed at the command alone, unlike Ctrl-Z
 			return
 		}
 	case !status.Continued():
@@ -211,7 +213,7 @@ func (g *guard) extend(deadline time.Duration) {
 	}
 }
 
-// act does what is due.
+// enforceDeadlines sends any SIGTERM or SIGKILL that is due.
 func (g *guard) enforceDeadlines() {
 	t := now()
 	if t >= g.termAt {
@@ -221,7 +223,7 @@ func (g *guard) enforceDeadlines() {
 		g.termAt, g.killAt = never, min(g.killAt, t+g.grace)
 		names := signalAll(descendants(), syscall.SIGTERM, syscall.SIGCONT)
 		if !g.running && names != "" {
-			g.notify("left", "ending what the command left behind: "+names)
+			g.notify("leftover", "terminating leftover processes: "+names)
 		}
 	}
 	if t >= min(g.killAt, g.deadline) {
@@ -229,10 +231,10 @@ func (g *guard) enforceDeadlines() {
 	}
 }
 
-// next is how long nothing is due.
+// nextWakeup returns how long the guard can sleep before it must call enforceDeadlines.
 func (g *guard) nextWakeup() time.Duration {
 	wait := max(min(g.termAt, g.killAt, g.deadline)-now(), g.sweepInterval())
-	if g.deadline != never { // timers stand still while the machine is suspended
+	if g.deadline != never { // timers do not advance while the machine is suspended
 		wait = min(wait, 250*time.Millisecond)
 	}
 	return wait

@@ -13,15 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A job is a program that a test started, with what it printed.
+// A job is a program started by a test.
 type job struct {
 	*exec.Cmd
 	t    *testing.T
-	dir  string // has the files lock and output
-	seen int    // how much of the output waitForOutput has forwardedSignals
+	dir  string // contains the files "lock" and "output"
+	seen int    // bytes of output consumed by waitForOutput
 }
 
-// start runs a program in a session of its own. $RUN is this binary as `holdfast run`; the lock is $LOCK.
+// start runs a program in a new session. $RUN invokes the run function of this binary, which locks the file $LOCK.
 func start(t *testing.T, name string, args ...string) *job {
 	t.Helper()
 	return launch(t, nil, name, args...)
@@ -56,23 +56,23 @@ func launch(t *testing.T, terminal *os.File, name string, args ...string) *job {
 	return j
 }
 
-// read returns what is in a file of the job's directory.
+// read returns the contents of a file in the job's directory.
 func (j *job) read(name string) string {
 	b, _ := os.ReadFile(filepath.Join(j.dir, name))
 	return string(b)
 }
 
-// until polls for up to a minute: the machine may be busy.
+// waitFor polls done, with a timeout long enough for a busy machine.
 func (j *job) waitFor(what string, done func() bool) {
 	j.t.Helper()
 	for end := time.Now().Add(time.Minute); !done(); <-time.After(2 * time.Millisecond) {
 		if time.Now().After(end) {
-			j.t.Fatalf("waited in vain for %s", what)
+			j.t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-// waitForOutput waits for a text in the output, after the one that it waited for last.
+// waitForOutput waits for text to appear in the output after the previous match.
 func (j *job) waitForOutput(text string) {
 	j.t.Helper()
 	j.waitFor(strconv.Quote(text), func() bool {
@@ -84,8 +84,8 @@ func (j *job) waitForOutput(text string) {
 	})
 }
 
-// up waits for `$RUN sh -c 'echo $$ >$LOCK.pid; echo up; …'`, and until the guard is in its process group, as a signal
-// before that may reach the command twice.
+// waitStarted waits for a command that writes its PID to $LOCK.pid and prints "up", and returns the process IDs. It
+// also waits for the guard to join the process group, because an earlier signal could be delivered twice.
 func (j *job) waitStarted() (run, guard, command int) {
 	j.t.Helper()
 	j.waitForOutput("up")
@@ -100,17 +100,17 @@ func (j *job) waitStarted() (run, guard, command int) {
 	return run, guard, command
 }
 
-// ends waits for the end, which must be with an exit status, or by a signal: 128 + its number. Then all that the
-// command started must be dead: it would have the lock's descriptor.
+// wantExit waits for the job and checks its exit code, which is 128+n for signal n. It also checks that the lock is
+// free; any surviving descendant would keep it open.
 func (j *job) wantExit(code int) (output string) {
 	j.t.Helper()
 	_ = j.Wait()
 	status, _ := j.ProcessState.Sys().(syscall.WaitStatus)
 	if got := (Result{Status: status}).Code(); got != code || status.Signaled() != (code > 128 && code < 160) {
-		j.t.Errorf("ended with %v, want %d", j.ProcessState, code)
+		j.t.Errorf("exited with %v, want %d", j.ProcessState, code)
 	}
 	if !j.lockIsFree() {
-		j.t.Error("something is left")
+		j.t.Error("a surviving process still holds the lock")
 	}
 	return j.read("output")
 }
@@ -124,11 +124,11 @@ func (j *job) lockIsFree() bool {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
 }
 
-// A terminal is a pseudo terminal with a job on it.
+// A terminal is a job that runs on a pseudoterminal.
 type terminal struct {
 	*job
 	master *os.File
-	closed chan struct{} // when all of the output was copied
+	closed chan struct{} // closed when all output has been copied
 }
 
 func onTerminal(t *testing.T, name string, args ...string) terminal {
@@ -158,7 +158,7 @@ func onTerminal(t *testing.T, name string, args ...string) terminal {
 	}
 	closed := make(chan struct{})
 	go func() {
-		_, _ = screen.ReadFrom(master) // until the last process on the terminal has ended
+		_, _ = screen.ReadFrom(master) // returns when the last process on the terminal exits
 		_ = screen.Close()
 		close(closed)
 	}()

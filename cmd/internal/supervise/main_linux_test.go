@@ -11,22 +11,31 @@ import (
 	"time"
 )
 
-// A test that sends a signal to several processes may be held up between two of them. This comes before any init, and
-// so before the guard's work.
+// A test that signals several processes may be descheduled between them, so allow more time. This is a variable
+// initializer because it must run before the init function that starts the guard.
 var _ = func() bool {
 	forwardDelay = time.Second
 	return true
 }()
 
-// TestMain also is a small `holdfast run` on a file lock: the tests run this binary as "BINARY run FLAGS COMMAND…".
+// TestMain doubles as a minimal holdfast run, invoked as "BINARY run [FLAGS] COMMAND".
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "run" {
 		run(os.Args[2:])
 	}
+	// Under nohup or in a background job these signals are ignored, and children would inherit that. A caught signal
+	// reverts to its default action in children.
+	for _, s := range []syscall.Signal{
+		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU,
+	} {
+		if sigaction(s, nil) == sigIgnore {
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
+	}
 	os.Exit(m.Run())
 }
 
-// run takes the lock $LOCK. WINCH makes it lose the lock: at once, or at the end of the time that -extend says.
+// run runs a command under the file lock $LOCK. SIGWINCH simulates losing the lock, immediately or after -extend.
 func run(args []string) {
 	flags := flag.NewFlagSet("run", flag.ExitOnError)
 	grace := flags.Duration("grace", time.Minute, "")
@@ -42,6 +51,8 @@ func run(args []string) {
 	if err != nil {
 		fail(err)
 	}
+	lose := make(chan os.Signal, 1)
+	signal.Notify(lose, syscall.SIGWINCH)
 	r, err := Start(Command{
 		Args: flags.Args(), Env: []string{"ADDED=by run"}, Files: []*os.File{f}, Grace: *grace,
 		Notify: func(event, text string) { fmt.Fprintln(os.Stderr, event+": "+text) },
@@ -49,8 +60,6 @@ func run(args []string) {
 	if err != nil {
 		fail(err)
 	}
-	lose := make(chan os.Signal, 1)
-	signal.Notify(lose, syscall.SIGWINCH)
 	go func() {
 		for range lose {
 			if *extend == 0 {

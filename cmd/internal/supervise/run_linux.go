@@ -1,7 +1,7 @@
 package supervise
 
-// This package must not import os/exec: Go initializes packages in the request of their paths when their imports are
-// done, and the guard would start only after all the stores' clients were set up.
+// This package must not import os/exec. Go initializes a package after its imports and otherwise in path order, so that
+// import would delay the guard until every store's client library had been initialized.
 import (
 	"bufio"
 	"cmp"
@@ -19,18 +19,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Check finds mistakes before the lock is asked for. It returns an *Error if the program cannot be run, or if /proc,
-// which the guard needs, is not usable. A name without a slash is looked up in PATH.
+// Check returns an [*Error] if the named program cannot be executed or if /proc, which the guard needs, is unusable.
+// Call it before acquiring the lock. A name without a slash is looked up in PATH.
 func Check(name string) error {
 	_, err := lookPath(name)
 	return err
 }
 
-// find returns the path of a program.
+// lookPath implements Check and returns the program's path.
 func lookPath(name string) (string, error) {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
-		return "", &Error{70, "/proc is not mounted, or belongs to another pid namespace: " +
-			"without it, what the command starts could not be ended"}
+		return "", &Error{StatusNoGuard, "/proc is not mounted or belongs to another PID namespace; " +
+			"it is needed to find the command's descendants"}
 	}
 	paths := []string{name}
 	if !strings.Contains(name, "/") {
@@ -39,7 +39,7 @@ func lookPath(name string) (string, error) {
 			paths = append(paths, cmp.Or(dir, ".")+"/"+name)
 		}
 	}
-	result := &Error{127, name + ": command not found"}
+	result := &Error{StatusNotFound, name + ": command not found"}
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		if err == nil {
@@ -53,23 +53,23 @@ func lookPath(name string) (string, error) {
 		case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ENOTDIR):
 			continue
 		}
-		result = &Error{126, path + ": cannot be run: " + err.Error()}
+		result = &Error{StatusNotExecutable, path + ": cannot execute: " + err.Error()}
 	}
 	return "", result
 }
 
-// A Run is a command that was started. Extend and Terminate may be called from any goroutine, also after Wait.
+// A Run is a started command. Extend and Terminate may be called from any goroutine, even after Wait.
 type Run struct {
 	Command
-	pid     int      // of the guard
-	guard   *os.File // a socket, with a line for each message
+	pid     int      // the guard's process ID
+	guard   *os.File // a socket that carries one message per line
 	signals chan os.Signal
 }
 
-// Start starts the command. From now to the end of Wait, HUP, INT, QUIT, TERM, USR1 and USR2 do not end this process.
-// The command gets them by the process group; one that came to this process alone is forwardedSignals on 50 ms later, unless the
-// command got the same signal within the last half second. In its first milliseconds it may get one twice. An error is
-// an *Error.
+// Start starts the command or returns an [*Error]. Until Wait returns, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1 and
+// SIGUSR2 do not terminate this process. A signal sent to the process group reaches the command directly. One sent only
+// to this process is forwarded after 50 ms, unless the command received the same signal within the last half second.
+// During its first few milliseconds, the command may receive a signal twice.
 func Start(c Command) (*Run, error) {
 	path, err := lookPath(c.Args[0])
 	if err != nil {
@@ -77,11 +77,11 @@ func Start(c Command) (*Run, error) {
 	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
-		return nil, &Error{70, "the guard process cannot be started: " + err.Error()}
+		return nil, &Error{StatusNoGuard, "cannot start the guard process: " + err.Error()}
 	}
 	r := &Run{Command: c, guard: os.NewFile(uintptr(pair[0]), "guard"), signals: make(chan os.Signal, 16)}
-	// TSTP is caught since the guard stops us when the command has stopped, and PIPE since a message to nobody must not
-	// end us.
+	// Catch SIGTSTP because the guard stops this process once the command has stopped, and SIGPIPE because writing to a
+	// closed pipe must not be fatal.
 	signal.Notify(r.signals, notIgnored(append(forwardedSignals, syscall.SIGTSTP, syscall.SIGPIPE)...)...)
 	go func() {
 		for s := range r.signals {
@@ -94,16 +94,16 @@ func Start(c Command) (*Run, error) {
 	_ = unix.Close(pair[1])
 	if err != nil {
 		r.close()
-		return nil, &Error{70, "the guard process cannot be started: " + err.Error()}
+		return nil, &Error{StatusNoGuard, "cannot start the guard process: " + err.Error()}
 	}
 	return r, nil
 }
 
 func (r *Run) startGuard(path string, socket int) error {
 	startReaper()
-	// What the guard leaves behind if it is killed becomes our child.
+	// Adopt the guard's descendants if it is killed.
 	err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-	// Descriptors are inherited by their numbers, so that those which the command knows of do not change.
+	// Let the guard inherit the descriptors in place. Renumbering them could overwrite ones that the command expects.
 	inherit := []int{socket}
 	for _, f := range r.Files {
 		inherit = append(inherit, int(f.Fd()))
@@ -124,25 +124,26 @@ func (r *Run) startGuard(path string, socket int) error {
 	r.pid, err = syscall.ForkExec("/proc/self/exe", args, &syscall.ProcAttr{
 		Env:   append(env, r.Env...),
 		Files: []uintptr{0, 1, 2},
-		// No ^C may end the guard before it catches signals. Group 0 is one of another pid namespace: there is no way back.
+		// A separate process group shields the guard from Ctrl-C until it handles signals. Group 0 belongs to another
+		// PID namespace and could not be rejoined.
 		Sys: &syscall.SysProcAttr{Setpgid: syscall.Getpgrp() != 0},
 	})
 	return err
 }
 
-// send sends a line. An error means that the guard is gone, which Wait finds.
+// send sends a request to the guard. It can fail only if the guard has exited, which Wait detects.
 func (r *Run) send(request string, n int64) { _, _ = fmt.Fprintln(r.guard, request, n) }
 
-// Extend tells for how long from now the lock may be trusted. When that time has run out, all are killed. Before
-// that they get TERM, earlier by the grace but at most by 0.3 of d; no later Extend undoes that. Without any call, as
-// for a file lock, the command may run for ever.
-func (r *Run) Extend(d time.Duration) { r.send("until", int64(now()+d)) }
+// Extend sets the lock's deadline to d from now. At the deadline, the command and its descendants receive SIGKILL.
+// SIGTERM precedes it by the grace period or 30% of d, whichever is shorter, and after that the termination cannot be
+// canceled. If Extend is never called, as with file locks, there is no deadline.
+func (r *Run) Extend(d time.Duration) { r.send("deadline", int64(now()+d)) }
 
-// Terminate ends the command and all its descendants: TERM now, KILL after the grace, or earlier when the time given to
-// Extend runs out. It does not wait. It is for a lock that was lost, and for a limit of time.
-func (r *Run) Terminate() { r.send("end", 0) }
+// Terminate sends SIGTERM to the command and its descendants, followed by SIGKILL after the grace period or at the
+// deadline, whichever comes first. It does not block.
+func (r *Run) Terminate() { r.send("terminate", 0) }
 
-// Wait waits until the command and all its descendants are dead and reaped. It must be called once.
+// Wait blocks until the command and all of its descendants have exited. It must be called exactly once.
 func (r *Run) Wait() Result {
 	defer r.close()
 	notify := r.Notify
@@ -150,27 +151,27 @@ func (r *Run) Wait() Result {
 		notify = func(string, string) {}
 	}
 	result := Result{Status: syscall.WaitStatus(syscall.SIGKILL)}
-	ended := false
+	exited := false
 	for lines := bufio.NewScanner(r.guard); lines.Scan(); {
 		switch event, text, _ := strings.Cut(lines.Text(), " "); event {
 		case "expired":
 			result.Expired = true
 		case "126", "127":
 			status, _ := strconv.Atoi(event)
-			result.Err, ended = &Error{status, text}, true
-		case "ended":
+			result.Err, exited = &Error{status, text}, true
+		case "exited":
 			status, _ := strconv.Atoi(text)
-			result.Status, ended = syscall.WaitStatus(status), true
+			result.Status, exited = syscall.WaitStatus(status), true
 		default:
 			notify(event, text)
 		}
 	}
-	// The guard has closed the socket, but maybe not yet the descriptors of the lock.
+	// The guard has closed the socket but may still have the lock files open.
 	for err := error(unix.EINTR); errors.Is(err, unix.EINTR); {
 		err = unix.Waitid(unix.P_PID, r.pid, nil, unix.WEXITED|unix.WNOWAIT, nil)
 	}
-	if !ended { // all children are killed, also those from before Start, if there were any
-		notify("guard", "the guard process was killed: killing the command")
+	if !exited { // kill every child, including any that predate Start
+		notify("guard", "the guard process was killed; killing the command")
 		for k := (killer{notify: notify}); !childless(); <-time.After(k.sweepInterval()) {
 			k.sweep()
 		}
@@ -178,8 +179,8 @@ func (r *Run) Wait() Result {
 	return result
 }
 
-// childless tells whether this process has no children, and so no descendants, as orphans come to it. A look at /proc
-// could miss one whose parent ends meanwhile.
+// childless reports whether this process has no children, which for a subreaper means no descendants. Scanning /proc
+// instead could miss a process whose parent exits during the scan.
 func childless() bool {
 	err := unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
 	return errors.Is(err, unix.ECHILD)
@@ -191,12 +192,12 @@ func (r *Run) close() {
 	_ = r.guard.Close()
 }
 
-// reap reaps all children of this process from now on, also orphans, which come to process 1 and to subreapers.
+// startReaper starts reaping all children of this process, including the orphans adopted by PID 1 or a subreaper.
 var startReaper = sync.OnceFunc(func() {
 	changes := make(chan os.Signal, 1)
 	signal.Notify(changes, syscall.SIGCHLD)
 	go func() {
-		for ; ; <-changes { // some may have ended before
+		for ; ; <-changes { // the first pass collects existing zombies
 			for pid := 1; pid > 0; {
 				pid, _ = syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
 			}
@@ -204,14 +205,14 @@ var startReaper = sync.OnceFunc(func() {
 	}()
 })
 
-// Exit ends this process as the command ended: with the same status, or by the same signal, so that ^C ends a shell
-// script around us too. It does not print Err.
+// Exit terminates this process with the command's exit status or signal. Dying by the same signal lets Ctrl-C abort an
+// enclosing shell script. Exit does not print Err.
 func (r Result) Exit() {
-	if r.Err == nil && r.Status.Signaled() && os.Getpid() != 1 { // process 1 cannot kill itself
-		_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // the command's core file is enough
+	if r.Err == nil && r.Status.Signaled() && os.Getpid() != 1 { // PID 1 cannot kill itself
+		_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // avoid a second core dump
 		sigaction(r.Status.Signal(), new([4]uint64))
 		_ = syscall.Kill(os.Getpid(), r.Status.Signal())
-		<-time.After(time.Second) // unless our caller has blocked the signal, we are dead by now
+		<-time.After(time.Second) // elapses only if the signal is blocked
 	}
 	os.Exit(r.Code())
 }

@@ -6,13 +6,14 @@ import (
 	"unsafe"
 )
 
-// forwardedSignals are the signals that the command gets if they came to us alone.
+// forwardedSignals are passed on to the command if only this process received them.
 var forwardedSignals = []syscall.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }
 
-// Signals returns those of HUP, INT, QUIT and TERM that our caller does not want us to ignore, as nohup does. A program
-// that catches signals while it waits for the lock must catch no others of them.
+// Signals returns the signals that should cancel a wait for a lock: SIGHUP, SIGINT, SIGQUIT and SIGTERM, except any
+// that are being ignored, as under nohup. Catching an ignored signal would keep the command from inheriting that
+// setting.
 func Signals() []os.Signal { return notIgnored(forwardedSignals[:4]...) }
 
 func notIgnored(signals ...syscall.Signal) []os.Signal {
@@ -27,10 +28,10 @@ func notIgnored(signals ...syscall.Signal) []os.Signal {
 
 const sigIgnore = 1 // SIG_IGN
 
-// action returns what the kernel does with a signal, and sets it to the default if set is not nil. Package os/signal
-// knows it for a few signals only.
+// sigaction returns the current handler for s and, if set is not nil, installs a new action. Package os/signal reports
+// the inherited setting for only a few signals.
 func sigaction(s syscall.Signal, set *[4]uint64) uintptr {
-	var old [4]uint64 // a struct sigaction, of which the handler comes first
+	var old [4]uint64 // struct sigaction; the handler is the first field
 	_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(s), uintptr(unsafe.Pointer(set)),
 		uintptr(unsafe.Pointer(&old)), 8, 0, 0)
 	return uintptr(old[0])

@@ -1,24 +1,18 @@
-// Package supervise runs a command so that neither it nor anything that it starts outlives a lock.
+// Package supervise runs a command so that neither it nor its descendants outlive a lock. It requires Linux.
 //
-// The command is the child of a small guard process, which is this program started again. The guard ends all
-// descendants of the command when the command has ended, when the lock is lost, and when this process dies, even
-// by kill -9. The command stays in the caller's process group and session, so the terminal, ^C, ^Z and nohup work as
-// they do without us. It needs Linux; elsewhere Check and Start fail.
+// The command is the child of a guard process, which is a second instance of the current executable. The guard
+// terminates all descendants when the command exits, when the lock is lost, and when this process dies, even by
+// SIGKILL. The command stays in the caller's process group and session, so the terminal, job control and nohup work
+// as usual.
 //
-//	err := supervise.Check(args[0])                                 // before the lock is asked for
-//	ctx, stop := signal.NotifyContext(ctx, supervise.Signals()...) // until the lock is released
-//	…                                                              // get the lock, unless ctx ends
-//	run, err := supervise.Start(supervise.Command{Args: args, Grace: 10 * time.Second})
-//	if ctx.Err() != nil { run.Terminate() }                              // a signal came just before Start
-//	run.Extend(left)                                               // now and after each renewal
-//	result := run.Wait()                                           // all are dead now: release the lock
-//	result.Exit()
+// Call [Check] before acquiring the lock and [Start] afterward. Report every new deadline with [Run.Extend], and a lost
+// lock with [Run.Terminate]. Release the lock only after [Run.Wait] returns.
 //
-// Of the signals that the caller ignores, the command ignores HUP, INT, TSTP, TTIN and TTOU too, and QUIT together with
-// INT. The Go runtime resets the others, such as TERM and PIPE, when the program starts.
+// If this process was started with SIGHUP, SIGINT, SIGTSTP, SIGTTIN or SIGTTOU ignored, the command ignores them too,
+// and it ignores SIGQUIT along with SIGINT. The Go runtime resets other signals, such as SIGTERM and SIGPIPE.
 //
-// A program that imports this package must not use os/exec from the first Start on, nor ever as process 1: all its
-// children are reaped here.
+// This package reaps all children of the process, so a program must not use os/exec after its first call to Start, or
+// at all when running as PID 1.
 package supervise
 
 import (
@@ -27,34 +21,44 @@ import (
 	"time"
 )
 
-// A Command says what to run, and how.
+// A Command describes a program to run.
 type Command struct {
-	Args  []string      // the program, found as by Check, and its arguments
-	Env   []string      // NAME=value, in addition to our own environment or in place of what is there
-	Files []*os.File    // stay open in the guard and the command: the descriptors of a file lock
-	Grace time.Duration // from TERM to KILL
-	// Notify, if not nil, is called by Wait with what a person should know at once, as a word for programs and a text:
-	// "left" (the command left processes behind, which are being ended), "stuck" (processes cannot be killed and are
-	// waited for), "guard" (the guard was killed; the command is being killed too).
+	Args  []string      // the program, resolved as by Check, and its arguments
+	Env   []string      // NAME=value entries that extend or override the environment
+	Files []*os.File    // lock files to keep open in the guard and the command
+	Grace time.Duration // time between SIGTERM and SIGKILL
+	// Notify, if not nil, is called by Wait with an event and a human-readable message. The events are "leftover"
+	// (descendants outlived the command and are being terminated), "stuck" (some processes cannot be killed) and
+	// "guard" (the guard was killed, so the command is being killed too).
 	Notify func(event, text string)
 }
 
-// An Error says why a command cannot be run.
+// Exit statuses for a command that cannot be started.
+const (
+	StatusNoGuard       = 70
+	StatusNotExecutable = 126
+	StatusNotFound      = 127
+)
+
+// An Error explains why a command cannot be started.
 type Error struct {
-	Status int // the exit status for it: 126 not runnable, 127 not found, 70 the guard cannot be started
+	Status int // the exit status to report
 	Text   string
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// A Result says how a command ended.
+// A Result describes how a command exited.
 type Result struct {
-	Err     *Error             // the command could not be started after all; or nil
-	Expired bool               // the command was ended because the time given to Extend ran out
-	Status  syscall.WaitStatus // of the command; killed, if the guard was
+	Err     *Error             // non-nil if the command could not be started
+	Expired bool               // the command was terminated because of the deadline set by Extend
+	Status  syscall.WaitStatus // the command's status, or SIGKILL if the guard was killed
 }
 
-// Code returns the exit status that a shell shows: the command's own, or 128 + n if signal n ended it.
+// Exited returns the result of a command that exited normally with the given code.
+func Exited(code int) Result { return Result{Status: syscall.WaitStatus(code << 8)} }
+
+// Code returns the exit status as a shell reports it, which is 128+n for a command terminated by signal n.
 func (r Result) Code() int {
 	switch {
 	case r.Err != nil:

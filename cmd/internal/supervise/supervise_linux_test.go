@@ -30,11 +30,11 @@ func TestStatus(t *testing.T) {
 		{"sh -c 'kill -KILL $$'", 137, ""},
 		{"no-such-program", 127, "run: no-such-program: command not found\n"},
 		{"/no/such/program", 127, "run: /no/such/program: command not found\n"},
-		{"/etc/passwd", 126, "run: /etc/passwd: cannot be run: permission denied\n"},
+		{"/etc/passwd", 126, "run: /etc/passwd: cannot execute: permission denied\n"},
 		{write("dos", "#!/bin/sh\r\n"), 127, "run: " + dir + `/dos: its interpreter "/bin/sh\r" does not exist` + "\n"},
 		{write("plain", "echo $1\n") + " word", 0, "word\n"},
-		{write("odd", "#!/etc"), 126, "run: " + dir + "/odd: cannot be run: permission denied\n"},
-		// A helper that is about to end may do so.
+		{write("odd", "#!/etc"), 126, "run: " + dir + "/odd: cannot execute: permission denied\n"},
+		// A descendant that is about to exit is allowed to finish.
 		{"bash -c 'exec > >(sleep 0.01; cat); echo last'", 0, "last\n"},
 	} {
 		if got := start(t, "sh", "-c", "exec $RUN "+c.command).wantExit(c.code); got != c.output {
@@ -43,16 +43,16 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// Daemons are ended too, also those that ignore TERM.
+// Daemons are terminated too, even if they ignore SIGTERM.
 func TestLeftoverProcesses(t *testing.T) {
 	out := start(t, "sh", "-c", `exec $RUN -grace 200ms sh -c '
 		setsid sleep 60 & (trap "" TERM; setsid sh -c "sleep 61; sleep 62" &); exit 3'`).wantExit(3)
-	if !strings.HasPrefix(out, "left: ") || !strings.Contains(out, `"sleep" (pid `) {
+	if !strings.HasPrefix(out, "leftover: ") || !strings.Contains(out, `"sleep" (pid `) {
 		t.Errorf("output %q", out)
 	}
 }
 
-// Whichever process is killed, nothing is left of the run.
+// No descendant survives, whichever process is killed.
 func TestKill(t *testing.T) {
 	for i, victim := range []string{"run", "guard", "command"} {
 		t.Run(victim, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestKill(t *testing.T) {
 				(setsid sleep 60 &); (trap "" TERM; sleep 60 &); echo $$ >$LOCK.pid; echo up; sleep 60; true'`)
 			run, guard, command := j.waitStarted()
 			_ = syscall.Kill([]int{run, guard, command}[i], syscall.SIGKILL)
-			j.waitFor("the end", j.lockIsFree)
+			j.waitFor("the lock to be free", j.lockIsFree)
 			if out := j.wantExit(137); strings.Contains(out, "guard: ") != (victim == "guard") {
 				t.Errorf("output %q", out)
 			}
@@ -68,7 +68,7 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// When the lock is lost, the command gets TERM, and KILL after the grace.
+// The command receives SIGTERM, and SIGKILL after the grace period.
 func TestTerminate(t *testing.T) {
 	j := start(t, "sh", "-c", `exec $RUN -grace 1s sh -c '
 		trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
@@ -79,7 +79,7 @@ func TestTerminate(t *testing.T) {
 	}
 }
 
-// When the lock cannot be trusted any more, all is dead, whatever has become of the parent.
+// The deadline is enforced even if the parent is stopped.
 func TestDeadline(t *testing.T) {
 	for _, stop := range []bool{false, true} {
 		j := start(t, "sh", "-c", `exec $RUN -extend 3s sh -c '
@@ -96,7 +96,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-// However a signal comes, the command gets it once.
+// The command receives each signal exactly once, however it was sent.
 func TestSignalsOnce(t *testing.T) {
 	for how, targets := range map[string]func(run, guard, command int) []int{
 		"alone":        func(run, _, _ int) []int { return []int{run} },
@@ -115,7 +115,7 @@ func TestSignalsOnce(t *testing.T) {
 				}
 				j.waitForOutput(text)
 			}
-			_ = j.Process.Signal(syscall.SIGTERM) // comes after a second INT, if there is one
+			_ = j.Process.Signal(syscall.SIGTERM) // arrives after any duplicate
 			if out := j.wantExit(3); strings.Count(out, "INT") != 1 || strings.Count(out, "HUP") != 1 {
 				t.Errorf("output %q", out)
 			}
@@ -123,7 +123,7 @@ func TestSignalsOnce(t *testing.T) {
 	}
 }
 
-// The command gets what it would get without us: ignored signals, limits, descriptors, variables.
+// The command inherits ignored signals, limits, descriptors and variables unchanged.
 func TestInherits(t *testing.T) {
 	out := start(t, "bash", "-c", `
 		trap "" HUP INT QUIT TSTP TTIN; exec 3</dev/null 9</dev/null
@@ -138,25 +138,5 @@ func TestInherits(t *testing.T) {
 	bare, wrapped, _ := strings.Cut(out, "=====\n")
 	if want := strings.Replace(bare, "ADDED=before", "ADDED=by run", 1); wrapped != want || bare == want {
 		t.Errorf("got %s\nwant %s", wrapped, want)
-	}
-}
-
-// As process 1, run reaps strangers, too, and ends on TERM.
-func TestPID1(t *testing.T) {
-	j := start(t, "unshare", "-rpf", "--mount-proc", "sh", "-c", `
-		(for i in 1 2 3 4 5 6 7 8 9; do (true &); done; : >$LOCK.done) &
-		exec $RUN sh -c '
-			until [ -e $LOCK.done ] && ! grep -q "^State:.Z" /proc/[0-9]*/status; do sleep 0.01; done
-			echo clean; kill -TERM 1; sleep 60; true'`)
-	j.waitForOutput("clean")
-	if _ = j.Wait(); j.ProcessState.ExitCode() != 143 {
-		t.Error(j.ProcessState)
-	}
-}
-
-func TestNoProc(t *testing.T) {
-	out := start(t, "unshare", "-rm", "sh", "-c", "mount -t tmpfs none /proc; exec $RUN echo started").wantExit(70)
-	if !strings.Contains(out, "/proc is not mounted") {
-		t.Errorf("output %q", out)
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// A Run is a command that was started.
+// A Run is a started command.
 type Run struct{}
 
-// Check returns an *Error.
+// Check always returns an [*Error] on this platform.
 func Check(string) error {
-	return &Error{70, "a command can be run under a lock on Linux only: elsewhere, what it starts could not be ended"}
+	return &Error{StatusNoGuard, "running a command under a lock requires Linux"}
 }
 
-// Start returns an *Error.
+// Start always returns an [*Error] on this platform.
 func Start(c Command) (*Run, error) { return nil, Check(c.Args[0]) }
 
 // Extend does nothing.
@@ -25,13 +25,13 @@ func (*Run) Extend(time.Duration) {}
 // Terminate does nothing.
 func (*Run) Terminate() {}
 
-// Wait returns at once.
+// Wait returns immediately.
 func (*Run) Wait() Result { return Result{} }
 
-// Signals returns the signals that end a wait for a lock.
+// Signals returns the signals that should cancel a wait for a lock.
 func Signals() []os.Signal {
 	return []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
 }
 
-// Exit ends this process with the status that a shell shows for the result.
+// Exit terminates this process with the status returned by [Result.Code].
 func (r Result) Exit() { os.Exit(r.Code()) }

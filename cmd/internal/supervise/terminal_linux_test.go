@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// ^C that ends the command ends the script around it, as it does without us.
+// A Ctrl-C that kills the command also aborts the enclosing script.
 func TestInterruptAbortsScript(t *testing.T) {
-	for _, shell := range []string{"bash", "dash"} {
+	for _, shell := range []string{"bash", "sh"} {
 		term := onTerminal(t, shell, "-c", `for i in 1 2 3; do $RUN sh -c 'echo "u"p; sleep 60'; done; echo "went" on`)
 		term.waitForOutput("up")
 		term.send("\x03")
@@ -17,7 +17,7 @@ func TestInterruptAbortsScript(t *testing.T) {
 	}
 }
 
-// ^C that the command handles ends nothing, and comes once each time.
+// A command that handles Ctrl-C keeps running and receives one signal per key press.
 func TestInterruptHandled(t *testing.T) {
 	term := onTerminal(t, "bash", "-c", `$RUN sh -c '
 		trap "echo got INT" INT; echo $$ >$LOCK.pid; echo up; while :; do sleep 0.01; done'; echo status $?`)
@@ -26,13 +26,13 @@ func TestInterruptHandled(t *testing.T) {
 		term.send("\x03")
 		term.waitForOutput("got INT")
 	}
-	term.send("\x1c") // ^\
+	term.send("\x1c") // Ctrl-\
 	if out := term.wantExit(0); strings.Count(out, "got INT\r\n") != 4 || !strings.Contains(out, "status 131") {
 		t.Errorf("%q", out)
 	}
 }
 
-// ^Z stops the job, and bg and fg go on with it, in a shell with job control.
+// Ctrl-Z stops the job, and bg and fg resume it.
 func TestJobControl(t *testing.T) {
 	term := onTerminal(t, "bash", "--norc", "--noprofile", "-i")
 	term.waitForOutput("ready> ")
@@ -45,7 +45,7 @@ func TestJobControl(t *testing.T) {
 		t.Error("the lock is free while the job is stopped")
 	}
 	term.send("bg\n")
-	term.waitFor("the second stop, as the job reads from the terminal", func() bool {
+	term.waitFor("the job to stop on terminal input", func() bool {
 		term.send("jobs\n")
 		term.waitForOutput("ready> ")
 		return strings.Count(term.read("output"), "Stopped") > 1
@@ -59,9 +59,9 @@ func TestJobControl(t *testing.T) {
 	term.wantExit(0)
 }
 
-// A background job of a script survives ^C and ^\.
+// A script's background job survives SIGINT and SIGQUIT from the terminal.
 func TestBackgroundJob(t *testing.T) {
-	term := onTerminal(t, "dash", "-c", `trap "echo script" INT QUIT
+	term := onTerminal(t, "sh", "-c", `trap "echo script" INT QUIT
 		$RUN sh -c 'echo up; until [ -e $LOCK.go ]; do sleep 0.01; done; echo survived' &
 		wait; wait; : >$LOCK.go; wait`)
 	term.waitForOutput("up")
@@ -73,7 +73,7 @@ func TestBackgroundJob(t *testing.T) {
 	term.wantExit(0)
 }
 
-// When the terminal is closed, the command ends, unless nohup says otherwise.
+// Closing the terminal terminates the command, except under nohup.
 func TestHangup(t *testing.T) {
 	for _, nohup := range []string{"", "nohup "} {
 		term := onTerminal(t, "bash", "-c", nohup+`$RUN sh -c '
@@ -81,7 +81,7 @@ func TestHangup(t *testing.T) {
 			sleep 0.2; echo yes >$LOCK.survived'; true`)
 		term.waitForOutput("started")
 		term.master.Close()
-		term.waitFor("the end", term.lockIsFree)
+		term.waitFor("the lock to be free", term.lockIsFree)
 		if survived := term.read("lock.survived") != ""; survived != (nohup != "") {
 			t.Errorf("%q: survived: %t", nohup, survived)
 		}

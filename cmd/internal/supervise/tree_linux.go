@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// now reads a clock that is the same in all processes and runs on while the machine is suspended.
+// now reads a clock that is shared by all processes and keeps advancing while the machine is suspended.
 func now() time.Duration {
 	var t unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &t)
@@ -24,7 +24,7 @@ type process struct {
 	name string
 }
 
-// descendants lists the processes below this one.
+// descendants returns all descendants of this process.
 func descendants() []process {
 	entries, _ := os.ReadDir("/proc")
 	children := map[int][]process{}
@@ -41,7 +41,7 @@ func descendants() []process {
 	return found
 }
 
-// readProcess reads "pid (name) state parent …"; the name may hold anything, also a parenthesis.
+// readProcess parses /proc/PID/stat, which begins with "pid (name) state parent". The name may contain parentheses.
 func readProcess(pid int) (name string, parent int) {
 	b, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if end := bytes.LastIndexByte(b, ')'); end > 0 {
@@ -51,7 +51,7 @@ func readProcess(pid int) (name string, parent int) {
 	return name, parent
 }
 
-// signalAll sends signals to all, and returns their names.
+// signalAll sends the signals to each process and returns a human-readable list of the processes.
 func signalAll(all []process, signals ...syscall.Signal) string {
 	var names []string
 	for _, p := range all {
@@ -66,14 +66,14 @@ func signalAll(all []process, signals ...syscall.Signal) string {
 	return strings.Join(names, ", ")
 }
 
-// A killer kills all descendants of this process, in sweeps, as they may start others meanwhile.
+// A killer kills all descendants of this process. It may take several sweeps, because they can fork in the meantime.
 type killer struct {
 	notify    func(event, text string)
 	startedAt time.Duration
 	stuck     bool
 }
 
-// sweep kills what is there now.
+// sweep kills the current descendants, and reports any that are still alive after a second.
 func (k *killer) sweep() {
 	if k.startedAt == 0 {
 		k.startedAt = now()
@@ -81,11 +81,11 @@ func (k *killer) sweep() {
 	names := signalAll(descendants(), syscall.SIGKILL)
 	if names != "" && !k.stuck && now()-k.startedAt > time.Second {
 		k.stuck = true
-		k.notify("stuck", "cannot kill "+names+": the lock is kept until this ends")
+		k.notify("stuck", "cannot kill "+names+"; keeping the lock until they exit")
 	}
 }
 
-// pause is how long to wait before the next sweep.
+// sweepInterval returns how long to wait before the next sweep.
 func (k *killer) sweepInterval() time.Duration {
 	if k.stuck {
 		return 100 * time.Millisecond

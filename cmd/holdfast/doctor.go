@@ -1,155 +1,139 @@
 package main
 
 import (
-	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
-	"runtime"
-	"runtime/debug"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-var promises = map[driver.Class]string{
-	driver.ClassA: "a majority of the servers keeps a lock: it survives the loss of the others",
-	driver.ClassB: "one server or host: a lock ends with its holder's process or connection",
-	driver.ClassC: "one server with leases: a lock is lost if the server loses its memory",
-	driver.ClassD: "two may hold a lock after a fault that the documentation names",
-}
-
-// diagnosis is the JSON of doctor.
-type diagnosis struct {
-	Store    string   `json:"store"`
-	Location string   `json:"location,omitempty"`
-	Class    string   `json:"class"`
-	Promise  string   `json:"promise"`
-	Has      []string `json:"abilities"`
-	Lacks    []string `json:"missing"`
-	Warnings []string `json:"warnings"`
-	Proof    []string `json:"proof"`
-	OK       bool     `json:"ok"`
+type doctorOptions struct {
+	ttl time.Duration
 }
 
 func (a *app) doctorCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "doctor", Short: "Say what the store promises and what is unsafe, and prove it with two clients",
+	var o doctorOptions
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Check a store's guarantees and settings",
+		Long: `Print the store's class, features, TTL range and unsafe settings. Then test mutual
+exclusion, hand-off, fencing and expiry with temporary locks under doctor/.
+The exit code is 1 if a test fails. Warnings do not affect it.`,
+		Example: `  holdfast doctor --store postgres://app@db.internal/shop
+  holdfast doctor --json --ttl 5m`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			a.wait = 0
-			if err := a.check(cmd, ""); err != nil {
-				return err
-			}
-			first, err := a.open()
-			if err != nil {
-				return err
-			}
-			defer first.Close() //nolint:errcheck // its locks are released
-			second, err := a.open()
-			if err != nil {
-				return err
-			}
-			defer second.Close() //nolint:errcheck // its locks are released
-			d := newDiagnosis(first.Info())
-			if !a.json {
-				fmt.Fprintf(a.out, "store     %s\nclass     %s: %s\nhas       %s\nlacks     %s\n",
-					d.Store, d.Class, d.Promise, strings.Join(d.Has, ", "), strings.Join(d.Lacks, ", "))
-				if d.Location != "" {
-					fmt.Fprintf(a.out, "location  %s\n", d.Location)
-				}
-				for _, w := range d.Warnings {
-					fmt.Fprintf(a.out, "unsafe    %s\n", w)
-				}
-			}
-			d.Proof, err = prove(a.ctx, first, second)
-			d.OK = err == nil
-			if a.json {
-				printJSON(a.out, d)
-			} else {
-				fmt.Fprintf(a.out, "proof     %s\n", strings.Join(d.Proof, "\n          "))
-			}
-			return err
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.doctor(cmd, &o) },
 	}
+	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "TTL to test with (default 30s)")
+	return cmd
 }
 
-func newDiagnosis(info driver.Info) *diagnosis {
-	d := &diagnosis{Store: info.Name, Class: string(info.Class), Promise: promises[info.Class], Warnings: info.Warnings}
-	d.Location = info.Location
-	for _, ability := range []struct {
-		name string
-		has  bool
+func (a *app) doctor(cmd *cobra.Command, o *doctorOptions) error {
+	if err := a.validate(cmd); err != nil {
+		return err
+	}
+	c, err := a.connect(&lockOptions{ttl: o.ttl})
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	d := newDiagnosis(c.Info())
+	if isFileStore(a.store) {
+		d.Location = strings.TrimPrefix(a.store, "file://")
+	}
+	if !a.json {
+		a.printDiagnosis(d)
+	}
+	p := probe{client: c, passed: func(check string) {
+		d.Passed = append(d.Passed, check)
+		if !a.json {
+			a.printField("passed", check)
+		}
+	}}
+	err = p.run(a.ctx)
+	if d.OK = err == nil; a.json {
+		printJSON(a.out, d)
+	}
+	return err
+}
+
+var classGuarantees = map[holdfast.Class]string{
+	driver.ClassA: "consensus; locks survive the failure of a minority of servers",
+	driver.ClassB: "single server or host; a lock ends with its holder's process or connection",
+	driver.ClassC: "single server with leases; locks are lost if the server loses data",
+	driver.ClassD: "best effort; a documented fault can produce two holders",
+}
+
+// A diagnosis is the output of doctor.
+type diagnosis struct {
+	Store       string         `json:"store"`
+	Location    string         `json:"location,omitempty"`
+	Class       holdfast.Class `json:"class"`
+	Guarantee   string         `json:"guarantee"`
+	MinTTL      wire.Millis    `json:"min_ttl_ms"`
+	MaxTTL      wire.Millis    `json:"max_ttl_ms"`
+	Supported   []string       `json:"supported"`
+	Unsupported []string       `json:"unsupported"`
+	Warnings    []string       `json:"warnings"`
+	Passed      []string       `json:"passed"`
+	OK          bool           `json:"ok"`
+}
+
+func newDiagnosis(info holdfast.StoreInfo) *diagnosis {
+	d := &diagnosis{
+		Store: info.Name, Location: info.Location, Class: info.Class, Guarantee: classGuarantees[info.Class],
+		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL),
+		// Encode empty lists as [] rather than null.
+		Supported: []string{}, Unsupported: []string{}, Passed: []string{}, Warnings: append([]string{}, info.Warnings...),
+	}
+	for _, feature := range []struct {
+		name      string
+		supported bool
 	}{
 		{"shared locks", info.Shared},
 		{"semaphores", info.Semaphores},
-		{"a queue in order of arrival", info.Fair},
+		{"fair queuing", info.Fair},
 		{"fencing tokens", info.Fencing},
 		{"handles", info.Detach},
-		{"ls and show", info.List},
+		{"listing", info.List},
 		{"break", info.Break},
 	} {
-		if ability.has {
-			d.Has = append(d.Has, ability.name)
+		if feature.supported {
+			d.Supported = append(d.Supported, feature.name)
 		} else {
-			d.Lacks = append(d.Lacks, ability.name)
+			d.Unsupported = append(d.Unsupported, feature.name)
 		}
 	}
 	return d
 }
 
-// prove has two clients take a lock in turn. A rule that is broken ends holdfast with status 1.
-func prove(ctx context.Context, first, second *client) (proof []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	name := "doctor/" + rand.Text()
-	broken := func(text string) ([]string, error) {
-		return append(proof, "BROKEN: "+text), &message{Exit: 1, Event: "broken", Text: text}
+func (a *app) printDiagnosis(d *diagnosis) {
+	ttl := formatDuration(d.MinTTL.Duration())
+	if d.MinTTL == d.MaxTTL {
+		ttl += " (fixed for each session; use --ttl to test another value)"
+	} else {
+		ttl += " to " + formatDuration(d.MaxTTL.Duration())
 	}
-	held, err := first.Acquire(ctx, name)
-	if err != nil {
-		return nil, err
+	a.printField("store", d.Store)
+	a.printField("location", d.Location)
+	a.printField("class", string(d.Class)+": "+d.Guarantee)
+	a.printField("TTL", ttl)
+	a.printField("supports", strings.Join(d.Supported, ", "))
+	a.printField("lacks", strings.Join(d.Unsupported, ", "))
+	for _, warning := range d.Warnings {
+		a.printField("warning", warning)
 	}
-	defer held.Release() //nolint:errcheck // if it was not released before
-	if _, err = second.Acquire(ctx, name, holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
-		return broken("a second client was not refused while the first held the lock")
-	}
-	proof = append(proof, "a second client is refused while the first holds the lock")
-	released := make(chan time.Time, 1)
-	time.AfterFunc(100*time.Millisecond, func() { released <- time.Now(); _ = held.Release() })
-	next, err := second.Acquire(ctx, name)
-	if err != nil {
-		return broken("a waiter did not get the lock when it was released")
-	}
-	if held.Valid() {
-		return broken("a waiter got the lock before it was released")
-	}
-	took := time.Since(<-released).Round(10 * time.Microsecond)
-	proof = append(proof, fmt.Sprintf("a waiter has it %v after the release", took))
-	if first.Info().Fencing && next.Token() <= held.Token() {
-		return broken("the token of the second was not larger")
-	}
-	return proof, next.Release()
 }
 
-func (a *app) versionCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "version", Short: "Print the version, and the stores that it has", Args: cobra.NoArgs,
-		Run: func(*cobra.Command, []string) {
-			version := "unreleased"
-			if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-				version = info.Main.Version
-			}
-			if a.json {
-				printJSON(a.out, map[string]any{"version": version, "go": runtime.Version(), "stores": stores.Schemes()})
-				return
-			}
-			fmt.Fprintf(a.out, "holdfast %s, %s\nstores: %s\n", version, runtime.Version(), strings.Join(stores.Schemes(), ", "))
-		},
+// printField prints a labeled line immediately, unless value is empty.
+func (a *app) printField(label, value string) {
+	if value != "" {
+		fmt.Fprintf(a.out, "%-9s %s\n", label, value)
+		_ = a.out.Flush() // main reports write errors
 	}
 }

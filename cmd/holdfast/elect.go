@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"syscall"
 	"time"
@@ -13,54 +12,68 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
+// The delay after a failed term doubles from minRestartDelay to maxRestartDelay.
+const (
+	minRestartDelay = time.Second
+	maxRestartDelay = 30 * time.Second
+)
+
+type electOptions struct{ jobOptions }
+
 func (a *app) electCommand() *cobra.Command {
+	var o electOptions
 	cmd := &cobra.Command{
-		Use: "elect [FLAGS] NAME -- COMMAND [ARG...]", Short: "Run a command while leading, and again after each election",
-		Long: "Run a command while this process leads: while it holds the lock leader/NAME. After a loss it stands again.",
-		RunE: a.elect, ValidArgsFunction: a.complete, DisableFlagsInUseLine: true,
+		Use:   "elect [flags] NAME -- COMMAND [ARG...]",
+		Short: "Run a command while this process is the elected leader",
+		Long: `Campaign in the election NAME and run COMMAND after winning it. The leader holds
+the lock leader/NAME. If COMMAND fails or leadership is lost, holdfast campaigns
+again. It exits when COMMAND succeeds or when it receives SIGINT or SIGTERM.`,
+		Example: `  holdfast elect --store etcd://locks.internal scheduler -- ./scheduler
+  holdfast show --store etcd://locks.internal leader/scheduler`,
+		ValidArgsFunction: a.completeNames(holdfast.LeaderPrefix),
+		RunE:              func(cmd *cobra.Command, args []string) error { return a.elect(cmd, args, &o) },
 	}
-	a.holderFlags(cmd.Flags())
-	a.commandFlags(cmd.Flags())
+	o.wait = forever
+	o.addFlags(cmd)
 	return cmd
 }
 
-func (a *app) elect(cmd *cobra.Command, args []string) error {
-	a.elects, a.wait = true, forever
-	c, names, command, err := a.prepare(cmd, args)
+func (a *app) elect(cmd *cobra.Command, args []string, o *electOptions) error {
+	c, err := a.prepareJob(cmd, &o.jobOptions, o.parseArgs(cmd, args, holdfast.LeaderPrefix))
 	if err != nil {
 		return err
 	}
-	name := names[0]
-	defer c.Close() //nolint:errcheck // the lock is released, or runs out
-	pause := time.Second
-	for {
-		lease, err := a.acquire(c, name)
+	defer c.disconnect()
+	for _, warning := range c.Info().Warnings {
+		a.inform(&message{Event: "warning", Text: "warning: " + warning})
+	}
+	for delay := minRestartDelay; ; delay = min(2*delay, maxRestartDelay) {
+		leases, err := c.acquire(o.names...)
 		if err != nil {
 			return err
 		}
-		began := time.Now()
-		if a.result, err = a.supervise(c, []*holdfast.Lease{lease}, command); err != nil {
+		electedAt := time.Now()
+		if err := a.runJob(&o.jobOptions, leases.All); err != nil {
+			_ = leases.Release()
 			return err
 		}
-		if time.Since(began) > 30*time.Second {
-			pause = time.Second
+		if time.Since(electedAt) > maxRestartDelay {
+			delay = minRestartDelay
 		}
-		lost, died := lease.Release(), a.result.Status.Signal()
-		var why string
+		loss, signal := c.release(leases.All, 0), a.result.Status.Signal()
+		reason := fmt.Sprintf("the command exited with status %d", a.result.Code())
 		switch {
 		case a.ctx.Err() != nil:
 			return nil
-		case a.result.Expired || errors.Is(lost, holdfast.ErrLost):
-			why, pause = a.lost(c, name).Text, time.Second
-		case a.result.Code() == 0, died == syscall.SIGHUP, died == syscall.SIGQUIT:
+		case loss != nil:
+			reason, delay = loss.Error(), minRestartDelay
+		case a.result.Code() == 0, signal == syscall.SIGHUP, signal == syscall.SIGQUIT:
 			return nil
-		default:
-			why = fmt.Sprintf("the command ended with status %d", a.result.Code())
 		}
-		a.report(&message{Event: "resigned", Name: name, Text: why + "; standing for election again in " + short(pause)})
-		if !driver.SleepJitter(a.ctx, pause) {
+		text := reason + "; campaigning again within " + formatDuration(delay)
+		a.report(&message{Event: "resigned", Name: o.names[0], Text: text})
+		if !driver.SleepJitter(a.ctx, delay) {
 			return context.Cause(a.ctx)
 		}
-		pause = min(2*pause, 30*time.Second)
 	}
 }

@@ -1,125 +1,95 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// handleCommands are those for scripts that hold a lock over several commands.
-func (a *app) handleCommands() []*cobra.Command {
-	acquire := &cobra.Command{
-		Use: "acquire NAME", Short: "Take a lock and print its handle, for scripts",
-		Long: `Take a lock and print its handle, for scripts: eval "$(holdfast acquire NAME)" || exit`,
-		RunE: a.hand, ValidArgsFunction: a.complete,
-	}
-	a.lockFlags(acquire.Flags(), "forever")
-	renew := a.handleCommand("renew", "Extend the lock of a handle", a.print)
-	a.flag(renew.Flags(), "ttl", "time", "30s", "how long from now", lifetime(&a.ttl))
-	check := a.handleCommand("check", "Tell whether a handle still holds its lock, and extend it",
-		func(l *holdfast.Lease) error {
-			if a.json {
-				return a.print(l)
-			}
-			return nil
-		})
-	release := a.handleCommand("release", "Release the lock of a handle", (*holdfast.Lease).Release)
-	return []*cobra.Command{acquire, renew, check, release}
+// A detachedLock is the output of acquire and renew.
+type detachedLock struct {
+	Name      string      `json:"name"`
+	Handle    string      `json:"handle"`
+	Token     uint64      `json:"token,string"`
+	ExpiresIn wire.Millis `json:"expires_in_ms"`
 }
 
-// hand acquires and leaves the lock to whoever gets the handle.
-func (a *app) hand(cmd *cobra.Command, args []string) error {
-	c, name, err := a.one(cmd, "NAME", args)
+// detach ends the lease without releasing its lock. A signal does not interrupt it.
+func detach(lease *holdfast.Lease) (*detachedLock, error) {
+	deadline, _ := lease.Deadline()
+	handle, err := lease.Detach(context.Background())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer c.Close() //nolint:errcheck // it leaves the lock
-	if !c.Info().Detach {
-		return noHandles(c)
-	}
-	lease, err := a.acquire(c, name)
-	if err != nil {
-		return err
-	}
-	if err = a.print(lease); err != nil {
-		_ = lease.Release() // nobody knows the handle
-	}
-	return err
+	return &detachedLock{lease.Name(), handle, lease.Token(), wire.WholeMillis(time.Until(deadline))}, nil
 }
 
-func noHandles(c *client) error {
-	return &message{Exit: 64, Event: "usage", Text: fmt.Sprintf(
-		"a lock in the %s store ends with its process, so it has no handle: use holdfast run", c.Info().Name)}
-}
-
-// print prints the handle of a lease for a shell.
-func (a *app) print(lease *holdfast.Lease) error {
-	handle, err := lease.Detach(a.ctx)
-	if err != nil {
-		return err
-	}
-	token := strconv.FormatUint(lease.Token(), 10)
+// printDetached prints the lock as shell assignments or JSON.
+func (a *app) printDetached(lock *detachedLock) error {
 	if a.json {
-		deadline, _ := lease.Deadline()
-		printJSON(a.out, map[string]any{
-			"name": lease.Name(), "handle": handle, "token": token, "expires_in_ms": time.Until(deadline).Milliseconds(),
-		})
+		printJSON(a.out, lock)
 	} else {
-		name := strings.ReplaceAll(lease.Name(), "'", `'\''`)
-		fmt.Fprintf(a.out, "HOLDFAST_HANDLE=%s\nHOLDFAST_TOKEN=%s\nHOLDFAST_NAME='%s'\n", handle, token, name)
+		name := strings.ReplaceAll(lock.Name, "'", `'\''`)
+		fmt.Fprintf(a.out, "HOLDFAST_HANDLE=%s\nHOLDFAST_TOKEN=%d\nHOLDFAST_NAME='%s'\n", lock.Handle, lock.Token, name)
 	}
-	return a.out.Flush()
+	return a.flushOutput()
 }
 
-// failEval lets eval "$(holdfast acquire NAME)" fail with holdfast: a shell looks only at what it evaluates. The handle
-// of an earlier lock must not pass for one of this.
-func (a *app) failEval() {
+// printShellFailure makes eval "$(holdfast acquire NAME)" fail, since eval ignores the status of the substitution. It
+// also unsets any earlier handle, which the script could mistake for the new one.
+func (a *app) printShellFailure(cmd *cobra.Command) {
 	switch {
 	case a.json:
-	case a.name == "acquire":
-		fmt.Printf("unset HOLDFAST_HANDLE; (exit %d)\n", a.result.Code())
-	case a.name == "renew":
-		fmt.Printf("(exit %d)\n", a.result.Code())
+	case cmd.Name() == "acquire":
+		fmt.Fprintf(a.out, "unset HOLDFAST_HANDLE; (exit %d)\n", a.result.Code())
+	case cmd.Name() == "renew":
+		fmt.Fprintf(a.out, "(exit %d)\n", a.result.Code())
 	}
 }
 
-// handleCommand makes a command that does something with the lock of a handle.
-func (a *app) handleCommand(name, short string, do func(*holdfast.Lease) error) *cobra.Command {
-	return &cobra.Command{
-		Use: name + " [HANDLE]", Short: short, Long: short + ". The default for HANDLE is $HOLDFAST_HANDLE.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if env := os.Getenv("HOLDFAST_HANDLE"); len(args) == 0 && env != "" {
-				args = []string{env}
-			}
-			if !a.unknown && (len(args) != 1 || args[0] == "") {
-				a.problem("%s takes one HANDLE, or HOLDFAST_HANDLE", cmd.Name())
-			}
-			if err := a.check(cmd, ""); err != nil {
-				return err
-			}
-			c, err := a.look()
-			if err != nil {
-				return err
-			}
-			defer c.Close() //nolint:errcheck // it leaves the lock
-			if !c.Info().Detach {
-				return noHandles(c)
-			}
-			lease, err := c.Adopt(a.ctx, args[0])
-			if err == nil {
-				err = do(lease)
-			}
-			if errors.Is(err, holdfast.ErrLost) {
-				return &message{Exit: 77, Event: "lost", Text: "the handle does not hold its lock any more"}
-			}
-			return err
-		},
+func checkHandleSupport(c *client) error {
+	if c.Info().Detach {
+		return nil
 	}
+	text := fmt.Sprintf("locks in this store (%s) cannot outlive their process; use holdfast run", c.Info().Name)
+	return &message{Exit: exitUsage, Event: "usage", Text: text}
+}
+
+// connectWithHandle opens the store and returns the handle from args or the environment.
+func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, handle string, err error) {
+	if handle = optionalArg(args); len(args) == 0 {
+		handle = os.Getenv("HOLDFAST_HANDLE")
+	}
+	if handle == "" {
+		err = errors.New("missing handle; pass it as an argument or export HOLDFAST_HANDLE")
+	}
+	if err := a.validate(cmd, err); err != nil {
+		return nil, "", err
+	}
+	if c, err = a.connectExisting(); err != nil {
+		return nil, "", err
+	}
+	if err := checkHandleSupport(c); err != nil {
+		c.disconnect()
+		return nil, "", err
+	}
+	return c, handle, nil
+}
+
+// explainHandleError rewords ErrLost and returns other errors, including nil, unchanged.
+func explainHandleError(err error) error {
+	e, ok := errors.AsType[*holdfast.Error](err)
+	if !ok || !errors.Is(err, holdfast.ErrLost) {
+		return err
+	}
+	text := fmt.Sprintf("the handle no longer holds %s: the lock expired, or was released or broken", printable(e.Name))
+	return &message{Exit: exitLost, Event: "lost", Name: e.Name, Text: text}
 }

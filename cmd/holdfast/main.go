@@ -1,4 +1,4 @@
-// Command holdfast runs programs under a distributed lock, and shows and frees locks. See docs/reference/cli.md.
+// Command holdfast runs programs under a distributed lock, and inspects and breaks locks. See docs/reference/cli.md.
 package main
 
 import (
@@ -7,136 +7,77 @@ import (
 	"errors"
 	"os"
 	"os/signal"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"syscall"
-
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 )
 
-// app is one call of the command.
+// app holds the global flags and the state of one invocation.
 type app struct {
-	flags
-	out     *bufio.Writer    // stdout; it keeps its first error
-	ctx     context.Context  // ends when a signal comes, with a caught as its cause
-	began   bool             // the arguments are such that cobra takes them
-	running atomic.Bool      // a command runs, and HUP and QUIT are its own business
-	result  supervise.Result // how holdfast ends
-	name    string           // of the command: run, ls …
+	store, prefix string
+	json, quiet   bool
+
+	ctx    context.Context // canceled by a signal, with a signalError as its cause
+	out    *bufio.Writer   // standard output; main reports the first write error
+	stderr *asyncWriter
+
+	parsed         bool // cobra accepted the command line
+	commandRunning atomic.Bool
+	result         supervise.Result // how holdfast exits unless there is an error
 }
 
 func main() {
-	a := &app{out: bufio.NewWriter(os.Stdout)}
-	stop := a.catch()
-	err := a.execute(os.Args[1:])
-	stop()
-	if e := a.out.Flush(); e != nil && err == nil {
-		err = &message{Exit: 74, Event: "output", Text: "cannot write the output: " + e.Error()}
+	a := &app{out: bufio.NewWriter(os.Stdout), stderr: newAsyncWriter(syscall.Stderr)}
+	stopSignals := a.handleSignals()
+	cmd, err := a.rootCommand().ExecuteC()
+	stopSignals()
+	if err != nil && !a.parsed {
+		err = usageError(cmd, err)
+	}
+	if err == nil {
+		err = a.flushOutput()
 	}
 	if err != nil {
-		a.result = a.fail(err)
-		a.failEval()
+		a.result = a.reportFailure(err)
+		a.printShellFailure(cmd)
+		_ = a.out.Flush()
 	}
+	a.stderr.close()
 	a.result.Exit()
 }
 
-// execute runs a command. An unknown flag does not end the parsing, so that all that is wrong is told at once.
-func (a *app) execute(args []string) error {
-	root := a.commands()
-	var unknowns []string
-	for {
-		a.problems = slices.Clone(unknowns)
-		root.SetArgs(args)
-		cmd, err := root.ExecuteC()
-		a.name = cmd.Name()
-		unknown, ok := errors.AsType[*pflag.NotExistError](err)
-		if _, told := errors.AsType[*message](err); !ok && err != nil && !a.began && !told {
-			a.problem("%s", strings.Join(strings.Fields(err.Error()), " "))
-			return a.usage(cmd)
-		} else if !ok {
-			return err
-		}
-		unknowns = append(unknowns, err.Error())
-		a.unknown = true
-		i := slices.IndexFunc(args, func(arg string) bool {
-			arg, _, _ = strings.Cut(arg, "=")
-			return arg == "--"+unknown.GetSpecifiedName() || arg == "-"+unknown.GetSpecifiedShortnames()
-		})
-		if i < 0 {
-			a.problems = unknowns
-			return a.usage(cmd)
-		}
-		args = slices.Delete(slices.Clone(args), i, i+1)
-	}
-}
+// handleSignals sets a.ctx. While a command is running, SIGHUP and SIGQUIT do not cancel it, because many programs
+// treat them as requests to reload or to dump their state.
+func (a *app) handleSignals() (stop func()) {
+	// A closed pipe must not kill the process before it has released its locks.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
-func (a *app) commands() *cobra.Command {
-	root := &cobra.Command{
-		Use:   "holdfast",
-		Short: "Run programs under a distributed lock, and show and free locks",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			a.problem("a command is missing, such as: holdfast run NAME -- COMMAND")
-			return a.usage(cmd)
-		},
-		PersistentPreRun: func(*cobra.Command, []string) { a.began = true },
-
-		SilenceErrors: true,
-		SilenceUsage:  true,
-	}
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if _, ok := errors.AsType[*pflag.NotExistError](err); ok {
-			return err // for execute
-		}
-		a.problem("%v", err)
-		return a.usage(cmd)
-	})
-	a.common(root.PersistentFlags())
-	root.AddCommand(a.runCommand(), a.cronCommand(), a.electCommand(), a.onceCommand())
-	root.AddCommand(a.lsCommand(), a.showCommand(), a.watchCommand(), a.breakCommand())
-	root.AddCommand(a.handleCommands()...)
-	root.AddCommand(a.doctorCommand(), a.schemaCommand(), a.versionCommand())
-	return root
-}
-
-// caught is a signal that ended a wait of this process.
-type caught syscall.Signal
-
-func (c caught) Error() string { return "interrupted by " + unix.SignalName(syscall.Signal(c)) }
-
-// catch lets a.ctx end when a signal comes.
-func (a *app) catch() (stop func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	a.ctx = ctx
 	signals := make(chan os.Signal, 4)
-	if heeded := supervise.Signals(); len(heeded) > 0 {
-		signal.Notify(signals, heeded...)
+	for _, s := range supervise.Signals() {
+		signal.Notify(signals, s)
 	}
 	go func() {
 		for s := range signals {
-			if n, _ := s.(syscall.Signal); !a.running.Load() || n == syscall.SIGINT || n == syscall.SIGTERM {
-				cancel(caught(n))
+			if n, _ := s.(syscall.Signal); !a.commandRunning.Load() || n == syscall.SIGINT || n == syscall.SIGTERM {
+				cancel(signalError(n))
 			}
 		}
 	}()
-	return func() { signal.Stop(signals); close(signals) }
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+	}
 }
 
-// fail tells an error and gives the end that belongs to it.
-func (a *app) fail(err error) supervise.Result {
-	if c, ok := errors.AsType[caught](err); ok {
-		a.say(&message{Exit: 128 + int(c), Event: "signal", Text: c.Error()})
-		return supervise.Result{Status: syscall.WaitStatus(c)}
+func (a *app) flushOutput() error {
+	switch err := a.out.Flush(); {
+	case errors.Is(err, syscall.EPIPE):
+		return signalError(syscall.SIGPIPE)
+	case err != nil:
+		return &message{Exit: exitOutput, Event: "output", Text: "cannot write the output: " + err.Error()}
 	}
-	m := explain(err)
-	if m.Event == "skipped" {
-		a.say(m)
-	} else {
-		a.report(m)
-	}
-	return supervise.Result{Err: &supervise.Error{Status: m.Exit, Text: m.Text}}
+	return nil
 }

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,10 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// binary is the command as users get it: all tests run it.
+// binary is the path of the holdfast executable under test.
 var binary string
 
 func TestMain(m *testing.M) {
@@ -33,61 +38,82 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// shop is a place where the command is used: a store, by its URL, and an empty directory.
-type shop struct {
+// An env provides a store URL and an empty working directory. Creating one makes the test parallel.
+type env struct {
 	*testing.T
 	store, dir string
 }
 
-func fileShop(t *testing.T) *shop {
+func newFileEnv(t *testing.T) *env {
 	t.Parallel()
-	return &shop{t, "file://" + t.TempDir(), t.TempDir()}
+	return &env{t, "file://" + t.TempDir(), t.TempDir()}
 }
 
-// redisShop has a server of its own, and a user with a password.
-func redisShop(t *testing.T) (*shop, *redistest.Server) {
+func newDaemonEnv(t *testing.T) *env {
+	return serveStore(t, storeWithResults{memlock.New(), once.NewMemoryStore()}, nil)
+}
+
+type storeWithResults struct {
+	driver.Store
+	results once.ResultStore
+}
+
+func (s storeWithResults) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
+
+// serveStore exposes store through an in-process daemon.
+func serveStore(t *testing.T, store driver.Store, opts *server.Options) *env {
 	t.Parallel()
-	server, err := redistest.Start("--appendonly", "yes",
-		"--user", "shop", "on", ">hunter2", "~*", "&*", "+@all")
+	daemon, err := server.New(store, opts)
+	noError(t, err)
+	listener := httptest.NewServer(daemon.Handler())
+	t.Cleanup(func() {
+		daemon.Close()
+		listener.Close()
+	})
+	return &env{t, "holdfast://" + listener.Listener.Addr().String(), t.TempDir()}
+}
+
+// testStores lists the stores used by forEachStore. Integration tests add to it.
+var testStores = map[string]func(*testing.T) *env{"file": newFileEnv, "daemon": newDaemonEnv}
+
+func forEachStore(t *testing.T, test func(*env)) {
+	t.Parallel()
+	for name, newEnv := range testStores {
+		t.Run(name, func(t *testing.T) { test(newEnv(t)) })
+	}
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(server.Close)
-	return &shop{t, "redis://shop:hunter2@" + server.Addr(), t.TempDir()}, server
 }
 
-func eachShop(t *testing.T, test func(*shop)) {
-	t.Run("file", func(t *testing.T) { test(fileShop(t)) })
-	t.Run("redis", func(t *testing.T) {
-		s, _ := redisShop(t)
-		test(s)
-	})
-}
-
-// process is a command that was started.
+// A process is a program started by a test.
 type process struct {
 	*exec.Cmd
-	shop   *shop
+	env    *env
 	output *os.File // stdout and stderr
 }
 
 // start starts holdfast.
-func (s *shop) start(args ...string) *process { return s.launch(binary, args...) }
+func (e *env) start(args ...string) *process { return e.launch(binary, args...) }
 
 // launch starts any program; holdfast is in its PATH.
-func (s *shop) launch(name string, args ...string) *process {
-	s.Helper()
-	output, err := os.CreateTemp(s.TempDir(), "")
+func (e *env) launch(name string, args ...string) *process {
+	e.Helper()
+	output, err := os.CreateTemp(e.TempDir(), "")
 	if err != nil {
-		s.Fatal(err)
+		e.Fatal(err)
 	}
-	p := &process{Cmd: exec.Command(name, args...), shop: s, output: output}
-	p.Env = append(os.Environ(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"), "HOLDFAST_STORE="+s.store)
-	p.Dir, p.Stdout, p.Stderr = s.dir, output, output
+	p := &process{Cmd: exec.Command(name, args...), env: e, output: output}
+	p.Env = append(os.Environ(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"), "HOLDFAST_STORE="+e.store)
+	p.Dir, p.Stdout, p.Stderr = e.dir, output, output
 	if err := p.Start(); err != nil {
-		s.Fatal(err)
+		e.Fatal(err)
 	}
-	s.Cleanup(func() {
+	e.Cleanup(func() {
 		_ = p.Process.Kill()
 		_ = p.Wait()
 		_ = output.Close()
@@ -100,15 +126,17 @@ func (p *process) text() string {
 	return string(text)
 }
 
-// says waits for a text in the output.
-func (p *process) says(text string) {
-	p.shop.Helper()
-	p.shop.until(fmt.Sprintf("%q from %q", text, p.Args[1:]), func() bool { return strings.Contains(p.text(), text) })
+// waitForOutput waits for text to appear in the output.
+func (p *process) waitForOutput(text string) {
+	p.env.Helper()
+	p.env.waitFor(fmt.Sprintf("%q from %q", text, p.Args[1:]), func() bool { return strings.Contains(p.text(), text) })
 }
 
-// ends waits for the end, which must be with a status, or by signal n: 128 + n. All texts must be in the output.
-func (p *process) ends(status int, texts ...string) string {
-	p.shop.Helper()
+// wantExit waits for the process and returns its output. It checks the exit status, which is 128+n for signal n, and
+// that the output contains each of the texts.
+func (p *process) wantExit(status int, texts ...string) string {
+	p.env.Helper()
+	defer time.AfterFunc(time.Minute, func() { _ = p.Process.Kill() }).Stop()
 	_ = p.Wait()
 	code := p.ProcessState.ExitCode()
 	if s, _ := p.ProcessState.Sys().(syscall.WaitStatus); s.Signaled() {
@@ -116,22 +144,22 @@ func (p *process) ends(status int, texts ...string) string {
 	}
 	all := p.text()
 	if code != status {
-		p.shop.Errorf("%q: status %d, want %d: %s", p.Args[1:], code, status, all)
+		p.env.Errorf("%q: status %d, want %d: %s", p.Args[1:], code, status, all)
 	}
 	for _, text := range texts {
 		if !strings.Contains(all, text) {
-			p.shop.Errorf("%q: %q lacks %q", p.Args[1:], all, text)
+			p.env.Errorf("%q: %q does not contain %q", p.Args[1:], all, text)
 		}
 	}
 	return all
 }
 
-// until polls for up to a minute: the machine may be busy.
-func (s *shop) until(what string, done func() bool) {
-	s.Helper()
-	for end := time.Now().Add(time.Minute); !done(); <-time.After(5 * time.Millisecond) {
+// waitFor polls done, with a timeout long enough for a busy machine.
+func (e *env) waitFor(what string, done func() bool) {
+	e.Helper()
+	for end := time.Now().Add(time.Minute); !done(); <-time.After(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.Fatalf("waited in vain for %s", what)
+			e.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

@@ -5,24 +5,27 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
-	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 	"github.com/holdfast-go/holdfast/once"
 )
 
+type onceOptions struct {
+	jobOptions
+	runner once.Runner
+	forget bool
+}
+
 func (a *app) onceCommand() *cobra.Command {
-	runner := &once.Runner{}
-	forget := false
+	var o onceOptions
 	cmd := &cobra.Command{
-		Use:   "once [FLAGS] KEY -- COMMAND [ARG...]",
+		Use:   "once [flags] KEY -- COMMAND [ARG...]",
 		Short: "Run a command once per key and replay its output",
 		Long: `Run COMMAND unless it has already completed for KEY. Later and concurrent calls
 receive its output and exit status, even if it failed. A run that is interrupted
@@ -33,22 +36,18 @@ Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL or files.`,
   holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
   holdfast once --forget payout/42`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if forget {
-				return a.forget(cmd, args, runner)
+			if o.forget {
+				return a.forget(cmd, args, &o)
 			}
-			return a.once(cmd, args, runner)
+			return a.once(cmd, args, &o)
 		},
-		DisableFlagsInUseLine: true,
 	}
-	set, lockFlags := cmd.Flags(), pflag.NewFlagSet("", pflag.ContinueOnError)
-	a.lockFlags(lockFlags, "forever")
-	for _, name := range []string{"wait", "ttl", "label"} {
-		set.AddFlag(lockFlags.Lookup(name))
-	}
-	a.commandFlags(set)
-	a.flag(set, "retention", "duration", "24h", "how long to store the result", duration(&runner.Retention))
-	set.BoolVar(&runner.AtMostOnce, "at-most-once", false, "never repeat an interrupted run; exit with status 78 instead")
-	set.BoolVar(&forget, "forget", false, "erase the record of KEY so that it can run again")
+	o.addFlags(cmd)
+	o.addWaitFlag(cmd, forever)
+	flags := cmd.Flags()
+	flags.DurationVar(&o.runner.Retention, "retention", 24*time.Hour, "how long to store the result")
+	flags.BoolVar(&o.runner.AtMostOnce, "at-most-once", false, "never repeat an interrupted run; exit 78 instead")
+	flags.BoolVar(&o.forget, "forget", false, "erase the record of KEY so that it can run again")
 	return cmd
 }
 
@@ -70,18 +69,18 @@ func outputLimit(runner *once.Runner) int {
 var errSignaled = errors.New("command was interrupted by a signal")
 
 // once runs a command or replays its stored result.
-func (a *app) once(cmd *cobra.Command, args []string, runner *once.Runner) error {
-	// prepare expects a lock name rather than a key.
-	if cmd.ArgsLenAtDash() == 1 && args[0] != "" {
-		args = slices.Concat([]string{once.LockPrefix + args[0]}, args[1:])
+func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
+	var retentionErr error
+	if o.runner.Retention == 0 {
+		retentionErr = errors.New("invalid --retention 0s: must be positive")
 	}
-	c, names, command, err := a.prepare(cmd, args)
+	c, err := a.prepareJob(cmd, &o.jobOptions, o.parseArgs(cmd, args, once.LockPrefix), retentionErr)
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // an unreleased lock expires
-	key := strings.TrimPrefix(names[0], once.LockPrefix)
-	name := once.LockPrefix + key
+	defer c.disconnect()
+	name, runner := o.names[0], &o.runner
+	key := strings.TrimPrefix(name, once.LockPrefix)
 	if err := a.bindRunner(c, runner); err != nil {
 		return err
 	}
@@ -90,25 +89,16 @@ func (a *app) once(cmd *cobra.Command, args []string, runner *once.Runner) error
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	stopCanceling := context.AfterFunc(a.ctx, cancel)
-	var progress sync.WaitGroup
-	waitCtx, stopProgress := context.WithCancel(ctx)
-	if !a.quiet && a.wait != 0 {
-		progress.Go(func() { a.tellWait(waitCtx, c, name) })
-	}
 	ran := false
 	var outputErr error
 	result, err := once.Do(ctx, runner, key, func(ctx context.Context) (result commandResult, err error) {
-		stopProgress()
-		progress.Wait()
 		if ran = stopCanceling(); !ran {
 			return result, once.ErrNoEffect
 		}
 		defer context.AfterFunc(a.ctx, cancel)
-		result, outputErr, err = a.runCaptured(c, holdfast.FromContext(ctx), command, outputLimit(runner))
+		result, outputErr, err = a.runCaptured(c, holdfast.FromContext(ctx), o)
 		return result, err
-	}, a.request()...)
-	stopProgress()
-	progress.Wait()
+	}, c.acquireOptions()...)
 
 	switch {
 	case errors.Is(err, errSignaled):
@@ -116,25 +106,27 @@ func (a *app) once(cmd *cobra.Command, args []string, runner *once.Runner) error
 	case a.ctx.Err() != nil && !ran:
 		return context.Cause(a.ctx)
 	case errors.Is(err, once.ErrInterrupted):
-		return &message{Exit: 78, Event: "interrupted", Name: name, Text: fmt.Sprintf(
+		return &message{Exit: exitInterrupted, Event: "interrupted", Name: name, Text: fmt.Sprintf(
 			"%v; to run it again: holdfast once --forget %s", err, printable(key))}
 	case errors.Is(err, holdfast.ErrHeld):
-		return a.busy(c, name, err)
+		return c.busyError(err)
 	case err != nil:
 		return err
 	case outputErr != nil:
-		return &message{Exit: 74, Event: "output", Text: outputErr.Error() + "; repeat the call to get the stored output"}
+		text := outputErr.Error() + "; repeat the call to get the stored output"
+		return &message{Exit: exitOutput, Event: "output", Text: text}
 	case !ran:
 		a.replay(result)
 	}
 	return nil
 }
 
-// runCaptured runs a command and captures up to limit bytes of each output stream. outputErr reports a failure to
+// runCaptured runs a command and captures the beginning of each output stream. outputErr reports a failure to
 // forward the output, which does not affect the result.
 func (a *app) runCaptured(
-	c *client, lease *holdfast.Lease, command []string, limit int,
+	c *client, lease *holdfast.Lease, o *onceOptions,
 ) (result commandResult, outputErr, err error) {
+	limit := outputLimit(&o.runner)
 	stdout, err := captureOutput(syscall.Stdout, limit)
 	if err != nil {
 		return result, nil, errors.Join(err, once.ErrNoEffect)
@@ -143,7 +135,7 @@ func (a *app) runCaptured(
 	if err != nil {
 		return result, stdout.stop(), errors.Join(err, once.ErrNoEffect)
 	}
-	a.result, err = a.supervise(c, []*holdfast.Lease{lease}, command)
+	err = a.runJob(&o.jobOptions, []*holdfast.Lease{lease})
 	// Decide now: the command has finished, whatever happens while a slow reader drains its output.
 	lost, signaled := a.result.Expired || lease.Context().Err() != nil, a.ctx.Err() != nil || a.result.Status.Signaled()
 	outputErr = errors.Join(stdout.stop(), stderr.stop())
@@ -151,7 +143,7 @@ func (a *app) runCaptured(
 	case err != nil: // the command could not be started
 		err = errors.Join(err, once.ErrNoEffect)
 	case lost:
-		err = a.lost(c, lease.Name())
+		err = c.lostError(lease)
 	case signaled:
 		err = errSignaled
 	}
@@ -159,32 +151,32 @@ func (a *app) runCaptured(
 }
 
 func (a *app) replay(result commandResult) {
-	if terminal(os.Stderr) {
-		a.say(&message{Event: "replayed", Text: "the command has already run; replaying its output"})
+	if a.interactive() {
+		a.inform(&message{Event: "replayed", Text: "the command has already run; replaying its output"})
 	}
+	a.stderr.flush()
 	_, _ = a.out.Write(result.Stdout)
 	_ = a.out.Flush() // main reports write errors
 	_, _ = os.Stderr.Write(result.Stderr)
 	if result.Truncated {
 		a.report(&message{Event: "truncated", Text: "the stored output is truncated"})
 	}
-	a.result = supervise.Result{Status: syscall.WaitStatus(result.Status << 8)}
+	a.result = supervise.Exited(result.Status)
 }
 
-func (a *app) forget(cmd *cobra.Command, args []string, runner *once.Runner) error {
+func (a *app) forget(cmd *cobra.Command, args []string, o *onceOptions) error {
 	if len(args) != 1 || args[0] == "" {
-		a.problem("once --forget takes one KEY")
-		args = []string{""}
+		return errors.New("once --forget takes one KEY")
 	}
-	key := args[0]
-	if err := a.check(cmd, key); err != nil {
+	key, runner := args[0], &o.runner
+	if err := a.validate(cmd, a.checkNames(once.LockPrefix+key)); err != nil {
 		return err
 	}
-	c, err := a.open()
+	c, err := a.connectExisting()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // no lock is held
+	defer c.disconnect()
 	if err := a.bindRunner(c, runner); err != nil {
 		return err
 	}
@@ -193,18 +185,20 @@ func (a *app) forget(cmd *cobra.Command, args []string, runner *once.Runner) err
 		return err
 	}
 	if run.Key == "" {
-		return &message{Exit: 1, Event: "unknown", Name: key, Text: "no run is recorded for key " + printable(key)}
+		return &message{Exit: exitFailure, Event: "unknown", Name: key, Text: "no run is recorded for key " + printable(key)}
 	}
-	if lock, err := c.Inspect(a.ctx, once.LockPrefix+key); err == nil && len(lock.Holders) > 0 {
+	if lock, held := c.currentHolders(a.ctx, once.LockPrefix+key); held {
 		text := printable(key) + " is still running; its result will not be stored"
-		a.say(&message{Event: "running", Name: lock.Name, Text: text})
+		a.inform(&message{Event: "running", Name: lock.Name, Text: text})
 	}
 	return nil
 }
 
 // bindRunner makes runner keep both its locks and its results in c's store.
-func (a *app) bindRunner(c *client, runner *once.Runner) (err error) {
+func (a *app) bindRunner(c *client, runner *once.Runner) error {
 	runner.Locks = c.Client
-	runner.Results, err = once.ResultsOf(a.ctx, c.asks.Store)
-	return err
+	return c.retry(func() (err error) {
+		runner.Results, err = once.ResultsOf(a.ctx, c.Store())
+		return err
+	})
 }

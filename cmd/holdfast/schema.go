@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -32,9 +33,9 @@ and the database is not contacted. The statements are safe to run repeatedly.`,
 			case strings.HasPrefix(stores.Scheme(a.store), "postgres"):
 				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
 			default:
-				a.problem("only mysql:// and postgres:// have tables; select one with --store")
+				return errors.New("only mysql:// and postgres:// have tables; select one with --store")
 			}
-			if err := a.check(cmd); err != nil {
+			if err := a.validate(cmd); err != nil {
 				return err
 			}
 			fmt.Fprintln(a.out, strings.TrimSpace(schema))

@@ -4,119 +4,121 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+const (
+	watchInterval   = 250 * time.Millisecond
+	watchTimeFormat = "15:04:05.000"
 )
 
 func (a *app) watchCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "watch [PREFIX]", Short: "Print who acquires and releases, as it happens", ValidArgsFunction: a.complete,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, prefix, err := a.prefixed(cmd, args)
-			if err != nil {
-				return err
-			}
-			defer c.Close() //nolint:errcheck // it holds nothing
-			return a.watch(c, prefix)
-		},
+		Use:   "watch [flags] [PREFIX]",
+		Short: "Print locks as they are acquired and released",
+		Long: `Print changes to the locks whose names begin with PREFIX, until interrupted.
+The store is polled several times a second, so brief holds may be missed.`,
+		Example: `  holdfast watch
+  holdfast watch --json leader/`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: a.completeNames(""),
+		RunE:              a.watch,
 	}
 }
 
-const watchEvery = 250 * time.Millisecond
+type holderKey struct{ name, owner string }
 
-// watch compares looks at the store.
-func (a *app) watch(c *client, prefix string) error {
-	type hold struct{ name, owner string }
-	before := map[hold]holdfast.Contender{}
-	event := "held"
-	for last, ok := time.Now(), true; ok; ok = a.out.Flush() == nil && driver.SleepJitter(a.ctx, watchEvery) {
-		now := map[hold]holdfast.Contender{}
-		var err error
-		var r holdfast.LockInfo
-		for r, err = range c.List(a.ctx, prefix) {
-			for _, p := range r.Holders {
-				now[hold{r.Name, p.Owner}] = p
-			}
+// A snapshot contains the holders found by one poll.
+type snapshot map[holderKey]holdfast.Contender
+
+func takeSnapshot(ctx context.Context, c *client, prefix string) (snapshot, error) {
+	holders := snapshot{}
+	for lock, err := range c.List(ctx, prefix) {
+		if err != nil {
+			return nil, err
 		}
-		switch gap := time.Since(last); {
-		case a.ctx.Err() != nil:
-			continue
-		case errors.Is(err, holdfast.ErrUnavailable):
-			now = before
-		case err != nil:
-			return err
-		default:
-			if last = time.Now(); gap > 4*watchEvery {
-				a.change("gap", "", &holdfast.Contender{Age: gap})
-			}
+		for _, holder := range lock.Holders {
+			holders[holderKey{lock.Name, holder.Owner}] = holder
 		}
-		for h, p := range before {
-			if _, still := now[h]; !still {
-				a.change("released", h.name, &p)
-			}
-		}
-		for h, p := range now {
-			if _, known := before[h]; !known {
-				a.change(event, h.name, &p)
-			}
-		}
-		before, event = now, "acquired"
 	}
-	return nil
+	return holders, nil
 }
 
-func (a *app) change(event, name string, p *holdfast.Contender) {
-	at := time.Now()
-	switch {
-	case a.json:
-		printJSON(a.out, struct {
-			Event  string    `json:"event"`
-			Time   time.Time `json:"time"`
-			Name   string    `json:"name,omitempty"`
-			Holder *party    `json:"holder"`
-		}{event, at, name, newParty(p)})
-	case event == "gap":
-		fmt.Fprintf(a.out, "%s gap of %s: changes may be missing\n", at.Format("15:04:05.000"), short(p.Age))
-	default:
-		fmt.Fprintf(a.out, "%s %-8s %s  %s\n", at.Format("15:04:05.000"), event, printable(name), describe(p))
+func (a *app) watch(cmd *cobra.Command, args []string) error {
+	if err := a.validate(cmd); err != nil {
+		return err
 	}
-}
-
-// complete offers the names in the store.
-func (a *app) complete(cmd *cobra.Command, args []string, begin string) ([]string, cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveDefault
-	}
-	a.quiet = true
-	if a.check(cmd, "") != nil {
-		return nil, cobra.ShellCompDirectiveError
-	}
-	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
-	defer cancel()
-	a.ctx, a.wait, a.elects = ctx, 0, false
-	c, err := a.look()
+	c, err := a.connectExisting()
 	if err != nil {
-		return nil, cobra.ShellCompDirectiveError
+		return err
 	}
-	defer c.Close() //nolint:errcheck // it holds nothing
-	const leader = "leader/"
-	if cmd.Name() == "elect" {
-		begin = leader + begin
-	}
-	var names []string
-	for r, err := range c.List(ctx, begin) {
-		if err != nil || len(names) == 100 {
-			break
+	defer c.disconnect()
+	c.opts.wait = forever // once connected, outlast any outage
+
+	var previous, current snapshot
+	for event := "held"; ; event = "acquired" {
+		start := time.Now()
+		if previous != nil && !driver.SleepJitter(a.ctx, watchInterval) {
+			return nil
 		}
-		if cmd.Name() == "elect" {
-			r.Name = strings.TrimPrefix(r.Name, leader)
+		err := c.retry(func() (err error) {
+			current, err = takeSnapshot(a.ctx, c, optionalArg(args))
+			return err
+		})
+		if _, interrupted := errors.AsType[signalError](err); interrupted {
+			return nil
 		}
-		names = append(names, r.Name)
+		if err != nil {
+			return err
+		}
+		if gap := time.Since(start); gap > 4*watchInterval {
+			a.printGap(gap)
+		}
+		a.printDifference("released", previous, current)
+		a.printDifference(event, current, previous)
+		if err := a.flushOutput(); err != nil {
+			return err
+		}
+		previous = current
 	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+type watchEventJSON struct {
+	Event    string         `json:"event"`
+	Time     time.Time      `json:"time"`
+	Name     string         `json:"name,omitempty"`
+	Holder   *contenderJSON `json:"holder,omitempty"`
+	Duration wire.Millis    `json:"duration_ms,omitempty"`
+}
+
+// printDifference prints an event for each of the holders that is not in except.
+func (a *app) printDifference(event string, holders, except snapshot) {
+	now := time.Now()
+	for key, holder := range holders {
+		if _, ok := except[key]; ok {
+			continue
+		}
+		if a.json {
+			printJSON(a.out, watchEventJSON{Event: event, Time: now, Name: key.name, Holder: newContenderJSON(&holder)})
+			continue
+		}
+		holder.ExpiresIn = 0 // misleading in a log
+		fmt.Fprintf(a.out, "%s %-8s %s  %s\n",
+			now.Format(watchTimeFormat), event, printable(key.name), describeHolder(&holder))
+	}
+}
+
+func (a *app) printGap(gap time.Duration) {
+	now := time.Now()
+	if a.json {
+		printJSON(a.out, watchEventJSON{Event: "gap", Time: now, Duration: wire.WholeMillis(gap)})
+		return
+	}
+	fmt.Fprintf(a.out, "%s gap of %s: changes may be missing\n", now.Format(watchTimeFormat), formatDuration(gap))
 }

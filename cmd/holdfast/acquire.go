@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+)
+
+type acquireOptions struct{ lockOptions }
+
+func (a *app) acquireCommand() *cobra.Command {
+	var o acquireOptions
+	cmd := &cobra.Command{
+		Use:   "acquire [flags] NAME",
+		Short: "Acquire a lock and print its handle",
+		Long: `Acquire a lock and print shell assignments for HOLDFAST_HANDLE, HOLDFAST_TOKEN
+and HOLDFAST_NAME. Nothing renews the lock in the background: it expires after
+--ttl unless you call check or renew. Treat the handle as a secret.
+
+The store must support handles; see holdfast doctor.`,
+		Example: `  eval "$(holdfast acquire --ttl 10m deploy)" || exit
+  ./deploy.sh
+  holdfast release "$HOLDFAST_HANDLE"`,
+		Args:              oneName,
+		ValidArgsFunction: a.completeNames(""),
+		RunE:              func(cmd *cobra.Command, args []string) error { return a.acquire(cmd, args[0], &o) },
+	}
+	o.addHolderFlags(cmd)
+	o.addWaitFlag(cmd, forever)
+	o.addModeFlags(cmd)
+	return cmd
+}
+
+func (a *app) acquire(cmd *cobra.Command, name string, o *acquireOptions) error {
+	if err := a.validate(cmd, a.checkNames(name), o.validate(cmd, a.store)); err != nil {
+		return err
+	}
+	c, err := a.connect(&o.lockOptions)
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	if err := checkHandleSupport(c); err != nil {
+		return err
+	}
+	leases, err := c.acquire(name)
+	if err != nil {
+		return err
+	}
+	lock, err := detach(leases.All[0])
+	if err != nil {
+		_ = leases.Release()
+		return err
+	}
+	if err = context.Cause(a.ctx); err == nil {
+		err = a.printDetached(lock)
+	}
+	if err != nil {
+		// The caller did not receive the handle and so cannot release the lock.
+		_ = releaseHandle(c, lock.Handle, 0)
+	}
+	return err
+}

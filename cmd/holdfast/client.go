@@ -1,0 +1,209 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	retryInterval  = 500 * time.Millisecond
+	inspectTimeout = 2 * time.Second // for lookups that only add detail to a message
+)
+
+// A client is a holdfast.Client that applies a command's options and reports its progress.
+type client struct {
+	*holdfast.Client
+	app          *app
+	opts         *lockOptions
+	startedAt    time.Time // when --wait started to count
+	stopProgress func()    // set for the duration of each acquire
+}
+
+// connect opens the store, retrying within --wait while it is unavailable.
+func (a *app) connect(o *lockOptions) (*client, error) {
+	c := &client{app: a, opts: o, startedAt: time.Now()}
+	var store driver.Store
+	err := c.retry(func() (err error) {
+		store, err = a.openStore(o)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	info := store.Info()
+	shortest, longest := info.TTLRange()
+	defaultTTL := min(max(driver.DefaultTTL, shortest), longest)
+	c.Client, err = holdfast.New(store, &holdfast.Options{
+		TTL: cmp.Or(o.ttl, defaultTTL), Prefix: a.prefix, Label: o.label, OnEvent: c.handleEvent,
+	})
+	return c, err
+}
+
+// connectExisting opens the store for a command that acquires nothing. It does not create a lock directory, so that a
+// mistyped path is an error rather than an empty store.
+func (a *app) connectExisting() (*client, error) {
+	if u, err := url.Parse(a.store); err == nil && u.Scheme == "file" {
+		if _, err := os.Stat(u.Path); err != nil {
+			return nil, err
+		}
+	}
+	return a.connect(&lockOptions{})
+}
+
+// disconnect closes the client, which also removes any abandoned queue entry. All leases must have ended.
+func (c *client) disconnect() { _ = c.Close() }
+
+func (c *client) remainingWait() time.Duration { return max(c.opts.wait-time.Since(c.startedAt), 0) }
+
+// retry calls op until the store is available, --wait elapses or a signal arrives.
+func (c *client) retry(op func() error) error {
+	ctx := c.app.ctx
+	for first := true; ; first = false {
+		err := op()
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !errors.Is(err, holdfast.ErrUnavailable) || c.remainingWait() == 0:
+			return err
+		case first:
+			c.reportOutage(err)
+		}
+		if !driver.SleepJitter(ctx, retryInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func (c *client) reportOutage(err error) {
+	c.app.inform(&message{Event: "outage", Text: errorText(err) + "; retrying"})
+}
+
+func (c *client) handleEvent(e holdfast.Event) {
+	switch e.Type {
+	case holdfast.EventWaiting:
+		c.stopProgress = c.startProgress(e.Name, e.Label)
+	case holdfast.EventAcquired, holdfast.EventFailed:
+		c.stopProgress()
+	case holdfast.EventUnavailable:
+		if c.opts.wait != 0 || c.app.commandRunning.Load() {
+			c.reportOutage(e.Err)
+		}
+	default:
+	}
+}
+
+func (c *client) acquireOptions() []holdfast.AcquireOption {
+	opts := []holdfast.AcquireOption{c.opts.modeOption()}
+	if c.opts.wait != forever {
+		opts = append(opts, holdfast.Wait(c.remainingWait()))
+	}
+	return opts
+}
+
+// acquire obtains all of the named locks or none, within what remains of --wait.
+func (c *client) acquire(names ...string) (*holdfast.Leases, error) {
+	ctx := c.app.ctx
+	if len(names) > 1 && c.opts.wait != 0 && c.opts.wait != forever {
+		// The Wait option applies to each lock separately.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, max(c.remainingWait(), driver.RequestTimeout))
+		defer cancel()
+	}
+	leases, err := c.AcquireAll(ctx, names, c.acquireOptions()...)
+	switch {
+	case c.app.ctx.Err() != nil:
+		if err == nil {
+			_ = leases.Release()
+		}
+		return nil, context.Cause(c.app.ctx)
+	case errors.Is(err, holdfast.ErrHeld):
+		return nil, c.busyError(err)
+	}
+	return leases, err
+}
+
+// currentHolders looks up a lock for use in a message, and reports whether it is known to be held.
+func (c *client) currentHolders(ctx context.Context, name string) (lock *holdfast.LockInfo, held bool) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	info, err := c.Inspect(ctx, name)
+	return &info, err == nil && len(info.Holders) > 0
+}
+
+// busyError converts an ErrHeld to a message that identifies the holder.
+func (c *client) busyError(err error) *message {
+	m := &message{Exit: exitHeld, Event: "busy", Text: errorText(err)}
+	if e, ok := errors.AsType[*holdfast.Error](err); ok {
+		m.Name, m.Text = e.Name, printable(e.Name+" was held by "+cmp.Or(e.Holder, "another process"))
+		if lock, held := c.currentHolders(c.app.ctx, e.Name); held {
+			m.Text, m.Holder = describeLock(lock), newContenderJSON(&lock.Holders[0])
+		}
+	}
+	if c.opts.wait > 0 {
+		m.Exit, m.Text = exitTimeout, fmt.Sprintf("timed out after %s: %s", formatDuration(c.opts.wait), m.Text)
+	}
+	return m
+}
+
+// lostError explains why a lease could no longer be trusted.
+func (c *client) lostError(lease *holdfast.Lease) *message {
+	var reason string
+	switch err := lease.LastRenewalError(); {
+	case errors.Is(err, holdfast.ErrLost):
+		reason = "it expired or was broken"
+		if err.Error() != holdfast.ErrLost.Error() {
+			reason = errorText(err)
+		}
+	case err != nil:
+		reason = "renewal failed: " + errorText(err)
+	case c.app.result.Expired || errors.Is(context.Cause(lease.Context()), holdfast.ErrLost):
+		reason = "no renewal completed in time; the store did not respond or this process was paused"
+	default: // only the release noticed
+		reason = "it expired or was broken"
+	}
+	m := &message{Exit: exitLost, Event: "lost", Name: lease.Name()}
+	m.Text = fmt.Sprintf("lost lock %s while the command was running: %s", printable(m.Name), reason)
+	if errors.Is(lease.LastRenewalError(), holdfast.ErrUnavailable) {
+		return m
+	}
+	if lock, held := c.currentHolders(c.app.ctx, m.Name); held && lock.Holders[0].Label != lease.Label() {
+		m.Text += "; now " + describeLock(lock)
+	}
+	return m
+}
+
+// release releases the leases after their command has exited, with an optional delay. It returns an error only if a
+// lock was lost, because a lock that cannot be released expires anyway.
+func (c *client) release(leases []*holdfast.Lease, delay time.Duration) error {
+	var lost *holdfast.Lease
+	if c.app.result.Expired {
+		lost, _ = firstToExpire(leases)
+	}
+	errs := make([]error, len(leases))
+	var wg sync.WaitGroup
+	for i, lease := range leases {
+		wg.Go(func() { errs[i] = lease.ReleaseAfter(delay) })
+	}
+	wg.Wait()
+	for i, err := range errs {
+		if errors.Is(err, holdfast.ErrLost) {
+			lost = leases[i]
+		}
+	}
+	if lost != nil {
+		return c.lostError(lost)
+	}
+	if err := errors.Join(errs...); err != nil {
+		c.app.inform(&message{Event: "warning", Text: errorText(err) + "; the lock may stay taken until it expires"})
+	}
+	return nil
+}

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/server"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+func TestHandles(t *testing.T) { testHandles(newDaemonEnv(t)) }
+
+func testHandles(e *env) {
+	e.launch("bash", "-ec", `eval "$(holdfast acquire --ttl 1h "it's")"; export HOLDFAST_HANDLE
+		holdfast run --wait 0 "$HOLDFAST_NAME" -- true || echo status $?
+		eval "$(holdfast renew --ttl 3h)"; holdfast check --ttl 1m; holdfast show "it's"
+		holdfast release --after 25h || echo status $?
+		holdfast release --after 2h; holdfast show "it's"; holdfast check`).
+		wantExit(77, "status 75", "expires in 3h", "status 64", "expires in 2h", "the handle no longer holds it's")
+}
+
+func TestRenewalKeepsHandleTTL(t *testing.T) {
+	newDaemonEnv(t).launch("bash", "-ec", `eval "$(holdfast acquire --ttl 20s L)"; export HOLDFAST_HANDLE
+		holdfast check; holdfast renew; holdfast show --json L; holdfast check --json; holdfast release; holdfast show L`).
+		wantExit(0, `"ttl_ms":20000`, `"expires_in_ms":1`, "L is free")
+}
+
+func TestFailedAcquire(t *testing.T) {
+	e := newDaemonEnv(t)
+	e.launch("sh", "-c", "holdfast acquire --ttl 1h L >/dev/full").wantExit(74)
+	e.start("acquire", "--wait", "0", "--ttl", "1h", "L").wantExit(0)
+	e.launch("bash", "-c", `HOLDFAST_HANDLE=old
+		eval "$(holdfast acquire --wait 0 L)" || echo "status $?, $HOLDFAST_HANDLE."
+		eval "$(HOLDFAST_HANDLE=x holdfast renew)"`).wantExit(64, "status 75, .")
+}
+
+func TestDefaultTTLFitsStore(t *testing.T) {
+	e := serveStore(t, memlock.New(), &server.Options{MaxTTL: 20 * time.Second})
+	e.start("run", "L", "--", "holdfast", "ls", "--json").wantExit(0, `"ttl_ms":20000`)
+	e.start("run", "--ttl", "30s", "L", "--", "true").wantExit(64, "20s")
+}

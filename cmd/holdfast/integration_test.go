@@ -1,0 +1,171 @@
+//go:build integration
+
+package main
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+)
+
+func init() {
+	testStores["redis"] = func(t *testing.T) *env {
+		e, _ := newRedisEnv(t)
+		return e
+	}
+}
+
+func newRedisEnv(t *testing.T) (*env, *redistest.Server) {
+	e := newFileEnv(t)
+	server, err := redistest.Start()
+	noError(t, err)
+	t.Cleanup(server.Close)
+	e.store = server.URL()
+	return e, server
+}
+
+func TestRedis(t *testing.T) {
+	e, server := newRedisEnv(t)
+	testHandles(e)
+	e.start("doctor", "--json").wantExit(0, `"class":"C"`, "appendonly", "an abandoned lock expires")
+	holder, _, _ := e.hold("--ttl", "4s", "L")
+	server.Pause()
+	holder.wantExit(77, "lost lock L")
+}
+
+func TestEtcd(t *testing.T) {
+	e := newFileEnv(t)
+	cluster, err := etcdtest.Start(1)
+	noError(t, err)
+	defer cluster.Close()
+	e.store = cluster.URL()
+	testHandles(e)
+	e.start("doctor").wantExit(0, "class     A", "an abandoned lock expires")
+	cluster.Kill()
+	// The request timeout does not grow with the TTL.
+	e.start("run", "--ttl", "1h", "--wait", "0", "L", "--", "true").wantExit(69)
+}
+
+func TestPostgres(t *testing.T) {
+	e := newFileEnv(t)
+	server, err := pgtest.Start()
+	noError(t, err)
+	defer server.Close()
+	e.store = server.URL()
+	testHandles(e)
+	e.start("doctor").wantExit(0, "location  database postgres")
+
+	e.store += "?mode=session"
+	e.hold("--ttl", "1h", "L")
+	waitForWaiters := func(n int) {
+		e.waitFor(strconv.Itoa(n)+" waiters in the server", func() bool {
+			out := e.launch("psql", "-XAtc", "SELECT count(*) FROM pg_locks WHERE NOT granted", server.URL()).wantExit(0)
+			return strings.HasSuffix(out, strconv.Itoa(n)+"\n")
+		})
+	}
+	waiter := e.start("run", "--ttl", "1h", "L", "--", "true")
+	waitForWaiters(1)
+	_ = waiter.Process.Signal(syscall.SIGTERM)
+	waiter.wantExit(143)
+	waitForWaiters(0)
+
+	// The session must survive being idle for a third of its TTL.
+	first := e.start("once", "--ttl", "60s", "k", "--", "sh", "-c", "echo first; sleep 15")
+	first.waitForOutput("first")
+	e.start("once", "--ttl", "60s", "k", "--", "echo", "second").wantExit(0, "first")
+	first.wantExit(0)
+}
+
+func TestMariaDB(t *testing.T) {
+	e := newFileEnv(t)
+	server, err := mysqltest.StartMariaDB()
+	noError(t, err)
+	defer server.Close()
+	e.store = server.URL()
+	testHandles(e)
+	e.start("doctor").wantExit(0, "location  database test")
+
+	login := " --no-defaults -uroot -S " + server.Socket() + " test"
+	query := func(sql string) { e.launch("sh", "-c", "mariadb"+login+` -e "$0"`, sql).wantExit(0) }
+	query("SET GLOBAL read_only = 1")
+	waiter := e.start("run", "--wait", "1h", "L", "--", "true")
+	waiter.waitForOutput("read-only")
+	query("SET GLOBAL read_only = 0")
+	waiter.wantExit(0)
+
+	// The table is large enough for the dump to stall on the unread pipe.
+	query("CREATE TABLE big AS SELECT seq, REPEAT('x', 1000) FROM seq_1_to_3000")
+	for _, mode := range []string{"lease", "row"} {
+		e.store = server.URL() + "?mode=" + mode
+		e.start("run", "--quiet", "--ttl", "9s", "backup", "--", "sh", "-c", "mariadb-dump"+login+" | sleep 1000").
+			wantExit(77, "--single-transaction")
+	}
+}
+
+func TestZooKeeperWithShortSessions(t *testing.T) {
+	e := newFileEnv(t)
+	server, err := zktest.New()
+	noError(t, err)
+	defer server.Close()
+	server.Config = []string{"maxSessionTimeout=20000"}
+	noError(t, server.Start())
+	e.store = server.URL()
+	e.start("doctor").wantExit(0, "TTL       15s")
+	e.start("run", "--ttl", "30s", "L", "--", "true").wantExit(64, "use at most 15s")
+	holder, token, _ := e.hold("L")
+	e.start("ls").wantExit(0, "web1/job[77]")
+	e.start("break", "L", "--token", token).wantExit(0)
+	holder.wantExit(77)
+}
+
+func TestHazelcastWithShortSessions(t *testing.T) {
+	e := newFileEnv(t)
+	cluster, err := hazelcasttest.Start(20 * time.Second)
+	noError(t, err)
+	defer cluster.Close()
+	e.store = cluster.URL(0)
+	e.start("run", "--wait", "1m", "L", "--", "true").wantExit(0)
+	e.start("doctor").wantExit(0, "TTL       20s")
+}
+
+func TestReadOnlyDefaultDirectory(t *testing.T) {
+	// Open the executable first, because the new /tmp may hide it.
+	newFileEnv(t).launch("unshare", "-rm", "sh", "-ec", `exec 3<"$0"; unset HOLDFAST_STORE
+		mount -t tmpfs -o ro none /run/lock; mount -t tmpfs none /tmp; /proc/self/fd/3 run L -- true`, binary).
+		wantExit(0, "warning", "/run/lock/holdfast-0", "/tmp/holdfast-0")
+}
+
+// Results are stored in the same database as the locks, in every mode.
+func TestOnceInDatabases(t *testing.T) {
+	e := newFileEnv(t)
+	mariadb, err1 := mysqltest.StartMariaDB()
+	postgres, err2 := pgtest.Start()
+	etcd, err3 := etcdtest.Start(1)
+	if err := errors.Join(err1, err2, err3); err != nil {
+		t.Fatal(err)
+	}
+	defer mariadb.Close()
+	defer postgres.Close()
+	defer etcd.Close()
+	for _, e.store = range []string{
+		etcd.URL(), mariadb.URL(), mariadb.URL() + "?mode=row", postgres.URL(), postgres.URL() + "?mode=session",
+	} {
+		e.start("once", e.store, "--", "sh", "-c", "echo ran; exit 3").wantExit(3, "ran")
+		e.start("once", e.store, "--", "echo", "again").wantExit(3, "ran")
+		e.start("once", "--forget", e.store).wantExit(0)
+		e.start("once", e.store, "--", "echo", "again").wantExit(0, "again")
+	}
+	// Session mode does not report lock owners.
+	e.start("run", "L", "--", "holdfast", "run", "L", "--", "true").wantExit(64, "would deadlock")
+	e.start("run", "L", "--", "holdfast", "run", "M", "--", "echo", "ran").wantExit(0, "ran")
+}

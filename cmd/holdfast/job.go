@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// jobOptions is shared by run, cron, elect and once, which all run a command under a lock.
+type jobOptions struct {
+	lockOptions
+	grace  time.Duration
+	onLost string
+
+	names   []string
+	command []string
+}
+
+func (o *jobOptions) addFlags(cmd *cobra.Command) {
+	o.addHolderFlags(cmd)
+	cmd.Flags().DurationVar(&o.grace, "grace", 10*time.Second, "time between SIGTERM and SIGKILL")
+	cmd.Flags().StringVar(&o.onLost, "on-lost", "term", "`signal` to send if the lock is lost: term or kill")
+}
+
+// parseArgs parses "NAME... -- COMMAND" and prepends namePrefix to each name. A name that begins with a hyphen must be
+// preceded by another "--".
+func (o *jobOptions) parseArgs(cmd *cobra.Command, args []string, namePrefix string) error {
+	dash := cmd.ArgsLenAtDash()
+	if dash < 0 && len(args) > 1 {
+		return fmt.Errorf("put -- between the name and the command: %s %s -- %s",
+			cmd.CommandPath(), args[0], strings.Join(args[1:], " "))
+	}
+	if dash < 0 {
+		dash = len(args)
+	}
+	names, command := args[:dash], args[dash:]
+	if dash == 0 && len(args) > 1 && strings.HasPrefix(args[0], "-") && args[1] == "--" {
+		names, command = args[:1], args[2:]
+	}
+	var nameErr, commandErr error
+	switch {
+	case len(names) == 0 || slices.Contains(names, ""):
+		nameErr = fmt.Errorf("missing name; usage: %s", cmd.UseLine())
+	case len(names) > 1 && cmd.Name() != "run":
+		nameErr = fmt.Errorf("expected one name, got %q", names)
+	default:
+		for _, name := range names {
+			o.names = append(o.names, namePrefix+name)
+		}
+	}
+	if o.command = command; len(command) == 0 {
+		commandErr = errors.New("missing command after --")
+	}
+	return errors.Join(nameErr, commandErr)
+}
+
+// prepareJob validates o, connects to the store, and removes the locks of enclosing runs from o.names. If no locks
+// remain, it replaces this process with the command and does not return.
+func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (*client, error) {
+	problems = append(problems,
+		a.checkNames(o.names...), o.validate(cmd, a.store), checkChoice("on-lost", o.onLost, "term", "kill"))
+	if err := a.validate(cmd, problems...); err != nil {
+		return nil, err
+	}
+	if err := supervise.Check(o.command[0]); err != nil {
+		return nil, err
+	}
+	host, _ := os.Hostname()
+	label := fmt.Sprintf("%s/%s[%d]", host, filepath.Base(o.command[0]), os.Getpid())
+	if o.label == "" && driver.CheckText("label", label, driver.MaxLabelLen) == nil {
+		o.label = label
+	}
+	c, err := a.connect(&o.lockOptions)
+	if err != nil {
+		return nil, err
+	}
+	if o.names, err = c.withoutEnclosingLocks(o.names); err != nil {
+		c.disconnect()
+		return nil, err
+	}
+	if len(o.names) == 0 {
+		c.disconnect()
+		a.stderr.flush()
+		return nil, execCommand(o.command)
+	}
+	return c, nil
+}
+
+// runJob runs the command, terminates it if a lease is lost, and stores its status in a.result. When runJob returns,
+// the command and all of its descendants have exited. An error means that the command was not started.
+func (a *app) runJob(o *jobOptions, leases []*holdfast.Lease) error {
+	a.stderr.flush()
+	if a.ctx.Err() != nil {
+		return context.Cause(a.ctx)
+	}
+	run, err := supervise.Start(a.supervisedCommand(o, leases))
+	if err != nil {
+		return err
+	}
+	a.commandRunning.Store(true)
+	defer a.commandRunning.Store(false)
+	if a.ctx.Err() != nil { // the signal arrived too early to be forwarded
+		run.Terminate()
+	}
+	for _, lease := range leases {
+		defer context.AfterFunc(lease.Context(), run.Terminate)() //nolint:gocritic // needed until the command exits
+	}
+	done := make(chan struct{})
+	defer close(done)
+	go forwardDeadlines(leases, run, done)
+	if a.result = run.Wait(); a.result.Err != nil {
+		return a.result.Err
+	}
+	return nil
+}
+
+func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervise.Command {
+	command := supervise.Command{Args: o.command, Grace: o.grace}
+	if o.onLost == "kill" {
+		command.Grace = 0
+	}
+	var names, tokens, owners []string
+	for _, lease := range leases {
+		command.Files = append(command.Files, lease.Files()...)
+		names = append(names, lease.Name())
+		tokens = append(tokens, strconv.FormatUint(lease.Token(), 10))
+		owners = append(owners, lease.Owner())
+	}
+	name := strings.Join(names, " ")
+	command.Env = []string{
+		"HOLDFAST_NAME=" + name,
+		"HOLDFAST_TOKEN=" + strings.Join(tokens, " "),
+		"HOLDFAST_OWNER=" + strings.Join(owners, " "),
+		"HOLDFAST_OUTER=" + strings.Join(enclosingOwners(), " "),
+		"HOLDFAST_STORE=" + a.store,
+		"HOLDFAST_PREFIX=" + a.prefix,
+	}
+	command.Notify = func(event, text string) { a.report(&message{Event: event, Text: text, Name: name}) }
+	return command
+}
+
+// forwardDeadlines passes each new deadline to the guard process, which enforces it even if this process is paused.
+func forwardDeadlines(leases []*holdfast.Lease, run *supervise.Run, done <-chan struct{}) {
+	interval := leases[0].TTL() / 20
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	var forwarded time.Time
+	for {
+		if _, deadline := firstToExpire(leases); deadline.Sub(forwarded) > interval {
+			forwarded = deadline
+			run.Extend(time.Until(deadline))
+		}
+		select {
+		case <-ticker.C:
+		case <-done:
+			return
+		}
+	}
+}
+
+// firstToExpire returns the lease with the earliest deadline, or zero values if none of the leases expires.
+func firstToExpire(leases []*holdfast.Lease) (first *holdfast.Lease, deadline time.Time) {
+	for _, lease := range leases {
+		if d, ok := lease.Deadline(); ok && (first == nil || d.Before(deadline)) {
+			first, deadline = lease, d
+		}
+	}
+	return first, deadline
+}

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/cmd/internal/stores"
+)
+
+// A message is printed to standard error. Returned as an error, it also sets the exit code.
+type message struct {
+	Event  string         `json:"event"` // machine-readable category
+	Text   string         `json:"message"`
+	Exit   int            `json:"exit,omitempty"`
+	Name   string         `json:"name,omitempty"`
+	Holder *contenderJSON `json:"holder,omitempty"`
+}
+
+func (m *message) Error() string { return m.Text }
+
+// inform prints m unless --quiet is set. It does not block.
+func (a *app) inform(m *message) {
+	if !a.quiet {
+		a.stderr.writeInfo(a.formatMessage(*m))
+	}
+}
+
+// report prints m even with --quiet. It does not block.
+func (a *app) report(m *message) { a.stderr.writeError(a.formatMessage(*m)) }
+
+// interactive reports whether messages are displayed as text on a terminal.
+func (a *app) interactive() bool {
+	_, isTerminal := a.stderr.terminalWidth()
+	return isTerminal && !a.json
+}
+
+func (a *app) formatMessage(m message) string {
+	m.Text, m.Name = a.redact(m.Text), a.redact(m.Name)
+	var b strings.Builder
+	if a.json {
+		printJSON(&b, m)
+		return b.String()
+	}
+	for line := range strings.Lines(m.Text) {
+		b.WriteString("holdfast: " + strings.TrimSuffix(line, "\n") + "\n")
+	}
+	return b.String()
+}
+
+var credentialsPattern = regexp.MustCompile(`(?is):.*@|(password|pwd)\s*=`)
+
+// redact removes the credentials from any connection string that text quotes from the command line. Usage errors
+// quote arguments, and a misplaced argument may be a store URL.
+func (a *app) redact(text string) string {
+	for _, arg := range append([]string{a.store}, os.Args[1:]...) {
+		if strings.HasPrefix(arg, "-") {
+			_, arg, _ = strings.Cut(arg, "=")
+		}
+		if stores.Scheme(arg) != "" && credentialsPattern.MatchString(arg) {
+			safe := stores.Redact(arg)
+			escaped := printable(arg)
+			quoted := strings.ReplaceAll(escaped, `"`, `\"`)
+			text = strings.NewReplacer(arg, safe, escaped, safe, quoted, safe).Replace(text)
+		}
+	}
+	return text
+}

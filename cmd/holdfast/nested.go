@@ -1,0 +1,86 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+// enclosingOwners returns the owner IDs of the holdfast processes that this one is running under.
+func enclosingOwners() []string {
+	return strings.Fields(os.Getenv("HOLDFAST_OUTER") + " " + os.Getenv("HOLDFAST_OWNER"))
+}
+
+// withoutEnclosingLocks returns the names of the locks that no enclosing run holds.
+func (c *client) withoutEnclosingLocks(names []string) ([]string, error) {
+	var remaining []string
+	for _, name := range names {
+		held, err := c.heldByEnclosingRun(name)
+		if err != nil {
+			return nil, err
+		}
+		if !held {
+			remaining = append(remaining, name)
+		}
+	}
+	return remaining, nil
+}
+
+// heldByEnclosingRun reports whether this process already runs under the named lock. It returns a usage error if an
+// enclosing run holds the lock in a way that cannot be reused.
+func (c *client) heldByEnclosingRun(name string) (bool, error) {
+	owners := enclosingOwners()
+	if len(owners) == 0 {
+		return false, nil
+	}
+	var lock holdfast.LockInfo
+	err := c.retry(func() (err error) {
+		lock, err = c.Inspect(c.app.ctx, name)
+		return err
+	})
+	if errors.Is(err, holdfast.ErrUnsupported) {
+		sameStore := os.Getenv("HOLDFAST_STORE") == c.app.store && os.Getenv("HOLDFAST_PREFIX") == c.app.prefix
+		if sameStore && strings.Contains(" "+os.Getenv("HOLDFAST_NAME")+" ", " "+name+" ") {
+			return false, deadlockError(name, "on a store that cannot confirm its owner")
+		}
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	for _, holder := range lock.Holders {
+		if !slices.ContainsFunc(owners, func(owner string) bool { return wire.SameOwner(holder.Owner, owner) }) {
+			continue
+		}
+		if holder.Limit != 1 && holder.Limit != c.opts.requestLimit() {
+			return false, deadlockError(name, "in a different mode ("+modeName(holder.Limit)+")")
+		}
+		return true, nil
+	}
+	return false, nil
+}
+
+func deadlockError(name, detail string) error {
+	text := fmt.Sprintf("an enclosing run holds %s %s; acquiring it again would deadlock", printable(name), detail)
+	return &message{Exit: exitUsage, Event: "usage", Name: name, Text: text}
+}
+
+// execCommand replaces this process with the command. It returns only on failure.
+func execCommand(command []string) error {
+	path, err := exec.LookPath(command[0])
+	if err == nil || errors.Is(err, exec.ErrDot) {
+		err = syscall.Exec(path, command, os.Environ())
+	}
+	if errors.Is(err, syscall.ENOEXEC) { // a script without a #! line
+		err = syscall.Exec("/bin/sh", append([]string{"sh", path}, command[1:]...), os.Environ())
+	}
+	return &supervise.Error{Status: supervise.StatusNotExecutable, Text: command[0] + ": cannot execute: " + err.Error()}
+}

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+)
+
+const (
+	probeTimeout    = 10 * time.Second       // how long a lock may take to become free
+	probeTTL        = 2 * time.Second        // of the lock that is left to expire
+	probeQueueDelay = 100 * time.Millisecond // time for a waiter to join the queue
+)
+
+// A probe runs doctor's checks against a live store.
+type probe struct {
+	client *client
+	passed func(check string)
+}
+
+func checkFailed(text string) error {
+	return &message{Exit: exitFailure, Event: "failed", Text: "check failed: " + text}
+}
+
+func (p *probe) run(ctx context.Context) error {
+	name := "doctor/" + rand.Text()
+	held, err := p.client.TryAcquire(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer held.Release() //nolint:errcheck // normally released by checkHandOff
+	switch err := p.tryFromNewClient(ctx, name); {
+	case err == nil:
+		return checkFailed("two clients held the same lock")
+	case !errors.Is(err, holdfast.ErrHeld):
+		return err
+	}
+	p.passed("a held lock excludes a second client")
+	if err := p.checkHandOff(ctx, held); err != nil {
+		return err
+	}
+	if info := p.client.Info(); !info.Detach || info.CheckTTL(probeTTL) != nil {
+		return nil
+	}
+	return p.checkExpiry(ctx, name+"/expiry")
+}
+
+// tryFromNewClient makes a single attempt at the lock, and releases it on success.
+func (p *probe) tryFromNewClient(ctx context.Context, name string) error {
+	c, err := p.client.app.connect(p.client.opts)
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	lease, err := c.TryAcquire(ctx, name)
+	if err != nil {
+		return err
+	}
+	return lease.Release()
+}
+
+// checkHandOff releases held while another client is waiting for it.
+func (p *probe) checkHandOff(ctx context.Context, held *holdfast.Lease) error {
+	waiter, err := p.client.app.connect(p.client.opts)
+	if err != nil {
+		return err
+	}
+	defer waiter.disconnect()
+	releasedAt := make(chan time.Time, 1)
+	time.AfterFunc(probeQueueDelay, func() {
+		releasedAt <- time.Now()
+		_ = held.Release()
+	})
+	next, err := waiter.Acquire(ctx, held.Name(), holdfast.Wait(probeTimeout))
+	if errors.Is(err, holdfast.ErrHeld) && ctx.Err() == nil {
+		return checkFailed("a waiter did not get the lock after its release")
+	}
+	if err != nil {
+		return err
+	}
+	defer next.Release() //nolint:errcheck // the lock is not used again
+	if held.Valid() {
+		return checkFailed("a waiter got the lock before its release")
+	}
+	gap := time.Since(<-releasedAt).Round(10 * time.Microsecond)
+	p.passed(fmt.Sprintf("a waiter gets the lock %v after its release", gap))
+	if waiter.Info().Fencing {
+		if next.Token() <= held.Token() {
+			return checkFailed(fmt.Sprintf("fencing token %d followed %d", next.Token(), held.Token()))
+		}
+		p.passed("fencing tokens increase")
+	}
+	return nil
+}
+
+// checkExpiry abandons a lock and verifies that it becomes free. Like holdfast cron, it uses a new client for every
+// attempt, which catches a store that expires locks only while a waiter is watching them.
+func (p *probe) checkExpiry(ctx context.Context, name string) error {
+	lease, err := p.client.TryAcquire(ctx, name, holdfast.TTL(probeTTL))
+	if err != nil {
+		return err
+	}
+	if _, err := lease.Detach(ctx); err != nil {
+		_ = lease.Release()
+		return err
+	}
+	start := time.Now()
+	for delay := probeTTL; time.Since(start) < probeTTL+probeTimeout; delay = retryInterval {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		err := p.tryFromNewClient(ctx, name)
+		if err == nil {
+			p.passed("an abandoned lock expires")
+		}
+		if !errors.Is(err, holdfast.ErrHeld) {
+			return err
+		}
+	}
+	return checkFailed("an abandoned lock did not expire, so holdfast cron would skip its job forever")
+}

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+)
+
+const (
+	terminalProgressInterval = time.Second
+	logProgressDelay         = 10 * time.Second
+	eraseLine                = "\r\x1b[K"
+)
+
+// startProgress reports the holder of the named lock until stop is called. On a terminal it keeps a status line up to
+// date; otherwise it prints a single message. The label identifies this process in the queue.
+func (c *client) startProgress(name, label string) (stop func()) {
+	if c.app.quiet || c.opts.wait == 0 {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(c.app.ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if c.app.interactive() {
+			c.updateStatusLine(ctx, name, label)
+		} else if m := c.nextProgress(ctx, name, label, logProgressDelay); m != nil {
+			c.app.inform(m)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+func (c *client) updateStatusLine(ctx context.Context, name, label string) {
+	stderr := c.app.stderr
+	for shown := false; ; shown = true {
+		m := c.nextProgress(ctx, name, label, terminalProgressInterval)
+		if m == nil {
+			if shown {
+				stderr.writeInfo(eraseLine)
+			}
+			return
+		}
+		line := []rune(c.app.redact(m.Text))
+		if width, _ := stderr.terminalWidth(); width > 1 && len(line) >= width {
+			line = line[:width-1]
+		}
+		stderr.writeInfo(eraseLine + string(line))
+	}
+}
+
+// nextProgress polls until it finds a holder, and describes the wait. It returns nil when ctx is done.
+func (c *client) nextProgress(ctx context.Context, name, label string, interval time.Duration) *message {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(interval):
+		}
+		lock, held := c.currentHolders(ctx, name)
+		if !held {
+			continue
+		}
+		text := "waiting"
+		if ahead := slices.IndexFunc(lock.Waiters, func(w holdfast.Contender) bool { return w.Label == label }); ahead > 0 {
+			text += fmt.Sprintf(" (%d ahead in the queue)", ahead)
+		}
+		text += ": " + describeLock(lock)
+		return &message{Event: "waiting", Name: name, Text: text, Holder: newContenderJSON(&lock.Holders[0])}
+	}
+}

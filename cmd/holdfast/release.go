@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast"
+)
+
+type releaseOptions struct {
+	after time.Duration
+}
+
+func (a *app) releaseCommand() *cobra.Command {
+	var o releaseOptions
+	cmd := &cobra.Command{
+		Use:   "release [flags] [HANDLE]",
+		Short: "Release a lock by its handle",
+		Long: `Release the lock, or exit 77 if it has been lost. With --after, the command
+returns and invalidates the handle immediately, but the lock stays taken for the
+given time. HANDLE defaults to $HOLDFAST_HANDLE.`,
+		Example: `  holdfast release "$HOLDFAST_HANDLE"
+  holdfast release --after 5m "$HOLDFAST_HANDLE"`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, handle, err := a.connectWithHandle(cmd, args)
+			if err != nil {
+				return err
+			}
+			defer c.disconnect()
+			if err := checkReleaseDelay(c, "after", o.after); err != nil {
+				return err
+			}
+			return releaseHandle(c, handle, o.after)
+		},
+	}
+	cmd.Flags().DurationVar(&o.after, "after", 0, "keep the lock taken for this long")
+	return cmd
+}
+
+// checkReleaseDelay rejects, before there is a lease to clean up, a delay that ReleaseAfter would find too long.
+func checkReleaseDelay(c *client, flag string, delay time.Duration) error {
+	if info := c.Info(); info.Detach && delay > info.MaxTTL {
+		return fmt.Errorf("%w --%s %s: this store allows at most %s",
+			holdfast.ErrInvalid, flag, formatDuration(delay), formatDuration(info.MaxTTL))
+	}
+	return nil
+}
+
+// releaseHandle releases a detached lock. A signal does not interrupt it.
+func releaseHandle(c *client, handle string, delay time.Duration) error {
+	lease, err := c.Adopt(context.Background(), handle)
+	if err == nil {
+		err = lease.ReleaseAfter(delay)
+	}
+	return explainHandleError(err)
+}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"errors"
+	"os"
+
+	"github.com/spf13/cobra"
+)
+
+const rootHelp = `Holdfast runs programs under a distributed lock, using a store you already have.
+
+Store URLs (--store or $HOLDFAST_STORE):
+  file:///DIRECTORY                this host only; the default is per user
+  redis://HOST[:PORT][/DB]         also rediss, valkey, redis+sentinel,
+                                   redis+cluster and redlock
+  postgres://USER@HOST/DATABASE    PostgreSQL
+  mysql://USER@HOST/DATABASE       MySQL or MariaDB
+  etcd://HOST[,HOST...]
+  zookeeper://HOST[,HOST...]
+  hazelcast://HOST[,HOST...]
+  memcached://HOST
+  holdfast://HOST[,HOST...]        the holdfastd daemon
+
+Exit codes (otherwise the command's own):
+  1    nothing to break or forget, or a doctor check failed
+  64   invalid usage
+  69   the store is unavailable or rejected the request
+  70   the command cannot be supervised
+  74   the output could not be written
+  75   the lock is held (--wait 0)
+  76   timed out waiting for the lock
+  77   the lock was lost
+  78   an earlier run was interrupted (once --at-most-once)
+  126  the command is not executable
+  127  the command was not found`
+
+func (a *app) rootCommand() *cobra.Command {
+	cobra.EnableCommandSorting = false
+	root := &cobra.Command{
+		Use:  "holdfast",
+		Long: rootHelp,
+		Example: `  holdfast run demo -- sleep 30
+  holdfast show demo
+  holdfast cron --store redis://locks.internal report -- ./report.sh`,
+		Version: buildVersion(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cmd.Println(cmd.UsageString())
+			return errors.New("missing command")
+		},
+		SilenceErrors: true,
+		SilenceUsage:  true,
+	}
+	root.SetFlagErrorFunc(explainFlagError)
+
+	flags := root.PersistentFlags()
+	flags.StringVar(&a.store, "store", "", "store `URL` (default $HOLDFAST_STORE, or local files)")
+	flags.StringVar(&a.prefix, "prefix", "", "prefix for all lock names (default $HOLDFAST_PREFIX)")
+	flags.BoolVar(&a.json, "json", false, "print output and messages as JSON")
+	flags.BoolVar(&a.quiet, "quiet", false, "suppress informational messages")
+	// These are not flag defaults, because the help would print them, including any password.
+	a.store, a.prefix = os.Getenv("HOLDFAST_STORE"), os.Getenv("HOLDFAST_PREFIX")
+
+	addGroup := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = title
+			root.AddCommand(cmd)
+		}
+	}
+	addGroup("Run a command:", a.runCommand(), a.cronCommand(), a.electCommand(), a.onceCommand())
+	addGroup("Hold a lock in a script:", a.acquireCommand(), a.checkCommand(), a.renewCommand(), a.releaseCommand())
+	addGroup("Inspect and administer:",
+		a.lsCommand(), a.showCommand(), a.watchCommand(), a.breakCommand(), a.doctorCommand(), a.schemaCommand())
+	root.AddCommand(a.versionCommand())
+	return root
+}

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+type showOptions struct {
+	exitCode bool
+}
+
+func (a *app) showCommand() *cobra.Command {
+	var o showOptions
+	cmd := &cobra.Command{
+		Use:   "show [flags] NAME",
+		Short: "Show a lock's holders and waiters",
+		Long: `Show the holders and waiters of a lock. If it is free, show also mentions a
+leader (leader/NAME) or a running once command (once/NAME) with the same name.`,
+		Example: `  holdfast show deploy
+  holdfast show --exit-code deploy && echo "no deployment in progress"`,
+		Args:              oneName,
+		ValidArgsFunction: a.completeNames(""),
+		RunE:              func(cmd *cobra.Command, args []string) error { return a.show(cmd, args[0], &o) },
+	}
+	cmd.Flags().BoolVar(&o.exitCode, "exit-code", false, "exit 75 if the lock is held and 0 if it is free")
+	return cmd
+}
+
+func (a *app) show(cmd *cobra.Command, name string, o *showOptions) error {
+	if err := a.validate(cmd, a.checkNames(name)); err != nil {
+		return err
+	}
+	c, err := a.connectExisting()
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	lock, err := c.Inspect(a.ctx, name)
+	if err != nil {
+		return err
+	}
+	if o.exitCode && len(lock.Holders) > 0 {
+		a.result = supervise.Exited(exitHeld)
+	}
+	if a.json {
+		printJSON(a.out, newLockJSON(&lock))
+		return nil
+	}
+	a.printLock(&lock)
+	if len(lock.Holders) == 0 {
+		for _, prefix := range []string{holdfast.LeaderPrefix, once.LockPrefix} {
+			if related, held := c.currentHolders(a.ctx, prefix+name); held {
+				a.printLock(related)
+			}
+		}
+	}
+	return nil
+}
+
+func (a *app) printLock(lock *holdfast.LockInfo) {
+	if len(lock.Holders) < 2 {
+		fmt.Fprintln(a.out, describeLock(lock))
+	} else {
+		fmt.Fprintf(a.out, "%s (%s) is held by\n", printable(lock.Name), describeMode(lock))
+		for i := range lock.Holders {
+			fmt.Fprintf(a.out, "  %s\n", describeHolder(&lock.Holders[i]))
+		}
+	}
+	for _, w := range lock.Waiters {
+		fmt.Fprintf(a.out, "  waiting: %s, %s, for %s\n", printable(w.Label), modeName(w.Limit), formatDuration(w.Age))
+	}
+}

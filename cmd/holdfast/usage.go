@@ -1,0 +1,139 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/holdfast-go/holdfast/cmd/internal/stores"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/filelock"
+)
+
+func usageError(cmd *cobra.Command, err error) error {
+	text := strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n\n", "\n")
+	return &message{Exit: exitUsage, Event: "usage", Text: text + "\nsee " + cmd.CommandPath() + " --help"}
+}
+
+// flockHints maps the options of flock(1) to their equivalents.
+var flockHints = map[string]string{
+	"n": "--wait 0", "nb": "--wait 0", "nonblock": "--wait 0",
+	"w": "--wait DURATION", "timeout": "--wait DURATION",
+	"s": "--shared",
+	"c": "-- sh -c COMMAND", "command": "-- sh -c COMMAND",
+}
+
+// explainFlagError adds a remedy to an error from the flag parser.
+func explainFlagError(cmd *cobra.Command, err error) error {
+	if e, ok := errors.AsType[*pflag.NotExistError](err); ok && cmd.Flags().Lookup("shared") != nil {
+		if hint := flockHints[e.GetSpecifiedName()]; hint != "" {
+			return fmt.Errorf("%w (for the flock option, use %s)", err, hint)
+		}
+	}
+	e, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if !ok {
+		return err
+	}
+	var expected string
+	switch e.GetFlag().Value.Type() {
+	case "int", "uint64":
+		expected = "a whole number"
+	case "duration":
+		expected = "a duration such as 90s or 1m30s"
+		number, inDays := strings.CutSuffix(e.GetValue(), "d")
+		if days, err := strconv.ParseFloat(number, 64); err == nil && inDays {
+			expected = fmt.Sprintf("hours or a smaller unit; use %gh", 24*days)
+		}
+	default:
+		return err
+	}
+	return fmt.Errorf("invalid --%s %q: expected %s", e.GetFlag().Name, e.GetValue(), expected)
+}
+
+// validate checks the global flags and every duration flag, and reports their problems together with the given ones,
+// which may be nil. If there are none, it resolves the default store. It does not contact the store.
+func (a *app) validate(cmd *cobra.Command, problems ...error) error {
+	a.parsed = true
+	flags := cmd.Flags()
+	flags.Visit(func(flag *pflag.Flag) {
+		switch d, err := flags.GetDuration(flag.Name); {
+		case err != nil: // not a duration
+		case flag.Name == "ttl":
+			problems = append(problems, new(driver.Info).CheckTTL(d))
+		case d < 0:
+			problems = append(problems, fmt.Errorf("invalid --%s %v: must not be negative", flag.Name, d))
+		}
+	})
+	problems = append(problems, driver.CheckText("prefix", a.prefix, driver.MaxNameLen/2))
+	if _, inEnv := os.LookupEnv("HOLDFAST_STORE"); a.store == "" && (inEnv || flags.Changed("store")) {
+		problems = append(problems, errors.New("the store URL is empty; check --store and HOLDFAST_STORE"))
+	}
+	if err := errors.Join(problems...); err != nil {
+		return usageError(cmd, errors.Join(err, checkStoreURL(a.store)))
+	}
+	if a.store != "" {
+		return nil
+	}
+	dir, warning, err := filelock.DefaultDir()
+	if warning != "" {
+		a.report(&message{Event: "warning", Text: "warning: " + warning})
+	}
+	a.store = "file://" + dir
+	return err
+}
+
+// checkStoreURL finds syntax errors in a server's URL by opening it with a canceled context.
+func checkStoreURL(url string) error {
+	if isFileStore(url) {
+		return nil // opening it would create the directory
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	store, err := stores.Open(ctx, url, 0)
+	if errors.Is(err, driver.ErrInvalid) {
+		return describeOpenError(url, err)
+	}
+	if err == nil {
+		_ = store.Close()
+	}
+	return nil
+}
+
+// checkNames validates lock names as the store will see them.
+func (a *app) checkNames(names ...string) error {
+	var errs []error
+	for _, name := range names {
+		r := driver.Request{Name: a.prefix + name, Owner: strings.Repeat("0", driver.OwnerLen)}
+		errs = append(errs, r.Validate())
+	}
+	return errors.Join(errs...)
+}
+
+// oneName is the argument validator for commands that take a lock name.
+func oneName(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || args[0] == "" {
+		return fmt.Errorf("%s takes one NAME", cmd.Name())
+	}
+	return nil
+}
+
+// optionalArg returns the first argument, or "" if there is none.
+func optionalArg(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+	return args[0]
+}
+
+func checkChoice(flag, value, first, second string) error {
+	if value != first && value != second {
+		return fmt.Errorf("invalid --%s %q: expected %s or %s", flag, value, first, second)
+	}
+	return nil
+}

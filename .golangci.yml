@@ -113,7 +113,7 @@ linters:
           allow: [$gostd, github.com/holdfast-go/holdfast]
         # Imports run one way: driver, holdfast, everything else.
         driver:
-          files: ["**/driver/*.go"]
+          files: ["${config-path}/driver/*.go", "!$test"]
           deny:
             - pkg: github.com/holdfast-go/holdfast
               desc: driver must not depend on other Holdfast packages
@@ -126,5 +126,5 @@ linters:
         linters: [forbidigo]
         text: time\.Sleep
       # Unchecked cleanup errors and long functions are acceptable in tests.
-      - path: (_test\.go|drivertest/.*)$
-        linters: [errcheck, funlen, gocritic]
+      - path: (_test\.go|(drivertest|oncetest)/.*)$
+        linters: [durationcheck, errcheck, funlen, gocritic, unparam]

@@ -41,7 +41,7 @@ func TestDo(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		err = c.Do(ctx, "a", func(ctx context.Context) error { cancel(); <-ctx.Done(); return ctx.Err() })
 		wantErr(t, err, context.Canceled)
-		wantErr(t, c.Do(ctx, "a", func(context.Context) error { panic("fn called with a canceled context") }), context.Canceled)
+		wantErr(t, c.Do(ctx, "a", func(context.Context) error { panic("unexpected call") }), context.Canceled)
 
 		wantErr(t, c.Do(t.Context(), "a", func(ctx context.Context) error {
 			s.Lose("a")

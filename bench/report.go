@@ -46,8 +46,8 @@ libraries take turns, for %d runs of %v each, and every figure is the median.
   so the figure reflects CPU cost. Lower is better. All other rows show acquisitions per second, and higher is better.
 - **64 locks**: each goroutine of one process uses a different lock.
 - **One lock**: all callers compete for one lock and release it immediately. The percentage is the least-served caller's
-  share, where 100%% is perfectly fair. Holdfast passes a lock between the goroutines of a process for up to 10 ms before
-  it returns to the store. Between processes, every hand-off goes through the store.
+  share, where 100%% is perfectly fair. Holdfast passes a lock between the goroutines of a process for up to 10 ms
+  before it returns to the store. Between processes, every hand-off goes through the store.
 - Baseline columns such as "SET NX, DEL" are the cheapest commands that take and free a lock. They do not wait, renew,
   or check ownership.
 - **vs. fastest peer** is Holdfast's rate divided by that of the fastest other library.

@@ -36,7 +36,7 @@ func New() *Store {
 // Lose forcibly releases the named lock; the name must include the client's prefix. As with a real store, the holder
 // notices at its next renewal, within about a third of its TTL.
 func (s *Store) Lose(name string) {
-	for r := range s.Store.List(context.Background(), name, true) {
+	for r := range s.Store.List(context.Background(), name, true) { //nolint:errcheck // memlock never fails
 		for _, p := range r.Holders {
 			request := driver.Request{Name: name, Owner: p.Owner, Limit: p.Limit}
 			_ = s.Store.Release(context.Background(), &driver.Hold{Request: request}, 0)

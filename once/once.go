@@ -104,7 +104,8 @@ func (r *Runner) newAttempt(key string) (*runrecord.Attempt, error) {
 	if r.Locks != nil {
 		attempt.Name = r.Locks.Prefix() + attempt.Name
 	}
-	return attempt, attempt.Validate()
+	err := attempt.Validate()
+	return attempt, err
 }
 
 // Do returns the stored result for key if there is one, and otherwise calls fn and stores its result. While another

@@ -84,7 +84,7 @@ func contend(ctx context.Context, c *holdfast.Client, id int, name string) ([]at
 		lease, err := c.Acquire(ctx, name)
 		a.returned = time.Now()
 		if err != nil && ctx.Err() != nil {
-			return append(attempts, a), nil
+			return append(attempts, a), nil //nolint:nilerr // the measurement ended during the wait
 		}
 		if err != nil {
 			return nil, err

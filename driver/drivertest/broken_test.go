@@ -113,7 +113,7 @@ func init() {
 				errs := s.Renew(ctx, holds)
 				for i, h := range holds {
 					if errors.Is(errs[i], driver.ErrLost) {
-						_, errs[i] = s.Acquire(ctx, &driver.Request{Name: h.Name, Owner: h.Owner, TTL: h.Request.TTL})
+						_, errs[i] = s.Acquire(ctx, &driver.Request{Name: h.Name, Owner: h.Owner, TTL: h.TTL})
 					}
 				}
 				return errs

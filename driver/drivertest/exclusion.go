@@ -78,7 +78,10 @@ func readersExcludeWriters(t *test) {
 
 func semaphoreEnforcesLimit(t *test) {
 	clients := []*client{t.client(), t.client()}
-	holds := []*driver.Hold{t.mustAcquire(clients[0], "pool", 3), t.mustAcquire(clients[0], "pool", 3), t.mustAcquire(clients[0], "pool", 3)}
+	var holds []*driver.Hold
+	for range 3 {
+		holds = append(holds, t.mustAcquire(clients[0], "pool", 3))
+	}
 	t.wantHeld(clients[1], "pool", 3)
 	t.mustRelease(clients[0], holds...)
 	var inside atomic.Int32

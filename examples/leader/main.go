@@ -20,7 +20,7 @@ import (
 )
 
 func main() {
-	dir := flag.String("dir", filepath.Join(os.TempDir(), "holdfast-leader-example"), "absolute path of the lock directory")
+	dir := flag.String("dir", filepath.Join(os.TempDir(), "holdfast-leader-example"), "lock directory (absolute)")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)

@@ -100,7 +100,8 @@ func explainTLS(err error) error {
 	if !strings.Contains(err.Error(), "failed to verify certificate") {
 		return err
 	}
-	return fmt.Errorf("%w (add ca=FILE to the URL to trust a private CA, or tls=verify-ca to skip the host name check)", err)
+	return fmt.Errorf("%w (add ca=FILE to the URL to trust a private CA, or tls=verify-ca to skip the host name check)",
+		err)
 }
 
 // checkServer verifies the server's version and the user's permissions for keyPrefix, and records warnings.

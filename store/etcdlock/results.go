@@ -57,7 +57,8 @@ func (r resultStore) get(ctx context.Context, key string) (mvccpb.KeyValue, erro
 // in one request.
 func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
 	if len(value) > MaxResultSize {
-		return false, fmt.Errorf("%w result of %d bytes: etcd stores at most %d", driver.ErrInvalid, len(value), MaxResultSize)
+		return false, fmt.Errorf("%w result of %d bytes: etcd stores at most %d",
+			driver.ErrInvalid, len(value), MaxResultSize)
 	}
 	key = resultPrefix + key
 	for {

@@ -51,7 +51,8 @@ func TestInvalidURL(t *testing.T) {
 		"redis://a":                            "must begin with etcd://",
 	} {
 		_, err := parseURL(url)
-		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
+		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("parseURL(%q) = %v, want ErrInvalid with %q", url, err, want)
 		}
 	}

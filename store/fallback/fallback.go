@@ -110,13 +110,15 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	var batches [2][]*driver.Hold
 	var positions [2][]int
 	for i, h := range holds {
-		if o, ok := h.State.(origin); ok && !h.Detached {
-			inner := *o.hold
-			inner.TTL = h.TTL
-			batches[o.store] = append(batches[o.store], &inner)
-			positions[o.store] = append(positions[o.store], i)
-			s.local.Renew(ctx, []*driver.Hold{localHold(h)})
+		o, ok := h.State.(origin)
+		if !ok || h.Detached {
+			continue
 		}
+		inner := *o.hold
+		inner.TTL = h.TTL
+		batches[o.store] = append(batches[o.store], &inner)
+		positions[o.store] = append(positions[o.store], i)
+		s.local.Renew(ctx, []*driver.Hold{localHold(h)})
 	}
 	var wg sync.WaitGroup
 	for store, batch := range batches {

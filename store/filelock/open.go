@@ -51,7 +51,8 @@ func New(dir string) (*Store, error) {
 	case !info.IsDir() || !filepath.IsAbs(dir):
 		return nil, fmt.Errorf("%w: %s is not the absolute path of a directory", driver.ErrInvalid, dir)
 	case info.Mode()&0o002 != 0 && info.Mode()&fs.ModeSticky == 0:
-		return nil, fmt.Errorf("%w directory %s: any user could remove lock files; set its sticky bit", driver.ErrInvalid, dir)
+		return nil, fmt.Errorf("%w directory %s: any user could remove lock files; set its sticky bit",
+			driver.ErrInvalid, dir)
 	}
 	return &Store{dir: dir, perm: info.Mode().Perm() & 0o666, idle: map[string]*file{}}, nil
 }

@@ -21,7 +21,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-var errCASDisabled = fmt.Errorf("%w: CAS is disabled; restart memcached without -C (--disable-cas)", driver.ErrUnsupported)
+var errCASDisabled = fmt.Errorf("%w: CAS is disabled; restart memcached without -C (--disable-cas)",
+	driver.ErrUnsupported)
 
 // Store is a [driver.Store] backed by memcached.
 //

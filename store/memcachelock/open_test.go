@@ -35,7 +35,8 @@ func TestInvalidURL(t *testing.T) {
 		"memcacheds+unix:///socket":             "does not support TLS",
 	} {
 		_, err := OpenStore(t.Context(), url)
-		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
+		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("OpenStore(%q) = %v, want ErrInvalid with %q", url, err, want)
 		}
 	}

@@ -262,7 +262,8 @@ func testPoolChangesDatabase(t *testing.T, s *server) {
 }
 
 func testPrivileges(t *testing.T, s *server) {
-	s.exec(t, "CREATE USER locker IDENTIFIED BY 'p@ss'", "GRANT SELECT, INSERT, UPDATE, DELETE ON `Privileges`.* TO locker",
+	s.exec(t, "CREATE USER locker IDENTIFIED BY 'p@ss'",
+		"GRANT SELECT, INSERT, UPDATE, DELETE ON `Privileges`.* TO locker",
 		"CREATE USER viewer", "GRANT SELECT ON `Privileges`.* TO viewer")
 	url := func(user, mode string) string { return strings.Replace(s.url(mode), "root", user, 1) }
 	for url, want := range map[string]string{

@@ -122,8 +122,8 @@ func parseDriverParams(u *dsn.URL) *mysql.Config {
 	}
 	u.Alias("connect_timeout", "timeout", nil)
 	u.Alias("connect-timeout", "timeout", nil)
-	fromMillis := u.Duration("connectTimeout", 0) / 1000
-	c.Timeout = cmp.Or(u.Duration("timeout", fromMillis), driver.RequestTimeout)
+	jdbcTimeout := u.Duration("connectTimeout", 0) / 1000
+	c.Timeout = cmp.Or(u.Duration("timeout", jdbcTimeout), driver.RequestTimeout)
 	return c
 }
 

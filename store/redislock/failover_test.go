@@ -151,7 +151,7 @@ func TestClusterPrimaryHostVanishes(t *testing.T) {
 	wantHandOff(t, mustOpen(t, c.URL()), h, waiter)
 	t.Logf("resumed %v after the promotion", time.Since(promoted))
 	must(t, retry(t, func() (err error) {
-		for _, err = range a.List(t.Context(), "", false) { //nolint:revive // only the final error matters
+		for _, err = range a.List(t.Context(), "", false) { // only the final error matters
 		}
 		return err
 	}))

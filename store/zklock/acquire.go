@@ -57,7 +57,8 @@ func (s *Store) contend(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		if !r.Wait {
 			return nil, cmp.Or(s.withdraw(ctx, c, own), held)
 		}
-		if q, err = s.awaitChange(ctx, own.session, dir, blockers); ctx.Err() != nil {
+		q, err = s.awaitChange(ctx, own.session, dir, blockers)
+		if ctx.Err() != nil {
 			return nil, held
 		}
 	}

@@ -209,7 +209,8 @@ func (h *handler) authorize(r *http.Request, action auth.Action) (*auth.Caller, 
 		return nil, fmt.Errorf("%w: unknown host %.100q; use localhost or an IP address, or allow the name with --host",
 			wire.ErrForbidden, r.Host)
 	}
-	return caller, caller.AuthorizeRole(action)
+	err = caller.AuthorizeRole(action)
+	return caller, err
 }
 
 // reject responds without reading the body. It closes the connection, so that unauthorized clients cannot use up the

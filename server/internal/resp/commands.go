@@ -101,7 +101,8 @@ func (c *conn) hello(args []string) any {
 	c.version, c.clientName = version, clientName
 	return mapReply{
 		"server", "holdfast", "version", redisVersion, "proto", version, "id", 1,
-		"mode", "standalone", "role", "master", "modules", []any{},
+		"mode", "standalone", "role", "master", "modules",
+		[]any{},
 	}
 }
 

@@ -1,6 +1,10 @@
 package driver
 
-import "time"
+import (
+	"crypto/rand"
+	"strings"
+	"time"
+)
 
 // LockInfo is a snapshot of one lock.
 type LockInfo struct {
@@ -21,6 +25,15 @@ type Contender struct {
 	ExpiresIn time.Duration // time until the entry expires unless it is renewed
 	TTL       time.Duration // the TTL of the most recent acquire or renewal
 }
+
+// RetiredPrefix begins the owner of a hold in a delayed release, which distinguishes it from running work in listings.
+const RetiredPrefix = "released-"
+
+// NewRetiredOwner returns a random owner to replace the caller's in a delayed release. See [Store.Release].
+func NewRetiredOwner() string { return (RetiredPrefix + rand.Text())[:OwnerLen] }
+
+// IsRetired reports whether owner begins with [RetiredPrefix].
+func IsRetired(owner string) bool { return strings.HasPrefix(owner, RetiredPrefix) }
 
 // CountHolders returns how many contenders at the front of queue hold the lock. The queue contains holders and
 // waiters in arrival order. The contender at position p, counting from 1, holds the lock if p does not exceed its

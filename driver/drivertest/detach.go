@@ -153,6 +153,9 @@ func forcedReleaseEndsDelay(t *test) {
 	if err != nil || len(info.Holders) != 1 {
 		t.Fatalf("Inspect during the delay = %+v, %v; want one holder", info, err)
 	}
+	if owner := info.Holders[0].Owner; !driver.IsRetired(owner) {
+		t.Errorf("owner during the delay = %q, want one from driver.NewRetiredOwner", owner)
+	}
 	t.check("Break", operator.Break(t.ctx, h.Name, info.Holders[0].Owner))
 	t.mustRelease(c, t.mustAcquire(c, "job", 1))
 }

@@ -70,8 +70,13 @@ func storeContenders(contenders []Contender) (converted []driver.Contender) {
 
 // Fingerprint returns the hash that a daemon with access tokens lists in place of owner. The owner itself would be
 // enough to forge a lease ID, and so to release the lock without an audit record.
+//
+// The fingerprint of a retired owner keeps [driver.RetiredPrefix].
 func Fingerprint(owner string) string {
 	sum := sha256.Sum256([]byte(owner))
+	if driver.IsRetired(owner) {
+		return (driver.RetiredPrefix + hex.EncodeToString(sum[:]))[:driver.OwnerLen]
+	}
 	return hex.EncodeToString(sum[:driver.OwnerLen/2])
 }
 

@@ -7,7 +7,6 @@ package etcdlock
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"iter"
 	"sync"
@@ -167,7 +166,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 		return s.endOwnership(ctx, e, clientv3.OpDelete(e.key))
 	}
 	retired := *e
-	retired.owner = (rand.Text() + rand.Text())[:driver.OwnerLen]
+	retired.owner = driver.NewRetiredOwner()
 	retired.expiresAt = time.Now().Add(delay).UnixMilli()
 	for {
 		if retired.lease, err = s.leases.grant(ctx, ceilSeconds(delay)); err != nil {

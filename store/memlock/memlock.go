@@ -5,7 +5,6 @@ package memlock
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"iter"
 	"maps"
 	"slices"
@@ -151,7 +150,7 @@ func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) 
 		s.advance(h.Name, now)
 		return nil
 	}
-	c.Owner, c.expiry = ("released-" + rand.Text())[:driver.OwnerLen], now.Add(delay)
+	c.Owner, c.expiry = driver.NewRetiredOwner(), now.Add(delay)
 	for _, other := range s.queues[h.Name] {
 		other.wake()
 	}

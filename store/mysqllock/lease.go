@@ -3,7 +3,6 @@ package mysqllock
 import (
 	"cmp"
 	"context"
-	cryptorand "crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -116,7 +115,7 @@ func (s *leaseStore) Release(ctx context.Context, h *driver.Hold, delay time.Dur
 				continue
 			}
 			retired := q.entries[i]
-			retired.owner = ("released-" + cryptorand.Text())[:driver.OwnerLen]
+			retired.owner = driver.NewRetiredOwner()
 			retired.expiry = q.now + micros(delay)
 			if swapped, err := t.swap(ctx, map[string][]edit{h.Name: {{q.entries[i], retired}}}); swapped || err != nil {
 				return err

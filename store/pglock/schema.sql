@@ -117,7 +117,7 @@ DECLARE
 BEGIN
     IF p_delay_ms > 0 THEN
         UPDATE holdfast_locks
-        SET owner = replace(gen_random_uuid()::text, '-', ''),
+        SET owner = left('released-' || replace(gen_random_uuid()::text, '-', ''), 32),
             expires_at = v_now + p_delay_ms * interval '1 millisecond'
         WHERE name = p_name AND owner = p_owner AND p_token IN (0, token) AND expires_at > v_now AND granted;
         IF FOUND THEN

@@ -10,7 +10,6 @@ package redislock
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strconv"
@@ -175,7 +174,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	command := releaseScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10))
 	if delay > 0 {
-		command = append(command, formatMillis(delay), ("released-" + rand.Text())[:driver.OwnerLen])
+		command = append(command, formatMillis(delay), driver.NewRetiredOwner())
 	}
 	return holdError(s.run(ctx, releaseScript, command)[0])
 }

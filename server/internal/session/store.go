@@ -91,7 +91,7 @@ func (s *Store) find(h *driver.Hold) *entry {
 	defer s.mu.Unlock()
 	e := s.byCaller[h.ID()]
 	if e == nil && isForced(h) {
-		e = s.entries[h.Owner]
+		e = s.findListed(h.Owner)
 	}
 	if e == nil || e.request.Name != h.Name || e.expired() {
 		return nil
@@ -100,6 +100,23 @@ func (s *Store) find(h *driver.Hold) *entry {
 		return nil
 	}
 	return e
+}
+
+// findListed returns the entry with the given backend owner or retired owner, or nil. The caller must hold s.mu.
+func (s *Store) findListed(owner string) *entry {
+	if driver.IsRetired(owner) {
+		for backendOwner, e := range s.entries {
+			if retiredOwner(backendOwner) == owner {
+				return e
+			}
+		}
+	}
+	return s.entries[owner]
+}
+
+// retiredOwner returns the owner that List reports for an entry during a delayed release.
+func retiredOwner(backendOwner string) string {
+	return driver.RetiredPrefix + backendOwner[len(driver.RetiredPrefix):]
 }
 
 // newBackendOwner returns a unique owner from which notFound can recognize the caller's owner and this adapter.
@@ -181,6 +198,8 @@ func (s *Store) describe(contenders []driver.Contender) {
 			c.TTL, c.ExpiresIn = e.ttl, max(e.expiry.Sub(driver.Now()), 0)
 			if e.owned() {
 				c.Owner = e.request.Owner
+			} else {
+				c.Owner = retiredOwner(e.backendOwner)
 			}
 		}
 	}

@@ -103,7 +103,7 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{svc: svc, monitor: monitor.New(svc), mux: http.NewServeMux()}
+	s := &Server{svc: svc, monitor: monitor.New(svc, opts.Members), mux: http.NewServeMux()}
 	svc.OnBreak = s.monitor.RecordBreak
 	svc.Go(s.monitor.Run)
 	s.mux.Handle("/", httpapi.New(svc, opts.Metrics))

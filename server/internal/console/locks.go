@@ -2,38 +2,56 @@ package console
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
-	"net/url"
-	"strconv"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
-const cannotList = "This store cannot tell who holds its locks"
+const (
+	maxAlerts  = 5
+	staleAfter = 5 * time.Second // an older listing is shown with its time
+)
 
-func newNameView(name string) nameView {
-	n := nameView{Full: escapeInvisible(name), URL: "./lock?name=" + url.QueryEscape(name)}
-	n.Parts = strings.Split(n.Full, "/")
-	return n
+type locksView struct {
+	Headline   string // announced by screen readers, so it contains nothing that changes every second
+	Detail     []span
+	Error      string // from the store
+	Alerts     []alertView
+	MoreAlerts *link
+	AsOf       string // set if the listing is stale
+	Rows       []lockRow
 }
 
-// id names something in the document, the same in each update.
-func elementID(what ...string) string {
-	sum := sha256.Sum256([]byte(strings.Join(what, "\n")))
-	return "x" + hex.EncodeToString(sum[:8])
+type alertView struct {
+	ID   string
+	Name nameView
+	Text []span
+}
+
+type lockRow struct {
+	ID                string
+	Name              nameView
+	Kind              string // empty for an ordinary exclusive lock
+	Holder            monitor.Label
+	MoreHolders       string
+	Overdue, Released []span // notes on the lease
+	Held              []span
+	Since             timeView
+	Waiting           string
+	LongestWait       timeView
+
+	Election, HeldTooLong, WaitedTooLong bool
 }
 
 var locksTable = table[*monitor.Lock]{
-	search: "Name, host or program", one: "1 lock", more: "%s locks",
+	search: "Name, host or program", singular: "1 lock", plural: "%s locks",
 	filters: []filter[*monitor.Lock]{
 		{"", "All", func(*monitor.Lock) bool { return true }},
-		{"waited", "Waited for", func(l *monitor.Lock) bool { return l.Waiting > 0 && !l.Election() }},
-		{"long", "Held long", func(l *monitor.Lock) bool { return l.Late }},
+		{"waited", "Contended", func(l *monitor.Lock) bool { return l.Waiting > 0 && !l.Election() }},
+		{"long", "Long-held", (*monitor.Lock).HeldTooLong},
 		{"shared", "Shared", func(l *monitor.Lock) bool { return l.Limit() < 0 }},
 		{"semaphores", "Semaphores", func(l *monitor.Lock) bool { return l.Limit() > 1 }},
 		{"elections", "Elections", (*monitor.Lock).Election},
@@ -49,153 +67,173 @@ var locksTable = table[*monitor.Lock]{
 	orders: map[string]func(a, b *monitor.Lock) int{
 		"name":    func(a, b *monitor.Lock) int { return cmp.Compare(a.Name, b.Name) },
 		"holder":  func(a, b *monitor.Lock) int { return cmp.Compare(a.Holder(), b.Holder()) },
-		"held":    func(a, b *monitor.Lock) int { return a.HeldSince(a.Seen).Compare(b.HeldSince(b.Seen)) },
+		"held":    func(a, b *monitor.Lock) int { return a.HeldSince(a.SeenAt).Compare(b.HeldSince(b.SeenAt)) },
 		"waiting": func(a, b *monitor.Lock) int { return cmp.Compare(b.Waiting, a.Waiting) },
 	},
 	order:   "longest",
 	matches: (*monitor.Lock).Matches,
 }
 
+// visibleLocks returns the listed locks that the caller may view.
+func (r *request) visibleLocks() []*monitor.Lock {
+	return slices.DeleteFunc(slices.Clone(r.monitor.Locks()), func(l *monitor.Lock) bool { return !r.canView(l.Name) })
+}
+
 func (r *request) locksPage(v *pageView) {
-	status := r.monitor.Status()
-	all, looked, answered, err := r.monitor.Locks(), status.ListedAt, status.RespondedAt, status.Err
-	var mine, wrong []*monitor.Lock
-	for _, l := range all {
-		if strings.HasPrefix(l.Name, r.caller.Prefix) {
-			mine = append(mine, l)
-			if l.Late || l.WaitsLong {
-				wrong = append(wrong, l)
-			}
-		}
-	}
+	status, locks := r.monitor.Status(), r.visibleLocks()
 	v.Page, v.Title, v.Locks = "locks", r.translate("Locks")+" · Holdfast", &locksView{}
-	if len(wrong) > 0 && err == nil {
-		v.Title = "(" + r.number(len(wrong)) + ") " + v.Title
+	r.setHeadline(v, status, locks)
+	v.List, locks = locksTable.show(r, locks)
+	for _, l := range locks {
+		v.Locks.Rows = append(v.Locks.Rows, r.lockRow(l))
 	}
-	list, rows := locksTable.show(r, mine)
-	v.List = list
-	for _, l := range rows {
-		v.Locks.Rows = append(v.Locks.Rows, r.row(l))
+	if status.ListedAt.IsZero() {
+		return
 	}
-	if r.now.Sub(looked) > 5*time.Second && !looked.IsZero() {
-		v.Locks.AsOf = r.sprintf("As it was at %s", r.clock(looked).Text)
+	if r.now.Sub(status.ListedAt) > staleAfter {
+		v.Locks.AsOf = r.sprintf("As of %s", r.clock(status.ListedAt).Text)
 	}
-	r.headline(v.Locks, wrong, answered, err)
-	switch {
-	case looked.IsZero() && err == nil:
-		v.Locks.Headline, v.Locks.Well = r.translate("Looking at the store …"), ""
-	case looked.IsZero(): // the headline says why
-	case list.Query != "":
-		list.Empty = append(r.markup("Nothing matches “%s” now.", escapeInvisible(list.Query)), span{Text: " "},
-			span{Text: r.translate("Look in the history"), Link: newNameView(list.Query).URL})
-	case list.Hidden["show"] != "":
-		list.Empty = r.markup("There are none now.")
+	switch query := v.List.Query; {
+	case query != "":
+		v.List.Empty = append(r.markup("No active locks match “%s”.", escapeInvisible(query)),
+			span{Text: " "}, span{Text: r.translate("View its history"), Link: newNameView(query).URL})
+	case r.query.Get("show") != "":
+		v.List.Empty = r.markup("Nothing matches this filter.")
 	default:
-		scheme := "holdfast"
-		if r.usesTLS() {
-			scheme = "holdfasts"
-		}
-		try := "holdfast --store " + scheme + "://" + escapeInvisible(r.Host) + " run demo -- sleep 60"
-		list.Empty = r.markup("Nothing is locked. Try: `%s`", try)
+		// console.js replaces the URL with the one the browser sees, which differs behind a proxy.
+		command := "holdfast --store holdfast://" + r.Host + " run " + r.caller.Prefix + "demo -- sleep 60"
+		v.List.Empty = r.markup("No locks are held. Try: `%s`", escapeInvisible(command))
 	}
 }
 
-// headline says what is wrong.
-func (r *request) headline(v *locksView, wrong []*monitor.Lock, answered time.Time, err error) {
+// setHeadline reports the most serious current problem.
+func (r *request) setHeadline(page *pageView, status monitor.Status, locks []*monitor.Lock) {
+	v := page.Locks
 	switch {
-	case errors.Is(err, holdfast.ErrUnsupported):
-		v.Headline = r.translate(cannotList)
-		return
-	case err != nil:
-		v.Headline, v.DownWhy = r.translate("The store does not answer"), escapeInvisible(err.Error())
-		v.Down = r.markup("!!Nobody can take or renew a lock.!!")
-		if !answered.IsZero() {
-			v.Down = r.markup("!!Nobody can take or renew a lock.!! Holders stop by %s at the latest.",
-				r.clock(answered.Add(r.svc.Locks.TTL())))
-		}
-		return
-	case len(wrong) == 0:
-		v.Headline = r.translate("All is well")
-		v.Well = r.translate("Nobody waits longer than a minute, nothing is held far longer than usual, the store answers.")
-		return
-	}
-	v.Headline = r.plural(len(wrong), "1 lock needs a look", "%s locks need a look")
-	for _, l := range wrong[:min(len(wrong), 5)] {
-		text := r.markup("%s %s", r.describeWaiters(l), r.describeHolders(l))
-		if !l.WaitsLong {
-			text = r.markup("!!Held for %s, usually %s,!! by %s. %s",
-				r.since(l.HeldSince(r.now)), r.duration(l.MedianHold), newLabelView(l.Holder()).Text, r.describeWaiters(l))
-		}
-		v.Wrong = append(v.Wrong, alertView{elementID("wrong", l.Name), newNameView(l.Name), text})
-	}
-	if more := len(wrong) - 5; more > 0 {
-		v.More = &link{Text: r.sprintf("and %s more", r.number(more)), URL: "./?show=long"}
-		if wrong[5].WaitsLong {
-			v.More.URL = "./?show=waited"
+	case page.Store.Err != nil:
+		v.Headline, v.Error = r.translate("Locks cannot be acquired"), escapeInvisible(page.Store.Err.Error())
+		v.Detail = r.markup("!!This daemon is failing its health check.!! Leases that cannot be renewed will expire.")
+	case errors.Is(status.Err, holdfast.ErrUnsupported):
+		v.Headline = r.translate("This store cannot list its locks")
+	case status.Err != nil:
+		v.Headline, v.Error = r.translate("Locks cannot be listed"), escapeInvisible(status.Err.Error())
+	case status.ListedAt.IsZero():
+		v.Headline = r.translate("Loading locks…")
+	default:
+		alerts := r.addAlerts(v, locks)
+		if cluster := r.clusterPanel(); cluster != nil && cluster.Warn {
+			v.Headline = r.translate("The cluster is degraded")
+			v.Detail = []span{{Text: plainText(cluster.Answer), Link: "./overview"}}
+		} else if alerts > 0 {
+			v.Headline = r.plural(alerts, "1 lock needs attention", "%s locks need attention")
+			page.Title = "(" + r.number(alerts) + ") " + page.Title
+		} else {
+			v.Headline = r.translate("All is well")
+			v.Detail = r.markup("The store is granting locks, no wait exceeds a minute, and no hold is unusually long.")
 		}
 	}
 }
 
-// waits says in a sentence who waits.
+// addAlerts describes the first few locks that need attention, and returns how many there are in total.
+func (r *request) addAlerts(v *locksView, locks []*monitor.Lock) int {
+	var alerts []*monitor.Lock
+	for _, l := range locks {
+		if l.HeldTooLong() || l.WaitedTooLong() {
+			alerts = append(alerts, l)
+		}
+	}
+	for _, l := range alerts[:min(len(alerts), maxAlerts)] {
+		text := r.markup("%s %s", r.describeWaiters(l), r.describeHolders(l))
+		if !l.WaitedTooLong() {
+			text = r.markup("!!Held for %s (typically %s)!! by %s. %s",
+				r.holdTime(&l.Holders[0]), r.duration(l.MedianHold), displayLabel(l.Holder()).Text, r.describeWaiters(l))
+		}
+		v.Alerts = append(v.Alerts, alertView{elementID("alert", l.Name), newNameView(l.Name), text})
+	}
+	if more := len(alerts) - maxAlerts; more > 0 {
+		v.MoreAlerts = &link{Text: r.sprintf("and %s more", r.number(more)), URL: "./?show=long"}
+		if alerts[maxAlerts].WaitedTooLong() {
+			v.MoreAlerts.URL = "./?show=waited"
+		}
+	}
+	return len(alerts)
+}
+
 func (r *request) describeWaiters(l *monitor.Lock) []span {
 	if l.Waiting == 0 {
-		return r.markup("Nobody waits.")
+		return r.markup("No waiters.")
 	}
 	if l.Election() {
-		return r.markup(r.plural(l.Waiting, "1 stands by.", "%s stand by."))
+		return r.markup("%s on standby.", r.number(l.Waiting))
 	}
-	since := r.since(l.WaitingSince(r.now))
-	text := r.markup("%s wait, the first for %s.", r.number(l.Waiting), since)
+	waited := r.since(l.WaitingSince(r.now))
+	text := r.markup("%s waiting, the longest for %s.", r.number(l.Waiting), waited)
 	if l.Waiting == 1 {
-		text = r.markup("1 waits, for %s.", since)
+		text = r.markup("1 waiting for %s.", waited)
 	}
-	if l.WaitsLong {
+	if l.WaitedTooLong() {
 		text = r.markup("!!%s!!", text)
 	}
 	return text
 }
 
-// holds says in a sentence who holds a lock.
 func (r *request) describeHolders(l *monitor.Lock) []span {
 	if len(l.Holders) == 0 {
-		return r.markup("Free. Nobody holds it.")
+		return r.markup("The lock is free.")
 	}
-	who, since := r.markup("**%s**", newLabelView(l.Holder()).Text), r.since(l.HeldSince(r.now))
-	if more := len(l.Holders) - 1; more > 0 {
-		return r.markup("%s and %s more hold it, the first for **%s**.", who, r.number(more), since)
+	h := &l.Holders[0]
+	label, held := displayLabel(h.Label).Text, r.holdTime(h)
+	switch {
+	case len(l.Holders) > 1:
+		return r.markup("Held by **%s** and %s more, the longest for **%s**.", label, r.number(len(l.Holders)-1), held)
+	case h.Released():
+		return r.markup("Last held by **%s**: %s.", label, r.describeDelay(h))
+	case l.MedianHold == 0 || l.Election():
+		return r.markup("Held by **%s** for **%s**.", label, held)
 	}
-	if l.MedianHold == 0 || l.Election() {
-		return r.markup("%s has held it for **%s**.", who, since)
-	}
-	return r.markup("%s has held it for **%s**, usually %s.", who, since, r.duration(l.MedianHold))
+	return r.markup("Held by **%s** for **%s** (typically %s).", label, held, r.duration(l.MedianHold))
 }
 
-func (r *request) row(l *monitor.Lock) lockRow {
+// holdTime formats the time since the grant, marked as an upper bound if it may include time spent waiting.
+func (r *request) holdTime(h *monitor.Contender) []span {
+	if h.MayIncludeWait() {
+		return r.markup("at most %s", r.since(h.Since))
+	}
+	return r.markup("%s", r.since(h.Since))
+}
+
+// describeDelay describes a hold in a delayed release.
+func (r *request) describeDelay(h *monitor.Contender) []span {
+	return r.markup("released, free in %s", r.until(cmp.Or(h.Expiry, r.now)))
+}
+
+func (r *request) lockRow(l *monitor.Lock) lockRow {
 	row := lockRow{
-		ID: elementID("lock", l.Name), Name: newNameView(l.Name), Kind: r.kind(l),
-		Late: l.Late, TooLong: l.WaitsLong, StandBy: l.Election(),
+		ID: elementID("lock", l.Name), Name: newNameView(l.Name), Kind: r.lockKind(l),
+		Election: l.Election(), HeldTooLong: l.HeldTooLong(), WaitedTooLong: l.WaitedTooLong(),
 	}
 	if len(l.Holders) > 0 {
-		row.Holder, row.Held, row.Since = newLabelView(l.Holder()), r.since(l.HeldSince(r.now)), r.clock(l.HeldSince(r.now))
-		if h := &l.Holders[0]; h.Failing(l.Seen) {
-			row.Ends = r.markup("not renewed, ends in %s", r.until(h.Expiry))
+		h := &l.Holders[0]
+		row.Holder, row.Held, row.Since = displayLabel(h.Label), r.holdTime(h), r.clock(h.Since)
+		if h.Released() {
+			row.Held, row.Released = nil, r.describeDelay(h)
+		} else if h.RenewalOverdue(l.SeenAt) {
+			row.Overdue = r.markup("not renewed, expires in %s", r.until(h.Expiry))
 		}
 	}
 	if more := len(l.Holders) - 1; more > 0 {
-		row.More = r.sprintf("+ %s more", r.number(more))
+		row.MoreHolders = r.sprintf("+ %s more", r.number(more))
 	}
-	if l.Waiting > 0 {
-		if row.Waiting = r.number(l.Waiting); row.StandBy {
-			row.Waiting = r.sprintf("%s stand by", row.Waiting)
-		} else {
-			row.Longest = r.since(l.WaitingSince(r.now))
-		}
+	if l.Waiting > 0 && l.Election() {
+		row.Waiting = r.sprintf("%s on standby", r.number(l.Waiting))
+	} else if l.Waiting > 0 {
+		row.Waiting, row.LongestWait = r.number(l.Waiting), r.since(l.WaitingSince(r.now))
 	}
 	return row
 }
 
-// kind tells what is special about a lock.
-func (r *request) kind(l *monitor.Lock) string {
+// lockKind returns the text of a lock's badge, or "" for an ordinary exclusive lock.
+func (r *request) lockKind(l *monitor.Lock) string {
 	switch limit := l.Limit(); {
 	case l.Election():
 		return r.translate("election")
@@ -205,16 +243,4 @@ func (r *request) kind(l *monitor.Lock) string {
 		return r.sprintf("semaphore %s of %s", r.number(len(l.Holders)), r.number(limit))
 	}
 	return ""
-}
-func (r *request) storeStatus() storeView {
-	status := r.monitor.Status()
-	name := storeName(r.svc.Store.Info().Name)
-	if status.Err != nil && !errors.Is(status.Err, holdfast.ErrUnsupported) || r.svc.Down() {
-		return storeView{Down: true, Text: r.sprintf("%s does not answer", name)}
-	}
-	v := storeView{Text: r.sprintf("%s answers", name)}
-	if status.Latency > 0 {
-		v.Took = strconv.FormatFloat(float64(status.Latency)/1e6, 'f', 1, 64) + " ms"
-	}
-	return v
 }

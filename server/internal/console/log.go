@@ -8,8 +8,19 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
+type logView struct {
+	Note []span
+	Rows []logRow
+}
+
+type logRow struct {
+	Time                 timeView
+	User, Action, Reason string
+	Name                 nameView
+}
+
 var auditTable = table[service.AuditRecord]{
-	search: "User, lock or reason", one: "1 forced release", more: "%s forced releases",
+	search: "User, lock or reason", singular: "1 forced release", plural: "%s forced releases",
 	filters: []filter[service.AuditRecord]{{"", "All", func(service.AuditRecord) bool { return true }}},
 	columns: []column{
 		{Key: "time", Text: "Time"},

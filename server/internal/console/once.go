@@ -3,28 +3,46 @@ package console
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
+type onceView struct {
+	Note []span // advice on interrupted runs
+	Rows []runRow
+}
+
+type runRow struct {
+	ID           string
+	Key          nameView // links to the lock while the run is active
+	State        string
+	Interrupted  bool
+	By           monitor.Label
+	Since, Until timeView
+}
+
+func inState(states ...monitor.RunState) func(*monitor.Run) bool {
+	return func(run *monitor.Run) bool { return slices.Contains(states, run.State) }
+}
+
 var runsTable = table[*monitor.Run]{
-	search: "Key, host or program", one: "1 key", more: "%s keys",
+	search: "Key, host or program", singular: "1 key", plural: "%s keys",
 	filters: []filter[*monitor.Run]{
 		{"", "All", func(*monitor.Run) bool { return true }},
-		{"running", "Running", func(r *monitor.Run) bool { return strings.HasPrefix(r.State, "running") }},
-		{"interrupted", "Interrupted", func(r *monitor.Run) bool { return strings.HasPrefix(r.State, "interrupted") }},
-		{"done", "Done", func(r *monitor.Run) bool { return r.Done && !r.TooLarge }},
-		{"large", "Too large", func(r *monitor.Run) bool { return r.TooLarge }},
+		{"running", "Running", inState(monitor.RunActive, monitor.RunUnknown)},
+		{"interrupted", "Interrupted", inState(monitor.RunInterrupted, monitor.RunRetryable)},
+		{"done", "Done", inState(monitor.RunDone)},
+		{"noresult", "No result", inState(monitor.RunNoResult)},
 	},
 	columns: []column{
 		{"name", "Key", "", "ascending"},
 		{"state", "State", "", ""},
-		{"holder", "By", "", "ascending"},
+		{"holder", "Run by", "", "ascending"},
 		{"since", "Since", "", "descending"},
-		{"until", "Kept until", "", "ascending"},
+		{"until", "Expires", "", "ascending"},
 	},
 	orders: map[string]func(a, b *monitor.Run) int{
 		"name":   func(a, b *monitor.Run) int { return cmp.Compare(a.Key, b.Key) },
@@ -37,49 +55,50 @@ var runsTable = table[*monitor.Run]{
 	},
 }
 
-// oncePage shows what package once remembers. It shows no results: they may be secret.
+// oncePage lists idempotency keys. It never shows their results, which may be confidential.
 func (r *request) oncePage(v *pageView) {
 	all, err := r.monitor.Runs()
-	var mine []*monitor.Run
+	var visible []*monitor.Run
 	interrupted := 0
 	for _, run := range all {
-		if strings.HasPrefix(run.Key, r.caller.Prefix) {
-			mine = append(mine, run)
-			if run.State == "interrupted" {
+		if r.canView(run.Key) {
+			visible = append(visible, run)
+			if run.State == monitor.RunInterrupted {
 				interrupted++
 			}
 		}
 	}
-	v.Page, v.Title, v.Once = "once", r.translate("Once")+" · Holdfast", &onceView{}
-	list, rows := runsTable.show(r, mine)
+	v.Page, v.Title, v.Once = "once", r.translate("Idempotency")+" · Holdfast", &onceView{}
+	list, rows := runsTable.show(r, visible)
 	v.List = list
 	for _, run := range rows {
-		v.Once.Rows = append(v.Once.Rows, r.run(run))
+		v.Once.Rows = append(v.Once.Rows, r.runRow(run))
 	}
 	if interrupted > 0 {
-		v.Once.Note = r.markup("**%s** Find out what they did. Then `holdfast once --forget KEY` lets them run again.",
-			r.plural(interrupted, "1 run was interrupted and may run at most once.",
-				"%s runs were interrupted and may run at most once."))
+		v.Once.Note = r.markup("**%s** Check the effects, then use `holdfast once --forget KEY` to allow a retry.",
+			r.plural(interrupted, "1 at-most-once run was interrupted.", "%s at-most-once runs were interrupted."))
 	}
 	switch {
 	case errors.Is(err, holdfast.ErrUnsupported):
-		list.Empty = r.markup("This store has no list of what ran once. Redis, MySQL and PostgreSQL have one.")
+		list.Empty = r.markup("This store cannot list idempotency keys.")
 	case err != nil:
-		list.Empty = r.markup("!!It cannot be read:!! %s", escapeInvisible(err.Error()))
+		list.Empty = r.markup("!!Cannot list the keys:!! %s", escapeInvisible(err.Error()))
 	case list.Query+list.Hidden["show"] != "":
-		list.Empty = r.markup("There are none now.")
+		list.Empty = r.markup("Nothing matches this filter.")
 	default:
-		list.Empty = r.markup("No key is remembered.")
+		list.Empty = r.markup("No idempotency keys are stored.")
 	}
 }
 
-func (r *request) run(run *monitor.Run) runRow {
+func (r *request) runRow(run *monitor.Run) runRow {
 	row := runRow{
-		ID: elementID("run", run.Key), Key: newNameView(run.Key), State: r.translate(run.State), Interrupted: run.State == "interrupted",
-		By: newLabelView(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
+		ID: elementID("run", run.Key), Key: newNameView(run.Key), State: r.translate(string(run.State)),
+		Interrupted: run.State == monitor.RunInterrupted,
+		By:          displayLabel(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
 	}
 	row.Since.Text, row.Until.Text = r.dateTime(run.UpdatedAt), r.dateTime(run.ExpiresAt)
-	if row.Key.URL = ""; run.Lock != "" && r.caller.Authorize(auth.View, run.Lock) == nil {
+	row.Key.URL = ""
+	if run.State == monitor.RunActive && r.canView(run.Lock) {
 		row.Key.URL = newNameView(run.Lock).URL
 	}
 	return row

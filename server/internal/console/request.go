@@ -62,8 +62,8 @@ func (r *request) render(page pageFunc) ([]byte, error) {
 
 	r.now = time.Now()
 	v := &pageView{
-		Title: "Holdfast", Lang: r.lang, Build: assetVersion(), Now: r.clock(r.now).At,
-		Path: queryPrefix(r.pageURL()), CSRF: r.csrfToken(), Who: r.caller, Leave: !r.sessionExpiry.IsZero(),
+		Title: "Holdfast", Lang: r.lang, AssetVersion: assetVersion(), Now: r.clock(r.now).At,
+		URLPrefix: queryPrefix(r.pageURL()), CSRF: r.csrfToken(), Caller: r.caller, HasSession: !r.sessionExpiry.IsZero(),
 	}
 	if theme := r.preference("theme"); theme != "system" {
 		v.Theme = theme
@@ -71,10 +71,10 @@ func (r *request) render(page pageFunc) ([]byte, error) {
 	if r.caller != nil {
 		r.monitor.Touch()
 		v.Store = r.storeStatus()
-		v.Live = queryPrefix(r.urlWith("page", r.query.Get("page"))) + "live=1"
+		v.StreamURL = queryPrefix(r.urlWith("page", r.query.Get("page"))) + "live=1"
 	}
 	page(r, v)
-	if r.redirect != "" || r.stream && v.Live == "" {
+	if r.redirect != "" || r.stream && v.StreamURL == "" {
 		return nil, nil
 	}
 	name := v.Page
@@ -87,6 +87,12 @@ func (r *request) render(page pageFunc) ([]byte, error) {
 		r.svc.Log.Error("cannot render console page", "page", name, "error", err)
 	}
 	return html.Bytes(), err
+}
+
+// canView reports whether a lock name or idempotency key is within the caller's prefix.
+func (r *request) canView(name string) bool {
+	// Checking the prefix first avoids formatting an error for each of another tenant's locks.
+	return strings.HasPrefix(name, r.caller.Prefix) && r.caller.Authorize(auth.View, name) == nil
 }
 
 // fail responds with a plain-text error and closes the connection.

@@ -77,11 +77,11 @@ func (r *request) csrfErrorPage(v *pageView) {
 }
 
 func (r *request) errorPage(v *pageView, status int, message string) {
-	r.status, v.Page, v.Live, v.Error = status, "error", "", message
+	r.status, v.Page, v.StreamURL, v.Error = status, "error", "", message
 }
 
 func (r *request) signInPage(v *pageView) {
-	v.Page, v.Title, v.Live = "signin", r.translate("Sign in")+" · Holdfast", ""
+	v.Page, v.Title, v.StreamURL = "signin", r.translate("Sign in")+" · Holdfast", ""
 	v.Next = r.FormValue("next")
 }
 

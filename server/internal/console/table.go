@@ -9,24 +9,47 @@ import (
 
 const pageSize = 50
 
-// table says how a list is shown: locks, or the runs of package once.
+// A table defines how rows of type T are searched, filtered and sorted. Its text is in English.
 type table[T any] struct {
-	search    string // what can be searched for
-	one, more string // how many there are: "1 lock", "%s locks"
-	filters   []filter[T]
-	columns   []column
-	orders    map[string]func(a, b T) int // of the columns that can be sorted by, with the field "sort"
-	order     string                      // that the list has already
-	matches   func(row T, q string) bool  // q is in lower case
+	search           string // the search box's placeholder
+	singular, plural string // formats of the row count, as for locale.plural
+	filters          []filter[T]
+	columns          []column
+	orders           map[string]func(a, b T) int    // by column key
+	order            string                         // the key of the column by which the input is already sorted
+	matches          func(row T, query string) bool // query is in lowercase
 }
 
-// filter is a kind of rows that can be asked for, by the field "show".
+// A filter is a subset of rows, selected by the query parameter "show".
 type filter[T any] struct {
 	key, text string
 	match     func(T) bool
 }
 
-// show makes the list that the address asks for, and gives the rows of its page.
+type column struct {
+	Key  string // the CSS class, and the value of the query parameter "sort"
+	Text string
+	URL  string // sorts by this column
+
+	// Sorted is "ascending", "descending" or empty. In a table it is the column's default direction, if it is sortable.
+	// In a listView it is the current direction.
+	Sorted string
+}
+
+// A listView holds everything around a table's rows.
+type listView struct {
+	Action         string            // the search form's URL
+	Search         string            // its placeholder
+	Query          string            // its current value
+	Hidden         map[string]string // its hidden fields
+	Filters        []link
+	Columns        []column
+	Empty          []span // shown if there are no rows
+	Footer         string
+	Previous, Next string // URLs of the adjacent pages, if any
+}
+
+// show applies the request's search, filter and sort order, and returns the rows of the requested page.
 func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 	v := &listView{Action: "." + r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{}}
 	for _, f := range []string{"show", "sort"} {
@@ -52,10 +75,10 @@ func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 		v.Filters = append(v.Filters, link{r.translate(f.text), r.number(counts[i]), r.urlWith("show", f.key), f.key == show})
 	}
 	t.sort(r, v, list)
-	return v, t.page(r, v, list)
+	return v, t.paginate(r, v, list)
 }
 
-// sort sorts a list by the field "sort", and tells the columns.
+// sort orders list by the query parameter "sort" and sets the column headers. A leading "-" reverses the order.
 func (t *table[T]) sort(r *request, v *listView, list []T) {
 	by, reverse := strings.CutPrefix(cmp.Or(r.query.Get("sort"), t.order), "-")
 	for _, c := range t.columns {
@@ -78,20 +101,19 @@ func (t *table[T]) sort(r *request, v *listView, list []T) {
 	}
 }
 
-// page gives the rows of the field "page".
-func (t *table[T]) page(r *request, v *listView, list []T) []T {
+// paginate returns the rows selected by the query parameter "page" and sets the footer.
+func (t *table[T]) paginate(r *request, v *listView, list []T) []T {
 	page, _ := strconv.Atoi(r.query.Get("page"))
 	page = min(max(page, 1), max((len(list)+pageSize-1)/pageSize, 1))
 	from, to := (page-1)*pageSize, min(page*pageSize, len(list))
-	address := func(page int) string { return queryPrefix(r.pageURL()) + "page=" + strconv.Itoa(page) }
-	if v.Footer = r.plural(len(list), t.one, t.more); len(list) > pageSize {
+	if v.Footer = r.plural(len(list), t.singular, t.plural); len(list) > pageSize {
 		v.Footer = r.sprintf("%s–%s of %s", r.number(from+1), r.number(to), v.Footer)
 	}
 	if page > 1 {
-		v.Back = address(page - 1)
+		v.Previous = r.urlWith("page", strconv.Itoa(page-1))
 	}
 	if to < len(list) {
-		v.Next = address(page + 1)
+		v.Next = r.urlWith("page", strconv.Itoa(page+1))
 	}
 	return list[from:to]
 }

@@ -1,11 +1,14 @@
-// Package monitor polls the store and keeps a bounded history of its locks for the console.
+// Package monitor keeps a view of the store's locks and a bounded history for the console.
+//
+// It combines two sources. Polling finds the holds of every client and daemon, but misses short ones and only
+// estimates their times. This daemon's events have exact times, but cover only the requests that it served. Fencing
+// tokens identify the holds that both sources report.
 package monitor
 
 import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,318 +19,277 @@ import (
 )
 
 const (
-	mostLocks      = 1_000_000   // that the console shows
-	mostWaiters    = 100         // that it shows of a lock
-	TooLong        = time.Minute // to wait, and to hold a lock that is usually held for a tenth of the time
-	ElectionPrefix = "leader/"   // names of holdfast.Client.Lead: who waits there only stands by
+	maxListed = 1_000_000 // locks or runs
+
+	activePollInterval = time.Second
+	idlePollInterval   = 3 * time.Second
+	idleAfter          = 20 * time.Second // without a call to Touch
+	listTimeout        = 5 * time.Minute
+
+	// To limit the load on the store, each scan is followed by a pause of this many times its duration.
+	activePauseFactor = 4
+	idlePauseFactor   = 100
 )
 
-// Monitor looks at the store while the server runs, for the console: while somebody reads it, once a second; all locks
-// at most a fifth of the time. Else less often. A lock in it does not change; it is replaced.
+// Monitor observes the store of one service. It is safe for concurrent use. Its methods return snapshots, which the
+// caller must not modify unless the method says otherwise.
 type Monitor struct {
-	s     *service.Service
-	read  chan struct{} // somebody reads the console
-	began time.Time
+	svc                 *service.Service
+	listMembers         MembersFunc
+	wakePoll, wakeAudit chan struct{}
+	runs                throttle[[]*Run]
+	members             throttle[[]service.Member]
 
 	mu       sync.Mutex
+	status   Status
 	locks    map[string]*Lock
-	sorted   []*Lock       // of the last look at all: longest wait first, then longest hold
-	fresh    chan struct{} // closed after the next look
-	looked   time.Time     // when all locks were seen last
-	answered time.Time
-	took     time.Duration // of a request for one name
-	err      error         // of the last look
-	history
-
-	once runs
+	sorted   []*Lock       // the latest listing
+	updated  chan struct{} // closed after the next listing
+	recorder *recorder
 }
 
-type Lock struct {
-	Name       string
-	Seen       time.Time
-	Holders    []Contender
-	Waiters    []Contender // the first of them
-	Waiting    int
-	MedianHold time.Duration // hold; 0 if that is not known
-	Late       bool          // held for too long
-	WaitsLong  bool
+// MembersFunc returns the members of the daemon's cluster.
+type MembersFunc func(context.Context) ([]service.Member, error)
+
+// New returns a monitor that is idle until [Monitor.Run] is called. Outside a cluster, members is nil.
+func New(svc *service.Service, members MembersFunc) *Monitor {
+	now := time.Now()
+	return &Monitor{
+		svc: svc, listMembers: members, wakePoll: make(chan struct{}, 1), wakeAudit: make(chan struct{}, 1),
+		status: Status{StartedAt: now}, locks: map[string]*Lock{}, updated: make(chan struct{}), recorder: newRecorder(now),
+	}
 }
 
-type Contender struct {
-	Label, Owner string
-	Limit        int
-	Token        uint64
-	Since        time.Time // when it began to hold or to wait
-	Expiry       time.Time // of a hold that is not renewed; may be zero
-	TTL          time.Duration
+// Run keeps the monitor up to date. It blocks until the service is closed.
+func (m *Monitor) Run() {
+	ctx := m.svc.Running()
+	var wg sync.WaitGroup
+	wg.Go(func() { m.followEvents(ctx) })
+	wg.Go(func() { m.followAuditLog(ctx) })
+	m.pollLoop(ctx)
+	wg.Wait()
 }
 
-// Failing tells whether a hold is not renewed. One that was just handed over begins with a short time.
-func (p *Contender) Failing(now time.Time) bool {
-	return !p.Expiry.IsZero() && now.Sub(p.Since) > 5*time.Second && p.Expiry.Sub(now) < p.TTL/2
-}
-
-// in finds the same hold or wait in a list. Those of our own process have no owner while they wait.
-func (p *Contender) in(list []Contender) *Contender {
-	for i := range list {
-		if q := &list[i]; q.Owner == p.Owner &&
-			(p.Owner != "" || q.Label == p.Label && q.Since.Sub(p.Since).Abs() < time.Second) {
-			return q
+func (m *Monitor) pollLoop(ctx context.Context) {
+	var touchedAt, polledAt time.Time
+	var listDuration time.Duration
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.wakePoll:
+			touchedAt = time.Now()
+			timer.Reset(activePollInterval - time.Since(polledAt))
+		case <-timer.C:
+			pause := activePauseFactor * listDuration
+			if time.Since(touchedAt) >= idleAfter {
+				pause = min(idlePauseFactor*listDuration, time.Minute)
+			}
+			if err := m.ping(ctx); err != nil {
+				m.publish(nil, err)
+			} else if status := m.Status(); status.Err != nil || time.Since(status.ListedAt) >= pause {
+				start := time.Now()
+				m.publish(m.list(ctx))
+				listDuration = time.Since(start)
+			}
+			polledAt = time.Now()
+			timer.Reset(idlePollInterval)
 		}
+	}
+}
+
+// ping measures the store's latency by inspecting an arbitrary lock.
+func (m *Monitor) ping(ctx context.Context) error {
+	start := time.Now()
+	if _, err := m.svc.Inspect(ctx, auth.Local, "holdfast"); err != nil {
+		return err
+	}
+	latency := time.Since(start)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if latency > 2*m.status.Latency || latency < m.status.Latency/2 {
+		m.status.Latency = max(latency, 100*time.Microsecond)
 	}
 	return nil
 }
 
-func (l *Lock) Election() bool { return strings.HasPrefix(l.Name, ElectionPrefix) }
-
-// WaitingSince is since when the first waiter waits, or now.
-func (l *Lock) WaitingSince(now time.Time) time.Time {
-	if len(l.Waiters) == 0 || l.Election() {
-		return now
-	}
-	return l.Waiters[0].Since
-}
-
-func (l *Lock) HeldSince(now time.Time) time.Time {
-	if len(l.Holders) == 0 {
-		return now
-	}
-	return l.Holders[0].Since
-}
-
-// New returns a monitor for the store of s. It is idle until [Monitor.Run] is called.
-func New(s *service.Service) *Monitor {
-	w := &Monitor{
-		s: s, read: make(chan struct{}, 1), began: time.Now(),
-		locks: map[string]*Lock{}, fresh: make(chan struct{}),
-	}
-	w.pasts, w.fronts = map[string]*History{}, map[string]*durations{}
-	return w
-}
-
-// Run looks at the store, and takes over what the events of this server tell, until the server is closed.
-func (w *Monitor) Run() {
-	var last uint64
-	var read, looked, listed time.Time
-	var cost time.Duration // of the last list
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		list, more := w.s.Events.After(last)
-		for i := range list {
-			w.event(&list[i], list[i].ID-last-1)
-			last = list[i].ID
+// list reads all locks from the store and returns them in the order of [Monitor.Locks].
+func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	start, count := time.Now(), 0
+	for info, err := range m.svc.List(ctx, auth.Local, "") {
+		if err != nil {
+			return nil, err
 		}
-		select {
-		case <-w.s.Running().Done():
-			return
-		case <-more:
-			driver.SleepJitter(w.s.Running(), 50*time.Millisecond) // many come at once
-		case <-w.read:
-			read = time.Now()
-			timer.Reset(looked.Add(time.Second).Sub(read))
-		case <-timer.C:
-			pause := min(100*cost, time.Minute)
-			if time.Since(read) < 20*time.Second {
-				pause = 4 * cost
-			}
-			began := time.Now()
-			all := w.err != nil || began.Sub(listed) >= pause
-			w.look(all)
-			if looked = time.Now(); all {
-				listed, cost = looked, looked.Sub(began)
-			}
-			timer.Reset(3 * time.Second)
+		m.observe(&info)
+		if count++; count == maxListed {
+			break
 		}
 	}
+	locks, now := m.finishListing(start, count < maxListed), time.Now()
+	slices.SortFunc(locks, func(a, b *Lock) int {
+		return cmp.Or(a.WaitingSince(now).Compare(b.WaitingSince(now)), a.HeldSince(now).Compare(b.HeldSince(now)),
+			cmp.Compare(a.Name, b.Name))
+	})
+	return locks, nil
 }
 
-// Touch tells that somebody reads the console. If nobody did for a while, it waits a moment for a new look.
-func (w *Monitor) Touch() {
-	select {
-	case w.read <- struct{}{}:
-	default:
+// finishListing drops the locks not seen since start and returns the others. Only a complete listing proves that the
+// dropped locks are free.
+func (m *Monitor) finishListing(start time.Time, complete bool) []*Lock {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	locks := make([]*Lock, 0, len(m.locks))
+	for name, l := range m.locks {
+		if !l.SeenAt.Before(start) {
+			locks = append(locks, l)
+			continue
+		}
+		if complete {
+			m.recorder.recordChanges(l, &Lock{Name: name, SeenAt: now})
+		}
+		delete(m.locks, name)
 	}
-	w.mu.Lock()
-	fresh, old := w.fresh, time.Since(w.looked) > 2*time.Second && len(w.sorted) < 10_000
-	w.mu.Unlock()
-	if old {
+	m.recorder.stats.sample(locks, now)
+	return locks
+}
+
+// publish makes the outcome of a poll visible. After an error, the previous listing remains.
+func (m *Monitor) publish(locks []*Lock, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.status.Err = err
+	if err == nil {
+		m.sorted, m.status.ListedAt = locks, time.Now()
+	}
+	close(m.updated)
+	m.updated = make(chan struct{})
+}
+
+// observe records the current state of a lock and returns its snapshot.
+func (m *Monitor) observe(info *holdfast.LockInfo) *Lock {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	previous := cmp.Or(m.locks[info.Name], &Lock{Name: info.Name})
+	l := previous.update(info, m.recorder.lastEnd(info.Name), time.Now())
+	m.recorder.recordChanges(previous, l)
+	l.MedianHold = m.recorder.medianHold(l.Name)
+	if len(l.Holders)+l.Waiting == 0 {
+		delete(m.locks, l.Name)
+	} else {
+		m.locks[l.Name] = l
+	}
+	return l
+}
+
+// Touch signals that the console is in use, which raises the polling rate. If the listing is stale and small enough
+// to refresh quickly, Touch waits up to 50 ms for a new one.
+func (m *Monitor) Touch() {
+	updated := m.Updated()
+	for _, wake := range []chan struct{}{m.wakePoll, m.wakeAudit} {
 		select {
-		case <-fresh:
+		case wake <- struct{}{}:
+		default:
+		}
+	}
+	if time.Since(m.Status().ListedAt) > 2*activePollInterval && len(m.Locks()) < 10_000 {
+		select {
+		case <-updated:
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
 
-// Updated is closed after the next look.
-func (w *Monitor) Updated() <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.fresh
+// Updated returns a channel that is closed after the next listing or failed poll.
+func (m *Monitor) Updated() <-chan struct{} {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.updated
 }
 
-// look sees whether the store answers, and all its locks if asked.
-func (w *Monitor) look(all bool) {
-	began := time.Now()
-	ctx, cancel := context.WithTimeout(w.s.Running(), 3*time.Second)
-	_, err := w.s.Inspect(ctx, auth.Local, "holdfast")
-	cancel()
-	took, cut := time.Since(began), false
-	if err == nil {
-		w.mu.Lock()
-		w.answered = began
-		w.mu.Unlock()
-		if !all {
-			return
-		}
-	}
-	if err == nil {
-		for r, failed := range w.s.List(w.s.Running(), auth.Local, "") {
-			if err = failed; err != nil {
-				break
-			}
-			if cut = w.see(&r) > mostLocks; cut {
-				break
-			}
-		}
-	}
-	if err == nil {
-		w.show(w.sort(began, cut), time.Now(), took, nil)
-	} else {
-		w.show(w.sorted, w.looked, took, err)
-	}
+// Status describes the state of polling.
+type Status struct {
+	StartedAt time.Time     // when the monitor was created
+	ListedAt  time.Time     // when the latest listing completed; zero before the first
+	Latency   time.Duration // of inspecting one lock; updated only when it doubles or halves
+	Err       error         // from the latest poll
 }
 
-// show gives readers the result of a look.
-func (w *Monitor) show(sorted []*Lock, looked time.Time, took time.Duration, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.sorted, w.looked, w.err = sorted, looked, err
-	if took > 2*w.took || took < w.took/2 { // so that it seldom changes
-		w.took = max(took, 100*time.Microsecond)
-	}
-	close(w.fresh)
-	w.fresh = make(chan struct{})
+// Status returns the state of polling.
+func (m *Monitor) Status() Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.status
 }
 
-// sort ends the locks that were not seen since a look began, and sorts the others.
-func (w *Monitor) sort(began time.Time, cut bool) []*Lock {
-	w.mu.Lock()
-	now := time.Now()
-	sorted := make([]*Lock, 0, len(w.locks))
-	m := w.minute(now)
-	m.Held, m.Waiting = 0, 0
-	for name, l := range w.locks {
-		if l.Seen.Before(began) {
-			if !cut {
-				w.compare(l, &Lock{Name: name, Seen: now})
-			}
-			delete(w.locks, name)
-			continue
-		}
-		sorted = append(sorted, l)
-		if m.Held += len(l.Holders); !l.Election() {
-			m.Waiting += l.Waiting
-		}
-		m.Wait = max(m.Wait, now.Sub(l.WaitingSince(now)))
+// Locks returns the latest listing, ordered by longest wait and then by longest hold.
+func (m *Monitor) Locks() []*Lock {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.sorted
+}
+
+// Lock reads the named lock from the store. If that fails, it returns the last known state along with the error.
+func (m *Monitor) Lock(ctx context.Context, name string) (*Lock, error) {
+	info, err := m.svc.Inspect(ctx, auth.Local, name)
+	if err == nil {
+		return m.observe(&info), nil
 	}
-	w.mu.Unlock() // since this takes long
-	slices.SortFunc(sorted, func(a, b *Lock) int {
-		return cmp.Or(a.WaitingSince(now).Compare(b.WaitingSince(now)), a.HeldSince(now).Compare(b.HeldSince(now)), cmp.Compare(a.Name, b.Name))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return cmp.Or(m.locks[name], &Lock{Name: name}), err
+}
+
+// History returns a copy of the named lock's history, which the caller may modify.
+func (m *Monitor) History(name string) *History {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if h := m.recorder.histories[name]; h != nil {
+		return h.clone()
+	}
+	return &History{Since: m.recorder.historyStart}
+}
+
+// Stats returns the statistics of the last 24 hours.
+func (m *Monitor) Stats() *Stats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return new(m.recorder.stats)
+}
+
+// Losses returns the recent events of kind [EventLost] or [EventBroken], newest first.
+func (m *Monitor) Losses() []Event {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.SortedStableFunc(slices.Values(m.recorder.losses), NewestFirst)
+}
+
+// WaitTimes returns a new map with the total duration of each lock's completed waits in the hour before now. It omits
+// totals below 100 ms.
+func (m *Monitor) WaitTimes(now time.Time) map[string]time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	totals := map[string]time.Duration{}
+	for name, h := range m.recorder.histories {
+		if total := h.Waits.Total(now); total >= 100*time.Millisecond {
+			totals[name] = total
+		}
+	}
+	return totals
+}
+
+// Members returns the members of the daemon's cluster, or nil outside a cluster. The result is cached briefly.
+func (m *Monitor) Members() ([]service.Member, error) {
+	if m.listMembers == nil {
+		return nil, nil
+	}
+	return m.members.get(func() ([]service.Member, error) {
+		ctx, cancel := context.WithTimeout(m.svc.Running(), driver.RequestTimeout)
+		defer cancel()
+		return m.listMembers(ctx)
 	})
-	return sorted
-}
-
-// Lock looks at a single name, and gives what is known of it.
-func (w *Monitor) Lock(ctx context.Context, name string) (*Lock, error) {
-	r, err := w.s.Inspect(ctx, auth.Local, name)
-	if err != nil {
-		return nil, err
-	}
-	w.see(&r)
-	return w.LastSeen(name), nil
-}
-
-// LastSeen is what was known of a name when it was seen last.
-func (w *Monitor) LastSeen(name string) *Lock {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if l := w.locks[name]; l != nil {
-		return l
-	}
-	return &Lock{Name: name, Seen: time.Now(), MedianHold: w.usual(name)}
-}
-
-// see takes over what the store tells of a name, and gives the number of names.
-func (w *Monitor) see(r *holdfast.LockInfo) int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	now, old := time.Now(), w.locks[r.Name]
-	if old == nil {
-		old = &Lock{Name: r.Name}
-	}
-	last := old.Seen
-	if p := w.pasts[r.Name]; p != nil && p.touched.After(last) { // when the hold before ended
-		last = p.touched
-	}
-	l := &Lock{Name: r.Name, Seen: now, Waiting: len(r.Waiters)}
-	l.Holders = parties(r.Holders, old.Holders, last, now)
-	slices.SortStableFunc(l.Holders, func(a, b Contender) int { return a.Since.Compare(b.Since) })
-	l.Waiters = parties(r.Waiters[:min(len(r.Waiters), mostWaiters)], old.Waiters, time.Time{}, now)
-	w.compare(old, l)
-	if len(r.Holders)+len(r.Waiters) == 0 {
-		delete(w.locks, r.Name)
-		return len(w.locks)
-	}
-	l.MedianHold = w.usual(l.Name)
-	if !l.Election() {
-		held := now.Sub(l.HeldSince(now))
-		l.Late = held > TooLong && l.MedianHold > 0 && held > 10*l.MedianHold
-		l.WaitsLong = now.Sub(l.WaitingSince(now)) > TooLong
-	}
-	w.locks[l.Name] = l
-	return len(w.locks)
-}
-
-// parties keeps the times of those that were seen before, so that they do not tremble. The store tells since when
-// somebody has asked for a name; who did not hold it at the last look holds it since then at most.
-func parties(from []holdfast.Contender, old []Contender, last, now time.Time) []Contender {
-	list := make([]Contender, len(from))
-	for i, f := range from {
-		p := Contender{Label: f.Label, Owner: f.Owner, Limit: f.Limit, Token: f.Token, Since: now.Add(-f.Age), TTL: f.TTL}
-		if f.ExpiresIn > 0 {
-			p.Expiry = now.Add(f.ExpiresIn)
-		}
-		if q := p.in(old); q != nil {
-			p.Since = q.Since
-			if p.Expiry.Sub(q.Expiry).Abs() < time.Second {
-				p.Expiry = q.Expiry
-			}
-		} else if p.Since.Before(last) {
-			p.Since = last
-		}
-		list[i] = p
-	}
-	return list
-}
-
-func (l *Lock) Limit() int {
-	if len(l.Holders) == 0 {
-		return 1
-	}
-	return l.Holders[0].Limit
-}
-
-func (l *Lock) Holder() string {
-	if len(l.Holders) == 0 {
-		return ""
-	}
-	return l.Holders[0].Label
-}
-
-// Matches tells whether a name, or the label of a holder or waiter, has q in it, which is in lower case.
-func (l *Lock) Matches(q string) bool {
-	has := func(p Contender) bool { return strings.Contains(strings.ToLower(p.Label), q) }
-	return strings.Contains(strings.ToLower(l.Name), q) || slices.ContainsFunc(l.Holders, has) ||
-		slices.ContainsFunc(l.Waiters, has)
 }

@@ -4,93 +4,77 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/once"
 )
 
-// Run is one of package once.
+// RunState describes the progress of an idempotent run. Its value is suitable for display.
+type RunState string
+
+// The run states.
+const (
+	RunActive      RunState = "running"
+	RunUnknown     RunState = "running or interrupted" // no listing shows whether its lock is held
+	RunInterrupted RunState = "interrupted"            // and will not run again until its key is forgotten
+	RunRetryable   RunState = "interrupted, retryable"
+	RunDone        RunState = "done"
+	RunNoResult    RunState = "done, no result" // the result was too large or could not be encoded
+)
+
+// runGracePeriod is how long a new run counts as active even though its lock is not listed. It allows for clock skew.
+const runGracePeriod = 10 * time.Second
+
+// Run is the latest run of an idempotency key.
 type Run struct {
 	once.Run
-	State string // "running", "interrupted", "interrupted, runs again", "running or interrupted", "done" or "too large"
-	Lock  string // that it has
+	State RunState
 }
 
-// Runs are those that the store remembers. Whoever reads them lists them, a fifth of the time at most.
-type runs struct {
-	mu      sync.Mutex
-	results once.ResultStore
-	rest    time.Time // until then they are not listed again
-	list    []*Run    // the newest first
-	err     error
-}
-
-// Runs gives a list that nobody may change.
-func (w *Monitor) Runs() ([]*Run, error) {
-	w.mu.Lock()
-	err := w.err
-	w.mu.Unlock()
-	o := &w.once
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if errors.Is(err, holdfast.ErrUnavailable) {
-		return o.list, err
+// Runs returns the runs in the result store, newest first. It scans the store unless a recent result is cached. The
+// error matches [holdfast.ErrUnsupported] if there is no result store.
+func (m *Monitor) Runs() ([]*Run, error) {
+	if err := m.Status().Err; errors.Is(err, holdfast.ErrUnavailable) {
+		return nil, err
 	}
-	if began := time.Now(); began.After(o.rest) {
-		ctx, cancel := context.WithTimeout(w.s.Running(), time.Minute)
-		defer cancel()
-		o.list, o.err = w.lookOnce(ctx)
-		o.rest = time.Now().Add(4 * time.Since(began))
-	}
-	return o.list, o.err
+	return m.runs.get(m.listRuns)
 }
 
-func (w *Monitor) lookOnce(ctx context.Context) (list []*Run, err error) {
-	o := &w.once
-	if o.results == nil {
-		o.results, err = w.s.Results(ctx)
+func (m *Monitor) listRuns() ([]*Run, error) {
+	ctx, cancel := context.WithTimeout(m.svc.Running(), time.Minute)
+	defer cancel()
+	results, err := m.svc.Results(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var runs []*Run
+	for run, err := range once.Runs(ctx, results) {
 		if err != nil {
 			return nil, err
 		}
-	}
-	state := w.states()
-	for r, err := range once.Runs(ctx, o.results) {
-		if err != nil || len(list) == mostLocks {
-			return list, err
+		if runs = append(runs, &Run{run, m.runState(&run)}); len(runs) == maxListed {
+			break
 		}
-		list = append(list, state(r))
 	}
-	slices.SortFunc(list, func(a, b *Run) int { return b.UpdatedAt.Compare(a.UpdatedAt) })
-	return list, nil
+	slices.SortFunc(runs, func(a, b *Run) int { return b.UpdatedAt.Compare(a.UpdatedAt) })
+	return runs, nil
 }
 
-// states gives a function that tells how a run stands, by the last look at the locks.
-func (w *Monitor) states() func(once.Run) *Run {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	held, looked := map[string]string{}, w.looked
-	for name, l := range w.locks {
-		if before, after, ok := strings.Cut(name, "once/"); ok && len(l.Holders) > 0 {
-			held[after], held[before+after] = name, name // a prefix of the locks may be one of the keys too
-		}
+func (m *Monitor) runState(run *once.Run) RunState {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch l := m.locks[run.Lock]; {
+	case run.TooLarge || run.Unencodable:
+		return RunNoResult
+	case run.Done:
+		return RunDone
+	case m.status.ListedAt.IsZero():
+		return RunUnknown
+	case l != nil && len(l.Holders) > 0, m.status.ListedAt.Sub(run.UpdatedAt) < runGracePeriod:
+		return RunActive
+	case run.AtMostOnce:
+		return RunInterrupted
 	}
-	return func(r once.Run) *Run {
-		lock, state := held[r.Key], "interrupted"
-		switch {
-		case r.TooLarge:
-			state = "too large"
-		case r.Done:
-			state = "done"
-		case looked.IsZero():
-			state = "running or interrupted"
-		case lock != "" || looked.Sub(r.UpdatedAt) < 10*time.Second: // its lock may be newer
-			state = "running"
-		case !r.AtMostOnce:
-			state = "interrupted, runs again"
-		}
-		return &Run{r, state, lock}
-	}
+	return RunRetryable
 }

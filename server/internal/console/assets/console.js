@@ -1,32 +1,32 @@
-// The console's script. Without it the pages can be read, but they stand still.
+// Live updates, keyboard shortcuts and charts. Without this script, the pages still work but are static.
 (() => {
   "use strict";
   const root = document.documentElement;
   const zh = root.lang.startsWith("zh");
-  const on = (name, act, where = document) => where.addEventListener(name, act);
+  const on = (name, handler, target = document) => target.addEventListener(name, handler);
   const find = (selector) => document.querySelector(selector);
 
-  // Before the first paint: the theme, and the reader's time zone for the server.
+  // Apply the theme before the first paint, and pass the user's time zone to the server.
   root.classList.add("js");
   const system = matchMedia("(prefers-color-scheme: dark)");
-  const chosen = root.matches(".light, .dark");
-  const paint = () => chosen || root.classList.toggle("dark", system.matches);
-  paint();
-  on("change", () => { paint(); plots(true); }, system);
+  const explicitTheme = root.matches(".light, .dark");
+  const applyTheme = () => explicitTheme || root.classList.toggle("dark", system.matches);
+  applyTheme();
+  on("change", () => { applyTheme(); drawPlots(true); }, system);
 
   const zone = "zone=" + -new Date().getTimezoneOffset();
-  const known = () => document.cookie.split("; ").includes(zone);
-  if (!known()) {
+  const zoneSaved = () => document.cookie.split("; ").includes(zone);
+  if (!zoneSaved()) {
     document.cookie = zone + "; samesite=lax; max-age=31536000";
-    if (known()) location.reload();
+    if (zoneSaved()) location.reload();
   }
 
-  // Ages grow by the server's clock: this one may be wrong.
+  // Durations are computed from the server's clock, because the browser's may be wrong.
   const arrived = performance.timeOrigin + performance.getEntriesByType("navigation")[0].responseStart;
-  const ahead = Date.parse(root.dataset.now) - arrived;
+  const clockOffset = Date.parse(root.dataset.now) - arrived;
   const units = zh ? ["秒", "分", "小时", "天"] : ["s", "m", "h", "d"];
   const sizes = [1, 60, 3600, 86400];
-  function took(seconds) {
+  function formatDuration(seconds) {
     const s = Math.max(seconds, 0);
     if (s < 10 && s % 1) return (Math.floor(s * 10) / 10).toFixed(1) + units[0];
     if (s < 60) return Math.floor(s) + units[0];
@@ -35,90 +35,98 @@
     return Math.floor(s / sizes[i]) + units[i] + (zh ? "" : " ") + rest + units[i - 1];
   }
   function tick(all) {
-    const now = Date.now() + ahead;
+    const now = Date.now() + clockOffset;
     for (const t of document.querySelectorAll("time[data-ticks]")) {
       if (paused && t.textContent && !all) continue;
       const age = (now - Date.parse(t.dateTime)) / 1000;
-      t.textContent = took(t.dataset.ticks === "up" ? age : Math.ceil(-age));
+      t.textContent = formatDuration(t.dataset.ticks === "up" ? age : Math.ceil(-age));
     }
   }
   setInterval(tick, 1000);
 
-  // The stream, and the button that pauses it.
-  let paused = false, connection, gone;
+  // Behind a proxy, only the browser knows the daemon's public URL for the sample command.
+  function fixStoreURL() {
+    const command = find(".page-locks .empty code");
+    const url = new URL(".", location).href.replace("http", "holdfast").slice(0, -1);
+    if (command) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
+  }
+
+  // The update stream and its pause button.
+  let paused = false, connection, disconnectedAt;
   const clock = () => new Date().toTimeString().slice(0, 8);
-  function show(text) {
+  function showStatus(text) {
     const live = find("#live");
     live.setAttribute("aria-pressed", !paused);
-    live.classList.toggle("gone", !!gone);
+    live.classList.toggle("disconnected", !!disconnectedAt);
     live.lastElementChild.textContent = text || live.dataset.live;
   }
   on("htmx:sse:before:connection", (e) => paused && e.preventDefault());
-  on("htmx:sse:after:connection", (e) => { connection = e.detail.connection; gone = ""; show(); });
+  on("htmx:sse:after:connection", (e) => { connection = e.detail.connection; disconnectedAt = ""; showStatus(); });
   on("htmx:sse:error", (e) => {
-    if ([401, 403].includes(e.detail.status)) location.reload(); // signed out meanwhile
-    gone ||= clock();
-    const { gone: since, again } = find("#live").dataset;
-    if (!paused) show(zh ? `${since} ${gone}，${again}` : `${since} ${gone}, ${again}`);
+    if ([401, 403].includes(e.detail.status)) location.reload(); // the session has ended
+    disconnectedAt ||= clock();
+    const { disconnected, retrying } = find("#live").dataset;
+    if (!paused) showStatus(zh ? `${disconnected} ${disconnectedAt}，${retrying}` : `${disconnected} ${disconnectedAt}, ${retrying}`);
   });
   on("click", (e) => {
     if (!e.target.closest("#live")) return;
     paused = !paused;
-    show(paused && find("#live").dataset.paused + " " + clock());
+    showStatus(paused && find("#live").dataset.paused + " " + clock());
     if (paused) connection?.reader?.cancel();
     else htmx.trigger(".stream", "resume");
   });
 
-  // While somebody points at the table or is in it, no row moves: those that left turn grey, new ones wait.
-  let next = "", mouse = false; // a finger leaves no pointer behind
-  const busy = () => {
+  // Rows stay in place while the table is hovered or focused: removed rows turn gray, and new rows are held back.
+  let pendingHTML = "", usingMouse = false; // on touch screens, :hover persists after a tap
+  const tableInUse = () => {
     const rows = find("#list tbody");
-    return rows && ((mouse && rows.matches(":hover")) || rows.contains(document.activeElement));
+    return rows && ((usingMouse && rows.matches(":hover")) || rows.contains(document.activeElement));
   };
-  function still(list) {
-    next = list.outerHTML;
-    const note = find("#fresh"), old = find("#list table"), fresh = new Map();
-    for (const row of list.querySelectorAll("tbody tr")) fresh.set(row.id, row);
+  function freezeRows(list) {
+    pendingHTML = list.outerHTML;
+    const note = find("#pending"), old = find("#list table"), incoming = new Map();
+    for (const row of list.querySelectorAll("tbody tr")) incoming.set(row.id, row);
     const table = old.cloneNode(true);
     for (const row of table.tBodies[0].rows) {
-      if (fresh.has(row.id)) {
-        row.replaceWith(fresh.get(row.id));
-        fresh.delete(row.id);
+      if (incoming.has(row.id)) {
+        row.replaceWith(incoming.get(row.id));
+        incoming.delete(row.id);
       } else if (!row.matches(".gone")) {
         row.classList.add("gone");
         row.querySelector(".held, .state").textContent = note.dataset.gone;
       }
     }
     list.querySelector("table, .empty").replaceWith(table);
-    note.textContent = fresh.size ? fresh.size + " " + note.dataset.new : "";
+    note.textContent = incoming.size ? incoming.size + " " + note.dataset.new : "";
   }
-  function move() {
-    if (!next || busy()) return;
-    const text = next;
-    next = find("#fresh").textContent = "";
+  function applyPending() {
+    if (!pendingHTML || tableInUse()) return;
+    const text = pendingHTML;
+    pendingHTML = find("#pending").textContent = "";
     htmx.swap({ text, target: find("#list"), sourceElement: find("#list"), swap: "outerMorph" });
   }
-  on("pointerover", (e) => { mouse = e.pointerType === "mouse"; });
-  for (const name of ["pointerover", "focusin", "focusout"]) on(name, () => setTimeout(move));
-  on("pointerleave", () => setTimeout(move), root);
+  on("pointerover", (e) => { usingMouse = e.pointerType === "mouse"; });
+  for (const name of ["pointerover", "focusin", "focusout"]) on(name, () => setTimeout(applyPending));
+  on("pointerleave", () => setTimeout(applyPending), root);
 
-  let form, focus; // that are there before a swap
+  let form, focus; // as of the start of the current swap
   on("htmx:before:swap", (e) => {
-    form = find(".free[open]");
+    form = find(".break[open]");
     focus = document.activeElement;
     for (const { fragment } of e.detail.tasks) {
       const list = fragment.querySelector("#list");
-      if (list && find("#fresh") && busy()) still(list);
+      if (list && find("#pending") && tableInUse()) freezeRows(list);
     }
   });
   on("htmx:after:swap", () => {
     tick();
-    plots();
+    drawPlots();
+    fixStoreURL();
     if (focus?.isConnected && document.activeElement === document.body) focus.focus({ preventScroll: true });
     if (form && !form.isConnected) find("#changed").hidden = false;
   });
 
-  // Keys, and forms that open in place.
+  // Keyboard shortcuts and inline forms.
   on("keydown", (e) => {
     const typing = e.target.matches("input");
     const open = e.target.closest("details[open]");
@@ -137,46 +145,47 @@
   on("click", (e) => {
     const menu = find(".menu[open]");
     if (menu && !menu.contains(e.target)) menu.open = false;
-    if (e.target.matches(".free a")) { e.preventDefault(); close(e.target.closest("details")); }
+    if (e.target.matches(".break a")) { e.preventDefault(); close(e.target.closest("details")); }
   });
 
   document.addEventListener("toggle", ({ target }) => {
-    if (!target.matches(".free[open]") || target.querySelector("input:focus, [autofocus]")) return;
+    if (!target.matches(".break[open]") || target.querySelector("input:focus, [autofocus]")) return;
     const input = target.querySelector(".input");
-    const enter = (tries) => { // until it can be seen
+    const tryFocus = (tries) => { // the input cannot take focus until it is rendered
       input.focus();
-      if (tries && !input.matches(":focus")) requestAnimationFrame(() => enter(tries - 1));
+      if (tries && !input.matches(":focus")) requestAnimationFrame(() => tryFocus(tries - 1));
     };
-    enter(60);
+    tryFocus(60);
   }, true);
 
-  // Charts. Their lines are labelled in the picture.
-  function plots(again) {
+  // Charts. Series are labeled inline instead of in a legend.
+  function drawPlots(force) {
     for (const box of document.querySelectorAll(".plot")) {
-      if (!again && box.drawn === box.dataset.plot) continue;
+      if (!force && box.drawn === box.dataset.plot) continue;
       box.plot?.destroy();
       box.drawn = box.dataset.plot;
-      box.plot = plot(box, JSON.parse(box.drawn));
+      box.plot = createPlot(box, JSON.parse(box.drawn));
     }
   }
-  function plot(box, data) {
+  function createPlot(box, data) {
     const color = (name) => { box.style.color = `var(--${name})`; return getComputedStyle(box).color; };
     const quiet = color("muted-foreground"), font = "12px " + getComputedStyle(box).fontFamily;
-    const fills = { held: color("held"), warn: color("warn-fill") }, words = { held: color("held"), warn: color("warn") };
+    const fills = { held: color("held"), warn: color("warn-fill") };
+    const textColors = { held: color("held"), warn: color("warn") };
     const grid = { stroke: color("grid"), width: 1 }, soft = color("warn-soft"), ratio = devicePixelRatio;
     const short = (s) => s < 60 ? s + (s ? units[0] : "") : s < 3600 ? +(s / 60).toFixed(1) + units[1] : +(s / 3600).toFixed(1) + units[2];
     const labels = (u) => {
       const { ctx, bbox } = u;
-      const text = (words, x, y) => ctx.fillText(words, bbox.left + x * ratio, y);
+      const text = (label, x, y) => ctx.fillText(label, bbox.left + x * ratio, y);
       ctx.save();
       ctx.font = font.replace("12", 12 * ratio);
       ctx.textAlign = "left";
       ctx.textBaseline = "bottom";
-      let above = Infinity; // the label of the line below, which this one must not meet
+      let above = Infinity; // the position of the previous label, which the next must not overlap
       for (const line of data.lines.toReversed()) {
         const top = Math.max(...line.y.slice(0, Math.ceil(line.y.length / 5)));
         above = Math.min(u.valToPos(top, "y", true) - 4 * ratio, above - 15 * ratio);
-        ctx.fillStyle = words[line.kind];
+        ctx.fillStyle = textColors[line.kind];
         text(line.label, 6, above);
       }
       if (data.limit) {
@@ -210,6 +219,6 @@
     }, [data.x.map((t) => t + data.zone * 60), ...data.lines.map((line) => line.y)], box);
   }
   let resized;
-  on("resize", () => { clearTimeout(resized); resized = setTimeout(() => plots(true), 200); }, window);
-  on("DOMContentLoaded", () => { tick(true); plots(); });
+  on("resize", () => { clearTimeout(resized); resized = setTimeout(() => drawPlots(true), 200); }, window);
+  on("DOMContentLoaded", () => { tick(true); drawPlots(); fixStoreURL(); });
 })();

@@ -1,0 +1,156 @@
+package console
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/monitor"
+)
+
+const (
+	maxConfirmationLen = 40
+	showBreakFor       = 10 * time.Minute
+)
+
+// A breakForm forcibly releases one holder's lock.
+type breakForm struct {
+	Owner                   string
+	Token                   uint64
+	Confirmation            string // the text that the user must type
+	Typed, Reason           string // as last submitted
+	TypedError, ReasonError string
+	Open                    bool
+}
+
+func newBreakForm(name string, h *monitor.Contender) *breakForm {
+	f := &breakForm{Owner: h.Owner, Token: h.Token, Confirmation: name}
+	hardToType := func(c rune) bool { return c <= ' ' || c > '~' }
+	if len(name) > maxConfirmationLen || strings.ContainsFunc(name, hardToType) {
+		f.Confirmation = "break"
+	}
+	return f
+}
+
+// breakAdvice says whether breaking the lock is necessary and safe.
+func (r *request) breakAdvice(l *monitor.Lock, h *monitor.Contender) []span {
+	switch {
+	case h.Released():
+		return r.markup("**The holder released the lock with a delay.** Ending the delay may let a job run twice.")
+	case h.RenewalOverdue(r.now):
+		return r.markup("**The lock expires in %s.** The holder has not renewed it recently.", r.until(h.Expiry))
+	case l.Waiting == 0 && r.svc.Info().Fair:
+		return r.markup("**Probably unnecessary: the queue is empty.**")
+	}
+	return r.markup("!!Use caution: the lease is still valid.!! The holder may be working, or it may be stuck. " +
+		"Check its logs before you break the lock.")
+}
+
+func (r *request) breakConsequences(l *monitor.Lock, h *monitor.Contender) (list [][]span) {
+	holder := displayLabel(h.Label).Text
+	if len(l.Waiters) > 0 {
+		next := displayLabel(l.Waiters[0].Label).Text
+		if next == holder { // only their PIDs differ
+			holder, next = escapeInvisible(h.Label), escapeInvisible(l.Waiters[0].Label)
+		}
+		list = append(list, r.markup("**%s** is next in the queue.", next))
+	}
+	if h.Released() {
+		return list
+	}
+	return append(list, r.markup("**%s keeps running** until its next renewal fails or its lease expires. "+
+		"Until then, only fencing tokens prevent conflicting writes.", holder))
+}
+
+// breakLock handles a submitted breakForm. It redirects on success, and otherwise shows the lock's page with an error.
+func (r *request) breakLock(v *pageView) {
+	name, owner := r.query.Get("name"), r.PostForm.Get("owner")
+	if err := r.caller.Authorize(auth.Break, name); err != nil {
+		r.logRejection(err.Error())
+		r.errorPage(v, http.StatusForbidden, r.translate("You do not have permission to break this lock."))
+		return
+	}
+	r.lockPage(v)
+	if v.Lock == nil {
+		return
+	}
+	token, _ := strconv.ParseUint(r.PostForm.Get("token"), 10, 64)
+	i := slices.IndexFunc(v.Lock.Holders, func(h holderView) bool {
+		return h.Form != nil && h.Form.Owner == owner && monitor.SameGrant(h.Token, token)
+	})
+	err := holdfast.ErrLost
+	if i >= 0 {
+		form := v.Lock.Holders[i].Form
+		if !r.readBreakForm(form) {
+			r.status = http.StatusUnprocessableEntity
+			return
+		}
+		err = r.svc.Break(r.Context(), r.caller, name, owner, form.Reason)
+	}
+	switch {
+	case err == nil:
+		r.redirect = v.Lock.Name.URL
+	case errors.Is(err, holdfast.ErrUnavailable) || v.Lock.Stale != "":
+		r.status = http.StatusServiceUnavailable
+		v.Error = r.translate("The store did not respond, so the outcome is unknown. Check the lock before you retry.")
+	case errors.Is(err, holdfast.ErrLost):
+		r.lockPage(v)
+		r.status, v.Error = http.StatusConflict, r.translate("Nothing was changed: that holder no longer has the lock.")
+	default:
+		r.status, v.Error = http.StatusUnprocessableEntity, escapeInvisible(err.Error())
+	}
+}
+
+// readBreakForm copies the user's input to f and reports whether it is valid.
+func (r *request) readBreakForm(f *breakForm) bool {
+	f.Open, f.Typed, f.Reason = true, r.PostForm.Get("typed"), strings.TrimSpace(r.PostForm.Get("reason"))
+	if strings.TrimSpace(f.Typed) != f.Confirmation {
+		f.TypedError = r.sprintf("This does not match “%s”.", f.Confirmation)
+	}
+	if f.Reason == "" {
+		f.ReasonError = r.translate("Enter a reason for the audit log.")
+	}
+	return f.TypedError == "" && f.ReasonError == ""
+}
+
+type breakView struct {
+	Headline []span
+	Checks   []checkItem
+}
+
+// breakOutcome describes what has happened since a recent forced release. It returns nil if there was none.
+func (r *request) breakOutcome(l *monitor.Lock, b *monitor.Break) *breakView {
+	if r.now.Sub(b.At) > showBreakFor {
+		return nil
+	}
+	v := &breakView{Headline: r.markup("%s broke the lock at %s", escapeInvisible(b.Caller), r.clock(b.At))}
+	if b.Caller == r.caller.Name {
+		v.Headline = r.markup("You broke the lock at %s", r.clock(b.At))
+	}
+	add := func(ok bool, text []span) { v.Checks = append(v.Checks, checkItem{ok, text}) }
+	switch {
+	case len(l.Holders) > 0:
+		add(true, r.markup("%s holds it now.", displayLabel(l.Holder()).Text))
+	case l.Waiting == 0:
+		add(true, r.markup("No waiters."))
+	default:
+		add(false, r.markup("No waiter has acquired it yet."))
+	}
+	switch holder := displayLabel(b.Label).Text; {
+	case b.Finished: // there is no lease left to report on
+	case !b.NoticedAt.IsZero():
+		add(true, r.markup("A renewal for %s was rejected at %s.", holder, r.clock(b.NoticedAt)))
+	case b.Deadline.IsZero():
+		add(false, r.markup("**%s may not have noticed yet.** Check its logs.", holder))
+	case r.now.After(b.Deadline):
+		add(true, r.markup("The lease held by %s has expired.", holder))
+	default:
+		add(false, r.markup("**%s may not have noticed yet.** Its lease expires by %s.", holder, r.clock(b.Deadline)))
+	}
+	return v
+}

@@ -1,0 +1,102 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// storeView is the store's status in the top bar.
+type storeView struct {
+	Err     error // why the daemon cannot grant locks
+	Text    string
+	Latency string
+}
+
+// storeStatus runs the same check as /healthz. Polling is not enough, because a store that is read-only or out of
+// space can still list its locks.
+func (r *request) storeStatus() storeView {
+	name := r.storeName()
+	if err := r.svc.CheckHealth(); err != nil {
+		return storeView{Err: err, Text: r.sprintf("%s unavailable", name)}
+	}
+	v := storeView{Text: r.sprintf("%s healthy", name)}
+	if latency := r.monitor.Status().Latency; latency > 0 {
+		v.Latency = fmt.Sprintf("%.1f ms", latency.Seconds()*1000)
+	}
+	return v
+}
+
+var storeDisplayNames = map[string]string{
+	"redis": "Redis", "zookeeper": "ZooKeeper", "mysql": "MySQL", "postgres": "PostgreSQL", "hazelcast": "Hazelcast",
+	"file": "File store", "memory": "Memory store", "quorum": "Quorum",
+}
+
+func (r *request) storeName() string {
+	name := r.svc.Info().Name
+	return cmp.Or(storeDisplayNames[name], name, "Store")
+}
+
+// clusterPanel lists the cluster's members and their health. It returns nil outside a cluster.
+func (r *request) clusterPanel() *panel {
+	members, err := r.monitor.Members()
+	p := &panel{Question: r.translate("Is the cluster healthy?")}
+	if err != nil {
+		p.Warn, p.Answer = true, r.markup("Cannot list the members: %s", escapeInvisible(err.Error()))
+		return p
+	}
+	if len(members) == 0 {
+		return nil
+	}
+	healthy := 0
+	for _, m := range members {
+		state := r.translate("follower")
+		switch {
+		case !m.Healthy:
+			state = cmp.Or(escapeInvisible(m.Problem), r.translate("unhealthy"))
+		case m.Leader:
+			state = r.translate("leader")
+		}
+		if m.Self {
+			state = r.sprintf("%s (this daemon)", state)
+		}
+		if m.Healthy {
+			healthy++
+		}
+		text := r.markup("**%s** `%s` %s", escapeInvisible(m.Name), escapeInvisible(m.Address), state)
+		p.Checks = append(p.Checks, checkItem{m.Healthy, text})
+	}
+	p.Warn, p.Answer = healthy < len(members), r.markup("%s of %s members healthy", healthy, len(members))
+	return p
+}
+
+// guaranteesPanel lists the store's guarantees and warnings.
+func (r *request) guaranteesPanel() panel {
+	info := r.svc.Info()
+	p := panel{Question: r.translate("What does the store guarantee?")}
+	add := func(ok bool, text []span) { p.Checks = append(p.Checks, checkItem{ok, text}) }
+	switch info.Class {
+	case driver.ClassA:
+		add(true, r.markup("Mutual exclusion, even if a server fails."))
+	case driver.ClassB, driver.ClassC:
+		add(true, r.markup("Mutual exclusion while the store’s server stays up."))
+	default:
+		add(false, r.markup("**A fault can give a lock two holders.**"))
+	}
+	add(true, r.markup("A crashed holder’s lock expires after its TTL (%s by default).", r.duration(r.svc.Locks.TTL())))
+	if info.Fair {
+		add(true, r.markup("Waiters are served in arrival order."))
+	}
+	if info.Fencing {
+		add(true, r.markup("Fencing tokens increase with every grant."))
+	}
+	for _, warning := range info.Warnings {
+		add(false, r.markup("**%s**", warning))
+	}
+	p.Answer = r.markup("%s: no warnings", r.storeName())
+	if n := len(info.Warnings); n > 0 {
+		p.Warn, p.Answer = true, r.markup("%s: %s", r.storeName(), r.plural(n, "1 warning", "%s warnings"))
+	}
+	return p
+}

@@ -1,0 +1,213 @@
+package monitor
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/token"
+)
+
+// AlertThreshold is the duration above which a wait or an unusually long hold needs attention.
+const AlertThreshold = time.Minute
+
+const (
+	maxWaiters     = 100             // per snapshot
+	longHoldFactor = 10              // a hold is unusually long above this multiple of the median
+	maxUncertainty = 5 * time.Second // above this, an estimated hold time is reported as an upper bound
+)
+
+// Lock is an immutable snapshot of one lock.
+type Lock struct {
+	Name       string
+	SeenAt     time.Time
+	Holders    []Contender   // oldest first
+	Waiters    []Contender   // the front of the queue
+	Waiting    int           // the length of the whole queue
+	MedianHold time.Duration // 0 if unknown
+}
+
+// update returns the snapshot that follows l. The lock's latest completed hold ended at lastEnd.
+func (l *Lock) update(info *holdfast.LockInfo, lastEnd, now time.Time) *Lock {
+	next := &Lock{Name: l.Name, SeenAt: now, Waiting: len(info.Waiters)}
+	for i := range info.Holders {
+		// The store reports when a holder requested the lock, not when it was granted. The grant came after the last
+		// snapshot without that holder and, for an exclusive lock, after the previous hold.
+		h := newContender(&info.Holders[i], now)
+		h.Since = later(h.Since, l.SeenAt)
+		if h.exclusive() {
+			h.Since = later(h.Since, lastEnd)
+		}
+		h.keepTimes(l.Holders)
+		next.Holders = append(next.Holders, h)
+	}
+	slices.SortStableFunc(next.Holders, func(a, b Contender) int { return a.Since.Compare(b.Since) })
+	for i := range min(len(info.Waiters), maxWaiters) {
+		w := newContender(&info.Waiters[i], now)
+		w.keepTimes(l.Waiters)
+		next.Waiters = append(next.Waiters, w)
+	}
+	return next
+}
+
+// Election reports whether the lock belongs to a leader election, where long holds and waits are normal.
+func (l *Lock) Election() bool { return strings.HasPrefix(l.Name, holdfast.LeaderPrefix) }
+
+// HeldTooLong reports whether a holder has certainly exceeded both [AlertThreshold] and ten times the median.
+func (l *Lock) HeldTooLong() bool {
+	limit := max(AlertThreshold, longHoldFactor*l.MedianHold)
+	return l.MedianHold > 0 && !l.Election() && slices.ContainsFunc(l.Holders, func(h Contender) bool {
+		return !h.Released() && l.SeenAt.Sub(h.ObservedSince()) > limit
+	})
+}
+
+// WaitedTooLong reports whether the first waiter has exceeded [AlertThreshold].
+func (l *Lock) WaitedTooLong() bool { return l.SeenAt.Sub(l.WaitingSince(l.SeenAt)) > AlertThreshold }
+
+// WaitingSince returns when the first waiter arrived. It returns now for an empty queue or an election.
+func (l *Lock) WaitingSince(now time.Time) time.Time {
+	if len(l.Waiters) == 0 || l.Election() {
+		return now
+	}
+	return l.Waiters[0].Since
+}
+
+// HeldSince returns the oldest holder's Since, or now if the lock is free.
+func (l *Lock) HeldSince(now time.Time) time.Time {
+	if len(l.Holders) == 0 {
+		return now
+	}
+	return l.Holders[0].Since
+}
+
+// Limit returns the oldest holder's limit, or 1 if the lock is free.
+func (l *Lock) Limit() int {
+	if len(l.Holders) == 0 {
+		return 1
+	}
+	return l.Holders[0].Limit
+}
+
+// Holder returns the oldest holder's label, or "" if the lock is free.
+func (l *Lock) Holder() string {
+	if len(l.Holders) == 0 {
+		return ""
+	}
+	return l.Holders[0].Label
+}
+
+// Matches reports whether the lock's name or a contender's label contains query, which must be in lowercase.
+func (l *Lock) Matches(query string) bool {
+	matches := func(c Contender) bool { return strings.Contains(strings.ToLower(c.Label), query) }
+	return strings.Contains(strings.ToLower(l.Name), query) || slices.ContainsFunc(l.Holders, matches) ||
+		slices.ContainsFunc(l.Waiters, matches)
+}
+
+// Contender is a holder or a waiter.
+type Contender struct {
+	Label, Owner string
+	Limit        int
+	Token        uint64
+	TTL          time.Duration
+	Since        time.Time // when a waiter arrived, or the earliest that a holder can have been granted the lock
+	Expiry       time.Time // zero if the store does not report it
+	firstSeen    time.Time
+}
+
+func newContender(c *holdfast.Contender, now time.Time) Contender {
+	converted := Contender{
+		Label: c.Label, Owner: c.Owner, Limit: c.Limit, Token: c.Token, TTL: c.TTL, Since: now.Add(-c.Age), firstSeen: now,
+	}
+	if c.ExpiresIn > 0 {
+		converted.Expiry = now.Add(c.ExpiresIn)
+	}
+	return converted
+}
+
+// keepTimes copies c's times from its entry in the previous snapshot, so that they do not jitter between polls.
+func (c *Contender) keepTimes(previous []Contender) {
+	if old := c.findIn(previous); old != nil {
+		c.Since, c.firstSeen = old.Since, old.firstSeen
+		if c.Expiry.Sub(old.Expiry).Abs() < time.Second {
+			c.Expiry = old.Expiry
+		}
+	}
+}
+
+// findIn returns the entry for the same acquisition in list, or nil.
+func (c *Contender) findIn(list []Contender) *Contender {
+	for i := range list {
+		if c.sameAcquisition(&list[i]) {
+			return &list[i]
+		}
+	}
+	return nil
+}
+
+func (c *Contender) sameAcquisition(other *Contender) bool {
+	switch {
+	case c.Token != 0 && other.Token != 0: // a delayed release changes the owner, and a caller may reuse one
+		return SameGrant(c.Token, other.Token)
+	case c.Owner != "" || other.Owner != "":
+		return c.Owner == other.Owner
+	}
+	// Waiters in the daemon's local queue have no owner yet.
+	return c.Label == other.Label && c.Since.Sub(other.Since).Abs() < time.Second
+}
+
+func (c *Contender) exclusive() bool { return c.Limit == 0 || c.Limit == 1 }
+
+// Released reports whether the holder has finished and a delayed release keeps the lock taken until Expiry.
+func (c *Contender) Released() bool { return driver.IsRetired(c.Owner) }
+
+// MayIncludeWait reports whether the monitor missed the grant, so that Since gives only an upper bound on the hold time.
+func (c *Contender) MayIncludeWait() bool { return c.firstSeen.Sub(c.Since) > maxUncertainty }
+
+// ObservedSince returns the time from which the holder is known to have held the lock, to within a few seconds.
+func (c *Contender) ObservedSince() time.Time {
+	if c.MayIncludeWait() {
+		return c.firstSeen
+	}
+	return c.Since
+}
+
+// RenewalOverdue reports whether less than half of the holder's TTL remains. It ignores new holds, which may still
+// have the expiry of their queue entry.
+func (c *Contender) RenewalOverdue(now time.Time) bool {
+	return !c.Released() && !c.Expiry.IsZero() && now.Sub(c.Since) > 5*time.Second && c.Expiry.Sub(now) < c.TTL/2
+}
+
+// SameGrant reports whether two fencing tokens are equal apart from hand-offs within a process.
+func SameGrant(a, b uint64) bool {
+	a, _ = token.Unpack(a)
+	b, _ = token.Unpack(b)
+	return a == b
+}
+
+// Label is a contender's label, split according to the default format HOST/PROGRAM[PID].
+type Label struct {
+	Text          string // the label without its PID
+	Host, Program string // empty if Text has no slash
+	PID           string // may be empty
+}
+
+// ParseLabel splits a label. It accepts any string.
+func ParseLabel(label string) Label {
+	l := Label{Text: label}
+	if i := strings.LastIndexByte(label, '['); i > 0 && strings.HasSuffix(label, "]") {
+		l.Text, l.PID = label[:i], label[i+1:len(label)-1]
+	}
+	if host, program, ok := strings.Cut(l.Text, "/"); ok {
+		l.Host, l.Program = host, program
+	}
+	return l
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

@@ -1,4 +1,6 @@
-// Package console_test reads and uses the daemon's web console in a real browser.
+//go:build integration
+
+// Package console_test tests the daemon's web console in Chromium.
 package console_test
 
 import (
@@ -8,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -24,8 +27,8 @@ import (
 )
 
 var (
-	browser context.Context
-	binary  string // of the daemon
+	browser    context.Context
+	daemonPath string
 )
 
 func TestMain(m *testing.M) {
@@ -38,12 +41,14 @@ func run(m *testing.M) int {
 		panic(err)
 	}
 	defer os.RemoveAll(dir)
-	binary = filepath.Join(dir, "holdfastd")
-	build := exec.Command("go", "build", "-C", "../../cmd", "-o", binary, "./holdfastd")
+	daemonPath = filepath.Join(dir, "holdfastd")
+	build := exec.Command("go", "build", "-C", "../../cmd", "-o", daemonPath, "./holdfastd")
 	if out, err := build.CombinedOutput(); err != nil {
 		panic(fmt.Sprintf("%v: %s", err, out))
 	}
-	options := append(cdp.DefaultExecAllocatorOptions[:], cdp.NoSandbox, cdp.Env("TZ=UTC"))
+	options := append(cdp.DefaultExecAllocatorOptions[:], cdp.NoSandbox, cdp.Env("TZ=UTC"),
+		cdp.WSURLReadTimeout(testserver.WaitTimeout), cdp.Flag("no-proxy-server", true),
+		cdp.Flag("host-resolver-rules", "MAP proxy.test 127.0.0.1"))
 	allocator, cancel := cdp.NewExecAllocator(context.Background(), options...)
 	defer cancel()
 	browser, cancel = cdp.NewContext(allocator)
@@ -56,12 +61,12 @@ func run(m *testing.M) int {
 	return code
 }
 
-// daemon serves the console of a store of its own, to mia, who is an admin, and to tom, who may look.
+// A daemon is a holdfastd process with its own Redis server and two access tokens.
 type daemon struct {
 	*testserver.Process
-	store         *redistest.Server
-	url, mia, tom string // the last two are tokens
-	launch        func() error
+	store                        *redistest.Server
+	url, adminToken, viewerToken string
+	launch                       func() error
 }
 
 func startDaemon(t testing.TB, args ...string) *daemon {
@@ -74,24 +79,24 @@ func startDaemon(t testing.TB, args ...string) *daemon {
 	d := &daemon{store: store, Process: &testserver.Process{Log: filepath.Join(t.TempDir(), "log")}}
 	lines := ""
 	token := func(args ...string) string {
-		var line, told strings.Builder
-		cmd := exec.Command(binary, append([]string{"token"}, args...)...)
-		cmd.Stdout, cmd.Stderr = &line, &told
+		var line, stderr strings.Builder
+		cmd := exec.Command(daemonPath, append([]string{"token"}, args...)...)
+		cmd.Stdout, cmd.Stderr = &line, &stderr
 		if err := cmd.Run(); err != nil {
 			t.Fatal(err)
 		}
 		lines += line.String()
-		return strings.Fields(told.String())[5]
+		return regexp.MustCompile(`hf_\w+`).FindString(stderr.String())
 	}
-	d.mia, d.tom = token("mia", "--role", "admin"), token("tom", "--role", "viewer")
+	d.adminToken, d.viewerToken = token("mia", "--role", "admin"), token("tom", "--role", "viewer")
 	file, address := filepath.Join(t.TempDir(), "tokens"), testserver.Addr(testserver.FreePort())
 	if err := os.WriteFile(file, []byte(lines), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	d.url = "http://" + address
 	d.launch = func() error {
-		own := []string{"--store", store.URL(), "--listen", address, "--tokens", file}
-		err := d.Start(exec.Command(binary, append(own, args...)...))
+		baseArgs := []string{"--store", store.URL(), "--listen", address, "--tokens", file}
+		err := d.Start(exec.Command(daemonPath, append(baseArgs, args...)...))
 		return errors.Join(err, d.WaitReady(func() bool {
 			return exec.Command("curl", "-sf", d.url+"/healthz").Run() == nil
 		}))
@@ -103,7 +108,7 @@ func startDaemon(t testing.TB, args ...string) *daemon {
 	return d
 }
 
-// worker is a program of the shop, with its own connection to the store.
+// worker returns a client that connects directly to the store.
 func (d *daemon) worker(t *testing.T, label string) *holdfast.Client {
 	t.Helper()
 	locks, err := redislock.Open(t.Context(), d.store.URL(), &holdfast.Options{Label: label})
@@ -114,45 +119,57 @@ func (d *daemon) worker(t *testing.T, label string) *holdfast.Client {
 	return locks
 }
 
+// enqueue waits for a lock in the background and then holds it until the test ends.
+func enqueue(t *testing.T, locks *holdfast.Client, name string) {
+	t.Helper()
+	go func() {
+		if lease, err := locks.Acquire(t.Context(), name); err == nil {
+			<-t.Context().Done()
+			_ = lease.Release()
+		}
+	}()
+}
+
 func acquire(t *testing.T, locks *holdfast.Client, name string, o ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	lease, err := locks.Acquire(t.Context(), name, o...)
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = lease.Release() })
 	return lease
 }
 
-// tab is a window of its own, with its own cookies. What goes wrong in it fails the test.
+// A tab is a browser tab with its own cookies. Script errors and requests outside its URL fail the test.
 type tab struct {
 	testing.TB
 	ctx context.Context
 	url string
 
-	mu    sync.Mutex
-	wrong []string
+	mu       sync.Mutex
+	problems []string
 }
 
 func open(t testing.TB, url string, width, height int64) *tab {
 	t.Helper()
 	ctx, cancel := cdp.NewContext(browser, cdp.WithNewBrowserContext())
 	b := &tab{TB: t, ctx: ctx, url: url}
-	if err := cdp.Do(ctx, cdp.EmulateViewport(width, height)); err != nil { // the first action's ctx is that of the tab
+	if err := cdp.Do(ctx, cdp.EmulateViewport(width, height)); err != nil { // this binds the tab's lifetime to ctx
 		t.Fatal(err)
 	}
 	messages, requests := cdp.Console(ctx), cdp.Events(ctx, network.RequestWillBeSent)
 	go func() {
 		for m, err := range messages {
-			refused := strings.Contains(m.Text, "status of 403") || strings.Contains(m.Text, "status of 422") // as it should
-			if err == nil && !refused && slices.Contains([]string{"error", "warning", "exception"}, string(m.Type)) {
-				b.note(string(m.Type) + ": " + m.Text)
+			expected := strings.Contains(m.Text, "status of 403") || strings.Contains(m.Text, "status of 422")
+			if err == nil && !expected && slices.Contains([]string{"error", "warning", "exception"}, string(m.Type)) {
+				b.addProblem(string(m.Type) + ": " + m.Text)
 			}
 		}
 	}()
 	go func() {
 		for r, err := range requests {
 			if err == nil && !strings.HasPrefix(r.Request.URL, url+"/") && !strings.HasPrefix(r.Request.URL, "data:") {
-				b.note("a request to " + r.Request.URL)
+				b.addProblem("unexpected request to " + r.Request.URL)
 			}
 		}
 	}()
@@ -160,17 +177,17 @@ func open(t testing.TB, url string, width, height int64) *tab {
 		cancel()
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		for _, text := range b.wrong {
+		for _, text := range b.problems {
 			t.Error(text)
 		}
 	})
 	return b
 }
 
-func (b *tab) note(text string) {
+func (b *tab) addProblem(text string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.wrong = append(b.wrong, text)
+	b.problems = append(b.problems, text)
 }
 
 func (b *tab) do(steps ...cdp.Action[cdp.Void]) {
@@ -196,7 +213,7 @@ func (b *tab) eval(script string) string {
 	return text
 }
 
-// await waits until a script gives true.
+// await blocks until a JavaScript expression is truthy.
 func (b *tab) await(script string) {
 	b.Helper()
 	for end := time.Now().Add(testserver.WaitTimeout); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
@@ -204,17 +221,19 @@ func (b *tab) await(script string) {
 			return
 		}
 	}
-	b.Fatalf("never: %s\n%s", script, b.eval("document.body.innerText"))
+	b.Fatalf("timed out waiting for %s\n%s", script, b.eval("document.body.innerText"))
 }
 
-// sees waits until the page has a text.
-func (b *tab) sees(text string) {
+// awaitText blocks until the page contains text.
+func (b *tab) awaitText(text string) {
 	b.Helper()
 	b.await(fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
 func (b *tab) signIn(token string) {
 	b.Helper()
+	b.visit("/")
+	// The first page reloads once, after it has saved the time zone.
 	b.visit("/")
 	b.do(cdp.SendKeys("#token", token+"\r"))
 	b.await(`document.querySelector("#headline")`)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package console_test
 
 import (
@@ -16,10 +18,10 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-const hard = "<img src=x onerror=alert(1)>/\u202egpj.exe/👩‍👩‍👧/مفتاح/"
+const hostileName = "<img src=x onerror=alert(1)>/\u202egpj.exe/👩‍👩‍👧/مفتاح/"
 
-// Every page is readable for all, in both themes, on a phone, in Chinese, and whatever a lock is called.
-func TestPages(t *testing.T) {
+// Every page passes axe-core's checks and fits the viewport, in both themes and languages, with a hostile lock name.
+func TestAccessibility(t *testing.T) {
 	d := startDaemon(t)
 	tool, err := testserver.Tool("node-clients/node_modules/axe-core/axe.min.js")
 	if err != nil {
@@ -31,9 +33,9 @@ func TestPages(t *testing.T) {
 	}
 	sync, shop := d.worker(t, "wh-2/stock-sync[2213]"), d.worker(t, "web-1/checkout[841]")
 	acquire(t, sync, "stock/sku-771")
-	acquire(t, sync, hard+strings.Repeat("x", 512-len(hard)))
+	acquire(t, sync, hostileName+strings.Repeat("x", 512-len(hostileName)))
 	acquire(t, sync, "exports/pdf", holdfast.Limit(4))
-	go func() { _, _ = shop.Acquire(t.Context(), "stock/sku-771") }()
+	enqueue(t, shop, "stock/sku-771")
 	for _, c := range []struct {
 		width              int64
 		theme, lang, color string
@@ -49,38 +51,38 @@ func TestPages(t *testing.T) {
 				t.Errorf("%s: %s", b.eval("location"), bad)
 			}
 			if wide := b.eval("document.documentElement.scrollWidth"); wide != fmt.Sprint(c.width) {
-				t.Errorf("%s is %s wide", b.eval("location"), wide)
+				t.Errorf("%s: width = %s, want the viewport width", b.eval("location"), wide)
 			}
 			if color := b.eval("getComputedStyle(document.body).backgroundColor"); color != c.color {
-				t.Errorf("%s is %s", b.eval("location"), color)
+				t.Errorf("%s: unexpected background color %s", b.eval("location"), color)
 			}
 		}
 		check()
-		b.signIn(d.mia)
+		b.signIn(d.adminToken)
 		b.await(`document.querySelectorAll("#list tbody tr").length == 3`)
 		check()
-		for _, path := range []string{"overview", "once?key=payment", "log", "lock?name=nobody", "lock?name=stock/sku-771"} {
+		for _, path := range []string{"overview", "once?key=payment", "log", "lock?name=missing", "lock?name=stock/sku-771"} {
 			b.visit("/" + path)
 			check()
 		}
-		b.do(cdp.Click(".free summary"))
+		b.do(cdp.Click(".break summary"))
 		check()
 	}
 }
 
-// The list follows the store, but no row moves under the pointer.
-func TestLive(t *testing.T) {
+// The list updates live, but rows stay in place while the pointer is over them.
+func TestLiveUpdates(t *testing.T) {
 	d := startDaemon(t)
 	b := open(t, d.url, 1280, 800)
-	b.signIn(d.tom)
-	b.sees("Nothing is locked.")
+	b.signIn(d.viewerToken)
+	b.awaitText("No locks are held.")
 	b.eval(`window.names = () => [...document.querySelectorAll("#list tbody a")].map(a => a.innerText)`)
 	shop, jobs := d.worker(t, "web-1/checkout[841]"), d.worker(t, "jobs-1/export[1207]")
 	first := acquire(t, shop, "orders/1")
 	second := acquire(t, shop, "orders/2")
-	b.sees("orders/2")
-	b.await(`document.querySelector("#list .held").innerText > "1"`) // it ticks
-	go func() { _, _ = jobs.Acquire(t.Context(), "orders/2") }()
+	b.awaitText("orders/2")
+	b.await(`document.querySelector("#list .held").innerText > "1"`) // the duration advances
+	enqueue(t, jobs, "orders/2")
 	b.await(`document.querySelector("#list .longest time") && names()[0] == "orders/2"`) // the longest wait comes first
 
 	x, y := 0.0, 0.0
@@ -90,20 +92,20 @@ func TestLive(t *testing.T) {
 	_ = first.Release()
 	acquire(t, shop, "orders/3")
 	b.await(`document.querySelector("#list tr.gone .held").innerText == "gone"`)
-	b.sees("1 new")
+	b.awaitText("1 new")
 	if rows := b.eval("names()"); rows != "orders/2,orders/1" {
-		t.Errorf("under the pointer: %s", rows)
+		t.Errorf("rows moved under the pointer: %s", rows)
 	}
 	b.do(cdp.MouseEvent("mouseMoved", 5, 5))
 	b.await(`names() == "orders/2,orders/3"`)
 
 	b.do(cdp.Click("#live"))
-	b.sees("Paused at")
+	b.awaitText("Paused at")
 	_ = second.Release()
 	acquire(t, shop, "orders/4")
 	b.do(cdp.Click("#live"))
-	b.sees("orders/4")
-	b.sees("jobs-1/export[1207]")
+	b.awaitText("orders/4")
+	b.awaitText("jobs-1/export[1207]")
 }
 
 func TestSearchByKeyboard(t *testing.T) {
@@ -113,24 +115,24 @@ func TestSearchByKeyboard(t *testing.T) {
 		acquire(t, shop, name)
 	}
 	b := open(t, d.url, 1280, 800)
-	b.signIn(d.tom)
-	b.sees("stock/1")
+	b.signIn(d.viewerToken)
+	b.awaitText("stock/1")
 	b.do(cdp.KeyEvent("/"))
 	b.await(`document.activeElement.name == "q"`)
-	b.do(cdp.SetValue("[name=q]", ""), cdp.KeyEvent("orders")) // a real key would not have typed the slash
+	b.do(cdp.SetValue("[name=q]", ""), cdp.KeyEvent("orders")) // a simulated key press also types the slash
 	b.await(`document.querySelectorAll("#list tbody tr").length == 2 && location.search.includes("q=orders")`)
 	acquire(t, shop, "orders/3")
 	acquire(t, shop, "stock/2")
-	b.sees("orders/3")
+	b.awaitText("orders/3")
 	if strings.Contains(b.eval("document.body.innerText"), "stock/") {
-		t.Error("the stream does not know what is searched for")
+		t.Error("the stream ignores the search query")
 	}
 	b.do(cdp.KeyEvent(kb.Escape))
-	b.sees("stock/2")
-	b.do(cdp.KeyEvent("nobody"))
-	b.sees("Nothing matches “nobody” now.")
+	b.awaitText("stock/2")
+	b.do(cdp.KeyEvent("missing"))
+	b.awaitText("No active locks match “missing”.")
 	b.do(cdp.KeyEvent(kb.Escape))
-	b.sees("stock/2")
+	b.awaitText("stock/2")
 	for b.eval(`document.activeElement.closest("#list tbody") != null`) != "true" {
 		b.do(cdp.KeyEvent(kb.Tab))
 	}
@@ -138,77 +140,70 @@ func TestSearchByKeyboard(t *testing.T) {
 	b.await(`location.pathname == "/lock"`)
 }
 
-func TestFree(t *testing.T) {
+func TestBreak(t *testing.T) {
 	d := startDaemon(t)
 	sync, shop := d.worker(t, "wh-2/stock-sync[2213]"), d.worker(t, "web-1/checkout[841]")
 	hung := acquire(t, sync, "stock/sku-771")
-	got := make(chan *holdfast.Lease)
-	go func() {
-		lease, _ := shop.Acquire(t.Context(), "stock/sku-771")
-		got <- lease
-	}()
+	enqueue(t, shop, "stock/sku-771")
 	viewer := open(t, d.url, 1280, 1000)
-	viewer.signIn(d.tom)
+	viewer.signIn(d.viewerToken)
 	viewer.visit("/lock?name=stock/sku-771")
-	viewer.sees("An admin can free it.")
+	viewer.awaitText("Only an admin can break a lock.")
 	b := open(t, d.url, 1280, 1000)
-	b.signIn(d.mia)
+	b.signIn(d.adminToken)
 	b.visit("/lock?name=stock/sku-771")
-	b.sees("1 waits, for")
-	b.do(cdp.Focus(".free summary"), cdp.KeyEvent(kb.Enter))
+	b.awaitText("1 waiting for")
+	b.do(cdp.Focus(".break summary"), cdp.KeyEvent(kb.Enter))
 	b.await(`document.activeElement.name == "typed"`)
 	b.do(cdp.KeyEvent("stock\tsync hangs\r"))
-	b.sees("That is not the name.")
+	b.awaitText("This does not match")
 	b.await(`document.activeElement.name == "typed"`)
 
-	// The viewer may not, even with the admin's form.
-	form := b.eval(`new URLSearchParams(new FormData(document.querySelector(".free form")))`)
+	// A viewer cannot break the lock, even with the admin's form.
+	form := b.eval(`new URLSearchParams(new FormData(document.querySelector(".break form")))`)
 	post := `fetch(location, {method: "POST", body: new URLSearchParams(%q)}).then(r => r.status)`
 	status := viewer.eval(fmt.Sprintf(post, form))
 	if status != "403" || hung.Context().Err() != nil {
-		t.Errorf("a viewer frees a lock: %s", status)
+		t.Errorf("break by a viewer: status = %s, want 403 and no effect", status)
 	}
 
 	b.do(cdp.KeyEvent("a", cdp.KeyModifiers(cdp.ModifierCtrl)), cdp.KeyEvent("stock/sku-771\r"))
-	b.sees("You freed it at")
-	b.await(`document.activeElement.id == "freed"`)
-	if lease := <-got; lease == nil {
-		t.Fatal("the waiter did not get it")
-	}
-	b.sees("web-1/checkout has held it for")
-	viewer.sees("web-1/checkout has held it for")
+	b.awaitText("You broke the lock at")
+	b.await(`document.activeElement.id == "broken"`)
+	b.awaitText("Held by web-1/checkout for")
+	viewer.awaitText("Held by web-1/checkout for")
 	b.visit("/log")
-	b.sees("sync hangs")
+	b.awaitText("sync hangs")
 }
 
-// A page survives its daemon and its store.
+// An open page recovers from a store outage and a daemon restart.
 func TestOutages(t *testing.T) {
 	d := startDaemon(t)
 	shop := d.worker(t, "web-1/checkout[841]")
 	acquire(t, shop, "orders/1")
 	b := open(t, d.url, 1280, 800)
-	b.signIn(d.tom)
-	b.sees("orders/1")
+	b.signIn(d.viewerToken)
+	b.awaitText("orders/1")
 	d.store.Signal(syscall.SIGSTOP)
-	b.sees("Nobody can take or renew a lock.")
+	b.awaitText("Locks cannot be acquired")
 	d.store.Signal(syscall.SIGCONT)
-	b.sees("All is well")
+	b.awaitText("All is well")
 	d.Kill()
-	b.sees("No connection since")
+	b.awaitText("Disconnected since")
 	acquire(t, shop, "orders/2")
 	if err := d.launch(); err != nil {
 		t.Fatal(err)
 	}
-	b.sees("orders/2")
+	b.awaitText("orders/2")
 	b.await(`document.querySelector("#live").innerText == "Live"`)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, text := range b.wrong {
+	for _, text := range b.problems {
 		if !strings.Contains(text, "ERR_") && !strings.Contains(text, "htmx:sse:error") {
 			t.Error(text)
 		}
 	}
-	b.wrong = nil
+	b.problems = nil
 }
 
 // manyLocks starts a daemon with 200,000 locks, and opens its console.
@@ -216,8 +211,8 @@ func manyLocks(t testing.TB) *tab {
 	t.Helper()
 	address := testserver.Addr(testserver.FreePort())
 	d := startDaemon(t, "--store", "memory://", "--ttl", "1h", "--max-locks", "1000000", "--redis-listen", address)
-	client := redis.NewClient(&redis.Options{Addr: address, Password: d.mia, ReadTimeout: -1})
-	conn := client.Conn() // has the locks
+	client := redis.NewClient(&redis.Options{Addr: address, Password: d.adminToken, ReadTimeout: -1})
+	conn := client.Conn() // the locks are scoped to this connection
 	t.Cleanup(func() { _ = errors.Join(conn.Close(), client.Close()) })
 	for i := range 200 {
 		_, err := conn.Pipelined(t.Context(), func(p redis.Pipeliner) error {
@@ -231,16 +226,16 @@ func manyLocks(t testing.TB) *tab {
 		}
 	}
 	b := open(t, d.url, 1280, 800)
-	b.signIn(d.tom)
-	b.sees("1–50 of 200,000 locks")
+	b.signIn(d.viewerToken)
+	b.awaitText("1–50 of 200,000 locks")
 	return b
 }
 
-// 200,000 locks are no reason to wait.
+// Pagination and search work with 200,000 locks.
 func TestManyLocks(t *testing.T) {
 	b := manyLocks(t)
 	b.do(cdp.SendKeys("[name=q]", "/199999"))
-	b.sees("1 lock")
+	b.awaitText("1 lock")
 }
 
 func BenchmarkFirstPaint(b *testing.B) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package console_test
 
 import (
@@ -17,8 +19,8 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// What ran once is listed from each store that keeps results.
-func TestOnce(t *testing.T) {
+// The console lists idempotency keys from Redis, MariaDB and PostgreSQL.
+func TestIdempotencyKeys(t *testing.T) {
 	redis, err1 := redistest.Start()
 	mariadb, err2 := mysqltest.StartMariaDB()
 	postgres, err3 := pgtest.Start()
@@ -42,7 +44,8 @@ func TestOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer locks.Close()
-			listed(t, startDaemon(t, "--store", url), &once.Runner{Locks: locks, Results: resultsOf(t, store), AtMostOnce: true})
+			runner := &once.Runner{Locks: locks, Results: resultsOf(t, store), AtMostOnce: true}
+			checkKeyListing(t, startDaemon(t, "--store", url), runner)
 		})
 	}
 }
@@ -56,9 +59,9 @@ func resultsOf(t *testing.T, store driver.Store) once.ResultStore {
 	return results
 }
 
-func listed(t *testing.T, d *daemon, runner *once.Runner) {
+func checkKeyListing(t *testing.T, d *daemon, runner *once.Runner) {
 	t.Helper()
-	for i := range 1100 { // more than are read at once
+	for i := range 1100 { // more than one scan batch
 		key := fmt.Sprintf("payment/%d", i)
 		if _, err := once.Do(t.Context(), runner, key, func(context.Context) (string, error) {
 			if i == 1000 {
@@ -70,15 +73,15 @@ func listed(t *testing.T, d *daemon, runner *once.Runner) {
 		}
 	}
 	b := open(t, d.url, 1280, 800)
-	b.signIn(d.tom)
+	b.signIn(d.viewerToken)
 	b.visit("/once")
-	b.sees("1–50 of 1,100 keys")
+	b.awaitText("1–50 of 1,100 keys")
 	b.visit("/once?page=22")
-	b.sees("1,051–1,100 of 1,100 keys")
+	b.awaitText("1,051–1,100 of 1,100 keys")
 	b.visit("/once?q=Payment/109&sort=name")
-	b.sees("11 keys")
+	b.awaitText("11 keys")
 	b.await(`document.querySelector("#list tbody tr").innerText.includes("payment/109")`)
-	b.sees("1 run was interrupted and may run at most once.") // when its mark is some seconds old
+	b.awaitText("1 at-most-once run was interrupted.") // after the grace period for new runs
 	b.visit("/once?show=interrupted")
-	b.sees("payment/1000")
+	b.awaitText("payment/1000")
 }

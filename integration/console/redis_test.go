@@ -1,9 +1,11 @@
+//go:build integration
+
 package console_test
 
 import (
 	"bufio"
 	"context"
-	bytes "encoding/binary"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -24,19 +26,20 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// timeless is a real Redis server whose clock is that of a synctest bubble, so that a day takes seconds, and the client
-// of it there. Time stands still in a bubble while somebody waits for the network; so nobody does in the background.
-type timeless struct {
+// simulatedRedis is a client for a real Redis server that follows a synctest bubble's clock, so that a simulated day
+// takes seconds. A bubble's clock cannot advance while a goroutine waits for the network, so the client never reads in
+// the background.
+type simulatedRedis struct {
 	clock         *os.File
 	info          driver.Info
-	took          atomic.Int64 // the last call, in ns
-	calls, events link
+	latency       atomic.Int64 // of the latest call, in real nanoseconds
+	calls, events redisConn
 
 	mu      sync.Mutex
 	message func(string)
 }
 
-func startTimeless(t *testing.T) *timeless {
+func startSimulatedRedis(t *testing.T) *simulatedRedis {
 	t.Helper()
 	dir := t.TempDir()
 	library, file := filepath.Join(dir, "clock.so"), filepath.Join(dir, "clock")
@@ -44,15 +47,15 @@ func startTimeless(t *testing.T) *timeless {
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	s := &timeless{}
+	s := &simulatedRedis{}
 	if s.clock, err = os.Create(file); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.clock.Close() })
-	s.set()
+	s.syncClock()
 	t.Setenv("CLOCK", file)
 	t.Setenv("LD_PRELOAD", library)
-	socket := filepath.Join(dir, "redis") // is faster
+	socket := filepath.Join(dir, "redis") // faster than TCP
 	server, err := redistest.Start("--unixsocket", socket)
 	_ = os.Unsetenv("LD_PRELOAD")
 	if err != nil {
@@ -65,7 +68,7 @@ func startTimeless(t *testing.T) *timeless {
 	}
 	s.info = store.Info()
 	_ = store.Close()
-	for _, l := range []*link{&s.calls, &s.events} {
+	for _, l := range []*redisConn{&s.calls, &s.events} {
 		if l.Conn, err = net.Dial("unix", socket); err != nil {
 			t.Fatal(err)
 		}
@@ -74,28 +77,28 @@ func startTimeless(t *testing.T) *timeless {
 	return s
 }
 
-// set gives the server the time of the caller.
-func (s *timeless) set() {
+// syncClock sets the time that the server sees to the caller's current time.
+func (s *simulatedRedis) syncClock() {
 	now := time.Now()
-	data := bytes.NativeEndian.AppendUint64(nil, uint64(now.Unix()))
-	data = bytes.NativeEndian.AppendUint64(data, uint64(now.Nanosecond()/1000))
+	data := binary.NativeEndian.AppendUint64(nil, uint64(now.Unix()))
+	data = binary.NativeEndian.AppendUint64(data, uint64(now.Nanosecond()/1000))
 	_, _ = s.clock.WriteAt(data, 0)
 }
 
 // Do implements [redislock.Client].
-func (s *timeless) Do(_ context.Context, _ int, commands ...[]string) []any {
-	var began, ended syscall.Timeval
-	_ = syscall.Gettimeofday(&began)
-	s.set()
+func (s *simulatedRedis) Do(_ context.Context, _ int, commands ...[]string) []any {
+	var start, end syscall.Timeval
+	_ = syscall.Gettimeofday(&start)
+	s.syncClock()
 	replies := s.calls.do(commands...)
-	_ = syscall.Gettimeofday(&ended)
-	s.took.Store(ended.Nano() - began.Nano())
-	s.hear()
+	_ = syscall.Gettimeofday(&end)
+	s.latency.Store(end.Nano() - start.Nano())
+	s.deliverMessages()
 	return replies
 }
 
-// hear takes what was published.
-func (s *timeless) hear() {
+// deliverMessages passes all pending pub/sub messages to the subscriber.
+func (s *simulatedRedis) deliverMessages() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.message == nil {
@@ -103,14 +106,14 @@ func (s *timeless) hear() {
 	}
 	for reply := s.events.do([]string{"PING"})[0]; ; reply = s.events.read() {
 		list, _ := reply.([]any)
-		if len(list) < 3 { // the answer to PING
+		if len(list) < 3 { // the reply to PING
 			return
 		}
 		s.message(fmt.Sprint(list[2]))
 	}
 }
 
-func (s *timeless) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {
+func (s *simulatedRedis) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {
 	s.mu.Lock()
 	s.events.do([]string{"SUBSCRIBE", channel})
 	s.message = message
@@ -120,28 +123,28 @@ func (s *timeless) Subscribe(ctx context.Context, channel string, ready func(), 
 	return ctx.Err()
 }
 
-func (s *timeless) Nodes(context.Context) ([]redislock.Client, error) { return nil, nil }
+func (s *simulatedRedis) Nodes(context.Context) ([]redislock.Client, error) { return nil, nil }
 
-func (s *timeless) Close() {}
+func (s *simulatedRedis) Close() {}
 
-// link is a connection to Redis.
-type link struct {
+// A redisConn is a minimal synchronous Redis client.
+type redisConn struct {
 	net.Conn
 	in *bufio.Reader
 	mu sync.Mutex
 }
 
-func (l *link) do(commands ...[]string) []any {
+func (l *redisConn) do(commands ...[]string) []any {
 	var b strings.Builder
-	for _, words := range commands {
-		fmt.Fprintf(&b, "*%d\r\n", len(words))
-		for _, word := range words {
-			fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(word), word)
+	for _, args := range commands {
+		fmt.Fprintf(&b, "*%d\r\n", len(args))
+		for _, arg := range args {
+			fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(arg), arg)
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, _ = io.WriteString(l, b.String()) // the answer tells of an error
+	_, _ = io.WriteString(l, b.String()) // any error surfaces in read
 	replies := make([]any, len(commands))
 	for i := range replies {
 		replies[i] = l.read()
@@ -149,7 +152,7 @@ func (l *link) do(commands ...[]string) []any {
 	return replies
 }
 
-func (l *link) read() any {
+func (l *redisConn) read() any {
 	line, err := l.in.ReadString('\n')
 	if err != nil {
 		return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)

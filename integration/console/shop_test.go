@@ -1,3 +1,5 @@
+//go:build integration
+
 package console_test
 
 import (
@@ -28,34 +30,37 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-var images = flag.String("images", "", "`folder` for the pictures of the documentation")
+var images = flag.String("images", "", "write screenshots to this `directory`")
 
-// now is when the pictures are taken, on a day when a stock sync hangs.
-var now = time.Date(2026, 12, 22, 14, 36, 41, 2e8, time.UTC)
+// screenshotTime is the end of the simulated day.
+var screenshotTime = time.Date(2026, 12, 22, 14, 36, 41, 2e8, time.UTC)
 
-// hung is the page of the lock that the sync has.
-const hung = "/lock?name=stock%2Fsku-771"
+// stuckLockPath is the page of the lock held by a stuck stock sync.
+const stuckLockPath = "/lock?name=stock%2Fsku-771"
 
-// store tells what opening it has found out about the server, and how long that takes to answer.
-type store struct {
+const formType = "application/x-www-form-urlencoded"
+
+// simulatedStore reports the real server's settings and reproduces its latency on the simulated clock.
+type simulatedStore struct {
 	*redislock.Store
-	server *timeless
+	server *simulatedRedis
 }
 
-func (s store) Info() driver.Info { return s.server.info }
+func (s simulatedStore) Info() driver.Info { return s.server.info }
 
-func (s store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
-	<-time.After(time.Duration(s.server.took.Load()))
+func (s simulatedStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	<-time.After(time.Duration(s.server.latency.Load()))
 	return s.Store.List(ctx, prefix, exact)
 }
 
-// shop has programs that use a daemon.
+// A shop simulates the services of an online shop, which acquire locks through a daemon.
 type shop struct {
 	http.Handler
-	ctx    context.Context // of the day
-	secret string
-	redis  *timeless
-	pages  map[string]string
+	ctx     context.Context // canceled when the simulation ends
+	secret  string
+	cookies string
+	redis   *simulatedRedis
+	pages   map[string]string
 }
 
 func (s *shop) sleep(d time.Duration) {
@@ -65,18 +70,18 @@ func (s *shop) sleep(d time.Duration) {
 	}
 }
 
-func (s *shop) call(method, path, kind, body string) *httptest.ResponseRecorder {
+func (s *shop) call(method, path, contentType, body string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequestWithContext(s.ctx, method, path, strings.NewReader(body)), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+s.secret)
-	r.Header.Set("Cookie", "zone=0; holdfast="+s.secret)
-	r.Header.Set("Content-Type", kind)
+	r.Header.Set("Cookie", s.cookies)
+	r.Header.Set("Content-Type", contentType)
 	s.ServeHTTP(w, r)
 	return w
 }
 
-// use holds a lock for a time, or for ever if that is 0, and renews it as long. limit is as in the API. Who is patient
-// waits for ever, others for a minute and a half.
-func (s *shop) use(label, name string, limit int, patient bool, took, renewed time.Duration) {
+// hold acquires a lock and renews it for holdFor, or indefinitely if that is 0. If crashAfter is positive, it stops
+// renewing after that time. It waits up to 90 seconds for the lock unless waitForever is set.
+func (s *shop) hold(label, name string, limit int, waitForever bool, holdFor, crashAfter time.Duration) {
 	api := func(verb string, body map[string]any) (id string) {
 		text, _ := json.Marshal(body)
 		w := s.call("POST", "/v1/"+verb, "application/json", string(text))
@@ -85,34 +90,34 @@ func (s *shop) use(label, name string, limit int, patient bool, took, renewed ti
 		return lock.ID
 	}
 	request := map[string]any{"name": name, "label": label, "limit": limit, "wait_ms": 90_000}
-	if patient {
+	if waitForever {
 		request["wait_ms"] = 3_600_000
 	}
 	id := api("acquire", request)
-	for id == "" && patient && s.ctx.Err() == nil {
+	for id == "" && waitForever && s.ctx.Err() == nil {
 		id = api("acquire", request)
 	}
-	for began := time.Now(); id != "" && s.ctx.Err() == nil; {
-		if left := took - time.Since(began); took > 0 && left <= 10*time.Second {
+	for start := time.Now(); id != "" && s.ctx.Err() == nil; {
+		if left := holdFor - time.Since(start); holdFor > 0 && left <= 10*time.Second {
 			s.sleep(left)
 			api("release", map[string]any{"id": id})
 			return
 		}
 		s.sleep(10 * time.Second)
-		if renewed > 0 && time.Since(began) > renewed {
+		if crashAfter > 0 && time.Since(start) > crashAfter {
 			return
 		}
 		id = api("renew", map[string]any{"id": id})
 	}
 }
 
-// day is what happens: at some time before now, somebody uses a lock.
-var day = []struct {
-	ago           string
-	label, name   string
-	limit         int
-	patient       bool
-	took, renewed time.Duration
+// schedule lists calls to hold, by their time before screenshotTime.
+var schedule = []struct {
+	ago                 string
+	label, name         string
+	limit               int
+	waitForever         bool
+	holdFor, crashAfter time.Duration
 }{
 	{"28h20m", "jobs-1/billing[912]", "leader/billing", 0, false, 0, 0},
 	{"28h19m", "jobs-2/billing[877]", "leader/billing", 0, true, 0, 0},
@@ -164,45 +169,46 @@ var day = []struct {
 	{"1.4s", "web-1/checkout[841]", "stock/sku-1043", 0, false, 0, 0},
 }
 
-// trade is the ordinary business of the last hour.
-func (s *shop) trade() {
+// generateTraffic produces the routine load of the last hour.
+func (s *shop) generateTraffic() {
 	random := rand.New(rand.NewPCG(1, 2))
 	programs := "web-1/checkout[841] web-2/checkout[655] web-3/checkout[1120] web-1/api[796] web-2/api[801]"
-	for i, who := range strings.Fields(programs) {
+	for i, label := range strings.Fields(programs) {
 		pause, seed := time.Duration(2+i)*400*time.Millisecond, random.Uint64()
 		go func() {
 			random := rand.New(rand.NewPCG(seed, 1))
-			for n := 1; time.Until(now) > 5*time.Second; n++ {
+			for n := 1; time.Until(screenshotTime) > 5*time.Second; n++ {
 				s.sleep(time.Duration(random.Int64N(int64(pause))))
 				name := fmt.Sprintf("orders/%d", 47000+random.IntN(1200))
-				if i < 3 && n%2 == 0 && time.Until(now) > 5*time.Minute+20*time.Second {
+				if i < 3 && n%2 == 0 && time.Until(screenshotTime) > 5*time.Minute+20*time.Second {
 					name = "stock/sku-771"
 				}
-				s.use(who, name, 0, false, time.Duration(200+random.ExpFloat64()*400)*time.Millisecond, 0)
+				s.hold(label, name, 0, false, time.Duration(200+random.ExpFloat64()*400)*time.Millisecond, 0)
 			}
 		}()
 	}
-	for i := range 10 { // longer work, until others begin that are seen in the pictures
-		who, random := fmt.Sprintf("jobs-%d/export[%d]", 1+i%3, 1100+17*i), rand.New(rand.NewPCG(random.Uint64(), 1))
+	for i := range 10 { // longer jobs, which finish before the scheduled exports begin
+		label, random := fmt.Sprintf("jobs-%d/export[%d]", 1+i%3, 1100+17*i), rand.New(rand.NewPCG(random.Uint64(), 1))
 		go func() {
-			for time.Until(now) > time.Duration(6-i/2)*time.Minute {
-				s.use(who, fmt.Sprintf("exports/%d", random.IntN(1e5)), 0, false, time.Duration(10+random.IntN(40))*time.Second, 0)
+			for time.Until(screenshotTime) > time.Duration(6-i/2)*time.Minute {
+				name := fmt.Sprintf("exports/%d", random.IntN(1e5))
+				s.hold(label, name, 0, false, time.Duration(10+random.IntN(40))*time.Second, 0)
 				s.sleep(time.Duration(random.IntN(10)) * time.Second)
 			}
 		}()
 	}
-	for time.Until(now) > 6*time.Minute {
-		s.use("wh-2/stock-sync[2213]", "stock/sku-771", 0, false, 800*time.Millisecond, 0)
+	for time.Until(screenshotTime) > 6*time.Minute {
+		s.hold("wh-2/stock-sync[2213]", "stock/sku-771", 0, false, 800*time.Millisecond, 0)
 		s.sleep(5 * time.Minute)
 	}
 }
 
-// live lives the day until now, and keeps the pages as they are then.
-func (s *shop) live(t *testing.T) {
+// simulate runs the day and saves the console's pages at screenshotTime.
+func (s *shop) simulate(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	s.ctx = ctx
-	s.sleep(time.Until(now.Add(-29 * time.Hour)))
+	s.sleep(time.Until(screenshotTime.Add(-29 * time.Hour)))
 	secret, line, err := server.NewAccessToken("mia", server.RoleAdmin, "")
 	if err != nil {
 		t.Fatal(err)
@@ -211,47 +217,58 @@ func (s *shop) live(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	daemon, err := server.New(store{redislock.NewFromAdapter(s.redis, false), s.redis}, &server.Options{AccessTokens: tokens})
+	store := simulatedStore{redislock.NewFromAdapter(s.redis, false), s.redis}
+	daemon, err := server.New(store, &server.Options{AccessTokens: tokens})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Handler, s.secret = daemon.Handler(), secret
-	for _, d := range day {
+	for _, d := range schedule {
 		ago, err := time.ParseDuration(d.ago)
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(time.Until(now.Add(-ago)), func() { s.use(d.label, d.name, d.limit, d.patient, d.took, d.renewed) })
+		time.AfterFunc(time.Until(screenshotTime.Add(-ago)), func() {
+			s.hold(d.label, d.name, d.limit, d.waitForever, d.holdFor, d.crashAfter)
+		})
 	}
-	time.AfterFunc(time.Until(now.Add(-time.Hour)), s.trade)
-	s.sleep(time.Until(now) - 4*time.Second)
-	for time.Until(now) > 0 { // somebody reads
-		s.keep("/", "/")
+	time.AfterFunc(time.Until(screenshotTime.Add(-time.Hour)), s.generateTraffic)
+	s.sleep(time.Until(screenshotTime) - 4*time.Second)
+	s.signIn()
+	for time.Until(screenshotTime) > 0 { // page views raise the polling rate
+		s.savePage("/", "/")
 		s.sleep(time.Second)
 	}
-	for _, path := range []string{"/", "/overview", hung} {
-		s.keep(path, path)
+	for _, path := range []string{"/", "/overview", stuckLockPath} {
+		s.savePage(path, path)
 	}
-	form := url.Values{"typed": {"stock/sku-771"}, "reason": {"sync hangs since the 14:30 deploy"}}
+	form := url.Values{"typed": {"stock/sku-771"}, "reason": {"sync stuck since the 14:30 deploy"}}
 	for _, field := range []string{"csrf", "owner", "token"} {
-		form.Set(field, regexp.MustCompile(`name="` + field + `" value="([^"]*)"`).FindStringSubmatch(s.pages[hung])[1])
+		pattern := regexp.MustCompile(`name="` + field + `" value="([^"]*)"`)
+		form.Set(field, pattern.FindStringSubmatch(s.pages[stuckLockPath])[1])
 	}
-	if code := s.call("POST", hung, "application/x-www-form-urlencoded", form.Encode()).Code; code != http.StatusSeeOther {
-		t.Errorf("not freed: %d", code)
+	if code := s.call("POST", stuckLockPath, formType, form.Encode()).Code; code != http.StatusSeeOther {
+		t.Errorf("break: status = %d, want 303", code)
 	}
 	s.sleep(6 * time.Second)
-	s.keep("/freed", hung)
+	s.savePage("/broken", stuckLockPath)
 	if err := daemon.Close(); err != nil {
 		t.Error(err)
 	}
 }
 
-func (s *shop) keep(as, path string) { s.pages[as] = s.call("GET", path, "", "").Body.String() }
+func (s *shop) signIn() {
+	for _, c := range s.call("POST", "/signin", formType, "token="+s.secret).Result().Cookies() {
+		s.cookies += c.Name + "=" + c.Value + "; "
+	}
+}
 
-// The day of a shop, as its people would see it. With -images it makes the pictures of the documentation.
+func (s *shop) savePage(as, path string) { s.pages[as] = s.call("GET", path, "", "").Body.String() }
+
+// TestShop checks the console after a simulated day. With -images, it also writes the documentation's screenshots.
 func TestShop(t *testing.T) {
-	s := &shop{redis: startTimeless(t), pages: map[string]string{}}
-	synctest.Test(t, s.live)
+	s := &shop{redis: startSimulatedRedis(t), pages: map[string]string{}}
+	synctest.Test(t, s.simulate)
 	mux := http.NewServeMux()
 	mux.Handle("/assets/", http.FileServer(http.Dir("../../server/internal/console")))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
@@ -265,36 +282,36 @@ func TestShop(t *testing.T) {
 	web := httptest.NewServer(mux)
 	t.Cleanup(web.Close) // after the tabs
 	for _, p := range []struct {
-		file, path, sees, theme string
+		file, path, text, theme string
 		width, height           int64
 	}{
-		{"console-locks", "/", "2 locks need a look", "light", 1280, 912},
-		{"console-locks-dark", "/", "2 locks need a look", "dark", 1280, 912},
-		{"console-lock", hung, "7 wait, the first for 4m 12s.", "light", 1280, 900},
+		{"console-locks", "/", "2 locks need attention", "light", 1280, 912},
+		{"console-locks-dark", "/", "2 locks need attention", "dark", 1280, 912},
+		{"console-lock", stuckLockPath, "7 waiting, the longest for 4m 12s.", "light", 1280, 900},
 		{"console-overview", "/overview", "Yes: 4m 12s for stock/sku-771", "light", 1280, 690},
-		{"console-phone", "/freed", "You freed it at 14:36:41", "light", 390, 844},
+		{"console-phone", "/broken", "You broke the lock at 14:36:41", "light", 390, 844},
 	} {
 		b := open(t, web.URL, p.width, p.height)
 		b.do(cdp.EmulateViewport(p.width, p.height, cdp.EmulateScale(2)))
-		b.do(cdp.Func(func(ctx context.Context, t *cdp.Target) error { // its clock stands still
+		b.do(cdp.Func(func(ctx context.Context, t *cdp.Target) error { // freeze the page's clock
 			script := page.AddScriptToEvaluateOnNewDocumentParams{Source: "const t = Date.now() + 300; Date.now = () => t"}
 			_, err := protocol.Call(ctx, t, page.AddScriptToEvaluateOnNewDocument, script)
 			return err
 		}))
 		b.visit(p.path)
 		b.eval(`document.documentElement.classList.add("` + p.theme + `")`)
-		b.sees(p.sees)
+		b.awaitText(p.text)
 		if p.file == "console-lock" {
-			b.do(cdp.Click(".free summary"), cdp.SendKeys("[name=typed]", "stock/sku-771"),
-				cdp.SendKeys("[name=reason]", "sync hangs since the 14:30 deploy"), cdp.Blur("[name=reason]"))
+			b.do(cdp.Click(".break summary"), cdp.SendKeys("[name=typed]", "stock/sku-771"),
+				cdp.SendKeys("[name=reason]", "sync stuck since the 14:30 deploy"), cdp.Blur("[name=reason]"))
 		}
 		if *images == "" {
 			continue
 		}
-		b.await("!document.getAnimations().length") // colours change slowly
-		picture, err := cdp.Run(b.ctx, cdp.CaptureScreenshot())
+		b.await("!document.getAnimations().length") // wait for color transitions
+		screenshot, err := cdp.Run(b.ctx, cdp.CaptureScreenshot())
 		if err == nil {
-			err = os.WriteFile(filepath.Join(*images, p.file+".png"), picture, 0o644)
+			err = os.WriteFile(filepath.Join(*images, p.file+".png"), screenshot, 0o644)
 		}
 		if err != nil {
 			t.Fatal(err)

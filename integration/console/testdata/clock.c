@@ -1,4 +1,4 @@
-// A server that loads this has the time that stands in the file $CLOCK, as a struct timeval.
+// When preloaded, this library makes gettimeofday return the struct timeval stored in the file $CLOCK.
 #include <fcntl.h>
 #include <stdlib.h>
 #include <sys/time.h>

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -26,6 +28,8 @@ type client struct {
 	opts         *lockOptions
 	startedAt    time.Time // when --wait started to count
 	stopProgress func()    // set for the duration of each acquire
+
+	lastOutage atomic.Pointer[error] // cause of the latest outage since the last acquire
 }
 
 // connect opens the store, retrying within --wait while it is unavailable.
@@ -93,7 +97,9 @@ func (c *client) handleEvent(e holdfast.Event) {
 		c.stopProgress = c.startProgress(e.Name, e.Label)
 	case holdfast.EventAcquired, holdfast.EventFailed:
 		c.stopProgress()
+		c.lastOutage.Store(nil)
 	case holdfast.EventUnavailable:
+		c.lastOutage.Store(&e.Err)
 		if c.opts.wait != 0 || c.app.commandRunning.Load() {
 			c.reportOutage(e.Err)
 		}
@@ -160,13 +166,17 @@ func (c *client) lostError(lease *holdfast.Lease) *message {
 	switch err := lease.LastRenewalError(); {
 	case errors.Is(err, holdfast.ErrLost):
 		reason = "it expired or was broken"
-		if err.Error() != holdfast.ErrLost.Error() {
-			reason = errorText(err)
+		if detail, ok := strings.CutPrefix(errorText(err), holdfast.ErrLost.Error()+": "); ok {
+			reason = detail
 		}
 	case err != nil:
 		reason = "renewal failed: " + errorText(err)
 	case c.app.result.Expired || errors.Is(context.Cause(lease.Context()), holdfast.ErrLost):
 		reason = "no renewal completed in time; the store did not respond or this process was paused"
+		if outage := c.lastOutage.Load(); outage != nil {
+			// Terminating the command can end the outage and let a late renewal succeed, as with a database dump.
+			reason = "no renewal completed in time; last error: " + errorText(*outage)
+		}
 	default: // only the release noticed
 		reason = "it expired or was broken"
 	}

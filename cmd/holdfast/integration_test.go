@@ -107,7 +107,7 @@ func TestMariaDB(t *testing.T) {
 	query("CREATE TABLE big AS SELECT seq, REPEAT('x', 1000) FROM seq_1_to_3000")
 	for _, mode := range []string{"lease", "row"} {
 		e.store = server.URL() + "?mode=" + mode
-		e.start("run", "--quiet", "--ttl", "9s", "backup", "--", "sh", "-c", "mariadb-dump"+login+" | sleep 1000").
+		e.start("run", "--quiet", "--ttl", "12s", "backup", "--", "sh", "-c", "mariadb-dump"+login+" | sleep 1000").
 			wantExit(77, "--single-transaction")
 	}
 }
@@ -129,7 +129,7 @@ func TestZooKeeperWithShortSessions(t *testing.T) {
 }
 
 func TestHazelcastWithShortSessions(t *testing.T) {
-	e := newFileEnv(t)
+	e := &env{T: t, dir: t.TempDir()} // not parallel: starting three JVMs would starve the other tests
 	cluster, err := hazelcasttest.Start(20 * time.Second)
 	noError(t, err)
 	defer cluster.Close()

@@ -213,12 +213,24 @@ func parseBool(u *dsn.URL, name string, fallback bool) bool {
 	return value
 }
 
+// dial returns a connection that discards unsent data when it is closed. Otherwise the kernel would keep
+// retransmitting an abandoned acquire through a partition, and deliver it after its release, blocking the lock for a
+// TTL.
 func (c *config) dial(ctx context.Context, addr string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: c.dialTimeout}
+	dial := dialer.DialContext
 	if c.tls != nil {
-		return (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext(ctx, c.network, addr)
+		dial = (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext
 	}
-	return dialer.DialContext(ctx, c.network, addr)
+	conn, err := dial(ctx, c.network, addr)
+	transport := conn
+	if secure, ok := conn.(*tls.Conn); ok {
+		transport = secure.NetConn()
+	}
+	if tcp, ok := transport.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0)
+	}
+	return conn, err
 }
 
 // clientOptions returns the rueidis options that servers and sentinels have in common.

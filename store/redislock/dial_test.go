@@ -1,0 +1,30 @@
+package redislock
+
+import (
+	"errors"
+	"net"
+	"syscall"
+	"testing"
+)
+
+// A reset shows that the kernel has discarded the connection's unsent requests.
+func TestCloseResetsConnection(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	client, err := (&config{network: "tcp"}).dial(t.Context(), listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	client.Close()
+	if _, err := server.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("Read = %v, want a connection reset", err)
+	}
+}

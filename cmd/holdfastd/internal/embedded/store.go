@@ -1,0 +1,215 @@
+// Package embedded runs an etcd server inside holdfastd, either standalone or as one member of a cluster.
+//
+// Consensus is left entirely to etcd. This package automates the work of an etcd operator: forming the cluster,
+// replacing a member that lost its disk, compacting the history and recovering from a full database.
+package embedded
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/etcdlock"
+)
+
+// Store is a [driver.Store] backed by an etcd server in this process.
+type Store struct {
+	*etcdlock.Store
+
+	config   Config
+	dirLock  *os.File
+	client   *clientv3.Client
+	identity atomic.Pointer[identity]
+	etcd     atomic.Pointer[etcdserver.EtcdServer] // nil until the member has joined its cluster
+	peers    *peerMonitor                          // nil for a standalone store
+
+	ready  chan struct{}
+	failed chan error
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+// Open starts a store. A standalone store is ready when Open returns. A cluster member does not wait for its peers,
+// and returns [driver.ErrUnavailable] from every operation until it can reach a majority.
+func Open(config Config) (*Store, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &Store{config: config, ready: make(chan struct{}), failed: make(chan error, 1), cancel: cancel}
+	if err := s.init(); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	s.wg.Go(func() {
+		if err := s.run(ctx); ctx.Err() == nil {
+			s.failed <- fmt.Errorf("embedded etcd in %s: %w", s.config.Dir, err)
+		}
+	})
+	if s.config.clustered() {
+		return s, nil
+	}
+	select {
+	case <-s.ready:
+		return s, nil
+	case err := <-s.failed:
+		return nil, errors.Join(err, s.Close())
+	}
+}
+
+func (s *Store) init() (err error) {
+	if err := s.config.normalize(); err != nil {
+		return err
+	}
+	if s.dirLock, err = lockDir(s.config.Dir); err != nil {
+		return err
+	}
+	id, err := loadIdentity(&s.config)
+	if err != nil {
+		return err
+	}
+	s.identity.Store(id)
+	if s.config.clustered() {
+		if s.peers, err = newPeerMonitor(&s.config, s.status); err != nil {
+			return err
+		}
+	}
+	s.client, err = clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + s.config.socket()}, Logger: zap.NewNop()})
+	if err == nil {
+		s.Store = etcdlock.New(s.client)
+	}
+	return err
+}
+
+// lockDir creates dir and reserves it for this process until the returned file is closed.
+func lockDir(dir string) (*os.File, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create data directory: %w (choose another with --data)", err)
+	}
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		_ = f.Close()
+		return nil, fmt.Errorf("lock data directory %s: %w (is another holdfastd using it?)", dir, err)
+	}
+	return f, nil
+}
+
+// run starts etcd and maintains it until it fails or ctx is done.
+func (s *Store) run(ctx context.Context) error {
+	e, err := s.start(ctx)
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	defer e.Server.Stop() // Close alone would wait for a member that has never reached a majority
+	s.etcd.Store(e.Server)
+
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	m := &maintainer{etcd: e.Server, quota: s.config.Quota}
+	tasks.Go(func() { repeat(ctx, compactionInterval, "compaction", m.compact) })
+	tasks.Go(func() { repeat(ctx, time.Second, "quota recovery", m.reclaimSpace) })
+	if s.config.clustered() {
+		tasks.Go(func() { repeat(ctx, pollInterval, "member replacement", s.checkPeers) })
+	}
+	for ready := e.Server.ReadyNotify(); ; ready = nil {
+		select {
+		case <-ready:
+			close(s.ready)
+		case err := <-e.Err():
+			return err
+		case <-e.Server.StopNotify():
+			return errors.New("the server stopped; if this member has been replaced, restart it with an empty directory")
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// start starts etcd, first joining the cluster and creating the database if the data directory is new.
+func (s *Store) start(ctx context.Context) (*embed.Etcd, error) {
+	if !hasRaftLog(&s.config) {
+		if s.config.clustered() {
+			if err := s.join(ctx); err != nil {
+				return nil, err
+			}
+		}
+		slog.Info("creating a new database", "data", s.config.Dir)
+		if err := s.identity.Load().createDatabase(&s.config); err != nil {
+			return nil, err
+		}
+	}
+	config, err := s.config.etcdConfig(s.identity.Load())
+	if err != nil {
+		return nil, err
+	}
+	return embed.StartEtcd(config)
+}
+
+// repeat runs a task periodically until ctx is done. It logs each error that differs from the previous one.
+func repeat(ctx context.Context, interval time.Duration, name string, task func(context.Context) error) {
+	var previous string
+	for {
+		taskCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		err := task(taskCtx)
+		cancel()
+		if err != nil && ctx.Err() == nil && err.Error() != previous {
+			slog.Warn(name+" failed and will be retried", "error", err)
+		}
+		previous = fmt.Sprint(err)
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Failed returns a channel that receives an error if the etcd server stops or cannot start.
+func (s *Store) Failed() <-chan error { return s.failed }
+
+// UsedBytes returns how much of the database holds data, as opposed to free pages.
+func (s *Store) UsedBytes() int64 {
+	if etcd := s.etcd.Load(); etcd != nil {
+		return etcd.Backend().SizeInUse()
+	}
+	return 0
+}
+
+// Info implements [driver.Store].
+func (s *Store) Info() driver.Info {
+	info := s.Store.Info()
+	if !s.config.clustered() {
+		info.Class = driver.ClassC
+	}
+	return info
+}
+
+// Close implements [driver.Store]. A leader transfers its role to another member before it stops.
+func (s *Store) Close() (err error) {
+	if s.Store != nil {
+		err = errors.Join(s.Store.Close(), s.client.Close())
+	}
+	s.cancel()
+	s.wg.Wait()
+	if s.peers != nil {
+		err = errors.Join(err, s.peers.close())
+	}
+	if s.dirLock != nil {
+		err = errors.Join(err, s.dirLock.Close())
+	}
+	return err
+}

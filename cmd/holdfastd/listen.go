@@ -3,99 +3,127 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"log/slog"
 	"net"
-	"net/http"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
-
-	systemd "github.com/coreos/go-systemd/v22/daemon"
-
-	"github.com/holdfast-go/holdfast/server"
 )
 
-// keepAlive finds callers whose host is gone, so that none stands in a queue for long.
-var keepAlive = net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
+// The replies to connections over the limit. Redis client libraries recognize the exact text.
+const (
+	httpRejection = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n" +
+		"Retry-After: 1\r\nConnection: close\r\n\r\n" +
+		`{"status":503,"title":"Service Unavailable","detail":"too many connections; see --max-connections"}`
+	redisRejection = "-ERR max number of clients reached\r\n"
+)
+
+// listenConfig detects a failed client host within 25 seconds, which ends its waits and connection-scoped locks.
+var listenConfig = net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
 	Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3,
 }}
 
-// listeners opens addresses. Those that other hosts can reach need tokens and TLS. Who comes when there are too many
-// connections gets an answer.
-func (d *daemon) listeners(ctx context.Context, addresses []string, answer string) ([]net.Listener, error) {
-	var secure *tls.Config
-	if d.cert+d.key != "" {
-		pair, err := tls.LoadX509KeyPair(d.cert, d.key)
-		if err != nil {
-			return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
-		}
-		secure = &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}
-	}
-	var list []net.Listener
+// listenAll opens a listener for each address. tlsConfig may be nil, and does not apply to Unix sockets.
+func listenAll(
+	ctx context.Context, o *options, addresses []string, tlsConfig *tls.Config, rejection string,
+) (listeners []*listener, err error) {
 	for _, address := range addresses {
+		l := &listener{limit: o.maxConnections, rejection: rejection}
 		if strings.HasPrefix(address, "/") {
-			l, err := listenUnix(ctx, address)
-			if err != nil {
-				return nil, err
-			}
-			list = append(list, &limited{Listener: l, most: d.connections, answer: answer})
-			continue
+			l.Listener, err = listenUnix(ctx, address, os.FileMode(o.socketMode))
+		} else {
+			l.tlsConfig = tlsConfig
+			l.Listener, err = listenConfig.Listen(ctx, "tcp", address)
 		}
-		l, err := keepAlive.Listen(ctx, "tcp", address)
 		if err != nil {
 			return nil, err
 		}
-		if local, _ := l.Addr().(*net.TCPAddr); !local.IP.IsLoopback() && !d.unsafe && (secure == nil || d.tokens == "") {
-			return nil, fmt.Errorf("other hosts can reach %s: that needs --tokens, --tls-cert and --tls-key, "+
-				"or --unsafe-network", address)
+		if tcp, ok := l.Addr().(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
+			if err := o.checkExposed(address); err != nil {
+				return nil, err
+			}
 		}
-		list = append(list, &limited{Listener: l, secure: secure, most: d.connections, answer: answer})
+		listeners = append(listeners, l)
 	}
-	return list, nil
+	return listeners, nil
 }
 
-// listenUnix makes a socket that only this user can reach, in place of one that nobody serves any more.
-func listenUnix(ctx context.Context, path string) (net.Listener, error) {
-	if c, err := net.Dial("unix", path); err == nil {
-		_ = c.Close()
-		return nil, fmt.Errorf("%s is served by another process", path)
+// listenUnix creates a Unix socket, replacing a stale one. It briefly changes the process's umask.
+func listenUnix(ctx context.Context, path string, mode os.FileMode) (net.Listener, error) {
+	if conn, err := new(net.Dialer).DialContext(ctx, "unix", path); err == nil {
+		_ = conn.Close()
+		return nil, fmt.Errorf("another process is listening on %s", path)
 	}
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == os.ModeSocket {
 		_ = os.Remove(path)
 	}
-	l, err := keepAlive.Listen(ctx, "unix", path)
-	if err != nil {
-		return nil, err
-	}
-	return l, os.Chmod(path, 0o600)
+	// Calling Chmod afterwards would leave a window for other users to connect.
+	previous := syscall.Umask(int(os.ModePerm &^ mode))
+	defer syscall.Umask(previous)
+	return listenConfig.Listen(ctx, "unix", path)
 }
 
-// serve serves until ctx ends.
-func serve(ctx context.Context, s *server.Server, web, redis []net.Listener) error {
-	h := &http.Server{
-		Handler: s.Handler(), ErrorLog: slog.NewLogLogger(slog.Default().Handler(), slog.LevelDebug),
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 16 << 10,
+// A listener limits the number of open connections. It rejects the excess with a reply instead of making them wait.
+type listener struct {
+	net.Listener
+
+	tlsConfig *tls.Config // nil for plaintext
+	limit     int64
+	rejection string
+	open      atomic.Int64
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	for {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		admitted := l.open.Load() < l.limit
+		if admitted {
+			l.open.Add(1)
+			conn = &countedConn{Conn: conn, onClose: sync.OnceFunc(func() { l.open.Add(-1) })}
+		}
+		if l.tlsConfig != nil {
+			conn = tls.Server(conn, l.tlsConfig)
+		}
+		if admitted {
+			return conn, nil
+		}
+		go l.reject(conn)
 	}
-	failed := make(chan error, len(web)+len(redis))
-	for _, l := range web {
-		slog.Info("serving", "address", l.Addr().String())
-		go func() { failed <- h.Serve(l) }()
+}
+
+// reject reads the first request before replying. Otherwise the client might see only a connection reset.
+func (l *listener) reject(conn net.Conn) {
+	_ = conn.SetDeadline(time.Now().Add(time.Second))
+	_, _ = conn.Read(make([]byte, 16<<10))
+	_, _ = conn.Write([]byte(l.rejection))
+	_ = conn.Close()
+}
+
+// url returns the listener's URL, given the protocol's plaintext scheme.
+func (l *listener) url(scheme string) string {
+	switch {
+	case l.Addr().Network() == "unix":
+		scheme = "unix"
+	case l.tlsConfig != nil:
+		scheme += "s"
 	}
-	for _, l := range redis {
-		slog.Info("serving the protocol of Redis", "address", l.Addr().String())
-		go func() { failed <- s.ServeRESP(l) }()
-	}
-	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
-	var err error
-	select {
-	case err = <-failed:
-	case <-ctx.Done():
-	}
-	stopping, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	stopped := make(chan error)
-	go func() { stopped <- h.Shutdown(stopping) }()
-	return errors.Join(err, s.Close(), <-stopped)
+	return scheme + "://" + l.Addr().String()
+}
+
+// A countedConn counts toward its listener's limit until it is closed.
+type countedConn struct {
+	net.Conn
+
+	onClose func()
+}
+
+func (c *countedConn) Close() error {
+	c.onClose()
+	return c.Conn.Close()
 }

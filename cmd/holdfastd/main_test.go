@@ -4,34 +4,30 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
-	"strconv"
+	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
-// asDaemon tells this test binary to be holdfastd.
-const asDaemon = "HOLDFASTD_TEST_DAEMON"
+// daemonEnv makes the test binary run as holdfastd.
+const daemonEnv = "HOLDFASTD_TEST_DAEMON"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asDaemon) != "" {
+	if os.Getenv(daemonEnv) != "" {
 		main()
 		return
 	}
@@ -40,308 +36,204 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// process is a holdfastd, which ends with its test.
-type process struct {
-	t       testing.TB
-	address string
-	args    []string
-	cmd     *exec.Cmd
+func daemonCommand(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, os.Args[0], args...)
+	cmd.Env = append(os.Environ(), daemonEnv+"=1")
+	return cmd
 }
 
-func startDaemon(t testing.TB, args ...string) *process {
+// wantStartupError checks that holdfastd exits with an error that contains want.
+func wantStartupError(t *testing.T, want string, args ...string) {
 	t.Helper()
-	address := testserver.Addr(testserver.FreePort())
-	dir, err := testserver.TempDir("holdfastd") // in memory, since a busy disk takes seconds
-	if err != nil {
-		t.Fatal(err)
+	ctx, cancel := context.WithTimeout(t.Context(), testserver.WaitTimeout)
+	defer cancel()
+	cmd := daemonCommand(ctx, append([]string{"--listen", "127.0.0.1:0"}, args...)...)
+	cmd.Env = append(cmd.Env, "STATE_DIRECTORY="+newServer(t).Dir)
+	output, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(output), want) {
+		t.Errorf("holdfastd %q: %v: %s; want an error containing %q", args, err, output, want)
 	}
-	p := &process{t: t, address: address, args: append([]string{"--listen", address, "--data", dir}, args...)}
-	p.start()
+}
+
+// newServer returns a fixture that is removed when the test ends. Its log is shown if the test fails.
+func newServer(t *testing.T) *testserver.Server {
+	t.Helper()
+	s, err := testserver.NewServer("holdfastd")
+	must(t, err)
 	t.Cleanup(func() {
-		p.kill()
-		_ = os.RemoveAll(dir)
+		if log, err := os.ReadFile(s.Log); err == nil && t.Failed() {
+			t.Logf("log of %s:\n%s", s.Addr(), log[max(0, len(log)-3000):])
+		}
+		s.Close()
 	})
+	return s
+}
+
+// A process is a holdfastd that ends with its test.
+type process struct {
+	*testserver.Server
+
+	t    *testing.T
+	args []string
+	cmd  *exec.Cmd
+}
+
+func newDaemon(t *testing.T, args ...string) *process {
+	t.Helper()
+	p := &process{Server: newServer(t), t: t, args: args}
+	p.Command = func() *exec.Cmd {
+		p.cmd = daemonCommand(context.Background(), append([]string{"--listen", p.Addr(), "--data", p.data()}, p.args...)...)
+		return p.cmd
+	}
+	p.Ready = func() bool { return p.status("/livez") != 0 } // a TLS listener responds with 400
 	return p
 }
 
-func (p *process) start() {
-	p.cmd = exec.Command(os.Args[0], p.args...)
-	p.cmd.Env = append(os.Environ(), asDaemon+"=1")
-	p.cmd.Stderr = os.Stderr
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
-	if err := p.cmd.Start(); err != nil {
-		p.t.Fatal(err)
-	}
-	for begin := time.Now(); ; driver.SleepJitter(context.Background(), 10*time.Millisecond) {
-		if answer, err := http.Get("http://" + p.address + "/healthz"); err == nil {
-			_, _ = io.Copy(io.Discard, answer.Body)
-			if answer.Body.Close(); answer.StatusCode < 500 { // 400 if it wants TLS
-				return
-			}
-		}
-		if time.Since(begin) > 30*time.Second {
-			p.t.Fatal("holdfastd does not answer")
-		}
-	}
+func startDaemon(t *testing.T, args ...string) *process {
+	t.Helper()
+	p := newDaemon(t, args...)
+	must(t, p.Start())
+	return p
 }
 
-func (p *process) kill() {
-	_ = p.cmd.Process.Kill()
-	_ = p.cmd.Wait()
+func (p *process) data() string { return filepath.Join(p.Dir, "data") }
+
+// wipe simulates the loss of the daemon's disk.
+func (p *process) wipe() {
+	p.Kill()
+	must(p.t, os.RemoveAll(p.data()))
 }
 
-func (p *process) signal(s syscall.Signal) {
-	if err := p.cmd.Process.Signal(s); err != nil {
-		p.t.Error(err)
+func (p *process) stop() {
+	p.t.Helper()
+	must(p.t, p.Signal(syscall.SIGTERM))
+	p.waitForExit(0)
+}
+
+func (p *process) waitForExit(want int) {
+	p.t.Helper()
+	waitFor(p.t, "the daemon to exit", func() bool { return p.cmd.Process.Signal(syscall.Signal(0)) != nil })
+	p.Kill() // waits for ProcessState
+	if got := p.cmd.ProcessState.ExitCode(); got != want {
+		p.t.Errorf("exit status %d, want %d", got, want)
 	}
 }
 
-func TestSuite(t *testing.T) {
-	p := startDaemon(t)
-	drivertest.Run(t, drivertest.Server{
-		URL: "holdfast://" + p.address, TTL: 4 * time.Second, // a busy machine renews late
-		Pause: func() func() {
-			p.signal(syscall.SIGSTOP)
-			return func() { p.signal(syscall.SIGCONT) }
-		},
-		Restart: func() {
-			p.kill()
-			p.start()
-		},
+func (p *process) waitForLog(text string) {
+	p.t.Helper()
+	waitFor(p.t, "the log message "+text, func() bool { return strings.Contains(readFile(p.t, p.Log), text) })
+}
+
+func (p *process) waitHealthy() {
+	p.t.Helper()
+	waitFor(p.t, "/healthz to succeed", func() bool { return p.status("/healthz") == http.StatusOK })
+}
+
+var httpClient = &http.Client{Timeout: testserver.WaitTimeout}
+
+// readResponse returns a response's status and body. The status is 0 if the request failed.
+func readResponse(response *http.Response, err error) (status int, body string) {
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer response.Body.Close()
+	data, _ := io.ReadAll(response.Body)
+	return response.StatusCode, string(data)
+}
+
+func (p *process) status(path string) int {
+	status, _ := readResponse(httpClient.Get("http://" + p.Addr() + path))
+	return status
+}
+
+func (p *process) get(path string) string {
+	_, body := readResponse(httpClient.Get("http://" + p.Addr() + path))
+	return body
+}
+
+type object = map[string]any
+
+func (p *process) post(path string, request any) (status int, body string) {
+	data, _ := json.Marshal(request)
+	return readResponse(httpClient.Post("http://"+p.Addr()+path, "application/json", bytes.NewReader(data)))
+}
+
+// call posts a request and checks its status. It retries while the daemon is unexpectedly unavailable.
+func (p *process) call(want int, path string, request any) (lease wire.Lease) {
+	p.t.Helper()
+	var status int
+	var body string
+	_ = testserver.WaitFor(path, func() bool {
+		status, body = p.post(path, request)
+		return status == want || status != 0 && status != http.StatusServiceUnavailable
 	})
+	if status != want {
+		p.t.Fatalf("POST %s: status %d, want %d: %s", path, status, want, body)
+	}
+	_ = json.Unmarshal([]byte(body), &lease)
+	return lease
 }
 
-// lock is the answer to an acquire or a renewal.
-type lock struct {
-	ID     string `json:"id"`
-	TTL    int64  `json:"ttl_ms"`
-	Waited int64  `json:"waited_ms"`
+// acquire obtains a lease that outlasts the test.
+func (p *process) acquire(name string) wire.Lease {
+	p.t.Helper()
+	return p.call(http.StatusOK, "/v1/acquire", object{"name": name, "ttl_ms": 600_000, "request_id": name})
 }
 
-// post sends a request, until the daemon answers, and tells until when a lock may be trusted.
-func (p *process) post(path string, body map[string]any) (status int, l lock, until time.Time) {
-	text, _ := json.Marshal(body)
-	for p.t.Context().Err() == nil {
-		sent := time.Now()
-		answer, err := http.Post("http://"+p.address+path, "application/json", bytes.NewReader(text))
-		if err != nil {
-			driver.SleepJitter(p.t.Context(), 20*time.Millisecond)
-			continue
-		}
-		_ = json.NewDecoder(answer.Body).Decode(&l)
-		answer.Body.Close()
-		return answer.StatusCode, l, sent.Add(time.Duration(l.TTL+l.Waited) * time.Millisecond)
-	}
-	return 0, l, time.Time{}
+// wantHeld checks that a lease excludes other callers and can be renewed.
+func (p *process) wantHeld(lease wire.Lease) {
+	p.t.Helper()
+	p.call(http.StatusLocked, "/v1/acquire", object{"name": lease.Name})
+	p.call(http.StatusOK, "/v1/renew", object{"id": lease.ID})
 }
 
-// each runs f for so many names, some at once.
-func each(n int, f func(i int, name string)) {
-	var next atomic.Int64
-	var wg sync.WaitGroup
-	for range 32 {
-		wg.Go(func() {
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-				f(i, "kill/"+strconv.Itoa(i))
-			}
-		})
-	}
-	wg.Wait()
+// send opens a connection and writes raw text to it.
+func send(t *testing.T, address, text string) net.Conn {
+	t.Helper()
+	conn, err := net.Dial("tcp", address)
+	must(t, err)
+	t.Cleanup(func() { conn.Close() })
+	must(t, conn.SetDeadline(time.Now().Add(testserver.WaitTimeout)))
+	_, err = io.WriteString(conn, text)
+	must(t, err)
+	return conn
 }
 
-// After kill -9 and a restart, nobody gets a name that another still trusts, and who renews keeps it.
-func TestKilledWithAThousandLocks(t *testing.T) {
-	const locks = 1000
-	p := startDaemon(t, "--ttl", "6s")
-	ids, trusted := make([]string, locks), make([]time.Time, locks)
-	take := func(i int, name string) {
-		status, l, until := p.post("/v1/acquire", map[string]any{"name": name, "wait_ms": 60_000})
-		if status != http.StatusOK || time.Now().Before(trusted[i]) {
-			t.Errorf("%s: status %d, %v before its holder's time was over", name, status, time.Until(trusted[i]))
-		}
-		ids[i], trusted[i] = l.ID, until
-	}
-	each(locks, take)
-	p.kill()
-	p.start()
-	each(locks/2, func(i int, name string) {
-		if time.Now().After(trusted[i]) {
-			return // this machine is slow
-		}
-		status, _, until := p.post("/v1/renew", map[string]any{"id": ids[i]})
-		if status != http.StatusOK {
-			t.Errorf("renewal of %s after the restart: status %d", name, status)
-		}
-		trusted[i] = until
-	})
-	each(locks, take)
+func receive(conn net.Conn) string {
+	reply := make([]byte, 1000)
+	n, _ := conn.Read(reply)
+	return string(reply[:n])
 }
 
-// Somebody who asks for too much, and never ends what he sends, does not keep others from being served.
-func TestFlood(t *testing.T) {
-	p := startDaemon(t, "--max-locks", "300")
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	for i := range 100 {
-		conn, err := net.Dial("tcp", p.address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		_, _ = io.WriteString(conn, "POST /v1/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n"[:40+i%20])
-		wg.Go(func() {
-			for ctx.Err() == nil {
-				r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.address+"/v1/acquire",
-					strings.NewReader(`{"name":"flood","wait_ms":1000}`))
-				if answer, err := http.DefaultClient.Do(r); err == nil {
-					answer.Body.Close()
-				}
-			}
-		})
-	}
-	for i := range 20 {
-		status, l, _ := p.post("/v1/acquire", map[string]any{"name": "other/" + strconv.Itoa(i)})
-		released, _, _ := p.post("/v1/release", map[string]any{"id": l.ID})
-		if status != http.StatusOK || released != http.StatusNoContent {
-			t.Errorf("beside a flood: %d and %d", status, released)
-		}
-	}
-	cancel()
-	wg.Wait()
+// writeToken replaces the contents of a token file with one new token, and returns its secret.
+func writeToken(t *testing.T, path string) string {
+	t.Helper()
+	secret, line, err := server.NewAccessToken("mia", server.RoleAdmin, "")
+	must(t, err)
+	writeFile(t, path, line)
+	return secret
 }
 
-// A daemon waits for its store, here another daemon, and goes on when it comes back.
-func TestStoreComesLater(t *testing.T) {
-	below := startDaemon(t)
-	below.kill()
-	up := make(chan *process)
-	go func() { up <- startDaemon(t, "--store", "holdfast://"+below.address) }()
-	below.start()
-	p := <-up
-	_, l, _ := p.post("/v1/acquire", map[string]any{"name": "a"})
-	below.kill()
-	below.start()
-	if status, _, _ := p.post("/v1/renew", map[string]any{"id": l.ID}); status != http.StatusOK {
-		t.Errorf("renewal after the store came back: status %d", status)
-	}
-	if status, _, _ := below.post("/v1/acquire", map[string]any{"name": "a"}); status != http.StatusLocked {
-		t.Errorf("the store gives the name to another: status %d", status)
-	}
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	must(t, err)
+	return string(data)
 }
 
-// A handle outlives its client and the daemon.
-func TestHandle(t *testing.T) {
-	p := startDaemon(t)
-	var handle string
-	for step := range 3 {
-		locks, err := daemonlock.Open(t.Context(), "holdfast://"+p.address, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var lease *holdfast.Lease
-		if step == 0 {
-			lease, err = locks.Acquire(t.Context(), "a")
-		} else {
-			lease, err = locks.Adopt(t.Context(), handle)
-		}
-		if err == nil && step < 2 {
-			handle, err = lease.Detach(t.Context())
-		} else if err == nil {
-			err = lease.Release()
-		}
-		if err = errors.Join(err, locks.Close()); err != nil {
-			t.Fatalf("client %d: %v", step+1, err)
-		}
-		p.kill()
-		p.start()
-	}
+func writeFile(t *testing.T, path, content string) {
+	t.Helper()
+	must(t, os.WriteFile(path, []byte(content), 0o600))
 }
 
-func TestTokensAndTLS(t *testing.T) {
-	dir := t.TempDir()
-	certs, err := certtest.New(dir, "server")
+func waitFor(t *testing.T, what string, condition func() bool) {
+	t.Helper()
+	must(t, testserver.WaitFor(what, condition))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-	secret, line, err := server.NewAccessToken("shop", server.RoleUser, "shop/")
-	if err == nil {
-		err = os.WriteFile(dir+"/tokens", []byte(line), 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := startDaemon(t, "--listen", dir+"/socket", "--tokens", dir+"/tokens",
-		"--tls-cert", certs.File("server.crt"), "--tls-key", certs.File("server.key"))
-	rest := "@" + p.address + "?ca=" + certs.File("ca.crt")
-	_, err = daemonlock.Open(t.Context(), "holdfasts://:wrong"+rest, nil)
-	if err == nil || errors.Is(err, holdfast.ErrUnavailable) {
-		t.Errorf("a wrong token: %v", err)
-	}
-	t.Setenv("KEY", secret)
-	for _, url := range []string{"holdfasts://:" + secret + rest, "holdfast+unix://" + dir + "/socket?password_env=KEY"} {
-		locks, err := daemonlock.Open(t.Context(), url, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lease, err := locks.Acquire(t.Context(), "shop/1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err = errors.Join(lease.Release(), locks.Close()); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
-func TestRefusedAtTheStart(t *testing.T) {
-	p := startDaemon(t)
-	for _, args := range [][]string{
-		{"--listen", "0.0.0.0:0"}, {"--redis-listen", ":0"}, {"--tokens", "/none"}, {"--store", "x://"}, p.args[2:4],
-	} {
-		cmd := exec.Command(os.Args[0], append([]string{"--listen", "127.0.0.1:0", "--data", t.TempDir()}, args...)...)
-		cmd.Env = append(os.Environ(), asDaemon+"=1")
-		if out, err := cmd.CombinedOutput(); err == nil || !strings.HasPrefix(string(out), "holdfastd: ") {
-			t.Errorf("%v: %v %s", args, err, out)
-		}
-	}
-}
-
-// Who comes when there are too many connections is told so, and is served when others have ended.
-func TestConnections(t *testing.T) {
-	redis := testserver.Addr(testserver.FreePort())
-	p := startDaemon(t, "--redis-listen", redis, "--max-connections", "3")
-	for _, c := range []struct{ address, request, answer, refusal string }{
-		{p.address, "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 200", "HTTP/1.1 503"},
-		{redis, "*1\r\n$4\r\nPING\r\n", "+PONG", "-ERR max number of clients"},
-	} {
-		ask := func() (conn net.Conn, served bool) {
-			conn, err := net.Dial("tcp", c.address)
-			if err != nil {
-				t.Fatal(err)
-			}
-			_, _ = io.WriteString(conn, c.request)
-			answer := make([]byte, 1000)
-			n, _ := conn.Read(answer)
-			served = strings.HasPrefix(string(answer[:n]), c.answer)
-			if !served && !strings.HasPrefix(string(answer[:n]), c.refusal) {
-				t.Fatalf("%q", answer[:n])
-			}
-			return conn, served
-		}
-		var all [4]net.Conn
-		var served bool
-		for i := range all {
-			all[i], served = ask()
-		}
-		if served {
-			t.Errorf("%s serves a fourth connection", c.address)
-		}
-		for _, conn := range all {
-			conn.Close()
-		}
-		for !served {
-			all[0], served = ask()
-			all[0].Close()
-		}
 	}
 }

@@ -1,0 +1,244 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
+	"github.com/holdfast-go/holdfast/cmd/internal/stores"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server"
+)
+
+const (
+	connectTimeout  = time.Minute     // for an external store at startup
+	shutdownTimeout = 5 * time.Second // for requests that are in flight after draining
+)
+
+// A daemon connects a server to its store, listeners and signals.
+type daemon struct {
+	opts        options
+	certificate atomic.Pointer[tls.Certificate]
+	server      *server.Server
+	storeFailed <-chan error // nil for an external store
+}
+
+// run serves until ctx is done, or until a listener or the embedded store fails.
+func (d *daemon) run(ctx context.Context) (err error) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	if d.opts.storeURL == "" {
+		syscall.Umask(0o077) // etcd's socket bypasses access tokens
+	}
+	if path := d.opts.tokenFile; path != "" {
+		if d.opts.server.AccessTokens, err = readTokens(path); err != nil {
+			return err
+		}
+		if len(d.opts.server.AccessTokens) == 0 {
+			return fmt.Errorf("%s contains no access tokens: add one with holdfastd token NAME >>%[1]s", path)
+		}
+	}
+	if err := d.loadCertificate(); err != nil {
+		return err
+	}
+	web, err := listenAll(ctx, &d.opts, d.opts.listen, d.tlsConfig(), httpRejection)
+	if err != nil {
+		return err
+	}
+	redis, err := listenAll(ctx, &d.opts, d.opts.redisListen, d.tlsConfig(), redisRejection)
+	if err != nil {
+		return err
+	}
+	if err := d.startServer(ctx); err != nil {
+		return err
+	}
+	return d.serve(ctx, web, redis, hangups)
+}
+
+// startServer opens the store and sets d.server.
+func (d *daemon) startServer(ctx context.Context) error {
+	m, err := newMetrics()
+	if err != nil {
+		return err
+	}
+	opts := &d.opts.server
+	opts.Logger, opts.OnEvent, opts.Metrics = slog.Default(), m.observe, m.handler()
+	var store driver.Store
+	if d.opts.storeURL == "" {
+		store, err = d.openEmbedded(m)
+	} else {
+		store, err = d.openExternal(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if d.server, err = server.New(store, opts); err != nil {
+		return err
+	}
+	m.addServer(d.server)
+	info := d.server.Info()
+	slog.Info("started", "store", info.Name, "class", info.Class, "ttl", opts.TTL, "max_ttl", info.MaxTTL,
+		"authentication", d.opts.tokenFile != "")
+	for _, warning := range info.Warnings {
+		slog.Warn(warning)
+	}
+	return nil
+}
+
+func (d *daemon) openEmbedded(m *metrics) (driver.Store, error) {
+	config := d.opts.embedded
+	store, err := embedded.Open(config)
+	if err != nil {
+		return nil, err
+	}
+	d.storeFailed = store.Failed()
+	m.addDatabase(store, config.Quota)
+	if len(config.Peers) == 0 {
+		slog.Info("using a standalone embedded store; locks are not shared with other daemons", "data", config.Dir)
+		return store, nil
+	}
+	slog.Info("using an embedded cluster", "self", config.Self, "peers", config.Peers, "data", config.Dir)
+	m.addCluster(store)
+	d.opts.server.Members = func(context.Context) ([]server.Member, error) { return store.Members(), nil }
+	return store, nil
+}
+
+// openExternal retries while the store is unavailable, since it may be starting at the same time as the daemon.
+func (d *daemon) openExternal(ctx context.Context) (driver.Store, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	for first := true; ; first = false {
+		store, err := stores.Open(ctx, d.opts.storeURL, d.opts.server.TTL)
+		switch {
+		case err == nil:
+			slog.Info("using an external store", "url", stores.Redact(d.opts.storeURL))
+			return store, nil
+		case !errors.Is(err, driver.ErrUnavailable):
+			return nil, err
+		case first:
+			slog.Warn("waiting for the lock store", "timeout", connectTimeout, "error", err)
+		}
+		if !driver.SleepJitter(ctx, time.Second) {
+			return nil, err
+		}
+	}
+}
+
+func (d *daemon) serve(ctx context.Context, web, redis []*listener, hangups <-chan os.Signal) error {
+	httpServer := &http.Server{
+		Handler: dropAbandoned(d.server.Handler()), ConnContext: withSocket,
+		ErrorLog:          slog.NewLogLogger(slog.Default().Handler(), slog.LevelDebug),
+		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 16 << 10,
+		DisableGeneralOptionsHandler: true, // it would read a request body without a deadline
+	}
+	failed := make(chan error, len(web)+len(redis))
+	for _, l := range web {
+		slog.Info("serving the HTTP API and the console", "url", l.url("http"))
+		go func() { failed <- httpServer.Serve(l) }()
+	}
+	for _, l := range redis {
+		slog.Info("serving the Redis protocol", "url", l.url("redis"))
+		go func() { failed <- d.server.ServeRESP(l) }()
+	}
+	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
+	for {
+		var err error
+		select {
+		case <-hangups:
+			d.reload()
+			continue
+		case err = <-failed:
+		case err = <-d.storeFailed:
+		case <-ctx.Done():
+		}
+		return errors.Join(err, d.shutDown(context.WithoutCancel(ctx), httpServer))
+	}
+}
+
+// shutDown keeps the listeners open while the server drains, so that holders can still renew and release.
+func (d *daemon) shutDown(ctx context.Context, httpServer *http.Server) error {
+	slog.Info("shutting down")
+	_, _ = systemd.SdNotify(false, systemd.SdNotifyStopping)
+	drainCtx, cancelDrain := context.WithTimeout(ctx, d.opts.drainTimeout)
+	defer cancelDrain()
+	err := d.server.Drain(drainCtx)
+	if err != nil {
+		err = fmt.Errorf("--drain-timeout of %v elapsed: %w", d.opts.drainTimeout, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, shutdownTimeout)
+	defer cancel()
+	if httpServer.Shutdown(ctx) != nil {
+		_ = httpServer.Close()
+	}
+	return errors.Join(err, d.server.Close())
+}
+
+// reload rereads the access tokens and the certificate independently. Each keeps its previous value after an error.
+func (d *daemon) reload() {
+	if err := d.loadCertificate(); err != nil {
+		slog.Error("keeping the previous TLS certificate", "error", err)
+	} else if d.opts.certFile != "" {
+		slog.Info("reloaded the TLS certificate", "expires", d.certificate.Load().Leaf.NotAfter)
+	}
+	if d.opts.tokenFile == "" {
+		return
+	}
+	tokens, err := readTokens(d.opts.tokenFile)
+	if err == nil {
+		err = d.server.SetAccessTokens(tokens)
+	}
+	switch {
+	case err != nil:
+		slog.Error("keeping the previous access tokens", "error", err)
+	case len(tokens) == 0:
+		slog.Warn("the token file is empty; rejecting all callers", "file", d.opts.tokenFile)
+	default:
+		slog.Info("reloaded the access tokens", "count", len(tokens))
+	}
+}
+
+func (d *daemon) loadCertificate() error {
+	if d.opts.certFile == "" {
+		return nil
+	}
+	pair, err := tls.LoadX509KeyPair(d.opts.certFile, d.opts.keyFile)
+	if err != nil {
+		return fmt.Errorf("--tls-cert and --tls-key: %w", err)
+	}
+	d.certificate.Store(&pair)
+	return nil
+}
+
+// tlsConfig returns a configuration that follows reloads, or nil if TLS is off.
+func (d *daemon) tlsConfig() *tls.Config {
+	if d.opts.certFile == "" {
+		return nil
+	}
+	return &tls.Config{
+		MinVersion:     tls.VersionTLS12,
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return d.certificate.Load(), nil },
+	}
+}
+
+func readTokens(path string) ([]server.AccessToken, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("--tokens: %w", err)
+	}
+	tokens, err := server.ParseAccessTokens(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("--tokens %s: %w", path, err)
+	}
+	return tokens, nil
+}

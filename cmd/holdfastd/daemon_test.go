@@ -1,0 +1,206 @@
+package main
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+func TestInvalidConfiguration(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ args, want string }{
+		{"--listen :0 --store memory:// --allow-plaintext", "authentication"},
+		{"--redis-listen :0 --store memory:// --allow-anonymous", "encryption"},
+		{"--listen :0 --allow-anonymous --allow-plaintext", "--store or --peers"},
+		{"--tokens /dev/null", "no access tokens"},
+		{"--tokens /nonexistent", "no such file"},
+		{"--tokens=", "--tokens is empty"},
+		{"--store=", "--store is empty"},
+		{"--ttl 1m --max-ttl 10s", "--max-ttl 10s"},
+		{"--socket-mode 999", "octal"},
+		{"--store memory:// --peers a,b,c", "omit it or --store"},
+		{"--peers a,b,c --self a", "--peer-certs"},
+		{"--peers a,b --self a --peer-certs certs", "odd number"},
+		{"--peers a,b,c --self d --peer-certs certs", "must be one of"},
+		{"--peers a:1,a:2,c --self c --peer-certs certs", "overlaps"},
+		{"--peers https://a,b,c --self c --peer-certs certs", "expected HOST"},
+	} {
+		wantStartupError(t, test.want, strings.Fields(test.args)...)
+	}
+}
+
+func TestMaxTTLFromEnvironment(t *testing.T) {
+	t.Setenv("HOLDFASTD_MAX_TTL", "10s")
+	p := startDaemon(t, "--store", "memory://")
+	p.call(http.StatusOK, "/v1/acquire", object{"name": "a"})
+	p.call(http.StatusUnprocessableEntity, "/v1/acquire", object{"name": "b", "ttl_ms": 10_001})
+}
+
+func TestWaitsForExternalStore(t *testing.T) {
+	t.Parallel()
+	store := startDaemon(t)
+	store.Kill()
+	p := newDaemon(t, "--store", "holdfast://"+store.Addr())
+	p.Ready = func() bool { return strings.Contains(readFile(t, p.Log), "waiting for the lock store") }
+	must(t, p.Start())
+	must(t, store.Start())
+	lease := p.acquire("a")
+	must(t, store.Restart())
+	p.wantHeld(lease)
+}
+
+func TestShutdownKeepsLocks(t *testing.T) {
+	t.Parallel()
+	redis := testserver.Addr(testserver.FreePort())
+	p := startDaemon(t, "--redis-listen", redis, "--ttl", "10m")
+	lease := p.acquire("a")
+	receive(send(t, redis, "*2\r\n$4\r\nLOCK\r\n$1\r\nb\r\n"))
+	waited := make(chan int, 1)
+	go func() {
+		status, _ := p.post("/v1/acquire", object{"name": "a", "label": "second", "wait_ms": 600_000})
+		waited <- status
+	}()
+	waitFor(t, "the waiter", func() bool { return strings.Contains(p.get("/v1/lock?name=a"), "second") })
+	p.stop()
+	if status := <-waited; status != http.StatusServiceUnavailable {
+		t.Errorf("the waiter got status %d, want 503", status)
+	}
+	must(t, p.Start())
+	p.wantHeld(lease)
+	p.call(http.StatusLocked, "/v1/acquire", object{"name": "b"})
+}
+
+func TestShutdownDrainsFileLocks(t *testing.T) {
+	t.Parallel()
+	p := startDaemon(t, "--store", "file://"+t.TempDir())
+	lease := p.acquire("a")
+	must(t, p.Signal(syscall.SIGTERM))
+	waitFor(t, "/healthz to fail", func() bool { return p.status("/healthz") == http.StatusServiceUnavailable })
+	p.call(http.StatusServiceUnavailable, "/v1/acquire", object{"name": "b"})
+	p.call(http.StatusOK, "/v1/renew", object{"id": lease.ID})
+	p.call(http.StatusNoContent, "/v1/release", object{"id": lease.ID})
+	p.waitForExit(0)
+
+	p.args = append(p.args, "--drain-timeout", "10ms")
+	must(t, p.Start())
+	p.acquire("a")
+	must(t, p.Signal(syscall.SIGTERM))
+	p.waitForExit(1)
+}
+
+func wantAccess(t *testing.T, url string, want bool) {
+	t.Helper()
+	store, err := daemonlock.OpenStore(t.Context(), url)
+	if err == nil {
+		must(t, store.Close())
+	}
+	if (err == nil) != want {
+		t.Errorf("OpenStore(%s) = %v; want success = %v", url, err, want)
+	}
+}
+
+func TestReload(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	tokens := dir + "/tokens"
+	rotate := func() (secret string) {
+		_, err := certtest.New(dir, "server")
+		must(t, err)
+		return writeToken(t, tokens)
+	}
+	first := rotate()
+	p := startDaemon(t, "--tokens", tokens, "--tls-cert", dir+"/server.crt", "--tls-key", dir+"/server.key")
+	url := func(secret string) string {
+		return "holdfasts://:" + secret + "@" + p.Addr() + "?ca=" + dir + "/ca.crt"
+	}
+	reload := func(message string) {
+		must(t, p.Signal(syscall.SIGHUP))
+		p.waitForLog(message)
+	}
+	wantAccess(t, url(first), true)
+
+	second := rotate()
+	reload("reloaded the access tokens")
+	wantAccess(t, url(first), false)
+	wantAccess(t, url(second), true)
+
+	writeFile(t, tokens, "malformed")
+	writeFile(t, dir+"/server.key", "malformed")
+	reload("keeping the previous access tokens")
+	wantAccess(t, url(second), true)
+
+	writeFile(t, tokens, "")
+	reload("rejecting all callers")
+	wantAccess(t, url(second), false)
+	wantAccess(t, url(""), false)
+}
+
+func TestTokensApplyWithoutTLS(t *testing.T) {
+	t.Parallel()
+	p := newDaemon(t)
+	socket, tokens := p.Dir+"/socket", p.Dir+"/tokens"
+	writeFile(t, p.Dir+"/secret", writeToken(t, tokens))
+	p.args = []string{"--listen", socket + ",:0", "--socket-mode", "660", "--tokens", tokens, "--allow-plaintext"}
+	must(t, p.Start())
+	must(t, p.Restart()) // leaves a stale socket
+	for _, url := range []string{"holdfast+unix://" + socket, "holdfast://" + p.Addr()} {
+		wantAccess(t, url, false)
+		wantAccess(t, url+"?password_file="+p.Dir+"/secret", true)
+	}
+	for path, want := range map[string]os.FileMode{socket: 0o660, p.data() + "/etcd.sock": 0o700} {
+		info, err := os.Stat(path)
+		must(t, err)
+		if got := info.Mode().Perm(); got != want {
+			t.Errorf("%s has mode %v, want %v", path, got, want)
+		}
+	}
+}
+
+func TestUnauthenticatedConnectionsTimeOut(t *testing.T) {
+	t.Parallel()
+	redis, tokens := testserver.Addr(testserver.FreePort()), t.TempDir()+"/tokens"
+	writeToken(t, tokens)
+	p := startDaemon(t, "--store", "memory://", "--tokens", tokens, "--redis-listen", redis)
+	const header = " HTTP/1.1\r\nHost: localhost\r\n"
+	const partialBody = header + "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 99\r\n\r\nt"
+	conns := map[string]net.Conn{"nothing on the Redis port": send(t, redis, "")}
+	for _, request := range []string{
+		"", "GET /" + header, "GET /livez" + header + "\r\n", "OPTIONS *" + partialBody,
+		"POST /signin" + partialBody, "POST /v1/acquire" + partialBody, "GET /livez" + partialBody,
+	} {
+		conns[request] = send(t, p.Addr(), request)
+	}
+	for request, conn := range conns {
+		if _, err := io.Copy(io.Discard, conn); os.IsTimeout(err) {
+			t.Fatalf("the connection stays open after sending %q", request)
+		}
+	}
+}
+
+func TestConnectionLimit(t *testing.T) {
+	t.Parallel()
+	web, redis := testserver.Addr(testserver.FreePort()), testserver.Addr(testserver.FreePort())
+	startDaemon(t, "--store", "memory://", "--listen", web, "--redis-listen", redis, "--max-connections", "1")
+	for _, test := range []struct{ address, request, reply, rejection string }{
+		{web, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 200", httpRejection},
+		{redis, "*1\r\n$4\r\nPING\r\n", "+PONG", redisRejection},
+	} {
+		first := send(t, test.address, test.request)
+		receive(first)
+		if got := receive(send(t, test.address, test.request)); got != test.rejection {
+			t.Errorf("the second connection got %q, want %q", got, test.rejection)
+		}
+		first.Close()
+		waitFor(t, "a free connection", func() bool {
+			return strings.HasPrefix(receive(send(t, test.address, test.request)), test.reply)
+		})
+	}
+}

@@ -1,0 +1,253 @@
+package main
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+func TestConformanceStandalone(t *testing.T) {
+	p := startDaemon(t)
+	drivertest.Run(t, drivertest.Server{
+		URL: "holdfast://" + p.Addr(), TTL: 4 * time.Second, Pause: p.Pause, Restart: func() { must(t, p.Restart()) },
+	})
+}
+
+func TestStandalone(t *testing.T) {
+	t.Parallel()
+	p := startDaemon(t)
+	p.waitForLog("class=C")
+	p.waitForLog("url=http://" + p.Addr())
+	wantStartupError(t, "another holdfastd", "--data", p.data())
+	lease := p.acquire("a")
+	p.Kill()
+	wantStartupError(t, "standalone", "--data", p.data(), "--peers", "a,b,c", "--self", "a", "--peer-certs", "certs")
+	must(t, p.Start())
+	p.wantHeld(lease)
+
+	p.wipe()
+	must(t, p.Start())
+	if token := p.acquire("a").Token; token <= lease.Token {
+		t.Errorf("token %d after data loss, want more than %d", token, lease.Token)
+	}
+}
+
+func newCertificates(t *testing.T) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	must(t, daemonCommand(t.Context(), "certs", dir, "--peers", "127.0.0.1").Run())
+	return dir
+}
+
+// newCluster configures three members without starting them, and returns their Raft ports.
+func newCluster(t *testing.T, args ...string) (members []*process, ports []int) {
+	t.Helper()
+	var peers []string
+	for len(ports) < 3 {
+		if port := testserver.FreePort(); testserver.FreePort() == port+1 {
+			ports, peers = append(ports, port), append(peers, testserver.Addr(port))
+		}
+	}
+	args = append(args, "--peers", strings.Join(peers, ","), "--peer-certs", newCertificates(t))
+	for _, self := range peers {
+		members = append(members, newDaemon(t, append([]string{"--self", self}, args...)...))
+	}
+	return members, ports
+}
+
+func startCluster(t *testing.T, args ...string) (a, b, c *process) {
+	t.Helper()
+	members, _ := newCluster(t, args...)
+	startAll(t, members...)
+	return members[0], members[1], members[2]
+}
+
+// startAll starts stopped daemons and waits until they can grant locks.
+func startAll(t *testing.T, daemons ...*process) {
+	t.Helper()
+	for _, p := range daemons {
+		must(t, p.Start())
+	}
+	for _, p := range daemons {
+		p.waitHealthy()
+	}
+}
+
+func (p *process) waitForHealthyMembers(want int) {
+	p.t.Helper()
+	healthy := regexp.MustCompile(`holdfast_member_healthy\S+ 1`)
+	waitFor(p.t, fmt.Sprint(want, " healthy members"), func() bool {
+		return len(healthy.FindAllString(p.get("/metrics"), -1)) == want
+	})
+}
+
+func (p *process) wantUnavailable() {
+	p.t.Helper()
+	p.call(http.StatusServiceUnavailable, "/v1/acquire", object{"name": "free", "wait_ms": 3000})
+	if live, healthy := p.status("/livez"), p.status("/healthz"); live != 200 || healthy != 503 {
+		p.t.Errorf("/livez = %d and /healthz = %d, want 200 and 503", live, healthy)
+	}
+}
+
+func TestClusterNeedsOnlyAMajority(t *testing.T) {
+	t.Parallel()
+	a, b, c := startCluster(t)
+	a.waitForLog("class=A")
+	lease := a.acquire("a")
+	b.waitForHealthyMembers(3)
+	a.Kill()
+	b.wantHeld(lease)
+	b.waitForHealthyMembers(2)
+
+	b.Kill()
+	c.Kill()
+	wantStartupError(t, "belongs to member", "--data", a.data())
+	must(t, a.Start())
+	a.wantUnavailable()
+	a.stop()
+	startAll(t, a, c)
+	a.wantHeld(lease)
+}
+
+func TestClusterReplacesEveryDisk(t *testing.T) {
+	t.Parallel()
+	a, b, c := startCluster(t)
+	lease := a.acquire("a")
+	for _, p := range []*process{a, b, c} {
+		p.wipe()
+		startAll(t, p)
+		p.wantHeld(lease)
+	}
+	a.Kill()
+	must(t, b.Restart())
+	b.wantHeld(c.acquire("b"))
+}
+
+// Left to itself, etcd would let two empty members form a new cluster and grant the old cluster's locks again.
+func TestClusterStaysDownAfterLosingTwoDisks(t *testing.T) {
+	t.Parallel()
+	a, b, c := startCluster(t)
+	lease := a.acquire("a")
+	a.wipe()
+	b.wipe()
+	c.Kill()
+	must(t, a.Start())
+	must(t, b.Start())
+	a.wantUnavailable()
+	must(t, c.Start())
+	a.wantUnavailable()
+
+	a.wipe()
+	b.wipe()
+	c.wipe()
+	startAll(t, a, b, c)
+	if token := a.acquire("a").Token; token <= lease.Token {
+		t.Errorf("token %d after recreating the cluster, want more than %d", token, lease.Token)
+	}
+}
+
+func TestPeerPortsRequireCertificate(t *testing.T) {
+	t.Parallel()
+	members, ports := newCluster(t)
+	startAll(t, members...)
+	trusted := members[0].args[len(members[0].args)-1]
+	for _, dir := range []string{trusted, newCertificates(t), "no certificate"} {
+		pair, _ := tls.LoadX509KeyPair(dir+"/tls.crt", dir+"/tls.key")
+		client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{
+			InsecureSkipVerify:   true,
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil },
+		}}}
+		for _, port := range []int{ports[0], ports[0] + 1} {
+			status, body := readResponse(client.Get("https://" + testserver.Addr(port) + "/members"))
+			if (status != 0) != (dir == trusted) {
+				t.Errorf("port %d with %s: status %d: %s", port, dir, status, body)
+			}
+		}
+	}
+}
+
+func (p *process) etcdClient() *clientv3.Client {
+	endpoint := "unix://" + p.data() + "/etcd.sock"
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
+	must(p.t, err)
+	p.t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// fillDatabase writes large values until etcd rejects them.
+func (p *process) fillDatabase(client *clientv3.Client, key func() string) {
+	value := strings.Repeat("x", 1<<20)
+	waitFor(p.t, "the quota to be exceeded", func() bool {
+		_, err := client.Put(p.t.Context(), key(), value)
+		return err != nil && strings.Contains(err.Error(), "space exceeded")
+	})
+}
+
+func TestRecoversFromQuotaFilledByHistory(t *testing.T) {
+	t.Parallel()
+	a, b, c := startCluster(t, "--quota-mib", "16")
+	lease := a.acquire("a")
+	a.fillDatabase(a.etcdClient(), func() string { return "filler" })
+	for _, p := range []*process{a, b, c} {
+		p.waitForLog("defragmenting")
+		p.waitHealthy()
+		p.wantHeld(lease)
+	}
+}
+
+func TestRecoversFromQuotaFilledByLiveData(t *testing.T) {
+	t.Parallel()
+	p := startDaemon(t, "--quota-mib", "16")
+	lease, client := p.acquire("a"), p.etcdClient()
+	waitFor(t, "defragmentation to stop helping", func() bool {
+		p.fillDatabase(client, func() string { return time.Now().String() })
+		return strings.Contains(readFile(t, p.Log), "larger --quota-mib")
+	})
+	p.args = nil
+	must(t, p.Restart())
+	p.wantHeld(lease)
+}
+
+func TestCompactsHistory(t *testing.T) {
+	t.Parallel()
+	p := startDaemon(t)
+	client := p.etcdClient()
+	put, err := client.Put(t.Context(), "key", "")
+	must(t, err)
+	waitFor(t, "a compaction", func() bool {
+		_, err := client.Get(t.Context(), "key", clientv3.WithRev(put.Header.Revision-1))
+		return err != nil && strings.Contains(err.Error(), "compacted")
+	})
+}
+
+func TestMetrics(t *testing.T) {
+	t.Parallel()
+	a, b, c := startCluster(t)
+	a.acquire("a")
+	waitFor(t, "another daemon to count the holder", func() bool {
+		return strings.Contains(b.get("/metrics"), "holdfast_store_holders 1\n")
+	})
+	b.Kill()
+	c.Kill()
+	a.wantUnavailable()
+	metrics := a.get("/metrics")
+	rules := readFile(t, "../../deploy/alerts.yml")
+	for _, name := range regexp.MustCompile(`holdfast_\w+|error_type="\w+"`).FindAllString(rules, -1) {
+		if !strings.Contains(metrics, name) {
+			t.Errorf("the alert rules use %s, which the daemon does not export", name)
+		}
+	}
+	if strings.Contains(metrics, "holdfast_held") {
+		t.Error("the daemon exports holdfast_held, which it cannot count")
+	}
+}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server"
+)
+
+const (
+	minQuotaMiB = 16   // the margin kept by quota recovery must fit the largest write
+	maxQuotaMiB = 8192 // the largest size that etcd recommends
+)
+
+// options holds the daemon's flags.
+type options struct {
+	listen, redisListen []string
+	socketMode          fileMode
+	maxConnections      int64
+	drainTimeout        time.Duration
+
+	tokenFile, certFile, keyFile   string
+	allowPlaintext, allowAnonymous bool
+
+	storeURL      string
+	embedded      embedded.Config
+	quotaMiB      int64
+	explicitStore bool // --store, --data or --peers was given
+
+	server server.Options
+}
+
+func (o *options) addFlags(f *pflag.FlagSet) {
+	f.SortFlags = false
+	o.socketMode = 0o600
+	f.StringSliceVar(&o.listen, "listen", []string{"127.0.0.1:4653"}, "HTTP `addresses`: HOST:PORT or /PATH/TO/SOCKET")
+	f.StringSliceVar(&o.redisListen, "redis-listen", nil, "Redis protocol `addresses`, in the same form")
+	f.Var(&o.socketMode, "socket-mode", "permissions of Unix sockets, in octal")
+
+	f.StringVar(&o.storeURL, "store", "", "`URL` of an external lock store (default: the embedded store)")
+	f.StringVar(&o.embedded.Dir, "data", defaultDataDir(), "`directory` of the embedded store")
+	f.Int64Var(&o.quotaMiB, "quota-mib", 2048, "maximum size of the embedded database")
+	f.StringSliceVar(&o.embedded.Peers, "peers", nil,
+		"`addresses` of all cluster members, as HOST[:4655]; each also uses the next port")
+	f.StringVar(&o.embedded.Self, "self", "", "this member's `address` in --peers")
+	f.StringVar(&o.embedded.CertDir, "peer-certs", "", "`directory` with the cluster's TLS credentials")
+
+	f.DurationVar(&o.server.TTL, "ttl", driver.DefaultTTL, "TTL of leases whose caller does not choose one")
+	f.DurationVar(&o.server.MaxTTL, "max-ttl", driver.MaxTTL, "longest TTL or release delay that callers may request")
+	f.IntVar(&o.server.MaxLocks, "max-locks", 10_000, "limit on each caller's waits, streams and connection-scoped locks")
+	f.Int64Var(&o.maxConnections, "max-connections", 10_000, "limit on open connections per address")
+	f.DurationVar(&o.drainTimeout, "drain-timeout", time.Minute,
+		"how long shutdown waits for file locks and SQL session locks to be released")
+
+	f.StringVar(&o.tokenFile, "tokens", "", "require the access tokens listed in this `file`")
+	f.StringVar(&o.certFile, "tls-cert", "", "PEM `file` with the certificate chain for TCP addresses")
+	f.StringVar(&o.keyFile, "tls-key", "", "PEM `file` with the private key")
+	f.BoolVar(&o.allowPlaintext, "allow-plaintext", false, "serve other hosts without TLS, such as behind a TLS proxy")
+	f.BoolVar(&o.allowAnonymous, "allow-anonymous", false,
+		"serve other hosts without --tokens, making everyone on the network an administrator")
+	f.StringSliceVar(&o.server.AllowedHosts, "host", nil, "additional Host header `names` to accept without --tokens")
+}
+
+// complete applies environment variables and dependent defaults, and validates the result.
+func (o *options) complete(f *pflag.FlagSet) error {
+	errs := []error{applyEnvironment(f)}
+	check := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	// An unset shell variable must not silently turn off authentication or select a private store.
+	for _, name := range []string{"store", "data", "peers", "tokens", "tls-cert", "tls-key"} {
+		value := f.Lookup(name).Value.String()
+		check(!f.Changed(name) || value != "" && value != "[]", "--%s is empty: give it a value or omit it", name)
+	}
+	for _, name := range []string{"peers", "self", "peer-certs", "quota-mib"} {
+		check(!f.Changed(name) || o.storeURL == "", "--%s configures the embedded store: omit it or --store", name)
+	}
+	if !f.Changed("ttl") {
+		o.server.TTL = min(o.server.TTL, o.server.MaxTTL)
+	}
+	check(0 < o.server.TTL && o.server.TTL <= o.server.MaxTTL && o.server.MaxTTL <= driver.MaxTTL,
+		"invalid --ttl %v or --max-ttl %v: expected 0 < ttl <= max-ttl <= 24h", o.server.TTL, o.server.MaxTTL)
+	check(len(o.listen)+len(o.redisListen) > 0, "no address to serve: set --listen or --redis-listen")
+	check((o.certFile == "") == (o.keyFile == ""), "--tls-cert and --tls-key must be given together")
+	check(o.server.MaxLocks > 0, "invalid --max-locks %d: must be positive", o.server.MaxLocks)
+	check(o.maxConnections > 0, "invalid --max-connections %d: must be positive", o.maxConnections)
+	check(o.drainTimeout >= 0, "invalid --drain-timeout %v: must not be negative", o.drainTimeout)
+	check(minQuotaMiB <= o.quotaMiB && o.quotaMiB <= maxQuotaMiB,
+		"invalid --quota-mib %d: must be between %d and %d", o.quotaMiB, minQuotaMiB, maxQuotaMiB)
+	o.embedded.Quota = o.quotaMiB << 20
+	o.explicitStore = f.Changed("store") || f.Changed("data") || f.Changed("peers")
+	return errors.Join(errs...)
+}
+
+// checkExposed returns an error unless the options are suitable for an address that other hosts can reach.
+func (o *options) checkExposed(address string) error {
+	var missing []string
+	if o.tokenFile == "" && !o.allowAnonymous {
+		missing = append(missing, "authentication: --tokens, or --allow-anonymous to make every client an administrator")
+	}
+	if o.certFile == "" && !o.allowPlaintext {
+		missing = append(missing, "encryption: --tls-cert and --tls-key, or --allow-plaintext if a proxy terminates TLS")
+	}
+	if !o.explicitStore {
+		missing = append(missing, "a store: --store or --peers to share locks between daemons, or --data for a single one")
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s is reachable from other hosts, which requires\n  %s", address, strings.Join(missing, "\n  "))
+}
+
+// applyEnvironment sets the flags that are absent from the command line from HOLDFASTD_ variables.
+func applyEnvironment(f *pflag.FlagSet) error {
+	var errs []error
+	f.VisitAll(func(flag *pflag.Flag) {
+		name := "HOLDFASTD_" + strings.ToUpper(strings.ReplaceAll(flag.Name, "-", "_"))
+		if value, ok := os.LookupEnv(name); ok && !flag.Changed {
+			if err := f.Set(flag.Name, value); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", name, err))
+			}
+		}
+	})
+	return errors.Join(errs...)
+}
+
+func defaultDataDir() string {
+	if dir := os.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
+		return dir
+	}
+	if os.Getuid() == 0 {
+		return "/var/lib/holdfast"
+	}
+	return filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), os.Getenv("HOME")+"/.local/state"), "holdfast")
+}
+
+// fileMode is a [pflag.Value] for permission bits in octal.
+type fileMode os.FileMode
+
+func (m *fileMode) Type() string { return "mode" }
+
+func (m *fileMode) String() string { return fmt.Sprintf("%04o", uint32(*m)) }
+
+func (m *fileMode) Set(value string) error {
+	bits, err := strconv.ParseUint(value, 8, 9)
+	if err != nil {
+		return errors.New("expected octal permissions such as 0660")
+	}
+	*m = fileMode(bits)
+	return nil
+}

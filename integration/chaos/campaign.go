@@ -64,6 +64,11 @@ func (s spec) schedule(t topology.Topology) []topology.Fault {
 // run performs the run in a new sandbox and writes its progress to the given writer.
 func (s spec) run(ctx context.Context, progress io.Writer) result {
 	r := result{Spec: s}
+	if t, err := topology.Find(s.Topology); err == nil && t.Build != nil {
+		if err := t.Build(); err != nil {
+			return result{Spec: s, Err: err.Error()}
+		}
+	}
 	config, err := json.Marshal(s)
 	if err != nil {
 		return result{Spec: s, Err: err.Error()}

@@ -28,6 +28,9 @@ type Topology struct {
 	// be documented in docs/concepts/guarantees.md.
 	Unavoidable map[string][]history.Kind
 
+	// Build, if not nil, compiles the programs that the deployment needs. It runs outside the sandbox.
+	Build func() error
+
 	// New creates the hosts and their files. The servers are ready after the first call to [Cluster.Repair].
 	New func(Config) (Cluster, error)
 }
@@ -77,6 +80,8 @@ func All() []Topology {
 		sqlTopology("mysql", "lease", newMySQL), sqlTopology("mysql", "session", newMySQL),
 		sqlTopology("mariadb", "lease", newMariaDB), sqlTopology("mariadb", "session", newMariaDB),
 		sqlTopology("postgres", "lease", newPostgres), sqlTopology("postgres", "session", newPostgres),
+		daemonClusterTopology(), daemonTopology("daemon-redis", redisTopology(), restartAll),
+		daemonTopology("daemon-postgres", sqlTopology("postgres", "lease", newPostgres), switchover),
 		memcachedTopology(),
 	}
 }

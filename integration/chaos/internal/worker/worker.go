@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
@@ -27,6 +28,7 @@ import (
 var openers = map[string]func(context.Context, string, *holdfast.Options) (*holdfast.Client, error){
 	"etcd":           etcdlock.Open,
 	"hazelcast":      hazelcastlock.Open,
+	"holdfasts":      daemonlock.Open,
 	"memcached":      memcachelock.Open,
 	"mysql":          mysqllock.Open,
 	"postgres":       pglock.Open,

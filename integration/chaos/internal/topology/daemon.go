@@ -1,0 +1,160 @@
+package topology
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+const (
+	daemonProgram = sandbox.Tools + "/holdfastd"
+	daemonCerts   = sandbox.Dir + "/certs"
+	daemonPort    = ":4653"
+)
+
+var restartProxy = Fault{"restart-proxy", func(in *Injection) error {
+	proxy := daemonsOf(in).proxy
+	in.Record.Target, in.Record.Minority, in.Record.KeepsLocks = proxy.Name, true, true
+	proxy.Kill()
+	return in.Cluster.Repair()
+}}
+
+func daemonClusterTopology() Topology {
+	return Topology{
+		Name: "daemon-cluster", Burst: 12, Quorum: true, Build: buildDaemon,
+		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults,
+			[]Fault{leaderFault("wipe-leader", wipeDaemon), restartAll, rollingRestart, restartProxy}),
+		New: func(c Config) (Cluster, error) { return newDaemons(c, nil) },
+	}
+}
+
+// daemonTopology describes stateless daemons over an external store, which is subjected to one fault that loses no
+// writes. The store's own topology covers the others.
+func daemonTopology(name string, store Topology, lossless Fault) Topology {
+	return Topology{
+		Name: name, Burst: 12, Quorum: true, Build: buildDaemon,
+		Faults: append([]Fault{
+			leaderFault("kill-daemon", (*Injection).kill), leaderFault("pause-daemon", (*Injection).pause),
+			leaderFault("cut-daemon", (*Injection).cut), leaderFault("mute-daemon", (*Injection).mute),
+			leaderFault("isolate-daemon", isolateDaemon),
+			restartAll, rollingRestart, restartProxy, storeFault(store, lossless),
+		}, workerFaults...),
+		New: func(c Config) (Cluster, error) {
+			cluster, err := store.New(c)
+			if err != nil {
+				return nil, err
+			}
+			return newDaemons(c, cluster)
+		},
+	}
+}
+
+// storeFault applies a fault to the store behind the daemons.
+func storeFault(store Topology, f Fault) Fault {
+	return Fault{"store-" + f.Name, func(in *Injection) (err error) {
+		in.Topology, in.Cluster = store, daemonsOf(in).store
+		if in.Leader, in.Follower, err = in.Cluster.Roles(); err != nil {
+			return err
+		}
+		return f.Run(in)
+	}}
+}
+
+// isolateDaemon disconnects h from the store. The proxy can still reach it.
+func isolateDaemon(in *Injection, h *sandbox.Host) error {
+	return in.Network.Partition(servers{h}, daemonsOf(in).store.Servers())
+}
+
+func wipeDaemon(_ *Injection, h *sandbox.Host) error {
+	h.Kill()
+	return os.RemoveAll(h.Dir + "/data")
+}
+
+var buildDaemon = sync.OnceValue(func() error {
+	tools, err := testserver.Tool("")
+	if err != nil {
+		return err
+	}
+	build := exec.Command("go", "build", "-o", filepath.Join(tools, "holdfastd"), "./holdfastd")
+	build.Dir = filepath.Join(filepath.Dir(tools), "cmd")
+	if output, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("build holdfastd: %w: %s", err, output)
+	}
+	return nil
+})
+
+// daemons is three holdfastd processes behind HAProxy, which uses deploy/haproxy.cfg.
+type daemons struct {
+	servers
+
+	proxy *sandbox.Host
+	store Cluster // nil if the daemons form an embedded cluster
+}
+
+func daemonsOf(in *Injection) *daemons {
+	d, _ := in.Cluster.(*daemons)
+	return d
+}
+
+func newDaemons(c Config, store Cluster) (Cluster, error) {
+	hosts, hostsErr := c.Network.AddHosts("daemon", 3)
+	proxies, proxyErr := c.Network.AddHosts("haproxy", 1)
+	tools, toolsErr := testserver.Tool("")
+	config, err := os.ReadFile(filepath.Join(filepath.Dir(tools), "deploy", "haproxy.cfg"))
+	if err := errors.Join(hostsErr, proxyErr, toolsErr, err); err != nil {
+		return nil, err
+	}
+	d := &daemons{servers: hosts, proxy: proxies[0], store: store}
+	localize := strings.NewReplacer("/etc/haproxy/", "",
+		"10.0.0.1", hosts[0].IP, "10.0.0.2", hosts[1].IP, "10.0.0.3", hosts[2].IP)
+	return d, errors.Join(
+		d.proxy.WriteFile("haproxy.cfg", localize.Replace(string(config))),
+		d.proxy.Run(daemonProgram, "certs", daemonCerts, "--peers", sandbox.IPs(slices.Concat(hosts, proxies))),
+		d.proxy.Run("sh", "-c", "cat "+daemonCerts+"/tls.* >holdfast.pem"),
+	)
+}
+
+func (d *daemons) URL() string {
+	return "holdfasts://" + d.proxy.IP + ":443?ca=" + daemonCerts + "/ca.crt"
+}
+
+func (d *daemons) command(h *sandbox.Host) []string {
+	argv := []string{daemonProgram, "--listen", h.IP + daemonPort, "--allow-plaintext", "--allow-anonymous"}
+	if d.store != nil {
+		return append(argv, "--store", d.store.URL())
+	}
+	return append(argv, "--data", "data", "--peers", sandbox.IPs(d.servers), "--self", h.IP, "--peer-certs", daemonCerts)
+}
+
+func (d *daemons) Repair() error {
+	if d.store != nil {
+		if err := d.store.Repair(); err != nil {
+			return err
+		}
+	}
+	err := d.start("holdfastd", d.command, func(h *sandbox.Host) error {
+		_, err := httpCall(http.MethodGet, "http://"+h.IP+daemonPort+"/healthz", "")
+		return err
+	})
+	return errors.Join(err, d.proxy.Start("haproxy", "haproxy", "-db", "-n", "1000", "-f", "haproxy.cfg"))
+}
+
+// Roles treats the first daemon as the leader if the store is external.
+func (d *daemons) Roles() (leader, follower *sandbox.Host, err error) {
+	return d.findLeader(func(h *sandbox.Host) bool {
+		if d.store != nil {
+			return true
+		}
+		metrics, _ := httpCall(http.MethodGet, "http://"+h.IP+daemonPort+"/metrics", "")
+		return strings.Contains(string(metrics), `holdfast_member_leader{member="`+h.IP+`:4655"} 1`)
+	})
+}

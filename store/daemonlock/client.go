@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/socket"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -33,8 +34,13 @@ type client struct {
 func newClient(rawURL string) (*client, error) {
 	u := dsn.Parse(rawURL, "4653", "holdfast", "holdfast+unix")
 	dialer := &net.Dialer{Timeout: driver.RequestTimeout}
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, network, address)
+		socket.DiscardOnClose(conn)
+		return conn, err
+	}
 	c := &client{login: u.Login(), transport: &http.Transport{
-		DialContext: dialer.DialContext, TLSClientConfig: u.TLS(), TLSHandshakeTimeout: driver.RequestTimeout,
+		DialContext: dial, TLSClientConfig: u.TLS(), TLSHandshakeTimeout: driver.RequestTimeout,
 		MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute,
 	}}
 	hosts, base := u.Hosts, url.URL{Scheme: "http", Path: strings.TrimRight(u.Path, "/")}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 type topology int
@@ -223,13 +224,7 @@ func (c *config) dial(ctx context.Context, addr string) (net.Conn, error) {
 		dial = (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext
 	}
 	conn, err := dial(ctx, c.network, addr)
-	transport := conn
-	if secure, ok := conn.(*tls.Conn); ok {
-		transport = secure.NetConn()
-	}
-	if tcp, ok := transport.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0)
-	}
+	socket.DiscardOnClose(conn)
 	return conn, err
 }
 

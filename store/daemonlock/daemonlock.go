@@ -57,8 +57,9 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		}
 		held = err
 	}
-	for {
-		h, err := s.acquire(ctx, r, min(r.TTL/3, maxPollWait))
+	// The first request is short, so that a daemon that is already unresponsive is reported promptly.
+	for wait := driver.RequestTimeout; ; wait = maxPollWait {
+		h, err := s.acquire(ctx, r, min(r.TTL/3, wait))
 		if errors.Is(err, driver.ErrHeld) {
 			held = err
 			continue

@@ -12,6 +12,8 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
 
+const redisServer = sandbox.Tools + "/redis-8.8/bin/redis-server"
+
 func redisTopology() Topology {
 	return Topology{
 		Name: "redis", Burst: 400, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
@@ -65,7 +67,7 @@ func (r redis) Roles() (leader, follower *sandbox.Host, err error) {
 }
 
 func (r redis) Repair() error {
-	command := func(*sandbox.Host) []string { return []string{"redis-server", "./redis.conf"} }
+	command := func(*sandbox.Host) []string { return []string{redisServer, "./redis.conf"} }
 	return r.start("redis", command, func(h *sandbox.Host) error { return redisExpect(h.IP+redisPort, "PING", "PONG") })
 }
 

@@ -57,7 +57,7 @@ func (s sentinel) Repair() error {
 	if err := s.redis.Repair(); err != nil {
 		return err
 	}
-	command := func(*sandbox.Host) []string { return []string{"redis-server", "./sentinel.conf", "--sentinel"} }
+	command := func(*sandbox.Host) []string { return []string{redisServer, "./sentinel.conf", "--sentinel"} }
 	return s.start("sentinel", command, s.checkHealth)
 }
 

@@ -25,7 +25,7 @@ type zookeeper struct{ servers }
 // The servers detect a silent peer after tickTime × syncLimit.
 const zookeeperConfig = `
 tickTime=500
-syncLimit=5
+syncLimit=8
 initLimit=20
 maxSessionTimeout=%d
 dataDir=./.

@@ -24,18 +24,18 @@ func (a *app) cronCommand() *cobra.Command {
 		Long: `Run COMMAND if the lock is free; otherwise skip it and exit 0. Install the same
 crontab line on every host.
 
-After a short job, the lock stays taken until --hold-at-least has elapsed, so
+After a short job, the lock stays taken until --at-least has elapsed, so
 that a host with a slow clock does not repeat the job. On stores whose locks end
 with their process or session, holdfast keeps running until then.`,
 		Example: `  holdfast cron --store redis://locks.internal report -- ./report.sh
-  holdfast cron --quiet --hold-at-least 10m invoices -- ./send-invoices
+  holdfast cron --quiet --at-least 10m invoices -- ./send-invoices
   holdfast cron --one-host sync -- ./sync.sh`,
 		ValidArgsFunction: a.completeNames(""),
 		RunE:              func(cmd *cobra.Command, args []string) error { return a.cron(cmd, args, &o) },
 	}
 	o.addFlags(cmd, 0, "skip")
 	cmd.Flags().BoolVar(&o.oneHost, "one-host", false, "only this host schedules the job; allows file locks")
-	cmd.Flags().DurationVar(&o.holdAtLeast, "hold-at-least", 0,
+	cmd.Flags().DurationVar(&o.holdAtLeast, "at-least", 0,
 		"minimum time to keep the lock (default: the TTL, or 0 with --one-host)")
 	return cmd
 }
@@ -51,10 +51,10 @@ func (a *app) cron(cmd *cobra.Command, args []string, o *cronOptions) error {
 		return err
 	}
 	defer c.disconnect()
-	if !cmd.Flags().Changed("hold-at-least") && !o.oneHost {
+	if !cmd.Flags().Changed("at-least") && !o.oneHost {
 		o.holdAtLeast = c.TTL()
 	}
-	if err := checkReleaseDelay(c, "hold-at-least", o.holdAtLeast); err != nil {
+	if err := checkReleaseDelay(c, "at-least", o.holdAtLeast); err != nil {
 		return err
 	}
 

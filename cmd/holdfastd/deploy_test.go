@@ -67,7 +67,8 @@ func TestConformanceThroughHAProxy(t *testing.T) {
 		return exec.Command("haproxy", "-db", "-n", "4000", "-f", dir+"/haproxy.cfg")
 	})
 	drivertest.Run(t, drivertest.Server{
-		URL: "holdfasts://" + p.Addr() + "?ca=" + p.Dir + "/holdfast.crt", TTL: 4 * time.Second, Pause: p.Pause,
+		URL: "holdfasts://" + p.Addr() + "?ca=" + p.Dir + "/holdfast.crt", Pause: p.Pause,
+		TTL: 6 * time.Second, // leaves time to retry a renewal that times out on a busy machine
 		Restart: func() {
 			a.Kill()
 			b.Kill()
@@ -92,7 +93,13 @@ func TestBehindNginx(t *testing.T) {
 	})
 	address := ":" + secret + "@" + p.Addr() + "/locks"
 
-	t.Run("console", func(t *testing.T) { checkConsole(t, p, secret) })
+	t.Run("console", func(t *testing.T) {
+		checkConsole(t, p, secret)
+		waitFor(t, "the overview to list the members", func() bool {
+			_, page := readResponse(p.client.Get("https://" + p.Addr() + "/locks/overview"))
+			return strings.Contains(page, b.args[1]) // the value of --self
+		})
+	})
 	t.Run("events", func(t *testing.T) {
 		response, err := p.client.Get("https://" + address + "/v1/events")
 		must(t, err)

@@ -138,7 +138,7 @@ func (f *fixture) hold(label, name string, d time.Duration) {
 // acquire obtains a lease through the daemon and returns its ID.
 func (f *fixture) acquire(label, name string) string {
 	f.Helper()
-	l, err := leases.New(f.svc).Acquire(f.Context(), auth.Local, &leases.Request{Name: name, Label: label, Wait: time.Hour})
+	l, err := leases.New(f.svc).Acquire(f.Context(), auth.Local, &leases.Request{Name: name, Label: label})
 	f.check(err)
 	return l.ID()
 }

@@ -17,7 +17,8 @@ func TestSignIn(t *testing.T) {
 		f.get("?live=1").want(401)
 		f.get("assets/icon.svg").want(200).wantHeader("Connection", "close")
 		f.header.Set("X-Forwarded-For", "192.0.2.7")
-		f.post("signin", url.Values{"token": {"guessed"}}).want(401, "Invalid access token.").wantHeader("Connection", "close")
+		f.post("signin", url.Values{"token": {"guessed"}}).want(401, "Invalid access token.").
+			wantHeader("Connection", "close")
 		f.post("signin", url.Values{"token": {strings.Repeat("x", maxBody)}}).want(413)
 		for next, want := range map[string]string{
 			"//evil.example": "./", `/\evil.example`: "./", "/../other": "./", "/lock?name=a%2Fb": "./lock?name=a%2Fb",

@@ -51,7 +51,9 @@ type listView struct {
 
 // show applies the request's search, filter and sort order, and returns the rows of the requested page.
 func (t *table[T]) show(r *request, all []T) (*listView, []T) {
-	v := &listView{Action: "." + r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{}}
+	v := &listView{
+		Action: "." + r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{},
+	}
 	for _, f := range []string{"show", "sort"} {
 		if value := r.query.Get(f); value != "" {
 			v.Hidden[f] = value

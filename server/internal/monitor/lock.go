@@ -162,7 +162,7 @@ func (c *Contender) exclusive() bool { return c.Limit == 0 || c.Limit == 1 }
 // Released reports whether the holder has finished and a delayed release keeps the lock taken until Expiry.
 func (c *Contender) Released() bool { return driver.IsRetired(c.Owner) }
 
-// MayIncludeWait reports whether the monitor missed the grant, so that Since gives only an upper bound on the hold time.
+// MayIncludeWait reports whether the monitor missed the grant, so that the hold time is only an upper bound.
 func (c *Contender) MayIncludeWait() bool { return c.firstSeen.Sub(c.Since) > maxUncertainty }
 
 // ObservedSince returns the time from which the holder is known to have held the lock, to within a few seconds.

@@ -124,8 +124,10 @@ func fitAxis(l *monitor.Lock, history *monitor.History, now time.Time) timeAxis 
 		starts = append(starts, history.Lanes[i].Start(now))
 	}
 	axis := timeAxis{slices.MinFunc(starts, time.Time.Compare), now}
-	if axis.span() > longAxisSpan {
-		axis.end = now.Truncate(10 * time.Second) // avoids resending a large chart every second
+	// Advancing in steps avoids resending a large chart every second. The axis must still cover every recorded wait,
+	// or the last slot would overstate the number of waiters.
+	if step := now.Truncate(10 * time.Second); axis.span() > longAxisSpan && step.After(history.Waits.End) {
+		axis.end = step
 	}
 	return axis
 }

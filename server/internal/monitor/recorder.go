@@ -175,15 +175,15 @@ func (r *recorder) recordChanges(before, after *Lock) {
 
 // recordDeparture estimates when and why a hold ended between two snapshots.
 func (r *recorder) recordDeparture(holder *Contender, released bool, before, after *Lock) {
-	if holder.exclusive() && r.history(before.Name).forgot(holder.Token) {
-		return // an event has already reported this hold, and many since
-	}
 	// Stores do not report expiry. Infer it only if the polls were frequent enough to have seen a renewal.
 	gap := after.SeenAt.Sub(before.SeenAt)
 	pastExpiry := holder.Expiry.Before(after.SeenAt.Add(time.Second))
 	if !released && pastExpiry && holder.RenewalOverdue(before.SeenAt) && gap <= holder.TTL/3 {
 		r.recordEnd(endOf(before.Name, holder, EventLost, holder.Expiry), true)
 		return
+	}
+	if holder.exclusive() && r.history(before.Name).forgot(holder.Token) {
+		return // an event has already reported this hold, and many since
 	}
 	end := before.SeenAt.Add(min(gap, maxUncertainty) / 2)
 	if holder.exclusive() && len(after.Holders) > 0 {

@@ -26,6 +26,7 @@ func (s Slot) Overlap(from, to time.Time) time.Duration {
 type Track struct {
 	Label    string
 	earliest time.Time // the start of the earliest interval ever added
+	End      time.Time // the end of the latest interval
 	latest   Slot
 	total    [NumSlots]time.Duration
 	longest  [NumSlots]time.Duration // among the intervals that ended in the slot
@@ -36,6 +37,7 @@ func (t *Track) Add(from, to time.Time) {
 	if t.earliest.IsZero() || from.Before(t.earliest) {
 		t.earliest = from
 	}
+	t.End = later(t.End, to)
 	last := SlotOf(to)
 	for s := max(t.latest, last-NumSlots) + 1; s <= last; s++ {
 		t.total[s%NumSlots], t.longest[s%NumSlots] = 0, 0

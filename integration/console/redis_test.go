@@ -26,7 +26,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// simulatedRedis is a client for a real Redis server that follows a synctest bubble's clock, so that a simulated day
+// simulatedRedis is a client for a real Redis server that follows a synctest bubble's clock, so that a simulated hour
 // takes seconds. A bubble's clock cannot advance while a goroutine waits for the network, so the client never reads in
 // the background.
 type simulatedRedis struct {

@@ -32,11 +32,15 @@ import (
 
 var images = flag.String("images", "", "write screenshots to this `directory`")
 
-// screenshotTime is the end of the simulated day.
+// screenshotTime is the end of the simulation.
 var screenshotTime = time.Date(2026, 12, 22, 14, 36, 41, 2e8, time.UTC)
 
 // stuckLockPath is the page of the lock held by a stuck stock sync.
 const stuckLockPath = "/lock?name=stock%2Fsku-771"
+
+// freezeClock stops a page's clock shortly after its response arrived, however long the page takes to load.
+const freezeClock = `Date.now = () =>
+	performance.timeOrigin + performance.getEntriesByType("navigation")[0].responseStart + 300`
 
 const formType = "application/x-www-form-urlencoded"
 
@@ -49,7 +53,7 @@ type simulatedStore struct {
 func (s simulatedStore) Info() driver.Info { return s.server.info }
 
 func (s simulatedStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
-	<-time.After(time.Duration(s.server.latency.Load()))
+	<-time.After(min(time.Duration(s.server.latency.Load()), time.Millisecond)) // a busy host must not skew the schedule
 	return s.Store.List(ctx, prefix, exact)
 }
 
@@ -119,18 +123,18 @@ var schedule = []struct {
 	waitForever         bool
 	holdFor, crashAfter time.Duration
 }{
-	{"28h20m", "jobs-1/billing[912]", "leader/billing", 0, false, 0, 0},
-	{"28h19m", "jobs-2/billing[877]", "leader/billing", 0, true, 0, 0},
-	{"28h18m", "jobs-3/billing[903]", "leader/billing", 0, true, 0, 0},
-	{"27h10m", "jobs-2/indexer[4410]", "leader/search-index", 0, false, 0, 0},
-	{"27h9m", "jobs-3/indexer[4102]", "leader/search-index", 0, true, 0, 0},
-	{"26h", "jobs-1/backup[20001]", "cron/nightly-backup", 0, false, 13 * time.Minute, 0},
-	{"26h", "jobs-2/prices[20002]", "cron/nightly-prices", 0, false, 14 * time.Minute, 0},
-	{"26h", "jobs-3/report[20003]", "cron/nightly-report", 0, false, 14 * time.Minute, 0},
-	{"25h", "jobs-1/clean[20004]", "cron/nightly-clean", 0, false, 14 * time.Minute, 0},
-	{"25h", "jobs-2/stock[20005]", "cron/nightly-stock", 0, false, 15 * time.Minute, 0},
-	{"12h36m41s", "jobs-1/invoices[30817]", "cron/nightly-invoices", 0, false, 0, 0},
-	{"10h25m", "jobs-3/import[4981]", "imports/supplier-acme", 0, false, 0, 4 * time.Minute},
+	{"1h20m", "jobs-1/billing[912]", "leader/billing", 0, false, 0, 0},
+	{"1h19m", "jobs-2/billing[877]", "leader/billing", 0, true, 0, 0},
+	{"1h18m", "jobs-3/billing[903]", "leader/billing", 0, true, 0, 0},
+	{"1h10m", "jobs-2/indexer[4410]", "leader/search-index", 0, false, 0, 0},
+	{"1h9m", "jobs-3/indexer[4102]", "leader/search-index", 0, true, 0, 0},
+	{"1h25m", "jobs-1/backup[20001]", "cron/hourly-backup", 0, false, 3 * time.Minute, 0},
+	{"1h25m", "jobs-2/prices[20002]", "cron/hourly-prices", 0, false, 4 * time.Minute, 0},
+	{"1h25m", "jobs-3/report[20003]", "cron/hourly-report", 0, false, 4 * time.Minute, 0},
+	{"1h24m", "jobs-1/clean[20004]", "cron/hourly-clean", 0, false, 4 * time.Minute, 0},
+	{"1h24m", "jobs-2/stock[20005]", "cron/hourly-stock", 0, false, 5 * time.Minute, 0},
+	{"1h6m41s", "jobs-1/invoices[30817]", "cron/hourly-invoices", 0, false, 0, 0},
+	{"1h15m", "jobs-3/import[4981]", "imports/supplier-acme", 0, false, 0, 4 * time.Minute},
 	{"44m1s", "wh-1/stock-sync[1702]", "stock/sku-771", 0, false, 0, time.Second},
 	{"25m8s", "jobs-2/mailer[7731]", "mail/newsletter-2026-51", 0, false, 0, 0},
 	{"12m24s", "jobs-3/import[5512]", "imports/supplier-acme", 0, false, 0, 12*time.Minute + 5*time.Second},
@@ -174,7 +178,7 @@ func (s *shop) generateTraffic() {
 	random := rand.New(rand.NewPCG(1, 2))
 	programs := "web-1/checkout[841] web-2/checkout[655] web-3/checkout[1120] web-1/api[796] web-2/api[801]"
 	for i, label := range strings.Fields(programs) {
-		pause, seed := time.Duration(2+i)*400*time.Millisecond, random.Uint64()
+		pause, seed := time.Duration(2+i)*1200*time.Millisecond, random.Uint64()
 		go func() {
 			random := rand.New(rand.NewPCG(seed, 1))
 			for n := 1; time.Until(screenshotTime) > 5*time.Second; n++ {
@@ -203,12 +207,12 @@ func (s *shop) generateTraffic() {
 	}
 }
 
-// simulate runs the day and saves the console's pages at screenshotTime.
+// simulate runs the schedule and saves the console's pages at screenshotTime.
 func (s *shop) simulate(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	s.ctx = ctx
-	s.sleep(time.Until(screenshotTime.Add(-29 * time.Hour)))
+	s.sleep(time.Until(screenshotTime.Add(-90 * time.Minute)))
 	secret, line, err := server.NewAccessToken("mia", server.RoleAdmin, "")
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +269,7 @@ func (s *shop) signIn() {
 
 func (s *shop) savePage(as, path string) { s.pages[as] = s.call("GET", path, "", "").Body.String() }
 
-// TestShop checks the console after a simulated day. With -images, it also writes the documentation's screenshots.
+// TestShop checks the console after 90 simulated minutes. With -images, it also writes the documentation's screenshots.
 func TestShop(t *testing.T) {
 	s := &shop{redis: startSimulatedRedis(t), pages: map[string]string{}}
 	synctest.Test(t, s.simulate)
@@ -293,8 +297,8 @@ func TestShop(t *testing.T) {
 	} {
 		b := open(t, web.URL, p.width, p.height)
 		b.do(cdp.EmulateViewport(p.width, p.height, cdp.EmulateScale(2)))
-		b.do(cdp.Func(func(ctx context.Context, t *cdp.Target) error { // freeze the page's clock
-			script := page.AddScriptToEvaluateOnNewDocumentParams{Source: "const t = Date.now() + 300; Date.now = () => t"}
+		b.do(cdp.Func(func(ctx context.Context, t *cdp.Target) error {
+			script := page.AddScriptToEvaluateOnNewDocumentParams{Source: freezeClock}
 			_, err := protocol.Call(ctx, t, page.AddScriptToEvaluateOnNewDocument, script)
 			return err
 		}))

@@ -5,13 +5,13 @@ go 1.26.0
 require (
 	github.com/coreos/go-systemd/v22 v22.5.0
 	github.com/holdfast-go/holdfast v0.0.0
+	github.com/holdfast-go/holdfast/otelholdfast v0.0.0
+	github.com/holdfast-go/holdfast/server v0.0.0
 	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
 	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0-00010101000000-000000000000
 	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0-00010101000000-000000000000
-	github.com/holdfast-go/holdfast/otelholdfast v0.0.0
 	github.com/holdfast-go/holdfast/store/pglock v0.0.0-00010101000000-000000000000
 	github.com/holdfast-go/holdfast/store/redislock v0.0.0
-	github.com/holdfast-go/holdfast/server v0.0.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.10
@@ -94,11 +94,11 @@ require (
 
 replace (
 	github.com/holdfast-go/holdfast => ../
+	github.com/holdfast-go/holdfast/otelholdfast => ../otelholdfast
+	github.com/holdfast-go/holdfast/server => ../server
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
-	github.com/holdfast-go/holdfast/otelholdfast => ../otelholdfast
 	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
 	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
-	github.com/holdfast-go/holdfast/server => ../server
 )

@@ -19,6 +19,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,6 +61,11 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 	}
 	if u.Scheme == "" {
 		u.Problem("must begin with %s://", strings.Join(schemes, ":// or "))
+		return u
+	}
+
+	if HasMisplacedPassword(rawURL) {
+		u.Problem("misplaced password parameter; use %s://USER:PASSWORD@HOST", scheme)
 		return u
 	}
 
@@ -109,6 +115,13 @@ func (u *URL) addHosts(hosts, port string) {
 		u.Hosts = append(u.Hosts, net.JoinHostPort(host, p))
 	}
 }
+
+var misplacedPassword = regexp.MustCompile(`(?i)://(.*[,;]|[^?]*[& ])\s*(password|pwd)=`)
+
+// HasMisplacedPassword reports whether rawURL has a .NET-style option, as in "redis://host,password=secret". A parser
+// would take the option for part of the host, the path or another parameter, and might quote it in an error. [Parse]
+// rejects such URLs; a driver that uses another parser should too.
+func HasMisplacedPassword(rawURL string) bool { return misplacedPassword.MatchString(rawURL) }
 
 // Problem records a problem for [URL.Err] to report.
 func (u *URL) Problem(format string, args ...any) {

@@ -46,6 +46,7 @@ func TestErrListsAllProblemsWithoutPassword(t *testing.T) {
 	for raw, want := range map[string]string{
 		"http://h":                           "begin with etcd://",
 		"etcd://":                            "host 1",
+		"etcd://h?mode=a;password=secret":    "misplaced password",
 		"etcd://a,b:secret":                  "host 2",
 		"etcd://u:secret@h?password_env=NO":  "more than one password",
 		"etcd://u:sec/secret@h":              "%xx",

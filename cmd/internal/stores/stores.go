@@ -76,19 +76,12 @@ func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, err
 	if open == nil {
 		return nil, fmt.Errorf("%w URL: must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
 	}
-	if misplacedPassword.MatchString(url) {
-		return nil, fmt.Errorf("%w URL: misplaced password parameter; use %s://USER:PASSWORD@HOST", driver.ErrInvalid, scheme)
-	}
 	store, err := open(ctx, url, ttl)
 	if rejected, ok := errors.AsType[*driver.SessionTTLError](err); ok && ttl == 0 {
 		return open(ctx, url, rejected.Nearest)
 	}
 	return store, err
 }
-
-// misplacedPassword matches a URL with a .NET-style option such as "redis://host,password=secret". A driver would treat
-// the option as part of the host, the path or another parameter, and might quote it in an error.
-var misplacedPassword = regexp.MustCompile(`(?i)://(.*[,;]|[^?]*[& ])\s*(password|pwd)=`)
 
 // libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".
 var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)

@@ -2,20 +2,28 @@
 package socket
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 )
 
-// DiscardOnClose makes closing a TCP or TLS connection discard its unacknowledged data. It does nothing if conn is nil
-// or of another type.
+// DialFunc has the signature of [net.Dialer.DialContext].
+type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// DiscardOnClose wraps dial so that closing a TCP or TLS connection discards its unacknowledged data.
 //
 // By default, the kernel keeps retransmitting for a minute or more after Close. An acquire that was abandoned during a
 // partition could then arrive long after its cleanup, and block the lock for a TTL.
-func DiscardOnClose(conn net.Conn) {
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0)
+func DiscardOnClose(dial DialFunc) DialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		transport := conn
+		if secure, ok := conn.(*tls.Conn); ok {
+			transport = secure.NetConn()
+		}
+		if tcp, ok := transport.(*net.TCPConn); ok {
+			_ = tcp.SetLinger(0)
+		}
+		return conn, err
 	}
 }

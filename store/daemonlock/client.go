@@ -35,9 +35,7 @@ func newClient(rawURL string) (*client, error) {
 	u := dsn.Parse(rawURL, "4653", "holdfast", "holdfast+unix")
 	dialer := &net.Dialer{Timeout: driver.RequestTimeout}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dialer.DialContext(ctx, network, address)
-		socket.DiscardOnClose(conn)
-		return conn, err
+		return socket.DiscardOnClose(dialer.DialContext)(ctx, network, address)
 	}
 	c := &client{login: u.Login(), transport: &http.Transport{
 		DialContext: dial, TLSClientConfig: u.TLS(), TLSHandshakeTimeout: driver.RequestTimeout,

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 const maxIdleConns = 64
@@ -104,7 +105,7 @@ func (e *endpoint) dial(ctx context.Context, network, address string) (net.Conn,
 	if e.tls != nil {
 		dial = (&tls.Dialer{NetDialer: dialer, Config: e.tls}).DialContext
 	}
-	conn, err := dial(ctx, network, address)
+	conn, err := socket.DiscardOnClose(dial)(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

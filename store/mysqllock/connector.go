@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 // dialer uses TCP keepalives that detect a vanished host within 11 seconds.
@@ -57,7 +59,7 @@ func (c *connector) connect(ctx context.Context, addr string) (_ sqldriver.Conn,
 	if config.User, config.Passwd, err = c.login(); err != nil {
 		return nil, err
 	}
-	config.Addr, config.DialFunc, config.Logger = addr, dialer.DialContext, &mysql.NopLogger{}
+	config.Addr, config.DialFunc, config.Logger = addr, socket.DiscardOnClose(dialer.DialContext), &mysql.NopLogger{}
 	config.MultiStatements = c.mode != modeLease
 	config.RejectReadOnly = true
 	// Short lock timeouts keep abandoned statements from piling up in the server while a table is locked.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 // A config describes the store to open.
@@ -81,6 +82,9 @@ const (
 
 // parseConnString parses a connection string with pgx and interprets the parameters that pgx does not recognize.
 func parseConnString(connString string) (*config, error) {
+	if dsn.HasMisplacedPassword(connString) {
+		return nil, invalidURL("misplaced password parameter; use postgres://USER:PASSWORD@HOST")
+	}
 	connString, err := normalize(connString)
 	if err != nil {
 		return nil, err
@@ -162,6 +166,7 @@ func normalize(connString string) (string, error) {
 func parsePoolConfig(connString string) (*pgxpool.Config, error) {
 	pool, err := pgxpool.ParseConfig(connString)
 	if err == nil {
+		pool.ConnConfig.DialFunc = socket.DiscardOnClose(pool.ConnConfig.DialFunc)
 		return pool, nil
 	}
 	if parseErr, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {

@@ -127,7 +127,7 @@ func (c *connector) disconnect(conn *pgx.Conn) {
 	select {
 	case <-conn.PgConn().CleanupDone():
 	case <-ctx.Done():
-		_ = socket(conn.PgConn()).Close()
+		_ = rawConn(conn.PgConn()).Close()
 	}
 }
 
@@ -164,7 +164,7 @@ func (c *connector) configure(ctx context.Context, conn *pgx.Conn) error {
 			delete(c.servers, other)
 		default:
 			if otherServer != server {
-				_ = socket(other).Close()
+				_ = rawConn(other).Close()
 			}
 		}
 	}
@@ -184,8 +184,8 @@ func (c *connector) applySettings(ctx context.Context, conn *pgx.Conn) (server s
 	return server, err
 }
 
-// socket returns the network connection beneath any TLS layer. Unlike conn, it is safe for concurrent use.
-func socket(conn *pgconn.PgConn) net.Conn {
+// rawConn returns the network connection beneath any TLS layer. Unlike conn, it is safe for concurrent use.
+func rawConn(conn *pgconn.PgConn) net.Conn {
 	if tlsConn, ok := conn.Conn().(*tls.Conn); ok {
 		return tlsConn.NetConn()
 	}

@@ -173,7 +173,7 @@ func (s *sessionStore) wait(ctx context.Context, conn *pgxpool.Conn, h *driver.H
 }
 
 func setKeepAlive(conn *pgxpool.Conn, config net.KeepAliveConfig) {
-	if tcp, ok := socket(conn.Conn().PgConn()).(*net.TCPConn); ok {
+	if tcp, ok := rawConn(conn.Conn().PgConn()).(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(config) // not every operating system supports every option
 	}
 }

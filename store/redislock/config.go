@@ -223,9 +223,7 @@ func (c *config) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if c.tls != nil {
 		dial = (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext
 	}
-	conn, err := dial(ctx, c.network, addr)
-	socket.DiscardOnClose(conn)
-	return conn, err
+	return socket.DiscardOnClose(dial)(ctx, c.network, addr)
 }
 
 // clientOptions returns the rueidis options that servers and sentinels have in common.

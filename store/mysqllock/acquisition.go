@@ -32,7 +32,7 @@ func (a *acquisition) attempt(ctx context.Context, t table) error {
 				return err
 			}
 		}
-		q, err := t.readLive(ctx, r.Name)
+		q, err := a.read(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -50,6 +50,26 @@ func (a *acquisition) attempt(ctx context.Context, t table) error {
 		}
 		if current {
 			return a.conclude(q, i)
+		}
+	}
+}
+
+// read returns the queue without its expired entries. A renewal that started before an expiry may still be in flight,
+// so they must be evicted from the row before anyone takes their place. Waiters that would remain waiters leave that
+// to the next holder, so that one expiry does not cause a write from each of them.
+func (a *acquisition) read(ctx context.Context, t table) (*queue, error) {
+	for {
+		stored, err := t.read(ctx, a.request.Name)
+		if err != nil {
+			return nil, err
+		}
+		q := *stored
+		q.entries = stored.live()
+		if i := q.find(a.request.Owner, 0); i >= 0 && !q.isHolder(i) {
+			return &q, nil
+		}
+		if found, err := t.evict(ctx, stored); !found || err != nil {
+			return &q, err
 		}
 	}
 }
@@ -95,7 +115,7 @@ func (a *acquisition) conclude(q *queue, i int) error {
 
 // The bounds of a waiter's polling interval.
 const (
-	minPollInterval      = 500 * time.Microsecond // multiplied by the waiter's position
+	minPollInterval      = time.Millisecond // multiplied by the waiter's position
 	maxPollInterval      = time.Second
 	maxIntervalPerTurn   = 50 * time.Millisecond
 	stallBackoffFraction = 16 // a stalled queue is polled at this fraction of the stall's length

@@ -4,6 +4,7 @@ package mysqllock_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
@@ -14,7 +15,11 @@ func TestConformance(t *testing.T) {
 		for _, mode := range modes {
 			t.Run(name+"/"+mode, func(t *testing.T) {
 				s := f.start(t)
-				drivertest.Run(t, drivertest.Server{URL: s.url(mode), Pause: s.Pause, Restart: func() {
+				ttl := 2 * time.Second
+				if mode == "lease" {
+					ttl *= 2 // 50 waiters must each write the same row several times per TTL
+				}
+				drivertest.Run(t, drivertest.Server{URL: s.url(mode), TTL: ttl, Pause: s.Pause, Restart: func() {
 					if err := s.Restart(); err != nil {
 						t.Error(err)
 					}

@@ -169,7 +169,11 @@ func (s *leaseStore) maybeSweep(name string) {
 		defer s.sweeping.Unlock()
 		// A later sweep makes up for a failed one.
 		_ = s.withTable(context.Background(), func(ctx context.Context, t table) error {
-			if _, err := t.readLive(ctx, name); err != nil {
+			q, err := t.read(ctx, name)
+			if err != nil {
+				return err
+			}
+			if _, err := t.evict(ctx, q); err != nil {
 				return err
 			}
 			return t.sweep(ctx)

@@ -209,20 +209,6 @@ func (t table) read(ctx context.Context, name string) (*queue, error) {
 	return queues[0], err
 }
 
-// readLive is like read but first evicts any expired entries. Merely ignoring them would be unsafe, because a renewal
-// that started before the expiry may still be in flight.
-func (t table) readLive(ctx context.Context, name string) (*queue, error) {
-	for {
-		q, err := t.read(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		if found, err := t.evict(ctx, q); !found || err != nil {
-			return q, err
-		}
-	}
-}
-
 // scan returns the rows that satisfy a WHERE clause. A replica's rows may be stale, so there it returns errReadOnly.
 func (t table) scan(ctx context.Context, where string) ([]*queue, error) {
 	var queues []*queue

@@ -39,7 +39,8 @@ test: ## test every module; needs only Go
 .PHONY: test-all
 test-all: servers check ## lint and run every test, with the race detector and real servers; needs root
 	$(GOTEST) -p=2 -tags=integration -race $(LIBRARIES:%=%/...)
-	$(GOTEST) -p=1 -tags=integration $(PROGRAMS:%=%/...)
+	$(GOTEST) -p=2 -tags=integration $$(go list -tags=integration $(PROGRAMS:%=%/...) | grep -v '/chaos$$')
+	$(GOTEST) -tags=integration ./integration/chaos
 
 .PHONY: test-matrix
 test-matrix: ## test the drivers against the server versions that test-all does not cover

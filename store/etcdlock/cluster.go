@@ -53,7 +53,7 @@ func newCluster(client *clientv3.Client) *cluster {
 	inProcess := client.ActiveConnection() == nil
 	if inProcess || reflect.TypeOf(client.KV) != reflect.TypeOf(clientv3.NewKV(client)) {
 		// A separate connection is impossible, or would bypass a wrapper that may rewrite keys.
-		c.current.Store(&member{kv: client.KV, lessor: client.Lease, watcher: client.Watcher})
+		c.current.Store(&member{kv: client.KV, lessor: client.Lease, watcher: client.Watcher, ctx: c.ctx})
 	}
 	return c
 }
@@ -70,7 +70,7 @@ func (c *cluster) do(ctx context.Context, request func(context.Context, *member)
 			}
 		}
 		watchdog := time.AfterFunc(slowResponse, func() { c.startCheck() })
-		err := request(ctx, c.current.Load())
+		err := c.current.Load().call(ctx, request)
 		if !isTemporary(err) || errorCode(err) == codes.ResourceExhausted {
 			watchdog.Stop()
 			return resent, classify(err)
@@ -126,6 +126,9 @@ func (c *cluster) startCheck() *healthCheck {
 
 // selectMember keeps the current member if it responds promptly. Otherwise it dials every endpoint and switches to the
 // first healthy one. The current endpoint is dialed again too, since it may be a load balancer.
+//
+// Switching aborts every request and watch, which adds load to a cluster that is merely slow. A current member that
+// has yet to respond is therefore kept unless another one beats it by a clear margin.
 func (c *cluster) selectMember() error {
 	current := c.current.Load()
 	if current != nil && current.conn == nil {
@@ -139,6 +142,7 @@ func (c *cluster) selectMember() error {
 	var decided atomic.Bool
 	defer decided.Store(true)
 
+	var margin time.Duration
 	if current.connected() {
 		c.wg.Go(func() { results <- current.waitHealthy(ctx) })
 		select {
@@ -148,6 +152,7 @@ func (c *cluster) selectMember() error {
 			}
 		case <-time.After(slowResponse):
 			pending++ // it stays in the race, in case the whole cluster is slow
+			margin = slowResponse
 		}
 	}
 	// Logins use the client's own connection, whose reconnection delay grows to two minutes during an outage.
@@ -155,16 +160,20 @@ func (c *cluster) selectMember() error {
 	for _, endpoint := range endpoints {
 		c.wg.Go(func() {
 			m, err := dialMember(ctx, c.client, endpoint)
-			switch {
-			case err != nil:
+			if err != nil {
 				results <- err
-			case decided.CompareAndSwap(false, true):
-				previous := c.current.Swap(m)
-				results <- nil
-				previous.close()
-			default:
-				m.close()
+				return
 			}
+			select {
+			case <-time.After(margin):
+			case <-ctx.Done():
+			}
+			unused := m
+			if decided.CompareAndSwap(false, true) {
+				unused = c.current.Swap(m)
+				results <- nil
+			}
+			unused.close()
 		})
 	}
 	var err error

@@ -20,6 +20,9 @@ type member struct {
 	kv      clientv3.KV
 	lessor  clientv3.Lease
 	watcher clientv3.Watcher
+
+	ctx    context.Context // canceled by close
+	cancel context.CancelFunc
 }
 
 // dialMember connects to endpoint and waits until the server is healthy.
@@ -34,6 +37,7 @@ func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (
 		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
 		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
 	}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.waitHealthy(ctx); err != nil {
 		m.close()
 		return nil, err
@@ -58,6 +62,15 @@ func (m *member) waitHealthy(ctx context.Context) error {
 	}
 }
 
+// call runs request, and cancels it if m is closed. Closing the connection is not enough, because the etcd client
+// would keep retrying on it for several seconds.
+func (m *member) call(ctx context.Context, request func(context.Context, *member) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.ctx, cancel)()
+	return request(ctx, m)
+}
+
 // connected reports whether m is non-nil and its connection is established.
 func (m *member) connected() bool {
 	return m != nil && (m.conn == nil || m.conn.GetState() == connectivity.Ready)
@@ -66,6 +79,7 @@ func (m *member) connected() bool {
 // close aborts the member's requests and watches. It does nothing if m is nil.
 func (m *member) close() {
 	if m != nil && m.conn != nil {
+		m.cancel()
 		_ = m.conn.Close()
 		_ = m.watcher.Close()
 		_ = m.lessor.Close()

@@ -143,9 +143,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	if o, ok := h.State.(origin); ok {
 		return s.stores[o.store].Release(ctx, o.hold, 0)
 	}
-	// The owner may be in either store. During an outage, anything in the primary is left to expire.
+	// The owner may be in either store. The primary must be told even during an outage, because its session would
+	// otherwise keep the entry alive.
 	secondaryErr := s.stores[secondary].Release(ctx, h, 0)
 	if !s.health.up(ctx) {
+		s.health.releaser.Release(h, 0)
 		return secondaryErr
 	}
 	err := s.stores[primary].Release(ctx, h, 0)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -251,4 +252,41 @@ func (s slowStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold
 func (s slowStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	time.Sleep(time.Millisecond)
 	return s.Store.Release(ctx, h, delay)
+}
+
+// releaseLog records the owners passed to Release.
+type releaseLog struct {
+	*holdfasttest.Store
+	owners sync.Map
+}
+
+func (s *releaseLog) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	s.owners.Store(h.Owner, true)
+	return s.Store.Release(ctx, h, delay)
+}
+
+// A store such as ZooKeeper keeps a queue entry alive until Release is called, so an outage must not skip that call.
+func TestWaitAbandonedDuringOutageIsReleased(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		primary := &releaseLog{Store: holdfasttest.New()}
+		c := open(t, primary, fallback.None)
+		defer c.Close()
+		defer acquire(t, c, driver.ClassB).Release()
+		r := driver.Request{Name: "job", Owner: strings.Repeat("w", driver.OwnerLen), TTL: time.Minute, Wait: true}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.Store().Acquire(ctx, &r); !errors.Is(err, driver.ErrHeld) {
+			t.Fatalf("Acquire = %v, want ErrHeld", err)
+		}
+
+		primary.SetDown(true)
+		if err := c.Do(t.Context(), "detect outage", func(context.Context) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		_ = c.Store().Release(t.Context(), &driver.Hold{Request: r}, 0)
+		synctest.Wait()
+		if _, ok := primary.owners.Load(r.Owner); !ok {
+			t.Error("the queue entry was not released in the primary store")
+		}
+	})
 }

@@ -211,7 +211,13 @@ func (s *Store) release(ctx context.Context, h *hold) error {
 }
 
 // Info implements [driver.Store].
-func (s *Store) Info() driver.Info { return s.info }
+func (s *Store) Info() driver.Info {
+	info := s.info
+	for _, m := range s.members { // including those that were opened after New
+		info.ConnectionBound = info.ConnectionBound || m.Info().ConnectionBound
+	}
+	return info
+}
 
 // Close implements [driver.Store]. It gives pending releases up to a second, and then closes the members.
 func (s *Store) Close() error {

@@ -203,3 +203,36 @@ func TestFailedRequestIsNotAVote(t *testing.T) {
 		}
 	})
 }
+
+// connectionBound is a store whose locks would end if it were closed.
+type connectionBound struct {
+	driver.Store
+	closed bool
+}
+
+func (s *connectionBound) Info() driver.Info {
+	info := s.Store.Info()
+	info.ConnectionBound = true
+	return info
+}
+
+func (s *connectionBound) Close() error {
+	s.closed = true
+	return nil
+}
+
+func TestCloseKeepsConnectionBoundMemberOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		member := &connectionBound{Store: memlock.New()}
+		c := open(t, memlock.New(), member, memlock.New())
+		lease := acquire(t, c)
+		c.Close()
+		if member.closed {
+			t.Error("the member was closed while its lock was in use")
+		}
+		lease.Release()
+		if !member.closed {
+			t.Error("the member is still open after the last release")
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -85,14 +86,29 @@ func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold
 	}
 }
 
-// Renew implements [driver.Store].
+// Renew implements [driver.Store]. It calls the servers concurrently, because one of them may be unresponsive.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
 	errs := make([]error, len(holds))
+	byServer := map[string][]int{}
 	for i, h := range holds {
-		errs[i] = lostIfNotOwner(s.extend(ctx, &h.Request))
+		addr, err := s.client.servers.PickServer(itemKey(h.Name))
+		if err != nil {
+			errs[i] = classify(err)
+			continue
+		}
+		byServer[addr.String()] = append(byServer[addr.String()], i)
 	}
+	var wg sync.WaitGroup
+	for _, indexes := range byServer {
+		wg.Go(func() {
+			for _, i := range indexes {
+				errs[i] = lostIfNotOwner(s.extend(ctx, &holds[i].Request))
+			}
+		})
+	}
+	wg.Wait()
 	return errs
 }
 

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bradfitz/gomemcache/memcache"
+
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
@@ -198,5 +200,31 @@ func TestAuthentication(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), "authentication failed") || errors.Is(err, driver.ErrUnavailable) {
 			t.Errorf("OpenStore(%q) = %v, want an authentication error", url, err)
 		}
+	}
+}
+
+func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
+	paused, healthy := start(t), start(t)
+	servers := new(memcache.ServerList)
+	if err := servers.SetServers(paused.Addr(), healthy.Addr()); err != nil {
+		t.Fatal(err)
+	}
+	pool := memcache.NewFromSelector(servers)
+	pool.Timeout = time.Minute
+	store, direct := memcachelock.New(pool, servers), open(t, healthy.URL())
+	defer store.Close()
+	holds := make([]*driver.Hold, 2) // one on each server
+	for i := 0; holds[0] == nil || holds[1] == nil; i++ {
+		r := &driver.Request{Name: fmt.Sprint("job", i), Owner: strings.Repeat("a", driver.OwnerLen), TTL: time.Hour}
+		h, acquireErr := store.Acquire(t.Context(), r)
+		info, inspectErr := direct.Inspect(t.Context(), r.Name)
+		if err := errors.Join(acquireErr, inspectErr); err != nil {
+			t.Fatal(err)
+		}
+		holds[len(info.Holders)] = h
+	}
+	defer paused.Pause()()
+	if errs := store.Renew(t.Context(), holds); !errors.Is(errs[0], driver.ErrUnavailable) || errs[1] != nil {
+		t.Errorf("Renew = %v, want ErrUnavailable and nil", errs)
 	}
 }

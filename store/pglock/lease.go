@@ -112,9 +112,9 @@ func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Ho
 			s.listener.start()
 		}
 		select {
-		case granted := <-wake:
-			// The server notifies only after the grant has committed. The hold keeps the queue entry's expiry.
-			if granted == h.Token && driver.Now().Sub(h.ValidFrom) < r.TTL/3 {
+		case <-wake:
+			// The hold keeps the queue entry's expiry, so an old entry must be refreshed instead.
+			if driver.Now().Sub(h.ValidFrom) < r.TTL/3 && s.isGranted(ctx, h) {
 				return h, nil
 			}
 		case <-time.After(retryIn):
@@ -158,6 +158,24 @@ func (s *leaseStore) tryAcquire(ctx context.Context, r *driver.Request) (*driver
 		retryIn = min(retryIn, time.Duration(waitersAhead.Int64+1)*pollIntervalPerWaiter, maxPollInterval)
 	}
 	return h, retryIn, driver.HeldError(holder.String)
+}
+
+const grantedSQL = `
+SELECT granted FROM holdfast_locks WHERE name = $1 AND owner = $2 AND token = $3 AND expires_at > clock_timestamp()
+	AND NOT current_setting('transaction_read_only')::bool`
+
+// isGranted reports whether the primary confirms that the queue entry for h holds the lock. Unlike tryAcquire, it
+// waits for neither the queue's lock nor a disk flush. It returns false if no connection is free.
+func (s *leaseStore) isGranted(ctx context.Context, h *driver.Hold) bool {
+	select {
+	case s.acquireSlots <- struct{}{}:
+		defer func() { <-s.acquireSlots }()
+	default:
+		return false
+	}
+	var granted bool
+	_, err := s.query(ctx, into(&granted), grantedSQL, h.Name, h.Owner, h.Token)
+	return err == nil && granted
 }
 
 // renewSQL locks only the holders' own rows, so a renewal never queues behind other contenders. It locks them in key

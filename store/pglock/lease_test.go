@@ -147,7 +147,7 @@ func TestDumpUnderLockAndRestore(t *testing.T) {
 	wantLaterToken(t, acquire(t, restored, "job"), afterDump)
 }
 
-func TestNotificationForEarlierGrantIsIgnored(t *testing.T) {
+func TestForgedNotificationDoesNotGrantLock(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	store := openStore(t, s.URL())
@@ -157,7 +157,7 @@ func TestNotificationForEarlierGrantIsIgnored(t *testing.T) {
 	for range 3 {
 		// A waiter that distrusts the notification refreshes its entry, which restores ttl_ms.
 		execute(t, s.URL(), `UPDATE holdfast_locks SET ttl_ms = 0 WHERE NOT granted
-			RETURNING pg_notify(channels[1], owner || ' ' || token - 1)`)
+			RETURNING pg_notify(channels[1], owner || ' ' || token), pg_notify(channels[1], owner)`)
 		awaitSQL(t, s.URL(), "bool_and(ttl_ms > 0) FROM holdfast_locks")
 	}
 	check(t, store.Release(t.Context(), h, 0))

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,8 +19,8 @@ const (
 	listenerReconnectDelay = time.Second
 )
 
-// A listener wakes a store's waiters when the server notifies them. The payload "OWNER TOKEN" announces a grant, and
-// "OWNER" alone asks the waiter to check its queue entry. A lost notification only causes a delay.
+// A listener wakes a store's waiters when the server notifies them. The payload is the waiter's owner ID. Any
+// database user can send a notification, so it is never proof of a grant. A lost notification only causes a delay.
 type listener struct {
 	db        *database
 	channel   string // unique to this store
@@ -30,23 +28,23 @@ type listener struct {
 	connected atomic.Bool
 
 	mu      sync.Mutex
-	waiters map[string][]chan uint64 // by owner
+	waiters map[string][]chan struct{} // by owner
 }
 
 func newListener(db *database) *listener {
-	return &listener{db: db, channel: "holdfast_" + rand.Text(), waiters: map[string][]chan uint64{}}
+	return &listener{db: db, channel: "holdfast_" + rand.Text(), waiters: map[string][]chan struct{}{}}
 }
 
-// subscribe returns a channel that receives the token of a grant to owner, or 0 if owner should check its entry.
-func (l *listener) subscribe(owner string) (_ <-chan uint64, unsubscribe func()) {
-	wake := make(chan uint64, 1)
+// subscribe returns a channel that receives a value when owner should check its queue entry.
+func (l *listener) subscribe(owner string) (_ <-chan struct{}, unsubscribe func()) {
+	wake := make(chan struct{}, 1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiters[owner] = append(l.waiters[owner], wake)
 	return wake, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.waiters[owner] = slices.DeleteFunc(l.waiters[owner], func(c chan uint64) bool { return c == wake })
+		l.waiters[owner] = slices.DeleteFunc(l.waiters[owner], func(c chan struct{}) bool { return c == wake })
 		if len(l.waiters[owner]) == 0 {
 			delete(l.waiters, owner)
 		}
@@ -94,11 +92,9 @@ func (l *listener) receive(ctx context.Context, conn *pgx.Conn) error {
 	notification, err := conn.WaitForNotification(waitCtx)
 	switch {
 	case err == nil:
-		owner, field, _ := strings.Cut(notification.Payload, " ")
-		token, _ := strconv.ParseUint(field, 10, 64) // 0 if absent
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		wakeAll(l.waiters[owner], token)
+		wakeAll(l.waiters[notification.Payload])
 		return nil
 	case waitCtx.Err() == nil:
 		return err
@@ -116,7 +112,7 @@ func (l *listener) setConnected(connected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, waiters := range l.waiters {
-		wakeAll(waiters, 0)
+		wakeAll(waiters)
 	}
 }
 
@@ -126,10 +122,10 @@ func (l *listener) hasWaiters() bool {
 	return len(l.waiters) > 0
 }
 
-func wakeAll(waiters []chan uint64, token uint64) {
+func wakeAll(waiters []chan struct{}) {
 	for _, wake := range waiters {
 		select {
-		case wake <- token:
+		case wake <- struct{}{}:
 		default: // a wake-up is already pending
 		}
 	}

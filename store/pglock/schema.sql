@@ -52,14 +52,14 @@ DECLARE
 BEGIN
     DELETE FROM holdfast_locks WHERE name = p_name AND expires_at <= p_now;
     FOR v_entry IN
-        SELECT owner, token, max_holders, granted, channels FROM holdfast_locks WHERE name = p_name ORDER BY token
+        SELECT owner, max_holders, granted, channels FROM holdfast_locks WHERE name = p_name ORDER BY token
     LOOP
         v_position := v_position + 1;
         v_limit := least(v_limit, v_entry.max_holders);
         EXIT WHEN v_position > v_limit;
         CONTINUE WHEN v_entry.granted;
         UPDATE holdfast_locks SET granted = true WHERE name = p_name AND owner = v_entry.owner;
-        PERFORM pg_notify(channel, v_entry.owner || ' ' || v_entry.token) FROM unnest(v_entry.channels) AS channel;
+        PERFORM pg_notify(channel, v_entry.owner) FROM unnest(v_entry.channels) AS channel;
     END LOOP;
 END $$;
 

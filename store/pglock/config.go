@@ -51,6 +51,11 @@ var ignoredParams = []string{
 	"supa",              // Supabase
 }
 
+// freeTextParams may contain "@". In another parameter that pgx does not recognize, it probably ends a password.
+var freeTextParams = []string{
+	"ca", "cert", "currentSchema", "fallback_application_name", "key", "password_file", "schema",
+}
+
 // unsupportedEnv are the libpq security settings that pgx would silently ignore, each with its harmless values.
 var unsupportedEnv = map[string][]string{
 	"PGGSSENCMODE":            {"disable", "prefer"},
@@ -100,6 +105,8 @@ func parseConnString(connString string) (*config, error) {
 			return nil, invalidURL(escapeHint)
 		case slices.Contains(serverParams, strings.ToLower(name)):
 			settings[name] = value
+		case strings.Contains(value, "@") && !slices.Contains(freeTextParams, name):
+			return nil, invalidURL(escapeHint)
 		case !slices.Contains(ignoredParams, name):
 			own.Set(name, value)
 		}

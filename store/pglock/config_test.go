@@ -93,6 +93,7 @@ func TestParseConnStringErrors(t *testing.T) {
 		{"postgres://u:secret%zz@h", "%xx"},
 		{"postgres://u:1/secret@h/d", "%xx"},
 		{"postgres://u:1/a?secret@h/d?sslmode=require", "%xx"},
+		{"postgres://u:1/a?secret=b@h/d", "%xx"},
 		{"postgres://u:secret", "port"},
 		{"password=my secret host=h", "single quotes"},
 		{"password = secret connect_timeout=soon", "connect_timeout"},

@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 
-func TestSuite(t *testing.T) {
+func TestConformance(t *testing.T) {
 	c := start(t, 1)
 	drivertest.Run(t, drivertest.Server{
 		URL:   c.URL(),

@@ -30,7 +30,7 @@ func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) h
 	return c
 }
 
-func TestSuite(t *testing.T) {
+func TestConformance(t *testing.T) {
 	const ttl = 2 * time.Second
 	c := startCluster(t, ttl)
 	drivertest.Run(t, drivertest.Server{URL: c.URL(0), TTL: ttl, Pause: c.Pause})

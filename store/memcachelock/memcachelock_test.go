@@ -40,7 +40,7 @@ func start(t *testing.T, args ...string) *memcachedtest.Server {
 	return s
 }
 
-func TestSuite(t *testing.T) {
+func TestConformance(t *testing.T) {
 	s := start(t)
 	drivertest.Run(t, drivertest.Server{URL: s.URL(), Pause: s.Pause})
 }

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func TestSuite(t *testing.T) { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
+func TestConformance(t *testing.T) { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
 
 func open(t *testing.T, members ...driver.Store) *holdfast.Client {
 	store, err := quorum.New(t.Context(), members...)

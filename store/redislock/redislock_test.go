@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 )
 
-func TestSuite(t *testing.T) {
+func TestConformance(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	s := startServer(t, slices.Concat(documentedUser,
 		[]string{"--appendonly", "yes", "--appendfsync", "always", "--unixsocket", socket})...)
@@ -26,16 +26,16 @@ func TestSuite(t *testing.T) {
 	})
 }
 
-func TestSuiteCluster(t *testing.T) {
+func TestConformanceCluster(t *testing.T) {
 	c := started[*redistest.Cluster](t)(redistest.StartCluster(false, documentedUser...))
 	drivertest.Run(t, drivertest.Server{URL: asDocumentedUser(c.URL())})
 }
 
-func TestSuiteSentinel(t *testing.T) {
+func TestConformanceSentinel(t *testing.T) {
 	s := started[*redistest.Server](t)(redistest.StartSentinel(nil, startServer(t)))
 	drivertest.Run(t, drivertest.Server{URL: "redis+sentinel://" + s.Addr() + "/main/5"})
 }
 
-func TestSuiteGoRedis(t *testing.T) {
+func TestConformanceGoRedis(t *testing.T) {
 	drivertest.Run(t, drivertest.Server{URL: goRedis + startServer(t).URL()})
 }

@@ -23,7 +23,7 @@ func startRedlock(t *testing.T, n int) (servers []*redistest.Server, url string)
 }
 
 // The whole suite runs with the first member unresponsive.
-func TestSuiteRedlock(t *testing.T) {
+func TestConformanceRedlock(t *testing.T) {
 	servers, url := startRedlock(t, 3)
 	servers[0].Pause()
 	drivertest.Run(t, drivertest.Server{URL: url, Pause: servers[1].Pause})

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 )
 
-// TestSuite uses an ensemble, where a client may read from a server that lags behind the leader.
-func TestSuite(t *testing.T) {
+// TestConformance uses an ensemble, where a client may read from a server that lags behind the leader.
+func TestConformance(t *testing.T) {
 	e, err := zktest.StartEnsemble()
 	check(t, err)
 	t.Cleanup(e.Close)

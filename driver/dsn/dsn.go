@@ -5,7 +5,7 @@
 // A driver reads the parts it supports and then calls [URL.Err], which reports all problems at once:
 //
 //	u := dsn.Parse(rawURL, "2379", "etcd")
-//	login, secure, mode := u.Login(), u.TLS(), u.One("mode", "lease", "session")
+//	login, secure, mode := u.Credentials(), u.TLS(), u.Enum("mode", "lease", "session")
 //	if err := u.Err(); err != nil {
 //		return nil, err
 //	}
@@ -60,12 +60,12 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 		}
 	}
 	if u.Scheme == "" {
-		u.Problem("must begin with %s://", strings.Join(schemes, ":// or "))
+		u.Errorf("must begin with %s://", strings.Join(schemes, ":// or "))
 		return u
 	}
 
 	if HasMisplacedPassword(rawURL) {
-		u.Problem("misplaced password parameter; use %s://USER:PASSWORD@HOST", scheme)
+		u.Errorf("misplaced password parameter; use %s://USER:PASSWORD@HOST", scheme)
 		return u
 	}
 
@@ -80,13 +80,13 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 	}
 	if err != nil || parsed.Fragment != "" || wantsHosts && strings.Contains(rest[end:], "@") {
 		u.query = nil
-		u.Problem("characters such as @ / ? # %% in a password, path or parameter must be written as %%xx")
+		u.Errorf("characters such as @ / ? # %% in a password, path or parameter must be written as %%xx")
 		return u
 	}
 	u.Path, u.user = parsed.Path, cmp.Or(parsed.User, u.user)
 	switch {
 	case !wantsHosts && hosts != "":
-		u.Problem("%s:// must be followed by an absolute path, not a host", scheme)
+		u.Errorf("%s:// must be followed by an absolute path, not a host", scheme)
 	case wantsHosts:
 		u.addHosts(hosts, port)
 	}
@@ -95,7 +95,7 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 
 // AddHosts consumes a parameter that may be repeated and appends its values to Hosts, using port as the default.
 func (u *URL) AddHosts(name, port string) {
-	if u.Text(name) != "" {
+	if u.Param(name) != "" {
 		u.query.Set(name, strings.Join(u.query[name], ","))
 		u.addHosts(u.query.Get(name), port)
 	}
@@ -109,7 +109,7 @@ func (u *URL) addHosts(hosts, port string) {
 		}
 		p = cmp.Or(p, port)
 		if _, e := strconv.ParseUint(p, 10, 16); e != nil || err != nil || host == "" {
-			u.Problem("host %d must be HOST or HOST:PORT", i+1) // the value could be part of a password
+			u.Errorf("host %d must be HOST or HOST:PORT", i+1) // the value could be part of a password
 			continue
 		}
 		u.Hosts = append(u.Hosts, net.JoinHostPort(host, p))
@@ -123,31 +123,31 @@ var misplacedPassword = regexp.MustCompile(`(?i)://(.*[,;]|[^?]*[& ])\s*(passwor
 // rejects such URLs; a driver that uses another parser should too.
 func HasMisplacedPassword(rawURL string) bool { return misplacedPassword.MatchString(rawURL) }
 
-// Problem records a problem for [URL.Err] to report.
-func (u *URL) Problem(format string, args ...any) {
+// Errorf records a problem for [URL.Err] to report.
+func (u *URL) Errorf(format string, args ...any) {
 	u.problems = append(u.problems, fmt.Sprintf(format, args...))
 }
 
-// Text consumes a parameter and returns its value, or "" if it is absent.
-func (u *URL) Text(name string) string {
+// Param consumes a parameter and returns its value, or "" if it is absent.
+func (u *URL) Param(name string) string {
 	u.consumed[name] = true
 	return u.query.Get(name)
 }
 
-// One consumes a parameter that must have one of the given values, the first of which is the default.
-func (u *URL) One(name string, values ...string) string {
-	value := cmp.Or(u.Text(name), values[0])
+// Enum consumes a parameter that must have one of the given values, the first of which is the default.
+func (u *URL) Enum(name string, values ...string) string {
+	value := cmp.Or(u.Param(name), values[0])
 	if !slices.Contains(values, value) {
-		u.Problem("%s must be %s, not %q", name, strings.Join(values, " or "), value)
+		u.Errorf("%s must be %s, not %q", name, strings.Join(values, " or "), value)
 	}
 	return value
 }
 
-// Login consumes the credentials and returns a function that yields them, or empty strings if there are none. The
+// Credentials consumes the credentials and returns a function that yields them, or empty strings if there are none. The
 // password comes from the URL, from the file named by password_file, or from the environment variable named by
 // password_env. The file or variable is read on every call, so the password can be rotated.
-func (u *URL) Login() func() (user, password string, err error) {
-	file, env := u.Text("password_file"), u.Text("password_env")
+func (u *URL) Credentials() func() (user, password string, err error) {
+	file, env := u.Param("password_file"), u.Param("password_env")
 	secret, given := u.user.Password()
 	user := u.user.Username()
 	u.user = &url.Userinfo{}
@@ -164,9 +164,9 @@ func (u *URL) Login() func() (user, password string, err error) {
 		return user, secret, nil
 	}
 	if given && file+env != "" || file != "" && env != "" {
-		u.Problem("more than one password; use only one of the URL, password_file and password_env")
+		u.Errorf("more than one password; use only one of the URL, password_file and password_env")
 	} else if _, _, err := login(); err != nil {
-		u.Problem("%v", err)
+		u.Errorf("%v", err)
 	}
 	return login
 }
@@ -174,7 +174,7 @@ func (u *URL) Login() func() (user, password string, err error) {
 // Duration consumes a parameter that holds a duration such as "1.5s" or a plain number of seconds. It returns
 // fallback if the parameter is absent.
 func (u *URL) Duration(name string, fallback time.Duration) time.Duration {
-	value := u.Text(name)
+	value := u.Param(name)
 	if value == "" {
 		return fallback
 	}
@@ -183,7 +183,7 @@ func (u *URL) Duration(name string, fallback time.Duration) time.Duration {
 		d, err = time.ParseDuration(value + "s")
 	}
 	if err != nil || d < 0 {
-		u.Problem("%s=%s: expected a duration such as 5s or 500ms", name, value)
+		u.Errorf("%s=%s: expected a duration such as 5s or 500ms", name, value)
 	}
 	return d
 }
@@ -191,20 +191,20 @@ func (u *URL) Duration(name string, fallback time.Duration) time.Duration {
 // Alias makes the parameter alias another spelling of name. If values is not nil, it maps the alias's values, in
 // lowercase, to values of name, and any other value is an error. Call Alias before reading name.
 func (u *URL) Alias(alias, name string, values map[string]string) {
-	value := u.Text(alias)
+	value := u.Param(alias)
 	if value == "" {
 		return
 	}
 	if values != nil {
 		mapped, ok := values[strings.ToLower(value)]
 		if !ok {
-			u.Problem("%s must be %s, not %q", alias, strings.Join(slices.Sorted(maps.Keys(values)), " or "), value)
+			u.Errorf("%s must be %s, not %q", alias, strings.Join(slices.Sorted(maps.Keys(values)), " or "), value)
 			return
 		}
 		value = mapped
 	}
 	if u.query.Has(name) && u.query.Get(name) != value {
-		u.Problem("%s conflicts with %s; remove one of them", alias, name)
+		u.Errorf("%s conflicts with %s; remove one of them", alias, name)
 	}
 	u.query.Set(name, value)
 }
@@ -238,16 +238,16 @@ func (u *URL) Rest() url.Values {
 // contains the password.
 func (u *URL) Err() error {
 	if u.tlsScheme && !u.consumed["tls"] {
-		u.Problem("TLS is not supported")
+		u.Errorf("TLS is not supported")
 	}
 	if u.user.String() != "" {
-		u.Problem("a user or password is not supported")
+		u.Errorf("a user or password is not supported")
 	}
 	for name, values := range u.query {
 		if !u.consumed[name] {
-			u.Problem("unknown parameter %q", name)
+			u.Errorf("unknown parameter %q", name)
 		} else if len(values) > 1 {
-			u.Problem("%s appears more than once", name)
+			u.Errorf("%s appears more than once", name)
 		}
 	}
 	if u.problems == nil {

@@ -12,7 +12,7 @@ import (
 
 func TestParse(t *testing.T) {
 	u := Parse("rediss+sentinel://me:s%40cret@a,[::1]:7,b:8/main?mode=fast", "6379", "redis", "redis+sentinel")
-	login, secure, mode := u.Login(), u.TLS(), u.One("mode", "slow", "fast")
+	login, secure, mode := u.Credentials(), u.TLS(), u.Enum("mode", "slow", "fast")
 	if err := u.Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestPasswordFileIsReread(t *testing.T) {
 	}
 	write("one\n")
 	u := Parse("etcd://h?password_file="+file, "2379", "etcd")
-	login := u.Login()
+	login := u.Credentials()
 	write("two\n")
 	if _, password, err := login(); password != "two" || errors.Join(err, u.Err()) != nil {
 		t.Fatal(password, err, u.Err())
@@ -57,9 +57,9 @@ func TestErrListsAllProblemsWithoutPassword(t *testing.T) {
 		"etcd://h?password_file=/none&tls=1": "open /none: no such file or directory; tls must be false or true",
 	} {
 		u := Parse(raw, "2379", "etcd")
-		u.Login()
+		u.Credentials()
 		u.TLS()
-		u.One("mode", "a", "b")
+		u.Enum("mode", "a", "b")
 		err := u.Err()
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) ||
 			strings.Contains(err.Error(), "secret") {

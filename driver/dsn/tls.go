@@ -20,27 +20,27 @@ import (
 //
 // The caller sets ServerName unless its client library does.
 func (u *URL) TLS() *tls.Config {
-	explicit := u.Text("tls") != ""
-	mode := u.One("tls", "false", "true", "verify-full", "verify-ca", "skip-verify")
-	ca, cert, key := u.Text("ca"), u.Text("cert"), u.Text("key")
+	explicit := u.Param("tls") != ""
+	mode := u.Enum("tls", "false", "true", "verify-full", "verify-ca", "skip-verify")
+	ca, cert, key := u.Param("ca"), u.Param("cert"), u.Param("key")
 	switch {
 	case mode != "false":
 	case !u.tlsScheme:
 		if ca+cert+key != "" {
-			u.Problem("ca, cert and key require tls=true")
+			u.Errorf("ca, cert and key require tls=true")
 		}
 		return nil
 	case explicit:
-		u.Problem("tls=false conflicts with the TLS scheme")
+		u.Errorf("tls=false conflicts with the TLS scheme")
 	}
 
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
 		config.RootCAs = x509.NewCertPool()
 		if pem, err := os.ReadFile(ca); err != nil {
-			u.Problem("%v", err)
+			u.Errorf("%v", err)
 		} else if !config.RootCAs.AppendCertsFromPEM(pem) {
-			u.Problem("no PEM certificate in %s", ca)
+			u.Errorf("no PEM certificate in %s", ca)
 		}
 	}
 	if cert+key != "" {
@@ -49,7 +49,7 @@ func (u *URL) TLS() *tls.Config {
 			return &pair, err
 		}
 		if _, err := config.GetClientCertificate(nil); err != nil {
-			u.Problem("cert and key: %v", err)
+			u.Errorf("cert and key: %v", err)
 		}
 	}
 	config.InsecureSkipVerify = mode == "verify-ca" || mode == "skip-verify"

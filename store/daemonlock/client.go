@@ -37,7 +37,7 @@ func newClient(rawURL string) (*client, error) {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		return socket.DiscardOnClose(dialer.DialContext)(ctx, network, address)
 	}
-	c := &client{login: u.Login(), transport: &http.Transport{
+	c := &client{login: u.Credentials(), transport: &http.Transport{
 		DialContext: dial, TLSClientConfig: u.TLS(), TLSHandshakeTimeout: driver.RequestTimeout,
 		MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute,
 	}}

@@ -29,10 +29,10 @@ func parseURL(url string) (*clientv3.Config, error) {
 	u := dsn.Parse(url, "2379", "etcd", "etcd+unix")
 	u.Alias("cacert", "ca", nil)
 	u.Alias("connect_timeout", "dial-timeout", nil)
-	if u.One("insecure-skip-tls-verify", "false", "true") == "true" {
+	if u.Enum("insecure-skip-tls-verify", "false", "true") == "true" {
 		u.Alias("insecure-skip-tls-verify", "tls", map[string]string{"true": "skip-verify"})
 	}
-	login := u.Login()
+	login := u.Credentials()
 	config := &clientv3.Config{
 		Endpoints:            u.Hosts,
 		TLS:                  u.TLS(),
@@ -46,13 +46,13 @@ func parseURL(url string) (*clientv3.Config, error) {
 	case u.Scheme == "etcd+unix" && hasPath:
 		config.Endpoints = []string{"unix://" + u.Path}
 	case u.Scheme == "etcd+unix":
-		u.Problem("the socket path is missing")
+		u.Errorf("the socket path is missing")
 	case hasPath:
-		u.Problem("a path is not supported; use the prefix option to separate applications")
+		u.Errorf("a path is not supported; use the prefix option to separate applications")
 	}
 	config.Username, config.Password, err = login()
 	if err == nil && (config.Username == "") != (config.Password == "") {
-		u.Problem("a user and a password must be given together")
+		u.Errorf("a user and a password must be given together")
 	}
 	return config, cmp.Or(u.Err(), err)
 }

@@ -31,7 +31,7 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 func OpenStore(_ context.Context, url string) (driver.Store, error) {
 	u := dsn.Parse(url, "", "file")
 	if u.Scheme != "" && filepath.Clean("/"+u.Path) == "/" {
-		u.Problem("missing directory; use file:///DIRECTORY")
+		u.Errorf("missing directory; use file:///DIRECTORY")
 	}
 	if err := u.Err(); err != nil {
 		return nil, err

@@ -70,7 +70,7 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 	s := &Store{
 		hosts:          u.Hosts,
 		tls:            u.TLS(),
-		login:          u.Login(),
+		login:          u.Credentials(),
 		connectTimeout: cmp.Or(u.Duration("connect_timeout", 0), connectTimeout),
 		clusterName:    cmp.Or(strings.Trim(u.Path, "/"), "dev"),
 		clientName:     fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid()),

@@ -71,23 +71,23 @@ type endpoint struct {
 func parseURL(url string) (*endpoint, error) {
 	u := dsn.Parse(url, "11211", "memcached", "memcached+unix", "memcache")
 	e := &endpoint{
-		tls: u.TLS(), login: u.Login(),
+		tls: u.TLS(), login: u.Credentials(),
 		timeout: cmp.Or(u.Duration("timeout", 0), driver.RequestTimeout), connectTimeout: u.Duration("connect_timeout", 0),
 	}
 	if len(u.Hosts) > 1 {
-		u.Problem("multiple hosts are not supported; choose one server for locks")
+		u.Errorf("multiple hosts are not supported; choose one server for locks")
 	}
 	switch hasPath := u.Path != "" && u.Path != "/"; {
 	case u.Scheme == "memcached+unix":
 		e.network, e.address = "unix", u.Path
 		if !hasPath {
-			u.Problem("the socket path is missing")
+			u.Errorf("the socket path is missing")
 		}
 		if e.tls != nil {
-			u.Problem("memcached does not support TLS on a Unix socket")
+			u.Errorf("memcached does not support TLS on a Unix socket")
 		}
 	case hasPath:
-		u.Problem("a path is not supported; use memcached+unix:///PATH for a Unix socket")
+		u.Errorf("a path is not supported; use memcached+unix:///PATH for a Unix socket")
 	case len(u.Hosts) == 1:
 		e.network, e.address = "tcp", u.Hosts[0]
 	}

@@ -57,7 +57,7 @@ var tlsParams = map[string]map[string]tlsMode{
 // parseTLS sets the TLS fields of c. The defaults follow the mysql client: a CA file implies verification, and
 // otherwise a TCP connection is encrypted if the server supports it.
 func parseTLS(u *dsn.URL, c *mysql.Config) {
-	if u.Text("sslkey") == "" {
+	if u.Param("sslkey") == "" {
 		u.Alias("sslcert", "ca", nil) // Prisma's name for the CA file
 	} else {
 		u.Alias("sslcert", "cert", nil)
@@ -74,9 +74,9 @@ func parseTLS(u *dsn.URL, c *mysql.Config) {
 	case u.HasTLSScheme() && (mode == tlsUnspecified || mode == tlsPreferred):
 		mode = tlsVerifyIdentity
 	case mode != tlsUnspecified:
-	case u.Text("ca") != "":
+	case u.Param("ca") != "":
 		mode = tlsVerifyCA
-	case u.Text("cert") != "":
+	case u.Param("cert") != "":
 		mode = tlsRequired
 	case c.Net == "tcp":
 		mode = tlsPreferred
@@ -92,10 +92,10 @@ func parseTLS(u *dsn.URL, c *mysql.Config) {
 func requestedTLSMode(u *dsn.URL) tlsMode {
 	strictest, disabledBy := tlsUnspecified, ""
 	for name, modes := range tlsParams {
-		value := u.Text(name)
+		value := u.Param(name)
 		mode, ok := modes[strings.ToLower(value)]
 		if value != "" && !ok {
-			u.Problem("%s must be one of %s, not %q", name, strings.Join(slices.Sorted(maps.Keys(modes)), ", "), value)
+			u.Errorf("%s must be one of %s, not %q", name, strings.Join(slices.Sorted(maps.Keys(modes)), ", "), value)
 		}
 		if mode == tlsDisabled {
 			disabledBy = name
@@ -103,7 +103,7 @@ func requestedTLSMode(u *dsn.URL) tlsMode {
 		strictest = max(strictest, mode)
 	}
 	if disabledBy != "" && strictest > tlsDisabled {
-		u.Problem("%s disables TLS but another parameter requests it; remove one of them", disabledBy)
+		u.Errorf("%s disables TLS but another parameter requests it; remove one of them", disabledBy)
 	}
 	return strictest
 }

@@ -58,14 +58,14 @@ var ignoredParams = []string{
 
 func parseURL(rawURL string) (*config, error) {
 	u := dsn.Parse(normalizeURL(rawURL), "3306", "mysql", "mysql+unix")
-	c := &config{mode: u.One("mode", modeLease, modeSession, modeRow), maxConns: defaultSessionConns, login: u.Login()}
+	c := &config{mode: u.Enum("mode", modeLease, modeSession, modeRow), maxConns: defaultSessionConns, login: u.Credentials()}
 	if c.mode == modeLease {
 		c.maxConns = defaultLeaseConns
 	}
-	if value := u.Text("max_conns"); value != "" {
+	if value := u.Param("max_conns"); value != "" {
 		var err error
 		if c.maxConns, err = strconv.Atoi(value); err != nil || c.maxConns < 1 {
-			u.Problem("max_conns must be a positive integer, not %q", value)
+			u.Errorf("max_conns must be a positive integer, not %q", value)
 		}
 	}
 	c.mysql = parseDriverParams(u)
@@ -80,7 +80,7 @@ func (c *config) parseAddress(u *dsn.URL) {
 	u.Alias("socketPath", "socket", nil)
 	u.Alias("db", "database", nil)
 	u.Alias("dbname", "database", nil)
-	socket, database := strings.Trim(u.Text("socket"), "()"), u.Text("database")
+	socket, database := strings.Trim(u.Param("socket"), "()"), u.Param("database")
 	switch path := strings.TrimPrefix(u.Path, "/"); {
 	case path == "":
 	case u.Scheme == "mysql+unix" && socket == "":
@@ -89,7 +89,7 @@ func (c *config) parseAddress(u *dsn.URL) {
 			socket, database = before+".sock", after
 		}
 	case database != "" && database != path:
-		u.Problem("the path and the database parameter name different databases")
+		u.Errorf("the path and the database parameter name different databases")
 	default:
 		database = path
 	}
@@ -97,27 +97,27 @@ func (c *config) parseAddress(u *dsn.URL) {
 	if socket != "" {
 		c.mysql.Net, c.addrs = "unix", []string{socket}
 	} else if u.Scheme == "mysql+unix" {
-		u.Problem("missing socket; expected mysql+unix:///PATH?database=DATABASE")
+		u.Errorf("missing socket; expected mysql+unix:///PATH?database=DATABASE")
 	}
 	if database == "" && c.mode != modeSession {
-		u.Problem("missing database; expected mysql://HOST/DATABASE or database=DATABASE")
+		u.Errorf("missing database; expected mysql://HOST/DATABASE or database=DATABASE")
 	}
 }
 
 func parseDriverParams(u *dsn.URL) *mysql.Config {
 	for _, name := range ignoredParams {
-		u.Text(name)
+		u.Param(name)
 	}
 	params := url.Values{}
 	for _, name := range driverParams {
-		if value := u.Text(name); value != "" {
+		if value := u.Param(name); value != "" {
 			params.Set(name, value)
 		}
 	}
 	// The driver does not unescape the commas in a list of character sets.
 	c, err := mysql.ParseDSN("/?" + strings.ReplaceAll(params.Encode(), "%2C", ","))
 	if err != nil {
-		u.Problem("%s: %v", strings.Join(slices.Sorted(maps.Keys(params)), " or "), err)
+		u.Errorf("%s: %v", strings.Join(slices.Sorted(maps.Keys(params)), " or "), err)
 		c = mysql.NewConfig()
 	}
 	u.Alias("connect_timeout", "timeout", nil)

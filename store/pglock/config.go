@@ -114,19 +114,19 @@ func parseConnString(connString string) (*config, error) {
 
 	u := dsn.Parse(scheme+"?"+own.Encode(), "", "postgres")
 	u.Alias("currentSchema", "schema", nil)
-	u.One("gssencmode", "disable", "prefer")
-	cfg := &config{mode: Mode(u.One("mode", string(Lease), string(Session))), schema: u.Text("schema")}
-	if value := u.Text("max_conns"); value != "" {
+	u.Enum("gssencmode", "disable", "prefer")
+	cfg := &config{mode: Mode(u.Enum("mode", string(Lease), string(Session))), schema: u.Param("schema")}
+	if value := u.Param("max_conns"); value != "" {
 		n, err := strconv.ParseInt(value, 10, 32)
 		if err != nil || n < 2 {
-			u.Problem("max_conns must be a number of at least 2, not %q", value)
+			u.Errorf("max_conns must be a number of at least 2, not %q", value)
 		}
 		cfg.maxConns = int32(n)
 	}
 	checkEnv(u)
-	login, hostAddr := u.Login(), cmp.Or(u.Text("hostaddr"), os.Getenv("PGHOSTADDR"))
+	login, hostAddr := u.Credentials(), cmp.Or(u.Param("hostaddr"), os.Getenv("PGHOSTADDR"))
 	if strings.Contains(hostAddr, ",") {
-		u.Problem("hostaddr must be a single address; list several servers in host")
+		u.Errorf("hostaddr must be a single address; list several servers in host")
 	} else if hostAddr != "" && strings.HasPrefix(pool.ConnConfig.Host, "/") {
 		connString = withParam(connString, "host", hostAddr)
 	}
@@ -190,17 +190,17 @@ func parsePoolConfig(connString string) (*pgxpool.Config, error) {
 func translateTLS(connString string, u *dsn.URL) string {
 	hasSSLMode := sslModePattern.MatchString(connString)
 	u.Alias("tls", "sslmode", sslModes)
-	mode := u.Text("sslmode")
+	mode := u.Param("sslmode")
 	if mode != "" {
 		if hasSSLMode {
-			u.Problem("tls conflicts with sslmode; remove one of them")
+			u.Errorf("tls conflicts with sslmode; remove one of them")
 		}
 		connString = withParam(connString, "sslmode", mode)
 	}
 	for name, libpqName := range map[string]string{"ca": "sslrootcert", "cert": "sslcert", "key": "sslkey"} {
-		if path := u.Text(name); path != "" {
+		if path := u.Param(name); path != "" {
 			if mode == "" || mode == "disable" {
-				u.Problem("%s requires tls=true; with sslmode, use %s", name, libpqName)
+				u.Errorf("%s requires tls=true; with sslmode, use %s", name, libpqName)
 			}
 			connString = withParam(connString, libpqName, path)
 		}
@@ -211,7 +211,7 @@ func translateTLS(connString string, u *dsn.URL) string {
 func checkEnv(u *dsn.URL) {
 	for name, harmless := range unsupportedEnv {
 		if value := os.Getenv(name); value != "" && !slices.Contains(harmless, value) {
-			u.Problem("environment variable %s=%s is not supported; unset it and use sslmode", name, value)
+			u.Errorf("environment variable %s=%s is not supported; unset it and use sslmode", name, value)
 		}
 	}
 }

@@ -71,8 +71,8 @@ func parseURL(url string) (*config, error) {
 	u := dsn.Parse(url, port, "redis", "redis+unix", "redis+sentinel", "redis+cluster", "redlock")
 	c := &config{
 		network:       "tcp",
-		clientName:    cmp.Or(u.Text("client_name"), "holdfast"),
-		resp2:         u.One("protocol", "3", "2") == "2",
+		clientName:    cmp.Or(u.Param("client_name"), "holdfast"),
+		resp2:         u.Enum("protocol", "3", "2") == "2",
 		dialTimeout:   parseTimeout(u, "dial_timeout", "connect_timeout", "socket_connect_timeout"),
 		socketTimeout: parseTimeout(u, "read_timeout", "write_timeout", "socket_timeout", "timeout"),
 	}
@@ -80,7 +80,7 @@ func parseURL(url string) (*config, error) {
 	if u.Scheme == "redis+unix" {
 		c.network, c.addrs = "unix", []string{u.Path}
 		if u.Path == "" {
-			u.Problem("the socket path is missing; use redis+unix:///PATH/TO/SOCKET")
+			u.Errorf("the socket path is missing; use redis+unix:///PATH/TO/SOCKET")
 		}
 	} else {
 		u.AddHosts("addr", port)
@@ -90,7 +90,7 @@ func parseURL(url string) (*config, error) {
 	c.parseDatabase(u, pathDB)
 	c.parseLogin(u)
 	for _, name := range ignoredParameters {
-		u.Text(name)
+		u.Param(name)
 	}
 	return c, u.Err()
 }
@@ -101,30 +101,30 @@ func (c *config) parseTopology(u *dsn.URL) (pathDB string) {
 	switch u.Scheme {
 	case "redis":
 		u.Alias("master_set", "master_name", nil)
-		c.masterName = u.Text("master_name")
+		c.masterName = u.Param("master_name")
 		switch {
 		case c.masterName != "":
 			c.topology = sentinel
-		case u.Text("addr") != "":
+		case u.Param("addr") != "":
 			c.topology = cluster
 		case len(u.Hosts) > 1:
-			u.Problem("multiple hosts require redis+sentinel://, redis+cluster:// or redlock://")
+			u.Errorf("multiple hosts require redis+sentinel://, redis+cluster:// or redlock://")
 		}
 	case "redis+sentinel":
 		c.topology = sentinel
 		if c.masterName, pathDB, _ = strings.Cut(pathDB, "/"); c.masterName == "" {
-			u.Problem("the master name is missing; use redis+sentinel://HOST/MASTER")
+			u.Errorf("the master name is missing; use redis+sentinel://HOST/MASTER")
 		}
 	case "redis+cluster":
 		c.topology = cluster
 	case "redlock":
 		c.topology = redlock
 		if len(u.Hosts) < 3 {
-			u.Problem("Redlock needs at least 3 hosts, not %d", len(u.Hosts))
+			u.Errorf("Redlock needs at least 3 hosts, not %d", len(u.Hosts))
 		}
 		for i, host := range u.Hosts {
 			if slices.Contains(u.Hosts[:i], host) {
-				u.Problem("%s appears more than once; Redlock needs independent servers", host)
+				u.Errorf("%s appears more than once; Redlock needs independent servers", host)
 			}
 		}
 	}
@@ -132,18 +132,18 @@ func (c *config) parseTopology(u *dsn.URL) (pathDB string) {
 }
 
 func (c *config) parseDatabase(u *dsn.URL, pathDB string) {
-	db := cmp.Or(u.Text("db"), pathDB, "0")
+	db := cmp.Or(u.Param("db"), pathDB, "0")
 	var err error
 	switch c.db, err = strconv.Atoi(db); {
 	case err != nil || c.db < 0:
-		u.Problem("the database must be a nonnegative integer, not %q", db)
+		u.Errorf("the database must be a nonnegative integer, not %q", db)
 	case pathDB != "" && pathDB != db:
-		u.Problem("the path and db=%s select different databases; remove one of them", db)
+		u.Errorf("the path and db=%s select different databases; remove one of them", db)
 	}
 }
 
 func (c *config) parseLogin(u *dsn.URL) {
-	login, queryUser, queryPassword := u.Login(), u.Text("username"), u.Text("password")
+	login, queryUser, queryPassword := u.Credentials(), u.Param("username"), u.Param("password")
 	c.login = func() (string, string, error) {
 		user, password, err := login()
 		return cmp.Or(queryUser, user), cmp.Or(queryPassword, password), err
@@ -152,11 +152,11 @@ func (c *config) parseLogin(u *dsn.URL) {
 	twoPasswords := password != "" && queryPassword != ""
 	if c.topology != sentinel {
 		if twoPasswords {
-			u.Problem("more than one password; remove the password parameter")
+			u.Errorf("more than one password; remove the password parameter")
 		}
 		return
 	}
-	sentinelUser, sentinelPassword := u.Text("sentinel_username"), u.Text("sentinel_password")
+	sentinelUser, sentinelPassword := u.Param("sentinel_username"), u.Param("sentinel_password")
 	c.sentinelLogin = func() (string, string, error) {
 		if twoPasswords && sentinelPassword == "" {
 			return login() // go-redis puts the sentinels' credentials before the host, and the primary's in the query
@@ -171,7 +171,7 @@ func (c *config) parseLogin(u *dsn.URL) {
 func parseTimeout(u *dsn.URL, names ...string) time.Duration {
 	var longest time.Duration
 	for _, name := range names {
-		if parseInt(u.Text(name)) >= 0 {
+		if parseInt(u.Param(name)) >= 0 {
 			longest = max(longest, u.Duration(name, 0))
 		}
 	}
@@ -184,7 +184,7 @@ func parseTLS(u *dsn.URL) *tls.Config {
 	u.Alias("ssl_certfile", "cert", nil)
 	u.Alias("ssl_keyfile", "key", nil)
 	setMode := func(alias, mode string) {
-		u.Alias(alias, "tls", map[string]string{strings.ToLower(u.Text(alias)): mode})
+		u.Alias(alias, "tls", map[string]string{strings.ToLower(u.Param(alias)): mode})
 	}
 	verified := "true"
 	if !parseBool(u, "ssl_check_hostname", true) {
@@ -197,19 +197,19 @@ func parseTLS(u *dsn.URL) *tls.Config {
 	if parseBool(u, "skip_verify", false) {
 		setMode("skip_verify", "skip-verify")
 	}
-	if verified == "verify-ca" && u.Text("tls") != "skip-verify" {
+	if verified == "verify-ca" && u.Param("tls") != "skip-verify" {
 		setMode("ssl_check_hostname", verified)
 	}
-	if mode := u.Text("tls"); parseBool(u, "ssl", false) && (mode == "" || mode == "false") {
+	if mode := u.Param("tls"); parseBool(u, "ssl", false) && (mode == "" || mode == "false") {
 		setMode("ssl", "true")
 	}
 	return u.TLS()
 }
 
 func parseBool(u *dsn.URL, name string, fallback bool) bool {
-	value, err := strconv.ParseBool(cmp.Or(u.Text(name), strconv.FormatBool(fallback)))
+	value, err := strconv.ParseBool(cmp.Or(u.Param(name), strconv.FormatBool(fallback)))
 	if err != nil {
-		u.Problem("%s must be true or false, not %q", name, u.Text(name))
+		u.Errorf("%s must be true or false, not %q", name, u.Param(name))
 	}
 	return value
 }

@@ -62,7 +62,7 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 	}
 	s := &Store{
 		config: zk.Config{
-			Servers: u.Hosts, TLS: u.TLS(), Login: u.Login(),
+			Servers: u.Hosts, TLS: u.TLS(), Login: u.Credentials(),
 			ConnectTimeout: cmp.Or(u.Duration("connect_timeout", 0), connectTimeout),
 			SessionTimeout: sessionTimeout(ttl),
 			TTL:            ttl,
@@ -75,7 +75,7 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 		sweepNeeded: make(chan struct{}, 1),
 	}
 	if s.root == "/" || path.Clean(s.root) != s.root {
-		u.Problem(`the root path must not contain an empty, "." or ".." element`)
+		u.Errorf(`the root path must not contain an empty, "." or ".." element`)
 	}
 	limits := driver.Info{MinTTL: time.Second}
 	if err := errors.Join(u.Err(), limits.CheckTTL(ttl)); err != nil {

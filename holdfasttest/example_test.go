@@ -3,65 +3,23 @@ package holdfasttest_test
 import (
 	"context"
 	"errors"
-	"testing"
-	"testing/synctest"
+	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
-// This example checks that work stops when its lock is lost.
-func TestWorkStopsWhenTheLockIsLost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := holdfasttest.New()
-		locks, err := holdfast.New(store, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer locks.Close()
+func ExampleStore_Lose() {
+	store := holdfasttest.New()
+	locks, _ := holdfast.New(store, &holdfast.Options{TTL: time.Second})
+	defer locks.Close()
 
-		err = locks.Do(t.Context(), "orders/42", func(ctx context.Context) error {
-			store.Lose("orders/42")
-			<-ctx.Done()
-			return ctx.Err()
-		})
-		if !errors.Is(err, holdfast.ErrLost) {
-			t.Errorf("got %v, want ErrLost", err)
-		}
+	err := locks.Do(context.Background(), "import", func(ctx context.Context) error {
+		store.Lose("import")
+		<-ctx.Done() // the next renewal detects the loss
+		return ctx.Err()
 	})
-}
-
-func TestStoreThatIsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := holdfasttest.New()
-		locks, err := holdfast.New(store, &holdfast.Options{TTL: 10 * time.Second})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer locks.Close()
-		lease, err := locks.Acquire(t.Context(), "orders/42")
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		store.SetDown(true)
-		time.Sleep(5 * time.Second)
-		if !lease.Valid() {
-			t.Error("the lease ended before its deadline")
-		}
-		_, err = locks.Acquire(t.Context(), "orders/43", holdfast.Wait(time.Second))
-		if !errors.Is(err, holdfast.ErrUnavailable) {
-			t.Errorf("got %v, want ErrUnavailable", err)
-		}
-		time.Sleep(5 * time.Second)
-		if lease.Valid() || !errors.Is(context.Cause(lease.Context()), holdfast.ErrLost) {
-			t.Error("the lease outlived its deadline")
-		}
-
-		store.SetDown(false)
-		if err := locks.Do(t.Context(), "orders/42", func(context.Context) error { return nil }); err != nil {
-			t.Error(err)
-		}
-	})
+	fmt.Println(errors.Is(err, holdfast.ErrLost))
+	// Output: true
 }

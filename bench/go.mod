@@ -47,7 +47,7 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 )
 
-// Builds the checkout it stands in; nobody imports this module.
+// Use the sibling modules from this checkout.
 replace (
 	github.com/holdfast-go/holdfast => ../
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock

@@ -26,5 +26,5 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 )
 
-// Builds the checkout it stands in; those who import this module do not see it.
+// Use the sibling modules from this checkout.
 replace github.com/holdfast-go/holdfast => ../..

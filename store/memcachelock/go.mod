@@ -7,5 +7,5 @@ require (
 	github.com/holdfast-go/holdfast v0.0.0
 )
 
-// Builds the checkout it stands in; those who import this module do not see it.
+// Use the sibling modules from this checkout.
 replace github.com/holdfast-go/holdfast => ../..

@@ -9,5 +9,5 @@ require (
 
 require filippo.io/edwards25519 v1.2.0 // indirect
 
-// Builds the checkout it stands in; those who import this module do not see it.
+// Use the sibling modules from this checkout.
 replace github.com/holdfast-go/holdfast => ../..

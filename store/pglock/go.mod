@@ -15,5 +15,5 @@ require (
 	golang.org/x/text v0.41.0 // indirect
 )
 
-// Builds the checkout it stands in; those who import this module do not see it.
+// Use the sibling modules from this checkout.
 replace github.com/holdfast-go/holdfast => ../..

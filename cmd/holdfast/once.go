@@ -95,7 +95,7 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 		if ran = stopCanceling(); !ran {
 			return result, once.ErrNoEffect
 		}
-		defer context.AfterFunc(a.ctx, cancel)
+		defer func() { context.AfterFunc(a.ctx, cancel) }()
 		result, outputErr, err = a.runCaptured(c, holdfast.FromContext(ctx), o)
 		return result, err
 	}, c.acquireOptions()...)

@@ -26,7 +26,7 @@ and the database is not contacted. The statements are safe to run repeatedly.`,
   holdfast schema --store mysql:// | mysql shop`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			schema := ""
+			var schema string
 			switch {
 			case strings.HasPrefix(stores.Scheme(a.store), "mysql"), strings.HasPrefix(stores.Scheme(a.store), "mariadb"):
 				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema

@@ -58,7 +58,9 @@ var ignoredParams = []string{
 
 func parseURL(rawURL string) (*config, error) {
 	u := dsn.Parse(normalizeURL(rawURL), "3306", "mysql", "mysql+unix")
-	c := &config{mode: u.Enum("mode", modeLease, modeSession, modeRow), maxConns: defaultSessionConns, login: u.Credentials()}
+	c := &config{
+		mode: u.Enum("mode", modeLease, modeSession, modeRow), maxConns: defaultSessionConns, login: u.Credentials(),
+	}
 	if c.mode == modeLease {
 		c.maxConns = defaultLeaseConns
 	}

@@ -86,7 +86,7 @@ func (r *request) signInPage(v *pageView) {
 }
 
 // returnPath matches the pages that a sign-in may return to. Accepting any URL would create an open redirect.
-var returnPath = regexp.MustCompile(`^/(lock|overview|once|log)?(\?[!-~]*)?$`)
+var returnPath = regexp.MustCompile(`^/(lock|overview|once|log)?(\?[[:graph:]]*)?$`)
 
 func (r *request) signIn(v *pageView) {
 	r.signInPage(v)

@@ -62,7 +62,8 @@ func loadIdentity(c *Config) (*identity, error) {
 		if !c.clustered() {
 			id.Founders = []incarnation{id.Incarnation}
 		}
-		return id, id.save(c)
+		err := id.save(c)
+		return id, err
 	case err != nil:
 		return nil, fmt.Errorf("data directory %s is damaged: %w", c.Dir, err)
 	case len(id.Peers) == 0:

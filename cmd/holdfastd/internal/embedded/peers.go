@@ -95,7 +95,7 @@ func (m *peerMonitor) poll(ctx context.Context) []status {
 func (m *peerMonitor) fetch(ctx context.Context, peer string) (st status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+statusAddress(peer), nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+statusAddress(peer), http.NoBody)
 	if err != nil {
 		return st, err
 	}

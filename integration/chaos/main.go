@@ -15,6 +15,7 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"strings"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
@@ -28,7 +29,7 @@ func main() {
 	flag.StringVar(&c.topologies, "topologies", "", "comma-separated topology `names` (default all)")
 	flag.StringVar(&c.faults, "faults", "", "comma-separated fault `names` (default all)")
 	flag.StringVar(&c.ttls, "ttl", "30s,6s", "comma-separated `durations`; each topology runs once per TTL")
-	flag.IntVar(&c.parallel, "parallel", 14, "maximum number of concurrent runs")
+	flag.IntVar(&c.parallel, "parallel", 3*runtime.NumCPU(), "maximum number of concurrent runs")
 	flag.Uint64Var(&c.base.Seed, "seed", 0, "seed for the fault schedule and the workloads (default random)")
 	flag.IntVar(&c.base.Rounds, "rounds", 1, "number of times each fault is injected in a run")
 	flag.Float64Var(&c.base.Load, "load", 1, "multiplier for each topology's request rate")

@@ -11,7 +11,7 @@ type Info struct {
 	Name  string // the kind of store, such as "redis"
 	Class Class
 
-	// Location says where on the server the locks are kept, such as "database shop, schema public". It is empty if the
+	// Location describes where the locks are kept, such as "database shop, schema public". It is empty if the
 	// URL alone determines that.
 	Location string
 

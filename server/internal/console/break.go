@@ -37,7 +37,7 @@ func newBreakForm(name string, h *monitor.Contender) *breakForm {
 	return f
 }
 
-// breakAdvice says whether breaking the lock is necessary and safe.
+// breakAdvice explains whether breaking the lock is necessary and safe.
 func (r *request) breakAdvice(l *monitor.Lock, h *monitor.Contender) []span {
 	switch {
 	case h.Released():

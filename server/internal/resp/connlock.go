@@ -33,7 +33,7 @@ func (l *connLock) release(delay time.Duration) error {
 	return l.lease.ReleaseAfter(delay)
 }
 
-// leaveToExpire gives up the lock but keeps it taken for one more TTL.
+// leaveToExpire abandons the lock, which remains held for one more TTL.
 func (l *connLock) leaveToExpire() { _ = l.release(l.lease.TTL()) }
 
 func (c *conn) acquireConnLock(r *leases.Request) (any, error) {

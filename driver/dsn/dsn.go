@@ -83,6 +83,7 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 		u.Errorf("characters such as @ / ? # %% in a password, path or parameter must be written as %%xx")
 		return u
 	}
+	u.checkQuery(parsed.RawQuery)
 	u.Path, u.user = parsed.Path, cmp.Or(parsed.User, u.user)
 	switch {
 	case !wantsHosts && hosts != "":
@@ -91,6 +92,18 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 		u.addHosts(hosts, port)
 	}
 	return u
+}
+
+// checkQuery reports mistakes that would otherwise silently drop a request for TLS.
+func (u *URL) checkQuery(rawQuery string) {
+	for param := range strings.SplitSeq(rawQuery, "&") {
+		if param == "tls" || param == "ssl" {
+			u.Errorf("%s needs a value; use tls=true", param)
+		}
+		if _, after, _ := strings.Cut(param, "?"); strings.Contains(after, "=") {
+			u.Errorf(`more than one "?"; separate parameters with "&", and write "?" in a value as %%3F`)
+		}
+	}
 }
 
 // AddHosts consumes a parameter that may be repeated and appends its values to Hosts, using port as the default.

@@ -71,3 +71,14 @@ func TestErrListsAllProblemsWithoutPassword(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestMalformedTLSRequestIsRejected(t *testing.T) {
+	for _, query := range []string{"tls", "ssl&name=a", "name=a?tls=true", "name=a?ssl-mode=REQUIRED"} {
+		u := Parse("store://host?"+query, "1", "store")
+		u.Param("name")
+		u.Alias("ssl", "tls", nil)
+		if u.TLS() == nil && u.Err() == nil {
+			t.Errorf("%s: accepted without TLS", query)
+		}
+	}
+}

@@ -83,9 +83,7 @@ func parseTLS(u *dsn.URL, c *mysql.Config) {
 	}
 	u.Set("tls", mode.param())
 	c.TLS = u.TLS()
-	if mode == tlsPreferred {
-		c.AllowFallbackToPlaintext = true
-	}
+	c.AllowFallbackToPlaintext = mode == tlsPreferred // overrides the driver's parameter of that name
 }
 
 // requestedTLSMode returns the strictest mode that any parameter requests.

@@ -46,6 +46,7 @@ func TestParseTLS(t *testing.T) {
 		"mysql://db/shop":                                          tlsPreferred,
 		"mysqls://db/shop":                                         tlsVerifyIdentity,
 		"mysqls://db/shop?tls=preferred":                           tlsVerifyIdentity,
+		"mysqls://db/shop?allowFallbackToPlaintext=true":           tlsVerifyIdentity,
 		"mysqls://db/shop?tls=verify-ca":                           tlsVerifyCA,
 		"mysql://db/shop?socket=/s":                                tlsDisabled,
 		"mysql://db/shop?ssl-mode=DISABLED":                        tlsDisabled,

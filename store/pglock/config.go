@@ -76,6 +76,7 @@ var (
 	// schemePattern also matches the schemes used by JDBC and SQLAlchemy.
 	schemePattern  = regexp.MustCompile(`^(jdbc:)?postgres(ql)?(\+(psycopg2?|asyncpg|pg8000))?://`)
 	keywordPattern = regexp.MustCompile(`^\s*\w+\s*=`)
+	pairPattern    = regexp.MustCompile(`\w+\s*=\s*('(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.)*)`) // the group is the value
 	sslModePattern = regexp.MustCompile(`(^|[?&\s'])ssl(mode)?\s*=`)
 )
 
@@ -219,6 +220,9 @@ func checkEnv(u *dsn.URL) {
 // withParam appends a parameter to a normalized connection string.
 func withParam(connString, name, value string) string {
 	if !strings.HasPrefix(connString, scheme) {
+		if pairs := pairPattern.FindAllStringSubmatch(connString, -1); pairs != nil && pairs[len(pairs)-1][1] == "" {
+			connString += "''" // otherwise the new parameter would become the last keyword's value
+		}
 		return connString + " " + name + "='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 	}
 	separator := "?"

@@ -56,6 +56,8 @@ func TestParseConnString(t *testing.T) {
 		{"postgres://h/d?tls=true", " verify-full "},
 		{"postgres://h/d?tls=skip-verify", " require "},
 		{"postgres://h/d?tls=false", " disable "},
+		{"host=h user=u dbname=d tls=true password=", "u:@h/d verify-full "},
+		{"host=h user=u dbname=d tls=true password = abc=", "u:abc=@h/d verify-full "},
 		{"host=h user=u password='a b' dbname=d mode=session tls=verify-ca", "u:a b@h/d verify-ca session schema= map[]"},
 	} {
 		if got := describe(t, tt.connString); !strings.Contains(got, tt.want) {

@@ -117,8 +117,8 @@ const (
 	reactionTime      = 50 * time.Millisecond // allows for timer granularity and scheduling delay
 )
 
-// Deadline returns the instant until which the holder may trust h, given that the store confirmed it in response to
-// a request sent at the instant sent. That is the TTL, less 2% and 50 ms, after sent, or [Never] with NoExpiry.
+// Deadline returns the instant until which the holder may trust h: sent plus 98% of the TTL, minus 50 ms. The
+// argument is the send time of the request that confirmed the hold. If h.NoExpiry is set, Deadline returns [Never].
 func (h *Hold) Deadline(sent Instant) Instant {
 	if h.NoExpiry {
 		return Never

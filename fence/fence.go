@@ -72,7 +72,7 @@ func raiseToken(ctx context.Context, tx sqlrow.Conn, name string, token int64) (
 }
 
 // CheckColumn is like [Check], but stores the token in a BIGINT column of the application's own table, where NULL
-// counts as 0. It locks every row that matches the condition where, and returns [ErrStale] if any has a larger token.
+// counts as 0. It locks every row that matches the where condition, and returns [ErrStale] if any has a larger token.
 // It returns [sql.ErrNoRows] if no row matches, and [sqlrow.ErrConflict] if a matching row appears during the call.
 //
 // The condition uses the server's positional placeholders for args. table, column and where are inserted into the SQL

@@ -19,7 +19,7 @@ import (
 
 const (
 	workerCount = 3
-	workerRate  = 6 // paced attempts per second and worker
+	workerRate  = 6 // attempts per second for each worker, summed over its paced workloads
 	historyFile = sandbox.LogDir + "/history.jsonl"
 )
 
@@ -159,8 +159,8 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 	return record, err
 }
 
-// waitForProgress waits until every workload has had a grant or renewal after the given time, and returns those that
-// have not when it times out. The timeout leaves room for abandoned locks to expire on a busy machine.
+// waitForProgress waits until every workload has had a grant or renewal after the given time. If it times out, it
+// returns the stalled workloads. The timeout leaves room for abandoned locks to expire on a busy machine.
 func (c *controller) waitForProgress(since history.Time) (stalled []string, err error) {
 	deadline := since.Add(3*c.spec.TTL + time.Minute)
 	for {

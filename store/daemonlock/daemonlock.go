@@ -44,8 +44,9 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	if err := s.info.CheckTTL(r.TTL); err != nil {
 		return nil, err
 	}
-	// An interrupted wait must report whether the lock was held. A single attempt finds that out, but would cost a
-	// retried request its queue position, so stores with a visible queue get a concurrent lookup instead.
+	// An interrupted wait must report whether the lock was held. Starting with a non-blocking attempt answers that,
+	// but on a retry it would forfeit the owner's queue position. If the store has a queue that can be listed, look
+	// up the holder concurrently instead.
 	var held error
 	stopLookup := func() error { return nil }
 	if r.Wait && s.info.Fair && s.info.List {
@@ -194,8 +195,8 @@ func breakReason(ctx context.Context) string {
 	return cmp.Or(reason, "no reason given")
 }
 
-// List implements [driver.Store]. A daemon with access tokens reports a hash in place of each owner, which a forced
-// release accepts, and reports no owners to viewers.
+// List implements [driver.Store]. A daemon with access tokens replaces each owner with a hash, which can be used for
+// a forced release. Callers with the viewer role see no owners.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
 		if exact {

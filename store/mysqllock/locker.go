@@ -13,7 +13,7 @@ import (
 // A locker is a kind of server lock that belongs to a connection.
 type locker interface {
 	// lock applies the settings, a list of SQL assignments, and waits up to waitSeconds for the lock. It returns the
-	// fencing token, or ErrHeld and leaves the connection ready for reuse.
+	// fencing token. If the lock is taken, it returns ErrHeld and leaves the connection ready for reuse.
 	lock(ctx context.Context, conn *sql.Conn, r *driver.Request, settings string, waitSeconds int) (uint64, error)
 
 	// unlockSQL returns the statements that release the lock and prepare the connection for reuse.

@@ -73,7 +73,7 @@ func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.
 	return h, err
 }
 
-// acquire starts with a statement that does not block, in order to distinguish a held lock from a silent server.
+// acquire starts with a statement that does not block, to distinguish a held lock from an unresponsive server.
 func (s *sessionStore) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	h := &driver.Hold{Request: *r}
 	for wait := time.Duration(0); ; {
@@ -127,8 +127,8 @@ type session struct {
 	reaper *time.Timer
 }
 
-// newSession returns the session for a new hold. If the hold expires without being released, even after Close, the
-// session frees its connection and its slot.
+// newSession returns the session for a new hold. If the hold expires without being released, the session frees its
+// connection and its slot, even if the store has been closed.
 func (s *sessionStore) newSession(conn *sql.Conn, h *driver.Hold) *session {
 	c := &session{conn: conn, token: h.Token, expiry: driver.Now().Add(h.TTL), busy: make(chan struct{}, 1)}
 	c.busy <- struct{}{}

@@ -18,8 +18,8 @@ import (
 const (
 	sentinelPollInterval = time.Second
 
-	// epochLifetime is how long a configuration outranks older ones after the last sentinel reported it. Epochs
-	// restart from zero when the sentinels are redeployed.
+	// epochLifetime is how long the highest epoch is remembered once no sentinel reports it. It must eventually be
+	// forgotten, because epochs restart from zero when the sentinels are redeployed.
 	epochLifetime = 10 * time.Second
 )
 

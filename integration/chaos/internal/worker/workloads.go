@@ -156,8 +156,8 @@ func (w *worker) challenge(ctx context.Context) {
 	}
 }
 
-// probe acquires free locks to measure outages. It cycles through names because a failed attempt can leave one taken
-// for a TTL, but stays on a name while it is unavailable so that healthy shards do not hide a failed one.
+// probe acquires free locks to measure outages. It cycles through names, because a failed attempt can leave a lock
+// taken for a TTL. After ErrUnavailable it retries the same name, so that healthy shards do not hide a failed one.
 func (w *worker) probe(ctx context.Context) {
 	const names = 64
 	for i := 0; sleep(ctx, retryDelay); {

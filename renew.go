@@ -127,8 +127,8 @@ func (c *Client) renew(holds []*hold) []error {
 }
 
 // renewalContext returns the context for one attempt to renew h. Its timeout normally leaves room for retries.
-// Canceling a request on a connection-bound store would free the lock, so there the attempt may run until the
-// deadline, and Close gives it one more request timeout to finish.
+// Canceling a request on a connection-bound store would free the lock. On those stores the attempt may run until
+// the deadline, and Close gives it one more request timeout to finish.
 func (c *Client) renewalContext(h *hold) (context.Context, context.CancelFunc) {
 	if !c.store.Info().ConnectionBound {
 		return context.WithTimeout(c.renewCtx, min(h.TTL/4, driver.RequestTimeout))

@@ -52,9 +52,9 @@ type Store interface {
 	// Acquire is idempotent: a retry with the same owner keeps its queue position, or returns the existing hold after
 	// extending it as Renew would.
 	//
-	// A driver need not clean up after a failed Acquire. A caller that gives up calls Release, with the Hold returned
-	// alongside the error if there is one (such as a connection whose wait was canceled), and otherwise with just the
-	// Request. The exception is ErrHeld without r.Wait and without a Hold, which must leave nothing behind.
+	// A driver need not clean up after a failed Acquire. A caller that gives up calls Release. If Acquire returned a
+	// Hold alongside the error (such as a connection whose wait was canceled), the caller passes that Hold; otherwise
+	// it passes one that contains only the Request. The exception is ErrHeld without r.Wait and without a Hold, which must leave nothing behind.
 	Acquire(ctx context.Context, r *Request) (*Hold, error)
 
 	// Renew sets the expiry of each hold to the later of its current expiry and now plus its TTL. It never shortens

@@ -164,8 +164,8 @@ func (s *Server) SetAccessTokens(tokens []AccessToken) error {
 // event streams end. Renewals and releases continue to work, so keep the listeners open until Drain returns, then shut
 // down the [http.Server] and call [Server.Close].
 //
-// On most stores Drain returns immediately. File locks and SQL session locks cannot outlive the server, so there it
-// blocks until all of them have been released or have expired, and returns an error if ctx is done first.
+// On most stores Drain returns immediately. File locks and SQL session locks cannot outlive the server, so on those
+// stores it blocks until every lock has been released or has expired. It returns an error if ctx is done first.
 func (s *Server) Drain(ctx context.Context) error { return s.svc.Drain(ctx) }
 
 // Close ends all waits and Redis connections, waits for store calls in flight, and closes the store. It does not free

@@ -55,8 +55,8 @@ func (a *acquisition) attempt(ctx context.Context, t table) error {
 }
 
 // read returns the queue without its expired entries. A renewal that started before an expiry may still be in flight,
-// so they must be evicted from the row before anyone takes their place. Waiters that would remain waiters leave that
-// to the next holder, so that one expiry does not cause a write from each of them.
+// so expired entries must be evicted from the row before anyone takes their place. A waiter evicts them only if that
+// would give it the lock, so that one expiry does not cause a write from every waiter.
 func (a *acquisition) read(ctx context.Context, t table) (*queue, error) {
 	for {
 		stored, err := t.read(ctx, a.request.Name)

@@ -30,7 +30,7 @@ const (
 	// guarantees that the next token is larger.
 	retentionMinutes = 10
 
-	// maxEdits bounds the entries of one row that a statement changes, because each nests another function call.
+	// maxEdits limits how many entries a statement changes in one row, because each edit nests another REPLACE.
 	maxEdits = 100
 
 	// pageSize is the number of rows that a listing or a sweep reads at a time.
@@ -60,8 +60,8 @@ func (t table) write(ctx context.Context, statement string) (affected, id int64,
 	return affected, id, nil
 }
 
-// join appends an entry for r if it can hold the lock immediately, and then returns its token. Otherwise it appends
-// an entry only with r.Wait, and reports whether it did. It never adds a second entry for an owner.
+// join appends an entry for r and returns its token if the lock can be granted immediately. Otherwise it queues r
+// only if r.Wait is set, and reports whether it did. It never adds a second entry for an owner.
 //
 // The statement cannot compute the smallest limit in the queue. It grants the lock only if every limit there equals
 // that of r or of an entry in seen, so a mix of limits takes a second call.
@@ -209,7 +209,7 @@ func (t table) read(ctx context.Context, name string) (*queue, error) {
 	return queues[0], err
 }
 
-// scan returns the rows that satisfy a WHERE clause. A replica's rows may be stale, so there it returns errReadOnly.
+// scan returns the rows that satisfy a WHERE clause. On a replica, whose rows may be stale, it returns errReadOnly.
 func (t table) scan(ctx context.Context, where string) ([]*queue, error) {
 	var queues []*queue
 	query := "SELECT name, token, queue, " + nowSQL + ", " + readOnlySQL + " FROM " + t.name + " WHERE " + where

@@ -55,8 +55,8 @@ func (c *catalog) defaultSchema() (string, error) {
 	return c.searchPath[0], nil
 }
 
-// ensureSchema returns the schema that contains the lock table, which it creates if necessary, and any other schemas
-// that have one. An empty requested name selects the default. After an error, the caller must close or release conn to
+// ensureSchema creates the lock table if necessary. It returns the table's schema and any other schemas that have a
+// lock table. An empty requested name selects the default. After an error, the caller must close or release conn to
 // end its transaction.
 func ensureSchema(ctx context.Context, conn *pgx.Conn, requested string) (schema string, others []string, err error) {
 	var c catalog

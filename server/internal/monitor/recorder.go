@@ -183,7 +183,7 @@ func (r *recorder) recordDeparture(holder *Contender, released bool, before, aft
 		return
 	}
 	if holder.exclusive() && r.history(before.Name).forgot(holder.Token) {
-		return // an event has already reported this hold, and many since
+		return // already reported by an event that has since dropped out of recentEnds
 	}
 	end := before.SeenAt.Add(min(gap, maxUncertainty) / 2)
 	if holder.exclusive() && len(after.Holders) > 0 {

@@ -2,8 +2,8 @@
 // treat them like stores with detached holds.
 //
 // The adapter keeps each hold in the daemon's session and releases it when its TTL elapses. It has no renewal loop:
-// every confirmation it gives follows a confirmation by the store for at least as long, so it never promises a time
-// beyond the session's deadline.
+// it confirms a hold only after the underlying store has, and for no longer, so it never promises a time beyond
+// the session's deadline.
 package session
 
 import (

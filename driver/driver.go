@@ -54,7 +54,8 @@ type Store interface {
 	//
 	// A driver need not clean up after a failed Acquire. A caller that gives up calls Release. If Acquire returned a
 	// Hold alongside the error (such as a connection whose wait was canceled), the caller passes that Hold; otherwise
-	// it passes one that contains only the Request. The exception is ErrHeld without r.Wait and without a Hold, which must leave nothing behind.
+	// it passes one that contains only the Request. The exception is ErrHeld without r.Wait and without a Hold, which
+	// must leave nothing behind.
 	Acquire(ctx context.Context, r *Request) (*Hold, error)
 
 	// Renew sets the expiry of each hold to the later of its current expiry and now plus its TTL. It never shortens

@@ -43,7 +43,7 @@ var (
 
 // In these statements, $1 is the lock name, $2 is the idle timeout, and %s is "_shared" or empty.
 const (
-	// A read-only server must not report the lock as held, so there the token function is called in order to fail.
+	// A read-only server must not report the lock as held, so call the token function, which fails on such a server.
 	tryLockSQL = `
 SELECT set_config('idle_session_timeout', $2, false), holdfast_next_token()
 WHERE pg_try_advisory_lock%s(hashtextextended($1, 0)) OR current_setting('transaction_read_only')::bool`

@@ -7,6 +7,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"time"
 )
@@ -20,6 +21,9 @@ var (
 	ErrUnsupported = errors.New("not supported by this store")
 	ErrInvalid     = errors.New("invalid")
 )
+
+// ErrLimitChanged is the [ErrInvalid] that Acquire returns if the owner is already queued with a different limit.
+var ErrLimitChanged = fmt.Errorf("%w limit: a retry must have the same limit as the first request", ErrInvalid)
 
 // HeldError is an [ErrHeld] that carries the label of the current holder.
 type HeldError string
@@ -50,7 +54,7 @@ type Store interface {
 	// as taken, and ErrUnavailable if the store has not responded.
 	//
 	// Acquire is idempotent: a retry with the same owner keeps its queue position, or returns the existing hold after
-	// extending it as Renew would.
+	// extending it as Renew would. A store with Info.Detach returns ErrLimitChanged if the retry has another Limit.
 	//
 	// A driver need not clean up after a failed Acquire. A caller that gives up calls Release. If Acquire returned a
 	// Hold alongside the error (such as a connection whose wait was canceled), the caller passes that Hold; otherwise

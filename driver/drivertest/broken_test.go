@@ -163,7 +163,7 @@ func init() {
 			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error { return s.Release(ctx, h, 0) },
 		},
 		"retries change the owner": {
-			caughtBy: []func(*test){acquireIsIdempotent, detachedWaitResumesOnAnotherClient},
+			caughtBy: []func(*test){acquireIsIdempotent, detachedWaitResumesOnAnotherClient, retryCannotChangeLimit},
 			request:  func(r *driver.Request) { r.Owner = random(16) + random(16) },
 		},
 		"token is constant": {

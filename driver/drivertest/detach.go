@@ -174,3 +174,18 @@ func detachIsRejected(t *test) {
 		t.Errorf("detached Acquire = %v, want %v", err, driver.ErrUnsupported)
 	}
 }
+
+// retryCannotChangeLimit checks that a shared hold is never returned for an exclusive request by the same owner, first
+// with one reader and then with two.
+func retryCannotChangeLimit(t *test) {
+	c := t.client()
+	for range 2 {
+		h := t.acquireDetached(c, "doc", -1, longTTL)
+		defer t.mustRelease(c, h)
+		exclusive := h.Request
+		exclusive.Limit = 1
+		if _, err := c.Acquire(t.ctx, &exclusive); !errors.Is(err, driver.ErrInvalid) {
+			t.Errorf("exclusive Acquire by a reader's owner = %v, want %v", err, driver.ErrInvalid)
+		}
+	}
+}

@@ -102,6 +102,7 @@ var cases = []testCase{
 	{"Detach", needDetach | needLongTTL, delayedReleaseShortensHold},
 	{"Detach", needDetach | needLongTTL, delayedReleaseOutlivesClient},
 	{"Detach", needDetach | needLongTTL | needList | needBreak, forcedReleaseEndsDelay},
+	{"Detach", needDetach | needLongTTL | needShared, retryCannotChangeLimit},
 	{"Detach", needNoDetach, detachIsRejected},
 
 	{"Queue", serial, manyGoroutinesAllAcquire},

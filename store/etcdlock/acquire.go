@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 
@@ -37,8 +36,7 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 		case i < 0:
 			err = a.join(ctx)
 		case a.queue[i].limit != cmp.Or(r.Limit, 1):
-			return nil, fmt.Errorf("%w limit %d: this owner already requested the lock with limit %d",
-				driver.ErrInvalid, r.Limit, a.queue[i].limit)
+			return nil, driver.ErrLimitChanged
 		case a.queue[i].token != a.token: // an earlier attempt created the entry
 			err = a.refresh(ctx, a.queue[i])
 		case i < a.queue.holders():

@@ -5,6 +5,7 @@ package memlock
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -80,7 +81,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	}
 	for {
 		h, changed, retryIn, err := s.tryAcquire(r)
-		if err == nil || !r.Wait {
+		if !errors.Is(err, driver.ErrHeld) || !r.Wait {
 			return h, err
 		}
 		select {
@@ -103,6 +104,9 @@ func (s *Store) tryAcquire(r *driver.Request) (h *driver.Hold, changed chan stru
 		s.lastToken++
 		c = &contender{Request: *r, token: s.lastToken, arrived: now, changed: make(chan struct{})}
 		s.queues[r.Name] = append(s.queues[r.Name], c)
+	}
+	if cmp.Or(c.Limit, 1) != cmp.Or(r.Limit, 1) {
+		return nil, nil, 0, driver.ErrLimitChanged
 	}
 	c.extend(now, r.TTL)
 	queue := s.advance(r.Name, now)

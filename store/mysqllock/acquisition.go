@@ -44,6 +44,9 @@ func (a *acquisition) attempt(ctx context.Context, t table) error {
 			seen = q.entries
 			continue
 		}
+		if q.entries[i].limit != cmp.Or(r.Limit, 1) {
+			return driver.ErrLimitChanged
+		}
 		current, err := a.refresh(ctx, t, q, i)
 		if err != nil {
 			return err

@@ -146,6 +146,9 @@ func (s *leaseStore) tryAcquire(ctx context.Context, r *driver.Request) (*driver
 	_, err := s.query(ctx, into(&granted, &token, &holder, &waitersAhead, &expiresInMillis),
 		"SELECT * FROM holdfast_acquire($1, $2, $3, $4, $5, $6, $7)",
 		r.Name, r.Owner, r.Label, limit, millis(r.TTL), r.Wait, s.listener.channel)
+	if sqlState(err) == invalidParameterValue {
+		return nil, 0, driver.ErrLimitChanged
+	}
 	if err != nil {
 		return nil, 0, err
 	}

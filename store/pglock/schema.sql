@@ -75,6 +75,7 @@ DECLARE
     v_now timestamptz := holdfast_lock_queue(p_name);
     v_expiry timestamptz := v_now + p_ttl_ms * interval '1 millisecond';
     v_last_token bigint;
+    v_limit integer;
 BEGIN
     r_granted := true;
     IF EXISTS (SELECT FROM holdfast_locks WHERE name = p_name) THEN
@@ -83,10 +84,12 @@ BEGIN
         SET expires_at = greatest(expires_at, v_expiry), ttl_ms = p_ttl_ms,
             channels = array_remove(channels, p_channel) || p_channel
         WHERE name = p_name AND owner = p_owner
-        RETURNING token, granted INTO r_token, r_granted;
+        RETURNING token, granted, max_holders INTO r_token, r_granted, v_limit;
         IF NOT FOUND THEN
             SELECT (count(*) < least(min(max_holders), p_limit)) IS NOT FALSE, max(token) INTO r_granted, v_last_token
             FROM holdfast_locks WHERE name = p_name;
+        ELSIF v_limit IS DISTINCT FROM p_limit THEN
+            RAISE invalid_parameter_value;
         ELSIF NOT r_granted AND NOT p_wait THEN
             PERFORM holdfast_release(p_name, p_owner, 0, 0);
         END IF;

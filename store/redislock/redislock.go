@@ -116,6 +116,9 @@ func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Ho
 	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
 	switch reply := s.run(ctx, acquireScript, s.acquireCommand(r))[0].(type) {
 	case int64:
+		if reply == 0 {
+			return nil, 0, driver.ErrLimitChanged
+		}
 		h.Token = uint64(reply)
 		return h, 0, nil
 	case []any:

@@ -62,7 +62,10 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		return nil, err
 	}
 	for {
-		e := s.join(r)
+		e, err := s.join(r)
+		if err != nil {
+			return nil, err
+		}
 		h, err := e.await(ctx, r)
 		e.leave(r.TTL)
 		if !errors.Is(err, driver.ErrLost) {
@@ -72,7 +75,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 }
 
 // join returns the entry for r, starting a new one if necessary, and keeps it from expiring until leave is called.
-func (s *Store) join(r *driver.Request) *entry {
+func (s *Store) join(r *driver.Request) (*entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.byCaller[r.ID()]
@@ -80,9 +83,11 @@ func (s *Store) join(r *driver.Request) *entry {
 		e = newEntry(s, r)
 		s.byCaller[r.ID()], s.entries[e.backendOwner] = e, e
 		s.wg.Go(e.acquire)
+	} else if e.request.Limit != r.Limit {
+		return nil, driver.ErrLimitChanged
 	}
 	e.callers++
-	return e
+	return e, nil
 }
 
 // find returns the unexpired entry for h, or nil.

@@ -2,6 +2,7 @@
 --
 -- Returns the token if the owner holds the lock. Otherwise returns {LABEL} with a holder's label or, for a waiter,
 -- {LABEL, TOKEN, MILLISECONDS} with the token it will be granted and the time until the next contender expires.
+-- Returns 0 if the owner already has an entry with a different limit.
 local owner, limit, ttl, channel, detached, label = unpack(ARGV)
 
 -- The token is the arrival time in microseconds, so it keeps increasing after data loss. KEYS[5] has the previous
@@ -25,6 +26,9 @@ if value ~= '+' then
   local holder, text = string.match(value, '^(%S+) (.*)$')
   local entry, remaining = decode(text), redis.call('PTTL', lock)
   if holder == owner then
+    if entry.limit ~= limit then
+      return 0
+    end
     entry.ttl = ttl
     redis.call('SET', lock, owner .. ' ' .. encode(entry), 'PX', math.max(remaining, tonumber(ttl)))
     return tonumber(entry.token)
@@ -40,6 +44,9 @@ end
 
 remove_expired()
 local entry = get_entry(owner) or decode(new_entry)
+if entry.limit ~= limit then
+  return 0
+end
 entry.ttl, entry.channel = ttl, channel -- a retry may come from another client
 entry.watched = detached == 'false' and channel ~= '-' and has_subscriber(channel) and '1' or '0'
 redis.call('ZADD', queue, 'NX', entry.token, owner)

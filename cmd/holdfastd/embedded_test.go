@@ -198,8 +198,16 @@ func TestRecoversFromQuotaFilledByHistory(t *testing.T) {
 	a, b, c := startCluster(t, "--quota-mib", "16")
 	lease := a.acquire("a")
 	a.fillDatabase(a.etcdClient(), func() string { return "filler" })
+	// File sizes depend on how each member batches its commits, so some members may not need to defragment.
+	waitFor(t, "a member to defragment", func() bool {
+		return strings.Contains(readFile(t, a.Log)+readFile(t, b.Log)+readFile(t, c.Log), "defragmenting")
+	})
 	for _, p := range []*process{a, b, c} {
-		p.waitForLog("defragmenting")
+		client := p.etcdClient()
+		waitFor(t, "the member to accept writes", func() bool {
+			_, err := client.Put(t.Context(), "filler", "")
+			return err == nil
+		})
 		p.waitHealthy()
 		p.wantHeld(lease)
 	}

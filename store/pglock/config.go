@@ -86,6 +86,9 @@ const (
 		"or put the password in single quotes in a keyword/value string"
 )
 
+// jdbcSSLPattern matches a request for TLS that pgx lets a later sslmode override.
+var jdbcSSLPattern = regexp.MustCompile(`[?&]ssl=true(&|$)`)
+
 // parseConnString parses a connection string with pgx and interprets the parameters that pgx does not recognize.
 func parseConnString(connString string) (*config, error) {
 	if dsn.HasMisplacedPassword(connString) {
@@ -98,6 +101,9 @@ func parseConnString(connString string) (*config, error) {
 	pool, err := parsePoolConfig(connString)
 	if err != nil {
 		return nil, err
+	}
+	if jdbcSSLPattern.MatchString(connString) && pool.ConnConfig.TLSConfig == nil {
+		return nil, invalidURL("ssl=true conflicts with an unencrypted sslmode or Unix socket; remove one of them")
 	}
 	settings, own := map[string]string{}, url.Values{}
 	for name, value := range pool.ConnConfig.RuntimeParams {

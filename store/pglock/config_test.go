@@ -86,6 +86,7 @@ func TestParseConnStringErrors(t *testing.T) {
 		{"postgres+ssl://u:secret@h", "must begin with"},
 		{"postgres://u:secret@h?sslmod=require", `unknown parameter "sslmod"`},
 		{"postgres://u:secret@h?sslmode=yes", "sslmode"},
+		{"postgres://u:secret@h?ssl=true&sslmode=disable", "conflicts"},
 		{"postgres://u:secret@h?mode=row", "mode must be"},
 		{"postgres://u:secret@h?max_conns=1", "max_conns"},
 		{"postgres://u:secret@h?sslmode=require&tls=false", "conflicts"},

@@ -43,13 +43,16 @@ func OpenStore(_ context.Context, url string) (driver.Store, error) {
 // inherit the directory's permissions, so any user who can write to it can acquire locks. New returns
 // [driver.ErrInvalid] if dir is not an absolute path or is world-writable without the sticky bit.
 func New(dir string) (*Store, error) {
+	if !filepath.IsAbs(dir) {
+		return nil, fmt.Errorf("%w directory %q: must be an absolute path", driver.ErrInvalid, dir)
+	}
 	err := os.Mkdir(dir, 0o700)
 	info, e := os.Stat(dir)
 	switch {
 	case e != nil:
 		return nil, cmp.Or(err, e)
-	case !info.IsDir() || !filepath.IsAbs(dir):
-		return nil, fmt.Errorf("%w: %s is not the absolute path of a directory", driver.ErrInvalid, dir)
+	case !info.IsDir():
+		return nil, fmt.Errorf("%w path %q: not a directory", driver.ErrInvalid, dir)
 	case info.Mode()&0o002 != 0 && info.Mode()&fs.ModeSticky == 0:
 		return nil, fmt.Errorf("%w directory %s: any user could remove lock files; set its sticky bit",
 			driver.ErrInvalid, dir)

@@ -14,8 +14,8 @@ type acquisition struct {
 	hold    *driver.Hold // set when the lock is granted
 	held    error        // the latest ErrHeld
 
-	queued bool // the owner is believed to have an entry
-	fresh  bool // this call created or extended that entry
+	queued    bool // the owner is believed to have an entry
+	refreshed bool // this call created or extended that entry
 
 	pacer        pacer
 	pollInterval time.Duration // from the start of the latest attempt to the start of the next
@@ -81,7 +81,7 @@ func (a *acquisition) read(ctx context.Context, t table) (*queue, error) {
 func (a *acquisition) join(ctx context.Context, t table, seen []entry) error {
 	sent := driver.Now()
 	token, queued, err := t.join(ctx, a.request, seen)
-	a.fresh = queued
+	a.refreshed = queued
 	if token != 0 {
 		a.hold = &driver.Hold{Request: *a.request, Token: token, ValidFrom: sent}
 	}
@@ -93,12 +93,12 @@ func (a *acquisition) join(ctx context.Context, t table, seen []entry) error {
 func (a *acquisition) refresh(ctx context.Context, t table, q *queue, i int) (current bool, err error) {
 	e, ttl := q.entries[i], a.request.TTL
 	extended := e.extended(q.now+micros(ttl), micros(ttl))
-	if extended == e || a.fresh && q.expiresIn(e) > ttl*3/4 {
+	if extended == e || a.refreshed && q.expiresIn(e) > ttl*3/4 {
 		return true, nil
 	}
-	a.fresh, err = t.swap(ctx, map[string][]edit{q.name: {{e, extended}}})
+	a.refreshed, err = t.swap(ctx, map[string][]edit{q.name: {{e, extended}}})
 	q.entries[i] = extended
-	return a.fresh, err
+	return a.refreshed, err
 }
 
 // conclude sets a.hold if the entry at index i holds the lock. Otherwise it schedules a poll and returns ErrHeld.

@@ -118,8 +118,8 @@ func (h *lockHistory) findEnd(token uint64) *endedHold {
 	return nil
 }
 
-// forgot reports whether a fencing token is so old that its hold may have been dropped from recentEnds.
-func (h *lockHistory) forgot(token uint64) bool {
+// isEvicted reports whether a fencing token is so old that its hold may have been dropped from recentEnds.
+func (h *lockHistory) isEvicted(token uint64) bool {
 	return len(h.recentEnds) == maxRecentEnds &&
 		!slices.ContainsFunc(h.recentEnds, func(e endedHold) bool { return e.token <= token })
 }

@@ -182,7 +182,7 @@ func (r *recorder) recordDeparture(holder *Contender, released bool, before, aft
 		r.recordEnd(endOf(before.Name, holder, EventLost, holder.Expiry), true)
 		return
 	}
-	if holder.exclusive() && r.history(before.Name).forgot(holder.Token) {
+	if holder.exclusive() && r.history(before.Name).isEvicted(holder.Token) {
 		return // already reported by an event that has since dropped out of recentEnds
 	}
 	end := before.SeenAt.Add(min(gap, maxUncertainty) / 2)

@@ -102,9 +102,6 @@ func parseConnString(connString string) (*config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if jdbcSSLPattern.MatchString(connString) && pool.ConnConfig.TLSConfig == nil {
-		return nil, invalidURL("ssl=true conflicts with an unencrypted sslmode or Unix socket; remove one of them")
-	}
 	settings, own := map[string]string{}, url.Values{}
 	for name, value := range pool.ConnConfig.RuntimeParams {
 		switch {
@@ -180,6 +177,9 @@ func normalize(connString string) (string, error) {
 func parsePoolConfig(connString string) (*pgxpool.Config, error) {
 	pool, err := pgxpool.ParseConfig(connString)
 	if err == nil {
+		if jdbcSSLPattern.MatchString(connString) && pool.ConnConfig.TLSConfig == nil {
+			return nil, invalidURL("ssl=true conflicts with an unencrypted sslmode or Unix socket; remove one of them")
+		}
 		pool.ConnConfig.DialFunc = socket.DiscardOnClose(pool.ConnConfig.DialFunc)
 		return pool, nil
 	}
@@ -226,7 +226,7 @@ func checkEnv(u *dsn.URL) {
 // withParam appends a parameter to a normalized connection string.
 func withParam(connString, name, value string) string {
 	if !strings.HasPrefix(connString, scheme) {
-		if pairs := pairPattern.FindAllStringSubmatch(connString, -1); pairs != nil && pairs[len(pairs)-1][1] == "" {
+		if pairs := pairPattern.FindAllStringSubmatch(connString, -1); len(pairs) > 0 && pairs[len(pairs)-1][1] == "" {
 			connString += "''" // otherwise the new parameter would become the last keyword's value
 		}
 		return connString + " " + name + "='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"

@@ -105,6 +105,8 @@ linters:
             - "!${config-path}/store/pglock/**"
             - "!${config-path}/store/memcachelock/**"
             - "!${config-path}/otelholdfast/**"
+            - "!${config-path}/gocronlock/**"
+            - "!${config-path}/store/anystore/**"
             - "!${config-path}/server/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/integration/**"

@@ -15,8 +15,8 @@ import (
 // Options configures a [Client]. The zero value selects the defaults.
 type Options struct {
 	// TTL is how long the store keeps a lock without a renewal, and therefore how long other processes wait after the
-	// holder crashes. The default is 30 seconds. It must be between 200 ms and 24 hours, and some stores narrow that
-	// range. The [TTL] option overrides it for one acquire.
+	// holder crashes. It must be between 200 ms and 24 hours, and some stores narrow that range. The default is 30
+	// seconds, or the nearest TTL that the store accepts. The [TTL] option overrides it for one acquire.
 	TTL time.Duration
 
 	// Prefix, such as "shop/", is prepended to every lock name so that applications can share a store. It may be up to
@@ -37,7 +37,8 @@ type Options struct {
 
 // withDefaults fills in the defaults and validates the result.
 func (o Options) withDefaults(info *driver.Info) (Options, error) {
-	o.TTL = cmp.Or(o.TTL, driver.DefaultTTL)
+	shortest, longest := info.TTLRange()
+	o.TTL = cmp.Or(o.TTL, min(max(driver.DefaultTTL, shortest), longest))
 	if o.Label == "" {
 		host, _ := os.Hostname()
 		o.Label = fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid())

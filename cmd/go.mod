@@ -8,10 +8,8 @@ require (
 	github.com/holdfast-go/holdfast/otelholdfast v0.0.0
 	github.com/holdfast-go/holdfast/server v0.0.0
 	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
-	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0-00010101000000-000000000000
-	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0-00010101000000-000000000000
-	github.com/holdfast-go/holdfast/store/pglock v0.0.0-00010101000000-000000000000
-	github.com/holdfast-go/holdfast/store/redislock v0.0.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
+	github.com/holdfast-go/holdfast/store/pglock v0.0.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.10
@@ -21,6 +19,11 @@ require (
 	go.opentelemetry.io/otel/sdk/metric v1.48.0
 	go.uber.org/zap v1.27.0
 	golang.org/x/sys v0.51.0
+)
+
+require (
+	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0 // indirect
+	github.com/holdfast-go/holdfast/store/redislock v0.0.0 // indirect
 )
 
 require (
@@ -45,6 +48,7 @@ require (
 	github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus v1.0.1 // indirect
 	github.com/grpc-ecosystem/go-grpc-middleware/v2 v2.1.0 // indirect
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.29.0 // indirect
+	github.com/holdfast-go/holdfast/store/anystore v0.0.0
 	github.com/inconshreveable/mousetrap v1.1.0 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
@@ -102,3 +106,5 @@ replace (
 	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
 	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
 )
+
+replace github.com/holdfast-go/holdfast/store/anystore => ../store/anystore

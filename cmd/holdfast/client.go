@@ -43,11 +43,8 @@ func (a *app) connect(o *lockOptions) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
-	info := store.Info()
-	shortest, longest := info.TTLRange()
-	defaultTTL := min(max(driver.DefaultTTL, shortest), longest)
 	c.Client, err = holdfast.New(store, &holdfast.Options{
-		TTL: cmp.Or(o.ttl, defaultTTL), Prefix: a.prefix, Label: o.label, OnEvent: c.handleEvent,
+		TTL: o.ttl, Prefix: a.prefix, Label: o.label, OnEvent: c.handleEvent,
 	})
 	return c, err
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 // forever is the value of --wait that disables the timeout.
@@ -76,7 +76,7 @@ func (o *lockOptions) validate(cmd *cobra.Command, storeURL string) error {
 	if cmd.Flags().Changed("limit") && (o.limit < 1 || o.limit > driver.MaxLimit) {
 		errs = append(errs, fmt.Errorf("invalid --limit %d: must be between 1 and %d", o.limit, driver.MaxLimit))
 	}
-	if stores.Scheme(storeURL) == "memory" {
+	if anystore.Scheme(storeURL) == "memory" {
 		errs = append(errs, errors.New("memory:// does not exclude other processes; choose another store"))
 	}
 	return errors.Join(errs...)

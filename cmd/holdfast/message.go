@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 // A message is printed to standard error. Returned as an error, it also sets the exit code.
@@ -57,8 +57,8 @@ func (a *app) redact(text string) string {
 		if strings.HasPrefix(arg, "-") {
 			_, arg, _ = strings.Cut(arg, "=")
 		}
-		if stores.Scheme(arg) != "" && credentialsPattern.MatchString(arg) {
-			safe := stores.Redact(arg)
+		if anystore.Scheme(arg) != "" && credentialsPattern.MatchString(arg) {
+			safe := anystore.Redact(arg)
 			escaped := printable(arg)
 			quoted := strings.ReplaceAll(escaped, `"`, `\"`)
 			text = strings.NewReplacer(arg, safe, escaped, safe, quoted, safe).Replace(text)

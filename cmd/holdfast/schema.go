@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/sqlrow"
+	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -28,9 +28,9 @@ and the database is not contacted. The statements are safe to run repeatedly.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var schema string
 			switch {
-			case strings.HasPrefix(stores.Scheme(a.store), "mysql"), strings.HasPrefix(stores.Scheme(a.store), "mariadb"):
+			case strings.HasPrefix(anystore.Scheme(a.store), "mysql"), strings.HasPrefix(anystore.Scheme(a.store), "mariadb"):
 				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
-			case strings.HasPrefix(stores.Scheme(a.store), "postgres"):
+			case strings.HasPrefix(anystore.Scheme(a.store), "postgres"):
 				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
 			default:
 				return errors.New("only mysql:// and postgres:// have tables; select one with --store")

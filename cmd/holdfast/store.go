@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/fallback"
 )
 
@@ -16,12 +16,12 @@ import (
 const openTimeout = 5 * time.Second
 
 // isFileStore reports whether url selects file locks, which are the default.
-func isFileStore(url string) bool { return url == "" || stores.Scheme(url) == "file" }
+func isFileStore(url string) bool { return url == "" || anystore.Scheme(url) == "file" }
 
 func openURL(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	store, err := stores.Open(ctx, url, ttl)
+	store, err := anystore.OpenStore(ctx, url, ttl)
 	if err != nil {
 		return nil, describeOpenError(url, err)
 	}
@@ -33,7 +33,7 @@ func describeOpenError(url string, err error) error {
 	if errors.Is(err, driver.ErrInvalid) {
 		return fmt.Errorf("open store: %w", err)
 	}
-	return fmt.Errorf("open %s: %w", stores.Redact(url), err)
+	return fmt.Errorf("open %s: %w", anystore.Redact(url), err)
 }
 
 // openStore makes one attempt to open the store, including any fallback.

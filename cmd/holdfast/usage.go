@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/filelock"
 )
 
@@ -95,7 +95,7 @@ func checkStoreURL(url string) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	store, err := stores.Open(ctx, url, 0)
+	store, err := anystore.OpenStore(ctx, url, 0)
 	if errors.Is(err, driver.ErrInvalid) {
 		return describeOpenError(url, err)
 	}

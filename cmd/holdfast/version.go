@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 func buildVersion() string {
@@ -26,7 +26,7 @@ func (a *app) versionCommand() *cobra.Command {
 		Example: "  holdfast version --json",
 		Args:    cobra.NoArgs,
 		Run: func(*cobra.Command, []string) {
-			version, schemes := buildVersion(), stores.Schemes()
+			version, schemes := buildVersion(), anystore.Schemes()
 			if a.json {
 				printJSON(a.out, map[string]any{"version": version, "go": runtime.Version(), "stores": schemes})
 				return

@@ -16,9 +16,9 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
-	"github.com/holdfast-go/holdfast/cmd/internal/stores"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/server"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 const (
@@ -119,10 +119,10 @@ func (d *daemon) openExternal(ctx context.Context) (driver.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	for first := true; ; first = false {
-		store, err := stores.Open(ctx, d.opts.storeURL, d.opts.server.TTL)
+		store, err := anystore.OpenStore(ctx, d.opts.storeURL, d.opts.server.TTL)
 		switch {
 		case err == nil:
-			slog.Info("using an external store", "url", stores.Redact(d.opts.storeURL))
+			slog.Info("using an external store", "url", anystore.Redact(d.opts.storeURL))
 			return store, nil
 		case !errors.Is(err, driver.ErrUnavailable):
 			return nil, err

@@ -1,7 +1,12 @@
-// Package stores opens any supported lock store by URL, for the CLI and the daemon.
-package stores
+// Package anystore opens any supported lock store by URL, so that a program can take its store from configuration.
+// It accepts the same URLs as the holdfast command.
+//
+// The package links in the client library of every store. A program that always uses the same kind of store is smaller
+// if it imports that store's package instead.
+package anystore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
@@ -62,12 +68,27 @@ func openMemory(_ context.Context, url string) (driver.Store, error) {
 	return memory, nil
 }
 
-// Open opens the store at url. It returns ErrInvalid for a malformed URL, without contacting the store, and
-// ErrUnavailable if the store does not respond. All clients of memory:// in a process share one store.
+// Open connects to the store at url and returns a client for it. Each store's package documents its URLs, and
+// [Schemes] lists their schemes. All clients of memory:// in a process share one store.
+//
+// A nil opts selects the defaults. If the server does not allow the default TTL, the client uses the nearest one that
+// it does allow. A TTL set in opts is never adjusted.
+//
+// Open returns [holdfast.ErrInvalid] for a malformed URL or invalid options, and [holdfast.ErrUnavailable] if the store
+// does not respond. The context limits only the call to Open.
+func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {
+	store, err := OpenStore(ctx, url, cmp.Or(opts, &holdfast.Options{}).TTL)
+	if err != nil {
+		return nil, err
+	}
+	return holdfast.New(store, opts)
+}
+
+// OpenStore is like [Open] but returns the store itself, for use with packages such as fallback and server.
 //
 // The ttl is the client's default TTL, which ZooKeeper and Hazelcast use for their session and the remaining stores
 // ignore. Zero selects [driver.DefaultTTL] or the nearest value that the server allows.
-func Open(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
+func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	scheme := Scheme(url)
 	open := openers[scheme]
 	if open == nil {

@@ -1,4 +1,4 @@
-package stores
+package anystore
 
 import "testing"
 

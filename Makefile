@@ -1,6 +1,6 @@
 # Run "make help" for a list of targets. CI runs "make test-all" through .ci/run.
 
-MODULES := $(shell awk '/^\t/ { print $$1 }' go.work)
+MODULES := $(shell scripts/modules list)
 
 # The linter is pinned so that a commit gets the same result on every machine. It also formats the code.
 GOLANGCI_VERSION := v2.15.0
@@ -20,9 +20,6 @@ export GOFLAGS := $(strip $(GOFLAGS) -buildvcs=false)
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-
-# $(call each-module,COMMAND) runs COMMAND in every module outside the workspace, so each go.mod must be complete.
-each-module = for module in $(MODULES); do (cd $$module && export GOWORK=off && $(1)) || { echo "in module $$module" >&2; exit 1; }; done
 
 .PHONY: help
 help: ## show this list
@@ -56,7 +53,7 @@ chaos: servers ## run the fault campaign as root and update docs/reference/fault
 
 .PHONY: check
 check: lint ## lint, verify each go.mod, and cross-compile
-	@$(call each-module,go list -tags=integration -deps -test ./... >/dev/null)
+	scripts/modules check
 	GOOS=darwin go build . ./driver ./store/memlock ./store/filelock
 	GOOS=windows go build . ./driver ./store/memlock
 
@@ -70,7 +67,7 @@ fmt: $(GOLANGCI) ## format all Go code
 
 .PHONY: tidy
 tidy: ## run go mod tidy in every module
-	@$(call each-module,go mod tidy)
+	scripts/modules tidy
 
 .PHONY: bench
 bench: servers ## compare with other lock libraries and update docs/reference/benchmarks.md

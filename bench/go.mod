@@ -9,12 +9,12 @@ require (
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/go-zookeeper/zk v1.0.4
 	github.com/gofrs/flock v0.13.2
-	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
-	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0
-	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
-	github.com/holdfast-go/holdfast/store/pglock v0.0.0
-	github.com/holdfast-go/holdfast/store/redislock v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
+	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
+	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
+	github.com/holdfast-go/holdfast/store/pglock v0.1.0
+	github.com/holdfast-go/holdfast/store/redislock v0.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/redis/rueidis v1.0.80
@@ -47,9 +47,8 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 )
 
-// Use the sibling modules from this checkout.
 replace (
-	github.com/holdfast-go/holdfast => ../
+	github.com/holdfast-go/holdfast => ..
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock

@@ -4,12 +4,12 @@ go 1.26.0
 
 require (
 	github.com/coreos/go-systemd/v22 v22.5.0
-	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/otelholdfast v0.0.0
-	github.com/holdfast-go/holdfast/server v0.0.0
-	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
-	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
-	github.com/holdfast-go/holdfast/store/pglock v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
+	github.com/holdfast-go/holdfast/otelholdfast v0.1.0
+	github.com/holdfast-go/holdfast/server v0.1.0
+	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
+	github.com/holdfast-go/holdfast/store/pglock v0.1.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.10
@@ -22,8 +22,8 @@ require (
 )
 
 require (
-	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0 // indirect
-	github.com/holdfast-go/holdfast/store/redislock v0.0.0 // indirect
+	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0 // indirect
+	github.com/holdfast-go/holdfast/store/redislock v0.1.0 // indirect
 )
 
 require (
@@ -48,7 +48,7 @@ require (
 	github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus v1.0.1 // indirect
 	github.com/grpc-ecosystem/go-grpc-middleware/v2 v2.1.0 // indirect
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.29.0 // indirect
-	github.com/holdfast-go/holdfast/store/anystore v0.0.0
+	github.com/holdfast-go/holdfast/store/anystore v0.1.0
 	github.com/inconshreveable/mousetrap v1.1.0 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
@@ -95,16 +95,3 @@ require (
 	sigs.k8s.io/json v0.0.0-20211020170558-c049b76a60c6 // indirect
 	sigs.k8s.io/yaml v1.4.0 // indirect
 )
-
-replace (
-	github.com/holdfast-go/holdfast => ../
-	github.com/holdfast-go/holdfast/otelholdfast => ../otelholdfast
-	github.com/holdfast-go/holdfast/server => ../server
-	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
-	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
-	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
-	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
-	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
-)
-
-replace github.com/holdfast-go/holdfast/store/anystore => ../store/anystore

@@ -3,8 +3,8 @@ module github.com/holdfast-go/holdfast/examples
 go 1.26.0
 
 require (
-	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/store/pglock v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
+	github.com/holdfast-go/holdfast/store/pglock v0.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 )
 
@@ -17,6 +17,6 @@ require (
 )
 
 replace (
-	github.com/holdfast-go/holdfast => ../
+	github.com/holdfast-go/holdfast => ..
 	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
 )

@@ -4,10 +4,10 @@ go 1.26.0
 
 require (
 	github.com/go-sql-driver/mysql v1.11.0
-	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
-	github.com/holdfast-go/holdfast/store/pglock v0.0.0
-	github.com/holdfast-go/holdfast/store/redislock v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
+	github.com/holdfast-go/holdfast/store/pglock v0.1.0
+	github.com/holdfast-go/holdfast/store/redislock v0.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
 )
@@ -40,9 +40,9 @@ require (
 	github.com/chromedp/cdproto v0.161.4
 	github.com/chromedp/chromedp v0.24.8
 	github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
-	github.com/holdfast-go/holdfast/server v0.0.0
-	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
-	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0
+	github.com/holdfast-go/holdfast/server v0.1.0
+	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
+	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
@@ -58,14 +58,11 @@ require (
 )
 
 replace (
-	github.com/holdfast-go/holdfast => ../
+	github.com/holdfast-go/holdfast => ..
+	github.com/holdfast-go/holdfast/server => ../server
+	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
+	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
 	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
 	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock
 )
-
-replace github.com/holdfast-go/holdfast/server => ../server
-
-replace github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
-
-replace github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock

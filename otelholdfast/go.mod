@@ -3,7 +3,7 @@ module github.com/holdfast-go/holdfast/otelholdfast
 go 1.26.0
 
 require (
-	github.com/holdfast-go/holdfast v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
@@ -21,4 +21,4 @@ require (
 	golang.org/x/sys v0.50.0 // indirect
 )
 
-replace github.com/holdfast-go/holdfast => ../
+replace github.com/holdfast-go/holdfast => ..

@@ -2,8 +2,8 @@ module github.com/holdfast-go/holdfast/server
 
 go 1.26.0
 
-require github.com/holdfast-go/holdfast v0.0.0
+require github.com/holdfast-go/holdfast v0.1.0
 
 require github.com/danielgtaylor/huma/v2 v2.40.0
 
-replace github.com/holdfast-go/holdfast => ../
+replace github.com/holdfast-go/holdfast => ..

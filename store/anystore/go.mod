@@ -3,12 +3,12 @@ module github.com/holdfast-go/holdfast/store/anystore
 go 1.26.0
 
 require (
-	github.com/holdfast-go/holdfast v0.0.0
-	github.com/holdfast-go/holdfast/store/etcdlock v0.0.0
-	github.com/holdfast-go/holdfast/store/memcachelock v0.0.0
-	github.com/holdfast-go/holdfast/store/mysqllock v0.0.0
-	github.com/holdfast-go/holdfast/store/pglock v0.0.0
-	github.com/holdfast-go/holdfast/store/redislock v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
+	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
+	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0
+	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
+	github.com/holdfast-go/holdfast/store/pglock v0.1.0
+	github.com/holdfast-go/holdfast/store/redislock v0.1.0
 )
 
 require (
@@ -40,14 +40,11 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 )
 
-replace github.com/holdfast-go/holdfast => ../..
-
-replace github.com/holdfast-go/holdfast/store/etcdlock => ../etcdlock
-
-replace github.com/holdfast-go/holdfast/store/memcachelock => ../memcachelock
-
-replace github.com/holdfast-go/holdfast/store/mysqllock => ../mysqllock
-
-replace github.com/holdfast-go/holdfast/store/pglock => ../pglock
-
-replace github.com/holdfast-go/holdfast/store/redislock => ../redislock
+replace (
+	github.com/holdfast-go/holdfast => ../..
+	github.com/holdfast-go/holdfast/store/etcdlock => ../../store/etcdlock
+	github.com/holdfast-go/holdfast/store/memcachelock => ../../store/memcachelock
+	github.com/holdfast-go/holdfast/store/mysqllock => ../../store/mysqllock
+	github.com/holdfast-go/holdfast/store/pglock => ../../store/pglock
+	github.com/holdfast-go/holdfast/store/redislock => ../../store/redislock
+)

@@ -3,7 +3,7 @@ module github.com/holdfast-go/holdfast/store/etcdlock
 go 1.26.0
 
 require (
-	github.com/holdfast-go/holdfast v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
 	go.etcd.io/etcd/api/v3 v3.6.16
 	go.etcd.io/etcd/client/v3 v3.6.16
 	go.uber.org/zap v1.27.0
@@ -26,5 +26,4 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 )
 
-// Use the sibling modules from this checkout.
 replace github.com/holdfast-go/holdfast => ../..

@@ -3,7 +3,7 @@ module github.com/holdfast-go/holdfast/store/pglock
 go 1.26.0
 
 require (
-	github.com/holdfast-go/holdfast v0.0.0
+	github.com/holdfast-go/holdfast v0.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 )
 
@@ -15,5 +15,4 @@ require (
 	golang.org/x/text v0.41.0 // indirect
 )
 
-// Use the sibling modules from this checkout.
 replace github.com/holdfast-go/holdfast => ../..

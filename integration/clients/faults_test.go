@@ -1,0 +1,184 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"net/http"
+	"time"
+)
+
+func pausedHolder(s *scenario) {
+	d := s.connect()
+	stale := d.call(success, "acquire", s.lock, withShortTTL).Token
+	resume := d.pause()
+	token, _ := s.rival(1)
+	if token <= stale {
+		s.Errorf("token = %d, want more than %d", token, stale)
+	}
+	d.send("check")
+	resume()
+	d.expect("lost")
+	d.awaitLoss()
+	d.call("lost", "release")
+	s.equal("token", s.holder().Token, token)
+}
+
+func forcedRelease(s *scenario) {
+	d := s.connect()
+	d.call(success, "acquire", s.lock, withShortTTL)
+	s.breakLock()
+	d.awaitLoss()
+	d.call("lost", "release")
+
+	// The release reports a loss that no renewal has detected.
+	d.call(success, "acquire", s.lock)
+	s.breakLock()
+	d.call("lost", "release")
+}
+
+func lostResponse(s *scenario) {
+	d := s.connect(s.proxy(onFirst(s.T, "/v1/acquire", dropResponse)), servers.second.url())
+	token := d.call(success, "acquire", s.lock, noWait).Token
+	s.equal("token", token, s.holder().Token)
+	d.call(success, "release")
+
+	d.call(success, "open", fields{"urls": []string{s.proxy(onFirst(s.T, "/v1/release", dropResponse))}})
+	d.call(success, "acquire", s.lock, noWait)
+	d.call(success, "release")
+	s.expectContenders(0, 0)
+
+	// A grant that never reaches the client is released.
+	d.call(success, "open", fields{"urls": []string{s.proxy(onEvery("/v1/acquire", dropResponse))}})
+	d.call("unavailable", "acquire", s.lock, noWait)
+	s.expectContenders(0, 0)
+}
+
+// A grant arrives after it has expired and another process has acquired the lock.
+func lateGrant(s *scenario) {
+	g := newGate()
+	url := s.proxy(onFirst(s.T, "/v1/acquire", g.withhold))
+	d := startDriver(s.T, s.lang, fields{"urls": []string{url}, "timeout_ms": 60_000})
+	d.send("acquire", s.lock, withShortTTL)
+	waitFor(s.T, "the grant", g.reached.Load)
+	_, release := s.rival(1)
+	g.open()
+	s.awaitContenders(1, 1)
+	release()
+	s.equal("token", d.expect(success).Token, s.holder().Token)
+}
+
+// Renewals take effect, but their responses arrive after the deadline.
+func lateRenewal(s *scenario) {
+	g := newGate()
+	d := s.connect(s.proxy(onEvery("/v1/renew", g.withhold)))
+	d.call(success, "acquire", s.lock, withShortTTL)
+	deadline := time.After(shortTTL)
+	if s.lang.manualRenewal {
+		<-time.After(shortTTL / 3)
+		d.send("refresh")
+	}
+	waitFor(s.T, "a renewal", g.reached.Load)
+	resume := d.pause()
+	g.open()
+	<-deadline
+	resume()
+	if s.lang.manualRenewal {
+		d.expect("lost")
+	}
+	d.awaitLoss()
+	d.call("lost", "release")
+}
+
+func daemonKilled(s *scenario) {
+	victim := startDaemon(s.T, servers.redis.URL())
+	d := s.connect(victim.url(), servers.second.url())
+	token := d.call(success, "acquire", s.lock, withShortTTL).Token
+	victim.Kill()
+	d.keepHolding(shortTTL)
+	s.equal("token", s.holder().Token, token)
+	d.call(success, "release")
+	s.expectContenders(0, 0)
+}
+
+func daemonKilledDuringWait(s *scenario) {
+	victim := startDaemon(s.T, servers.redis.URL())
+	d := s.connect(victim.url(), servers.second.url())
+	_, release := s.rival(1)
+	d.send("acquire", s.lock)
+	s.awaitContenders(1, 1)
+	owner := s.inspect().Waiters[0].Owner
+	victim.Kill()
+	release()
+	d.expect(success)
+	s.equal("owner", s.holder().Owner, owner)
+}
+
+func daemonHangs(s *scenario) {
+	victim := startDaemon(s.T, servers.redis.URL())
+	options := fields{"urls": []string{victim.url(), servers.second.url()}, "timeout_ms": 60_000}
+	d := startDriver(s.T, s.lang, options)
+	const ttl = 8 * time.Second
+	d.call(success, "acquire", s.lock, fields{"ttl_ms": ttl.Milliseconds()})
+	victim.Pause()
+	d.keepHolding(ttl)
+	d.call(success, "release")
+
+	// The second daemon is tried even though the first used up the wait.
+	d.call(success, "open", options, fields{"timeout_ms": 3000})
+	d.call(success, "acquire", s.lock, fields{"wait_ms": 100})
+}
+
+func outage(s *scenario) {
+	only := startDaemon(s.T, servers.redis.URL())
+	d := s.connect(only.url())
+	d.call(success, "acquire", s.lock, withShortTTL)
+	only.Kill()
+	d.awaitLoss()
+	d.call("lost", "release")
+	d.call("unavailable", "acquire", s.lock, noWait)
+	d.call("unavailable", "acquire", s.lock, fields{"wait_ms": 300})
+
+	d.send("acquire", s.lock)
+	<-time.After(time.Second) // the length of the outage
+	must(s.T, only.Start())
+	d.expect(success)
+}
+
+// A failure sends the client to a daemon that responds with 421, from which it must return.
+func sessionBoundStore(s *scenario) {
+	store := "file://" + s.TempDir()
+	granting, other := startDaemon(s.T, store), startDaemon(s.T, store)
+	for _, path := range []string{"/v1/renew", "/v1/release"} {
+		d := s.connect(startProxy(s.T, granting, onFirst(s.T, path, errorPage(http.StatusBadGateway))), other.url())
+		d.call(success, "acquire", s.lock, withShortTTL)
+		if path == "/v1/renew" {
+			d.keepHolding(shortTTL)
+		}
+		d.call(success, "release")
+		s.equal("holders", len(granting.inspect(s.T, s.name).Holders), 0)
+	}
+}
+
+func proxyErrors(s *scenario) {
+	d := s.connect(unreachableURL, s.proxy(errorPage(http.StatusInternalServerError)), servers.second.url())
+	d.call(success, "acquire", s.lock, noWait)
+	d.call(success, "release")
+
+	redirect := func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		http.Redirect(w, r, servers.first.url()+r.URL.Path, http.StatusTemporaryRedirect)
+	}
+	for _, test := range []struct {
+		fault fault
+		want  string
+	}{
+		{errorPage(http.StatusBadGateway), "unavailable"},
+		{errorPage(http.StatusTooManyRequests), "unavailable"},
+		{errorPage(http.StatusNotFound), "rejected"},
+		{errorPage(http.StatusOK), "rejected"},
+		{redirect, "rejected"},
+	} {
+		d.call(success, "open", fields{"urls": []string{s.proxy(test.fault)}})
+		d.call(test.want, "acquire", s.lock, noWait)
+	}
+	s.expectContenders(0, 0)
+}

@@ -1,0 +1,94 @@
+//go:build integration
+
+// Package clients_test tests the client libraries for other languages against real daemons. See README.md.
+package clients_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+// These absolute paths are set by TestMain.
+var (
+	checkout string // the root of the repository
+	buildDir string // for build output that tests share; removed when they finish
+)
+
+func TestMain(m *testing.M) {
+	if err := runTests(m); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func runTests(m *testing.M) (err error) {
+	if checkout, err = filepath.Abs("../.."); err != nil {
+		return err
+	}
+	if buildDir, err = os.MkdirTemp("", "holdfast-clients"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(buildDir)
+	defer servers.close()
+	if err := servers.start(); err != nil {
+		return err
+	}
+	m.Run()
+	return nil
+}
+
+// A language is a client library under test.
+type language struct {
+	name string
+
+	// manualRenewal means that the client has no background renewal, loss notification or cancellation.
+	manualRenewal bool
+
+	// build prepares the driver under buildDir and returns its command line. It is called at most once.
+	build func() ([]string, error)
+}
+
+var languages []*language
+
+// register adds a language to every scenario. Call it from a package-level variable declaration.
+func register(l *language) *language {
+	l.build = sync.OnceValues(l.build)
+	languages = append(languages, l)
+	return l
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func waitFor(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	must(t, testserver.WaitFor(what, ok))
+}
+
+// run runs a command in dir. The error includes the command's output.
+func run(dir string, argv ...string) error {
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir = dir
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%v: %w\n%s", argv, err, output)
+	}
+	return nil
+}
+
+// copyClient copies clients/NAME to dir/clients/NAME without the files that Git ignores, as in a clean checkout.
+func copyClient(name, dir string) error {
+	const script = `set -o pipefail; mkdir -p "$2" &&
+git -c safe.directory="$PWD" ls-files -z --cached --others --exclude-standard "clients/$1" |
+xargs -0 cp --parents -t "$2"`
+	return run(checkout, "bash", "-c", script, "copy", name, dir)
+}

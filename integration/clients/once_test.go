@@ -1,0 +1,97 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+)
+
+var atMostOnce = fields{"at_most_once": true}
+
+// begin calls once and expects the function to run.
+func (s *scenario) begin(d *driver, args ...fields) {
+	s.Helper()
+	if r := d.call(success, "once", append([]fields{s.key}, args...)...); r.Token == 0 {
+		s.Fatalf("reply = %+v, want the function to run", r)
+	}
+}
+
+func onceReplays(s *scenario) {
+	d, payload := s.connect(), fields{"payload": "€5"}
+	for _, result := range []any{map[string]any{"receipt": "№ 7", "items": []any{1.5, true}}, nil} {
+		s.begin(d, payload, fields{"retention_ms": longTTL.Milliseconds()})
+		s.equal("first reply", d.call(success, "return", fields{"result": result}), reply{Result: result})
+		s.expectContenders(0, 0)
+		s.equal("second reply", d.call(success, "once", s.key, payload), reply{Result: result})
+		s.equal("code", d.call("conflict", "once", s.key, fields{"payload": "€6"}).Code, "mismatch")
+
+		// Every language must hash the payload and encode the result in the same way.
+		request, stored := maps.Clone(s.key), reply{}
+		request["payload_sha256"] = fmt.Sprintf("%x", sha256.Sum256([]byte("€5")))
+		servers.second.post(s.T, "/v1/once/begin", request, &stored)
+		s.equal("stored result", stored.Result, result)
+		d.call(success, "forget", fields{"key": s.key["key"], "prefix": tokenPrefix})
+	}
+}
+
+func onceFails(s *scenario) {
+	d := s.connect()
+	s.begin(d, atMostOnce)
+	d.call("thrown", "throw", fields{"no_effect": true})
+	s.begin(d, atMostOnce)
+	d.call("thrown", "throw")
+	s.expectContenders(0, 0)
+	s.equal("code", d.call("conflict", "once", s.key, atMostOnce).Code, "interrupted")
+
+	// By default, an interrupted run is repeated.
+	d.call(success, "forget", fields{"key": s.key["key"], "prefix": tokenPrefix})
+	s.begin(d)
+	d.call("thrown", "throw")
+	s.begin(d)
+}
+
+func onceUnencodable(s *scenario) {
+	d := s.connect()
+	s.begin(d)
+	s.equal("code", d.call("conflict", "return_unencodable").Code, "unencodable")
+	s.equal("code", d.call("conflict", "once", s.key).Code, "unencodable")
+	s.expectContenders(0, 0)
+}
+
+func onceWaits(s *scenario) {
+	first, second := s.connect(), s.connect(servers.second.url())
+	s.begin(first, withShortTTL)
+	first.keepHolding(shortTTL)
+	second.call("held", "once", s.key, fields{"wait_ms": 200})
+	s.expectContenders(1, 0)
+	second.send("once", s.key)
+	s.awaitContenders(1, 1)
+	first.call(success, "return", fields{"result": "done"})
+	s.equal("reply", second.expect(success), reply{Result: "done"})
+	s.expectContenders(0, 0)
+}
+
+func onceLostResponse(s *scenario) {
+	d := s.connect(
+		s.proxy(onFirst(s.T, "/v1/once/begin", dropResponse)),
+		s.proxy(onFirst(s.T, "/v1/once/finish", dropResponse)),
+	)
+	s.begin(d, atMostOnce, noWait)
+	d.call(success, "return", fields{"result": "done"})
+	s.equal("reply", d.call(success, "once", s.key, atMostOnce), reply{Result: "done"})
+}
+
+// A run that lost its lease can store its result only if no other run has started.
+func onceLostLease(s *scenario) {
+	first, second := s.connect(), s.connect()
+	s.begin(first)
+	s.breakLock()
+	s.begin(second, withShortTTL)
+	first.call("lost", "return", fields{"result": "first"})
+	s.breakLock()
+	second.awaitLoss()
+	second.call(success, "return", fields{"result": "second"})
+	s.equal("reply", first.call(success, "once", s.key), reply{Result: "second"})
+}

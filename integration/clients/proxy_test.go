@@ -1,0 +1,95 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"sync/atomic"
+	"testing"
+)
+
+// A fault handles a request in a proxy. It may pass the request on to the daemon.
+type fault func(w http.ResponseWriter, r *http.Request, daemon http.Handler)
+
+// startProxy starts a reverse proxy for d and returns its URL, which has a path.
+func startProxy(t *testing.T, d *daemon, f fault) string {
+	t.Helper()
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.Addr()})
+	forward.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f(w, r, forward) })
+	proxy := httptest.NewServer(http.StripPrefix("/locks", handler))
+	t.Cleanup(proxy.Close)
+	return proxy.URL + "/locks/"
+}
+
+// onFirst applies f to the first request for path. The test fails if there is none.
+func onFirst(t *testing.T, path string, f fault) fault {
+	t.Helper()
+	var done atomic.Bool
+	t.Cleanup(func() {
+		if !done.Load() {
+			t.Errorf("the proxy received no request for %s", path)
+		}
+	})
+	return func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		if r.URL.Path == path && !done.Swap(true) {
+			f(w, r, daemon)
+		} else {
+			daemon.ServeHTTP(w, r)
+		}
+	}
+}
+
+// onEvery applies f to every request for path.
+func onEvery(path string, f fault) fault {
+	return func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		if r.URL.Path == path {
+			f(w, r, daemon)
+		} else {
+			daemon.ServeHTTP(w, r)
+		}
+	}
+}
+
+// dropResponse lets the request take effect and then closes the connection.
+func dropResponse(_ http.ResponseWriter, r *http.Request, daemon http.Handler) {
+	daemon.ServeHTTP(httptest.NewRecorder(), r)
+	panic(http.ErrAbortHandler)
+}
+
+// errorPage responds as a proxy would, without contacting the daemon.
+func errorPage(status int) fault {
+	return func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Content-Type", "text/html")
+		w.WriteHeader(status)
+		io.WriteString(w, "<html>This page is not from holdfastd.</html>")
+	}
+}
+
+// A gate withholds the daemon's responses until it is opened.
+type gate struct {
+	reached atomic.Bool
+	opened  chan struct{}
+}
+
+func newGate() *gate { return &gate{opened: make(chan struct{})} }
+
+func (g *gate) open() { close(g.opened) }
+
+func (g *gate) withhold(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+	response := httptest.NewRecorder()
+	daemon.ServeHTTP(response, r)
+	g.reached.Store(true)
+	select {
+	case <-g.opened:
+	case <-r.Context().Done():
+	}
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	response.Body.WriteTo(w)
+}

@@ -1,0 +1,181 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"crypto/rand"
+	"fmt"
+	"reflect"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+var scenarios = []struct {
+	name string
+	run  func(*scenario)
+
+	needsCancellation bool
+}{
+	{name: "LongWait", run: longWait},
+	{name: "TryLock", run: tryLock},
+	{name: "BoundedWait", run: boundedWait},
+	{name: "CanceledWait", run: canceledWait, needsCancellation: true},
+	{name: "CanceledGrant", run: canceledGrant, needsCancellation: true},
+	{name: "SharedLock", run: sharedLock},
+	{name: "Semaphore", run: semaphore},
+	{name: "HoldAtLeast", run: holdAtLeast},
+	{name: "AccessTokenAndTLS", run: accessTokenAndTLS},
+
+	{name: "PausedHolder", run: pausedHolder},
+	{name: "ForcedRelease", run: forcedRelease},
+	{name: "LostResponse", run: lostResponse},
+	{name: "LateGrant", run: lateGrant},
+	{name: "LateRenewal", run: lateRenewal},
+	{name: "DaemonKilled", run: daemonKilled},
+	{name: "DaemonKilledDuringWait", run: daemonKilledDuringWait},
+	{name: "DaemonHangs", run: daemonHangs},
+	{name: "Outage", run: outage},
+	{name: "SessionBoundStore", run: sessionBoundStore},
+	{name: "ProxyErrors", run: proxyErrors},
+
+	{name: "OnceReplays", run: onceReplays},
+	{name: "OnceFails", run: onceFails},
+	{name: "OnceUnencodable", run: onceUnencodable},
+	{name: "OnceWaits", run: onceWaits},
+	{name: "OnceLostResponse", run: onceLostResponse},
+	{name: "OnceLostLease", run: onceLostLease},
+}
+
+// Scenarios mostly wait, so more of them run at once than t.Parallel would allow.
+const concurrentScenariosPerLanguage = 4
+
+func TestScenarios(t *testing.T) {
+	var wg sync.WaitGroup
+	for _, lang := range languages {
+		wg.Go(func() { t.Run(lang.name, func(t *testing.T) { runScenarios(t, lang) }) })
+	}
+	wg.Wait()
+}
+
+func runScenarios(t *testing.T, lang *language) {
+	t.Helper()
+	_, err := lang.build()
+	must(t, err)
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, concurrentScenariosPerLanguage)
+	for _, row := range scenarios {
+		if row.needsCancellation && lang.manualRenewal {
+			continue
+		}
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			t.Run(row.name, func(t *testing.T) { row.run(newScenario(t, lang)) })
+		})
+	}
+	wg.Wait()
+}
+
+const (
+	shortTTL = 5 * time.Second  // for leases that must expire or be renewed during a test
+	longTTL  = 10 * time.Minute // for all others
+)
+
+var (
+	noWait       = fields{"wait_ms": 0}
+	withShortTTL = fields{"ttl_ms": shortTTL.Milliseconds()}
+)
+
+// A scenario is a test of one language on one lock.
+type scenario struct {
+	*testing.T
+	lang *language
+	name string // the lock name, which is also the name of the lock for key
+	lock fields // the arguments of acquire
+	key  fields // the arguments of once
+}
+
+func newScenario(t *testing.T, lang *language) *scenario {
+	t.Helper()
+	key := `订单 "&" ` + rand.Text()
+	name := tokenPrefix + "once/" + key
+	return &scenario{
+		T: t, lang: lang, name: name,
+		lock: fields{"name": name, "ttl_ms": longTTL.Milliseconds()},
+		key:  fields{"prefix": tokenPrefix, "key": key, "ttl_ms": longTTL.Milliseconds()},
+	}
+}
+
+// connect starts a driver for the given daemons, by default the two shared ones.
+func (s *scenario) connect(urls ...string) *driver {
+	s.Helper()
+	if urls == nil {
+		urls = []string{servers.first.url(), servers.second.url()}
+	}
+	return startDriver(s.T, s.lang, fields{"urls": urls})
+}
+
+// proxy returns the URL of a faulty proxy for the first daemon.
+func (s *scenario) proxy(f fault) string { return startProxy(s.T, &servers.first, f) }
+
+func (s *scenario) inspect() wire.Lock { return servers.second.inspect(s.T, s.name) }
+
+// rival acquires the lock through the second daemon, waiting for it if necessary.
+func (s *scenario) rival(limit int) (token uint64, release func()) {
+	s.Helper()
+	var lease wire.Lease
+	request := fields{"name": s.name, "limit": limit, "label": "rival", "ttl_ms": s.lock["ttl_ms"], "wait_ms": 60_000}
+	servers.second.post(s.T, "/v1/acquire", request, &lease)
+	return lease.Token, func() { servers.second.post(s.T, "/v1/release", fields{"id": lease.ID}, nil) }
+}
+
+func (s *scenario) breakLock() {
+	s.Helper()
+	request := wire.BreakRequest{Name: s.name, Owner: s.holder().Owner, Reason: "test"}
+	servers.second.post(s.T, "/v1/break", request, nil)
+}
+
+// holder returns the lock's only holder.
+func (s *scenario) holder() wire.Contender {
+	s.Helper()
+	lock := s.inspect()
+	if len(lock.Holders) != 1 {
+		s.Fatalf("lock = %+v, want one holder", lock)
+	}
+	return lock.Holders[0]
+}
+
+func (s *scenario) expectContenders(holders, waiters int) {
+	s.Helper()
+	if lock := s.inspect(); len(lock.Holders) != holders || len(lock.Waiters) != waiters {
+		s.Fatalf("lock = %+v, want %d holders and %d waiters", lock, holders, waiters)
+	}
+}
+
+// await polls the lock until ok returns true. It gives up before an abandoned queue entry would expire.
+func (s *scenario) await(what string, ok func(wire.Lock) bool) {
+	s.Helper()
+	tick := time.Tick(100 * time.Millisecond)
+	for end := time.Now().Add(25 * time.Second); !ok(s.inspect()); <-tick {
+		if time.Now().After(end) {
+			s.Fatalf("timed out waiting for %s: lock = %+v", what, s.inspect())
+		}
+	}
+}
+
+func (s *scenario) awaitContenders(holders, waiters int) {
+	s.Helper()
+	s.await(fmt.Sprintf("%d holders and %d waiters", holders, waiters), func(lock wire.Lock) bool {
+		return len(lock.Holders) == holders && len(lock.Waiters) == waiters
+	})
+}
+
+func (s *scenario) equal(what string, got, want any) {
+	s.Helper()
+	if !reflect.DeepEqual(got, want) {
+		s.Errorf("%s = %#v, want %#v", what, got, want)
+	}
+}

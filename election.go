@@ -1,6 +1,14 @@
 package holdfast
 
-import "context"
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
 
 // LeaderPrefix is prepended to an election's name to form the name of its lock.
 const LeaderPrefix = "leader/"
@@ -9,8 +17,8 @@ const LeaderPrefix = "leader/"
 // lock [LeaderPrefix] + name.
 //
 // If leadership is lost, fn's context is canceled, and Lead campaigns again after fn returns. If fn returns while
-// still the leader, Lead resigns and returns fn's error. Lead also returns when ctx is done, the client is closed or
-// the lock cannot be acquired, with the same errors as [Client.Do].
+// still the leader, Lead resigns and returns fn's error. Lead also returns when ctx is done, the client is closed,
+// [HoldAtMost] elapses or the lock cannot be acquired, with the same errors as [Client.Do].
 func (c *Client) Lead(
 	ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption,
 ) error {
@@ -26,8 +34,52 @@ func (c *Client) Lead(
 // publish an address through their [Label]. Leader returns the same errors as [Client.Inspect].
 func (c *Client) Leader(ctx context.Context, name string) (Contender, error) {
 	info, err := c.Inspect(ctx, LeaderPrefix+name)
-	if err != nil || len(info.Holders) == 0 {
+	if err != nil || len(info.Holders) == 0 || driver.IsRetired(info.Holders[0].Owner) {
 		return Contender{}, err
 	}
 	return info.Holders[0], nil
+}
+
+// leaderPollInterval is the longest time that WatchLeader waits between two lookups.
+const leaderPollInterval = time.Second
+
+// WatchLeader returns an iterator that yields the current leader of the named election, as [Client.Leader] reports it,
+// and then blocks until each change. The zero Contender means that there is no leader. A candidate that is elected
+// again counts as a change.
+//
+// The iterator polls the store once or twice a second, so it can miss a shorter term. It keeps retrying while the store
+// is unavailable. It ends by yielding an error: ctx.Err() if ctx is done, [ErrClosed] after Close, or another error
+// from Leader.
+//
+// A result may be out of date by the time it arrives. Use it to route requests, and use [Client.Lead] to decide
+// whether this process may act as the leader.
+func (c *Client) WatchLeader(ctx context.Context, name string) iter.Seq2[Contender, error] {
+	return func(yield func(Contender, error) bool) {
+		var last *Contender
+		for {
+			leader, err := c.pollLeader(ctx, name)
+			switch err = cmp.Or(ctx.Err(), err); {
+			case errors.Is(err, ErrUnavailable):
+			case err != nil:
+				yield(Contender{}, err)
+				return
+			case last == nil || leader.Owner != last.Owner || leader.Token != last.Token || leader.Label != last.Label:
+				if last = &leader; !yield(leader, nil) {
+					return
+				}
+			}
+			driver.SleepJitter(ctx, leaderPollInterval)
+		}
+	}
+}
+
+// pollLeader calls Leader with a request timeout and records any outage.
+func (c *Client) pollLeader(ctx context.Context, name string) (Contender, error) {
+	requestCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	leader, err := c.Leader(requestCtx, name)
+	if ctx.Err() == nil && c.callCtx.Err() == nil {
+		c.recordHealth(ctx, err)
+	}
+	return leader, err
 }

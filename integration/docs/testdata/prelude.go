@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-go/holdfast/otelholdfast"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/sqlrow"
+	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/fallback"

@@ -5,49 +5,22 @@ package worker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log"
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
-	"github.com/holdfast-go/holdfast/store/daemonlock"
-	"github.com/holdfast-go/holdfast/store/etcdlock"
-	"github.com/holdfast-go/holdfast/store/hazelcastlock"
-	"github.com/holdfast-go/holdfast/store/memcachelock"
-	"github.com/holdfast-go/holdfast/store/mysqllock"
-	"github.com/holdfast-go/holdfast/store/pglock"
-	"github.com/holdfast-go/holdfast/store/redislock"
-	"github.com/holdfast-go/holdfast/store/zklock"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
-var openers = map[string]func(context.Context, string, *holdfast.Options) (*holdfast.Client, error){
-	"etcd":           etcdlock.Open,
-	"hazelcast":      hazelcastlock.Open,
-	"holdfasts":      daemonlock.Open,
-	"memcached":      memcachelock.Open,
-	"mysql":          mysqllock.Open,
-	"postgres":       pglock.Open,
-	"redis":          redislock.Open,
-	"redis+cluster":  redislock.Open,
-	"redis+sentinel": redislock.Open,
-	"redlock":        redislock.Open,
-	"zookeeper":      zklock.Open,
-}
 
 // Open returns a client for a store URL. It retries until ctx is done while the store is unavailable.
 func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {
-	scheme, _, _ := strings.Cut(url, "://")
-	open := openers[scheme]
-	if open == nil {
-		return nil, fmt.Errorf("unknown URL scheme %q: add it to worker.openers", scheme)
-	}
 	for {
-		client, err := open(ctx, url, opts)
+		client, err := anystore.Open(ctx, url, opts)
 		if !errors.Is(err, holdfast.ErrUnavailable) || !sleep(ctx, retryDelay) {
 			return client, err
 		}

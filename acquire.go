@@ -15,15 +15,15 @@ import (
 // the lock cannot be acquired, Do returns the error without calling fn.
 //
 // The context passed to fn is canceled when ctx is, when the lock is lost, and when the client is closed; fn should
-// then return promptly. Do returns fn's error, joined with [ErrLost] if the lock was lost before fn returned and
-// with [ErrClosed] if Close interrupted fn.
+// then return promptly. Do returns fn's error, joined with [ErrLost] if the lock was lost before fn returned, with
+// [ErrHeldTooLong] if fn outlasted [HoldAtMost], and with [ErrClosed] if Close interrupted fn.
 func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Context) error, opts ...AcquireOption) error {
 	_, err := c.do(ctx, name, fn, opts)
 	return err
 }
 
-// do implements Do. It also reports whether the lock was lost, which err cannot show reliably: fn may return ErrLost
-// for a different lock.
+// do implements Do. It also reports whether the lock was lost for a reason other than HoldAtMost, which err cannot
+// show reliably: fn may return ErrLost for a different lock.
 func (c *Client) do(
 	ctx context.Context, name string, fn func(context.Context) error, opts []AcquireOption,
 ) (lost bool, err error) {
@@ -31,11 +31,15 @@ func (c *Client) do(
 	if err != nil {
 		return false, err
 	}
+	lease.startHoldTimer()
 	defer func() {
 		if errors.Is(context.Cause(lease.ctx), ErrClosed) {
 			err = errors.Join(err, c.wrap("hold", name, ErrClosed))
 		}
-		if releaseErr := lease.Release(); errors.Is(releaseErr, ErrLost) {
+		switch releaseErr := lease.Release(); {
+		case errors.Is(releaseErr, ErrHeldTooLong):
+			err = errors.Join(err, releaseErr)
+		case errors.Is(releaseErr, ErrLost):
 			lost, err = true, errors.Join(err, releaseErr)
 		}
 	}()
@@ -53,7 +57,11 @@ func (c *Client) do(
 // Acquire returns [ErrInvalid] for a bad name or option, [ErrUnsupported] if the store lacks the lock mode,
 // [ErrSelfDeadlock] if ctx already carries this lock (see [Reentrant]), and [ErrClosed] after Close.
 func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
-	return c.acquire(ctx, context.WithoutCancel(ctx), name, opts)
+	lease, err := c.acquire(ctx, context.WithoutCancel(ctx), name, opts)
+	if err == nil {
+		lease.startHoldTimer()
+	}
+	return lease, err
 }
 
 // TryAcquire is like [Client.Acquire] but makes a single attempt, ignoring any [Wait] option. It returns [ErrHeld]
@@ -62,7 +70,8 @@ func (c *Client) TryAcquire(ctx context.Context, name string, opts ...AcquireOpt
 	return c.Acquire(ctx, name, append(slices.Clip(opts), Wait(0))...)
 }
 
-// acquire returns a lease whose context derives from parent, and emits the events for the attempt.
+// acquire returns a lease whose context derives from parent, and emits the events for the attempt. The caller
+// must start the lease's hold timer.
 func (c *Client) acquire(ctx, parent context.Context, name string, opts []AcquireOption) (*Lease, error) {
 	a, err := c.newAcquisition(name, opts)
 	if err != nil {
@@ -119,7 +128,7 @@ func (c *Client) newAcquisition(name string, opts []AcquireOption) (*acquisition
 	if a.timeout < 0 {
 		waitErr = fmt.Errorf("%w wait %v: must not be negative", ErrInvalid, a.timeout)
 	}
-	return a, errors.Join(a.request.Validate(), limitErr, waitErr, c.info.CheckTTL(a.ttl))
+	return a, errors.Join(a.request.Validate(), limitErr, waitErr, c.info.CheckTTL(a.ttl), a.holdTime.validate(&c.info))
 }
 
 // run obtains a hold and creates a lease on it. It starts over if the hold ends in between.
@@ -141,7 +150,7 @@ func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
 		case err != nil:
 			return nil, err
 		}
-		if lease, err := newLease(parent, h, enclosing); !errors.Is(err, ErrLost) {
+		if lease, err := newLease(parent, h, enclosing, a.holdTime); !errors.Is(err, ErrLost) {
 			return lease, err
 		}
 		a.request.Owner = c.newOwner()
@@ -152,10 +161,7 @@ func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
 // obtain returns the enclosing lease's hold if there is one, and otherwise competes for the lock.
 func (a *acquisition) obtain(ctx context.Context, enclosing *Lease) (*hold, error) {
 	if enclosing != nil {
-		if h := enclosing.hold; a.reentrant && (h.Exclusive() || h.Limit == a.request.Limit) {
-			return h, nil
-		}
-		return nil, ErrSelfDeadlock
+		return a.reenter(enclosing)
 	}
 	if !a.hasTimeout {
 		return a.compete(ctx, ctx, true)
@@ -172,6 +178,19 @@ func (a *acquisition) obtain(ctx context.Context, enclosing *Lease) (*hold, erro
 	waitCtx, cancel := context.WithTimeout(ctx, deadline.Sub(driver.Now()))
 	defer cancel()
 	return a.compete(ctx, waitCtx, true)
+}
+
+// reenter returns the enclosing lease's hold if the options allow sharing it.
+func (a *acquisition) reenter(enclosing *Lease) (*hold, error) {
+	h := enclosing.hold
+	switch {
+	case !a.reentrant || !h.Exclusive() && h.Limit != a.request.Limit:
+		return nil, ErrSelfDeadlock
+	case !a.holdTime.isZero() && a.holdTime != enclosing.holdTime:
+		return nil, fmt.Errorf("%w option: a reentrant acquire cannot change HoldAtLeast or HoldAtMost; "+
+			"set them on the outermost one", ErrInvalid)
+	}
+	return h, nil
 }
 
 func isTemporary(err error) bool { return errors.Is(err, ErrHeld) || errors.Is(err, ErrUnavailable) }

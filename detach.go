@@ -20,8 +20,8 @@ var errDetachUnsupported = fmt.Errorf("%w: its locks cannot outlive the client",
 // canceled with the cause [ErrReleased].
 //
 // Detach returns [ErrUnsupported] on stores without [StoreInfo.Detach], [ErrInvalid] if a reentrant lease shares the
-// lock, and [ErrUnavailable] if the store does not respond. The lease remains active after these errors. If the
-// lease has already ended, Detach returns [ErrLost] or [ErrReleased].
+// lock or it was acquired with [HoldAtLeast] or [HoldAtMost], and [ErrUnavailable] if the store does not respond. The
+// lease remains active after these errors. If the lease has ended, Detach returns [ErrLost] or [ErrReleased].
 func (l *Lease) Detach(ctx context.Context) (string, error) {
 	s, err := l.detach(ctx)
 	if err != nil {
@@ -33,6 +33,10 @@ func (l *Lease) Detach(ctx context.Context) (string, error) {
 
 func (l *Lease) detach(ctx context.Context) (string, error) {
 	c, h := l.client, l.hold
+	if !l.holdTime.isZero() {
+		return "", fmt.Errorf("%w operation: a handle cannot carry HoldAtLeast or HoldAtMost; use TTL and ReleaseAfter",
+			ErrInvalid)
+	}
 	l.checkDeadline()
 	c.mu.Lock()
 	if err := l.checkDetachable(); err != nil {
@@ -130,5 +134,5 @@ func (c *Client) adopt(ctx context.Context, grant *driver.Hold, handOffs uint8) 
 	c.mu.Lock()
 	h.handOffs = handOffs
 	c.mu.Unlock()
-	return newLease(context.WithoutCancel(ctx), h, nil)
+	return newLease(context.WithoutCancel(ctx), h, nil, holdTime{})
 }

@@ -16,6 +16,9 @@ var (
 	// ErrLost means that the lock expired or was forcibly released. Another process may hold it by now.
 	ErrLost = driver.ErrLost
 
+	// ErrHeldTooLong means that the lock was still held when the time set by [HoldAtMost] elapsed.
+	ErrHeldTooLong = errors.New("maximum hold time exceeded")
+
 	// ErrReleased means that the lease has already been released or detached.
 	ErrReleased = errors.New("lock released")
 

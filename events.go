@@ -47,7 +47,11 @@ func (c *Client) emit(e Event) {
 			if e.Class > c.info.Class {
 				log.Warn("lock granted by a weaker store", "name", e.Name, "class", e.Class)
 			}
-		case EventWaiting, EventFailed, EventReleased:
+		case EventReleased:
+			if errors.Is(e.Err, ErrHeldTooLong) {
+				log.Warn("lock held too long", "name", e.Name, "held", e.Duration)
+			}
+		case EventWaiting, EventFailed:
 		}
 	}
 	if c.opts.OnEvent != nil {

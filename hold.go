@@ -28,6 +28,7 @@ type hold struct {
 	confirmedAt driver.Instant // when the last successful acquire or renewal was sent
 	renewal     chan struct{}  // non-nil while a renewal is in flight; closed when it completes
 	renewalErr  error          // the result of the latest renewal
+	timer       *holdTimer     // nil without a minimum or maximum hold time
 	handOffs    uint8
 	noHandOff   bool           // another process may share the hold
 	detaching   bool           // Detach has asked the store to detach the hold
@@ -40,7 +41,23 @@ type holdSet map[*hold]struct{}
 // extendDeadline records that the store confirmed the hold in response to a request sent at the given instant.
 func (h *hold) extendDeadline(sent driver.Instant) {
 	h.confirmedAt = sent
-	h.deadline.Store(int64(h.Deadline(sent)))
+	deadline := h.Deadline(sent)
+	if cutoff := h.timer.cutoff(); cutoff != driver.Never {
+		expiring := driver.Hold{Request: h.Request}
+		deadline = min(deadline, expiring.Deadline(cutoff))
+	}
+	h.deadline.Store(int64(deadline))
+}
+
+// heldTooLong reports whether the maximum hold time has elapsed. The caller must hold client.mu.
+func (h *hold) heldTooLong() bool { return h.timer != nil && driver.Now() >= h.timer.cutoff() }
+
+// renewalDue reports whether the renewal loop should renew the hold in the tick that starts at now. The last renewal
+// is sent just before the maximum hold time elapses, which leaves the holder a full TTL to stop. The caller must hold
+// client.mu.
+func (h *hold) renewalDue(now driver.Instant, interval time.Duration) bool {
+	cutoff := h.timer.cutoff()
+	return h.renewal == nil && now < cutoff && (now.Sub(h.confirmedAt) >= h.TTL/3 || now.Add(2*interval) >= cutoff)
 }
 
 func (h *hold) validAt(t driver.Instant) bool { return int64(t) < h.deadline.Load() }
@@ -72,15 +89,21 @@ func (h *hold) leaveQueue() {
 // untrack ends the hold locally, so that it is neither renewed nor cleaned up. The caller must hold client.mu.
 func (h *hold) untrack() {
 	h.ended = true
+	h.timer.stop()
 	delete(h.client.holds[h.TTL], h)
 }
 
-// release passes a hold that has no leases to the next local waiter, or releases it in the store. The caller must
-// hold client.mu, which release unlocks.
+// release passes a hold that has no leases to the next local waiter, or releases it in the store, subject to
+// its minimum hold time. The caller must hold client.mu, which release unlocks.
 func (h *hold) release(delay time.Duration) error {
 	c, q := h.client, h.queue
 	queued := q != nil && q.hold == h
 	if h.ended || queued && delay == 0 && q.handOff() {
+		c.mu.Unlock()
+		return nil
+	}
+	if delay = max(delay, h.timer.remainingMinimum()); delay > 0 && !c.info.Detach {
+		h.timer.enforce() // the hold is renewed until the timer frees it
 		c.mu.Unlock()
 		return nil
 	}
@@ -110,6 +133,11 @@ func (h *hold) release(delay time.Duration) error {
 func (h *hold) lose(cause error) {
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
+	h.loseLocked(cause)
+}
+
+// loseLocked is like lose, but the caller must hold client.mu.
+func (h *hold) loseLocked(cause error) {
 	if h.ended {
 		return
 	}
@@ -120,6 +148,9 @@ func (h *hold) lose(cause error) {
 			// Keep only the text: a loss is final, so it must not match the temporary ErrUnavailable.
 			cause = fmt.Errorf("%w: %s", cause, h.renewalErr.Error())
 		}
+	}
+	if h.heldTooLong() {
+		cause, h.cleanupAt = errEvicted, h.timer.cutoff().Add(h.TTL)
 	}
 	h.lossCause = cause
 	for _, l := range h.leases {

@@ -20,6 +20,7 @@ type Lease struct {
 	hold       *hold
 	parent     *Lease // the lease carried by the acquiring context, if any
 	token      uint64
+	holdTime   holdTime
 	acquiredAt driver.Instant
 	state      atomic.Int32
 	ctx        context.Context
@@ -54,9 +55,12 @@ func (c *Client) enclosingLease(ctx context.Context, name string) *Lease {
 
 // newLease creates a lease on h whose context derives from ctx. It returns ErrLost if the hold or the enclosing lease
 // has ended, and ErrClosed if the client is closed.
-func newLease(ctx context.Context, h *hold, enclosing *Lease) (*Lease, error) {
+func newLease(ctx context.Context, h *hold, enclosing *Lease, t holdTime) (*Lease, error) {
 	c := h.client
-	l := &Lease{client: c, hold: h, parent: FromContext(ctx), acquiredAt: driver.Now()}
+	if enclosing != nil {
+		t = enclosing.holdTime
+	}
+	l := &Lease{client: c, hold: h, parent: FromContext(ctx), holdTime: t, acquiredAt: driver.Now()}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{}, l))
 	if !h.validAt(l.acquiredAt) {
 		h.lose(errNotRenewed)
@@ -83,6 +87,20 @@ func newLease(ctx context.Context, h *hold, enclosing *Lease) (*Lease, error) {
 	return l, nil
 }
 
+// startHoldTimer starts counting the lease's minimum and maximum hold time, unless an enclosing lease already has.
+func (l *Lease) startHoldTimer() {
+	if l.holdTime.isZero() {
+		return
+	}
+	l.client.mu.Lock()
+	defer l.client.mu.Unlock()
+	if h := l.hold; h.timer == nil && l.stateErr() == nil {
+		h.timer = &holdTimer{holdTime: l.holdTime, hold: h, start: driver.Now()}
+		h.extendDeadline(h.confirmedAt) // a hold that does not expire may now have a deadline
+		h.timer.enforce()
+	}
+}
+
 // Name returns the lock name, without the client's prefix.
 func (l *Lease) Name() string { return l.hold.Name[len(l.client.opts.Prefix):] }
 
@@ -104,9 +122,10 @@ func (l *Lease) Token() uint64 { return l.token }
 // Class returns the class of the store that granted the lock.
 func (l *Lease) Class() Class { return cmp.Or(l.hold.Class, l.client.info.Class) }
 
-// Context returns a context that carries the values of the acquiring context. It is canceled when the lease ends or
-// the client is closed, with a [context.Cause] that matches [ErrReleased], [ErrLost] or [ErrClosed]. If the lock was
-// lost because renewals failed, the cause's message includes the store's last error.
+// Context returns a context that carries the values of the acquiring context. It is canceled when the lease ends,
+// [HoldAtMost] elapses or the client is closed, with a [context.Cause] that matches [ErrReleased], [ErrLost],
+// [ErrHeldTooLong] or [ErrClosed]. If the lock was lost because renewals failed, the cause's message includes the
+// store's last error.
 func (l *Lease) Context() context.Context {
 	l.checkDeadline()
 	return l.ctx
@@ -120,7 +139,8 @@ func (l *Lease) Valid() bool {
 }
 
 // Deadline returns the time until which the lease can be trusted without another renewal. It returns ok == false if
-// the lock does not expire, as with file locks. For a lease that has ended, the deadline is in the past.
+// the lock does not expire, as with file locks without [HoldAtMost]. For a lease that has ended,
+// the deadline is in the past.
 func (l *Lease) Deadline() (deadline time.Time, ok bool) {
 	at := driver.Instant(l.hold.deadline.Load())
 	if !l.Valid() && at > driver.Now() {
@@ -151,8 +171,8 @@ func (l *Lease) Files() []*os.File {
 // Renew asks the store to confirm and extend the lock now. Leases are renewed automatically, so call it only to
 // detect a forced release without delay.
 //
-// Renew returns [ErrLost] or [ErrReleased] if the lease has ended. If it returns [ErrUnavailable], the lease remains
-// valid until its deadline.
+// Renew returns [ErrLost] or [ErrReleased] if the lease has ended. If it returns [ErrUnavailable] or [ErrHeldTooLong],
+// the lease remains valid until its deadline.
 func (l *Lease) Renew(ctx context.Context) error {
 	return l.client.wrap("renew", l.Name(), l.renew(ctx))
 }
@@ -173,6 +193,9 @@ func (l *Lease) renew(ctx context.Context) error {
 		l.checkDeadline()
 		c.mu.Lock()
 		err, inFlight := l.stateErr(), h.renewal
+		if err == nil && h.heldTooLong() {
+			err = ErrHeldTooLong
+		}
 		if err == nil && inFlight == nil {
 			h.renewal = make(chan struct{})
 			// The request does not use ctx, because canceling it could free a connection-bound lock.
@@ -198,12 +221,12 @@ func (l *Lease) renew(ctx context.Context) error {
 // respond within 3 seconds, Release returns [ErrUnavailable] and keeps trying in the background.
 //
 // Release returns [ErrLost] if the lock was lost or its deadline has passed, and [ErrReleased] if the lease was
-// already released or detached.
+// already released or detached. If [HoldAtMost] has elapsed, it releases the lock and returns [ErrHeldTooLong].
 func (l *Lease) Release() error { return l.ReleaseAfter(0) }
 
 // ReleaseAfter is like [Lease.Release], but the lock stays taken until delay has elapsed, even if this process exits.
 // It does not wait for the delay, which may be shorter or longer than the TTL and is rounded up to the store's
-// granularity. Only [Client.Break] can free the lock sooner.
+// granularity. Only [Client.Break] can free the lock sooner. A longer [HoldAtLeast] takes precedence.
 //
 // A positive delay fails with [ErrUnsupported] on stores without [StoreInfo.Detach], and with [ErrInvalid] if a
 // reentrant lease shares the lock. A delay that is negative or exceeds the store's maximum TTL is also invalid. The
@@ -222,13 +245,17 @@ func (l *Lease) ReleaseAfter(delay time.Duration) error {
 	c.wg.Add(1)
 	defer c.wg.Done()
 	l.end(stateReleased)
-	l.cancel(ErrReleased)
 	var err error
+	if l.hold.heldTooLong() {
+		err = ErrHeldTooLong
+	}
+	l.cancel(cmp.Or(err, ErrReleased))
 	if l.hold.removeLease(l) {
-		err = c.wrap("release", l.Name(), l.hold.release(delay))
+		err = errors.Join(err, l.hold.release(delay))
 	} else {
 		c.mu.Unlock()
 	}
+	err = c.wrap("release", l.Name(), err)
 	if errors.Is(err, ErrLost) {
 		l.emit(EventLost, err)
 	} else {

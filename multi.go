@@ -17,7 +17,8 @@ type Leases struct {
 
 // AcquireAll acquires all of the named locks or none of them. It ignores duplicates and acquires the locks in sorted
 // order, so callers with overlapping sets cannot deadlock. If a lock is lost during the wait for a later one, it
-// starts over. The options, including [Wait], apply to each lock separately.
+// starts over. The options, including [Wait], apply to each lock separately. [HoldAtLeast] and [HoldAtMost] take effect
+// once all of the locks have been acquired.
 //
 // On failure, AcquireAll releases the locks it has acquired, in the background if ctx is done, and returns the error
 // from [Client.Acquire].
@@ -26,7 +27,7 @@ func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...Acquire
 	leases := &Leases{}
 	nested := ctx
 	for _, name := range names {
-		lease, err := c.Acquire(nested, name, opts...)
+		lease, err := c.acquire(nested, context.WithoutCancel(nested), name, opts)
 		if err != nil {
 			leases.rollBack(ctx)
 			return nil, err
@@ -40,6 +41,7 @@ func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...Acquire
 	}
 	leases.ctx, leases.cancel = context.WithCancelCause(context.WithoutCancel(nested))
 	for _, lease := range leases.All {
+		lease.startHoldTimer()
 		context.AfterFunc(lease.ctx, func() { leases.cancel(context.Cause(lease.ctx)) })
 	}
 	return leases, nil

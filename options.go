@@ -62,6 +62,7 @@ type acquireOptions struct {
 	hasTimeout bool
 	reentrant  bool
 	unfair     bool
+	holdTime   holdTime
 }
 
 // Wait limits how long an acquire waits for the lock. By default it waits until its context is done. Wait(0) makes
@@ -92,6 +93,7 @@ func Limit(n int) AcquireOption { return func(o *acquireOptions) { o.limit, o.sh
 // Reentrant allows nested acquisition. If ctx derives from an active lease on the same lock, the call succeeds
 // immediately instead of returning [ErrSelfDeadlock]. The enclosing lease must be exclusive or have the same mode as
 // the request. The nested lease shares its token, label and TTL, and the lock is released with the last lease.
+// It also shares its [HoldAtLeast] and [HoldAtMost]; asking for different ones fails with [ErrInvalid].
 func Reentrant() AcquireOption { return func(o *acquireOptions) { o.reentrant = true } }
 
 // Unfair polls for the lock instead of joining the queue, backing off from 2 ms to 200 ms. The caller gets the lock

@@ -140,7 +140,7 @@ func (q *queue) pop() *waiter {
 // handOff passes the current hold to the first waiter, and reports whether that was allowed.
 func (q *queue) handOff() bool {
 	h := q.hold
-	if q.inStoreCall || len(q.waiters) == 0 || h.noHandOff || q.client.closed {
+	if q.inStoreCall || len(q.waiters) == 0 || h.noHandOff || h.timer != nil || q.client.closed {
 		return false
 	}
 	next, now := q.waiters[0], driver.Now()

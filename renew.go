@@ -79,9 +79,12 @@ func (c *Client) scanHolds(ttl, interval time.Duration) (due, expiring []*hold, 
 			}
 		case !h.validAt(now.Add(interval)):
 			expiring = append(expiring, h)
-		case h.renewal == nil && now.Sub(h.confirmedAt) >= ttl/3:
+		case h.renewalDue(now, interval):
 			h.renewal = make(chan struct{})
 			due = append(due, h)
+		}
+		if h.timer != nil {
+			h.timer.enforce()
 		}
 	}
 	if done = len(c.holds[ttl]) == 0; done {

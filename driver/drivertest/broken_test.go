@@ -89,7 +89,7 @@ func init() {
 		"clients have separate queues": {
 			caughtBy: []func(*test){
 				oneHolderAtATime, readersExcludeWriters, semaphoreEnforcesLimit, manyGoroutinesAllAcquire,
-				closeLeavesRunningWorkItsLock,
+				closeLeavesRunningWorkItsLock, minimumHoldTimeOutlastsRelease, maximumHoldTimeEvictsHungHolder,
 			},
 			request: func(r *driver.Request) { r.Name += r.Owner[:16] },
 		},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 )
 
@@ -146,4 +147,36 @@ func closeLeavesRunningWorkItsLock(t *test) {
 		return nil
 	})
 	t.mustRelease(other, t.mustAcquire(other, "job", 1))
+}
+
+// minimumHoldTimeOutlastsRelease uses a minimum that is longer than the TTL.
+func minimumHoldTimeOutlastsRelease(t *test) {
+	c, other := t.publicClient(), t.client()
+	start := time.Now()
+	lease, err := c.Acquire(t.ctx, t.prefix+"job", holdfast.HoldAtLeast(3*t.TTL/2))
+	t.check("Acquire", err)
+	t.check("Release", lease.Release())
+	next := t.mustAcquire(other, "job", 1)
+	if elapsed := time.Since(start); elapsed < 7*t.TTL/5 { // allow for the store's clock
+		t.Errorf("lock granted again after %v, want %v", elapsed, 3*t.TTL/2)
+	}
+	t.mustRelease(other, next)
+}
+
+// maximumHoldTimeEvictsHungHolder keeps another lock of the same client, and with it any session, alive.
+func maximumHoldTimeEvictsHungHolder(t *test) {
+	c, other := t.publicClient(), t.client()
+	healthy, err := c.Acquire(t.ctx, t.prefix+"healthy")
+	t.check("Acquire", err)
+	hung, err := c.Acquire(t.ctx, t.prefix+"job", holdfast.HoldAtMost(t.TTL/4))
+	t.check("Acquire", err)
+	next := t.mustAcquire(other, "job", 1)
+	if hung.Valid() {
+		t.Errorf("lock granted again while the hung holder's lease was valid")
+	}
+	if err := hung.Release(); !errors.Is(err, holdfast.ErrHeldTooLong) {
+		t.Errorf("Release of the hung holder's lease = %v, want %v", err, holdfast.ErrHeldTooLong)
+	}
+	t.mustRelease(other, next)
+	t.check("Release of the other lock", healthy.Release())
 }

@@ -90,6 +90,8 @@ var cases = []testCase{
 	{"Expiry", needDetach | needLongTTL, expiryNeverMovesEarlier},
 	{"Expiry", needDetach | needLongTTL, lateRenewalDoesNotReviveHold},
 	{"Expiry", 0, closeLeavesRunningWorkItsLock},
+	{"Expiry", 0, minimumHoldTimeOutlastsRelease},
+	{"Expiry", 0, maximumHoldTimeEvictsHungHolder},
 	{"Expiry", needProcesses | needExpiry, pausedHolderDetectsLoss},
 	{"Expiry", needProcesses | needExpiry, pausedWaiterRejectsStaleGrant},
 

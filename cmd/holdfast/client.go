@@ -105,7 +105,9 @@ func (c *client) handleEvent(e holdfast.Event) {
 }
 
 func (c *client) acquireOptions() []holdfast.AcquireOption {
-	opts := []holdfast.AcquireOption{c.opts.modeOption()}
+	opts := []holdfast.AcquireOption{
+		c.opts.modeOption(), holdfast.HoldAtLeast(c.opts.atLeast), holdfast.HoldAtMost(c.opts.atMost),
+	}
 	if c.opts.wait != forever {
 		opts = append(opts, holdfast.Wait(c.remainingWait()))
 	}
@@ -157,8 +159,13 @@ func (c *client) busyError(err error) *message {
 	return m
 }
 
-// lostError explains why a lease could no longer be trusted.
+// lostError explains why a command had to be terminated: its lease could no longer be trusted, or --at-most elapsed.
 func (c *client) lostError(lease *holdfast.Lease) *message {
+	if errors.Is(context.Cause(lease.Context()), holdfast.ErrHeldTooLong) {
+		text := fmt.Sprintf("terminated the command because it held %s for longer than --at-most %v",
+			printable(lease.Name()), c.opts.atMost)
+		return &message{Exit: exitHeldTooLong, Event: "overtime", Name: lease.Name(), Text: text}
+	}
 	var reason string
 	switch err := lease.LastRenewalError(); {
 	case errors.Is(err, holdfast.ErrLost):
@@ -188,9 +195,9 @@ func (c *client) lostError(lease *holdfast.Lease) *message {
 	return m
 }
 
-// release releases the leases after their command has exited, with an optional delay. It returns an error only if a
-// lock was lost, because a lock that cannot be released expires anyway.
-func (c *client) release(leases []*holdfast.Lease, delay time.Duration) error {
+// release releases the leases after their command has exited. It returns an error only if a lock was lost or held too
+// long, because a lock that cannot be released expires anyway.
+func (c *client) release(leases []*holdfast.Lease) error {
 	var lost *holdfast.Lease
 	if c.app.result.Expired {
 		lost, _ = firstToExpire(leases)
@@ -198,11 +205,11 @@ func (c *client) release(leases []*holdfast.Lease, delay time.Duration) error {
 	errs := make([]error, len(leases))
 	var wg sync.WaitGroup
 	for i, lease := range leases {
-		wg.Go(func() { errs[i] = lease.ReleaseAfter(delay) })
+		wg.Go(func() { errs[i] = lease.Release() })
 	}
 	wg.Wait()
 	for i, err := range errs {
-		if errors.Is(err, holdfast.ErrLost) {
+		if errors.Is(err, holdfast.ErrLost) || errors.Is(err, holdfast.ErrHeldTooLong) {
 			lost = leases[i]
 		}
 	}

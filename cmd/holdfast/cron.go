@@ -1,19 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/holdfast-go/holdfast"
 )
 
 type cronOptions struct {
 	runOptions
-	oneHost     bool
-	holdAtLeast time.Duration
+	oneHost bool
 }
 
 func (a *app) cronCommand() *cobra.Command {
@@ -26,16 +22,18 @@ crontab line on every host.
 
 After a short job, the lock stays taken until --at-least has elapsed, so
 that a host with a slow clock does not repeat the job. On stores whose locks end
-with their process or session, holdfast keeps running until then.`,
+with their process or session, holdfast keeps running until then.
+
+Set --at-most so that a hung job cannot make every host skip its later runs.`,
 		Example: `  holdfast cron --store redis://locks.internal report -- ./report.sh
-  holdfast cron --quiet --at-least 10m invoices -- ./send-invoices
+  holdfast cron --at-least 10m --at-most 2h invoices -- ./send-invoices
   holdfast cron --one-host sync -- ./sync.sh`,
 		ValidArgsFunction: a.completeNames(""),
 		RunE:              func(cmd *cobra.Command, args []string) error { return a.cron(cmd, args, &o) },
 	}
 	o.addFlags(cmd, 0, "skip")
 	cmd.Flags().BoolVar(&o.oneHost, "one-host", false, "only this host schedules the job; allows file locks")
-	cmd.Flags().DurationVar(&o.holdAtLeast, "at-least", 0,
+	cmd.Flags().DurationVar(&o.atLeast, "at-least", 0,
 		"minimum time to keep the lock (default: the TTL, or 0 with --one-host)")
 	return cmd
 }
@@ -52,43 +50,7 @@ func (a *app) cron(cmd *cobra.Command, args []string, o *cronOptions) error {
 	}
 	defer c.disconnect()
 	if !cmd.Flags().Changed("at-least") && !o.oneHost {
-		o.holdAtLeast = c.TTL()
+		o.atLeast = min(c.TTL(), cmp.Or(o.atMost, forever))
 	}
-	if err := checkReleaseDelay(c, "at-least", o.holdAtLeast); err != nil {
-		return err
-	}
-
-	leases, err := c.acquire(o.names...)
-	if err != nil {
-		return a.applyOnBusy(&o.runOptions, err)
-	}
-	releaseAt := time.Now().Add(o.holdAtLeast)
-	if err := a.runJob(&o.jobOptions, leases.All); err != nil {
-		_ = leases.Release()
-		return err
-	}
-	delay := time.Until(releaseAt)
-	interrupted := a.result.Expired || a.result.Status.Signaled() || a.ctx.Err() != nil || !leases.Valid()
-	switch {
-	case interrupted || delay <= 0:
-		return c.release(leases.All, 0)
-	case c.Info().Detach:
-		return c.release(leases.All, delay)
-	}
-	a.holdFor(leases.All[0], delay)
-	return nil
-}
-
-// holdFor waits for delay or a signal and then releases the lease. The job has finished, so a loss is not an error.
-func (a *app) holdFor(lease *holdfast.Lease, delay time.Duration) {
-	if a.interactive() {
-		text := fmt.Sprintf("keeping %s for another %s", printable(lease.Name()), formatDuration(delay))
-		a.inform(&message{Event: "kept", Name: lease.Name(), Text: text})
-	}
-	select {
-	case <-time.After(delay):
-	case <-lease.Context().Done():
-	case <-a.ctx.Done():
-	}
-	_ = lease.Release()
+	return a.runLocked(c, &o.runOptions)
 }

@@ -33,3 +33,30 @@ func TestCronOneHost(t *testing.T) {
 	_ = p.Process.Signal(syscall.SIGTERM)
 	p.wantExit(3)
 }
+
+func TestAtMost(t *testing.T) {
+	for name, newEnv := range map[string]func(*testing.T) *env{"file": newFileEnv, "daemon": newDaemonEnv} {
+		t.Run(name, func(t *testing.T) {
+			e := newEnv(t)
+			e.start("run", "--at-most", "1h", "job", "--", "sh", "-c", "exit 3").wantExit(3)
+			e.start("cron", "--one-host", "--at-most", "100ms", "job", "--", "sleep", "600").wantExit(79, "--at-most 100ms")
+			e.start("run", "--wait", "0", "--at-most", "500ms", "--ttl", "3s", "--grace", "1h", "job", "other", "--",
+				"sh", "-c", "trap '' TERM; sleep 600").wantExit(79)
+			e.start("run", "job", "other", "--", "true").wantExit(0)
+			e.start("run", "--at-least", "2s", "--at-most", "1s", "job", "--", "true").wantExit(64, "--at-least 2s")
+		})
+	}
+}
+
+func TestOnceAtMostLeavesRunInterrupted(t *testing.T) {
+	e := newFileEnv(t)
+	e.start("once", "--at-most", "2s", "key", "--", "sleep", "600").wantExit(79)
+	e.start("once", "key", "--", "echo", "again").wantExit(0, "again")
+}
+
+func TestRunAtLeast(t *testing.T) {
+	e := newDaemonEnv(t)
+	e.start("run", "--at-least", "1h", "a", "b", "--", "true").wantExit(0)
+	e.start("run", "--wait", "0", "b", "--", "true").wantExit(75)
+	e.start("run", "--at-least", "25h", "c", "--", "true").wantExit(64, "25h")
+}

@@ -23,6 +23,7 @@ const (
 	exitTimeout     = 76
 	exitLost        = 77
 	exitInterrupted = 78
+	exitHeldTooLong = 79
 )
 
 // A signalError reports that a signal interrupted holdfast itself.

@@ -45,6 +45,8 @@ type lockOptions struct {
 	wait     time.Duration
 	shared   bool
 	limit    int
+	atLeast  time.Duration
+	atMost   time.Duration
 	fallback string
 	failOpen bool
 }
@@ -65,6 +67,10 @@ func (o *lockOptions) addModeFlags(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("shared", "limit")
 }
 
+func (o *lockOptions) addAtMostFlag(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&o.atMost, "at-most", 0, "terminate the command if it runs longer than this, and exit 79")
+}
+
 func (o *lockOptions) addOutageFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&o.fallback, "fallback", "", "store `URL` to use while the primary store is unavailable")
 	cmd.Flags().BoolVar(&o.failOpen, "fail-open", false, "run without a lock if the store is unavailable")
@@ -75,6 +81,9 @@ func (o *lockOptions) validate(cmd *cobra.Command, storeURL string) error {
 	errs := []error{driver.CheckText("label", o.label, driver.MaxLabelLen)}
 	if cmd.Flags().Changed("limit") && (o.limit < 1 || o.limit > driver.MaxLimit) {
 		errs = append(errs, fmt.Errorf("invalid --limit %d: must be between 1 and %d", o.limit, driver.MaxLimit))
+	}
+	if 0 < o.atMost && o.atMost < o.atLeast {
+		errs = append(errs, fmt.Errorf("invalid --at-most %v: must not be less than --at-least %v", o.atMost, o.atLeast))
 	}
 	if anystore.Scheme(storeURL) == "memory" {
 		errs = append(errs, errors.New("memory:// does not exclude other processes; choose another store"))

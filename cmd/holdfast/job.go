@@ -138,6 +138,10 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		tokens = append(tokens, strconv.FormatUint(lease.Token(), 10))
 		owners = append(owners, lease.Owner())
 	}
+	if o.atMost > 0 && len(command.Files) > 0 {
+		// A file lock's only deadline is one TTL after --at-most, and the guard sends SIGTERM a grace period before it.
+		command.Grace = min(command.Grace, leases[0].TTL()/2)
+	}
 	name := strings.Join(names, " ")
 	command.Env = []string{
 		"HOLDFAST_NAME=" + name,

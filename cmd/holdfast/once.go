@@ -44,6 +44,7 @@ Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL or files.`,
 	}
 	o.addFlags(cmd)
 	o.addWaitFlag(cmd, forever)
+	o.addAtMostFlag(cmd)
 	flags := cmd.Flags()
 	flags.DurationVar(&o.runner.Retention, "retention", 24*time.Hour, "how long to store the result")
 	flags.BoolVar(&o.runner.AtMostOnce, "at-most-once", false, "never repeat an interrupted run; exit 78 instead")

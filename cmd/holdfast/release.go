@@ -31,23 +31,15 @@ given time. HANDLE defaults to $HOLDFAST_HANDLE.`,
 				return err
 			}
 			defer c.disconnect()
-			if err := checkReleaseDelay(c, "after", o.after); err != nil {
-				return err
+			if info := c.Info(); info.Detach && o.after > info.MaxTTL {
+				return fmt.Errorf("%w --after %s: this store allows at most %s",
+					holdfast.ErrInvalid, formatDuration(o.after), formatDuration(info.MaxTTL))
 			}
 			return releaseHandle(c, handle, o.after)
 		},
 	}
 	cmd.Flags().DurationVar(&o.after, "after", 0, "keep the lock taken for this long")
 	return cmd
-}
-
-// checkReleaseDelay rejects, before there is a lease to clean up, a delay that ReleaseAfter would find too long.
-func checkReleaseDelay(c *client, flag string, delay time.Duration) error {
-	if info := c.Info(); info.Detach && delay > info.MaxTTL {
-		return fmt.Errorf("%w --%s %s: this store allows at most %s",
-			holdfast.ErrInvalid, flag, formatDuration(delay), formatDuration(info.MaxTTL))
-	}
-	return nil
 }
 
 // releaseHandle releases a detached lock. A signal does not interrupt it.

@@ -31,6 +31,7 @@ Exit codes (otherwise the command's own):
   76   timed out waiting for the lock
   77   the lock was lost
   78   an earlier run was interrupted (once --at-most-once)
+  79   the command ran longer than --at-most
   126  the command is not executable
   127  the command was not found`
 

@@ -2,6 +2,8 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +19,7 @@ func (o *runOptions) addFlags(cmd *cobra.Command, defaultWait time.Duration, def
 	o.addWaitFlag(cmd, defaultWait)
 	o.addModeFlags(cmd)
 	o.addOutageFlags(cmd)
+	o.addAtMostFlag(cmd)
 	cmd.Flags().StringVar(&o.onBusy, "on-busy", defaultOnBusy, "`action` if the lock stays held: fail, or skip to exit 0")
 }
 
@@ -42,6 +45,7 @@ COMMAND receives the fencing token in $HOLDFAST_TOKEN.`,
 		RunE:              func(cmd *cobra.Command, args []string) error { return a.run(cmd, args, &o) },
 	}
 	o.addFlags(cmd, forever, "fail")
+	cmd.Flags().DurationVar(&o.atLeast, "at-least", 0, "minimum time to keep the lock, even if the command exits sooner")
 	return cmd
 }
 
@@ -51,15 +55,40 @@ func (a *app) run(cmd *cobra.Command, args []string, o *runOptions) error {
 		return err
 	}
 	defer c.disconnect()
+	return a.runLocked(c, o)
+}
+
+// runLocked acquires the locks, runs the command and releases the locks.
+func (a *app) runLocked(c *client, o *runOptions) error {
 	leases, err := c.acquire(o.names...)
 	if err != nil {
 		return a.applyOnBusy(o, err)
 	}
+	minimumEnd := time.Now().Add(o.atLeast)
 	if err := a.runJob(&o.jobOptions, leases.All); err != nil {
 		_ = leases.Release()
 		return err
 	}
-	return c.release(leases.All, 0)
+	if err := c.release(leases.All); err != nil {
+		return err
+	}
+	if remaining := time.Until(minimumEnd); remaining > 0 && !c.Info().Detach {
+		a.awaitMinimum(strings.Join(o.names, " "), remaining)
+	}
+	return nil
+}
+
+// awaitMinimum waits for the rest of --at-least or for a signal. It is needed on stores that would free the lock when
+// this process exits.
+func (a *app) awaitMinimum(name string, remaining time.Duration) {
+	if a.interactive() && a.ctx.Err() == nil {
+		text := fmt.Sprintf("keeping %s for another %s", printable(name), formatDuration(remaining))
+		a.inform(&message{Event: "kept", Name: name, Text: text})
+	}
+	select {
+	case <-time.After(remaining):
+	case <-a.ctx.Done():
+	}
 }
 
 // applyOnBusy returns the error from a failed acquire, or nil if --on-busy says to skip the command.

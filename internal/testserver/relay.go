@@ -16,6 +16,7 @@ type Relay struct {
 	mu      sync.Mutex
 	target  string
 	latency time.Duration
+	tap     func() io.Writer
 	clients map[net.Conn]struct{} // nil after Close
 }
 
@@ -55,6 +56,13 @@ func (r *Relay) SetLatency(d time.Duration) {
 	r.latency = d
 }
 
+// SetTap makes the relay call tap for each new connection, and copy what the client sends to the returned writer.
+func (r *Relay) SetTap(tap func() io.Writer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.tap = tap
+}
+
 // Disconnect closes all current connections.
 func (r *Relay) Disconnect() {
 	r.mu.Lock()
@@ -89,14 +97,18 @@ func (r *Relay) serve(client net.Conn) {
 		return
 	}
 	r.clients[client] = struct{}{}
-	target := r.target
+	target, tap := r.target, r.tap
 	r.mu.Unlock()
 
 	server, err := net.DialTimeout("tcp", target, time.Second)
 	if err != nil {
 		return
 	}
-	r.wg.Go(func() { r.forward(server, client) })
+	var requests io.Reader = client
+	if tap != nil {
+		requests = io.TeeReader(client, tap())
+	}
+	r.wg.Go(func() { r.forward(server, requests) })
 	r.forward(client, server)
 }
 
@@ -122,7 +134,7 @@ func (r *Relay) forward(dst io.WriteCloser, src io.Reader) {
 		}
 	})
 	for p := range packets {
-		<-time.After(time.Until(p.due))
+		Sleep(time.Until(p.due))
 		_, _ = dst.Write(p.data) // on failure, the opposite direction closes src
 	}
 	_ = dst.Close()

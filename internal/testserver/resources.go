@@ -31,9 +31,12 @@ func Tool(name string) (string, error) {
 	}
 }
 
-// TempDir creates a directory for server data, in memory if /dev/shm is available.
+// DataRoot is the parent of new data directories. The default is in memory.
+var DataRoot = "/dev/shm"
+
+// TempDir creates a directory for server data under [DataRoot], or else in the system's temporary directory.
 func TempDir(prefix string) (string, error) {
-	if dir, err := os.MkdirTemp("/dev/shm", prefix); err == nil {
+	if dir, err := os.MkdirTemp(DataRoot, prefix); err == nil {
 		return dir, nil
 	}
 	return os.MkdirTemp("", prefix)

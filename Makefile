@@ -71,8 +71,7 @@ tidy: ## run go mod tidy in every module
 
 .PHONY: bench
 bench: servers ## compare with other lock libraries and update docs/reference/benchmarks.md
-	cd bench && go run . $(BENCHFLAGS) -write ../docs/reference/benchmarks.md
-	go run ./bench/handoff -write docs/reference/benchmarks.md
+	go run -tags=clientgo ./bench -out docs $(BENCHFLAGS)
 
 .PHONY: screenshots
 screenshots: ## regenerate the console screenshots in docs/images

@@ -3,43 +3,46 @@ module github.com/holdfast-go/holdfast/bench
 go 1.26.0
 
 require (
-	github.com/bradfitz/gomemcache v0.0.0-20260422231931-4d751bb6e37c
+	cirello.io/pglock v1.16.1
 	github.com/bsm/redislock v0.9.4
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/go-zookeeper/zk v1.0.4
 	github.com/gofrs/flock v0.13.2
 	github.com/holdfast-go/holdfast v0.1.0
-	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
-	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0
-	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
-	github.com/holdfast-go/holdfast/store/pglock v0.1.0
-	github.com/holdfast-go/holdfast/store/redislock v0.1.0
+	github.com/holdfast-go/holdfast/store/anystore v0.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/redis/rueidis v1.0.80
 	go.etcd.io/etcd/client/v3 v3.6.16
 	go.uber.org/zap v1.27.0
-	golang.org/x/sys v0.51.0
+	golang.org/x/sync v0.25.0
 )
 
 require (
 	filippo.io/edwards25519 v1.2.0 // indirect
+	github.com/bradfitz/gomemcache v0.0.0-20260422231931-4d751bb6e37c // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.5.0 // indirect
 	github.com/gogo/protobuf v1.3.2 // indirect
 	github.com/golang/protobuf v1.5.4 // indirect
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.29.0 // indirect
+	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0 // indirect
+	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0 // indirect
+	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0 // indirect
+	github.com/holdfast-go/holdfast/store/pglock v0.1.0 // indirect
+	github.com/holdfast-go/holdfast/store/redislock v0.1.0 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/lib/pq v1.10.9 // indirect
 	go.etcd.io/etcd/api/v3 v3.6.16 // indirect
 	go.etcd.io/etcd/client/pkg/v3 v3.6.16 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
 	golang.org/x/net v0.62.0 // indirect
-	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/text v0.44.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20260803160001-6ac0973c030d // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260803160001-6ac0973c030d // indirect
@@ -47,8 +50,10 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 )
 
+// Use the sibling modules from this checkout.
 replace (
 	github.com/holdfast-go/holdfast => ..
+	github.com/holdfast-go/holdfast/store/anystore => ../store/anystore
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock

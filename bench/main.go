@@ -1,113 +1,122 @@
-// Bench compares the latency and throughput of Holdfast with other lock libraries on the same servers. Run it with
-// make bench. Arguments, such as "redis", restrict it to those stores.
+//go:build linux
+
+// Bench compares Holdfast with other lock libraries on real servers, and generates docs/reference/benchmarks.md. That
+// page describes the method.
+//
+// Usage:
+//
+//	go run ./bench [flags]
+//
+// For example:
+//
+//	go run ./bench -section handoff -store etcd,zookeeper -clients 16
+//	go run ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp/profiles
+//	go run ./bench -out docs -render
+//
+// Every sample is taken in a child process, so a library that hangs or crashes affects only its own cell.
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"runtime"
+	"os/signal"
 	"slices"
 	"strings"
-
-	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/bench/internal/page"
-	"github.com/holdfast-go/holdfast/store/pglock"
+	"syscall"
+	"time"
 )
 
-// A store is a kind of server and the libraries to compare on it.
-type store struct {
-	name            string
-	start           func() (server, error)
-	label           string // the heading of the first column; the default is "Holdfast"
-	open            opener
-	peers           []locker
-	baseline        locker     // optional: the cheapest commands that lock and unlock, ignoring faults
-	workloads       []int      // nil means all
-	speedupTargets  [5]float64 // by workload, relative to the fastest peer; 0 means no target
-	overheadTargets []float64  // by locker, the largest uncontended latency relative to the baseline
-	measureRenewal  bool       // also measure the cost of holding many locks
-
-	// statements, if set, returns the number of statements that the server has executed.
-	statements func(addr string) (float64, error)
+// settings are the parameters that affect the figures.
+type settings struct {
+	RTT      time.Duration
+	Duration time.Duration
+	Repeats  int
+	Locks    int
+	DataDir  string
 }
 
-type opener func(ctx context.Context, addr string, o *holdfast.Options) (*holdfast.Client, error)
+type options struct {
+	settings
 
-type server struct {
-	addr, version string
-	stop          func()
+	sections, stores, libraries, clients filter
+
+	profileDir string
+	outDir     string
+	renderOnly bool
 }
 
-// A locker is one lock implementation. Its connections stay open until the worker exits.
-type locker struct {
-	name, module string
-	open         func(addr string) (cycle, error)
+// A filter is a list of names to include. An empty filter includes everything.
+type filter []string
+
+func (f *filter) set(list string) error {
+	*f = strings.Split(strings.ToLower(list), ",")
+	return nil
 }
 
-// A cycle acquires and releases the named lock.
-type cycle func(name string) error
-
-// lockers returns Holdfast, the peers and the baseline, in that order.
-func (s *store) lockers() []locker {
-	all := append([]locker{{cmp.Or(s.label, "Holdfast"), "", s.open.cycle}}, s.peers...)
-	if s.baseline.open != nil {
-		all = append(all, s.baseline)
-	}
-	return all
-}
-
-// cycle opens a Holdfast client and returns a cycle that uses it.
-func (open opener) cycle(addr string) (cycle, error) {
-	ctx := context.Background()
-	locks, err := open(ctx, addr, nil)
-	return func(name string) error {
-		lease, err := locks.Acquire(ctx, name)
-		if err != nil {
-			return err
-		}
-		return lease.Release()
-	}, err
-}
-
-var stores = []store{
-	memory, file, redis, redlock, memcached, etcd, zookeeper,
-	mysql("lease"), mysql("session"), mysql("row"), postgres(pglock.Lease), postgres(pglock.Session), daemon,
+func (f *filter) includes(name string) bool {
+	return len(*f) == 0 || slices.Contains(*f, strings.ToLower(name))
 }
 
 func main() {
-	if len(os.Args) == 3 && os.Args[1] == "worker" {
-		runWorker(os.Args[2])
-		return
+	var err error
+	if encoded, ok := os.LookupEnv(jobVariable); ok {
+		err = runWorker(encoded)
+	} else {
+		err = run(parseFlags())
 	}
-	rounds := flag.Int("rounds", 5, "number of runs per library and workload")
-	flag.DurationVar(&window, "window", window, "length of each run")
-	write := flag.String("write", "", "also replace this benchmark's section of the Markdown `file`")
-	flag.Parse()
-	runtime.LockOSThread() // for setAffinity
-	var failed error
-	section := fmt.Sprintf(introduction, *rounds, window, page.Environment())
-	fmt.Print(section)
-	for i := range stores {
-		if flag.NArg() > 0 && !slices.Contains(flag.Args(), strings.ToLower(stores[i].name)) {
-			continue
-		}
-		text, err := measure(i, *rounds)
-		if err != nil { // continue with the remaining stores
-			failed = errors.Join(failed, fmt.Errorf("%s: %w", stores[i].name, err))
-			continue
-		}
-		fmt.Print(text)
-		section += text
-	}
-	if *write != "" {
-		failed = errors.Join(failed, page.WriteSection(*write, section))
-	}
-	if failed != nil {
-		fmt.Fprintln(os.Stderr, "bench:", failed)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
+}
+
+func parseFlags() *options {
+	var o options
+	flag.Func("section", "comma-separated `sections`: handoff, loopback, held, election", o.sections.set)
+	flag.Func("store", "comma-separated `stores`, such as redis or postgres", o.stores.set)
+	flag.Func("library", "comma-separated `libraries`, such as holdfast or redsync", o.libraries.set)
+	flag.Func("clients", "comma-separated `numbers`: 2, 16, 128 for handoff; 1, 16, 64 for loopback", o.clients.set)
+	flag.DurationVar(&o.RTT, "rtt", 2*time.Millisecond, "round-trip time that the relay adds in the handoff section")
+	flag.DurationVar(&o.Duration, "duration", 2*time.Second,
+		"length of a handoff sample; doubled for 128 clients and divided by 10 for loopback")
+	flag.IntVar(&o.Repeats, "repeats", 5, "samples per loopback cell")
+	flag.IntVar(&o.Locks, "locks", 100_000, "number of locks in the held section")
+	flag.StringVar(&o.DataDir, "data", "/var/tmp", "`directory` for durable server data; /dev/shm excludes the disk")
+	flag.StringVar(&o.profileDir, "cpuprofile", "", "write each cell's CPU profile to this `directory`")
+	flag.StringVar(&o.outDir, "out", "",
+		"write the results, page and charts under this `directory`; a filtered run replaces only its own cells")
+	flag.BoolVar(&o.renderOnly, "render", false, "generate the page and charts from the results saved under -out")
+	flag.Parse()
+	return &o
+}
+
+func run(o *options) error {
+	switch {
+	case flag.NArg() > 0:
+		return fmt.Errorf("unexpected argument %q: see -help", flag.Arg(0))
+	case o.RTT < 0 || o.Duration <= 0 || o.Repeats <= 0 || o.Locks <= 0:
+		return errors.New("-duration, -repeats and -locks must be positive, and -rtt must not be negative")
+	case o.renderOnly && o.outDir == "":
+		return errors.New("-render requires -out")
+	case o.renderOnly:
+		return render(o.outDir)
+	}
+	groups, err := plan(o)
+	if err != nil {
+		return err
+	}
+	r, err := newRunner(o)
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	err = r.run(ctx, groups)
+	if o.outDir != "" && ctx.Err() == nil {
+		err = errors.Join(err, render(o.outDir))
+	}
+	return err
 }

@@ -1,0 +1,101 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"runtime"
+	"syscall"
+	"time"
+)
+
+// machine describes where and when the benchmarks ran.
+type machine struct {
+	Date, CPU, Go string
+	Cores         int
+	FlushMillis   float64 // the median time to write and flush a block
+}
+
+func describeMachine(dataDir string) (machine, error) {
+	m := machine{Date: time.Now().Format(time.DateOnly), CPU: runtime.GOARCH, Go: runtime.Version()}
+	m.Cores = runtime.NumCPU()
+	info, _ := os.ReadFile("/proc/cpuinfo")
+	if match := regexp.MustCompile(`model name\s*: (.*)`).FindSubmatch(info); match != nil {
+		m.CPU = string(match[1])
+	}
+	file, err := os.CreateTemp(dataDir, "flush")
+	if err != nil {
+		return m, err
+	}
+	block := make([]byte, 4096)
+	m.FlushMillis, err = medianMillis(200, func() error {
+		_, err := file.Write(block)
+		return errors.Join(err, syscall.Fdatasync(int(file.Fd())))
+	})
+	return m, errors.Join(err, file.Close(), os.Remove(file.Name()))
+}
+
+// medianMillis calls f n times and returns its median duration.
+func medianMillis(n int, f func() error) (float64, error) {
+	times := make([]float64, n)
+	for i := range times {
+		start := time.Now()
+		if err := f(); err != nil {
+			return 0, err
+		}
+		times[i] = millis(time.Since(start))
+	}
+	return quantile(times, 0.5), nil
+}
+
+func millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// usage is the CPU time consumed in a period.
+type usage struct {
+	start, end time.Time
+	process    time.Duration
+	machine    time.Duration // all processes, including the servers
+}
+
+func (u usage) elapsed() time.Duration { return u.end.Sub(u.start) }
+
+// percent returns cpu as a percentage of one core.
+func (u usage) percent(cpu time.Duration) float64 { return 100 * float64(cpu) / float64(u.elapsed()) }
+
+// observe waits for d and returns the usage during that time. It returns early if it receives an error.
+func observe(d time.Duration, failed <-chan error) (usage, error) {
+	process, idle, err := cpuTimes()
+	if err != nil {
+		return usage{}, err
+	}
+	u := usage{start: time.Now()}
+	select {
+	case err := <-failed:
+		return u, err
+	case <-time.After(d):
+	}
+	u.end = time.Now()
+	processAfter, idleAfter, err := cpuTimes()
+	u.process = processAfter - process
+	u.machine = max(u.process, time.Duration(runtime.NumCPU())*u.elapsed()-(idleAfter-idle))
+	return u, err
+}
+
+// cpuTimes returns this process's CPU time and the total idle time of all cores.
+func cpuTimes() (process, idle time.Duration, err error) {
+	var r syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
+		return 0, 0, err
+	}
+	stat, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return 0, 0, err
+	}
+	const tick = 10 * time.Millisecond
+	var skip, idleTicks, ioWaitTicks int64
+	_, err = fmt.Sscanf(string(stat), "cpu %d %d %d %d %d", &skip, &skip, &skip, &idleTicks, &ioWaitTicks)
+	return time.Duration(r.Utime.Nano() + r.Stime.Nano()), time.Duration(idleTicks+ioWaitTicks) * tick, err
+}

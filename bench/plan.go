@@ -1,0 +1,115 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A section is one kind of measurement.
+type section struct {
+	name     string
+	stores   []*store
+	clients  []int
+	durable  bool                // servers flush every write to disk
+	repeated bool                // the libraries take turns for several samples
+	accepts  func(*library) bool // nil accepts every library
+	measure  func(*job, *store, *library) (sample, error)
+}
+
+var sections = []*section{
+	{
+		name: "handoff", measure: measureHandoff, clients: []int{2, 16, 128}, durable: true,
+		stores: []*store{&redis, &redlock, &daemon, &etcd, &zookeeper, &hazelcast, &postgres, &mysql, &mariadb},
+	},
+	{
+		name: "loopback", measure: measureLoopback, clients: []int{1, 64, oneLockGoroutines}, repeated: true,
+		stores: []*store{&redis, &daemon, &etcd, &zookeeper, &postgres, &mysql, &files},
+	},
+	{
+		name: "held", measure: measureHeld, clients: []int{1},
+		stores:  []*store{&redis, &etcd, &postgres},
+		accepts: func(l *library) bool { return l.renewsLeases },
+	},
+}
+
+// A cellID names one measurement.
+type cellID struct {
+	Section, Store, Library string
+	Clients                 int
+}
+
+func (id cellID) String() string {
+	return fmt.Sprintf("%s %s %s %d", id.Section, id.Store, id.Library, id.Clients)
+}
+
+// A group is the cells that share a running server.
+type group struct {
+	section *section
+	store   *store
+	cells   []cellID
+}
+
+// allGroups returns every cell, in the order of measurement.
+func allGroups() []group {
+	var groups []group
+	for _, sec := range sections {
+		for _, s := range sec.stores {
+			g := group{section: sec, store: s}
+			for _, n := range sec.clients {
+				for _, l := range s.libraries {
+					if sec.accepts == nil || sec.accepts(l) {
+						g.cells = append(g.cells, cellID{sec.name, s.name, l.name, n})
+					}
+				}
+			}
+			groups = append(groups, g)
+		}
+	}
+	return groups
+}
+
+// plan returns the cells that pass all filters.
+func plan(o *options) ([]group, error) {
+	groups := allGroups()
+	for _, f := range []struct {
+		flag  string
+		names filter
+		field func(cellID) string
+	}{
+		{"section", o.sections, func(id cellID) string { return id.Section }},
+		{"store", o.stores, func(id cellID) string { return id.Store }},
+		{"library", o.libraries, func(id cellID) string { return id.Library }},
+		{"clients", o.clients, func(id cellID) string { return strconv.Itoa(id.Clients) }},
+	} {
+		var known []string
+		for i, g := range groups {
+			for _, id := range g.cells {
+				known = append(known, strings.ToLower(f.field(id)))
+			}
+			groups[i].cells = slices.DeleteFunc(g.cells, func(id cellID) bool { return !f.names.includes(f.field(id)) })
+		}
+		slices.Sort(known)
+		for _, name := range f.names {
+			if !slices.Contains(known, name) {
+				return nil, fmt.Errorf("invalid -%s %q: expected %s", f.flag, name, strings.Join(slices.Compact(known), ", "))
+			}
+		}
+	}
+	return slices.DeleteFunc(groups, func(g group) bool { return len(g.cells) == 0 }), nil
+}
+
+// lookUp returns the definitions that id refers to.
+func lookUp(id cellID) (*section, *store, *library, error) {
+	for _, g := range allGroups() {
+		if slices.Contains(g.cells, id) {
+			i := slices.IndexFunc(g.store.libraries, func(l *library) bool { return l.name == id.Library })
+			return g.section, g.store, g.store.libraries[i], nil
+		}
+	}
+	return nil, nil, nil, errors.New("unknown cell: " + id.String())
+}

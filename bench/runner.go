@@ -1,0 +1,100 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+// A runner starts servers and workers, and collects their results.
+type runner struct {
+	opts    *options
+	results *results
+}
+
+func newRunner(o *options) (*runner, error) {
+	if filtered := len(slices.Concat(o.sections, o.stores, o.libraries, o.clients)) > 0; filtered && o.outDir != "" {
+		saved, err := loadResults(o.outDir)
+		if err == nil && saved.Settings != o.settings {
+			err = fmt.Errorf("the saved results used %+v: use the same settings or another -out", saved.Settings)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return &runner{o, saved}, err
+		}
+	}
+	m, err := describeMachine(o.DataDir)
+	return &runner{o, &results{Machine: m, Settings: o.settings}}, err
+}
+
+// run measures the groups and saves the results after each. It continues after a failure and returns all errors.
+func (r *runner) run(ctx context.Context, groups []group) error {
+	fmt.Printf("%+v\n", r.results.Machine)
+	start := time.Now()
+	var errs []error
+	for _, g := range groups {
+		fmt.Printf("\n%s on %s (%v elapsed)\n", g.section.name, g.store.name, time.Since(start).Round(time.Second))
+		cells := r.measure(ctx, g)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		for _, c := range cells {
+			fmt.Printf("  %-18s %3d  %s\n", c.Library, c.Clients, c.summary())
+			r.results.put(c)
+			if c.Error != "" {
+				errs = append(errs, fmt.Errorf("%v: %s", c.cellID, c.Error))
+			}
+		}
+		printTargets(cells)
+		if r.opts.outDir != "" {
+			errs = append(errs, r.results.save(r.opts.outDir))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// measure starts the group's server and samples each cell. Failures are recorded in the cells.
+func (r *runner) measure(ctx context.Context, g group) []*cell {
+	var cells []*cell
+	for _, id := range g.cells {
+		cells = append(cells, &cell{cellID: id})
+	}
+	srv := &server{durable: g.section.durable}
+	defer srv.close()
+	testserver.DataRoot = "/dev/shm"
+	if srv.durable {
+		testserver.DataRoot = r.opts.DataDir
+	}
+	if err := g.store.start(srv); err != nil {
+		for _, c := range cells {
+			c.Error = "start server: " + err.Error()
+		}
+		return cells
+	}
+	newJob := func(c *cell) *job {
+		return &job{cellID: c.cellID, settings: r.opts.settings, Addrs: srv.addrs, ProfileDir: r.opts.profileDir}
+	}
+	if g.store.jvm {
+		warmUp := newJob(cells[len(cells)/2])
+		_, _ = warmUp.spawn(ctx) // the cell is measured again below
+	}
+	repeats := 1
+	if g.section.repeated {
+		repeats = r.opts.Repeats
+	}
+	for range repeats {
+		for _, c := range cells {
+			if c.Error == "" {
+				c.Server = srv.version
+				c.add(newJob(c).spawn(ctx))
+			}
+		}
+	}
+	return cells
+}

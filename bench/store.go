@@ -1,0 +1,106 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/store/anystore"
+)
+
+// Every library uses Holdfast's default TTL and renewal interval.
+const (
+	ttl             = 30 * time.Second
+	renewalInterval = ttl / 3
+)
+
+const holdfastName = "Holdfast"
+
+// A store is a kind of server, with the libraries that can use it.
+type store struct {
+	name      string // on the command line
+	title     string // on the page
+	start     func(*server) error
+	jvm       bool // the server needs a warm-up
+	protocol  protocol
+	libraries []*library
+}
+
+// A server is a running store. The store's start function reads durable and sets the other fields.
+type server struct {
+	durable bool
+
+	addrs    []string
+	version  string
+	cleanups []func()
+}
+
+// add registers a process that clients connect to.
+func (s *server) add(addr string, stop func()) {
+	s.addrs, s.cleanups = append(s.addrs, addr), append(s.cleanups, stop)
+}
+
+// setVersion records the first version number in banner.
+func (s *server) setVersion(product, banner string) {
+	s.version = product + " " + regexp.MustCompile(`\d+(\.\d+)+`).FindString(banner)
+}
+
+func (s *server) close() {
+	for _, cleanup := range slices.Backward(s.cleanups) {
+		cleanup()
+	}
+}
+
+// A library is a lock implementation.
+type library struct {
+	name         string
+	renewsLeases bool // it renews each lock in the background, without a connection per lock
+
+	// open returns an independent client. Libraries that poll are tuned for the number of contenders.
+	open func(addrs []string, contenders int) (lockFunc, error)
+}
+
+type (
+	// A lockFunc blocks until it has acquired the named lock. It is safe for concurrent use.
+	lockFunc   func(name string) (unlockFunc, error)
+	unlockFunc func() error
+)
+
+// cycle acquires and releases the named lock.
+func (lock lockFunc) cycle(name string) error {
+	unlock, err := lock(name)
+	if err != nil {
+		return err
+	}
+	return unlock()
+}
+
+// holdfastOn returns Holdfast on the store at urlFormat, in which %s stands for the addresses.
+func holdfastOn(urlFormat string) *library {
+	open := func(addrs []string, _ int) (lockFunc, error) {
+		ctx := context.Background()
+		client, err := anystore.Open(ctx, fmt.Sprintf(urlFormat, strings.Join(addrs, ",")), &holdfast.Options{TTL: ttl})
+		return func(name string) (unlockFunc, error) {
+			lease, err := client.Acquire(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			return lease.Release, nil
+		}, err
+	}
+	return &library{name: holdfastName, renewsLeases: true, open: open}
+}
+
+// A backoff is the retry policy for libraries that poll, given as the number of contenders. Together they make at most
+// about 2,000 attempts per second, which finds a free lock quickly without saturating the server.
+type backoff int
+
+// NextBackoff returns a random delay of up to one millisecond per contender.
+func (b backoff) NextBackoff() time.Duration { return 1 + rand.N(time.Duration(b)*time.Millisecond) }

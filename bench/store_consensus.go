@@ -1,0 +1,112 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+
+	"github.com/go-zookeeper/zk"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/store/hazelcastlock"
+)
+
+var etcd = store{
+	name: "etcd", title: "etcd", start: startEtcd, protocol: grpcProtocol,
+	libraries: []*library{holdfastOn("etcd://%s"), {name: "concurrency.Mutex", open: openEtcdMutex}},
+}
+
+var zookeeper = store{
+	name: "zookeeper", title: "ZooKeeper", start: startZooKeeper, jvm: true, protocol: zookeeperProtocol,
+	libraries: []*library{holdfastOn("zookeeper://%s"), {name: "go-zookeeper", open: openZooKeeperLock}},
+}
+
+var hazelcast = store{
+	name: "hazelcast", title: "Hazelcast", start: startHazelcast, jvm: true, protocol: hazelcastProtocol,
+	libraries: []*library{holdfastOn("hazelcast://%s/locks")},
+}
+
+func startEtcd(srv *server) error {
+	c, err := etcdtest.Start(1, "--heartbeat-interval=100", "--election-timeout=1000") // etcd's defaults
+	if err != nil {
+		return err
+	}
+	srv.add(c.Nodes[0].Addr(), c.Close)
+	srv.setVersion("etcd", etcdtest.Version)
+	return nil
+}
+
+func startZooKeeper(srv *server) error {
+	s, err := zktest.New("-Xms512m", "-Xmx512m")
+	if err != nil {
+		return err
+	}
+	if srv.durable {
+		s.Config = []string{"forceSync=yes"}
+	}
+	err = s.Start()
+	srv.add(s.Addr(), s.Close)
+	srv.setVersion("ZooKeeper", s.Admin("srvr"))
+	return err
+}
+
+// startHazelcast starts three members and directs clients to the leader, so that no run pays for an extra hop.
+func startHazelcast(srv *server) error {
+	c, err := hazelcasttest.Start(2 * ttl)
+	if err != nil {
+		return err
+	}
+	srv.cleanups = append(srv.cleanups, c.Close)
+	client, err := hazelcastlock.OpenStore(context.Background(), c.URL(0), ttl) // creates the CP group
+	if err != nil {
+		return err
+	}
+	leader, err := c.Leader()
+	if err := errors.Join(err, client.Close()); err != nil {
+		return err
+	}
+	srv.addrs = []string{c[leader].Addr()}
+	log, err := os.ReadFile(c[leader].Log)
+	_, banner, _ := strings.Cut(string(log), "Hazelcast Platform")
+	srv.setVersion("Hazelcast", banner)
+	return err
+}
+
+// openEtcdMutex reuses sessions, but gives each concurrent caller its own. Mutexes that share a session do not exclude
+// each other.
+func openEtcdMutex(addrs []string, contenders int) (lockFunc, error) {
+	ctx := context.Background()
+	client, err := clientv3.New(clientv3.Config{Endpoints: addrs, Logger: zap.NewNop()})
+	idle := make(chan *concurrency.Session, contenders)
+	return func(name string) (_ unlockFunc, err error) {
+		var session *concurrency.Session
+		select {
+		case session = <-idle:
+		default:
+			if session, err = concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds()))); err != nil {
+				return nil, err
+			}
+		}
+		m := concurrency.NewMutex(session, name)
+		return func() error {
+			defer func() { idle <- session }()
+			return m.Unlock(ctx)
+		}, m.Lock(ctx)
+	}, err
+}
+
+func openZooKeeperLock(addrs []string, _ int) (lockFunc, error) {
+	conn, _, err := zk.Connect(addrs, ttl, zk.WithLogInfo(false))
+	return func(name string) (unlockFunc, error) {
+		lock := zk.NewLock(conn, "/"+name, zk.WorldACL(zk.PermAll))
+		return lock.Unlock, lock.Lock()
+	}, err
+}

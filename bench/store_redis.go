@@ -1,0 +1,137 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	bsm "github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+	redsyncredis "github.com/go-redsync/redsync/v4/redis"
+	goredispool "github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+	"github.com/redis/rueidis/rueidislock"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+var redis = store{
+	name: "redis", title: "Redis", start: startRedis, protocol: redisProtocol,
+	libraries: []*library{
+		holdfastOn("redis://%s"),
+		{name: "rueidislock", open: openRueidislock, renewsLeases: true},
+		{name: "bsm/redislock", open: openBSM},
+		{name: "redsync", open: openRedsync},
+	},
+}
+
+var redlock = store{
+	name: "redlock", title: "Redlock", protocol: redisProtocol,
+	start:     func(srv *server) error { return errors.Join(startRedis(srv), startRedis(srv), startRedis(srv)) },
+	libraries: []*library{holdfastOn("redlock://%s"), {name: "redsync", open: openRedsync}},
+}
+
+var daemon = store{
+	name: "daemon", title: "Daemon on Redis", start: startDaemon, protocol: httpProtocol,
+	libraries: []*library{holdfastOn("holdfast://%s")},
+}
+
+func startRedis(srv *server) error {
+	var args []string
+	if srv.durable {
+		args = []string{"--appendonly", "yes", "--appendfsync", "always"}
+	}
+	s, err := redistest.Start(args...)
+	if err != nil {
+		return err
+	}
+	srv.add(s.Addr(), s.Close)
+	srv.setVersion("Redis", s.Info("redis_version"))
+	return nil
+}
+
+// startDaemon builds holdfastd and starts it in front of a Redis server.
+func startDaemon(srv *server) error {
+	tools, err := testserver.Tool(".")
+	if err != nil {
+		return err
+	}
+	program := filepath.Join(tools, "holdfastd")
+	build := exec.Command("go", "build", "-o", program, "github.com/holdfast-go/holdfast/cmd/holdfastd")
+	if output, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("build holdfastd: %w: %s", err, output)
+	}
+	if err := startRedis(srv); err != nil {
+		return err
+	}
+	storeURL := "redis://" + srv.addrs[0]
+	s, err := testserver.NewServer("holdfastd")
+	if err != nil {
+		return err
+	}
+	s.Command = func() *exec.Cmd { return exec.Command(program, "--store", storeURL, "--listen", s.Addr()) }
+	s.Ready = func() bool {
+		client, err := daemonlock.OpenStore(context.Background(), "holdfast://"+s.Addr())
+		return err == nil && client.Close() == nil
+	}
+	err = s.Start()
+	srv.addrs = nil // clients connect only to the daemon
+	srv.add(s.Addr(), s.Close)
+	return err
+}
+
+func openRueidislock(addrs []string, _ int) (lockFunc, error) {
+	locker, err := rueidislock.NewLocker(rueidislock.LockerOption{
+		ClientOption: rueidis.ClientOption{InitAddress: addrs, ForceSingleClient: true},
+		KeyMajority:  1, KeyValidity: ttl, ExtendInterval: renewalInterval, NoLoopTracking: true,
+		TryNextAfter: 3 * time.Second, // a request timeout, since there is no next key
+	})
+	return func(name string) (unlockFunc, error) {
+		held, release, err := locker.WithContext(context.Background(), name)
+		return func() error {
+			defer release()
+			return held.Err()
+		}, err
+	}, err
+}
+
+func dialGoRedis(addr string) *goredis.Client {
+	return goredis.NewClient(&goredis.Options{Addr: addr, PoolSize: 64})
+}
+
+func openBSM(addrs []string, contenders int) (lockFunc, error) {
+	ctx := context.Background()
+	locker, opts := bsm.New(dialGoRedis(addrs[0])), &bsm.Options{RetryStrategy: backoff(contenders)}
+	return func(name string) (unlockFunc, error) {
+		lock, err := locker.Obtain(ctx, name, ttl, opts)
+		return func() error { return lock.Release(ctx) }, err
+	}, nil
+}
+
+func openRedsync(addrs []string, contenders int) (lockFunc, error) {
+	var pools []redsyncredis.Pool
+	for _, addr := range addrs {
+		pools = append(pools, goredispool.NewPool(dialGoRedis(addr)))
+	}
+	locks := redsync.New(pools...)
+	opts := []redsync.Option{
+		redsync.WithExpiry(ttl), redsync.WithTries(math.MaxInt),
+		redsync.WithRetryDelayFunc(func(int) time.Duration { return backoff(contenders * len(addrs)).NextBackoff() }),
+	}
+	return func(name string) (unlockFunc, error) {
+		m := locks.NewMutex(name, opts...)
+		return func() error {
+			_, err := m.Unlock()
+			return err
+		}, m.Lock()
+	}, nil
+}

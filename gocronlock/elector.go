@@ -1,0 +1,71 @@
+package gocronlock
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// Elector implements gocron.Elector. The first scheduler that has a job due becomes the leader, and remains the leader
+// until it calls Close or loses its lock. An Elector is safe for concurrent use.
+//
+// Runs are skipped for up to one TTL after the leader crashes. A run can be repeated if the leader resigns between its
+// own tick and another scheduler's.
+type Elector struct {
+	client *holdfast.Client
+	lock   string
+	opts   []holdfast.AcquireOption
+	lease  atomic.Pointer[holdfast.Lease]
+
+	mu     sync.Mutex // held during an attempt, so that jobs that are due together all see its result
+	closed bool
+}
+
+// NewElector returns a candidate in the named election, which is the same one that [holdfast.Client.Lead] and
+// [holdfast.Client.Leader] use. It does not contact the store.
+func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOption) *Elector {
+	return &Elector{client: client, lock: holdfast.LeaderPrefix + name, opts: slices.Clone(opts)}
+}
+
+// IsLeader returns nil, without contacting the store, if this scheduler is the leader. Otherwise it makes one attempt
+// to become the leader and returns the error from [holdfast.Client.TryAcquire]. After Close, it returns
+// [holdfast.ErrClosed].
+func (e *Elector) IsLeader(ctx context.Context) error {
+	// Start the timeout first, so that jobs do not pile up behind the mutex during an outage and then run late.
+	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	defer cancel()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.closed {
+		return holdfast.ErrClosed
+	}
+	if lease := e.Lease(); lease != nil && lease.Context().Err() == nil {
+		return nil
+	}
+	lease, err := e.client.TryAcquire(ctx, e.lock, e.opts...)
+	if err == nil {
+		e.lease.Store(lease)
+	}
+	return err
+}
+
+// Lease returns the lease of this scheduler's latest term, or nil if it has never been the leader. gocron does not
+// cancel a task when leadership is lost, so a long task should call Lease when it starts and stop once the lease's
+// context is done.
+func (e *Elector) Lease() *holdfast.Lease { return e.lease.Load() }
+
+// Close withdraws from the election. If this scheduler is the leader, Close resigns and returns the error from
+// [holdfast.Lease.Release]. Call it after the scheduler's jobs have stopped and before closing the client.
+func (e *Elector) Close() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.closed = true
+	if lease := e.Lease(); lease != nil && lease.Valid() {
+		return lease.Release()
+	}
+	return nil
+}

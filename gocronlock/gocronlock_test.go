@@ -1,0 +1,135 @@
+package gocronlock_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/gocronlock"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+)
+
+const (
+	period = time.Minute
+	skew   = 2 * time.Second
+)
+
+// A fleet runs real gocron schedulers on the fake clock of a synctest bubble.
+type fleet struct {
+	t     *testing.T
+	store *holdfasttest.Store
+
+	mu   sync.Mutex
+	runs []int // the host of each run
+}
+
+func (f *fleet) check(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fleet) client() *holdfast.Client {
+	client, err := holdfast.New(f.store, nil)
+	f.check(err)
+	f.t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// start starts a scheduler with the named jobs. Its ticks are later than those of the previous host.
+func (f *fleet) start(host int, option gocron.SchedulerOption, work func(), jobs ...string) {
+	scheduler, err := gocron.NewScheduler(option, gocron.WithStopTimeout(time.Hour))
+	f.check(err)
+	task := gocron.NewTask(func() {
+		f.mu.Lock()
+		f.runs = append(f.runs, host)
+		f.mu.Unlock()
+		work()
+	})
+	firstTick := gocron.WithStartAt(gocron.WithStartDateTime(time.Now().Add(time.Duration(host+1) * skew)))
+	for _, job := range jobs {
+		_, err = scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName(job), firstTick)
+		f.check(err)
+	}
+	scheduler.Start()
+	f.t.Cleanup(func() { f.check(scheduler.Shutdown()) })
+}
+
+// wantRuns checks which hosts run a job during the next ticks.
+func (f *fleet) wantRuns(ticks time.Duration, hosts ...int) {
+	f.t.Helper()
+	time.Sleep(ticks * period)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !slices.Equal(f.runs, hosts) {
+		f.t.Errorf("jobs ran on hosts %v, want %v", f.runs, hosts)
+	}
+	f.runs = nil
+}
+
+func TestLocker(t *testing.T) {
+	for name, tt := range map[string]struct {
+		atLeast, work time.Duration
+		want          []int
+	}{
+		"short job":  {10 * time.Second, time.Millisecond, []int{0, 0, 0, 0, 0}},
+		"long job":   {10 * time.Second, 3 * period / 2, []int{0, 0, 0}},
+		"no minimum": {0, time.Millisecond, slices.Repeat([]int{0, 1, 2}, 5)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := &fleet{t: t, store: holdfasttest.New()}
+				for host := range 3 {
+					locker := gocronlock.NewLocker(f.client(), tt.atLeast)
+					f.start(host, gocron.WithDistributedLocker(locker), func() { time.Sleep(tt.work) }, "job")
+				}
+				f.wantRuns(5, tt.want...)
+			})
+		})
+	}
+}
+
+func TestLockerLeaseStopsHungTask(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fleet{t: t, store: holdfasttest.New()}
+		locker := gocronlock.NewLocker(f.client(), skew, holdfast.HoldAtMost(period/2))
+		f.start(0, gocron.WithDistributedLocker(locker), func() { <-locker.Lease("job").Context().Done() }, "job")
+		f.wantRuns(2, 0, 0)
+		if locker.Lease("job") != nil {
+			t.Error("Lease is not nil after the run")
+		}
+	})
+}
+
+func TestElector(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fleet{t: t, store: holdfasttest.New()}
+		var electors []*gocronlock.Elector
+		for host := range 3 {
+			elector := gocronlock.NewElector(f.client(), "scheduler")
+			t.Cleanup(func() { f.check(elector.Close()) })
+			f.start(host, gocron.WithDistributedElector(elector), func() {}, "a", "b")
+			electors = append(electors, elector)
+		}
+		f.wantRuns(5, make([]int, 10)...)
+
+		f.check(electors[0].Close())
+		f.wantRuns(1, 1, 1)
+
+		f.store.SetDown(true)
+		f.wantRuns(3, 1, 1) // the lease is still valid at the first tick
+		if err := context.Cause(electors[1].Lease().Context()); !errors.Is(err, holdfast.ErrLost) {
+			t.Errorf("the term ended with %v, want %v", err, holdfast.ErrLost)
+		}
+		f.store.SetDown(false)
+		f.wantRuns(1, 1, 1)
+	})
+}

@@ -5,6 +5,7 @@ go 1.26.0
 require (
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/holdfast-go/holdfast v0.1.0
+	github.com/holdfast-go/holdfast/store/anystore v0.1.0
 	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
 	github.com/holdfast-go/holdfast/store/pglock v0.1.0
 	github.com/holdfast-go/holdfast/store/redislock v0.1.0
@@ -60,6 +61,7 @@ require (
 replace (
 	github.com/holdfast-go/holdfast => ..
 	github.com/holdfast-go/holdfast/server => ../server
+	github.com/holdfast-go/holdfast/store/anystore => ../store/anystore
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock

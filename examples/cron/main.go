@@ -1,0 +1,61 @@
+// Cron schedules a job with robfig/cron. However many copies are running, the job runs once a minute.
+//
+//	go run ./examples/cron redis://127.0.0.1:6379
+package main
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/robfig/cron/v3"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/store/redislock"
+)
+
+func main() {
+	if len(os.Args) != 2 {
+		log.Fatal("usage: cron REDIS_URL")
+	}
+	if err := run(os.Args[1]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(url string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	locks, err := redislock.Open(ctx, url, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = locks.Close() }()
+
+	scheduler := cron.New()
+	_, err = scheduler.AddFunc("* * * * *", exclusive(ctx, locks, "report", func(context.Context) error {
+		log.Print("sending the report")
+		return nil
+	}))
+	if err != nil {
+		return err
+	}
+	scheduler.Start()
+	<-ctx.Done()
+	<-scheduler.Stop().Done()
+	return nil
+}
+
+// exclusive returns a function that runs job, unless another host is running it or has just done so.
+func exclusive(ctx context.Context, locks *holdfast.Client, name string, job func(context.Context) error) func() {
+	return func() {
+		err := locks.Do(ctx, name, job,
+			holdfast.Wait(0), holdfast.HoldAtLeast(20*time.Second), holdfast.HoldAtMost(time.Hour))
+		if err != nil && !errors.Is(err, holdfast.ErrHeld) {
+			log.Printf("%s: %v", name, err)
+		}
+	}
+}

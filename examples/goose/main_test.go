@@ -1,0 +1,33 @@
+//go:build integration
+
+package main
+
+import (
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+)
+
+func TestOneOfThreeReplicasMigrates(t *testing.T) {
+	server, err := pgtest.Start("-c", "fsync=off")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	applied := make([]int, 3)
+	var wg sync.WaitGroup
+	for i := range applied {
+		wg.Go(func() {
+			var err error
+			if applied[i], err = migrate(t.Context(), server.URL()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	if slices.Sort(applied); !slices.Equal(applied, []int{0, 0, 2}) {
+		t.Errorf("the replicas applied %v migrations, want one of them to apply both", applied)
+	}
+}

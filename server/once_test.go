@@ -72,6 +72,15 @@ func TestOnceInterrupted(t *testing.T) {
 	})
 }
 
+func TestOnceUnencodable(t *testing.T) {
+	d := newDaemon(t, newStore(), nil)
+	id := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run.ID
+	d.post(422, "/v1/once/finish", `{"id":%q,"unencodable":true,"result":1}`, id)
+	d.post(422, "/v1/once/finish", `{"id":%q,"unencodable":true,"no_effect":true}`, id)
+	d.post(204, "/v1/once/finish", `{"id":%q,"unencodable":true}`, id)
+	equal(t, "code", d.post(409, "/v1/once/begin", `{"key":"k"}`).Code, "unencodable")
+}
+
 // stallingResults applies its first write but does not respond to it.
 type stallingResults struct {
 	once.ResultStore

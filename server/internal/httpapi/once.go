@@ -104,12 +104,15 @@ type finishRequest struct {
 	ID       string          `json:"id" doc:"Lease ID from /v1/once/begin"`
 	Result   json.RawMessage `json:"result,omitempty" doc:"Any JSON value, including null"`
 	NoEffect bool            `json:"no_effect,omitempty" doc:"Instead of a result: the run did nothing and does not count"`
+
+	Unencodable bool `json:"unencodable,omitempty" doc:"Instead of a result: the run is done but cannot be replayed"`
 }
 
 func (h *handler) finishRun(ctx context.Context, caller *auth.Caller, in *message[finishRequest]) (*noContent, error) {
 	body := &in.Body
-	if body.NoEffect == (body.Result != nil) {
-		return nil, fmt.Errorf("%w request: pass either result, which may be null, or no_effect", driver.ErrInvalid)
+	completed := body.Result != nil || body.Unencodable
+	if completed == body.NoEffect || body.Result != nil && body.Unencodable {
+		return nil, fmt.Errorf("%w request: pass one of result (even null), no_effect and unencodable", driver.ErrInvalid)
 	}
 	lease, err := leases.Parse(body.ID)
 	if err != nil {

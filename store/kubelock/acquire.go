@@ -1,0 +1,212 @@
+package kubelock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// maxContenders limits the entries in a Lease. Every write transfers the whole Lease to every waiting client, so a
+// longer queue would overload the API server before it reached the 256 KiB limit on annotations.
+const maxContenders = 250
+
+// Acquire implements [driver.Store].
+func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
+	a := &acquisition{Request: *r}
+	a.group = s.enterGroup(a)
+	defer s.leaveGroup(a)
+	h, err := a.run(ctx)
+	if r.Wait && a.held != nil && ctx.Err() != nil && errors.Is(err, driver.ErrUnavailable) {
+		err = a.held
+	}
+	return h, err
+}
+
+// acquisition is one call to Acquire.
+type acquisition struct {
+	driver.Request
+	group     *group
+	confirmed atomic.Pointer[confirmation] // nil until the call has written its entry
+	held      error                        // the latest ErrHeld
+	reported *record // the latest snapshot in which wait found an expiry
+}
+
+// confirmation states that an entry lasts for a TTL from sent.
+type confirmation struct {
+	joined int64 // distinguishes the entry from others of the same owner
+	sent   driver.Instant
+}
+
+// limit returns the limit as it is stored.
+func (a *acquisition) limit() int { return cmp.Or(a.Limit, 1) }
+
+func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
+	for reread := true; ; {
+		h, err := a.attempt(ctx, reread)
+		if !a.Wait || !errors.Is(err, driver.ErrHeld) {
+			return h, err
+		}
+		a.held = err
+		if errors.Is(err, errFull) {
+			reread = driver.SleepJitter(ctx, a.TTL/3)
+		} else if h, reread = a.wait(ctx); h != nil {
+			return h, nil
+		}
+		if ctx.Err() != nil {
+			return nil, err
+		}
+	}
+}
+
+// attempt makes all the progress that is possible without waiting. It returns ErrHeld if that is not enough.
+func (a *acquisition) attempt(ctx context.Context, reread bool) (h *driver.Hold, err error) {
+	if err = a.group.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer a.group.unlock()
+	v := &a.group.view
+	if reread {
+		v.record = nil
+	}
+	err = v.retry(ctx, func() (err error) {
+		if err = a.enqueue(ctx, v); err == nil {
+			h, err = a.advance(ctx, v)
+		}
+		return err
+	})
+	if errors.Is(err, errFull) {
+		return nil, errFull
+	}
+	if !a.Wait && errors.Is(err, driver.ErrHeld) { // another client may have won a race after this one joined
+		if failed := v.release(ctx, &driver.Hold{Request: a.Request}, 0); !errors.Is(failed, driver.ErrLost) {
+			return nil, cmp.Or(failed, err)
+		}
+	}
+	return h, err
+}
+
+// enqueue ensures that the owner has a recently confirmed entry.
+func (a *acquisition) enqueue(ctx context.Context, v *view) error {
+	now := v.api.clock.now()
+	live, expired := v.observer.partition(v.record.queue, now)
+	if e := live.find(a.Owner, 0); e != nil {
+		if e.limit != a.limit() {
+			return driver.ErrLimitChanged
+		}
+		if c := a.confirmation(e); c != nil && now.instant.Sub(c.sent) < a.TTL/3 {
+			return nil
+		}
+		return a.group.refresh(ctx, a, now)
+	}
+	if !live.wouldAdmit(a.limit()) {
+		if a.held = driver.HeldError(live[0].label); !a.Wait {
+			return a.held
+		}
+	}
+	if len(live) >= maxContenders {
+		return errFull
+	}
+	e := &entry{
+		joined: now.server().UnixMicro(), limit: a.limit(), owner: a.Owner, label: a.Label,
+		expiry: newExpiry(now, a.TTL),
+	}
+	c := newChange(v.record)
+	c.expire(expired...)
+	c.add(e)
+	err := v.write(ctx, c)
+	if err == nil {
+		a.confirmed.Store(&confirmation{e.joined, now.instant})
+	}
+	return err
+}
+
+// advance obtains a token for the owner's entry and removes any expired entries that block it.
+func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error) {
+	for {
+		r := v.record
+		if h := a.grant(r); h != nil {
+			return h, nil
+		}
+		live, expired := v.observer.partition(r.queue, v.api.clock.now())
+		c := newChange(r)
+		switch e := live.find(a.Owner, 0); {
+		case a.confirmation(e) == nil: // removed or expired in the meantime
+			return nil, errConflict
+		case e.token == 0 && r.tokens.empty():
+			tokens, err := v.api.reserveTokens(ctx, r.tokens.last)
+			if err != nil {
+				return nil, err
+			}
+			c.assignTokens(tokens)
+		case e.token == 0:
+			c.assignTokens(r.tokens)
+		case live.holds(e):
+			c.expire(expired...)
+		default:
+			return nil, driver.HeldError(live[0].label)
+		}
+		if err := v.write(ctx, c); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// confirmation returns the latest confirmation if it is for e, and otherwise nil.
+func (a *acquisition) confirmation(e *entry) *confirmation {
+	if c := a.confirmed.Load(); c != nil && e != nil && c.joined == e.joined {
+		return c
+	}
+	return nil
+}
+
+// grant returns the hold if the owner holds the lock in r. Expired entries count until their removal is written.
+func (a *acquisition) grant(r *record) *driver.Hold {
+	e := r.queue.find(a.Owner, 0)
+	c := a.confirmation(e)
+	if c == nil || !r.queue.holds(e) {
+		return nil
+	}
+	return &driver.Hold{Request: a.Request, Token: uint64(e.token), ValidFrom: c.sent, State: newHoldState(r)}
+}
+
+// wait blocks until the watch reports a grant, the entry is due for a refresh, the entries that block it appear to
+// have expired, or ctx is done. Each snapshot reports an expiry only once, in case the watch has stalled.
+func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, expired bool) {
+	refresh := time.After(a.confirmed.Load().sent.Add(a.TTL / 3).Sub(driver.Now()))
+	for {
+		r, changed := a.group.watch.latest()
+		if h = a.grant(r); h != nil {
+			return h, false
+		}
+		var nextExpiry <-chan time.Time
+		if e := r.queue.find(a.Owner, 0); a.confirmation(e) != nil && r != a.reported {
+			now, o := a.group.view.api.clock.now(), a.group.view.observer
+			ahead, gone := o.partition(r.queue[:slices.Index(r.queue, e)], now)
+			if len(gone) > 0 && ahead.wouldAdmit(e.limit) {
+				a.reported = r
+				return nil, true
+			}
+			delay := a.TTL
+			for _, other := range ahead {
+				delay = min(delay, o.remaining(other, now))
+			}
+			nextExpiry = time.After(delay)
+		}
+		select {
+		case <-changed:
+		case <-nextExpiry:
+		case <-refresh:
+			return nil, false
+		case <-ctx.Done():
+			return nil, false
+		}
+	}
+}

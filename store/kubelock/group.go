@@ -1,0 +1,88 @@
+package kubelock
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// group combines a client's concurrent acquisitions of one lock. They share a watch, refresh their entries together,
+// and have at most one other request in flight. Renewals and releases bypass the group.
+type group struct {
+	store   *store
+	members []*acquisition // guarded by store.mu
+	watch   *watch
+
+	turn chan struct{} // a cancelable mutex for view.record
+	view view
+}
+
+func (s *store) enterGroup(a *acquisition) *group {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[a.Name]
+	if g == nil {
+		g = &group{store: s, turn: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &observer{}}}
+		g.watch = s.newWatch(a.Name, g.view.observer)
+		s.groups[a.Name] = g
+	}
+	g.members = append(g.members, a)
+	return g
+}
+
+func (s *store) leaveGroup(a *acquisition) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := a.group
+	g.members = slices.DeleteFunc(g.members, func(member *acquisition) bool { return member == a })
+	if len(g.members) == 0 {
+		g.watch.stop()
+		delete(s.groups, a.Name)
+	}
+}
+
+// lock waits for the caller's turn, for as long as the API server keeps responding.
+func (g *group) lock(ctx context.Context) error {
+	for {
+		start := driver.Now()
+		select {
+		case g.turn <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+		case <-time.After(driver.RequestTimeout):
+			if g.store.api.silentSince(start) {
+				return fmt.Errorf("%w: %w", driver.ErrUnavailable, errTimeout)
+			}
+		}
+	}
+}
+
+func (g *group) unlock() { <-g.turn }
+
+// refresh extends the entries of the caller and of all waiting members in one write. It must be the caller's turn.
+func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) error {
+	g.store.mu.Lock()
+	members := slices.Clone(g.members)
+	g.store.mu.Unlock()
+
+	v := &g.view
+	c, confirmations := newChange(v.record), map[*acquisition]*confirmation{}
+	for _, a := range members {
+		e := c.queue.find(a.Owner, 0)
+		if a == caller || a.confirmation(e) != nil && v.observer.remaining(e, now) > 0 {
+			c.renew(e, v.observer.extend(e, now, a.TTL))
+			confirmations[a] = &confirmation{e.joined, now.instant}
+		}
+	}
+	if err := v.write(ctx, c); err != nil {
+		return err
+	}
+	for a, confirmed := range confirmations {
+		a.confirmed.Store(confirmed)
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package kubelock
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	pageSize      = "250"
+	sweepInterval = 2 * time.Minute
+)
+
+// List implements [driver.Store]. Lease names are hashed, so a search by prefix reads all locks in the namespace.
+func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) {
+		visit := func(r *record, now *reading) bool {
+			info := describe(r, now)
+			return len(info.Holders) == 0 || !strings.HasPrefix(r.name, prefix) || yield(info, nil)
+		}
+		var err error
+		if v := (&view{api: s.api, name: prefix, observer: &observer{}}); !exact {
+			err = s.scan(ctx, visit)
+		} else if err = v.read(ctx); err == nil {
+			visit(v.record, s.api.clock.now())
+		}
+		if err != nil {
+			yield(driver.LockInfo{}, err)
+		}
+	}
+}
+
+// describe lists the entries of r that have not expired.
+func describe(r *record, now *reading) driver.LockInfo {
+	var all []driver.Contender
+	for _, e := range r.queue {
+		if remaining := e.expiry.remaining(now); remaining > 0 {
+			all = append(all, driver.Contender{
+				Label: e.label, Owner: e.owner, Limit: e.limit, Token: uint64(e.token),
+				Age:       max(now.server().Sub(time.UnixMicro(e.joined)), 0),
+				ExpiresIn: min(remaining, micros(e.expiry.duration)), TTL: micros(e.expiry.ttl),
+			})
+		}
+	}
+	n := driver.CountHolders(all, func(c driver.Contender) int { return c.Limit })
+	return driver.LockInfo{Name: r.name, Holders: all[:n:n], Waiters: all[n:]}
+}
+
+// scan calls visit for each lock until it returns false. All pages come from one snapshot, whose time visit receives.
+func (s *store) scan(ctx context.Context, visit func(*record, *reading) bool) error {
+	query := url.Values{"labelSelector": {managerLabel + "=" + manager}, "limit": {pageSize}}
+	var now *reading
+	for {
+		var page struct {
+			Metadata struct{ Continue string }
+			Items    []*lease
+		}
+		if err := s.api.do(ctx, &request{verb: "list", query: query}, &page); err != nil {
+			return err
+		}
+		if now == nil {
+			now = s.api.clock.now()
+		}
+		for _, l := range page.Items {
+			if r, err := parseRecord(l); err == nil && !visit(r, now) {
+				return nil
+			}
+		}
+		if page.Metadata.Continue == "" {
+			return nil
+		}
+		query.Set("continue", page.Metadata.Continue)
+	}
+}
+
+// sweepLoop sweeps periodically. It begins at once, because some namespaces have only short-lived clients.
+func (s *store) sweepLoop() {
+	for {
+		_ = s.sweep(s.ctx) // the next sweep tries again
+		if !driver.SleepJitter(s.ctx, sweepInterval) {
+			return
+		}
+	}
+}
+
+// sweep deletes the Leases whose entries have all expired, as happens after a crash or a delayed release.
+func (s *store) sweep(ctx context.Context) error {
+	return s.scan(ctx, func(r *record, now *reading) bool {
+		if len(describe(r, now).Holders) > 0 {
+			return true
+		}
+		err := (&view{api: s.api, name: r.name, record: r}).deleteLease(ctx)
+		return !errors.Is(err, driver.ErrUnavailable)
+	})
+}

@@ -1,0 +1,89 @@
+package kubelock
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+var (
+	errNotFound  = errors.New("not found")
+	errConflict  = errors.New("a precondition failed")
+	errThrottled = fmt.Errorf("%w: throttled", driver.ErrUnavailable)
+	errFull      = fmt.Errorf("%w, and its Lease has no room for another holder or waiter", driver.ErrHeld)
+)
+
+// statusError is an unsuccessful response. The exported fields are those of a Kubernetes Status object.
+type statusError struct {
+	verb string
+
+	Code    int
+	Message string
+	Details struct {
+		Name   string
+		Causes []struct{ Reason, Field string }
+	}
+}
+
+func readStatus(verb string, response *http.Response) error {
+	const maxSize = 1 << 20
+	e := &statusError{verb: verb}
+	data, err := io.ReadAll(io.LimitReader(response.Body, maxSize))
+	if err != nil {
+		return fmt.Errorf("%w: %s leases: %w", driver.ErrUnavailable, verb, err)
+	}
+	_ = json.Unmarshal(data, e) // a proxy may not send a Status
+	e.Code, e.Message = response.StatusCode, cmp.Or(e.Message, http.StatusText(response.StatusCode))
+	return e
+}
+
+func (e *statusError) Error() string {
+	text := fmt.Sprintf("%s leases: %s (%d)", e.verb, e.Message, e.Code)
+	if e.missingPermission() {
+		text += "; " + roleHint
+	}
+	if errors.Is(e, driver.ErrUnavailable) {
+		text = driver.ErrUnavailable.Error() + ": " + text
+	}
+	return text
+}
+
+// missingPermission distinguishes a denial by the authorizer from one by admission control.
+func (e *statusError) missingPermission() bool {
+	return e.Code == http.StatusForbidden && strings.Contains(e.Message, "cannot "+e.verb)
+}
+
+// Unwrap classifies the response.
+func (e *statusError) Unwrap() error {
+	switch causes := e.Details.Causes; e.Code {
+	case http.StatusNotFound:
+		if e.Details.Name == "" { // from a proxy, so it says nothing about the Lease
+			return driver.ErrUnavailable
+		}
+		return errNotFound
+	case http.StatusConflict:
+		return errConflict
+	case http.StatusUnprocessableEntity:
+		if len(causes) == 0 && e.verb == "patch" { // a test operation failed
+			return errConflict
+		}
+		if len(causes) > 0 && causes[0].Reason == "FieldValueTooLong" && causes[0].Field == "metadata.annotations" {
+			return errFull
+		}
+	case http.StatusTooManyRequests:
+		return errThrottled
+	case http.StatusUnauthorized, http.StatusRequestTimeout, http.StatusGone:
+		return driver.ErrUnavailable
+	}
+	// New has verified the credentials and permissions. A later denial usually means that the server is starting.
+	if e.missingPermission() || e.Code >= http.StatusInternalServerError {
+		return driver.ErrUnavailable
+	}
+	return nil
+}

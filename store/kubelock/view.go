@@ -1,0 +1,156 @@
+package kubelock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// view reads and writes one lock, and remembers the latest response so that most writes need no read. It is not safe
+// for concurrent use.
+type view struct {
+	api      *api
+	name     string
+	observer *observer
+	urgent   bool
+	record   *record // nil if unknown
+}
+
+// retry calls attempt, which may use v.record, until it does not conflict with another write.
+func (v *view) retry(ctx context.Context, attempt func() error) error {
+	const maxConflicts = 20
+	for conflicts := 0; ; conflicts++ {
+		if v.record == nil {
+			if err := v.read(ctx); err != nil {
+				return err
+			}
+		}
+		err := attempt()
+		if !errors.Is(err, errConflict) {
+			return err
+		}
+		if conflicts == maxConflicts || !driver.SleepJitter(ctx, time.Duration(conflicts)*5*time.Millisecond) {
+			return fmt.Errorf("%w: the Lease keeps changing: %w", driver.ErrUnavailable, err)
+		}
+	}
+}
+
+func (v *view) read(ctx context.Context) error {
+	err := v.exchange(ctx, &request{verb: "get", name: leaseName(v.name)})
+	if errors.Is(err, errNotFound) {
+		v.record = &record{name: v.name}
+		return nil
+	}
+	return err
+}
+
+// write applies c. It returns errConflict if one of its tests fails.
+func (v *view) write(ctx context.Context, c *change) error {
+	err := v.exchange(ctx, c.request())
+	if errors.Is(err, errNotFound) && c.base.exists() {
+		v.record = &record{name: v.name}
+		return errConflict
+	}
+	return err
+}
+
+// exchange sends a request whose response is the lock's Lease.
+func (v *view) exchange(ctx context.Context, r *request) (err error) {
+	v.record, r.urgent = nil, v.urgent
+	var l lease
+	if err = v.api.do(ctx, r, &l); err != nil {
+		return err
+	}
+	if v.record, err = parseRecord(&l); err == nil {
+		v.observer.observe(v.record)
+	}
+	return err
+}
+
+// deleteLease deletes the Lease. It returns errConflict if the Lease differs from v.record in any way.
+func (v *view) deleteLease(ctx context.Context) error {
+	options := map[string]version{"preconditions": v.record.version}
+	v.record = nil
+	err := v.api.do(ctx, &request{verb: "delete", name: leaseName(v.name), body: options}, &struct{}{})
+	if errors.Is(err, errNotFound) {
+		return errConflict
+	}
+	return err
+}
+
+// tidy follows a removal, whose result may differ from the expected one. It deletes the Lease if it is unused, or
+// corrects the holder shown in its spec. If it fails, a sweep or the next renewal does the same.
+func (v *view) tidy(ctx context.Context) {
+	r := v.record
+	if live, _ := v.observer.partition(r.queue, v.api.clock.now()); len(live) == 0 {
+		_ = v.deleteLease(ctx)
+	} else if r.queue.spec().HolderIdentity != r.spec.HolderIdentity {
+		c := newChange(r)
+		c.patch.test("/metadata/resourceVersion", r.ResourceVersion)
+		_ = v.write(ctx, c)
+	}
+}
+
+// findLive returns h's entry, or ErrLost. It removes an expired entry first, so that no other client can renew it.
+func (v *view) findLive(ctx context.Context, h *driver.Hold, now *reading) (*entry, error) {
+	e := v.record.queue.find(h.Owner, h.Token)
+	if e == nil {
+		return nil, driver.ErrLost
+	}
+	if v.observer.remaining(e, now) > 0 {
+		return e, nil
+	}
+	c := newChange(v.record)
+	c.expire(e)
+	if err := v.write(ctx, c); err != nil {
+		return nil, err
+	}
+	v.tidy(ctx)
+	return nil, driver.ErrLost
+}
+
+func (v *view) renew(ctx context.Context, h *driver.Hold) error {
+	return v.retry(ctx, func() error {
+		now := v.api.clock.now()
+		e, err := v.findLive(ctx, h, now)
+		if err != nil {
+			return err
+		}
+		if !v.record.queue.holds(e) {
+			return driver.ErrLost
+		}
+		c := newChange(v.record)
+		c.renew(e, v.observer.extend(e, now, h.TTL))
+		return v.write(ctx, c)
+	})
+}
+
+func (v *view) release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	triedDelete := false
+	return v.retry(ctx, func() error {
+		now := v.api.clock.now()
+		e, err := v.findLive(ctx, h, now)
+		if err != nil {
+			return err
+		}
+		c := newChange(v.record)
+		switch {
+		case delay > 0 && v.record.queue.holds(e):
+			retired := *e
+			retired.owner, retired.expiry = driver.NewRetiredOwner(), newExpiry(now, delay)
+			c.replace(e, &retired)
+		case len(v.record.queue) == 1 && !triedDelete: // only once, because any other write makes it fail
+			triedDelete = true
+			return v.deleteLease(ctx)
+		default:
+			c.remove(e)
+		}
+		if err = v.write(ctx, c); err == nil {
+			v.tidy(ctx)
+		}
+		return err
+	})
+}

@@ -104,6 +104,7 @@ linters:
             - "!${config-path}/store/mysqllock/**"
             - "!${config-path}/store/pglock/**"
             - "!${config-path}/store/memcachelock/**"
+            - "!${config-path}/store/kubelock/**"
             - "!${config-path}/otelholdfast/**"
             - "!${config-path}/gocronlock/**"
             - "!${config-path}/store/anystore/**"

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/anystore"
+	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -18,12 +19,14 @@ import (
 func (a *app) schemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
-		Short: "Print the SQL that creates Holdfast's tables",
+		Short: "Print the SQL tables or Kubernetes Role that a store needs",
 		Long: `Print the statements that create the tables for locks, idempotency records,
-fencing tokens and transaction locks. Only the scheme of the store URL is used,
-and the database is not contacted. The statements are safe to run repeatedly.`,
+fencing tokens and transaction locks or, for Kubernetes, a Role with the required
+permissions. Only the scheme of the store URL is used, and the store is not
+contacted. The output is safe to apply repeatedly.`,
 		Example: `  holdfast schema --store postgres:// | psql shop
-  holdfast schema --store mysql:// | mysql shop`,
+  holdfast schema --store mysql:// | mysql shop
+  holdfast schema --store kubernetes:// | kubectl apply -n shop -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var schema string
@@ -32,8 +35,10 @@ and the database is not contacted. The statements are safe to run repeatedly.`,
 				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
 			case strings.HasPrefix(anystore.Scheme(a.store), "postgres"):
 				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
+			case anystore.Scheme(a.store) == "kubernetes":
+				schema = kubelock.Role
 			default:
-				return errors.New("only mysql:// and postgres:// have tables; select one with --store")
+				return errors.New("only mysql://, postgres:// and kubernetes:// have a schema; select one with --store")
 			}
 			if err := a.validate(cmd); err != nil {
 				return err

@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/filelock"
 	"github.com/holdfast-go/holdfast/store/hazelcastlock"
+	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
@@ -38,6 +39,7 @@ var openers = map[string]opener{
 	"file":       anyTTL(filelock.OpenStore),
 	"hazelcast":  hazelcastlock.OpenStore,
 	"holdfast":   anyTTL(daemonlock.OpenStore),
+	"kubernetes": anyTTL(kubelock.OpenStore),
 	"mariadb":    anyTTL(mysqllock.OpenStore),
 	"memcache":   anyTTL(memcachelock.OpenStore),
 	"memcached":  anyTTL(memcachelock.OpenStore),

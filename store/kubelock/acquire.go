@@ -36,7 +36,7 @@ type acquisition struct {
 	group     *group
 	confirmed atomic.Pointer[confirmation] // nil until the call has written its entry
 	held      error                        // the latest ErrHeld
-	reported *record // the latest snapshot in which wait found an expiry
+	reported  *record                      // the latest snapshot in which wait found an expiry
 }
 
 // confirmation states that an entry lasts for a TTL from sent.

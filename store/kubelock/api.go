@@ -167,7 +167,9 @@ func (a *api) encode(ctx context.Context, r *request) (*http.Request, error) {
 // silentSince reports whether no response has arrived since t.
 func (a *api) silentSince(t driver.Instant) bool { return driver.Instant(a.lastResponse.Load()) < t }
 
-func selectName(name string) url.Values { return url.Values{"fieldSelector": {"metadata.name=" + name}} }
+func selectName(name string) url.Values {
+	return url.Values{"fieldSelector": {"metadata.name=" + name}}
+}
 
 // watchQuery starts a watch from the API server's cache. The first event is the cached state, which may be stale.
 func watchQuery(name string) url.Values {

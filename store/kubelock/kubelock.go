@@ -47,7 +47,7 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 // or a missing configuration, and otherwise the same errors as [New].
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	u := dsn.Parse(url, "", "kubernetes")
-	if base, _, _ := strings.Cut(url, "?"); u.Scheme != "" && !strings.HasSuffix(base, "//") {
+	if base, _, _ := strings.Cut(url, "?"); u.Scheme != "" && base != "kubernetes://" {
 		return nil, fmt.Errorf("%w URL: kubernetes:// takes no host or path; "+
 			"use the parameters namespace, kubeconfig and context, as in kubernetes://?namespace=shop", driver.ErrInvalid)
 	}
@@ -144,4 +144,3 @@ func (s *store) Close() error {
 	s.api.dialer.CloseAll()
 	return nil
 }
-

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 )
 
 const (
-	pageSize      = "250"
+	pageSize      = 250
 	sweepInterval = 2 * time.Minute
 )
 
@@ -53,7 +54,7 @@ func describe(r *record, now *reading) driver.LockInfo {
 
 // scan calls visit for each lock until it returns false. All pages come from one snapshot, whose time visit receives.
 func (s *store) scan(ctx context.Context, visit func(*record, *reading) bool) error {
-	query := url.Values{"labelSelector": {managerLabel + "=" + manager}, "limit": {pageSize}}
+	query := url.Values{"labelSelector": {managerLabel + "=" + manager}, "limit": {strconv.Itoa(pageSize)}}
 	var now *reading
 	for {
 		var page struct {

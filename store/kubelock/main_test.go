@@ -41,3 +41,42 @@ func TestConformance(t *testing.T) {
 		}
 	}})
 }
+
+// TestStore runs the cases that are specific to Kubernetes. They share a server.
+func TestStore(t *testing.T) {
+	e := &env{T: t, admin: startServer(t).Admin}
+
+	e.run("WrongClockKeepsHolds", withWrongClock(wrongClockKeepsHolds))
+	e.run("WrongClockKeepsTokenOrder", withWrongClock(wrongClockKeepsTokenOrder))
+	e.run("WrongClockFreesExpiredHolds", withWrongClock(wrongClockFreesExpiredHolds))
+	e.run("WaiterNeedsNoWallClock", waiterNeedsNoWallClock)
+
+	e.run("RoleMatchesTestUser", roleMatchesTestUser)
+	e.run("MissingVerbIsNamed", missingVerbIsNamed)
+	e.run("LaterDenialIsAnOutage", laterDenialIsAnOutage)
+	e.run("OpenClassifiesErrors", openClassifiesErrors)
+	e.run("RotatedTokenIsReread", rotatedTokenIsReread)
+	e.run("RetryAfterIsHonored", retryAfterIsHonored)
+	e.run("ProxyErrorIsNotALoss", proxyErrorIsNotALoss)
+	e.run("DeadConnectionIsReplaced", deadConnectionIsReplaced)
+	e.run("WatchResumesAfterDisconnect", watchResumesAfterDisconnect)
+	e.run("WaiterSurvivesStalledWatch", waiterSurvivesStalledWatch)
+
+	e.run("LeaseShowsHolder", leaseShowsHolder)
+	e.run("NewClientSweeps", newClientSweeps)
+	e.run("ForeignLeasesAreUntouched", foreignLeasesAreUntouched)
+	e.run("DeletedLeaseStaysDeleted", deletedLeaseStaysDeleted)
+	e.run("TokensOutlastTheirBlock", tokensOutlastTheirBlock)
+	e.run("FullLeaseStillRenews", fullLeaseStillRenews)
+	e.run("QueueLengthIsLimited", queueLengthIsLimited)
+	e.run("ListReadsAllPages", listReadsAllPages)
+
+	e.run("RequestCounts", requestCounts)
+	e.run("WaitersShareRequests", waitersShareRequests)
+	e.run("SlowClientIsNeverStarved", slowClientIsNeverStarved)
+	e.run("LateAcquireIsHarmless", lateAcquireIsHarmless)
+	e.run("LateCreateGetsNewToken", lateCreateGetsNewToken)
+	e.run("LateRenewalIsHarmless", lateRenewalIsHarmless)
+	e.run("LateReleaseIsHarmless", lateReleaseIsHarmless)
+	e.run("RenewalBeatsRemoval", renewalBeatsRemoval)
+}

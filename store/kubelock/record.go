@@ -112,7 +112,9 @@ func (q queue) find(owner string, token uint64) *entry {
 }
 
 // admitted returns the entries that hold the lock, or will as soon as they have a token.
-func (q queue) admitted() queue { return q[:driver.CountHolders(q, func(e *entry) int { return e.limit })] }
+func (q queue) admitted() queue {
+	return q[:driver.CountHolders(q, func(e *entry) int { return e.limit })]
+}
 
 func (q queue) holds(e *entry) bool { return e.token != 0 && slices.Contains(q.admitted(), e) }
 

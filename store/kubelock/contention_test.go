@@ -1,0 +1,169 @@
+//go:build integration
+
+package kubelock
+
+import (
+	"net/http"
+	"reflect"
+	"strings"
+	"time"
+
+	"k8s.io/client-go/util/flowcontrol"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func requestCounts(e *env) {
+	holder, waiter := e.client(), e.client()
+	e.check(holder.release(holder.hold("job", longTTL)))
+	holderSent, waiterSent := holder.logRequests(), waiter.logRequests()
+	h := holder.hold("job", longTTL)
+	e.check(holder.renew(h))
+	e.check(holder.release(h))
+	if got, want := holderSent(), "GET POST GET PATCH PATCH PATCH DELETE"; got != want {
+		e.Errorf("acquire, renew and release sent %s, want %s", got, want)
+	}
+	h = holder.hold("job", longTTL)
+	e.wantError(waiter.try("job"), driver.ErrHeld, "web-1")
+	granted := waiter.wait(newRequest("job", 1, longTTL))
+	holder.awaitWaiters("job", 1)
+	e.check(holder.release(h))
+	granted()
+	if got, want := waiterSent(), "GET GET PATCH PATCH GET"; got != want {
+		e.Errorf("a failed attempt and a wait sent %s, want %s", got, want)
+	}
+}
+
+func waitersShareRequests(e *env) {
+	const waiters, ttl = 10, 2 * shortTTL
+	holder, waiter := e.client(), e.client()
+	holder.hold("job", longTTL)
+	for range waiters {
+		waiter.wait(newRequest("job", 1, ttl))
+	}
+	holder.awaitWaiters("job", waiters)
+	start, sent := time.Now(), waiter.logRequests()
+	<-time.After(ttl / 2)
+	if requests := strings.Fields(sent()); len(requests) > 2+int(time.Since(start)/(ttl/3)) {
+		e.Errorf("sent %v in %v, want one request every %v", requests, time.Since(start), ttl/3)
+	}
+}
+
+// The slow client loses every race: before each of its requests, other contenders arrive, renew and leave.
+func slowClientIsNeverStarved(e *env) {
+	config := configOf(e.user)
+	config.RateLimiter, config.Timeout = flowcontrol.NewFakeNeverRateLimiter(), time.Nanosecond
+	slow, fast := e.clientWith(config), e.client()
+	reader := fast.mustAcquire(newRequest("job", -1, longTTL))
+	interfere := func() {
+		previous := reader
+		reader = fast.mustAcquire(newRequest("job", -1, longTTL))
+		e.check(fast.release(previous))
+		fast.hold("other/"+reader.Owner, longTTL) // raises the counter
+	}
+	requests := 0
+	slow.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+		requests++
+		interfere()
+		e.check(fast.renew(reader))
+		return next(r)
+	})
+	slow.hold("new", longTTL)
+	h := slow.mustAcquire(newRequest("job", -1, longTTL))
+
+	requests = 0
+	e.check(slow.renew(h))
+	waiters := 0
+	interfere = func() {
+		waiters++
+		fast.wait(newRequest("job", 1, longTTL))
+		fast.awaitWaiters("job", waiters)
+	}
+	e.check(slow.renew(h))
+	e.check(slow.renew(h))
+	if requests != 3 {
+		e.Errorf("3 renewals took %d requests", requests)
+	}
+	e.check(slow.release(h))
+}
+
+func lateAcquireIsHarmless(e *env) {
+	c := e.client()
+	for _, write := range []struct{ method, text string }{
+		{http.MethodPost, entryPrefix}, {http.MethodPatch, "expiry-"}, {http.MethodPatch, "/metadata/uid"},
+	} {
+		r := newRequest("job", -1, longTTL)
+		deliver := c.withhold(write.method, write.text)
+		_, err := c.Acquire(e.Context(), r)
+		e.wantError(err, driver.ErrUnavailable, "withheld")
+		c.mustAcquire(r)
+		c.mustAcquire(newRequest("job", -1, longTTL))
+		e.wantNoEffect(deliver)
+	}
+}
+
+func (e *env) wantNoEffect(deliver func()) {
+	e.Helper()
+	before := e.leases()
+	deliver()
+	if !reflect.DeepEqual(before, e.leases()) {
+		e.Error("the late request changed a Lease")
+	}
+}
+
+// A request to create the Lease arrives after another client has created, used and deleted it.
+func lateCreateGetsNewToken(e *env) {
+	c, r := e.client(), newRequest("job", 1, longTTL)
+	deliver := c.withhold(http.MethodPost, "")
+	_, err := c.Acquire(e.Context(), r)
+	e.wantError(err, driver.ErrUnavailable, "withheld")
+	other := c.hold("job", longTTL)
+	e.check(c.release(other))
+	deliver()
+	if h := c.mustAcquire(r); h.Token <= other.Token {
+		e.Errorf("token %d follows %d", h.Token, other.Token)
+	}
+}
+
+func lateRenewalIsHarmless(e *env) {
+	c := e.client()
+	h := c.hold("job", longTTL)
+	withholdRenewal := func() func() {
+		defer func() { e.wantError(c.renew(h), driver.ErrUnavailable, "withheld") }()
+		return c.withhold(http.MethodPatch, "")
+	}
+	withholdRenewal()() // takes effect without the client's knowledge
+	beforeLongerRenewal := withholdRenewal()
+	h.TTL = time.Hour
+	e.check(c.renew(h))
+	e.wantNoEffect(beforeLongerRenewal)
+	beforeRelease := withholdRenewal()
+	e.check(c.release(h))
+	e.wantNoEffect(beforeRelease)
+}
+
+func lateReleaseIsHarmless(e *env) {
+	c := e.client()
+	for _, method := range []string{http.MethodDelete, http.MethodPatch} {
+		h := c.mustAcquire(newRequest("job", -1, longTTL))
+		deliver := c.withhold(method, "")
+		e.wantError(c.release(h), driver.ErrUnavailable, "withheld")
+		e.check(c.release(h))
+		c.mustAcquire(&h.Request)
+		e.wantNoEffect(deliver)
+	}
+}
+
+// The contender believes that the hold has expired, but a renewal reaches the server before its removal does.
+func renewalBeatsRemoval(e *env) {
+	holder, contender := e.client(), e.client()
+	contender.cancel() // no sweep must run while two clocks are wrong
+	contender.wg.Wait()
+	h := holder.hold("job", longTTL)
+	contender.skew.Store(int64(time.Hour))
+	e.serverSkew.Store(int64(time.Hour))
+	deliver := contender.withhold(http.MethodPatch, "remove")
+	e.wantError(contender.try("job"), driver.ErrUnavailable, "withheld")
+	e.check(holder.renew(h))
+	e.wantNoEffect(deliver)
+}

@@ -1,0 +1,179 @@
+//go:build integration
+
+package kubelock
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"reflect"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func (e *env) create(l any) {
+	body, err := json.Marshal(l)
+	e.check(err)
+	e.check(e.admin.Do(http.MethodPost, e.path(""), string(body), nil))
+}
+
+// annotate sets one annotation of a lock's Lease.
+func (c *client) annotate(lock, key, value string) {
+	var p patch
+	p.set(annotationPath(key), value)
+	c.env.check(c.api.do(c.env.Context(), &request{verb: "patch", name: leaseName(lock), body: p}, nil))
+}
+
+func leaseShowsHolder(e *env) {
+	c := e.client()
+	wantHolder := func(want string) {
+		e.Helper()
+		if got := e.leases()[leaseName("job")].Spec.HolderIdentity; got != want {
+			e.Errorf("holderIdentity = %q, want %q", got, want)
+		}
+	}
+	first, second := c.mustAcquire(newRequest("job", -1, longTTL)), c.mustAcquire(newRequest("job", -1, longTTL))
+	e.check(c.renew(first))
+	wantHolder("web-1 and 1 more")
+	r := newRequest("job", 1, longTTL)
+	r.Label = "web-2"
+	granted := c.wait(r)
+	c.awaitWaiters("job", 1)
+	e.check(c.release(first))
+	e.check(c.release(second))
+	wantHolder("web-2")
+	e.check(c.release(granted()))
+	if left := e.leases(); len(left) != 1 || left[counterName] == nil {
+		e.Errorf("Leases after the last release = %v, want only the counter", left)
+	}
+}
+
+func newClientSweeps(e *env) {
+	c := e.client()
+	c.hold("live", longTTL)
+	e.check(c.Release(e.Context(), c.hold("delayed", longTTL), driver.MinTTL))
+	e.eventually("a sweep", func() bool {
+		e.client()
+		return e.leases()[leaseName("delayed")] == nil
+	})
+	e.wantError(c.try("live"), driver.ErrHeld, "")
+}
+
+func foreignLeasesAreUntouched(e *env) {
+	c := e.client()
+	replaced := c.hold("replaced", longTTL)
+	e.deleteLease("")
+	annotations := func(lock string) map[string]string {
+		return map[string]string{lockKey: lock, tokensKey: tokenRange{}.String()}
+	}
+	e.create(lease{Metadata: metadata{Name: leaseName("replaced")}, Spec: spec{HolderIdentity: "controller"}})
+	e.create(lease{Metadata: metadata{Name: leaseName("unlabeled"), Annotations: annotations("unlabeled")}})
+	e.create(newLease(leaseName("labeled"), nil))
+	e.create(newLease(leaseName("copy"), annotations("original")))
+	e.create(newLease(counterName, nil))
+	before := e.leases()
+
+	stale := *replaced
+	stale.State = newHoldState(replaced.State.(*holdState).record.Load())
+	e.wantError(c.renew(replaced), nil, "not created by Holdfast")
+	e.wantError(c.release(&stale), nil, "not created by Holdfast")
+	for _, name := range []string{"replaced", "unlabeled", "labeled", "copy"} {
+		e.wantError(c.try(name), nil, leaseName(name))
+	}
+	r := newRequest("free", 1, longTTL)
+	_, err := c.Acquire(e.Context(), r)
+	e.wantError(err, nil, counterName)
+	e.check(c.release(&driver.Hold{Request: *r}))
+	e.check(c.sweep(e.Context()))
+	for info, err := range c.List(e.Context(), "", false) {
+		e.Errorf("List yields %v, %v", info, err)
+	}
+	if after := e.leases(); !reflect.DeepEqual(before, after) {
+		e.Errorf("the Leases changed from %v to %v", before, after)
+	}
+}
+
+func deletedLeaseStaysDeleted(e *env) {
+	c := e.client()
+	h := c.hold("job", longTTL)
+	e.deleteLease(leaseName("job"))
+	e.wantError(c.renew(h), driver.ErrLost, "")
+	if e.leases()[leaseName("job")] != nil {
+		e.Error("the renewal recreated the Lease")
+	}
+
+	h = c.hold("job", longTTL)
+	granted := c.wait(newRequest("job", 1, shortTTL))
+	c.awaitWaiters("job", 1)
+	e.deleteLease("")
+	if next := granted(); next.Token <= h.Token {
+		e.Errorf("token %d follows %d", next.Token, h.Token)
+	}
+}
+
+func tokensOutlastTheirBlock(e *env) {
+	c := e.client()
+	last := c.mustAcquire(newRequest("job", -1, longTTL)).Token + blockSize - 2
+	c.annotate("job", tokensKey, tokenRange{int64(last), int64(last + 1)}.String())
+	for i := range 4 {
+		if i == 3 {
+			e.deleteLease(leaseName("job"))
+		}
+		h := c.mustAcquire(newRequest("job", -1, longTTL))
+		if h.Token <= last {
+			e.Fatalf("token %d follows %d", h.Token, last)
+		}
+		last = h.Token
+	}
+}
+
+func fullLeaseStillRenews(e *env) {
+	c, waiter := e.client(), e.client()
+	h := c.mustAcquire(newRequest("job", -1, longTTL))
+	room := 256<<10 - len("padding")
+	for key, value := range e.leases()[leaseName("job")].Metadata.Annotations {
+		room -= len(key) + len(value)
+	}
+	c.annotate("job", "padding", strings.Repeat("x", room))
+	_, err := c.Acquire(e.Context(), newRequest("job", -1, longTTL))
+	e.wantError(err, driver.ErrHeld, "no room")
+	sent := waiter.logRequests()
+	granted := waiter.wait(newRequest("job", 1, shortTTL))
+	e.eventually("an attempt to join", func() bool { return strings.Contains(sent(), "PATCH") })
+	h.TTL = driver.MaxTTL
+	e.check(c.renew(h))
+	e.check(c.Release(e.Context(), h, driver.MinTTL))
+	granted()
+}
+
+func queueLengthIsLimited(e *env) {
+	c := e.client()
+	crowd := newChange(&record{name: "job"})
+	for i := range maxContenders - 1 {
+		crowd.add(&entry{
+			limit: -1, owner: fmt.Sprintf("%032d", i), label: strings.Repeat("x", driver.MaxLabelLen),
+			expiry: newExpiry(c.api.clock.now(), longTTL),
+		})
+	}
+	e.create(crowd.request().body)
+	e.check(c.renew(c.mustAcquire(newRequest("job", -1, longTTL))))
+	_, err := c.Acquire(e.Context(), newRequest("job", -1, longTTL))
+	e.wantError(err, driver.ErrHeld, "no room")
+}
+
+func listReadsAllPages(e *env) {
+	c, missing := e.client(), pageSize+1
+	for i := range missing {
+		held := newChange(&record{name: fmt.Sprint(i)})
+		held.add(&entry{token: 1, limit: 1, owner: "owner", expiry: newExpiry(c.api.clock.now(), longTTL)})
+		e.create(held.request().body)
+	}
+	for _, err := range c.List(e.Context(), "", false) {
+		e.check(err)
+		missing--
+	}
+	if missing != 0 {
+		e.Errorf("List omitted %d locks", missing)
+	}
+}

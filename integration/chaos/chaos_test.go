@@ -30,6 +30,7 @@ func TestFaults(t *testing.T) {
 	group.SetLimit(8)
 	for _, test := range []struct{ topology, faults string }{
 		{"hazelcast", "kill-leader,cut-worker"},
+		{"kubernetes", "cut-leader,pause-worker"},
 		{"sentinel", "cut-leader,split-leader"},
 		{"etcd", "isolate-follower,split-leader,restart-all,pause-worker"},
 		{"daemon-cluster", "wipe-leader,isolate-leader,rolling-restart"},

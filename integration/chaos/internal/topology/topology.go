@@ -75,7 +75,7 @@ type switcher interface {
 // All returns the topologies of a full campaign, those that are slowest to start first.
 func All() []Topology {
 	return []Topology{
-		hazelcastTopology(), zookeeperTopology(), etcdTopology(),
+		hazelcastTopology(), kubernetesTopology(), zookeeperTopology(), etcdTopology(),
 		sentinelTopology(), redisClusterTopology(), redlockTopology(), redisTopology(),
 		sqlTopology("mysql", "lease", newMySQL), sqlTopology("mysql", "session", newMySQL),
 		sqlTopology("mariadb", "lease", newMariaDB), sqlTopology("mariadb", "session", newMariaDB),

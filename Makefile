@@ -30,7 +30,8 @@ test: ## test every module; needs only Go
 	$(GOTEST) -p=4 $(MODULES:%=%/...)
 	@echo
 	@echo "Not run: lint, the race detector, fault injection, and the tests that need a browser, a proxy, another"
-	@echo "language or a server (Redis, external etcd, ZooKeeper, Hazelcast, MySQL, MariaDB, PostgreSQL, memcached)."
+	@echo "language or a server (Redis, external etcd, ZooKeeper, Hazelcast, MySQL, MariaDB, PostgreSQL, memcached,"
+	@echo "Kubernetes)."
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all

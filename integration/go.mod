@@ -6,6 +6,7 @@ require (
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/holdfast-go/holdfast v0.1.0
 	github.com/holdfast-go/holdfast/store/anystore v0.1.0
+	github.com/holdfast-go/holdfast/store/kubelock v0.1.0
 	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
 	github.com/holdfast-go/holdfast/store/pglock v0.1.0
 	github.com/holdfast-go/holdfast/store/redislock v0.1.0
@@ -24,7 +25,6 @@ require (
 	github.com/gogo/protobuf v1.3.2 // indirect
 	github.com/golang/protobuf v1.5.4 // indirect
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.29.0 // indirect
-	github.com/holdfast-go/holdfast/store/kubelock v0.1.0 // indirect
 	github.com/jinzhu/inflection v1.0.0 // indirect
 	github.com/jinzhu/now v1.1.5 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect

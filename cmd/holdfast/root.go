@@ -18,6 +18,7 @@ Store URLs (--store or $HOLDFAST_STORE):
   etcd://HOST[,HOST...]
   zookeeper://HOST[,HOST...]
   hazelcast://HOST[,HOST...]
+  kubernetes://[?namespace=NAME]   uses the kubeconfig or service account
   memcached://HOST
   holdfast://HOST[,HOST...]        the holdfastd daemon
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
@@ -24,6 +25,7 @@ import (
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/filelock"
+	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
@@ -59,6 +61,8 @@ func TestRedis(t *testing.T) { testStore(t, redislock.OpenStore, startFixture(t,
 func TestMemcached(t *testing.T) {
 	testStore(t, memcachelock.OpenStore, startFixture(t, memcachedtest.Start))
 }
+
+func TestKubernetes(t *testing.T) { testStore(t, kubelock.OpenStore, startFixture(t, kubetest.Start)) }
 
 func TestFiles(t *testing.T) {
 	t.Parallel()

@@ -30,7 +30,7 @@ func (r *request) storeStatus() storeView {
 
 var storeDisplayNames = map[string]string{
 	"redis": "Redis", "zookeeper": "ZooKeeper", "mysql": "MySQL", "postgres": "PostgreSQL", "hazelcast": "Hazelcast",
-	"file": "File store", "memory": "Memory store", "quorum": "Quorum",
+	"kubernetes": "Kubernetes", "file": "File store", "memory": "Memory store", "quorum": "Quorum",
 }
 
 func (r *request) storeName() string {

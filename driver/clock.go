@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Instant is a reading, in nanoseconds, of the monotonic clock used for lease deadlines. On Linux it includes time
-// spent in system suspend. It has no meaning outside this process.
+// Instant is a reading, in nanoseconds, of the monotonic clock used for lease deadlines. On Linux, macOS and Windows
+// it includes time spent in system suspend. It has no meaning outside this process.
 type Instant int64
 
 // Add returns the instant d later.
@@ -15,8 +15,8 @@ func (i Instant) Add(d time.Duration) Instant { return i + Instant(d) }
 // Sub returns the duration i-j.
 func (i Instant) Sub(j Instant) time.Duration { return time.Duration(i - j) }
 
-// Go's monotonic clock stops during suspend, but its wall clock does not. Reading the suspended time from the kernel
-// costs about 1 µs, so Now does it only when the two clocks have drifted by a millisecond.
+// On Unix, Go's monotonic clock stops during suspend, but its wall clock does not. Reading the suspended time from the
+// kernel costs about 1 µs, so Now does it only when the two clocks have drifted by a millisecond.
 var (
 	start            = time.Now()
 	startWall        = start.Round(0)

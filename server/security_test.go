@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -152,7 +153,10 @@ func TestRevocation(t *testing.T) {
 }
 
 func TestUnixSocketRequiresToken(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
+	dir, err := os.MkdirTemp("", "") // t.TempDir is too long for a socket address on macOS
+	must(t, err)
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, "s")
 	l, err := net.Listen("unix", path)
 	must(t, err)
 	defer l.Close()

@@ -10,10 +10,10 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/proctest"
 )
 
 const jobEnv = "HOLDFAST_DRIVERTEST_JOB"
@@ -120,7 +120,7 @@ func (t *test) start(j job) *process {
 	p := &process{t: t, cmd: exec.Command(os.Args[0]), lines: make(chan string, 1000)}
 	p.cmd.Env = append(os.Environ(), jobEnv+"="+string(text))
 	p.cmd.Stderr = os.Stderr
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a SIGCONT to the test's group must not resume it
+	p.cmd.SysProcAttr = proctest.Attr()
 	_, inErr := p.cmd.StdinPipe()
 	out, outErr := p.cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, p.cmd.Start()); err != nil {
@@ -166,11 +166,10 @@ func (p *process) expect(line string) {
 
 func (p *process) kill() { _ = p.cmd.Process.Kill() }
 
-// pause stops the process and waits until the signal has taken effect.
 func (p *process) pause() {
-	_ = p.cmd.Process.Signal(syscall.SIGSTOP)
-	var status syscall.WaitStatus
-	_, _ = syscall.Wait4(p.cmd.Process.Pid, &status, syscall.WUNTRACED, nil)
+	if err := proctest.Pause(p.cmd.Process); err != nil {
+		p.t.Fatalf("pause the process: %v", err)
+	}
 }
 
-func (p *process) resume() { _ = p.cmd.Process.Signal(syscall.SIGCONT) }
+func (p *process) resume() { _ = proctest.Resume(p.cmd.Process) }

@@ -6,7 +6,6 @@ import (
 	"iter"
 	"net"
 	"net/rpc"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -16,11 +15,11 @@ import (
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// remote serves an in-memory store over a Unix socket, so that the whole suite can run without a real server.
+// remote serves an in-memory store over TCP, so that the whole suite can run without a real server.
 type remote struct {
 	store driver.Store
 	gate  sync.RWMutex // locked while the server is paused
-	path  string
+	addr  string
 
 	mu      sync.Mutex
 	conns   []net.Conn
@@ -46,12 +45,12 @@ type (
 
 func serve(t *testing.T, s driver.Store) *remote {
 	t.Helper()
-	r := &remote{store: s, path: filepath.Join(t.TempDir(), "s")}
-	listener, err := net.Listen("unix", r.path)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = listener.Close() })
+	r := &remote{store: s, addr: listener.Addr().String()}
 	server := rpc.NewServer()
 	if err := server.RegisterName("Store", r); err != nil {
 		t.Fatal(err)
@@ -72,7 +71,7 @@ func serve(t *testing.T, s driver.Store) *remote {
 }
 
 func (r *remote) server(ttl time.Duration) Server {
-	return Server{URL: r.path, TTL: ttl, Pause: r.pause, Restart: r.restart}
+	return Server{URL: r.addr, TTL: ttl, Pause: r.pause, Restart: r.restart}
 }
 
 func (r *remote) pause() (resume func()) {
@@ -129,17 +128,17 @@ func (r *remote) Do(call *Call, reply *Reply) error {
 
 // remoteClient is the driver for a remote.
 type remoteClient struct {
-	path  string
+	addr  string
 	ttl   time.Duration
 	hangs bool // a fault: requests never time out
 	mu    sync.Mutex
 	conn  *rpc.Client
 }
 
-// openRemote opens a remote by its socket path, optionally followed by "#" and the name of a fault.
+// openRemote opens a remote by its address, optionally followed by "#" and the name of a fault.
 func openRemote(url string, ttl time.Duration) (driver.Store, error) {
-	path, fault, _ := strings.Cut(url, "#")
-	c := &remoteClient{path: path, ttl: ttl}
+	addr, fault, _ := strings.Cut(url, "#")
+	c := &remoteClient{addr: addr, ttl: ttl}
 	if fault != "" {
 		return faults[fault].in(c), nil
 	}
@@ -151,7 +150,7 @@ func (c *remoteClient) connection() (*rpc.Client, error) {
 	defer c.mu.Unlock()
 	var err error
 	if c.conn == nil {
-		c.conn, err = rpc.Dial("unix", c.path)
+		c.conn, err = rpc.Dial("tcp", c.addr)
 	}
 	return c.conn, err
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"syscall"
 	"testing"
 
 	cdp "github.com/chromedp/chromedp"
@@ -184,9 +183,9 @@ func TestOutages(t *testing.T) {
 	b := open(t, d.url, 1280, 800)
 	b.signIn(d.viewerToken)
 	b.awaitText("orders/1")
-	d.store.Signal(syscall.SIGSTOP)
+	resume := d.store.Pause()
 	b.awaitText("Locks cannot be acquired")
-	d.store.Signal(syscall.SIGCONT)
+	resume()
 	b.awaitText("All is well")
 	d.Kill()
 	b.awaitText("Disconnected since")

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-go/holdfast/internal/proctest"
 )
 
 // WaitTimeout limits every wait. It is generous so that tests pass on a busy machine.
@@ -43,7 +43,8 @@ func (p *Process) Start(cmd *exec.Cmd) error {
 	}
 	defer log.Close() //nolint:errcheck // the child has its own descriptor
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	cmd.SysProcAttr = proctest.Attr()
+	killWithParent(cmd.SysProcAttr)
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -58,7 +59,8 @@ func (p *Process) Start(cmd *exec.Cmd) error {
 
 // hasExited reports whether the process has exited. The caller must hold mu.
 func (p *Process) hasExited() bool {
-	if p.cmd.Process.Signal(syscall.Signal(0)) == nil {
+	// Windows reports that signal 0 is unsupported, but only while the process is running.
+	if err := p.cmd.Process.Signal(syscall.Signal(0)); err == nil || errors.Is(err, errors.ErrUnsupported) {
 		return false
 	}
 	<-p.exited
@@ -104,33 +106,34 @@ func (p *Process) Kill() {
 	}
 }
 
-// Signal sends sig if the process is running. For SIGSTOP, it waits until every thread has stopped.
+// Exited reports whether the process has exited or was never started.
+func (p *Process) Exited() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.cmd == nil || p.hasExited()
+}
+
+// Signal sends sig if the process is running.
 func (p *Process) Signal(sig syscall.Signal) error {
+	return p.control(func(process *os.Process) error { return process.Signal(sig) })
+}
+
+// Terminate asks the process to shut down, with SIGTERM or Ctrl-Break. It does not wait.
+func (p *Process) Terminate() error { return p.control(proctest.Terminate) }
+
+// Pause stops every thread of the process until resume is called.
+func (p *Process) Pause() (resume func()) {
+	_ = p.control(proctest.Pause)
+	return func() { _ = p.control(proctest.Resume) }
+}
+
+func (p *Process) control(action func(*os.Process) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cmd == nil {
 		return nil
 	}
-	if err := p.cmd.Process.Signal(sig); err != nil || sig != syscall.SIGSTOP {
-		return err
-	}
-	return WaitFor("the server to stop", func() bool { return p.hasExited() || stopped(p.cmd.Process.Pid) })
-}
-
-// stopped reports whether all threads of a process are stopped.
-func stopped(pid int) bool {
-	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
-	if err != nil || len(threads) == 0 {
-		return false
-	}
-	for _, thread := range threads {
-		text, err := os.ReadFile(thread)
-		_, state, _ := strings.Cut(string(text), ") ")
-		if err == nil && !strings.HasPrefix(state, "T") {
-			return false
-		}
-	}
-	return true
+	return action(p.cmd.Process)
 }
 
 // WaitFor polls until ok returns true, for at most [WaitTimeout].

@@ -25,7 +25,7 @@ func Tool(name string) (string, error) {
 			}
 			return path, err
 		}
-		if here == "/" {
+		if here == filepath.Dir(here) {
 			return "", errors.New("tests need the whole checkout: go.work not found in any parent directory")
 		}
 	}

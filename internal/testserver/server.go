@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 )
 
 // Server is a [Process] with a data directory and a loopback port. Fixtures embed it and supply Command and Ready.
@@ -47,12 +46,6 @@ func (s *Server) Start() error {
 
 // Addr returns the server's address as "host:port".
 func (s *Server) Addr() string { return Addr(s.Port) }
-
-// Pause stops the server with SIGSTOP until resume is called.
-func (s *Server) Pause() (resume func()) {
-	_ = s.Signal(syscall.SIGSTOP)
-	return func() { _ = s.Signal(syscall.SIGCONT) }
-}
 
 // Restart kills the server and starts it again with the same port and data.
 func (s *Server) Restart() error {

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
@@ -143,15 +142,17 @@ func (c Cluster) Leader() (leader int, err error) {
 	return leader, err
 }
 
-// Pause stops all members with SIGSTOP until resume is called.
+// Pause stops all members until resume is called.
 func (c Cluster) Pause() (resume func()) {
-	signal := func(sig syscall.Signal) {
-		for _, m := range c {
-			_ = m.Signal(sig)
+	var resumes []func()
+	for _, m := range c {
+		resumes = append(resumes, m.Pause())
+	}
+	return func() {
+		for _, resume := range resumes {
+			resume()
 		}
 	}
-	signal(syscall.SIGSTOP)
-	return func() { signal(syscall.SIGCONT) }
 }
 
 // Close kills all members and removes their data.

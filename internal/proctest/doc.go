@@ -1,0 +1,2 @@
+// Package proctest pauses, resumes and interrupts the child processes of tests on every platform.
+package proctest

@@ -4,7 +4,9 @@ package socket
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
+	"syscall"
 )
 
 // DialFunc has the signature of [net.Dialer.DialContext].
@@ -26,4 +28,10 @@ func DiscardOnClose(dial DialFunc) DialFunc {
 		}
 		return conn, err
 	}
+}
+
+// IsReset reports whether err means that the peer reset the connection.
+func IsReset(err error) bool {
+	const wsaeconnreset = syscall.Errno(10054) // Windows never returns syscall.ECONNRESET
+	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, wsaeconnreset)
 }

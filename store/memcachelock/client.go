@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 var errAuth = errors.New("memcached authentication failed")
@@ -56,7 +57,7 @@ func (c client) call(ctx context.Context, command func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		err := command()
-		closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+		closed := errors.Is(err, io.EOF) || socket.IsReset(err) || errors.Is(err, syscall.EPIPE)
 		if closed && ctx.Err() == nil {
 			_ = c.pool.Close() // the other idle connections are probably stale too
 			err = command()

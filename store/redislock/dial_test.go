@@ -1,10 +1,10 @@
 package redislock
 
 import (
-	"errors"
 	"net"
-	"syscall"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 // A reset shows that the kernel has discarded the connection's unsent requests.
@@ -24,7 +24,7 @@ func TestCloseResetsConnection(t *testing.T) {
 	}
 	defer server.Close()
 	client.Close()
-	if _, err := server.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+	if _, err := server.Read(make([]byte, 1)); !socket.IsReset(err) {
 		t.Errorf("Read = %v, want a connection reset", err)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/socket"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
 	"github.com/holdfast-go/holdfast/server/internal/service"
@@ -98,7 +98,7 @@ func (c *conn) serve() (finished bool) {
 		_ = c.SetReadDeadline(idleDeadline)
 		if _, err := c.reader.Peek(1); err != nil {
 			return c.ctx.Err() == nil && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
-				errors.Is(err, syscall.ECONNRESET))
+				socket.IsReset(err))
 		}
 		_ = c.SetReadDeadline(time.Now().Add(ioTimeout))
 		args, err := readCommand(c.reader)

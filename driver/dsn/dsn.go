@@ -19,6 +19,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -32,7 +33,7 @@ import (
 type URL struct {
 	Scheme string   // without the "s" for TLS
 	Hosts  []string // HOST:PORT; empty if the scheme has no hosts
-	Path   string   // including the leading slash
+	Path   string   // including the leading slash, unless it begins with a Windows drive
 
 	user      *url.Userinfo
 	query     url.Values
@@ -43,7 +44,8 @@ type URL struct {
 
 // Parse parses a URL that has one of the given schemes or its TLS variant, formed by adding an "s": "redis" also
 // allows "rediss", and "redis+unix" also allows "rediss+unix". Hosts without a port get the given default port. If
-// port is empty or the scheme ends in "+unix", the URL must have a path instead of hosts.
+// port is empty or the scheme ends in "+unix", the URL must have a path instead of hosts. On Windows, both
+// file:///C:/dir and file://C:\dir are accepted.
 //
 // Parse never fails; call [URL.Err] for the result.
 func Parse(rawURL, port string, schemes ...string) *URL {
@@ -69,12 +71,16 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 		return u
 	}
 
+	wantsHosts := port != "" && !strings.HasSuffix(u.Scheme, "+unix")
+	if !wantsHosts && filepath.VolumeName(rest) != "" {
+		rest = "/" + rest
+	}
+
 	// url.Parse accepts only one host, so substitute a placeholder. Discard its errors, which may quote the password.
 	end := strings.IndexAny(rest+"/", "/?#")
 	at := strings.LastIndex(rest[:end], "@") + 1
 	hosts := rest[at:end]
 	parsed, err := url.Parse("x://" + rest[:at] + "x" + rest[end:])
-	wantsHosts := port != "" && !strings.HasSuffix(u.Scheme, "+unix")
 	if err == nil {
 		u.query, err = url.ParseQuery(parsed.RawQuery)
 	}
@@ -90,6 +96,8 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 		u.Errorf("%s:// must be followed by an absolute path, not a host", scheme)
 	case wantsHosts:
 		u.addHosts(hosts, port)
+	case u.Path != "" && filepath.VolumeName(u.Path[1:]) != "":
+		u.Path = u.Path[1:]
 	}
 	return u
 }

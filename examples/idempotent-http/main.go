@@ -1,5 +1,3 @@
-//go:build linux || darwin
-
 // Idempotent-http is a payment endpoint that is safe to retry. Start it, then send the same request twice:
 //
 //	go run ./examples/idempotent-http

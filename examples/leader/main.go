@@ -1,5 +1,3 @@
-//go:build linux || darwin
-
 // Leader demonstrates leader election. Start it in several terminals: one process leads, and another takes over when
 // you stop it. It uses the file store so that it needs no server; any other store works the same way.
 package main

@@ -1,5 +1,3 @@
-//go:build linux || darwin
-
 package filelock
 
 import (
@@ -8,11 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -33,28 +29,28 @@ var (
 	errGate    = fmt.Errorf("%w or has waiters", driver.ErrHeld)
 )
 
-// file is an open lock file and the State of a hold. It uses open file description locks, which exclude other
-// goroutines as well as other processes and are inherited by a child process along with the file.
+// file is an open lock file and the State of a hold. Its locks belong to the open file, so they exclude other
+// goroutines as well as other processes.
 type file struct {
 	*os.File
+	lockState
 	inGate    bool
 	checked   time.Time     // when nextToken last made a full check
 	token     atomic.Uint64 // 0 unless the lock is held
 	inherited atomic.Bool
 }
 
-// Files returns the open file for Lease.Files.
+// Files returns the open files for Lease.Files.
 func (f *file) Files() []*os.File {
 	f.inherited.Store(true)
-	return []*os.File{f.File}
+	return f.inheritable()
 }
 
 // openFile opens a lock file, creating it unless perm is 0.
 func openFile(path string, perm fs.FileMode) (*file, error) {
-	const flags = os.O_RDWR | syscall.O_NOFOLLOW
-	f, err := os.OpenFile(path, flags, 0)
+	f, err := openNoFollow(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) && perm != 0 {
-		f, err = os.OpenFile(path, flags|os.O_CREATE|os.O_EXCL, perm)
+		f, err = openNoFollow(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, perm)
 		if errors.Is(err, fs.ErrExist) {
 			return openFile(path, perm)
 		}
@@ -71,9 +67,10 @@ func openFile(path string, perm fs.FileMode) (*file, error) {
 func (f *file) discard() {
 	gate, _ := f.lock(setLock, 0, 1)
 	if free, _ := f.lock(getLock, 1, 0); gate && free && f.checkPath() == nil {
-		_ = os.Remove(f.Name())
+		f.closeAndRemove()
+	} else {
+		_ = f.Close()
 	}
-	_ = f.Close()
 }
 
 // checkPath returns errRemoved if the file has been removed or replaced.
@@ -115,13 +112,12 @@ func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 }
 
 // nextToken returns the current time in units of 100 ns, or the latest token plus one if that is greater. It fails as
-// checkPath does. For a second after a full check, it verifies only that the file is still linked and that the clock
-// has not been set back.
+// checkPath does. For a second after a full check, it may verify only that the file is still linked and that the
+// clock has not been set back.
 func (f *file) nextToken() (uint64, error) {
-	now, info := time.Now(), syscall.Stat_t{}
+	now := preciseNow()
 	token, since := uint64(now.UnixNano()/100), now.Sub(f.checked)
-	if since < time.Second && now.Round(0).Sub(f.checked.Round(0)) > since-time.Millisecond &&
-		syscall.Fstat(int(f.Fd()), &info) == nil && info.Nlink > 0 {
+	if since < time.Second && now.Round(0).Sub(f.checked.Round(0)) > since-time.Millisecond && f.canSkipCheck() {
 		return token, nil
 	}
 	last, _, _ := f.readRecord(0)
@@ -181,24 +177,5 @@ func (f *file) readRecord(n int64) (p driver.Contender, name string, ok bool) {
 	return p, name, size > 0
 }
 
-// The indexes into fcntlCommands of F_OFD_GETLK, F_OFD_SETLK and F_OFD_SETLKW.
+// The ways to call file.lock: test a range, try to lock it, or block until it is locked.
 const getLock, setLock, waitLock = 0, 1, 2
-
-var fcntlCommands = map[string][3]int{"linux": {36, 37, 38}, "darwin": {92, 90, 91}}[runtime.GOOS]
-
-// lock locks size bytes from start, or the rest of the file if size is 0. With getLock it only tests the range. It
-// returns false if part of the range is locked elsewhere or a signal interrupted the wait.
-func (f *file) lock(call int, start, size int64) (bool, error) {
-	lock := syscall.Flock_t{Type: syscall.F_WRLCK, Start: start, Len: size}
-	err := syscall.FcntlFlock(f.Fd(), fcntlCommands[call], &lock)
-	if errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EINTR) {
-		return false, nil
-	}
-	return err == nil && (call != getLock || lock.Type == syscall.F_UNLCK), err
-}
-
-// unlock unlocks the first size bytes, or the whole file if size is 0. Either includes the gate.
-func (f *file) unlock(size int64) {
-	_ = syscall.FcntlFlock(f.Fd(), fcntlCommands[setLock], &syscall.Flock_t{Type: syscall.F_UNLCK, Len: size})
-	f.inGate = false
-}

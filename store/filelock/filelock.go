@@ -1,5 +1,3 @@
-//go:build linux || darwin
-
 // Package filelock provides a lock store for the processes of a single host, based on kernel file locks. It needs no
 // server, and a lock is freed as soon as its holder exits.
 package filelock
@@ -13,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -34,7 +31,7 @@ type Store struct {
 }
 
 func (s *Store) path(name string) string {
-	return filepath.Join(s.dir, driver.EscapeName(name, 255-len(suffix))+suffix)
+	return filepath.Join(s.dir, fileName(name, suffix))
 }
 
 // Acquire implements [driver.Store].
@@ -43,7 +40,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		return nil, driver.ErrUnsupported
 	}
 	h, err := s.acquire(ctx, r)
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if isDiskFull(err) {
 		s.sweep()
 		return s.acquire(ctx, r)
 	}

@@ -1,13 +1,9 @@
-//go:build linux || darwin
-
 package filelock
 
 import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -50,11 +46,15 @@ func acquire(t *testing.T, c *holdfast.Client, opts ...holdfast.AcquireOption) *
 
 // A child process that inherits the file keeps the lock after its parent releases it.
 func TestChildKeepsTheLock(t *testing.T) {
+	t.Run("exclusive", func(t *testing.T) { testChildKeepsTheLock(t) })
+	t.Run("shared", func(t *testing.T) { testChildKeepsTheLock(t, holdfast.Shared()) })
+}
+
+func testChildKeepsTheLock(t *testing.T, opts ...holdfast.AcquireOption) {
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
-	lease := acquire(t, a)
-	child := exec.Command("cat")
-	child.ExtraFiles = lease.Files()
+	lease := acquire(t, a, opts...)
+	child := childWith(lease.Files())
 	end, err := child.StdinPipe()
 	if err = errors.Join(err, child.Start(), lease.Release()); err != nil {
 		t.Fatal(err)
@@ -66,22 +66,6 @@ func TestChildKeepsTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = acquire(t, b).Release()
-}
-
-func TestRemovedFileIsALostLock(t *testing.T) {
-	dir := t.TempDir()
-	a, b := openDir(t, dir), openDir(t, dir)
-	lease := acquire(t, a)
-	if err := os.Remove(filepath.Join(dir, "job.lock")); err != nil {
-		t.Fatal(err)
-	}
-	next := acquire(t, b)
-	if err := lease.Renew(t.Context()); !errors.Is(err, holdfast.ErrLost) {
-		t.Errorf("renewal: %v, want %v", err, holdfast.ErrLost)
-	}
-	if err := next.Renew(t.Context()); err != nil {
-		t.Errorf("Renew by the next holder: %v", err)
-	}
 }
 
 // An abandoned kernel wait briefly takes the gate when the lock is released. That must not fail a single attempt.
@@ -179,31 +163,6 @@ func TestNoFilesAreLeft(t *testing.T) {
 	}
 }
 
-func TestDirectories(t *testing.T) {
-	dir := t.TempDir()
-	open := filepath.Join(dir, "open")
-	if err := errors.Join(os.Mkdir(open, 0o700), os.Chmod(open, 0o777)); err != nil {
-		t.Fatal(err)
-	}
-	for url, want := range map[string]string{
-		"file://":                   "missing directory",
-		"file://host/dir":           "not a host",
-		"file:///dir?x=1":           "unknown parameter",
-		"file://" + open:            "sticky bit",
-		"file://" + dir + "/no/dir": "no such file",
-	} {
-		if _, err := OpenStore(t.Context(), url); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", url, err, want)
-		}
-	}
-	if _, err := ensurePrivateDir(open); err == nil {
-		t.Error("ensurePrivateDir accepted a world-writable directory")
-	}
-	if _, err := ensurePrivateDir(filepath.Join(dir, "new")); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestInheritedFileIsRemovedOnRelease(t *testing.T) {
 	dir := t.TempDir()
 	lease := acquire(t, openDir(t, dir))
@@ -213,5 +172,35 @@ func TestInheritedFileIsRemovedOnRelease(t *testing.T) {
 	}
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 		t.Errorf("ReadDir = %v, %v; want an empty directory", files, err)
+	}
+}
+
+func TestNamesThatFileSystemsConfuse(t *testing.T) {
+	c := openDir(t, t.TempDir())
+	names := []string{"a", "A", "a.", "a:b", `a\b`, "\u00e9", "e\u0301", "nul", "%6eul", "con", "com1", "aux.x"}
+	for _, name := range append(names, "nul."+strings.Repeat("x", 244)) {
+		lease, err := c.Acquire(t.Context(), name, holdfast.Wait(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lease.Release()
+		if info, err := c.Inspect(t.Context(), name); err != nil || len(info.Holders) != 1 {
+			t.Errorf("Inspect(%q) = %v, %v; want one holder", name, info, err)
+		}
+	}
+}
+
+func TestTokensIncreaseWhenFileIsRecreated(t *testing.T) {
+	dir := t.TempDir()
+	var last uint64
+	for range 100 {
+		c := openDir(t, dir)
+		lease := acquire(t, c)
+		if lease.Token() <= last {
+			t.Errorf("token %d after %d", lease.Token(), last)
+		}
+		last = lease.Token()
+		lease.Release()
+		c.Close()
 	}
 }

@@ -1,5 +1,3 @@
-//go:build linux || darwin
-
 package filelock
 
 import (
@@ -13,10 +11,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/dirlock"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -44,7 +42,7 @@ type resultStore struct {
 }
 
 func (s *resultStore) path(key string) string {
-	return filepath.Join(s.dir, driver.EscapeName(key, 255-len(resultSuffix))+resultSuffix)
+	return filepath.Join(s.dir, fileName(key, resultSuffix))
 }
 
 func (s *resultStore) Load(_ context.Context, key string) (string, error) {
@@ -53,16 +51,16 @@ func (s *resultStore) Load(_ context.Context, key string) (string, error) {
 }
 
 func (s *resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	dir, err := s.lockDir(ctx)
+	lock, err := s.lockDir(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer dir.Close() //nolint:errcheck // opened read-only
+	defer lock.Close() //nolint:errcheck // nothing is written to it
 	if current, err := s.Load(ctx, key); err != nil || current != old {
 		return false, err
 	}
 	if rand.N(swapsPerSweep) == 0 {
-		s.sweep(dir)
+		s.sweep()
 	}
 
 	f, err := os.CreateTemp(s.dir, "*"+partialSuffix)
@@ -71,42 +69,40 @@ func (s *resultStore) CompareAndSwap(ctx context.Context, key, old, value string
 	}
 	_, err = fmt.Fprintf(f, "%s\n%s\n%s", time.Now().Add(ttl).UTC().Format(time.RFC3339Nano), key, value)
 	if err = errors.Join(err, f.Chmod(s.perm), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), s.path(key))
+		err = replaceFile(f.Name(), s.path(key))
 	}
 	if err != nil {
 		_ = os.Remove(f.Name())
-		return false, err
 	}
-	err = dir.Sync()
 	return err == nil, err
 }
 
-// lockDir opens and locks the directory. It polls, because a blocking flock cannot be canceled.
-func (s *resultStore) lockDir(ctx context.Context) (*os.File, error) {
-	dir, err := os.Open(s.dir)
-	if err != nil {
-		return nil, err
-	}
+// lockDir locks the directory. It polls, because a blocking call could not be canceled.
+func (s *resultStore) lockDir(ctx context.Context) (io.Closer, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, 20*time.Millisecond) {
-		err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		lock, err := dirlock.TryLock(s.dir)
 		if err == nil {
-			return dir, nil
+			return lock, nil
 		}
-		if errors.Is(err, syscall.EWOULDBLOCK) {
+		if errors.Is(err, dirlock.ErrLocked) {
 			if driver.SleepJitter(ctx, delay) {
 				continue
 			}
 			err = fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
 		}
-		_ = dir.Close()
 		return nil, fmt.Errorf("lock directory %s: %w", s.dir, err)
 	}
 }
 
 // sweep examines a random sample of the locked directory and removes expired results and files left by crashed
 // writers. Failures are left for a later sweep.
-func (s *resultStore) sweep(dir *os.File) {
+func (s *resultStore) sweep() {
+	dir, err := os.Open(s.dir)
+	if err != nil {
+		return
+	}
 	names, _ := dir.Readdirnames(0)
+	_ = dir.Close()
 	for _, i := range rand.Perm(len(names))[:min(len(names), filesPerSweep)] {
 		switch path := filepath.Join(s.dir, names[i]); filepath.Ext(path) {
 		case partialSuffix:
@@ -150,7 +146,7 @@ func (s *resultStore) MaxValueSize() int { return once.MaxSize }
 // readResult reads a result file, including at least the first size bytes of its value. It returns the zero Entry if
 // the file is missing or has expired.
 func readResult(path string, size int64) (once.Entry, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	f, err := openNoFollow(path, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return once.Entry{}, nil
 	} else if err != nil {

@@ -26,6 +26,9 @@ const (
 	shutdownTimeout = 5 * time.Second // for requests that are in flight after draining
 )
 
+// testHookEmbeddedOpened gives tests direct access to the embedded etcd server.
+var testHookEmbeddedOpened = func(*embedded.Store) {}
+
 // A daemon connects a server to its store, listeners and signals.
 type daemon struct {
 	opts        options
@@ -38,9 +41,6 @@ type daemon struct {
 func (d *daemon) run(ctx context.Context) (err error) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
-	if d.opts.storeURL == "" {
-		syscall.Umask(0o077) // etcd's socket bypasses access tokens
-	}
 	if path := d.opts.tokenFile; path != "" {
 		if d.opts.server.AccessTokens, err = readTokens(path); err != nil {
 			return err
@@ -102,6 +102,7 @@ func (d *daemon) openEmbedded(m *metrics) (driver.Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	testHookEmbeddedOpened(store)
 	d.storeFailed = store.Failed()
 	m.addDatabase(store, config.Quota)
 	if len(config.Peers) == 0 {

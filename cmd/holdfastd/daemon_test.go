@@ -6,12 +6,9 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
-	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 func TestInvalidConfiguration(t *testing.T) {
@@ -20,8 +17,8 @@ func TestInvalidConfiguration(t *testing.T) {
 		{"--listen :0 --store memory:// --allow-plaintext", "authentication"},
 		{"--redis-listen :0 --store memory:// --allow-anonymous", "encryption"},
 		{"--listen :0 --allow-anonymous --allow-plaintext", "--store or --peers"},
-		{"--tokens /dev/null", "no access tokens"},
-		{"--tokens /nonexistent", "no such file"},
+		{"--tokens " + os.DevNull, "no access tokens"},
+		{"--tokens /nonexistent", "open /nonexistent"},
 		{"--tokens=", "--tokens is empty"},
 		{"--store=", "--store is empty"},
 		{"--ttl 1m --max-ttl 10s", "--max-ttl 10s"},
@@ -82,7 +79,7 @@ func TestShutdownDrainsFileLocks(t *testing.T) {
 	t.Parallel()
 	p := startDaemon(t, "--store", "file://"+t.TempDir())
 	lease := p.acquire("a")
-	must(t, p.Signal(syscall.SIGTERM))
+	must(t, p.Terminate())
 	waitFor(t, "/healthz to fail", func() bool { return p.status("/healthz") == http.StatusServiceUnavailable })
 	p.call(http.StatusServiceUnavailable, "/v1/acquire", object{"name": "b"})
 	p.call(http.StatusOK, "/v1/renew", object{"id": lease.ID})
@@ -92,76 +89,8 @@ func TestShutdownDrainsFileLocks(t *testing.T) {
 	p.args = append(p.args, "--drain-timeout", "10ms")
 	must(t, p.Start())
 	p.acquire("a")
-	must(t, p.Signal(syscall.SIGTERM))
+	must(t, p.Terminate())
 	p.waitForExit(1)
-}
-
-func wantAccess(t *testing.T, url string, want bool) {
-	t.Helper()
-	store, err := daemonlock.OpenStore(t.Context(), url)
-	if err == nil {
-		must(t, store.Close())
-	}
-	if (err == nil) != want {
-		t.Errorf("OpenStore(%s) = %v; want success = %v", url, err, want)
-	}
-}
-
-func TestReload(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	tokens := dir + "/tokens"
-	rotate := func() (secret string) {
-		_, err := certtest.New(dir, "server")
-		must(t, err)
-		return writeToken(t, tokens)
-	}
-	first := rotate()
-	p := startDaemon(t, "--tokens", tokens, "--tls-cert", dir+"/server.crt", "--tls-key", dir+"/server.key")
-	url := func(secret string) string {
-		return "holdfasts://:" + secret + "@" + p.Addr() + "?ca=" + dir + "/ca.crt"
-	}
-	reload := func(message string) {
-		must(t, p.Signal(syscall.SIGHUP))
-		p.waitForLog(message)
-	}
-	wantAccess(t, url(first), true)
-
-	second := rotate()
-	reload("reloaded the access tokens")
-	wantAccess(t, url(first), false)
-	wantAccess(t, url(second), true)
-
-	writeFile(t, tokens, "malformed")
-	writeFile(t, dir+"/server.key", "malformed")
-	reload("keeping the previous access tokens")
-	wantAccess(t, url(second), true)
-
-	writeFile(t, tokens, "")
-	reload("rejecting all callers")
-	wantAccess(t, url(second), false)
-	wantAccess(t, url(""), false)
-}
-
-func TestTokensApplyWithoutTLS(t *testing.T) {
-	t.Parallel()
-	p := newDaemon(t)
-	socket, tokens := p.Dir+"/socket", p.Dir+"/tokens"
-	writeFile(t, p.Dir+"/secret", writeToken(t, tokens))
-	p.args = []string{"--listen", socket + ",:0", "--socket-mode", "660", "--tokens", tokens, "--allow-plaintext"}
-	must(t, p.Start())
-	must(t, p.Restart()) // leaves a stale socket
-	for _, url := range []string{"holdfast+unix://" + socket, "holdfast://" + p.Addr()} {
-		wantAccess(t, url, false)
-		wantAccess(t, url+"?password_file="+p.Dir+"/secret", true)
-	}
-	for path, want := range map[string]os.FileMode{socket: 0o660, p.data() + "/etcd.sock": 0o700} {
-		info, err := os.Stat(path)
-		must(t, err)
-		if got := info.Mode().Perm(); got != want {
-			t.Errorf("%s has mode %v, want %v", path, got, want)
-		}
-	}
 }
 
 func TestUnauthenticatedConnectionsTimeOut(t *testing.T) {

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"regexp"
 	"strings"
@@ -12,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
@@ -176,8 +180,30 @@ func TestPeerPortsRequireCertificate(t *testing.T) {
 	}
 }
 
+// exposeEtcd runs in the daemon. It relays a loopback port to the embedded etcd server and logs the address.
+func exposeEtcd(store *embedded.Store) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		panic(err)
+	}
+	fmt.Println("etcd relay:", listener.Addr())
+	relay := func(to, from net.Conn) {
+		io.Copy(to, from)
+		to.Close()
+	}
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			if server, err := store.Dial(context.Background()); err == nil {
+				go relay(client, server)
+				go relay(server, client)
+			}
+		}
+	}()
+}
+
 func (p *process) etcdClient() *clientv3.Client {
-	endpoint := "unix://" + p.data() + "/etcd.sock"
+	logged := regexp.MustCompile(`etcd relay: (\S+)`).FindAllStringSubmatch(readFile(p.t, p.Log), -1)
+	endpoint := logged[len(logged)-1][1]
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
 	must(p.t, err)
 	p.t.Cleanup(func() { client.Close() })

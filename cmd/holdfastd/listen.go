@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"strings"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
@@ -32,7 +31,7 @@ func listenAll(
 ) (listeners []*listener, err error) {
 	for _, address := range addresses {
 		l := &listener{limit: o.maxConnections, rejection: rejection}
-		if strings.HasPrefix(address, "/") {
+		if filepath.IsAbs(address) {
 			l.Listener, err = listenUnix(ctx, address, os.FileMode(o.socketMode))
 		} else {
 			l.tlsConfig = tlsConfig
@@ -61,8 +60,8 @@ func listenUnix(ctx context.Context, path string, mode os.FileMode) (net.Listene
 		_ = os.Remove(path)
 	}
 	// Calling Chmod afterwards would leave a window for other users to connect.
-	previous := syscall.Umask(int(os.ModePerm &^ mode))
-	defer syscall.Umask(previous)
+	previous := umask(int(os.ModePerm &^ mode))
+	defer umask(previous)
 	return listenConfig.Listen(ctx, "unix", path)
 }
 

@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -28,6 +27,7 @@ const daemonEnv = "HOLDFASTD_TEST_DAEMON"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(daemonEnv) != "" {
+		testHookEmbeddedOpened = exposeEtcd
 		main()
 		return
 	}
@@ -106,14 +106,13 @@ func (p *process) wipe() {
 
 func (p *process) stop() {
 	p.t.Helper()
-	must(p.t, p.Signal(syscall.SIGTERM))
+	must(p.t, p.Terminate())
 	p.waitForExit(0)
 }
 
 func (p *process) waitForExit(want int) {
 	p.t.Helper()
-	waitFor(p.t, "the daemon to exit", func() bool { return p.cmd.Process.Signal(syscall.Signal(0)) != nil })
-	p.Kill() // waits for ProcessState
+	waitFor(p.t, "the daemon to exit", p.Exited)
 	if got := p.cmd.ProcessState.ExitCode(); got != want {
 		p.t.Errorf("exit status %d, want %d", got, want)
 	}

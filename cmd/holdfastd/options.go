@@ -1,11 +1,9 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -134,16 +132,6 @@ func applyEnvironment(f *pflag.FlagSet) error {
 		}
 	})
 	return errors.Join(errs...)
-}
-
-func defaultDataDir() string {
-	if dir := os.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
-		return dir
-	}
-	if os.Getuid() == 0 {
-		return "/var/lib/holdfast"
-	}
-	return filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), os.Getenv("HOME")+"/.local/state"), "holdfast")
 }
 
 // fileMode is a [pflag.Value] for permission bits in octal.

@@ -14,10 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-const (
-	defaultPeerPort  = "4655"
-	maxSocketPathLen = 100 // fits sockaddr_un on Linux and the BSDs
-)
+const defaultPeerPort = "4655"
 
 // Config describes a standalone store or one member of a cluster.
 type Config struct {
@@ -35,16 +32,12 @@ func (c *Config) clustered() bool { return len(c.Peers) > 0 }
 
 func (c *Config) etcdDir() string { return filepath.Join(c.Dir, "etcd") }
 
-func (c *Config) socket() string { return filepath.Join(c.Dir, "etcd.sock") }
-
 // normalize validates c and puts its paths and addresses in canonical form.
 func (c *Config) normalize() (err error) {
 	if c.Dir, err = filepath.Abs(c.Dir); err != nil {
 		return err
 	}
 	switch {
-	case len(c.socket()) > maxSocketPathLen:
-		return fmt.Errorf("data directory %s is too long to contain a Unix socket: use at most 90 bytes", c.Dir)
 	case !c.clustered() && c.Self == "" && c.CertDir == "":
 		return nil
 	case !c.clustered() || c.Self == "" || c.CertDir == "":
@@ -111,7 +104,7 @@ func (c *Config) etcdConfig(id *identity) (*embed.Config, error) {
 	config := embed.NewConfig()
 	config.Dir, config.QuotaBackendBytes = c.etcdDir(), c.Quota
 	config.LogLevel, config.EnableGRPCGateway = "panic", false
-	config.ListenClientUrls = []url.URL{{Scheme: "unix", Path: c.socket()}}
+	config.ListenClientUrls = nil // a listener would bypass access tokens; see Store.Dial
 	config.InitialClusterToken = fmt.Sprint(id.Founders)
 	if c.clustered() {
 		var members []string

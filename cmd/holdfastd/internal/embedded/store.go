@@ -8,7 +8,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -17,19 +19,25 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/dirlock"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
+
+const connBufferSize = 256 << 10 // bytes in each direction
 
 // Store is a [driver.Store] backed by an etcd server in this process.
 type Store struct {
 	*etcdlock.Store
 
 	config   Config
-	dirLock  *os.File
+	dirLock  io.Closer
+	listener *bufconn.Listener
 	client   *clientv3.Client
 	identity atomic.Pointer[identity]
 	etcd     atomic.Pointer[etcdserver.EtcdServer] // nil until the member has joined its cluster
@@ -82,27 +90,36 @@ func (s *Store) init() (err error) {
 			return err
 		}
 	}
-	s.client, err = clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + s.config.socket()}, Logger: zap.NewNop()})
+	s.listener = bufconn.Listen(connBufferSize)
+	dialer := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.Dial(ctx) })
+	s.client, err = clientv3.New(clientv3.Config{
+		Endpoints: []string{"embedded"}, DialOptions: []grpc.DialOption{dialer}, Logger: zap.NewNop(),
+	})
 	if err == nil {
 		s.Store = etcdlock.New(s.client)
 	}
 	return err
 }
 
-// lockDir creates dir and reserves it for this process until the returned file is closed.
-func lockDir(dir string) (*os.File, error) {
+// Dial opens an in-memory connection to etcd's gRPC API. It fails if the server has not been started, and otherwise
+// blocks until the server is ready or ctx is done.
+func (s *Store) Dial(ctx context.Context) (net.Conn, error) {
+	if s.etcd.Load() == nil {
+		return nil, errors.New("this member has not joined its cluster yet")
+	}
+	return s.listener.DialContext(ctx)
+}
+
+// lockDir creates dir and reserves it for this process until the result is closed.
+func lockDir(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create data directory: %w (choose another with --data)", err)
 	}
-	f, err := os.Open(dir)
+	lock, err := dirlock.TryLock(dir)
 	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = f.Close()
 		return nil, fmt.Errorf("lock data directory %s: %w (is another holdfastd using it?)", dir, err)
 	}
-	return f, nil
+	return lock, nil
 }
 
 // run starts etcd and maintains it until it fails or ctx is done.
@@ -119,6 +136,8 @@ func (s *Store) run(ctx context.Context) error {
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	api := v3rpc.Server(e.Server, nil, nil)
+	defer api.Stop()
 	m := &maintainer{etcd: e.Server, quota: s.config.Quota}
 	tasks.Go(func() { repeat(ctx, compactionInterval, "compaction", m.compact) })
 	tasks.Go(func() { repeat(ctx, time.Second, "quota recovery", m.reclaimSpace) })
@@ -128,6 +147,7 @@ func (s *Store) run(ctx context.Context) error {
 	for ready := e.Server.ReadyNotify(); ; ready = nil {
 		select {
 		case <-ready:
+			tasks.Go(func() { _ = api.Serve(s.listener) }) // fails only after Stop
 			close(s.ready)
 		case err := <-e.Err():
 			return err

@@ -1,41 +1,29 @@
 package main
 
 import (
-	"errors"
 	"io"
 	"os"
-
-	"golang.org/x/sys/unix"
 )
 
-// An outputCapture forwards everything written to a file descriptor and keeps the first limit bytes.
+// An outputCapture forwards everything written to a pipe and keeps the first limit bytes.
 type outputCapture struct {
-	fd       int
-	original *os.File // what fd referred to before
-	limit    int
-	done     chan struct{} // closed when the fields below are final
+	pipe        *os.File // the end that the command writes to
+	destination *os.File
+	limit       int
+	done        chan struct{} // closed when the fields below are final
 
 	data       []byte
 	truncated  bool
 	forwardErr error
 }
 
-// captureOutput redirects fd into a pipe, which child processes inherit, until stop is called.
-func captureOutput(fd, limit int) (*outputCapture, error) {
+// captureOutput forwards a new pipe to destination until stop is called.
+func captureOutput(destination *os.File, limit int) (*outputCapture, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	defer w.Close() //nolint:errcheck // fd keeps the pipe open
-	original, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)
-	if err == nil {
-		err = unix.Dup2(int(w.Fd()), fd)
-	}
-	if err != nil {
-		_ = r.Close()
-		return nil, err
-	}
-	c := &outputCapture{fd: fd, original: os.NewFile(uintptr(original), "output"), limit: limit, done: make(chan struct{})}
+	c := &outputCapture{pipe: w, destination: destination, limit: limit, done: make(chan struct{})}
 	go func() {
 		defer close(c.done)
 		_, _ = io.Copy(c, r)
@@ -51,18 +39,17 @@ func (c *outputCapture) Write(p []byte) (int, error) {
 	c.data = append(c.data, p[:n]...)
 	c.truncated = c.truncated || n < len(p)
 	if c.forwardErr == nil {
-		_, c.forwardErr = c.original.Write(p)
+		_, c.forwardErr = c.destination.Write(p)
 	}
 	return len(p), nil
 }
 
-// stop restores the file descriptor and waits for the pipe to drain. It returns any error from forwarding the output,
+// stop closes the pipe and waits for it to drain. It returns any error from forwarding the output,
 // except that a reader is allowed to exit early.
 func (c *outputCapture) stop() error {
-	_ = unix.Dup2(int(c.original.Fd()), c.fd)
+	_ = c.pipe.Close()
 	<-c.done
-	_ = c.original.Close()
-	if errors.Is(c.forwardErr, unix.EPIPE) {
+	if isBrokenPipe(c.forwardErr) {
 		return nil
 	}
 	return c.forwardErr

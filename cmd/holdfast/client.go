@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
 const (
@@ -52,7 +52,7 @@ func (a *app) connect(o *lockOptions) (*client, error) {
 // connectExisting opens the store for a command that acquires nothing. It does not create a lock directory, so that a
 // mistyped path is an error rather than an empty store.
 func (a *app) connectExisting() (*client, error) {
-	if u, err := url.Parse(a.store); err == nil && u.Scheme == "file" {
+	if u := dsn.Parse(a.store, "", "file"); u.Err() == nil {
 		if _, err := os.Stat(u.Path); err != nil {
 			return nil, err
 		}

@@ -60,7 +60,7 @@ func (a *app) elect(cmd *cobra.Command, args []string, o *electOptions) error {
 		if time.Since(electedAt) > maxRestartDelay {
 			delay = minRestartDelay
 		}
-		loss, signal := c.release(leases.All), a.result.Status.Signal()
+		loss, signal := c.release(leases.All), a.result.Signal
 		reason := fmt.Sprintf("the command exited with status %d", a.result.Code())
 		switch {
 		case a.ctx.Err() != nil:

@@ -7,8 +7,6 @@ import (
 	"strings"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 )
@@ -29,7 +27,7 @@ const (
 // A signalError reports that a signal interrupted holdfast itself.
 type signalError syscall.Signal
 
-func (s signalError) Error() string { return "interrupted by " + unix.SignalName(syscall.Signal(s)) }
+func (s signalError) Error() string { return "interrupted by " + signalName(syscall.Signal(s)) }
 
 // reportFailure prints err and returns the corresponding exit status.
 func (a *app) reportFailure(err error) supervise.Result {
@@ -40,7 +38,7 @@ func (a *app) reportFailure(err error) supervise.Result {
 		if syscall.Signal(s) != syscall.SIGPIPE {
 			a.inform(&message{Exit: 128 + int(s), Event: "signal", Text: s.Error()})
 		}
-		return supervise.Result{Status: syscall.WaitStatus(s)}
+		return supervise.Result{Signal: syscall.Signal(s)}
 	}
 	m := classify(err)
 	a.report(m)

@@ -1,3 +1,5 @@
+//go:build unix
+
 package main
 
 import (
@@ -27,7 +29,7 @@ func TestRenewalKeepsHandleTTL(t *testing.T) {
 
 func TestFailedAcquire(t *testing.T) {
 	e := newDaemonEnv(t)
-	e.launch("sh", "-c", "holdfast acquire --ttl 1h L >/dev/full").wantExit(74)
+	e.launch("sh", "-c", "holdfast acquire --ttl 1h L 1</dev/null").wantExit(74)
 	e.start("acquire", "--wait", "0", "--ttl", "1h", "L").wantExit(0)
 	e.launch("bash", "-c", `HOLDFAST_HANDLE=old
 		eval "$(holdfast acquire --wait 0 L)" || echo "status $?, $HOLDFAST_HANDLE."

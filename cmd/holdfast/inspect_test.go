@@ -1,3 +1,5 @@
+//go:build unix
+
 package main
 
 import (
@@ -30,7 +32,7 @@ func TestList(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 	e.start("__complete", "run", "or").wantExit(0, "orders/1\n")
-	e.launch("sh", "-c", "holdfast ls >/dev/full").wantExit(74, "cannot write the output")
+	e.launch("sh", "-c", "holdfast ls 1</dev/null").wantExit(74, "cannot write the output")
 }
 
 func TestDoctor(t *testing.T) {

@@ -26,6 +26,8 @@ type jobOptions struct {
 
 	names   []string
 	command []string
+
+	stdout, stderr *os.File // the command's output, if it is redirected
 }
 
 func (o *jobOptions) addFlags(cmd *cobra.Command) {
@@ -74,7 +76,7 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 	if err := a.validate(cmd, problems...); err != nil {
 		return nil, err
 	}
-	if err := supervise.Check(o.command[0]); err != nil {
+	if err := supervise.Check(o.command); err != nil {
 		return nil, err
 	}
 	host, _ := os.Hostname()
@@ -93,7 +95,7 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 	if len(o.names) == 0 {
 		c.disconnect()
 		a.stderr.flush()
-		return nil, execCommand(o.command)
+		return nil, supervise.Exec(o.command)
 	}
 	return c, nil
 }
@@ -127,7 +129,8 @@ func (a *app) runJob(o *jobOptions, leases []*holdfast.Lease) error {
 }
 
 func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervise.Command {
-	command := supervise.Command{Args: o.command, Grace: o.grace}
+	command := supervise.Command{Args: o.command, Grace: o.grace, Stdout: o.stdout, Stderr: o.stderr}
+	_, command.Deadline = firstToExpire(leases)
 	if o.onLost == "kill" {
 		command.Grace = 0
 	}

@@ -4,7 +4,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"errors"
 	"os"
 	"os/signal"
 	"sync/atomic"
@@ -28,7 +27,7 @@ type app struct {
 }
 
 func main() {
-	a := &app{out: bufio.NewWriter(os.Stdout), stderr: newAsyncWriter(syscall.Stderr)}
+	a := &app{out: bufio.NewWriter(os.Stdout), stderr: newAsyncWriter(os.Stderr)}
 	stopSignals := a.handleSignals()
 	cmd, err := a.rootCommand().ExecuteC()
 	stopSignals()
@@ -74,7 +73,7 @@ func (a *app) handleSignals() (stop func()) {
 
 func (a *app) flushOutput() error {
 	switch err := a.out.Flush(); {
-	case errors.Is(err, syscall.EPIPE):
+	case isBrokenPipe(err):
 		return signalError(syscall.SIGPIPE)
 	case err != nil:
 		return &message{Exit: exitOutput, Event: "output", Text: "cannot write the output: " + err.Error()}

@@ -7,12 +7,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/proctest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -21,13 +23,21 @@ import (
 // binary is the path of the holdfast executable under test.
 var binary string
 
+// TestMain runs this executable as holdfast if it has that name, and as a command if its first argument is "helper".
 func TestMain(m *testing.M) {
+	name := "holdfast"
+	if runtime.GOOS == "windows" {
+		name += ".exe"
+	}
+	if len(os.Args) > 2 && os.Args[1] == "helper" {
+		os.Exit(runHelper(os.Args[2], os.Args[3:]))
+	} else if filepath.Base(os.Args[0]) == name {
+		main()
+	}
 	dir, err := os.MkdirTemp("", "holdfast")
 	if err == nil {
-		binary = filepath.Join(dir, "holdfast")
-		build := exec.Command("go", "build", "-buildvcs=false", "-o", binary, ".")
-		build.Stderr = os.Stderr
-		err = build.Run()
+		binary = filepath.Join(dir, name)
+		err = copyExecutable(binary)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -36,6 +46,18 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	_ = os.RemoveAll(dir)
 	os.Exit(code)
+}
+
+func copyExecutable(to string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	data, err := os.ReadFile(self)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(to, data, 0o700)
 }
 
 // An env provides a store URL and an empty working directory. Creating one makes the test parallel.
@@ -108,7 +130,9 @@ func (e *env) launch(name string, args ...string) *process {
 		e.Fatal(err)
 	}
 	p := &process{Cmd: exec.Command(name, args...), env: e, output: output}
-	p.Env = append(os.Environ(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"), "HOLDFAST_STORE="+e.store)
+	path := filepath.Dir(binary) + string(os.PathListSeparator) + os.Getenv("PATH")
+	p.SysProcAttr = proctest.Attr()
+	p.Env = append(os.Environ(), "PATH="+path, "HOLDFAST_STORE="+e.store)
 	p.Dir, p.Stdout, p.Stderr = e.dir, output, output
 	if err := p.Start(); err != nil {
 		e.Fatal(err)

@@ -31,7 +31,7 @@ func (a *app) report(m *message) { a.stderr.writeError(a.formatMessage(*m)) }
 
 // interactive reports whether messages are displayed as text on a terminal.
 func (a *app) interactive() bool {
-	_, isTerminal := a.stderr.terminalWidth()
+	_, isTerminal := terminalWidth(os.Stderr)
 	return isTerminal && !a.json
 }
 

@@ -4,13 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -71,16 +68,4 @@ func (c *client) heldByEnclosingRun(name string) (bool, error) {
 func deadlockError(name, detail string) error {
 	text := fmt.Sprintf("an enclosing run holds %s %s; acquiring it again would deadlock", printable(name), detail)
 	return &message{Exit: exitUsage, Event: "usage", Name: name, Text: text}
-}
-
-// execCommand replaces this process with the command. It returns only on failure.
-func execCommand(command []string) error {
-	path, err := exec.LookPath(command[0])
-	if err == nil || errors.Is(err, exec.ErrDot) {
-		err = syscall.Exec(path, command, os.Environ())
-	}
-	if errors.Is(err, syscall.ENOEXEC) { // a script without a #! line
-		err = syscall.Exec("/bin/sh", append([]string{"sh", path}, command[1:]...), os.Environ())
-	}
-	return &supervise.Error{Status: supervise.StatusNotExecutable, Text: command[0] + ": cannot execute: " + err.Error()}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -128,17 +127,18 @@ func (a *app) runCaptured(
 	c *client, lease *holdfast.Lease, o *onceOptions,
 ) (result commandResult, outputErr, err error) {
 	limit := outputLimit(&o.runner)
-	stdout, err := captureOutput(syscall.Stdout, limit)
+	stdout, err := captureOutput(os.Stdout, limit)
 	if err != nil {
 		return result, nil, errors.Join(err, once.ErrNoEffect)
 	}
-	stderr, err := captureOutput(syscall.Stderr, limit)
+	stderr, err := captureOutput(os.Stderr, limit)
 	if err != nil {
 		return result, stdout.stop(), errors.Join(err, once.ErrNoEffect)
 	}
+	o.stdout, o.stderr = stdout.pipe, stderr.pipe
 	err = a.runJob(&o.jobOptions, []*holdfast.Lease{lease})
 	// Decide now: the command has finished, whatever happens while a slow reader drains its output.
-	lost, signaled := a.result.Expired || lease.Context().Err() != nil, a.ctx.Err() != nil || a.result.Status.Signaled()
+	lost, signaled := a.result.Expired || lease.Context().Err() != nil, a.ctx.Err() != nil || a.result.Signal != 0
 	outputErr = errors.Join(stdout.stop(), stderr.stop())
 	switch {
 	case err != nil: // the command could not be started

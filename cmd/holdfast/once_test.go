@@ -1,3 +1,5 @@
+//go:build unix
+
 package main
 
 import (
@@ -97,7 +99,7 @@ func TestOnceInterrupted(t *testing.T) {
 func TestOnceOutlivesItsReader(t *testing.T) {
 	e := newFileEnv(t)
 	e.launch("sh", "-c", "holdfast once pipe -- seq 100000 | head -1").wantExit(0)
-	e.launch("sh", "-c", "holdfast once full -- seq 100000 >/dev/full").wantExit(74, "no space left")
+	e.launch("sh", "-c", "holdfast once full -- seq 100000 1</dev/null").wantExit(74, "bad file descriptor")
 	for _, key := range []string{"pipe", "full"} {
 		e.start("once", key, "--", "false").wantExit(0, "\n99999\n100000\n")
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -48,7 +49,7 @@ func (c *client) updateStatusLine(ctx context.Context, name, label string) {
 			return
 		}
 		line := []rune(c.app.redact(m.Text))
-		if width, _ := stderr.terminalWidth(); width > 1 && len(line) >= width {
+		if width, _ := terminalWidth(os.Stderr); width > 1 && len(line) >= width {
 			line = line[:width-1]
 		}
 		stderr.writeInfo(eraseLine + string(line))

@@ -4,8 +4,6 @@ import (
 	"os"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -21,12 +19,8 @@ type asyncWriter struct {
 	hasErrors atomic.Bool // close must not discard the queue
 }
 
-// newAsyncWriter writes to a duplicate of fd, so that captureOutput does not record holdfast's own messages.
-func newAsyncWriter(fd int) *asyncWriter {
-	if duplicate, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3); err == nil {
-		fd = duplicate
-	}
-	w := &asyncWriter{file: os.NewFile(uintptr(fd), "stderr"), queue: make(chan func(), maxQueuedWrites)}
+func newAsyncWriter(file *os.File) *asyncWriter {
+	w := &asyncWriter{file: file, queue: make(chan func(), maxQueuedWrites)}
 	go func() {
 		for write := range w.queue {
 			write()
@@ -78,13 +72,4 @@ func (w *asyncWriter) drain(timeout <-chan time.Time) {
 	case <-done:
 	case <-timeout:
 	}
-}
-
-// terminalWidth returns the number of columns, which is 0 if unknown, and whether w writes to a terminal.
-func (w *asyncWriter) terminalWidth() (columns int, ok bool) {
-	size, err := unix.IoctlGetWinsize(int(w.file.Fd()), unix.TIOCGWINSZ)
-	if err != nil {
-		return 0, false
-	}
-	return int(size.Col), true
 }

@@ -84,7 +84,7 @@ func (a *app) validate(cmd *cobra.Command, problems ...error) error {
 	if warning != "" {
 		a.report(&message{Event: "warning", Text: "warning: " + warning})
 	}
-	a.store = "file://" + dir
+	a.store = "file://" + strings.NewReplacer("%", "%25", "#", "%23").Replace(dir) // valid in Windows user names
 	return err
 }
 

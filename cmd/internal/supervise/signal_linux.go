@@ -1,32 +1,25 @@
+//go:build !portable
+
 package supervise
 
 import (
-	"os"
 	"syscall"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
-// forwardedSignals are passed on to the command if only this process received them.
-var forwardedSignals = []syscall.Signal{
-	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
+func ignored(s syscall.Signal) bool {
+	const sigIgnore = 1 // SIG_IGN
+	return sigaction(s, nil) == sigIgnore
 }
 
-// Signals returns the signals that should cancel a wait for a lock: SIGHUP, SIGINT, SIGQUIT and SIGTERM, except any
-// that are being ignored, as under nohup. Catching an ignored signal would keep the command from inheriting that
-// setting.
-func Signals() []os.Signal { return notIgnored(forwardedSignals[:4]...) }
-
-func notIgnored(signals ...syscall.Signal) []os.Signal {
-	var out []os.Signal
-	for _, s := range signals {
-		if sigaction(s, nil) != sigIgnore {
-			out = append(out, s)
-		}
-	}
-	return out
+// dieBy terminates this process by the default action of s.
+func dieBy(s syscall.Signal) {
+	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // avoid a second core dump
+	sigaction(s, new([4]uint64))
+	raise(s)
 }
-
-const sigIgnore = 1 // SIG_IGN
 
 // sigaction returns the current handler for s and, if set is not nil, installs a new action. Package os/signal reports
 // the inherited setting for only a few signals.

@@ -1,18 +1,21 @@
-// Package supervise runs a command so that neither it nor its descendants outlive a lock. It requires Linux.
+// Package supervise runs a command so that neither it nor its descendants outlive a lock.
 //
 // The command is the child of a guard process, which is a second instance of the current executable. The guard
 // terminates all descendants when the command exits, when the lock is lost, and when this process dies, even by
-// SIGKILL. The command stays in the caller's process group and session, so the terminal, job control and nohup work
-// as usual.
+// SIGKILL.
+//
+// The guard's protocol and deadlines are the same everywhere. Each platform supplies a tree, which finds and kills the
+// descendants, and a child, which starts the command and passes signals to it. Linux uses a subreaper, Windows a job
+// object, and macOS a process group. The build tag "portable" selects the process group on Linux too, for testing.
 //
 // Call [Check] before acquiring the lock and [Start] afterward. Report every new deadline with [Run.Extend], and a lost
 // lock with [Run.Terminate]. Release the lock only after [Run.Wait] returns.
 //
-// If this process was started with SIGHUP, SIGINT, SIGTSTP, SIGTTIN or SIGTTOU ignored, the command ignores them too,
-// and it ignores SIGQUIT along with SIGINT. The Go runtime resets other signals, such as SIGTERM and SIGPIPE.
+// If this process was started with SIGHUP or SIGINT ignored, the command ignores them too, and it ignores SIGQUIT along
+// with SIGINT. On Linux, the same goes for SIGTSTP, SIGTTIN and SIGTTOU. The Go runtime resets other signals.
 //
-// This package reaps all children of the process, so a program must not use os/exec after its first call to Start, or
-// at all when running as PID 1.
+// On Linux, this package reaps all children of the process, so a program must not use os/exec after its first call to
+// Start, or at all when running as PID 1.
 package supervise
 
 import (
@@ -27,6 +30,10 @@ type Command struct {
 	Env   []string      // NAME=value entries that extend or override the environment
 	Files []*os.File    // lock files to keep open in the guard and the command
 	Grace time.Duration // time between SIGTERM and SIGKILL
+
+	Deadline       time.Time // the lock's initial deadline, or zero if it has none; see Run.Extend
+	Stdout, Stderr *os.File  // nil selects this process's own
+
 	// Notify, if not nil, is called by Wait with an event and a human-readable message. The events are "leftover"
 	// (descendants outlived the command and are being terminated), "stuck" (some processes cannot be killed) and
 	// "guard" (the guard was killed, so the command is being killed too).
@@ -48,23 +55,38 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
+func cannotExecute(path string, err error) *Error {
+	return &Error{StatusNotExecutable, path + ": cannot execute: " + err.Error()}
+}
+
 // A Result describes how a command exited.
 type Result struct {
-	Err     *Error             // non-nil if the command could not be started
-	Expired bool               // the command was terminated because of the deadline set by Extend
-	Status  syscall.WaitStatus // the command's status, or SIGKILL if the guard was killed
+	Err     *Error         // non-nil if the command could not be started
+	Expired bool           // the command was terminated because of the deadline set by Extend
+	Signal  syscall.Signal // the signal that terminated the command, if any; SIGKILL if the guard was killed
+
+	exitCode int
 }
 
 // Exited returns the result of a command that exited normally with the given code.
-func Exited(code int) Result { return Result{Status: syscall.WaitStatus(code << 8)} }
+func Exited(code int) Result { return Result{exitCode: code} }
 
 // Code returns the exit status as a shell reports it, which is 128+n for a command terminated by signal n.
 func (r Result) Code() int {
 	switch {
 	case r.Err != nil:
 		return r.Err.Status
-	case r.Status.Signaled():
-		return 128 + int(r.Status.Signal())
+	case r.Signal != 0:
+		return 128 + int(r.Signal)
 	}
-	return r.Status.ExitStatus()
+	return r.exitCode
+}
+
+// Exit terminates this process with the command's exit status or, if possible, its signal. Dying by the same signal
+// lets Ctrl-C abort an enclosing shell script. Exit does not print Err.
+func (r Result) Exit() {
+	if r.Err == nil && r.Signal != 0 {
+		dieBy(r.Signal)
+	}
+	os.Exit(r.Code())
 }

@@ -87,3 +87,23 @@ func TestHangup(t *testing.T) {
 		}
 	}
 }
+
+// The command can read the terminal even from a pipeline, and the script can read it afterward.
+func TestTerminalIsShared(t *testing.T) {
+	for _, pipe := range []string{"", "| cat"} {
+		term := onTerminal(t, "sh", "-c", `$RUN sh -c 'read x; echo command $x' `+pipe+`; read x; echo script $x`)
+		term.send("one\ntwo\n")
+		term.waitForOutput("command one")
+		term.waitForOutput("script two")
+		term.wantExit(0)
+	}
+}
+
+// Another program in the pipeline, such as a pager, keeps the terminal, and Ctrl-C still reaches the command.
+func TestPipeline(t *testing.T) {
+	term := onTerminal(t, "bash", "-c", `$RUN sh -c 'echo; exec sleep 600' | (read; read x </dev/tty; echo pager $x; cat)`)
+	term.send("one\n")
+	term.waitForOutput("pager one")
+	term.send("\x03")
+	term.wantExit(130)
+}

@@ -1,3 +1,5 @@
+//go:build linux || darwin
+
 package supervise
 
 import (
@@ -6,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -23,12 +26,16 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "run" {
 		run(os.Args[2:])
 	}
+	if len(os.Args) > 1 && os.Args[1] == "setsid" { // macOS lacks this utility
+		syscall.Setsid()
+		fail(Exec(os.Args[2:]))
+	}
 	// Under nohup or in a background job these signals are ignored, and children would inherit that. A caught signal
 	// reverts to its default action in children.
 	for _, s := range []syscall.Signal{
 		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU,
 	} {
-		if sigaction(s, nil) == sigIgnore {
+		if ignored(s) || slices.Contains(stopSignals, s) {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
 	}
@@ -41,7 +48,7 @@ func run(args []string) {
 	grace := flags.Duration("grace", time.Minute, "")
 	extend := flags.Duration("extend", 0, "")
 	_ = flags.Parse(args)
-	if err := Check(flags.Arg(0)); err != nil {
+	if err := Check(flags.Args()); err != nil {
 		fail(err)
 	}
 	f, err := os.OpenFile(os.Getenv("LOCK"), os.O_RDWR|os.O_CREATE, 0o600)

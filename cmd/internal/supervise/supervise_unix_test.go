@@ -1,3 +1,5 @@
+//go:build linux || darwin
+
 package supervise
 
 import (
@@ -26,14 +28,14 @@ func TestStatus(t *testing.T) {
 		{"sh -c 'exit 255'", 255, ""},
 		{"sh -c 'kill -INT $$'", 130, ""},
 		{"sh -c 'kill -QUIT $$'", 131, ""},
-		{"sh -c 'kill -USR1 $$'", 138, ""},
+		{"sh -c 'kill -USR1 $$'", 128 + int(syscall.SIGUSR1), ""},
 		{"sh -c 'kill -KILL $$'", 137, ""},
 		{"no-such-program", 127, "run: no-such-program: command not found\n"},
 		{"/no/such/program", 127, "run: /no/such/program: command not found\n"},
 		{"/etc/passwd", 126, "run: /etc/passwd: cannot execute: permission denied\n"},
 		{write("dos", "#!/bin/sh\r\n"), 127, "run: " + dir + `/dos: its interpreter "/bin/sh\r" does not exist` + "\n"},
 		{write("plain", "echo $1\n") + " word", 0, "word\n"},
-		{write("odd", "#!/etc"), 126, "run: " + dir + "/odd: cannot execute: permission denied\n"},
+		{write("odd", "#!/etc\n"), 126, "run: " + dir + "/odd: cannot execute: permission denied\n"},
 		// A descendant that is about to exit is allowed to finish.
 		{"bash -c 'exec > >(sleep 0.01; cat); echo last'", 0, "last\n"},
 	} {
@@ -43,21 +45,16 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// Daemons are terminated too, even if they ignore SIGTERM.
-func TestLeftoverProcesses(t *testing.T) {
-	out := start(t, "sh", "-c", `exec $RUN -grace 200ms sh -c '
-		setsid sleep 60 & (trap "" TERM; setsid sh -c "sleep 61; sleep 62" &); exit 3'`).wantExit(3)
-	if !strings.HasPrefix(out, "leftover: ") || !strings.Contains(out, `"sleep" (pid `) {
-		t.Errorf("output %q", out)
-	}
-}
-
 // No descendant survives, whichever process is killed.
 func TestKill(t *testing.T) {
 	for i, victim := range []string{"run", "guard", "command"} {
 		t.Run(victim, func(t *testing.T) {
+			orphan := "sleep 600"
+			if subreaper {
+				orphan = "$SETSID " + orphan
+			}
 			j := start(t, "sh", "-c", `exec $RUN -grace 100ms sh -c '
-				(setsid sleep 60 &); (trap "" TERM; sleep 60 &); echo $$ >$LOCK.pid; echo up; sleep 60; true'`)
+				(`+orphan+` &); (trap "" TERM; sleep 60 &); echo $$ >$LOCK.pid; echo up; sleep 60; true'`)
 			run, guard, command := j.waitStarted()
 			_ = syscall.Kill([]int{run, guard, command}[i], syscall.SIGKILL)
 			j.waitFor("the lock to be free", j.lockIsFree)
@@ -120,23 +117,5 @@ func TestSignalsOnce(t *testing.T) {
 				t.Errorf("output %q", out)
 			}
 		})
-	}
-}
-
-// The command inherits ignored signals, limits, descriptors and variables unchanged.
-func TestInherits(t *testing.T) {
-	out := start(t, "bash", "-c", `
-		trap "" HUP INT QUIT TSTP TTIN; exec 3</dev/null 9</dev/null
-		export EMPTY= TWO=$'a\nb' ADDED=before; f() { echo; }; export -f f
-		probe() {
-			"$@" grep SigIgn /proc/self/status
-			"$@" sh -c "ulimit -n; umask; pwd"
-			"$@" find /proc/self/fd ! -lname "*/lock" ! -lname "/proc/*" -printf "%f "
-			"$@" env | grep -v ^_= | sort
-		}
-		probe; echo =====; probe $RUN`).wantExit(0)
-	bare, wrapped, _ := strings.Cut(out, "=====\n")
-	if want := strings.Replace(bare, "ADDED=before", "ADDED=by run", 1); wrapped != want || bare == want {
-		t.Errorf("got %s\nwant %s", wrapped, want)
 	}
 }

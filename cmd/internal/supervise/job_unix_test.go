@@ -1,16 +1,17 @@
+//go:build linux || darwin
+
 package supervise
 
 import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // A job is a program started by a test.
@@ -36,6 +37,7 @@ func launch(t *testing.T, terminal *os.File, name string, args ...string) *job {
 	}
 	defer output.Close()
 	j.Env = append(os.Environ(), "RUN="+os.Args[0]+" run", "LOCK="+filepath.Join(j.dir, "lock"),
+		"SETSID="+os.Args[0]+" setsid",
 		"PS1=ready> ", "TERM=dumb", "GORACE=atexit_sleep_ms=0") // the race detector sleeps at each exit
 	j.Dir, j.Stdout, j.Stderr = j.dir, output, output
 	j.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -90,11 +92,15 @@ func (j *job) waitStarted() (run, guard, command int) {
 	j.t.Helper()
 	j.waitForOutput("up")
 	command, _ = strconv.Atoi(strings.TrimSpace(j.read("lock.pid")))
-	_, guard = readProcess(command)
-	_, run = readProcess(guard)
+	parents := map[int]int{}
+	for _, p := range processTable() {
+		parents[p.pid] = p.parent
+	}
+	guard = parents[command]
+	run = parents[guard]
 	j.waitFor("the guard", func() bool {
 		group, err := syscall.Getpgid(guard)
-		want, _ := syscall.Getpgid(run)
+		want, _ := syscall.Getpgid(command)
 		return err == nil && group == want
 	})
 	return run, guard, command
@@ -106,7 +112,8 @@ func (j *job) wantExit(code int) (output string) {
 	j.t.Helper()
 	_ = j.Wait()
 	status, _ := j.ProcessState.Sys().(syscall.WaitStatus)
-	if got := (Result{Status: status}).Code(); got != code || status.Signaled() != (code > 128 && code < 160) {
+	signaled := code > 128 && code < 160 && (subreaper || slices.Contains([]int{129, 130, 137, 143}, code))
+	if resultOf(status).Code() != code || status.Signaled() != signaled {
 		j.t.Errorf("exited with %v, want %d", j.ProcessState, code)
 	}
 	if !j.lockIsFree() {
@@ -122,59 +129,4 @@ func (j *job) lockIsFree() bool {
 	}
 	defer f.Close()
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
-}
-
-// A terminal is a job that runs on a pseudoterminal.
-type terminal struct {
-	*job
-	master *os.File
-	closed chan struct{} // closed when all output has been copied
-}
-
-func onTerminal(t *testing.T, name string, args ...string) terminal {
-	t.Helper()
-	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	master := os.NewFile(uintptr(fd), "/dev/ptmx")
-	t.Cleanup(func() { master.Close() })
-	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	slave, err := os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer slave.Close()
-	j := launch(t, slave, name, args...)
-	screen, err := os.OpenFile(filepath.Join(j.dir, "output"), os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed := make(chan struct{})
-	go func() {
-		_, _ = screen.ReadFrom(master) // returns when the last process on the terminal exits
-		_ = screen.Close()
-		close(closed)
-	}()
-	return terminal{j, master, closed}
-}
-
-func (t terminal) wantExit(code int) (output string) {
-	t.t.Helper()
-	t.job.wantExit(code)
-	<-t.closed
-	return t.read("output")
-}
-
-func (t terminal) send(keys string) {
-	t.t.Helper()
-	if _, err := t.master.WriteString(keys); err != nil {
-		t.t.Fatal(err)
-	}
 }

@@ -1,0 +1,171 @@
+package supervise
+
+import (
+	"bufio"
+	"fmt"
+	"math"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// guardName is the guard's process name. It omits "holdfast" so that killing processes by that name spares the guard.
+const guardName = "lock-guard"
+
+const (
+	never = time.Duration(math.MaxInt64)
+	// leftoverDelay is how long descendants get to exit by themselves after the command, such as a tee that is writing
+	// the last lines of a log.
+	leftoverDelay = 200 * time.Millisecond
+)
+
+// forwardDelay is how long the guard waits before forwarding a signal that the parent received. If the guard receives
+// the same signal in the meantime, it was sent to the process group and the command already has it.
+var forwardDelay = 50 * time.Millisecond
+
+func init() {
+	initPlatform()
+	if len(os.Args) > 4 && os.Args[0] == guardName {
+		runGuard(os.Args[1], os.Args[2], os.Args[3], os.Args[4:])
+	}
+}
+
+// guardArgs returns the guard's command line. The first two inherited descriptors are its request and event pipes.
+func guardArgs(inherit []uintptr, args []string) []string {
+	return append([]string{guardName, strings.Trim(fmt.Sprint(inherit), "[]")}, args...)
+}
+
+// A guard is the state of the guard process, owned by one goroutine. Points in time are readings of the now function.
+type guard struct {
+	killer
+	command child
+	running bool // the command has not exited
+	result  Result
+	grace   time.Duration
+
+	deadline       time.Duration // when the lock can no longer be trusted
+	termAt, killAt time.Duration // when to send SIGTERM and SIGKILL to all descendants
+	deliveredAt    map[syscall.Signal]time.Duration
+}
+
+// runGuard is the main function of the guard process. It does not return.
+func runGuard(descriptors, grace, path string, args []string) {
+	signals := make(chan os.Signal, 16)
+	signal.Notify(signals, notIgnored(slices.Concat(forwardedSignals, stopSignals)...)...)
+	var inherited []uintptr
+	for field := range strings.FieldsSeq(descriptors) {
+		fd, _ := strconv.Atoi(field)
+		inherited = append(inherited, uintptr(fd))
+	}
+	requests, events := openPipe(inherited[0]), openPipe(inherited[1])
+	g := &guard{deadline: never, termAt: never, killAt: never, deliveredAt: map[syscall.Signal]time.Duration{}}
+	g.tree = &g.command.tree
+	g.grace, _ = time.ParseDuration(grace)
+	g.notify = func(event, text string) { _, _ = fmt.Fprintln(events, event, text) }
+	if err := g.command.start(path, args, inherited[2:]); err != nil {
+		g.notify(strconv.Itoa(err.Status), err.Text)
+	} else {
+		g.running = true
+		g.loop(requests, signals)
+		g.notify("exited", fmt.Sprintf("%d %d", g.result.exitCode, g.result.Signal))
+	}
+	// The signal that terminated the command may not have been handled yet.
+	signal.Notify(make(chan os.Signal, 1), notIgnored(slices.Concat(forwardedSignals, stopSignals)...)...)
+	for signal.Stop(signals); len(signals) > 0; {
+		g.handleSignal(<-signals)
+	}
+	g.command.finish()
+	os.Exit(0)
+}
+
+func (g *guard) loop(pipe *os.File, signals <-chan os.Signal) {
+	changes, requests, relayed := make(chan syscall.WaitStatus), make(chan string), make(chan syscall.Signal)
+	go g.command.wait(changes)
+	go func() {
+		for lines := bufio.NewScanner(pipe); lines.Scan(); {
+			requests <- lines.Text()
+		}
+		close(requests)
+	}()
+	for {
+		select {
+		case status, ok := <-changes:
+			if !ok {
+				return
+			}
+			if result, exited := g.command.handleStatus(status); exited {
+				g.result, g.running = result, false
+				g.termAt = min(g.termAt, now()+leftoverDelay)
+			}
+		case request, ok := <-requests:
+			verb, number, _ := strings.Cut(request, " ")
+			n, _ := strconv.ParseInt(number, 10, 64)
+			switch {
+			case !ok: // the parent has died
+				requests, g.killAt = nil, 0
+			case verb == "signal" && slices.Contains(jobControlSignals, syscall.Signal(n)):
+				g.command.control(syscall.Signal(n))
+			case verb == "signal":
+				time.AfterFunc(forwardDelay, func() { relayed <- syscall.Signal(n) })
+			case verb == "deadline":
+				g.extend(time.Duration(n))
+			case g.killAt == never: // "terminate"
+				g.termAt = 0
+			}
+		case s := <-signals:
+			g.handleSignal(s)
+		case s := <-relayed:
+			if g.running && now()-g.deliveredAt[s] > 10*forwardDelay { // allow for a slow parent
+				g.deliveredAt[s] = now()
+				g.command.forward(s)
+			}
+		case <-time.After(g.nextWakeup()):
+		}
+		g.enforceDeadlines()
+	}
+}
+
+// handleSignal records a signal that the guard received.
+func (g *guard) handleSignal(s os.Signal) {
+	if n, _ := s.(syscall.Signal); g.command.observe(n) {
+		g.deliveredAt[n] = now()
+	}
+}
+
+func (g *guard) extend(deadline time.Duration) {
+	g.deadline = deadline
+	if g.running && g.killAt == never {
+		g.termAt = deadline - min(g.grace, (deadline-now())*3/10)
+	}
+}
+
+// enforceDeadlines sends any SIGTERM or SIGKILL that is due.
+func (g *guard) enforceDeadlines() {
+	t := now()
+	if t >= g.termAt {
+		if g.running && g.termAt > 0 {
+			g.notify("expired", "")
+		}
+		g.termAt, g.killAt = never, min(g.killAt, t+g.grace)
+		names := describe(g.tree.terminate())
+		if !g.running && names != "" {
+			g.notify("leftover", "terminating leftover processes: "+names)
+		}
+	}
+	if t >= min(g.killAt, g.deadline) {
+		g.sweep()
+	}
+}
+
+// nextWakeup returns how long the guard can sleep before it must call enforceDeadlines.
+func (g *guard) nextWakeup() time.Duration {
+	wait := max(min(g.termAt, g.killAt, g.deadline)-now(), g.sweepInterval())
+	if g.deadline != never { // timers do not advance while the machine is suspended
+		wait = min(wait, 250*time.Millisecond)
+	}
+	return wait
+}

@@ -1,0 +1,124 @@
+//go:build !portable
+
+package supervise
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"runtime"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// jobControlSignals are caught by the guard's parent, because the guard stops it once the command has stopped.
+var jobControlSignals = []syscall.Signal{syscall.SIGTSTP}
+
+// A tree is the set of this process's descendants. None can escape, because the guard and its parent are subreapers.
+type tree struct {
+	guard int // process ID; set only in the parent
+}
+
+func (t *tree) startGuard(inherit []uintptr, args []string, attr *syscall.ProcAttr) (err error) {
+	startReaper()
+	// Adopt the guard's descendants if it is killed.
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return err
+	}
+	// A separate process group shields the guard from Ctrl-C until it handles signals. Group 0 belongs to another PID
+	// namespace and could not be rejoined.
+	attr.Sys = &syscall.SysProcAttr{Setpgid: syscall.Getpgrp() != 0}
+	t.guard, err = forkGuard("/proc/self/exe", inherit, args, attr)
+	return err
+}
+
+func (t *tree) waitForGuard() {
+	for err := error(unix.EINTR); errors.Is(err, unix.EINTR); {
+		err = unix.Waitid(unix.P_PID, t.guard, nil, unix.WEXITED|unix.WNOWAIT, nil)
+	}
+}
+
+// members returns all descendants of this process, including any that predate Start.
+func (*tree) members() []process {
+	children := map[int][]process{}
+	for _, p := range processTable() {
+		children[p.parent] = append(children[p.parent], p)
+	}
+	found := children[os.Getpid()]
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].pid]...)
+	}
+	return found
+}
+
+// empty reports whether this process has no children, which for a subreaper means no descendants. Scanning /proc
+// instead could miss a process whose parent exits during the scan.
+func (*tree) empty() bool {
+	err := unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
+	return errors.Is(err, unix.ECHILD)
+}
+
+func (*tree) close() {}
+
+// A child is the guard's command. It stays in the parent's process group and session, so the terminal, job control and
+// nohup work as usual.
+type child struct {
+	tree   tree
+	pid    int
+	parent int // the guard's parent
+}
+
+// start starts the command in the parent's process group and then joins that group. This order ensures that any group
+// signal the guard receives has also reached the command.
+func (c *child) start(path string, args []string, _ []uintptr) (failure *Error) {
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the command exits
+	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0)
+	c.parent = os.Getppid()
+	group, err := syscall.Getpgid(c.parent)
+	if err := cmp.Or(err, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)); err != nil {
+		return cannotExecute(path, err)
+	}
+	sys := &syscall.SysProcAttr{Setpgid: group != 0, Pgid: group, Pdeathsig: syscall.SIGKILL}
+	if c.pid, failure = forkCommand(path, args, sys); failure == nil && group != 0 {
+		_ = syscall.Setpgid(0, group)
+	}
+	return failure
+}
+
+// wait reaps all children, sends the command's status changes, and closes the channel when no children remain. Orphans
+// are reparented to the guard before their parent can be reaped, so at that point all descendants have exited.
+func (c *child) wait(changes chan<- syscall.WaitStatus) {
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
+		if errors.Is(err, syscall.ECHILD) {
+			close(changes)
+			return
+		}
+		if pid == c.pid {
+			changes <- status
+		}
+	}
+}
+
+// handleStatus reports whether the command has exited. It also stops and continues the parent along with the command,
+// so that the shell's job control sees them as one job.
+func (c *child) handleStatus(status syscall.WaitStatus) (result Result, exited bool) {
+	if !status.Stopped() {
+		c.signalParent(syscall.SIGCONT)
+	} else if status.StopSignal() != syscall.SIGSTOP { // which is aimed at the command alone, unlike Ctrl-Z
+		c.signalParent(syscall.SIGSTOP)
+	}
+	return resultOf(status), status.Exited() || status.Signaled()
+}
+
+// observe reports whether a signal that the guard received has also reached the command.
+func (c *child) observe(syscall.Signal) bool { return inProcessGroup(c.pid) }
+
+func (c *child) forward(s syscall.Signal) { _ = syscall.Kill(c.pid, s) }
+
+// control does nothing, because job control signals reach the command directly.
+func (*child) control(syscall.Signal) {}
+
+func (*child) finish() {}

@@ -1,0 +1,37 @@
+//go:build !portable
+
+package supervise
+
+import (
+	"strings"
+	"testing"
+)
+
+const subreaper = true
+
+// Daemons are terminated too, even if they ignore SIGTERM.
+func TestLeftoverDaemons(t *testing.T) {
+	out := start(t, "sh", "-c", `exec $RUN -grace 200ms sh -c '
+		setsid sleep 60 & (trap "" TERM; setsid sh -c "sleep 61; sleep 62" &); exit 3'`).wantExit(3)
+	if !strings.HasPrefix(out, "leftover: ") || !strings.Contains(out, `"sleep" (pid `) {
+		t.Errorf("output %q", out)
+	}
+}
+
+// The command inherits ignored signals, limits, descriptors and variables unchanged.
+func TestInherits(t *testing.T) {
+	out := start(t, "bash", "-c", `
+		trap "" HUP INT QUIT TSTP TTIN; exec 3</dev/null 9</dev/null
+		export EMPTY= TWO=$'a\nb' ADDED=before; f() { echo; }; export -f f
+		probe() {
+			"$@" grep SigIgn /proc/self/status
+			"$@" sh -c "ulimit -n; umask; pwd"
+			"$@" find /proc/self/fd ! -lname "*/lock" ! -lname "/proc/*" -printf "%f "
+			"$@" env | grep -v ^_= | sort
+		}
+		probe; echo =====; probe $RUN`).wantExit(0)
+	bare, wrapped, _ := strings.Cut(out, "=====\n")
+	if want := strings.Replace(bare, "ADDED=before", "ADDED=by run", 1); wrapped != want || bare == want {
+		t.Errorf("got %s\nwant %s", wrapped, want)
+	}
+}

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Chaos tests Holdfast's guarantees by injecting faults into real servers while worker processes acquire locks.
 // It requires Linux, root, iproute2 and nftables, and must be run inside the checkout:
 //

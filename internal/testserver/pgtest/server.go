@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package pgtest starts real PostgreSQL servers for tests and benchmarks.
 //
 // The environment variable HOLDFAST_TEST_POSTGRES selects the installation: a directory name under .tools, or "system"

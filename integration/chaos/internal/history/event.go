@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package history records what lock clients observe during a fault test and checks it against Holdfast's guarantees.
 // The approach follows Jepsen (https://jepsen.io), except that all processes share one monotonic clock, so the checker
 // can compare intervals directly instead of searching for a linearization.

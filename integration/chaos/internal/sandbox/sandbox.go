@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package sandbox simulates a network of hosts with Linux namespaces. It requires root, iproute2 and nftables.
 //
 // A sandbox is a child process with private PID, network, mount and IPC namespaces. It has no route to the outside and

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package topology starts store deployments in a sandbox and injects faults into them.
 //
 // To add a deployment, implement [Cluster] and add a [Topology] to [All].

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package worker implements the client processes of a fault test. A worker runs every workload that the store
 // supports, using only Holdfast's public API, and records what it observes.
 package worker
@@ -15,7 +17,6 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
-
 
 // Open returns a client for a store URL. It retries until ctx is done while the store is unavailable.
 func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {

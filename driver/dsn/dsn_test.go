@@ -2,6 +2,7 @@ package dsn
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,6 +44,7 @@ func TestPasswordFileIsReread(t *testing.T) {
 }
 
 func TestErrListsAllProblemsWithoutPassword(t *testing.T) {
+	_, missing := os.ReadFile("/none")
 	for raw, want := range map[string]string{
 		"http://h":                           "begin with etcd://",
 		"etcd://":                            "host 1",
@@ -53,8 +55,8 @@ func TestErrListsAllProblemsWithoutPassword(t *testing.T) {
 		"etcd://u:%secret@h":                 "%xx",
 		"etcd://u:sec?secret=1@h":            "%xx",
 		"etcd://h?mode=c&x=1&y=2&ca=none":    `tls=true; mode must be a or b, not "c"; unknown parameter "x"; unknown`,
-		"etcds://h?ca=/none&cert=/none&x=1":  `cert and key: open /none: no such file or directory; open /none: no such`,
-		"etcd://h?password_file=/none&tls=1": "open /none: no such file or directory; tls must be false or true",
+		"etcds://h?ca=/none&cert=/none&x=1":  fmt.Sprintf("cert and key: %v; %[1]v", missing),
+		"etcd://h?password_file=/none&tls=1": missing.Error() + "; tls must be false or true",
 	} {
 		u := Parse(raw, "2379", "etcd")
 		u.Credentials()

@@ -38,7 +38,13 @@ test: ## test every module; needs only Go
 test-all: servers check ## lint and run every test, with the race detector and real servers; needs root
 	$(GOTEST) -p=2 -tags=integration -race $(LIBRARIES:%=%/...)
 	$(GOTEST) -p=2 -tags=integration $$(go list -tags=integration $(PROGRAMS:%=%/...) | grep -v '/chaos$$')
+	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 	$(GOTEST) -tags=integration ./integration/chaos
+
+.PHONY: test-windows
+test-windows: ## run the tests of "make test" for Windows under Wine; needs root to install Wine
+	scripts/install-test-deps windows
+	scripts/test-windows -shuffle=on -timeout=20m $(TESTFLAGS) work
 
 .PHONY: test-matrix
 test-matrix: ## test the drivers against the server versions that test-all does not cover
@@ -56,7 +62,13 @@ chaos: servers ## run the fault campaign as root and update docs/reference/fault
 check: lint ## lint, verify each go.mod, and cross-compile
 	scripts/modules check
 	GOOS=darwin go build . ./driver ./store/memlock ./store/filelock
-	GOOS=windows go build . ./driver ./store/memlock
+	GOOS=windows go build . ./driver ./store/memlock ./store/filelock
+
+.PHONY: vet
+vet: ## vet every module and its tests for Linux, macOS and Windows
+	GOOS=linux go vet -tags=integration work
+	GOOS=darwin GOARCH=arm64 go vet work
+	GOOS=windows GOARCH=amd64 go vet work
 
 .PHONY: lint
 lint: $(GOLANGCI) ## check formatting and run the linters

@@ -89,6 +89,7 @@ type child struct {
 	tree                tree
 	pid                 int
 	parent, parentGroup int
+	stops               stopDetector
 
 	interactive bool                    // the command gets the terminal without asking for it
 	sent        map[syscall.Signal]bool // signals that the guard has sent to its own group but not yet received
@@ -134,7 +135,10 @@ func (c *child) handleStatus(status syscall.WaitStatus) (result Result, exited b
 		return resultOf(status), true
 	case s == syscall.SIGTSTP:
 		c.suspendParentGroup()
-	case s != syscall.SIGTTIN && s != syscall.SIGTTOU: // SIGSTOP is aimed at the command alone
+	case s != syscall.SIGTTIN && s != syscall.SIGTTOU: // on macOS, StopSignal does not report SIGSTOP
+		if c.stops.record(syscall.SIGSTOP) {
+			c.suspendParentGroup()
+		}
 	case moveTerminal(c.parentGroup, c.tree.guard):
 		c.signalGroup(syscall.SIGCONT)
 	default:
@@ -164,6 +168,9 @@ func (c *child) suspendParentGroup() {
 func (c *child) observe(s syscall.Signal) bool {
 	if isKeyboardSignal(s) && !c.sent[s] && foregroundGroup() == c.tree.guard {
 		c.signalParentGroup(s)
+	}
+	if s == syscall.SIGTSTP && c.stops.record(s) {
+		c.suspendParentGroup()
 	}
 	delete(c.sent, s)
 	return inProcessGroup(c.pid)

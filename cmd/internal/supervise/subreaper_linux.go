@@ -67,6 +67,7 @@ type child struct {
 	tree   tree
 	pid    int
 	parent int // the guard's parent
+	stops  stopDetector
 }
 
 // start starts the command in the parent's process group and then joins that group. This order ensures that any group
@@ -107,14 +108,19 @@ func (c *child) wait(changes chan<- syscall.WaitStatus) {
 func (c *child) handleStatus(status syscall.WaitStatus) (result Result, exited bool) {
 	if !status.Stopped() {
 		c.signalParent(syscall.SIGCONT)
-	} else if status.StopSignal() != syscall.SIGSTOP { // which is aimed at the command alone, unlike Ctrl-Z
+	} else if s := status.StopSignal(); s != syscall.SIGSTOP || c.stops.record(s) {
 		c.signalParent(syscall.SIGSTOP)
 	}
 	return resultOf(status), status.Exited() || status.Signaled()
 }
 
 // observe reports whether a signal that the guard received has also reached the command.
-func (c *child) observe(syscall.Signal) bool { return inProcessGroup(c.pid) }
+func (c *child) observe(s syscall.Signal) bool {
+	if s == syscall.SIGTSTP && c.stops.record(s) {
+		c.signalParent(syscall.SIGSTOP)
+	}
+	return inProcessGroup(c.pid)
+}
 
 func (c *child) forward(s syscall.Signal) { _ = syscall.Kill(c.pid, s) }
 

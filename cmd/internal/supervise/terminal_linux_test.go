@@ -1,6 +1,8 @@
 package supervise
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 )
@@ -8,7 +10,7 @@ import (
 // A Ctrl-C that kills the command also aborts the enclosing script.
 func TestInterruptAbortsScript(t *testing.T) {
 	for _, shell := range []string{"bash", "sh"} {
-		term := onTerminal(t, shell, "-c", `for i in 1 2 3; do $RUN sh -c 'echo "u"p; sleep 60'; done; echo "went" on`)
+		term := onTerminal(t, shell, "-c", `for i in 1 2 3; do $RUN sh -c 'echo "u"p; read x'; done; echo "went" on`)
 		term.waitForOutput("up")
 		term.send("\x03")
 		if out := term.wantExit(130); strings.Contains(out, "went on") || strings.Count(out, "up") != 1 {
@@ -101,9 +103,29 @@ func TestTerminalIsShared(t *testing.T) {
 
 // Another program in the pipeline, such as a pager, keeps the terminal, and Ctrl-C still reaches the command.
 func TestPipeline(t *testing.T) {
-	term := onTerminal(t, "bash", "-c", `$RUN sh -c 'echo; exec sleep 600' | (read; read x </dev/tty; echo pager $x; cat)`)
+	term := onTerminal(t, "bash", "-c", `$RUN sh -c 'echo; exec sleep 600' | (read; exec sed "s/^/pager /" /dev/tty)`)
 	term.send("one\n")
 	term.waitForOutput("pager one")
 	term.send("\x03")
 	term.wantExit(130)
+}
+
+// Ctrl-Z also stops a command that responds to it with SIGSTOP, as a nested run does, and an enclosing script.
+func TestJobControlNested(t *testing.T) {
+	for _, outer := range []string{"$RUN env LOCK=$LOCK.inner", `sh -c '"$@"; true' sh`} {
+		term := onTerminal(t, "bash", "--norc", "--noprofile", "-i")
+		term.waitForOutput("ready> ")
+		term.send(outer + ` $RUN sh -c 'echo $$ >lock.pid; echo "u"p; read x; echo "read" $x'` + "\n")
+		run, _, _ := term.waitStarted()
+		term.send("\x1a")
+		term.waitFor("the inner run to stop", func() bool { // the shell waits only for the script
+			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", run))
+			return strings.Contains(string(stat), ") T")
+		})
+		term.waitForOutput("Stopped")
+		term.waitForOutput("ready> ")
+		term.send("fg; exit\none\n")
+		term.waitForOutput("read one")
+		term.wantExit(0)
+	}
 }

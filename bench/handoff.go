@@ -33,10 +33,6 @@ func measureHandoff(j *job, st *store, lib *library) (sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	rtt, err := measureRoundTrip(j.RTT)
-	if err != nil {
-		return nil, err
-	}
 	locks := make([]lockFunc, j.Clients)
 	for i := range locks {
 		if locks[i], err = lib.open(net.addrs(), j.Clients); err != nil {
@@ -71,7 +67,7 @@ func measureHandoff(j *job, st *store, lib *library) (sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	s["rtt_ms"], s["gap_rtt"] = rtt, s["gap_ms"]/rtt
+	s["gap_rtt"] = s["gap_ms"] / j.RoundTripMillis
 	s["requests_per_grant"] = float64(st.protocol.count(sentAfter)-st.protocol.count(sentBefore)) / s["grants"]
 	s["machine_cpu_pct"] = u.percent(u.machine)
 	return s, nil

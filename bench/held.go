@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime"
 	"strconv"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -35,7 +36,7 @@ func measureHeld(j *job, _ *store, lib *library) (sample, error) {
 		return nil, err
 	}
 	runtime.GC()
-	u, err := observe(renewalInterval, nil)
+	u, err := observe(renewalInterval+time.Second, nil) // Holdfast renews at the first tick after the interval
 	if err != nil {
 		return nil, err
 	}

@@ -23,8 +23,9 @@ type job struct {
 	cellID
 	settings
 
-	Addrs      []string
-	ProfileDir string
+	Addrs           []string
+	RoundTripMillis float64 // as measured
+	ProfileDir      string
 }
 
 // spawn runs the job in a worker and returns its sample.

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -13,6 +14,9 @@ import (
 // oneLockGoroutines identifies the loopback workload in which all goroutines use the same lock. In the others, each
 // goroutine has its own.
 const oneLockGoroutines = 16
+
+// loopbackWindow returns the length of a sample.
+func loopbackWindow(d time.Duration) time.Duration { return d / 10 }
 
 // measureLoopback makes the goroutines of one client acquire and release locks as fast as they can.
 func measureLoopback(j *job, _ *store, lib *library) (sample, error) {
@@ -33,7 +37,7 @@ func measureLoopback(j *job, _ *store, lib *library) (sample, error) {
 		}
 		go func() { failed <- r.loop(lock, &cycles) }()
 	}
-	window := j.Duration / 10
+	window := loopbackWindow(j.Duration)
 	if _, err := observe(window/4, failed); err != nil { // warm up
 		return nil, err
 	}

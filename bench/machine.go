@@ -14,19 +14,20 @@ import (
 
 // machine describes where and when the benchmarks ran.
 type machine struct {
-	Date, CPU, Go string
-	Cores         int
-	FlushMillis   float64 // the median time to write and flush a block
+	Date, CPU, Go   string
+	Cores           int
+	FlushMillis     float64 // the median time to write and flush a block
+	RoundTripMillis float64 // the median round trip through an idle relay
 }
 
-func describeMachine(dataDir string) (machine, error) {
+func describeMachine(s settings) (machine, error) {
 	m := machine{Date: time.Now().Format(time.DateOnly), CPU: runtime.GOARCH, Go: runtime.Version()}
 	m.Cores = runtime.NumCPU()
 	info, _ := os.ReadFile("/proc/cpuinfo")
 	if match := regexp.MustCompile(`model name\s*: (.*)`).FindSubmatch(info); match != nil {
 		m.CPU = string(match[1])
 	}
-	file, err := os.CreateTemp(dataDir, "flush")
+	file, err := os.CreateTemp(s.DataDir, "flush")
 	if err != nil {
 		return m, err
 	}
@@ -35,7 +36,11 @@ func describeMachine(dataDir string) (machine, error) {
 		_, err := file.Write(block)
 		return errors.Join(err, syscall.Fdatasync(int(file.Fd())))
 	})
-	return m, errors.Join(err, file.Close(), os.Remove(file.Name()))
+	if err := errors.Join(err, file.Close(), os.Remove(file.Name())); err != nil {
+		return m, err
+	}
+	m.RoundTripMillis, err = measureRoundTrip(s.RTT)
+	return m, err
 }
 
 // medianMillis calls f n times and returns its median duration.

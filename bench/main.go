@@ -13,6 +13,8 @@
 //	go run ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp/profiles
 //	go run ./bench -out docs -render
 //
+// The client-go peer is slow to compile, so it requires -tags=clientgo, which "make bench" sets.
+//
 // Every sample is taken in a child process, so a library that hangs or crashes affects only its own cell.
 package main
 

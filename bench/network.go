@@ -99,7 +99,7 @@ func measureRoundTrip(nominal time.Duration) (float64, error) {
 		return 0, err
 	}
 	buf := make([]byte, 1)
-	return medianMillis(31, func() error {
+	return medianMillis(201, func() error {
 		if _, err := conn.Write(buf); err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ type section struct {
 	clients  []int
 	durable  bool                // servers flush every write to disk
 	repeated bool                // the libraries take turns for several samples
+	parallel bool                // the cells are mostly idle and can run at the same time
 	accepts  func(*library) bool // nil accepts every library
 	measure  func(*job, *store, *library) (sample, error)
 }
@@ -28,13 +29,14 @@ var sections = []*section{
 	},
 	{
 		name: "loopback", measure: measureLoopback, clients: []int{1, 64, oneLockGoroutines}, repeated: true,
-		stores: []*store{&redis, &daemon, &etcd, &zookeeper, &postgres, &mysql, &files},
+		stores: []*store{&redis, &daemon, &etcd, &zookeeper, &postgres, &files},
 	},
 	{
 		name: "held", measure: measureHeld, clients: []int{1},
 		stores:  []*store{&redis, &etcd, &postgres},
 		accepts: func(l *library) bool { return l.renewsLeases },
 	},
+	{name: "election", measure: measureElection, clients: []int{3}, parallel: true, stores: []*store{&kubernetes}},
 }
 
 // A cellID names one measurement.

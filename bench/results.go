@@ -20,6 +20,7 @@ const resultsFile = "reference/benchmarks.json"
 type results struct {
 	Machine  machine
 	Settings settings
+	Modules  []string // the peers' paths and versions
 	Cells    []*cell
 }
 
@@ -122,7 +123,7 @@ func formatNumber(v float64) string {
 	case v >= 999.5:
 		n := int(math.Round(v))
 		return fmt.Sprintf("%s,%03d", formatNumber(float64(n/1000)), n%1000)
-	case v >= 10 || v == math.Trunc(v):
+	case v >= 9.95 || v == math.Trunc(v):
 		return strconv.FormatFloat(v, 'f', 0, 64)
 	case v >= 1:
 		return strconv.FormatFloat(v, 'f', 1, 64)

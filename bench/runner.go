@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
@@ -29,8 +30,8 @@ func newRunner(o *options) (*runner, error) {
 			return &runner{o, saved}, err
 		}
 	}
-	m, err := describeMachine(o.DataDir)
-	return &runner{o, &results{Machine: m, Settings: o.settings}}, err
+	m, err := describeMachine(o.settings)
+	return &runner{o, &results{Machine: m, Settings: o.settings, Modules: peerModules()}}, err
 }
 
 // run measures the groups and saves the results after each. It continues after a failure and returns all errors.
@@ -77,24 +78,33 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 		}
 		return cells
 	}
-	newJob := func(c *cell) *job {
-		return &job{cellID: c.cellID, settings: r.opts.settings, Addrs: srv.addrs, ProfileDir: r.opts.profileDir}
-	}
 	if g.store.jvm {
-		warmUp := newJob(cells[len(cells)/2])
-		_, _ = warmUp.spawn(ctx) // the cell is measured again below
+		r.sample(ctx, srv, &cell{cellID: g.cells[len(g.cells)/2]}) // a discarded warm-up
 	}
 	repeats := 1
 	if g.section.repeated {
 		repeats = r.opts.Repeats
 	}
-	for range repeats {
-		for _, c := range cells {
-			if c.Error == "" {
-				c.Server = srv.version
-				c.add(newJob(c).spawn(ctx))
-			}
+	var wg sync.WaitGroup
+	for _, c := range slices.Repeat(cells, repeats) {
+		wg.Go(func() { r.sample(ctx, srv, c) })
+		if !g.section.parallel {
+			wg.Wait()
 		}
 	}
+	wg.Wait()
 	return cells
+}
+
+// sample adds one sample to c, unless c has already failed.
+func (r *runner) sample(ctx context.Context, srv *server, c *cell) {
+	if c.Error != "" {
+		return
+	}
+	j := &job{
+		cellID: c.cellID, settings: r.opts.settings, Addrs: srv.addrs,
+		RoundTripMillis: r.results.Machine.RoundTripMillis, ProfileDir: r.opts.profileDir,
+	}
+	c.Server = srv.version
+	c.add(j.spawn(ctx))
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -87,15 +88,33 @@ func holdfastOn(urlFormat string) *library {
 	open := func(addrs []string, _ int) (lockFunc, error) {
 		ctx := context.Background()
 		client, err := anystore.Open(ctx, fmt.Sprintf(urlFormat, strings.Join(addrs, ",")), &holdfast.Options{TTL: ttl})
-		return func(name string) (unlockFunc, error) {
-			lease, err := client.Acquire(ctx, name)
-			if err != nil {
-				return nil, err
-			}
-			return lease.Release, nil
-		}, err
+		return holdfastLock(client), err
 	}
 	return &library{name: holdfastName, renewsLeases: true, open: open}
+}
+
+func holdfastLock(client *holdfast.Client) lockFunc {
+	return func(name string) (unlockFunc, error) {
+		lease, err := client.Acquire(context.Background(), name)
+		return lease.Release, err
+	}
+}
+
+// peerModules returns the path and version of each peer in this build.
+func peerModules() []string {
+	peers := []string{
+		"cirello.io/pglock", "github.com/bsm/redislock", "github.com/go-redsync/redsync/v4", "github.com/go-zookeeper/zk",
+		"github.com/gofrs/flock", "github.com/redis/rueidis", "go.etcd.io/etcd/client/v3", "k8s.io/client-go",
+	}
+	var modules []string
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range info.Deps {
+			if slices.Contains(peers, m.Path) {
+				modules = append(modules, m.Path+" "+m.Version)
+			}
+		}
+	}
+	return modules
 }
 
 // A backoff is the retry policy for libraries that poll, given as the number of contenders. Together they make at most

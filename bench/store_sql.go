@@ -11,7 +11,8 @@ import (
 
 	cirello "cirello.io/pglock"
 	_ "github.com/go-sql-driver/mysql" // registers "mysql"
-	_ "github.com/jackc/pgx/v5/stdlib" // registers "pgx"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
@@ -20,7 +21,6 @@ import (
 const (
 	postgresURL = "postgres://postgres@%s/postgres?sslmode=disable"
 	mysqlURL    = "mysql://root@%s/test?tls=false"
-	mysqlDSN    = "root@tcp(%s)/test?interpolateParams=true"
 )
 
 var postgres = store{
@@ -29,7 +29,7 @@ var postgres = store{
 		holdfastOn(postgresURL),
 		{name: "cirello.io/pglock", open: openCirello},
 		holdfastMode(postgresURL, "session"),
-		builtinLock("pg_advisory_lock", "pgx", postgresURL,
+		builtinLock("pg_advisory_lock", dialPostgres,
 			"SELECT true FROM pg_advisory_lock(hashtextextended($1, 0))", "SELECT pg_advisory_unlock(hashtextextended($1, 0))"),
 	},
 }
@@ -40,7 +40,7 @@ var mysql = store{
 		holdfastOn(mysqlURL),
 		holdfastMode(mysqlURL, "row"),
 		holdfastMode(mysqlURL, "session"),
-		builtinLock("GET_LOCK", "mysql", mysqlDSN, "SELECT GET_LOCK(?, 3600)", "SELECT RELEASE_LOCK(?)"),
+		builtinLock("GET_LOCK", dialMySQL, "SELECT GET_LOCK(?, 3600)", "SELECT RELEASE_LOCK(?)"),
 	},
 }
 
@@ -55,7 +55,7 @@ func startPostgres(srv *server) error {
 		return err
 	}
 	srv.add(s.Addr(), s.Close)
-	return querySQLVersion(srv, "PostgreSQL", "pgx", s.URL())
+	return querySQLVersion(srv, "PostgreSQL", dialPostgres)
 }
 
 func startMySQL(product string, start func(...string) (*mysqltest.Server, error)) func(*server) error {
@@ -65,12 +65,29 @@ func startMySQL(product string, start func(...string) (*mysqltest.Server, error)
 			return err
 		}
 		srv.add(s.Addr(), s.Close)
-		return querySQLVersion(srv, product, "mysql", s.DSN())
+		return querySQLVersion(srv, product, dialMySQL)
 	}
 }
 
-func querySQLVersion(srv *server, product, driver, dataSource string) error {
-	db, err := sql.Open(driver, dataSource)
+type sqlDialer func(addr string) (*sql.DB, error)
+
+// dialPostgres disables the ping that pgx would send before the first statement after a long wait.
+func dialPostgres(addr string) (*sql.DB, error) {
+	config, err := pgx.ParseConfig(fmt.Sprintf(postgresURL, addr))
+	if err != nil {
+		return nil, err
+	}
+	never := func(context.Context, stdlib.ShouldPingParams) bool { return false }
+	return stdlib.OpenDB(*config, stdlib.OptionShouldPing(never)), nil
+}
+
+// dialMySQL interpolates parameters, which saves the round trip that prepares each statement.
+func dialMySQL(addr string) (*sql.DB, error) {
+	return sql.Open("mysql", "root@tcp("+addr+")/test?interpolateParams=true")
+}
+
+func querySQLVersion(srv *server, product string, dial sqlDialer) error {
+	db, err := dial(srv.addrs[0])
 	if err != nil {
 		return err
 	}
@@ -86,7 +103,7 @@ func holdfastMode(urlFormat, mode string) *library {
 }
 
 // builtinLock calls the database's lock functions on a pooled connection. Both statements must return true.
-func builtinLock(title, driver, dsnFormat, lockSQL, unlockSQL string) *library {
+func builtinLock(title string, dial sqlDialer, lockSQL, unlockSQL string) *library {
 	ctx := context.Background()
 	call := func(conn *sql.Conn, statement, name string) error {
 		var ok bool
@@ -96,7 +113,7 @@ func builtinLock(title, driver, dsnFormat, lockSQL, unlockSQL string) *library {
 		return errors.New(statement + " returned false")
 	}
 	return &library{name: title, open: func(addrs []string, contenders int) (lockFunc, error) {
-		db, err := sql.Open(driver, fmt.Sprintf(dsnFormat, addrs[0]))
+		db, err := dial(addrs[0])
 		if err != nil {
 			return nil, err
 		}
@@ -114,7 +131,7 @@ func builtinLock(title, driver, dsnFormat, lockSQL, unlockSQL string) *library {
 // openCirello polls with FailIfLocked, because the library's own wait sleeps for a whole lease between attempts. Every
 // attempt writes the lock's row, so it polls less often than the Redis libraries. Short holds need no heartbeats.
 func openCirello(addrs []string, contenders int) (lockFunc, error) {
-	db, err := sql.Open("pgx", fmt.Sprintf(postgresURL, addrs[0]))
+	db, err := dialPostgres(addrs[0])
 	if err != nil {
 		return nil, err
 	}

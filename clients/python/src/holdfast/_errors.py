@@ -1,0 +1,40 @@
+class HoldfastError(Exception):
+    """The base of all errors that the client reports. It is raised directly for a request that retrying cannot fix.
+
+    `status` is the HTTP status, or None if the error did not come from a response.
+    """
+
+    def __init__(self, message: str, status: int | None = None) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class HeldError(HoldfastError):
+    """The lock was still held when the wait ended. `holder` is the holder's label, if the store reports it."""
+
+    def __init__(self, message: str, status: int | None = None, holder: str | None = None) -> None:
+        super().__init__(message, status)
+        self.holder = holder
+
+
+class UnavailableError(HoldfastError):
+    """No daemon could serve the request. The lock may be free or held."""
+
+
+class LostError(HoldfastError):
+    """The lease has ended, and another process may have acquired the lock."""
+
+
+class ConflictError(HoldfastError):
+    """An idempotency key can be neither run nor replayed.
+
+    `code` is "interrupted", "mismatch", "too_large" or "unencodable".
+    """
+
+    def __init__(self, message: str, status: int | None = None, code: str = "") -> None:
+        super().__init__(message, status)
+        self.code = code
+
+
+class NoEffectError(Exception):
+    """Raise this from a function passed to `once` if it failed before any side effect. The run does not count."""

@@ -1,0 +1,53 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+var (
+	_ = register(&language{name: "python", build: pythonDriver("sync_driver.py")})
+	_ = register(&language{name: "asyncio", build: pythonDriver("async_driver.py")})
+)
+
+func pythonDriver(script string) func() ([]string, error) {
+	return func() ([]string, error) { return pythonCommand("testdata/python/" + script) }
+}
+
+// pythonCommand returns a command line for an interpreter that has the client and its development tools.
+func pythonCommand(args ...string) ([]string, error) {
+	python, err := testserver.Tool("python-dev/bin/python")
+	return append([]string{
+		"env", "PYTHONPATH=" + filepath.Join(checkout, "clients/python/src"), "PYTHONDONTWRITEBYTECODE=1",
+		"HOLDFAST_TEST_URL=" + servers.first.url(), python,
+	}, args...), err
+}
+
+func TestPython(t *testing.T) {
+	t.Parallel()
+	drivers := filepath.Join(checkout, "integration/clients/testdata/python")
+	examples := filepath.Join(t.TempDir(), "examples.py")
+	loadReadme(t, "python").saveExamples(t, "python", examples)
+	for name, args := range map[string][]string{
+		"Format":   {"-m", "ruff", "format", "--diff", "--no-cache", "--config=pyproject.toml", ".", drivers},
+		"Lint":     {"-m", "ruff", "check", "--no-cache", "--config=pyproject.toml", ".", drivers},
+		"Types":    {"-m", "mypy", "--cache-dir=/dev/null", "src", examples},
+		"Tests":    {"-m", "pytest", "-p", "no:cacheprovider", "-W", "error"},
+		"Examples": {examples},
+	} {
+		t.Run(name, func(t *testing.T) {
+			argv, err := pythonCommand(args...)
+			must(t, err)
+			must(t, run(filepath.Join(checkout, "clients/python"), argv...))
+		})
+	}
+}
+
+func TestPythonQuickStart(t *testing.T) {
+	t.Parallel()
+	loadReadme(t, "python").followQuickStart(t)
+}

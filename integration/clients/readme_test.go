@@ -1,0 +1,67 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// codeBlock matches a fenced block, and the file name if the preceding paragraph ends with one.
+var codeBlock = regexp.MustCompile("(?s)(?:`([\\w./]+)`:\n\n)?```(\\w+)\n(.*?)```")
+
+// A readme is a client's documentation, with the daemon's address replaced.
+type readme struct{ client, text string }
+
+func loadReadme(t *testing.T, client string) readme {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(checkout, "clients", client, "README.md"))
+	must(t, err)
+	d := startDaemon(t, "file://"+t.TempDir())
+	return readme{client, strings.ReplaceAll(string(text), "127.0.0.1:4653", d.Addr())}
+}
+
+// followQuickStart saves the files and runs the commands of the section "Quick start" in an empty directory, which it
+// returns. $HOLDFAST is a clean checkout.
+func (r readme) followQuickStart(t *testing.T) (project string) {
+	t.Helper()
+	project, clean := t.TempDir(), t.TempDir()
+	must(t, copyClient(r.client, clean))
+	_, section, _ := strings.Cut(r.text, "\n## Quick start\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var output []byte
+	for _, block := range codeBlock.FindAllStringSubmatch(section, -1) {
+		file, syntax, code := filepath.Join(project, block[1]), block[2], block[3]
+		if syntax != "sh" {
+			must(t, os.MkdirAll(filepath.Dir(file), 0o755))
+			must(t, os.WriteFile(file, []byte(code), 0o644))
+			continue
+		}
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", code)
+		cmd.Dir, cmd.Env = project, append(os.Environ(), "HOLDFAST="+clean)
+		var err error
+		if output, err = cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s%v\n%s", code, err, output)
+		}
+	}
+	if !regexp.MustCompile(`^working with fencing token \d+\n$`).Match(output) {
+		t.Errorf("output = %q, want only a fencing token", output)
+	}
+	return project
+}
+
+// saveExamples concatenates all code blocks with the given syntax into a file.
+func (r readme) saveExamples(t *testing.T, syntax, path string) {
+	t.Helper()
+	var code []byte
+	for _, block := range codeBlock.FindAllStringSubmatch(r.text, -1) {
+		if block[2] == syntax {
+			code = append(code, block[3]...)
+		}
+	}
+	must(t, os.WriteFile(path, code, 0o644))
+}

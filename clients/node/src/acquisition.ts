@@ -1,0 +1,94 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { now, retryDelay } from "./clock.js";
+import { HeldError, UnavailableError } from "./errors.js";
+import { Hold, parseGrant } from "./hold.js";
+import type { Request } from "./options.js";
+import { CLEANUP_TIMEOUT_MS, type Json, type Transport } from "./transport.js";
+
+// The longest wait in one request, so that a hung daemon is noticed before the queue entry expires.
+const MAX_POLL_MS = 5000;
+// The time allowed for a daemon to notice a closed request.
+const DISCONNECT_DELAY_MS = 100;
+
+/** The lock, or the stored result of an idempotent run. */
+type Outcome = Hold | { result: unknown };
+
+/** One wait for a lock. */
+export class Acquisition {
+  readonly #transport: Transport;
+  readonly #request: Request;
+  readonly #end: number;
+  #attempts = 0;
+
+  constructor(transport: Transport, request: Request) {
+    this.#transport = transport;
+    this.#request = request;
+    this.#end = now() + request.waitMs;
+  }
+
+  /** Waits for the outcome, and leaves the queue unless that is the lock. */
+  async run(): Promise<Outcome> {
+    const { signal, waitMs } = this.#request;
+    signal?.throwIfAborted();
+    try {
+      const outcome = await this.#wait();
+      if (!(outcome instanceof Hold) && this.#attempts > 1) await this.#leaveQueue();
+      return outcome;
+    } catch (error) {
+      if (signal?.aborted) {
+        await Promise.race([this.#abandon(), sleep(CLEANUP_TIMEOUT_MS, undefined, { ref: false })]);
+        throw signal.reason;
+      }
+      if (waitMs > 0 || this.#attempts > 1 || !(error instanceof HeldError)) await this.#leaveQueue();
+      throw error;
+    }
+  }
+
+  async #wait(): Promise<Outcome> {
+    const { name, signal, waitMs } = this.#request;
+    let warned = false;
+    for (;;) {
+      try {
+        return await this.#transport.failover((url) => this.#attempt(url));
+      } catch (error) {
+        if (signal?.aborted || now() >= this.#end) throw error;
+        if (error instanceof HeldError) continue;
+        if (!(error instanceof UnavailableError)) throw error;
+        // Otherwise an unlimited wait with a wrong URL would hang silently.
+        if (waitMs === Infinity && !warned) {
+          process.emitWarning(`lock "${name}" is unavailable, retrying: ${error.message}`, "HoldfastWarning");
+          warned = true;
+        }
+        await sleep(retryDelay(this.#end), undefined, { signal });
+      }
+    }
+  }
+
+  async #attempt(url: string): Promise<Outcome> {
+    this.#attempts++;
+    const { path, fields, signal } = this.#request;
+    const sent = now();
+    const waitMs = Math.ceil(Math.max(0, Math.min(this.#end - sent, MAX_POLL_MS, (fields.ttl_ms ?? Infinity) / 3)));
+    const timeoutMs = waitMs + this.#transport.timeoutMs;
+    const response = await this.#transport.post(url + path, { ...fields, wait_ms: waitMs }, timeoutMs, signal);
+    if (path === "/v1/once/begin" && response.state === "done") return { result: response.result };
+    const grant = parseGrant((response.lease ?? response) as Json, sent);
+    if (grant.deadline - now() <= grant.ttlMs / 3) {
+      throw new UnavailableError(`the grant from ${url} arrived too late to be renewed; use a longer TTL`);
+    }
+    return new Hold(this.#transport, this.#request, grant);
+  }
+
+  /** Releases twice, because the first release can overtake the request that was just closed. */
+  async #abandon(): Promise<void> {
+    await this.#leaveQueue();
+    await sleep(DISCONNECT_DELAY_MS);
+    await this.#leaveQueue();
+  }
+
+  async #leaveQueue(): Promise<void> {
+    const { name, fields } = this.#request;
+    const body = { name, limit: fields.limit, request_id: fields.request_id };
+    await this.#transport.call("/v1/release", body, CLEANUP_TIMEOUT_MS).catch(() => {}); // anything left expires
+  }
+}

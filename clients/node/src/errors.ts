@@ -1,0 +1,57 @@
+interface Details {
+  status?: number;
+  cause?: unknown;
+}
+
+/** The base of all errors that the client reports. It is thrown directly for a request that retrying cannot fix. */
+export class HoldfastError extends Error {
+  override name = "HoldfastError";
+  /** The HTTP status, if the error came from a response. */
+  readonly status: number | undefined;
+
+  constructor(message: string, details: Details = {}) {
+    super(message, details);
+    this.status = details.status;
+  }
+}
+
+/** The lock was still held when the wait ended. */
+export class HeldError extends HoldfastError {
+  override name = "HeldError";
+  /** The holder's label, if the store reports it. */
+  readonly holder: string | undefined;
+
+  constructor(message: string, details: Details & { holder?: string } = {}) {
+    super(message, details);
+    this.holder = details.holder;
+  }
+}
+
+/** No daemon could serve the request. The lock may be free or held. */
+export class UnavailableError extends HoldfastError {
+  override name = "UnavailableError";
+}
+
+/** The lease has ended, and another process may have acquired the lock. */
+export class LostError extends HoldfastError {
+  override name = "LostError";
+}
+
+/** The reason for a {@link ConflictError}. */
+export type ConflictCode = "interrupted" | "mismatch" | "too_large" | "unencodable";
+
+/** An idempotency key can be neither run nor replayed. */
+export class ConflictError extends HoldfastError {
+  override name = "ConflictError";
+  readonly code: ConflictCode;
+
+  constructor(message: string, details: Details & { code: ConflictCode }) {
+    super(message, details);
+    this.code = details.code;
+  }
+}
+
+/** Throw this from a callback passed to `once` if it failed before any side effect. The run does not count. */
+export class NoEffectError extends Error {
+  override name = "NoEffectError";
+}

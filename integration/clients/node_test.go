@@ -1,0 +1,41 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"path/filepath"
+	"testing"
+)
+
+var node = register(&language{name: "node", build: func() ([]string, error) {
+	if err := copyClient("node", buildDir); err != nil {
+		return nil, err
+	}
+	err := run(nodeDir(), "npm", "ci", "--prefer-offline", "--no-audit") // also type-checks and compiles
+	return []string{"node", "testdata/node/driver.mjs", filepath.Join(nodeDir(), "dist/index.js")}, err
+}})
+
+func nodeDir() string { return filepath.Join(buildDir, "clients/node") }
+
+func TestNode(t *testing.T) {
+	t.Parallel()
+	_, err := node.build()
+	must(t, err)
+	must(t, run(nodeDir(), "npm", "run", "lint"))
+	must(t, run(nodeDir(), "env", "HOLDFAST_TEST_URL="+servers.first.url(), "npm", "test"))
+}
+
+func TestNodeQuickStart(t *testing.T) {
+	t.Parallel()
+	page := loadReadme(t, "node")
+	project := page.followQuickStart(t)
+
+	// Compiling the other examples as TypeScript also checks the installed declarations.
+	_, err := node.build()
+	must(t, err)
+	page.saveExamples(t, "js", filepath.Join(project, "examples.mts"))
+	modules := filepath.Join(nodeDir(), "node_modules")
+	must(t, run(project, modules+"/.bin/tsc", "--strict", "--module", "node16", "--typeRoots", modules+"/@types",
+		"examples.mts"))
+	must(t, run(project, "node", "examples.mjs"))
+}

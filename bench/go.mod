@@ -103,7 +103,6 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-// Use the sibling modules from this checkout.
 replace (
 	github.com/holdfast-go/holdfast => ..
 	github.com/holdfast-go/holdfast/store/anystore => ../store/anystore

@@ -5,6 +5,8 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast/cmd/internal/version"
 )
 
 const rootHelp = `Holdfast runs programs under a distributed lock, using a store you already have.
@@ -39,12 +41,13 @@ Exit codes (otherwise the command's own):
 func (a *app) rootCommand() *cobra.Command {
 	cobra.EnableCommandSorting = false
 	root := &cobra.Command{
-		Use:  "holdfast",
-		Long: rootHelp,
+		Use:   "holdfast",
+		Short: "Run programs under a distributed lock",
+		Long:  rootHelp,
 		Example: `  holdfast run demo -- sleep 30
   holdfast show demo
   holdfast cron --store redis://locks.internal report -- ./report.sh`,
-		Version: buildVersion(),
+		Version: version.String(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.Println(cmd.UsageString())
 			return errors.New("missing command")

@@ -3,20 +3,13 @@ package main
 import (
 	"fmt"
 	"runtime"
-	"runtime/debug"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-go/holdfast/cmd/internal/version"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
-
-func buildVersion() string {
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-		return info.Main.Version
-	}
-	return "unreleased"
-}
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
@@ -26,12 +19,12 @@ func (a *app) versionCommand() *cobra.Command {
 		Example: "  holdfast version --json",
 		Args:    cobra.NoArgs,
 		Run: func(*cobra.Command, []string) {
-			version, schemes := buildVersion(), anystore.Schemes()
+			release, schemes := version.String(), anystore.Schemes()
 			if a.json {
-				printJSON(a.out, map[string]any{"version": version, "go": runtime.Version(), "stores": schemes})
+				printJSON(a.out, map[string]any{"version": release, "go": runtime.Version(), "stores": schemes})
 				return
 			}
-			fmt.Fprintf(a.out, "holdfast %s, %s\nstores: %s\n", version, runtime.Version(), strings.Join(schemes, ", "))
+			fmt.Fprintf(a.out, "holdfast %s, %s\nstores: %s\n", release, runtime.Version(), strings.Join(schemes, ", "))
 		},
 	}
 }

@@ -16,6 +16,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
+	"github.com/holdfast-go/holdfast/cmd/internal/version"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
@@ -88,8 +89,8 @@ func (d *daemon) startServer(ctx context.Context) error {
 	}
 	m.addServer(d.server)
 	info := d.server.Info()
-	slog.Info("started", "store", info.Name, "class", info.Class, "ttl", opts.TTL, "max_ttl", info.MaxTTL,
-		"authentication", d.opts.tokenFile != "")
+	slog.Info("started", "version", version.String(), "store", info.Name, "class", info.Class,
+		"ttl", opts.TTL, "max_ttl", info.MaxTTL, "authentication", d.opts.tokenFile != "")
 	for _, warning := range info.Warnings {
 		slog.Warn(warning)
 	}

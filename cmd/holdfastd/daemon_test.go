@@ -133,3 +133,8 @@ func TestConnectionLimit(t *testing.T) {
 		})
 	}
 }
+
+func TestVersionIsNotASetting(t *testing.T) {
+	t.Setenv("HOLDFASTD_VERSION", "1.2.3")
+	startDaemon(t, "--store", "memory://").waitForLog("version=")
+}

@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast/cmd/internal/version"
 )
 
 func main() {
@@ -24,7 +26,7 @@ func main() {
 func newRootCommand() *cobra.Command {
 	var opts options
 	cmd := &cobra.Command{
-		Use: "holdfastd",
+		Use: "holdfastd", Short: "Distributed lock daemon", Version: version.String(),
 		Long: `Serve distributed locks over HTTP and the Redis protocol, with a web console.
 
 By default, locks are kept in an embedded store that belongs to this daemon alone.

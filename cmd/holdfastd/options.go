@@ -124,6 +124,9 @@ func (o *options) checkExposed(address string) error {
 func applyEnvironment(f *pflag.FlagSet) error {
 	var errs []error
 	f.VisitAll(func(flag *pflag.Flag) {
+		if flag.Name == "version" {
+			return // deployment scripts often set HOLDFASTD_VERSION for their own use
+		}
 		name := "HOLDFASTD_" + strings.ToUpper(strings.ReplaceAll(flag.Name, "-", "_"))
 		if value, ok := os.LookupEnv(name); ok && !flag.Changed {
 			if err := f.Set(flag.Name, value); err != nil {

@@ -1,0 +1,7 @@
+//go:build gendocs
+
+package main
+
+import "github.com/holdfast-go/holdfast/cmd/internal/gendocs"
+
+func init() { gendocs.Main(newRootCommand()) }

@@ -12,6 +12,7 @@ require (
 	github.com/holdfast-go/holdfast/store/redislock v0.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
+	golang.org/x/mod v0.42.0
 )
 
 require (

@@ -1,0 +1,110 @@
+//go:build integration && linux
+
+package release
+
+import (
+	"os"
+	"os/exec"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/mod/modfile"
+)
+
+// manifestVersion matches the version in each kind of client manifest. The first match is the client's own.
+var manifestVersion = map[string]*regexp.Regexp{
+	"pyproject.toml":    regexp.MustCompile(`(?m)^version = "(.*?)"`),
+	"package.json":      regexp.MustCompile(`"version": "(.*?)"`),
+	"package-lock.json": regexp.MustCompile(`"version": "(.*?)"`),
+	"composer.json":     regexp.MustCompile(`"version": "(.*?)"`),
+	"pom.xml":           regexp.MustCompile(`<version>(.*?)</version>`),
+}
+
+func checkClients(t *testing.T, tree, version string) {
+	clients, err := os.ReadDir(tree + "/clients")
+	must(t, err)
+	for _, client := range clients {
+		if !client.IsDir() {
+			continue
+		}
+		found := false
+		for name, pattern := range manifestVersion {
+			data, _ := os.ReadFile(path.Join(tree, "clients", client.Name(), name))
+			if match := pattern.FindStringSubmatch(string(data)); match != nil {
+				found = true
+				if match[1] != version {
+					t.Errorf("clients/%s/%s has version %s, want %s", client.Name(), name, match[1], version)
+				}
+			}
+		}
+		if !found {
+			t.Errorf("clients/%s has no known manifest with a version", client.Name())
+		}
+	}
+}
+
+func checkModules(t *testing.T, tree, version string) {
+	var released []string
+	for _, tag := range releaseTags(t, tree) {
+		released = append(released, path.Join(repository, path.Dir(tag))+"@"+path.Base(tag))
+	}
+	development := regexp.MustCompile(`^(bench|examples|integration)/`)
+	for _, file := range sourceFiles(t, tree) {
+		if path.Base(file) != "go.mod" {
+			continue
+		}
+		mod, err := modfile.Parse(file, []byte(readFile(t, tree, file)), nil)
+		must(t, err)
+		if slices.Contains(released, mod.Module.Mod.Path+"@v"+version) == development.MatchString(file) {
+			t.Errorf("%s: a module must be either released or for development; is it in go.work?", file)
+		}
+		for _, required := range mod.Require {
+			if strings.HasPrefix(required.Mod.Path, repository) && !slices.Contains(released, required.Mod.String()) {
+				t.Errorf("%s requires %s, which the release does not tag; run make tidy", file, required.Mod)
+			}
+		}
+	}
+}
+
+func TestVersionsAgree(t *testing.T) {
+	checkModules(t, root, currentVersion(t))
+	checkClients(t, root, currentVersion(t))
+}
+
+func TestSetVersion(t *testing.T) {
+	const version = "1.98.7-rc.6"
+	tree := copyTree(t)
+	run(t, tree, "scripts/release", "set", version)
+	checkModules(t, tree, version)
+	checkClients(t, tree, version)
+	run(t, tree, "go", "list", "-buildvcs=false", "-deps", "./cmd/...") // the clone works without the tags
+
+	run(t, tree, "scripts/release", "set", "v"+currentVersion(t))
+	for _, invalid := range []string{"", "1.2", "0.01.0", "2.0.0", "1.0.0-dev"} {
+		output, err := exec.Command(tree+"/scripts/release", "set", invalid).CombinedOutput()
+		if err == nil || !strings.Contains(string(output), "invalid version") {
+			t.Errorf("set %q: %v: %s; want an error", invalid, err, output)
+		}
+	}
+	for _, file := range sourceFiles(t, tree) {
+		if readFile(t, tree, file) != readFile(t, root, file) {
+			t.Errorf("%s differs after restoring the version; run make tidy", file)
+		}
+	}
+}
+
+func TestNotes(t *testing.T) {
+	tree := copyTree(t)
+	writeFile(t, tree+"/CHANGELOG.md", "## Unreleased\nnext\n## 0.2.0 - 2030-01-01\n### Fixed\na\n## 0.2.0-rc.1\nb\n")
+	writeFile(t, tree+"/VERSION", "0.2.0")
+	if got, want := run(t, tree, "scripts/release", "notes"), "### Fixed\na"; got != want {
+		t.Errorf("notes = %q, want %q", got, want)
+	}
+	writeFile(t, tree+"/VERSION", "0.3.0")
+	if exec.Command(tree+"/scripts/release", "notes").Run() == nil {
+		t.Error("notes succeeded for a version that is not in the changelog")
+	}
+}

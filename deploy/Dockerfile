@@ -2,19 +2,21 @@
 #
 #   docker build -f deploy/Dockerfile -t holdfastd .
 #
-# The daemon requires a choice of store, authentication and encryption. To try it on a port that is published only to
-# the local host:
-#
-#   docker run -p 127.0.0.1:4653:4653 -v holdfast:/data holdfastd --data /data --allow-anonymous --allow-plaintext
-FROM golang:1.26 AS build
+# The daemon refuses to start until you choose a store, authentication and encryption. See deploy/README.md.
+FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+ARG TARGETARCH
+ARG VERSION
 WORKDIR /src
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /holdfastd ./cmd/holdfastd && mkdir /data
+RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
+    CGO_ENABLED=0 GOARCH=$TARGETARCH go build -trimpath -o /out/holdfastd \
+      -ldflags="-s -w -X github.com/holdfast-go/holdfast/cmd/internal/version.release=$VERSION" ./cmd/holdfastd && \
+    mkdir /out/data
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /holdfastd /holdfastd
-COPY --from=build --chown=65532:65532 /data /data
+COPY --from=build /out/holdfastd /src/LICENSE /
+COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 ENV STATE_DIRECTORY=/data HOLDFASTD_LISTEN=:4653
 VOLUME /data

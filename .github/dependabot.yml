@@ -1,0 +1,42 @@
+version: 2
+updates:
+  # The modules share dependencies, so they are updated together. Run "make tidy" on the pull request's branch.
+  - package-ecosystem: gomod
+    directories: ["/", "/*", "/store/*"]
+    schedule:
+      interval: weekly
+    ignore:
+      - dependency-name: github.com/holdfast-go/holdfast* # set by scripts/release
+    groups:
+      go:
+        patterns: ["*"]
+    commit-message:
+      prefix: all
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    commit-message:
+      prefix: ci
+
+  - package-ecosystem: docker
+    directory: /deploy
+    schedule:
+      interval: monthly
+    commit-message:
+      prefix: deploy
+
+  - package-ecosystem: maven
+    directory: /clients/java
+    schedule:
+      interval: monthly
+    commit-message:
+      prefix: clients/java
+
+  - package-ecosystem: npm
+    directory: /clients/node
+    schedule:
+      interval: monthly
+    commit-message:
+      prefix: clients/node

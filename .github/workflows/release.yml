@@ -1,0 +1,37 @@
+# Creates a draft release. See docs/development/releasing.md.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
+  vulncheck:
+    uses: ./.github/workflows/vulncheck.yml
+
+  draft:
+    needs: [test, vulncheck]
+    permissions:
+      contents: write
+    timeout-minutes: 60
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: make draft-release
+        env:
+          GITHUB_TOKEN: ${{ secrets.GITHUB_TOKEN }}

@@ -6,6 +6,12 @@ MODULES := $(shell scripts/modules list)
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI := $(CURDIR)/.tools/golangci-lint-$(GOLANGCI_VERSION)
 
+ACTIONLINT_VERSION := v1.7.12
+ACTIONLINT := $(CURDIR)/.tools/actionlint-$(ACTIONLINT_VERSION)
+GOVULNCHECK_VERSION := v1.10.0
+GORELEASER_VERSION := 2.11.2
+GORELEASER := $(CURDIR)/.tools/goreleaser-$(GORELEASER_VERSION)/bin/goreleaser
+
 # Libraries are tested with the race detector. The other modules mostly test separate processes.
 PROGRAMS := ./cmd ./integration ./bench
 LIBRARIES := $(filter-out $(PROGRAMS),$(MODULES))
@@ -23,7 +29,7 @@ SHELL := bash
 
 .PHONY: help
 help: ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-14s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: test
 test: ## test every module; needs only Go
@@ -59,7 +65,7 @@ chaos: servers ## run the fault campaign as root and update docs/reference/fault
 	go run ./integration/chaos -write docs/reference/fault-tests.md -logs .tools/chaos-logs $(CHAOSFLAGS)
 
 .PHONY: check
-check: lint ## lint, verify each go.mod, and cross-compile
+check: lint lint-workflows ## lint, verify each go.mod, and cross-compile
 	scripts/modules check
 	GOOS=darwin go build . ./driver ./store/memlock ./store/filelock
 	GOOS=windows go build . ./driver ./store/memlock ./store/filelock
@@ -73,6 +79,15 @@ vet: ## vet every module and its tests for Linux, macOS and Windows
 .PHONY: lint
 lint: $(GOLANGCI) ## check formatting and run the linters
 	@$(GOLANGCI) run $(MODULES:%=%/...)
+
+# The optional external linters are disabled so that the result does not depend on what is installed.
+.PHONY: lint-workflows
+lint-workflows: $(ACTIONLINT) ## check the GitHub workflows
+	@$(ACTIONLINT) -shellcheck= -pyflakes= .github/workflows/*.yml
+
+.PHONY: vulncheck
+vulncheck: ## check the dependencies against the Go vulnerability database
+	go run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION) $(MODULES:%=%/...)
 
 .PHONY: fmt
 fmt: $(GOLANGCI) ## format all Go code
@@ -91,6 +106,23 @@ screenshots: ## regenerate the console screenshots in docs/images
 	scripts/install-test-deps screenshots
 	cd integration/console && go test -tags=integration -run TestShop -images $(CURDIR)/docs/images .
 
+.PHONY: snapshot
+snapshot: $(GORELEASER) ## build archives and packages in dist; TARGETS=linux_amd64 limits the platforms
+	sed '$(if $(TARGETS),s/targets: .*/targets: [$(TARGETS)]/)' .goreleaser.yaml | \
+		VERSION=$$(<VERSION) $(GORELEASER) release --config=- --snapshot --clean --parallelism=1 --timeout=1h
+
+.PHONY: test-packages
+test-packages: TARGETS = linux_$(shell go env GOARCH)
+test-packages: snapshot ## install the deb packages, run them and purge them; needs root
+	scripts/install-test-deps packages
+	scripts/test-packages
+
+.PHONY: draft-release
+draft-release: $(GORELEASER) ## upload a tagged commit's artifacts to a draft GitHub release
+	scripts/release verify
+	scripts/release notes >.tools/release-notes.md
+	GORELEASER_CURRENT_TAG=v$$(<VERSION) $(GORELEASER) release --clean --release-notes=.tools/release-notes.md
+
 .PHONY: servers
 servers: ## install the servers and client libraries for the integration tests
 	@scripts/install-test-deps
@@ -98,3 +130,10 @@ servers: ## install the servers and client libraries for the integration tests
 $(GOLANGCI):
 	GOFLAGS= GOBIN=$(CURDIR)/.tools go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 	mv .tools/golangci-lint $@
+
+$(ACTIONLINT):
+	GOFLAGS= GOBIN=$(CURDIR)/.tools go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
+	mv .tools/actionlint $@
+
+$(GORELEASER):
+	micromamba create -q -y -p $(@:/bin/goreleaser=) -c conda-forge goreleaser=$(GORELEASER_VERSION)

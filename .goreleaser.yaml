@@ -1,0 +1,113 @@
+# Release archives and packages. See docs/development/releasing.md.
+version: 2
+project_name: holdfast
+
+before:
+  hooks:
+    - rm -rf build
+    - go run -tags=gendocs ./cmd/holdfast build
+    # STATE_DIRECTORY keeps the builder's home directory out of the documented default for --data.
+    - env STATE_DIRECTORY=/var/lib/holdfast go run -tags=gendocs ./cmd/holdfastd build
+    - gzip -9nr build/man
+
+builds:
+  - &build
+    id: holdfast
+    binary: holdfast
+    main: ./cmd/holdfast
+    targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
+    env: [CGO_ENABLED=0]
+    flags: [-trimpath]
+    ldflags: ["-s -w -X github.com/holdfast-go/holdfast/cmd/internal/version.release=v{{ .Version }}"]
+  - <<: *build
+    id: holdfastd
+    binary: holdfastd
+    main: ./cmd/holdfastd
+
+archives:
+  - wrap_in_directory: true
+    format_overrides:
+      - {goos: windows, formats: [zip]}
+    files:
+      - LICENSE
+      - README.md
+      - CHANGELOG.md
+      - {src: build/man/*, dst: man}
+      - {src: build/completions/*, dst: completions}
+      - {src: deploy/holdfastd.service, strip_parent: true}
+
+nfpms:
+  - &package
+    id: holdfast
+    ids: [holdfast]
+    package_name: holdfast
+    description: |-
+      Run programs under a distributed lock
+      Locks, cron jobs and leader election on Redis, SQL databases, etcd and more.
+    formats: [deb, rpm]
+    file_name_template: "{{ .ConventionalFileName }}"
+    homepage: https://github.com/holdfast-go/holdfast
+    maintainer: The Holdfast Authors <holdfast-go@users.noreply.github.com>
+    license: Apache-2.0
+    section: admin
+    contents:
+      - &license {src: LICENSE, dst: "/usr/share/doc/{{ .PackageName }}/copyright"}
+      - &man
+        src: build/man/{{ .PackageName }}.1.gz
+        dst: /usr/share/man/man1/
+      - &man-subcommands
+        src: build/man/{{ .PackageName }}-*
+        dst: /usr/share/man/man1/
+      - &bash
+        src: build/completions/{{ .PackageName }}.bash
+        dst: /usr/share/bash-completion/completions/{{ .PackageName }}
+      - &fish
+        src: build/completions/{{ .PackageName }}.fish
+        dst: /usr/share/fish/vendor_completions.d/
+      - &zsh-deb
+        src: build/completions/{{ .PackageName }}.zsh
+        dst: /usr/share/zsh/vendor-completions/_{{ .PackageName }}
+        packager: deb
+      - &zsh-rpm
+        src: build/completions/{{ .PackageName }}.zsh
+        dst: /usr/share/zsh/site-functions/_{{ .PackageName }}
+        packager: rpm
+
+  - <<: *package
+    id: holdfastd
+    ids: [holdfastd]
+    package_name: holdfastd
+    description: |-
+      Distributed lock daemon
+      Serves locks over HTTP and the Redis protocol, with a web console.
+    contents:
+      - *license
+      - *man
+      - *man-subcommands
+      - *bash
+      - *fish
+      - *zsh-deb
+      - *zsh-rpm
+      - {src: deploy/holdfastd.service, dst: /usr/lib/systemd/system/}
+      - src: deploy/package/holdfastd.env
+        dst: /etc/default/holdfastd
+        type: config|noreplace
+        file_info: {mode: 0600} # the store URL may contain a password
+    scripts:
+      postinstall: deploy/package/postinstall
+      preremove: deploy/package/preremove
+      postremove: deploy/package/postremove
+    overrides: # useradd, and kill for the unit's ExecReload
+      deb: {dependencies: [passwd, procps]}
+      rpm: {dependencies: [/usr/sbin/useradd, /usr/bin/kill]}
+
+checksum:
+  name_template: checksums.txt
+
+snapshot:
+  version_template: "{{ .Env.VERSION }}-snapshot"
+
+release:
+  github: {owner: holdfast-go, name: holdfast}
+  draft: true
+  prerelease: auto

@@ -70,30 +70,6 @@ func newProxy(t *testing.T) string {
 	return proxy
 }
 
-const application = `package main
-
-import (
-	"context"
-	"fmt"
-
-	store %q
-)
-
-func main() {
-	locks, err := store.Open(context.Background(), "memory://", nil)
-	if err == nil {
-		err = locks.Do(context.Background(), "a", func(context.Context) error { return nil })
-	}
-	fmt.Println(err)
-}
-`
-
-func newApplication(t *testing.T) (dir string) {
-	dir = t.TempDir()
-	run(t, dir, "go", "mod", "init", "example.com/application")
-	return dir
-}
-
 func TestInstall(t *testing.T) {
 	version := "v" + currentVersion(t)
 	u := &user{proxy: newProxy(t), modCache: run(t, root, "go", "env", "GOMODCACHE"), home: t.TempDir()}
@@ -110,20 +86,16 @@ func TestInstall(t *testing.T) {
 			continue
 		}
 		t.Run("get/"+path.Base(library), func(t *testing.T) {
-			dir := newApplication(t)
+			dir := t.TempDir()
+			u.runGo(t, dir, "mod", "init", "example.com/application")
 			u.runGo(t, dir, "get", library+"@"+version)
 			u.runGo(t, dir, "list", "-deps", library)
 			if strings.Contains(u.runGo(t, dir, "mod", "graph"), "go.etcd.io/etcd/server") {
 				t.Errorf("%s requires the etcd server", library)
 			}
-			switch path.Base(library) {
-			case "redislock":
+			// Compile only one: a library's minimum dependency versions are not in the build cache.
+			if path.Base(library) == "redislock" {
 				u.runGo(t, dir, "build", library)
-			case "anystore":
-				writeFile(t, dir+"/main.go", fmt.Sprintf(application, library))
-				if got := u.runGo(t, dir, "run", "."); got != "<nil>" {
-					t.Errorf("the application failed: %s", got)
-				}
 			}
 		})
 	}

@@ -1,0 +1,78 @@
+package io.github.holdfastgo;
+
+import com.google.gson.Gson;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParseException;
+import java.net.http.HttpResponse;
+import java.util.Set;
+
+/** A successful response, with the times at which the exchange began and ended. */
+record Response(JsonObject body, long sent, long received) {
+  private static final Gson GSON = new Gson();
+  private static final Set<Integer> TEMPORARY = Set.of(408, 421, 429, 502, 503, 504);
+
+  private record Problem(String detail, String holder, String code) {}
+
+  /** Decodes a response, or throws the exception for its status. */
+  static Response decode(HttpResponse<String> http, long sent) {
+    int status = http.statusCode();
+    JsonObject body =
+        switch (status) {
+          case 200 -> parseOrNull(http.body(), JsonObject.class);
+          case 204 -> new JsonObject();
+          default -> null;
+        };
+    if (body == null) {
+      throw failure(http);
+    }
+    return new Response(body, sent, Time.now());
+  }
+
+  private static HoldfastException failure(HttpResponse<String> http) {
+    int status = http.statusCode();
+    String type = http.headers().firstValue("Content-Type").orElse("");
+    Problem problem =
+        type.startsWith("application/problem+json")
+            ? parseOrNull(http.body(), Problem.class)
+            : null;
+    String message = http.uri() + " responded with status " + status;
+    if (problem == null) { // not from the daemon, so the status says nothing about the lock
+      return status >= 500 || TEMPORARY.contains(status)
+          ? new UnavailableException(message, status, null)
+          : new HoldfastException(
+              message + "; check that the URL points to holdfastd", status, null);
+    }
+    if (TEMPORARY.contains(status)) {
+      return new UnavailableException(message + ": " + problem.detail(), status, null);
+    }
+    return switch (status) {
+      case 409 -> new ConflictException(problem.detail(), problem.code(), null);
+      case 410 -> new LockLostException(problem.detail(), null);
+      case 423 -> new LockHeldException(problem.detail(), problem.holder());
+      default -> new HoldfastException(problem.detail(), status, null);
+    };
+  }
+
+  private static <T> T parseOrNull(String json, Class<T> type) {
+    try {
+      return GSON.fromJson(json, type);
+    } catch (JsonParseException e) {
+      return null;
+    }
+  }
+
+  /** Returns a required field. */
+  JsonElement get(String field) {
+    if (!body.has(field)) {
+      throw new HoldfastException(
+          "the response has no " + field + "; check that the URL points to holdfastd", 200, null);
+    }
+    return body.get(field);
+  }
+
+  /** Returns the deadline of the lease that this response describes. */
+  long deadline() {
+    return Math.min(sent + get("waited_ms").getAsLong(), received) + get("ttl_ms").getAsLong();
+  }
+}

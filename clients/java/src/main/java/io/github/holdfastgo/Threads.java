@@ -1,0 +1,63 @@
+package io.github.holdfastgo;
+
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+
+/** The daemon threads that all clients share. They exit when idle. */
+final class Threads {
+  /** Unbounded, so that a slow request or callback never delays a renewal. */
+  static final ExecutorService WORKERS = Executors.newCachedThreadPool(Threads::newThread);
+
+  private static final ScheduledThreadPoolExecutor TIMER =
+      new ScheduledThreadPoolExecutor(1, Threads::newThread);
+
+  static {
+    TIMER.setRemoveOnCancelPolicy(true);
+    TIMER.setKeepAliveTime(1, TimeUnit.MINUTES);
+    TIMER.allowCoreThreadTimeOut(true);
+  }
+
+  interface Blocking<T> {
+    T call() throws InterruptedException;
+  }
+
+  private Threads() {}
+
+  private static Thread newThread(Runnable task) {
+    var thread = new Thread(null, task, "holdfast", 0, /* inheritThreadLocals= */ false);
+    thread.setDaemon(true);
+    return thread;
+  }
+
+  /** Runs a task on a worker after a delay in milliseconds. */
+  static Future<?> schedule(long delay, Runnable task) {
+    return TIMER.schedule(() -> WORKERS.execute(task), delay, TimeUnit.MILLISECONDS);
+  }
+
+  /** Sleeps between two rounds of attempts, but not past the deadline. */
+  static void backOff(long deadline) throws InterruptedException {
+    Thread.sleep(Math.min(ThreadLocalRandom.current().nextLong(100, 400), Time.until(deadline)));
+  }
+
+  /** Restarts an idempotent operation when interrupted, and restores the interrupt status. */
+  static <T> T uninterruptibly(Blocking<T> operation) {
+    boolean interrupted = Thread.interrupted();
+    try {
+      while (true) {
+        try {
+          return operation.call();
+        } catch (InterruptedException e) {
+          interrupted = true;
+        }
+      }
+    } finally {
+      if (interrupted) {
+        Thread.currentThread().interrupt();
+      }
+    }
+  }
+}

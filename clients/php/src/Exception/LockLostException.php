@@ -1,0 +1,10 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Exception;
+
+/** The lease has ended. Another process may have acquired the lock. */
+final class LockLostException extends HoldfastException
+{
+}

@@ -1,0 +1,85 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+use Holdfast\Exception\ConflictException;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
+use Holdfast\Exception\UnavailableException;
+
+/**
+ * A successful response, with the times at which the exchange began and ended.
+ *
+ * @internal
+ */
+final class Response
+{
+    private const TEMPORARY = [408, 421, 429, 502, 503, 504];
+
+    /** Exceeds the depth that json_encode() allows a result, which is nested in the response. */
+    private const MAX_DEPTH = 1024;
+
+    /** @param array<string, mixed> $body */
+    public function __construct(
+        private readonly array $body,
+        public readonly float $sent,
+        public readonly float $received,
+    ) {
+    }
+
+    /** Decodes a response, or throws the exception for its status. */
+    public static function decode(string $url, int $status, string $contentType, string $text, float $sent): self
+    {
+        $body = $status === 204 ? [] : json_decode($text, true, self::MAX_DEPTH, JSON_BIGINT_AS_STRING);
+        if (is_array($body) && ($status === 200 || $status === 204)) {
+            return new self($body, $sent, Time::now());
+        }
+
+        $message = "$url responded with status $status";
+        $temporary = in_array($status, self::TEMPORARY, true);
+        if (!str_starts_with($contentType, 'application/problem+json') || !is_string($body['detail'] ?? null)) {
+            // The response is not from the daemon, so its status says nothing about the lock.
+            throw $temporary || $status >= 500
+                ? new UnavailableException($message, $status)
+                : new HoldfastException("$message; check that the URL points to holdfastd", $status);
+        }
+        if ($temporary) {
+            throw new UnavailableException("$message: {$body['detail']}", $status);
+        }
+        throw match ($status) {
+            409 => new ConflictException($body['detail'], $body['code'] ?? ''),
+            410 => new LockLostException($body['detail'], $status),
+            423 => new LockHeldException($body['detail'], $body['holder'] ?? null),
+            default => new HoldfastException($body['detail'], $status),
+        };
+    }
+
+    /** Returns a required field. */
+    public function get(string $field): mixed
+    {
+        if (!array_key_exists($field, $this->body)) {
+            throw new HoldfastException("the response has no $field; check that the URL points to holdfastd", 200);
+        }
+
+        return $this->body[$field];
+    }
+
+    /** Returns the deadline of the lease that this response describes. */
+    public function deadline(): float
+    {
+        return min($this->sent + $this->get('waited_ms') / 1000, $this->received) + $this->get('ttl_ms') / 1000;
+    }
+
+    /** Returns this response, unless the lease that it describes has already expired. */
+    public function unexpired(): self
+    {
+        if (Time::now() >= $this->deadline()) {
+            throw new UnavailableException("the grant of {$this->get('name')} expired in transit; use a longer TTL");
+        }
+
+        return $this;
+    }
+}

@@ -1,0 +1,203 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Symfony;
+
+use Holdfast\Client;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
+use Holdfast\Lease;
+use Symfony\Component\Lock\BlockingSharedLockStoreInterface;
+use Symfony\Component\Lock\BlockingStoreInterface;
+use Symfony\Component\Lock\Exception\InvalidTtlException;
+use Symfony\Component\Lock\Exception\LockAcquiringException;
+use Symfony\Component\Lock\Exception\LockConflictedException;
+use Symfony\Component\Lock\Exception\LockReleasingException;
+use Symfony\Component\Lock\Exception\LockStorageException;
+use Symfony\Component\Lock\Key;
+use Symfony\Component\Lock\Lock;
+use Symfony\Component\Lock\Store\ExpiringStoreTrait;
+
+/**
+ * A Symfony Lock store with expiring, blocking and shared locks, and serializable keys.
+ *
+ * A held lock cannot be promoted or demoted between read and write mode.
+ */
+final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockStoreInterface
+{
+    use ExpiringStoreTrait;
+
+    /** @var \WeakMap<Key, Lease> A key holds only the lease ID, because a deadline is meaningless on another host. */
+    private \WeakMap $leases;
+
+    private readonly string $stateKey;
+
+    /**
+     * @param float $initialTtl The TTL in seconds of a lock that was created without one.
+     * @param string $prefix Added to every resource name. Pass the access token's prefix, if it has one.
+     *     Stores in one CombinedStore need distinct prefixes.
+     */
+    public function __construct(
+        private readonly Client $client,
+        private readonly float $initialTtl = 300.0,
+        private readonly string $prefix = '',
+    ) {
+        if (!($initialTtl > 0)) {
+            throw new InvalidTtlException("initialTtl is $initialTtl seconds; it must be positive");
+        }
+        $this->leases = new \WeakMap();
+        $this->stateKey = self::class . ":$prefix";
+    }
+
+    public function save(Key $key): void
+    {
+        $this->acquire($key, shared: false, wait: 0);
+    }
+
+    public function waitAndSave(Key $key): void
+    {
+        $this->acquire($key, shared: false, wait: INF);
+    }
+
+    public function saveRead(Key $key): void
+    {
+        $this->acquire($key, shared: true, wait: 0);
+    }
+
+    public function waitAndSaveRead(Key $key): void
+    {
+        $this->acquire($key, shared: true, wait: INF);
+    }
+
+    public function putOffExpiration(Key $key, float $ttl): void
+    {
+        $key->reduceLifetime($ttl);
+        try {
+            $lease = $this->lease($key) ?? throw new LockLostException("lock $key is not held");
+            if ($ttl > $lease->remaining()) {
+                $lease->refresh($ttl);
+            } elseif (!$lease->verify()) {
+                throw new LockLostException("lock $key was lost");
+            }
+        } catch (HoldfastException $e) {
+            throw self::translate($e);
+        } finally {
+            $this->limitLifetime($key);
+        }
+        $this->checkNotExpired($key);
+    }
+
+    public function exists(Key $key): bool
+    {
+        try {
+            return $this->lease($key)?->verify() ?? false;
+        } catch (HoldfastException $e) {
+            throw self::translate($e);
+        }
+    }
+
+    public function delete(Key $key): void
+    {
+        try {
+            $this->lease($key)?->release();
+        } catch (LockLostException) {
+            // In Symfony, releasing a lock that is not held succeeds.
+        } catch (HoldfastException $e) {
+            throw new LockReleasingException($e->getMessage(), 0, $e); // the key keeps the ID for a retry
+        } finally {
+            unset($this->leases[$key]);
+        }
+        $key->removeState($this->stateKey);
+    }
+
+    private function acquire(Key $key, bool $shared, float $wait): void
+    {
+        $ttl = self::ttlOfCallingLock() ?: $this->initialTtl;
+        try {
+            if (!$this->reacquire($key, $shared, $ttl)) {
+                $lease = $this->client->acquire($this->prefix . $key, $ttl, $wait, $shared);
+                $this->leases[$key] = $lease;
+                $key->setState($this->stateKey, ['id' => $lease->id(), 'shared' => $shared]);
+            }
+        } catch (HoldfastException $e) {
+            throw self::translate($e);
+        } finally {
+            if ($key->hasState($this->stateKey)) {
+                $this->limitLifetime($key);
+            }
+        }
+        $this->checkNotExpired($key);
+    }
+
+    /** Refreshes the lock and returns true if the key already holds it. */
+    private function reacquire(Key $key, bool $shared, float $ttl): bool
+    {
+        $lease = $this->lease($key);
+        if ($lease === null) {
+            return false;
+        }
+        try {
+            $lease->refresh($ttl);
+        } catch (LockLostException) {
+            $key->removeState($this->stateKey);
+
+            return false;
+        }
+        if ($key->getState($this->stateKey)['shared'] !== $shared) {
+            throw new LockAcquiringException("lock $key cannot change between read and write mode; release it first");
+        }
+
+        return true;
+    }
+
+    /**
+     * Returns the TTL of the Lock that is being acquired, or null if it is unknown.
+     *
+     * Symfony passes the TTL only after save(), and expects putOffExpiration() to shorten the lock. Holdfast never
+     * shortens a confirmed expiry. Starting with a short TTL is unsafe, because a Lock without a TTL never extends it.
+     * If Symfony's internals change, the fallback is safe: the lock starts with the initial TTL.
+     */
+    private static function ttlOfCallingLock(): ?float
+    {
+        foreach (debug_backtrace(DEBUG_BACKTRACE_PROVIDE_OBJECT | DEBUG_BACKTRACE_IGNORE_ARGS, 10) as $frame) {
+            $caller = $frame['object'] ?? null;
+            if ($caller instanceof Lock) {
+                $ttl = (fn () => $this->ttl ?? null)->call($caller);
+
+                return is_float($ttl) ? $ttl : null;
+            }
+        }
+
+        return null;
+    }
+
+    /** Returns the key's lease, if any. The first use of an unserialized key adopts the lease, which renews it. */
+    private function lease(Key $key): ?Lease
+    {
+        if (!$key->hasState($this->stateKey)) {
+            return null;
+        }
+        try {
+            return $this->leases[$key] ??= $this->client->adopt($key->getState($this->stateKey)['id']);
+        } catch (LockLostException) {
+            $key->removeState($this->stateKey);
+
+            return null;
+        }
+    }
+
+    /** Must run even after a failure, because Lock makes the key's lifetime unlimited before it calls the store. */
+    private function limitLifetime(Key $key): void
+    {
+        $key->reduceLifetime(($this->leases[$key] ?? null)?->remaining() ?? 0.0);
+    }
+
+    private static function translate(HoldfastException $e): \RuntimeException
+    {
+        return $e instanceof LockHeldException || $e instanceof LockLostException
+            ? new LockConflictedException($e->getMessage(), 0, $e)
+            : new LockStorageException($e->getMessage(), 0, $e);
+    }
+}

@@ -1,0 +1,127 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Tests;
+
+use Holdfast\Client;
+use Holdfast\Symfony\HoldfastStore;
+use PHPUnit\Framework\TestCase;
+use Symfony\Component\Lock\Exception\LockAcquiringException;
+use Symfony\Component\Lock\Exception\LockConflictedException;
+use Symfony\Component\Lock\Key;
+use Symfony\Component\Lock\LockFactory;
+
+/** Tests the store through Symfony's Lock. It needs a daemon at HOLDFAST_TEST_URL. */
+final class HoldfastStoreTest extends TestCase
+{
+    private string $name;
+
+    protected function setUp(): void
+    {
+        $this->name = uniqid('symfony/ &', true);
+    }
+
+    private static function factory(?string $url = null): LockFactory
+    {
+        return new LockFactory(new HoldfastStore(new Client($url ?? getenv('HOLDFAST_TEST_URL'))));
+    }
+
+    private function isFree(): bool
+    {
+        return self::factory()->createLock($this->name)->acquire();
+    }
+
+    private function secondsLeftInStore(): float
+    {
+        $json = file_get_contents(getenv('HOLDFAST_TEST_URL') . '/v1/lock?name=' . rawurlencode($this->name));
+
+        return json_decode($json)->holders[0]->expires_in_ms / 1000;
+    }
+
+    public function testExcludesUntilDestroyed(): void
+    {
+        $lock = self::factory()->createLock($this->name);
+        $this->assertTrue($lock->acquire());
+        $this->assertTrue($lock->acquire());
+        $this->assertFalse($this->isFree());
+        unset($lock);
+        $this->assertTrue($this->isFree());
+    }
+
+    public function testTtlReachesStore(): void
+    {
+        foreach ([60, null, 900] as $ttl) {
+            $lock = self::factory()->createLock($this->name, $ttl);
+            $this->assertTrue($lock->acquire());
+            $left = $this->secondsLeftInStore();
+            $this->assertEqualsWithDelta($ttl ?? 300, $left, 30);
+            $this->assertLessThan($left, $lock->getRemainingLifetime());
+            $lock->refresh(3600);
+            $this->assertEqualsWithDelta(3600, $this->secondsLeftInStore(), 30);
+            $lock->release();
+        }
+    }
+
+    public function testWaiterTakesOverExpiredLock(): void
+    {
+        $first = self::factory()->createLock($this->name, 3);
+        $second = self::factory()->createLock($this->name);
+        $this->assertTrue($first->acquire());
+        $this->assertTrue($second->acquireRead(true));
+        $this->assertTrue($first->isExpired());
+        $this->assertFalse($first->isAcquired());
+        $this->assertFalse($first->acquire());
+        $first->release();
+        $this->assertTrue($second->isAcquired());
+        $second->release();
+        $this->assertTrue($first->acquire(true));
+    }
+
+    public function testSerializedKeyCarriesLock(): void
+    {
+        $key = new Key($this->name);
+        $original = self::factory()->createLockFromKey($key, 300, false);
+        $original->acquire();
+        $copy = self::factory()->createLockFromKey(unserialize(serialize($key)));
+        $this->assertTrue($copy->isAcquired());
+        $copy->refresh();
+        $copy->release();
+        $this->assertTrue($this->isFree());
+        $this->assertFalse($original->isAcquired());
+        $this->expectException(LockConflictedException::class);
+        $original->refresh();
+    }
+
+    public function testPromotionFailsAndKeepsReadLock(): void
+    {
+        $lock = self::factory()->createLock($this->name);
+        $this->assertTrue($lock->acquireRead());
+        $this->assertTrue(self::factory()->createLock($this->name)->acquireRead());
+        try {
+            $lock->acquire(true);
+            $this->fail('the lock was promoted');
+        } catch (LockAcquiringException $e) {
+            $this->assertStringContainsString('release it first', $e->getPrevious()->getMessage());
+        }
+        $this->assertTrue($lock->isAcquired());
+    }
+
+    public function testRejectedRefreshKeepsDeadline(): void
+    {
+        $lock = self::factory()->createLock($this->name, 60);
+        $lock->acquire();
+        try {
+            $lock->refresh(48 * 3600);
+            $this->fail('a TTL above the maximum was accepted');
+        } catch (LockAcquiringException) {
+            $this->assertEqualsWithDelta(40, $lock->getRemainingLifetime(), 20);
+        }
+    }
+
+    public function testOutageIsNotReportedAsContention(): void
+    {
+        $this->expectException(LockAcquiringException::class);
+        self::factory('http://127.0.0.1:1')->createLock($this->name)->acquire();
+    }
+}

@@ -1,8 +1,8 @@
 //go:build integration
 
-// Package languages_test runs the example programs for other languages against a server, with each client library's
+// Package redisprotocol_test runs the example programs for other languages against a server, with each client library's
 // default settings.
-package languages_test
+package redisprotocol_test
 
 import (
 	"bytes"
@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	examplesDir = "../../examples/"
+	examplesDir = "testdata/"
 	lockName    = "orders/42"
 	working     = "working with fencing token "
 )

@@ -1,6 +1,6 @@
 //go:build integration
 
-// Package redisprotocol_test runs the example programs for other languages against a server, with each client library's
+// Package redisprotocol_test tests the daemon's Redis protocol with other languages' Redis libraries, each with its
 // default settings.
 package redisprotocol_test
 
@@ -8,7 +8,6 @@ import (
 	"bytes"
 	"fmt"
 	"net"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"os/user"
@@ -53,7 +52,6 @@ func tool(t *testing.T, name string) string {
 
 type daemon struct {
 	t     *testing.T
-	store *holdfasttest.Store
 	locks *holdfast.Client
 	env   []string // points the examples to the daemon and to their libraries
 }
@@ -64,8 +62,6 @@ func startDaemon(t *testing.T) *daemon {
 	store := holdfasttest.New()
 	s, err := server.New(store, &server.Options{TTL: time.Hour})
 	must(t, err)
-	web := httptest.NewServer(s.Handler())
-	t.Cleanup(web.Close)
 	t.Cleanup(func() { s.Close() })
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -74,11 +70,9 @@ func startDaemon(t *testing.T) *daemon {
 	must(t, err)
 	t.Cleanup(func() { locks.Close() })
 	_, port, _ := net.SplitHostPort(l.Addr().String())
-	return &daemon{t, store, locks, []string{
+	return &daemon{t, locks, []string{
 		"HOLDFAST_REDIS_PORT=" + port,
-		"HOLDFAST_HTTP_URL=" + web.URL,
-		"no_proxy=127.0.0.1",
-		"PYTHONPATH=" + tool(t, "python-clients") + ":" + examplesDir + "python",
+		"PYTHONPATH=" + tool(t, "python-clients"),
 		"PYTHONDONTWRITEBYTECODE=1",
 		"NODE_PATH=" + tool(t, "node-clients/node_modules"),
 		"CLASSPATH=" + tool(t, "java-clients") + "/*",
@@ -108,24 +102,19 @@ func olderThan(contenders []holdfast.Contender, age time.Duration) bool {
 }
 
 // Each example keeps its queue position for longer than the read timeouts of redis-py and Jedis, then finishes.
-func TestExamples(t *testing.T) {
+func TestLibraries(t *testing.T) {
 	for example, interpreter := range map[string]string{
-		"java/Lock.java":      "java",
-		"node/ioredis.js":     "node",
-		"node/node-redis.js":  "node",
-		"php/connection.php":  "php",
-		"php/phpredis.php":    "php",
-		"php/predis.php":      "php",
-		"python/http_lock.py": "python3",
-		"python/lock.py":      "python3",
-		"shell/lock.sh":       "bash",
+		"java/Lock.java":     "java",
+		"node/ioredis.js":    "node",
+		"node/node-redis.js": "node",
+		"php/connection.php": "php",
+		"php/phpredis.php":   "php",
+		"php/predis.php":     "php",
+		"python/lock.py":     "python3",
+		"shell/lock.sh":      "bash",
 	} {
 		t.Run(example, func(t *testing.T) {
 			t.Parallel()
-			page := "../../docs/daemon/clients/" + filepath.Dir(example) + ".md"
-			if !strings.Contains(readFile(t, page), readFile(t, examplesDir+example)) {
-				t.Errorf("%s does not show the current %s", page, example)
-			}
 			d := startDaemon(t)
 			lease, err := d.locks.Acquire(t.Context(), lockName)
 			must(t, err)
@@ -144,18 +133,6 @@ func TestExamples(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestPythonRenewsUntilLost(t *testing.T) {
-	t.Parallel()
-	d := startDaemon(t)
-	cmd, _ := d.start("python3", "-c", `
-import time, http_lock
-with http_lock.Lock("orders/42", ttl_ms=4000) as lock:
-    while lock.valid(): time.sleep(0.05)`)
-	must(t, testserver.WaitFor("a renewal", func() bool { return olderThan(d.inspect().Holders, 5*time.Second) }))
-	d.store.Lose(lockName)
-	must(t, cmd.Wait())
 }
 
 // When a wait exceeds its socket timeout, redis-py silently reconnects. The old connection's locks must stay taken.

@@ -15,8 +15,11 @@ import (
 
 // run sends commands created by sc.command and returns one reply for each.
 func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > driver.RequestTimeout {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, driver.RequestTimeout)
+		defer cancel()
+	}
 	replies := s.do(ctx, s.client, sc.numKeys, commands...)
 
 	// retry resends, in one pipeline, the commands that the server rejected with the given error code.

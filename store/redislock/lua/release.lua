@@ -4,8 +4,8 @@
 local owner, token, delay, placeholder = unpack(ARGV)
 local value = redis.call('GET', KEYS[1]) or ''
 if value ~= '+' then
-  local holder, held_token = string.match(value, '^(%S+) (%d+)')
-  if holder ~= owner or token ~= '0' and token ~= held_token then
+  local prefix = token == '0' and owner .. ' ' or owner .. ' ' .. token .. ' '
+  if string.sub(value, 1, #prefix) ~= prefix then
     return 0
   end
   if delay then

@@ -35,7 +35,6 @@ type file struct {
 	*os.File
 	lockState
 	inGate    bool
-	checked   time.Time     // when nextToken last made a full check
 	token     atomic.Uint64 // 0 unless the lock is held
 	inherited atomic.Bool
 }
@@ -112,19 +111,10 @@ func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 }
 
 // nextToken returns the current time in units of 100 ns, or the latest token plus one if that is greater. It fails as
-// checkPath does. For a second after a full check, it may verify only that the file is still linked and that the
-// clock has not been set back.
+// checkPath does.
 func (f *file) nextToken() (uint64, error) {
-	now := preciseNow()
-	token, since := uint64(now.UnixNano()/100), now.Sub(f.checked)
-	if since < time.Second && now.Round(0).Sub(f.checked.Round(0)) > since-time.Millisecond && f.canSkipCheck() {
-		return token, nil
-	}
 	last, _, _ := f.readRecord(0)
-	if last.Token < token {
-		f.checked = now
-	}
-	return max(token, last.Token+1), f.checkPath()
+	return max(uint64(preciseNow().UnixNano()/100), last.Token+1), f.checkPath()
 }
 
 // claimRecord locks a free record and returns its index, unless that would exceed any limit. Limits are compared as

@@ -43,11 +43,4 @@ func (f *file) closeAndRemove() {
 	_ = f.Close()
 }
 
-// canSkipCheck reports whether the file is still linked and the clock is certain to advance between two grants. The
-// macOS clock counts only microseconds.
-func (f *file) canSkipCheck() bool {
-	var info syscall.Stat_t
-	return runtime.GOOS == "linux" && syscall.Fstat(int(f.Fd()), &info) == nil && info.Nlink > 0
-}
-
 func preciseNow() time.Time { return time.Now() }

@@ -60,3 +60,16 @@ func TestDirectories(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestIdleFileIsNotReusedAfterRename(t *testing.T) {
+	dir := t.TempDir()
+	a, b := openDir(t, dir), openDir(t, dir)
+	path := filepath.Join(dir, "job.lock")
+	if err := errors.Join(acquire(t, a).Release(), os.Rename(path, path+".old")); err != nil {
+		t.Fatal(err)
+	}
+	defer acquire(t, b).Release()
+	if _, err := a.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
+		t.Errorf("Acquire = %v, want %v", err, holdfast.ErrHeld)
+	}
+}

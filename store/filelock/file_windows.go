@@ -147,8 +147,6 @@ func (f *file) closeAndRemove() {
 	_ = os.Remove(f.Name())
 }
 
-func (*file) canSkipCheck() bool { return false }
-
 // preciseNow reads the wall clock to within a microsecond. time.Now advances in steps of up to 16 ms, so a lock file
 // that is removed and created again could repeat a token.
 func preciseNow() time.Time {

@@ -2,6 +2,7 @@ package mysqllock
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -47,5 +48,42 @@ func TestPacer(t *testing.T) {
 	}
 	if late := elapsed - turns*turnTime; late > time.Millisecond || polls > 40 {
 		t.Errorf("the waiter polled %d times and was %v late", polls, late)
+	}
+}
+
+// A waiter that oversleeps stalls the queue. That must not make the waiters behind it oversleep in turn.
+func TestPacerRecoversFromStall(t *testing.T) {
+	const clients, grants, turnTime, latency = 128, 1000, 8 * time.Millisecond, 2 * time.Millisecond
+	type waiter struct {
+		pacer
+		wakeAt driver.Instant
+	}
+	for _, stall := range []time.Duration{0, 300 * time.Millisecond, time.Second, time.Minute} {
+		for _, slowGrant := range []int{0, 200} {
+			var (
+				now, releaseAt driver.Instant
+				idle           time.Duration
+				polls          int
+			)
+			queue := make([]waiter, clients) // the first is the holder
+			jitter := rand.New(rand.NewPCG(1, 1))
+			for grant := range grants {
+				now = max(releaseAt, queue[0].wakeAt)
+				idle += now.Sub(releaseAt)
+				if releaseAt = now.Add(turnTime); grant == slowGrant {
+					releaseAt = releaseAt.Add(stall)
+				}
+				for i := 1; i < clients; i++ {
+					for w := &queue[i]; w.wakeAt < releaseAt; polls++ {
+						interval := w.next(w.wakeAt, latency, i, i-1)
+						w.wakeAt = w.wakeAt.Add(max(latency, interval-time.Duration(jitter.Int64N(int64(interval/2)))))
+					}
+				}
+				queue = append(queue[1:], waiter{wakeAt: releaseAt})
+			}
+			if idle > grants*latency+min(stall, 3*time.Second) || polls > 25*grants+300*int(stall.Seconds()) {
+				t.Errorf("stall of %v at grant %d: the lock was idle for %v, with %d polls", stall, slowGrant, idle, polls)
+			}
+		}
 	}
 }

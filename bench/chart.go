@@ -45,9 +45,9 @@ var charts = []chart{
 // The layout, in points.
 const (
 	margin      = 12
-	storeWidth  = 90
-	labelsWidth = 225 // store and library
-	panelWidth  = 140
+	storeWidth  = 98
+	labelsWidth = 245 // store and library
+	panelWidth  = 145
 	headHeight  = 58
 	rowHeight   = 14
 	barHeight   = 10

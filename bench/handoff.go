@@ -48,6 +48,7 @@ func measureHandoff(j *job, st *store, lib *library) (sample, error) {
 	failed := make(chan error, j.Clients)
 	for i, lock := range locks {
 		go func() { failed <- c.contend(i, lock) }()
+		testserver.Sleep(holdTime) // the subject is the steady state, not a burst of arrivals
 	}
 	window := handoffWindow(j.Duration, j.Clients)
 	select {

@@ -24,7 +24,7 @@ func render(dir string) error {
 	}
 	t, err := template.New("page").Funcs(template.FuncMap{
 		"number":  formatNumber,
-		"count":   func(n int) string { return formatNumber(float64(n)) },
+		"count":   formatCount,
 		"join":    strings.Join,
 		"handoff": handoffWindow, "loopback": loopbackWindow,
 	}).Parse(pageTemplate)
@@ -110,6 +110,8 @@ func (r row) Get(clients int, metrics ...string) string {
 		switch {
 		case c != nil && c.Error != "":
 			columns[i] = "failed"
+		case c != nil && metric == "unserved":
+			columns[i] = formatCount(int(c.median(metric)))
 		case strings.HasPrefix(metric, "wait_") && c.median("unserved") > 0 && c.median(metric) == c.median("wait_max_ms"):
 			columns[i] = "> " + formatNumber(millis(handoffWindow(r.results.Settings.Duration, clients)))
 		}

@@ -120,15 +120,19 @@ func formatNumber(v float64) string {
 	switch {
 	case math.IsNaN(v):
 		return "–"
-	case v >= 999.5:
-		n := int(math.Round(v))
-		return fmt.Sprintf("%s,%03d", formatNumber(float64(n/1000)), n%1000)
-	case v >= 9.95 || v == math.Trunc(v):
-		return strconv.FormatFloat(v, 'f', 0, 64)
+	case v >= 9.95:
+		return formatCount(int(math.Round(v)))
 	case v >= 1:
 		return strconv.FormatFloat(v, 'f', 1, 64)
 	}
 	return strconv.FormatFloat(v, 'g', 2, 64)
+}
+
+func formatCount(n int) string {
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", formatCount(n/1000), n%1000)
 }
 
 func writeFile(path string, data []byte) error {

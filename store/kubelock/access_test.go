@@ -4,6 +4,7 @@ package kubelock
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"os"
@@ -169,12 +170,20 @@ func deadConnectionIsReplaced(e *env) {
 	}
 	c := e.clientWith(config)
 	h := c.hold("job", longTTL)
-	generation.Add(1)
-	for failures := 0; c.renew(h) != nil; failures++ {
-		if failures == 3 {
-			e.Fatal("renewals keep using the dead connection")
+	wantRecovery := func(timeout time.Duration, call func(context.Context) error) {
+		e.Helper()
+		generation.Add(1)
+		for range 5 {
+			ctx, cancel := context.WithTimeout(e.Context(), timeout)
+			defer cancel()
+			if !errors.Is(call(ctx), driver.ErrUnavailable) {
+				return
+			}
 		}
+		e.Fatal("the client keeps using the dead connection")
 	}
+	wantRecovery(time.Second, func(ctx context.Context) error { return c.Renew(ctx, []*driver.Hold{h})[0] })
+	wantRecovery(driver.RequestTimeout, func(ctx context.Context) error { return c.Release(ctx, h, 0) })
 }
 
 func watchResumesAfterDisconnect(e *env) {

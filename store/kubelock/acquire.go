@@ -36,7 +36,7 @@ type acquisition struct {
 	group     *group
 	confirmed atomic.Pointer[confirmation] // nil until the call has written its entry
 	held      error                        // the latest ErrHeld
-	reported  *record                      // the latest snapshot in which wait found an expiry
+	outdated  version                      // a watch snapshot that must not trigger another attempt
 }
 
 // confirmation states that an entry lasts for a TTL from sent.
@@ -85,10 +85,8 @@ func (a *acquisition) attempt(ctx context.Context, reread bool) (h *driver.Hold,
 	if errors.Is(err, errFull) {
 		return nil, errFull
 	}
-	if !a.Wait && errors.Is(err, driver.ErrHeld) { // another client may have won a race after this one joined
-		if failed := v.release(ctx, &driver.Hold{Request: a.Request}, 0); !errors.Is(failed, driver.ErrLost) {
-			return nil, cmp.Or(failed, err)
-		}
+	if v.record != nil && v.record.version == a.outdated {
+		a.outdated = version{} // the watch is current, and the expiry was merely estimated too early
 	}
 	return h, err
 }
@@ -150,8 +148,11 @@ func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error
 			c.assignTokens(r.tokens)
 		case live.holds(e):
 			c.expire(expired...)
-		default:
+		case a.Wait:
 			return nil, driver.HeldError(live[0].label)
+		default: // another client won the race for a free lock
+			c.withdraw(e)
+			return nil, cmp.Or[error](v.write(ctx, c), driver.HeldError(live[0].label))
 		}
 		if err := v.write(ctx, c); err != nil {
 			return nil, err
@@ -178,7 +179,7 @@ func (a *acquisition) grant(r *record) *driver.Hold {
 }
 
 // wait blocks until the watch reports a grant, the entry is due for a refresh, the entries that block it appear to
-// have expired, or ctx is done. Each snapshot reports an expiry only once, in case the watch has stalled.
+// have expired, or ctx is done. A stalled watch reports an expiry only once.
 func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, expired bool) {
 	refresh := time.After(a.confirmed.Load().sent.Add(a.TTL / 3).Sub(driver.Now()))
 	for {
@@ -187,11 +188,11 @@ func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, expired bool) {
 			return h, false
 		}
 		var nextExpiry <-chan time.Time
-		if e := r.queue.find(a.Owner, 0); a.confirmation(e) != nil && r != a.reported {
+		if e := r.queue.find(a.Owner, 0); a.confirmation(e) != nil && r.version != a.outdated {
 			now, o := a.group.view.api.clock.now(), a.group.view.observer
 			ahead, gone := o.partition(r.queue[:slices.Index(r.queue, e)], now)
 			if len(gone) > 0 && ahead.wouldAdmit(e.limit) {
-				a.reported = r
+				a.outdated = r.version
 				return nil, true
 			}
 			delay := a.TTL

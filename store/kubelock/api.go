@@ -74,6 +74,10 @@ type request struct {
 
 var methods = map[string]string{"create": http.MethodPost, "patch": http.MethodPatch, "delete": http.MethodDelete}
 
+// maxSilence is how long a failed request must have waited for its connection to be presumed dead. It is below the
+// request timeout because the caller's own timeout usually fires first.
+const maxSilence = driver.RequestTimeout * 2 / 3
+
 var errTimeout = fmt.Errorf("no response from the API server within %v", driver.RequestTimeout)
 
 // do sends r and decodes the response into result, unless result is nil. It takes at most [driver.RequestTimeout],
@@ -122,7 +126,7 @@ func (a *api) send(ctx context.Context, r *request) (io.ReadCloser, error) {
 	}
 	if err != nil {
 		// HTTP/2 would keep using a dead connection for 45 seconds. A new one may reach another API server.
-		timedOut := errors.Is(context.Cause(ctx), errTimeout) || r.urgent && errors.Is(ctx.Err(), context.DeadlineExceeded)
+		timedOut := driver.Now().Sub(sent) > maxSilence || r.urgent && errors.Is(ctx.Err(), context.DeadlineExceeded)
 		if timedOut && a.silentSince(sent) {
 			a.dialer.CloseAll()
 		}

@@ -41,6 +41,15 @@ func (c *change) remove(e *entry) {
 	c.queue = slices.DeleteFunc(c.queue, func(other *entry) bool { return other == e })
 }
 
+// withdraw removes a waiter, provided that it is still blocked. Otherwise another call with the same owner may already
+// have returned the hold.
+func (c *change) withdraw(e *entry) {
+	for _, blocker := range c.queue[:len(c.queue.admitted())+1] {
+		c.patch.test(annotationPath(blocker.identityKey()), blocker.identity())
+	}
+	c.remove(e)
+}
+
 // expire removes entries, provided that none has been renewed since.
 func (c *change) expire(entries ...*entry) {
 	for _, e := range entries {

@@ -4,6 +4,7 @@ package kubelock
 
 import (
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -66,7 +67,7 @@ func wrongClockKeepsTokenOrder(e *env, holder, contender *client, setWrong func(
 	// Without the counter, tokens start from the later clock. The server's has a resolution of one second.
 	setWrong(true)
 	e.deleteLease("")
-	<-time.After(time.Second)
+	<-time.After(2 * time.Second)
 	if h := contender.hold("job", longTTL); h.Token <= last {
 		e.Errorf("token %d follows %d after all Leases were deleted", h.Token, last)
 	}
@@ -100,4 +101,19 @@ func waiterNeedsNoWallClock(e *env) {
 	if early := h.ValidFrom.Add(shortTTL).Sub(driver.Now()); early > 0 {
 		e.Errorf("granted %v early", early)
 	}
+}
+
+// Each Date header moves the estimate of the server's time, so an entry that seemed expired can turn out not to be yet.
+func waiterRechecksAfterFalseExpiry(e *env) {
+	holder, waiter := e.client(), e.client()
+	holder.hold("job", shortTTL)
+	waiter.skew.Store(int64(time.Hour))
+	waiter.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+		response, err := next(r)
+		if err == nil && r.URL.Query().Has("watch") {
+			response.Header.Set("Date", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat))
+		}
+		return response, err
+	})
+	waiter.wait(newRequest("job", 1, longTTL))()
 }

@@ -167,3 +167,19 @@ func renewalBeatsRemoval(e *env) {
 	e.check(holder.renew(h))
 	e.wantNoEffect(deliver)
 }
+
+// A single attempt finds its owner queued by another client. That client gets the lock just before the entry would
+// have been withdrawn.
+func failedAttemptSparesGrant(e *env) {
+	c, retrier := e.client(), e.client()
+	first, r := c.hold("job", longTTL), newRequest("job", 1, longTTL)
+	retry := *r
+	granted := c.wait(r)
+	c.awaitWaiters("job", 1)
+	deliver := retrier.withhold(http.MethodPatch, "remove")
+	_, err := retrier.Acquire(e.Context(), &retry)
+	e.wantError(err, driver.ErrUnavailable, "withheld")
+	e.check(c.release(first))
+	granted()
+	e.wantNoEffect(deliver)
+}

@@ -49,6 +49,7 @@ func TestStore(t *testing.T) {
 	e.run("WrongClockKeepsHolds", withWrongClock(wrongClockKeepsHolds))
 	e.run("WrongClockKeepsTokenOrder", withWrongClock(wrongClockKeepsTokenOrder))
 	e.run("WrongClockFreesExpiredHolds", withWrongClock(wrongClockFreesExpiredHolds))
+	e.run("WaiterRechecksAfterFalseExpiry", waiterRechecksAfterFalseExpiry)
 	e.run("WaiterNeedsNoWallClock", waiterNeedsNoWallClock)
 
 	e.run("RoleMatchesTestUser", roleMatchesTestUser)
@@ -78,5 +79,6 @@ func TestStore(t *testing.T) {
 	e.run("LateCreateGetsNewToken", lateCreateGetsNewToken)
 	e.run("LateRenewalIsHarmless", lateRenewalIsHarmless)
 	e.run("LateReleaseIsHarmless", lateReleaseIsHarmless)
+	e.run("FailedAttemptSparesGrant", failedAttemptSparesGrant)
 	e.run("RenewalBeatsRemoval", renewalBeatsRemoval)
 }

@@ -141,6 +141,9 @@ func mixedLimitsShareOneQueue(t *test) {
 			ctx, cancel := context.WithCancel(t.ctx)
 			defer cancel()
 			limit := limits[rand.N(len(limits))]
+			if opening := []int{-1, 1, -1}; step < len(opening) { // always include a reader behind a waiting writer
+				limit = opening[step]
+			}
 			queue = append(queue, &contender{limit: limit, granted: t.acquireAsync(ctx, c, "mixed", limit), cancel: cancel})
 			seen += fmt.Sprintf(" +%d", limit)
 		} else {

@@ -132,9 +132,15 @@ func Scheme(url string) string {
 // plainLocation matches a list of hosts with numeric ports, followed by an optional path.
 var plainLocation = regexp.MustCompile(`^(([\w.-]+|\[[\w:.%]+\])(:\d+\b)?,?)*(/[^:;=&#]*)?$`)
 
+// windowsFileURL matches a file URL whose only other colon follows a drive letter.
+var windowsFileURL = regexp.MustCompile(`^file:///?[A-Za-z]:[/\\][^:;=&#?@]*$`)
+
 // Redact returns url without its credentials and parameters, for use in messages. If they cannot be separated reliably,
 // it returns only the scheme.
 func Redact(url string) string {
+	if windowsFileURL.MatchString(url) {
+		return url
+	}
 	base, query, _ := strings.Cut(url, "?")
 	scheme, location, ok := strings.Cut(base, "://")
 	location = location[strings.LastIndex(location, "@")+1:]

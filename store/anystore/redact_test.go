@@ -10,6 +10,7 @@ func TestRedact(t *testing.T) {
 		"postgres://user:secret?@host":           "postgres",
 		"host=db password=secret://":             "postgres",
 		"redis://host:6379,password=secret":      "redis",
+		`file://C:\locks`:                        `file://C:\locks`,
 		"redis://user:1secret":                   "redis",
 		"mysql://host/db;password=secret":        "mysql",
 		"user:secret://x@tcp(db)/shop":           "mysql",

@@ -9,6 +9,8 @@ import (
 	"syscall"
 )
 
+const errNotConnected = syscall.ENOTCONN
+
 func umask(mask int) (previous int) { return syscall.Umask(mask) }
 
 func defaultDataDir() string {

@@ -8,22 +8,23 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 )
 
 func BenchmarkStore(b *testing.B) {
 	s := openStore(b, startCluster(b, driver.DefaultTTL).URL(0))
 	b.Run("AcquireRelease", func(b *testing.B) {
 		for b.Loop() {
-			check(b, s.Release(b.Context(), acquire(b, s, waitRequest(b, "job")), 0))
+			storetest.Check(b, s.Release(b.Context(), storetest.Acquire(b, s, storetest.WaitRequest(b, "job")), 0))
 		}
 	})
 	b.Run("Renew10000", func(b *testing.B) {
 		holds := make([]*driver.Hold, 10_000)
 		for i := range holds {
-			holds[i] = acquire(b, s, waitRequest(b, strconv.Itoa(i)))
+			holds[i] = storetest.Acquire(b, s, storetest.WaitRequest(b, strconv.Itoa(i)))
 		}
 		for b.Loop() {
-			check(b, errors.Join(s.Renew(b.Context(), holds)...))
+			storetest.Check(b, errors.Join(s.Renew(b.Context(), holds)...))
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 )
@@ -40,14 +41,14 @@ func TestFaults(t *testing.T) {
 
 func testSessionTTL(t *testing.T, c hazelcasttest.Cluster) {
 	_, err := OpenStore(t.Context(), c.URL(0), time.Minute)
-	wantError(t, "OpenStore with a longer TTL than the members'", err, driver.ErrInvalid)
+	storetest.WantError(t, "OpenStore with a longer TTL than the members'", err, driver.ErrInvalid)
 	for ttl, want := range map[time.Duration]int{10 * time.Second: 1, driver.DefaultTTL: 0} {
 		s, err := OpenStore(t.Context(), c.URL(0), ttl)
-		check(t, err)
+		storetest.Check(t, err)
 		if got := s.Info().Warnings; len(got) != want {
 			t.Errorf("TTL %v: got warnings %q, want %d", ttl, got, want)
 		}
-		check(t, s.Close())
+		storetest.Check(t, s.Close())
 	}
 }
 
@@ -55,29 +56,31 @@ func testSessionTTL(t *testing.T, c hazelcasttest.Cluster) {
 // pass by losing the session.
 func openRelayed(t *testing.T, c hazelcasttest.Cluster) (driver.Store, *testserver.Relay) {
 	t.Helper()
-	relay := newRelay(t, c[0].Addr())
+	relay := storetest.NewRelay(t, c[0].Addr())
 	s := openStore(t, "hazelcast://"+relay.Addr()+"/locks")
-	kept := acquire(t, s, waitRequest(t, "kept"))
-	t.Cleanup(func() { check(t, retry(func() error { return s.Release(context.Background(), kept, 0) })) })
+	kept := storetest.Acquire(t, s, storetest.WaitRequest(t, "kept"))
+	t.Cleanup(func() {
+		storetest.Check(t, storetest.Retry(func() error { return s.Release(context.Background(), kept, 0) }))
+	})
 	return s, relay
 }
 
 // A lock whose release failed is freed without a retry.
 func testFailedRelease(t *testing.T, c hazelcasttest.Cluster) {
 	a, relay := openRelayed(t, c)
-	h := acquire(t, a, waitRequest(t, "job"))
+	h := storetest.Acquire(t, a, storetest.WaitRequest(t, "job"))
 	relay.SetTarget("127.0.0.1:1")
 	relay.Disconnect()
-	wantError(t, "Release", a.Release(t.Context(), h, 0), driver.ErrUnavailable)
+	storetest.WantError(t, "Release", a.Release(t.Context(), h, 0), driver.ErrUnavailable)
 	relay.SetTarget(c[0].Addr())
-	acquire(t, openStore(t, c.URL(0)), waitRequest(t, "job"))
+	storetest.Acquire(t, openStore(t, c.URL(0)), storetest.WaitRequest(t, "job"))
 }
 
 // enqueue leaves r waiting for a lock that is held.
 func enqueue(t *testing.T, s driver.Store, r *driver.Request) {
 	t.Helper()
-	wantError(t, "Acquire", retry(func() error {
-		_, err := s.Acquire(shortContext(t), r)
+	storetest.WantError(t, "Acquire", storetest.Retry(func() error {
+		_, err := s.Acquire(storetest.ShortContext(t), r)
 		return err
 	}), driver.ErrHeld)
 }
@@ -86,25 +89,25 @@ func enqueue(t *testing.T, s driver.Store, r *driver.Request) {
 func testLostGrant(t *testing.T, c hazelcasttest.Cluster) {
 	a, relay := openRelayed(t, c)
 	b := openStore(t, c.URL(0))
-	first, r := acquire(t, b, waitRequest(t, "job")), waitRequest(t, "job")
+	first, r := storetest.Acquire(t, b, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
 	enqueue(t, a, r)
 	relay.SetLatency(2 * time.Second)
-	check(t, b.Release(t.Context(), first, 0))
-	enqueue(t, b, waitRequest(t, "kept")) // a round trip, during which the relay holds back the grant
+	storetest.Check(t, b.Release(t.Context(), first, 0))
+	enqueue(t, b, storetest.WaitRequest(t, "kept")) // a round trip, during which the relay holds back the grant
 	relay.SetLatency(0)
-	_ = a.Release(shortContext(t), &driver.Hold{Request: *r}, 0)
+	_ = a.Release(storetest.ShortContext(t), &driver.Hold{Request: *r}, 0)
 	relay.Disconnect()
-	_ = retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
-	acquire(t, b, waitRequest(t, "job"))
+	_ = storetest.Retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
+	storetest.Acquire(t, b, storetest.WaitRequest(t, "job"))
 }
 
 // A lock request takes effect after its release has completed, and the response is lost.
 func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
 	a, relay := openRelayed(t, c)
-	r := waitRequest(t, "job")
+	r := storetest.WaitRequest(t, "job")
 	relay.SetLatency(time.Second)
-	_, err := a.Acquire(shortContext(t), r)
-	wantError(t, "Acquire", err, driver.ErrUnavailable)
+	_, err := a.Acquire(storetest.ShortContext(t), r)
+	storetest.WantError(t, "Acquire", err, driver.ErrUnavailable)
 	store := a.(*Store)
 	store.mu.Lock()
 	sess := store.session
@@ -112,41 +115,41 @@ func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
 	store.mu.Unlock()
 	relay.Disconnect()
 	relay.SetLatency(0)
-	_ = retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
+	_ = storetest.Retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
 
 	// Replay the request, as a member would after a pause.
 	response, err := store.invoke(t.Context(), sess, late)
 	if err != nil || response.long(0) == 0 {
 		t.Fatalf("the late request did not obtain the lock: %v", err)
 	}
-	acquire(t, openStore(t, c.URL(0)), waitRequest(t, "job"))
+	storetest.Acquire(t, openStore(t, c.URL(0)), storetest.WaitRequest(t, "job"))
 }
 
 // A client skips a member that never responds, and leaves one that stops responding.
 func testUnresponsiveMember(t *testing.T, c hazelcasttest.Cluster) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	storetest.Check(t, err)
 	defer silent.Close()
-	relay := newRelay(t, c[0].Addr())
+	relay := storetest.NewRelay(t, c[0].Addr())
 	s := openStore(t, fmt.Sprintf("hazelcast://%s,%s,%s/locks", silent.Addr(), relay.Addr(), c[1].Addr()))
-	h := acquire(t, s, waitRequest(t, "job"))
+	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "job"))
 	relay.SetLatency(2 * time.Second)
-	check(t, retry(func() error { return renew(t, s, h) }))
+	storetest.Check(t, storetest.Retry(func() error { return storetest.Renew(t, s, h) }))
 }
 
 // Locks survive a leader that stops responding. When a second member fails, the last neither grants nor confirms.
 func testMemberLoss(t *testing.T, c hazelcasttest.Cluster) {
 	leader, err := c.Leader()
-	check(t, err)
+	storetest.Check(t, err)
 	a, b := openStore(t, c.URL(leader)), openStore(t, c.URL(leader+1))
-	h, waiter := acquire(t, a, waitRequest(t, "job")), waitRequest(t, "job")
+	h, waiter := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
 	enqueue(t, b, waiter)
 
 	start := time.Now()
 	c[leader].Pause()
-	check(t, retry(func() error { return renew(t, a, h) }))
-	check(t, a.Release(t.Context(), h, 0))
-	next := acquire(t, b, waiter)
+	storetest.Check(t, storetest.Retry(func() error { return storetest.Renew(t, a, h) }))
+	storetest.Check(t, a.Release(t.Context(), h, 0))
+	next := storetest.Acquire(t, b, waiter)
 	if next.Token <= h.Token {
 		t.Errorf("token %d follows %d", next.Token, h.Token)
 	}
@@ -155,11 +158,11 @@ func testMemberLoss(t *testing.T, c hazelcasttest.Cluster) {
 	c[leader].Kill()
 	c[(leader+2)%len(c)].Kill()
 	var wg sync.WaitGroup
-	wg.Go(func() { wantError(t, "Renew", renew(t, b, next), driver.ErrUnavailable) })
-	for _, r := range []*driver.Request{waiter, waitRequest(t, "free")} {
+	wg.Go(func() { storetest.WantError(t, "Renew", storetest.Renew(t, b, next), driver.ErrUnavailable) })
+	for _, r := range []*driver.Request{waiter, storetest.WaitRequest(t, "free")} {
 		wg.Go(func() {
 			_, err := b.Acquire(t.Context(), r)
-			wantError(t, "Acquire "+r.Name, err, driver.ErrUnavailable)
+			storetest.WantError(t, "Acquire "+r.Name, err, driver.ErrUnavailable)
 		})
 	}
 	wg.Wait()

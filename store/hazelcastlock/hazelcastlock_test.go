@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 )
@@ -18,9 +19,9 @@ import (
 func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) hazelcasttest.Cluster {
 	tb.Helper()
 	c, err := hazelcasttest.Start(sessionTTL, jvmFlags...)
-	check(tb, err)
+	storetest.Check(tb, err)
 	tb.Cleanup(c.Close)
-	check(tb, retry(func() error { // the first client creates the CP group, which is slow on a cold JVM
+	storetest.Check(tb, storetest.Retry(func() error { // the first client creates the CP group, which is slow on a cold JVM
 		s, err := OpenStore(tb.Context(), c.URL(0), sessionTTL)
 		if err != nil {
 			return err
@@ -39,10 +40,10 @@ func TestConformance(t *testing.T) {
 func TestOpenErrors(t *testing.T) {
 	t.Parallel()
 	c, err := hazelcasttest.StartWithoutCP()
-	check(t, err)
+	storetest.Check(t, err)
 	t.Cleanup(c.Close)
 	ca, err := certtest.New(t.TempDir(), "server")
-	check(t, err)
+	storetest.Check(t, err)
 	tlsURL := "hazelcasts://" + proxyTLS(t, c[0].Addr(), ca) + "/locks"
 	for url, want := range map[string]string{
 		"hazelcast://ann:secret@" + c[0].Addr(): `cluster name ("dev")`,
@@ -50,7 +51,7 @@ func TestOpenErrors(t *testing.T) {
 		tlsURL + "?ca=" + ca.File("ca.crt"):     "cp-member-count",
 		tlsURL + "?tls=skip-verify":             "cp-member-count",
 	} {
-		err := retry(func() error {
+		err := storetest.Retry(func() error {
 			_, err := OpenStore(t.Context(), url, 0)
 			return err
 		})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 )
@@ -20,13 +21,13 @@ import (
 func TestEnsembleFaults(t *testing.T) {
 	t.Parallel()
 	e, err := zktest.StartEnsemble("-Dreadonlymode.enabled=true")
-	check(t, err)
+	storetest.Check(t, err)
 	t.Cleanup(e.Close)
 	run := func(name string, test func(t *testing.T, leader *zktest.Server, followers []*zktest.Server)) {
 		t.Run(name, func(t *testing.T) {
-			check(t, e.Start())
+			storetest.Check(t, e.Start())
 			leader, followers, err := e.Leader()
-			check(t, err)
+			storetest.Check(t, err)
 			test(t, leader, followers)
 		})
 	}
@@ -45,13 +46,13 @@ func TestEnsembleFaults(t *testing.T) {
 // A holder keeps its lock through a minority fault, and a waiter obtains it afterward.
 func testFailover(t *testing.T, e zktest.Ensemble, fault func()) {
 	a, b := openStore(t, e.URL()), openStore(t, e.URL())
-	h, waiter := acquire(t, a, waitRequest(t, "job")), waitRequest(t, "job")
-	_, _ = b.Acquire(shortContext(t), waiter)
+	h, waiter := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
+	_, _ = b.Acquire(storetest.ShortContext(t), waiter)
 	start := time.Now()
 	fault()
-	check(t, retry(func() error { return renew(t, a, h) }))
-	check(t, a.Release(t.Context(), h, 0))
-	if next := acquire(t, b, waiter); next.Token <= h.Token {
+	storetest.Check(t, storetest.Retry(func() error { return storetest.Renew(t, a, h) }))
+	storetest.Check(t, a.Release(t.Context(), h, 0))
+	if next := storetest.Acquire(t, b, waiter); next.Token <= h.Token {
 		t.Errorf("token %d follows %d", next.Token, h.Token)
 	}
 	t.Logf("grants resumed after %v", time.Since(start))
@@ -60,66 +61,66 @@ func testFailover(t *testing.T, e zktest.Ensemble, fault func()) {
 // A server without a quorum neither grants nor confirms, before or after it switches to read-only mode.
 func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.Server) {
 	s := openStore(t, isolated.URL())
-	h := acquire(t, s, waitRequest(t, "held"))
+	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "held"))
 	wantUnavailable := func() {
 		var wg sync.WaitGroup
-		wg.Go(func() { wantError(t, "Renew", renew(t, s, h), driver.ErrUnavailable) })
-		for _, r := range []*driver.Request{&h.Request, waitRequest(t, "free")} {
+		wg.Go(func() { storetest.WantError(t, "Renew", storetest.Renew(t, s, h), driver.ErrUnavailable) })
+		for _, r := range []*driver.Request{&h.Request, storetest.WaitRequest(t, "free")} {
 			wg.Go(func() {
 				_, err := s.Acquire(t.Context(), r)
-				wantError(t, "Acquire "+r.Name, err, driver.ErrUnavailable)
+				storetest.WantError(t, "Acquire "+r.Name, err, driver.ErrUnavailable)
 			})
 		}
 		wg.Wait()
 	}
 	defer pause(peers...)()
 	wantUnavailable()
-	check(t, testserver.WaitFor("the server is read-only", func() bool { return isolated.Mode() == "read-only" }))
+	storetest.Check(t, testserver.WaitFor("the server is read-only", func() bool { return isolated.Mode() == "read-only" }))
 	wantUnavailable()
 	_, err := OpenStore(t.Context(), isolated.URL(), 0)
-	wantError(t, "OpenStore", err, driver.ErrUnavailable)
+	storetest.WantError(t, "OpenStore", err, driver.ErrUnavailable)
 }
 
 // TestRestore follows the restore procedure in docs/stores/zookeeper.md.
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	e, err := zktest.StartEnsemble()
-	check(t, err)
+	storetest.Check(t, err)
 	t.Cleanup(e.Close)
 	leader, _, err := e.Leader()
-	check(t, err)
+	storetest.Check(t, err)
 	client, backup := openStore(t, e.URL()), t.TempDir()
-	released := acquire(t, client, waitRequest(t, "released"))
-	check(t, os.CopyFS(backup, os.DirFS(filepath.Join(leader.Dir, "version-2"))))
-	check(t, client.Release(t.Context(), released, 0))
+	released := storetest.Acquire(t, client, storetest.WaitRequest(t, "released"))
+	storetest.Check(t, os.CopyFS(backup, os.DirFS(filepath.Join(leader.Dir, "version-2"))))
+	storetest.Check(t, client.Release(t.Context(), released, 0))
 
 	// Without the procedure, the restored ensemble would reuse the epoch that this election starts.
 	leader.Kill()
 	for i := range 10 {
-		acquire(t, client, waitRequest(t, strconv.Itoa(i)))
+		storetest.Acquire(t, client, storetest.WaitRequest(t, strconv.Itoa(i)))
 	}
-	before := acquire(t, client, waitRequest(t, "job"))
+	before := storetest.Acquire(t, client, storetest.WaitRequest(t, "job"))
 
 	restore := func(epoch uint64) {
 		kill(e...)
 		for _, s := range e {
 			dir := filepath.Join(s.Dir, "version-2")
-			check(t, os.RemoveAll(dir))
-			check(t, os.CopyFS(dir, os.DirFS(backup)))
-			check(t, os.WriteFile(filepath.Join(dir, "acceptedEpoch"), fmt.Appendln(nil, epoch), 0o600))
+			storetest.Check(t, os.RemoveAll(dir))
+			storetest.Check(t, os.CopyFS(dir, os.DirFS(backup)))
+			storetest.Check(t, os.WriteFile(filepath.Join(dir, "acceptedEpoch"), fmt.Appendln(nil, epoch), 0o600))
 		}
-		check(t, e.Start())
+		storetest.Check(t, e.Start())
 	}
 	restore(before.Token>>32 + 1000)
 	other := openStore(t, e.URL())
-	if after := acquire(t, other, waitRequest(t, "job")); after.Token <= before.Token {
+	if after := storetest.Acquire(t, other, storetest.WaitRequest(t, "job")); after.Token <= before.Token {
 		t.Errorf("token %#x after the restore follows %#x", after.Token, before.Token)
 	}
-	wantError(t, "Renew after the restore", retry(func() error { return renew(t, client, before) }), driver.ErrLost)
-	acquire(t, other, waitRequest(t, "released")) // the backup revived its node
+	storetest.WantError(t, "Renew after the restore", storetest.Retry(func() error { return storetest.Renew(t, client, before) }), driver.ErrLost)
+	storetest.Acquire(t, other, storetest.WaitRequest(t, "released")) // the backup revived its node
 
 	restore(driver.MaxToken >> 32)
-	err = retry(func() error {
+	err = storetest.Retry(func() error {
 		_, err := OpenStore(t.Context(), e.URL(), 0)
 		return err
 	})

@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 )
 
 // TestConformance uses an ensemble, where a client may read from a server that lags behind the leader.
 func TestConformance(t *testing.T) {
 	e, err := zktest.StartEnsemble()
-	check(t, err)
+	storetest.Check(t, err)
 	t.Cleanup(e.Close)
 	drivertest.Run(t, drivertest.Server{
 		URL: e.URL(),

@@ -1,4 +1,5 @@
-// Package zktest runs ZooKeeper servers from Debian's package for tests and benchmarks.
+// Package zktest runs ZooKeeper servers for tests and benchmarks. To use Debian's package instead of the default
+// version, set HOLDFAST_TEST_ZOOKEEPER to "system".
 package zktest
 
 import (
@@ -15,12 +16,22 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-// The class path includes two Netty libraries that TLS needs but Debian's zookeeper.jar does not reference.
-const (
-	jarDir    = "/usr/share/java/"
-	jar       = jarDir + "zookeeper.jar"
-	classPath = jar + ":" + jarDir + "slf4j-nop.jar:" + jarDir + "netty-codec.jar:" + jarDir + "netty-resolver.jar"
-)
+// Version is the ZooKeeper release that the tests run by default.
+const Version = "3.9.6"
+
+// ClassPath returns the server's Java class path, or an error if the server is not installed.
+func ClassPath() (string, error) {
+	if os.Getenv("HOLDFAST_TEST_ZOOKEEPER") != "system" {
+		dir, err := testserver.Tool("zookeeper-" + Version)
+		return filepath.Join(dir, "*"), err
+	}
+	const dir = "/usr/share/java/"
+	if _, err := os.Stat(dir + "zookeeper.jar"); err != nil {
+		return "", fmt.Errorf("install the Debian package zookeeper: %w", err)
+	}
+	// TLS needs two Netty libraries that Debian's zookeeper.jar does not reference.
+	return dir + "slf4j-simple.jar:" + dir + "zookeeper.jar:" + dir + "netty-codec.jar:" + dir + "netty-resolver.jar", nil
+}
 
 // Server is one ZooKeeper server. It allows session timeouts from 400 ms to 2 minutes.
 type Server struct {
@@ -44,28 +55,31 @@ func Start(jvmFlags ...string) (*Server, error) {
 
 // New is like [Start] but does not start the server.
 func New(jvmFlags ...string) (*Server, error) {
-	if _, err := os.Stat(jar); err != nil {
-		return nil, fmt.Errorf("install the Debian packages zookeeper and default-jre-headless: %w", err)
+	classPath, err := ClassPath()
+	if err != nil {
+		return nil, err
 	}
 	base, err := testserver.NewServer("zktest")
 	if err != nil {
 		return nil, err
 	}
 	s := &Server{Server: base}
-	s.Command = func() *exec.Cmd { return s.command(jvmFlags) }
+	s.Command = func() *exec.Cmd { return s.command(classPath, jvmFlags) }
 	s.Ready = func() bool { return s.Mode() != "" && strings.Contains(s.Admin("conf"), s.Dir) }
 	return s, nil
 }
 
-func (s *Server) command(jvmFlags []string) *exec.Cmd {
+func (s *Server) command(classPath string, jvmFlags []string) *exec.Cmd {
 	config := append([]string{
 		"tickTime=200", "dataDir=" + s.Dir, fmt.Sprintf("clientPort=%d", s.Port), "clientPortAddress=127.0.0.1",
 		"admin.enableServer=false", "4lw.commands.whitelist=*", "maxClientCnxns=0", "forceSync=no", "preAllocSize=1024",
 		"minSessionTimeout=400", "maxSessionTimeout=120000",
 	}, s.Config...)
 	file := filepath.Join(s.Dir, "zoo.cfg")
-	cmd := testserver.Java(slices.Concat(jvmFlags,
-		[]string{"-cp", classPath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file})...)
+	cmd := testserver.Java(slices.Concat(jvmFlags, []string{
+		"-cp", classPath, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+		"org.apache.zookeeper.server.quorum.QuorumPeerMain", file,
+	})...)
 	if err := os.WriteFile(file, []byte(strings.Join(config, "\n")+"\n"), 0o600); err != nil {
 		cmd.Err = err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 )
 
 func zookeeperTopology() Topology {
@@ -22,7 +23,11 @@ func zookeeperTopology() Topology {
 	}
 }
 
-type zookeeper struct{ servers }
+type zookeeper struct {
+	servers
+
+	classPath string
+}
 
 // The servers detect a silent peer after tickTime × syncLimit.
 const zookeeperConfig = `
@@ -37,6 +42,10 @@ admin.enableServer=false
 `
 
 func newZooKeeper(c Config) (Cluster, error) {
+	classPath, err := zktest.ClassPath()
+	if err != nil {
+		return nil, err
+	}
 	hosts, err := c.Network.AddHosts("zookeeper", 3)
 	config := fmt.Appendf(nil, zookeeperConfig, max(2*c.TTL, 40*time.Second).Milliseconds())
 	for i, h := range hosts {
@@ -45,13 +54,13 @@ func newZooKeeper(c Config) (Cluster, error) {
 	for i, h := range hosts {
 		err = errors.Join(err, h.WriteFile("zoo.cfg", string(config)), h.WriteFile("myid", strconv.Itoa(i+1)))
 	}
-	return zookeeper{hosts}, err
+	return zookeeper{hosts, classPath}, err
 }
 
 func (z zookeeper) URL() string { return "zookeeper://" + sandbox.IPs(z.servers) }
 
 func (z zookeeper) command(h *sandbox.Host) []string {
-	return java("-cp", "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar",
+	return java("-cp", z.classPath,
 		"-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
 		"org.apache.zookeeper.server.quorum.QuorumPeerMain", h.Dir+"/zoo.cfg")
 }

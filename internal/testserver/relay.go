@@ -13,6 +13,8 @@ type Relay struct {
 	listener net.Listener
 	wg       sync.WaitGroup
 
+	requests, responses sync.RWMutex // write-locked while that direction is paused
+
 	mu      sync.Mutex
 	target  string
 	latency time.Duration
@@ -63,6 +65,18 @@ func (r *Relay) SetTap(tap func() io.Writer) {
 	r.tap = tap
 }
 
+// PauseRequests holds back data from clients until resume is called, which must happen before Close.
+func (r *Relay) PauseRequests() (resume func()) {
+	r.requests.Lock()
+	return r.requests.Unlock
+}
+
+// PauseResponses is like PauseRequests for data from the server.
+func (r *Relay) PauseResponses() (resume func()) {
+	r.responses.Lock()
+	return r.responses.Unlock
+}
+
 // Disconnect closes all current connections.
 func (r *Relay) Disconnect() {
 	r.mu.Lock()
@@ -108,12 +122,12 @@ func (r *Relay) serve(client net.Conn) {
 	if tap != nil {
 		requests = io.TeeReader(client, tap())
 	}
-	r.wg.Go(func() { r.forward(server, requests) })
-	r.forward(client, server)
+	r.wg.Go(func() { r.forward(server, requests, &r.requests) })
+	r.forward(client, server, &r.responses)
 }
 
 // forward copies src to dst with the configured latency, and then closes dst.
-func (r *Relay) forward(dst io.WriteCloser, src io.Reader) {
+func (r *Relay) forward(dst io.WriteCloser, src io.Reader, gate *sync.RWMutex) {
 	type packet struct {
 		data []byte
 		due  time.Time
@@ -135,7 +149,9 @@ func (r *Relay) forward(dst io.WriteCloser, src io.Reader) {
 	})
 	for p := range packets {
 		Sleep(time.Until(p.due))
+		gate.RLock()
 		_, _ = dst.Write(p.data) // on failure, the opposite direction closes src
+		gate.RUnlock()
 	}
 	_ = dst.Close()
 }

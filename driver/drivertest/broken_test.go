@@ -81,6 +81,25 @@ func enqueue(ctx context.Context, s driver.Store, r driver.Request) {
 	_, _ = s.Acquire(ctx, &r)
 }
 
+// acquireAfterPredecessor reports a grant as soon as the contender directly ahead of r has left.
+func acquireAfterPredecessor(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+	contenders := func() []driver.Contender {
+		lock := inspect(ctx, s, r.Name)
+		return append(lock.Holders, lock.Waiters...)
+	}
+	ahead := contenders()
+	if len(ahead) == 0 || !r.Exclusive() {
+		return s.Acquire(ctx, &r)
+	}
+	enqueue(ctx, s, r)
+	for slices.ContainsFunc(contenders(), func(c driver.Contender) bool { return c.Owner == ahead[len(ahead)-1].Owner }) {
+		if !driver.SleepJitter(ctx, 10*time.Millisecond) {
+			return nil, driver.ErrHeld
+		}
+	}
+	return &driver.Hold{Request: r, ValidFrom: driver.Now()}, nil
+}
+
 var faults map[string]fault
 
 // The table is built in init to avoid an initialization cycle with openRemote.
@@ -256,6 +275,10 @@ func init() {
 				}
 				return s.Acquire(ctx, &r)
 			},
+		},
+		"a waiter takes its predecessor's departure for a grant": {
+			caughtBy: []func(*test){removedWaiterIsNotGranted, departingPredecessorIsNotAGrant},
+			acquire:  acquireAfterPredecessor,
 		},
 		"readers exclude each other": {
 			caughtBy: []func(*test){releaseWakesAllReaders, readersExcludeWriters},

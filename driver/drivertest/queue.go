@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -192,4 +193,81 @@ func contentionDoesNotStarveRenewal(t *test) {
 	t.Wait()
 	t.mustRelease(a, first)
 	t.mustRelease(b, second)
+}
+
+// A conflict lists the limits of a lock's holders, and the limit of a waiter that they block.
+type conflict struct {
+	holders []int
+	waiter  int
+}
+
+// forEachConflict runs f concurrently for each kind of conflict that the store supports, on a lock that c holds.
+func (t *test) forEachConflict(c *client, f func(name string, holds []*driver.Hold, waiterLimit int)) {
+	conflicts := map[string]conflict{"exclusive": {[]int{1}, 1}}
+	if t.has&needShared != 0 {
+		conflicts["reader"], conflicts["writer"] = conflict{[]int{1}, -1}, conflict{[]int{-1, -1}, 1}
+	}
+	if t.has&needSemaphores != 0 {
+		conflicts["semaphore"] = conflict{[]int{2, 2}, 2}
+	}
+	var wg sync.WaitGroup
+	for name, limits := range conflicts {
+		wg.Go(func() {
+			var holds []*driver.Hold
+			for _, limit := range limits.holders {
+				holds = append(holds, t.mustAcquire(c, name, limit))
+			}
+			f(name, holds, limits.waiter)
+		})
+	}
+	wg.Wait()
+}
+
+// wantStillWaiting checks that the result of acquireAsync does not arrive in the near future.
+func (t *test) wantStillWaiting(granted <-chan *driver.Hold, name, after string) {
+	t.Helper()
+	if t.sleep(t.TTL / 10); len(granted) > 0 {
+		t.Fatalf("%q was granted despite a conflicting hold, after %s", name, after)
+	}
+}
+
+// removedWaiterIsNotGranted removes the first waiter just before the release, which must go to the second.
+func removedWaiterIsNotGranted(t *test) {
+	a, b := t.client(), t.client()
+	t.forEachConflict(a, func(name string, holds []*driver.Hold, limit int) {
+		first := t.acquireAsync(t.ctx, b, name, limit)
+		t.awaitWaiters(a, name, 1)
+		second := t.acquireAsync(t.ctx, a, name, 1)
+		t.awaitWaiters(a, name, 2)
+		owner := t.list(a, t.prefix+name, true)[0].Waiters[0].Owner
+		t.mustRelease(a, &driver.Hold{Request: driver.Request{Name: t.prefix + name, Owner: owner, Limit: limit}})
+		t.mustRelease(a, holds...)
+		h := t.awaitGrant(second, "the second waiter")
+		t.wantStillWaiting(first, name, "the waiter was removed")
+		t.mustRelease(a, h)
+		t.mustRelease(b, t.awaitGrant(first, "the removed waiter"))
+	})
+}
+
+// departingPredecessorIsNotAGrant lets the contender directly ahead of a waiter leave while others still block it.
+func departingPredecessorIsNotAGrant(t *test) {
+	a, b := t.client(), t.client()
+	t.forEachConflict(a, func(name string, holds []*driver.Hold, limit int) {
+		ctx, cancel := context.WithCancel(t.ctx)
+		defer cancel()
+		t.acquireAsync(ctx, a, name, 1)
+		t.awaitWaiters(a, name, 1)
+		waiting := t.acquireAsync(t.ctx, b, name, limit)
+		t.awaitWaiters(a, name, 2)
+		cancel()
+		t.awaitWaiters(a, name, 1)
+		t.wantStillWaiting(waiting, name, "the previous waiter gave up")
+		if holds[0].Limit < 0 {
+			t.mustRelease(a, holds[1])
+			holds = holds[:1]
+			t.wantStillWaiting(waiting, name, "one of two readers left")
+		}
+		t.mustRelease(a, holds...)
+		t.mustRelease(b, t.awaitGrant(waiting, "the waiter"))
+	})
 }

@@ -73,6 +73,8 @@ var cases = []testCase{
 	{"Exclusion", needShared, readersExcludeWriters},
 	{"Exclusion", needSemaphores, semaphoreEnforcesLimit},
 	{"Exclusion", needShared | needFair | needList, mixedLimitsShareOneQueue},
+	{"Exclusion", needFair | needList | needBreak | needOwnerLookup, removedWaiterIsNotGranted},
+	{"Exclusion", needFair | needList, departingPredecessorIsNotAGrant},
 
 	{"Ownership", 0, duplicateReleaseIsHarmless},
 	{"Ownership", 0, onlyOwnerRenewsOrReleases},

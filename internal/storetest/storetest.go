@@ -47,13 +47,18 @@ func WaitRequest(tb testing.TB, name string) *driver.Request {
 // Acquire obtains a lock. It gives up before a session would expire, so that expiry cannot hide a leaked lock.
 func Acquire(tb testing.TB, s driver.Store, r *driver.Request) *driver.Hold {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), driver.DefaultTTL-5*time.Second)
+	h, err := acquire(tb.Context(), s, r)
+	Check(tb, err)
+	return h
+}
+
+func acquire(ctx context.Context, s driver.Store, r *driver.Request) (*driver.Hold, error) {
+	ctx, cancel := context.WithTimeout(ctx, driver.DefaultTTL-5*time.Second)
 	defer cancel()
 	for {
 		h, err := s.Acquire(ctx, r)
 		if !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(ctx, 50*time.Millisecond) {
-			Check(tb, err)
-			return h
+			return h, err
 		}
 	}
 }

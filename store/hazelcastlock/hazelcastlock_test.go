@@ -21,7 +21,8 @@ func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) h
 	c, err := hazelcasttest.Start(sessionTTL, jvmFlags...)
 	storetest.Check(tb, err)
 	tb.Cleanup(c.Close)
-	storetest.Check(tb, storetest.Retry(func() error { // the first client creates the CP group, which is slow on a cold JVM
+	// The first client creates the CP group, which is slow on a cold JVM.
+	storetest.Check(tb, storetest.Retry(func() error {
 		s, err := OpenStore(tb.Context(), c.URL(0), sessionTTL)
 		if err != nil {
 			return err

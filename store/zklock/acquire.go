@@ -39,15 +39,14 @@ func (s *Store) contend(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	c := s.contenders.register(dir, r)
 	own, q, err := s.enqueue(ctx, dir, c)
 	for err == nil {
-		position := slices.IndexFunc(q, func(e entry) bool { return e.path == own.path })
+		position := q.index(own.path)
 		if position < 0 {
 			return nil, errDequeued
 		}
 		if q[position].sequence > s.maxSequence {
 			return nil, resetSequence(ctx, dir, own)
 		}
-		blockers := q.blockers(position)
-		if len(blockers) == 0 {
+		if q.holds(position) {
 			if !s.contenders.recordGrant(c, own) {
 				return nil, errDequeued
 			}
@@ -57,7 +56,7 @@ func (s *Store) contend(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		if !r.Wait {
 			return nil, cmp.Or(s.withdraw(ctx, c, own), held)
 		}
-		q, err = s.awaitChange(ctx, own.session, dir, blockers)
+		q, err = s.awaitChange(ctx, dir, own, q[:position+1])
 		if ctx.Err() != nil {
 			return nil, held
 		}
@@ -72,7 +71,7 @@ func (s *Store) checkFree(ctx context.Context, dir string, r *driver.Request) er
 	if err != nil {
 		return err
 	}
-	if q = append(q, entry{limit: cmp.Or(r.Limit, 1)}); len(q.blockers(len(q)-1)) > 0 {
+	if q = append(q, entry{limit: cmp.Or(r.Limit, 1)}); !q.holds(len(q) - 1) {
 		return driver.HeldError(q[0].label)
 	}
 	return nil
@@ -98,18 +97,44 @@ func (s *Store) withdraw(ctx context.Context, c *contender, own *node) error {
 	return nil
 }
 
-// awaitChange rereads the queue when one of the blockers is deleted, or after a third of the TTL so that the caller
-// can verify its own entry.
-func (s *Store) awaitChange(ctx context.Context, session *zk.Session, dir string, blockers []string) (queue, error) {
-	watchCtx, cancel := context.WithTimeout(ctx, min(s.ttl, driver.DefaultTTL)/3)
-	session.Watch(watchCtx, blockers...)
+// awaitChange blocks until own, the last entry in q, may hold the lock or is due for a refresh. It returns the new
+// queue, which it reads from the server unless a single deletion proves that own holds the lock.
+func (s *Store) awaitChange(ctx context.Context, dir string, own *node, q queue) (queue, error) {
+	refreshAt := own.validFrom.Add(min(s.ttl, driver.DefaultTTL) / 3)
+	watchCtx, cancel := context.WithTimeout(ctx, refreshAt.Sub(driver.Now()))
+	deletion, ok := own.session.Watch(watchCtx, own.path, q.blockers(len(q)-1))
 	cancel()
+	if driver.Now() >= refreshAt { // even after a deletion, which is out of date if the process was paused
+		return refresh(ctx, dir, own)
+	}
+	if ok {
+		if q = q.remove(deletion); q.holds(len(q) - 1) {
+			return q, nil
+		}
+	}
 	// No sync is needed. A stale list may show a blocker that has already left, and then the next watch fires.
-	replies, err := session.Do(ctx, zk.GetChildren(dir))
+	replies, err := own.session.Do(ctx, zk.GetChildren(dir))
 	if err != nil {
 		return nil, err
 	}
 	return parseQueue(dir, &replies[0])
+}
+
+// refresh has a quorum confirm a waiter's node, so that its grant will not need an immediate renewal. It returns the
+// current queue.
+func refresh(ctx context.Context, dir string, own *node) (queue, error) {
+	start := driver.Now()
+	replies, err := own.session.Do(ctx, zk.Check(own.path), zk.GetChildren(dir))
+	if err != nil {
+		return nil, err
+	}
+	if err := replies[0].CheckErr(); errors.Is(err, zk.ErrNoNode) {
+		return nil, errDequeued
+	} else if err != nil {
+		return nil, err
+	}
+	own.validFrom = start
+	return parseQueue(dir, &replies[1])
 }
 
 // enqueue adds c to the queue, or finds the entry from an earlier attempt. It returns c's node and the queue.

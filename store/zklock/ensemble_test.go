@@ -75,7 +75,9 @@ func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.S
 	}
 	defer pause(peers...)()
 	wantUnavailable()
-	storetest.Check(t, testserver.WaitFor("the server is read-only", func() bool { return isolated.Mode() == "read-only" }))
+	storetest.Check(t, testserver.WaitFor("the server is read-only", func() bool {
+		return isolated.Mode() == "read-only"
+	}))
 	wantUnavailable()
 	_, err := OpenStore(t.Context(), isolated.URL(), 0)
 	storetest.WantError(t, "OpenStore", err, driver.ErrUnavailable)
@@ -116,7 +118,8 @@ func TestRestore(t *testing.T) {
 	if after := storetest.Acquire(t, other, storetest.WaitRequest(t, "job")); after.Token <= before.Token {
 		t.Errorf("token %#x after the restore follows %#x", after.Token, before.Token)
 	}
-	storetest.WantError(t, "Renew after the restore", storetest.Retry(func() error { return storetest.Renew(t, client, before) }), driver.ErrLost)
+	err = storetest.Retry(func() error { return storetest.Renew(t, client, before) })
+	storetest.WantError(t, "Renew after the restore", err, driver.ErrLost)
 	storetest.Acquire(t, other, storetest.WaitRequest(t, "released")) // the backup revived its node
 
 	restore(driver.MaxToken >> 32)

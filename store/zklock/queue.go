@@ -72,6 +72,26 @@ func newQueue(dir string, names []string) queue {
 	return q
 }
 
+// index returns the position of the node at path, or -1 if it is not in the queue.
+func (q queue) index(path string) int {
+	return slices.IndexFunc(q, func(e entry) bool { return e.path == path })
+}
+
+// holds reports whether the entry at index i holds the lock.
+func (q queue) holds(i int) bool {
+	return i < driver.CountHolders(q, func(e entry) int { return e.limit })
+}
+
+// remove applies the deletion of one of q's nodes. Only a holder marks its deletion, and an exclusive holder is first
+// in the queue, so in that case all earlier entries are gone too.
+func (q queue) remove(d zk.Deletion) queue {
+	i := q.index(d.Path)
+	if d.Marked && q[i].limit == 1 {
+		return q[i+1:]
+	}
+	return slices.Delete(q, i, i+1)
+}
+
 // blockers returns the nodes that the entry at index i must watch: it cannot hold the lock until at least one of
 // them is deleted. The result is empty if the entry holds the lock.
 func (q queue) blockers(i int) (paths []string) {

@@ -37,6 +37,9 @@ func TestStandalone(t *testing.T) {
 	storetest.Check(t, s.Start())
 	for name, test := range map[string]func(*testing.T, *zktest.Server){
 		"Authentication":       testAuthentication,
+		"HandOff":              testHandOff,
+		"ModifiedNode":         testModifiedNodeIsNotReleased,
+		"RemovalBeforeWatch":   testRemovalBeforeWatchStarts,
 		"OpenErrors":           testOpenErrors,
 		"FailedRelease":        testFailedRelease,
 		"LostCreateReply":      testLostCreateReply,
@@ -93,7 +96,8 @@ func testOpenErrors(t *testing.T, s *zktest.Server) {
 func testFailedRelease(t *testing.T, s *zktest.Server) {
 	relay := storetest.NewRelay(t, s.Addr())
 	a := openStore(t, "zk://"+relay.Addr())
-	released, kept := storetest.Acquire(t, a, storetest.WaitRequest(t, "released")), storetest.Acquire(t, a, storetest.WaitRequest(t, "kept"))
+	released := storetest.Acquire(t, a, storetest.WaitRequest(t, "released"))
+	kept := storetest.Acquire(t, a, storetest.WaitRequest(t, "kept"))
 	relay.SetTarget("127.0.0.1:1")
 	relay.Disconnect()
 	storetest.WantError(t, "Release", a.Release(t.Context(), released, 0), driver.ErrUnavailable)

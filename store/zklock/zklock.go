@@ -119,7 +119,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	case c.grant == nil || h.Token == 0:
 		return s.finishRelease(c, s.deleteByOwner(ctx, h))
 	default:
-		return s.finishRelease(c, deleteNode(ctx, c.grant.session, c.grant.path))
+		return s.finishRelease(c, releaseNode(ctx, c.grant))
 	}
 }
 
@@ -176,9 +176,20 @@ func statNode(ctx context.Context, session *zk.Session, path string) (zk.Stat, e
 	return stat, err
 }
 
-// deleteNode deletes a node. It returns ErrLost if the node or the session no longer exists.
+// releaseNode deletes a node that holds its lock, and marks the deletion so that the next waiter can take the lock
+// without reading the queue.
+func releaseNode(ctx context.Context, n *node) error {
+	return deleteResult(n.session.DoBatched(ctx, zk.MarkAndDelete(n.path)))
+}
+
+// deleteNode deletes a node that may be a waiter. It must not be batched: if it shared a transaction with a release,
+// the waiter could take the lock before learning that its node is gone.
 func deleteNode(ctx context.Context, session *zk.Session, path string) error {
-	replies, err := session.DoBatched(ctx, zk.Delete(path))
+	return deleteResult(session.Do(ctx, zk.Delete(path)))
+}
+
+// deleteResult returns the outcome of a deletion, which is ErrLost if the node or the session no longer exists.
+func deleteResult(replies []zk.Reply, err error) error {
 	if err == nil {
 		err = replies[0].Err
 	}

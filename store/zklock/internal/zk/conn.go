@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,8 +27,8 @@ type conn struct {
 	out      []byte        // encoded requests that have not been written yet
 	flush    chan struct{} // signals writeLoop that out has data
 	xid      int32
-	inFlight []request // in the order sent
-	watches  map[string]*nodeWatch
+	inFlight []request             // in the order sent
+	watchers map[string][]*watcher // by path
 }
 
 // request is an operation that awaits its reply.
@@ -35,19 +36,12 @@ type request struct {
 	*call
 	i, xid int32
 	sent   driver.Instant
-	path   string // set if the request registers a watch
 }
 
 // call is a group of pipelined requests.
 type call struct {
 	replies []Reply
 	done    chan struct{} // closed when all replies have arrived
-}
-
-// nodeWatch is a server-side watch, shared by all goroutines that wait for the same node.
-type nodeWatch struct {
-	ctx  context.Context // canceled when the watch fires
-	fire context.CancelFunc
 }
 
 // Reserved request IDs, used by messages outside the ordered stream of replies.
@@ -61,7 +55,7 @@ const maxFrame = 1 << 28
 
 // newConn wraps n and closes it when ctx is done.
 func newConn(ctx context.Context, n net.Conn) *conn {
-	c := &conn{net: n, in: bufio.NewReader(n), flush: make(chan struct{}, 1), watches: map[string]*nodeWatch{}}
+	c := &conn{net: n, in: bufio.NewReader(n), flush: make(chan struct{}, 1), watchers: map[string][]*watcher{}}
 	c.ctx, c.fail = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() { _ = n.Close() })
 	return c
@@ -79,7 +73,7 @@ func (c *conn) send(ops []Op) *call {
 	for i, op := range ops {
 		c.xid = c.xid%math.MaxInt32 + 1
 		c.out = appendFrame(c.out, c.xid, op)
-		c.inFlight = append(c.inFlight, request{r, int32(i), c.xid, now, op.path})
+		c.inFlight = append(c.inFlight, request{r, int32(i), c.xid, now})
 	}
 	select {
 	case c.flush <- struct{}{}:
@@ -105,30 +99,23 @@ func (c *conn) do(ctx context.Context, ops []Op) ([]Reply, error) {
 
 func unavailable(err error) error { return fmt.Errorf("%w: zookeeper: %w", driver.ErrUnavailable, err) }
 
-// watch blocks until one of the nodes is deleted or changed, the connection fails, or ctx is done.
-func (c *conn) watch(ctx context.Context, paths []string) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stops := []func() bool{context.AfterFunc(c.ctx, cancel)}
+// subscribe passes the events for w's nodes to w. It does not register any watches with the server.
+func (c *conn) subscribe(w *watcher) {
 	c.mu.Lock()
-	var ops []Op
-	for _, path := range paths {
-		w := c.watches[path]
-		if w == nil {
-			w = &nodeWatch{}
-			w.ctx, w.fire = context.WithCancel(context.Background())
-			c.watches[path] = w
-			ops = append(ops, watch(path))
+	defer c.mu.Unlock()
+	for _, path := range w.paths {
+		c.watchers[path] = append(c.watchers[path], w)
+	}
+}
+
+func (c *conn) unsubscribe(w *watcher) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, path := range w.paths {
+		c.watchers[path] = slices.DeleteFunc(c.watchers[path], func(other *watcher) bool { return other == w })
+		if len(c.watchers[path]) == 0 {
+			delete(c.watchers, path)
 		}
-		stops = append(stops, context.AfterFunc(w.ctx, cancel))
-	}
-	if ops != nil {
-		c.send(ops)
-	}
-	c.mu.Unlock()
-	<-ctx.Done()
-	for _, stop := range stops {
-		stop()
 	}
 }
 
@@ -186,8 +173,10 @@ func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err erro
 	case d.err != nil:
 		return 0, 0, d.err
 	case xid == xidWatch:
-		d.take(4 + 4) // skip the event type and session state
-		c.fireWatch(d.text())
+		event, _, path := d.int(), d.int(), d.text() // the second field is the session state
+		for _, w := range c.watchers[path] {
+			w.notify(event, path)
+		}
 		return 0, 0, d.err
 	case xid == xidAuth && code != 0:
 		return 0, 0, code
@@ -201,18 +190,9 @@ func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err erro
 	r.replies[r.i].Zxid, r.replies[r.i].body = zxid, d.b
 	if code != 0 {
 		r.replies[r.i].Err = code
-		c.fireWatch(r.path) // a failed request registers no watch
 	}
 	if int(r.i) == len(r.replies)-1 {
 		close(r.done)
 	}
 	return r.sent, zxid, nil
-}
-
-// fireWatch wakes the goroutines watching path. The caller must hold c.mu.
-func (c *conn) fireWatch(path string) {
-	if w := c.watches[path]; w != nil {
-		w.fire()
-		delete(c.watches, path)
-	}
 }

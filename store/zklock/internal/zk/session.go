@@ -94,13 +94,6 @@ func (s *Session) Do(ctx context.Context, ops ...Op) ([]Reply, error) {
 	return c.do(ctx, ops)
 }
 
-// Watch blocks until one of the nodes is deleted or changed, the connection fails, or ctx is done.
-func (s *Session) Watch(ctx context.Context, paths ...string) {
-	if c, err := s.connected(ctx); err == nil {
-		c.watch(ctx, paths)
-	}
-}
-
 // WaitConnected blocks until the session is connected, every server has been tried, or ctx is done.
 func (s *Session) WaitConnected(ctx context.Context) error {
 	if _, err := s.connected(ctx); err != nil {

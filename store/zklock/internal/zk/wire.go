@@ -14,6 +14,7 @@ const (
 	opCreate          = 1
 	opDelete          = 2
 	opGetData         = 4
+	opSetData         = 5
 	opGetChildren     = 8
 	opSync            = 9
 	opCheck           = 13
@@ -46,9 +47,17 @@ var (
 
 // Op is a request. Paths begin with a slash.
 type Op struct {
-	code int32
-	body []byte
-	path string // set if the request registers a watch
+	code  int32
+	body  []byte
+	parts []Op // the operations in a multi request
+}
+
+// flatten returns the operations that op consists of. Multi requests cannot be nested.
+func (op Op) flatten() []Op {
+	if op.parts != nil {
+		return op.parts
+	}
+	return []Op{op}
 }
 
 // Create creates a node. The server appends a sequence number to the name of a sequential node.
@@ -65,11 +74,22 @@ func Create(path string, data []byte, acl ACL, mode Mode) Op {
 // Delete deletes a node.
 func Delete(path string) Op { return Op{code: opDelete, body: appendInt(appendBytes(nil, path), -1)} }
 
+// MarkAndDelete clears a node's data and deletes the node in one transaction, which [Session.Watch] can distinguish
+// from any other deletion.
+func MarkAndDelete(path string) Op { return Transaction(SetData(path, nil), Delete(path)) }
+
+// SetData replaces a node's data.
+func SetData(path string, data []byte) Op {
+	return Op{code: opSetData, body: appendInt(appendBytes(appendBytes(nil, path), data), -1)}
+}
+
 // GetData reads a node.
 func GetData(path string) Op { return Op{code: opGetData, body: append(appendBytes(nil, path), 0)} }
 
-func watch(path string) Op {
-	return Op{code: opGetData, body: append(appendBytes(nil, path), 1), path: path}
+func watchData(path string) Op { return Op{code: opGetData, body: append(appendBytes(nil, path), 1)} }
+
+func watchChildren(path string) Op {
+	return Op{code: opGetChildren, body: append(appendBytes(nil, path), 1)}
 }
 
 // GetChildren lists the names of a node's children, in unspecified order.
@@ -88,11 +108,14 @@ func Sync(path string) Op { return Op{code: opSync, body: appendBytes(nil, path)
 // Check verifies that a node exists. It is committed like a write, so success proves that the server has a quorum
 // and that the session is alive.
 func Check(path string) Op {
-	return multi(opMulti, []Op{{code: opCheck, body: appendInt(appendBytes(nil, path), -1)}})
+	return Transaction(Op{code: opCheck, body: appendInt(appendBytes(nil, path), -1)})
 }
 
 // CloseSession ends the session and deletes its ephemeral nodes.
 func CloseSession() Op { return Op{code: opClose} }
+
+// Transaction applies writes atomically.
+func Transaction(writes ...Op) Op { return multi(opMulti, writes) }
 
 // multi combines several reads, or several writes that are applied atomically, into one request.
 func multi(code int32, ops []Op) Op {
@@ -100,8 +123,11 @@ func multi(code int32, ops []Op) Op {
 	for _, op := range ops {
 		b = append(appendInt(append(appendInt(b, op.code), 0), -1), op.body...)
 	}
-	return Op{code: code, body: appendInt(append(appendInt(b, -1), 1), -1)}
+	return Op{code: code, body: appendInt(append(appendInt(b, -1), 1), -1), parts: ops}
 }
+
+// statSize is the length in bytes of an encoded Stat.
+const statSize = 68
 
 // Stat is a node's metadata.
 type Stat struct {
@@ -158,7 +184,17 @@ func (r *Reply) List() ([]string, error) {
 }
 
 // CheckErr returns the outcome of a Check.
-func (r *Reply) CheckErr() error { return r.parts(1)[0].Err }
+func (r *Reply) CheckErr() error { return r.multiErr(1) }
+
+// multiErr returns the error that aborted a transaction of n writes, or nil if it was committed.
+func (r *Reply) multiErr(n int) error {
+	for _, part := range r.parts(n) {
+		if part.Err != nil && !errors.Is(part.Err, errRolledBack) {
+			return part.Err
+		}
+	}
+	return nil
+}
 
 // parts splits the reply to a multi request into its n results.
 func (r *Reply) parts(n int) []Reply {
@@ -172,6 +208,8 @@ func (r *Reply) parts(n int) []Reply {
 			parts[i].Err = ErrorCode(d.int())
 		case opCreate:
 			d.text()
+		case opSetData:
+			d.take(statSize)
 		case opGetChildren:
 			for remaining := d.int(); remaining > 0 && d.err == nil; remaining-- {
 				d.text()
@@ -220,6 +258,7 @@ type ErrorCode int32
 
 // Server error codes.
 const (
+	errRolledBack       ErrorCode = 0 // a later write in the same transaction failed
 	errConnectionLoss   ErrorCode = -4
 	ErrUnimplemented    ErrorCode = -6
 	errOperationTimeout ErrorCode = -7

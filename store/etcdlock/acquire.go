@@ -5,8 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"slices"
 	"strconv"
+	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -68,7 +68,7 @@ func (a *acquisition) join(ctx context.Context) error {
 	if r.Wait {
 		guarded = key
 	}
-	if slices.ContainsFunc(a.queue, func(e *entry) bool { return e.key == key }) {
+	if a.queue.hasKey(key) {
 		key += strconv.FormatInt(a.queue.lastToken(), 10)
 	}
 	cancelMarker := rootPrefix + r.Name + markerSeparator + rand.Text()
@@ -100,17 +100,13 @@ func (a *acquisition) join(ctx context.Context) error {
 }
 
 // refresh extends the caller's entry, if it still exists, and rereads the queue.
-func (a *acquisition) refresh(ctx context.Context, e *entry) error {
+func (a *acquisition) refresh(ctx context.Context, e *entry) (err error) {
 	start := driver.Now()
 	if _, err := a.store.extend(ctx, e, a.request.TTL); err == nil {
 		a.token, a.validFrom = e.token, start
 	} else if !errors.Is(err, driver.ErrLost) {
 		return err
 	}
-	return a.reread(ctx)
-}
-
-func (a *acquisition) reread(ctx context.Context) (err error) {
 	a.queue, err = a.store.readQueue(ctx, a.request.Name)
 	return err
 }
@@ -133,6 +129,11 @@ func (a *acquisition) wait(ctx context.Context, i int) error {
 	if a.watch == nil || a.watch.prefix != prefix {
 		return a.startWatch(ctx, prefix)
 	}
+	if a.watch.hasGap {
+		a.watch.hasGap = false
+		_, err := a.readWatched(ctx, prefix)
+		return err
+	}
 
 	deletions, ok := a.watch.next(ctx, refreshAt.Sub(driver.Now()))
 	switch {
@@ -151,14 +152,37 @@ func (a *acquisition) wait(ctx context.Context, i int) error {
 	return nil
 }
 
-// startWatch replaces the watch and then rereads the queue, so that no deletion is missed. Starting the watch at the
-// revision of the previous read would save a request, but etcd delays such watches by up to 100 ms.
+// startWatch replaces the watch and reads the watched keys in the same round trip. Starting the watch at the revision
+// of the previous read would save that request, but etcd delays such watches by up to 100 ms.
 func (a *acquisition) startWatch(ctx context.Context, prefix string) error {
-	w, err := newWatch(ctx, a.store.cluster, prefix)
-	if err != nil {
+	defer a.watch.stop() // not yet, because the etcd client closes a stream along with its last watch
+	var (
+		wg       sync.WaitGroup
+		watchErr error
+	)
+	wg.Go(func() { a.watch, watchErr = newWatch(ctx, a.store.cluster, prefix) })
+	revision, err := a.readWatched(ctx, prefix)
+	wg.Wait()
+	if err = cmp.Or(err, watchErr); err != nil {
 		return err
 	}
-	a.watch.stop()
-	a.watch = w
-	return a.reread(ctx)
+	a.watch.hasGap = revision < a.watch.revision
+	return nil
+}
+
+// readWatched updates a.queue with any deletions under prefix, and returns the revision at which it read them. It
+// omits the entries behind the caller, which cannot affect it.
+func (a *acquisition) readWatched(ctx context.Context, prefix string) (revision int64, err error) {
+	get := clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithMaxCreateRev(a.token))
+	response, err := a.store.cluster.read(ctx, get)
+	if err != nil {
+		return 0, err
+	}
+	found, wholeQueue := parseQueue(response.Kvs), queuePrefix(a.request.Name)
+	if prefix == wholeQueue {
+		a.queue = found
+	} else if !found.hasKey(prefix) {
+		return a.readWatched(ctx, wholeQueue)
+	}
+	return response.Header.Revision, nil
 }

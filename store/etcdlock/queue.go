@@ -31,6 +31,10 @@ func (q queue) index(owner string) int {
 	return slices.IndexFunc(q, func(e *entry) bool { return e.owner == owner })
 }
 
+func (q queue) hasKey(key string) bool {
+	return slices.ContainsFunc(q, func(e *entry) bool { return e.key == key })
+}
+
 // holders returns the number of entries that hold the lock.
 func (q queue) holders() int { return driver.CountHolders(q, func(e *entry) int { return e.limit }) }
 

@@ -18,6 +18,9 @@ type watch struct {
 	stream  int64
 	events  clientv3.WatchChan
 	cancel  context.CancelFunc
+
+	revision int64 // every deletion after this revision is reported
+	hasGap   bool  // the keys were last read before that revision, so events must not be used until they are read again
 }
 
 // newWatch blocks until the server has started or rejected the watch. A rejection is reported by next.
@@ -28,7 +31,9 @@ func newWatch(ctx context.Context, c *cluster, prefix string) (*watch, error) {
 	watchCtx, w.cancel = context.WithCancel(clientv3.WithRequireLeader(watchCtx))
 	_, err := c.do(ctx, func(ctx context.Context, m *member) error {
 		defer context.AfterFunc(ctx, w.cancel)()
-		w.events = m.watcher.Watch(watchCtx, prefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
+		w.events = m.watcher.Watch(watchCtx, prefix,
+			clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
+		w.revision = (<-w.events).Header.Revision
 		return nil
 	})
 	if err != nil {

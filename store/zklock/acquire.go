@@ -91,7 +91,7 @@ func (s *Store) withdraw(ctx context.Context, c *contender, own *node) error {
 	if !s.contenders.retireWaiter(c, own) {
 		return errDequeued
 	}
-	if err := s.finishRelease(c, deleteNode(ctx, own.session, own.path)); !errors.Is(err, driver.ErrLost) {
+	if err := s.finishRelease(c, deleteNode(ctx, own.session, zk.Delete(own.path))); !errors.Is(err, driver.ErrLost) {
 		return err
 	}
 	return nil
@@ -128,7 +128,7 @@ func refresh(ctx context.Context, dir string, own *node) (queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := replies[0].CheckErr(); errors.Is(err, zk.ErrNoNode) {
+	if err := replies[0].WriteErr(); errors.Is(err, zk.ErrNoNode) {
 		return nil, errDequeued
 	} else if err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func refresh(ctx context.Context, dir string, own *node) (queue, error) {
 func (s *Store) enqueue(ctx context.Context, dir string, c *contender) (*node, queue, error) {
 	own := &node{session: s.currentSession(), validFrom: driver.Now()}
 	ops := []zk.Op{zk.Create(c.prefix, []byte(s.ttl.String()), s.acl, zk.EphemeralSequential), zk.GetChildren(dir)}
-	replies, err := own.session.DoBatched(ctx, ops...)
+	replies, err := own.session.Do(ctx, ops...)
 	// The servers may delete an empty directory at any time, so this can take more than one attempt.
 	for err == nil && errors.Is(replies[0].Err, zk.ErrNoNode) {
 		replies, err = s.createDir(ctx, own.session, dir, ops...)

@@ -94,7 +94,7 @@ func (s *Store) confirmNodes(ctx context.Context, session *zk.Session) (map[stri
 	if err != nil {
 		return nil, err
 	}
-	if err := replies[0].CheckErr(); errors.Is(err, zk.ErrNoNode) {
+	if err := replies[0].WriteErr(); errors.Is(err, zk.ErrNoNode) {
 		return map[string]bool{}, nil // the root was deleted, and every lock with it
 	} else if err != nil {
 		return nil, err
@@ -119,7 +119,8 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	case c.grant == nil || h.Token == 0:
 		return s.finishRelease(c, s.deleteByOwner(ctx, h))
 	default:
-		return s.finishRelease(c, releaseNode(ctx, c.grant))
+		// The mark tells the next waiter that the node held the lock, so no other deletion may use it.
+		return s.finishRelease(c, deleteNode(ctx, c.grant.session, zk.MarkAndDelete(c.grant.path)))
 	}
 }
 
@@ -157,7 +158,7 @@ func (s *Store) deleteByOwner(ctx context.Context, h *driver.Hold) error {
 				continue
 			}
 		}
-		if err := deleteNode(ctx, session, e.path); err == nil {
+		if err := deleteNode(ctx, session, zk.Delete(e.path)); err == nil {
 			result = nil
 		} else if !errors.Is(err, driver.ErrLost) {
 			return err
@@ -176,22 +177,11 @@ func statNode(ctx context.Context, session *zk.Session, path string) (zk.Stat, e
 	return stat, err
 }
 
-// releaseNode deletes a node that holds its lock, and marks the deletion so that the next waiter can take the lock
-// without reading the queue.
-func releaseNode(ctx context.Context, n *node) error {
-	return deleteResult(n.session.DoBatched(ctx, zk.MarkAndDelete(n.path)))
-}
-
-// deleteNode deletes a node that may be a waiter. It must not be batched: if it shared a transaction with a release,
-// the waiter could take the lock before learning that its node is gone.
-func deleteNode(ctx context.Context, session *zk.Session, path string) error {
-	return deleteResult(session.Do(ctx, zk.Delete(path)))
-}
-
-// deleteResult returns the outcome of a deletion, which is ErrLost if the node or the session no longer exists.
-func deleteResult(replies []zk.Reply, err error) error {
+// deleteNode sends op, which deletes a node. It returns ErrLost if the node or the session no longer exists.
+func deleteNode(ctx context.Context, session *zk.Session, op zk.Op) error {
+	replies, err := session.Do(ctx, op)
 	if err == nil {
-		err = replies[0].Err
+		err = replies[0].WriteErr()
 	}
 	if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrExpired) {
 		return driver.ErrLost

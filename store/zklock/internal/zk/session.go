@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/batch"
 )
 
 // Config describes how to connect to an ensemble.
@@ -41,11 +40,10 @@ func (e SessionTimeoutError) Error() string {
 
 // Session is a ZooKeeper session. It uses one connection at a time and reconnects in the background.
 type Session struct {
-	config  Config
-	batches batch.Group[[]Op, []Reply]
-	ctx     context.Context // canceled on expiry or Disconnect
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	config Config
+	ctx    context.Context // canceled on expiry or Disconnect
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 
 	mu      sync.Mutex
 	conn    *conn         // nil while disconnected

@@ -24,7 +24,7 @@ type Deletion struct {
 //
 // Events arrive in order, but nothing delimits the events of one transaction. After an ordinary deletion, the next
 // event could therefore report that the same transaction deleted own, and Watch returns false. It trusts only
-// [MarkAndDelete], which callers must never combine with the deletion of a node that is being passed as own.
+// [MarkAndDelete], which deletes a single node.
 func (s *Session) Watch(ctx context.Context, own string, others []string) (Deletion, bool) {
 	c, err := s.connected(ctx)
 	if err != nil {

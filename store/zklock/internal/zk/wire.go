@@ -20,9 +20,9 @@ const (
 	opCheck           = 13
 	opMulti           = 14
 	opCreateContainer = 19
-	opMultiRead       = 22
 	opAuth            = 100
 	opGetEphemerals   = 103
+	opError           = -1
 	opClose           = -11
 )
 
@@ -47,17 +47,8 @@ var (
 
 // Op is a request. Paths begin with a slash.
 type Op struct {
-	code  int32
-	body  []byte
-	parts []Op // the operations in a multi request
-}
-
-// flatten returns the operations that op consists of. Multi requests cannot be nested.
-func (op Op) flatten() []Op {
-	if op.parts != nil {
-		return op.parts
-	}
-	return []Op{op}
+	code int32
+	body []byte
 }
 
 // Create creates a node. The server appends a sequence number to the name of a sequential node.
@@ -114,20 +105,14 @@ func Check(path string) Op {
 // CloseSession ends the session and deletes its ephemeral nodes.
 func CloseSession() Op { return Op{code: opClose} }
 
-// Transaction applies writes atomically.
-func Transaction(writes ...Op) Op { return multi(opMulti, writes) }
-
-// multi combines several reads, or several writes that are applied atomically, into one request.
-func multi(code int32, ops []Op) Op {
+// Transaction applies writes atomically. Its outcome is reported by [Reply.WriteErr].
+func Transaction(ops ...Op) Op {
 	var b []byte
 	for _, op := range ops {
 		b = append(appendInt(append(appendInt(b, op.code), 0), -1), op.body...)
 	}
-	return Op{code: code, body: appendInt(append(appendInt(b, -1), 1), -1), parts: ops}
+	return Op{code: opMulti, body: appendInt(append(appendInt(b, -1), 1), -1)}
 }
-
-// statSize is the length in bytes of an encoded Stat.
-const statSize = 68
 
 // Stat is a node's metadata.
 type Stat struct {
@@ -183,44 +168,20 @@ func (r *Reply) List() ([]string, error) {
 	return list, d.err
 }
 
-// CheckErr returns the outcome of a Check.
-func (r *Reply) CheckErr() error { return r.multiErr(1) }
-
-// multiErr returns the error that aborted a transaction of n writes, or nil if it was committed.
-func (r *Reply) multiErr(n int) error {
-	for _, part := range r.parts(n) {
-		if part.Err != nil && !errors.Is(part.Err, errRolledBack) {
-			return part.Err
+// WriteErr returns the outcome of a Delete, MarkAndDelete, Check or Transaction.
+func (r *Reply) WriteErr() error {
+	if r.Err != nil || len(r.body) == 0 {
+		return r.Err
+	}
+	// Every result of an aborted transaction is an error, whose code is 0 for the writes before the one that failed.
+	d := decoder{b: r.body}
+	for d.int() == opError {
+		d.take(1 + 4) // skip the rest of the result's header
+		if code := ErrorCode(d.int()); code != 0 {
+			return code
 		}
 	}
-	return nil
-}
-
-// parts splits the reply to a multi request into its n results.
-func (r *Reply) parts(n int) []Reply {
-	d, parts := decoder{b: r.body, err: r.Err}, make([]Reply, n)
-	for i := range parts {
-		kind := d.int()
-		d.take(1 + 4)
-		body := d.b
-		switch kind {
-		case -1:
-			parts[i].Err = ErrorCode(d.int())
-		case opCreate:
-			d.text()
-		case opSetData:
-			d.take(statSize)
-		case opGetChildren:
-			for remaining := d.int(); remaining > 0 && d.err == nil; remaining-- {
-				d.text()
-			}
-		}
-		if d.err != nil {
-			parts[i].Err = d.err
-		}
-		parts[i].Zxid, parts[i].body = r.Zxid, body[:len(body)-len(d.b)]
-	}
-	return parts
+	return d.err
 }
 
 func appendInt(b []byte, v int32) []byte { return binary.BigEndian.AppendUint32(b, uint32(v)) }
@@ -258,7 +219,6 @@ type ErrorCode int32
 
 // Server error codes.
 const (
-	errRolledBack       ErrorCode = 0 // a later write in the same transaction failed
 	errConnectionLoss   ErrorCode = -4
 	ErrUnimplemented    ErrorCode = -6
 	errOperationTimeout ErrorCode = -7

@@ -85,9 +85,14 @@ func newHandOff(t *testing.T, server WatchServer, limits []int) *handOff {
 
 func (h *handOff) noRequest() {
 	defer h.relay.PauseRequests()()
+	pausedAt := driver.Now()
 	h.releaseHolder()
-	if token := h.awaitGrant(); token != h.waiter.Token {
-		h.t.Errorf("granted with token %d, want %d", token, h.waiter.Token)
+	hold := h.awaitGrant()
+	if hold.Token != h.waiter.Token {
+		h.t.Errorf("granted with token %d, want %d", hold.Token, h.waiter.Token)
+	}
+	if hold.ValidFrom > pausedAt {
+		h.t.Error("the hold is valid from an instant after its last confirmed request, so it could outlive its entry")
 	}
 }
 
@@ -125,16 +130,16 @@ func (h *handOff) removeWaiter() {
 
 // wantNewEntry checks that the waiter obtains the lock only by joining the queue again.
 func (h *handOff) wantNewEntry() {
-	if token := h.awaitGrant(); token <= h.waiter.Token {
+	if token := h.awaitGrant().Token; token <= h.waiter.Token {
 		h.t.Errorf("granted with token %d, which belongs to the removed entry", token)
 	}
 }
 
-func (h *handOff) awaitGrant() (token uint64) {
+func (h *handOff) awaitGrant() *driver.Hold {
 	hold, ok := <-h.granted
 	if !ok {
 		h.t.FailNow()
 	}
 	h.server.RemoveAll(h.t, hold.Name) // so that no expiry disturbs a later test
-	return hold.Token
+	return hold
 }

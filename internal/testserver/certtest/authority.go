@@ -23,8 +23,8 @@ type Authority struct {
 	key  *ecdsa.PrivateKey
 }
 
-// New creates an authority in dir and writes NAME.crt and NAME.key for each name. The certificates are valid for an
-// hour, both for a server at 127.0.0.1 and for a client with the common name NAME.
+// New creates an authority in dir and writes NAME.crt and NAME.key for each name. The certificates are valid for a
+// day, both for a server at 127.0.0.1 and for a client with the common name NAME.
 func New(dir string, names ...string) (*Authority, error) {
 	a := &Authority{dir: dir}
 	for _, name := range append([]string{"ca"}, names...) {
@@ -47,7 +47,7 @@ func (a *Authority) issue(name string) error {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
 		IsCA: a.cert == nil, BasicConstraintsValid: true,
 		KeyUsage:    x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

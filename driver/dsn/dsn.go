@@ -72,7 +72,7 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 	}
 
 	wantsHosts := port != "" && !strings.HasSuffix(u.Scheme, "+unix")
-	if !wantsHosts && filepath.VolumeName(rest) != "" {
+	if !wantsHosts && isWindowsPath(rest) {
 		rest = "/" + rest
 	}
 
@@ -96,11 +96,14 @@ func Parse(rawURL, port string, schemes ...string) *URL {
 		u.Errorf("%s:// must be followed by an absolute path, not a host", scheme)
 	case wantsHosts:
 		u.addHosts(hosts, port)
-	case u.Path != "" && filepath.VolumeName(u.Path[1:]) != "":
+	case u.Path != "" && isWindowsPath(u.Path[1:]):
 		u.Path = u.Path[1:]
 	}
 	return u
 }
+
+// isWindowsPath reports whether path is absolute and begins with a drive or share. It is always false on Unix.
+func isWindowsPath(path string) bool { return filepath.VolumeName(path) != "" && filepath.IsAbs(path) }
 
 // checkQuery reports mistakes that would otherwise silently drop a request for TLS.
 func (u *URL) checkQuery(rawQuery string) {

@@ -27,7 +27,7 @@ func TestStatus(t *testing.T) {
 		{"true", 0, ""},
 		{"sh -c 'exit 255'", 255, ""},
 		{"sh -c 'kill -INT $$'", 130, ""},
-		{"sh -c 'kill -QUIT $$'", 131, ""},
+		{"sh -c 'kill -ABRT $$'", 134, ""},
 		{"sh -c 'kill -USR1 $$'", 128 + int(syscall.SIGUSR1), ""},
 		{"sh -c 'kill -KILL $$'", 137, ""},
 		{"no-such-program", 127, "run: no-such-program: command not found\n"},

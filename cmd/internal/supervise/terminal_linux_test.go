@@ -21,7 +21,7 @@ func TestInterruptAbortsScript(t *testing.T) {
 
 // A command that handles Ctrl-C keeps running and receives one signal per key press.
 func TestInterruptHandled(t *testing.T) {
-	term := onTerminal(t, "bash", "-c", `$RUN sh -c '
+	term := onTerminal(t, "bash", "-c", `$RUN sh -c 'trap "exit 131" QUIT
 		trap "echo got INT" INT; echo $$ >$LOCK.pid; echo up; while :; do sleep 0.01; done'; echo status $?`)
 	term.waitStarted()
 	for range 4 {

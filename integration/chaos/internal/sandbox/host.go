@@ -5,6 +5,7 @@ package sandbox
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,7 @@ type Host struct {
 
 type service struct {
 	process *os.Process
+	started time.Time
 	exited  chan struct{}
 }
 
@@ -56,7 +58,7 @@ func (h *Host) Start(name string, argv ...string) error {
 	if err := errors.Join(cmd.Start(), log.Close()); err != nil {
 		return err
 	}
-	s := &service{process: cmd.Process, exited: make(chan struct{})}
+	s := &service{process: cmd.Process, started: time.Now(), exited: make(chan struct{})}
 	go func() {
 		_ = cmd.Wait() // the log has the reason
 		close(s.exited)
@@ -74,9 +76,11 @@ func (h *Host) Running(name string) bool {
 	return s != nil && s.process.Signal(syscall.Signal(0)) == nil
 }
 
-// Stop sends sig to every service and waits up to a minute for each to exit.
+// Stop sends sig to every service, the most recently started first, and waits up to a minute for each to exit.
 func (h *Host) Stop(sig syscall.Signal) error {
-	for name, s := range h.services {
+	newestFirst := func(a, b string) int { return h.services[b].started.Compare(h.services[a].started) }
+	for _, name := range slices.SortedFunc(maps.Keys(h.services), newestFirst) {
+		s := h.services[name]
 		_ = s.process.Signal(sig) // it may have exited already
 		select {
 		case <-s.exited:

@@ -172,9 +172,11 @@ func TestRunLeavesNoLockFiles(t *testing.T) {
 func TestFailedRunReleasesLocks(t *testing.T) {
 	e := newDaemonEnv(t)
 	noError(t, os.WriteFile(filepath.Join(e.dir, "job"), []byte("#!/missing\n"), 0o700))
-	for _, command := range []string{"run", "cron", "elect", "once"} {
+	for _, command := range []string{"run", "elect", "once"} {
 		e.start(command, "--ttl", "1h", command, "--", "./job").wantExit(127)
 	}
+	e.start("cron", "--ttl", "1h", "--at-least", "0", "cron", "--", "./job").wantExit(127)
+	e.start("cron", "--at-least", "1h", "cron", "--", "./missing").wantExit(127) // detected before the acquire
 	holder, _, release := e.hold("B")
 	e.start("run", "--wait", "0", "A", "B", "--", "true").wantExit(75)
 	waiter := e.start("run", "A", "B", "--", "true")

@@ -46,8 +46,10 @@ func measureElection(j *job, _ *store, lib *library) (sample, error) {
 	takeovers := make([]float64, len(elections))
 	for i, e := range elections {
 		g.Go(func() (err error) {
-			// Spread the trials over Holdfast's renewal interval, which is longer than client-go's.
-			<-time.After(leaseDuration / 3 * time.Duration(i%electionTrials) / electionTrials)
+			// Spread the trials evenly over Holdfast's renewal interval, which is longer than client-go's.
+			const interval = leaseDuration / 3
+			phase := interval * time.Duration(i%electionTrials) / electionTrials
+			<-time.After(interval - (time.Since(e.leader.since)-phase)%interval)
 			takeovers[i], err = e.replaceLeader(i >= electionTrials)
 			return err
 		})

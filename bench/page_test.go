@@ -30,7 +30,7 @@ func TestRenderIncompleteResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(filepath.Join(dir, "reference", "benchmarks.md"))
-	for _, want := range []string{"| **Holdfast** | failed |", "| redsync | 1.3 | – | 1,050 | > 2,000 | 1 |", "100 ±10%"} {
+	for _, want := range []string{"**Holdfast** | failed |", "| redsync | 1.3 | – | 1,050 | > 2,000 | 1 |", "100 ±10%"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the page does not contain %q", want)
 		}

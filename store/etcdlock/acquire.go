@@ -163,7 +163,7 @@ func (a *acquisition) startWatch(ctx context.Context, prefix string) error {
 	wg.Go(func() { a.watch, watchErr = newWatch(ctx, a.store.cluster, prefix) })
 	revision, err := a.readWatched(ctx, prefix)
 	wg.Wait()
-	if err = cmp.Or(err, watchErr); err != nil {
+	if err := cmp.Or(err, watchErr); err != nil {
 		return err
 	}
 	a.watch.hasGap = revision < a.watch.revision

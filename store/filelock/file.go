@@ -33,7 +33,7 @@ var (
 // goroutines as well as other processes.
 type file struct {
 	*os.File
-	lockState
+	lockState //nolint:unused // used on Windows
 	inGate    bool
 	token     atomic.Uint64 // 0 unless the lock is held
 	inherited atomic.Bool

@@ -11,7 +11,7 @@ import (
 )
 
 // lockState is empty, because the kernel merges and splits the ranges of open file description locks.
-type lockState struct{}
+type lockState struct{} //nolint:unused // embedded in file
 
 // fcntlCommands contains F_OFD_GETLK, F_OFD_SETLK and F_OFD_SETLKW. macOS has had them since 10.11, although its
 // headers declared them only later. The BSDs have no equivalent.

@@ -68,7 +68,7 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 
 // attempt makes all the progress that is possible without waiting. It returns ErrHeld if that is not enough.
 func (a *acquisition) attempt(ctx context.Context, reread bool) (h *driver.Hold, err error) {
-	if err = a.group.lock(ctx); err != nil {
+	if err := a.group.lock(ctx); err != nil {
 		return nil, err
 	}
 	defer a.group.unlock()
@@ -184,7 +184,7 @@ func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, expired bool) {
 	refresh := time.After(a.confirmed.Load().sent.Add(a.TTL / 3).Sub(driver.Now()))
 	for {
 		r, changed := a.group.watch.latest()
-		if h = a.grant(r); h != nil {
+		if h := a.grant(r); h != nil {
 			return h, false
 		}
 		var nextExpiry <-chan time.Time

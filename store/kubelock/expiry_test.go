@@ -14,11 +14,12 @@ func TestOneWrongClock(t *testing.T) {
 		return &reading{client: now.Add(clientError), serverMin: date, serverMax: date.Add(time.Second)}
 	}
 	duration := func() time.Duration { return rand.N(time.Second << rand.N(16)).Round(time.Microsecond) }
+	offset := func() time.Duration { return duration() * time.Duration(1-2*rand.N(2)) }
 	for range 100_000 {
 		const holder, contender, server = 0, 1, 2
 		var before, after [3]time.Duration
 		wrong := rand.N(3)
-		before[wrong], after[wrong] = duration()-duration(), duration()-duration()
+		before[wrong], after[wrong] = offset(), offset()
 		start, ttl, age := duration(), duration(), duration()
 		e := &entry{expiry: newExpiry(read(start, before[holder], before[server]), ttl)}
 		now := read(start+age, after[contender], after[server])

@@ -61,7 +61,7 @@ func (v *view) write(ctx context.Context, c *change) error {
 func (v *view) exchange(ctx context.Context, r *request) (err error) {
 	v.record, r.urgent = nil, v.urgent
 	var l lease
-	if err = v.api.do(ctx, r, &l); err != nil {
+	if err := v.api.do(ctx, r, &l); err != nil {
 		return err
 	}
 	if v.record, err = parseRecord(&l); err == nil {

@@ -150,12 +150,12 @@ func (p *pacer) next(now driver.Instant, latency time.Duration, turns, waitersAh
 	}
 	p.latency = min(cmp.Or(p.latency, latency), latency)
 
-	n, stall := time.Duration(turns), now.Sub(p.advancedAt)
-	untilNext := (n - 1) * max(p.turnTime, p.latency) // a turn takes at least a round trip
+	stall := now.Sub(p.advancedAt)
+	untilNext := time.Duration(turns-1) * max(p.turnTime, p.latency) // a turn takes at least a round trip
 	interval := max(
 		min(untilNext/2, now.Sub(p.joinedAt)), // an early estimate is unreliable
-		min(n*stall/stallBackoffFraction, stall/2),
+		min(time.Duration(turns)*stall/stallBackoffFraction, stall/2),
 	)
-	interval = max(min(interval, n*maxIntervalPerTurn), time.Duration(waitersAhead+1)*minPollInterval)
+	interval = max(min(interval, time.Duration(turns)*maxIntervalPerTurn), time.Duration(waitersAhead+1)*minPollInterval)
 	return min(interval, maxPollInterval)
 }

@@ -51,7 +51,7 @@ func newKubernetes(c Config) (Cluster, error) {
 	hosts, hostsErr := c.Network.AddHosts("control", 3)
 	proxies, proxyErr := c.Network.AddHosts("haproxy", 1)
 	command, err := kubetest.Prepare(sandbox.Dir)
-	if err = errors.Join(hostsErr, proxyErr, err); err != nil {
+	if err := errors.Join(hostsErr, proxyErr, err); err != nil {
 		return nil, err
 	}
 	k := &kubernetes{etcd: etcd{hosts}, proxy: proxies[0], apiServer: command, admins: map[*sandbox.Host]*kubetest.User{}}

@@ -28,7 +28,7 @@ import (
 // api sends requests for the Leases of one namespace. It takes only its transport from client-go, whose REST client
 // hides the Date header and puts all requests behind one rate limiter.
 type api struct {
-	client    *http.Client
+	client    http.Client
 	dialer    *connrotation.Dialer
 	server    *url.URL
 	namespace string
@@ -59,8 +59,14 @@ func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api,
 	if a.server, _, err = rest.DefaultServerUrlFor(&c); err != nil {
 		return nil, err
 	}
-	a.client, err = rest.HTTPClientFor(&c)
+	a.client.CheckRedirect = refuseRedirect
+	a.client.Transport, err = rest.TransportFor(&c)
 	return a, err
+}
+
+// refuseRedirect keeps a redirect from turning a write into a GET, whose response would appear to confirm the write.
+func refuseRedirect(*http.Request, []*http.Request) error {
+	return errors.New("refusing to follow a redirect; check the server address and any proxy in front of it")
 }
 
 type request struct {

@@ -12,6 +12,7 @@ type change struct {
 
 func newChange(base *record) *change {
 	c := &change{base: base, queue: slices.Clone(base.queue)}
+	c.patch.test(metadataPath("labels", managerLabel), manager)
 	c.patch.test(annotationPath(lockKey), base.name)
 	return c
 }

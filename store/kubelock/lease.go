@@ -81,6 +81,8 @@ func (p *patch) test(path string, value any) { *p = append(*p, operation{"test",
 func (p *patch) set(path string, value any)  { *p = append(*p, operation{"add", path, value}) }
 func (p *patch) unset(path string)           { *p = append(*p, operation{"remove", path, nil}) }
 
-func annotationPath(key string) string {
-	return "/metadata/annotations/" + strings.ReplaceAll(key, "/", "~1")
+func annotationPath(key string) string { return metadataPath("annotations", key) }
+
+func metadataPath(field, key string) string {
+	return "/metadata/" + field + "/" + strings.ReplaceAll(key, "/", "~1")
 }

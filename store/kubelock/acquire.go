@@ -42,6 +42,7 @@ type acquisition struct {
 // confirmation states that an entry lasts for a TTL from sent.
 type confirmation struct {
 	joined int64 // distinguishes the entry from others of the same owner
+	token  int64 // once known, distinguishes it from a copy that a duplicated write adds after its removal
 	sent   driver.Instant
 }
 
@@ -121,7 +122,7 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 	c.add(e)
 	err := v.write(ctx, c)
 	if err == nil {
-		a.confirmed.Store(&confirmation{e.joined, now.instant})
+		a.confirmed.Store(&confirmation{e.joined, e.token, now.instant})
 	}
 	return err
 }
@@ -149,6 +150,7 @@ func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error
 		case live.holds(e):
 			c.expire(expired...)
 		case a.Wait:
+			a.confirmed.Store(&confirmation{e.joined, e.token, a.confirmed.Load().sent})
 			return nil, driver.HeldError(live[0].label)
 		default: // another client won the race for a free lock
 			c.withdraw(e)
@@ -162,7 +164,7 @@ func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error
 
 // confirmation returns the latest confirmation if it is for e, and otherwise nil.
 func (a *acquisition) confirmation(e *entry) *confirmation {
-	if c := a.confirmed.Load(); c != nil && e != nil && c.joined == e.joined {
+	if c := a.confirmed.Load(); c != nil && e != nil && c.joined == e.joined && (c.token == 0 || c.token == e.token) {
 		return c
 	}
 	return nil

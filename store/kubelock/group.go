@@ -75,7 +75,7 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) 
 		e := c.queue.find(a.Owner, 0)
 		if a == caller || a.confirmation(e) != nil && v.observer.remaining(e, now) > 0 {
 			c.renew(e, v.observer.extend(e, now, a.TTL))
-			confirmations[a] = &confirmation{e.joined, now.instant}
+			confirmations[a] = &confirmation{e.joined, e.token, now.instant}
 		}
 	}
 	if err := v.write(ctx, c); err != nil {

@@ -69,11 +69,15 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 
 // attempt makes all the progress that is possible without waiting. It returns ErrHeld if that is not enough.
 func (a *acquisition) attempt(ctx context.Context, reread bool) (h *driver.Hold, err error) {
-	if err := a.group.lock(ctx); err != nil {
+	v := &a.group.view
+	if err := a.group.turn.acquire(ctx, v.api); err != nil {
 		return nil, err
 	}
-	defer a.group.unlock()
-	v := &a.group.view
+	defer a.group.turn.release()
+	if err := a.group.store.attempts.acquire(ctx, v.api); err != nil {
+		return nil, err
+	}
+	defer a.group.store.attempts.release()
 	if reread {
 		v.record = nil
 	}

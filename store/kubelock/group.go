@@ -9,6 +9,10 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
+// maxAttempts limits how many groups of a client may send requests at once. The API server queues all of a user's
+// requests together, so a larger burst would delay the client's renewals.
+const maxAttempts = 16
+
 // group combines a client's concurrent acquisitions of one lock. They share a watch, refresh their entries together,
 // and have at most one other request in flight. Renewals and releases bypass the group.
 type group struct {
@@ -16,7 +20,7 @@ type group struct {
 	members []*acquisition // guarded by store.mu
 	watch   *watch
 
-	turn chan struct{} // a cancelable mutex for view.record
+	turn semaphore // guards view.record
 	view view
 }
 
@@ -25,7 +29,7 @@ func (s *store) enterGroup(a *acquisition) *group {
 	defer s.mu.Unlock()
 	g := s.groups[a.Name]
 	if g == nil {
-		g = &group{store: s, turn: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &observer{}}}
+		g = &group{store: s, turn: make(semaphore, 1), view: view{api: s.api, name: a.Name, observer: &observer{}}}
 		g.watch = s.newWatch(a.Name, g.view.observer)
 		s.groups[a.Name] = g
 	}
@@ -43,25 +47,6 @@ func (s *store) leaveGroup(a *acquisition) {
 		delete(s.groups, a.Name)
 	}
 }
-
-// lock waits for the caller's turn, for as long as the API server keeps responding.
-func (g *group) lock(ctx context.Context) error {
-	for {
-		start := driver.Now()
-		select {
-		case g.turn <- struct{}{}:
-			return nil
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
-		case <-time.After(driver.RequestTimeout):
-			if g.store.api.silentSince(start) {
-				return fmt.Errorf("%w: %w", driver.ErrUnavailable, errTimeout)
-			}
-		}
-	}
-}
-
-func (g *group) unlock() { <-g.turn }
 
 // refresh extends the entries of the caller and of all waiting members in one write. It must be the caller's turn.
 func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) error {
@@ -86,3 +71,25 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) 
 	}
 	return nil
 }
+
+// semaphore limits concurrent access to the API server to its capacity.
+type semaphore chan struct{}
+
+// acquire waits for a slot, for as long as the API server keeps responding.
+func (s semaphore) acquire(ctx context.Context, a *api) error {
+	for {
+		start := driver.Now()
+		select {
+		case s <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+		case <-time.After(driver.RequestTimeout):
+			if a.silentSince(start) {
+				return fmt.Errorf("%w: %w", driver.ErrUnavailable, errTimeout)
+			}
+		}
+	}
+}
+
+func (s semaphore) release() { <-s }

@@ -9,7 +9,7 @@
 // Kubernetes does not expire Leases, so clients do. A client removes a hold after it has watched it go unrenewed for a
 // whole TTL, or when both the API server's clock and the clients' clocks rule out that it is still valid. One wrong
 // clock therefore cannot produce two holders. Two can: the API server's and a client's, for example when they share a
-// node whose clock jumps forward.
+// node whose clock jumps or disagrees with the other nodes.
 package kubelock
 
 import (
@@ -86,8 +86,9 @@ func New(ctx context.Context, config *rest.Config, namespace string) (driver.Sto
 }
 
 type store struct {
-	api  *api
-	info driver.Info
+	api      *api
+	info     driver.Info
+	attempts semaphore
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -118,7 +119,7 @@ func newStore(ctx context.Context, config *rest.Config, namespace string, wall f
 		a.dialer.CloseAll()
 		return nil, err
 	}
-	s := &store{api: a, groups: map[string]*group{}, info: driver.Info{
+	s := &store{api: a, attempts: make(semaphore, maxAttempts), groups: map[string]*group{}, info: driver.Info{
 		Name: "kubernetes", Class: driver.ClassA, Location: "namespace " + namespace + " at " + a.server.Host,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}}

@@ -217,3 +217,18 @@ func waiterSurvivesStalledWatch(e *env) {
 	holder.hold("job", shortTTL)
 	waiter.wait(newRequest("job", 1, shortTTL))()
 }
+
+// An authenticating proxy may redirect a request back to its own URL. An HTTP client that follows the redirect turns
+// the PATCH into a GET, whose response looks the same.
+func redirectIsNotARenewal(e *env) {
+	c := e.client()
+	h := c.hold("job", longTTL)
+	c.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+		if r.Method == http.MethodGet {
+			return next(r)
+		}
+		return respond(http.StatusFound, http.Header{"Location": {r.URL.String()}}, "")
+	})
+	e.wantError(c.renew(h), driver.ErrUnavailable, "redirect")
+	e.wantError(c.release(h), driver.ErrUnavailable, "redirect")
+}

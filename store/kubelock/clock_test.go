@@ -117,3 +117,21 @@ func waiterRechecksAfterFalseExpiry(e *env) {
 	})
 	waiter.wait(newRequest("job", 1, longTTL))()
 }
+
+// The holder and the contender share a clock, or each response comes from another API server.
+func erraticClockKeepsHolds(e *env) {
+	holder, contender := e.client(), e.client()
+	h := holder.hold("job", longTTL)
+	for _, set := range []func(int64){
+		func(skew int64) { holder.skew.Store(skew); contender.skew.Store(skew) },
+		e.serverSkew.Store,
+	} {
+		// The last two renewals leave no trace of the wrong clock.
+		for _, skew := range []time.Duration{time.Hour, -time.Hour, time.Minute, -time.Minute, time.Hour, 0, 0} {
+			set(int64(skew))
+			e.wantError(contender.try("job"), driver.ErrHeld, "")
+			e.check(contender.sweep(e.Context()))
+			e.check(holder.renew(h))
+		}
+	}
+}

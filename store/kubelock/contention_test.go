@@ -3,9 +3,15 @@
 package kubelock
 
 import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
 	"net/http"
 	"reflect"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/util/flowcontrol"
@@ -182,4 +188,83 @@ func failedAttemptSparesGrant(e *env) {
 	e.check(c.release(first))
 	granted()
 	e.wantNoEffect(deliver)
+}
+
+// A waiter is granted the lock and removed again while its watch lags. It gets back into the queue, either by itself
+// or because a proxy repeats its first write. The watch then reports the old grant.
+func staleGrantIsIgnored(e *env) {
+	for _, how := range []string{"rejoined", "duplicated"} {
+		e.run(how, func(e *env) {
+			other, waiter := e.client(), e.client()
+			events, watch := io.Pipe()
+			defer watch.Close()
+			var paused sync.Mutex
+			firstWrite := make(chan json.RawMessage, 1)
+			var once sync.Once
+			waiter.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+				if r.URL.Query().Has("watch") {
+					return &http.Response{StatusCode: http.StatusOK, Body: events}, nil
+				}
+				if r.Method == http.MethodPatch {
+					body, _ := r.GetBody()
+					data, _ := io.ReadAll(body)
+					once.Do(func() { firstWrite <- data })
+				}
+				paused.Lock()
+				defer paused.Unlock()
+				return next(r)
+			})
+			first, r := other.hold("job", longTTL), newRequest("job", 1, 3*shortTTL)
+			granted := waiter.wait(r)
+			other.awaitWaiters("job", 1)
+
+			paused.Lock()
+			resume := sync.OnceFunc(paused.Unlock)
+			defer resume()
+			e.check(other.release(first))
+			stale := e.leases()[leaseName("job")]
+			e.check(other.release(&driver.Hold{Request: *r}))
+			second := other.hold("job", longTTL)
+			if how == "duplicated" {
+				e.check(other.api.do(e.Context(), &request{verb: "patch", name: leaseName("job"), body: <-firstWrite}, nil))
+			}
+			resume()
+			other.awaitWaiters("job", 1)
+
+			e.check(json.NewEncoder(watch).Encode(map[string]any{"type": "MODIFIED", "object": stale}))
+			e.check(other.release(second))
+			if h := granted(); h.Token <= second.Token {
+				e.Errorf("token %d follows %d", h.Token, second.Token)
+			}
+		})
+	}
+}
+
+// The API server queues all of a user's requests together, so a burst of acquisitions would delay its renewals.
+func burstIsLimited(e *env) {
+	c := e.client()
+	h := c.hold("job", longTTL)
+	var inFlight atomic.Int64
+	blocked, unblock := context.WithCancel(e.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer unblock()
+	c.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+		if strings.Contains(r.URL.Path, "burst") {
+			inFlight.Add(1)
+			<-blocked.Done()
+		}
+		return next(r)
+	})
+	for i := range 3 * maxAttempts {
+		wg.Go(func() { _, _ = c.Acquire(blocked, newRequest(fmt.Sprint("burst", i), 1, longTTL)) })
+	}
+	e.eventually("the burst", func() bool { return inFlight.Load() >= maxAttempts })
+	e.check(c.renew(h))
+	e.check(c.release(h))
+	if n := inFlight.Load(); n != maxAttempts {
+		e.Errorf("%d requests are in flight, want %d", n, maxAttempts)
+	}
+	unblock()
+	c.hold("job", longTTL)
 }

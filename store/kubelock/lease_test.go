@@ -177,3 +177,23 @@ func listReadsAllPages(e *env) {
 		e.Errorf("List omitted %d locks", missing)
 	}
 }
+
+func disownedLeaseIsUntouched(e *env) {
+	c := e.client()
+	h := c.hold("job", longTTL)
+	var p patch
+	p.unset("/metadata/labels")
+	e.check(c.api.do(e.Context(), &request{verb: "patch", name: leaseName("job"), body: p}, nil))
+	e.wantNoEffect(func() { e.wantError(c.renew(h), nil, "has been edited") })
+}
+
+// The API server compares the strings in a JSON Patch test in their encoded form.
+func escapedTextPassesTests(e *env) {
+	const text = " <a&b> \"\\/~1 \u2028\u2029\ufffd\ufeff é 🔒 "
+	c, r := e.client(), newRequest(text, 1, longTTL)
+	r.Label = text
+	h := c.mustAcquire(r)
+	e.check(c.renew(h))
+	e.check(c.Release(e.Context(), h, longTTL))
+	e.wantError(c.try(text), driver.ErrHeld, text)
+}

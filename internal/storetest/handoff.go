@@ -20,6 +20,9 @@ type WatchServer struct {
 
 	// Compact discards the server's event history. It is nil if the server keeps none.
 	Compact func(t *testing.T)
+
+	// NeedsRead is true if the server is too old for a hand-off without a request.
+	NeedsRead bool
 }
 
 // RunHandOff checks in each lock mode that a hand-off needs no request from the waiter, and that a waiter whose entry
@@ -27,10 +30,12 @@ type WatchServer struct {
 // network than package drivertest has.
 func RunHandOff(t *testing.T, server WatchServer) {
 	scenarios := map[string]func(*handOff){
-		"NoRequest":                (*handOff).noRequest,
 		"RemovedWithHolder":        (*handOff).removedWithHolder,
 		"RemovedWithEventsDelayed": (*handOff).removedWithEventsDelayed,
 		"RemovedWhileDisconnected": func(h *handOff) { h.removedWhileDisconnected(func(*testing.T) {}) },
+	}
+	if !server.NeedsRead {
+		scenarios["NoRequest"] = (*handOff).noRequest
 	}
 	if server.Compact != nil {
 		scenarios["RemovedAndCompacted"] = func(h *handOff) { h.removedWhileDisconnected(server.Compact) }

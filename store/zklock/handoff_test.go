@@ -16,7 +16,8 @@ import (
 func testHandOff(t *testing.T, s *zktest.Server) {
 	operator := openStore(t, s.URL()).(*Store)
 	storetest.RunHandOff(t, storetest.WatchServer{
-		Addr: s.Addr(),
+		Addr:      s.Addr(),
+		NeedsRead: !strings.Contains(s.Admin("srvr"), zktest.Version),
 		Open: func(t *testing.T, addr string) (driver.Store, func(*driver.Hold) bool) {
 			return openStore(t, "zk://"+addr), func(h *driver.Hold) bool { return isWatched(s, h.Owner) }
 		},
@@ -51,6 +52,29 @@ func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
 	case err := <-result:
 		t.Fatalf("Acquire returned %v while the lock was held", err)
 	case <-storetest.ShortContext(t).Done():
+	}
+	storetest.Check(t, a.Release(t.Context(), h, 0))
+	storetest.Check(t, <-result)
+}
+
+// A waiter that leaves after an operator's write to its node causes the same two events as a release.
+func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
+	a, b := openStore(t, s.URL()).(*Store), openStore(t, s.URL())
+	h, r := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
+	waiter, _, err := a.enqueue(t.Context(), a.dir(r.Name), a.contenders.register(a.dir(r.Name), r))
+	storetest.Check(t, err)
+	result := make(chan error, 1)
+	go func() {
+		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
+		result <- err
+	}()
+	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, r.Owner) }))
+	_, err = waiter.session.Do(t.Context(), zk.SetData(waiter.path, nil), zk.Delete(waiter.path))
+	storetest.Check(t, err)
+	reacted := func() bool { return len(result) > 0 || isWatched(s, h.Owner) }
+	storetest.Check(t, testserver.WaitFor("the next watch", reacted))
+	if len(result) > 0 {
+		t.Fatalf("Acquire returned %v while the lock was held", <-result)
 	}
 	storetest.Check(t, a.Release(t.Context(), h, 0))
 	storetest.Check(t, <-result)

@@ -39,6 +39,7 @@ func TestStandalone(t *testing.T) {
 		"Authentication":       testAuthentication,
 		"HandOff":              testHandOff,
 		"ModifiedNode":         testModifiedNodeIsNotReleased,
+		"ModifiedWaiter":       testModifiedWaiterIsNotAHolder,
 		"RemovalBeforeWatch":   testRemovalBeforeWatchStarts,
 		"OpenErrors":           testOpenErrors,
 		"FailedRelease":        testFailedRelease,

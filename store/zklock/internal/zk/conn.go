@@ -175,7 +175,7 @@ func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err erro
 	case xid == xidWatch:
 		event, _, path := d.int(), d.int(), d.text() // the second field is the session state
 		for _, w := range c.watchers[path] {
-			w.notify(event, path)
+			w.notify(event, path, zxid)
 		}
 		return 0, 0, d.err
 	case xid == xidAuth && code != 0:

@@ -24,7 +24,8 @@ type Deletion struct {
 //
 // Events arrive in order, but nothing delimits the events of one transaction. After an ordinary deletion, the next
 // event could therefore report that the same transaction deleted own, and Watch returns false. It trusts only
-// [MarkAndDelete], which deletes a single node.
+// [MarkAndDelete], which deletes a single node. Recognizing it requires the transaction IDs that events have carried
+// since ZooKeeper 3.9.
 func (s *Session) Watch(ctx context.Context, own string, others []string) (Deletion, bool) {
 	c, err := s.connected(ctx)
 	if err != nil {
@@ -61,18 +62,18 @@ func (s *Session) Watch(ctx context.Context, own string, others []string) (Delet
 // A watcher receives the events for one call to Watch.
 type watcher struct {
 	paths   []string
-	marked  string        // the node whose data changed last; guarded by the connection's mutex
+	changed int64         // the zxid of the last change to a node's data; guarded by the connection's mutex
 	deleted chan Deletion // receives the first deletion
 }
 
-// notify handles an event for one of w's nodes.
-func (w *watcher) notify(event int32, path string) {
+// notify handles an event for one of w's nodes. The zxid is -1 if the server does not report it.
+func (w *watcher) notify(event int32, path string, zxid int64) {
 	switch event {
 	case eventDataChanged:
-		w.marked = path
+		w.changed = zxid
 	case eventDeleted:
 		select {
-		case w.deleted <- Deletion{Path: path, Marked: w.marked == path}:
+		case w.deleted <- Deletion{Path: path, Marked: zxid > 0 && zxid == w.changed}:
 		default:
 		}
 	}

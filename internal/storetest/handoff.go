@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
@@ -13,7 +14,7 @@ type WatchServer struct {
 
 	// Open opens a store that connects to addr. The function watching reports whether the store's only waiter has sent
 	// all the requests that it needs in order to wait for h.
-	Open func(t *testing.T, addr string) (s driver.Store, watching func(h *driver.Hold) bool)
+	Open func(t *testing.T, addr string, ttl time.Duration) (s driver.Store, watching func(h *driver.Hold) bool)
 
 	// RemoveAll deletes a lock's entries in one transaction, oldest first.
 	RemoveAll func(t *testing.T, name string)
@@ -26,8 +27,8 @@ type WatchServer struct {
 }
 
 // RunHandOff checks in each lock mode that a hand-off needs no request from the waiter, and that a waiter whose entry
-// has been removed never mistakes a release for its grant. These tests need more control over the server and the
-// network than package drivertest has.
+// was removed or has expired never mistakes a release for its grant. These tests need more control over the server
+// and the network than package drivertest has.
 func RunHandOff(t *testing.T, server WatchServer) {
 	scenarios := map[string]func(*handOff){
 		"RemovedWithHolder":        (*handOff).removedWithHolder,
@@ -43,9 +44,10 @@ func RunHandOff(t *testing.T, server WatchServer) {
 	modes := map[string][]int{"Exclusive": {1, 1}, "Reader": {1, -1}, "Writer": {-1, 1}, "Semaphore": {2, 2, 2}}
 	for name, scenario := range scenarios {
 		for mode, limits := range modes {
-			t.Run(name+"/"+mode, func(t *testing.T) { scenario(newHandOff(t, server, limits)) })
+			t.Run(name+"/"+mode, func(t *testing.T) { scenario(newHandOff(t, server, limits, driver.DefaultTTL)) })
 		}
 	}
+	t.Run("Expired", func(t *testing.T) { newHandOff(t, server, modes["Exclusive"], 3*time.Second).expired() })
 }
 
 // A handOff is a held lock with one waiter, which connects through a relay.
@@ -59,18 +61,18 @@ type handOff struct {
 	granted chan *driver.Hold
 }
 
-// newHandOff creates a contender for each limit. The last one is the waiter.
-func newHandOff(t *testing.T, server WatchServer, limits []int) *handOff {
+// newHandOff creates a contender for each limit. The last one is the waiter, which has the given TTL.
+func newHandOff(t *testing.T, server WatchServer, limits []int, ttl time.Duration) *handOff {
 	h := &handOff{t: t, server: server, relay: NewRelay(t, server.Addr), granted: make(chan *driver.Hold, 1)}
-	h.store, _ = server.Open(t, server.Addr)
+	h.store, _ = server.Open(t, server.Addr, driver.DefaultTTL)
 	for _, limit := range limits[:len(limits)-1] {
 		r := WaitRequest(t, "job")
 		r.Limit = limit
 		h.holder = Acquire(t, h.store, r)
 	}
-	store, watching := server.Open(t, h.relay.Addr())
+	store, watching := server.Open(t, h.relay.Addr(), ttl)
 	r := WaitRequest(t, "job")
-	r.Limit = limits[len(limits)-1]
+	r.Limit, r.TTL = limits[len(limits)-1], ttl
 	go func() {
 		defer close(h.granted)
 		if hold, err := acquire(t.Context(), store, r); err == nil {
@@ -81,11 +83,20 @@ func newHandOff(t *testing.T, server WatchServer, limits []int) *handOff {
 	}()
 	t.Cleanup(func() { <-h.granted })
 	Check(t, testserver.WaitFor("the waiter's watch", func() bool { return watching(h.holder) }))
-	for lock, err := range h.store.List(t.Context(), r.Name, true) {
-		Check(t, err)
-		h.waiter = lock.Waiters[0]
-	}
+	Check(t, testserver.WaitFor("the waiter's entry", h.findWaiter))
 	return h
+}
+
+// findWaiter reports whether the waiter is in the queue, and if so records its entry.
+func (h *handOff) findWaiter() bool {
+	for lock, err := range h.store.List(h.t.Context(), h.holder.Name, true) {
+		Check(h.t, err)
+		if len(lock.Waiters) > 0 {
+			h.waiter = lock.Waiters[0]
+			return true
+		}
+	}
+	return false
 }
 
 func (h *handOff) noRequest() {
@@ -121,6 +132,15 @@ func (h *handOff) removedWhileDisconnected(afterRemoval func(*testing.T)) {
 		h.relay.Disconnect()
 		h.removeWaiter()
 		afterRemoval(h.t)
+		h.releaseHolder()
+	}()
+	h.wantNewEntry()
+}
+
+func (h *handOff) expired() {
+	func() {
+		defer h.relay.PauseRequests()()
+		Check(h.t, testserver.WaitFor("the waiter's expiry", func() bool { return !h.findWaiter() }))
 		h.releaseHolder()
 	}()
 	h.wantNewEntry()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -22,7 +23,7 @@ func TestHandOff(t *testing.T) {
 	operator := newClient(t, c)
 	storetest.RunHandOff(t, storetest.WatchServer{
 		Addr: c.Nodes[0].Addr(),
-		Open: func(t *testing.T, addr string) (driver.Store, func(*driver.Hold) bool) {
+		Open: func(t *testing.T, addr string, _ time.Duration) (driver.Store, func(*driver.Hold) bool) {
 			spy := new(watchSpy)
 			return spy.open(t, addr), func(*driver.Hold) bool { return spy.hasRead.Load() && spy.watching.Load() }
 		},

@@ -5,6 +5,7 @@ package zklock
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/storetest"
@@ -18,8 +19,8 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 	storetest.RunHandOff(t, storetest.WatchServer{
 		Addr:      s.Addr(),
 		NeedsRead: !strings.Contains(s.Admin("srvr"), zktest.Version),
-		Open: func(t *testing.T, addr string) (driver.Store, func(*driver.Hold) bool) {
-			return openStore(t, "zk://"+addr), func(h *driver.Hold) bool { return isWatched(s, h.Owner) }
+		Open: func(t *testing.T, addr string, ttl time.Duration) (driver.Store, func(*driver.Hold) bool) {
+			return openStoreWithTTL(t, "zk://"+addr, ttl), func(h *driver.Hold) bool { return isWatched(s, h.Owner) }
 		},
 		RemoveAll: func(t *testing.T, name string) {
 			q, err := readQueue(t.Context(), operator.currentSession(), operator.dir(name))

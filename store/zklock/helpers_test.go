@@ -19,10 +19,15 @@ func TestMain(m *testing.M) {
 }
 
 // openStore opens a store with the default TTL for the duration of the test.
-func openStore(tb testing.TB, url string) (s driver.Store) {
+func openStore(tb testing.TB, url string) driver.Store {
+	tb.Helper()
+	return openStoreWithTTL(tb, url, driver.DefaultTTL)
+}
+
+func openStoreWithTTL(tb testing.TB, url string, ttl time.Duration) (s driver.Store) {
 	tb.Helper()
 	storetest.Check(tb, storetest.Retry(func() (err error) {
-		s, err = OpenStore(tb.Context(), url, 0)
+		s, err = OpenStore(tb.Context(), url, ttl)
 		return err
 	}))
 	tb.Cleanup(func() { _ = s.Close() })

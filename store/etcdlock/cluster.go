@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
@@ -30,7 +29,6 @@ type cluster struct {
 	client      *clientv3.Client
 	current     atomic.Pointer[member] // nil until the first health check succeeds
 	watchStream atomic.Int64           // identifies the gRPC stream for new watches
-	reads       batch.Group[clientv3.Op, *pb.RangeResponse]
 	writes      batch.Group[clientv3.Op, txnResult]
 
 	ctx    context.Context // canceled by close, with mu held

@@ -35,15 +35,15 @@ func (f *fakeServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusRespo
 	return &pb.StatusResponse{Version: f.version}, nil
 }
 
-func (f *fakeServer) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (f *fakeServer) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if r.Revision > 0 && r.Revision < f.compacted {
+		return nil, rpctypes.ErrGRPCCompacted
+	}
 	return &pb.RangeResponse{}, nil
 }
 
-func (f *fakeServer) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if len(r.Success) > 0 && r.Success[0].GetRequestRange().GetRevision() < f.compacted {
-		return nil, rpctypes.ErrGRPCCompacted
-	}
-	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: f.revision}, Responses: []*pb.ResponseOp{{}}}, nil
+func (f *fakeServer) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: f.revision}}, nil
 }
 
 func (f *fakeServer) start(t *testing.T) (url string) {

@@ -56,21 +56,14 @@ func (c *cluster) sendWrites(ctx context.Context, txns []clientv3.Op) ([]txnResu
 	return results, nil
 }
 
-// read performs a linearizable get. Concurrent reads share a request.
+// read performs a linearizable get.
 func (c *cluster) read(ctx context.Context, get clientv3.Op) (*pb.RangeResponse, error) {
-	return c.reads.Do(ctx, string(get.KeyBytes()), get, c.sendReads)
-}
-
-func (c *cluster) sendReads(ctx context.Context, gets []clientv3.Op) ([]*pb.RangeResponse, error) {
-	outer, err := c.commit(ctx, clientv3.OpTxn(nil, gets, nil))
-	if isTemporary(err) || err != nil && len(gets) == 1 {
-		return nil, err
-	}
-	var results []*pb.RangeResponse // stays nil if the server rejected the batch, which is then retried one by one
-	for _, response := range outer.GetResponses() {
-		results = append(results, response.GetResponseRange())
-	}
-	return results, nil
+	var response clientv3.OpResponse
+	_, err := c.do(ctx, func(ctx context.Context, m *member) (err error) {
+		response, err = m.kv.Do(ctx, get)
+		return err
+	})
+	return (*pb.RangeResponse)(response.Get()), err
 }
 
 // scan yields the keys under prefix in order, reading pageSize of them at a time.

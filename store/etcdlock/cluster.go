@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/batch"
+	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
 const (

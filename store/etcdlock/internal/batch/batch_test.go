@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/batch"
+	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
 // Each context is done before its response arrives, but the response falls within the grace period.

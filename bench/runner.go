@@ -78,8 +78,10 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 		}
 		return cells
 	}
-	if g.store.jvm {
-		r.sample(ctx, srv, &cell{cellID: g.cells[len(g.cells)/2]}) // a discarded warm-up
+	for _, id := range g.cells {
+		if g.store.jvm && id.Clients == g.cells[len(g.cells)/2].Clients {
+			r.sample(ctx, srv, &cell{cellID: id}) // a discarded warm-up for each library
+		}
 	}
 	repeats := 1
 	if g.section.repeated {

@@ -124,7 +124,7 @@ func (c *chart) drawBars(area draw.Canvas, rows []row, ys []vg.Length, metric st
 			return err
 		}
 		bar.Horizontal, bar.XMin, bar.LineStyle.Width, bar.Color = true, ys[i].Points(), 0, peerColor
-		if r.isHoldfast() {
+		if r.id.isHoldfast() {
 			bar.Color = holdfastColor
 		}
 		bar.Plot(area, p)

@@ -4,6 +4,7 @@ package main
 
 import (
 	"crypto/rand"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,9 @@ func measureLoopback(j *job, _ *store, lib *library) (sample, error) {
 	}
 	if err := fillPool(lock, j.Clients); err != nil {
 		return nil, err
+	}
+	if j.Clients == oneLockGoroutines && !j.isHoldfast() {
+		lock = behindMutex(lock)
 	}
 	var cycles atomic.Int64
 	failed := make(chan error, j.Clients)
@@ -50,6 +54,23 @@ func measureLoopback(j *job, _ *store, lib *library) (sample, error) {
 		return sample{"cycles_per_s": 0}, nil
 	}
 	return sample{"cycles_per_s": n / u.elapsed().Seconds(), "client_cpu_us": 1000 * millis(u.process) / n}, nil
+}
+
+// behindMutex makes goroutines queue within the process, as a careful user of a library without a local queue would.
+func behindMutex(lock lockFunc) lockFunc {
+	var mu sync.Mutex
+	return func(name string) (unlockFunc, error) {
+		mu.Lock()
+		unlock, err := lock(name)
+		if err != nil {
+			mu.Unlock()
+			return nil, err
+		}
+		return func() error {
+			defer mu.Unlock()
+			return unlock()
+		}, nil
+	}
 }
 
 // fillPool runs n cycles at once, so that the client opens its connections before the measurement.

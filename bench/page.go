@@ -87,15 +87,13 @@ func (r row) cell(clients int) *cell {
 	return r.results.get(r.id)
 }
 
-func (r row) isHoldfast() bool { return strings.HasPrefix(r.id.Library, holdfastName) }
-
 func (r row) library() string {
 	return strings.Replace(r.id.Library, holdfastName+"/", holdfastName+", mode=", 1)
 }
 
 // Library returns the library's name in Markdown.
 func (r row) Library() string {
-	if r.isHoldfast() {
+	if r.id.isHoldfast() {
 		return "**" + r.library() + "**"
 	}
 	return r.library()

@@ -16,6 +16,7 @@ type section struct {
 	stores   []*store
 	clients  []int
 	durable  bool                // servers flush every write to disk
+	isolated bool                // each cell gets a new server, which has no locks left to expire
 	repeated bool                // the libraries take turns for several samples
 	parallel bool                // the cells are mostly idle and can run at the same time
 	accepts  func(*library) bool // nil accepts every library
@@ -32,7 +33,7 @@ var sections = []*section{
 		stores: []*store{&redis, &daemon, &etcd, &zookeeper, &postgres, &files},
 	},
 	{
-		name: "held", measure: measureHeld, clients: []int{1},
+		name: "held", measure: measureHeld, clients: []int{1}, isolated: true,
 		stores:  []*store{&redis, &etcd, &postgres},
 		accepts: func(l *library) bool { return l.renewsLeases },
 	},
@@ -45,6 +46,8 @@ type cellID struct {
 	Clients                 int
 }
 
+func (id cellID) isHoldfast() bool { return strings.HasPrefix(id.Library, holdfastName) }
+
 func (id cellID) String() string {
 	return fmt.Sprintf("%s %s %s %d", id.Section, id.Store, id.Library, id.Clients)
 }
@@ -54,6 +57,18 @@ type group struct {
 	section *section
 	store   *store
 	cells   []cellID
+}
+
+// split returns a group for each cell if the section is isolated, and otherwise g itself.
+func (g group) split() []group {
+	if !g.section.isolated {
+		return []group{g}
+	}
+	var groups []group
+	for _, id := range g.cells {
+		groups = append(groups, group{g.section, g.store, []cellID{id}})
+	}
+	return groups
 }
 
 // allGroups returns every cell, in the order of measurement.
@@ -69,7 +84,7 @@ func allGroups() []group {
 					}
 				}
 			}
-			groups = append(groups, g)
+			groups = append(groups, g.split()...)
 		}
 	}
 	return groups

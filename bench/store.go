@@ -62,14 +62,15 @@ func (s *server) close() {
 // A library is a lock implementation.
 type library struct {
 	name         string
-	renewsLeases bool // it renews each lock in the background, without a connection per lock
+	renewsLeases bool // it renews its locks in the background, without a connection per lock
 
 	// open returns an independent client. Libraries that poll are tuned for the number of contenders.
 	open func(addrs []string, contenders int) (lockFunc, error)
 }
 
 type (
-	// A lockFunc blocks until it has acquired the named lock. It is safe for concurrent use.
+	// A lockFunc blocks until it has acquired the named lock. A peer's may be called concurrently only for
+	// different names.
 	lockFunc   func(name string) (unlockFunc, error)
 	unlockFunc func() error
 )

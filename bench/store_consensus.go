@@ -21,7 +21,7 @@ import (
 
 var etcd = store{
 	name: "etcd", title: "etcd", start: startEtcd, protocol: grpcProtocol,
-	libraries: []*library{holdfastOn("etcd://%s"), {name: "concurrency.Mutex", open: openEtcdMutex}},
+	libraries: []*library{holdfastOn("etcd://%s"), {name: "concurrency.Mutex", open: openEtcdMutex, renewsLeases: true}},
 }
 
 var zookeeper = store{
@@ -80,26 +80,17 @@ func startHazelcast(srv *server) error {
 	return err
 }
 
-// openEtcdMutex reuses sessions, but gives each concurrent caller its own. Mutexes that share a session do not exclude
-// each other.
-func openEtcdMutex(addrs []string, contenders int) (lockFunc, error) {
+// openEtcdMutex uses one session, and therefore one keepalive, for all locks.
+func openEtcdMutex(addrs []string, _ int) (lockFunc, error) {
 	ctx := context.Background()
 	client, err := clientv3.New(clientv3.Config{Endpoints: addrs, Logger: zap.NewNop()})
-	idle := make(chan *concurrency.Session, contenders)
-	return func(name string) (_ unlockFunc, err error) {
-		var session *concurrency.Session
-		select {
-		case session = <-idle:
-		default:
-			if session, err = concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds()))); err != nil {
-				return nil, err
-			}
-		}
+	if err != nil {
+		return nil, err
+	}
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds())))
+	return func(name string) (unlockFunc, error) {
 		m := concurrency.NewMutex(session, name)
-		return func() error {
-			defer func() { idle <- session }()
-			return m.Unlock(ctx)
-		}, m.Lock(ctx)
+		return func() error { return m.Unlock(ctx) }, m.Lock(ctx)
 	}, err
 }
 

@@ -112,7 +112,7 @@ func (c *Client) newAcquisition(name string, opts []AcquireOption) (*acquisition
 	for _, opt := range opts {
 		opt(&a.acquireOptions)
 	}
-	a.request = driver.Request{Owner: c.newOwner(), Label: a.label, TTL: a.ttl}
+	a.request = driver.Request{Owner: driver.NewOwner(), Label: a.label, TTL: a.ttl}
 	if name != "" { // the prefix alone is not a name
 		a.request.Name = c.opts.Prefix + name
 	}
@@ -153,7 +153,7 @@ func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
 		if lease, err := newLease(parent, h, enclosing, a.holdTime); !errors.Is(err, ErrLost) {
 			return lease, err
 		}
-		a.request.Owner = c.newOwner()
+		a.request.Owner = driver.NewOwner()
 	}
 	return nil, ctx.Err()
 }
@@ -279,5 +279,5 @@ func (a *acquisition) callStore(ctx context.Context, r *driver.Request) (*driver
 // abandon releases h in the background and switches to a new owner, which that release cannot affect.
 func (a *acquisition) abandon(h *driver.Hold) {
 	a.client.releaser.Release(h, 0)
-	a.request.Owner = a.client.newOwner()
+	a.request.Owner = driver.NewOwner()
 }

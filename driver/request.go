@@ -1,6 +1,8 @@
 package driver
 
 import (
+	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math"
@@ -47,6 +49,13 @@ type Request struct {
 	// expires after its TTL even if this client stays open. A store whose holds all work that way ignores the field.
 	// A store without Info.Detach returns ErrUnsupported.
 	Detached bool
+}
+
+// NewOwner returns a random, unguessable value for [Request.Owner].
+func NewOwner() string {
+	var id [OwnerLen / 2]byte
+	rand.Read(id[:])
+	return hex.EncodeToString(id[:])
 }
 
 // ID returns a key that is the same for retries of r and distinct for every other request.

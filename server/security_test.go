@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/wire"
-	"github.com/holdfast-go/holdfast/server/internal/service"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
@@ -78,7 +77,7 @@ func TestRequestIDIsScopedToIdentityAndMode(t *testing.T) {
 
 func TestBadIDAffectsOnlyItself(t *testing.T) {
 	d := newDaemon(t, newStore(), tenants()).as("shop")
-	id, owner := d.post(200, "/v1/acquire", `{"name":"shop/1"}`).ID, service.NewOwner()
+	id, owner := d.post(200, "/v1/acquire", `{"name":"shop/1"}`).ID, driver.NewOwner()
 	results := d.post(200, "/v1/renew-many", `{"ids":[%q,%q,%q,%q,%q]}`,
 		id, forgeID("shop/\x00", owner), forgeID("bank/1", owner), forgeID("shop/1", owner), id).Locks
 	for i, want := range []int{200, 422, 403, 410, 200} {

@@ -4,7 +4,6 @@ package etcdlock_test
 
 import (
 	"context"
-	"crypto/rand"
 	"testing"
 	"time"
 
@@ -61,7 +60,7 @@ func newStore(tb testing.TB, client *clientv3.Client) driver.Store {
 }
 
 func newRequest(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: (rand.Text() + rand.Text())[:driver.OwnerLen], TTL: 5 * time.Minute}
+	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute}
 }
 
 func renew(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Duration) error {

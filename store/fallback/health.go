@@ -2,7 +2,6 @@ package fallback
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"sync"
 	"time"
@@ -101,7 +100,7 @@ func (h *health) startProbe() *probe {
 func (h *health) canAcquire() bool {
 	info := h.store.Info()
 	shortest, longest := info.TTLRange()
-	owner := (rand.Text() + rand.Text())[:driver.OwnerLen]
+	owner := driver.NewOwner()
 	r := driver.Request{Name: "fallback-probe/" + owner, Owner: owner, TTL: min(max(shortest, 5*time.Second), longest)}
 	hold, err := h.store.Acquire(h.ctx, &r)
 	if hold == nil {

@@ -9,7 +9,6 @@ package memcachelock
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"iter"
@@ -134,7 +133,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	return lostIfNotOwner(s.update(ctx, &h.Request, func(item *memcache.Item) error {
 		if delay > 0 {
 			_, label := parseValue(item.Value)
-			item.Value = formatValue(randomOwner(), label)
+			item.Value = formatValue(driver.NewOwner(), label)
 			setTTL(item, delay)
 		} else {
 			item.Expiration = -1 // expires immediately; the delete command cannot be made conditional
@@ -201,8 +200,6 @@ func parseValue(value []byte) (owner, label string) {
 	owner, label, _ = strings.Cut(string(value), " ")
 	return owner, label
 }
-
-func randomOwner() string { return (rand.Text() + rand.Text())[:driver.OwnerLen] }
 
 // setTTL sets an expiration that lasts for at least ttl. It adds two seconds because the server's clock counts whole
 // seconds: the next tick may be imminent, and a tick occasionally advances the clock by two.

@@ -4,7 +4,6 @@ package mysqllock_test
 
 import (
 	"context"
-	"crypto/rand"
 	"database/sql"
 	"errors"
 	"strings"
@@ -120,7 +119,7 @@ func wrap(t *testing.T, db *sql.DB) driver.Store {
 }
 
 func request(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: (rand.Text() + rand.Text())[:driver.OwnerLen], TTL: 5 * time.Minute}
+	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute}
 }
 
 func acquire(t *testing.T, s driver.Store, r *driver.Request) *driver.Hold {

@@ -4,7 +4,6 @@ package pglock_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -116,7 +115,7 @@ func openStore(t *testing.T, url string) driver.Store {
 
 // newRequest returns a request whose TTL is too long for expiry or periodic refreshes to affect a test.
 func newRequest(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: (rand.Text() + rand.Text())[:driver.OwnerLen], TTL: time.Hour}
+	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: time.Hour}
 }
 
 // startWaiter waits for a lock in the background, retrying outages. The returned function blocks until the grant.

@@ -35,7 +35,7 @@ type part struct {
 
 func newHold(ctx context.Context, r *driver.Request, members int) *hold {
 	h := &hold{request: *r, parts: make([]part, members), expiry: driver.Never}
-	h.request.Owner = newOwner()
+	h.request.Owner = driver.NewOwner()
 	h.ctx, h.cancel = context.WithCancel(ctx)
 	return h
 }
@@ -91,7 +91,7 @@ func (h *hold) acquirePart(ctx context.Context, m *member, wait bool) error {
 // The caller must hold h.mu.
 func (h *hold) discard(m *member, grant *driver.Hold) {
 	m.releaser.Release(grant, 0)
-	h.parts[m.index] = part{owner: newOwner()}
+	h.parts[m.index] = part{owner: driver.NewOwner()}
 }
 
 // granted returns the hold for the caller, which is valid only as long as its oldest part.

@@ -101,7 +101,7 @@ func (s *Store) check(ctx context.Context) error {
 	name, ttl := "quorum/"+rand.Text(), min(max(s.info.MinTTL, 10*time.Second), s.info.MaxTTL)
 	holds := make([]*driver.Hold, len(s.members))
 	errs := gather(ctx, len(s.members), func(ctx context.Context, i int) (err error) {
-		r := driver.Request{Name: name, Owner: newOwner(), Label: "quorum", TTL: ttl}
+		r := driver.Request{Name: name, Owner: driver.NewOwner(), Label: "quorum", TTL: ttl}
 		if holds[i], err = s.members[i].Acquire(ctx, &r); holds[i] == nil {
 			holds[i] = &driver.Hold{Request: r}
 		}
@@ -123,8 +123,6 @@ func (s *Store) check(ctx context.Context) error {
 	}
 	return nil
 }
-
-func newOwner() string { return (rand.Text() + rand.Text())[:driver.OwnerLen] }
 
 var errNoDetach = fmt.Errorf("%w: a quorum has no detached holds or delayed release", driver.ErrUnsupported)
 

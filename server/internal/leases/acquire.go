@@ -60,7 +60,7 @@ func (m *Manager) storeRequest(caller *auth.Caller, r *Request) (*driver.Request
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %q", caller.Name, r.Name, request.Limit, r.RequestID))
 		request.Owner = hex.EncodeToString(sum[:driver.OwnerLen/2])
 	case r.Owner == "":
-		request.Owner = service.NewOwner()
+		request.Owner = driver.NewOwner()
 	}
 	info := m.svc.Info()
 	return request, cmp.Or(errors.Join(request.Validate(), info.CheckTTL(request.TTL)), m.checkMode(request.Limit))
@@ -180,5 +180,5 @@ func (a *acquisition) abandon(h *driver.Hold) {
 		h.TTL = a.initialTTL()
 	}
 	a.svc.Releaser.Release(h, 0)
-	a.request.Owner = service.NewOwner()
+	a.request.Owner = driver.NewOwner()
 }

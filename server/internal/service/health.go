@@ -3,8 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"time"
 
@@ -16,13 +14,6 @@ import (
 
 // probeTimeout is short enough for a health check to fail before a typical load balancer gives up on it.
 const probeTimeout = 2 * time.Second
-
-// NewOwner returns a random owner.
-func NewOwner() string {
-	var id [driver.OwnerLen / 2]byte
-	rand.Read(id[:])
-	return hex.EncodeToString(id[:])
-}
 
 // CheckHealth returns nil if the daemon can grant locks. It acquires and releases a probe lock at most once a second.
 func (s *Service) CheckHealth() error {
@@ -37,7 +28,7 @@ func (s *Service) probe() error {
 	ctx, cancel := context.WithTimeout(s.running, probeTimeout)
 	defer cancel()
 	r := driver.Request{
-		Name: auth.ReservedPrefix + "healthz/" + s.ID, Owner: NewOwner(), Label: "holdfastd health check",
+		Name: auth.ReservedPrefix + "healthz/" + s.ID, Owner: driver.NewOwner(), Label: "holdfastd health check",
 		TTL: max(2*probeTimeout, s.Info().MinTTL), Detached: true,
 	}
 	r.TTL = min(r.TTL, s.Locks.TTL())

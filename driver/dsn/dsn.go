@@ -245,18 +245,6 @@ func (u *URL) Set(name, value string) {
 // HasTLSScheme reports whether the URL uses the TLS variant of its scheme.
 func (u *URL) HasTLSScheme() bool { return u.tlsScheme }
 
-// Rest consumes and returns all remaining parameters, for a client library to parse. The caller becomes responsible
-// for rejecting unknown ones.
-func (u *URL) Rest() url.Values {
-	rest := url.Values{}
-	for name, values := range u.query {
-		if !u.consumed[name] {
-			rest[name], u.consumed[name] = values, true
-		}
-	}
-	return rest
-}
-
 // Err returns nil if the URL is valid. Otherwise it returns one error, matching [driver.ErrInvalid], that lists every
 // problem, including parameters, credentials or a TLS scheme that the driver did not consume. The error never
 // contains the password.

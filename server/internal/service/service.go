@@ -131,9 +131,6 @@ func (s *Service) Results(ctx context.Context) (once.ResultStore, error) {
 	return *s.results.Load(), nil
 }
 
-// Serving returns a context that is canceled by Drain or Close. Waits and streams must end when it is done.
-func (s *Service) Serving() context.Context { return s.serving }
-
 // Running returns a context that is canceled by Close.
 func (s *Service) Running() context.Context { return s.running }
 

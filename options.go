@@ -3,13 +3,12 @@ package holdfast
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // Options configures a [Client]. The zero value selects the defaults.
@@ -40,8 +39,7 @@ func (o Options) withDefaults(info *driver.Info) (Options, error) {
 	shortest, longest := info.TTLRange()
 	o.TTL = cmp.Or(o.TTL, min(max(driver.DefaultTTL, shortest), longest))
 	if o.Label == "" {
-		host, _ := os.Hostname()
-		o.Label = fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid())
+		o.Label = label.Default(os.Args[0])
 	}
 	return o, errors.Join(
 		info.CheckTTL(o.TTL),

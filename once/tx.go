@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"sync"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
@@ -92,7 +92,4 @@ func runInTx(
 }
 
 // processLabel identifies this process in the same format as the default lock label.
-var processLabel = sync.OnceValue(func() string {
-	host, _ := os.Hostname()
-	return fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid())
-})
+var processLabel = sync.OnceValue(func() string { return label.Default(os.Args[0]) })

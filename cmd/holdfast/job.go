@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // jobOptions is shared by run, cron, elect and once, which all run a command under a lock.
@@ -79,10 +79,9 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 	if err := supervise.Check(o.command); err != nil {
 		return nil, err
 	}
-	host, _ := os.Hostname()
-	label := fmt.Sprintf("%s/%s[%d]", host, filepath.Base(o.command[0]), os.Getpid())
-	if o.label == "" && driver.CheckText("label", label, driver.MaxLabelLen) == nil {
-		o.label = label
+	holder := label.Default(o.command[0])
+	if o.label == "" && driver.CheckText("label", holder, driver.MaxLabelLen) == nil {
+		o.label = holder
 	}
 	c, err := a.connect(&o.lockOptions)
 	if err != nil {

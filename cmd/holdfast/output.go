@@ -4,12 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -27,15 +27,9 @@ type contenderJSON struct {
 	PID  int    `json:"pid,omitempty"`
 }
 
-// defaultLabel matches HOST/PROGRAM[PID].
-var defaultLabel = regexp.MustCompile(`^([^/]+)/.+\[(\d+)\]$`)
-
 func newContenderJSON(c *holdfast.Contender) *contenderJSON {
 	out := &contenderJSON{Contender: wire.NewContender(c), Mode: modeName(c.Limit)}
-	if m := defaultLabel.FindStringSubmatch(c.Label); m != nil {
-		out.Host = m[1]
-		out.PID, _ = strconv.Atoi(m[2])
-	}
+	out.Host, out.PID = label.Parse(c.Label)
 	return out
 }
 

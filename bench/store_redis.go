@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"os/exec"
 	"path/filepath"
@@ -66,9 +65,8 @@ func startDaemon(srv *server) error {
 		return err
 	}
 	program := filepath.Join(tools, "holdfastd")
-	build := exec.Command("go", "build", "-o", program, "github.com/holdfast-go/holdfast/cmd/holdfastd")
-	if output, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build holdfastd: %w: %s", err, output)
+	if err := testserver.BuildDaemon(program); err != nil {
+		return err
 	}
 	if err := startRedis(srv); err != nil {
 		return err

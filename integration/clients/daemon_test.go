@@ -37,7 +37,7 @@ type sharedServers struct {
 var servers sharedServers
 
 func (s *sharedServers) start() (err error) {
-	if err := run(filepath.Join(checkout, "cmd"), "go", "build", "-o", buildDir, "./holdfastd"); err != nil {
+	if err := testserver.BuildDaemon(filepath.Join(buildDir, "holdfastd")); err != nil {
 		return err
 	}
 	if s.redis, err = redistest.Start(); err != nil {

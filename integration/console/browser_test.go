@@ -42,9 +42,8 @@ func run(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir)
 	daemonPath = filepath.Join(dir, "holdfastd")
-	build := exec.Command("go", "build", "-C", "../../cmd", "-o", daemonPath, "./holdfastd")
-	if out, err := build.CombinedOutput(); err != nil {
-		panic(fmt.Sprintf("%v: %s", err, out))
+	if err := testserver.BuildDaemon(daemonPath); err != nil {
+		panic(err)
 	}
 	options := append(cdp.DefaultExecAllocatorOptions[:], cdp.NoSandbox, cdp.Env("TZ=UTC"),
 		cdp.WSURLReadTimeout(testserver.WaitTimeout), cdp.Flag("no-proxy-server", true),

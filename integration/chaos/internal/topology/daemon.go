@@ -4,10 +4,8 @@ package topology
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -86,12 +84,7 @@ var buildDaemon = sync.OnceValue(func() error {
 	if err != nil {
 		return err
 	}
-	build := exec.Command("go", "build", "-o", filepath.Join(tools, "holdfastd"), "./holdfastd")
-	build.Dir = filepath.Join(filepath.Dir(tools), "cmd")
-	if output, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build holdfastd: %w: %s", err, output)
-	}
-	return nil
+	return testserver.BuildDaemon(filepath.Join(tools, "holdfastd"))
 })
 
 // daemons is three holdfastd processes behind HAProxy, which uses deploy/haproxy.cfg.

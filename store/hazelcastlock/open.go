@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // Open connects to the cluster at url and returns a client whose locks all have the TTL in opts. A nil opts selects
@@ -66,14 +65,13 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 	if len(u.Hosts) > 1 {
 		connectTimeout = time.Second // leave time to try the other members
 	}
-	host, _ := os.Hostname()
 	s := &Store{
 		hosts:          u.Hosts,
 		tls:            u.TLS(),
 		login:          u.Credentials(),
 		connectTimeout: cmp.Or(u.Duration("connect_timeout", 0), connectTimeout),
 		clusterName:    cmp.Or(strings.Trim(u.Path, "/"), "dev"),
-		clientName:     fmt.Sprintf("%s/%s[%d]", host, filepath.Base(os.Args[0]), os.Getpid()),
+		clientName:     label.Default(os.Args[0]),
 		clientID:       newUUID(),
 		ttl:            ttl,
 		sessionLock:    make(chan struct{}, 1),

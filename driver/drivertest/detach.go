@@ -150,6 +150,9 @@ func forcedReleaseEndsDelay(t *test) {
 	h := t.acquireDetached(c, "job", 1, t.TTL)
 	t.check("delayed Release", c.Release(t.ctx, h, longTTL))
 	info, err := operator.Inspect(t.ctx, h.Name)
+	if errors.Is(err, driver.ErrUnsupported) && !c.Info().List { // some stores without List can inspect one lock
+		return
+	}
 	if err != nil || len(info.Holders) != 1 {
 		t.Fatalf("Inspect during the delay = %+v, %v; want one holder", info, err)
 	}

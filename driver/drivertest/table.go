@@ -105,7 +105,7 @@ var cases = []testCase{
 	{"Detach", needDetach | needLongTTL | needFair | needList, detachedWaitResumesOnAnotherClient},
 	{"Detach", needDetach | needLongTTL, delayedReleaseShortensHold},
 	{"Detach", needDetach | needLongTTL, delayedReleaseOutlivesClient},
-	{"Detach", needDetach | needLongTTL | needList | needBreak, forcedReleaseEndsDelay},
+	{"Detach", needDetach | needLongTTL | needBreak, forcedReleaseEndsDelay},
 	{"Detach", needDetach | needLongTTL | needShared, retryCannotChangeLimit},
 	{"Detach", needNoDetach, detachIsRejected},
 

@@ -133,7 +133,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	return lostIfNotOwner(s.update(ctx, &h.Request, func(item *memcache.Item) error {
 		if delay > 0 {
 			_, label := parseValue(item.Value)
-			item.Value = formatValue(driver.NewOwner(), label)
+			item.Value = formatValue(driver.NewRetiredOwner(), label)
 			setTTL(item, delay)
 		} else {
 			item.Expiration = -1 // expires immediately; the delete command cannot be made conditional

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
@@ -80,7 +81,7 @@ func (a *app) breakLock(cmd *cobra.Command, name string, o *breakOptions) error 
 	if o.reason != "" {
 		text += ": " + printable(o.reason)
 	}
-	if holder.TTL > 0 {
+	if holder.TTL > 0 && !driver.IsRetired(holder.Owner) {
 		text += fmt.Sprintf("; the holder may take %s to notice", formatDuration(holder.TTL/3))
 	}
 	a.inform(&message{Event: "broken", Name: name, Text: text, Holder: newContenderJSON(holder)})

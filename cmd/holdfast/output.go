@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -88,7 +89,12 @@ func describeHolder(holder *holdfast.Contender) string {
 	if holder.Token != 0 {
 		text += ", token " + strconv.FormatUint(holder.Token, 10)
 	}
-	if holder.ExpiresIn > 0 {
+	switch released := driver.IsRetired(holder.Owner); {
+	case released && holder.ExpiresIn > 0:
+		text += ", released, free in " + formatDuration(holder.ExpiresIn)
+	case released:
+		text += ", released with a delay"
+	case holder.ExpiresIn > 0:
 		text += ", expires in " + formatDuration(holder.ExpiresIn) + " unless renewed"
 	}
 	return text

@@ -34,6 +34,13 @@ updates:
     commit-message:
       prefix: clients/java
 
+  - package-ecosystem: pip
+    directory: /clients/python
+    schedule:
+      interval: monthly
+    commit-message:
+      prefix: clients/python
+
   - package-ecosystem: npm
     directory: /clients/node
     schedule:

@@ -8,6 +8,8 @@ type AcquireRequest struct {
 	Limit int    `json:"limit,omitempty" minimum:"-1" maximum:"1000000" doc:"Concurrent holders; default 1, -1 is shared"`
 	Owner string `json:"owner,omitempty" doc:"For drivers: the owner to record in the store. Replaces request_id"`
 	AcquireOptions
+
+	MaxDelay Millis `json:"max_delay_ms,omitempty" minimum:"0" doc:"Planned release delay, to validate it early"`
 }
 
 // AcquireOptions are the fields common to all requests that acquire a lock.

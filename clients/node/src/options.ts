@@ -7,9 +7,8 @@ import type { CommonOptions, LockOptions, OnceOptions } from "./types.js";
 export interface Request {
   path: "/v1/acquire" | "/v1/once/begin";
   name: string;
-  fields: { request_id: string; ttl_ms?: number; limit?: number; [field: string]: unknown };
+  fields: { request_id: string; ttl_ms?: number; limit?: number; max_delay_ms?: number; [field: string]: unknown };
   waitMs: number;
-  holdAtLeastMs?: number;
   signal?: AbortSignal;
 }
 
@@ -22,10 +21,11 @@ export function lockRequest(name: string, options: LockOptions): Request {
     throw new RangeError(`invalid limit ${inspect(limit)}: expected an integer of at least 1`);
   }
   if (shared && limit !== 1) throw new RangeError(`invalid limit ${limit}: pass either shared or limit, not both`);
-  return {
-    ...newRequest("/v1/acquire", name, options, { name, limit: shared ? -1 : limit }),
-    holdAtLeastMs: duration("holdAtLeastMs", options.holdAtLeastMs, 0),
-  };
+  return newRequest("/v1/acquire", name, options, {
+    name,
+    limit: shared ? -1 : limit,
+    max_delay_ms: duration("holdAtLeastMs", options.holdAtLeastMs, 0),
+  });
 }
 
 export function onceRequest(key: string, options: OnceOptions): Request {

@@ -82,7 +82,7 @@ final class Client
      * @param int $limit Allows this many holders (a semaphore). All callers must use the same limit.
      * @param ?string $label The human-readable holder name. The default is the host name and process ID.
      * @param float $holdAtLeast Keeps the lock taken for this long after the grant, even if it is released sooner.
-     *     The release fails if the remainder exceeds the daemon's maximum TTL.
+     *     The daemon rejects a minimum above its maximum TTL.
      * @throws LockHeldException If the lock was still held when the wait ended.
      */
     public function acquire(
@@ -97,11 +97,11 @@ final class Client
         if ($limit < 1 || ($shared && $limit !== 1)) {
             throw new \InvalidArgumentException("limit is $limit; it must be positive, and omitted for a shared lock");
         }
-        Time::millis('holdAtLeast', $holdAtLeast);
         $limit = $shared ? -1 : $limit;
         [$grant] = (new Acquisition($this->transport, $name, $limit, $wait))->run('/v1/acquire', [
             'name' => $name,
             'limit' => $limit,
+            'max_delay_ms' => Time::millis('holdAtLeast', $holdAtLeast),
             'ttl_ms' => Time::positiveMillis('ttl', $ttl),
             'label' => $label,
         ]);

@@ -70,8 +70,8 @@ public final class LockOptions {
   }
 
   /**
-   * Keeps the lock taken for this long after the grant, even if it is released sooner. The release
-   * fails if the remainder exceeds the daemon's maximum TTL.
+   * Keeps the lock taken for this long after the grant, even if it is released sooner. The daemon
+   * rejects a minimum above its maximum TTL.
    */
   public LockOptions withHoldAtLeast(Duration minimum) {
     long millis = Time.millis("minimum hold time", minimum);

@@ -18,8 +18,12 @@ use Holdfast\Lease;
 final class Run
 {
     private const MAX_RESULT_BYTES = 8 << 20;
+    private const BODY_REJECTED = [400, 413, 422];
     private const JSON_FLAGS = JSON_THROW_ON_ERROR | JSON_PRESERVE_ZERO_FRACTION | JSON_UNESCAPED_UNICODE
         | JSON_UNESCAPED_SLASHES;
+
+    /** The lease's deadline when the work ended. */
+    private float $deadline;
 
     public function __construct(private readonly Transport $transport, private readonly Lease $lease)
     {
@@ -55,20 +59,32 @@ final class Run
             }
             $decoded = json_decode($json, true, flags: JSON_THROW_ON_ERROR);
         } catch (\Throwable $e) {
-            $this->finish('unencodable', 'true');
-            $message = "the work is done, but its result cannot be stored: {$e->getMessage()}";
-            throw new ConflictException($message, 'unencodable', $e);
+            $this->finishWithoutResult($e);
         }
-        $this->finish('result', $json);
+        try {
+            $this->finish('result', $json);
+        } catch (HoldfastException $e) {
+            if (in_array($e->getCode(), self::BODY_REJECTED, true)) {
+                $this->finishWithoutResult($e);
+            }
+            throw $e;
+        }
 
         return $decoded;
+    }
+
+    private function finishWithoutResult(\Throwable $cause): never
+    {
+        $this->finish('unencodable', 'true');
+        $message = "the work is done, but its result cannot be stored: {$cause->getMessage()}";
+        throw new ConflictException($message, 'unencodable', $cause);
     }
 
     /** Records the outcome and releases the lock, retrying until the lease's deadline. */
     private function finish(string $field, string $json): void
     {
         $body = sprintf('{"id":%s,"%s":%s}', json_encode($this->lease->id()), $field, $json);
-        $deadline = Time::now() + $this->lease->remaining();
+        $this->deadline ??= Time::now() + $this->lease->remaining();
         $this->lease->markReleased();
         while (true) {
             try {
@@ -76,10 +92,10 @@ final class Run
 
                 return;
             } catch (UnavailableException $e) {
-                if (Time::now() >= $deadline) {
+                if (Time::now() >= $this->deadline) {
                     throw $e;
                 }
-                Time::backOff($deadline);
+                Time::backOff($this->deadline);
             }
         }
     }

@@ -190,6 +190,12 @@ public final class Lease implements AutoCloseable {
     }
   }
 
+  long deadline() {
+    synchronized (mutex) {
+      return deadline;
+    }
+  }
+
   JsonObject newRequest() {
     var body = new JsonObject();
     synchronized (mutex) {

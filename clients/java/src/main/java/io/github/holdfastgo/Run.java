@@ -6,10 +6,12 @@ import com.google.gson.Gson;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
+import java.util.Set;
 
 /** An idempotent run that has started and must record its outcome. */
 record Run(Transport transport, Gson gson, Lease lease) {
   private static final int MAX_RESULT_BYTES = 8 << 20;
+  private static final Set<Integer> BODY_REJECTED = Set.of(400, 413, 422);
 
   <T, E extends Exception> T perform(HoldfastClient.Work<T, E> work) throws E {
     // Unless finish has released the lease, closing it leaves the run interrupted.
@@ -31,15 +33,16 @@ record Run(Transport transport, Gson gson, Lease lease) {
   }
 
   private void store(Object result) {
-    JsonElement json;
     try {
-      json = encode(result);
+      finish("result", encode(result));
     } catch (RuntimeException | StackOverflowError e) { // Gson does not detect cycles
+      if (e instanceof HoldfastException failure && !BODY_REJECTED.contains(failure.status())) {
+        throw failure;
+      }
       finish("unencodable", new JsonPrimitive(true));
       throw new ConflictException(
           "the work is done, but its result cannot be stored: " + e, "unencodable", e);
     }
-    finish("result", json);
   }
 
   private JsonElement encode(Object result) {
@@ -58,9 +61,8 @@ record Run(Transport transport, Gson gson, Lease lease) {
   private void finish(String field, JsonElement value) {
     JsonObject body = lease.newRequest();
     body.add(field, value);
-    long deadline = Time.now() + lease.remaining().toMillis();
     lease.markReleased(); // a concurrent renewal would mistake the release for a loss
-    Threads.uninterruptibly(() -> sendUntil(deadline, body));
+    Threads.uninterruptibly(() -> sendUntil(lease.deadline(), body));
   }
 
   private Response sendUntil(long deadline, JsonObject body) throws InterruptedException {

@@ -16,6 +16,8 @@ final class Transport
     /** Applies even to one URL, which may be a load balancer that picks another daemon next time. */
     private const MIN_ATTEMPTS = 3;
 
+    private const NOT_PROCESSED = [408, 421, 429];
+
     private int $index = 0;
     private int $uncertainAttempts = 0;
 
@@ -63,7 +65,8 @@ final class Transport
             try {
                 return $attempt();
             } catch (UnavailableException $e) {
-                if ($e->getCode() !== 421 && curl_getinfo($this->handle(), CURLINFO_REQUEST_SIZE) > 0) {
+                $sent = curl_getinfo($this->handle(), CURLINFO_REQUEST_SIZE) > 0;
+                if ($sent && !in_array($e->getCode(), self::NOT_PROCESSED, true)) {
                     $this->uncertainAttempts++;
                 }
                 $this->index = ($this->index + 1) % count($this->urls);

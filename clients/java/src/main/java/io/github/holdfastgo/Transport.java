@@ -8,6 +8,7 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -17,6 +18,8 @@ import javax.net.ssl.SSLContext;
 final class Transport {
   /** Applies even to one URL, which may be a load balancer that picks another daemon next time. */
   private static final int MIN_ATTEMPTS = 3;
+
+  private static final Set<Integer> NOT_PROCESSED = Set.of(408, 421, 429);
 
   /** The milliseconds allowed for one request, in addition to any wait. */
   final long timeout;
@@ -65,7 +68,8 @@ final class Transport {
         try {
           return attempt.call();
         } catch (UnavailableException e) {
-          uncertain |= e.status() != 421 && !(e.getCause() instanceof ConnectException);
+          uncertain |=
+              !NOT_PROCESSED.contains(e.status()) && !(e.getCause() instanceof ConnectException);
           index = (index + 1) % urls.size();
           preferred = index;
           boolean slow = Time.now() - start >= timeout;

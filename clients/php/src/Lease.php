@@ -113,7 +113,16 @@ final class Lease
             $this->check();
 
             // Leave time to try another daemon.
-            return $this->transport->attempt($path, $body, min($this->transport->timeout, $this->remaining() / 2));
+            $timeout = min($this->transport->timeout, $this->remaining() / 2);
+            try {
+                return $this->transport->attempt($path, $body, $timeout);
+            } catch (LockLostException | UnavailableException $e) {
+                throw $e;
+            } catch (HoldfastException $e) {
+                // Unless the request is invalid or unsupported, another daemon may succeed.
+                $final = in_array($e->getCode(), [422, 501], true);
+                throw $final ? $e : new UnavailableException($e->getMessage(), $e->getCode(), $e);
+            }
         });
     }
 

@@ -129,8 +129,15 @@ public final class Lease implements AutoCloseable {
       throws InterruptedException {
     check();
     // Leave time to try another daemon.
-    return call.attempt(
-        "/v1/renew", body, Math.min(transport.timeout, remaining().toMillis() / 2 + 1));
+    long timeout = Math.min(transport.timeout, remaining().toMillis() / 2 + 1);
+    try {
+      return call.attempt("/v1/renew", body, timeout);
+    } catch (LockLostException | UnavailableException e) {
+      throw e;
+    } catch (HoldfastException e) {
+      // Unless the TTL is invalid, another daemon may succeed.
+      throw e.status() == 422 ? e : new UnavailableException(e.getMessage(), e.status(), e);
+    }
   }
 
   private void renewInBackground() {

@@ -65,6 +65,7 @@ final class Acquisition {
   }
 
   private Outcome poll(String path, JsonObject body) throws InterruptedException {
+    boolean warned = false;
     while (true) {
       try {
         return call.withFailover(() -> attempt(path, body));
@@ -76,6 +77,10 @@ final class Acquisition {
       } catch (UnavailableException e) {
         if (Time.now() >= waitUntil) {
           throw e;
+        }
+        if (!warned) { // otherwise a wrong URL would look like a held lock
+          HoldfastClient.LOG.log(Level.WARNING, "lock {0} is unavailable, retrying: {1}", name, e);
+          warned = true;
         }
         Threads.backOff(waitUntil);
       }

@@ -14,9 +14,22 @@ final class Time
     /** A century, which is beyond every limit of the daemon but cannot overflow. */
     private const MAX_SECONDS = 100 * 365 * 86400;
 
+    /** On Linux, hrtime() stops during system suspend. The uptime does not, but is too coarse to replace it. */
+    private const UPTIME_TOLERANCE = 0.02;
+
+    private static ?float $offset = null;
+
+    /** Returns the time since an arbitrary origin. It counts system suspend if /proc/uptime is accessible. */
     public static function now(): float
     {
-        return hrtime(true) / 1e9;
+        $accessible = !ini_get('open_basedir') && is_readable('/proc/uptime');
+        $uptime = $accessible ? (float) file_get_contents('/proc/uptime') : 0.0;
+        $elapsed = hrtime(true) / 1e9;
+        if (self::$offset === null || $uptime - $elapsed > self::$offset + self::UPTIME_TOLERANCE) {
+            self::$offset = $uptime - $elapsed;
+        }
+
+        return $elapsed + self::$offset;
     }
 
     public static function until(float $time): float

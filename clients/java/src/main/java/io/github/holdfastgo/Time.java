@@ -1,6 +1,10 @@
 package io.github.holdfastgo;
 
+import java.io.FileInputStream;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** The monotonic clock, and conversion to the API's unit of time. */
 final class Time {
@@ -9,11 +13,29 @@ final class Time {
 
   private static final long ORIGIN = System.nanoTime();
 
+  // On Linux, nanoTime stops during system suspend. The uptime does not, but is too coarse to
+  // replace it.
+  private static final long UPTIME_TOLERANCE = 20;
+  private static final AtomicLong OFFSET = new AtomicLong();
+
   private Time() {}
 
-  /** Returns the milliseconds since an arbitrary origin. */
+  /** Returns the milliseconds since an arbitrary origin. On Linux, it counts system suspend. */
   static long now() {
-    return (System.nanoTime() - ORIGIN) / 1_000_000;
+    long uptime = uptime();
+    long elapsed = (System.nanoTime() - ORIGIN) / 1_000_000;
+    long lag = uptime - elapsed;
+    return elapsed + OFFSET.updateAndGet(offset -> lag > offset + UPTIME_TOLERANCE ? lag : offset);
+  }
+
+  /** Returns the milliseconds since boot, or 0 if the system does not report them. */
+  private static long uptime() {
+    try (var file = new FileInputStream("/proc/uptime")) {
+      String text = new String(file.readNBytes(64), StandardCharsets.US_ASCII);
+      return (long) (Double.parseDouble(text.split(" ")[0]) * 1000);
+    } catch (IOException | NumberFormatException e) {
+      return 0;
+    }
   }
 
   /** Returns the milliseconds left until a time, or 0 if it has passed. */

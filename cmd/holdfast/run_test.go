@@ -76,6 +76,10 @@ func TestNestedRun(t *testing.T) {
 			wantExit(0, "inner\nL is held by ")
 		e.start("run", "--limit", "2", "L", "--", "holdfast", "run", "L", "--", "echo", "ran").
 			wantExit(64, "an enclosing run holds L in a different mode (semaphore)")
+		for _, flag := range []string{"--at-least", "--at-most"} {
+			e.start("run", "L", "--", "holdfast", "run", flag, "1h", "L", "--", "true").wantExit(64, flag)
+		}
+		e.start("run", "L", "--", "holdfast", "cron", "--one-host", "L", "--", "true").wantExit(0)
 		e.start("elect", "E", "--", "holdfast", "elect", "E", "--", "echo", "inner").wantExit(0, "inner")
 	})
 }

@@ -48,6 +48,8 @@ func TestPython(t *testing.T) {
 }
 
 func TestPythonQuickStart(t *testing.T) {
-	t.Parallel()
+	pins := filepath.Join(checkout, "clients/python/requirements-dev.txt")
+	t.Setenv("PIP_CONSTRAINT", pins)
+	t.Setenv("PIP_BUILD_CONSTRAINT", pins)
 	loadReadme(t, "python").followQuickStart(t)
 }

@@ -43,7 +43,7 @@ func (s *sharedServers) start() (err error) {
 	if s.redis, err = redistest.Start(); err != nil {
 		return err
 	}
-	if s.ca, err = certtest.New(buildDir, "daemon"); err != nil {
+	if s.ca, err = certtest.New(buildDir, "daemon", "client"); err != nil {
 		return err
 	}
 	tokens := filepath.Join(buildDir, "tokens")

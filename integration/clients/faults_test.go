@@ -182,3 +182,19 @@ func proxyErrors(s *scenario) {
 	}
 	s.expectContenders(0, 0)
 }
+
+// An ingress that has lost its route responds with status 404. That must not cost the lease.
+func rejectedRenewal(s *scenario) {
+	d := s.connect(s.proxy(onEvery("/v1/renew", errorPage(http.StatusNotFound))), servers.second.url())
+	d.call(success, "acquire", s.lock, withShortTTL)
+	d.keepHolding(shortTTL)
+	d.call(success, "release")
+}
+
+// A throttled request had no effect, so it cannot explain why the retry finds the lease gone.
+func throttledRelease(s *scenario) {
+	d := s.connect(s.proxy(onFirst(s.T, "/v1/release", errorPage(http.StatusTooManyRequests))))
+	d.call(success, "acquire", s.lock)
+	s.breakLock()
+	d.call("lost", "release")
+}

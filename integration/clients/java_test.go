@@ -13,7 +13,7 @@ import (
 // jvmFlags reduce the CPU time of a short-lived JVM.
 const jvmFlags = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData"
 
-var _ = register(&language{name: "java", build: buildJavaDriver})
+var java = register(&language{name: "java", build: buildJavaDriver})
 
 // buildJavaDriver compiles the client without ShedLock, which is an optional dependency.
 func buildJavaDriver() ([]string, error) {

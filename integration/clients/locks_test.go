@@ -114,6 +114,12 @@ func holdAtLeast(s *scenario) {
 	}
 }
 
+func minimumAboveMaxTTL(s *scenario) {
+	r := s.connect().call("rejected", "acquire", s.lock, fields{"hold_at_least_ms": (25 * time.Hour).Milliseconds()})
+	s.equal("status", r.Status, http.StatusUnprocessableEntity)
+	s.expectContenders(0, 0)
+}
+
 func accessTokenAndTLS(s *scenario) {
 	options := fields{"urls": []string{"https://" + servers.secure.Addr()}, "access_token": accessToken}
 	d := startDriver(s.T, s.lang, options)
@@ -129,5 +135,16 @@ func accessTokenAndTLS(s *scenario) {
 	d.call(success, "open", options)
 	s.equal("status", d.call("rejected", "acquire", s.lock, fields{"name": "bank/1"}).Status, http.StatusForbidden)
 	d.call(success, "acquire", s.lock)
+	d.call(success, "release")
+}
+
+func clientCertificate(s *scenario) {
+	options := fields{"urls": []string{startMutualTLSProxy(s.T, &servers.first)}, "ca_file": servers.ca.File("ca.crt")}
+	d := startDriver(s.T, s.lang, options)
+	d.call("unavailable", "acquire", s.lock, noWait)
+
+	identity := fields{"cert_file": servers.ca.File("client.crt"), "key_file": servers.ca.File("client.key")}
+	d.call(success, "open", options, identity)
+	d.call(success, "acquire", s.lock, noWait)
 	d.call(success, "release")
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"net/http"
 )
 
 var atMostOnce = fields{"at_most_once": true}
@@ -58,6 +59,14 @@ func onceUnencodable(s *scenario) {
 	s.equal("code", d.call("conflict", "return_unencodable").Code, "unencodable")
 	s.equal("code", d.call("conflict", "once", s.key).Code, "unencodable")
 	s.expectContenders(0, 0)
+}
+
+// A proxy's body limit may be lower than the daemon's. The completed work must not run again.
+func onceRejectedResult(s *scenario) {
+	d := s.connect(s.proxy(onFirst(s.T, "/v1/once/finish", errorPage(http.StatusRequestEntityTooLarge))))
+	s.begin(d)
+	s.equal("code", d.call("conflict", "return", fields{"result": "large"}).Code, "unencodable")
+	s.equal("code", d.call("conflict", "once", s.key).Code, "unencodable")
 }
 
 func onceWaits(s *scenario) {

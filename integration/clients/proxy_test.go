@@ -3,7 +3,9 @@
 package clients_test
 
 import (
+	"crypto/tls"
 	"io"
+	"log"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -25,6 +27,19 @@ func startProxy(t *testing.T, d *daemon, f fault) string {
 	proxy := httptest.NewServer(http.StripPrefix("/locks", handler))
 	t.Cleanup(proxy.Close)
 	return proxy.URL + "/locks/"
+}
+
+// startMutualTLSProxy starts a reverse proxy for d that requires a client certificate, and returns its URL.
+func startMutualTLSProxy(t *testing.T, d *daemon) string {
+	t.Helper()
+	cert, err := tls.LoadX509KeyPair(servers.ca.File("daemon.crt"), servers.ca.File("daemon.key"))
+	must(t, err)
+	proxy := httptest.NewUnstartedServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.Addr()}))
+	proxy.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert}
+	proxy.Config.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.StartTLS()
+	t.Cleanup(proxy.Close)
+	return proxy.URL
 }
 
 // onFirst applies f to the first request for path. The test fails if there is none.

@@ -27,7 +27,9 @@ var scenarios = []struct {
 	{name: "SharedLock", run: sharedLock},
 	{name: "Semaphore", run: semaphore},
 	{name: "HoldAtLeast", run: holdAtLeast},
+	{name: "MinimumAboveMaxTTL", run: minimumAboveMaxTTL},
 	{name: "AccessTokenAndTLS", run: accessTokenAndTLS},
+	{name: "ClientCertificate", run: clientCertificate},
 
 	{name: "PausedHolder", run: pausedHolder},
 	{name: "ForcedRelease", run: forcedRelease},
@@ -40,10 +42,13 @@ var scenarios = []struct {
 	{name: "Outage", run: outage},
 	{name: "SessionBoundStore", run: sessionBoundStore},
 	{name: "ProxyErrors", run: proxyErrors},
+	{name: "RejectedRenewal", run: rejectedRenewal},
+	{name: "ThrottledRelease", run: throttledRelease},
 
 	{name: "OnceReplays", run: onceReplays},
 	{name: "OnceFails", run: onceFails},
 	{name: "OnceUnencodable", run: onceUnencodable},
+	{name: "OnceRejectedResult", run: onceRejectedResult},
 	{name: "OnceWaits", run: onceWaits},
 	{name: "OnceLostResponse", run: onceLostResponse},
 	{name: "OnceLostLease", run: onceLostLease},

@@ -13,17 +13,24 @@ import io.github.holdfastgo.NoEffectException;
 import io.github.holdfastgo.OnceOptions;
 import io.github.holdfastgo.UnavailableException;
 import java.io.BufferedReader;
-import java.io.FileInputStream;
+import java.io.ByteArrayInputStream;
 import java.io.InputStreamReader;
 import java.io.PrintWriter;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.KeyFactory;
 import java.security.KeyStore;
+import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
+import java.security.spec.PKCS8EncodedKeySpec;
 import java.time.Duration;
+import java.util.Base64;
 import java.util.Collections;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
@@ -125,7 +132,7 @@ public final class Driver {
       switch (field.getKey()) {
         case "urls" -> builder.urls(gson.fromJson(value, String[].class));
         case "access_token" -> builder.accessToken(value.getAsString());
-        case "ca_file" -> builder.sslContext(trusting(value.getAsString()));
+        case "ca_file" -> builder.sslContext(sslContext(command));
         case "timeout_ms" -> builder.timeout(Duration.ofMillis(value.getAsLong()));
         default -> {}
       }
@@ -133,18 +140,31 @@ public final class Driver {
     return builder.build();
   }
 
-  private static SSLContext trusting(String caFile) throws Exception {
-    var store = KeyStore.getInstance(KeyStore.getDefaultType());
+  private static SSLContext sslContext(JsonObject command) throws Exception {
+    var certificates = CertificateFactory.getInstance("X.509");
+    var store = KeyStore.getInstance("JKS");
+    var password = new char[0];
     store.load(null, null);
-    try (var pem = new FileInputStream(caFile)) {
-      store.setCertificateEntry(
-          "ca", CertificateFactory.getInstance("X.509").generateCertificate(pem));
+    var ca = new ByteArrayInputStream(readPem(command, "ca_file"));
+    store.setCertificateEntry("ca", certificates.generateCertificate(ca));
+    if (command.has("cert_file")) {
+      var cert = new ByteArrayInputStream(readPem(command, "cert_file"));
+      var key = new PKCS8EncodedKeySpec(readPem(command, "key_file"));
+      Certificate[] chain = {certificates.generateCertificate(cert)};
+      store.setKeyEntry("me", KeyFactory.getInstance("EC").generatePrivate(key), password, chain);
     }
+    var keys = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
+    keys.init(store, password);
     var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
     trust.init(store);
     var context = SSLContext.getInstance("TLS");
-    context.init(null, trust.getTrustManagers(), null);
+    context.init(keys.getKeyManagers(), trust.getTrustManagers(), null);
     return context;
+  }
+
+  private static byte[] readPem(JsonObject command, String field) throws Exception {
+    String pem = Files.readString(Path.of(command.get(field).getAsString()));
+    return Base64.getMimeDecoder().decode(pem.replaceAll("-----.*-----", ""));
   }
 
   private static LockOptions lockOptions(JsonObject command) {

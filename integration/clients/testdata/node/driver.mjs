@@ -22,8 +22,9 @@ const write = (reply = {}) => console.log(JSON.stringify(reply));
 let client, lease;
 
 const commands = {
-  open({ urls, caFile, ...options }) {
-    client = new Client(urls, { ...options, tls: caFile && { ca: readFileSync(caFile) } });
+  open({ urls, caFile, certFile, keyFile, ...options }) {
+    const [ca, cert, key] = [caFile, certFile, keyFile].map((file) => file && readFileSync(file));
+    client = new Client(urls, { ...options, tls: { ca, cert, key } });
   },
   async acquire({ name, cancelAfterMs, ...options }) {
     lease = await client.acquire(name, { ...options, signal: cancelAfterMs && AbortSignal.timeout(cancelAfterMs) });

@@ -33,6 +33,8 @@ def read():
     args = {key.removesuffix("_ms"): value / 1000 if key.endswith("_ms") else value for key, value in command.items()}
     if "ca_file" in args:
         args["ssl"] = ssl.create_default_context(cafile=args.pop("ca_file"))
+    if "cert_file" in args:
+        args["ssl"].load_cert_chain(args.pop("cert_file"), args.pop("key_file"))
     return args.pop("op"), args
 
 

@@ -56,7 +56,7 @@ func (s *sharedServers) start() (err error) {
 		&s.second: nil,
 		&s.secure: {"--tokens", tokens, "--tls-cert", s.ca.File("daemon.crt"), "--tls-key", s.ca.File("daemon.key")},
 	} {
-		if err := d.start(s.redis.URL(), flags...); err != nil {
+		if err := d.start(append(flags, "--store", s.redis.URL())...); err != nil {
 			return err
 		}
 	}
@@ -81,17 +81,17 @@ type daemon struct{ *testserver.Server }
 func startDaemon(t *testing.T, storeURL string) *daemon {
 	t.Helper()
 	d := &daemon{}
-	must(t, d.start(storeURL))
+	must(t, d.start("--store", storeURL))
 	t.Cleanup(d.Close)
 	return d
 }
 
-func (d *daemon) start(storeURL string, flags ...string) (err error) {
+func (d *daemon) start(flags ...string) (err error) {
 	if d.Server, err = testserver.NewServer("holdfastd"); err != nil {
 		return err
 	}
 	d.Command = func() *exec.Cmd {
-		args := append([]string{"--store", storeURL, "--listen", d.Addr()}, flags...)
+		args := append([]string{"--listen", d.Addr()}, flags...)
 		return exec.Command(filepath.Join(buildDir, "holdfastd"), args...)
 	}
 	d.Ready = func() bool {

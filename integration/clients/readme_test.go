@@ -21,7 +21,9 @@ func loadReadme(t *testing.T, client string) readme {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(checkout, "clients", client, "README.md"))
 	must(t, err)
-	d := startDaemon(t, "file://"+t.TempDir())
+	var d daemon // uses the default, embedded store
+	must(t, d.start("--data", filepath.Join(t.TempDir(), "data")))
+	t.Cleanup(d.Close)
 	return readme{client, strings.ReplaceAll(string(text), "127.0.0.1:4653", d.Addr())}
 }
 

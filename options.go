@@ -99,4 +99,4 @@ func Reentrant() AcquireOption { return func(o *acquireOptions) { o.reentrant = 
 func Unfair() AcquireOption { return func(o *acquireOptions) { o.unfair = true } }
 
 // Label overrides [Options.Label] for one lock.
-func Label(label string) AcquireOption { return func(o *acquireOptions) { o.label = label } }
+func Label(text string) AcquireOption { return func(o *acquireOptions) { o.label = text } }

@@ -71,7 +71,7 @@ func (s *Server) start(args []string) error {
 		}
 		return s.Admin.ServerReady()
 	}
-	if err := s.Server.Start(); err != nil {
+	if err := s.Start(); err != nil {
 		return err
 	}
 	s.User, err = s.Admin.AddUser("default", "holdfast", Verbs...)

@@ -246,7 +246,6 @@ func (c *config) clientOptions(addrs []string, login loginFunc) rueidis.ClientOp
 		// A single pipelined connection ensures that a release never overtakes its acquire.
 		AlwaysPipelining:    true,
 		PipelineMultiplex:   -1,
-		MaxFlushDelay:       20 * time.Microsecond, // lets concurrent requests share a write
 		ReadBufferEachConn:  64 << 10,
 		WriteBufferEachConn: 64 << 10,
 		DisableCache:        true,

@@ -103,7 +103,7 @@ func Prepare(dir string) ([]string, error) {
 		binary, "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none",
 		"--tls-cert-file=" + file("server.crt"), "--tls-private-key-file=" + file("server.key"),
 		"--token-auth-file=" + file("tokens.csv"), "--authorization-mode=RBAC",
-		"--service-account-key-file=" + file("accounts.key"), "--service-account-signing-key-file=" + file("accounts.key"),
+		"--service-account-key-file=" + file("accounts.crt"), "--service-account-signing-key-file=" + file("accounts.key"),
 		"--service-account-issuer=https://127.0.0.1", "--service-cluster-ip-range=10.0.0.0/24",
 	}, err
 }

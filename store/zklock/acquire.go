@@ -64,7 +64,7 @@ func (s *Store) contend(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	return nil, err
 }
 
-// checkFree returns ErrHeld if r would have to wait. Reading first means that most failed attempts write nothing and
+// checkFree returns ErrHeld if r would have to wait. Reading first means that most failed attempts create no node and
 // do not block each other.
 func (s *Store) checkFree(ctx context.Context, dir string, r *driver.Request) error {
 	q, err := readQueue(ctx, s.currentSession(), dir)
@@ -112,7 +112,7 @@ func (s *Store) awaitChange(ctx context.Context, dir string, own *node, q queue)
 			return q, nil
 		}
 	}
-	// No sync is needed. A stale list may show a blocker that has already left, and then the next watch fires.
+	// No barrier is needed. A stale list may show a blocker that has already left, and then the next watch fires.
 	replies, err := own.session.Do(ctx, zk.GetChildren(dir))
 	if err != nil {
 		return nil, err

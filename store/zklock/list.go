@@ -34,7 +34,7 @@ func (s *Store) list(ctx context.Context, prefix string, exact bool, yield func(
 		}
 	}
 	for page := range slices.Chunk(names, pageSize) {
-		ops := []zk.Op{zk.Sync(s.root)}
+		ops := []zk.Op{zk.Barrier()}
 		for _, name := range page {
 			ops = append(ops, zk.GetChildren(s.dir(name)))
 		}
@@ -58,7 +58,7 @@ func (s *Store) list(ctx context.Context, prefix string, exact bool, yield func(
 
 // lockNames returns the sorted names that begin with prefix and have a directory, which may be empty.
 func (s *Store) lockNames(ctx context.Context, session *zk.Session, prefix string) (names []string, err error) {
-	replies, err := session.Do(ctx, zk.Sync(s.root), zk.GetChildren(s.root))
+	replies, err := session.Do(ctx, zk.Barrier(), zk.GetChildren(s.root))
 	if err != nil || errors.Is(replies[1].Err, zk.ErrNoNode) {
 		return nil, err
 	}

@@ -36,9 +36,9 @@ type entry struct {
 // A queue is a lock's entries in arrival order.
 type queue []entry
 
-// readQueue reads a lock's queue after the server has caught up with its leader.
+// readQueue reads a lock's queue, including every change that has been acknowledged.
 func readQueue(ctx context.Context, session *zk.Session, dir string) (queue, error) {
-	replies, err := session.Do(ctx, zk.Sync(dir), zk.GetChildren(dir))
+	replies, err := session.Do(ctx, zk.Barrier(), zk.GetChildren(dir))
 	if err != nil {
 		return nil, err
 	}

@@ -130,7 +130,7 @@ func (c *conn) writeLoop(heartbeatInterval time.Duration) {
 		case <-c.flush:
 		case <-ticker.C:
 			c.mu.Lock()
-			c.send([]Op{Sync("/")})
+			c.send([]Op{heartbeat()})
 			c.mu.Unlock()
 		case <-c.ctx.Done():
 			return

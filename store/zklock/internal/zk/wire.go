@@ -93,8 +93,13 @@ func GetEphemerals(prefix string) Op {
 	return Op{code: opGetEphemerals, body: appendBytes(nil, prefix)}
 }
 
-// Sync makes the server catch up with its leader before it handles later requests.
-func Sync(path string) Op { return Op{code: opSync, body: appendBytes(nil, path)} }
+// heartbeat is a sync request, which a server answers only if it can reach its leader.
+func heartbeat() Op { return Op{code: opSync, body: appendBytes(nil, "/")} }
+
+// Barrier makes the session's later reads reflect every write that has been acknowledged to any client, even if its
+// own result is an error. It is a transaction because a sync is not ordered with the writes: the leader can answer one
+// before it applies a write that a follower has already acknowledged.
+func Barrier() Op { return Check("/") }
 
 // Check verifies that a node exists. It is committed like a write, so success proves that the server has a quorum
 // and that the session is alive.

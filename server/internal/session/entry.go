@@ -91,7 +91,8 @@ func (e *entry) await(ctx context.Context, r *driver.Request) (*driver.Hold, err
 	e.store.mu.Lock()
 	grant, err := e.hold, e.err
 	if grant == nil {
-		if !r.Wait {
+		// An attempt that is still in flight stays, because a retry would otherwise be blocked by its grant.
+		if !r.Wait && errors.Is(err, driver.ErrHeld) {
 			e.discard()
 		}
 		e.store.mu.Unlock()

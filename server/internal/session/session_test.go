@@ -1,0 +1,35 @@
+package session
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+// slowResponses applies each acquire a second before it returns.
+type slowResponses struct{ driver.Store }
+
+func (s slowResponses) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	defer time.Sleep(time.Second)
+	return s.Store.Acquire(ctx, r)
+}
+
+func TestRetryRecoversInterruptedAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(slowResponses{memlock.New()})
+		defer s.Close()
+		r := &driver.Request{Name: "job", Owner: driver.NewOwner(), TTL: time.Minute}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, err := s.Acquire(ctx, r); err == nil {
+			t.Fatal("the first attempt was not interrupted")
+		}
+		if _, err := s.Acquire(t.Context(), r); err != nil {
+			t.Errorf("retry = %v, want the first attempt's grant", err)
+		}
+	})
+}

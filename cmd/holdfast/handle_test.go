@@ -18,7 +18,7 @@ func testHandles(e *env) {
 		eval "$(holdfast renew --ttl 3h)"; holdfast check --ttl 1m; holdfast show "it's"
 		holdfast release --after 25h || echo status $?
 		holdfast release --after 2h; holdfast show "it's"; holdfast check`).
-		wantExit(77, "status 75", "expires in 3h", "status 64", "expires in 2h", "the handle no longer holds it's")
+		wantExit(77, "status 75", "expires in 3h", "status 64", "free in 2h", "the handle no longer holds it's")
 }
 
 func TestRenewalKeepsHandleTTL(t *testing.T) {

@@ -141,7 +141,8 @@ func TestHazelcastWithShortSessions(t *testing.T) {
 func TestReadOnlyDefaultDirectory(t *testing.T) {
 	// Open the executable first, because the new /tmp may hide it.
 	newFileEnv(t).launch("unshare", "-rm", "sh", "-ec", `exec 3<"$0"; unset HOLDFAST_STORE
-		mount -t tmpfs -o ro none /run/lock; mount -t tmpfs none /tmp; /proc/self/fd/3 run L -- true`, binary).
+		mount -t tmpfs -o ro none /run/lock; mount -t tmpfs none /tmp
+		cp /proc/self/fd/3 /tmp/holdfast; /tmp/holdfast run L -- true`, binary).
 		wantExit(0, "warning", "/run/lock/holdfast-0", "/tmp/holdfast-0")
 }
 

@@ -56,7 +56,7 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 	}
 	ctx, cancel := c.svc.WaitContext(c.ctx, c.caller)
 	defer cancel()
-	lease, err := c.svc.Locks.Acquire(ctx, r.Name, acquireOptions(r)...)
+	lease, err := c.svc.AcquireRenewed(ctx, r.Name, r.Wait, modeOption(r.Limit), holdfast.Label(r.Label))
 	if err != nil {
 		freeQuota()
 		return nil, cmp.Or(context.Cause(ctx), err)
@@ -70,17 +70,11 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 	return l.reply(), nil
 }
 
-func acquireOptions(r *leases.Request) []holdfast.AcquireOption {
-	mode := holdfast.Limit(max(r.Limit, 1))
-	if r.Limit < 0 {
-		mode = holdfast.Shared()
+func modeOption(limit int) holdfast.AcquireOption {
+	if limit < 0 {
+		return holdfast.Shared()
 	}
-	opts := []holdfast.AcquireOption{mode, holdfast.Label(r.Label), holdfast.Wait(r.Wait)}
-	if r.Wait == 0 {
-		// Bypass the client's local queue, which does not learn of a forced release until the next renewal.
-		opts = append(opts, holdfast.Unfair())
-	}
-	return opts
+	return holdfast.Limit(max(limit, 1))
 }
 
 func (c *conn) findLock(name string) (*connLock, error) {

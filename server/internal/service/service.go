@@ -52,6 +52,7 @@ type Service struct {
 	maxTTL    time.Duration
 	onEvent   func(holdfast.Event)
 	results   atomic.Pointer[once.ResultStore]
+	renewed   sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
 	pollSlots chan struct{}
 	down      atomic.Bool
 	health    cache[struct{}]

@@ -55,6 +55,44 @@ type Server struct {
 	Waiters func(name string) int
 
 	OneProcess bool // other processes cannot reach the store
+
+	// Reroute returns a URL like URL, in which the address of every server, as "host:port", is replaced by
+	// relay(address). It enables the cases that slow down, break or measure a client's connections. It is called once for
+	// each such client, possibly concurrently. [ReplaceAddrs] suits most stores. Leave it nil if the client discovers
+	// the addresses by itself.
+	Reroute func(relay func(addr string) string) (url string)
+
+	// NewLogin creates a credential that no other client uses. It may be nil.
+	NewLogin func() Login
+
+	// Capacity is the documented limit on the number of holders and waiters that the store serves at once, or 0 if it
+	// has none. No flood or crowd is larger.
+	Capacity int
+
+	// Crowds enables the cases with long queues, which also need Reroute.
+	Crowds bool
+
+	// Work returns the number of rows that the servers have read so far, or of requests that they have served. It lets
+	// the suite detect a cost that does not show in the traffic. It may be nil.
+	Work func() int64
+}
+
+// Login is a password, token or certificate that the suite can rotate.
+type Login struct {
+	URL    string // makes the client read the credential from a file
+	Rotate func() // replaces the credential on the servers, and closes the connections that used it
+	Update func() // writes the new credential to the file
+}
+
+// ReplaceAddrs returns a function for [Server.Reroute] that replaces each of addrs in url.
+func ReplaceAddrs(url string, addrs ...string) func(relay func(addr string) string) string {
+	return func(relay func(string) string) string {
+		var pairs []string
+		for _, addr := range addrs {
+			pairs = append(pairs, addr, relay(addr))
+		}
+		return strings.NewReplacer(pairs...).Replace(url)
+	}
 }
 
 var opener Open // set by Main

@@ -57,30 +57,41 @@ func lookPath(args []string) (string, error) {
 		return "", &Error{StatusNoGuard, "cannot track the command's descendants: " + err.Error()}
 	}
 	name := args[0]
-	paths := []string{name}
 	if !strings.Contains(name, "/") {
-		paths = nil
-		for dir := range strings.SplitSeq(cmp.Or(os.Getenv("PATH"), "/usr/bin:/bin"), ":") {
-			paths = append(paths, cmp.Or(dir, ".")+"/"+name)
-		}
+		return searchPath(name)
 	}
-	result := &Error{StatusNotFound, name + ": command not found"}
-	for _, path := range paths {
+	info, err := os.Stat(name)
+	switch {
+	case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ENOTDIR):
+		return "", &Error{StatusNotFound, name + ": command not found"}
+	case err != nil:
+		return "", cannotExecute(name, err)
+	case info.IsDir():
+		return "", cannotExecute(name, syscall.EISDIR)
+	}
+	if err := syscall.Access(name, unix.X_OK); err != nil {
+		return "", cannotExecute(name, err)
+	}
+	return name, nil
+}
+
+// searchPath returns the first executable file with the given name in the directories of PATH. As bash does, it skips
+// the directories that it cannot search, which are common after su.
+func searchPath(name string) (string, error) {
+	failure := &Error{StatusNotFound, name + ": command not found"}
+	for dir := range strings.SplitSeq(cmp.Or(os.Getenv("PATH"), "/usr/bin:/bin"), ":") {
+		path := cmp.Or(dir, ".") + "/" + name
 		info, err := os.Stat(path)
-		if err == nil {
-			err = syscall.Access(path, 1)
-		}
-		switch {
-		case err == nil && !info.IsDir():
-			return path, nil
-		case err == nil:
-			err = syscall.EISDIR
-		case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ENOTDIR):
+		if err != nil || info.IsDir() {
 			continue
 		}
-		result = cannotExecute(path, err)
+		err = syscall.Access(path, unix.X_OK)
+		if err == nil {
+			return path, nil
+		}
+		failure = cannotExecute(path, err)
 	}
-	return "", result
+	return "", failure
 }
 
 // Exec replaces this process with an unsupervised command. It returns only on failure, with an [*Error].

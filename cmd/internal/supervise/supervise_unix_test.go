@@ -3,6 +3,7 @@
 package supervise
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -117,5 +118,39 @@ func TestSignalsOnce(t *testing.T) {
 				t.Errorf("output %q", out)
 			}
 		})
+	}
+}
+
+// As in a shell, only a file that can be seen in a directory of PATH counts as found.
+func TestUnsearchableDirectoryInPath(t *testing.T) {
+	dir := t.TempDir()
+	private := filepath.Join(dir, "private")
+	loop := filepath.Join(dir, "loop") // cannot be searched even by root
+	err := errors.Join(
+		os.Mkdir(private, 0),
+		os.Symlink(loop, loop),
+		os.WriteFile(filepath.Join(dir, "text"), nil, 0o600),
+		os.WriteFile(filepath.Join(dir, "program"), nil, 0o700),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", private+":"+loop+":"+dir)
+	for name, want := range map[string]int{
+		"program":         0,
+		"text":            StatusNotExecutable,
+		"missing":         StatusNotFound,
+		"private":         StatusNotFound,
+		private:           StatusNotExecutable,
+		loop + "/program": StatusNotExecutable,
+	} {
+		got := 0
+		err := Check([]string{name})
+		if e, ok := errors.AsType[*Error](err); ok {
+			got = e.Status
+		}
+		if got != want {
+			t.Errorf("Check(%q) has status %d (%v), want %d", name, got, err, want)
+		}
 	}
 }

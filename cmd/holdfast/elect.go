@@ -27,7 +27,10 @@ func (a *app) electCommand() *cobra.Command {
 		Short: "Run a command while this process is the elected leader",
 		Long: `Campaign in the election NAME and run COMMAND after winning it. The leader holds
 the lock leader/NAME. If COMMAND fails or leadership is lost, holdfast campaigns
-again. It exits when COMMAND succeeds or when it receives SIGINT or SIGTERM.`,
+again. It exits when COMMAND succeeds or when it receives SIGINT or SIGTERM.
+
+The leader forwards other signals, such as SIGHUP, to COMMAND, and a standby
+ignores them. On a terminal, SIGHUP and SIGQUIT also stop a standby.`,
 		Example: `  holdfast elect --store etcd://locks.internal scheduler -- ./scheduler
   holdfast show --store etcd://locks.internal leader/scheduler`,
 		ValidArgsFunction: a.completeNames(holdfast.LeaderPrefix),
@@ -39,6 +42,7 @@ again. It exits when COMMAND succeeds or when it receives SIGINT or SIGTERM.`,
 }
 
 func (a *app) elect(cmd *cobra.Command, args []string, o *electOptions) error {
+	a.isService.Store(!hasControllingTerminal())
 	c, err := a.prepareJob(cmd, &o.jobOptions, o.parseArgs(cmd, args, holdfast.LeaderPrefix))
 	if err != nil {
 		return err
@@ -60,14 +64,16 @@ func (a *app) elect(cmd *cobra.Command, args []string, o *electOptions) error {
 		if time.Since(electedAt) > maxRestartDelay {
 			delay = minRestartDelay
 		}
-		loss, signal := c.release(leases.All), a.result.Signal
+		loss := c.release(leases.All)
+		hungUpOrQuit := a.result.Signal == syscall.SIGHUP || a.result.Signal == syscall.SIGQUIT
 		reason := fmt.Sprintf("the command exited with status %d", a.result.Code())
 		switch {
 		case a.ctx.Err() != nil:
 			return nil
 		case loss != nil:
-			reason, delay = loss.Error(), minRestartDelay
-		case a.result.Code() == 0, signal == syscall.SIGHUP, signal == syscall.SIGQUIT:
+			reason = loss.Error()
+			delay = minRestartDelay
+		case a.result.Code() == 0, hungUpOrQuit && !a.isService.Load():
 			return nil
 		}
 		text := reason + "; campaigning again within " + formatDuration(delay)

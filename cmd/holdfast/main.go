@@ -23,6 +23,7 @@ type app struct {
 
 	parsed         bool // cobra accepted the command line
 	commandRunning atomic.Bool
+	isService      atomic.Bool      // only SIGINT and SIGTERM stop this process
 	result         supervise.Result // how holdfast exits unless there is an error
 }
 
@@ -46,8 +47,7 @@ func main() {
 	a.result.Exit()
 }
 
-// handleSignals sets a.ctx. While a command is running, SIGHUP and SIGQUIT do not cancel it, because many programs
-// treat them as requests to reload or to dump their state.
+// handleSignals sets a.ctx.
 func (a *app) handleSignals() (stop func()) {
 	// A closed pipe must not kill the process before it has released its locks.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -60,7 +60,8 @@ func (a *app) handleSignals() (stop func()) {
 	}
 	go func() {
 		for s := range signals {
-			if n, _ := s.(syscall.Signal); !a.commandRunning.Load() || n == syscall.SIGINT || n == syscall.SIGTERM {
+			n, _ := s.(syscall.Signal)
+			if a.isStopRequest(n) {
 				cancel(signalError(n))
 			}
 		}
@@ -69,6 +70,16 @@ func (a *app) handleSignals() (stop func()) {
 		signal.Stop(signals)
 		close(signals)
 	}
+}
+
+// isStopRequest reports whether s asks holdfast to exit. Many programs treat SIGHUP and SIGQUIT as requests to reload
+// or to dump their state, so these are left to the command. A service ignores them even while it has no command,
+// because their sender does not know which host is the leader.
+func (a *app) isStopRequest(s syscall.Signal) bool {
+	if s == syscall.SIGINT || s == syscall.SIGTERM {
+		return true
+	}
+	return !a.commandRunning.Load() && !a.isService.Load()
 }
 
 func (a *app) flushOutput() error {

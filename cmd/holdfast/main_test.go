@@ -125,13 +125,20 @@ func (e *env) start(args ...string) *process { return e.launch(binary, args...) 
 // launch starts any program; holdfast is in its PATH.
 func (e *env) launch(name string, args ...string) *process {
 	e.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.SysProcAttr = proctest.Attr()
+	return e.launchCommand(cmd)
+}
+
+// launchCommand is like launch, but the caller chooses the standard input and the process attributes.
+func (e *env) launchCommand(cmd *exec.Cmd) *process {
+	e.Helper()
 	output, err := os.CreateTemp(e.TempDir(), "")
 	if err != nil {
 		e.Fatal(err)
 	}
-	p := &process{Cmd: exec.Command(name, args...), env: e, output: output}
+	p := &process{Cmd: cmd, env: e, output: output}
 	path := filepath.Dir(binary) + string(os.PathListSeparator) + os.Getenv("PATH")
-	p.SysProcAttr = proctest.Attr()
 	p.Env = append(os.Environ(), "PATH="+path, "HOLDFAST_STORE="+e.store)
 	p.Dir, p.Stdout, p.Stderr = e.dir, output, output
 	if err := p.Start(); err != nil {

@@ -22,3 +22,13 @@ func terminalWidth(f *os.File) (columns int, ok bool) {
 	}
 	return int(size.Col), true
 }
+
+// hasControllingTerminal reports whether a terminal can send this process signals. It returns false after a hangup.
+func hasControllingTerminal() bool {
+	fd, err := unix.Open("/dev/tty", unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	_ = unix.Close(fd)
+	return true
+}

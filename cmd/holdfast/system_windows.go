@@ -29,3 +29,6 @@ func terminalWidth(f *os.File) (columns int, ok bool) {
 	}
 	return int(info.Size.X), mode&windows.ENABLE_VIRTUAL_TERMINAL_PROCESSING != 0
 }
+
+// hasControllingTerminal returns false, because a console sends neither SIGHUP nor SIGQUIT.
+func hasControllingTerminal() bool { return false }

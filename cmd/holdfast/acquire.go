@@ -15,7 +15,7 @@ func (a *app) acquireCommand() *cobra.Command {
 		Short: "Acquire a lock and print its handle",
 		Long: `Acquire a lock and print shell assignments for HOLDFAST_HANDLE, HOLDFAST_TOKEN
 and HOLDFAST_NAME. Nothing renews the lock in the background: it expires after
---ttl unless you call check or renew. Treat the handle as a secret.
+--ttl unless you call renew. Treat the handle as a secret.
 
 The store must support handles; see holdfast doctor.`,
 		Example: `  eval "$(holdfast acquire --ttl 10m deploy)" || exit

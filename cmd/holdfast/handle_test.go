@@ -15,15 +15,15 @@ func TestHandles(t *testing.T) { testHandles(newDaemonEnv(t)) }
 func testHandles(e *env) {
 	e.launch("bash", "-ec", `eval "$(holdfast acquire --ttl 1h "it's")"; export HOLDFAST_HANDLE
 		holdfast run --wait 0 "$HOLDFAST_NAME" -- true || echo status $?
-		eval "$(holdfast renew --ttl 3h)"; holdfast check --ttl 1m; holdfast show "it's"
+		eval "$(holdfast renew --ttl 3h)"; holdfast renew --ttl 1m; holdfast show "it's"
 		holdfast release --after 25h || echo status $?
-		holdfast release --after 2h; holdfast show "it's"; holdfast check`).
+		holdfast release --after 2h; holdfast show "it's"; holdfast renew`).
 		wantExit(77, "status 75", "expires in 3h", "status 64", "free in 2h", "the handle no longer holds it's")
 }
 
 func TestRenewalKeepsHandleTTL(t *testing.T) {
 	newDaemonEnv(t).launch("bash", "-ec", `eval "$(holdfast acquire --ttl 20s L)"; export HOLDFAST_HANDLE
-		holdfast check; holdfast renew; holdfast show --json L; holdfast check --json; holdfast release; holdfast show L`).
+		holdfast renew; holdfast show --json L; holdfast renew --json; holdfast release; holdfast show L`).
 		wantExit(0, `"ttl_ms":20000`, `"expires_in_ms":1`, "L is free")
 }
 

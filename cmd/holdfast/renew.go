@@ -12,20 +12,18 @@ type renewOptions struct {
 	ttl time.Duration // zero keeps the handle's TTL
 }
 
-func (o *renewOptions) addFlags(cmd *cobra.Command) {
-	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "keep the lock for this long from now (default: the handle's TTL)")
-}
-
 func (a *app) renewCommand() *cobra.Command {
 	var o renewOptions
 	cmd := &cobra.Command{
 		Use:   "renew [flags] [HANDLE]",
-		Short: "Extend a lock and print its updated handle",
+		Short: "Verify and extend a lock, and print its updated handle",
 		Long: `Extend the lock and print the same assignments as acquire. The new handle records
 any --ttl for later renewals. A renewal never shortens a lock. The exit code is
 77 if the lock has been lost. HANDLE defaults to $HOLDFAST_HANDLE.`,
-		Example: `  eval "$(holdfast renew --ttl 1h "$HOLDFAST_HANDLE")" || exit`,
-		Args:    cobra.MaximumNArgs(1),
+		Example: `  holdfast renew "$HOLDFAST_HANDLE" >/dev/null && ./next-step
+  eval "$(holdfast renew --ttl 1h "$HOLDFAST_HANDLE")" || exit`,
+		SuggestFor: []string{"check", "extend"},
+		Args:       cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			lock, err := a.renew(cmd, args, &o)
 			if err != nil {
@@ -34,7 +32,7 @@ any --ttl for later renewals. A renewal never shortens a lock. The exit code is
 			return a.printDetached(lock)
 		},
 	}
-	o.addFlags(cmd)
+	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "keep the lock for this long from now (default: the handle's TTL)")
 	return cmd
 }
 

@@ -17,7 +17,7 @@ func (a *app) acquireCommand() *cobra.Command {
 and HOLDFAST_NAME. Nothing renews the lock in the background: it expires after
 --ttl unless you call renew. Treat the handle as a secret.
 
-The store must support handles; see holdfast doctor.`,
+The store must support detached holds; see holdfast doctor.`,
 		Example: `  eval "$(holdfast acquire --ttl 10m deploy)" || exit
   ./deploy.sh
   holdfast release "$HOLDFAST_HANDLE"`,
@@ -40,7 +40,7 @@ func (a *app) acquire(cmd *cobra.Command, name string, o *acquireOptions) error 
 		return err
 	}
 	defer c.disconnect()
-	if err := checkHandleSupport(c); err != nil {
+	if err := checkDetachSupport(c); err != nil {
 		return err
 	}
 	leases, err := c.acquire(name)

@@ -99,7 +99,7 @@ func newDiagnosis(info holdfast.StoreInfo) *diagnosis {
 		{"semaphores", info.Semaphores},
 		{"fair queuing", info.Fair},
 		{"fencing tokens", info.Fencing},
-		{"handles", info.Detach},
+		{"detached holds", info.Detach},
 		{"listing", info.List},
 		{"break", info.Break},
 	} {

@@ -55,7 +55,7 @@ func (a *app) printShellFailure(cmd *cobra.Command) {
 	}
 }
 
-func checkHandleSupport(c *client) error {
+func checkDetachSupport(c *client) error {
 	if c.Info().Detach {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, h
 	if c, err = a.connectExisting(); err != nil {
 		return nil, "", err
 	}
-	if err := checkHandleSupport(c); err != nil {
+	if err := checkDetachSupport(c); err != nil {
 		c.disconnect()
 		return nil, "", err
 	}

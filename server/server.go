@@ -138,14 +138,9 @@ func (s *Server) ServeRESP(l net.Listener) error {
 func (s *Server) Info() holdfast.StoreInfo { return s.svc.Info() }
 
 // Contenders returns the number of holders and waiters in the whole store, as of the latest poll. It does not block.
-// Both numbers are 0 if the store cannot list its locks.
-func (s *Server) Contenders() (holders, waiters int) {
-	for _, l := range s.monitor.Locks() {
-		holders += len(l.Holders)
-		waiters += l.Waiting
-	}
-	return holders, waiters
-}
+// Both numbers are 0 if the store cannot list its locks. A store with 10,000 locks or more is polled only while the
+// console is open or Contenders is being called, so the first result after a pause may be old.
+func (s *Server) Contenders() (holders, waiters int) { return s.monitor.Contenders() }
 
 // SetAccessTokens replaces the access tokens. Callers whose tokens were removed or changed lose their waits, streams
 // and Redis connections, and their locks are left to expire. An empty list rejects every caller.

@@ -10,6 +10,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -19,7 +20,8 @@ import (
 )
 
 const (
-	maxListed = 1_000_000 // locks or runs
+	maxListed  = 1_000_000 // locks or runs
+	largeStore = 10_000    // locks; a store with this many is scanned only while someone reads the result
 
 	activePollInterval = time.Second
 	idlePollInterval   = 3 * time.Second
@@ -39,6 +41,7 @@ type Monitor struct {
 	wakePoll, wakeAudit chan struct{}
 	runs                throttle[[]*Run]
 	members             throttle[[]service.Member]
+	totalsRead          atomic.Bool // Contenders has been called since the latest scan began
 
 	mu       sync.Mutex
 	status   Status
@@ -72,7 +75,7 @@ func (m *Monitor) Run() {
 
 func (m *Monitor) pollLoop(ctx context.Context) {
 	var touchedAt, polledAt time.Time
-	var listDuration time.Duration
+	var last scan
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -83,21 +86,47 @@ func (m *Monitor) pollLoop(ctx context.Context) {
 			touchedAt = time.Now()
 			timer.Reset(activePollInterval - time.Since(polledAt))
 		case <-timer.C:
-			pause := activePauseFactor * listDuration
-			if time.Since(touchedAt) >= idleAfter {
-				pause = min(idlePauseFactor*listDuration, time.Minute)
-			}
 			if err := m.ping(ctx); err != nil {
 				m.publish(nil, err)
-			} else if status := m.Status(); status.Err != nil || time.Since(status.ListedAt) >= pause {
-				start := time.Now()
-				m.publish(m.list(ctx))
-				listDuration = time.Since(start)
+			} else if m.scanDue(last, time.Since(touchedAt) < idleAfter) {
+				last = m.scan(ctx)
 			}
 			polledAt = time.Now()
 			timer.Reset(idlePollInterval)
 		}
 	}
+}
+
+// A scan records what one listing of the whole store cost.
+type scan struct {
+	endedAt  time.Time
+	duration time.Duration
+	large    bool
+}
+
+// scanDue reports whether to list the store again, given whether the console is in use.
+func (m *Monitor) scanDue(last scan, watched bool) bool {
+	paused := time.Since(last.endedAt)
+	failing := m.Status().Err != nil
+	switch {
+	case watched:
+		return failing || paused >= activePauseFactor*last.duration
+	case last.large:
+		return m.totalsRead.Load() && paused >= idlePauseFactor*last.duration
+	}
+	return failing || paused >= idlePauseFactor*last.duration
+}
+
+// scan lists the store and publishes the outcome.
+func (m *Monitor) scan(ctx context.Context) scan {
+	m.totalsRead.Store(false)
+	start := time.Now()
+	m.publish(m.list(ctx))
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// Unlike the published listing, m.locks includes what a failed scan has seen.
+	return scan{endedAt: time.Now(), duration: time.Since(start), large: len(m.locks) >= largeStore}
 }
 
 // ping measures the store's latency by inspecting an arbitrary lock.
@@ -196,7 +225,7 @@ func (m *Monitor) Touch() {
 		default:
 		}
 	}
-	if time.Since(m.Status().ListedAt) > 2*activePollInterval && len(m.Locks()) < 10_000 {
+	if time.Since(m.Status().ListedAt) > 2*activePollInterval && len(m.Locks()) < largeStore {
 		select {
 		case <-updated:
 		case <-time.After(50 * time.Millisecond):
@@ -231,6 +260,16 @@ func (m *Monitor) Locks() []*Lock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.sorted
+}
+
+// Contenders returns the number of holders and waiters in the latest listing, and asks for a new one at the idle rate.
+func (m *Monitor) Contenders() (holders, waiters int) {
+	m.totalsRead.Store(true)
+	for _, l := range m.Locks() {
+		holders += len(l.Holders)
+		waiters += l.Waiting
+	}
+	return holders, waiters
 }
 
 // Lock reads the named lock from the store. If that fails, it returns the last known state along with the error.

@@ -32,6 +32,8 @@ type Lock struct {
 // update returns the snapshot that follows l. The lock's latest completed hold ended at lastEnd.
 func (l *Lock) update(info *holdfast.LockInfo, lastEnd, now time.Time) *Lock {
 	next := &Lock{Name: l.Name, SeenAt: now, Waiting: len(info.Waiters)}
+	holders := newIndex(l.Holders)
+	waiters := newIndex(l.Waiters)
 	for i := range info.Holders {
 		// The store reports when a holder requested the lock, not when it was granted. The grant came after the last
 		// snapshot without that holder and, for an exclusive lock, after the previous hold.
@@ -40,13 +42,13 @@ func (l *Lock) update(info *holdfast.LockInfo, lastEnd, now time.Time) *Lock {
 		if h.exclusive() {
 			h.Since = later(h.Since, lastEnd)
 		}
-		h.keepTimes(l.Holders)
+		h.keepTimes(holders)
 		next.Holders = append(next.Holders, h)
 	}
 	slices.SortStableFunc(next.Holders, func(a, b Contender) int { return a.Since.Compare(b.Since) })
 	for i := range min(len(info.Waiters), maxWaiters) {
 		w := newContender(&info.Waiters[i], now)
-		w.keepTimes(l.Waiters)
+		w.keepTimes(waiters)
 		next.Waiters = append(next.Waiters, w)
 	}
 	return next
@@ -127,13 +129,52 @@ func newContender(c *holdfast.Contender, now time.Time) Contender {
 }
 
 // keepTimes copies c's times from its entry in the previous snapshot, so that they do not jitter between polls.
-func (c *Contender) keepTimes(previous []Contender) {
-	if old := c.findIn(previous); old != nil {
+func (c *Contender) keepTimes(previous index) {
+	if old := previous.find(c); old != nil {
 		c.Since, c.firstSeen = old.Since, old.firstSeen
 		if c.Expiry.Sub(old.Expiry).Abs() < time.Second {
 			c.Expiry = old.Expiry
 		}
 	}
+}
+
+// An index finds acquisitions in a list of contenders without searching all of it.
+type index struct {
+	unindexed []Contender
+	byGrant   map[uint64]*Contender // by the store's token
+	byOwner   map[string]*Contender
+}
+
+func newIndex(list []Contender) index {
+	const minIndexed = 8 // most locks have one holder, for which the maps would cost more than they save
+	if len(list) < minIndexed {
+		return index{unindexed: list}
+	}
+	x := index{byGrant: map[uint64]*Contender{}, byOwner: map[string]*Contender{}}
+	for i := range list {
+		c := &list[i]
+		if c.Token != 0 {
+			grant, _ := token.Unpack(c.Token)
+			x.byGrant[grant] = c
+		}
+		if c.Owner != "" {
+			x.byOwner[c.Owner] = c
+		} else {
+			x.unindexed = append(x.unindexed, *c)
+		}
+	}
+	return x
+}
+
+// find returns the entry for the same acquisition as c, or nil.
+func (x index) find(c *Contender) *Contender {
+	grant, _ := token.Unpack(c.Token)
+	for _, candidate := range []*Contender{x.byGrant[grant], x.byOwner[c.Owner]} {
+		if candidate != nil && c.sameAcquisition(candidate) {
+			return candidate
+		}
+	}
+	return c.findIn(x.unindexed)
 }
 
 // findIn returns the entry for the same acquisition in list, or nil.

@@ -147,10 +147,12 @@ func (r *recorder) recordEnd(e *Event, explained bool) {
 
 // recordChanges records the holds and waits that ended between two snapshots of a lock.
 func (r *recorder) recordChanges(before, after *Lock) {
+	holders := newIndex(after.Holders)
+	waiters := newIndex(after.Waiters)
 	sameHolders := len(before.Holders) > 0
 	for i := range before.Holders {
 		holder := &before.Holders[i]
-		current := holder.findIn(after.Holders)
+		current := holders.find(holder)
 		sameHolders = sameHolders && current != nil
 		if !holder.Released() && (current == nil || current.Released()) {
 			r.recordDeparture(holder, current != nil, before, after)
@@ -163,11 +165,12 @@ func (r *recorder) recordChanges(before, after *Lock) {
 	}
 	for i := range before.Waiters {
 		waiter := &before.Waiters[i]
-		if waiter.findIn(after.Waiters) != nil {
+		if waiters.find(waiter) != nil {
 			continue
 		}
 		r.history(before.Name).Waits.Add(waiter.Since, end)
-		if waited := end.Sub(waiter.Since); sameHolders && waited > minAbandonedWait && waiter.findIn(after.Holders) == nil {
+		waited := end.Sub(waiter.Since)
+		if sameHolders && waited > minAbandonedWait && holders.find(waiter) == nil {
 			r.addEvent(&Event{Kind: EventAbandoned, At: end, Name: before.Name, Label: waiter.Label, Duration: waited})
 		}
 	}

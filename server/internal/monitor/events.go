@@ -86,12 +86,12 @@ func (m *Monitor) followAuditLog(ctx context.Context) {
 			return
 		case <-m.wakeAudit:
 		}
-		start := time.Now()
+		start := driver.Now()
 		records, err := m.svc.AuditLog(auth.Local)
 		for i := range slices.Backward(records) {
 			m.RecordBreak(&records[i])
 		}
-		driver.SleepJitter(ctx, 2*pauseAfter(start, err))
+		driver.SleepJitter(ctx, 2*service.PauseAfter(start, err, activePauseFactor))
 	}
 }
 

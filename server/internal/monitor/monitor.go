@@ -39,8 +39,8 @@ type Monitor struct {
 	svc                 *service.Service
 	listMembers         MembersFunc
 	wakePoll, wakeAudit chan struct{}
-	runs                throttle[[]*Run]
-	members             throttle[[]service.Member]
+	runs                service.Cache[[]*Run]
+	members             service.Cache[[]service.Member]
 	totalsRead          atomic.Bool // Contenders has been called since the latest scan began
 
 	mu       sync.Mutex
@@ -57,10 +57,13 @@ type MembersFunc func(context.Context) ([]service.Member, error)
 // New returns a monitor that is idle until [Monitor.Run] is called. Outside a cluster, members is nil.
 func New(svc *service.Service, members MembersFunc) *Monitor {
 	now := time.Now()
-	return &Monitor{
+	m := &Monitor{
 		svc: svc, listMembers: members, wakePoll: make(chan struct{}, 1), wakeAudit: make(chan struct{}, 1),
 		status: Status{StartedAt: now}, locks: map[string]*Lock{}, updated: make(chan struct{}), recorder: newRecorder(now),
 	}
+	m.runs.PauseFactor = activePauseFactor
+	m.members.PauseFactor = activePauseFactor
+	return m
 }
 
 // Run keeps the monitor up to date. It blocks until the service is closed.
@@ -326,7 +329,7 @@ func (m *Monitor) Members() ([]service.Member, error) {
 	if m.listMembers == nil {
 		return nil, nil
 	}
-	return m.members.get(func() ([]service.Member, error) {
+	return m.members.Get(func() ([]service.Member, error) {
 		ctx, cancel := context.WithTimeout(m.svc.Running(), driver.RequestTimeout)
 		defer cancel()
 		return m.listMembers(ctx)

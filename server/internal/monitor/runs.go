@@ -38,7 +38,7 @@ func (m *Monitor) Runs() ([]*Run, error) {
 	if err := m.Status().Err; errors.Is(err, holdfast.ErrUnavailable) {
 		return nil, err
 	}
-	return m.runs.get(m.listRuns)
+	return m.runs.Get(m.listRuns)
 }
 
 func (m *Monitor) listRuns() ([]*Run, error) {

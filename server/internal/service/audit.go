@@ -103,7 +103,7 @@ func (s *Service) writeAudit(ctx context.Context, record *AuditRecord) {
 // AuditLog returns the forced releases of locks that the caller may view, newest first. With a result store, it
 // includes those made through other daemons, up to a second late. On error it returns the records it could read.
 func (s *Service) AuditLog(caller *auth.Caller) ([]AuditRecord, error) {
-	records, err := s.audit.get(s.readAudit)
+	records, err := s.audit.Get(s.readAudit)
 	visible := []AuditRecord{}
 	for _, record := range records {
 		if caller.Authorize(auth.View, record.Name) == nil {

@@ -8,12 +8,15 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// cacheLifetime is how long a cached result is reused.
-const cacheLifetime = time.Second
+// minCacheLifetime is the shortest time for which a cached result is reused.
+const minCacheLifetime = time.Second
 
-// A cache holds the latest result of a store query, so that the load on the store does not grow with the number of
-// readers.
-type cache[T any] struct {
+// Cache holds the latest result of a store query, so that the load on the store does not grow with the number of
+// readers. The zero value keeps each result for a second. It is safe for concurrent use.
+type Cache[T any] struct {
+	// PauseFactor keeps the result of a slow query for longer: for this many times the query's duration.
+	PauseFactor int
+
 	stale  atomic.Bool
 	mu     sync.Mutex
 	value  T
@@ -21,16 +24,27 @@ type cache[T any] struct {
 	expiry driver.Instant
 }
 
-// get returns the cached result, first calling load if it has expired. Concurrent callers share one call.
-func (c *cache[T]) get(load func() (T, error)) (T, error) {
+// Get returns the cached result, first calling load if it has expired. Concurrent callers share one call.
+func (c *Cache[T]) Get(load func() (T, error)) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.stale.Swap(false) || c.expiry == 0 || driver.Now() >= c.expiry {
+	stale := c.stale.Swap(false)
+	start := driver.Now()
+	if stale || c.expiry == 0 || start >= c.expiry {
 		c.value, c.err = load()
-		c.expiry = driver.Now().Add(cacheLifetime)
+		c.expiry = driver.Now().Add(PauseAfter(start, c.err, c.PauseFactor))
 	}
 	return c.value, c.err
 }
 
-// invalidate makes the next get reload the result. It does not block.
-func (c *cache[T]) invalidate() { c.stale.Store(true) }
+// invalidate makes the next Get reload the result. It does not block.
+func (c *Cache[T]) invalidate() { c.stale.Store(true) }
+
+// PauseAfter returns how long to wait before repeating a query that began at start and has just returned err: factor
+// times its duration, and at least a second.
+func PauseAfter(start driver.Instant, err error, factor int) time.Duration {
+	if err != nil {
+		return minCacheLifetime // a timeout says nothing about the query's cost
+	}
+	return max(time.Duration(factor)*driver.Now().Sub(start), minCacheLifetime)
+}

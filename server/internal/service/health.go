@@ -20,7 +20,7 @@ func (s *Service) CheckHealth() error {
 	if s.serving.Err() != nil {
 		return ErrShuttingDown
 	}
-	_, err := s.health.get(func() (struct{}, error) { return struct{}{}, s.probe() })
+	_, err := s.health.Get(func() (struct{}, error) { return struct{}{}, s.probe() })
 	return err
 }
 

@@ -55,8 +55,8 @@ type Service struct {
 	renewed   sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
 	pollSlots chan struct{}
 	down      atomic.Bool
-	health    cache[struct{}]
-	audit     cache[[]AuditRecord]
+	health    Cache[struct{}]
+	audit     Cache[[]AuditRecord]
 	// localAudit holds the audit records that could not be written to the backend.
 	localAudit once.ResultStore
 

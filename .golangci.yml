@@ -46,7 +46,6 @@ linters:
     - misspell
     - modernize
     - lll
-    - funlen
     - nestif
     - nolintlint
 
@@ -61,10 +60,6 @@ linters:
       disabled-checks: [initClause, unnamedResult, whyNoLint]
     lll:
       line-length: 120
-    funlen:
-      lines: 60
-      statements: -1
-      ignore-comments: true
     nestif:
       min-complexity: 5
     nolintlint:
@@ -128,6 +123,6 @@ linters:
       - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|gocronlock|examples/cron|otelholdfast|server(/internal/\w+)?)/)?[^/]+_test\.go$
         linters: [forbidigo]
         text: time\.Sleep
-      # Unchecked cleanup errors and long functions are acceptable in tests.
+      # Unchecked cleanup errors are acceptable in tests.
       - path: (_test\.go|(drivertest|oncetest)/.*)$
-        linters: [durationcheck, errcheck, funlen, gocritic, unparam]
+        linters: [durationcheck, errcheck, gocritic, unparam]

@@ -6,36 +6,9 @@ package driver
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"iter"
 	"time"
 )
-
-// Errors returned by a [Store]; test for them with [errors.Is]. Only ErrHeld and ErrUnavailable are temporary.
-// Any error not listed here means that the server rejected the call and that a retry would not help.
-var (
-	ErrHeld        = errors.New("lock is held")
-	ErrLost        = errors.New("lock lost")
-	ErrUnavailable = errors.New("store unavailable")
-	ErrUnsupported = errors.New("not supported by this store")
-	ErrInvalid     = errors.New("invalid")
-)
-
-// ErrLimitChanged is the [ErrInvalid] that Acquire returns if the owner is already queued with a different limit.
-var ErrLimitChanged = fmt.Errorf("%w limit: a retry must have the same limit as the first request", ErrInvalid)
-
-// HeldError is an [ErrHeld] that carries the label of the current holder.
-type HeldError string
-
-func (h HeldError) Error() string { return "held by " + string(h) }
-
-// Is reports whether target is [ErrHeld].
-func (h HeldError) Is(target error) bool { return target == ErrHeld }
-
-// RequestTimeout is how long a driver waits for the response to a single request before it returns
-// [ErrUnavailable]. It is independent of the TTL. A driver may give up on one server sooner in order to try another.
-const RequestTimeout = 3 * time.Second
 
 // Store is a client of a lock store. Its methods must be safe for concurrent use, must return promptly when ctx is
 // done, and must not modify the Request or Hold passed to them.

@@ -1,0 +1,69 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+)
+
+// Health tracks whether a store is usable, judging by the latest call to it. The zero value describes a healthy store.
+// It is safe for concurrent use.
+type Health struct {
+	// OnChange, if not nil, is called with the error when the store becomes unusable, and with nil when it recovers.
+	OnChange func(err error)
+
+	// OnDenied, if not nil, is called after OnChange when the store begins to reject the client's credentials. That
+	// often comes to light only after the store has become unusable, when the client reconnects.
+	OnDenied func(err error)
+
+	latest atomic.Pointer[failure] // nil while the store is usable
+}
+
+type failure struct {
+	err    error
+	at     Instant
+	denied bool // OnDenied has been called since the store was last usable
+}
+
+// Record notes the result of a call to the store that was made with ctx. An outage and [ErrDenied] make the store
+// unusable. Any other [ErrRefused] concerns only that request, and is ignored like a call that was [Interrupted].
+func (h *Health) Record(ctx context.Context, err error) {
+	switch {
+	case Interrupted(ctx):
+	case IsOutage(err), errors.Is(err, ErrDenied):
+		h.recordFailure(err)
+	case errors.Is(err, ErrRefused):
+	case h.Down():
+		previous := h.latest.Swap(nil)
+		if previous != nil && h.OnChange != nil {
+			h.OnChange(nil)
+		}
+	}
+}
+
+func (h *Health) recordFailure(err error) {
+	previous := h.latest.Load()
+	wasDenied := previous != nil && previous.denied
+	f := &failure{err: err, at: Now(), denied: wasDenied || errors.Is(err, ErrDenied)}
+	if !h.latest.CompareAndSwap(previous, f) {
+		return // a concurrent call has recorded an equally recent result
+	}
+	if previous == nil && h.OnChange != nil {
+		h.OnChange(err)
+	}
+	if f.denied && !wasDenied && h.OnDenied != nil {
+		h.OnDenied(err)
+	}
+}
+
+// Down reports whether the latest call found the store unusable.
+func (h *Health) Down() bool { return h.latest.Load() != nil }
+
+// FailureSince returns the error of the latest call if that call found the store unusable at or after the given
+// instant, and otherwise nil.
+func (h *Health) FailureSince(since Instant) error {
+	if f := h.latest.Load(); f != nil && f.at >= since {
+		return f.err
+	}
+	return nil
+}

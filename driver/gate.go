@@ -1,0 +1,274 @@
+package driver
+
+import (
+	"container/list"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// Gate limits the requests that a driver has in flight, so that no amount of other work delays a renewal. Pass each
+// request through it, but not a whole wait: a waiter needs a slot only while it is talking to the server.
+//
+// Requests are admitted in arrival order within three lanes. Renewals come first and may use every slot. Releases
+// come next, and then all other requests. Each of these two lanes may use half of the slots, and together they leave a
+// quarter free for renewals.
+//
+// A Gate also notices when a server has gone silent. It is safe for concurrent use and needs no closing.
+type Gate struct {
+	slots     int
+	onSilence func()
+
+	mu         sync.Mutex
+	waiting    [lanes]list.List // of *ticket, in arrival order
+	running    [lanes]list.List // of *ticket, in order of admission
+	answeredAt Instant          // when a request last got a response
+	quietSince Instant          // since when requests have been in flight without a response or a call to onSilence
+}
+
+type lane int
+
+// The lanes, in order of priority.
+const (
+	renewalLane lane = iota
+	releaseLane
+	otherLane
+	lanes
+)
+
+// A ticket is one request's place in a lane. Its fields are guarded by Gate.mu.
+type ticket struct {
+	lane       lane
+	element    *list.Element // in Gate.waiting or Gate.running
+	admittedAt Instant       // 0 until the ticket is admitted
+	decided    chan error    // for a ticket that has to wait; receives nil if it is admitted
+
+	// These are set for renewals only.
+	patience time.Duration      // how long until the caller sends another
+	cancel   context.CancelFunc // nil once it has been called
+}
+
+var errSilent = fmt.Errorf("%w: no response to any request for %v", ErrUnavailable, RequestTimeout)
+
+// NewGate returns a gate that admits the given number of requests at a time. For a connection pool, that is the size
+// of the pool. It takes at least 4 slots to keep all three lanes apart.
+//
+// If onSilence is not nil, it is called when no request has been answered for [RequestTimeout], or for the [HedgeDelay]
+// of a renewal that is still in flight. The connections may then be dead, as after a firewall has dropped them, or
+// merely slow. The function should make later requests use new connections and let those in flight finish. It must not
+// block or use the gate.
+func NewGate(slots int, onSilence func()) *Gate {
+	return &Gate{slots: max(slots, 1), onSilence: onSilence}
+}
+
+// Do waits for a slot, calls request with a context that times out [RequestTimeout] later, and returns its error. Use
+// it for everything but renewals and releases.
+//
+// Do returns [ErrRefused] if no slot is free within half of the time that ctx has left, because a request that is
+// admitted at the last moment would only waste its slot. If the requests ahead of it time out, it returns
+// [ErrUnavailable] at once.
+func (g *Gate) Do(ctx context.Context, request func(context.Context) error) error {
+	return g.runTimed(ctx, otherLane, request)
+}
+
+// Release is like [Gate.Do] for a request that releases a lock.
+func (g *Gate) Release(ctx context.Context, request func(context.Context) error) error {
+	return g.runTimed(ctx, releaseLane, request)
+}
+
+// Renew is like [Gate.Do] for a request that renews holds with the given TTL, but it adds no timeout. It cancels the
+// request early only if that has been running for [HedgeDelay] and another renewal needs its slot.
+func (g *Gate) Renew(ctx context.Context, ttl time.Duration, request func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t := &ticket{lane: renewalLane, patience: almost(HedgeDelay(ttl)), cancel: cancel}
+	if err := g.enter(ctx, t); err != nil {
+		return err
+	}
+	err := request(ctx)
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.leave(t, isResponse(ctx, err))
+	g.admit()
+	return err
+}
+
+func (g *Gate) runTimed(ctx context.Context, l lane, request func(context.Context) error) error {
+	t := &ticket{lane: l}
+	if err := g.enter(ctx, t); err != nil {
+		return err
+	}
+	ctx, cancel := WithRequestTimeout(ctx)
+	defer cancel()
+	err := request(ctx)
+	timedOut := err != nil && TimedOut(ctx)
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	defer g.admit()
+	g.leave(t, isResponse(ctx, err))
+	if !timedOut {
+		return err
+	}
+	recently := Now().Add(-almost(RequestTimeout))
+	switch {
+	case g.quietSince <= recently:
+		g.reportSilence()
+		g.rejectWaiting(releaseLane)
+		g.rejectWaiting(otherLane)
+	case t.admittedAt > recently && g.answeredAt > recently:
+		// The store is responding, and the caller's attempt ran out of time because it was admitted late.
+		return g.busyError()
+	}
+	return err
+}
+
+// almost returns a little less than d. The gate starts its clock slightly later than its caller, whose timer for the
+// same duration therefore fires first.
+func almost(d time.Duration) time.Duration { return d - d/10 }
+
+// isResponse reports whether err, the result of a request made with ctx, came from the server.
+func isResponse(ctx context.Context, err error) bool {
+	return err == nil || endCause(ctx) == nil && !IsOutage(err)
+}
+
+func (g *Gate) busyError() error {
+	return fmt.Errorf("%w: this client has too many requests in flight for its %d slots", ErrRefused, g.slots)
+}
+
+// enter blocks until t is admitted, or returns why it was not.
+func (g *Gate) enter(ctx context.Context, t *ticket) error {
+	if err := ctx.Err(); err != nil {
+		return Classify(err)
+	}
+	if g.join(t) {
+		return nil
+	}
+	var giveUp <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok && t.lane != renewalLane {
+		giveUp = time.After(time.Until(deadline) / 2)
+	}
+	select {
+	case err := <-t.decided:
+		return err
+	case <-giveUp:
+	case <-ctx.Done():
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	select {
+	case err := <-t.decided: // at the last moment
+		return err
+	default:
+		g.waiting[t.lane].Remove(t.element)
+		return g.busyError()
+	}
+}
+
+// join adds t to its lane and reports whether it was admitted at once.
+func (g *Gate) join(t *ticket) (admitted bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if t.lane == renewalLane {
+		g.checkOverdueRenewals()
+	}
+	if g.hasRoom(t.lane) {
+		g.start(t)
+		return true
+	}
+	t.decided = make(chan error, 1)
+	t.element = g.waiting[t.lane].PushBack(t)
+	return false
+}
+
+// The remaining methods require g.mu.
+
+// checkOverdueRenewals prepares for a new renewal, which may be the hedge of one that has had no response.
+func (g *Gate) checkOverdueRenewals() {
+	now := Now()
+	var newest *ticket
+	for e := g.running[renewalLane].Front(); e != nil; e = e.Next() {
+		t := ticketOf(e)
+		if t.cancel == nil || now.Sub(t.admittedAt) < t.patience {
+			continue
+		}
+		newest = t
+		if g.quietSince <= t.admittedAt {
+			g.reportSilence()
+		}
+	}
+	// On a slow network, the oldest renewal is the closest to its response.
+	if newest != nil && !g.hasRoom(renewalLane) {
+		newest.cancel()
+		newest.cancel = nil
+	}
+}
+
+func (g *Gate) reportSilence() {
+	g.quietSince = Now()
+	if g.onSilence != nil {
+		g.onSilence()
+	}
+}
+
+func (g *Gate) inFlight() int {
+	return g.running[renewalLane].Len() + g.running[releaseLane].Len() + g.running[otherLane].Len()
+}
+
+func (g *Gate) hasRoom(l lane) bool {
+	if g.inFlight() >= g.slots {
+		return false
+	}
+	if l == renewalLane {
+		return true
+	}
+	reserved := max(g.slots/4, 1)
+	unreservedInFlight := g.running[releaseLane].Len() + g.running[otherLane].Len()
+	return unreservedInFlight < max(g.slots-reserved, 1) && g.running[l].Len() < max(g.slots/2, 1)
+}
+
+func (g *Gate) start(t *ticket) {
+	t.admittedAt = Now()
+	if g.inFlight() == 0 {
+		g.quietSince = t.admittedAt
+	}
+	t.element = g.running[t.lane].PushBack(t)
+}
+
+// leave frees the slot of a finished request. The caller must then call admit.
+func (g *Gate) leave(t *ticket, answered bool) {
+	g.running[t.lane].Remove(t.element)
+	if answered {
+		g.answeredAt = Now()
+		g.quietSince = g.answeredAt
+	}
+}
+
+// admit fills the free slots with waiting requests.
+func (g *Gate) admit() {
+	for l := range lanes {
+		queue := &g.waiting[l]
+		for queue.Len() > 0 && g.hasRoom(l) {
+			t := ticketOf(queue.Front())
+			queue.Remove(t.element)
+			g.start(t)
+			t.decided <- nil
+		}
+	}
+}
+
+// rejectWaiting fails the requests that wait in a lane. Otherwise a crowd would learn of an outage a few at a time.
+func (g *Gate) rejectWaiting(l lane) {
+	for e := g.waiting[l].Front(); e != nil; e = e.Next() {
+		ticketOf(e).decided <- errSilent
+	}
+	g.waiting[l].Init()
+}
+
+func ticketOf(e *list.Element) *ticket {
+	t, _ := e.Value.(*ticket)
+	return t
+}

@@ -7,71 +7,202 @@ import (
 	"time"
 )
 
-// maxConcurrentReleases keeps a backlog of releases from crowding out renewals when a store recovers.
-const maxConcurrentReleases = 32
+const (
+	maxReleaseWorkers = 16
 
-// Releaser releases holds and queue entries in the background. Use it to clean up after an abandoned Acquire or to
-// retry a failed Release.
+	// maxSpeculativeReleases bounds the memory that failed acquires use during an outage, to a few megabytes.
+	maxSpeculativeReleases = 10_000
+
+	// releaseAttemptTimeout allows for a release that takes several requests over a slow network.
+	releaseAttemptTimeout = 4 * RequestTimeout
+
+	releaseRetryDelay  = 200 * time.Millisecond
+	releaseRepeatDelay = time.Second
+)
+
+// Releaser releases holds and queue entries in the background, with a fixed number of goroutines. Use it to clean up
+// after a failed Acquire or to retry a failed Release. It is safe for concurrent use.
+//
+// While the store is unavailable, the Releaser retries each release for up to one TTL. It repeats a successful release
+// after a second, because an Acquire that was still in flight may reach the server after the first one. The owner must
+// therefore not be used again.
+//
+// When it gives up on a release, it calls [Store.Release] with a canceled context, so that the driver can free its
+// local state and stop keeping the entry alive.
 type Releaser struct {
-	store   Store
-	slots   chan struct{}
-	closing chan struct{}
-	ctx     context.Context
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	store  Store
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu          sync.Mutex
+	certain     fifo // entries that the store is known to have, and that may be blocking other clients
+	speculative fifo // entries that the store may never have received
+	repeats     fifo // in order of repeatAt
+	repeatTimer *time.Timer
+	workers     int
+	closing     bool
+}
+
+// A cleanup is one pending release.
+type cleanup struct {
+	hold        *Hold
+	keepUntil   Instant // when a delayed release should free the lock
+	giveUpAt    Instant
+	repeatAt    Instant // 0 until the store has responded once
+	speculative bool
+}
+
+type fifo []*cleanup
+
+func (q *fifo) push(c *cleanup) { *q = append(*q, c) }
+
+func (q *fifo) pop() *cleanup {
+	c := (*q)[0]
+	(*q)[0] = nil
+	*q = (*q)[1:]
+	return c
 }
 
 // NewReleaser returns a Releaser for s. Close it before closing s.
 func NewReleaser(s Store) *Releaser {
-	r := &Releaser{store: s, slots: make(chan struct{}, maxConcurrentReleases), closing: make(chan struct{})}
+	r := &Releaser{store: s}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
-// Release starts releasing h, with a delay as in [Store.Release], and returns immediately. While the store is
-// unavailable, it retries for up to one TTL. It repeats the release after a second, because an Acquire that was
-// still in flight may reach the server after the first one. The owner must therefore not be used again.
-func (r *Releaser) Release(h *Hold, delay time.Duration) {
-	start := Now()
-	r.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(r.ctx, max(h.TTL, RequestTimeout))
-		defer cancel()
-		if !r.retry(ctx, h, start.Add(delay)) {
+// Release starts releasing h, with a delay as in [Store.Release], and returns without waiting for the store.
+func (r *Releaser) Release(h *Hold, delay time.Duration) { r.enqueue(newCleanup(h, delay)) }
+
+// Abandon starts cleaning up after a call to [Store.Acquire] whose caller has given up, and returns without waiting
+// for the store. Its arguments are the request and the results of that call. If the caller made several calls with the
+// same owner, it passes the last result other than a non-waiting ErrHeld, which leaves nothing behind.
+//
+// After [ErrUnavailable], the request may never have arrived. Such cleanups come after all others, and the Releaser
+// gives up on the oldest when 10,000 are pending.
+func (r *Releaser) Abandon(request *Request, h *Hold, err error) {
+	if h == nil {
+		rejected := errors.Is(err, ErrInvalid) || errors.Is(err, ErrUnsupported)
+		neverQueued := errors.Is(err, ErrHeld) && !request.Wait
+		if rejected || neverQueued {
 			return
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-r.closing:
-		}
-		r.retry(ctx, h, start.Add(delay))
-	})
+		h = &Hold{Request: *request}
+	}
+	c := newCleanup(h, 0)
+	c.speculative = errors.Is(err, ErrUnavailable)
+	r.enqueue(c)
 }
 
-// retry calls Store.Release until the store responds or ctx is done, and reports whether it responded. It makes one
-// call even if ctx is already done, so that the driver can free its local state.
-func (r *Releaser) retry(ctx context.Context, h *Hold, expiry Instant) bool {
-	select {
-	case r.slots <- struct{}{}:
-		defer func() { <-r.slots }()
-	case <-ctx.Done():
+func newCleanup(h *Hold, delay time.Duration) *cleanup {
+	now := Now()
+	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: now.Add(max(h.TTL, RequestTimeout))}
+}
+
+// enqueue adds a release to its queue, or schedules its repetition.
+func (r *Releaser) enqueue(c *cleanup) {
+	var evicted *cleanup
+	r.mu.Lock()
+	switch {
+	case c.repeatAt > Now():
+		r.repeats.push(c)
+	case c.speculative:
+		r.speculative.push(c)
+		if len(r.speculative) > maxSpeculativeReleases {
+			evicted = r.speculative.pop()
+		}
+	default:
+		r.certain.push(c)
 	}
-	for {
-		attempt, cancel := context.WithTimeout(ctx, RequestTimeout)
-		err := r.store.Release(attempt, h, max(expiry.Sub(Now()), 0))
+	r.dispatch()
+	r.mu.Unlock()
+
+	if evicted != nil {
+		r.giveUp(evicted)
+	}
+}
+
+// dispatch queues the repetitions that are due and starts workers as needed. The caller must hold r.mu.
+func (r *Releaser) dispatch() {
+	for len(r.repeats) > 0 && (r.closing || r.repeats[0].repeatAt <= Now()) {
+		c := r.repeats.pop()
+		c.repeatAt = min(c.repeatAt, Now())
+		r.speculative.push(c)
+	}
+	if len(r.repeats) > 0 && r.repeatTimer == nil {
+		r.repeatTimer = time.AfterFunc(r.repeats[0].repeatAt.Sub(Now()), func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.repeatTimer = nil
+			r.dispatch()
+		})
+	}
+	for range min(len(r.certain)+len(r.speculative), maxReleaseWorkers-r.workers) {
+		r.workers++
+		r.wg.Go(r.work)
+	}
+}
+
+// work performs releases until none is ready.
+func (r *Releaser) work() {
+	for c := r.next(); c != nil; c = r.next() {
+		if r.ctx.Err() != nil || Now() >= c.giveUpAt {
+			r.giveUp(c)
+			continue
+		}
+		ctx, cancel := WithTimeout(r.ctx, min(c.giveUpAt.Sub(Now()), releaseAttemptTimeout))
+		err := r.release(ctx, c)
 		cancel()
-		if !errors.Is(err, ErrUnavailable) {
-			return true
-		}
-		if !SleepJitter(ctx, 200*time.Millisecond) {
-			return false
+		switch {
+		case errors.Is(err, ErrUnavailable):
+			SleepJitter(r.ctx, releaseRetryDelay)
+			r.enqueue(c)
+		case c.repeatAt == 0:
+			c.repeatAt = Now().Add(releaseRepeatDelay)
+			c.giveUpAt = max(c.giveUpAt, c.repeatAt.Add(RequestTimeout))
+			c.speculative = true
+			r.enqueue(c)
 		}
 	}
 }
 
-// Close waits for pending releases, and cancels them when ctx is done. Release must not be called after Close.
+// next returns the most urgent release. If there is none, it returns nil and the calling worker must exit.
+func (r *Releaser) next() *cleanup {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case len(r.certain) > 0:
+		return r.certain.pop()
+	case len(r.speculative) > 0:
+		return r.speculative.pop()
+	}
+	r.workers--
+	return nil
+}
+
+func (r *Releaser) release(ctx context.Context, c *cleanup) error {
+	return r.store.Release(ctx, c.hold, max(c.keepUntil.Sub(Now()), 0))
+}
+
+func (r *Releaser) giveUp(c *cleanup) {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = r.release(ctx, c)
+}
+
+// Close waits for pending releases, and gives up on them when ctx is done. Release and Abandon must not be called
+// after Close.
 func (r *Releaser) Close(ctx context.Context) {
-	close(r.closing)
-	defer context.AfterFunc(ctx, r.cancel)()
+	r.mu.Lock()
+	r.closing = true
+	if r.repeatTimer != nil {
+		r.repeatTimer.Stop()
+	}
+	r.dispatch()
+	r.mu.Unlock()
+
+	stop := context.AfterFunc(ctx, r.cancel)
+	defer stop()
 	r.wg.Wait()
 	r.cancel()
 }

@@ -112,14 +112,14 @@ func (c *Client) newAcquisition(name string, opts []AcquireOption) (*acquisition
 	for _, opt := range opts {
 		opt(&a.acquireOptions)
 	}
-	a.request = driver.Request{Owner: driver.NewOwner(), Label: a.label, TTL: a.ttl}
+	a.request = driver.Request{Owner: driver.NewOwner(), Label: a.label, Limit: driver.ExclusiveLimit, TTL: a.ttl}
 	if name != "" { // the prefix alone is not a name
 		a.request.Name = c.opts.Prefix + name
 	}
 	var limitErr, waitErr error
 	switch {
 	case a.shared:
-		a.request.Limit = -1
+		a.request.Limit = driver.SharedLimit
 	case a.limit < 1:
 		limitErr = fmt.Errorf("%w limit %d: must be at least 1", ErrInvalid, a.limit)
 	default:

@@ -132,8 +132,8 @@ func TestInspectAndBreak(t *testing.T) {
 		if wantErr(t, err); r.Holders[0].Token != l.Token() {
 			t.Errorf("%+v", r)
 		}
-		wantErr(t, a.Break(t.Context(), "x/1", "somebody"), holdfast.ErrLost)
-		wantErr(t, a.Break(t.Context(), "x/1", r.Holders[0].Owner))
+		wantErr(t, a.Break(t.Context(), "x/1", "somebody", ""), holdfast.ErrLost)
+		wantErr(t, a.Break(t.Context(), "x/1", r.Holders[0].Owner, ""))
 		if d := waitDone(l.Context()); d > ttl/2 {
 			t.Errorf("loss detected after %v", d)
 		}
@@ -285,7 +285,7 @@ func TestHoldWithoutExpiry(t *testing.T) {
 		}
 		r, err := c.Inspect(t.Context(), "a")
 		wantErr(t, err)
-		wantErr(t, c.Break(t.Context(), "a", r.Holders[0].Owner))
+		wantErr(t, c.Break(t.Context(), "a", r.Holders[0].Owner, ""))
 		if d := waitDone(l.Context()); d > ttl/2 {
 			t.Errorf("loss detected after %v", d)
 		}

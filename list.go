@@ -79,14 +79,15 @@ func (c *Client) addLocalState(info *LockInfo) {
 	}
 }
 
-// Break forcibly removes a holder or waiter from the named lock. Use [Client.Inspect] to find its owner.
+// Break forcibly removes a holder or waiter from the named lock. Use [Client.Inspect] to find its owner. A
+// daemon records the reason, which may be empty, in its audit log; other stores ignore it.
 //
 // A holder notices the loss at its next renewal, within about a third of its TTL. Until then it may run alongside
 // the next holder, and only fencing tokens protect the resource.
 //
 // Break returns [ErrLost] if owner neither holds nor waits for the lock, and [ErrUnsupported] on stores without
 // [StoreInfo.Break].
-func (c *Client) Break(ctx context.Context, name, owner string) error {
+func (c *Client) Break(ctx context.Context, name, owner, reason string) error {
 	info, err := c.Inspect(ctx, name)
 	if err != nil {
 		return err
@@ -101,6 +102,6 @@ func (c *Client) Break(ctx context.Context, name, owner string) error {
 		return c.wrap("break", name, err)
 	}
 	defer end()
-	request := driver.Request{Name: c.opts.Prefix + name, Owner: owner, Limit: contenders[i].Limit}
-	return c.wrap("break", name, c.store.Release(ctx, &driver.Hold{Request: request}, 0))
+	request := &driver.BreakRequest{Name: c.opts.Prefix + name, Owner: owner, Limit: contenders[i].Limit, Reason: reason}
+	return c.wrap("break", name, c.store.Break(ctx, request))
 }

@@ -16,23 +16,26 @@ import (
 // A server that cannot accept writes, such as a replica or a member cut off from its majority, must never grant or
 // confirm a lock. The driver returns ErrUnavailable and looks for the primary on the next call.
 //
+// A renewal or release must never wait behind other requests, for a connection or anything else; see [Gate]. Errors
+// from the network go through [Classify], and only a call that [TimedOut] is evidence that a server has failed.
+//
 // A driver does not log, and any goroutine it starts must exit on Close.
 type Store interface {
 	// Acquire obtains the lock r.Name for r.Owner. If the lock is taken, it returns ErrHeld or, with r.Wait, joins
-	// the queue and blocks until the lock is granted or ctx is done. It returns ErrInvalid for a TTL outside the range
-	// reported by Info, and ErrUnsupported for a Limit or a detached hold that the store does not offer.
+	// the queue and blocks until the lock is granted or ctx is done. It first rejects what [Info.Check] does.
 	//
 	// While it waits, Acquire refreshes and verifies its queue entry at least every third of the TTL, unless the wait
-	// is a call blocked in the server. When ctx is done, the error matches ErrHeld if the store has reported the lock
-	// as taken, and ErrUnavailable if the store has not responded.
+	// is a call blocked in the server. What that costs must not depend on the length of the queue. When ctx is done,
+	// the error matches ErrHeld if the store has reported the lock as taken, and ErrUnavailable if the store has not
+	// responded.
 	//
 	// Acquire is idempotent: a retry with the same owner keeps its queue position, or returns the existing hold after
 	// extending it as Renew would. A store with Info.Detach returns ErrLimitChanged if the retry has another Limit.
 	//
-	// A driver need not clean up after a failed Acquire. A caller that gives up calls Release. If Acquire returned a
-	// Hold alongside the error (such as a connection whose wait was canceled), the caller passes that Hold; otherwise
-	// it passes one that contains only the Request. The exception is ErrHeld without r.Wait and without a Hold, which
-	// must leave nothing behind.
+	// A driver need not clean up after a failed Acquire. A caller that gives up calls [Releaser.Abandon], which
+	// releases the Hold that Acquire returned alongside the error (such as a connection whose wait was canceled), or
+	// else one that contains only the Request. The exception is ErrHeld without r.Wait and without a Hold, which must
+	// leave nothing behind.
 	Acquire(ctx context.Context, r *Request) (*Hold, error)
 
 	// Renew sets the expiry of each hold to the later of its current expiry and now plus its TTL. It never shortens
@@ -42,22 +45,30 @@ type Store interface {
 	// The result has one error per hold, in order: nil if a request sent during this call confirmed the hold, ErrLost
 	// if the hold no longer exists, and any other error if the outcome is unknown.
 	//
+	// Renew waits for the response until ctx is done, without a timeout of its own, because a late confirmation still
+	// counts. Unless the store is connection-bound, the caller sends another Renew for the same holds after
+	// [HedgeDelay], which must not wait for the first. A hold that is blocked in the server must not block the others.
+	//
 	// The caller may pass a copy of a hold with a different TTL, or with Detached newly set. Renew then moves the hold
 	// to that TTL, or out of this client's session, without affecting other holds. A detached hold may come from
 	// another client, in which case its State is nil.
 	Renew(ctx context.Context, holds []*Hold) []error
 
 	// Release removes the owner's hold or queue entry, and returns ErrLost if there is none. It may run concurrently
-	// with a Renew of the same hold. For a forced release, h has only Name, Owner and Limit set; a store without
-	// Info.Break then returns ErrUnsupported. If Release fails, the driver's session must not keep the hold alive.
+	// with a Renew of the same hold. If Release fails, even because ctx was done before it started, the driver's
+	// session must not keep the hold alive.
 	//
 	// A positive delay keeps the lock taken for that long, even if this client exits. In one atomic step, the store
 	// retires the owner, so that any later Renew or Release returns ErrLost, and sets the expiry to now plus delay,
 	// which may be earlier or later than before. The delay is rounded up to the store's granularity, and waiters
-	// notice the new expiry promptly. List reports the hold under a different owner, which a forced release accepts.
+	// notice the new expiry promptly. List reports the hold under a different owner, which Break accepts.
 	// A queue entry is removed at once, whatever the delay. A store without Info.Detach returns ErrUnsupported for a
 	// positive delay and leaves the hold unchanged.
 	Release(ctx context.Context, h *Hold, delay time.Duration) error
+
+	// Break forcibly removes a holder or waiter, which may belong to any client. It returns ErrLost if there is no such
+	// contender, and ErrUnsupported if the store lacks Info.Break.
+	Break(ctx context.Context, r *BreakRequest) error
 
 	// List yields the locks that have holders or waiters and whose names begin with prefix. With exact, it looks up
 	// only the lock named prefix, without scanning. It reads in pages so that it never stalls the server. A store

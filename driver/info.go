@@ -2,6 +2,7 @@ package driver
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -10,6 +11,9 @@ import (
 type Info struct {
 	Name  string // the kind of store, such as "redis"
 	Class Class
+
+	// Unopened reports that the store has not been reached yet, so that its capabilities are unknown. See [OpenLazy].
+	Unopened bool
 
 	// Location describes where the locks are kept, such as "database shop, schema public". It is empty if the
 	// URL alone determines that.
@@ -23,9 +27,12 @@ type Info struct {
 	MaxRenewBatch int
 
 	// ConnectionBound reports that each hold has its own connection or open file and ends when that is closed.
-	// Canceling a request would close the connection, so a renewal may run until the lease's deadline instead of
-	// timing out after [RequestTimeout].
+	// Canceling a request would close the connection, so the caller neither cancels nor hedges a renewal.
 	ConnectionBound bool
+
+	// AttemptTimeout is how long a caller allows for an Acquire that does not wait, including retries. Zero means
+	// [RequestTimeout]. Only a store that tries other stores in turn needs more.
+	AttemptTimeout time.Duration
 
 	Shared     bool // supports shared locks
 	Semaphores bool // supports limits greater than 1
@@ -54,6 +61,35 @@ func (i *Info) CheckTTL(ttl time.Duration) error {
 			"open another client to use a different TTL", ErrInvalid, ttl, shortest)
 	}
 	return fmt.Errorf("%w TTL %v: must be between %v and %v", ErrInvalid, ttl, shortest, longest)
+}
+
+// Check returns an error matching [ErrUnsupported] if r asks for a lock mode or a detached hold that the store does
+// not offer, and one matching [ErrInvalid] if its limit or TTL is out of range.
+func (i *Info) Check(r *Request) error {
+	switch {
+	case r.Shared() && !i.Shared:
+		return fmt.Errorf("%w: shared locks", ErrUnsupported)
+	case r.Limit > ExclusiveLimit && !i.Semaphores:
+		return fmt.Errorf("%w: semaphores (limit %d)", ErrUnsupported, r.Limit)
+	case r.Detached && !i.Detach:
+		return ErrNoDetach
+	}
+	return errors.Join(checkLimit(r.Limit), i.CheckTTL(r.TTL))
+}
+
+// ErrNoDetach is the [ErrUnsupported] for a detached hold or a delayed release in a store without Info.Detach.
+var ErrNoDetach = fmt.Errorf("%w: its locks cannot outlive the client", ErrUnsupported)
+
+// CheckDelay returns an error unless [Store.Release] accepts delay: [ErrNoDetach] for a positive delay in a store
+// without Info.Detach, and an error matching [ErrInvalid] if it is negative or exceeds the longest TTL.
+func (i *Info) CheckDelay(delay time.Duration) error {
+	if delay > 0 && !i.Detach {
+		return ErrNoDetach
+	}
+	if _, longest := i.TTLRange(); delay < 0 || delay > longest {
+		return fmt.Errorf("%w delay %v: must be between 0 and %v", ErrInvalid, delay, longest)
+	}
+	return nil
 }
 
 // SessionTTLError is the [ErrInvalid] returned when a store cannot be opened because the server's session settings

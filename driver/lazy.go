@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -13,45 +14,75 @@ const reopenInterval = time.Second
 
 // OpenLazy calls open and returns its result, unless it fails with [ErrUnavailable]. In that case OpenLazy returns a
 // store that calls open again when it is used, at most once a second. Until a call succeeds, the store's methods
-// return the latest error and its Info is the zero value.
+// return the latest error and its Info is Unopened.
 func OpenLazy(ctx context.Context, open func(context.Context) (Store, error)) (Store, error) {
 	s, err := open(ctx)
 	if !errors.Is(err, ErrUnavailable) {
 		return s, err
 	}
-	return &lazyStore{open: open, opening: make(chan struct{}, 1), err: err, retryAt: Now().Add(reopenInterval)}, nil
+	l := &lazyStore{open: open, err: err, retryAt: Now().Add(reopenInterval)}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	return l, nil
 }
 
 type lazyStore struct {
 	open  func(context.Context) (Store, error)
 	store atomic.Pointer[Store] // nil until open succeeds
 
-	opening chan struct{} // a cancelable mutex for the fields below
-	err     error
+	// Opening takes many round trips, so it must not depend on the patience of the caller that happens to start it.
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu      sync.Mutex
+	opening chan struct{} // closed when the call to open in progress ends; nil if there is none
+	err     error         // from the latest call to open that failed
 	retryAt Instant
 }
 
+// get returns the store, opening it if necessary.
 func (l *lazyStore) get(ctx context.Context) (Store, error) {
 	if s := l.store.Load(); s != nil {
 		return *s, nil
 	}
-	select {
-	case l.opening <- struct{}{}:
-		defer func() { <-l.opening }()
-	case <-ctx.Done():
-		return nil, errors.Join(ErrUnavailable, ctx.Err())
-	}
-	if l.err != nil && Now() >= l.retryAt {
-		s, err := l.open(ctx)
-		if err == nil {
-			l.store.Store(&s)
+	if opening := l.startOpening(); opening != nil {
+		select {
+		case <-opening:
+		case <-ctx.Done():
 		}
-		l.err, l.retryAt = err, Now().Add(reopenInterval)
 	}
-	if l.err != nil {
-		return nil, l.err
+	if s := l.store.Load(); s != nil {
+		return *s, nil
 	}
-	return *l.store.Load(), nil
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return nil, l.err
+}
+
+// startOpening returns the channel of the call to open in progress, starting one if it is due.
+func (l *lazyStore) startOpening() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.opening == nil && Now() >= l.retryAt {
+		l.opening = make(chan struct{})
+		l.retryAt = Never
+		l.wg.Go(l.reopen)
+	}
+	return l.opening
+}
+
+func (l *lazyStore) reopen() {
+	s, err := l.open(l.ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err == nil {
+		l.store.Store(&s)
+	} else {
+		l.err = err
+		l.retryAt = Now().Add(reopenInterval)
+	}
+	close(l.opening)
+	l.opening = nil
 }
 
 func (l *lazyStore) Acquire(ctx context.Context, r *Request) (*Hold, error) {
@@ -83,6 +114,14 @@ func (l *lazyStore) Release(ctx context.Context, h *Hold, delay time.Duration) e
 	return s.Release(ctx, h, delay)
 }
 
+func (l *lazyStore) Break(ctx context.Context, r *BreakRequest) error {
+	s, err := l.get(ctx)
+	if err != nil {
+		return err
+	}
+	return s.Break(ctx, r)
+}
+
 func (l *lazyStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error] {
 	s, err := l.get(ctx)
 	if err != nil {
@@ -95,13 +134,12 @@ func (l *lazyStore) Info() Info {
 	if s := l.store.Load(); s != nil {
 		return (*s).Info()
 	}
-	return Info{}
+	return Info{Name: "unavailable store", Unopened: true}
 }
 
 func (l *lazyStore) Close() error {
-	l.opening <- struct{}{}
-	defer func() { <-l.opening }()
-	l.retryAt = Never
+	l.cancel()
+	l.wg.Wait()
 	if s := l.store.Load(); s != nil {
 		return (*s).Close()
 	}

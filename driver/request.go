@@ -23,9 +23,15 @@ const (
 	DefaultTTL = 30 * time.Second
 	MaxTTL     = 24 * time.Hour
 
-	// MaxToken is the largest fencing token a store may return. The client uses the remaining 8 bits to number
-	// hand-offs between its goroutines.
-	MaxToken uint64 = 1<<56 - 1
+	// MaxToken is the largest fencing token a store may return. The client appends 8 bits to number
+	// hand-offs between its goroutines, and the result fits a signed 64-bit integer.
+	MaxToken uint64 = 1<<55 - 1
+)
+
+// The values of [Request.Limit] other than the size of a semaphore.
+const (
+	ExclusiveLimit = 1
+	SharedLimit    = -1
 )
 
 // Request describes one acquisition of a lock.
@@ -34,8 +40,8 @@ type Request struct {
 	Owner string // identifies the acquisition across retries: OwnerLen ASCII letters, digits, '-' or '_'
 	Label string // human-readable holder name: UTF-8 without control characters, at most MaxLabelLen bytes
 
-	// Limit is the number of concurrent holders allowed: 0 or 1 for an exclusive lock, n for a semaphore, and -1 for
-	// a shared lock. [CountHolders] defines how different limits on one lock interact.
+	// Limit is the number of concurrent holders allowed: [ExclusiveLimit], [SharedLimit], or n for a semaphore. It
+	// is never 0. [CountHolders] defines how different limits on one lock interact.
 	Limit int
 
 	// TTL is how long the store keeps the hold or queue entry without a renewal. It may differ between requests. A
@@ -62,23 +68,42 @@ func NewOwner() string {
 func (r *Request) ID() string { return r.Owner + r.Name }
 
 // Exclusive reports whether r asks for an exclusive lock.
-func (r *Request) Exclusive() bool { return r.Limit == 0 || r.Limit == 1 }
+func (r *Request) Exclusive() bool { return r.Limit == ExclusiveLimit }
+
+// Shared reports whether r asks for a shared lock.
+func (r *Request) Shared() bool { return r.Limit == SharedLimit }
 
 // Validate checks the name, owner, label and limit, and returns an error matching [ErrInvalid] that lists every
-// problem. The valid TTLs depend on the store; see [Info.CheckTTL].
+// problem. The valid modes and TTLs depend on the store; see [Info.Check].
 func (r *Request) Validate() error {
-	var errs []error
-	if r.Name == "" {
-		errs = append(errs, fmt.Errorf("%w name: must not be empty", ErrInvalid))
+	return errors.Join(
+		CheckName(r.Name), checkOwner(r.Owner), checkLimit(r.Limit), CheckText("label", r.Label, MaxLabelLen),
+	)
+}
+
+// CheckName returns an error matching [ErrInvalid] unless name is a valid [Request.Name].
+func CheckName(name string) error {
+	if name == "" {
+		return fmt.Errorf("%w name: must not be empty", ErrInvalid)
 	}
-	if len(r.Owner) != OwnerLen || strings.ContainsFunc(r.Owner, invalidInOwner) {
-		errs = append(errs, fmt.Errorf("%w owner: must be %d letters, digits, hyphens or underscores", ErrInvalid, OwnerLen))
+	return CheckText("name", name, MaxNameLen)
+}
+
+// CheckTTL returns an error matching [ErrInvalid] if no store accepts ttl. See also [Info.CheckTTL].
+func CheckTTL(ttl time.Duration) error { return new(Info).CheckTTL(ttl) }
+
+func checkOwner(owner string) error {
+	if len(owner) != OwnerLen || strings.ContainsFunc(owner, invalidInOwner) {
+		return fmt.Errorf("%w owner: must be %d letters, digits, hyphens or underscores", ErrInvalid, OwnerLen)
 	}
-	if r.Limit < -1 || r.Limit > MaxLimit {
-		errs = append(errs, fmt.Errorf("%w limit %d: must be between 1 and %d", ErrInvalid, r.Limit, MaxLimit))
+	return nil
+}
+
+func checkLimit(limit int) error {
+	if limit != SharedLimit && (limit < 1 || limit > MaxLimit) {
+		return fmt.Errorf("%w limit %d: must be between 1 and %d", ErrInvalid, limit, MaxLimit)
 	}
-	errs = append(errs, CheckText("name", r.Name, MaxNameLen), CheckText("label", r.Label, MaxLabelLen))
-	return errors.Join(errs...)
+	return nil
 }
 
 func invalidInOwner(r rune) bool {
@@ -94,6 +119,20 @@ func CheckText(field, value string, maxLen int) error {
 			ErrInvalid, field, value, maxLen)
 	}
 	return nil
+}
+
+// BreakRequest identifies the holder or waiter that [Store.Break] removes.
+type BreakRequest struct {
+	Name   string
+	Owner  string // as reported by List
+	Limit  int    // as reported by List
+	Reason string // for the store's audit log, if it has one; may be empty
+}
+
+// Hold returns a hold that matches any grant to the contender. A store in which any client can release any hold
+// implements Break by releasing it.
+func (r *BreakRequest) Hold() *Hold {
+	return &Hold{Request: Request{Name: r.Name, Owner: r.Owner, Limit: r.Limit}}
 }
 
 // Hold is a granted request. Callers may copy it, so a driver keeps any mutable data behind State.

@@ -38,8 +38,7 @@ func New() *Store {
 func (s *Store) Lose(name string) {
 	for r := range s.Store.List(context.Background(), name, true) { //nolint:errcheck // memlock never fails
 		for _, p := range r.Holders {
-			request := driver.Request{Name: name, Owner: p.Owner, Limit: p.Limit}
-			_ = s.Store.Release(context.Background(), &driver.Hold{Request: request}, 0)
+			_ = s.Store.Break(context.Background(), &driver.BreakRequest{Name: name, Owner: p.Owner, Limit: p.Limit})
 		}
 	}
 }
@@ -97,6 +96,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 		return driver.ErrUnavailable
 	}
 	return s.Store.Release(ctx, h, delay)
+}
+
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
 }
 
 // List implements [driver.Store].

@@ -158,7 +158,7 @@ func TestClientBreak(t *testing.T) {
 	locks := openClient(t, "holdfast://:admin@"+listen(t, d.Handler()))
 	info, err := locks.Inspect(t.Context(), "a")
 	must(t, err)
-	must(t, locks.Break(daemonlock.WithBreakReason(t.Context(), "stuck"), "a", info.Holders[0].Owner))
+	must(t, locks.Break(t.Context(), "a", info.Holders[0].Owner, "stuck"))
 	equal(t, "reason", d.get(200, "/v1/audit").Records[0].Reason, "stuck")
 	d.post(200, "/v1/acquire", `{"name":"a"}`)
 }

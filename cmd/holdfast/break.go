@@ -10,7 +10,6 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
-	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 type breakOptions struct {
@@ -71,7 +70,7 @@ func (a *app) breakLock(cmd *cobra.Command, name string, o *breakOptions) error 
 		return &message{Exit: exitUsage, Event: "usage", Name: name, Text: text}
 	}
 	holder := &lock.Holders[i]
-	switch err := c.Break(daemonlock.WithBreakReason(a.ctx, o.reason), name, holder.Owner); {
+	switch err := c.Break(a.ctx, name, holder.Owner, o.reason); {
 	case errors.Is(err, holdfast.ErrLost):
 		return &message{Exit: exitFailure, Event: "unchanged", Name: name, Text: "that holder no longer has the lock"}
 	case err != nil:

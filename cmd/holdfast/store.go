@@ -60,7 +60,7 @@ func (a *app) openStore(o *lockOptions) (driver.Store, error) {
 		return fallback.New(primary, reportingStore{secondary, a, "using the fallback store for"}), nil
 	}
 	err = fmt.Errorf("--fallback: %w", err)
-	if primaryIsOpen := primary.Info().Name != ""; primaryIsOpen && errors.Is(err, driver.ErrUnavailable) {
+	if !primary.Info().Unopened && errors.Is(err, driver.ErrUnavailable) {
 		a.inform(&message{Event: "warning", Text: errorText(err)})
 		return primary, nil
 	}

@@ -109,7 +109,9 @@ func checkStoreURL(url string) error {
 func (a *app) checkNames(names ...string) error {
 	var errs []error
 	for _, name := range names {
-		r := driver.Request{Name: a.prefix + name, Owner: strings.Repeat("0", driver.OwnerLen)}
+		r := driver.Request{
+			Name: a.prefix + name, Owner: strings.Repeat("0", driver.OwnerLen), Limit: driver.ExclusiveLimit,
+		}
 		errs = append(errs, r.Validate())
 	}
 	return errors.Join(errs...)

@@ -66,6 +66,10 @@ func (b *broken) Release(ctx context.Context, h *driver.Hold, delay time.Duratio
 	return b.fault.release(ctx, b.Store, h)
 }
 
+func (b *broken) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return b.Release(ctx, r.Hold(), 0)
+}
+
 // inspect returns the state of a lock, which is empty if the lock is free.
 func inspect(ctx context.Context, s driver.Store, name string) (r driver.LockInfo) {
 	for r = range s.List(ctx, name, true) {
@@ -132,7 +136,7 @@ func init() {
 				errs := s.Renew(ctx, holds)
 				for i, h := range holds {
 					if errors.Is(errs[i], driver.ErrLost) {
-						_, errs[i] = s.Acquire(ctx, &driver.Request{Name: h.Name, Owner: h.Owner, TTL: h.TTL})
+						_, errs[i] = s.Acquire(ctx, &driver.Request{Name: h.Name, Owner: h.Owner, TTL: h.TTL, Limit: 1})
 					}
 				}
 				return errs

@@ -132,7 +132,7 @@ func delayedReleaseOutlivesClient(t *test) {
 	t.check("delayed Release", a.Release(t.ctx, h, delay))
 	t.wantLost("Renew after a delayed release", a.renew(t.ctx, h))
 	t.wantLost("Release after a delayed release", a.Release(t.ctx, h, 0))
-	t.wantLost("Release by owner after a delayed release", b.Release(t.ctx, forced(h), 0))
+	t.wantLost("Release by owner after a delayed release", b.Break(t.ctx, forced(h)))
 	t.wantLost("second delayed Release", b.Release(t.ctx, fromHandle(h), longTTL))
 	if _, err := a.Acquire(t.ctx, &h.Request); !errors.Is(err, driver.ErrHeld) {
 		t.Errorf("Acquire by the retired owner = %v, want %v", err, driver.ErrHeld)
@@ -159,7 +159,7 @@ func forcedReleaseEndsDelay(t *test) {
 	if owner := info.Holders[0].Owner; !driver.IsRetired(owner) {
 		t.Errorf("owner during the delay = %q, want one from driver.NewRetiredOwner", owner)
 	}
-	t.check("Break", operator.Break(t.ctx, h.Name, info.Holders[0].Owner))
+	t.check("Break", operator.Break(t.ctx, h.Name, info.Holders[0].Owner, ""))
 	t.mustRelease(c, t.mustAcquire(c, "job", 1))
 }
 

@@ -1,6 +1,7 @@
 package drivertest
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -42,7 +43,7 @@ func holderDetectsForcedRelease(t *test) {
 	h := t.mustAcquire(a, "job", 1)
 	waiting := t.acquireAsync(t.ctx, b, "job", 1)
 	t.awaitWaiters(b, "job", 1)
-	t.mustRelease(b, forced(h))
+	t.mustBreak(b, forced(h))
 	t.wantLost("Renew after a forced release", a.renew(t.ctx, h))
 	next := t.awaitGrant(waiting, "the waiter")
 	t.wantLost("Release after a forced release", a.Release(t.ctx, h, 0))
@@ -69,7 +70,7 @@ func tokensIncrease(t *test) {
 	if t.has&needBreak != 0 {
 		h := t.mustAcquire(a, "job", 1)
 		check(h, "a release")
-		t.mustRelease(b, forced(h))
+		t.mustBreak(b, forced(h))
 	}
 	if t.has&needExpiry != 0 {
 		check(t.mustAcquire(a, "job", 1), "a forced release")
@@ -81,8 +82,21 @@ func tokensIncrease(t *test) {
 }
 
 // forced returns the part of h that is available to a forced release.
-func forced(h *driver.Hold) *driver.Hold {
-	return &driver.Hold{Request: driver.Request{Name: h.Name, Owner: h.Owner, Limit: h.Limit}}
+func forced(h *driver.Hold) *driver.BreakRequest {
+	return &driver.BreakRequest{Name: h.Name, Owner: h.Owner, Limit: h.Limit}
+}
+
+// mustBreak forcibly removes a contender, retrying while the store is unavailable.
+func (t *test) mustBreak(c *client, r *driver.BreakRequest) {
+	t.Helper()
+	err := c.Break(t.ctx, r)
+	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(t.ctx, 20*time.Millisecond) {
+		err = c.Break(t.ctx, r)
+		if errors.Is(err, driver.ErrLost) {
+			return // an earlier attempt succeeded, but its response was lost
+		}
+	}
+	t.check("Break "+r.Name, err)
 }
 
 // ownerCanHoldTwoLocks checks that holds are identified by owner and name together.

@@ -240,7 +240,7 @@ func removedWaiterIsNotGranted(t *test) {
 		second := t.acquireAsync(t.ctx, a, name, 1)
 		t.awaitWaiters(a, name, 2)
 		owner := t.list(a, t.prefix+name, true)[0].Waiters[0].Owner
-		t.mustRelease(a, &driver.Hold{Request: driver.Request{Name: t.prefix + name, Owner: owner, Limit: limit}})
+		t.mustBreak(a, &driver.BreakRequest{Name: t.prefix + name, Owner: owner, Limit: limit})
 		t.mustRelease(a, holds...)
 		h := t.awaitGrant(second, "the second waiter")
 		t.wantStillWaiting(first, name, "the waiter was removed")

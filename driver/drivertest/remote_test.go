@@ -244,6 +244,10 @@ func (c *remoteClient) Release(ctx context.Context, h *driver.Hold, delay time.D
 	return decodeError(reply.Errs[0])
 }
 
+func (c *remoteClient) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return c.Release(ctx, r.Hold(), 0)
+}
+
 func (c *remoteClient) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
 		reply, err := c.do(ctx, &Call{Op: "list", Prefix: prefix, Exact: exact})

@@ -78,6 +78,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	})
 }
 
+// Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
+func (s *Store) Break(context.Context, *driver.BreakRequest) error {
+	return driver.ErrUnsupported
+}
+
 // List implements [driver.Store].
 func (s *Store) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnsupported) }

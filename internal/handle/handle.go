@@ -16,7 +16,7 @@ import (
 type payload struct {
 	Name  string        `json:"n"`
 	Owner string        `json:"o"`
-	Limit int           `json:"l,omitempty"`
+	Limit int           `json:"l"`
 	Token uint64        `json:"t,string"` // packed; see package token
 	TTL   time.Duration `json:"d"`
 	Label string        `json:"b"`

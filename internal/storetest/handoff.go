@@ -149,8 +149,8 @@ func (h *handOff) expired() {
 func (h *handOff) releaseHolder() { Check(h.t, h.store.Release(h.t.Context(), h.holder, 0)) }
 
 func (h *handOff) removeWaiter() {
-	r := driver.Request{Name: h.holder.Name, Owner: h.waiter.Owner, Limit: h.waiter.Limit}
-	Check(h.t, h.store.Release(h.t.Context(), &driver.Hold{Request: r}, 0))
+	r := &driver.BreakRequest{Name: h.holder.Name, Owner: h.waiter.Owner, Limit: h.waiter.Limit}
+	Check(h.t, h.store.Break(h.t.Context(), r))
 }
 
 // wantNewEntry checks that the waiter obtains the lock only by joining the queue again.

@@ -41,6 +41,7 @@ func Retry(f func() error) (err error) {
 func WaitRequest(tb testing.TB, name string) *driver.Request {
 	return &driver.Request{
 		Name: tb.Name() + "/" + name, Owner: "a_b-c_" + rand.Text()[:26], TTL: driver.DefaultTTL, Wait: true,
+		Limit: 1,
 	}
 }
 

@@ -41,7 +41,7 @@ const (
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.CheckTTL(r.TTL); err != nil {
+	if err := s.info.Check(r); err != nil {
 		return nil, err
 	}
 	// An interrupted wait must report whether the lock was held. Starting with a non-blocking attempt answers that,
@@ -169,30 +169,26 @@ func (s *Store) renew(ctx context.Context, ids []string) []error {
 	return errs
 }
 
-// Release implements [driver.Store]. A forced release requires the admin role.
+// Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	c := &call{path: "/v1/release", request: wire.ReleaseRequest{ID: leaseID(h), Delay: wire.ToMillis(delay)}}
-	if forced := h.TTL == 0; forced {
-		c = &call{path: "/v1/break", request: wire.BreakRequest{Name: h.Name, Owner: h.Owner, Reason: breakReason(ctx)}}
-	}
+	request := wire.ReleaseRequest{ID: leaseID(h), Delay: wire.ToMillis(delay)}
+	return s.remove(ctx, &call{path: "/v1/release", request: request})
+}
+
+// Break implements [driver.Store]. It requires the admin role. The daemon records the reason, of at most 1,000
+// characters, in its audit log.
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	request := wire.BreakRequest{Name: r.Name, Owner: r.Owner, Reason: cmp.Or(r.Reason, "no reason given")}
+	return s.remove(ctx, &call{path: "/v1/break", request: request})
+}
+
+// remove makes a call that ends a hold or a wait.
+func (s *Store) remove(ctx context.Context, c *call) error {
 	err := s.client.do(ctx, c)
 	if c.maybeTwice && errors.Is(err, driver.ErrLost) {
-		return nil // presumably released by the attempt whose response was lost
+		return nil // presumably removed by the attempt whose response was lost
 	}
 	return err
-}
-
-type breakReasonKey struct{}
-
-// WithBreakReason returns a context that makes [holdfast.Client.Break] record reason, of at most 1,000 characters, in
-// the daemon's audit log. Other stores ignore it.
-func WithBreakReason(ctx context.Context, reason string) context.Context {
-	return context.WithValue(ctx, breakReasonKey{}, reason)
-}
-
-func breakReason(ctx context.Context) string {
-	reason, _ := ctx.Value(breakReasonKey{}).(string)
-	return cmp.Or(reason, "no reason given")
 }
 
 // List implements [driver.Store]. A daemon with access tokens replaces each owner with a hash, which can be used for

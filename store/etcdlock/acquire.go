@@ -35,7 +35,7 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 			return nil, driver.HeldError(a.queue[0].label)
 		case i < 0:
 			err = a.join(ctx)
-		case a.queue[i].limit != cmp.Or(r.Limit, 1):
+		case a.queue[i].limit != r.Limit:
 			return nil, driver.ErrLimitChanged
 		case a.queue[i].token != a.token: // an earlier attempt created the entry
 			err = a.refresh(ctx, a.queue[i])

@@ -52,7 +52,7 @@ type entry struct {
 func newEntry(key string, r *driver.Request, l lease) *entry {
 	now := time.Now()
 	return &entry{
-		key: key, lease: l, owner: r.Owner, limit: cmp.Or(r.Limit, 1), label: r.Label,
+		key: key, lease: l, owner: r.Owner, limit: r.Limit, label: r.Label,
 		ttl: r.TTL, createdAt: now.UnixMilli(), expiresAt: now.Add(r.TTL).UnixMilli(),
 	}
 }

@@ -61,7 +61,7 @@ type holdState = atomic.Pointer[entry]
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
-	if err := info.CheckTTL(r.TTL); err != nil {
+	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	a := &acquisition{store: s, request: r}
@@ -176,6 +176,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 			return err
 		}
 	}
+}
+
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
 }
 
 // endOwnership applies op, which deletes e or replaces its owner. It returns ErrLost if e is already gone.

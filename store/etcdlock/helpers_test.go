@@ -60,7 +60,7 @@ func newStore(tb testing.TB, client *clientv3.Client) driver.Store {
 }
 
 func newRequest(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute}
+	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute, Limit: 1}
 }
 
 func renew(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Duration) error {

@@ -40,7 +40,7 @@ func (q queue) holders() int { return driver.CountHolders(q, func(e *entry) int 
 
 // admits reports whether r would be granted immediately if it joined the queue.
 func (q queue) admits(r *driver.Request) bool {
-	return append(slices.Clip(q), &entry{limit: cmp.Or(r.Limit, 1)}).holders() > len(q)
+	return append(slices.Clip(q), &entry{limit: r.Limit}).holders() > len(q)
 }
 
 // lastToken returns the token of the newest entry, or 0 if the queue is empty.

@@ -157,6 +157,16 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	return err
 }
 
+// Break implements [driver.Store]. The contender may be in either store.
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	_ = s.local.Break(ctx, r)
+	secondaryErr := s.stores[secondary].Break(ctx, r)
+	if secondaryErr == nil || !s.health.up(ctx) {
+		return secondaryErr
+	}
+	return s.stores[primary].Break(ctx, r)
+}
+
 // List implements [driver.Store]. It lists the primary store, or the secondary if the primary is unavailable.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
@@ -190,7 +200,7 @@ func (s *Store) listFrom(
 // primary store once that is open.
 func (s *Store) Info() driver.Info {
 	info, other := s.stores[primary].Info(), s.stores[secondary].Info()
-	if info.Name == "" {
+	if info.Unopened {
 		info = other
 		info.Name = "unavailable store"
 	}

@@ -272,7 +272,9 @@ func TestWaitAbandonedDuringOutageIsReleased(t *testing.T) {
 		c := open(t, primary, fallback.None)
 		defer c.Close()
 		defer acquire(t, c, driver.ClassB).Release()
-		r := driver.Request{Name: "job", Owner: strings.Repeat("w", driver.OwnerLen), TTL: time.Minute, Wait: true}
+		r := driver.Request{
+			Name: "job", Owner: strings.Repeat("w", driver.OwnerLen), TTL: time.Minute, Wait: true, Limit: 1,
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.Store().Acquire(ctx, &r); !errors.Is(err, driver.ErrHeld) {

@@ -48,7 +48,7 @@ func (p *probe) wait(ctx context.Context) bool {
 func newHealth(store driver.Store) *health {
 	h := &health{store: store, releaser: driver.NewReleaser(store)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	if store.Info().Name == "" { // driver.OpenLazy has just failed to open it
+	if store.Info().Unopened { // driver.OpenLazy has just failed to open it
 		h.failedAt = driver.Now()
 	}
 	return h
@@ -101,7 +101,9 @@ func (h *health) canAcquire() bool {
 	info := h.store.Info()
 	shortest, longest := info.TTLRange()
 	owner := driver.NewOwner()
-	r := driver.Request{Name: "fallback-probe/" + owner, Owner: owner, TTL: min(max(shortest, 5*time.Second), longest)}
+	r := driver.Request{
+		Name: "fallback-probe/" + owner, Owner: owner, TTL: min(max(shortest, 5*time.Second), longest), Limit: driver.ExclusiveLimit,
+	}
 	hold, err := h.store.Acquire(h.ctx, &r)
 	if hold == nil {
 		hold = &driver.Hold{Request: r}

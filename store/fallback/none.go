@@ -24,6 +24,8 @@ func (none) Renew(_ context.Context, holds []*driver.Hold) []error { return make
 
 func (none) Release(context.Context, *driver.Hold, time.Duration) error { return nil }
 
+func (none) Break(context.Context, *driver.BreakRequest) error { return driver.ErrLost }
+
 func (none) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
 	return func(func(driver.LockInfo, error) bool) {}
 }

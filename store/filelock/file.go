@@ -84,7 +84,7 @@ func (f *file) checkPath() error {
 
 // tryAcquire makes one attempt and returns the token. On failure, f may still have the gate locked.
 func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
-	limit, size, n := cmp.Or(r.Limit, 1), int64(1), int64(0)
+	limit, size, n := r.Limit, int64(1), int64(0)
 	if limit == 1 {
 		size = 0 // the whole file
 	}

@@ -111,6 +111,11 @@ func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) 
 	return nil
 }
 
+// Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
+func (s *Store) Break(context.Context, *driver.BreakRequest) error {
+	return driver.ErrUnsupported
+}
+
 // List implements [driver.Store].
 func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {

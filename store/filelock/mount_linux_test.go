@@ -42,7 +42,7 @@ func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 100 {
-		h, err := s.Acquire(t.Context(), &driver.Request{Name: strconv.Itoa(i)})
+		h, err := s.Acquire(t.Context(), &driver.Request{Name: strconv.Itoa(i), Limit: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

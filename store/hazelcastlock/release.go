@@ -29,9 +29,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	waiter := c != nil && c.queued && c.token == 0
 	s.mu.Unlock()
 
-	if c == nil && h.TTL == 0 {
-		return fmt.Errorf("%w: Hazelcast cannot release another client's lock", driver.ErrUnsupported)
-	} else if c == nil {
+	if c == nil {
 		return driver.ErrLost
 	}
 	switch err := s.unlock(ctx, c); {
@@ -42,6 +40,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	default:
 		return err
 	}
+}
+
+// Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
+func (s *Store) Break(context.Context, *driver.BreakRequest) error {
+	return fmt.Errorf("%w: Hazelcast cannot release another client's lock", driver.ErrUnsupported)
 }
 
 // unlock removes a retired contender's hold or queue entry.

@@ -17,7 +17,7 @@ const maxContenders = 250
 
 // Acquire implements [driver.Store].
 func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.CheckTTL(r.TTL); err != nil {
+	if err := s.info.Check(r); err != nil {
 		return nil, err
 	}
 	a := &acquisition{Request: *r}
@@ -47,7 +47,7 @@ type confirmation struct {
 }
 
 // limit returns the limit as it is stored.
-func (a *acquisition) limit() int { return cmp.Or(a.Limit, 1) }
+func (a *acquisition) limit() int { return a.Limit }
 
 func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 	for reread := true; ; {

@@ -58,3 +58,8 @@ func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	v, _ := s.viewOf(h)
 	return v.release(ctx, h, delay)
 }
+
+// Break implements [driver.Store].
+func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
+}

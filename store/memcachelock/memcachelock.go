@@ -142,6 +142,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	}))
 }
 
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
+}
+
 // update reads the lock's item and passes it to write, starting over after a CAS conflict. It returns ErrHeld if the
 // item has another owner, and memcache.ErrCacheMiss if there is no item.
 func (s *Store) update(ctx context.Context, r *driver.Request, write func(*memcache.Item) error) error {

@@ -117,7 +117,7 @@ func TestInspectAndBreak(t *testing.T) {
 	if err != nil || len(r.Holders) != 1 || r.Holders[0].Label != "a b" {
 		t.Fatal(r, err)
 	}
-	if err = b.Break(t.Context(), "job", r.Holders[0].Owner); err != nil {
+	if err = b.Break(t.Context(), "job", r.Holders[0].Owner, ""); err != nil {
 		t.Error(err)
 	}
 	if err = lease.Release(); !errors.Is(err, holdfast.ErrLost) {
@@ -215,7 +215,9 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 	defer store.Close()
 	holds := make([]*driver.Hold, 2) // one on each server
 	for i := 0; holds[0] == nil || holds[1] == nil; i++ {
-		r := &driver.Request{Name: fmt.Sprint("job", i), Owner: strings.Repeat("a", driver.OwnerLen), TTL: time.Hour}
+		r := &driver.Request{
+			Name: fmt.Sprint("job", i), Owner: strings.Repeat("a", driver.OwnerLen), TTL: time.Hour, Limit: 1,
+		}
 		h, acquireErr := store.Acquire(t.Context(), r)
 		info, inspectErr := direct.Inspect(t.Context(), r.Name)
 		if err := errors.Join(acquireErr, inspectErr); err != nil {

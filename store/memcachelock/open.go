@@ -49,7 +49,9 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	c := memcache.NewFromSelector(e)
 	c.DialContext, c.Timeout, c.MaxIdleConns = e.dial, e.timeout, maxIdleConns
 	s := New(c, e)
-	r := &driver.Request{Name: "check/" + rand.Text(), Owner: driver.NewOwner(), TTL: driver.DefaultTTL}
+	r := &driver.Request{
+		Name: "check/" + rand.Text(), Owner: driver.NewOwner(), TTL: driver.DefaultTTL, Limit: driver.ExclusiveLimit,
+	}
 	h, err := s.Acquire(ctx, r)
 	if err == nil {
 		err = s.Release(ctx, h, 0)

@@ -3,7 +3,6 @@
 package memlock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -54,7 +53,7 @@ func (s *Store) advance(name string, now driver.Instant) []*contender {
 		return nil
 	}
 	s.queues[name] = queue
-	for _, c := range queue[:driver.CountHolders(queue, func(c *contender) int { return cmp.Or(c.Limit, 1) })] {
+	for _, c := range queue[:driver.CountHolders(queue, func(c *contender) int { return c.Limit })] {
 		if !c.granted {
 			c.granted = true
 			c.wake()
@@ -76,7 +75,7 @@ func (s *Store) find(r *driver.Request, token uint64, now driver.Instant) *conte
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
-	if err := info.CheckTTL(r.TTL); err != nil {
+	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	for {
@@ -105,7 +104,7 @@ func (s *Store) tryAcquire(r *driver.Request) (h *driver.Hold, changed chan stru
 		c = &contender{Request: *r, token: s.lastToken, arrived: now, changed: make(chan struct{})}
 		s.queues[r.Name] = append(s.queues[r.Name], c)
 	}
-	if cmp.Or(c.Limit, 1) != cmp.Or(r.Limit, 1) {
+	if c.Limit != r.Limit {
 		return nil, nil, 0, driver.ErrLimitChanged
 	}
 	c.extend(now, r.TTL)
@@ -161,6 +160,11 @@ func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) 
 	return nil
 }
 
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
+}
+
 // List implements [driver.Store].
 func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
@@ -187,7 +191,7 @@ func (s *Store) snapshot(prefix string, exact bool) (locks []driver.LockInfo) {
 		info := driver.LockInfo{Name: name}
 		for _, c := range s.advance(name, now) {
 			entry := driver.Contender{
-				Label: c.Label, Owner: c.Owner, Limit: cmp.Or(c.Limit, 1), Token: c.token,
+				Label: c.Label, Owner: c.Owner, Limit: c.Limit, Token: c.token,
 				Age: now.Sub(c.arrived), ExpiresIn: c.expiry.Sub(now), TTL: c.TTL,
 			}
 			if c.granted {

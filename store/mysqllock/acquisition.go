@@ -38,13 +38,13 @@ func (a *acquisition) attempt(ctx context.Context, t table) error {
 		}
 		i := q.find(r.Owner, 0)
 		if a.queued = i >= 0; !a.queued {
-			if !r.Wait && !q.admits(cmp.Or(r.Limit, 1)) {
+			if !r.Wait && !q.admits(r.Limit) {
 				return driver.HeldError(q.entries[0].label)
 			}
 			seen = q.entries
 			continue
 		}
-		if q.entries[i].limit != cmp.Or(r.Limit, 1) {
+		if q.entries[i].limit != r.Limit {
 			return driver.ErrLimitChanged
 		}
 		current, err := a.refresh(ctx, t, q, i)

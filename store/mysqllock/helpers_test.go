@@ -119,7 +119,7 @@ func wrap(t *testing.T, db *sql.DB) driver.Store {
 }
 
 func request(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute}
+	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute, Limit: 1}
 }
 
 func acquire(t *testing.T, s driver.Store, r *driver.Request) *driver.Hold {

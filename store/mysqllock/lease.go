@@ -49,7 +49,7 @@ const cancelGrace = 100 * time.Millisecond
 
 // Acquire implements [driver.Store].
 func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := cmp.Or(s.info.CheckTTL(r.TTL), classify(ctx.Err())); err != nil {
+	if err := cmp.Or(s.info.Check(r), classify(ctx.Err())); err != nil {
 		return nil, err
 	}
 	attemptCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -122,6 +122,11 @@ func (s *leaseStore) Release(ctx context.Context, h *driver.Hold, delay time.Dur
 			}
 		}
 	})
+}
+
+// Break implements [driver.Store].
+func (s *leaseStore) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
 }
 
 // List implements [driver.Store].

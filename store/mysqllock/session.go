@@ -217,8 +217,6 @@ func (s *sessionStore) Release(ctx context.Context, h *driver.Hold, delay time.D
 	switch {
 	case delay > 0:
 		return s.unsupported("delayed releases")
-	case h.State == nil && h.TTL == 0:
-		return s.unsupported("forced releases")
 	case h.State == nil:
 		return s.cancelWait(ctx, &h.Request)
 	}
@@ -228,6 +226,11 @@ func (s *sessionStore) Release(ctx context.Context, h *driver.Hold, delay time.D
 		_, err := c.conn.ExecContext(ctx, s.locker.unlockSQL(h.Name))
 		return s.end(ctx, c, err)
 	})
+}
+
+// Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
+func (s *sessionStore) Break(context.Context, *driver.BreakRequest) error {
+	return s.unsupported("forced releases")
 }
 
 // cancelWait kills the server thread of an abandoned wait. The client has already closed the connection, but InnoDB

@@ -1,7 +1,6 @@
 package mysqllock
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -66,7 +65,7 @@ func (t table) write(ctx context.Context, statement string) (affected, id int64,
 // The statement cannot compute the smallest limit in the queue. It grants the lock only if every limit there equals
 // that of r or of an entry in seen, so a mix of limits takes a second call.
 func (t table) join(ctx context.Context, r *driver.Request, seen []entry) (token uint64, queued bool, err error) {
-	limit := cmp.Or(r.Limit, 1)
+	limit := r.Limit
 	prefix := literal(entryPrefix(r.Owner, 0))
 	suffix := literal(fmt.Sprintf(" %d%s%s", micros(r.TTL), limitMarker(limit), r.Label))
 	newEntry := func(token string) string {

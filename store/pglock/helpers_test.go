@@ -115,7 +115,7 @@ func openStore(t *testing.T, url string) driver.Store {
 
 // newRequest returns a request whose TTL is too long for expiry or periodic refreshes to affect a test.
 func newRequest(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: time.Hour}
+	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: time.Hour, Limit: 1}
 }
 
 // startWaiter waits for a lock in the background, retrying outages. The returned function blocks until the grant.

@@ -91,7 +91,7 @@ func into(dest ...any) func(pgx.Rows) error {
 
 // Acquire implements [driver.Store].
 func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := errors.Join(r.Validate(), s.info.CheckTTL(r.TTL)); err != nil {
+	if err := errors.Join(r.Validate(), s.info.Check(r)); err != nil {
 		return nil, err
 	}
 	wake, unsubscribe := s.listener.subscribe(r.Owner)
@@ -231,7 +231,7 @@ func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 
 // wellFormed reports whether h could have been granted. A forged hold might make the server reject a whole statement.
 func wellFormed(h *driver.Hold) bool {
-	key := driver.Request{Name: h.Name, Owner: h.Owner}
+	key := driver.Request{Name: h.Name, Owner: h.Owner, Limit: driver.ExclusiveLimit}
 	return h.Token <= driver.MaxToken && key.Validate() == nil
 }
 
@@ -250,6 +250,11 @@ func (s *leaseStore) Release(ctx context.Context, h *driver.Hold, delay time.Dur
 		return fmt.Errorf("%w: the connection failed during the release", driver.ErrUnavailable)
 	}
 	return driver.ErrLost
+}
+
+// Break implements [driver.Store].
+func (s *leaseStore) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
 }
 
 const sweepSQL = `

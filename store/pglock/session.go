@@ -197,12 +197,15 @@ func (s *sessionStore) Release(ctx context.Context, h *driver.Hold, delay time.D
 	switch {
 	case delay > 0:
 		return requiresLeaseMode("a delayed release")
-	case h.State == nil && h.TTL == 0:
-		return requiresLeaseMode("a forced release")
 	case sess == nil:
 		return driver.ErrLost
 	}
 	return sess.unlock(ctx)
+}
+
+// Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
+func (s *sessionStore) Break(context.Context, *driver.BreakRequest) error {
+	return requiresLeaseMode("a forced release")
 }
 
 // List implements [driver.Store].

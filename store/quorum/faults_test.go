@@ -107,7 +107,7 @@ func contend(t *testing.T, members []*remote, n int, name string, fn func(), opt
 
 // plant creates a hold on one member only, as a missed release would.
 func plant(t *testing.T, m *remote, ttl time.Duration) {
-	r := &driver.Request{Name: "job", Owner: "stale", TTL: ttl, Wait: true}
+	r := &driver.Request{Name: "job", Owner: "stale", TTL: ttl, Wait: true, Limit: 1}
 	if _, err := m.Store.Acquire(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
@@ -239,7 +239,7 @@ func TestRepairDoesNotReviveExpiredHold(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.Close()
-		h, err := s.Acquire(t.Context(), &driver.Request{Name: "job", TTL: 5 * time.Second})
+		h, err := s.Acquire(t.Context(), &driver.Request{Name: "job", TTL: 5 * time.Second, Limit: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -36,7 +36,7 @@ func Open(ctx context.Context, open ...func(context.Context) (driver.Store, erro
 			errs[i] = memberError(i, err)
 			return err
 		}
-		if stores[i] = store; store.Info().Name == "" {
+		if stores[i] = store; store.Info().Unopened {
 			return driver.ErrUnavailable
 		}
 		return nil
@@ -67,7 +67,7 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 	for i, store := range stores {
 		s.members = append(s.members, newMember(store, i))
 		info := store.Info()
-		if info.Name == "" { // not opened yet
+		if info.Unopened {
 			continue
 		}
 		shortest, longest := info.TTLRange()
@@ -101,7 +101,7 @@ func (s *Store) check(ctx context.Context) error {
 	name, ttl := "quorum/"+rand.Text(), min(max(s.info.MinTTL, 10*time.Second), s.info.MaxTTL)
 	holds := make([]*driver.Hold, len(s.members))
 	errs := gather(ctx, len(s.members), func(ctx context.Context, i int) (err error) {
-		r := driver.Request{Name: name, Owner: driver.NewOwner(), Label: "quorum", TTL: ttl}
+		r := driver.Request{Name: name, Owner: driver.NewOwner(), Label: "quorum", TTL: ttl, Limit: driver.ExclusiveLimit}
 		if holds[i], err = s.members[i].Acquire(ctx, &r); holds[i] == nil {
 			holds[i] = &driver.Hold{Request: r}
 		}
@@ -191,6 +191,11 @@ func (s *Store) Release(ctx context.Context, grant *driver.Hold, delay time.Dura
 	return s.vote(ctx, votes.released, func(ctx context.Context, m *member) error {
 		return m.Release(ctx, &driver.Hold{Request: grant.Request}, 0)
 	}).released()
+}
+
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.vote(ctx, votes.released, func(ctx context.Context, m *member) error { return m.Break(ctx, r) }).released()
 }
 
 func (s *Store) release(ctx context.Context, h *hold) error {

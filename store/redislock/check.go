@@ -116,7 +116,7 @@ func (s *Store) checkPermissions(ctx context.Context) error {
 	defer cancel()
 	name := "check/" + rand.Text()
 	acquire := func(owner string) []string {
-		r := &driver.Request{Name: name, Owner: owner, TTL: driver.RequestTimeout, Wait: true}
+		r := &driver.Request{Name: name, Owner: owner, TTL: driver.RequestTimeout, Wait: true, Limit: driver.ExclusiveLimit}
 		return acquireScript.withSource(s.acquireCommand(r))
 	}
 	for _, reply := range s.do(ctx, s.client, keysPerLock,

@@ -110,7 +110,7 @@ func mustOpen(t *testing.T, url string) (s driver.Store) {
 
 // request returns a request whose TTL is so long that a waiter depends on notifications.
 func request(owner string) *driver.Request {
-	return &driver.Request{Name: "job", Owner: owner, Label: "test", TTL: time.Hour}
+	return &driver.Request{Name: "job", Owner: owner, Label: "test", TTL: time.Hour, Limit: 1}
 }
 
 func mustAcquire(t *testing.T, s driver.Store, owner string) (h *driver.Hold) {

@@ -73,7 +73,7 @@ func NewFromAdapter(c Client, cluster bool) *Store {
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.CheckTTL(r.TTL); err != nil {
+	if err := s.info.Check(r); err != nil {
 		return nil, err
 	}
 	if !r.Wait {
@@ -180,6 +180,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 		command = append(command, formatMillis(delay), driver.NewRetiredOwner())
 	}
 	return holdError(s.run(ctx, releaseScript, command)[0])
+}
+
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
 }
 
 // holdError converts the reply of the renew or release script.

@@ -71,7 +71,7 @@ func (s *Store) checkFree(ctx context.Context, dir string, r *driver.Request) er
 	if err != nil {
 		return err
 	}
-	if q = append(q, entry{limit: cmp.Or(r.Limit, 1)}); !q.holds(len(q) - 1) {
+	if q = append(q, entry{limit: r.Limit}); !q.holds(len(q) - 1) {
 		return driver.HeldError(q[0].label)
 	}
 	return nil

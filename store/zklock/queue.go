@@ -23,7 +23,7 @@ func (s *Store) dir(name string) string {
 // newNodePrefix returns "OWNER,LIMIT,LABEL,NONCE,", to which ZooKeeper appends a sequence number. The nonce
 // distinguishes acquisitions by the same owner, because the sequence restarts when the directory is recreated.
 func newNodePrefix(r *driver.Request) string {
-	return fmt.Sprintf("%s,%d,%s,%x,", r.Owner, cmp.Or(r.Limit, 1), url.PathEscape(r.Label), rand.Uint64())
+	return fmt.Sprintf("%s,%d,%s,%x,", r.Owner, r.Limit, url.PathEscape(r.Label), rand.Uint64())
 }
 
 // An entry is a holder or waiter, as described by the name of its node.

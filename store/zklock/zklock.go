@@ -124,6 +124,11 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	}
 }
 
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.Release(ctx, r.Hold(), 0)
+}
+
 // finishRelease leaves any remaining nodes of a retired contender to the sweeper. It takes and returns the result of
 // the attempt to delete them.
 func (s *Store) finishRelease(c *contender, err error) error {

@@ -59,8 +59,8 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 	ctx = context.WithoutCancel(ctx)
 	releaseCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
-	request := driver.Request{Name: name, Owner: target.Owner, Limit: target.Limit}
-	err = s.Store.Release(releaseCtx, &driver.Hold{Request: request}, 0)
+	request := &driver.BreakRequest{Name: name, Owner: target.Owner, Limit: target.Limit, Reason: reason}
+	err = s.Store.Break(releaseCtx, request)
 	s.Log.Warn("forced release", "name", name, "holder", record.Label, "owner", record.Owner, "token", record.Token,
 		"caller", caller.Name, "reason", reason, "error", err)
 	if err == nil {

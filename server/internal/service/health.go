@@ -30,6 +30,7 @@ func (s *Service) probe() error {
 	r := driver.Request{
 		Name: auth.ReservedPrefix + "healthz/" + s.ID, Owner: driver.NewOwner(), Label: "holdfastd health check",
 		TTL: max(2*probeTimeout, s.Info().MinTTL), Detached: true,
+		Limit: driver.ExclusiveLimit,
 	}
 	r.TTL = min(r.TTL, s.Locks.TTL())
 	h, err := s.Store.Acquire(ctx, &r)

@@ -22,7 +22,7 @@ func TestRetryRecoversInterruptedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(slowResponses{memlock.New()})
 		defer s.Close()
-		r := &driver.Request{Name: "job", Owner: driver.NewOwner(), TTL: time.Minute}
+		r := &driver.Request{Name: "job", Owner: driver.NewOwner(), TTL: time.Minute, Limit: 1}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := s.Acquire(ctx, r); err == nil {

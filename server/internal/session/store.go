@@ -7,6 +7,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -95,10 +96,7 @@ func (s *Store) find(h *driver.Hold) *entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.byCaller[h.ID()]
-	if e == nil && isForced(h) {
-		e = s.findListed(h.Owner)
-	}
-	if e == nil || e.request.Name != h.Name || e.expired() {
+	if e == nil || e.expired() {
 		return nil
 	}
 	if h.Token != 0 && (e.hold == nil || e.hold.Token != h.Token) {
@@ -151,9 +149,6 @@ func (s *Store) notFound(ctx context.Context, h *driver.Hold) error {
 	return driver.ErrLost
 }
 
-// isForced reports whether h is the argument of a forced release.
-func isForced(h *driver.Hold) bool { return h.TTL == 0 }
-
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
@@ -171,14 +166,24 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	e := s.find(h)
 	switch {
-	case e == nil && isForced(h):
-		return s.backend.Release(ctx, h, 0)
 	case e == nil:
 		return s.notFound(ctx, h)
 	case delay > 0 && e.grant() != nil:
 		return e.retire(ctx, delay)
 	}
-	return e.release(ctx, isForced(h))
+	return e.release(ctx, false)
+}
+
+// Break implements [driver.Store].
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	s.mu.Lock()
+	e := cmp.Or(s.byCaller[r.Hold().ID()], s.findListed(r.Owner))
+	ours := e != nil && e.request.Name == r.Name && !e.expired()
+	s.mu.Unlock()
+	if !ours {
+		return s.backend.Break(ctx, r)
+	}
+	return e.release(ctx, true)
 }
 
 // List implements [driver.Store]. It reports this adapter's entries with their callers' owners and TTLs.

@@ -16,7 +16,7 @@ func TestRingIsRejected(t *testing.T) {
 	defer ring.Close()
 	s := goredislock.New(ring)
 	defer s.Close()
-	_, err := s.Acquire(t.Context(), &driver.Request{Name: "job", TTL: time.Minute})
+	_, err := s.Acquire(t.Context(), &driver.Request{Name: "job", TTL: time.Minute, Limit: 1})
 	if !errors.Is(err, driver.ErrUnsupported) {
 		t.Errorf("Acquire = %v, want ErrUnsupported", err)
 	}

@@ -49,6 +49,8 @@ type lockOptions struct {
 	atMost   time.Duration
 	fallback string
 	failOpen bool
+
+	waitDescendants bool
 }
 
 func (o *lockOptions) addHolderFlags(cmd *cobra.Command) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,6 +35,8 @@ func (o *jobOptions) addFlags(cmd *cobra.Command) {
 	o.addHolderFlags(cmd)
 	cmd.Flags().DurationVar(&o.grace, "grace", 10*time.Second, "time between SIGTERM and SIGKILL")
 	cmd.Flags().StringVar(&o.onLost, "on-lost", "term", "`signal` to send if the lock is lost: term or kill")
+	cmd.Flags().BoolVar(&o.waitDescendants, "wait-descendants", false,
+		"keep the lock until background processes exit, instead of terminating them")
 }
 
 // parseArgs parses "NAME... -- COMMAND" and prepends namePrefix to each name. A name that begins with a hyphen must be
@@ -121,14 +124,22 @@ func (a *app) runJob(o *jobOptions, leases []*holdfast.Lease) error {
 	done := make(chan struct{})
 	defer close(done)
 	go forwardDeadlines(leases, run, done)
-	if a.result = run.Wait(); a.result.Err != nil {
+	a.result = run.Wait()
+	if a.result.Err != nil {
 		return a.result.Err
+	}
+	// The command's success says nothing about background work that a signal has cut short.
+	s, interrupted := errors.AsType[signalError](context.Cause(a.ctx))
+	if interrupted && o.waitDescendants && a.result.Code() == 0 {
+		a.result.Signal = syscall.Signal(s)
 	}
 	return nil
 }
 
 func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervise.Command {
-	command := supervise.Command{Args: o.command, Grace: o.grace, Stdout: o.stdout, Stderr: o.stderr}
+	command := supervise.Command{
+		Args: o.command, Grace: o.grace, WaitDescendants: o.waitDescendants, Stdout: o.stdout, Stderr: o.stderr,
+	}
 	_, command.Deadline = firstToExpire(leases)
 	if o.onLost == "kill" {
 		command.Grace = 0
@@ -153,7 +164,12 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		"HOLDFAST_STORE=" + a.store,
 		"HOLDFAST_PREFIX=" + a.prefix,
 	}
-	command.Notify = func(event, text string) { a.report(&message{Event: event, Text: text, Name: name}) }
+	command.Notify = func(event, text string) {
+		if event == "leftover" && !o.waitDescendants && a.ctx.Err() == nil {
+			text += "; to let them finish, pass --wait-descendants"
+		}
+		a.report(&message{Event: event, Text: text, Name: name})
+	}
 	return command
 }
 

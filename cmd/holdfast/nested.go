@@ -60,8 +60,9 @@ func (c *client) heldByEnclosingRun(name string) (bool, error) {
 		if holder.Limit != 1 && holder.Limit != c.opts.requestLimit() {
 			return false, deadlockError(name, "in a different mode ("+modeName(holder.Limit)+")")
 		}
-		if c.opts.atLeast > 0 || c.opts.atMost > 0 {
-			text := fmt.Sprintf("an enclosing run holds %s; pass --at-least and --at-most only to that run", printable(name))
+		if c.opts.atLeast > 0 || c.opts.atMost > 0 || c.opts.waitDescendants {
+			text := fmt.Sprintf("an enclosing run holds %s; pass --at-least, --at-most and --wait-descendants only to that run",
+				printable(name))
 			return false, &message{Exit: exitUsage, Event: "usage", Name: name, Text: text}
 		}
 		return true, nil

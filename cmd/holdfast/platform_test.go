@@ -3,9 +3,11 @@ package main
 import (
 	"bufio"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,6 +43,20 @@ func runHelper(action string, args []string) (status int) {
 		defer lock.Close()
 		fmt.Println("working")
 		<-time.After(10 * time.Minute)
+	case "background": // starts "linger" and exits
+		child := exec.Command(os.Args[0], "helper", "linger")
+		child.Stdout = os.Stdout
+		child.StdinPipe()
+		child.Start()
+		status = 3
+	case "linger": // outlives its parent, until the file "finish" exists
+		io.Copy(io.Discard, os.Stdin)
+		<-time.After(400 * time.Millisecond) // longer than a leftover process may run
+		fmt.Println("outlived the command")
+		for _, err := os.Stat("finish"); err != nil; _, err = os.Stat("finish") {
+			<-time.After(20 * time.Millisecond)
+		}
+		fmt.Println("finished")
 	case "spawn", "abandon": // starts "work", and waits for it or not
 		child := exec.Command(os.Args[0], "helper", "work")
 		output, _ := child.StdoutPipe()
@@ -90,8 +106,19 @@ func TestCommandsPassArgumentsAndStatus(t *testing.T) {
 
 func TestDescendantsDieWithCommand(t *testing.T) {
 	e := newFileEnv(t)
-	e.startHelper("run --grace 100ms L", "abandon").wantExit(0, "working", `leftover processes: "holdfast`)
+	e.startHelper("run --grace 100ms L", "abandon").wantExit(0, "working", `leftover processes: "holdfast`,
+		"--wait-descendants")
 	e.waitFor("the work to stop", e.workHasStopped)
+}
+
+func TestWaitDescendantsKeepsLock(t *testing.T) {
+	e := newDaemonEnv(t)
+	p := e.startHelper("run --quiet --wait 0 --wait-descendants L", "background")
+	p.waitForOutput("outlived the command")
+	e.startHelper("run --wait 0 L", "exit", "0").wantExit(75)
+	noError(t, os.WriteFile(filepath.Join(e.dir, "finish"), nil, 0o600))
+	p.wantExit(3, "finished")
+	e.startHelper("run --wait 0 L", "exit", "0").wantExit(0)
 }
 
 func TestDescendantsDieWithHoldfast(t *testing.T) {

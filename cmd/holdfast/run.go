@@ -35,6 +35,8 @@ func (a *app) runCommand() *cobra.Command {
 		Long: `Acquire the named locks, run COMMAND, and exit with its status. The locks are
 renewed while it runs and released once it and all of its descendants have
 exited. If a lock is lost, they are terminated and the exit code is 77.
+Descendants that outlive COMMAND are terminated too, unless --wait-descendants
+is set.
 
 COMMAND receives the fencing token in $HOLDFAST_TOKEN.`,
 		Example: `  holdfast run deploy -- ./deploy.sh

@@ -193,3 +193,15 @@ func TestFailedRunReleasesLocks(t *testing.T) {
 		t.Errorf("locks remain: %s", out)
 	}
 }
+
+// A command that succeeded at starting background work does not make up for the termination of that work.
+func TestInterruptedDescendantsFailRun(t *testing.T) {
+	e := newDaemonEnv(t)
+	const script = `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; echo up; exec sleep 600) &`
+	p := e.start("run", "--wait-descendants", "L", "--", "sh", "-c", script)
+	p.waitForOutput("up")
+	noError(t, p.Process.Signal(syscall.SIGTERM))
+	p.wantExit(143)
+	e.start("run", "--wait", "0", "--wait-descendants", "--at-most", "200ms", "L", "--", "sh", "-c", script).wantExit(79)
+	e.start("run", "L", "--", "holdfast", "run", "--wait-descendants", "L", "--", "true").wantExit(64, "only to that run")
+}

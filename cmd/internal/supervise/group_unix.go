@@ -90,6 +90,7 @@ type child struct {
 	pid                 int
 	parent, parentGroup int
 	stops               stopDetector
+	exited              bool
 
 	interactive bool                    // the command gets the terminal without asking for it
 	sent        map[syscall.Signal]bool // signals that the guard has sent to its own group but not yet received
@@ -121,8 +122,9 @@ func (c *child) wait(changes chan<- syscall.WaitStatus) {
 		exited = status.Exited() || status.Signaled()
 		changes <- status
 	}
-	for !c.tree.empty() {
-		<-time.After(20 * time.Millisecond)
+	// Descendants can run for hours, and each check reads the whole process table.
+	for delay := 20 * time.Millisecond; !c.tree.empty(); delay = min(delay*5/4, scanInterval/4) {
+		<-time.After(delay)
 	}
 	close(changes)
 }
@@ -131,6 +133,7 @@ func (c *child) wait(changes chan<- syscall.WaitStatus) {
 func (c *child) handleStatus(status syscall.WaitStatus) (result Result, exited bool) {
 	switch s := status.StopSignal(); {
 	case status.Exited() || status.Signaled():
+		c.exited = true
 		c.signalParent(syscall.SIGCONT)
 		return resultOf(status), true
 	case s == syscall.SIGTSTP:
@@ -169,8 +172,11 @@ func (c *child) observe(s syscall.Signal) bool {
 	if isKeyboardSignal(s) && !c.sent[s] && foregroundGroup() == c.tree.guard {
 		c.signalParentGroup(s)
 	}
-	if s == syscall.SIGTSTP && c.stops.record(s) {
-		c.suspendParentGroup()
+	if s == syscall.SIGTSTP {
+		stopped := c.stops.record(s)
+		if stopped || c.exited { // a command that has exited cannot report that Ctrl-Z stopped its descendants
+			c.suspendParentGroup()
+		}
 	}
 	delete(c.sent, s)
 	return inProcessGroup(c.pid)

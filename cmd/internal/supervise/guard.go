@@ -29,8 +29,8 @@ var forwardDelay = 50 * time.Millisecond
 
 func init() {
 	initPlatform()
-	if len(os.Args) > 4 && os.Args[0] == guardName {
-		runGuard(os.Args[1], os.Args[2], os.Args[3], os.Args[4:])
+	if len(os.Args) > 5 && os.Args[0] == guardName {
+		runGuard(os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5:])
 	}
 }
 
@@ -47,13 +47,15 @@ type guard struct {
 	result  Result
 	grace   time.Duration
 
+	waitDescendants bool // see Command.WaitDescendants
+
 	deadline       time.Duration // when the lock can no longer be trusted
 	termAt, killAt time.Duration // when to send SIGTERM and SIGKILL to all descendants
 	deliveredAt    map[syscall.Signal]time.Duration
 }
 
 // runGuard is the main function of the guard process. It does not return.
-func runGuard(descriptors, grace, path string, args []string) {
+func runGuard(descriptors, grace, waitDescendants, path string, args []string) {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, notIgnored(slices.Concat(forwardedSignals, stopSignals)...)...)
 	var inherited []uintptr
@@ -65,6 +67,7 @@ func runGuard(descriptors, grace, path string, args []string) {
 	g := &guard{deadline: never, termAt: never, killAt: never, deliveredAt: map[syscall.Signal]time.Duration{}}
 	g.tree = &g.command.tree
 	g.grace, _ = time.ParseDuration(grace)
+	g.waitDescendants, _ = strconv.ParseBool(waitDescendants)
 	g.notify = func(event, text string) { _, _ = fmt.Fprintln(events, event, text) }
 	if err := g.command.start(path, args, inherited[2:]); err != nil {
 		g.notify(strconv.Itoa(err.Status), err.Text)
@@ -97,20 +100,27 @@ func (g *guard) loop(pipe *os.File, signals <-chan os.Signal) {
 			if !ok {
 				return
 			}
-			if result, exited := g.command.handleStatus(status); exited {
-				g.result, g.running = result, false
-				g.termAt = min(g.termAt, now()+leftoverDelay)
+			result, exited := g.command.handleStatus(status)
+			if exited {
+				g.result = result
+				g.running = false
+				g.scheduleLeftovers()
 			}
 		case request, ok := <-requests:
 			verb, number, _ := strings.Cut(request, " ")
 			n, _ := strconv.ParseInt(number, 10, 64)
+			s := syscall.Signal(n)
 			switch {
 			case !ok: // the parent has died
-				requests, g.killAt = nil, 0
-			case verb == "signal" && slices.Contains(jobControlSignals, syscall.Signal(n)):
-				g.command.control(syscall.Signal(n))
+				requests = nil
+				g.killAt = 0
+			case verb == "signal" && slices.Contains(jobControlSignals, s):
+				g.command.control(s)
 			case verb == "signal":
-				time.AfterFunc(forwardDelay, func() { relayed <- syscall.Signal(n) })
+				time.AfterFunc(forwardDelay, func() { relayed <- s })
+				if s == syscall.SIGINT || s == syscall.SIGTERM {
+					g.stopWaitingForDescendants()
+				}
 			case verb == "deadline":
 				g.extend(time.Duration(n))
 			case g.killAt == never: // "terminate"
@@ -129,6 +139,25 @@ func (g *guard) loop(pipe *os.File, signals <-chan os.Signal) {
 	}
 }
 
+// working reports whether the job is still meant to run, as opposed to having left processes behind.
+func (g *guard) working() bool { return g.running || g.waitDescendants }
+
+// scheduleLeftovers arranges for the remaining processes to be terminated if the job is over.
+func (g *guard) scheduleLeftovers() {
+	if !g.working() {
+		g.termAt = min(g.termAt, now()+leftoverDelay)
+	}
+}
+
+// stopWaitingForDescendants responds to a request to exit. Forwarding the signal is not enough: the command may be
+// gone, and a shell makes its background processes ignore SIGINT.
+func (g *guard) stopWaitingForDescendants() {
+	if g.waitDescendants {
+		g.waitDescendants = false
+		g.scheduleLeftovers()
+	}
+}
+
 // handleSignal records a signal that the guard received.
 func (g *guard) handleSignal(s os.Signal) {
 	if n, _ := s.(syscall.Signal); g.command.observe(n) {
@@ -138,7 +167,7 @@ func (g *guard) handleSignal(s os.Signal) {
 
 func (g *guard) extend(deadline time.Duration) {
 	g.deadline = deadline
-	if g.running && g.killAt == never {
+	if g.working() && g.killAt == never {
 		g.termAt = deadline - min(g.grace, (deadline-now())*3/10)
 	}
 }
@@ -147,12 +176,13 @@ func (g *guard) extend(deadline time.Duration) {
 func (g *guard) enforceDeadlines() {
 	t := now()
 	if t >= g.termAt {
-		if g.running && g.termAt > 0 {
+		if g.working() && g.termAt > 0 {
 			g.notify("expired", "")
 		}
-		g.termAt, g.killAt = never, min(g.killAt, t+g.grace)
+		g.termAt = never
+		g.killAt = min(g.killAt, t+g.grace)
 		names := describe(g.tree.terminate())
-		if !g.running && names != "" {
+		if !g.working() && names != "" {
 			g.notify("leftover", "terminating leftover processes: "+names)
 		}
 	}

@@ -47,6 +47,7 @@ func run(args []string) {
 	flags := flag.NewFlagSet("run", flag.ExitOnError)
 	grace := flags.Duration("grace", time.Minute, "")
 	extend := flags.Duration("extend", 0, "")
+	wait := flags.Bool("wait", false, "")
 	_ = flags.Parse(args)
 	if err := Check(flags.Args()); err != nil {
 		fail(err)
@@ -61,7 +62,7 @@ func run(args []string) {
 	lose := make(chan os.Signal, 1)
 	signal.Notify(lose, syscall.SIGWINCH)
 	r, err := Start(Command{
-		Args: flags.Args(), Env: []string{"ADDED=by run"}, Files: []*os.File{f}, Grace: *grace,
+		Args: flags.Args(), Env: []string{"ADDED=by run"}, Files: []*os.File{f}, Grace: *grace, WaitDescendants: *wait,
 		Notify: func(event, text string) { fmt.Fprintln(os.Stderr, event+": "+text) },
 	})
 	if err != nil {

@@ -92,7 +92,8 @@ func (r *Run) startGuard(path string) (err error) {
 		name, _, _ := strings.Cut(old, "=")
 		return slices.ContainsFunc(r.Env, func(v string) bool { return strings.HasPrefix(v, name+"=") })
 	})
-	return r.tree.startGuard(inherit, append([]string{r.Grace.String(), path}, r.Args...), &syscall.ProcAttr{
+	args := append([]string{r.Grace.String(), strconv.FormatBool(r.WaitDescendants), path}, r.Args...)
+	return r.tree.startGuard(inherit, args, &syscall.ProcAttr{
 		Env:   append(env, r.Env...),
 		Files: []uintptr{os.Stdin.Fd(), cmp.Or(r.Stdout, os.Stdout).Fd(), cmp.Or(r.Stderr, os.Stderr).Fd()},
 	})

@@ -68,6 +68,7 @@ type child struct {
 	pid    int
 	parent int // the guard's parent
 	stops  stopDetector
+	exited bool
 }
 
 // start starts the command in the parent's process group and then joins that group. This order ensures that any group
@@ -90,6 +91,7 @@ func (c *child) start(path string, args []string, _ []uintptr) (failure *Error) 
 // wait reaps all children, sends the command's status changes, and closes the channel when no children remain. Orphans
 // are reparented to the guard before their parent can be reaped, so at that point all descendants have exited.
 func (c *child) wait(changes chan<- syscall.WaitStatus) {
+	reaped := false // from then on, a descendant can reuse the command's process ID
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
@@ -97,7 +99,8 @@ func (c *child) wait(changes chan<- syscall.WaitStatus) {
 			close(changes)
 			return
 		}
-		if pid == c.pid {
+		if pid == c.pid && !reaped {
+			reaped = status.Exited() || status.Signaled()
 			changes <- status
 		}
 	}
@@ -111,13 +114,17 @@ func (c *child) handleStatus(status syscall.WaitStatus) (result Result, exited b
 	} else if s := status.StopSignal(); s != syscall.SIGSTOP || c.stops.record(s) {
 		c.signalParent(syscall.SIGSTOP)
 	}
-	return resultOf(status), status.Exited() || status.Signaled()
+	c.exited = status.Exited() || status.Signaled()
+	return resultOf(status), c.exited
 }
 
 // observe reports whether a signal that the guard received has also reached the command.
 func (c *child) observe(s syscall.Signal) bool {
-	if s == syscall.SIGTSTP && c.stops.record(s) {
-		c.signalParent(syscall.SIGSTOP)
+	if s == syscall.SIGTSTP {
+		stopped := c.stops.record(s)
+		if stopped || c.exited { // a command that has exited cannot report that Ctrl-Z stopped its descendants
+			c.signalParent(syscall.SIGSTOP)
+		}
 	}
 	return inProcessGroup(c.pid)
 }

@@ -2,7 +2,7 @@
 //
 // The command is the child of a guard process, which is a second instance of the current executable. The guard
 // terminates all descendants when the command exits, when the lock is lost, and when this process dies, even by
-// SIGKILL.
+// SIGKILL. See [Command.WaitDescendants] for an exception to the first.
 //
 // The guard's protocol and deadlines are the same everywhere. Each platform supplies a tree, which finds and kills the
 // descendants, and a child, which starts the command and passes signals to it. Linux uses a subreaper, Windows a job
@@ -30,6 +30,10 @@ type Command struct {
 	Env   []string      // NAME=value entries that extend or override the environment
 	Files []*os.File    // lock files to keep open in the guard and the command
 	Grace time.Duration // time between SIGTERM and SIGKILL
+
+	// WaitDescendants lets descendants run on after the command has exited, instead of terminating them. Terminate and
+	// the deadline still apply to them, and SIGINT or SIGTERM to this process turns the option off.
+	WaitDescendants bool
 
 	Deadline       time.Time // the lock's initial deadline, or zero if it has none; see Run.Extend
 	Stdout, Stderr *os.File  // nil selects this process's own

@@ -94,6 +94,34 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
+// awaitCommandExit is a shell command that makes a subshell wait until its parent, the command, has been reaped.
+const awaitCommandExit = `while kill -0 $$ 2>/dev/null; do sleep 0.01; done`
+
+// Whatever would terminate the command also terminates the descendants that it has left running.
+func TestWaitForDescendantsEnds(t *testing.T) {
+	for name, tt := range map[string]struct {
+		flags  string
+		signal syscall.Signal
+		want   string
+	}{
+		"lost lock": {"", syscall.SIGWINCH, "got TERM"},
+		"deadline":  {"-extend 1s", syscall.SIGWINCH, "expired"},
+		"SIGINT":    {"", syscall.SIGINT, "got TERM"},
+		"SIGTERM":   {"", syscall.SIGTERM, "got TERM"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			j := start(t, "sh", "-c", `exec $RUN -wait `+tt.flags+` sh -c '(trap "echo got TERM; exit" TERM
+				`+awaitCommandExit+`; echo up; while :; do sleep 0.01; done) & exit 3'`)
+			j.waitForOutput("up")
+			_ = j.Process.Signal(tt.signal)
+			if out := j.wantExit(3); !strings.Contains(out, tt.want) {
+				t.Errorf("output %q does not contain %q", out, tt.want)
+			}
+		})
+	}
+}
+
 // The command receives each signal exactly once, however it was sent.
 func TestSignalsOnce(t *testing.T) {
 	for how, targets := range map[string]func(run, guard, command int) []int{

@@ -129,3 +129,23 @@ func TestJobControlNested(t *testing.T) {
 		term.wantExit(0)
 	}
 }
+
+// Ctrl-Z and Ctrl-C work while only descendants are left.
+func TestTerminalWhileWaitingForDescendants(t *testing.T) {
+	term := onTerminal(t, "bash", "--norc", "--noprofile", "-i")
+	term.waitForOutput("ready> ")
+	term.send(`$RUN -wait sh -c '(` + awaitCommandExit + `; echo "u"p; exec sleep 600) &'` + "\n")
+	term.waitForOutput("up")
+	term.send("\x1a")
+	term.waitForOutput("Stopped")
+	term.waitForOutput("ready> ")
+	if term.lockIsFree() {
+		t.Error("the lock is free while the job is stopped")
+	}
+	term.send("fg\n")
+	term.waitForOutput("sleep 600")
+	term.waitFor("the lock to be free", func() bool {
+		term.send("\x03") // the first may reach the shell, before it has handed over the terminal
+		return term.lockIsFree()
+	})
+}

@@ -27,6 +27,7 @@ type config struct {
 	mode     Mode
 	schema   string // empty selects the default
 	maxConns int32  // zero selects the mode's default
+	warnings []string
 }
 
 // serverParams are the server settings that applications commonly put in a connection string. pgx would forward any
@@ -38,7 +39,12 @@ var serverParams = []string{
 	"statement_timeout", "synchronous_commit", "timezone", "transaction_timeout", "work_mem",
 }
 
-// ignoredParams tune other clients. They affect neither security nor which database is used.
+// pgxParams are the parameters that pgx consumes and that do not concern TLS or authentication.
+var pgxParams = []string{
+	"connect_timeout", "database", "dbname", "host", "port", "service", "servicefile", "target_session_attrs", "user",
+}
+
+// ignoredParams tune other clients that use libpq's schemes. They affect neither security nor which database is used.
 var ignoredParams = []string{
 	"keepalives", "keepalives_count", "keepalives_idle", "keepalives_interval", "tcp_user_timeout", // libpq
 	"fallback_application_name", "load_balance_hosts", "sslcompression", // libpq
@@ -53,7 +59,7 @@ var ignoredParams = []string{
 
 // freeTextParams may contain "@". In another parameter that pgx does not recognize, it probably ends a password.
 var freeTextParams = []string{
-	"ca", "cert", "currentSchema", "fallback_application_name", "key", "password_file", "schema",
+	"ApplicationName", "ca", "cert", "currentSchema", "fallback_application_name", "key", "password_file", "schema",
 }
 
 // unsupportedEnv are the libpq security settings that pgx would silently ignore, each with its harmless values.
@@ -72,12 +78,24 @@ var sslModes = map[string]string{
 	"true": "verify-full",
 }
 
+// foreignSSLModes maps the values of the ssl parameter of asyncpg, pgJDBC and node-postgres to those of sslmode. pgx
+// handles ssl=true itself.
+var foreignSSLModes = map[string]string{
+	"0": "disable", "false": "disable", "1": "require", "true": "require", "no-verify": "require",
+	"disable": "disable", "allow": "allow", "prefer": "prefer", "require": "require", "verify-ca": "verify-ca",
+	"verify-full": "verify-full",
+}
+
 var (
 	// schemePattern also matches the schemes used by JDBC and SQLAlchemy.
 	schemePattern  = regexp.MustCompile(`^(jdbc:)?postgres(ql)?(\+(psycopg2?|asyncpg|pg8000))?://`)
+	libpqPattern   = regexp.MustCompile(`^postgres(ql)?://`)
 	keywordPattern = regexp.MustCompile(`^\s*\w+\s*=`)
 	pairPattern    = regexp.MustCompile(`\w+\s*=\s*('(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.)*)`) // the group is the value
 	sslModePattern = regexp.MustCompile(`(^|[?&\s'])ssl(mode)?\s*=`)
+
+	// noVerifyPattern matches node-postgres's spelling of sslmode=require.
+	noVerifyPattern = regexp.MustCompile(`([?&]sslmode=)no-verify(&|$)`)
 )
 
 const (
@@ -94,6 +112,7 @@ func parseConnString(connString string) (*config, error) {
 	if dsn.HasMisplacedPassword(connString) {
 		return nil, invalidURL("misplaced password parameter; use postgres://USER:PASSWORD@HOST")
 	}
+	foreign := schemePattern.MatchString(connString) && !libpqPattern.MatchString(connString)
 	connString, err := normalize(connString)
 	if err != nil {
 		return nil, err
@@ -102,7 +121,8 @@ func parseConnString(connString string) (*config, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings, own := map[string]string{}, url.Values{}
+	settings := map[string]string{}
+	own := url.Values{}
 	for name, value := range pool.ConnConfig.RuntimeParams {
 		switch {
 		case strings.Contains(name, "@"): // probably the end of a password
@@ -111,13 +131,20 @@ func parseConnString(connString string) (*config, error) {
 			settings[name] = value
 		case strings.Contains(value, "@") && !slices.Contains(freeTextParams, name):
 			return nil, invalidURL(escapeHint)
-		case !slices.Contains(ignoredParams, name):
+		default:
 			own.Set(name, value)
 		}
 	}
 
 	u := dsn.Parse(scheme+"?"+own.Encode(), "", "postgres")
+	u.Ignore(ignoredParams...)
 	u.Alias("currentSchema", "schema", nil)
+	if name := u.Param("ApplicationName"); name != "" { // pgJDBC
+		settings["application_name"] = name
+	}
+	if seconds := u.Param("connectTimeout"); seconds != "" { // pgJDBC
+		connString = withParam(connString, "connect_timeout", seconds)
+	}
 	u.Enum("gssencmode", "disable", "prefer")
 	cfg := &config{mode: Mode(u.Enum("mode", string(Lease), string(Session))), schema: u.Param("schema")}
 	if value := u.Param("max_conns"); value != "" {
@@ -128,13 +155,17 @@ func parseConnString(connString string) (*config, error) {
 		cfg.maxConns = int32(n)
 	}
 	checkEnv(u)
-	login, hostAddr := u.Credentials(), cmp.Or(u.Param("hostaddr"), os.Getenv("PGHOSTADDR"))
+	login := u.Credentials()
+	hostAddr := cmp.Or(u.Param("hostaddr"), os.Getenv("PGHOSTADDR"))
 	if strings.Contains(hostAddr, ",") {
 		u.Errorf("hostaddr must be a single address; list several servers in host")
 	} else if hostAddr != "" && strings.HasPrefix(pool.ConnConfig.Host, "/") {
 		connString = withParam(connString, "host", hostAddr)
 	}
 	connString = translateTLS(connString, u)
+	if foreign {
+		cfg.warnings = u.IgnoreUnknown(slices.Concat(pgxParams, serverParams)...)
+	}
 	if err := u.Err(); err != nil {
 		return nil, err
 	}
@@ -148,8 +179,11 @@ func parseConnString(connString string) (*config, error) {
 	}
 	cfg.pool.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 		_, password, err := login()
+		if err != nil {
+			return fmt.Errorf("%w: %w", driver.ErrDenied, err)
+		}
 		c.Password = cmp.Or(password, c.Password)
-		return err
+		return nil
 	}
 	return cfg, nil
 }
@@ -164,7 +198,7 @@ func normalize(connString string) (string, error) {
 	if prefix == "" {
 		return "", invalidURL("must begin with postgres:// or postgresql://, or consist of keyword=value pairs")
 	}
-	rest := connString[len(prefix):]
+	rest := noVerifyPattern.ReplaceAllString(connString[len(prefix):], "${1}require$2")
 	authority, tail, _ := strings.Cut(rest, "/")
 	if database, _, _ := strings.Cut(tail, "?"); strings.Contains(database, "@") {
 		return "", invalidURL(escapeHint)
@@ -193,14 +227,19 @@ func parsePoolConfig(connString string) (*pgxpool.Config, error) {
 	return nil, invalidURL(problem)
 }
 
-// translateTLS consumes the TLS parameters common to all stores and appends libpq's equivalents to connString.
+// translateTLS consumes the TLS parameters of the other stores and clients, and appends libpq's equivalents to
+// connString.
 func translateTLS(connString string, u *dsn.URL) string {
-	hasSSLMode := sslModePattern.MatchString(connString)
 	u.Alias("tls", "sslmode", sslModes)
+	u.Alias("ssl", "sslmode", foreignSSLModes)
 	mode := u.Param("sslmode")
 	if mode != "" {
-		if hasSSLMode {
-			u.Errorf("tls conflicts with sslmode; remove one of them")
+		requests := len(sslModePattern.FindAllString(connString, -1))
+		if u.Param("tls") != "" {
+			requests++
+		}
+		if requests > 1 {
+			u.Errorf("each of tls, ssl and sslmode conflicts with the others; keep only one")
 		}
 		connString = withParam(connString, "sslmode", mode)
 	}

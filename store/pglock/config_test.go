@@ -53,6 +53,11 @@ func TestParseConnString(t *testing.T) {
 		{"postgres://h/d?sslmode=require&channel_binding=require&options=endpoint%3De", "map[options:endpoint=e]"},
 		{"postgres://h/d?schema=s&pgbouncer=true&keepalives=1&pool_max_conns=1", "schema=s map[]"},
 		{"postgres://h/d?ssl=true", " require "},
+		{"postgresql+asyncpg://h/d?ssl=require", " require "},
+		{"postgresql+asyncpg://h/d?ssl=verify-full", " verify-full "},
+		{"postgres://h/d?sslmode=no-verify", " require "},
+		{"jdbc:postgresql://h/d?ssl=false", " disable "},
+		{"jdbc:postgresql://h/d?ApplicationName=shop&connectTimeout=10", "map[application_name:shop]"},
 		{"postgres://h/d?tls=true", " verify-full "},
 		{"postgres://h/d?tls=skip-verify", " require "},
 		{"postgres://h/d?tls=false", " disable "},
@@ -62,6 +67,21 @@ func TestParseConnString(t *testing.T) {
 	} {
 		if got := describe(t, tt.connString); !strings.Contains(got, tt.want) {
 			t.Errorf("%s: got %q, want %q", tt.connString, got, tt.want)
+		}
+	}
+}
+
+func TestUnknownParameterOfAnotherClientIsAWarning(t *testing.T) {
+	clearEnv(t)
+	for _, param := range []string{"reWriteBatchedInserts", "socketTimeout", "tcpKeepAlive", "targetServerType"} {
+		for _, scheme := range []string{"jdbc:postgresql", "postgresql+asyncpg"} {
+			cfg, err := parseConnString(scheme + "://h/d?prepareThreshold=0&" + param + "=1")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(cfg.warnings) != 1 || !strings.Contains(cfg.warnings[0], param) {
+				t.Errorf("%s: warnings = %q, want one about %s", scheme, cfg.warnings, param)
+			}
 		}
 	}
 }
@@ -85,6 +105,12 @@ func TestParseConnStringErrors(t *testing.T) {
 		{"", "must begin with"},
 		{"postgres+ssl://u:secret@h", "must begin with"},
 		{"postgres://u:secret@h?sslmod=require", `unknown parameter "sslmod"`},
+		{"postgres://u:secret@h?reWriteBatchedInserts=true", "unknown parameter"},
+		{"jdbc:postgresql://u:secret@h?sslfactory=Custom", "TLS or authentication"},
+		{"jdbc:postgresql://u:secret@h?shema=locks", "did you mean schema"},
+		{"jdbc:postgresql://u:secret@h?dbName=shop", "did you mean dbname"},
+		{"postgresql+asyncpg://u:secret@h?ssl=yes", "ssl must be"},
+		{"postgresql+asyncpg://u:secret@h?ssl=disable&sslmode=require", "conflicts"},
 		{"postgres://u:secret@h?sslmode=yes", "sslmode"},
 		{"postgres://u:secret@h?ssl=true&sslmode=disable", "conflicts"},
 		{"postgres://u:secret@h?mode=row", "mode must be"},

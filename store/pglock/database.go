@@ -38,6 +38,7 @@ type database struct {
 // openDatabase connects, finds or creates the lock table, and checks the server's configuration.
 func openDatabase(ctx context.Context, cfg *config, info *driver.Info, settings map[string]string) (*database, error) {
 	d := &database{connector: newConnector(cfg.pool, settings), info: *info}
+	d.info.Warnings = cfg.warnings
 	var err error
 	if d.pool, err = pgxpool.NewWithConfig(ctx, cfg.pool); err != nil {
 		return nil, err

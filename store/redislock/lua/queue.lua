@@ -31,6 +31,11 @@ local function encode(e)
   return table.concat({e.token, e.limit, e.ttl, e.channel, e.watched, e.label}, ' ')
 end
 
+-- A server that is out of memory rejects a script only if its first write can allocate, so start with one that cannot.
+local function allow_writes_when_full()
+  redis.call('HDEL', entries, '')
+end
+
 -- Returns the owner's entry, or false if there is none.
 local function get_entry(owner)
   local text = redis.call('HGET', entries, owner)

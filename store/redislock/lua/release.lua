@@ -9,7 +9,7 @@ if value ~= '+' then
     return 0
   end
   if delay then
-    redis.call('PEXPIRE', KEYS[1], delay + 1000) -- lets the next write succeed on a full server; see renew.lua
+    redis.call('PEXPIRE', KEYS[1], delay + 1000) -- a write that cannot allocate, as in allow_writes_when_full
     redis.call('SET', KEYS[1], placeholder .. string.sub(value, #owner + 1), 'PX', delay)
   else
     redis.call('DEL', KEYS[1])
@@ -23,7 +23,7 @@ remove_expired()
 local entry = get_entry(owner)
 local found = entry and (token == '0' or token == entry.token)
 if found and delay and is_holder(owner) then
-  redis.call('HDEL', entries, '')
+  allow_writes_when_full()
   redis.call('ZADD', queue, entry.limit, placeholder)
   put_entry(placeholder, entry, delay)
   for _, waiter in ipairs(redis.call('ZRANGEBYSCORE', queue, min_token, '+inf')) do

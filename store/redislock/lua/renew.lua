@@ -1,7 +1,4 @@
 -- Makes a hold last at least ttl milliseconds. A token of 0 matches any grant. Returns 0 if there is no such hold.
---
--- A server that is out of memory rejects a script only if its first write can allocate, so each path starts with
--- one that cannot.
 local owner, token, ttl = unpack(ARGV)
 local value = redis.call('GET', KEYS[1]) or ''
 if value ~= '+' then
@@ -9,6 +6,7 @@ if value ~= '+' then
   if holder ~= owner or token ~= '0' and token ~= held_token then
     return 0
   end
+  -- PEXPIRE comes first because it cannot allocate; see allow_writes_when_full.
   redis.call('PEXPIRE', KEYS[1], math.max(redis.call('PTTL', KEYS[1]), tonumber(ttl)))
   if ttl ~= old_ttl then
     redis.call('SET', KEYS[1], table.concat({owner, held_token, limit, ttl, rest}, ' '), 'KEEPTTL')
@@ -18,7 +16,7 @@ end
 
 -- include queue.lua
 
-redis.call('HDEL', entries, '')
+allow_writes_when_full()
 remove_expired()
 local entry = get_entry(owner)
 local found = entry and (token == '0' or token == entry.token) and is_holder(owner)

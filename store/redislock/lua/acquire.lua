@@ -36,18 +36,21 @@ if value ~= '+' then
   if channel == '-' and (limit == '1' or entry.limit == '1') then
     return {entry.label}
   end
-  redis.call('DEL', queue, expiries, entries) -- left over if an operator deleted only the lock key
+  redis.call('DEL', queue, expiries, entries) -- left over if only the lock key was deleted or evicted
   redis.call('ZADD', queue, entry.limit, holder)
   put_entry(holder, entry, remaining)
   redis.call('SET', lock, '+')
 end
 
+repair()
 remove_expired()
 local entry = get_entry(owner) or decode(new_entry)
 if entry.limit ~= limit then
+  update_key_expiry()
   return 0
 end
-entry.ttl, entry.channel = ttl, channel -- a retry may come from another client
+entry.ttl = ttl
+entry.channel = channel -- a retry may come from another client
 entry.watched = detached == 'false' and channel ~= '-' and has_subscriber(channel) and '1' or '0'
 redis.call('ZADD', queue, 'NX', entry.token, owner)
 put_entry(owner, entry, ttl)

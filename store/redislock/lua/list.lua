@@ -11,6 +11,9 @@ end
 
 local value = redis.call('GET', lock)
 if value == '+' then
+  if repair() then
+    update_key_expiry()
+  end
   for _, owner in ipairs(redis.call('ZRANGE', queue, 0, -1)) do
     local entry, expiry = get_entry(owner), tonumber(redis.call('ZSCORE', expiries, owner)) or 0
     if entry and expiry >= now then

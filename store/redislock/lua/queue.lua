@@ -119,3 +119,53 @@ local function update_key_expiry()
     end
   end
 end
+
+-- Rebuilds queue and expiries, whichever is missing. Tokens give the order of arrival, and advance then finds the same
+-- holders again.
+local function rebuild_from_entries()
+  for _, owner in ipairs(redis.call('HKEYS', entries)) do
+    local entry = get_entry(owner)
+    entry.watched = '0' -- a holder need not have a subscription any more
+    redis.call('HSET', entries, owner, encode(entry))
+    redis.call('ZADD', queue, 'NX', entry.token, owner)
+    redis.call('ZADD', expiries, 'NX', now + entry.ttl, owner)
+  end
+end
+
+-- Rebuilds the lock without the entries, and so without tokens. Each hold passes to a placeholder until it expires, as
+-- in a delayed release. Waiters must join again, because their new tokens decide their order.
+local function rebuild_without_entries()
+  local holders = redis.call('ZRANGEBYSCORE', queue, '-inf', min_token, 'WITHSCORES')
+  local holder_expiries = {}
+  for i = 1, #holders, 2 do
+    holder_expiries[i] = tonumber(redis.call('ZSCORE', expiries, holders[i])) or now
+  end
+  redis.call('DEL', queue, expiries)
+  for i = 1, #holders, 2 do
+    local placeholder = 'released-' .. string.sub(redis.sha1hex(holders[i]), 1, 23)
+    local limit = holders[i + 1]
+    local token = string.format('%.0f', now * 1000)
+    local entry = {token = token, limit = limit, ttl = 0, channel = '-', watched = '0', label = '(evicted)'}
+    redis.call('ZADD', queue, limit, placeholder)
+    put_entry(placeholder, entry, holder_expiries[i] - now)
+  end
+end
+
+-- Makes the three queue keys agree again if the server has evicted some of them. Otherwise a holder without an expiry
+-- would keep the lock forever. Call it before using these keys. If it returns true, call update_key_expiry afterward.
+local function repair()
+  local existing = redis.call('EXISTS', queue, expiries, entries)
+  if existing == 0 or existing == 3 then
+    return false
+  end
+  allow_writes_when_full()
+  if redis.call('EXISTS', entries) == 1 then
+    rebuild_from_entries()
+  else
+    rebuild_without_entries()
+  end
+  redis.call('PERSIST', expiries) -- makes update_key_expiry cover the keys that were just created
+  remove_expired()
+  advance()
+  return true
+end

@@ -19,6 +19,7 @@ end
 
 -- include queue.lua
 
+repair()
 remove_expired()
 local entry = get_entry(owner)
 local found = entry and (token == '0' or token == entry.token)

@@ -17,6 +17,7 @@ end
 -- include queue.lua
 
 allow_writes_when_full()
+repair()
 remove_expired()
 local entry = get_entry(owner)
 local found = entry and (token == '0' or token == entry.token) and is_holder(owner)

@@ -1,0 +1,150 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+)
+
+// eachEviction runs a test for every combination of the keys of the contended lock "job". Calling evict deletes them.
+func eachEviction(t *testing.T, test func(t *testing.T, server *redistest.Server, lost string, evict func())) {
+	t.Parallel()
+	kinds := []string{"lock", "queue", "expiries", "entries"}
+	for mask := 1; mask < 1<<len(kinds); mask++ {
+		var lost []string
+		for i, kind := range kinds {
+			if mask&(1<<i) != 0 {
+				lost = append(lost, kind)
+			}
+		}
+		t.Run(strings.Join(lost, "+"), func(t *testing.T) {
+			t.Parallel()
+			server := startServer(t)
+			test(t, server, strings.Join(lost, "+"), func() {
+				lockKey := mustDo(t, server, "KEYS", "*:lock:job")
+				command := []string{"DEL"}
+				for _, kind := range lost {
+					command = append(command, strings.Replace(lockKey, ":lock:", ":"+kind+":", 1))
+				}
+				mustDo(t, server, command...)
+			})
+		})
+	}
+}
+
+// join creates or refreshes a queue entry that outlives the call, and returns the hold if the lock is granted.
+func join(t *testing.T, s driver.Store, r *driver.Request) *driver.Hold {
+	t.Helper()
+	r.Wait = true
+	r.Detached = true
+	var h *driver.Hold
+	err := retry(t, func() (err error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		h, err = s.Acquire(ctx, r)
+		return err
+	})
+	if h == nil {
+		wantError(t, "Acquire", err, driver.ErrHeld)
+	}
+	return h
+}
+
+func TestDeadHolderExpiresAfterEviction(t *testing.T) {
+	eachEviction(t, func(t *testing.T, server *redistest.Server, _ string, evict func()) {
+		s := mustOpen(t, server.URL())
+		dead := request("dead")
+		dead.TTL = 2 * time.Second
+		_, err := s.Acquire(t.Context(), dead)
+		must(t, err)
+		join(t, s, request("a"))
+		join(t, s, request("b"))
+		evict()
+
+		// The later waiter refreshes first, and tokens must still increase.
+		last := uint64(0)
+		waiting := []string{"b", "a"}
+		must(t, testserver.WaitFor("both waiters to be served", func() bool {
+			owner := waiting[0]
+			waiting = waiting[1:]
+			h := join(t, s, request(owner))
+			if h == nil {
+				waiting = append(waiting, owner)
+				return false
+			}
+			if h.Token <= last {
+				t.Errorf("token %d after %d", h.Token, last)
+			}
+			last = h.Token
+			must(t, release(t, s, h))
+			return len(waiting) == 0
+		}))
+	})
+}
+
+func TestLockStaysTakenAfterEvictionOfOneQueueKey(t *testing.T) {
+	eachEviction(t, func(t *testing.T, server *redistest.Server, lost string, evict func()) {
+		s := mustOpen(t, server.URL())
+		h := mustAcquire(t, s, "a")
+		join(t, s, request("b"))
+		evict()
+		if lost == "queue" || lost == "expiries" || lost == "entries" {
+			if holders := inspect(t, s).Holders; len(holders) != 1 {
+				t.Errorf("List reports the holders %v, want one", holders)
+			}
+			if join(t, s, request("b")) != nil {
+				t.Error("the waiter acquired the lock")
+			}
+		}
+		if strings.Contains(lost, "lock") || strings.Contains(lost, "entries") {
+			wantError(t, "Renew", renew(t, s, h), driver.ErrLost)
+		} else {
+			wantError(t, "Renew", renew(t, s, h), nil)
+		}
+
+		join(t, s, request("b"))
+		for key := range strings.FieldsSeq(mustDo(t, server, "KEYS", "*:job")) {
+			if mustDo(t, server, "PTTL", key) == "-1" {
+				t.Errorf("%s never expires", key)
+			}
+		}
+	})
+}
+
+func TestWaitersAreServedAfterCacheTrafficEvictsLocks(t *testing.T) {
+	t.Parallel()
+	const locks, ttl = 100, 15 * time.Second
+	server := startServer(t, "--maxmemory", "8mb", "--maxmemory-policy", "volatile-lru")
+	s := mustOpen(t, server.URL())
+	ctx, cancel := context.WithTimeout(t.Context(), 4*ttl)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for i := range locks {
+		name := fmt.Sprint("job", i)
+		_, err := s.Acquire(ctx, &driver.Request{Name: name, Owner: "dead", Limit: 1, TTL: ttl})
+		must(t, err)
+		wg.Go(func() {
+			r := &driver.Request{Name: name, Owner: "waiter", Limit: 1, TTL: ttl, Wait: true}
+			err := retry(t, func() error {
+				_, err := s.Acquire(ctx, r)
+				return err
+			})
+			wantError(t, "Acquire of "+name, err, nil)
+		})
+	}
+	countKeys := func() int { return len(strings.Fields(mustDo(t, server, "KEYS", "holdfast:*:job*"))) }
+	must(t, testserver.WaitFor("the waiters to queue", func() bool { return countKeys() == 4*locks }))
+	for i := 0; countKeys() > 3*locks; i++ {
+		mustDo(t, server, "SET", fmt.Sprint("cache", i), strings.Repeat("x", 10_000), "EX", "3600")
+	}
+}

@@ -84,14 +84,15 @@ func (f *file) checkPath() error {
 
 // tryAcquire makes one attempt and returns the token. On failure, f may still have the gate locked.
 func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
-	limit, size, n := r.Limit, int64(1), int64(0)
-	if limit == 1 {
+	size := int64(1) // the gate
+	if r.Exclusive() {
 		size = 0 // the whole file
 	}
 	ok, err := f.lock(setLock, 0, size)
 	f.inGate = f.inGate || ok
-	if err == nil && (!ok || limit != 1) {
-		n, err = f.claimRecord(uint(limit))
+	var n int64 // the index of the record
+	if err == nil && (!ok || !r.Exclusive()) {
+		n, err = f.claimRecord(uint(r.Limit))
 	}
 	if err == nil {
 		token, err = f.nextToken()
@@ -99,7 +100,7 @@ func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	text := []byte(strconv.FormatUint(token, 10) + "\t" + strconv.Itoa(limit) + "\t" +
+	text := []byte(strconv.FormatUint(token, 10) + "\t" + strconv.Itoa(r.Limit) + "\t" +
 		r.Owner + "\t" + r.Label + "\t" + r.Name + "\n")
 	_, err = f.WriteAt(text, n*recordSize)
 	if err == nil && n > 0 {
@@ -110,15 +111,15 @@ func (f *file) tryAcquire(r *driver.Request) (token uint64, err error) {
 	return token, err
 }
 
-// nextToken returns the current time in units of 100 ns, or the latest token plus one if that is greater. It fails as
-// checkPath does.
+// nextToken returns the current time in units of 100 ns, or the latest token plus one if that is greater. That stays
+// below driver.MaxToken until the year 2084. It fails as checkPath does.
 func (f *file) nextToken() (uint64, error) {
 	last, _, _ := f.readRecord(0)
 	return max(uint64(preciseNow().UnixNano()/100), last.Token+1), f.checkPath()
 }
 
 // claimRecord locks a free record and returns its index, unless that would exceed any limit. Limits are compared as
-// unsigned, which makes -1 (shared) the largest.
+// unsigned, which makes driver.SharedLimit the largest.
 func (f *file) claimRecord(limit uint) (int64, error) {
 	info, n := f.holders()
 	for _, p := range info.Holders {
@@ -127,7 +128,7 @@ func (f *file) claimRecord(limit uint) (int64, error) {
 	if uint(len(info.Holders)) >= limit {
 		return 0, driver.HeldError(info.Holders[0].Label)
 	}
-	if f.inGate && limit > 1 {
+	if f.inGate && limit != driver.ExclusiveLimit {
 		if ok, err := f.lock(setLock, 1+n, 1); ok || err != nil {
 			return n, err
 		}

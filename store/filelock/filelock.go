@@ -5,6 +5,7 @@ package filelock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"iter"
 	"os"
@@ -34,15 +35,19 @@ func (s *Store) path(name string) string {
 	return filepath.Join(s.dir, fileName(name, suffix))
 }
 
-// Acquire implements [driver.Store].
+// Acquire implements [driver.Store]. It returns [driver.ErrRefused] while the disk is full.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if r.Detached {
-		return nil, driver.ErrUnsupported
+	info := s.Info()
+	if err := info.Check(r); err != nil {
+		return nil, err
 	}
 	h, err := s.acquire(ctx, r)
 	if isDiskFull(err) {
 		s.sweep()
-		return s.acquire(ctx, r)
+		h, err = s.acquire(ctx, r)
+	}
+	if isDiskFull(err) {
+		return nil, fmt.Errorf("%w: %w", driver.ErrRefused, err)
 	}
 	return h, err
 }
@@ -53,24 +58,31 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		ctx, cancel = context.WithTimeout(ctx, 100*time.Millisecond)
 		defer cancel()
 	}
+	backoff := time.Millisecond
 	f, err := s.open(r.Name)
-	for backoff := time.Millisecond; err == nil; {
-		token, held := f.tryAcquire(r)
-		retry := errors.Is(held, errGate) || r.Wait && errors.Is(held, driver.ErrHeld)
-		switch {
-		case held == nil:
+	for err == nil {
+		token, failure := f.tryAcquire(r)
+		if failure == nil {
 			return &driver.Hold{Request: *r, Token: token, ValidFrom: driver.Now(), NoExpiry: true, State: f}, nil
-		case errors.Is(held, errRemoved):
+		}
+		retry := errors.Is(failure, errGate) || r.Wait && errors.Is(failure, driver.ErrHeld)
+		switch {
+		case errors.Is(failure, errRemoved):
 			_ = f.Close()
 			f, err = s.open(r.Name)
-		case retry && !f.inGate && kernelWaits.Load() < maxKernelWaits:
+		case !retry:
 			s.putIdle(r.Name, f)
-			f, err = s.waitForGate(ctx, r.Name, held)
-		case retry && driver.SleepJitter(ctx, backoff):
+			return nil, failure
+		case !f.inGate && kernelWaits.Load() < maxKernelWaits:
+			s.putIdle(r.Name, f)
+			f, err = s.waitForGate(ctx, r.Name, failure)
+		default: // poll, and keep the gate if f has it
+			driver.SleepJitter(ctx, backoff)
+			if ctx.Err() != nil {
+				s.putIdle(r.Name, f)
+				return nil, failure
+			}
 			backoff = min(2*backoff, 50*time.Millisecond)
-		default:
-			s.putIdle(r.Name, f)
-			err = held
 		}
 	}
 	return nil, err
@@ -80,35 +92,49 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		if f, ok := h.State.(*file); !ok || h.Detached {
-			errs[i] = driver.ErrUnsupported
-		} else if f.token.Load() != h.Token {
-			errs[i] = driver.ErrLost
-		} else if errs[i] = f.checkPath(); errs[i] == nil {
-			_ = os.Chtimes(f.Name(), time.Now(), time.Now()) // keep temporary-file cleaners away
-		}
+		errs[i] = renew(h)
 	}
 	return errs
 }
 
-// Release implements [driver.Store].
-func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
+func renew(h *driver.Hold) error {
+	if h.Detached {
+		return driver.ErrNoDetach
+	}
 	f, ok := h.State.(*file)
-	switch {
-	case !ok || delay > 0:
-		return driver.ErrUnsupported
-	case !f.token.CompareAndSwap(h.Token, 0):
+	if !ok || f.token.Load() != h.Token {
 		return driver.ErrLost
-	case f.inherited.Load():
-		// Unlocking would take the lock from child processes too. Reopen the file to see whether any still has it.
-		err := f.Close()
-		if reopened, openErr := openFile(f.Name(), 0); openErr == nil {
-			reopened.discard()
-		}
+	}
+	if err := f.checkPath(); err != nil {
 		return err
 	}
-	s.putIdle(h.Name, f)
+	_ = os.Chtimes(f.Name(), time.Now(), time.Now()) // keep temporary-file cleaners away
 	return nil
+}
+
+// Release implements [driver.Store].
+func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
+	if delay > 0 {
+		return driver.ErrNoDetach
+	}
+	f, ok := h.State.(*file)
+	if !ok { // the cleanup of a failed Acquire, which leaves nothing behind
+		return driver.ErrLost
+	}
+	wasHeld := f.token.CompareAndSwap(h.Token, 0)
+	if !wasHeld {
+		return driver.ErrLost
+	}
+	if !f.inherited.Load() {
+		s.putIdle(h.Name, f)
+		return nil
+	}
+	// Unlocking would take the lock from child processes too. Reopen the file to see whether any still has it.
+	err := f.Close()
+	if reopened, openErr := openFile(f.Name(), 0); openErr == nil {
+		reopened.discard()
+	}
+	return err
 }
 
 // Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
@@ -204,11 +230,12 @@ func (s *Store) open(name string) (*file, error) {
 func (s *Store) putIdle(name string, f *file) {
 	f.unlock(0)
 	s.mu.Lock()
-	f, s.idle[name] = s.idle[name], f
+	replaced := s.idle[name]
+	s.idle[name] = f
 	full := len(s.idle) > maxIdle
 	s.mu.Unlock()
-	if f != nil {
-		_ = f.Close()
+	if replaced != nil {
+		_ = replaced.Close()
 	}
 	if full {
 		s.discardIdle()

@@ -3,6 +3,7 @@
 package filelock
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -30,6 +31,10 @@ func mountTmpfs(t *testing.T, dir string, flags uintptr) {
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 }
 
+func exclusive(name string) *driver.Request {
+	return &driver.Request{Name: name, Limit: driver.ExclusiveLimit, TTL: driver.DefaultTTL}
+}
+
 func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
 	dir := t.TempDir()
 	mountTmpfs(t, dir, 0)
@@ -42,7 +47,7 @@ func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 100 {
-		h, err := s.Acquire(t.Context(), &driver.Request{Name: strconv.Itoa(i), Limit: 1})
+		h, err := s.Acquire(t.Context(), exclusive(strconv.Itoa(i)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,6 +55,21 @@ func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
 	}
 	if _, err := os.Stat(foreign); err != nil {
 		t.Errorf("the sweep removed another program's file: %v", err)
+	}
+}
+
+func TestFullDiskRefusesAcquires(t *testing.T) {
+	dir := t.TempDir()
+	mountTmpfs(t, dir, 0)
+	if err := os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 80<<10), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, err := New(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Acquire(t.Context(), exclusive("job")); !errors.Is(err, driver.ErrRefused) {
+		t.Errorf("Acquire on a full disk = %v, want %v", err, driver.ErrRefused)
 	}
 }
 

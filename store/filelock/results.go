@@ -88,7 +88,7 @@ func (s *resultStore) lockDir(ctx context.Context) (io.Closer, error) {
 			if driver.SleepJitter(ctx, delay) {
 				continue
 			}
-			err = fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+			err = fmt.Errorf("%w: another process is writing a result: %w", driver.ErrRefused, ctx.Err())
 		}
 		return nil, fmt.Errorf("lock directory %s: %w", s.dir, err)
 	}

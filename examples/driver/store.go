@@ -4,6 +4,7 @@ package kvlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -13,7 +14,25 @@ import (
 
 // Store keeps each lock in one key.
 type Store struct {
-	Server *Server
+	server *Server
+	gate   *driver.Gate
+}
+
+// connections is the size of the pool that a real client library would have.
+const connections = 16
+
+// Open returns a store for server. It makes one request, so that wrong credentials fail here and for good, rather than
+// being retried by every acquire.
+func Open(ctx context.Context, server *Server) (*Store, error) {
+	// With real connections, the second argument would be a function that retires them when the server goes silent.
+	s := &Store{server: server, gate: driver.NewGate(connections, nil)}
+	err := s.gate.Do(ctx, func(ctx context.Context) error {
+		return s.update(ctx, "", func(*Entry, time.Time) error { return nil })
+	})
+	if err != nil {
+		return nil, driver.OpenError(err)
+	}
+	return s, nil
 }
 
 // Info implements [driver.Store].
@@ -23,11 +42,8 @@ func (s *Store) Info() driver.Info {
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !r.Exclusive() || r.Detached {
-		return nil, driver.ErrUnsupported
-	}
 	info := s.Info()
-	if err := info.CheckTTL(r.TTL); err != nil {
+	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	if !r.Wait {
@@ -36,15 +52,22 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	return driver.Poll(ctx, func() (*driver.Hold, error) { return s.tryAcquire(ctx, r) })
 }
 
+// tryAcquire passes the gate once for each attempt, so that a waiter occupies no connection in between.
 func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()} // read the clock before sending the request
-	err := s.update(ctx, r.Name, func(e *Entry, now time.Time) error {
+	h := &driver.Hold{Request: *r}
+	grant := func(e *Entry, now time.Time) error {
 		if e.Owner != "" && e.Owner != r.Owner { // the same owner is a retry
 			return driver.HeldError(e.Label)
 		}
-		e.Owner, e.Label, h.Token = r.Owner, r.Label, e.Revision
+		e.Owner = r.Owner
+		e.Label = r.Label
 		extend(e, now.Add(r.TTL))
+		h.Token = e.Revision
 		return nil
+	}
+	err := s.gate.Do(ctx, func(ctx context.Context) error {
+		h.ValidFrom = driver.Now() // after the wait for a slot, but before the request is sent
+		return s.update(ctx, r.Name, grant)
 	})
 	if err != nil {
 		return nil, err
@@ -55,27 +78,30 @@ func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold
 // Renew implements [driver.Store]. It receives one hold at a time, because Info does not set MaxRenewBatch.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	h := holds[0]
-	return []error{s.update(ctx, h.Name, func(e *Entry, now time.Time) error {
+	renew := func(e *Entry, now time.Time) error {
 		if !owns(h, e) {
 			return driver.ErrLost
 		}
 		extend(e, now.Add(h.TTL))
 		return nil
-	})}
+	}
+	err := s.gate.Renew(ctx, h.TTL, func(ctx context.Context) error { return s.update(ctx, h.Name, renew) })
+	return []error{err}
 }
 
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if delay > 0 {
-		return driver.ErrUnsupported
+		return driver.ErrNoDetach
 	}
-	return s.update(ctx, h.Name, func(e *Entry, now time.Time) error {
+	release := func(e *Entry, now time.Time) error {
 		if !owns(h, e) {
 			return driver.ErrLost
 		}
 		e.Expiry = now
 		return nil
-	})
+	}
+	return s.gate.Release(ctx, func(ctx context.Context) error { return s.update(ctx, h.Name, release) })
 }
 
 // Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
@@ -91,12 +117,16 @@ func (s *Store) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, e
 // Close implements [driver.Store].
 func (s *Store) Close() error { return nil }
 
-// update sends one request and returns fn's result, or ErrUnavailable if the server does not respond.
-func (s *Store) update(ctx context.Context, name string, fn func(*Entry, time.Time) error) (result error) {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	if err := s.Server.Update(ctx, name, func(e *Entry, now time.Time) { result = fn(e, now) }); err != nil {
-		return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+// update sends one request and returns fn's result, or the classified error if the request fails. It sets no timeout,
+// because the gate does that for everything but renewals.
+func (s *Store) update(ctx context.Context, name string, fn func(*Entry, time.Time) error) error {
+	var result error
+	err := s.server.Update(ctx, name, func(e *Entry, now time.Time) { result = fn(e, now) })
+	switch {
+	case errors.Is(err, ErrBadPassword): // only the driver knows what the server's error replies mean
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
+	case err != nil:
+		return driver.Classify(err)
 	}
 	return result
 }

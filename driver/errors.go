@@ -26,6 +26,9 @@ var (
 	// ErrDenied is the ErrRefused for a rejected password, token, permission or certificate. It is temporary because
 	// credentials rotate. See [OpenError] for the exception.
 	ErrDenied error = &subError{"access denied", ErrRefused}
+
+	// ErrOverloaded is the ErrRefused of a [Gate] that has no slot for the request. Nothing is wrong with the store.
+	ErrOverloaded error = &subError{"request refused", ErrRefused}
 )
 
 // A subError is a sentinel that matches a more general one without repeating its text.

@@ -65,7 +65,7 @@ func NewGate(slots int, onSilence func()) *Gate {
 // Do waits for a slot, calls request with a context that times out [RequestTimeout] later, and returns its error. Use
 // it for everything but renewals and releases.
 //
-// Do returns [ErrRefused] if no slot is free within half of the time that ctx has left, because a request that is
+// Do returns [ErrOverloaded] if no slot is free within half of the time that ctx has left, because a request that is
 // admitted at the last moment would only waste its slot. If the requests ahead of it time out, it returns
 // [ErrUnavailable] at once.
 func (g *Gate) Do(ctx context.Context, request func(context.Context) error) error {
@@ -135,7 +135,7 @@ func isResponse(ctx context.Context, err error) bool {
 }
 
 func (g *Gate) busyError() error {
-	return fmt.Errorf("%w: this client has too many requests in flight for its %d slots", ErrRefused, g.slots)
+	return fmt.Errorf("%w: this client has too many requests in flight for its %d slots", ErrOverloaded, g.slots)
 }
 
 // enter blocks until t is admitted, or returns why it was not.

@@ -17,7 +17,8 @@ import (
 const (
 	httpRejection = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n" +
 		"Retry-After: 1\r\nConnection: close\r\n\r\n" +
-		`{"status":503,"title":"Service Unavailable","detail":"too many connections; see --max-connections"}`
+		`{"status":503,"title":"Service Unavailable","code":"refused",` +
+		`"detail":"too many connections; see --max-connections"}`
 	redisRejection = "-ERR max number of clients reached\r\n"
 )
 

@@ -1,6 +1,10 @@
 package wire
 
-import "github.com/holdfast-go/holdfast/driver"
+import (
+	"net/http"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
 
 // AcquireRequest is the body of POST /v1/acquire.
 type AcquireRequest struct {
@@ -52,6 +56,23 @@ type Renewal struct {
 	Status int    `json:"status" doc:"The status code that /v1/renew would have returned"`
 	TTL    Millis `json:"ttl_ms" doc:"Remaining validity when the response was written"`
 	Detail string `json:"detail,omitempty" doc:"Explanation of a failure"`
+	Code   string `json:"code,omitempty" enum:"refused,denied" doc:"Cause of a 503 that is not an outage"`
+}
+
+// FailedRenewal returns the result for a non-nil error.
+func FailedRenewal(err error) Renewal {
+	p := ProblemOf(err)
+	return Renewal{Status: p.Status, Detail: p.Detail, Code: p.Code}
+}
+
+// Err returns nil if the lease was renewed, and otherwise a [Problem].
+func (r *Renewal) Err() error {
+	if r.Status == http.StatusOK {
+		return nil
+	}
+	p := NewProblem(r.Status, r.Detail)
+	p.Code = r.Code
+	return p
 }
 
 // ReleaseRequest is the body of POST /v1/release.

@@ -13,10 +13,19 @@ import (
 
 // Errors that the daemon adds to those of the store.
 var (
-	ErrUnauthenticated = errors.New("missing or invalid access token")
-	ErrForbidden       = errors.New("permission denied")
-	ErrQuota           = errors.New("quota exceeded")
+	ErrUnauthenticated = fmt.Errorf("%w: missing or invalid access token", driver.ErrDenied)
+	ErrQuota           = fmt.Errorf("%w: quota exceeded", driver.ErrRefused)
 	ErrMisdirected     = fmt.Errorf("%w: only the daemon that granted this lease can serve it", driver.ErrUnavailable)
+
+	// ErrForbidden is permanent. The access token is valid, so no rotation is under way: the caller has asked for a
+	// name or an operation that it may not use.
+	ErrForbidden = errors.New("permission denied")
+)
+
+// The values of [Problem.Code] with status 503 that distinguish a refusal from an outage.
+const (
+	CodeRefused = "refused" // see driver.ErrRefused
+	CodeDenied  = "denied"  // see driver.ErrDenied; it concerns the daemon's credentials for its store
 )
 
 // statuses maps errors to HTTP status codes and back. The first match applies.
@@ -67,7 +76,7 @@ type Problem struct {
 	Title  string `json:"title" doc:"Name of the status code"`
 	Detail string `json:"detail" doc:"Human-readable explanation"`
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
-	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable" doc:"Cause of a 409"`
+	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,refused,denied" doc:"Cause"`
 }
 
 // NewProblem returns a problem with the given HTTP status code.
@@ -83,15 +92,27 @@ func ProblemOf(err error) *Problem {
 	p := NewProblem(StatusOf(err), strings.ReplaceAll(err.Error(), "\n", "; "))
 	holder, _ := errors.AsType[driver.HeldError](err)
 	p.Holder = string(holder)
+	switch {
+	case p.Status != http.StatusServiceUnavailable:
+	case errors.Is(err, driver.ErrDenied):
+		p.Code = CodeDenied
+	case errors.Is(err, driver.ErrRefused):
+		p.Code = CodeRefused
+	}
 	return p
 }
 
 func (p *Problem) Error() string { return p.Detail }
 
-// Unwrap returns the error that corresponds to the status code, or nil if there is none.
+// Unwrap returns the error that corresponds to the status and the code, or nil if there is none.
 func (p *Problem) Unwrap() error {
-	if p.Status == http.StatusLocked && p.Holder != "" {
+	switch {
+	case p.Status == http.StatusLocked && p.Holder != "":
 		return driver.HeldError(p.Holder)
+	case p.Code == CodeDenied:
+		return driver.ErrDenied
+	case p.Code == CodeRefused:
+		return driver.ErrRefused
 	}
 	for _, s := range statuses {
 		if s.status == p.Status {

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"fmt"
+	"net/http"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -13,7 +14,8 @@ import (
 func (h *handler) registerLeases() {
 	register(h, h.post("/v1/acquire", auth.Use, "Acquire a lock"), h.acquire)
 	register(h, h.post("/v1/renew", auth.Use, "Renew a lease"), h.renew)
-	register(h, withLargeBody(h.post("/v1/renew-many", auth.Use, "Renew several leases"), wire.MaxRenewBody), h.renewMany)
+	renewMany := h.post("/v1/renew-many", auth.Use, "Renew several leases")
+	register(h, withLargeBody(renewMany, wire.MaxRenewBody), h.renewMany)
 	register(h, h.post("/v1/release", auth.Use, "Release a lock or leave its queue"), h.release)
 	register(h, h.post("/v1/break", auth.Break, "Forcibly release a lock"), h.breakLock)
 }
@@ -62,9 +64,9 @@ func (h *handler) renewMany(
 	now := driver.Now()
 	response := wire.RenewManyResponse{Waited: wire.WholeMillis(now.Sub(start))}
 	for _, r := range renewals {
-		result := wire.Renewal{Status: wire.StatusOf(r.Err)}
+		result := wire.Renewal{Status: http.StatusOK}
 		if r.Err != nil {
-			result.Detail = r.Err.Error()
+			result = wire.FailedRenewal(r.Err)
 		} else {
 			result.TTL = wire.WholeMillis(r.Lease.Deadline().Sub(now))
 		}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -87,6 +88,15 @@ var errorCodes = map[int]string{
 	http.StatusServiceUnavailable:  "UNAVAILABLE",
 }
 
+// errorCode returns the first word of the reply for err.
+func errorCode(err error) string {
+	status := wire.StatusOf(err)
+	if status == http.StatusServiceUnavailable && errors.Is(err, driver.ErrRefused) {
+		return "REFUSED"
+	}
+	return cmp.Or(errorCodes[status], "FAILED")
+}
+
 var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ")
 
 // appendReply appends the encoding of reply in protocol version 2 or 3.
@@ -103,7 +113,7 @@ func appendReply(b []byte, reply any, version int) []byte {
 	case replyError:
 		return fmt.Appendf(b, "-%s\r\n", lineBreaks.Replace(v.Error()))
 	case error:
-		return appendReply(b, replyError(cmp.Or(errorCodes[wire.StatusOf(v)], "FAILED")+" "+v.Error()), version)
+		return appendReply(b, replyError(errorCode(v)+" "+v.Error()), version)
 	case string:
 		return fmt.Appendf(b, "$%d\r\n%s\r\n", len(v), v)
 	case int:

@@ -146,10 +146,44 @@ func TestClientTLSModes(t *testing.T) {
 	openClient(t, wrongName+"?tls=verify-ca&ca="+ca)
 	openClient(t, wrongName+"?tls=skip-verify")
 	for _, url := range []string{rightName, wrongName + "?ca=" + ca} {
-		if _, err := daemonlock.OpenStore(t.Context(), url); err == nil {
-			t.Errorf("OpenStore(%q) accepted the certificate", url)
+		wantDeniedAtOpen(t, url)
+	}
+}
+
+func wantDeniedAtOpen(t *testing.T, url string) {
+	t.Helper()
+	_, err := daemonlock.OpenStore(t.Context(), url)
+	if !errors.Is(err, driver.ErrDenied) || errors.Is(err, driver.ErrUnavailable) {
+		t.Errorf("OpenStore(%q) = %v, want a permanent ErrDenied", url, err)
+	}
+}
+
+func TestClientDoesNotFailOpenAfterRefusal(t *testing.T) {
+	opts := tenants()
+	opts.MaxLocks = 1
+	var storeErr atomic.Pointer[error]
+	d := newDaemon(t, sessionStore{Store: hookStore{newStore(), func(context.Context) error { return *storeErr.Load() }}}, opts)
+	address := listen(t, d.Handler())
+	wantDeniedAtOpen(t, "holdfast://:wrong@"+address)
+	store := openClient(t, "holdfast://:admin@"+address).Store()
+	acquire := func(wait bool, fromStore, want error) {
+		t.Helper()
+		storeErr.Store(&fromStore)
+		r := &driver.Request{Name: "a", Owner: driver.NewOwner(), Limit: -1, TTL: driver.DefaultTTL, Wait: wait}
+		_, err := store.Acquire(t.Context(), r)
+		if !errors.Is(err, want) || driver.IsOutage(err) != driver.IsOutage(want) {
+			t.Errorf("Acquire = %v, want %v", err, want)
 		}
 	}
+	for _, wait := range []bool{false, true} {
+		for _, err := range []error{driver.ErrUnavailable, driver.ErrRefused, driver.ErrDenied} {
+			acquire(wait, err, err)
+		}
+	}
+	acquire(false, nil, nil)
+	acquire(true, nil, driver.ErrRefused) // the quota is used up
+	must(t, d.SetAccessTokens(nil))
+	acquire(true, nil, driver.ErrDenied)
 }
 
 func TestClientBreak(t *testing.T) {

@@ -3,12 +3,15 @@ package daemonlock
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -20,35 +23,52 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// minAttempts applies even to a single host, which may be a load balancer that picks another daemon next time.
-const minAttempts = 3
+const (
+	// minAttempts applies even to a single host, which may be a load balancer that picks another daemon next time.
+	minAttempts = 3
+
+	// maxRequests limits the requests in flight, other than waits. Each has its own connection.
+	maxRequests = 256
+)
 
 // A client sends requests to one of several daemons, and moves to the next when that one fails.
 type client struct {
-	transport *http.Transport
-	login     func() (user, secret string, err error)
-	baseURLs  []string
-	current   atomic.Uint32 // modulo len(baseURLs), the daemon in use
+	dial     socket.DialFunc
+	login    func() (user, secret string, err error)
+	baseURLs []string
+	current  atomic.Uint32 // modulo len(baseURLs), the daemon in use
+
+	// Waits have their own connections. Otherwise they would take every established one, and renewals would depend
+	// on new connections, which a daemon at its limit rejects.
+	requests, waits *http.Transport
+	gate            *driver.Gate // admits to requests
 }
 
 func newClient(rawURL string) (*client, error) {
 	u := dsn.Parse(rawURL, "4653", "holdfast", "holdfast+unix")
-	dialer := &net.Dialer{Timeout: driver.RequestTimeout}
-	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return socket.DiscardOnClose(dialer.DialContext)(ctx, network, address)
-	}
-	c := &client{login: u.Credentials(), transport: &http.Transport{
-		DialContext: dial, TLSClientConfig: u.TLS(), TLSHandshakeTimeout: driver.RequestTimeout,
-		MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute,
-	}}
-	hosts, base := u.Hosts, url.URL{Scheme: "http", Path: strings.TrimRight(u.Path, "/")}
-	if c.transport.TLSClientConfig != nil {
+	dialer := &net.Dialer{Timeout: driver.ConnectTimeout}
+	c := &client{login: u.Credentials(), dial: socket.DiscardOnClose(dialer.DialContext)}
+	// The gate would also report the silence of a slow handshake, which closing the idle connections aborts.
+	c.gate = driver.NewGate(maxRequests, nil)
+	tlsConfig := u.TLS()
+	c.waits = c.newTransport(tlsConfig)
+	c.requests = c.newTransport(tlsConfig)
+	c.requests.MaxConnsPerHost = maxRequests // also bounds the dials that outlive their requests
+
+	hosts := u.Hosts
+	base := url.URL{Scheme: "http", Path: strings.TrimRight(u.Path, "/")}
+	if tlsConfig != nil {
 		base.Scheme = "https"
 	}
 	if u.Scheme == "holdfast+unix" {
-		hosts, base.Path = []string{"localhost"}, ""
-		c.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "unix", u.Path)
+		hosts = []string{"localhost"}
+		base.Path = ""
+		c.dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			conn, err := dialer.DialContext(ctx, "unix", u.Path)
+			if errors.Is(err, fs.ErrPermission) {
+				err = fmt.Errorf("%w: %w", driver.ErrDenied, err)
+			}
+			return conn, err
 		}
 	}
 	for _, base.Host = range hosts {
@@ -57,91 +77,165 @@ func newClient(rawURL string) (*client, error) {
 	return c, u.Err()
 }
 
+// newTransport returns a connection pool. Package http completes a dial even if the request that started it has
+// ended, so a slow handshake serves a later request.
+func (c *client) newTransport(tlsConfig *tls.Config) *http.Transport {
+	return &http.Transport{
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := c.dial(ctx, network, address)
+			if err == nil && tlsConfig != nil {
+				conn = dsn.KeepAlerts(conn)
+			}
+			return conn, err
+		},
+		TLSClientConfig: tlsConfig, TLSHandshakeTimeout: driver.ConnectTimeout,
+		MaxIdleConnsPerHost: maxRequests / 2, IdleConnTimeout: time.Minute,
+	}
+}
+
+// closeIdleConnections makes later requests use new connections. It does not affect requests in flight.
+func (c *client) closeIdleConnections() {
+	c.requests.CloseIdleConnections()
+	c.waits.CloseIdleConnections()
+}
+
+// A lane determines how a call is admitted. Renewals have a lane too; see Store.renew.
+type lane int
+
+const (
+	defaultLane lane = iota
+	releaseLane
+	waitLane // not limited, because the daemon responds only when the lock is granted
+)
+
 // A call is an API request. Every request is safe to repeat.
 type call struct {
 	path      string
-	request   any           // the body of a POST, or nil for a GET
-	response  any           // receives the response body; may be nil
+	request   any // the body of a POST, or nil for a GET
+	response  any // receives the response body; may be nil
+	lane      lane
 	extraTime time.Duration // how long the daemon may take in addition to the request timeout
 
-	// check, if set, inspects a successful response. Its error is treated like the daemon's.
-	check func() error
-
-	// These fields are set by client.do.
-	sent       driver.Instant // when the last attempt began
+	// These fields are set by the client.
+	sent       driver.Instant // when the latest attempt began
+	connected  bool           // the latest attempt got a connection
 	maybeTwice bool           // an earlier attempt failed in a way that may have taken effect
 }
 
-// do performs a call. While the result is ErrUnavailable it tries the other daemons, each at least once.
+// do waits until a call is admitted, and performs it.
 func (c *client) do(ctx context.Context, call *call) error {
-	start, first, hosts := driver.Now(), c.current.Load(), uint32(len(c.baseURLs))
-	for attempt := uint32(0); ; attempt++ {
-		index, remaining := first+attempt, int(hosts)-int(attempt)
-		call.sent = driver.Now()
-		err := c.send(ctx, c.baseURLs[index%hosts], call, attemptTimeout(ctx, call, remaining > 1))
-		if err == nil && call.check != nil {
-			err = call.check()
+	// The gate's context allows for one request, whereas a call may try several daemons, each with its own timeout.
+	perform := func(context.Context) error { return c.failOver(ctx, call) }
+	switch call.lane {
+	case waitLane:
+		return perform(ctx)
+	case releaseLane:
+		return c.gate.Release(ctx, perform)
+	default:
+		return c.gate.Do(ctx, perform)
+	}
+}
+
+// failOver performs a call. While the result is ErrUnavailable it tries the other daemons, each at least once.
+func (c *client) failOver(ctx context.Context, call *call) error {
+	start := driver.Now()
+	index := c.current.Load()
+	var failure error
+	for attempts := 1; ; attempts++ {
+		untried := len(c.baseURLs) - attempts
+		timeout := driver.RequestTimeout
+		if untried > 0 {
+			timeout /= 2 // leaves a single attempt the time for another daemon
 		}
-		// A wait that the caller cut short says nothing about the daemon.
-		if !errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil && call.extraTime > 0 {
+		err := c.sendWithTimeout(ctx, index, call, timeout)
+		if !errors.Is(err, driver.ErrUnavailable) {
 			return err
 		}
-		if !errors.Is(ctx.Err(), context.Canceled) {
-			c.current.CompareAndSwap(index, index+1)
+		failure = preferRefusal(failure, err)
+		if driver.Interrupted(ctx) {
+			return failure // which says nothing about the daemon
 		}
+		c.current.CompareAndSwap(index, index+1)
+		index++
+
 		failedFast := driver.Now().Sub(start) < driver.RequestTimeout/2
-		if ctx.Err() != nil || remaining <= 1 && (attempt+1 >= minAttempts || !failedFast) {
-			return err
+		if ctx.Err() != nil || !c.tryAgain(attempts, failedFast && driver.IsOutage(err)) {
+			return failure
 		}
-		netErr, ok := errors.AsType[*net.OpError](err)
-		if notSent := ok && netErr.Op == "dial"; !notSent && !errors.Is(err, wire.ErrMisdirected) {
+		if call.connected && !wasRejected(err) {
 			call.maybeTwice = true
 		}
 	}
 }
 
-// attemptTimeout returns the timeout for one attempt. If there is another daemon to try, it leaves time for that.
-func attemptTimeout(ctx context.Context, call *call, canFailOver bool) time.Duration {
-	timeout := driver.RequestTimeout
-	if canFailOver {
-		if deadline, ok := ctx.Deadline(); ok {
-			timeout = min(timeout, time.Until(deadline))
-		}
-		timeout /= 2
-	}
-	return timeout + call.extraTime
+// tryAgain reports whether to make another attempt after the given number have failed. A daemon is tried more than
+// once only if repeat is set.
+func (c *client) tryAgain(attempts int, repeat bool) bool {
+	return attempts < len(c.baseURLs) || repeat && attempts < minAttempts
 }
 
-// send makes one attempt at a call.
-func (c *client) send(ctx context.Context, baseURL string, call *call, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// preferRefusal returns the error to report after two failed attempts. A daemon that refuses this client is serving
+// others, so another daemon's outage does not justify a fallback.
+func preferRefusal(earlier, later error) error {
+	if errors.Is(earlier, driver.ErrRefused) && driver.IsOutage(later) {
+		return earlier
+	}
+	return later
+}
+
+// wasRejected reports whether err shows that the daemon did not pass the request on to its store.
+func wasRejected(err error) bool {
+	return errors.Is(err, wire.ErrMisdirected) || errors.Is(err, wire.ErrQuota) || errors.Is(err, driver.ErrDenied)
+}
+
+// sendWithTimeout makes one attempt at a call. It allows the timeout once to connect and again for the response.
+// A timeout closes the connection, so with a single allowance a slow network would never get to reuse one.
+func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, timeout time.Duration) error {
+	attemptCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	timer := time.AfterFunc(timeout, cancel)
+	defer timer.Stop()
+	call.connected = false
+	attemptCtx = httptrace.WithClientTrace(attemptCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
+		call.connected = true
+		timer.Reset(timeout + call.extraTime)
+	}})
+
+	err := c.send(attemptCtx, index, call)
+	_, responded := errors.AsType[*wire.Problem](err)
+	connectionFailed := call.connected && !responded && driver.IsOutage(err)
+	if connectionFailed && !driver.Interrupted(ctx) {
+		c.closeIdleConnections() // they have probably met the same fate
+	}
+	return err
+}
+
+// send makes one attempt at a call to the daemon with the given index. It blocks until there is a response or ctx is
+// done.
+func (c *client) send(ctx context.Context, index uint32, call *call) error {
+	baseURL := c.baseURLs[index%uint32(len(c.baseURLs))]
 	request, err := c.newRequest(ctx, baseURL, call)
 	if err != nil {
 		return err
 	}
+	transport := c.requests
+	if call.lane == waitLane {
+		transport = c.waits
+	}
 	var body []byte
-	response, err := c.transport.RoundTrip(request)
+	call.sent = driver.Now()
+	response, err := transport.RoundTrip(request)
 	if err == nil {
 		body, err = io.ReadAll(response.Body)
 		_ = response.Body.Close()
 	}
 	switch {
 	case err != nil && ctx.Err() != nil:
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) && driver.Now().Sub(call.sent) > call.extraTime {
-			c.transport.CloseIdleConnections() // they may lead to the same unresponsive host
-		}
 		return fmt.Errorf("%w: no response from %s", driver.ErrUnavailable, baseURL)
 	case err != nil:
-		return fmt.Errorf("%w: %s: %w", driver.ErrUnavailable, baseURL, err)
+		return driver.Classify(fmt.Errorf("%s: %w", baseURL, err))
 	case response.StatusCode >= http.StatusMultipleChoices:
-		problem := wire.NewProblem(response.StatusCode, baseURL+" responded with "+response.Status)
-		if response.Header.Get("Content-Type") == wire.ProblemType {
-			_ = json.Unmarshal(body, problem)
-		} else if response.StatusCode >= http.StatusInternalServerError {
-			return fmt.Errorf("%w: %s", driver.ErrUnavailable, problem.Detail) // from a proxy
-		}
-		return problem
+		return problemOf(baseURL, response, body)
 	case call.response == nil:
 		return nil
 	}
@@ -151,10 +245,25 @@ func (c *client) send(ctx context.Context, baseURL string, call *call, timeout t
 	return nil
 }
 
+// problemOf returns the error for a response that is not a success.
+func problemOf(baseURL string, response *http.Response, body []byte) *wire.Problem {
+	detail := baseURL + " responded with " + response.Status
+	fromDaemon := response.Header.Get("Content-Type") == wire.ProblemType
+	if !fromDaemon && response.StatusCode >= http.StatusInternalServerError {
+		// A proxy's server error means that it could not reach a daemon.
+		return wire.NewProblem(http.StatusServiceUnavailable, driver.ErrUnavailable.Error()+": "+detail)
+	}
+	problem := wire.NewProblem(response.StatusCode, detail)
+	if fromDaemon {
+		_ = json.Unmarshal(body, problem)
+	}
+	return problem
+}
+
 func (c *client) newRequest(ctx context.Context, baseURL string, call *call) (*http.Request, error) {
 	_, secret, err := c.login()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", driver.ErrDenied, err) // the file may be missing while it is being replaced
 	}
 	method := http.MethodGet
 	var body []byte

@@ -29,7 +29,8 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 // and password_env supply the access token from outside the URL.
 //
 // OpenStore returns an error matching [holdfast.ErrInvalid] for a malformed URL, and [holdfast.ErrUnavailable] if no
-// daemon responds.
+// daemon responds. A rejected access token or certificate is a permanent error here, and is retried once the store
+// is open.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	c, err := newClient(url)
 	if err != nil {
@@ -38,7 +39,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	s := &Store{client: c}
 	var info wire.StoreInfo
 	if err := c.do(ctx, &call{path: "/v1/store", response: &info}); err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, errors.Join(driver.OpenError(err), s.Close())
 	}
 	s.info = driver.Info{
 		Name: "holdfastd on " + info.Name, Class: info.Class, Warnings: info.Warnings,

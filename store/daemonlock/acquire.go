@@ -1,0 +1,104 @@
+package daemonlock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+const (
+	// maxPollWait limits each request of a wait, so that proxies do not time out and a hung daemon is noticed before
+	// the queue entry expires.
+	maxPollWait = 10 * time.Second
+
+	// shortPollWait applies until the daemon has reported the lock as held.
+	shortPollWait = 2 * time.Second
+)
+
+// Acquire implements [driver.Store].
+//
+// The daemon is silent while a request waits, but an interrupted wait must report whether the lock was held. A wait
+// therefore begins with a single attempt, which is also the only request that a free lock takes.
+func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.info.Check(r); err != nil {
+		return nil, err
+	}
+	if !r.Wait {
+		return s.acquire(ctx, r, 0)
+	}
+	h, err := s.startWait(ctx, r)
+	if driver.IsTemporary(err) {
+		s.unfinished.Store(r.ID(), err)
+	}
+	return h, err
+}
+
+func (s *Store) startWait(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	// A single attempt would forfeit the queue position of an owner that is already waiting.
+	previous, _ := s.unfinished.LoadAndDelete(r.ID())
+	if reason, isRetry := previous.(error); isRetry {
+		return s.wait(ctx, r, reason)
+	}
+	if r.Detached && s.info.Fair {
+		return s.wait(ctx, r, errNoResponse) // the wait may have begun on another client
+	}
+	h, err := s.acquire(ctx, r, 0)
+	if errors.Is(err, driver.ErrHeld) {
+		return s.wait(ctx, r, err)
+	}
+	return h, err
+}
+
+// wait polls the daemon for as long as the lock is held. If it is interrupted, it returns the latest reason for
+// waiting, which is initially the given one.
+func (s *Store) wait(ctx context.Context, r *driver.Request, reason error) (*driver.Hold, error) {
+	for {
+		duration := maxPollWait
+		if !errors.Is(reason, driver.ErrHeld) {
+			duration = shortPollWait
+		}
+		h, err := s.acquire(ctx, r, min(duration, r.TTL/3))
+		if driver.IsOutage(err) && ctx.Err() != nil {
+			return nil, reason
+		}
+		if !errors.Is(err, driver.ErrHeld) {
+			return h, err
+		}
+		reason = err
+	}
+}
+
+// acquire sends one request, which waits in the daemon for up to the given time.
+func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Duration) (*driver.Hold, error) {
+	var lease wire.Lease
+	c := &call{path: "/v1/acquire", response: &lease, request: wire.AcquireRequest{
+		Name: r.Name, Limit: r.Limit, Owner: r.Owner,
+		AcquireOptions: wire.AcquireOptions{Label: r.Label, TTL: wire.ToMillis(r.TTL), Wait: wire.ToMillis(wait)},
+	}}
+	switch {
+	case wait > 0:
+		c.lane = waitLane
+		c.extraTime = wait
+	case r.Wait:
+		// A caller that is willing to wait need not take a daemon with a busy store for a hung one.
+		c.extraTime = driver.RequestTimeout
+	}
+	if err := s.client.do(ctx, c); err != nil {
+		return nil, err
+	}
+	if lease.ID == "" {
+		return nil, errors.New("the response contains no lease; check that the URL points to holdfastd")
+	}
+	h := &driver.Hold{Request: *r, Class: lease.Class, State: handle.OriginOf(lease.ID)}
+	h.Token, _ = token.Unpack(lease.Token)
+	// Choose ValidFrom so that the hold's deadline is the one the daemon confirmed.
+	now := driver.Now()
+	deadline := min(c.sent.Add(lease.Waited.Duration()), now).Add(lease.TTL.Duration())
+	h.ValidFrom = now.Add(deadline.Sub(h.Deadline(now)))
+	return h, nil
+}

@@ -61,6 +61,12 @@ func TestHealthRequiresWritableStore(t *testing.T) {
 		time.Sleep(time.Second)
 		equal(t, "reveals the error", strings.Contains(d.get(503, "/healthz").text, "db.internal"), false)
 		d.get(200, "/livez")
+		storeErr = driver.ErrRefused
+		time.Sleep(time.Second)
+		d.get(503, "/healthz")
+		storeErr = driver.ErrOverloaded // renewals still get through, so the daemon must stay in the load balancer
+		time.Sleep(time.Second)
+		d.get(200, "/healthz")
 		storeErr = nil
 		time.Sleep(time.Second)
 		d.get(200, "/healthz")

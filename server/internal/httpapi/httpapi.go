@@ -125,13 +125,17 @@ func (h *handler) post(path string, action auth.Action, summary string) huma.Ope
 	return h.operation(http.MethodPost, path, action, summary)
 }
 
-// maxLargeBodies is how many large requests an endpoint reads at a time for each identity. It bounds their memory use.
-const maxLargeBodies = 4
+// largeBodyBudget is how many bytes of large requests an endpoint serves at a time for each identity, unless that
+// would be fewer than four requests. It bounds their memory use.
+const largeBodyBudget = 32 << 20
 
 // withLargeBody raises an operation's size limit. It also turns off schema validation, which allocates many times the
 // size of the body, so the handler must validate its input.
 func withLargeBody(op huma.Operation, maxBytes int64) huma.Operation {
 	op.MaxBodyBytes, op.SkipValidateBody, op.BodyReadTimeout = maxBytes, true, 30*time.Second
+	// A request keeps its slot until the store has responded. Renewals get many, because their limit is small, so a
+	// few unanswered batches do not hold up their own retries.
+	maxLargeBodies := max(largeBodyBudget/maxBytes, 4)
 	var slotsByCaller sync.Map
 	op.Middlewares = huma.Middlewares{func(ctx huma.Context, next func(huma.Context)) {
 		if size, err := strconv.Atoi(ctx.Header("Content-Length")); err != nil || size > wire.MaxBody {

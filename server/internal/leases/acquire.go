@@ -24,18 +24,23 @@ const MaxWait = time.Hour
 const (
 	maxRequestIDLen = 256
 	retryDelay      = 100 * time.Millisecond
+
+	// driverAttemptTimeout limits a single attempt on behalf of a driver, which allows driver.RequestTimeout for the
+	// response. If that came too late, the driver would take a refusal for an outage.
+	driverAttemptTimeout = driver.RequestTimeout - 500*time.Millisecond
 )
 
 // Request describes an acquisition.
 type Request struct {
 	Name  string
 	Label string        // defaults to the caller's name
-	Limit int           // as in driver.Request
+	Limit int           // as in driver.Request; defaults to an exclusive lock
 	TTL   time.Duration // defaults to the daemon's TTL
 	Wait  time.Duration // 0 makes a single attempt
 
 	// Setting either RequestID or Owner makes the acquisition idempotent. It also makes the caller responsible for
 	// cleaning up after a failure, because a retry may be using the same owner on another daemon.
+	// Only drivers set Owner.
 	RequestID, Owner string
 }
 
@@ -47,8 +52,8 @@ func (m *Manager) storeRequest(caller *auth.Caller, r *Request) (*driver.Request
 		return nil, err
 	}
 	request := &driver.Request{
-		Name: r.Name, Owner: r.Owner, Label: cmp.Or(r.Label, caller.Name), Limit: cmp.Or(r.Limit, 1),
-		TTL: cmp.Or(r.TTL, m.svc.Locks.TTL()), Detached: true,
+		Name: r.Name, Owner: r.Owner, Label: cmp.Or(r.Label, caller.Name),
+		Limit: cmp.Or(r.Limit, driver.ExclusiveLimit), TTL: cmp.Or(r.TTL, m.svc.Locks.TTL()), Detached: true,
 	}
 	switch {
 	case r.RequestID != "" && r.Owner != "":
@@ -62,11 +67,15 @@ func (m *Manager) storeRequest(caller *auth.Caller, r *Request) (*driver.Request
 	case r.Owner == "":
 		request.Owner = driver.NewOwner()
 	}
+	if err := request.Validate(); err != nil {
+		return nil, err
+	}
 	info := m.svc.Info()
-	return request, cmp.Or(errors.Join(request.Validate(), info.CheckTTL(request.TTL)), m.checkMode(request.Limit))
+	return request, info.Check(request)
 }
 
-// Acquire obtains a lease, waiting up to r.Wait while the lock is held or the store is unavailable.
+// Acquire obtains a lease, waiting up to r.Wait while the lock is held or the store is unavailable. Even without a
+// wait, it retries an unavailable store for [driver.RequestTimeout].
 func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) (*Lease, error) {
 	request, err := m.storeRequest(caller, r)
 	if err != nil {
@@ -82,18 +91,15 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 		return nil, err
 	}
 
-	start := driver.Now()
 	e := holdfast.Event{Type: holdfast.EventWaiting, Context: ctx, Name: request.Name, Label: request.Label}
 	m.svc.Emit(e)
-	a := &acquisition{svc: m.svc, request: *request, idempotent: r.idempotent()}
+	a := newAcquisition(m.svc, request, r)
 	h, err := a.run(ctx, r.Wait)
-	e.Duration = driver.Now().Sub(start)
-	// On a session-bound store, the hold or queue entry occupies this daemon beyond the request.
-	if adapter, ok := m.svc.Store.(*session.Store); !ok || !adapter.AfterEnd(&a.request, freeQuota) {
-		freeQuota()
-	}
+	e.Duration = driver.Now().Sub(a.start)
+	m.freeQuotaAfter(&a.request, freeQuota)
 	if err != nil {
-		e.Type, e.Err = holdfast.EventFailed, cmp.Or(context.Cause(ctx), err)
+		e.Type = holdfast.EventFailed
+		e.Err = cmp.Or(context.Cause(ctx), err)
 		m.svc.Emit(e)
 		return nil, e.Err
 	}
@@ -102,34 +108,54 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	if m.svc.SessionBound() {
 		l.origin.Daemon = m.svc.ID
 	}
-	e.Type, e.Token, e.Class = holdfast.EventAcquired, l.Token(), cmp.Or(h.Class, m.svc.Store.Info().Class)
+	e.Type = holdfast.EventAcquired
+	e.Token = l.Token()
+	e.Class = cmp.Or(h.Class, m.svc.Store.Info().Class)
 	m.svc.Emit(e)
 	return l, nil
+}
+
+// freeQuotaAfter calls freeQuota once r no longer occupies this daemon. That is now, except on a session-bound store,
+// where the daemon keeps the hold or queue entry beyond the request.
+func (m *Manager) freeQuotaAfter(r *driver.Request, freeQuota func()) {
+	if adapter, ok := m.svc.Store.(*session.Store); ok {
+		adapter.AfterEnd(r, freeQuota)
+	} else {
+		freeQuota()
+	}
 }
 
 // An acquisition is the state of one call to Acquire.
 type acquisition struct {
 	svc        *service.Service
-	request    driver.Request
+	start      driver.Instant
+	request    driver.Request // for the queue entry, which has a short TTL; see package claim
+	ttl        time.Duration  // for the lease
 	idempotent bool
+	forDriver  bool
+
+	lastErr error  // the latest reason for failure that came from the store
+	cleanUp func() // removes what failed attempts may have left in the store; nil if there is nothing
+}
+
+func newAcquisition(svc *service.Service, request *driver.Request, r *Request) *acquisition {
+	a := &acquisition{
+		svc: svc, start: driver.Now(), request: *request, ttl: request.TTL,
+		idempotent: r.idempotent(), forDriver: r.Owner != "",
+	}
+	a.request.TTL = claim.InitialTTL(svc.Store, request.TTL, svc.Locks.TTL())
+	return a
 }
 
 // run obtains a hold, waiting up to the given time, and cleans up after a failure.
 func (a *acquisition) run(ctx context.Context, wait time.Duration) (h *driver.Hold, err error) {
-	if wait > 0 {
+	if wait == 0 {
+		h, err = a.try(ctx)
+	} else {
 		h, err = a.wait(ctx, wait)
 	}
-	// If the wait was too short for the store to respond, allow one attempt a full timeout. That attempt cannot come
-	// first, because it would cost a retried request its queue position.
-	tooShort := wait < driver.RequestTimeout && h == nil && ctx.Err() == nil && errors.Is(err, driver.ErrUnavailable)
-	if wait == 0 || tooShort {
-		callCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-		defer cancel()
-		h, err = a.attempt(ctx, callCtx, false)
-		a.svc.RecordHealth(ctx, err)
-	}
-	if err != nil && (wait > 0 || h != nil || !errors.Is(err, driver.ErrHeld)) {
-		a.abandon(h)
+	if err != nil {
+		a.abandon()
 	}
 	return h, err
 }
@@ -140,45 +166,89 @@ func (a *acquisition) wait(ctx context.Context, timeout time.Duration) (*driver.
 	defer cancel()
 	for {
 		h, err := a.attempt(ctx, waitCtx, true)
-		if waitCtx.Err() == nil {
-			a.svc.RecordHealth(ctx, err)
-		}
-		temporary := errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrUnavailable)
-		if !temporary || !driver.SleepJitter(waitCtx, retryDelay) {
+		if !driver.IsTemporary(err) {
 			return h, err
 		}
-		if h != nil {
-			a.abandon(h)
+		if !driver.SleepJitter(waitCtx, retryDelay) {
+			break
+		}
+	}
+	// If the wait was too short for the store to respond, allow one attempt a full timeout. That attempt cannot come
+	// first, because it would cost a retried request its queue position.
+	tooShort := timeout < driver.RequestTimeout && errors.Is(a.lastErr, driver.ErrUnavailable)
+	if tooShort && ctx.Err() == nil {
+		return a.try(ctx)
+	}
+	return nil, a.lastErr
+}
+
+// try obtains the lock if it is free. It retries an unavailable store, since the cause may be just a stale connection.
+func (a *acquisition) try(ctx context.Context) (*driver.Hold, error) {
+	if a.forDriver {
+		// A driver's own caller retries, possibly through a daemon that can reach the store.
+		callCtx, cancel := driver.WithTimeout(ctx, driverAttemptTimeout)
+		defer cancel()
+		return a.attempt(ctx, callCtx, false)
+	}
+	callCtx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	for {
+		h, err := a.attempt(ctx, callCtx, false)
+		if !errors.Is(err, driver.ErrUnavailable) {
+			return h, err
+		}
+		driver.SleepJitter(callCtx, retryDelay)
+		// A wait that came first counts toward the time for retries.
+		if callCtx.Err() != nil || driver.Now().Sub(a.start) >= driver.RequestTimeout {
+			return nil, err
 		}
 	}
 }
 
-// attempt calls the store under callCtx and claims a grant under ctx. A hold returned with an error needs cleanup.
+// attempt calls the store under callCtx, and claims a grant under ctx, so that the end of a wait does not waste it.
 func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.Hold, error) {
 	r := a.request
-	r.TTL, r.Wait = a.initialTTL(), wait
+	r.Wait = wait
 	h, err := a.svc.Store.Acquire(callCtx, &r)
-	if err := cmp.Or(err, ctx.Err()); err != nil {
-		return h, err
+	cutShort := driver.Interrupted(callCtx) || driver.TimedOut(callCtx)
+	if cutShort && driver.IsOutage(err) && errors.Is(a.lastErr, driver.ErrRefused) {
+		err = a.lastErr // reporting an outage would allow the caller to fall back
 	}
-	h, err = claim.Grant(ctx, a.svc.Store, h, a.request.TTL)
+	a.svc.RecordHealth(callCtx, err)
+	if err == nil {
+		h, err = a.claim(ctx, h)
+	}
+	if err == nil {
+		return h, nil
+	}
+
+	a.lastErr = err
+	// An attempt that merely finds the lock held leaves nothing, but an earlier one may still have.
+	if wait || h != nil || !errors.Is(err, driver.ErrHeld) {
+		a.cleanUp = func() { a.svc.Releaser.Abandon(&r, h, err) }
+	}
+	if h != nil {
+		a.abandon() // a retry cannot use this hold
+	}
+	return nil, err
+}
+
+// claim extends a grant to the lease's TTL, unless the caller has gone. It returns the hold even on failure.
+func (a *acquisition) claim(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
+	if ctx.Err() != nil {
+		return grant, ctx.Err()
+	}
+	h, err := claim.Grant(ctx, a.svc.Store, grant, a.ttl)
 	return h, cmp.Or(err, ctx.Err())
 }
 
-func (a *acquisition) initialTTL() time.Duration {
-	return claim.InitialTTL(a.svc.Store, a.request.TTL, a.svc.Locks.TTL())
-}
-
-// abandon releases h, or the queue entry if h is nil, and switches to a new owner, which that release cannot affect.
-// It does nothing if the caller chose the owner.
-func (a *acquisition) abandon(h *driver.Hold) {
-	if a.idempotent {
+// abandon starts the cleanup and switches to a new owner, which the cleanup cannot affect. It does nothing if the
+// caller chose the owner.
+func (a *acquisition) abandon() {
+	if a.idempotent || a.cleanUp == nil {
 		return
 	}
-	if h == nil {
-		h = &driver.Hold{Request: a.request}
-		h.TTL = a.initialTTL()
-	}
-	a.svc.Releaser.Release(h, 0)
+	a.cleanUp()
+	a.cleanUp = nil
 	a.request.Owner = driver.NewOwner()
 }

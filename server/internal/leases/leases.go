@@ -75,7 +75,7 @@ func (m *Manager) resolve(caller *auth.Caller, id string) (*Lease, error) {
 	if err := caller.Authorize(auth.Use, h.Name); err != nil {
 		return nil, err
 	}
-	if err := m.checkMode(h.Limit); err != nil {
+	if err := m.checkMode(h.Request); err != nil {
 		return nil, err
 	}
 	// If the store can list its locks, the session adapter finds out whether the other daemon still has the hold.
@@ -85,12 +85,12 @@ func (m *Manager) resolve(caller *auth.Caller, id string) (*Lease, error) {
 	return l, nil
 }
 
-// checkMode rejects a limit that the store could not have granted. Drivers check that only when acquiring.
-func (m *Manager) checkMode(limit int) error {
-	if info := m.svc.Store.Info(); limit < 0 && !info.Shared || limit > 1 && !info.Semaphores {
-		return fmt.Errorf("%w: limit %d", driver.ErrUnsupported, limit)
-	}
-	return nil
+// checkMode rejects a lock mode that the store could not have granted. Drivers check that only when acquiring.
+func (m *Manager) checkMode(r driver.Request) error {
+	info := m.svc.Store.Info()
+	// A lease can still be released if its TTL is no longer allowed.
+	r.TTL, _ = info.TTLRange()
+	return info.Check(&r)
 }
 
 // emitEnd reports that a lease was released or lost. The hold time is 0 if the caller did not pass a full lease ID.

@@ -2,7 +2,6 @@ package leases
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -34,7 +33,7 @@ func (m *Manager) release(ctx context.Context, l *Lease, delay time.Duration) er
 		return err
 	}
 	// Complete the release even if the caller does not wait for the response.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	err := m.svc.Store.Release(ctx, l.hold, delay)
 	m.svc.RecordHealth(ctx, err)
@@ -46,8 +45,6 @@ func (m *Manager) release(ctx context.Context, l *Lease, delay time.Duration) er
 
 // CheckDelay returns an error matching [driver.ErrInvalid] if a release delay is negative or exceeds the maximum TTL.
 func (m *Manager) CheckDelay(delay time.Duration) error {
-	if longest := m.svc.Info().MaxTTL; delay < 0 || delay > longest {
-		return fmt.Errorf("%w delay %v: must be between 0 and %v", driver.ErrInvalid, delay, longest)
-	}
-	return nil
+	info := m.svc.Info()
+	return info.CheckDelay(delay)
 }

@@ -71,10 +71,10 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 }
 
 func modeOption(limit int) holdfast.AcquireOption {
-	if limit < 0 {
+	if limit == driver.SharedLimit {
 		return holdfast.Shared()
 	}
-	return holdfast.Limit(max(limit, 1))
+	return holdfast.Limit(cmp.Or(limit, driver.ExclusiveLimit))
 }
 
 func (c *conn) findLock(name string) (*connLock, error) {
@@ -90,10 +90,11 @@ func (c *conn) findLock(name string) (*connLock, error) {
 // check confirms a lock with the store, so that it notices a forced release at once.
 func (c *conn) check(args []string) any {
 	l, err := c.findLock(args[0])
-	if err == nil {
-		err = l.lease.Renew(c.ctx)
-	}
 	if err != nil {
+		return err
+	}
+	defer c.watchSlowRenewal()()
+	if err := l.lease.Renew(c.ctx); err != nil {
 		return err
 	}
 	return l.reply()

@@ -59,6 +59,7 @@ func (c *conn) renew(args []string) any {
 	if err != nil {
 		return err
 	}
+	defer c.watchSlowRenewal()()
 	lease, err := c.leases.Renew(c.ctx, c.caller, args[0], o.TTL)
 	if err != nil {
 		return err

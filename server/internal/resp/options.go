@@ -31,7 +31,8 @@ func parseOptions(args []string, allowed ...string) (*options, error) {
 		case slices.Contains(seen, keyword), o.Limit != 0 && (keyword == "SHARED" || keyword == "LIMIT"):
 			return nil, fmt.Errorf("%w option %s: conflicts with an earlier option", driver.ErrInvalid, keyword)
 		case keyword == "SHARED":
-			o.Limit, args = -1, args[1:]
+			o.Limit = driver.SharedLimit
+			args = args[1:]
 		case len(args) < 2 || args[1] == "" && keyword != "LABEL":
 			return nil, fmt.Errorf("%w option %s: requires a value", driver.ErrInvalid, keyword)
 		default:

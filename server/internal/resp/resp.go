@@ -126,22 +126,33 @@ func (c *conn) write(reply any) error {
 
 // watchDisconnect cancels c.ctx if the client disconnects before stop is called. Commands that arrive in the meantime
 // stay in the read buffer, and a client that overflows it is disconnected.
-func (c *conn) watchDisconnect() (stop func()) {
+func (c *conn) watchDisconnect() (stop func()) { return c.watch(0, true) }
+
+// watchSlowRenewal is like watchDisconnect for a renewal, which may run for a whole TTL. It begins only if the store is
+// slow, and tolerates an overflow, because disconnecting a client that pipelines its renewals would cost it its locks.
+func (c *conn) watchSlowRenewal() (stop func()) { return c.watch(driver.RequestTimeout, false) }
+
+func (c *conn) watch(after time.Duration, overflowIsFatal bool) (stop func()) {
 	_ = c.SetReadDeadline(time.Time{})
 	done := make(chan struct{})
-	go func() {
+	timer := time.AfterFunc(after, func() {
 		defer close(done)
 		var err error
 		for err == nil {
 			_, err = c.reader.Peek(c.reader.Buffered() + 1)
 		}
-		if !errors.Is(err, os.ErrDeadlineExceeded) {
+		stopped := errors.Is(err, os.ErrDeadlineExceeded)
+		tolerated := errors.Is(err, bufio.ErrBufferFull) && !overflowIsFatal
+		if !stopped && !tolerated {
 			_ = c.Close()
 			c.cancel()
 		}
-	}()
+	})
 	return func() {
-		_ = c.SetReadDeadline(time.Unix(1, 0))
-		<-done
+		neverStarted := timer.Stop()
+		if !neverStarted {
+			_ = c.SetReadDeadline(time.Unix(1, 0))
+			<-done
+		}
 	}
 }

@@ -57,10 +57,9 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 
 	// A caller must not be able to avoid the audit record by disconnecting.
 	ctx = context.WithoutCancel(ctx)
-	releaseCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	breakCtx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
-	request := &driver.BreakRequest{Name: name, Owner: target.Owner, Limit: target.Limit, Reason: reason}
-	err = s.Store.Break(releaseCtx, request)
+	err = s.Locks.Break(breakCtx, name, target.Owner, reason)
 	s.Log.Warn("forced release", "name", name, "holder", record.Label, "owner", record.Owner, "token", record.Token,
 		"caller", caller.Name, "reason", reason, "error", err)
 	if err == nil {
@@ -69,7 +68,8 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 		}
 		s.Emit(holdfast.Event{Type: EventBroken, Name: name, Label: caller.Name, Token: record.Token})
 	}
-	if record.Unconfirmed = errors.Is(err, driver.ErrUnavailable); err == nil || record.Unconfirmed {
+	record.Unconfirmed = errors.Is(err, driver.ErrUnavailable)
+	if err == nil || record.Unconfirmed {
 		s.writeAudit(ctx, record)
 	}
 	return err
@@ -82,7 +82,7 @@ func (s *Service) writeAudit(ctx context.Context, record *AuditRecord) {
 	value, _ := json.Marshal(record)
 	results, err := s.Results(ctx)
 	if err == nil {
-		ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+		ctx, cancel := driver.WithRequestTimeout(ctx)
 		defer cancel()
 		for {
 			_, err = results.CompareAndSwap(ctx, key, "", string(value), AuditRetention)

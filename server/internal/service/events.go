@@ -1,30 +1,35 @@
 package service
 
 import (
+	"context"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 )
 
 // EventBroken reports a forced release. The event's Label is the name of the caller that requested it.
 const EventBroken holdfast.EventType = "broken"
 
-// Emit publishes an event. It drops availability events that do not change the store's state.
+// Emit publishes an event about a lock, unless the lock is one of the library's internal ones.
 func (s *Service) Emit(e holdfast.Event) {
-	switch e.Type {
-	case holdfast.EventUnavailable:
-		if s.down.Swap(true) {
-			return
-		}
-		s.Log.Warn("lock store unavailable", "error", e.Err)
-	case holdfast.EventAvailable:
-		if !s.down.Swap(false) {
-			return
-		}
-		s.Log.Info("lock store available again")
-	default:
+	if !driver.IsReserved(e.Name) {
+		s.publish(e)
 	}
+}
+
+// forwardEvent handles the events of Service.Locks. That client sees only some of the calls to the store, so its
+// view of the store's health is one more observation.
+func (s *Service) forwardEvent(e holdfast.Event) {
+	if e.Name == "" {
+		s.RecordHealth(context.Background(), e.Err)
+	} else {
+		s.Emit(e)
+	}
+}
+
+func (s *Service) publish(e holdfast.Event) {
 	if e.Type != holdfast.EventWaiting {
 		s.Events.add(e)
 	}

@@ -1,9 +1,9 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -15,47 +15,65 @@ import (
 // probeTimeout is short enough for a health check to fail before a typical load balancer gives up on it.
 const probeTimeout = 2 * time.Second
 
-// CheckHealth returns nil if the daemon can grant locks. It acquires and releases a probe lock at most once a second.
+// CheckHealth returns nil if the daemon can grant locks, or is merely too busy to. It acquires and releases a probe lock
+// at most once a second.
 func (s *Service) CheckHealth() error {
 	if s.serving.Err() != nil {
 		return ErrShuttingDown
 	}
-	_, err := s.health.Get(func() (struct{}, error) { return struct{}{}, s.probe() })
+	_, err := s.probed.Get(func() (struct{}, error) { return struct{}{}, s.probe() })
 	return err
 }
 
 func (s *Service) probe() error {
-	ctx, cancel := context.WithTimeout(s.running, probeTimeout)
+	ctx, cancel := driver.WithTimeout(s.running, probeTimeout)
 	defer cancel()
-	r := driver.Request{
-		Name: auth.ReservedPrefix + "healthz/" + s.ID, Owner: driver.NewOwner(), Label: "holdfastd health check",
-		TTL: max(2*probeTimeout, s.Info().MinTTL), Detached: true,
-		Limit: driver.ExclusiveLimit,
-	}
-	r.TTL = min(r.TTL, s.Locks.TTL())
-	h, err := s.Store.Acquire(ctx, &r)
-	if err == nil {
-		err = s.Store.Release(ctx, h, 0)
-	}
-	if err == nil {
-		s.Emit(holdfast.Event{Type: holdfast.EventAvailable})
+	err := s.cycleProbeLock(ctx)
+	switch {
+	case errors.Is(err, driver.ErrOverloaded):
+		// Renewals are still being served. A load balancer that dropped every busy daemon would cut them off.
 		return nil
+	case err == nil, driver.IsOutage(err), errors.Is(err, driver.ErrDenied):
+		s.RecordHealth(ctx, err)
+	default:
+		// Nothing is wrong with the probe's request, so a store that rejects it can grant no lock.
+		s.RecordHealth(ctx, fmt.Errorf("%w: %s", driver.ErrUnavailable, err.Error()))
 	}
-	s.Releaser.Release(cmp.Or(h, &driver.Hold{Request: r}), 0)
-	s.Emit(holdfast.Event{Type: holdfast.EventUnavailable, Err: err})
 	return err
 }
 
-// RecordHealth records whether the store responded to a call made with ctx. It ignores canceled calls.
+func (s *Service) cycleProbeLock(ctx context.Context) error {
+	r := &driver.Request{
+		Name: auth.ReservedPrefix + "healthz/" + s.ID, Owner: driver.NewOwner(), Label: "holdfastd health check",
+		Limit: driver.ExclusiveLimit, TTL: min(max(2*probeTimeout, s.Info().MinTTL), s.Locks.TTL()), Detached: true,
+	}
+	h, err := s.Store.Acquire(ctx, r)
+	if err == nil {
+		err = s.Store.Release(ctx, h, 0)
+	}
+	if err != nil {
+		s.Releaser.Abandon(r, h, err)
+	}
+	return err
+}
+
+// RecordHealth records the result of a call to the store that was made with ctx. See [driver.Health.Record].
 func (s *Service) RecordHealth(ctx context.Context, err error) {
-	switch {
-	case errors.Is(ctx.Err(), context.Canceled), errors.Is(err, wire.ErrMisdirected):
-	case errors.Is(err, driver.ErrUnavailable):
-		s.Emit(holdfast.Event{Type: holdfast.EventUnavailable, Err: err})
-	case s.Down():
-		s.Emit(holdfast.Event{Type: holdfast.EventAvailable})
+	if !errors.Is(err, wire.ErrMisdirected) {
+		s.health.Record(ctx, err)
 	}
 }
 
-// Down reports whether the latest store call found the store unavailable.
-func (s *Service) Down() bool { return s.down.Load() }
+func (s *Service) onHealthChange(err error) {
+	if err != nil {
+		s.Log.Warn("lock store unavailable", "error", err)
+		s.publish(holdfast.Event{Type: holdfast.EventUnavailable, Err: err})
+	} else {
+		s.Log.Info("lock store available again")
+		s.publish(holdfast.Event{Type: holdfast.EventAvailable})
+	}
+}
+
+func (s *Service) onDenied(err error) {
+	s.Log.Error("lock store rejects the daemon's credentials", "error", err)
+}

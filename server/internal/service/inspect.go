@@ -54,7 +54,7 @@ func (s *Service) inspect(
 	if err := cmp.Or(caller.Authorize(action, name), driver.CheckText("name", name, driver.MaxNameLen)); err != nil {
 		return holdfast.LockInfo{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	return s.Locks.Inspect(ctx, name)
 }

@@ -54,8 +54,8 @@ type Service struct {
 	results   atomic.Pointer[once.ResultStore]
 	renewed   sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
 	pollSlots chan struct{}
-	down      atomic.Bool
-	health    Cache[struct{}]
+	health    driver.Health
+	probed    Cache[struct{}]
 	audit     Cache[[]AuditRecord]
 	// localAudit holds the audit records that could not be written to the backend.
 	localAudit once.ResultStore
@@ -81,6 +81,8 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		pollSlots:  make(chan struct{}, maxConcurrentPolls),
 		localAudit: once.NewMemoryStore(),
 	}
+	s.health.OnChange = s.onHealthChange
+	s.health.OnDenied = s.onDenied
 	if !store.Info().Detach {
 		s.adapter = session.New(store)
 		s.Store = s.adapter
@@ -93,7 +95,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		return nil, errors.Join(err, s.Store.Close())
 	}
 	var err error
-	if s.Locks, err = holdfast.New(s.Store, &holdfast.Options{TTL: ttl, OnEvent: s.Emit}); err != nil {
+	if s.Locks, err = holdfast.New(s.Store, &holdfast.Options{TTL: ttl, OnEvent: s.forwardEvent}); err != nil {
 		return nil, err
 	}
 	s.Releaser = driver.NewReleaser(s.Store)
@@ -107,7 +109,7 @@ func (s *Service) Info() driver.Info {
 	info := s.Store.Info()
 	info.MinTTL, info.MaxTTL = info.TTLRange()
 	info.MaxTTL = min(info.MaxTTL, s.maxTTL)
-	if info.Name == "memory" || s.SessionBound() && s.backend.Info().ConnectionBound {
+	if info.Name == "memory" || s.ConnectionBound() {
 		info.Class = driver.ClassD
 		info.Warnings = append(slices.Clip(info.Warnings),
 			"Locks are freed when this daemon exits, while their holders may still be working")
@@ -118,10 +120,13 @@ func (s *Service) Info() driver.Info {
 // SessionBound reports whether leases can be renewed and released only through the daemon that granted them.
 func (s *Service) SessionBound() bool { return s.adapter != nil }
 
+// ConnectionBound reports whether each lease depends on a connection or open file of this daemon.
+func (s *Service) ConnectionBound() bool { return s.SessionBound() && s.backend.Info().ConnectionBound }
+
 // Results returns the result store that accompanies the lock store, or an error matching [driver.ErrUnsupported].
 func (s *Service) Results(ctx context.Context) (once.ResultStore, error) {
 	if s.results.Load() == nil {
-		ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+		ctx, cancel := driver.WithRequestTimeout(ctx)
 		defer cancel()
 		results, err := once.ResultsOf(ctx, s.backend)
 		if err != nil {

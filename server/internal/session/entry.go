@@ -11,6 +11,9 @@ import (
 )
 
 // An entry is one caller's wait for a lock and the hold that results from it.
+//
+// It begins by trying the lock, is queued if that is held, and is then granted. A grant is confirmed once a caller has
+// been told of it, and retired by a delayed release. An entry can end at any of these stages.
 type entry struct {
 	store   *Store
 	request driver.Request
@@ -23,12 +26,13 @@ type entry struct {
 	cancel   context.CancelFunc
 	queued   chan struct{} // closed when the backend has reported the lock as held and the wait begins
 	decided  chan struct{} // closed when the backend has granted the lock or the attempt has failed
-	renewing chan struct{} // a semaphore that serializes renewals
+	renewing chan struct{} // a semaphore that serializes the renewals of a connection-bound hold
 
 	// The remaining fields are guarded by store.mu.
 	hold      *driver.Hold // the backend's grant
 	err       error        // why there is no grant
 	callers   int          // calls to Acquire in progress
+	trying    bool         // the first attempt is in flight
 	confirmed bool         // a caller may be relying on the hold
 	ttl       time.Duration
 	expiry    driver.Instant
@@ -40,7 +44,7 @@ func newEntry(s *Store, r *driver.Request) *entry {
 	e := &entry{
 		store: s, request: *r, backendOwner: s.newBackendOwner(r.Owner),
 		queued: make(chan struct{}), decided: make(chan struct{}), renewing: make(chan struct{}, 1),
-		err: driver.ErrUnavailable, ttl: r.TTL, expiry: driver.Now().Add(r.TTL),
+		err: driver.ErrUnavailable, trying: true, ttl: r.TTL, expiry: driver.Now().Add(r.TTL),
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.timer = time.AfterFunc(r.TTL, e.checkExpiry)
@@ -51,77 +55,105 @@ func newEntry(s *Store, r *driver.Request) *entry {
 // told whether the lock is held or the store is unavailable.
 func (e *entry) acquire() {
 	defer close(e.decided)
-	s, r := e.store, e.request
-	r.Owner, r.TTL, r.Wait, r.Detached = e.backendOwner, s.backendTTL(r.TTL), false, false
+	s := e.store
+	r := e.request
+	r.Owner = e.backendOwner
+	r.TTL = s.backendTTL(r.TTL)
+	r.Wait = false
+	r.Detached = false
 	h, err := s.backend.Acquire(e.ctx, &r)
+	e.endFirstAttempt(err)
 	if e.request.Wait && h == nil && errors.Is(err, driver.ErrHeld) {
-		s.mu.Lock()
-		e.err = err
-		s.mu.Unlock()
 		close(e.queued)
 		r.Wait = true
 		h, err = s.backend.Acquire(e.ctx, &r)
 	}
 
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err == nil && e.ctx.Err() == nil {
+	if err == nil && e.live() {
 		e.hold = h
+		s.mu.Unlock()
 		return
 	}
 	e.err = cmp.Or(err, e.err)
 	e.end()
-	if h != nil || r.Wait || !errors.Is(err, driver.ErrHeld) {
-		s.releaser.Release(cmp.Or(h, &driver.Hold{Request: r}), 0)
-	}
+	s.mu.Unlock()
+	s.releaser.Abandon(&r, h, err)
+}
+
+func (e *entry) endFirstAttempt(err error) {
+	e.store.mu.Lock()
+	defer e.store.mu.Unlock()
+	e.err = cmp.Or(err, e.err)
+	e.stopTrying()
 }
 
 // await returns the hold for r, which created the entry or is a retry. It returns ErrLost if the entry was granted but
 // has since ended.
 func (e *entry) await(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	queued := e.queued
-	if r.Wait {
-		queued = nil
+	var queued <-chan struct{} // blocks forever if r waits
+	if !r.Wait {
+		queued = e.queued
 	}
 	select {
 	case <-queued:
 	case <-e.decided:
 	case <-ctx.Done():
 	}
-	e.store.mu.Lock()
-	grant, err := e.hold, e.err
-	if grant == nil {
-		// An attempt that is still in flight stays, because a retry would otherwise be blocked by its grant.
-		if !r.Wait && errors.Is(err, driver.ErrHeld) {
-			e.discard()
-		}
-		e.store.mu.Unlock()
+	grant, confirmed, err := e.collect(r)
+	if err != nil {
 		return nil, err
 	}
-	// The backend's grant confirms the hold only for the first caller, and only while it is recent.
-	now := driver.Now()
-	fresh := !e.confirmed && r.TTL <= grant.TTL && now.Sub(grant.ValidFrom) < r.TTL/10 && e.extend(r.TTL)
-	e.store.mu.Unlock()
-
 	h := &driver.Hold{Request: *r, Token: grant.Token, ValidFrom: grant.ValidFrom, Class: grant.Class}
-	if !fresh {
-		h.ValidFrom = now
-		if err := e.renew(ctx, r.TTL); err != nil {
-			return nil, err
-		}
+	if confirmed {
+		return h, nil
+	}
+	// A renewal has no timeout of its own, and a wait can last an hour.
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	h.ValidFrom = driver.Now()
+	if err := e.renew(ctx, r.TTL); err != nil {
+		return nil, err
 	}
 	return h, nil
 }
 
-// leave undoes Store.join. An entry that has not been confirmed then remains for ttl.
+// collect returns the backend's grant, or the reason why there is none. It reports whether the grant by itself confirms
+// the hold for r. If not, the caller must renew it.
+func (e *entry) collect(r *driver.Request) (grant *driver.Hold, confirmed bool, err error) {
+	e.store.mu.Lock()
+	defer e.store.mu.Unlock()
+	if e.hold == nil {
+		// A single attempt that finds the lock held must leave nothing behind. One that is still in flight stays,
+		// because a retry would otherwise be blocked by its grant.
+		if !r.Wait && errors.Is(e.err, driver.ErrHeld) {
+			e.discard()
+		}
+		return nil, false, e.err
+	}
+	// The backend may have lost the hold since granting it, so the grant serves only the first caller, and only while
+	// it is recent.
+	recent := driver.Now().Sub(e.hold.ValidFrom) < r.TTL/10
+	sufficient := recent && r.TTL <= e.hold.TTL
+	if !sufficient || e.confirmed || !e.owned() {
+		return e.hold, false, nil
+	}
+	e.confirm(r.TTL)
+	return e.hold, true, nil
+}
+
+// leave undoes Store.join. An entry that has not been confirmed then remains for ttl, so that a retry can find it.
 func (e *entry) leave(ttl time.Duration) {
 	e.store.mu.Lock()
 	defer e.store.mu.Unlock()
 	e.callers--
+	unattendedAttempt := e.trying && e.callers == 0
 	switch {
-	case e.ctx.Err() != nil:
+	case !e.live():
+	case unattendedAttempt && e.store.trying > maxUnattendedAttempts:
+		e.discard()
 	case e.confirmed:
-		e.setExpiry(e.expiry)
+		e.setExpiry(e.expiry) // the timer may have fired while the caller kept the entry alive
 	default:
 		e.setExpiry(driver.Now().Add(ttl))
 	}
@@ -136,38 +168,52 @@ func (e *entry) grant() *driver.Hold {
 
 // renew confirms the hold with the backend and extends it by ttl.
 func (e *entry) renew(ctx context.Context, ttl time.Duration) error {
-	s, grant := e.store, e.grant()
-	if grant == nil || e.ctx.Err() != nil {
+	s := e.store
+	grant := e.grant()
+	if grant == nil || !e.live() {
 		return driver.ErrLost
 	}
+	h := *grant
+	h.TTL = s.backendTTL(ttl)
+	var err error
+	if s.backend.Info().ConnectionBound {
+		err = e.renewConnection(ctx, &h)
+	} else {
+		err = s.backend.Renew(ctx, []*driver.Hold{&h})[0]
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case errors.Is(err, driver.ErrLost):
+		e.discard()
+	case !e.owned():
+		return driver.ErrLost
+	case err == nil:
+		e.confirm(ttl)
+	}
+	return err
+}
+
+// renewConnection renews a connection-bound hold. Canceling the request would free the lock, and the connection cannot
+// carry a second one, so the request outlives ctx and later renewals wait for it.
+func (e *entry) renewConnection(ctx context.Context, h *driver.Hold) error {
 	select {
 	case e.renewing <- struct{}{}:
 	case <-ctx.Done():
 		return fmt.Errorf("%w: an earlier renewal is still in flight", driver.ErrUnavailable)
 	}
 	result := make(chan error, 1)
-	s.wg.Go(func() {
-		defer func() { <-e.renewing }()
-		h := *grant
-		h.TTL = s.backendTTL(ttl)
-		// The request does not use ctx, because canceling it could free a connection-bound lock.
-		result <- s.backend.Renew(e.ctx, []*driver.Hold{&h})[0]
+	e.store.wg.Go(func() {
+		result <- e.store.backend.Renew(e.ctx, []*driver.Hold{h})[0]
+		<-e.renewing
 	})
-	var err error
 	select {
-	case err = <-result:
+	case err := <-result:
+		return err
 	case <-ctx.Done():
 		return fmt.Errorf("%w: the renewal timed out", driver.ErrUnavailable)
 	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if errors.Is(err, driver.ErrLost) {
-		e.discard()
-	} else if err == nil && !e.extend(ttl) {
-		return driver.ErrLost
-	}
-	return err
 }
 
 // retire takes the hold away from its owner and makes it expire after delay.
@@ -185,15 +231,19 @@ func (e *entry) retire(ctx context.Context, delay time.Duration) error {
 	return nil
 }
 
-// release ends the entry and frees the lock. Only a forced release applies to a retired entry.
-func (e *entry) release(ctx context.Context, forced bool) error {
+// release ends the entry and frees the lock. It returns ErrLost unless allowed, which it calls with store.mu held,
+// returns true.
+func (e *entry) release(ctx context.Context, allowed func() bool) error {
 	s := e.store
 	s.mu.Lock()
-	grant, ended := e.hold, (forced || e.owned()) && e.end()
-	s.mu.Unlock()
-	if !ended {
+	if !allowed() {
+		s.mu.Unlock()
 		return driver.ErrLost
 	}
+	grant := e.hold
+	e.end()
+	s.mu.Unlock()
+
 	if grant == nil {
 		return nil // acquire cleans up after the canceled wait
 	}
@@ -210,10 +260,13 @@ func (e *entry) checkExpiry() {
 	defer e.store.mu.Unlock()
 	if e.expired() {
 		e.discard()
-	} else if e.callers == 0 && e.ctx.Err() == nil {
+	} else if e.callers == 0 && e.live() {
 		e.setExpiry(e.expiry)
 	}
 }
+
+// live reports whether the entry has not ended.
+func (e *entry) live() bool { return e.ctx.Err() == nil }
 
 // The remaining methods require store.mu.
 
@@ -227,24 +280,28 @@ func (e *entry) setExpiry(expiry driver.Instant) {
 	e.timer.Reset(expiry.Sub(driver.Now()))
 }
 
-// extend promises the hold to its owner for ttl from now, and reports whether the owner still had it.
-func (e *entry) extend(ttl time.Duration) bool {
-	if !e.owned() {
-		return false
+func (e *entry) stopTrying() {
+	if e.trying {
+		e.trying = false
+		e.store.trying--
 	}
-	e.confirmed, e.ttl = true, ttl
-	e.setExpiry(max(e.expiry, driver.Now().Add(ttl)))
-	return true
 }
 
-// end forgets the entry and cancels its wait, but does not release its hold. It returns false if the entry had
-// already ended.
-func (e *entry) end() bool {
-	if e.ctx.Err() != nil {
-		return false
+// confirm promises the hold to its owner for ttl from now. It never shortens an earlier promise.
+func (e *entry) confirm(ttl time.Duration) {
+	e.confirmed = true
+	e.ttl = ttl
+	e.setExpiry(max(e.expiry, driver.Now().Add(ttl)))
+}
+
+// end forgets the entry and cancels its wait, but does not release its hold. It may be called more than once.
+func (e *entry) end() {
+	if !e.live() {
+		return
 	}
 	e.cancel()
 	e.timer.Stop()
+	e.stopTrying()
 	if e.owned() {
 		delete(e.store.byCaller, e.request.ID())
 	}
@@ -252,12 +309,15 @@ func (e *entry) end() bool {
 	if e.afterEnd != nil {
 		e.afterEnd()
 	}
-	return true
 }
 
 // discard ends the entry and releases its hold in the background.
 func (e *entry) discard() {
-	if e.end() && e.hold != nil {
+	if !e.live() {
+		return
+	}
+	e.end()
+	if e.hold != nil {
 		e.store.releaser.Release(e.hold, 0)
 	}
 }

@@ -22,6 +22,9 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
+// maxUnattendedAttempts bounds the goroutines that failed acquires leave behind while the backend is silent.
+const maxUnattendedAttempts = 256
+
 // Store is a [driver.Store] whose holds expire individually and can be identified by name and owner alone. Unlike true
 // detached holds, they are known only to this Store.
 type Store struct {
@@ -33,6 +36,7 @@ type Store struct {
 	mu       sync.Mutex
 	byCaller map[string]*entry // by the ID of the caller's request; excludes retired entries
 	entries  map[string]*entry // by the owner known to the backend
+	trying   int               // the number of entries whose first attempt is in flight
 }
 
 // New returns an adapter that takes ownership of backend.
@@ -46,7 +50,10 @@ func New(backend driver.Store) *Store {
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
 	info := s.backend.Info()
-	info.MinTTL, info.MaxRenewBatch, info.Detach, info.ConnectionBound = 0, 1, true, false
+	info.MinTTL = 0
+	info.MaxRenewBatch = 1
+	info.Detach = true
+	info.ConnectionBound = false // Renew shields such a backend from hedges and cancellations
 	return info
 }
 
@@ -59,7 +66,7 @@ func (s *Store) backendTTL(ttl time.Duration) time.Duration {
 // queue position.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
-	if err := info.CheckTTL(r.TTL); err != nil {
+	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	for {
@@ -69,6 +76,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		}
 		h, err := e.await(ctx, r)
 		e.leave(r.TTL)
+		// ErrLost means that a retry has found a hold that has just ended. The next iteration starts afresh.
 		if !errors.Is(err, driver.ErrLost) {
 			return h, err
 		}
@@ -82,7 +90,9 @@ func (s *Store) join(r *driver.Request) (*entry, error) {
 	e := s.byCaller[r.ID()]
 	if e == nil {
 		e = newEntry(s, r)
-		s.byCaller[r.ID()], s.entries[e.backendOwner] = e, e
+		s.byCaller[r.ID()] = e
+		s.entries[e.backendOwner] = e
+		s.trying++
 		s.wg.Go(e.acquire)
 	} else if e.request.Limit != r.Limit {
 		return nil, driver.ErrLimitChanged
@@ -141,7 +151,8 @@ func (s *Store) notFound(ctx context.Context, h *driver.Hold) error {
 			return err
 		}
 		for _, c := range slices.Concat(info.Holders, info.Waiters) {
-			if rest, ok := strings.CutPrefix(c.Owner, tag); ok && !strings.HasPrefix(rest, s.id) {
+			adapterID, sameCaller := strings.CutPrefix(c.Owner, tag)
+			if sameCaller && !strings.HasPrefix(adapterID, s.id) {
 				return wire.ErrMisdirected
 			}
 		}
@@ -149,7 +160,7 @@ func (s *Store) notFound(ctx context.Context, h *driver.Hold) error {
 	return driver.ErrLost
 }
 
-// Renew implements [driver.Store].
+// Renew implements [driver.Store]. It may be hedged and canceled, even if the backend is connection-bound.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	for i, h := range holds {
@@ -165,16 +176,16 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	e := s.find(h)
-	switch {
-	case e == nil:
+	if e == nil {
 		return s.notFound(ctx, h)
-	case delay > 0 && e.grant() != nil:
+	}
+	if delay > 0 && e.grant() != nil {
 		return e.retire(ctx, delay)
 	}
-	return e.release(ctx, false)
+	return e.release(ctx, e.owned)
 }
 
-// Break implements [driver.Store].
+// Break implements [driver.Store]. It accepts the owners that List reports.
 func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	s.mu.Lock()
 	e := cmp.Or(s.byCaller[r.Hold().ID()], s.findListed(r.Owner))
@@ -183,7 +194,7 @@ func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	if !ours {
 		return s.backend.Break(ctx, r)
 	}
-	return e.release(ctx, true)
+	return e.release(ctx, e.live) // unlike its owner, an operator can release a retired entry
 }
 
 // List implements [driver.Store]. It reports this adapter's entries with their callers' owners and TTLs.
@@ -204,28 +215,31 @@ func (s *Store) describe(contenders []driver.Contender) {
 	defer s.mu.Unlock()
 	for i := range contenders {
 		c := &contenders[i]
-		if e := s.entries[c.Owner]; e != nil {
-			c.TTL, c.ExpiresIn = e.ttl, max(e.expiry.Sub(driver.Now()), 0)
-			if e.owned() {
-				c.Owner = e.request.Owner
-			} else {
-				c.Owner = retiredOwner(e.backendOwner)
-			}
+		e := s.entries[c.Owner]
+		if e == nil {
+			continue
+		}
+		c.TTL = e.ttl
+		c.ExpiresIn = max(e.expiry.Sub(driver.Now()), 0)
+		if e.owned() {
+			c.Owner = e.request.Owner
+		} else {
+			c.Owner = retiredOwner(e.backendOwner)
 		}
 	}
 }
 
-// AfterEnd arranges for f to be called when the hold or queue entry for r ends. It does nothing and returns false if
-// there is no such entry or it already has a function.
-func (s *Store) AfterEnd(r *driver.Request, f func()) bool {
+// AfterEnd arranges for f to be called when the hold or queue entry for r ends. If there is no such entry, or an
+// earlier attempt has already given it a function, AfterEnd calls f at once. f must not use the store.
+func (s *Store) AfterEnd(r *driver.Request, f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.byCaller[r.ID()]
 	if e == nil || e.afterEnd != nil {
-		return false
+		f()
+		return
 	}
 	e.afterEnd = f
-	return true
 }
 
 // Drain abandons all waits. If closing the backend would free its locks, Drain then blocks until every hold has been

@@ -7,9 +7,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+)
+
+// MaxRenewalTime limits one call to Store.Renew, and thereby the hedges that pile up for a hold with a long TTL.
+const MaxRenewalTime = driver.DefaultTTL
+
+const (
+	// grantTimeout allows for a renewal that takes several requests over a slow network.
+	grantTimeout = 4 * driver.RequestTimeout
+
+	retryDelay = 50 * time.Millisecond
 )
 
 // InitialTTL returns the TTL for the queue entry and the unclaimed grant of a request for ttl.
@@ -21,23 +32,76 @@ func InitialTTL(store driver.Store, ttl, defaultTTL time.Duration) time.Duration
 	return max(limit, store.Info().MinTTL)
 }
 
-// Grant makes a grant usable, by renewing it if it lacks the given TTL or is already due for renewal. It returns the
-// hold even on failure, for cleanup. If the grant has expired, the error matches [driver.ErrUnavailable].
+// Grant makes a grant usable, by renewing it if it lacks the given TTL or is already due for renewal. It keeps trying
+// until ctx is done, for at most 12 seconds or the grant's TTL. It returns the hold even on failure, for cleanup. If
+// the grant has expired, the error matches [driver.ErrUnavailable].
 func Grant(ctx context.Context, store driver.Store, grant *driver.Hold, ttl time.Duration) (*driver.Hold, error) {
 	if grant.Token > driver.MaxToken {
 		return grant, fmt.Errorf("the store returned fencing token %d, but the maximum is %d", grant.Token, driver.MaxToken)
 	}
-	now := driver.Now()
-	if grant.TTL == ttl && (grant.NoExpiry || now.Sub(grant.ValidFrom) < grant.TTL/3) {
+	recent := grant.NoExpiry || driver.Now().Sub(grant.ValidFrom) < grant.TTL/3
+	if grant.TTL == ttl && recent {
 		return grant, nil
 	}
-	renewed := *grant
-	renewed.TTL, renewed.ValidFrom = ttl, now
-	ctx, cancel := context.WithTimeout(ctx, min(ttl/3, driver.RequestTimeout))
+	ctx, cancel := driver.WithTimeout(ctx, min(grant.TTL, grantTimeout))
 	defer cancel()
-	err := store.Renew(ctx, []*driver.Hold{&renewed})[0]
+	extended, err := Extend(ctx, store, grant, ttl)
 	if errors.Is(err, driver.ErrLost) {
 		err = fmt.Errorf("%w: the lock expired before the grant arrived", driver.ErrUnavailable)
 	}
-	return &renewed, err
+	return extended, err
+}
+
+// Extend renews h with the given TTL, retrying while the store is unavailable and hedging a request that gets no
+// response, until ctx is done. It returns a copy of h with that TTL, even on failure. On success, the copy is valid
+// from the time at which the confirmed request was sent.
+func Extend(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Duration) (*driver.Hold, error) {
+	type result struct {
+		sent driver.Instant
+		err  error
+	}
+	results := make(chan result)
+	request := *h
+	request.TTL = ttl
+	extended := request
+
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	attempt := func() {
+		sent := driver.Now()
+		requestCtx, cancel := driver.WithTimeout(ctx, MaxRenewalTime)
+		defer cancel()
+		err := store.Renew(requestCtx, []*driver.Hold{&request})[0]
+		select {
+		case results <- result{sent, err}:
+		case <-ctx.Done():
+		}
+	}
+
+	var lastErr error
+	next := time.NewTimer(0)
+	defer next.Stop()
+	for {
+		select {
+		case <-next.C:
+			attempts.Go(attempt)
+			if !store.Info().ConnectionBound {
+				next.Reset(driver.HedgeDelay(min(h.TTL, ttl)))
+			}
+		case r := <-results:
+			if !errors.Is(r.err, driver.ErrUnavailable) {
+				extended.ValidFrom = r.sent
+				return &extended, r.err
+			}
+			lastErr = r.err
+			next.Reset(retryDelay)
+		case <-ctx.Done():
+			if lastErr == nil {
+				lastErr = driver.Classify(ctx.Err())
+			}
+			return &extended, lastErr
+		}
+	}
 }

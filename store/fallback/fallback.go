@@ -9,6 +9,9 @@
 // Goroutines that share a Store always exclude each other. Lease.Class reports the class of the store that granted a
 // lock.
 //
+// Only an outage causes a fallback. A store that is running but refuses this client, because of its credentials or a
+// quota, does not; see [driver.IsOutage].
+//
 // A fallback store has no fencing tokens, fair queuing or detached holds.
 package fallback
 
@@ -53,25 +56,26 @@ type origin struct {
 // Acquire implements [driver.Store]. A lock that is held in the primary store is never requested from the secondary.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	if r.Detached {
-		return nil, driver.ErrUnsupported
+		return nil, driver.ErrNoDetach
 	}
 	if !s.health.up(ctx) {
 		return s.acquireFrom(ctx, secondary, r)
 	}
 	h, err := s.acquireFrom(ctx, primary, r)
-	if !errors.Is(err, driver.ErrUnavailable) || errors.Is(ctx.Err(), context.Canceled) {
+	if !driver.IsOutage(err) || errors.Is(ctx.Err(), context.Canceled) {
 		return h, err
 	}
-	// One failed request is not an outage.
-	if s.health.startProbe().wait(ctx) || ctx.Err() != nil {
+	// Neither one failed request nor the caller's deadline is an outage. The probe decides.
+	primaryIsUp := s.health.startProbe().wait(ctx)
+	if primaryIsUp || ctx.Err() != nil {
 		return h, err
 	}
-	leftover := &driver.Hold{Request: *r}
+	var leftover *driver.Hold
 	if h != nil {
 		o, _ := h.State.(origin)
 		leftover = o.hold
 	}
-	s.health.releaser.Release(leftover, 0)
+	s.health.releaser.Abandon(r, leftover, err)
 	h, err = s.acquireFrom(ctx, secondary, r)
 	if h == nil {
 		// Returning a hold makes the caller retry with a new owner, which the pending release cannot affect.
@@ -84,17 +88,29 @@ func (s *Store) acquireFrom(ctx context.Context, store int, r *driver.Request) (
 	if ctx.Err() != nil {
 		return nil, driver.ErrUnavailable
 	}
+	info := s.stores[store].Info()
+	if !r.Wait {
+		// The primary store must leave time for the secondary.
+		var cancel context.CancelFunc
+		ctx, cancel = driver.WithTimeout(ctx, attemptTimeout(&info))
+		defer cancel()
+	}
 	inner, err := s.stores[store].Acquire(ctx, r)
 	if inner == nil {
 		return nil, err
 	}
 	h := *inner
-	h.State, h.Token = origin{store, inner}, 0
+	h.State = origin{store, inner}
+	h.Token = 0
 	h.Class = cmp.Or(h.Class, s.stores[store].Info().Class)
 	if err == nil {
 		_, err = s.local.Acquire(ctx, &localHold(&h).Request)
 	}
 	return &h, err
+}
+
+func attemptTimeout(info *driver.Info) time.Duration {
+	return max(info.AttemptTimeout, driver.RequestTimeout)
 }
 
 // localHold returns the counterpart of h in Store.local. Its TTL is long because it must last until Release.
@@ -137,7 +153,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	if delay > 0 {
-		return driver.ErrUnsupported
+		return driver.ErrNoDetach
 	}
 	_ = s.local.Release(ctx, localHold(h), 0)
 	if o, ok := h.State.(origin); ok {
@@ -147,7 +163,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	// otherwise keep the entry alive.
 	secondaryErr := s.stores[secondary].Release(ctx, h, 0)
 	if !s.health.up(ctx) {
-		s.health.releaser.Release(h, 0)
+		s.health.releaser.Abandon(&h.Request, h, driver.ErrUnavailable)
 		return secondaryErr
 	}
 	err := s.stores[primary].Release(ctx, h, 0)
@@ -182,7 +198,7 @@ func (s *Store) listFrom(
 ) bool {
 	canFallBack := store == primary
 	for info, err := range s.stores[store].List(ctx, prefix, exact) {
-		if canFallBack && errors.Is(err, driver.ErrUnavailable) && !s.health.startProbe().wait(ctx) {
+		if canFallBack && driver.IsOutage(err) && !s.health.startProbe().wait(ctx) {
 			return false
 		}
 		canFallBack = false
@@ -200,10 +216,15 @@ func (s *Store) listFrom(
 // primary store once that is open.
 func (s *Store) Info() driver.Info {
 	info, other := s.stores[primary].Info(), s.stores[secondary].Info()
+	timeout := attemptTimeout(&info) + probeWait + attemptTimeout(&other)
 	if info.Unopened {
+		// Assume the secondary's capabilities, but not its class, so that its leases still count as weaker.
+		name := info.Name
 		info = other
-		info.Name = "unavailable store"
+		info.Name = name
+		info.Class = ""
 	}
+	info.AttemptTimeout = timeout
 	info.Name += " with fallback to " + other.Name
 	info.MaxRenewBatch = min(info.MaxRenewBatch, other.MaxRenewBatch)
 	info.ConnectionBound = info.ConnectionBound || other.ConnectionBound

@@ -2,7 +2,6 @@ package fallback
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -48,9 +47,6 @@ func (p *probe) wait(ctx context.Context) bool {
 func newHealth(store driver.Store) *health {
 	h := &health{store: store, releaser: driver.NewReleaser(store)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	if store.Info().Unopened { // driver.OpenLazy has just failed to open it
-		h.failedAt = driver.Now()
-	}
 	return h
 }
 
@@ -85,10 +81,11 @@ func (h *health) startProbe() *probe {
 	h.probe = p
 	h.wg.Go(func() {
 		defer close(p.done)
-		p.up = h.canAcquire()
+		p.up = h.responds()
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.probe, h.failedAt = nil, 0
+		h.probe = nil
+		h.failedAt = 0
 		if !p.up {
 			h.failedAt = driver.Now()
 		}
@@ -96,8 +93,8 @@ func (h *health) startProbe() *probe {
 	return p
 }
 
-// canAcquire tries a lock with a random name. A read would not do, because a replica serves reads.
-func (h *health) canAcquire() bool {
+// responds tries a lock with a random name. A read would not do, because a replica serves reads.
+func (h *health) responds() bool {
 	info := h.store.Info()
 	shortest, longest := info.TTLRange()
 	owner := driver.NewOwner()
@@ -105,11 +102,8 @@ func (h *health) canAcquire() bool {
 		Name: "fallback-probe/" + owner, Owner: owner, TTL: min(max(shortest, 5*time.Second), longest), Limit: driver.ExclusiveLimit,
 	}
 	hold, err := h.store.Acquire(h.ctx, &r)
-	if hold == nil {
-		hold = &driver.Hold{Request: r}
-	}
-	h.releaser.Release(hold, 0)
-	return !errors.Is(err, driver.ErrUnavailable)
+	h.releaser.Abandon(&r, hold, err)
+	return !driver.IsOutage(err)
 }
 
 // close stops probing. It waits for pending releases only if the store is up.

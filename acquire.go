@@ -27,20 +27,22 @@ func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Contex
 func (c *Client) do(
 	ctx context.Context, name string, fn func(context.Context) error, opts []AcquireOption,
 ) (lost bool, err error) {
-	lease, err := c.acquire(ctx, ctx, name, opts)
+	lease, err := c.newAcquisition(name, opts).run(ctx, ctx)
 	if err != nil {
 		return false, err
 	}
-	lease.startHoldTimer()
 	defer func() {
 		if errors.Is(context.Cause(lease.ctx), ErrClosed) {
 			err = errors.Join(err, c.wrap("hold", name, ErrClosed))
 		}
-		switch releaseErr := lease.Release(); {
+		// Any other failure to release does not concern the caller: the work is done, and the client keeps trying.
+		releaseErr := lease.Release()
+		switch {
 		case errors.Is(releaseErr, ErrHeldTooLong):
 			err = errors.Join(err, releaseErr)
 		case errors.Is(releaseErr, ErrLost):
-			lost, err = true, errors.Join(err, releaseErr)
+			lost = true
+			err = errors.Join(err, releaseErr)
 		}
 	}()
 	return false, fn(lease.ctx)
@@ -57,82 +59,104 @@ func (c *Client) do(
 // Acquire returns [ErrInvalid] for a bad name or option, [ErrUnsupported] if the store lacks the lock mode,
 // [ErrSelfDeadlock] if ctx already carries this lock (see [Reentrant]), and [ErrClosed] after Close.
 func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
-	lease, err := c.acquire(ctx, context.WithoutCancel(ctx), name, opts)
-	if err == nil {
-		lease.startHoldTimer()
-	}
-	return lease, err
+	return c.newAcquisition(name, opts).run(ctx, context.WithoutCancel(ctx))
 }
 
-// TryAcquire is like [Client.Acquire] but makes a single attempt, ignoring any [Wait] option. It returns [ErrHeld]
-// if the lock is taken and [ErrUnavailable] if the store does not respond within 3 seconds.
+// TryAcquire is like [Client.Acquire] but does not wait for a holder, ignoring any [Wait] option. It returns [ErrHeld]
+// if the lock is taken. It retries an unavailable store for 3 seconds, and then returns [ErrUnavailable].
 func (c *Client) TryAcquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
 	return c.Acquire(ctx, name, append(slices.Clip(opts), Wait(0))...)
 }
 
-// acquire returns a lease whose context derives from parent, and emits the events for the attempt. The caller
-// must start the lease's hold timer.
-func (c *Client) acquire(ctx, parent context.Context, name string, opts []AcquireOption) (*Lease, error) {
-	a, err := c.newAcquisition(name, opts)
-	if err != nil {
-		return nil, c.wrap("acquire", name, err)
-	}
-	e := Event{Type: EventWaiting, Context: ctx, Name: name, Label: a.label}
-	c.emit(e)
-	lease, err := a.run(ctx, parent)
-	e.Duration = driver.Now().Sub(a.start)
-	if err != nil {
-		e.Type, e.Err = EventFailed, c.wrap("acquire", name, err)
-	} else {
-		e.Type, e.Token, e.Class = EventAcquired, lease.token, lease.Class()
-	}
-	c.emit(e)
-	return lease, e.Err
-}
-
-// The delay between attempts doubles from minBackoff to maxBackoff.
+// The delay between calls to the store doubles from minBackoff to maxBackoff.
 const (
 	minBackoff = 2 * time.Millisecond
 	maxBackoff = 200 * time.Millisecond
 )
 
-// An acquisition is the state of one call to acquire.
+// An acquisition is the state of one call to acquire a lock.
 type acquisition struct {
 	acquireOptions
 	client  *Client
+	name    string // without the client's prefix
 	request driver.Request
 	start   driver.Instant
 	lastErr error // the latest known reason for waiting
+
+	deferHoldTime bool // the caller starts the lease's hold time later
 }
 
-// newAcquisition applies and validates the options.
-func (c *Client) newAcquisition(name string, opts []AcquireOption) (*acquisition, error) {
-	a := &acquisition{client: c, start: driver.Now()}
-	a.acquireOptions = acquireOptions{ttl: c.opts.TTL, label: c.opts.Label, limit: 1}
+func (c *Client) newAcquisition(name string, opts []AcquireOption) *acquisition {
+	a := &acquisition{client: c, name: name, start: driver.Now()}
+	a.acquireOptions = acquireOptions{ttl: c.TTL(), label: c.opts.Label, limit: driver.ExclusiveLimit}
 	for _, opt := range opts {
 		opt(&a.acquireOptions)
 	}
-	a.request = driver.Request{Owner: driver.NewOwner(), Label: a.label, Limit: driver.ExclusiveLimit, TTL: a.ttl}
+	a.request = driver.Request{Owner: driver.NewOwner(), Label: a.label, Limit: a.limit, TTL: a.ttl}
+	if a.shared {
+		a.request.Limit = driver.SharedLimit
+	} else if a.limit < 1 {
+		a.request.Limit = 0 // invalid, whereas Limit(-1) would pass for a shared lock
+	}
 	if name != "" { // the prefix alone is not a name
 		a.request.Name = c.opts.Prefix + name
 	}
-	var limitErr, waitErr error
-	switch {
-	case a.shared:
-		a.request.Limit = driver.SharedLimit
-	case a.limit < 1:
-		limitErr = fmt.Errorf("%w limit %d: must be at least 1", ErrInvalid, a.limit)
-	default:
-		a.request.Limit = a.limit
-	}
-	if a.timeout < 0 {
-		waitErr = fmt.Errorf("%w wait %v: must not be negative", ErrInvalid, a.timeout)
-	}
-	return a, errors.Join(a.request.Validate(), limitErr, waitErr, c.info.CheckTTL(a.ttl), a.holdTime.validate(&c.info))
+	return a
 }
 
-// run obtains a hold and creates a lease on it. It starts over if the hold ends in between.
+func (a *acquisition) validate() error {
+	request := a.request
+	var limitErr error
+	if request.Limit == 0 {
+		limitErr = fmt.Errorf("%w limit %d: must be at least 1", ErrInvalid, a.limit)
+		request.Limit = driver.ExclusiveLimit
+	}
+	info := a.client.store.Info()
+	return errors.Join(request.Validate(), limitErr, info.CheckTTL(request.TTL), a.holdTime.validate(&info))
+}
+
+// run returns a lease whose context derives from parent, and emits the events for the attempt.
 func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
+	c := a.client
+	if err := a.validate(); err != nil {
+		return nil, c.wrap("acquire", a.name, err)
+	}
+	e := Event{Type: EventWaiting, Context: ctx, Name: a.name, Label: a.label}
+	c.emit(e)
+
+	lease, err := a.obtainLease(ctx, parent)
+	e.Duration = driver.Now().Sub(a.start)
+	if err != nil {
+		e.Type = EventFailed
+		e.Err = c.wrap("acquire", a.name, c.explainInterruption(ctx, err))
+		c.emit(e)
+		return nil, e.Err
+	}
+	e.Type = EventAcquired
+	e.Token = lease.token
+	e.Class = lease.Class()
+	c.emit(e)
+	if !a.deferHoldTime {
+		lease.startHoldTime()
+	}
+	return lease, nil
+}
+
+// explainInterruption returns the error for a call that failed with err, perhaps because of Close or ctx.
+func (c *Client) explainInterruption(ctx context.Context, err error) error {
+	switch {
+	case c.callCtx.Err() != nil:
+		return ErrClosed
+	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
+		return fmt.Errorf("%w: %w", err, ctx.Err())
+	}
+	return err
+}
+
+var errLostBeforeUse = fmt.Errorf("%w: the lock was lost before it could be used", ErrUnavailable)
+
+// obtainLease obtains a hold and creates a lease on it. It starts over if the hold ends in between.
+func (a *acquisition) obtainLease(ctx, parent context.Context) (*Lease, error) {
 	c := a.client
 	callCtx, end, err := c.beginCall(ctx)
 	if err != nil {
@@ -141,25 +165,32 @@ func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
 	defer end()
 	for ctx.Err() == nil {
 		enclosing := c.enclosingLease(ctx, a.request.Name)
-		h, err := a.obtain(callCtx, enclosing)
-		switch {
-		case err != nil && c.callCtx.Err() != nil:
-			return nil, ErrClosed
-		case err != nil && ctx.Err() != nil:
-			return nil, fmt.Errorf("%w: %w", err, ctx.Err())
-		case err != nil:
+		h, err := a.obtainHold(callCtx, enclosing)
+		if err != nil {
 			return nil, err
 		}
-		if lease, err := newLease(parent, h, enclosing, a.holdTime); !errors.Is(err, ErrLost) {
-			return lease, err
+		lease, err := newLease(parent, h, enclosing, a.holdTime)
+		if err == nil && !a.deferHoldTime {
+			err = a.writeMinimum(callCtx, lease)
+			if err != nil {
+				lease.discard()
+			}
+		}
+		switch {
+		case err == nil:
+			return lease, nil
+		case !errors.Is(err, ErrLost):
+			return nil, err
+		case a.hasTimeout && a.timeLeft() <= 0:
+			return nil, errLostBeforeUse
 		}
 		a.request.Owner = driver.NewOwner()
 	}
 	return nil, ctx.Err()
 }
 
-// obtain returns the enclosing lease's hold if there is one, and otherwise competes for the lock.
-func (a *acquisition) obtain(ctx context.Context, enclosing *Lease) (*hold, error) {
+// obtainHold returns the enclosing lease's hold if there is one, and otherwise competes for the lock.
+func (a *acquisition) obtainHold(ctx context.Context, enclosing *Lease) (*hold, error) {
 	if enclosing != nil {
 		return a.reenter(enclosing)
 	}
@@ -167,10 +198,10 @@ func (a *acquisition) obtain(ctx context.Context, enclosing *Lease) (*hold, erro
 		return a.compete(ctx, ctx, true)
 	}
 	deadline := a.start.Add(a.timeout)
-	if a.timeout < driver.RequestTimeout {
+	if a.timeout < a.attemptTimeout() {
 		// The timeout could interrupt the first request, so start with an attempt that is not subject to it.
-		h, err := a.compete(ctx, ctx, false)
-		if !isTemporary(err) || driver.Now() >= deadline {
+		h, err := a.attempt(ctx)
+		if !driver.IsTemporary(err) || driver.Now() >= deadline {
 			return h, err
 		}
 		a.lastErr = err
@@ -180,104 +211,175 @@ func (a *acquisition) obtain(ctx context.Context, enclosing *Lease) (*hold, erro
 	return a.compete(ctx, waitCtx, true)
 }
 
+// attempt competes for the lock without waiting for a holder.
+func (a *acquisition) attempt(ctx context.Context) (*hold, error) {
+	attemptCtx, cancel := driver.WithTimeout(ctx, a.timeLeft())
+	defer cancel()
+	return a.compete(ctx, attemptCtx, false)
+}
+
+// attemptTimeout returns how long an attempt that does not wait keeps retrying an unavailable store.
+func (a *acquisition) attemptTimeout() time.Duration {
+	timeout := max(a.client.store.Info().AttemptTimeout, driver.RequestTimeout)
+	if a.scheduled {
+		// Any later, and another host could have run the job and released the lock.
+		return max(timeout, a.holdTime.atLeast/2)
+	}
+	return timeout
+}
+
+// timeLeft returns how much longer an acquisition with a timeout may keep trying.
+func (a *acquisition) timeLeft() time.Duration {
+	return max(a.timeout, a.attemptTimeout()) - driver.Now().Sub(a.start)
+}
+
+// followUpContext returns the context for a request that completes a grant. Even a grant that arrives at the end of
+// the wait gets a full request timeout.
+func (a *acquisition) followUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !a.hasTimeout {
+		return ctx, func() {}
+	}
+	return driver.WithTimeout(ctx, max(a.timeLeft(), driver.RequestTimeout))
+}
+
+func (a *acquisition) writeMinimum(ctx context.Context, l *Lease) error {
+	if a.holdTime.atLeast == 0 {
+		return nil
+	}
+	ctx, cancel := a.followUpContext(ctx)
+	defer cancel()
+	return l.writeMinimum(ctx)
+}
+
 // reenter returns the enclosing lease's hold if the options allow sharing it.
 func (a *acquisition) reenter(enclosing *Lease) (*hold, error) {
 	h := enclosing.hold
-	switch {
-	case !a.reentrant || !h.Exclusive() && h.Limit != a.request.Limit:
+	compatible := h.Exclusive() || h.Limit == a.request.Limit
+	if !a.reentrant || !compatible {
 		return nil, ErrSelfDeadlock
-	case !a.holdTime.isZero() && a.holdTime != enclosing.holdTime:
+	}
+	if !a.holdTime.isZero() && a.holdTime != enclosing.holdTime {
 		return nil, fmt.Errorf("%w option: a reentrant acquire cannot change HoldAtLeast or HoldAtMost; "+
 			"set them on the outermost one", ErrInvalid)
 	}
 	return h, nil
 }
 
-func isTemporary(err error) bool { return errors.Is(err, ErrHeld) || errors.Is(err, ErrUnavailable) }
-
-// compete gets a hold from another goroutine or from the store. With wait, it keeps trying until waitCtx is done.
-func (a *acquisition) compete(ctx, waitCtx context.Context, wait bool) (*hold, error) {
-	q, h, err := a.waitLocal(waitCtx, wait)
+// compete gets a hold from another goroutine or from the store, and keeps trying until tryCtx is done. Unless wait is
+// set, it stops as soon as the lock turns out to be held.
+func (a *acquisition) compete(ctx, tryCtx context.Context, wait bool) (*hold, error) {
+	q, h, err := a.waitLocal(tryCtx, wait)
 	if h != nil || err != nil {
 		return h, err
 	}
-	grant, err := a.acquireFromStore(ctx, waitCtx, wait)
+	grant, err := a.acquireFromStore(ctx, tryCtx, wait)
 	if err != nil {
 		if q != nil {
 			q.endStoreCall()
 		}
 		return nil, err
 	}
-	return a.client.track(grant, q)
+	h = newHold(a.client, grant)
+	h.queue = q
+	return h, a.client.track(h)
 }
 
 // waitLocal waits in the client's queue for the lock. If it returns neither a hold nor an error, the caller must call
 // the store, and then complete that call on the returned queue unless it is nil.
 func (a *acquisition) waitLocal(ctx context.Context, wait bool) (*queue, *hold, error) {
-	if !a.request.Exclusive() || a.unfair {
+	if !a.request.Exclusive() {
 		return nil, nil, nil
 	}
+	q, w, err := a.joinLocal(wait)
+	if w == nil {
+		return q, nil, err
+	}
+	h, err := q.wait(ctx, w)
+	return q, h, err
+}
+
+// joinLocal returns the caller's place in the client's queue for the lock, or nil if it need not or will not wait.
+func (a *acquisition) joinLocal(wait bool) (*queue, *waiter, error) {
 	c := a.client
 	c.mu.Lock()
-	q := c.queues[a.request.Name]
-	if q != nil && wait {
-		a.lastErr = q.waitReason()
-		w := q.join(&a.request)
-		c.mu.Unlock()
-		h, err := q.wait(ctx, w)
-		return q, h, err
-	}
 	defer c.mu.Unlock()
+	q := c.queues[a.request.Name]
 	switch {
 	case q == nil:
 		q = &queue{client: c, name: a.request.Name, inStoreCall: true}
 		c.queues[q.name] = q
 		return q, nil, nil
+	case wait:
+		a.lastErr = q.waitReason()
+		return q, q.join(&a.request), nil
 	case q.hold != nil && q.hold.validAt(driver.Now()):
 		return nil, nil, q.waitReason()
 	}
 	return nil, nil, nil // with no local holder, only the store knows whether the lock is free
 }
 
-// acquireFromStore calls the store once or, with wait, retries temporary errors until waitCtx is done. A grant that
-// arrives in time is claimed under ctx.
-func (a *acquisition) acquireFromStore(ctx, waitCtx context.Context, wait bool) (*driver.Hold, error) {
+// acquireFromStore calls the store until it grants the lock or tryCtx is done, and then claims the grant under ctx.
+// Retries keep the same owner, and with it the queue position or a grant whose response was lost.
+func (a *acquisition) acquireFromStore(ctx, tryCtx context.Context, wait bool) (*driver.Hold, error) {
+	c := a.client
+	var dirty error // the latest failure that may have left something in the store under the current owner
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		r := a.request
-		r.TTL, r.Wait = claim.InitialTTL(a.client.store, a.ttl, a.client.opts.TTL), wait && !a.unfair
-		grant, err := a.callStore(waitCtx, &r)
+		r.TTL = claim.InitialTTL(c.store, r.TTL, c.TTL())
+		r.Wait = wait
+		grant, err := a.callStore(tryCtx, &r)
 		if err == nil {
-			if grant, err = claim.Grant(ctx, a.client.store, grant, a.ttl); err == nil {
-				return grant, nil
-			}
+			grant, err = a.claim(ctx, grant)
 		}
-		if grant != nil {
-			a.abandon(grant)
+		switch {
+		case err == nil:
+			return grant, nil
+		case grant != nil:
+			a.abandon(&r, grant, err)
+			dirty = nil
+		case errors.Is(err, ErrInvalid) && a.defaultTTLChanged():
+			a.request.TTL = c.TTL()
+			continue
+		case wait || !errors.Is(err, ErrHeld):
+			dirty = err
 		}
-		if wait && isTemporary(err) && driver.SleepJitter(waitCtx, backoff) {
+
+		retry := errors.Is(err, ErrUnavailable) || wait && errors.Is(err, ErrHeld)
+		if retry && driver.SleepJitter(tryCtx, backoff) {
 			continue
 		}
-		if grant == nil && (wait || !errors.Is(err, ErrHeld)) {
-			a.abandon(&driver.Hold{Request: r})
+		if dirty != nil {
+			a.abandon(&r, nil, dirty)
 		}
 		return nil, err
 	}
 }
 
-// callStore calls Store.Acquire. A request interrupted by the end of the wait is no evidence of an outage, so in that
-// case callStore returns the previous reason for waiting.
+// defaultTTLChanged reports whether the request has a default TTL that is out of date, because the store has been
+// opened since and allows only other TTLs.
+func (a *acquisition) defaultTTLChanged() bool { return !a.hasTTL && a.request.TTL != a.client.TTL() }
+
+// callStore calls Store.Acquire. A request that is cut short by the end of the wait is no evidence of an outage, so in
+// that case callStore returns the previous reason for waiting.
 func (a *acquisition) callStore(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	grant, err := a.client.store.Acquire(ctx, r)
-	if a.lastErr != nil && ctx.Err() != nil && errors.Is(err, ErrUnavailable) {
+	cutShort := errors.Is(err, ErrUnavailable) && (driver.Interrupted(ctx) || driver.TimedOut(ctx))
+	if cutShort && a.lastErr != nil {
 		return grant, a.lastErr
 	}
-	a.client.recordHealth(ctx, err)
+	a.client.health.Record(ctx, err)
 	a.lastErr = err
 	return grant, err
 }
 
-// abandon releases h in the background and switches to a new owner, which that release cannot affect.
-func (a *acquisition) abandon(h *driver.Hold) {
-	a.client.releaser.Release(h, 0)
+func (a *acquisition) claim(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
+	ctx, cancel := a.followUpContext(ctx)
+	defer cancel()
+	return claim.Grant(ctx, a.client.store, grant, a.request.TTL)
+}
+
+// abandon cleans up after a failed call in the background, and switches to a new owner, which that cannot affect.
+func (a *acquisition) abandon(r *driver.Request, h *driver.Hold, err error) {
+	a.client.releaser.Abandon(r, h, err)
 	a.request.Owner = driver.NewOwner()
 }

@@ -249,19 +249,6 @@ func TestSharedAndSemaphore(t *testing.T) {
 	})
 }
 
-func TestUnfair(t *testing.T) {
-	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
-		c := newClient(t, s, nil)
-		l := acquire(t, c, "a")
-		time.AfterFunc(time.Minute, func() { l.Release() })
-		start := time.Now()
-		acquire(t, newClient(t, s, nil), "a", holdfast.Unfair())
-		if d := time.Since(start) - time.Minute; d < 0 || d > time.Second {
-			t.Errorf("%v after the release", d)
-		}
-	})
-}
-
 func TestCanceledAcquiresLeaveNothing(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		clients := []*holdfast.Client{newClient(t, s, nil), newClient(t, s, nil)}
@@ -338,9 +325,8 @@ func TestInvalid(t *testing.T) {
 	}
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 		c := newClient(t, s, nil)
-		_, err := c.Acquire(t.Context(), "", holdfast.Wait(-1), holdfast.Limit(0))
-		want := "holdfast: acquire on memory: invalid name: must not be empty: invalid limit 0: must be at least 1: " +
-			"invalid wait -1ns: must not be negative"
+		_, err := c.Acquire(t.Context(), "", holdfast.Limit(0))
+		want := "holdfast: acquire on memory: invalid name: must not be empty: invalid limit 0: must be at least 1"
 		if wantErr(t, err, holdfast.ErrInvalid); err.Error() != want {
 			t.Errorf("%v", err)
 		}

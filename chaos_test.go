@@ -60,8 +60,6 @@ func chaos(t *testing.T, store *holdfasttest.Store) {
 						limit, opts = -1, append(opts, holdfast.Shared())
 					case 1:
 						limit, opts = 3, append(opts, holdfast.Limit(3))
-					case 2:
-						opts = append(opts, holdfast.Unfair())
 					}
 					ctx, cancel := context.WithCancel(t.Context())
 					switch rand.IntN(4) {

@@ -3,11 +3,12 @@ package holdfast
 import (
 	"context"
 	"errors"
+	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // StoreInfo describes a store's guarantees and capabilities.
@@ -18,11 +19,10 @@ type Class = driver.Class
 
 // Client acquires locks in one store. It is safe for concurrent use, and most programs need only one.
 type Client struct {
-	store       driver.Store
-	info        driver.Info
-	opts        Options
-	releaser    *driver.Releaser
-	lastFailure atomic.Int64 // the Instant of the latest store call if it found the store unavailable, otherwise 0
+	store    driver.Store
+	opts     Options
+	releaser *driver.Releaser
+	health   driver.Health
 
 	callCtx      context.Context // canceled when Close is called
 	cancelCalls  context.CancelFunc
@@ -49,15 +49,20 @@ func New(store driver.Store, opts *Options) (*Client, error) {
 	}
 	c := &Client{
 		store:   store,
-		info:    store.Info(),
+		opts:    *opts,
 		drained: make(chan struct{}),
 		queues:  map[string]*queue{},
 		holds:   map[time.Duration]holdSet{},
 	}
-	var err error
-	if c.opts, err = opts.withDefaults(&c.info); err != nil {
+	if c.opts.Label == "" {
+		c.opts.Label = label.Default(os.Args[0])
+	}
+	info := store.Info()
+	if err := c.opts.validate(&info); err != nil {
 		return nil, c.wrap("open", "", errors.Join(err, store.Close()))
 	}
+	c.health.OnChange = c.emitHealth
+	c.health.OnDenied = func(err error) { c.emit(Event{Type: EventDenied, Err: err}) }
 	c.releaser = driver.NewReleaser(store)
 	c.callCtx, c.cancelCalls = context.WithCancel(context.Background())
 	c.renewCtx, c.stopRenewals = context.WithCancel(context.Background())
@@ -65,6 +70,7 @@ func New(store driver.Store, opts *Options) (*Client, error) {
 }
 
 // Info returns the store's guarantees and capabilities, including the range of TTLs it accepts. It does not block.
+// For a store from [driver.OpenLazy], the result changes once the store has been opened.
 func (c *Client) Info() StoreInfo {
 	info := c.store.Info()
 	info.MinTTL, info.MaxTTL = info.TTLRange()
@@ -72,7 +78,13 @@ func (c *Client) Info() StoreInfo {
 }
 
 // TTL returns the client's default TTL.
-func (c *Client) TTL() time.Duration { return c.opts.TTL }
+func (c *Client) TTL() time.Duration {
+	if c.opts.TTL != 0 {
+		return c.opts.TTL
+	}
+	info := c.store.Info()
+	return c.opts.ttlFor(&info)
+}
 
 // Prefix returns the prefix that the client prepends to every lock name.
 func (c *Client) Prefix() string { return c.opts.Prefix }
@@ -124,7 +136,7 @@ func (c *Client) Close() error {
 		ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
 		defer cancel()
 		c.releaser.Close(ctx)
-		if c.lastFailure.Swap(0) != 0 && c.opts.OnEvent != nil {
+		if c.health.Down() && c.opts.OnEvent != nil {
 			// Emit EventAvailable so that outage gauges stop counting this client.
 			c.opts.OnEvent(Event{Type: EventAvailable})
 		}
@@ -171,11 +183,12 @@ func (c *Client) abandonLeases() (keepStoreOpen bool) {
 	var leases []*Lease
 	for _, set := range c.holds {
 		for h := range set {
-			if len(h.leases) == 0 && driver.Now() >= h.cleanupAt {
+			inUse := len(h.leases) > 0 || h.guarded != nil && !h.ended
+			if !inUse && driver.Now() >= h.cleanupAt {
 				h.cleanUp()
 			}
 			h.ended = true
-			h.timer.stop()
+			h.stopTimer()
 			leases = append(leases, h.leases...)
 		}
 		clear(set)
@@ -199,12 +212,14 @@ func (c *Client) releaseAbandoned(l *Lease) {
 	// The client is closed, so holding the mutex during the request delays only other abandoned leases.
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if l.hold.removeLease(l) {
-		ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
+	l.hold.removeLease(l)
+	if len(l.hold.leases) == 0 {
+		ctx, cancel := driver.WithRequestTimeout(context.Background())
 		defer cancel()
 		_ = c.store.Release(ctx, l.hold.Hold, 0)
 	}
-	if c.abandonedLeases--; c.abandonedLeases == 0 {
+	c.abandonedLeases--
+	if c.abandonedLeases == 0 {
 		_ = c.store.Close()
 	}
 }

@@ -1,20 +1,18 @@
 package holdfast
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
 	"github.com/holdfast-go/holdfast/internal/handle"
 )
 
-var errDetachUnsupported = fmt.Errorf("%w: its locks cannot outlive the client", ErrUnsupported)
-
 // Detach ends the lease without releasing the lock and returns a handle, an opaque string that any client of the same
-// store can pass to [Client.Adopt] to take over the lock. Treat the handle as a secret, and give it to only one user
-// at a time.
+// store can pass to [Client.Adopt] to take over the lock. Treat the handle as a secret.
 //
 // Detach renews the lock one last time, so it expires one TTL later unless it is adopted. The lease's context is
 // canceled with the cause [ErrReleased].
@@ -32,45 +30,70 @@ func (l *Lease) Detach(ctx context.Context) (string, error) {
 }
 
 func (l *Lease) detach(ctx context.Context) (string, error) {
-	c, h := l.client, l.hold
 	if !l.holdTime.isZero() {
 		return "", fmt.Errorf("%w operation: a handle cannot carry HoldAtLeast or HoldAtMost; use TTL and ReleaseAfter",
 			ErrInvalid)
 	}
+	c, h := l.client, l.hold
 	l.checkDeadline()
-	c.mu.Lock()
-	if err := l.checkDetachable(); err != nil {
-		c.mu.Unlock()
+	if err := l.beginDetach(); err != nil {
 		return "", err
+	}
+	if err := l.renew(ctx); err != nil {
+		return "", err
+	}
+	if err := l.finishDetach(); err != nil {
+		return "", err
+	}
+	defer c.wg.Done()
+	if h.guard != nil {
+		// The next user can adopt the handle only once the guard is gone. If this fails, the client keeps trying.
+		_ = c.release(h.guard.Hold, 0)
+	}
+	return c.formatHandle(h.Hold, h.handOffs), nil
+}
+
+// beginDetach makes the next renewal detach the hold.
+func (l *Lease) beginDetach() error {
+	l.client.mu.Lock()
+	defer l.client.mu.Unlock()
+	if err := l.checkDetachable(); err != nil {
+		return err
 	}
 	// These stay set if the renewal fails, because the store may have applied it anyway.
-	h.detaching, h.noHandOff = true, true
-	c.mu.Unlock()
+	l.hold.detaching = true
+	l.hold.noHandOff = true
+	return nil
+}
 
-	err := l.renew(ctx)
-
+// finishDetach ends the lease and stops renewing its hold. On success, the caller must call client.wg.Done.
+func (l *Lease) finishDetach() error {
+	c, h := l.client, l.hold
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := cmp.Or(err, l.checkDetachable()); err != nil {
-		return "", err
+	if err := l.checkDetachable(); err != nil {
+		return err
 	}
+	c.wg.Add(1)
 	l.end(stateReleased)
 	l.cancel(ErrReleased)
 	h.untrack()
 	h.leaveQueue()
-	grant := *h.Hold
-	grant.Name = l.Name()
-	return handle.Format(&grant, h.handOffs), nil
+	if h.guard != nil {
+		h.guard.untrack()
+	}
+	return nil
 }
 
 // checkDetachable returns an error unless the lock can outlive this lease. The caller must hold client.mu.
 func (l *Lease) checkDetachable() error {
-	switch err := l.stateErr(); {
-	case err != nil:
+	if err := l.stateErr(); err != nil {
 		return err
-	case !l.client.info.Detach:
-		return errDetachUnsupported
-	case len(l.hold.leases) > 1:
+	}
+	if !l.client.store.Info().Detach {
+		return driver.ErrNoDetach
+	}
+	if len(l.hold.leases) > 1 {
 		return fmt.Errorf("%w operation: reentrant leases share this lock; release them first", ErrInvalid)
 	}
 	return nil
@@ -80,59 +103,207 @@ func (l *Lease) checkDetachable() error {
 // as the one that detached it. Adopt renews the lock immediately, and the returned lease has the same token, label
 // and TTL as the original.
 //
+// A handle has one user at a time, so it is safe to pass through a queue that may deliver it twice. To enforce that,
+// Adopt also takes a guard lock, with the lease's TTL or the client's, whichever is shorter. The lease ends if either
+// lock is lost, and after a crash the handle can be adopted again once the guard has expired.
+//
 // The only option allowed is [TTL], which changes the TTL. A shorter TTL never brings forward an expiry that the
 // store has already confirmed.
 //
-// Adopt returns [ErrLost] if the lock has expired or been released, [ErrInvalid] for a malformed handle or a bad
-// option, and [ErrUnsupported] on stores without [StoreInfo.Detach]. It returns [ErrUnavailable] if the store does
-// not respond within 3 seconds, in which case the handle can be used again.
+// Adopt returns [ErrHeld] if the handle is in use, [ErrLost] if the lock has expired or been released, [ErrInvalid]
+// for a malformed handle or a bad option, and [ErrUnsupported] on stores without [StoreInfo.Detach]. It returns
+// [ErrUnavailable] if the store does not respond to either request within 3 seconds, in which case the handle can be
+// used again.
 func (c *Client) Adopt(ctx context.Context, lockHandle string, opts ...AcquireOption) (*Lease, error) {
-	grant, handOffs, err := handle.Parse(lockHandle)
-	if err != nil {
-		return nil, c.wrap("adopt", "", err)
-	}
-	name := grant.Name
-	o := acquireOptions{ttl: grant.TTL}
+	var o acquireOptions
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if o != (acquireOptions{ttl: o.ttl}) {
-		return nil, c.wrap("adopt", name, fmt.Errorf("%w option: Adopt accepts only TTL", ErrInvalid))
+	d, err := c.parseHandle(lockHandle, o.ttl)
+	switch {
+	case err != nil:
+	case o != (acquireOptions{ttl: o.ttl, hasTTL: o.hasTTL}):
+		err = fmt.Errorf("%w option: Adopt accepts only TTL", ErrInvalid)
+	case o.hasTTL:
+		err = driver.CheckTTL(o.ttl)
 	}
-	grant.Name, grant.TTL = c.opts.Prefix+name, o.ttl
-	l, err := c.adopt(ctx, grant, handOffs)
 	if err != nil {
-		return nil, c.wrap("adopt", name, err)
+		return nil, c.wrap("adopt", d.name, err)
+	}
+	l, err := c.adopt(ctx, &d)
+	if err != nil {
+		return nil, c.wrap("adopt", d.name, c.explainInterruption(ctx, err))
 	}
 	l.emit(EventWaiting, nil)
 	l.emit(EventAcquired, nil)
 	return l, nil
 }
 
-func (c *Client) adopt(ctx context.Context, grant *driver.Hold, handOffs uint8) (*Lease, error) {
-	if !c.info.Detach {
-		return nil, errDetachUnsupported
-	}
-	if err := errors.Join(grant.Validate(), c.info.CheckTTL(grant.TTL)); err != nil {
-		return nil, err
-	}
+func (c *Client) adopt(ctx context.Context, d *detachedHold) (*Lease, error) {
 	callCtx, end, err := c.beginCall(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	callCtx, cancel := context.WithTimeout(callCtx, driver.RequestTimeout)
-	defer cancel()
-	grant.ValidFrom = driver.Now()
-	if err := c.store.Renew(callCtx, []*driver.Hold{grant})[0]; err != nil {
-		return nil, err
-	}
-	h, err := c.track(grant, nil)
+
+	// The guard comes first. A renewal that preceded it could be undone by the previous user's release.
+	guard, err := c.acquireGuard(callCtx, d.grant)
 	if err != nil {
 		return nil, err
 	}
-	c.mu.Lock()
-	h.handOffs = handOffs
-	c.mu.Unlock()
-	return newLease(context.WithoutCancel(ctx), h, nil, holdTime{})
+	grant, err := c.renewDetached(callCtx, d.grant)
+	if errors.Is(err, ErrUnavailable) {
+		c.releaser.Release(guard, 0)
+		return nil, err
+	}
+	if err != nil {
+		_ = c.release(guard, 0) // at once, so that another attempt gets the same error rather than ErrHeld
+		return nil, err
+	}
+
+	h := newHold(c, grant)
+	h.handOffs = d.handOffs
+	h.guard = newHold(c, guard)
+	h.guard.guarded = h
+	if err := c.track(h); err != nil {
+		return nil, err
+	}
+	l, err := newLease(context.WithoutCancel(ctx), h, nil, holdTime{})
+	if errors.Is(err, ErrLost) {
+		return nil, errLostBeforeUse // the store was too slow for the TTL, but the handle may still be valid
+	}
+	return l, err
+}
+
+// acquireGuard takes the lock that makes this client the only user of a detached hold.
+func (c *Client) acquireGuard(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
+	a := c.newAcquisition("", []AcquireOption{Wait(0), TTL(min(grant.TTL, c.TTL()))})
+	a.request.Name = driver.ReservedName(grant.Name, grant.Owner)
+	a.request.Detached = true // so that it expires by itself if a release has to leave it behind
+	attemptCtx, cancel := driver.WithTimeout(ctx, a.timeLeft())
+	defer cancel()
+	guard, err := a.acquireFromStore(ctx, attemptCtx, false)
+	if errors.Is(err, ErrHeld) {
+		return nil, fmt.Errorf("the handle is in use: %w", err)
+	}
+	return guard, err
+}
+
+// RenewHandle extends the lock identified by a handle from [Lease.Detach] without adopting it. The lock then lasts for
+// ttl, or for the handle's TTL if ttl is 0, but never less than the store has already confirmed. RenewHandle returns a
+// handle that records the new TTL, and the time until which the lock can be trusted.
+//
+// Unlike [Client.Adopt], it does not check that the handle has only one user. It returns the same errors otherwise.
+func (c *Client) RenewHandle(
+	ctx context.Context, lockHandle string, ttl time.Duration,
+) (newHandle string, deadline time.Time, _ error) {
+	d, err := c.parseHandle(lockHandle, ttl)
+	if err != nil {
+		return "", time.Time{}, c.wrap("renew", d.name, err)
+	}
+	callCtx, end, err := c.beginCall(ctx)
+	if err != nil {
+		return "", time.Time{}, c.wrap("renew", d.name, err)
+	}
+	defer end()
+	grant, err := c.renewDetached(callCtx, d.grant)
+	if err != nil {
+		return "", time.Time{}, c.wrap("renew", d.name, c.explainInterruption(ctx, err))
+	}
+	trusted := grant.Deadline(grant.ValidFrom).Sub(driver.Now())
+	return c.formatHandle(grant, d.handOffs), time.Now().Add(trusted), nil
+}
+
+// ReleaseHandle releases the lock identified by a handle from [Lease.Detach] without adopting it. With a positive
+// delay, the lock stays taken for that long, as with [Lease.ReleaseAfter]. A delay above the store's maximum TTL is
+// [ErrInvalid] and changes nothing.
+//
+// Unlike [Client.Adopt], it does not check that the handle has only one user: a client that has adopted the handle
+// loses its lease as if by [Client.Break]. It returns the same errors otherwise.
+func (c *Client) ReleaseHandle(ctx context.Context, lockHandle string, delay time.Duration) error {
+	d, err := c.parseHandle(lockHandle, 0)
+	if err != nil {
+		return c.wrap("release", d.name, err)
+	}
+	if err := c.releaseDetached(ctx, d.grant, max(delay, 0)); err != nil {
+		return c.wrap("release", d.name, c.explainInterruption(ctx, err))
+	}
+	return nil
+}
+
+func (c *Client) releaseDetached(ctx context.Context, grant *driver.Hold, delay time.Duration) error {
+	if info := c.store.Info(); !info.Unopened {
+		if err := info.CheckDelay(delay); err != nil {
+			return err
+		}
+	}
+	ctx, end, err := c.beginCall(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	// Confirm the hold first. Otherwise a retry could not tell a lost lock from one that its first attempt released.
+	keepUntil := driver.Now().Add(delay)
+	if _, err := c.renewDetached(ctx, grant); err != nil {
+		return err
+	}
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		err := c.store.Release(ctx, grant, until(keepUntil))
+		retried := backoff > minBackoff
+		if retried && errors.Is(err, ErrLost) {
+			return nil
+		}
+		if !errors.Is(err, ErrUnavailable) {
+			return err
+		}
+		if !driver.SleepJitter(ctx, backoff) {
+			return err
+		}
+	}
+}
+
+// A detachedHold is a parsed handle.
+type detachedHold struct {
+	name     string // without the client's prefix
+	grant    *driver.Hold
+	handOffs uint8
+}
+
+// parseHandle decodes a handle and checks that the store could have granted it. A nonzero ttl replaces the handle's.
+func (c *Client) parseHandle(lockHandle string, ttl time.Duration) (detachedHold, error) {
+	grant, handOffs, err := handle.Parse(lockHandle)
+	if err != nil {
+		return detachedHold{}, err
+	}
+	d := detachedHold{name: grant.Name, grant: grant, handOffs: handOffs}
+	grant.Name = c.opts.Prefix + d.name
+	if ttl != 0 {
+		grant.TTL = ttl
+	}
+	if err := grant.Validate(); err != nil {
+		return d, err
+	}
+	info := c.store.Info()
+	if info.Unopened {
+		return d, info.CheckTTL(grant.TTL)
+	}
+	return d, info.Check(&grant.Request)
+}
+
+func (c *Client) formatHandle(grant *driver.Hold, handOffs uint8) string {
+	unprefixed := *grant
+	unprefixed.Name = grant.Name[len(c.opts.Prefix):]
+	return handle.Format(&unprefixed, handOffs)
+}
+
+// renewDetached renews a hold that comes from a handle, allowing the store one request timeout.
+func (c *Client) renewDetached(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	renewed, err := claim.Extend(ctx, c.store, grant, grant.TTL)
+	c.health.Record(ctx, err)
+	return renewed, err
 }

@@ -1,7 +1,6 @@
 package holdfast
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -58,13 +57,17 @@ func (c *Client) WatchLeader(ctx context.Context, name string) iter.Seq2[Contend
 		var last *Contender
 		for {
 			leader, err := c.pollLeader(ctx, name)
-			switch err = cmp.Or(ctx.Err(), err); {
+			if ctx.Err() != nil {
+				err = ctx.Err()
+			}
+			switch {
 			case errors.Is(err, ErrUnavailable):
 			case err != nil:
 				yield(Contender{}, err)
 				return
-			case last == nil || leader.Owner != last.Owner || leader.Token != last.Token || leader.Label != last.Label:
-				if last = &leader; !yield(leader, nil) {
+			case last == nil || !sameTerm(&leader, last):
+				last = &leader
+				if !yield(leader, nil) {
 					return
 				}
 			}
@@ -73,13 +76,18 @@ func (c *Client) WatchLeader(ctx context.Context, name string) iter.Seq2[Contend
 	}
 }
 
+// sameTerm reports whether two lookups found the same grant. A store may lack owners or tokens, so it compares both.
+func sameTerm(a, b *Contender) bool {
+	return a.Owner == b.Owner && a.Token == b.Token && a.Label == b.Label
+}
+
 // pollLeader calls Leader with a request timeout and records any outage.
 func (c *Client) pollLeader(ctx context.Context, name string) (Contender, error) {
-	requestCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
-	leader, err := c.Leader(requestCtx, name)
-	if ctx.Err() == nil && c.callCtx.Err() == nil {
-		c.recordHealth(ctx, err)
+	leader, err := c.Leader(ctx, name)
+	if c.callCtx.Err() == nil {
+		c.health.Record(ctx, err)
 	}
 	return leader, err
 }

@@ -26,8 +26,18 @@ var (
 	// See [Reentrant].
 	ErrSelfDeadlock = errors.New("lock is already held by the caller")
 
-	// ErrUnavailable means that the store did not respond or cannot accept writes at the moment.
+	// ErrUnavailable means that the store cannot serve the request at the moment. Unless the error also matches
+	// [ErrRefused], the store did not respond or cannot accept writes.
 	ErrUnavailable = driver.ErrUnavailable
+
+	// ErrRefused is the [ErrUnavailable] of a store that is running but declines the request for now, for example
+	// because of a quota. Other clients may still be getting locks, so it is no reason to proceed without one.
+	ErrRefused = driver.ErrRefused
+
+	// ErrDenied is the [ErrRefused] for a rejected password, token, permission or certificate. An open client retries
+	// it, because credentials rotate. From a function that opens a store, it is permanent and matches neither
+	// ErrRefused nor ErrUnavailable.
+	ErrDenied = driver.ErrDenied
 
 	// ErrUnsupported means that the store lacks the requested feature. See [Client.Info].
 	ErrUnsupported = driver.ErrUnsupported
@@ -65,5 +75,5 @@ func (c *Client) wrap(op, name string, err error) error {
 		return nil
 	}
 	holder, _ := errors.AsType[driver.HeldError](err)
-	return &Error{Op: op, Name: name, Store: c.info.Name, Holder: string(holder), Err: err}
+	return &Error{Op: op, Name: name, Store: c.store.Info().Name, Holder: string(holder), Err: err}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/holdfast-go/holdfast/driver"
 )
 
 // Event describes a change in the state of a lease or the store. See [Options.OnEvent].
@@ -30,7 +28,8 @@ const (
 	EventFailed      EventType = "failed"      // an acquire returned an error
 	EventReleased    EventType = "released"    // a lease was released or detached
 	EventLost        EventType = "lost"        // a lease was lost
-	EventUnavailable EventType = "unavailable" // the store stopped responding
+	EventUnavailable EventType = "unavailable" // the store stopped responding or rejects the client
+	EventDenied      EventType = "denied"      // during an outage, the store began to reject the credentials
 	EventAvailable   EventType = "available"   // the store recovered, or the client was closed during an outage
 )
 
@@ -40,11 +39,13 @@ func (c *Client) emit(e Event) {
 		case EventLost:
 			log.Warn("lock lost", "name", e.Name, "held", e.Duration, "error", e.Err)
 		case EventUnavailable:
-			log.Warn("lock store unavailable", "store", c.info.Name, "error", e.Err)
+			log.Warn("lock store unavailable", "store", c.store.Info().Name, "error", e.Err)
+		case EventDenied:
+			log.Error("lock store rejects this client", "store", c.store.Info().Name, "error", e.Err)
 		case EventAvailable:
-			log.Info("lock store available again", "store", c.info.Name)
+			log.Info("lock store available again", "store", c.store.Info().Name)
 		case EventAcquired:
-			if e.Class > c.info.Class {
+			if e.Class > c.store.Info().Class {
 				log.Warn("lock granted by a weaker store", "name", e.Name, "class", e.Class)
 			}
 		case EventReleased:
@@ -59,16 +60,11 @@ func (c *Client) emit(e Event) {
 	}
 }
 
-// recordHealth records whether the store responded to a call, and emits an event if that is a change. A canceled
-// call says nothing about the store and is ignored.
-func (c *Client) recordHealth(ctx context.Context, err error) {
-	switch {
-	case errors.Is(ctx.Err(), context.Canceled):
-	case errors.Is(err, ErrUnavailable):
-		if c.lastFailure.Swap(int64(driver.Now())) == 0 {
-			c.emit(Event{Type: EventUnavailable, Err: err})
-		}
-	case c.lastFailure.Load() != 0 && c.lastFailure.Swap(0) != 0:
+// emitHealth reports that the store has become unusable because of err, or has recovered if err is nil.
+func (c *Client) emitHealth(err error) {
+	if err != nil {
+		c.emit(Event{Type: EventUnavailable, Err: err})
+	} else {
 		c.emit(Event{Type: EventAvailable})
 	}
 }

@@ -312,7 +312,6 @@ func TestFailedDetachKeepsLease(t *testing.T) {
 		wantErr(t, err)
 		_, err = l.Detach(t.Context())
 		wantErr(t, err, holdfast.ErrInvalid)
-		wantErr(t, l.ReleaseAfter(time.Minute), holdfast.ErrInvalid)
 		wantErr(t, nested.Release())
 
 		s.SetDown(true)

@@ -1,6 +1,7 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,113 +20,52 @@ type hold struct {
 	*driver.Hold // immutable
 
 	client    *Client
+	class     Class
 	queue     *queue       // nil if the hold was acquired outside the local queue
-	deadline  atomic.Int64 // the Instant until which the hold can be trusted
+	deadline  atomic.Int64 // the Instant until which the store's confirmations can be trusted
 	lossCause error        // set at most once, before the leases enter stateLost
 
+	// An adopted hold has a guard: a second lock, without leases, that keeps other clients from adopting the same
+	// handle. Each is lost with the other. Both fields are set before the holds are tracked.
+	guard, guarded *hold
+
 	// The remaining fields are guarded by client.mu.
-	leases      []*Lease
-	confirmedAt driver.Instant // when the last successful acquire or renewal was sent
-	renewal     chan struct{}  // non-nil while a renewal is in flight; closed when it completes
-	renewalErr  error          // the result of the latest renewal
-	timer       *holdTimer     // nil without a minimum or maximum hold time
-	handOffs    uint8
-	noHandOff   bool           // another process may share the hold
-	detaching   bool           // Detach has asked the store to detach the hold
-	ended       bool           // released, detached or lost
-	cleanupAt   driver.Instant // for a lost hold, when to release what remains of it
+	leases    []*Lease
+	handOffs  uint8
+	noHandOff bool           // the hold has something that must not pass to another goroutine
+	detaching bool           // Detach has asked the store to detach the hold
+	ended     bool           // released, detached or lost
+	cleanupAt driver.Instant // for a lost hold, when to release what remains of it
+
+	confirmedAt driver.Instant // when the newest confirmed acquire or renewal was sent
+	renewal     *renewal       // the latest renewal while it is in flight
+	renewalErr  error          // why the latest renewal failed or is overdue
+
+	timed     bool           // a lease has started its minimum and maximum hold time
+	keepUntil driver.Instant // until when the lock must stay taken, even without leases
+	cutoff    driver.Instant // when the maximum hold time elapses and renewals stop, or Never
+	lingering bool           // released, but renewed until keepUntil because the store cannot keep it by itself
+	timer     *time.Timer    // calls enforceHoldTime; nil until it is first needed
 }
 
 type holdSet map[*hold]struct{}
 
-// extendDeadline records that the store confirmed the hold in response to a request sent at the given instant.
-func (h *hold) extendDeadline(sent driver.Instant) {
-	h.confirmedAt = sent
-	deadline := h.Deadline(sent)
-	if cutoff := h.timer.cutoff(); cutoff != driver.Never {
-		expiring := driver.Hold{Request: h.Request}
-		deadline = min(deadline, expiring.Deadline(cutoff))
-	}
-	h.deadline.Store(int64(deadline))
+func newHold(c *Client, grant *driver.Hold) *hold {
+	h := &hold{Hold: grant, client: c, class: cmp.Or(grant.Class, c.store.Info().Class), cutoff: driver.Never}
+	h.confirm(grant.ValidFrom)
+	return h
 }
 
-// heldTooLong reports whether the maximum hold time has elapsed. The caller must hold client.mu.
-func (h *hold) heldTooLong() bool { return h.timer != nil && driver.Now() >= h.timer.cutoff() }
-
-// renewalDue reports whether the renewal loop should renew the hold in the tick that starts at now. The last renewal
-// is sent just before the maximum hold time elapses, which leaves the holder a full TTL to stop. The caller must hold
-// client.mu.
-func (h *hold) renewalDue(now driver.Instant, interval time.Duration) bool {
-	cutoff := h.timer.cutoff()
-	return h.renewal == nil && now < cutoff && (now.Sub(h.confirmedAt) >= h.TTL/3 || now.Add(2*interval) >= cutoff)
+// trustedUntil returns the deadline of the hold's leases.
+func (h *hold) trustedUntil() driver.Instant {
+	deadline := driver.Instant(h.deadline.Load())
+	if h.guard != nil {
+		return min(deadline, h.guard.trustedUntil())
+	}
+	return deadline
 }
 
-func (h *hold) validAt(t driver.Instant) bool { return int64(t) < h.deadline.Load() }
-
-// storeHold returns the hold as it must be passed to the store. The caller must hold client.mu.
-func (h *hold) storeHold() *driver.Hold {
-	if !h.detaching {
-		return h.Hold
-	}
-	detached := *h.Hold
-	detached.Detached = true
-	return &detached
-}
-
-// removeLease removes l and reports whether it was the last lease. The caller must hold client.mu.
-func (h *hold) removeLease(l *Lease) (last bool) {
-	h.leases = slices.DeleteFunc(h.leases, func(other *Lease) bool { return other == l })
-	return len(h.leases) == 0
-}
-
-// leaveQueue lets the next local waiter call the store. The caller must hold client.mu.
-func (h *hold) leaveQueue() {
-	if q := h.queue; q != nil && q.hold == h {
-		q.hold = nil
-		q.advance()
-	}
-}
-
-// untrack ends the hold locally, so that it is neither renewed nor cleaned up. The caller must hold client.mu.
-func (h *hold) untrack() {
-	h.ended = true
-	h.timer.stop()
-	delete(h.client.holds[h.TTL], h)
-}
-
-// release passes a hold that has no leases to the next local waiter, or releases it in the store, subject to
-// its minimum hold time. The caller must hold client.mu, which release unlocks.
-func (h *hold) release(delay time.Duration) error {
-	c, q := h.client, h.queue
-	queued := q != nil && q.hold == h
-	if h.ended || queued && delay == 0 && q.handOff() {
-		c.mu.Unlock()
-		return nil
-	}
-	if delay = max(delay, h.timer.remainingMinimum()); delay > 0 && !c.info.Detach {
-		h.timer.enforce() // the hold is renewed until the timer frees it
-		c.mu.Unlock()
-		return nil
-	}
-	h.untrack()
-	if queued && !q.inStoreCall {
-		// Keep the next waiter back until the release completes, so that it finds the lock free.
-		q.inStoreCall = true
-		defer q.endStoreCall()
-	}
-	h.leaveQueue()
-	grant := h.storeHold()
-	c.mu.Unlock()
-
-	ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
-	defer cancel()
-	expiry := driver.Now().Add(delay)
-	err := c.store.Release(ctx, grant, delay)
-	if errors.Is(err, ErrUnavailable) {
-		c.releaser.Release(grant, expiry.Sub(driver.Now()))
-	}
-	return err
-}
+func (h *hold) validAt(t driver.Instant) bool { return t < h.trustedUntil() }
 
 // lose ends the hold's leases with cause, which must match ErrLost. If the hold merely missed its deadline, the store
 // may still have it, and cleanup waits for the full TTL so that no other holder starts while this one's work is
@@ -136,21 +76,76 @@ func (h *hold) lose(cause error) {
 	h.loseLocked(cause)
 }
 
-// loseLocked is like lose, but the caller must hold client.mu.
+// The remaining methods of hold require client.mu.
+
+// confirm records that the store confirmed the hold in response to a request sent at the given instant. Responses
+// arrive in any order, so it never moves the deadline back to that of an older request.
+func (h *hold) confirm(sent driver.Instant) {
+	h.confirmedAt = max(h.confirmedAt, sent)
+	deadline := h.Deadline(h.confirmedAt)
+	if h.cutoff != driver.Never {
+		// Even a hold that does not expire is freed one TTL after the cutoff.
+		expiring := driver.Hold{Request: h.Request}
+		deadline = min(deadline, expiring.Deadline(h.cutoff))
+	}
+	h.deadline.Store(int64(deadline))
+}
+
+// storeHold returns the hold as it must be passed to the store.
+func (h *hold) storeHold() *driver.Hold {
+	if !h.detaching {
+		return h.Hold
+	}
+	detached := *h.Hold
+	detached.Detached = true
+	return &detached
+}
+
+func (h *hold) removeLease(l *Lease) {
+	h.leases = slices.DeleteFunc(h.leases, func(other *Lease) bool { return other == l })
+}
+
+// queued reports whether h is the current hold of its local queue.
+func (h *hold) queued() bool { return h.queue != nil && h.queue.hold == h }
+
+// leaveQueue lets the next local waiter call the store.
+func (h *hold) leaveQueue() {
+	if h.queued() {
+		h.queue.hold = nil
+		h.queue.advance()
+	}
+}
+
+func (h *hold) tracked() bool {
+	_, ok := h.client.holds[h.TTL][h]
+	return ok
+}
+
+// untrack ends the hold locally, so that it is neither renewed nor cleaned up.
+func (h *hold) untrack() {
+	h.ended = true
+	h.stopTimer()
+	delete(h.client.holds[h.TTL], h)
+}
+
 func (h *hold) loseLocked(cause error) {
 	if h.ended {
 		return
 	}
 	h.ended = true
+	if partner := cmp.Or(h.guard, h.guarded); partner != nil {
+		defer partner.loseLocked(cause)
+	}
 	if errors.Is(cause, errNotRenewed) {
 		h.cleanupAt = h.confirmedAt.Add(h.TTL)
-		if h.renewalErr != nil {
+		if renewalErr := h.lastRenewalError(); renewalErr != nil {
 			// Keep only the text: a loss is final, so it must not match the temporary ErrUnavailable.
-			cause = fmt.Errorf("%w: %s", cause, h.renewalErr.Error())
+			cause = fmt.Errorf("%w: %s", cause, renewalErr.Error())
 		}
 	}
 	if h.heldTooLong() {
-		cause, h.cleanupAt = errEvicted, h.timer.cutoff().Add(h.TTL)
+		cause = errEvicted
+		h.cleanupAt = h.cutoff.Add(h.TTL)
 	}
 	h.lossCause = cause
 	for _, l := range h.leases {
@@ -162,10 +157,110 @@ func (h *hold) loseLocked(cause error) {
 	h.leaveQueue()
 }
 
-// cleanUp releases an unused hold in the background. An adopted hold is left to expire instead, because its handle
-// may be in use elsewhere. The caller must hold client.mu.
-func (h *hold) cleanUp() {
-	if !h.Detached {
-		h.client.releaser.Release(h.storeHold(), 0)
+func (h *hold) lastRenewalError() error {
+	if h.renewalErr == nil && h.guard != nil {
+		return h.guard.renewalErr
 	}
+	return h.renewalErr
 }
+
+// cleanUp releases an unused hold in the background, preserving its minimum hold time if the store can. An adopted
+// hold is left to expire instead, because its handle may be in use elsewhere by now.
+func (h *hold) cleanUp() {
+	if h.guard != nil {
+		return
+	}
+	var delay time.Duration
+	if h.client.store.Info().Detach {
+		delay = h.remainingMinimum()
+	}
+	h.client.releaser.Release(h.storeHold(), delay)
+}
+
+// prepareRelease gives up a hold that has no leases, and returns the requests that the caller must send once it has
+// unlocked client.mu.
+func (h *hold) prepareRelease() *pendingRelease {
+	c, q := h.client, h.queue
+	switch {
+	case h.ended:
+		return &pendingRelease{}
+	case h.queued() && q.canHandOff():
+		q.handOff() // the next goroutine now owns the hold, so the store must keep it
+		return &pendingRelease{}
+	case h.remainingMinimum() > 0 && !c.store.Info().Detach:
+		h.lingering = true
+		h.enforceHoldTime()
+		return &pendingRelease{}
+	}
+	p := &pendingRelease{client: c, grant: h.storeHold(), keepUntil: h.keepUntil, guard: h.guard}
+	h.untrack()
+	if h.guard != nil {
+		h.guard.untrack()
+	}
+	if h.queued() && !q.inStoreCall {
+		// Keep the next waiter back until the release completes, so that it finds the lock free.
+		q.inStoreCall = true
+		p.queue = q
+	}
+	h.leaveQueue()
+	return p
+}
+
+// releaseInBackground gives up a hold that has no leases without waiting for the store.
+func (h *hold) releaseInBackground() {
+	p := h.prepareRelease()
+	h.client.wg.Go(func() { _ = p.send() })
+}
+
+// A pendingRelease is the part of a release that needs the store. The zero value has nothing to send.
+type pendingRelease struct {
+	client    *Client
+	grant     *driver.Hold
+	keepUntil driver.Instant
+	queue     *queue // if not nil, its store call ends with the release
+	guard     *hold
+}
+
+// send releases the lock. If the store is unavailable, the client keeps trying in the background.
+func (p *pendingRelease) send() error {
+	if p.grant == nil {
+		return nil
+	}
+	if p.queue != nil {
+		defer p.queue.endStoreCall()
+	}
+	if p.guard == nil {
+		return p.client.release(p.grant, p.keepUntil)
+	}
+
+	// Once the guard is gone, another client can adopt the handle, and this release would take the lock from it. So
+	// the guard goes last, and retries, which last for the hold's TTL, stop before the guard expires.
+	ctx, cancel := driver.WithTimeout(context.Background(), min(p.guardTimeLeft(), driver.RequestTimeout))
+	defer cancel()
+	err := p.client.store.Release(ctx, p.grant, until(p.keepUntil))
+	if !errors.Is(err, ErrUnavailable) {
+		_ = p.client.release(p.guard.Hold, 0)
+	} else if left := p.guardTimeLeft(); left >= driver.RequestTimeout {
+		limited := *p.grant
+		limited.TTL = left
+		p.client.releaser.Release(&limited, until(p.keepUntil))
+	}
+	return err
+}
+
+func (p *pendingRelease) guardTimeLeft() time.Duration { return until(p.guard.trustedUntil()) }
+
+// release releases a grant so that the lock is free at keepUntil, or now if that has passed. If the store is
+// unavailable, the client keeps trying in the background.
+func (c *Client) release(grant *driver.Hold, keepUntil driver.Instant) error {
+	ctx, cancel := driver.WithRequestTimeout(context.Background())
+	defer cancel()
+	err := c.store.Release(ctx, grant, until(keepUntil))
+	if errors.Is(err, ErrUnavailable) {
+		c.releaser.Release(grant, until(keepUntil))
+	}
+	return err
+}
+
+// until returns the time left until t, which is 0 if t has passed.
+func until(t driver.Instant) time.Duration { return max(t.Sub(driver.Now()), 0) }

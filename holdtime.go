@@ -1,22 +1,38 @@
 package holdfast
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
 )
 
-// HoldAtLeast keeps the lock taken until d after it was acquired, even if it is released sooner. It keeps a short
-// scheduled job from running again on a host whose clock is slightly behind. Choose a d that is longer than the skew
-// between the hosts and less than half of the job's period. The default, 0, sets no minimum. The option corresponds
-// to lockAtLeastFor in ShedLock.
+// HoldAtLeast keeps the lock taken until d after it was acquired, even if it is released sooner. The default, 0, sets
+// no minimum. The option corresponds to lockAtLeastFor in ShedLock; see also [Scheduled].
 //
-// Releasing the lease does not wait for the minimum. Stores with [StoreInfo.Detach] keep the lock even if the process
-// then exits, as with [Lease.ReleaseAfter], and reject a d above their maximum TTL with [ErrInvalid]. On other stores,
-// the minimum ends when the client is closed. If the holder crashes before it releases the lease, only the TTL applies.
+// Releasing the lease does not wait for the minimum. Stores with [StoreInfo.Detach] record it before the acquire
+// returns, which takes one more round trip unless the TTL already covers it, so that neither a crash nor an outage can
+// cancel it. They reject a d above their maximum TTL with [ErrInvalid]. On other stores, the minimum ends when the
+// client is closed or loses the lock. It never extends [Lease.Deadline].
 func HoldAtLeast(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.holdTime.atLeast = d }
+}
+
+// Scheduled sets the options for a job that several hosts start at the same time and that only one should run. It
+// implies [Wait](0) and [HoldAtLeast](atLeast): the acquire returns [ErrHeld] as soon as another host has the lock, and
+// the lock stays taken after a short job, so that a host whose clock is behind does not run it again.
+//
+// So that an outage does not skip the run, the acquire retries an unavailable store for half of atLeast, and for at
+// least 3 seconds. Choose an atLeast that is more than twice the skew between the hosts' clocks and less than half of
+// the job's period.
+func Scheduled(atLeast time.Duration) AcquireOption {
+	return func(o *acquireOptions) {
+		Wait(0)(o)
+		HoldAtLeast(atLeast)(o)
+		o.scheduled = true
+	}
 }
 
 // HoldAtMost keeps a hung job from holding the lock forever. The lease's context is canceled with the cause
@@ -40,13 +56,10 @@ type holdTime struct{ atLeast, atMost time.Duration }
 func (t holdTime) isZero() bool { return t == holdTime{} }
 
 func (t holdTime) validate(info *driver.Info) error {
-	longestMinimum := maxHoldTime
-	if info.Detach {
-		_, longestMinimum = info.TTLRange()
-	}
+	longest := longestMinimum(info)
 	switch {
-	case t.atLeast < 0 || t.atLeast > longestMinimum:
-		return fmt.Errorf("%w minimum hold time %v: must be between 0 and %v", ErrInvalid, t.atLeast, longestMinimum)
+	case t.atLeast < 0 || t.atLeast > longest:
+		return fmt.Errorf("%w minimum hold time %v: must be between 0 and %v", ErrInvalid, t.atLeast, longest)
 	case t.atMost < 0 || t.atMost > maxHoldTime:
 		return fmt.Errorf("%w maximum hold time %v: must be between 0 and %v", ErrInvalid, t.atMost, maxHoldTime)
 	case t.atMost != 0 && t.atMost < t.atLeast:
@@ -55,55 +68,93 @@ func (t holdTime) validate(info *driver.Info) error {
 	return nil
 }
 
-// A holdTimer enforces a holdTime on one hold. Its fields are guarded by client.mu, which callers of its methods must
-// hold.
-type holdTimer struct {
-	holdTime
-	hold  *hold
-	start driver.Instant
-	timer *time.Timer // calls enforce; nil until it is first needed
-}
-
-// remainingMinimum returns how much longer the lock must stay taken. t may be nil.
-func (t *holdTimer) remainingMinimum() time.Duration {
-	if t == nil {
-		return 0
+// longestMinimum returns how long a lock can be kept taken without a lease.
+func longestMinimum(info *driver.Info) time.Duration {
+	if !info.Detach {
+		return maxHoldTime // the client keeps renewing it
 	}
-	return max(t.atLeast-driver.Now().Sub(t.start), 0)
+	_, longest := info.TTLRange()
+	return longest
 }
 
-// cutoff returns the instant at which the maximum elapses and renewals stop, or driver.Never. t may be nil.
-func (t *holdTimer) cutoff() driver.Instant {
-	if t == nil || t.atMost == 0 {
-		return driver.Never
+// writeMinimum has the store keep the lock for the lease's minimum hold time, whatever happens to this client. Later
+// renewals never shorten a hold, so they leave the minimum in place. It retries until ctx is done or the lease ends.
+func (l *Lease) writeMinimum(ctx context.Context) error {
+	c, h, minimum := l.client, l.hold, l.holdTime.atLeast
+	c.mu.Lock()
+	covered := h.timed || h.confirmedAt.Add(h.TTL) >= driver.Now().Add(minimum)
+	c.mu.Unlock()
+	if covered || !c.store.Info().Detach {
+		return nil
 	}
-	return t.start.Add(t.atMost)
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop := context.AfterFunc(l.ctx, cancel)
+	defer stop()
+	// The store may apply the request even if it fails, and no other goroutine should inherit the longer expiry.
+	c.mu.Lock()
+	h.noHandOff = true
+	c.mu.Unlock()
+	_, err := claim.Extend(ctx, c.store, h.Hold, max(minimum, h.TTL))
+	if !l.Valid() {
+		return l.stateErr()
+	}
+	return err
 }
 
-// enforce takes the action that is due, if any, and schedules the next one. The renewal loop also calls it, because
-// timers do not advance while the machine is suspended.
-func (t *holdTimer) enforce() {
-	h, now := t.hold, driver.Now()
-	if _, tracked := h.client.holds[h.TTL][h]; !tracked {
+// startHoldTime starts counting the lease's minimum and maximum hold time, unless an enclosing lease already has.
+func (l *Lease) startHoldTime() {
+	if l.holdTime.isZero() {
 		return
 	}
+	h := l.hold
+	l.client.mu.Lock()
+	defer l.client.mu.Unlock()
+	if h.timed || l.stateErr() != nil {
+		return
+	}
+	now := driver.Now()
+	h.timed = true
+	h.noHandOff = true
+	h.keepUntil = now.Add(l.holdTime.atLeast)
+	if l.holdTime.atMost > 0 {
+		h.cutoff = now.Add(l.holdTime.atMost)
+		h.confirm(h.confirmedAt) // a hold that does not expire now has a deadline
+		h.enforceHoldTime()
+	}
+}
+
+// The remaining methods require client.mu.
+
+// heldTooLong reports whether the maximum hold time has elapsed.
+func (h *hold) heldTooLong() bool { return h.cutoff != driver.Never && driver.Now() >= h.cutoff }
+
+// remainingMinimum returns how much longer the lock must stay taken.
+func (h *hold) remainingMinimum() time.Duration { return until(h.keepUntil) }
+
+// enforceHoldTime takes the action that is due, if any, and schedules the next one. The renewal loop also calls it,
+// because timers do not advance while the machine is suspended.
+func (h *hold) enforceHoldTime() {
 	var freeAt driver.Instant
-	switch cutoff := t.cutoff(); {
-	case len(h.leases) == 0 && !h.ended: // released, but the store cannot keep the minimum by itself
-		freeAt = t.start.Add(t.atLeast)
-	case cutoff == driver.Never:
+	switch {
+	case !h.lingering && h.cutoff == driver.Never:
 		return
-	case now < cutoff:
-		t.schedule(cutoff.Sub(now))
+	case !h.tracked():
+		return
+	case h.lingering:
+		freeAt = h.keepUntil
+	case !h.heldTooLong():
+		h.enforceAt(h.cutoff)
 		return
 	default:
 		for _, l := range h.leases {
 			l.cancel(ErrHeldTooLong)
 		}
-		freeAt = cutoff.Add(h.TTL)
+		freeAt = h.cutoff.Add(h.TTL) // the holder has one TTL to stop
 	}
-	if now < freeAt {
-		t.schedule(freeAt.Sub(now))
+	if driver.Now() < freeAt {
+		h.enforceAt(freeAt)
 		return
 	}
 	h.loseLocked(errEvicted)
@@ -111,18 +162,17 @@ func (t *holdTimer) enforce() {
 	h.cleanUp()
 }
 
-func (t *holdTimer) schedule(d time.Duration) {
-	t.stop()
-	t.timer = time.AfterFunc(d, func() {
-		t.hold.client.mu.Lock()
-		defer t.hold.client.mu.Unlock()
-		t.enforce()
+func (h *hold) enforceAt(t driver.Instant) {
+	h.stopTimer()
+	h.timer = time.AfterFunc(t.Sub(driver.Now()), func() {
+		h.client.mu.Lock()
+		defer h.client.mu.Unlock()
+		h.enforceHoldTime()
 	})
 }
 
-// stop cancels the scheduled call to enforce. t may be nil.
-func (t *holdTimer) stop() {
-	if t != nil && t.timer != nil {
-		t.timer.Stop()
+func (h *hold) stopTimer() {
+	if h.timer != nil {
+		h.timer.Stop()
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"sync/atomic"
 	"time"
@@ -66,38 +65,44 @@ func newLease(ctx context.Context, h *hold, enclosing *Lease, t holdTime) (*Leas
 		h.lose(errNotRenewed)
 	}
 
-	var err error
-	c.mu.Lock()
-	switch {
-	case c.closed:
-		err = ErrClosed
-	case h.ended || enclosing != nil && enclosing.stateErr() != nil:
-		err = ErrLost
-	default:
-		l.token = token.Pack(h.Token, h.handOffs)
-		h.leases = append(h.leases, l)
-		c.activeLeases++
-	}
-	c.mu.Unlock()
-
-	if err != nil {
+	if err := l.register(enclosing); err != nil {
 		l.cancel(err)
 		return nil, err
 	}
 	return l, nil
 }
 
-// startHoldTimer starts counting the lease's minimum and maximum hold time, unless an enclosing lease already has.
-func (l *Lease) startHoldTimer() {
-	if l.holdTime.isZero() {
-		return
+// register adds a new lease to its hold.
+func (l *Lease) register(enclosing *Lease) error {
+	c, h := l.client, l.hold
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.closed:
+		return ErrClosed
+	case h.ended:
+		return ErrLost
+	case enclosing != nil && enclosing.stateErr() != nil:
+		return ErrLost // the hold may have been handed to another goroutine since
 	}
+	l.token = token.Pack(h.Token, h.handOffs)
+	h.leases = append(h.leases, l)
+	c.activeLeases++
+	return nil
+}
+
+// discard ends a lease that was never returned to the caller, and releases the lock in the background.
+func (l *Lease) discard() {
 	l.client.mu.Lock()
 	defer l.client.mu.Unlock()
-	if h := l.hold; h.timer == nil && l.stateErr() == nil {
-		h.timer = &holdTimer{holdTime: l.holdTime, hold: h, start: driver.Now()}
-		h.extendDeadline(h.confirmedAt) // a hold that does not expire may now have a deadline
-		h.timer.enforce()
+	if l.stateErr() != nil {
+		return
+	}
+	l.end(stateReleased)
+	l.cancel(ErrReleased)
+	l.hold.removeLease(l)
+	if len(l.hold.leases) == 0 {
+		l.hold.releaseInBackground()
 	}
 }
 
@@ -120,7 +125,7 @@ func (l *Lease) TTL() time.Duration { return l.hold.TTL }
 func (l *Lease) Token() uint64 { return l.token }
 
 // Class returns the class of the store that granted the lock.
-func (l *Lease) Class() Class { return cmp.Or(l.hold.Class, l.client.info.Class) }
+func (l *Lease) Class() Class { return l.hold.class }
 
 // Context returns a context that carries the values of the acquiring context. It is canceled when the lease ends,
 // [HoldAtMost] elapses or the client is closed, with a [context.Cause] that matches [ErrReleased], [ErrLost],
@@ -142,7 +147,7 @@ func (l *Lease) Valid() bool {
 // the lock does not expire, as with file locks without [HoldAtMost]. For a lease that has ended,
 // the deadline is in the past.
 func (l *Lease) Deadline() (deadline time.Time, ok bool) {
-	at := driver.Instant(l.hold.deadline.Load())
+	at := l.hold.trustedUntil()
 	if !l.Valid() && at > driver.Now() {
 		at = l.acquiredAt
 	}
@@ -171,50 +176,18 @@ func (l *Lease) Files() []*os.File {
 // Renew asks the store to confirm and extend the lock now. Leases are renewed automatically, so call it only to
 // detect a forced release without delay.
 //
-// Renew returns [ErrLost] or [ErrReleased] if the lease has ended. If it returns [ErrUnavailable] or [ErrHeldTooLong],
-// the lease remains valid until its deadline.
+// Renew waits up to 3 seconds for the store. It returns [ErrLost] or [ErrReleased] if the lease has ended. If it returns
+// [ErrUnavailable] or [ErrHeldTooLong], the lease remains valid until its deadline.
 func (l *Lease) Renew(ctx context.Context) error {
 	return l.client.wrap("renew", l.Name(), l.renew(ctx))
 }
 
-// LastRenewalError returns the error from the most recently completed renewal, or nil if it succeeded or there has
-// been none. It explains why [Lease.Deadline] is not advancing. It does not contact the store.
+// LastRenewalError returns why the latest renewal failed or is overdue, or nil if it succeeded or there has been
+// none. It explains why [Lease.Deadline] is not advancing. It does not contact the store.
 func (l *Lease) LastRenewalError() error {
 	l.client.mu.Lock()
 	defer l.client.mu.Unlock()
-	return l.hold.renewalErr
-}
-
-// renew waits for any renewal in flight and then sends a new one.
-func (l *Lease) renew(ctx context.Context) error {
-	c, h := l.client, l.hold
-	result := make(chan error, 1)
-	for {
-		l.checkDeadline()
-		c.mu.Lock()
-		err, inFlight := l.stateErr(), h.renewal
-		if err == nil && h.heldTooLong() {
-			err = ErrHeldTooLong
-		}
-		if err == nil && inFlight == nil {
-			h.renewal = make(chan struct{})
-			// The request does not use ctx, because canceling it could free a connection-bound lock.
-			c.wg.Go(func() { result <- c.renew([]*hold{h})[0] })
-		}
-		c.mu.Unlock()
-		if err != nil {
-			return err
-		}
-		select {
-		case <-inFlight:
-			continue
-		case err = <-result:
-		case <-ctx.Done():
-			err = errors.Join(ErrUnavailable, ctx.Err())
-		}
-		l.checkDeadline()
-		return cmp.Or(l.stateErr(), err)
-	}
+	return l.hold.lastRenewalError()
 }
 
 // Release ends the lease and, unless a reentrant lease still uses the lock, releases it. If the store does not
@@ -228,34 +201,24 @@ func (l *Lease) Release() error { return l.ReleaseAfter(0) }
 // It does not wait for the delay, which may be shorter or longer than the TTL and is rounded up to the store's
 // granularity. Only [Client.Break] can free the lock sooner. A longer [HoldAtLeast] takes precedence.
 //
-// A positive delay fails with [ErrUnsupported] on stores without [StoreInfo.Detach], and with [ErrInvalid] if a
-// reentrant lease shares the lock. A delay that is negative or exceeds the store's maximum TTL is also invalid. The
-// lease remains active after these errors.
+// ReleaseAfter always ends the lease, and treats a negative delay as zero. If a reentrant lease shares the lock, the
+// delay still counts from this call. Two errors mean that the lock may be free sooner than requested: [ErrInvalid] if
+// the delay was cut to the store's maximum TTL, and [ErrUnsupported] if the store lacks [StoreInfo.Detach] and
+// therefore keeps the lock only until the client is closed.
 func (l *Lease) ReleaseAfter(delay time.Duration) error {
 	c := l.client
+	delay, delayErr := c.limitDelay(delay)
 	l.checkDeadline()
-	c.mu.Lock()
-	if err := cmp.Or(l.stateErr(), l.checkDelay(delay)); err != nil {
-		c.mu.Unlock()
+	pending, err := l.endWithRelease(delay)
+	if pending == nil {
 		if l.state.CompareAndSwap(stateAbandoned, stateLost) {
 			c.releaseAbandoned(l)
 		}
 		return c.wrap("release", l.Name(), err)
 	}
-	c.wg.Add(1)
 	defer c.wg.Done()
-	l.end(stateReleased)
-	var err error
-	if l.hold.heldTooLong() {
-		err = ErrHeldTooLong
-	}
-	l.cancel(cmp.Or(err, ErrReleased))
-	if l.hold.removeLease(l) {
-		err = errors.Join(err, l.hold.release(delay))
-	} else {
-		c.mu.Unlock()
-	}
-	err = c.wrap("release", l.Name(), err)
+
+	err = c.wrap("release", l.Name(), errors.Join(err, delayErr, pending.send()))
 	if errors.Is(err, ErrLost) {
 		l.emit(EventLost, err)
 	} else {
@@ -264,18 +227,42 @@ func (l *Lease) ReleaseAfter(delay time.Duration) error {
 	return err
 }
 
-// checkDelay validates the argument to ReleaseAfter. The caller must hold client.mu.
-func (l *Lease) checkDelay(delay time.Duration) error {
-	if delay == 0 {
-		return nil
+// limitDelay returns the release delay closest to the given one that the client can apply, and an error if that falls
+// short of the request.
+func (c *Client) limitDelay(delay time.Duration) (time.Duration, error) {
+	if delay <= 0 {
+		return 0, nil
 	}
-	if err := l.checkDetachable(); err != nil {
-		return err
+	info := c.store.Info()
+	return min(delay, longestMinimum(&info)), info.CheckDelay(delay)
+}
+
+// endWithRelease ends an active lease. The caller must send the returned release and then call client.wg.Done. The
+// error is ErrHeldTooLong if the maximum hold time has elapsed. If the lease had already ended, endWithRelease returns
+// no release, and the reason as the error.
+func (l *Lease) endWithRelease(delay time.Duration) (*pendingRelease, error) {
+	c, h := l.client, l.hold
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err := l.stateErr(); err != nil {
+		return nil, err
 	}
-	if _, longest := l.client.info.TTLRange(); delay < 0 || delay > longest {
-		return fmt.Errorf("%w delay %v: must be between 0 and %v", ErrInvalid, delay, longest)
+	c.wg.Add(1)
+	var err error
+	if h.heldTooLong() {
+		err = ErrHeldTooLong
 	}
-	return nil
+	l.end(stateReleased)
+	l.cancel(cmp.Or(err, ErrReleased))
+	h.removeLease(l)
+	if delay > 0 {
+		h.keepUntil = max(h.keepUntil, driver.Now().Add(delay))
+		h.noHandOff = true
+	}
+	if len(h.leases) > 0 {
+		return &pendingRelease{}, err
+	}
+	return h.prepareRelease(), err
 }
 
 // checkDeadline marks the lease as lost if its deadline has passed. After a process pause, the holder may run before
@@ -290,7 +277,8 @@ func (l *Lease) checkDeadline() {
 func (l *Lease) end(state int32) {
 	c := l.client
 	l.state.Store(state)
-	if c.activeLeases--; c.closed && c.activeLeases == 0 {
+	c.activeLeases--
+	if c.closed && c.activeLeases == 0 {
 		close(c.drained)
 	}
 }

@@ -16,10 +16,53 @@ type LockInfo = driver.LockInfo
 // Contender is a holder of a lock or a waiter for it.
 type Contender = driver.Contender
 
-// List returns an iterator over the held locks whose names begin with prefix, in no particular order. Iteration stops
-// after the first error, which is [ErrUnsupported] on stores without [StoreInfo.List].
+// List returns an iterator over the held locks whose names begin with prefix, in no particular order. It omits the
+// auxiliary locks that Holdfast takes for itself. Iteration stops after the first error, which is [ErrUnsupported] on
+// stores without [StoreInfo.List], and [ErrClosed] if the client is closed in the meantime.
 func (c *Client) List(ctx context.Context, prefix string) iter.Seq2[LockInfo, error] {
-	return c.list(ctx, prefix, false)
+	return func(yield func(LockInfo, error) bool) {
+		callCtx, end, err := c.beginCall(ctx)
+		if err != nil {
+			yield(LockInfo{Name: prefix}, c.wrap("list", prefix, err))
+			return
+		}
+		callCtx, cancel := context.WithCancel(callCtx)
+		defer cancel()
+
+		// The store is read in another goroutine, so that Close need not wait for the body of the caller's loop.
+		locks := make(chan LockInfo)
+		go func() {
+			defer end()
+			defer close(locks)
+			err = c.sendLocks(callCtx, prefix, locks)
+		}()
+		for info := range locks {
+			if !yield(info, nil) {
+				return
+			}
+		}
+		if err != nil {
+			yield(LockInfo{Name: prefix}, c.wrap("list", prefix, c.explainInterruption(ctx, err)))
+		}
+	}
+}
+
+func (c *Client) sendLocks(ctx context.Context, prefix string, locks chan<- LockInfo) error {
+	for info, err := range c.store.List(ctx, c.opts.Prefix+prefix, false) {
+		if err != nil {
+			return err
+		}
+		if driver.IsReserved(info.Name) {
+			continue
+		}
+		c.addLocalState(&info)
+		select {
+		case locks <- info:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // Inspect returns the holders and waiters of the named lock. A free lock has no Holders. Goroutines of another client
@@ -27,39 +70,27 @@ func (c *Client) List(ctx context.Context, prefix string) iter.Seq2[LockInfo, er
 //
 // Inspect returns [ErrUnsupported] if the store cannot look up locks and [ErrUnavailable] if it does not respond.
 func (c *Client) Inspect(ctx context.Context, name string) (LockInfo, error) {
-	for info, err := range c.list(ctx, name, true) {
-		return info, err
+	ctx, end, err := c.beginCall(ctx)
+	if err != nil {
+		return LockInfo{Name: name}, c.wrap("list", name, err)
+	}
+	defer end()
+	for info, err := range c.store.List(ctx, c.opts.Prefix+name, true) {
+		if err != nil {
+			return LockInfo{Name: name}, c.wrap("list", name, err)
+		}
+		c.addLocalState(&info)
+		return info, nil
 	}
 	return LockInfo{Name: name}, nil
 }
 
-func (c *Client) list(ctx context.Context, name string, exact bool) iter.Seq2[LockInfo, error] {
-	return func(yield func(LockInfo, error) bool) {
-		ctx, end, err := c.beginCall(ctx)
-		if err != nil {
-			yield(LockInfo{Name: name}, c.wrap("list", name, err))
-			return
-		}
-		defer end()
-		for info, err := range c.store.List(ctx, c.opts.Prefix+name, exact) {
-			if err != nil {
-				yield(LockInfo{Name: name}, c.wrap("list", name, err))
-				return
-			}
-			c.addLocalState(&info)
-			info.Name = info.Name[len(c.opts.Prefix):]
-			if !yield(info, nil) {
-				return
-			}
-		}
-	}
-}
-
-// addLocalState converts the store's tokens to the form returned by Lease.Token and appends the local waiters.
+// addLocalState converts the store's name and tokens to the form that a Lease returns, and appends the local waiters.
 func (c *Client) addLocalState(info *LockInfo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	q := c.queues[info.Name]
+	info.Name = info.Name[len(c.opts.Prefix):]
 	for i, holder := range info.Holders {
 		var handOffs uint8
 		if q != nil && q.hold != nil && q.hold.Owner == holder.Owner {
@@ -75,7 +106,8 @@ func (c *Client) addLocalState(info *LockInfo) {
 	}
 	info.Waiters = slices.Clone(info.Waiters)
 	for _, w := range q.waiters {
-		info.Waiters = append(info.Waiters, Contender{Label: w.label, Limit: 1, Age: driver.Now().Sub(w.arrived), TTL: w.ttl})
+		local := Contender{Label: w.label, Limit: driver.ExclusiveLimit, Age: driver.Now().Sub(w.arrived), TTL: w.ttl}
+		info.Waiters = append(info.Waiters, local)
 	}
 }
 

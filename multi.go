@@ -1,6 +1,7 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -24,27 +25,69 @@ type Leases struct {
 // from [Client.Acquire].
 func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...AcquireOption) (*Leases, error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	for {
+		leases, err := c.acquireAll(ctx, names, opts)
+		if err == nil {
+			return leases, nil
+		}
+		leases.rollBack(ctx)
+		if !errors.Is(err, ErrLost) {
+			return nil, err
+		}
+	}
+}
+
+// acquireAll acquires the locks in order. On failure it returns those that it has acquired, and ErrLost if one of them
+// has been lost since.
+func (c *Client) acquireAll(ctx context.Context, names []string, opts []AcquireOption) (*Leases, error) {
 	leases := &Leases{}
 	nested := ctx
+	var a *acquisition
 	for _, name := range names {
-		lease, err := c.acquire(nested, context.WithoutCancel(nested), name, opts)
+		a = c.newAcquisition(name, opts)
+		a.deferHoldTime = true
+		lease, err := a.run(nested, context.WithoutCancel(nested))
 		if err != nil {
-			leases.rollBack(ctx)
-			return nil, err
+			return leases, err
 		}
 		leases.All = append(leases.All, lease)
 		nested = context.WithValue(nested, leaseKey{}, lease)
 	}
+	if a != nil && a.holdTime.atLeast > 0 {
+		if err := a.writeMinimums(ctx, leases.All); err != nil {
+			return leases, err
+		}
+	}
 	if !leases.Valid() {
-		leases.rollBack(ctx)
-		return c.AcquireAll(ctx, names, opts...)
+		return leases, ErrLost
 	}
 	leases.ctx, leases.cancel = context.WithCancelCause(context.WithoutCancel(nested))
 	for _, lease := range leases.All {
-		lease.startHoldTimer()
+		lease.startHoldTime()
 		context.AfterFunc(lease.ctx, func() { leases.cancel(context.Cause(lease.ctx)) })
 	}
 	return leases, nil
+}
+
+// writeMinimums writes the minimum hold time of each lease concurrently, and returns the first error.
+func (a *acquisition) writeMinimums(ctx context.Context, leases []*Lease) error {
+	c := a.client
+	callCtx, end, err := c.beginCall(ctx)
+	if err != nil {
+		return c.wrap("acquire", a.name, err)
+	}
+	defer end()
+	errs := make([]error, len(leases))
+	var wg sync.WaitGroup
+	for i, lease := range leases {
+		wg.Go(func() {
+			if err := a.writeMinimum(callCtx, lease); err != nil {
+				errs[i] = c.wrap("acquire", lease.Name(), c.explainInterruption(ctx, err))
+			}
+		})
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
 }
 
 // rollBack releases the locks, waiting for the store only until ctx is done.

@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
-	"os"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // Options configures a [Client]. The zero value selects the defaults.
@@ -34,18 +32,19 @@ type Options struct {
 	OnEvent func(Event)
 }
 
-// withDefaults fills in the defaults and validates the result.
-func (o Options) withDefaults(info *driver.Info) (Options, error) {
-	shortest, longest := info.TTLRange()
-	o.TTL = cmp.Or(o.TTL, min(max(driver.DefaultTTL, shortest), longest))
-	if o.Label == "" {
-		o.Label = label.Default(os.Args[0])
-	}
-	return o, errors.Join(
-		info.CheckTTL(o.TTL),
+// validate checks the options against the store's limits.
+func (o *Options) validate(info *driver.Info) error {
+	return errors.Join(
+		info.CheckTTL(o.ttlFor(info)),
 		driver.CheckText("prefix", o.Prefix, driver.MaxNameLen/2),
 		driver.CheckText("label", o.Label, driver.MaxLabelLen),
 	)
+}
+
+// ttlFor returns the TTL or, if none is set, the default for the store.
+func (o *Options) ttlFor(info *driver.Info) time.Duration {
+	shortest, longest := info.TTLRange()
+	return cmp.Or(o.TTL, min(max(driver.DefaultTTL, shortest), longest))
 }
 
 // AcquireOption configures a single acquire. If options conflict, the last one wins.
@@ -53,23 +52,28 @@ type AcquireOption func(*acquireOptions)
 
 type acquireOptions struct {
 	ttl        time.Duration
+	hasTTL     bool
 	label      string
 	limit      int
 	shared     bool
 	timeout    time.Duration
 	hasTimeout bool
 	reentrant  bool
-	unfair     bool
+	scheduled  bool
 	holdTime   holdTime
 }
 
-// Wait limits how long an acquire waits for the lock. By default it waits until its context is done. Wait(0) makes
-// a single attempt, like [Client.TryAcquire].
+// Wait limits how long an acquire waits for the lock. By default it waits until its context is done. A d that is zero
+// or negative does not wait for a holder, like [Client.TryAcquire].
 //
-// However short d is, the first attempt gets the full request timeout of 3 seconds, so that a slow network does not
-// make a free lock look unavailable. Use a context deadline for a hard limit.
+// However short d is, the store gets 3 seconds to respond, so that a slow network or a broken connection does not make
+// a free lock look unavailable. A grant that has to be extended, because of [TTL] or [HoldAtLeast], gets another 3
+// seconds. Use a context deadline for a hard limit.
 func Wait(d time.Duration) AcquireOption {
-	return func(o *acquireOptions) { o.timeout, o.hasTimeout = d, true }
+	return func(o *acquireOptions) {
+		o.timeout = max(d, 0)
+		o.hasTimeout = true
+	}
 }
 
 // TTL overrides [Options.TTL] for one lock. A TTL outside the range reported by [Client.Info] fails with
@@ -78,7 +82,12 @@ func Wait(d time.Duration) AcquireOption {
 // So that a crashed waiter cannot block the queue for long, a lock is first requested for at most 30 seconds or the
 // client's TTL, whichever is shorter. Extending it to a longer TTL takes one more round trip before the acquire
 // returns.
-func TTL(d time.Duration) AcquireOption { return func(o *acquireOptions) { o.ttl = d } }
+func TTL(d time.Duration) AcquireOption {
+	return func(o *acquireOptions) {
+		o.ttl = d
+		o.hasTTL = true
+	}
+}
 
 // Shared requests the read side of a read-write lock. Any number of shared holders may hold the lock at once, but
 // never together with an exclusive holder.
@@ -86,17 +95,18 @@ func Shared() AcquireOption { return func(o *acquireOptions) { o.shared = true }
 
 // Limit makes the lock a semaphore with up to n concurrent holders, where n is between 1 and 1,000,000. All clients
 // should use the same n; otherwise the smallest limit among the holders applies.
-func Limit(n int) AcquireOption { return func(o *acquireOptions) { o.limit, o.shared = n, false } }
+func Limit(n int) AcquireOption {
+	return func(o *acquireOptions) {
+		o.limit = n
+		o.shared = false
+	}
+}
 
 // Reentrant allows nested acquisition. If ctx derives from an active lease on the same lock, the call succeeds
 // immediately instead of returning [ErrSelfDeadlock]. The enclosing lease must be exclusive or have the same mode as
 // the request. The nested lease shares its token, label and TTL, and the lock is released with the last lease.
 // It also shares its [HoldAtLeast] and [HoldAtMost]; asking for different ones fails with [ErrInvalid].
 func Reentrant() AcquireOption { return func(o *acquireOptions) { o.reentrant = true } }
-
-// Unfair polls for the lock instead of joining the queue, backing off from 2 ms to 200 ms. The caller gets the lock
-// only if it is free at the moment of an attempt, so it can starve.
-func Unfair() AcquireOption { return func(o *acquireOptions) { o.unfair = true } }
 
 // Label overrides [Options.Label] for one lock.
 func Label(text string) AcquireOption { return func(o *acquireOptions) { o.label = text } }

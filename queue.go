@@ -63,10 +63,7 @@ func (q *queue) wait(ctx context.Context, w *waiter) (*hold, error) {
 	}
 	// The waiter became ready at the last moment. Pass on what it received.
 	if h := <-w.ready; h != nil {
-		c.wg.Go(func() {
-			c.mu.Lock()
-			_ = h.release(0)
-		})
+		h.releaseInBackground()
 	} else {
 		q.inStoreCall = false
 		q.advance()
@@ -77,20 +74,22 @@ func (q *queue) wait(ctx context.Context, w *waiter) (*hold, error) {
 // waitReason returns why the waiters are blocked: ErrHeld or ErrUnavailable. Only a recent failure counts as an
 // outage, because a call that is blocked in the store's queue does not report that the store has recovered.
 func (q *queue) waitReason() error {
-	lastFailure := driver.Instant(q.client.lastFailure.Load())
-	switch {
-	case q.hold != nil:
+	if q.hold != nil {
 		return driver.HeldError(q.hold.Label)
-	case lastFailure != 0 && driver.Now().Sub(lastFailure) < driver.RequestTimeout+2*maxBackoff:
-		return ErrUnavailable
+	}
+	recently := driver.Now().Add(-driver.RequestTimeout - 2*maxBackoff)
+	if err := q.client.health.FailureSince(recently); err != nil {
+		return err
 	}
 	return ErrHeld
 }
 
 // startTurn completes a store call that obtained h.
 func (q *queue) startTurn(h *hold) {
-	q.hold, q.turnEnd = h, driver.Now().Add(turnDuration)
-	q.inStoreCall, q.timerArmed = false, false
+	q.hold = h
+	q.turnEnd = driver.Now().Add(turnDuration)
+	q.inStoreCall = false
+	q.timerArmed = false
 	q.armTurnTimer()
 }
 
@@ -137,21 +136,30 @@ func (q *queue) pop() *waiter {
 	return w
 }
 
-// handOff passes the current hold to the first waiter, and reports whether that was allowed.
-func (q *queue) handOff() bool {
+// canHandOff reports whether the current hold may pass to the first waiter without a call to the store.
+func (q *queue) canHandOff() bool {
 	h := q.hold
-	if q.inStoreCall || len(q.waiters) == 0 || h.noHandOff || h.timer != nil || q.client.closed {
+	now := driver.Now()
+	switch {
+	case len(q.waiters) == 0, q.client.closed:
+		return false
+	case q.inStoreCall, now >= q.turnEnd:
+		return false // it is another process's turn
+	case h.noHandOff, !h.validAt(now):
 		return false
 	}
-	next, now := q.waiters[0], driver.Now()
-	if next.label != h.Label || next.ttl != h.TTL || now >= q.turnEnd || !h.validAt(now) {
-		return false
-	}
+	next := q.waiters[0]
+	return next.label == h.Label && next.ttl == h.TTL
+}
+
+// handOff passes the current hold to the first waiter.
+func (q *queue) handOff() {
+	h := q.hold
 	h.handOffs++
 	q.pop().ready <- h
 	if h.handOffs == token.MaxHandOffs {
-		q.turnEnd = now
+		// The token cannot count another hand-off, so the turn ends early.
+		q.turnEnd = driver.Now()
 		q.advance()
 	}
-	return true
 }

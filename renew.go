@@ -1,146 +1,332 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
 )
 
-// track starts renewing a grant. If q is not nil, the grant completes the caller's store call for that queue.
-func (c *Client) track(grant *driver.Hold, q *queue) (*hold, error) {
-	h := &hold{Hold: grant, client: c, queue: q}
-	h.extendDeadline(grant.ValidFrom)
+const (
+	// A renewal loop has at most maxRenewals in flight, so that a slow store finishes the most urgent batches instead
+	// of all of them late. With small batches it may have more, up to minHoldsInFlight holds. Overdue renewals do not
+	// count, or a dead connection would keep their hedges from being sent.
+	maxRenewals      = 16
+	minHoldsInFlight = 256
 
-	c.mu.Lock()
-	if c.closed {
-		h.cleanUp()
-		c.mu.Unlock()
-		return nil, ErrClosed
-	}
-	if c.holds[h.TTL] == nil {
-		c.holds[h.TTL] = holdSet{}
-		c.wg.Go(func() { c.renewLoop(grant.TTL) })
-	}
-	c.holds[h.TTL][h] = struct{}{}
-	var previous *hold
-	if q != nil {
-		previous = q.hold
-		q.startTurn(h)
-	}
-	c.mu.Unlock()
+	// Holds whose renewal failed are retried in this many batches. Each round thereby narrows down a hold that makes
+	// its whole batch fail.
+	retryBatches = 8
+)
 
-	if previous != nil {
-		// The store granted an exclusive lock again, so it no longer has the previous hold.
-		previous.lose(ErrLost)
-	}
-	return h, nil
+// A renewal is one call to Store.Renew.
+type renewal struct {
+	holds    []*hold // all with the same TTL
+	grants   []*driver.Hold
+	sent     driver.Instant
+	hedgeAt  driver.Instant // when to send another if this one is still in flight; Never on connection-bound stores
+	deadline driver.Instant // after which a confirmation is useless
+
+	done chan struct{}
+	errs []error // valid once done is closed
 }
 
-// renewLoop renews the holds with the given TTL and enforces their deadlines, until none are left. It uses a short
-// tick instead of a timer per hold because Go's timers do not advance while the machine is suspended.
-func (c *Client) renewLoop(ttl time.Duration) {
-	interval := min(ttl/30, time.Second)
-	ticker := time.NewTicker(interval)
+var errOverdue = fmt.Errorf("%w: no response to a renewal", ErrUnavailable)
+
+// track starts renewing h, and its guard if it has one. If h has a queue, this completes the caller's store call.
+func (c *Client) track(h *hold) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		cmp.Or(h.guard, h).cleanUp()
+		return ErrClosed
+	}
+	c.addToLoop(h)
+	if h.guard != nil {
+		c.addToLoop(h.guard)
+	}
+	if q := h.queue; q != nil {
+		previous := q.hold
+		q.startTurn(h)
+		if previous != nil {
+			// The store granted an exclusive lock again, so it no longer has the previous hold.
+			previous.loseLocked(ErrLost)
+		}
+	}
+	return nil
+}
+
+// addToLoop adds h to the renewal loop for its TTL. The caller must hold c.mu.
+func (c *Client) addToLoop(h *hold) {
+	if c.holds[h.TTL] == nil {
+		c.holds[h.TTL] = holdSet{}
+		loop := &renewLoop{client: c, ttl: h.TTL, interval: min(h.TTL/30, time.Second)}
+		c.wg.Go(loop.run)
+	}
+	c.holds[h.TTL][h] = struct{}{}
+}
+
+// A renewLoop renews the holds with one TTL and enforces their deadlines, until none are left. It uses a short tick
+// instead of a timer per hold because Go's timers do not advance while the machine is suspended.
+type renewLoop struct {
+	client   *Client
+	ttl      time.Duration
+	interval time.Duration
+
+	batches  [][]*hold  // due but not yet sent, most urgent first
+	inFlight []*renewal // may include finished and overdue ones
+}
+
+func (l *renewLoop) run() {
+	ticker := time.NewTicker(l.interval)
 	defer ticker.Stop()
+	finished := make(chan struct{}, 1)
 	for {
 		select {
 		case <-ticker.C:
-		case <-c.renewCtx.Done():
+			if done := l.tick(); done {
+				return
+			}
+		case <-finished:
+		case <-l.client.renewCtx.Done():
 			return
 		}
-		due, expiring, done := c.scanHolds(ttl, interval)
-		if done {
-			return
-		}
-		for _, h := range expiring {
-			h.lose(errNotRenewed)
-		}
-		for batch := range slices.Chunk(due, max(c.store.Info().MaxRenewBatch, 1)) {
-			c.wg.Go(func() { c.renew(batch) })
-		}
+		l.sendBatches(finished)
 	}
 }
 
-// scanHolds cleans up lost holds with the given TTL. It returns the holds that are due for renewal, marked as in
-// flight, and those whose deadline falls within the next interval. It reports done if no holds remain.
-func (c *Client) scanHolds(ttl, interval time.Duration) (due, expiring []*hold, done bool) {
+// tick finds the holds that are due for renewal, and reports whether the loop is done.
+func (l *renewLoop) tick() (done bool) {
+	c := l.client
+	due, retries, newlyOverdue, done := l.scan()
+	if newlyOverdue {
+		// The hook may be slow, and must not delay the hedges.
+		c.wg.Go(func() { c.health.Record(c.renewCtx, errOverdue) })
+	}
+	size := max(c.store.Info().MaxRenewBatch, 1)
+	retrySize := min(size, len(retries)/retryBatches+1)
+	l.batches = slices.Collect(slices.Chunk(retries, retrySize))
+	l.batches = slices.AppendSeq(l.batches, slices.Chunk(due, size))
+	return done
+}
+
+// scan ends the holds whose deadline falls within the next interval and cleans up lost ones. It returns the holds that
+// are due for their first attempt at a renewal and for a further one, each in order of their deadlines.
+func (l *renewLoop) scan() (due, retries []*hold, newlyOverdue, done bool) {
+	c := l.client
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := driver.Now()
-	for h := range c.holds[ttl] {
-		switch {
-		case h.ended:
-			if now >= h.cleanupAt {
-				h.untrack()
-				h.cleanUp()
+	for h := range c.holds[l.ttl] {
+		if !h.ended && !h.validAt(now.Add(l.interval)) {
+			h.loseLocked(errNotRenewed)
+		}
+		if h.renewal != nil && !h.ended && now >= h.renewal.hedgeAt {
+			h.renewal = nil
+			if h.confirmedAt.Add(h.TTL/3) <= now {
+				h.renewalErr = errOverdue
+				newlyOverdue = true
 			}
-		case !h.validAt(now.Add(interval)):
-			expiring = append(expiring, h)
-		case h.renewalDue(now, interval):
-			h.renewal = make(chan struct{})
+		}
+		switch {
+		case h.ended && now >= h.cleanupAt:
+			h.untrack()
+			h.cleanUp()
+		case !l.isDue(h, now):
+		case h.renewalErr != nil:
+			retries = append(retries, h)
+		default:
 			due = append(due, h)
 		}
-		if h.timer != nil {
-			h.timer.enforce()
-		}
+		h.enforceHoldTime()
 	}
-	if done = len(c.holds[ttl]) == 0; done {
-		delete(c.holds, ttl)
+	if len(c.holds[l.ttl]) == 0 {
+		delete(c.holds, l.ttl)
+		return nil, nil, false, true
 	}
-	return due, expiring, done
+	byDeadline := func(a, b *hold) int { return cmp.Compare(a.confirmedAt, b.confirmedAt) }
+	slices.SortFunc(due, byDeadline)
+	slices.SortFunc(retries, byDeadline)
+	return due, retries, newlyOverdue, false
 }
 
-// renew renews holds that share a TTL and are marked as in flight, and returns one result per hold. A hold whose
-// outcome is unknown is retried at the next tick.
-func (c *Client) renew(holds []*hold) []error {
-	grants := make([]*driver.Hold, len(holds))
-	c.mu.Lock()
-	for i, h := range holds {
-		grants[i] = h.storeHold()
+// isDue reports whether h should be renewed now. The caller must hold client.mu.
+func (l *renewLoop) isDue(h *hold, now driver.Instant) bool {
+	switch {
+	case h.ended, h.renewal != nil, now >= h.cutoff:
+		return false
+	case now.Add(2*l.interval) >= h.cutoff:
+		return true // a last renewal just before the maximum hold time elapses leaves the holder a full TTL to stop
 	}
-	c.mu.Unlock()
-
-	sent := driver.Now()
-	ctx, cancel := c.renewalContext(holds[0])
-	defer cancel()
-	errs := c.store.Renew(ctx, grants)
-
-	c.mu.Lock()
-	for i, h := range holds {
-		close(h.renewal)
-		h.renewal, h.renewalErr = nil, errs[i]
-		// A confirmation that arrives after the deadline must not revive the lease.
-		if errs[i] == nil && !h.ended && h.validAt(driver.Now()) {
-			h.extendDeadline(sent)
-		}
-	}
-	c.mu.Unlock()
-
-	for i, h := range holds {
-		if errors.Is(errs[i], ErrLost) {
-			h.lose(errs[i])
-		} else {
-			c.recordHealth(ctx, errs[i])
-		}
-	}
-	return errs
+	return now.Sub(h.confirmedAt) >= h.TTL/3
 }
 
-// renewalContext returns the context for one attempt to renew h. Its timeout normally leaves room for retries.
-// Canceling a request on a connection-bound store would free the lock. On those stores the attempt may run until
-// the deadline, and Close gives it one more request timeout to finish.
-func (c *Client) renewalContext(h *hold) (context.Context, context.CancelFunc) {
-	if !c.store.Info().ConnectionBound {
-		return context.WithTimeout(c.renewCtx, min(h.TTL/4, driver.RequestTimeout))
+// sendBatches starts as many of the pending batches as may be in flight. Each signals finished when it completes.
+func (l *renewLoop) sendBatches(finished chan<- struct{}) {
+	c := l.client
+	now := driver.Now()
+	l.inFlight = slices.DeleteFunc(l.inFlight, func(r *renewal) bool { return r.finished() || now >= r.hedgeAt })
+	if len(l.batches) == 0 {
+		return
 	}
-	remaining := driver.Instant(h.deadline.Load()).Sub(driver.Now())
-	ctx, cancel := context.WithTimeout(context.Background(), min(remaining, h.TTL))
+	info := c.store.Info()
+	limit := max(maxRenewals, minHoldsInFlight/max(info.MaxRenewBatch, 1))
+	// On a connection-bound store, holds do not compete for anything, and one that hangs must not delay the others.
+	for len(l.batches) > 0 && (len(l.inFlight) < limit || info.ConnectionBound) {
+		c.mu.Lock()
+		// The holds may have been released or renewed while the batch was waiting.
+		holds := slices.DeleteFunc(l.batches[0], func(h *hold) bool { return !l.isDue(h, driver.Now()) })
+		if len(holds) > 0 {
+			l.inFlight = append(l.inFlight, c.startRenewal(holds, finished))
+		}
+		c.mu.Unlock()
+		l.batches = l.batches[1:]
+	}
+}
+
+func (r *renewal) finished() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// startRenewal renews holds that share a TTL in the background, and then signals finished if that has room. The caller
+// must hold c.mu.
+func (c *Client) startRenewal(holds []*hold, finished chan<- struct{}) *renewal {
+	r := &renewal{holds: holds, sent: driver.Now(), hedgeAt: driver.Never, done: make(chan struct{})}
+	connectionBound := c.store.Info().ConnectionBound
+	if !connectionBound {
+		// A renewal is sent just after a tick, so without the small allowance its hedge would miss the intended tick.
+		delay := driver.HedgeDelay(holds[0].TTL)
+		r.hedgeAt = r.sent.Add(delay - delay/20)
+	}
+	for _, h := range holds {
+		h.renewal = r
+		r.grants = append(r.grants, h.storeHold())
+		r.deadline = max(r.deadline, h.trustedUntil())
+	}
+	c.wg.Go(func() {
+		ctx, cancel := c.renewalContext(r, connectionBound)
+		defer cancel()
+		r.errs = c.store.Renew(ctx, r.grants)
+		current := c.applyRenewal(r)
+		close(r.done)
+		select {
+		case finished <- struct{}{}:
+		default:
+		}
+		// One response is enough to show that the store works. The failure of a superseded renewal is old news.
+		if slices.ContainsFunc(r.errs, func(err error) bool { return !errors.Is(err, ErrUnavailable) }) {
+			c.health.Record(ctx, nil)
+		} else if current {
+			c.health.Record(ctx, r.errs[0])
+		}
+	})
+	return r
+}
+
+// applyRenewal updates the holds of a completed renewal, and reports whether it was still the latest for any of them.
+// A hold whose outcome is unknown is retried at the next tick.
+func (c *Client) applyRenewal(r *renewal) (current bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := driver.Now()
+	for i, h := range r.holds {
+		err := r.errs[i]
+		if h.renewal == r {
+			h.renewal = nil
+			h.renewalErr = err
+			current = true
+		}
+		switch {
+		case errors.Is(err, ErrLost):
+			h.loseLocked(err)
+		case err != nil, h.ended:
+		case h.validAt(now): // a confirmation that arrives after the deadline must not revive the lease
+			// The store may have extended the hold at any time since the request was sent, so count from then.
+			h.confirm(r.sent)
+			h.renewalErr = nil
+		}
+	}
+	return current
+}
+
+// renewalContext returns the context for r, which lasts until a confirmation would come too late. Canceling a request
+// on a connection-bound store would free the lock, so there Close gives it one more request timeout to finish.
+func (c *Client) renewalContext(r *renewal, connectionBound bool) (context.Context, context.CancelFunc) {
+	timeout := min(until(r.deadline), r.holds[0].TTL) // the deadline may be Never
+	if !connectionBound {
+		return driver.WithTimeout(c.renewCtx, min(timeout, claim.MaxRenewalTime))
+	}
+	ctx, cancel := driver.WithTimeout(context.Background(), timeout)
 	stop := context.AfterFunc(c.renewCtx, func() { time.AfterFunc(driver.RequestTimeout, cancel) })
 	return ctx, func() {
 		stop()
 		cancel()
 	}
+}
+
+// renew has the store confirm the lease in response to a request that is sent after this call begins. It retries a
+// failure for a fraction of the TTL, so that the lease is still usable when it gives up.
+func (l *Lease) renew(ctx context.Context) error {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	retryUntil := driver.Now().Add(driver.HedgeDelay(l.hold.TTL))
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		err := l.renewOnce(ctx)
+		if !errors.Is(err, ErrUnavailable) || driver.Now() >= retryUntil {
+			return err
+		}
+		if !driver.SleepJitter(ctx, backoff) {
+			return err
+		}
+	}
+}
+
+// renewOnce sends one renewal and waits for it. The request continues after ctx is done, because a late confirmation
+// still counts and canceling it could free a connection-bound lock.
+func (l *Lease) renewOnce(ctx context.Context) error {
+	for {
+		r, own, err := l.nextRenewal()
+		if err != nil {
+			return err
+		}
+		select {
+		case <-r.done:
+			if !own {
+				continue
+			}
+			err = r.errs[0]
+		case <-ctx.Done():
+			err = driver.Classify(ctx.Err())
+		}
+		l.checkDeadline()
+		return cmp.Or(l.stateErr(), err)
+	}
+}
+
+// nextRenewal starts a renewal of the lease's hold. A connection-bound store takes only one at a time, so there it may
+// instead return one that is already in flight.
+func (l *Lease) nextRenewal() (r *renewal, own bool, _ error) {
+	c, h := l.client, l.hold
+	l.checkDeadline()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case l.stateErr() != nil:
+		return nil, false, l.stateErr()
+	case h.heldTooLong():
+		return nil, false, ErrHeldTooLong
+	case h.renewal != nil && c.store.Info().ConnectionBound:
+		return h.renewal, false, nil
+	}
+	return c.startRenewal([]*hold{h}, nil), true, nil
 }

@@ -118,6 +118,7 @@ func (ob *observer) observe(e holdfast.Event) {
 		ob.outages.Add(ctx, 1)
 	case holdfast.EventAvailable:
 		ob.down.Add(ctx, -1)
+	case holdfast.EventDenied: // already counted as an outage
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 // broken wraps a correct driver and injects a fault.
@@ -28,6 +28,8 @@ type fault struct {
 	acquire  func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error)
 	renew    func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error
 	release  func(ctx context.Context, s driver.Store, h *driver.Hold) error
+	force    func(ctx context.Context, s driver.Store, r driver.BreakRequest) error
+	info     func(*driver.Info)
 }
 
 func (f fault) in(c *remoteClient) driver.Store {
@@ -67,7 +69,18 @@ func (b *broken) Release(ctx context.Context, h *driver.Hold, delay time.Duratio
 }
 
 func (b *broken) Break(ctx context.Context, r *driver.BreakRequest) error {
-	return b.Release(ctx, r.Hold(), 0)
+	if b.fault.force == nil {
+		return b.Store.Break(ctx, r)
+	}
+	return b.fault.force(ctx, b.Store, *r)
+}
+
+func (b *broken) Info() driver.Info {
+	info := b.Store.Info()
+	if b.fault.info != nil {
+		b.fault.info(&info)
+	}
+	return info
 }
 
 // inspect returns the state of a lock, which is empty if the lock is free.
@@ -104,6 +117,33 @@ func acquireAfterPredecessor(ctx context.Context, s driver.Store, r driver.Reque
 	return &driver.Hold{Request: r, ValidFrom: driver.Now()}, nil
 }
 
+// acquireIfUnchanged is an optimistic single attempt, which starts over whenever the server was used during its read.
+func acquireIfUnchanged(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+	server := s.(*remoteClient).remote
+	for !r.Wait && ctx.Err() == nil {
+		before := server.work.Load()
+		inspect(ctx, s, r.Name)
+		if server.work.Load() == before+1 {
+			break
+		}
+	}
+	return s.Acquire(ctx, &r)
+}
+
+// acquireAndRepeat returns an Acquire that also sends the given operation once in each TTL of its wait.
+func acquireAndRepeat(op string) func(context.Context, driver.Store, driver.Request) (*driver.Hold, error) {
+	return func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go func() {
+			for driver.SleepJitter(ctx, r.TTL) {
+				_, _ = s.(*remoteClient).do(ctx, &Call{Op: op, Prefix: r.Name, Exact: true})
+			}
+		}()
+		return s.Acquire(ctx, &r)
+	}
+}
+
 var faults map[string]fault
 
 // The table is built in init to avoid an initialization cycle with openRemote.
@@ -113,6 +153,7 @@ func init() {
 			caughtBy: []func(*test){
 				oneHolderAtATime, readersExcludeWriters, semaphoreEnforcesLimit, manyGoroutinesAllAcquire,
 				closeLeavesRunningWorkItsLock, minimumHoldTimeOutlastsRelease, maximumHoldTimeEvictsHungHolder,
+				handleHasOneUser,
 			},
 			request: func(r *driver.Request) { r.Name += r.Owner[:16] },
 		},
@@ -212,7 +253,9 @@ func init() {
 			hold:    func(h *driver.Hold) { h.TTL /= 100 },
 		},
 		"canceled waiters stay queued": {
-			caughtBy: []func(*test){canceledWaitersDoNotBlockQueue, canceledAcquireLeavesNothing},
+			caughtBy: []func(*test){
+				canceledWaitersDoNotBlockQueue, canceledAcquireLeavesNothing, fleetStartsAndCancelsTogether,
+			},
 			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
 				h, err := s.Acquire(ctx, &r)
 				if r.Wait && ctx.Err() != nil {
@@ -288,6 +331,152 @@ func init() {
 			caughtBy: []func(*test){releaseWakesAllReaders, readersExcludeWriters},
 			request:  func(r *driver.Request) { r.Limit = max(r.Limit, 1) },
 		},
+		"release ignores the owner of a contended lock": {
+			caughtBy: []func(*test){duplicateReleaseIsHarmless, onlyOwnerRenewsOrReleases, staleHandleIsHarmless},
+			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+				other := *h
+				if lock := inspect(ctx, s, h.Name); len(lock.Waiters) > 0 {
+					other.Owner = lock.Holders[0].Owner
+					other.Token = 0
+				}
+				return s.Release(ctx, &other, 0)
+			},
+		},
+		"renewal ignores the token of a contended lock": {
+			caughtBy: []func(*test){tokenDistinguishesGrantsToOneOwner},
+			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
+				other := *holds[0]
+				if len(inspect(ctx, s, other.Name).Waiters) > 0 {
+					other.Token = 0
+				}
+				return s.Renew(ctx, append([]*driver.Hold{&other}, holds[1:]...))
+			},
+		},
+		"Break ignores the owner": {
+			caughtBy: []func(*test){breakRemovesOnlyItsTarget},
+			force: func(ctx context.Context, s driver.Store, r driver.BreakRequest) error {
+				for _, holder := range inspect(ctx, s, r.Name).Holders {
+					r.Owner = holder.Owner
+				}
+				return s.Break(ctx, &r)
+			},
+		},
+		"Info omits Break": {
+			caughtBy: []func(*test){breakIsRejected},
+			info:     func(info *driver.Info) { info.Break = false },
+		},
+		"tokens use 56 bits": {
+			caughtBy: []func(*test){tokensFitInt64, tokensIncrease},
+			hold:     func(h *driver.Hold) { h.Token |= 1 << 55 },
+			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+				return s.Release(ctx, &driver.Hold{Request: h.Request}, 0)
+			},
+		},
+		"renewal shortens a hold": {
+			caughtBy: []func(*test){
+				minimumHoldTimeSurvivesCrash, minimumHoldTimeSurvivesOutage, minimumHoldTimeSurvivesClose,
+			},
+			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
+				// The store cannot shorten a hold, so withhold the extension instead.
+				return s.Renew(ctx, []*driver.Hold{withTTL(holds[0], min(holds[0].TTL, 2*time.Second))})
+			},
+		},
+		"ValidFrom is read after the response": {
+			caughtBy: []func(*test){validFromPrecedesRequest, validFromPrecedesHandOff},
+			hold:     func(h *driver.Hold) { h.ValidFrom = driver.Now() },
+		},
+		"ValidFrom is read before a second request": {
+			caughtBy: []func(*test){validFromPrecedesRequest},
+			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+				h, err := s.Acquire(ctx, &r)
+				if err == nil {
+					h.ValidFrom = driver.Now()
+					inspect(ctx, s, r.Name)
+				}
+				return h, err
+			},
+		},
+		"renewals time out": {
+			caughtBy: []func(*test){lateConfirmationCounts},
+			renew: func(ctx context.Context, s driver.Store, holds []*driver.Hold) []error {
+				ctx, cancel := driver.WithRequestTimeout(ctx)
+				defer cancel()
+				return s.Renew(ctx, holds)
+			},
+		},
+		"a handshake gets only the request timeout": {
+			caughtBy: []func(*test){lockSurvivesSlowReconnect},
+			open:     func(c *remoteClient) { c.limitsHandshake = true },
+		},
+		"a silent connection is kept": {
+			caughtBy: []func(*test){lockSurvivesDeadConnection},
+			open:     func(c *remoteClient) { c.keepsSilentConnection = true },
+		},
+		"a caller's deadline closes the connection": {
+			caughtBy: []func(*test){impatientCallersDoNotDisturbOthers},
+			open:     func(c *remoteClient) { c.blamesConnection = true },
+		},
+		"renewals share a pool with other calls": {
+			caughtBy: []func(*test){floodDoesNotStarveRenewals, crowdOnLockIsServed, crowdOnSemaphoreIsServed},
+			open:     func(c *remoteClient) { c.pool = make(chan struct{}, 4) },
+		},
+		"temporary errors are permanent": {
+			caughtBy: []func(*test){singleAttemptSurvivesStaleConnection, waiterSurvivesRotatedCredential},
+			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+				h, err := s.Acquire(ctx, &r)
+				if errors.Is(err, driver.ErrUnavailable) {
+					return nil, errors.New(err.Error())
+				}
+				return h, err
+			},
+		},
+		"a denial is an outage": {
+			caughtBy: []func(*test){waiterSurvivesRotatedCredential},
+			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+				h, err := s.Acquire(ctx, &r)
+				if errors.Is(err, driver.ErrDenied) {
+					return nil, driver.ErrUnavailable
+				}
+				return h, err
+			},
+		},
+		"Open ignores a denial": {
+			caughtBy: []func(*test){waiterSurvivesRotatedCredential},
+			open:     func(c *remoteClient) { c.opensDespiteDenial = true },
+		},
+		"a single attempt joins only an unchanged queue": {
+			caughtBy: []func(*test){singleAttemptSucceedsAmongJoiners},
+			acquire:  acquireIfUnchanged,
+		},
+		"each failed acquire leaves a goroutine": {
+			caughtBy: []func(*test){failedAcquiresLeaveNothing},
+			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+				h, err := s.Acquire(ctx, &r)
+				if err != nil {
+					go func() { <-time.After(r.TTL) }()
+				}
+				return h, err
+			},
+		},
+		"a session keeps the entries of failed acquires": {
+			caughtBy: []func(*test){failedAcquiresLeaveNothing},
+			request:  func(r *driver.Request) { r.TTL *= 100 },
+			hold:     func(h *driver.Hold) { h.TTL /= 100 },
+			release: func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+				if h.Token == 0 {
+					return driver.ErrLost
+				}
+				return s.Release(ctx, h, 0)
+			},
+		},
+		"waiters download the queue": {
+			caughtBy: []func(*test){idleWaiterCostIsConstant},
+			acquire:  acquireAndRepeat("list"),
+		},
+		"waiters make the server scan the queue": {
+			caughtBy: []func(*test){idleWaiterCostIsConstant},
+			acquire:  acquireAndRepeat("scan"),
+		},
 		"Close leaks a goroutine": {
 			caughtBy: []func(*test){closedClientLeavesNoGoroutine},
 			open:     func(*remoteClient) { go func() { select {} }() },
@@ -318,23 +507,30 @@ func TestBroken(t *testing.T) {
 			})]
 			caught[c.name()] = true
 			t.Run(name+"/"+c.name(), func(t *testing.T) {
-				if c.needs&serial == 0 {
+				if c.needs&(serial|alone) == 0 {
 					t.Parallel()
 				}
-				server := serve(t, memlock.New()).server(time.Second)
-				server.URL += "#" + name
-				suite, err := newSuite(openRemote, server)
-				if err != nil {
-					t.Fatal(err)
-				}
-				suite.waitTimeout = 3 * suite.TTL
-				for range 3 { // some faults depend on timing
-					r := &recorder{TB: t}
-					if suite.run(r, c); r.Failed() {
-						return
+				r := &recorder{}
+				if isSimulated(c) {
+					simulate(t, name, func(t *testing.T, s *suite) {
+						s.waitTimeout = 3 * s.TTL
+						r.TB = t
+						s.run(r, c)
+					})
+				} else {
+					s, err := newSuite(openRemote, serve(t, testserver.Loopback()).server(time.Second, name))
+					if err != nil {
+						t.Fatal(err)
+					}
+					s.waitTimeout = 3 * s.TTL
+					r.TB = t
+					for attempt := 0; attempt < 3 && !r.Failed(); attempt++ { // some faults depend on timing
+						s.run(r, c)
 					}
 				}
-				t.Error("the case did not detect the fault")
+				if !r.Failed() {
+					t.Error("the case did not detect the fault")
+				}
 			})
 		}
 	}

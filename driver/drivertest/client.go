@@ -34,6 +34,10 @@ func newClient(open Open, url string, ttl time.Duration) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
+	return startClient(s, ttl), nil
+}
+
+func startClient(s driver.Store, ttl time.Duration) *client {
 	c := &client{
 		Store: s, id: random(16), ttl: ttl, releaser: driver.NewReleaser(s), holds: map[*driver.Hold]driver.Instant{},
 	}
@@ -44,7 +48,7 @@ func newClient(open Open, url string, ttl time.Duration) (*client, error) {
 			c.renewAll()
 		}
 	})
-	return c, nil
+	return c
 }
 
 func (c *client) request(name string, limit int, wait bool) *driver.Request {
@@ -76,15 +80,13 @@ func (c *client) acquireUntracked(ctx context.Context, r *driver.Request) (*driv
 		if err == nil {
 			return h, nil
 		}
-		switch {
-		case h == nil && !r.Wait && errors.Is(err, driver.ErrHeld):
-			return nil, err
-		case h == nil && errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(ctx, 20*time.Millisecond):
-			continue // the same owner keeps its queue position
-		case h == nil:
-			h = &driver.Hold{Request: *r}
+		if h == nil && errors.Is(err, driver.ErrUnavailable) {
+			driver.SleepJitter(ctx, 20*time.Millisecond)
+			if ctx.Err() == nil {
+				continue // the same owner keeps its queue position
+			}
 		}
-		c.releaser.Release(h, 0)
+		c.releaser.Abandon(r, h, err)
 		if ctx.Err() != nil || !errors.Is(err, driver.ErrUnavailable) && !errors.Is(err, driver.ErrLost) {
 			return nil, err
 		}

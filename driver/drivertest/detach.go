@@ -32,6 +32,23 @@ func detachedHoldMovesToAnotherClient(t *test) {
 	t.check("Release", lease.Release())
 }
 
+// handleHasOneUser delivers a handle twice, as a job queue may.
+func handleHasOneUser(t *test) {
+	a, b := t.publicClient(), t.publicClient()
+	handle, err := t.lease(a, "job", holdfast.TTL(2*t.TTL)).Detach(t.ctx)
+	t.check("Detach", err)
+	first, err := a.Adopt(t.ctx, handle)
+	t.check("Adopt", err)
+	if _, err = b.Adopt(t.ctx, handle); !errors.Is(err, driver.ErrHeld) {
+		t.Fatalf("Adopt of a handle that is in use = %v, want %v", err, driver.ErrHeld)
+	}
+	handle, err = first.Detach(t.ctx)
+	t.check("second Detach", err)
+	second, err := b.Adopt(t.ctx, handle)
+	t.check("Adopt after the first user detached", err)
+	t.check("Release", second.Release())
+}
+
 // clientsTakeTurnsRenewing renews one hold through alternating clients, as daemons behind a load balancer do.
 func clientsTakeTurnsRenewing(t *test) {
 	clients := []*client{t.client(), t.client()}
@@ -57,26 +74,33 @@ func detachedHoldExpiresWhileClientLives(t *test) {
 // staleHandleIsHarmless uses a handle after its lock was released and acquired again by the original client.
 func staleHandleIsHarmless(t *test) {
 	a, b := t.client(), t.client()
-	stale := t.detach(a, t.acquireUntracked(a, a.request(t.prefix+"job", 1, true)))
-	t.mustRenew(b, stale)
-	t.mustRelease(a, stale)
-	next := t.mustAcquire(a, "job", 1)
-	t.wantLost("Release of a stale handle", b.Release(t.ctx, stale, 0))
-	t.wantLost("delayed Release of a stale handle", b.Release(t.ctx, stale, t.TTL))
-	t.wantLost("Renew of a stale handle", b.renew(t.ctx, stale))
-	t.wantHeld(b, "job", 1)
-	t.mustRelease(a, next)
+	t.withAndWithoutWaiter(func(name string, contend func()) {
+		stale := t.detach(a, t.acquireUntracked(a, a.request(t.prefix+name, 1, true)))
+		t.mustRenew(b, stale)
+		t.mustRelease(a, stale)
+		next := t.mustAcquire(a, name, 1)
+		contend()
+		t.wantLost("Release of a stale handle", b.Release(t.ctx, stale, 0))
+		t.wantLost("delayed Release of a stale handle", b.Release(t.ctx, stale, t.TTL))
+		t.wantLost("Renew of a stale handle", b.renew(t.ctx, stale))
+		t.wantHeld(b, name, 1)
+		t.mustRelease(a, next)
+	})
 }
 
 // tokenDistinguishesGrantsToOneOwner reuses an owner, as a daemon client does when it reuses a request ID.
 func tokenDistinguishesGrantsToOneOwner(t *test) {
 	c := t.client()
-	stale := t.acquireDetached(c, "job", 1, longTTL)
-	t.mustRelease(c, stale)
-	current := t.acquireUntracked(c, &stale.Request)
-	t.wantLost("Renew with the previous token", c.renew(t.ctx, stale))
-	t.wantLost("Release with the previous token", c.Release(t.ctx, stale, 0))
-	t.mustRelease(c, current)
+	t.withAndWithoutWaiter(func(name string, contend func()) {
+		stale := t.acquireDetached(c, name, 1, longTTL)
+		t.mustRelease(c, stale)
+		current := t.acquireUntracked(c, &stale.Request)
+		contend()
+		t.wantLost("Renew with the previous token", c.renew(t.ctx, stale))
+		t.wantLost("Release with the previous token", c.Release(t.ctx, stale, 0))
+		t.wantLost("delayed Release with the previous token", c.Release(t.ctx, stale, t.TTL))
+		t.mustRelease(c, current)
+	})
 }
 
 // detachedWaitResumesOnAnotherClient retries a wait through a second client, which must keep the queue position and

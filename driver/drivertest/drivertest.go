@@ -17,12 +17,20 @@
 //   - Queue: waiters are served in order, and crashed waiters delay the queue by about one TTL in total.
 //   - Cleanup: canceled and released requests leave nothing behind.
 //   - Outage: waits resume after an outage, and errors distinguish a held lock from an unavailable store.
+//   - Latency: a slow link or a broken connection costs no lock, and never lets a lease outlive its hold.
+//   - Load: renewals go ahead of a flood of other calls.
+//   - Crowd: a waiter's cost does not grow with the queue, and a long queue keeps moving.
 //
 // Cases that need a feature missing from [driver.Info] or [Server] are not run.
 //
 // The suite runs 8 cases at a time, with up to 50 contenders for one lock, up to 10,000 locks at once, and TTLs of up
 // to 10 minutes. It waits 10 TTLs for each expected event, and expects a hold to be gone 4 seconds after its TTL. For
 // a slow store, raise [Server.TTL].
+//
+// With [Server.Reroute], the suite takes about half a minute longer, makes 1,500 calls at once, and opens clients with
+// TTLs of up to 30 seconds. With [Server.Crowds], it has up to 600 waiters and 128 clients at once. Setting the
+// environment variable HOLDFAST_TEST_LONG=1 raises the crowds to 1,000 waiters for one lock and prolongs the faults,
+// which takes a few minutes.
 package drivertest
 
 import (
@@ -32,10 +40,12 @@ import (
 	"flag"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 // Open opens a new client of the store at url. Most of its requests will use ttl; only stores with one session per
@@ -117,15 +127,33 @@ func Run(t *testing.T, s Server) {
 		t.Fatal(err)
 	}
 	var omitted []string
+	scheduled := map[features][]testCase{}
 	for _, c := range cases {
 		if c.needs&^suite.has != 0 {
 			omitted = append(omitted, c.name())
 			continue
 		}
+		when := c.needs & (background | serial | alone)
+		scheduled[when] = append(scheduled[when], c)
+	}
+	run := func(c testCase) {
+		t.Run(c.name(), func(t *testing.T) { suite.run(t, c) })
+	}
+
+	var wg sync.WaitGroup
+	for _, c := range scheduled[background] {
+		wg.Go(func() { run(c) })
+	}
+	for _, c := range scheduled[serial] {
+		run(c)
+	}
+	wg.Wait()
+	for _, c := range scheduled[alone] {
+		run(c)
+	}
+	for _, c := range scheduled[0] {
 		t.Run(c.name(), func(t *testing.T) {
-			if c.needs&serial == 0 {
-				t.Parallel()
-			}
+			t.Parallel()
 			suite.run(t, c)
 		})
 	}
@@ -141,6 +169,8 @@ type suite struct {
 	info driver.Info
 	has  features
 
+	network     testserver.Network
+	long        bool          // use the full sizes
 	waitTimeout time.Duration // for expected events; long enough for a busy machine
 }
 
@@ -150,7 +180,8 @@ func newSuite(open Open, s Server) (*suite, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &suite{Server: s, open: open, info: c.Info()}
+	u := &suite{Server: s, open: open, info: c.Info(), network: testserver.Loopback()}
+	u.long = os.Getenv("HOLDFAST_TEST_LONG") == "1"
 	u.TTL = max(u.TTL, u.info.MinTTL)
 	u.waitTimeout = 10 * u.TTL
 	ctx, cancel := context.WithTimeout(context.Background(), u.waitTimeout)

@@ -2,10 +2,40 @@ package drivertest
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 func TestMain(m *testing.M) { Main(m, openRemote) }
 
-func TestConformance(t *testing.T) { Run(t, serve(t, memlock.New()).server(0)) }
+func TestConformance(t *testing.T) { Run(t, serve(t, testserver.Loopback()).server(0, "")) }
+
+// TestSimulatedConformance runs the cases that TestConformance omits because they would take too long in real time.
+func TestSimulatedConformance(t *testing.T) {
+	for _, c := range cases {
+		if isSimulated(c) {
+			t.Run(c.name(), func(t *testing.T) {
+				simulate(t, "", func(t *testing.T, s *suite) { s.run(t, c) })
+			})
+		}
+	}
+}
+
+func isSimulated(c testCase) bool { return c.needs&(needRelay|needLogin) != 0 }
+
+// simulate calls f in a testing/synctest bubble, with a suite whose clients have the named fault, if any.
+func simulate(t *testing.T, fault string, f func(*testing.T, *suite)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		server := serve(t, memoryNetwork())
+		s, err := newSuite(server.open, server.simulatedServer(fault))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.network = server.network
+		f(t, s)
+		<-time.After(time.Hour) // the bubble must outlast the goroutines that a fault leaks
+	})
+}

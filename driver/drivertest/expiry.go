@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 const (
@@ -161,6 +162,56 @@ func minimumHoldTimeOutlastsRelease(t *test) {
 		t.Errorf("lock granted again after %v, want %v", elapsed, 3*t.TTL/2)
 	}
 	t.mustRelease(other, next)
+}
+
+// wantMinimumKept calls hold, which must take the lock "job" with the given minimum hold time, wait for an ordinary
+// renewal, and end without a successful release. The minimum is well beyond the time that the TTL alone would give.
+func (t *test) wantMinimumKept(hold func(minimum time.Duration)) {
+	t.Helper()
+	minimum := 2*t.TTL + expirySlack
+	other := t.client()
+	start := time.Now()
+	hold(minimum)
+	ctx, cancel := context.WithTimeout(t.ctx, minimum+t.waitTimeout)
+	defer cancel()
+	next, err := other.acquire(ctx, other.request(t.prefix+"job", 1, true))
+	t.check("Acquire after the minimum", err)
+	if elapsed := time.Since(start); elapsed < minimum*19/20 { // allow for the store's clock
+		t.Errorf("lock granted again after %v, want %v", elapsed, minimum)
+	}
+	t.mustRelease(other, next)
+}
+
+func minimumHoldTimeSurvivesCrash(t *test) {
+	t.wantMinimumKept(func(minimum time.Duration) {
+		p := t.start(job{Name: t.prefix + "job", Minimum: minimum})
+		p.expect("held")
+		t.sleep(t.TTL / 2)
+		p.kill()
+	})
+}
+
+// minimumHoldTimeSurvivesOutage loses the lease in an outage. The client's cleanup then reaches the store.
+func minimumHoldTimeSurvivesOutage(t *test) {
+	l := t.link()
+	locks := t.publicClientAt(l.url, holdfast.Options{TTL: t.TTL})
+	t.wantMinimumKept(func(minimum time.Duration) {
+		lease := t.lease(locks, "job", holdfast.HoldAtLeast(minimum))
+		t.awaitRenewal("on a healthy link", lease)
+		resume := l.interrupt((*testserver.Relay).Refuse)
+		<-lease.Context().Done()
+		resume()
+		_ = lease.Release()
+	})
+}
+
+// minimumHoldTimeSurvivesClose closes the client while the work is still running.
+func minimumHoldTimeSurvivesClose(t *test) {
+	locks := t.publicClient()
+	t.wantMinimumKept(func(minimum time.Duration) {
+		t.lease(locks, "job", holdfast.HoldAtLeast(minimum))
+		t.check("Close", locks.Close()) // renews the lock during its grace period
+	})
 }
 
 // maximumHoldTimeEvictsHungHolder keeps another lock of the same client, and with it any session, alive.

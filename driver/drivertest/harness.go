@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 )
 
@@ -35,16 +34,20 @@ type test struct {
 func (s *suite) run(tb testing.TB, c testCase) {
 	tb.Helper()
 	names := "drivertest/" + random(8) + "/"
-	s.runPhase(tb, names, c.run)
+	timeout := 40 * s.TTL
+	if c.needs&needRelay != 0 {
+		timeout = max(timeout, 5*time.Minute) // these cases have TTLs of their own
+	}
+	s.runPhase(tb, names, timeout, c.run)
 	if s.has&needList != 0 && !tb.Failed() {
-		s.runPhase(tb, names, storeIsEmpty)
+		s.runPhase(tb, names, timeout, storeIsEmpty)
 	}
 }
 
 // runPhase runs f and its cleanups. It uses a separate goroutine, because Fatalf exits the calling one.
-func (s *suite) runPhase(tb testing.TB, names string, f func(*test)) {
+func (s *suite) runPhase(tb testing.TB, names string, timeout time.Duration, f func(*test)) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 40*s.TTL)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	t := &test{TB: tb, suite: s, ctx: ctx, prefix: names}
 	var wg sync.WaitGroup
@@ -92,23 +95,20 @@ func storeIsEmpty(t *test) {
 // client opens a client that is closed when the case ends.
 func (t *test) client() *client {
 	t.Helper()
-	c, err := newClient(t.open, t.URL, t.TTL)
-	if err != nil {
-		t.Fatalf("Open: %v", err)
-	}
-	t.addCleanup(func() { t.close(c) })
-	return c
+	return t.clientAt(t.URL, t.TTL)
 }
 
-// publicClient opens a holdfast.Client that is closed when the case ends.
-func (t *test) publicClient() *holdfast.Client {
+// clientAt is like client with another URL or TTL.
+func (t *test) clientAt(url string, ttl time.Duration) *client {
 	t.Helper()
-	store, err := t.open(t.URL, t.TTL)
-	t.check("Open", err)
-	locks, err := holdfast.New(store, &holdfast.Options{TTL: t.TTL})
-	t.check("New", err)
-	t.addCleanup(func() { _ = locks.Close() })
-	return locks
+	return t.clientOf(t.openStore(url, ttl), ttl)
+}
+
+// clientOf returns a client for store. It uses the nearest TTL that the store accepts.
+func (t *test) clientOf(store driver.Store, ttl time.Duration) *client {
+	c := startClient(store, nearestTTL(store, ttl))
+	t.addCleanup(func() { t.close(c) })
+	return c
 }
 
 func (t *test) check(op string, err error) {
@@ -255,20 +255,27 @@ func (t *test) awaitGrant(granted <-chan *driver.Hold, waiter string) *driver.Ho
 // awaitWaiters waits until the lock has n waiters. If the store cannot list its queue, it sleeps briefly instead.
 func (t *test) awaitWaiters(c *client, name string, n int) {
 	t.Helper()
-	if t.Waiters == nil && t.has&(needFair|needList) != needFair|needList {
+	if !t.canCountWaiters() {
 		driver.SleepJitter(t.ctx, t.TTL/4)
 		return
 	}
-	t.eventually(strconv.Itoa(n)+" waiters on "+strconv.Quote(name), func() bool {
-		if t.Waiters != nil {
-			return t.Waiters(t.prefix+name) == n
-		}
-		waiting := 0
-		for _, r := range t.list(c, t.prefix+name, true) {
-			waiting += len(r.Waiters)
-		}
-		return waiting == n
-	})
+	t.eventually(strconv.Itoa(n)+" waiters on "+strconv.Quote(name), func() bool { return t.countWaiters(c, name) == n })
+}
+
+func (t *test) canCountWaiters() bool {
+	return t.Waiters != nil || t.has&(needFair|needList) == needFair|needList
+}
+
+func (t *test) countWaiters(c *client, name string) int {
+	t.Helper()
+	if t.Waiters != nil {
+		return t.Waiters(t.prefix + name)
+	}
+	waiting := 0
+	for _, lock := range t.list(c, t.prefix+name, true) {
+		waiting += len(lock.Waiters)
+	}
+	return waiting
 }
 
 // list calls List, retrying while the store is unavailable.
@@ -292,9 +299,14 @@ func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 // eventually polls until ok returns true.
 func (t *test) eventually(what string, ok func() bool) {
 	t.Helper()
+	t.eventuallyWithin(t.waitTimeout, what, ok)
+}
+
+func (t *test) eventuallyWithin(timeout time.Duration, what string, ok func() bool) {
+	t.Helper()
 	for start := time.Now(); !ok(); driver.SleepJitter(t.ctx, 10*time.Millisecond) {
-		if time.Since(start) > t.waitTimeout {
-			t.Fatalf("timed out after %v waiting for %s", t.waitTimeout, what)
+		if time.Since(start) > timeout || t.ctx.Err() != nil {
+			t.Fatalf("timed out after %v waiting for %s", time.Since(start).Round(time.Millisecond), what)
 		}
 	}
 }

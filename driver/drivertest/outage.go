@@ -3,10 +3,14 @@ package drivertest
 import (
 	"context"
 	"errors"
+	"runtime"
+	"strconv"
 	"sync"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 // clientsSurviveServerPause pauses the servers for longer than the TTL while a lock has a holder and a waiter.
@@ -67,4 +71,95 @@ func clientsSurviveServerRestart(t *test) {
 		t.Errorf("token %d after the restart, want more than %d", next.Token, h.Token)
 	}
 	t.mustRelease(b, next)
+}
+
+// waiterSurvivesRotatedCredential changes the credential on the servers well before the client's file.
+func waiterSurvivesRotatedCredential(t *test) {
+	login := t.NewLogin()
+	holder := t.client()
+	h := t.mustAcquire(holder, "job", driver.ExclusiveLimit)
+	locks := t.publicClientAt(login.URL, holdfast.Options{TTL: t.TTL})
+	waited := make(chan error, 1)
+	t.Go(func() { waited <- locks.Do(t.ctx, h.Name, noWork) })
+	t.awaitWaiters(holder, "job", 1)
+
+	login.Rotate()
+	t.eventually("an attempt with the old credential to fail with ErrDenied", func() bool {
+		err := locks.Do(t.ctx, t.prefix+"free", noWork, holdfast.Wait(0))
+		if err != nil && !driver.IsTemporary(err) && !errors.Is(err, driver.ErrLost) {
+			t.Fatalf("attempt with the old credential = %v, want %v", err, driver.ErrDenied)
+		}
+		return errors.Is(err, driver.ErrDenied)
+	})
+	store, err := t.open(login.URL, t.TTL)
+	if err == nil {
+		_ = store.Close()
+	}
+	if err == nil || driver.IsTemporary(err) {
+		t.Errorf("Open with the old credential = %v, want a permanent error; see driver.OpenError", err)
+	}
+	t.sleep(t.TTL / 2) // the waiter has now been denied too
+	if len(waited) > 0 {
+		t.Fatalf("the wait ended during the rotation: %v", <-waited)
+	}
+
+	login.Update()
+	t.mustRelease(holder, h)
+	t.eventually("the waiter to get the lock with the new credential", func() bool { return len(waited) > 0 })
+	t.check("the waiter", <-waited)
+}
+
+// failedAcquiresLeaveNothing keeps calling a store that is down, as a web service would, first while it refuses
+// connections and then while it is silent. The silent store receives the requests when it recovers.
+func failedAcquiresLeaveNothing(t *test) {
+	const (
+		callers = 200
+
+		// The allowance covers the client's pool and workers, and their counterparts in the relay.
+		goroutineAllowance = 500
+	)
+	calls := pick(t, 4000, 20_000)
+	l := t.link()
+	locks := t.publicClientAt(l.url, holdfast.Options{TTL: pick(t, 6*time.Second, driver.DefaultTTL)})
+	t.warmUp(locks)
+	before := runtime.NumGoroutine()
+
+	failMany := func(outage string, start func(*testserver.Relay) func()) {
+		resume := l.interrupt(start)
+		defer resume()
+		for caller := range callers {
+			t.Go(func() {
+				for call := range calls / callers {
+					ctx, cancel := context.WithTimeout(t.ctx, 50*time.Millisecond)
+					_, err := locks.TryAcquire(ctx, t.prefix+"failed/"+outage+"/"+strconv.Itoa(call*callers+caller))
+					cancel()
+					if err == nil {
+						t.Fatalf("a lock was granted while the store was %s", outage)
+					}
+				}
+			})
+		}
+		t.Wait()
+		// Let the goroutines of the last calls exit, but do not wait for those that last a TTL.
+		for start := time.Now(); runtime.NumGoroutine() > before+goroutineAllowance; t.sleep(10 * time.Millisecond) {
+			if time.Since(start) > locks.TTL()/4 {
+				t.Fatalf("%d failed acquires while the store was %s left %d goroutines",
+					calls, outage, runtime.NumGoroutine()-before)
+			}
+		}
+	}
+	failMany("down", (*testserver.Relay).Refuse)
+	t.warmUp(locks)
+	failMany("silent", (*testserver.Relay).Freeze)
+
+	// This lock keeps the client's session alive, along with any entry that the client has forgotten.
+	lease := t.lease(locks, "healthy")
+	if t.has&needList != 0 {
+		observer := t.client()
+		t.eventuallyWithin(t.waitTimeout+locks.TTL(), "the failed acquires to leave the store", func() bool {
+			t.sleep(200 * time.Millisecond)
+			return len(t.list(observer, t.prefix+"failed/", false)) == 0
+		})
+	}
+	t.releaseLeases(lease)
 }

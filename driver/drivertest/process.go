@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/proctest"
 )
@@ -19,7 +20,8 @@ import (
 const jobEnv = "HOLDFAST_DRIVERTEST_JOB"
 
 // job is the work of a child process, in which Contenders goroutines acquire one lock. If Counter names a file, each
-// increments it Rounds times. Otherwise each keeps the lock until it is lost.
+// increments it Rounds times. Otherwise each keeps the lock until it is lost. With a Minimum, a single holdfast.Client
+// keeps the lock instead.
 type job struct {
 	URL        string
 	TTL        time.Duration
@@ -27,6 +29,7 @@ type job struct {
 	Contenders int
 	Rounds     int
 	Counter    string
+	Minimum    time.Duration
 }
 
 // runJob runs a JSON-encoded job and reports each event to the parent as a line on standard output.
@@ -48,6 +51,9 @@ func runJob(text string) {
 func report(what ...any) { fmt.Fprintln(os.Stdout, what...) }
 
 func (j *job) run() error {
+	if j.Minimum > 0 {
+		return j.holdWithMinimum()
+	}
 	c, err := newClient(opener, j.URL, j.TTL)
 	if err != nil {
 		return err
@@ -68,6 +74,22 @@ func (j *job) run() error {
 		err = errors.Join(err, <-errs)
 	}
 	return err
+}
+
+func (j *job) holdWithMinimum() error {
+	store, err := opener(j.URL, j.TTL)
+	if err != nil {
+		return err
+	}
+	locks, err := holdfast.New(store, &holdfast.Options{TTL: j.TTL})
+	if err != nil {
+		return err
+	}
+	return locks.Do(context.Background(), j.Name, func(ctx context.Context) error {
+		report("held")
+		<-ctx.Done()
+		return nil
+	}, holdfast.HoldAtLeast(j.Minimum))
 }
 
 func (j *job) count(c *client, to counter) error {

@@ -8,18 +8,26 @@ import (
 	"net/rpc"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// remote serves an in-memory store over TCP, so that the whole suite can run without a real server.
+// remote serves an in-memory store over a network, so that the whole suite can run without a real server.
 type remote struct {
-	store driver.Store
-	gate  sync.RWMutex // locked while the server is paused
-	addr  string
+	store   driver.Store
+	network testserver.Network
+	gate    sync.RWMutex // locked while the server is paused
+	addr    string
+	work    atomic.Int64 // requests served, plus entries scanned
+
+	// Passwords are counters, so that a rotation is an increment.
+	password     atomic.Int64 // the one that the server accepts
+	passwordFile atomic.Int64 // the one that clients send
 
 	mu      sync.Mutex
 	conns   []net.Conn
@@ -29,9 +37,10 @@ type remote struct {
 // Call and Reply are the RPC messages.
 type (
 	Call struct {
-		Op             string // acquire, cancel, renew, release or list
+		Op             string // hello, login, acquire, cancel, renew, release, list or scan
 		ID             string // identifies an acquire for cancellation
 		Holds          []*driver.Hold
+		Password       int64
 		Prefix         string
 		Exact          bool
 		Timeout, Delay time.Duration
@@ -43,14 +52,14 @@ type (
 	}
 )
 
-func serve(t *testing.T, s driver.Store) *remote {
+func serve(t *testing.T, network testserver.Network) *remote {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := network.Listen()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = listener.Close() })
-	r := &remote{store: s, addr: listener.Addr().String()}
+	r := &remote{store: memlock.New(), network: network, addr: listener.Addr().String()}
 	server := rpc.NewServer()
 	if err := server.RegisterName("Store", r); err != nil {
 		t.Fatal(err)
@@ -70,8 +79,27 @@ func serve(t *testing.T, s driver.Store) *remote {
 	return r
 }
 
-func (r *remote) server(ttl time.Duration) Server {
-	return Server{URL: r.addr, TTL: ttl, Pause: r.pause, Restart: r.restart}
+// server describes r for clients that have the named fault, if any.
+func (r *remote) server(ttl time.Duration, fault string) Server {
+	return Server{URL: r.addr + "#" + fault, TTL: ttl, Pause: r.pause, Restart: r.restart}
+}
+
+// simulatedServer is like server for a remote in a testing/synctest bubble.
+func (r *remote) simulatedServer(fault string) Server {
+	url := r.addr + "#" + fault
+	return Server{
+		URL: url, OneProcess: true, Reroute: ReplaceAddrs(url, r.addr), Crowds: true, Work: r.work.Load,
+		NewLogin: func() Login {
+			return Login{
+				URL: "user@" + url,
+				Rotate: func() {
+					r.password.Add(1)
+					r.disconnect()
+				},
+				Update: func() { r.passwordFile.Add(1) },
+			}
+		},
+	}
 }
 
 func (r *remote) pause() (resume func()) {
@@ -82,6 +110,10 @@ func (r *remote) pause() (resume func()) {
 // restart closes all connections and keeps the data.
 func (r *remote) restart() {
 	defer r.pause()()
+	r.disconnect()
+}
+
+func (r *remote) disconnect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, conn := range r.conns {
@@ -95,7 +127,14 @@ func (r *remote) Do(call *Call, reply *Reply) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	ctx, errs := context.Background(), []error(nil)
+	r.work.Add(1)
 	switch call.Op {
+	case "login":
+		if call.Password != r.password.Load() {
+			errs = []error{driver.ErrDenied}
+		}
+	case "scan":
+		r.work.Add(int64(len(inspect(ctx, r.store, call.Prefix).Waiters)))
 	case "acquire":
 		ctx, cancel := context.WithTimeout(ctx, call.Timeout)
 		defer cancel()
@@ -126,63 +165,195 @@ func (r *remote) Do(call *Call, reply *Reply) error {
 	return nil
 }
 
-// remoteClient is the driver for a remote.
+// remoteClient is the driver for a remote. It sends all requests on one connection.
 type remoteClient struct {
-	addr  string
-	ttl   time.Duration
-	hangs bool // a fault: requests never time out
-	mu    sync.Mutex
-	conn  *rpc.Client
+	transportFaults
+	remote     *remote
+	addr       string
+	needsLogin bool
+	ttl        time.Duration
+	gate       *driver.Gate
+
+	mu      sync.Mutex
+	current *connection   // nil if the next request must dial
+	all     []*connection // for Close
 }
 
-// openRemote opens a remote by its address, optionally followed by "#" and the name of a fault.
+// transportFaults are the bugs that cannot be injected by wrapping a remoteClient.
+type transportFaults struct {
+	hangs                 bool          // requests never time out
+	pool                  chan struct{} // every call, even a wait, needs one of these slots
+	limitsHandshake       bool          // a handshake gets only the request timeout
+	keepsSilentConnection bool
+	blamesConnection      bool // an interrupted request closes the connection
+	opensDespiteDenial    bool
+}
+
+type connection struct {
+	*rpc.Client
+	ready chan struct{} // closed when the handshake has ended
+	err   error         // of the handshake
+}
+
+// openRemote opens a remote that runs on the loopback network, possibly in another process.
 func openRemote(url string, ttl time.Duration) (driver.Store, error) {
-	addr, fault, _ := strings.Cut(url, "#")
-	c := &remoteClient{addr: addr, ttl: ttl}
-	if fault != "" {
-		return faults[fault].in(c), nil
-	}
-	return c, nil
+	return (&remote{network: testserver.Loopback()}).open(url, ttl)
 }
 
-func (c *remoteClient) connection() (*rpc.Client, error) {
+// open opens a URL of the form [user@]ADDRESS#[FAULT].
+func (r *remote) open(url string, ttl time.Duration) (driver.Store, error) {
+	url, needsLogin := strings.CutPrefix(url, "user@")
+	addr, fault, _ := strings.Cut(url, "#")
+	c := &remoteClient{remote: r, addr: addr, needsLogin: needsLogin, ttl: ttl}
+	c.gate = driver.NewGate(64, c.onSilence)
+	store := faults[fault].in(c)
+	if _, err := c.do(context.Background(), &Call{Op: "hello"}); err != nil && !c.opensDespiteDenial {
+		return nil, errors.Join(driver.OpenError(err), c.Close())
+	}
+	return store, nil
+}
+
+// onSilence makes later requests use a new connection, unless the current one is still in its handshake.
+func (c *remoteClient) onSilence() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var err error
-	if c.conn == nil {
-		c.conn, err = rpc.Dial("tcp", c.addr)
+	if c.current == nil || c.keepsSilentConnection {
+		return
 	}
-	return c.conn, err
+	select {
+	case <-c.current.ready:
+		c.current = nil
+	default:
+	}
 }
 
+func (c *remoteClient) discard(conn *connection) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current == conn {
+		c.current = nil
+	}
+	_ = conn.Close()
+}
+
+// connect returns the current connection, whose handshake may still be running.
+func (c *remoteClient) connect() (*connection, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current != nil {
+		return c.current, nil
+	}
+	socket, err := c.remote.network.Dial(c.addr)
+	if err != nil {
+		return nil, driver.Classify(err)
+	}
+	conn := &connection{Client: rpc.NewClient(socket), ready: make(chan struct{})}
+	c.current = conn
+	c.all = append(c.all, conn)
+	go func() {
+		defer close(conn.ready)
+		conn.err = c.handshake(conn)
+		if conn.err != nil {
+			c.discard(conn)
+		}
+	}()
+	return conn, nil
+}
+
+// handshake takes two round trips, like that of a real protocol.
+func (c *remoteClient) handshake(conn *connection) error {
+	timeout := driver.ConnectTimeout
+	if c.limitsHandshake {
+		timeout = driver.RequestTimeout
+	}
+	ctx, cancel := driver.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	second := &Call{Op: "hello"}
+	if c.needsLogin {
+		second = &Call{Op: "login", Password: c.remote.passwordFile.Load()}
+	}
+	for _, call := range []*Call{{Op: "hello"}, second} {
+		reply, err := c.exchange(ctx, conn, call)
+		if err != nil {
+			return err
+		}
+		if len(reply.Errs) > 0 {
+			return decodeError(reply.Errs[0])
+		}
+	}
+	return nil
+}
+
+// do admits a call and sends it.
 func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
-	if !c.hangs {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.ttl)
+	if c.pool != nil {
+		select {
+		case c.pool <- struct{}{}:
+			defer func() { <-c.pool }()
+		case <-ctx.Done():
+			return nil, driver.ErrUnavailable
+		}
+	}
+	var reply *Reply
+	request := func(ctx context.Context) (err error) {
+		reply, err = c.send(ctx, call)
+		return err
+	}
+	var err error
+	switch {
+	case c.hangs:
+		err = request(ctx)
+	case call.Op == "renew":
+		err = c.gate.Renew(ctx, call.Holds[0].TTL, request)
+	case call.Op == "release":
+		err = c.gate.Release(ctx, request)
+	case call.Op == "acquire" && call.Holds[0].Wait:
+		// A wait that is blocked in the server must not occupy a slot.
+		ctx, cancel := driver.WithTimeout(ctx, c.ttl)
 		defer cancel()
+		err = request(ctx)
+	default:
+		err = c.gate.Do(ctx, request)
 	}
-	conn, err := c.connection()
-	if err != nil || ctx.Err() != nil {
-		return nil, errors.Join(driver.ErrUnavailable, err, ctx.Err())
+	return reply, err
+}
+
+func (c *remoteClient) send(ctx context.Context, call *Call) (*Reply, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, driver.Classify(err)
 	}
+	conn, err := c.connect()
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-conn.ready:
+	case <-ctx.Done():
+		return nil, driver.Classify(ctx.Err())
+	}
+	if conn.err != nil {
+		return nil, conn.err
+	}
+	return c.exchange(ctx, conn, call)
+}
+
+func (c *remoteClient) exchange(ctx context.Context, conn *connection, call *Call) (*Reply, error) {
 	reply := &Reply{}
 	select {
-	case done := <-conn.Go("Store.Do", call, reply, nil).Done:
-		if done.Error == nil {
-			return reply, nil
+	case done := <-conn.Go("Store.Do", call, reply, make(chan *rpc.Call, 1)).Done:
+		if done.Error != nil {
+			c.discard(conn)
+			return nil, driver.Classify(done.Error)
 		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.conn == conn {
-			c.conn = nil
-			_ = conn.Close()
-		}
-		return nil, errors.Join(driver.ErrUnavailable, done.Error)
+		return reply, nil
 	case <-ctx.Done():
 		if call.Op == "acquire" {
 			conn.Go("Store.Do", &Call{Op: "cancel", ID: call.ID}, &Reply{}, make(chan *rpc.Call, 1))
 		}
-		return nil, driver.ErrUnavailable
+		if c.blamesConnection {
+			c.discard(conn)
+		}
+		return nil, driver.Classify(ctx.Err())
 	}
 }
 
@@ -191,7 +362,9 @@ func decodeError(text string) error {
 	if by, ok := strings.CutPrefix(text, "held by "); ok && text != driver.ErrHeld.Error() {
 		return driver.HeldError(by)
 	}
-	for _, err := range []error{driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrInvalid} {
+	for _, err := range []error{
+		driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrDenied, driver.ErrInvalid,
+	} {
 		if strings.HasPrefix(text, err.Error()) {
 			return err
 		}
@@ -268,8 +441,8 @@ func (c *remoteClient) Info() driver.Info { return memlock.New().Info() }
 func (c *remoteClient) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.conn != nil {
-		return c.conn.Close()
+	for _, conn := range c.all {
+		_ = conn.Close()
 	}
 	return nil
 }

@@ -18,18 +18,28 @@ const (
 	needNoDetach
 	needList
 	needBreak
+	needNoBreak
 	needOwnerLookup // holds are identified by their owner rather than by a connection
 	needExpiry
 	needLongTTL
 	needProcesses
 	needPause
 	needRestart
-	serial // not a capability: the case must not run in parallel with others
+	needRelay
+	needLogin
+	needCrowds
+	needNoCapacity // the store documents no limit on its contenders
+
+	// The rest are not capabilities. They say when a case runs, if not in parallel with the others at the end.
+
+	background // slow and mostly idle, so it runs beside the serial cases
+	serial     // keeps the servers busy, so only background cases run beside it
+	alone      // stops the servers, or counts something that other cases would change
 )
 
 func (s *suite) detectFeatures(holdsExpire bool) features {
 	_, longest := s.info.TTLRange()
-	has := serial
+	has := background | serial | alone
 	for feature, present := range map[features]bool{
 		needShared:      s.info.Shared,
 		needSemaphores:  s.info.Semaphores,
@@ -39,12 +49,17 @@ func (s *suite) detectFeatures(holdsExpire bool) features {
 		needNoDetach:    !s.info.Detach,
 		needList:        s.info.List,
 		needBreak:       s.info.Break,
+		needNoBreak:     !s.info.Break,
 		needOwnerLookup: !s.info.ConnectionBound,
 		needExpiry:      holdsExpire,
 		needLongTTL:     longest >= longTTL,
 		needProcesses:   !s.OneProcess,
 		needPause:       s.Pause != nil,
 		needRestart:     s.Restart != nil,
+		needRelay:       s.Reroute != nil,
+		needLogin:       s.NewLogin != nil,
+		needCrowds:      s.Crowds,
+		needNoCapacity:  s.Capacity == 0,
 	} {
 		if present {
 			has |= feature
@@ -81,8 +96,11 @@ var cases = []testCase{
 	{"Ownership", 0, ownerCanHoldTwoLocks},
 	{"Ownership", 0, renewalDoesNotUndoRelease},
 	{"Ownership", needBreak, holderDetectsForcedRelease},
+	{"Ownership", needBreak, breakRemovesOnlyItsTarget},
+	{"Ownership", needNoBreak, breakIsRejected},
 
 	{"Fencing", needFencing, tokensIncrease},
+	{"Fencing", needFencing, tokensFitInt64},
 
 	{"Expiry", needOwnerLookup | needExpiry, holdOutlastsDeadline},
 	{"Expiry", needOwnerLookup | needExpiry, newClientAcquiresExpiredLock},
@@ -93,6 +111,9 @@ var cases = []testCase{
 	{"Expiry", needDetach | needLongTTL, lateRenewalDoesNotReviveHold},
 	{"Expiry", 0, closeLeavesRunningWorkItsLock},
 	{"Expiry", 0, minimumHoldTimeOutlastsRelease},
+	{"Expiry", needDetach | needLongTTL | needProcesses, minimumHoldTimeSurvivesCrash},
+	{"Expiry", needDetach | needLongTTL | needRelay, minimumHoldTimeSurvivesOutage},
+	{"Expiry", needDetach | needLongTTL, minimumHoldTimeSurvivesClose},
 	{"Expiry", 0, maximumHoldTimeEvictsHungHolder},
 	{"Expiry", needProcesses | needExpiry, pausedHolderDetectsLoss},
 	{"Expiry", needProcesses | needExpiry, pausedWaiterRejectsStaleGrant},
@@ -101,6 +122,7 @@ var cases = []testCase{
 	{"Detach", needDetach, clientsTakeTurnsRenewing},
 	{"Detach", needDetach, detachedHoldExpiresWhileClientLives},
 	{"Detach", needDetach, staleHandleIsHarmless},
+	{"Detach", needDetach, handleHasOneUser},
 	{"Detach", needDetach | needLongTTL | needFencing, tokenDistinguishesGrantsToOneOwner},
 	{"Detach", needDetach | needLongTTL | needFair | needList, detachedWaitResumesOnAnotherClient},
 	{"Detach", needDetach | needLongTTL, delayedReleaseShortensHold},
@@ -124,8 +146,26 @@ var cases = []testCase{
 	{"Cleanup", needOwnerLookup | needFair, acquireIsIdempotent},
 	{"Cleanup", serial | needOwnerLookup, thousandsOfLocksAreRenewed},
 	{"Cleanup", needList, listReportsHolders},
-	{"Cleanup", serial, closedClientLeavesNoGoroutine},
+	{"Cleanup", alone, closedClientLeavesNoGoroutine},
 
-	{"Outage", serial | needPause | needExpiry, clientsSurviveServerPause},
-	{"Outage", serial | needRestart, clientsSurviveServerRestart},
+	{"Outage", alone | needPause | needExpiry, clientsSurviveServerPause},
+	{"Outage", alone | needRestart, clientsSurviveServerRestart},
+	{"Outage", alone | needRelay, failedAcquiresLeaveNothing},
+	{"Outage", needLogin, waiterSurvivesRotatedCredential},
+
+	{"Latency", needRelay | needExpiry, validFromPrecedesRequest},
+	{"Latency", needRelay | needExpiry, validFromPrecedesHandOff},
+	{"Latency", background | needRelay | needOwnerLookup, lockSurvivesSlowReconnect},
+	{"Latency", background | needRelay, lateConfirmationCounts},
+	{"Latency", needRelay | needOwnerLookup, lockSurvivesDeadConnection},
+	{"Latency", needRelay, singleAttemptSurvivesStaleConnection},
+	{"Latency", needRelay, impatientCallersDoNotDisturbOthers},
+	{"Latency", needRelay | needShared | needNoCapacity, singleAttemptSucceedsAmongJoiners},
+
+	{"Load", background | needRelay, floodDoesNotStarveRenewals},
+
+	{"Crowd", alone | needRelay | needCrowds, idleWaiterCostIsConstant},
+	{"Crowd", serial | needRelay | needCrowds, crowdOnLockIsServed},
+	{"Crowd", serial | needRelay | needCrowds | needSemaphores, crowdOnSemaphoreIsServed},
+	{"Crowd", serial | needRelay | needCrowds, fleetStartsAndCancelsTogether},
 }

@@ -262,6 +262,24 @@ func TestRefusalIsNotReportedAsOutage(t *testing.T) {
 	})
 }
 
+func TestRefusedRetryKeepsQueuePosition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		busyUntil := time.Now()
+		d := newDaemon(t, hookStore{newStore(), func(context.Context) error {
+			if time.Now().Before(busyUntil) {
+				return driver.ErrOverloaded
+			}
+			return nil
+		}}, nil)
+		const wait = `{"name":"a","request_id":"r","wait_ms":1000}`
+		d.post(200, "/v1/acquire", `{"name":"a"}`)
+		d.post(423, "/v1/acquire", wait)
+		busyUntil = time.Now().Add(time.Second)
+		d.post(503, "/v1/acquire", wait)
+		equal(t, "waiters", len(d.get(200, "/v1/lock?name=a").Waiters), 1)
+	})
+}
+
 func TestWaiterSurvivesRotationOfStorePassword(t *testing.T) {
 	forEachKind(t, func(t *testing.T, wrap func(driver.Store) driver.Store) {
 		d := newDaemon(t, wrap(failingUntil(11*time.Second, driver.ErrDenied)), nil)

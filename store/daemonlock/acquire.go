@@ -16,8 +16,9 @@ const (
 	// the queue entry expires.
 	maxPollWait = 10 * time.Second
 
-	// shortPollWait applies until the daemon has reported the lock as held.
-	shortPollWait = 2 * time.Second
+	// shortPollWait applies until the daemon has reported the lock as held. The daemon would follow a shorter wait
+	// that fails with a single attempt.
+	shortPollWait = driver.RequestTimeout
 )
 
 // Acquire implements [driver.Store].

@@ -176,7 +176,9 @@ func (a *acquisition) wait(ctx context.Context, timeout time.Duration) (*driver.
 	// If the wait was too short for the store to respond, allow one attempt a full timeout. That attempt cannot come
 	// first, because it would cost a retried request its queue position.
 	tooShort := timeout < driver.RequestTimeout && errors.Is(a.lastErr, driver.ErrUnavailable)
-	if tooShort && ctx.Err() == nil {
+	// A store that is only busy still has that position, so leave the next attempt to the caller.
+	mayBeQueued := a.idempotent && errors.Is(a.lastErr, driver.ErrRefused)
+	if tooShort && !mayBeQueued && ctx.Err() == nil {
 		return a.try(ctx)
 	}
 	return nil, a.lastErr

@@ -1,0 +1,281 @@
+//go:build integration && long
+
+package leases_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+// backends start a store and return the daemon's flags for it.
+var backends = []struct {
+	name  string
+	start func(testing.TB) []string
+}{
+	{"embedded", func(testing.TB) []string { return nil }},
+	{"redis", external(redistest.Start)},
+	{"postgres", external(pgtest.Start)},
+	// Commits take 5 ms, as with a replica in another zone.
+	{"mysql", external(mysqltest.Start, "--log-bin", "--binlog-group-commit-sync-delay=5000")},
+}
+
+func external[F fixture](start func(...string) (F, error), args ...string) func(testing.TB) []string {
+	return func(t testing.TB) []string {
+		f, err := start(args...)
+		must(t, err)
+		t.Cleanup(f.Close)
+		return []string{"--store", f.URL()}
+	}
+}
+
+// A process is a running holdfastd.
+type process struct {
+	*testserver.Server
+	t   testing.TB
+	cmd *exec.Cmd
+}
+
+func startProcess(t testing.TB, flags []string) *process {
+	program := filepath.Join(t.TempDir(), "holdfastd")
+	must(t, testserver.BuildDaemon(program))
+	s, err := testserver.NewServer("holdfastd")
+	must(t, err)
+	t.Cleanup(s.Close)
+	p := &process{Server: s, t: t}
+	s.Command = func() *exec.Cmd {
+		p.cmd = exec.Command(program, append([]string{"--listen", s.Addr(), "--data", s.Dir + "/data"}, flags...)...)
+		return p.cmd
+	}
+	s.Ready = func() bool {
+		store, err := daemonlock.OpenStore(t.Context(), "holdfast://"+s.Addr())
+		return err == nil && store.Close() == nil
+	}
+	must(t, s.Start())
+	return p
+}
+
+func forEachBackend(t *testing.T, test func(*testing.T, *process)) {
+	for _, b := range backends {
+		t.Run(b.name, func(t *testing.T) { test(t, startProcess(t, b.start(t))) })
+	}
+}
+
+func (p *process) open() *holdfast.Client {
+	locks, err := daemonlock.Open(p.t.Context(), "holdfast://"+p.Addr(), nil)
+	must(p.t, err)
+	p.t.Cleanup(func() { locks.Close() })
+	return locks
+}
+
+// procField returns a number from a file in /proc, by its position among the words.
+func procField(t testing.TB, pid int, file string, position int) int64 {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+	must(t, err)
+	n, err := strconv.ParseInt(strings.Fields(string(text))[position], 10, 64)
+	must(t, err)
+	return n
+}
+
+// bytesRead returns what the daemon has read so far, from callers and from an external store.
+func (p *process) bytesRead() int64 { return procField(p.t, p.cmd.Process.Pid, "io", 1) }
+
+func cpuTime(t testing.TB, pid int) time.Duration {
+	const userTicks, systemTicks, tick = 13, 14, 10 * time.Millisecond
+	return time.Duration(procField(t, pid, "stat", userTicks)+procField(t, pid, "stat", systemTicks)) * tick
+}
+
+// sharedStore lets many clients, each with its own local queue, use one store.
+type sharedStore struct{ driver.Store }
+
+func (sharedStore) Close() error { return nil }
+
+func TestLongThousandWaitersThroughDaemon(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, p *process) {
+		locks := p.open()
+		holder, err := locks.Acquire(t.Context(), "hot")
+		must(t, err)
+		other, err := locks.Acquire(t.Context(), "other", holdfast.TTL(10*time.Second))
+		must(t, err)
+
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+		defer cancel()
+		var served, inside atomic.Int32
+		wait := func() {
+			waiter, _ := holdfast.New(sharedStore{locks.Store()}, nil)
+			defer waiter.Close()
+			err := waiter.Do(ctx, "hot", func(context.Context) error {
+				if inside.Add(1) > 1 {
+					t.Error("two holders")
+				}
+				time.Sleep(time.Millisecond)
+				inside.Add(-1)
+				return nil
+			})
+			if err == nil {
+				served.Add(1)
+			}
+		}
+		waiters := 0
+		idleCost := func(n int) float64 {
+			for ; waiters < n; waiters++ {
+				wg.Go(wait)
+			}
+			must(t, testserver.WaitFor("the waiters to join", func() bool {
+				time.Sleep(time.Second)
+				info, _ := locks.Inspect(ctx, "hot")
+				return len(info.Waiters) == n
+			}))
+			const window = 20 * time.Second // two of each waiter's requests
+			before := p.bytesRead()
+			cpuBefore := cpuTime(t, p.cmd.Process.Pid)
+			time.Sleep(window)
+			cost := float64(p.bytesRead()-before) / float64(n) / window.Seconds()
+			t.Logf("%d idle waiters: the daemon read %.0f bytes a second for each, and used %v of CPU time in %v",
+				n, cost, cpuTime(t, p.cmd.Process.Pid)-cpuBefore, window)
+			return cost
+		}
+		if short, long := idleCost(100), idleCost(1000); long > 1.5*short {
+			t.Errorf("a waiter costs %.1f times as much among 1,000 as among 100", long/short)
+		}
+
+		start := time.Now()
+		must(t, holder.Release())
+		wg.Wait()
+		t.Logf("served %d waiters in %v", served.Load(), time.Since(start))
+		if served.Load() != 1000 {
+			t.Error("not every waiter was served")
+		}
+		must(t, other.Release())
+	})
+}
+
+var plainClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+
+// post sends a request as a program without a client library would.
+func (p *process) post(path string, request, response any) error {
+	body, _ := json.Marshal(request)
+	r, err := plainClient.Post("http://"+p.Addr()+path, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	defer r.Body.Close()
+	body, err = io.ReadAll(r.Body)
+	if err != nil || r.StatusCode >= http.StatusMultipleChoices {
+		return fmt.Errorf("%s: %s: %s: %w", path, r.Status, body, err)
+	}
+	if response == nil {
+		return nil
+	}
+	return json.Unmarshal(body, response)
+}
+
+func (p *process) plainCycle(name string, wait time.Duration) error {
+	var lease wire.Lease
+	request := wire.AcquireRequest{Name: name, AcquireOptions: wire.AcquireOptions{Wait: wire.ToMillis(wait)}}
+	if err := p.post("/v1/acquire", request, &lease); err != nil {
+		return err
+	}
+	return p.post("/v1/release", wire.ReleaseRequest{ID: lease.ID}, nil)
+}
+
+func TestLongBurstOfPlainRequests(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, p *process) {
+		other, err := p.open().Acquire(t.Context(), "other", holdfast.TTL(10*time.Second))
+		must(t, err)
+		start := time.Now()
+		parallel(t, 500, 500, func(int) error { return p.plainCycle("hot", 2*time.Minute) })
+		t.Logf("served 500 requests in %v", time.Since(start))
+		must(t, other.Release())
+	})
+}
+
+// parallel calls f with each number below n, from the given number of goroutines.
+func parallel(t testing.TB, goroutines, n int, f func(i int) error) {
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for range goroutines {
+		wg.Go(func() {
+			for i := int(next.Add(1)); i <= n; i = int(next.Add(1)) {
+				if err := f(i - 1); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if t.Failed() {
+		t.FailNow()
+	}
+}
+
+func TestLongTenThousandLeasesThroughDaemon(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, p *process) {
+		const ttl = 15 * time.Second
+		locks := p.open()
+		leases := make([]*holdfast.Lease, 10_000)
+		parallel(t, 64, len(leases), func(i int) (err error) {
+			leases[i], err = locks.Acquire(t.Context(), "orders/"+strconv.Itoa(i), holdfast.TTL(ttl))
+			return err
+		})
+		before := cpuTime(t, p.cmd.Process.Pid)
+		time.Sleep(2 * ttl)
+		t.Logf("the daemon used %v of CPU time in %v", cpuTime(t, p.cmd.Process.Pid)-before, 2*ttl)
+		var lost atomic.Int32
+		parallel(t, 64, len(leases), func(i int) error {
+			if !leases[i].Valid() {
+				lost.Add(1)
+				return nil
+			}
+			return leases[i].Release()
+		})
+		if lost.Load() > 0 {
+			t.Errorf("%d leases were lost", lost.Load())
+		}
+	})
+}
+
+// BenchmarkCyclesThroughDaemon compares the Go client with a plain HTTP client, each with 64 goroutines on their own
+// locks. It counts the CPU time of the client and the daemon, which includes the embedded store.
+func BenchmarkCyclesThroughDaemon(b *testing.B) {
+	for _, backend := range backends[:2] {
+		p := startProcess(b, backend.start(b))
+		locks := p.open()
+		run := func(client string, cycle func(name string) error) {
+			b.Run(backend.name+"/"+client, func(b *testing.B) {
+				used := func() time.Duration { return cpuTime(b, os.Getpid()) + cpuTime(b, p.cmd.Process.Pid) }
+				before := used()
+				parallel(b, 64, b.N, func(i int) error { return cycle(strconv.Itoa(i)) })
+				b.ReportMetric(float64(b.N)/(used()-before).Seconds(), "cycles/CPU-s")
+			})
+		}
+		run("plain", func(name string) error { return p.plainCycle(name, 0) })
+		run("daemonlock", func(name string) error {
+			return locks.Do(b.Context(), name, func(context.Context) error { return nil })
+		})
+	}
+}

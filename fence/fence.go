@@ -5,10 +5,10 @@
 // resource remembers the largest token it has seen and rejects smaller ones. The technique is described in Martin
 // Kleppmann's "How to do distributed locking" (2016).
 //
-// [Check] and [CheckColumn] protect SQL transactions, [Handler] protects HTTP resources, and [redislock.Store.Fenced]
+// [Check] and [CheckColumn] protect SQL transactions, [Handler] protects HTTP resources, and [redislock.Fenced]
 // protects Redis keys. All tokens for a resource must come from the same exclusive lock in the same store.
 //
-// [redislock.Store.Fenced]: https://pkg.go.dev/github.com/holdfast-go/holdfast/store/redislock#Store.Fenced
+// [redislock.Fenced]: https://pkg.go.dev/github.com/holdfast-go/holdfast/store/redislock#Fenced
 package fence
 
 import (

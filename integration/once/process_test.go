@@ -182,8 +182,8 @@ func (a *app) fencedWrites(ctx context.Context, resourceURL string, token uint64
 		}
 	}
 	errs := map[string]error{"Handler": err}
-	if redis, ok := a.Locks.Store().(*redislock.Store); ok {
-		_, errs["Fenced"] = redis.Fenced(ctx, token, "INCR", "stock")
+	if a.Locks.Info().Name == "redis" {
+		_, errs["Fenced"] = redislock.Fenced(ctx, a.Locks.Store(), token, "INCR", "stock")
 		return errs
 	}
 	errs["Check"] = a.transact(ctx, func(tx sqlrow.Conn) error { return fence.Check(ctx, tx, "stock", token) })

@@ -23,13 +23,20 @@ return redis.call(unpack(ARGV, 2))`
 // written with a larger token. The reply is an int64, a string, a []any or nil. The token must come from an exclusive
 // lock:
 //
-//	_, err := store.Fenced(ctx, lease.Token(), "SET", "stock/7", "41")
+//	_, err := redislock.Fenced(ctx, locks.Store(), lease.Token(), "SET", "stock/7", "41")
 //
 // The largest token is stored in "holdfast:fence:{KEY}", or in "holdfast:fence:tagged:KEY" if the key has a hash tag.
 // It never expires, because a stale holder must not be able to recreate a deleted key.
 //
 // Fenced returns [driver.ErrInvalid] if the token is 0, the key is missing, or the key contains "}" but no hash tag.
-func (s *Store) Fenced(ctx context.Context, token uint64, command ...string) (any, error) {
+// It returns [driver.ErrUnsupported] unless store is a [*Store], which a Redlock quorum is not. The command is sent
+// once, and after [driver.ErrUnavailable] it may or may not have run.
+func Fenced(ctx context.Context, store driver.Store, token uint64, command ...string) (any, error) {
+	s, ok := store.(*Store)
+	if !ok {
+		return nil, fmt.Errorf("%w: Fenced writes to Redis, not to %s; pass a store from redislock.OpenStore",
+			driver.ErrUnsupported, store.Info().Name)
+	}
 	if token == 0 || len(command) < 2 || command[1] == "" {
 		return nil, fmt.Errorf("%w arguments: Fenced needs a nonzero token and a command with a key", driver.ErrInvalid)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
@@ -39,19 +40,24 @@ func TestFenced(t *testing.T) {
 				token uint64
 				want  error
 			}{{9, nil}, {10, nil}, {9, fence.ErrStale}, {10, nil}, {1 << 60, nil}, {1<<60 - 1, fence.ErrStale}} {
-				if _, err := s.Fenced(t.Context(), c.token, "INCR", key); !errors.Is(err, c.want) {
+				if _, err := redislock.Fenced(t.Context(), s, c.token, "INCR", key); !errors.Is(err, c.want) {
 					t.Errorf("%s with token %d: %v, want %v", key, c.token, err, c.want)
 				}
 			}
-			if n, err := s.Fenced(t.Context(), 1<<60, "INCRBY", key, "10"); n != int64(14) {
+			if n, err := redislock.Fenced(t.Context(), s, 1<<60, "INCRBY", key, "10"); n != int64(14) {
 				t.Errorf("%s is %v, want 14: %v", key, n, err)
 			}
 		}
-		if n, err := s.Fenced(t.Context(), 1, "INCR", "{stock}/"+t.Name()+":token"); n != int64(1) {
+		if n, err := redislock.Fenced(t.Context(), s, 1, "INCR", "{stock}/"+t.Name()+":token"); n != int64(1) {
 			t.Errorf("an application key collides with a stored token: INCR = %v, %v", n, err)
 		}
-		if _, err := s.Fenced(t.Context(), 0, "INCR", "x"); !errors.Is(err, driver.ErrInvalid) {
+		if _, err := redislock.Fenced(t.Context(), s, 0, "INCR", "x"); !errors.Is(err, driver.ErrInvalid) {
 			t.Errorf("token 0: %v", err)
 		}
 	})
+}
+
+func TestFencedRejectsOtherStores(t *testing.T) {
+	_, err := redislock.Fenced(t.Context(), memlock.New(), 1, "INCR", "x")
+	wantError(t, "Fenced", err, driver.ErrUnsupported)
 }

@@ -43,6 +43,9 @@ func KeepAlerts(raw net.Conn) net.Conn { return alertConn{raw} }
 
 type alertConn struct{ net.Conn }
 
+// NetConn returns the underlying connection, like [tls.Conn.NetConn].
+func (c alertConn) NetConn() net.Conn { return c.Conn }
+
 func (c alertConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {

@@ -3,7 +3,6 @@ package socket
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"net"
 	"syscall"
@@ -20,8 +19,12 @@ func DiscardOnClose(dial DialFunc) DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		transport := conn
-		if secure, ok := conn.(*tls.Conn); ok {
-			transport = secure.NetConn()
+		for {
+			wrapper, ok := transport.(interface{ NetConn() net.Conn })
+			if !ok {
+				break
+			}
+			transport = wrapper.NetConn()
 		}
 		if tcp, ok := transport.(*net.TCPConn); ok {
 			_ = tcp.SetLinger(0)

@@ -27,11 +27,13 @@ func (s *Store) readServerInfo(ctx context.Context) (serverInfo, error) {
 	results := make(chan []any, len(nodes))
 	for _, node := range nodes {
 		go func() {
-			results <- s.doWithTimeout(ctx, node, 0, []string{"INFO"},
+			ctx, cancel := driver.WithRequestTimeout(ctx)
+			defer cancel()
+			results <- s.do(ctx, node, 0, []string{"INFO"},
 				[]string{"CONFIG", "GET", "appendfsync"}, []string{"CONFIG", "GET", "min-replicas-max-lag"})
 		}()
 	}
-	err = unavailable(errors.New("the cluster has no primary"))
+	err = fmt.Errorf("%w: the cluster has no primary", driver.ErrUnavailable)
 	for range nodes {
 		replies := <-results
 		if infoErr, ok := replies[0].(error); ok {
@@ -112,7 +114,7 @@ func (info serverInfo) warnings(replicated bool) (warnings []string) {
 // checkPermissions exercises every script and the subscription, so that a missing permission is reported by Open
 // and not when a lock is first contended. It also fills the server's script cache.
 func (s *Store) checkPermissions(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	name := "check/" + rand.Text()
 	acquire := func(owner string) []string {
@@ -132,8 +134,8 @@ func (s *Store) checkPermissions(ctx context.Context) error {
 		}
 	}
 	err := s.client.Subscribe(ctx, s.subscription.channel, cancel, func(string) {})
-	if err != nil && !errors.Is(classify(err), driver.ErrUnavailable) {
-		return fmt.Errorf("subscribe to %s: %w", s.subscription.channel, err)
+	if isRejection(err) {
+		return fmt.Errorf("subscribe to %s: %w", s.subscription.channel, classify(err))
 	}
 	return nil
 }

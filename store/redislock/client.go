@@ -4,17 +4,21 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/redis/rueidis"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
 // Client adapts a Redis client library for [NewFromAdapter]. Its methods must be safe for concurrent use, but need
 // not return promptly when ctx is done. Error replies from the server are passed through, and network errors must
-// match driver.ErrUnavailable.
+// go through [driver.Classify].
 type Client interface {
 	// Do sends commands in one pipeline and returns their replies in order. A reply is an int64, a string, a []any,
-	// nil or an error. If numKeys is positive, each command has that many keys starting at index 3, as in EVAL, and
-	// they share a Cluster slot.
+	// nil or an error. If numKeys is positive, each command has that many keys, which share a Cluster slot. They start
+	// at index 3 in EVAL and EVALSHA, and otherwise at index 1.
 	//
 	// Do must not resend a command that may have reached the server. After a READONLY error it should discard the
 	// connection, because the address may now lead to a new primary.
@@ -32,15 +36,54 @@ type Client interface {
 	Close()
 }
 
-// rueidisClient implements [Client] for rueidis.
-type rueidisClient struct {
-	rueidis.Client
-	onClose func() // nil if the client belongs to the application
+// A promptClient makes the calls of a [Client] return as soon as their context is done, by running them in goroutines.
+type promptClient struct {
+	Client
+	calls chan struct{} // bounds the calls that have not ended, including the abandoned ones
 }
+
+func newPromptClient(c Client, cluster bool) promptClient {
+	limit := slotsPerServer
+	if cluster {
+		limit = numTags * slotsPerTag
+	}
+	return promptClient{Client: c, calls: make(chan struct{}, limit)}
+}
+
+func (c promptClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
+	select {
+	case c.calls <- struct{}{}:
+	case <-ctx.Done():
+		return failAll(commands, driver.Classify(ctx.Err()))
+	}
+	done := make(chan []any, 1)
+	go func() {
+		done <- c.Client.Do(ctx, numKeys, commands...)
+		<-c.calls
+	}()
+	select {
+	case replies := <-done:
+		return replies
+	case <-ctx.Done():
+		return failAll(commands, driver.Classify(ctx.Err()))
+	}
+}
+
+func (c promptClient) Nodes(ctx context.Context) ([]Client, error) {
+	nodes, err := c.Client.Nodes(ctx)
+	for i, node := range nodes {
+		nodes[i] = promptClient{Client: node, calls: c.calls}
+	}
+	return nodes, err
+}
+
+// rueidisClient implements [Client] for rueidis. It does not close the underlying client.
+type rueidisClient struct{ rueidis.Client }
 
 // newRueidis is rueidis.NewClient with a context.
 func newRueidis(ctx context.Context, options *rueidis.ClientOption) (rueidis.Client, error) {
-	clients, failed := make(chan rueidis.Client), make(chan error, 1)
+	clients := make(chan rueidis.Client)
+	failed := make(chan error, 1)
 	go func() {
 		c, err := rueidis.NewClient(*options)
 		if err != nil {
@@ -62,15 +105,28 @@ func newRueidis(ctx context.Context, options *rueidis.ClientOption) (rueidis.Cli
 	case err := <-failed:
 		return nil, classify(wrapNetworkError(err))
 	case <-ctx.Done():
-		return nil, unavailable(ctx.Err())
+		return nil, driver.Classify(ctx.Err())
 	}
 }
 
+// Do hides the context's deadline from rueidis, which would apply it to any dial and handshake that the call needs.
+// One impatient caller could then abort the connection that the others are waiting for.
 func (c rueidisClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
+	if err := ctx.Err(); err != nil {
+		return failAll(commands, driver.Classify(err))
+	}
+	return c.send(context.WithoutCancel(ctx), numKeys, commands...)
+}
+
+func (c rueidisClient) send(ctx context.Context, numKeys int, commands ...[]string) []any {
 	built := make(rueidis.Commands, len(commands))
 	for i, args := range commands {
-		if end := firstKey + numKeys; numKeys > 0 {
-			built[i] = c.B().Arbitrary(args[:firstKey]...).Keys(args[firstKey:end]...).Args(args[end:]...).Build()
+		start := 1
+		if strings.HasPrefix(args[0], "EVAL") {
+			start = firstKey
+		}
+		if end := start + numKeys; numKeys > 0 {
+			built[i] = c.B().Arbitrary(args[:start]...).Keys(args[start:end]...).Args(args[end:]...).Build()
 		} else {
 			built[i] = c.B().Arbitrary(args...).Build()
 		}
@@ -98,12 +154,12 @@ func toReply(result rueidis.RedisResult) any {
 	return value
 }
 
-// wrapNetworkError wraps err in ErrUnavailable unless it is nil or an error reply from the server.
+// wrapNetworkError classifies err unless it is nil or an error reply from the server.
 func wrapNetworkError(err error) error {
 	if reply := (*rueidis.RedisError)(nil); err == nil || errors.As(err, &reply) {
 		return err
 	}
-	return unavailable(err)
+	return driver.Classify(dsn.ExplainTLS(err))
 }
 
 func (c rueidisClient) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {
@@ -125,8 +181,4 @@ func (c rueidisClient) Nodes(context.Context) (nodes []Client, err error) {
 	return nodes, nil
 }
 
-func (c rueidisClient) Close() {
-	if c.onClose != nil {
-		c.onClose()
-	}
-}
+func (rueidisClient) Close() {}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -218,10 +219,8 @@ func parseBool(u *dsn.URL, name string, fallback bool) bool {
 // retransmitting an abandoned acquire through a partition, and deliver it after its release, blocking the lock for a
 // TTL.
 func (c *config) dial(ctx context.Context, addr string) (net.Conn, error) {
-	dialer := &net.Dialer{Timeout: c.dialTimeout}
-	dial := dialer.DialContext
-	if c.tls != nil {
-		dial = (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return dsn.Dial(ctx, new(net.Dialer), network, addr, c.tls)
 	}
 	return socket.DiscardOnClose(dial)(ctx, c.network, addr)
 }
@@ -236,7 +235,16 @@ func (c *config) clientOptions(addrs []string, login loginFunc) rueidis.ClientOp
 		TLSConfig:         c.tls,
 		AuthCredentialsFn: func(rueidis.AuthCredentialsContext) (a rueidis.AuthCredentials, err error) {
 			a.Username, a.Password, err = login()
-			return a, err
+			if err != nil { // the password file is being replaced, or is misconfigured
+				return a, fmt.Errorf("%w: %w", driver.ErrDenied, err)
+			}
+			return a, nil
+		},
+
+		DialCtxFn: func(ctx context.Context, addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, c.dialTimeout)
+			defer cancel()
+			return c.dial(ctx, addr)
 		},
 
 		// rueidis pings a quiet connection every KeepAlive and drops it if there is no reply within ConnWriteTimeout.

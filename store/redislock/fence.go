@@ -3,6 +3,7 @@ package redislock
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -57,13 +58,20 @@ func Fenced(ctx context.Context, store driver.Store, token uint64, command ...st
 	return reply, err
 }
 
-// eval runs a script on the primary, without retrying. The timeout allows for values of several megabytes.
+// dataTimeout replaces the request timeout for values of up to several megabytes.
+const dataTimeout = 10 * time.Second
+
+// eval runs a script on the primary, without retrying.
 func (s *Store) eval(ctx context.Context, script string, keys []string, args ...string) (any, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	command := append([]string{"EVAL", primaryLua + script, strconv.Itoa(len(keys))}, keys...)
-	reply := s.do(ctx, s.client, len(keys), append(command, args...))[0]
-	if err, ok := reply.(error); ok {
+	command := slices.Concat([]string{"EVAL", primaryLua + script, strconv.Itoa(len(keys))}, keys, args)
+	var reply any
+	err := s.gateFor(keys[0]).Do(ctx, func(context.Context) error {
+		ctx, cancel := driver.WithTimeout(ctx, dataTimeout)
+		defer cancel()
+		reply = s.do(ctx, s.data, len(keys), command)[0]
+		return firstError(reply)
+	})
+	if err != nil {
 		return nil, err
 	}
 	return reply, nil

@@ -50,12 +50,12 @@ func (s *Store) scanKeys(ctx context.Context, pattern string) iter.Seq2[[]string
 		for _, node := range nodes {
 			for cursor := ""; cursor != "0"; {
 				scan := []string{"SCAN", cmp.Or(cursor, "0"), "MATCH", pattern, "COUNT", "1000"}
-				reply := s.doWithTimeout(ctx, node, 0, scan)[0]
-				if err, ok := reply.(error); ok {
+				replies, err := s.query(ctx, node, 0, scan)
+				if err != nil {
 					yield(nil, err)
 					return
 				}
-				page, _ := reply.([]any)
+				page, _ := replies[0].([]any)
 				cursor = toStrings(page)[0]
 				keys := slices.DeleteFunc(toStrings(page[1]), func(key string) bool {
 					duplicate := seen[key]
@@ -88,11 +88,16 @@ func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.L
 	for i, name := range names {
 		commands[i] = listScript.command(name)
 	}
-	for i, reply := range s.run(ctx, listScript, commands...) {
-		if err, ok := reply.(error); ok {
-			yield(driver.LockInfo{}, err)
-			return false
-		}
+	var replies []any
+	err := s.gateFor(names[0]).Do(ctx, func(ctx context.Context) error {
+		replies = s.run(ctx, listScript, commands...)
+		return firstError(replies...)
+	})
+	if err != nil {
+		yield(driver.LockInfo{}, err)
+		return false
+	}
+	for i, reply := range replies {
 		info := driver.LockInfo{Name: names[i]}
 		rows, _ := reply.([]any)
 		for _, row := range rows {
@@ -116,7 +121,7 @@ func parseContender(row []string) (c driver.Contender, holds bool) {
 		TTL: parseMillis(row[5]), ExpiresIn: parseMillis(row[6]), Age: parseMillis(row[7]),
 	}
 	if c.Limit == sharedLimit {
-		c.Limit = -1
+		c.Limit = driver.SharedLimit
 	}
 	return c, row[0] == "1"
 }

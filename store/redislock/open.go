@@ -2,18 +2,13 @@ package redislock
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"sync"
-	"sync/atomic"
-
-	"github.com/redis/rueidis"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/store/quorum"
 )
 
@@ -35,32 +30,34 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 //	redlock://[USER:PASSWORD@]HOST[:6379],HOST[:6379],HOST[:6379],…[/DATABASE]
 //
 // Write "rediss" or "redlocks" for TLS. "valkey" is a synonym for "redis", and "unix" for "redis+unix". The parameters
-// are those of package [dsn] plus the ones that go-redis, rueidis and redis-py use; docs/stores/redis.md lists them.
+// are those of package driver/dsn plus the ones that go-redis, rueidis and redis-py use; docs/stores/redis.md lists them.
 // The result is a [*quorum.Store] for Redlock and a [*Store] otherwise.
 //
 // OpenStore returns [driver.ErrInvalid] for a bad URL, and [driver.ErrUnavailable] if the server does not respond or
-// is currently a replica. Unsafe server settings are reported in Info().Warnings.
+// is currently a replica. A rejected password, permission or certificate is a [driver.ErrDenied] that does not match
+// ErrUnavailable. Unsafe server settings are reported in Info().Warnings.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	cfg, err := parseURL(url)
 	if err != nil {
 		return nil, err
 	}
 	if cfg.topology == redlock {
-		return openRedlock(ctx, cfg)
+		s, err := openRedlock(ctx, cfg)
+		return s, driver.OpenError(err)
 	}
 	s, info, err := open(ctx, cfg)
 	if info["cluster_enabled"] == "1" && cfg.topology == standalone && cfg.network == "tcp" {
 		cfg.topology = cluster // hosting providers use redis:// for clusters too
 		s, _, err = open(ctx, cfg)
 	}
-	return s, err
+	return s, driver.OpenError(err)
 }
 
 // open connects to one primary or Cluster. It returns the server's description even if it rejects the server.
 func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 	s, err := connect(ctx, cfg)
 	if err != nil {
-		return nil, nil, dsn.ExplainTLS(err)
+		return nil, nil, err
 	}
 	info, err := s.readServerInfo(ctx)
 	if err == nil {
@@ -68,6 +65,9 @@ func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 	}
 	if err == nil {
 		err = s.checkPermissions(ctx)
+		if errors.Is(err, driver.ErrRefused) && !errors.Is(err, driver.ErrDenied) {
+			err = nil // the server is full, for example, which need not last
+		}
 	}
 	if err != nil {
 		return nil, info, errors.Join(err, s.Close())
@@ -81,7 +81,8 @@ func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 }
 
 func connect(ctx context.Context, cfg *config) (*Store, error) {
-	dial, stopWatching := cfg.dial, func() {}
+	dial := cfg.dial
+	stopWatching := func() {}
 	if cfg.topology == sentinel {
 		w, err := watchSentinels(ctx, cfg)
 		if err != nil {
@@ -90,24 +91,18 @@ func connect(ctx context.Context, cfg *config) (*Store, error) {
 		dial = func(ctx context.Context, _ string) (net.Conn, error) { return w.dialPrimary(ctx) }
 		stopWatching = w.close
 	}
-	connected := new(atomic.Bool)
-	options := cfg.clientOptions(cfg.addrs, cfg.login)
-	options.SelectDB = cfg.db
-	options.DialCtxFn = func(ctx context.Context, addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		connected.Store(false)
-		return dial(ctx, addr)
-	}
-	c, err := newRueidis(ctx, &options)
+	client := newRedialer(cfg, dial)
+	isCluster, err := client.connect(ctx)
 	if err != nil {
+		client.Close()
 		stopWatching()
 		return nil, err
 	}
-	s := NewFromAdapter(rueidisClient{Client: c, onClose: func() {
-		c.Close()
+	s := newStore(client, isCluster)
+	s.data = newRedialer(cfg, dial) // so that renewals never queue behind large values
+	s.onClose = func() {
+		s.data.Close()
 		stopWatching()
-	}}, c.Mode() == rueidis.ClientModeCluster)
-	if !s.cluster {
-		s.connected = connected
 	}
 	return s, nil
 }
@@ -119,9 +114,11 @@ func openRedlock(ctx context.Context, cfg *config) (driver.Store, error) {
 	var members []func(context.Context) (driver.Store, error)
 	for _, addr := range cfg.addrs {
 		member := *cfg
-		member.topology, member.addrs = standalone, []string{addr}
+		member.topology = standalone
+		member.addrs = []string{addr}
 		members = append(members, func(ctx context.Context) (driver.Store, error) {
 			s, info, err := open(ctx, &member)
+			err = driver.OpenError(err)
 			id := info["master_replid"]
 			other, _ := addrByID.LoadOrStore(id, addr)
 			if id == "" || other == addr {

@@ -10,39 +10,35 @@ package redislock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/renewal"
 )
 
+// Limits on the requests in flight. A server works through a full pipeline in a few milliseconds, which is the longest
+// that a renewal waits behind it.
 const (
-	// sharedLimit represents a shared lock in the scripts, where limits are compared as numbers.
-	sharedLimit = 1_000_000_000
-
-	// noChannel is the notification channel of a request that does not wait.
-	noChannel = "-"
-
-	// clusterPollInterval bounds the delay when the subscription is on a Cluster node that is cut off from its peers.
-	clusterPollInterval = time.Second
+	slotsPerServer = 512
+	slotsPerTag    = 64 // in a Cluster
 )
 
 // Store is a [driver.Store] backed by Redis or Valkey.
 type Store struct {
 	client       Client
+	data         Client // for results and fenced writes, whose values may be large; possibly the same as client
 	cluster      bool
 	info         driver.Info
 	subscription *subscription
+	onClose      func() // may be nil
 
-	// connected reports that the client is not dialing, and therefore honors contexts. It is nil for a Cluster and for
-	// the application's own client, where that is unknown.
-	connected *atomic.Bool
+	// gates has one element, except in a Cluster. There each hash tag has its own gate, so that the requests for an
+	// unreachable shard cannot use up the slots of the others.
+	gates []*driver.Gate
 }
 
 // New returns a store that uses an existing rueidis client. It does not contact the server, and closing the store
@@ -57,117 +53,69 @@ func New(c rueidis.Client) *Store {
 
 // NewFromAdapter returns a store that uses any Redis client library through the [Client] interface. Set cluster if
 // the client connects to a Redis Cluster. Closing the store calls c.Close.
+//
+// If c has a method PoolSize() int, the store keeps part of that many connections free for renewals. This does not
+// apply to a Cluster.
 func NewFromAdapter(c Client, cluster bool) *Store {
+	s := newStore(newPromptClient(c, cluster), cluster)
+	if pool, ok := c.(interface{ PoolSize() int }); ok && !cluster && pool.PoolSize() > 0 {
+		s.gates[0] = driver.NewGate(min(pool.PoolSize(), slotsPerServer), nil)
+	}
+	return s
+}
+
+// newStore returns a store for a client that returns as soon as its context is done.
+func newStore(c Client, cluster bool) *Store {
 	s := &Store{
-		client: c, cluster: cluster, subscription: newSubscription(c),
+		client: c, data: c, cluster: cluster, subscription: newSubscription(c),
 		info: driver.Info{
 			Name: "redis", Class: driver.ClassC, MaxRenewBatch: 500,
 			Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 		},
 	}
-	if cluster {
-		s.info.Class = driver.ClassD
+	if !cluster {
+		s.gates = []*driver.Gate{driver.NewGate(slotsPerServer, nil)}
+		return s
+	}
+	s.info.Class = driver.ClassD
+	for range numTags {
+		s.gates = append(s.gates, driver.NewGate(slotsPerTag, nil))
 	}
 	return s
 }
 
-// Acquire implements [driver.Store].
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.Check(r); err != nil {
-		return nil, err
-	}
-	if !r.Wait {
-		h, _, err := s.tryAcquire(ctx, r)
-		return h, err
-	}
-	id := r.ID()
-	notified := s.subscription.register(id)
-	defer s.subscription.unregister(id, notified)
-	h, retryIn, err := s.tryAcquire(ctx, r)
-	for errors.Is(err, driver.ErrHeld) {
-		if err := s.subscription.start(); err != nil {
-			return nil, err
-		}
-		held, polled := err, false
-		select {
-		case token := <-notified:
-			if token == h.Token {
-				return h, nil
-			}
-		case <-time.After(retryIn):
-			polled = true
-		case <-ctx.Done():
-			return nil, held
-		}
-		h, retryIn, err = s.tryAcquire(ctx, r)
-		if err != nil && ctx.Err() != nil {
-			return nil, held
-		}
-		if err == nil && polled && s.cluster {
-			s.subscription.reconnect() // the notification may have been lost, so try another node
-		}
-	}
-	return h, err
-}
-
-// tryAcquire runs the acquire script once. For a waiter, it returns ErrHeld together with the hold that a
-// notification would grant and the time after which to call it again.
-func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Hold, retryIn time.Duration, _ error) {
-	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
-	switch reply := s.run(ctx, acquireScript, s.acquireCommand(r))[0].(type) {
-	case int64:
-		if reply == 0 {
-			return nil, 0, driver.ErrLimitChanged
-		}
-		h.Token = uint64(reply)
-		return h, 0, nil
-	case []any:
-		fields := toStrings(reply)
-		held := driver.HeldError(fields[0])
-		if !r.Wait {
-			return nil, 0, held
-		}
-		h.Token, retryIn = uint64(parseInt(fields[1])), min(parseMillis(fields[2]), r.TTL/3)
-		if s.cluster {
-			retryIn = min(retryIn, clusterPollInterval)
-		}
-		return h, retryIn, held
-	case error:
-		return nil, 0, reply
-	default:
-		return nil, 0, fmt.Errorf("unexpected reply %v", reply)
-	}
-}
-
-func (s *Store) acquireCommand(r *driver.Request) []string {
-	limit, channel := max(r.Limit, 1), noChannel
-	if r.Limit < 0 {
-		limit = sharedLimit
-	}
-	if r.Wait {
-		channel = s.subscription.channel
-	}
-	return acquireScript.command(r.Name,
-		r.Owner, strconv.Itoa(limit), formatMillis(r.TTL), channel, strconv.FormatBool(r.Detached), r.Label)
-}
+// gateFor returns the gate for the requests that concern the named lock.
+func (s *Store) gateFor(name string) *driver.Gate { return s.gates[int(tagOf(name))%len(s.gates)] }
 
 // Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	if r, ok := s.client.(*redialer); ok {
+		// This may be the hedge of a renewal whose connection is dead. A gate could not tell which one that is.
+		r.check(driver.HedgeDelay(holds[0].TTL))
+	}
+	if !s.cluster {
+		return s.renew(ctx, s.gates[0], holds)
+	}
+	// In a single pipeline, one unreachable shard would hold up the renewals on all the others.
+	return renewal.InGroups(ctx, holds, func(i int) *driver.Gate { return s.gateFor(holds[i].Name) }, s.renew)
+}
+
+// renew renews holds in one pipeline.
+func (s *Store) renew(ctx context.Context, gate *driver.Gate, holds []*driver.Hold) []error {
 	commands := make([][]string, len(holds))
 	for i, h := range holds {
 		commands[i] = renewScript.command(h.Name, h.Owner, strconv.FormatUint(h.Token, 10), formatMillis(h.TTL))
 	}
-	errs := make([]error, len(holds))
-	if s.cluster {
-		// In a single pipeline, one unreachable shard would make the renewals on all the others time out.
-		var wg sync.WaitGroup
-		for i, command := range commands {
-			wg.Go(func() { errs[i] = holdError(s.run(ctx, renewScript, command)[0]) })
-		}
-		wg.Wait()
-		return errs
+	var replies []any
+	err := gate.Renew(ctx, holds[0].TTL, func(ctx context.Context) error {
+		replies = s.run(ctx, renewScript, commands...)
+		return firstError(replies...)
+	})
+	if replies == nil {
+		replies = failAll(commands, err)
 	}
-	for i, reply := range s.run(ctx, renewScript, commands...) {
+	errs := make([]error, len(holds))
+	for i, reply := range replies {
 		errs[i] = holdError(reply)
 	}
 	return errs
@@ -179,7 +127,9 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	if delay > 0 {
 		command = append(command, formatMillis(delay), driver.NewRetiredOwner())
 	}
-	return holdError(s.run(ctx, releaseScript, command)[0])
+	return s.gateFor(h.Name).Release(ctx, func(ctx context.Context) error {
+		return holdError(s.run(ctx, releaseScript, command)[0])
+	})
 }
 
 // Break implements [driver.Store].
@@ -210,6 +160,9 @@ func (s *Store) Close() error {
 	go func() {
 		s.subscription.close()
 		s.client.Close()
+		if s.onClose != nil {
+			s.onClose()
+		}
 		close(closed)
 	}()
 	select {

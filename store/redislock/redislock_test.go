@@ -3,13 +3,47 @@
 package redislock_test
 
 import (
+	"crypto/rand"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 )
+
+// newLogin returns a function for [drivertest.Server.NewLogin] that creates the same user on all the given servers.
+func newLogin(t *testing.T, url string, servers ...*redistest.Server) func() drivertest.Login {
+	dir := t.TempDir()
+	onAll := func(args ...string) {
+		for _, s := range servers {
+			if _, err := s.Do(args...); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	return func() drivertest.Login {
+		user := rand.Text()
+		file := filepath.Join(dir, user)
+		store := func(password string) {
+			if err := os.WriteFile(file, []byte(password), 0o600); err != nil {
+				t.Error(err)
+			}
+		}
+		onAll("ACL", "SETUSER", user, "on", ">old", "~*", "&*", "+@all")
+		store("old")
+		return drivertest.Login{
+			URL: strings.Replace(url, "//", "//"+user+"@", 1) + "?password_file=" + file,
+			Rotate: func() {
+				onAll("ACL", "SETUSER", user, "resetpass", ">new")
+				onAll("CLIENT", "KILL", "USER", user)
+			},
+			Update: func() { store("new") },
+		}
+	}
+}
 
 func TestConformance(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
@@ -23,19 +57,26 @@ func TestConformance(t *testing.T) {
 				t.Error(err)
 			}
 		},
+		Reroute:  drivertest.ReplaceAddrs(asDocumentedUser(s.URL()+"/3"), s.Addr()),
+		NewLogin: newLogin(t, s.URL()+"/3", s),
+		Crowds:   true,
 	})
 }
 
 func TestConformanceCluster(t *testing.T) {
 	c := started[*redistest.Cluster](t)(redistest.StartCluster(false, documentedUser...))
-	drivertest.Run(t, drivertest.Server{URL: asDocumentedUser(c.URL())})
+	drivertest.Run(t, drivertest.Server{URL: asDocumentedUser(c.URL()), NewLogin: newLogin(t, c.URL(), c.Primaries...)})
 }
 
 func TestConformanceSentinel(t *testing.T) {
-	s := started[*redistest.Server](t)(redistest.StartSentinel(nil, startServer(t)))
-	drivertest.Run(t, drivertest.Server{URL: "redis+sentinel://" + s.Addr() + "/main/5"})
+	primary := startServer(t)
+	s := started[*redistest.Server](t)(redistest.StartSentinel(nil, primary))
+	url := "redis+sentinel://" + s.Addr() + "/main/5"
+	drivertest.Run(t, drivertest.Server{URL: url, NewLogin: newLogin(t, url, primary)})
 }
 
 func TestConformanceGoRedis(t *testing.T) {
-	drivertest.Run(t, drivertest.Server{URL: goRedis + startServer(t).URL()})
+	s := startServer(t)
+	url := goRedis + s.URL()
+	drivertest.Run(t, drivertest.Server{URL: url, Reroute: drivertest.ReplaceAddrs(url, s.Addr())})
 }

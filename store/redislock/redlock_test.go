@@ -26,7 +26,13 @@ func startRedlock(t *testing.T, n int) (servers []*redistest.Server, url string)
 func TestConformanceRedlock(t *testing.T) {
 	servers, url := startRedlock(t, 3)
 	servers[0].Pause()
-	drivertest.Run(t, drivertest.Server{URL: url, Pause: servers[1].Pause})
+	drivertest.Run(t, drivertest.Server{
+		URL:      url,
+		Pause:    servers[1].Pause,
+		Reroute:  drivertest.ReplaceAddrs(url, servers[1].Addr(), servers[2].Addr()),
+		NewLogin: newLogin(t, url, servers[1:]...),
+		Crowds:   true,
+	})
 }
 
 // Members restart without their data, a minority at a time.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,13 +14,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// run sends commands created by sc.command and returns one reply for each.
+// run sends commands created by sc.command and returns one reply for each. The caller must have passed a gate.
 func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any {
-	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > driver.RequestTimeout {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, driver.RequestTimeout)
-		defer cancel()
-	}
 	replies := s.do(ctx, s.client, sc.numKeys, commands...)
 
 	// retry resends, in one pipeline, the commands that the server rejected with the given error code.
@@ -28,7 +24,8 @@ func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any
 		var rewritten [][]string
 		for i, reply := range replies {
 			if hasCode(reply, code) {
-				indexes, rewritten = append(indexes, i), append(rewritten, rewrite(commands[i]))
+				indexes = append(indexes, i)
+				rewritten = append(rewritten, rewrite(commands[i]))
 			}
 		}
 		if indexes != nil {
@@ -50,28 +47,13 @@ func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any
 	return replies
 }
 
-// do is like c.Do, but returns as soon as ctx is done and classifies the errors.
+// do is like c.Do, but classifies the errors.
 func (s *Store) do(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
-	var replies []any
-	if s.connected != nil && s.connected.Load() {
-		replies = c.Do(ctx, numKeys, commands...)
-	} else {
-		done := make(chan []any, 1)
-		go func() { done <- c.Do(ctx, numKeys, commands...) }()
-		select {
-		case replies = <-done:
-		case <-ctx.Done():
-			replies = slices.Repeat([]any{unavailable(ctx.Err())}, len(commands))
-		}
-	}
-	connected := true
+	replies := c.Do(ctx, numKeys, commands...)
 	for i, reply := range replies {
 		if err, ok := reply.(error); ok {
-			replies[i], connected = classify(err), false
+			replies[i] = classify(err)
 		}
-	}
-	if s.connected != nil {
-		s.connected.Store(connected)
 	}
 	if slices.ContainsFunc(replies, isDemoted) {
 		s.subscription.reconnect()
@@ -79,12 +61,28 @@ func (s *Store) do(ctx context.Context, c Client, numKeys int, commands ...[]str
 	return replies
 }
 
-// doWithTimeout calls do with the request timeout.
-func (s *Store) doWithTimeout(ctx context.Context, c Client, numKeys int, commands ...[]string) []any {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	return s.do(ctx, c, numKeys, commands...)
+// query calls do for commands that concern no particular lock, within the request timeout. It returns the first error
+// among the replies. The replies are nil only if the request was not admitted.
+func (s *Store) query(ctx context.Context, c Client, numKeys int, commands ...[]string) (replies []any, err error) {
+	// Any gate will do. A random one keeps a listing from depending on the load of one Cluster shard.
+	err = s.gates[rand.N(len(s.gates))].Do(ctx, func(ctx context.Context) error {
+		replies = s.do(ctx, c, numKeys, commands...)
+		return firstError(replies...)
+	})
+	return replies, err
 }
+
+func firstError(replies ...any) error {
+	for _, reply := range replies {
+		if err, ok := reply.(error); ok {
+			return err
+		}
+	}
+	return nil
+}
+
+// failAll returns err as the reply to each command.
+func failAll(commands [][]string, err error) []any { return slices.Repeat([]any{err}, len(commands)) }
 
 // hasCode reports whether reply is an error with the given Redis error code. The code is not always a prefix: Redis
 // 6.2 wraps errors raised inside a script.
@@ -98,18 +96,31 @@ func isDemoted(reply any) bool {
 	return hasCode(reply, "READONLY") || hasCode(reply, "MASTERDOWN") || hasCode(reply, "NOREPLICAS")
 }
 
-var temporaryError = regexp.MustCompile(`\b(READONLY|MASTERDOWN|NOREPLICAS|LOADING|CLUSTERDOWN|TRYAGAIN|MOVED|ASK|` +
-	`BUSY|OOM|MISCONF|max number of clients|non local key|cluster is down)\b`)
-
-// classify wraps temporary server errors in ErrUnavailable.
-func classify(err error) error {
-	if errors.Is(err, driver.ErrUnavailable) || !temporaryError.MatchString(err.Error()) {
-		return err
-	}
-	return unavailable(err)
+// errorClasses maps the error replies that may go away by themselves to the driver's errors. The phrases are for
+// replies without a code of their own, such as those that a script raises.
+var errorClasses = []struct {
+	pattern *regexp.Regexp
+	class   error
+}{
+	{regexp.MustCompile(`\b(WRONGPASS|NOAUTH|NOPERM|ACL failure|No permissions|user executing the script|` +
+		`invalid password|without any password configured)\b`), driver.ErrDenied},
+	{regexp.MustCompile(`\b(OOM|NOREPLICAS|max number of clients)\b`), driver.ErrRefused},
+	{regexp.MustCompile(`\b(READONLY|MASTERDOWN|LOADING|CLUSTERDOWN|TRYAGAIN|MOVED|ASK|BUSY|MISCONF|` +
+		`non local key|cluster is down)\b`), driver.ErrUnavailable},
 }
 
-func unavailable(err error) error { return fmt.Errorf("%w: %w", driver.ErrUnavailable, err) }
+// classify wraps an error reply in its class, if it has one. It leaves nil and network errors unchanged.
+func classify(err error) error {
+	if err == nil || errors.Is(err, driver.ErrUnavailable) {
+		return err
+	}
+	for _, c := range errorClasses {
+		if c.pattern.MatchString(err.Error()) {
+			return fmt.Errorf("%w: %w", c.class, err)
+		}
+	}
+	return err
+}
 
 // toStrings returns the elements of an array reply as strings.
 func toStrings(reply any) []string {

@@ -56,11 +56,15 @@ func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Ent
 					calls = append(calls, []string{"EVAL", headLua, "1", key, strconv.Itoa(once.HeadSize - 1)})
 				}
 			}
-			for i, reply := range r.store.doWithTimeout(ctx, r.store.client, 1, calls...) {
-				if err, ok := reply.(error); ok {
-					yield(once.Entry{}, err)
-					return
-				}
+			if calls == nil {
+				continue
+			}
+			replies, err := r.store.query(ctx, r.store.client, 1, calls...)
+			if err != nil {
+				yield(once.Entry{}, err)
+				return
+			}
+			for i, reply := range replies {
 				fields := toStrings(reply)
 				e := once.Entry{Key: calls[i][3][len(resultPrefix):], Head: fields[0], ExpiresIn: parseMillis(fields[1])}
 				if e.Head != "" && !yield(e, nil) { // an empty head means that the key has just expired

@@ -32,6 +32,7 @@ var (
 const (
 	keysPerLock = 4 // described in lua/queue.lua
 	firstKey    = 3 // index of the first key in an EVAL or EVALSHA command
+	numTags     = 256
 )
 
 // A script is a Lua script that operates on one lock.
@@ -46,11 +47,13 @@ func newScript(source string, numKeys int) *script {
 	return &script{source: source, sha: hex.EncodeToString(sum[:]), numKeys: numKeys}
 }
 
-// command returns the EVALSHA command that runs s on the named lock. Locks are spread over 256 hash tags, each with
-// one token counter, so that a lock and its counter are in the same Cluster slot.
+// tagOf returns the hash tag of a lock. Each tag has one token counter, so that a lock and its counter are in the same
+// Cluster slot.
+func tagOf(name string) byte { return byte(crc32.ChecksumIEEE([]byte(name))) }
+
+// command returns the EVALSHA command that runs s on the named lock.
 func (s *script) command(name string, args ...string) []string {
-	hash := crc32.ChecksumIEEE([]byte(name))
-	tag := "holdfast:{" + hex.EncodeToString([]byte{byte(hash)}) + "}:"
+	tag := "holdfast:{" + hex.EncodeToString([]byte{tagOf(name)}) + "}:"
 	command := make([]string, 0, firstKey+s.numKeys+len(args))
 	command = append(command, "EVALSHA", s.sha, strconv.Itoa(s.numKeys),
 		tag+"lock:"+name, tag+"queue:"+name, tag+"expiries:"+name, tag+"entries:"+name)

@@ -81,7 +81,7 @@ func watchSentinels(ctx context.Context, cfg *config) (*sentinelWatcher, error) 
 			return w, nil
 		case <-ctx.Done():
 			w.close()
-			return nil, unavailable(ctx.Err())
+			return nil, driver.Classify(ctx.Err())
 		}
 	}
 	if responses == 0 {

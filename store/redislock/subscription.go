@@ -70,11 +70,17 @@ func (s *subscription) run() {
 		s.mu.Unlock()
 		err := s.client.Subscribe(ctx, s.channel, func() { s.setResult(nil) }, s.deliver)
 		cancel()
-		if err != nil && !errors.Is(classify(err), driver.ErrUnavailable) {
-			s.setResult(fmt.Errorf("subscribe to %s: %w", s.channel, err))
+		if isRejection(err) {
+			s.setResult(fmt.Errorf("subscribe to %s: %w", s.channel, classify(err)))
 		}
 		driver.SleepJitter(s.ctx, 100*time.Millisecond)
 	}
+}
+
+// isRejection reports whether the result of Subscribe is more than a passing failure.
+func isRejection(err error) bool {
+	err = classify(err)
+	return err != nil && (errors.Is(err, driver.ErrDenied) || !errors.Is(err, driver.ErrUnavailable))
 }
 
 // setResult records the result of subscribing and wakes all waiters, because they may have missed a notification.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -39,6 +40,7 @@ func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 	if _, ok := c.UniversalClient.(*redis.Ring); ok {
 		return slices.Repeat([]any{errRing}, len(commands))
 	}
+	c = c.waitingUntilDeadline(ctx)
 	cmds := make([]noRetryCmd, len(commands))
 	for i, command := range commands {
 		args := make([]any, len(command))
@@ -59,19 +61,39 @@ func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 	replies := make([]any, len(cmds))
 	for i, cmd := range cmds {
 		value, err := cmd.Result()
-		if replies[i] = value; err != nil && !errors.Is(err, redis.Nil) {
+		replies[i] = value
+		if err != nil && !errors.Is(err, redis.Nil) {
 			replies[i] = wrapNetworkError(err)
 		}
 	}
 	return replies
 }
 
-// wrapNetworkError wraps err in ErrUnavailable unless it is an error reply from the server.
+// waitingUntilDeadline returns a client with the same pool whose read timeout does not precede the deadline of ctx.
+// A renewal's deadline is that of its lease, and a late confirmation still counts.
+func (c client) waitingUntilDeadline(ctx context.Context) client {
+	single, isSingle := c.UniversalClient.(*redis.Client)
+	deadline, hasDeadline := ctx.Deadline()
+	if !isSingle || !hasDeadline || time.Until(deadline) <= max(single.Options().ReadTimeout, driver.RequestTimeout) {
+		return c
+	}
+	return client{single.WithTimeout(time.Until(deadline))}
+}
+
+// PoolSize returns the number of connections for requests, or 0 if that is unknown.
+func (c client) PoolSize() int {
+	if single, ok := c.UniversalClient.(*redis.Client); ok {
+		return single.Options().PoolSize
+	}
+	return 0
+}
+
+// wrapNetworkError classifies err unless it is an error reply from the server.
 func wrapNetworkError(err error) error {
 	if e := redis.Error(nil); errors.As(err, &e) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	return driver.Classify(err)
 }
 
 func (c client) Subscribe(ctx context.Context, channel string, ready func(), message func(string)) error {

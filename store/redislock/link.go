@@ -1,0 +1,162 @@
+package redislock
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// A link is one rueidis client together with its connections, which rueidis does not expose.
+type link struct {
+	rueidisClient
+	cluster bool
+	prompt  Client // the same client, for calls that rueidis might block
+
+	// stalled reports that the latest call ended without a reply. Such calls stay in rueidis's queue, and once that is
+	// full, rueidis blocks regardless of the context.
+	stalled atomic.Bool
+
+	ctx    context.Context // canceled when the link is retired
+	cancel context.CancelFunc
+	users  int // calls in flight; guarded by redialer.mu
+
+	mu    sync.Mutex
+	conns []*watchedConn
+}
+
+// dialLink connects to addrs, allowing timeout for each connection and again for its handshake. The link reports to r
+// what happens to its connections.
+func dialLink(ctx context.Context, r *redialer, addrs []string, timeout time.Duration) (*link, error) {
+	l := new(link)
+	l.ctx, l.cancel = context.WithCancel(r.ctx)
+	options := r.cfg.clientOptions(addrs, r.cfg.login)
+	options.SelectDB = r.cfg.db
+	options.Dialer.Timeout = timeout
+	options.ConnWriteTimeout = max(r.cfg.socketTimeout, driver.ConnectTimeout) // the redialer reacts sooner
+	options.DialCtxFn = func(_ context.Context, addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(l.ctx, timeout)
+		defer cancel()
+		conn, err := r.dialServer(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		return l.watch(conn, r)
+	}
+	c, err := newRueidis(ctx, &options)
+	if err != nil {
+		l.closeConns()
+		return nil, err
+	}
+	l.rueidisClient = rueidisClient{Client: c}
+	l.cluster = c.Mode() == rueidis.ClientModeCluster
+	l.prompt = newPromptClient(l.rueidisClient, l.cluster)
+	return l, nil
+}
+
+func (l *link) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
+	var replies []any
+	if l.cluster || l.stalled.Load() { // a Cluster client may have to dial a node first
+		replies = l.prompt.Do(ctx, numKeys, commands...)
+	} else {
+		replies = l.send(ctx, numKeys, commands...) // saves a goroutine
+	}
+	l.stalled.Store(ctx.Err() != nil)
+	return replies
+}
+
+// watch adds a connection to the link.
+func (l *link) watch(conn net.Conn, r *redialer) (net.Conn, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.ctx.Err(); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	c := &watchedConn{Conn: conn, link: l, redialer: r}
+	l.conns = append(l.conns, c)
+	return c, nil
+}
+
+func (l *link) forget(c *watchedConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conns = slices.DeleteFunc(l.conns, func(other *watchedConn) bool { return other == c })
+}
+
+// suspect marks the connections that have owed a reply since the given instant. It reports whether any connection is
+// marked, by this call or an earlier one. A connection loses its mark when it receives data.
+func (l *link) suspect(since driver.Instant) (suspected bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.conns {
+		if asked := c.askedAt.Load(); asked != 0 && driver.Instant(asked) <= since {
+			c.suspected.Store(true)
+		}
+		suspected = suspected || c.suspected.Load()
+	}
+	return suspected
+}
+
+// closeConns closes the link's connections and prevents new ones.
+func (l *link) closeConns() {
+	l.cancel()
+	l.mu.Lock()
+	conns := slices.Clone(l.conns)
+	l.mu.Unlock()
+	for _, c := range conns {
+		_ = c.Conn.Close()
+	}
+}
+
+// Close closes the connections first, because rueidis would wait for a server that may be unresponsive.
+func (l *link) Close() {
+	l.closeConns()
+	l.Client.Close()
+}
+
+// A watchedConn records how long it has been waiting for the server. Because rueidis pings an idle connection every
+// second, that covers a connection without requests too.
+type watchedConn struct {
+	net.Conn
+	link     *link
+	redialer *redialer
+
+	established atomic.Bool  // the server has responded; until then, the dial timeout applies
+	askedAt     atomic.Int64 // the Instant of the first write since the last read, or 0
+	suspected   atomic.Bool
+}
+
+func (c *watchedConn) Write(p []byte) (int, error) {
+	if c.established.Load() && c.askedAt.Load() == 0 {
+		c.askedAt.Store(int64(driver.Now()))
+	}
+	return c.Conn.Write(p)
+}
+
+func (c *watchedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n == 0 {
+		return n, err
+	}
+	c.established.Store(true)
+	c.askedAt.Store(0)
+	wasSuspected := c.suspected.Swap(false)
+	if wasSuspected {
+		c.redialer.connRecovered()
+	}
+	return n, err
+}
+
+func (c *watchedConn) Close() error {
+	c.link.forget(c)
+	c.redialer.connClosed(c.link)
+	return c.Conn.Close()
+}

@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -20,15 +19,7 @@ const maxBackoff = 64 * time.Millisecond
 // The returned hold has a different owner from r. A failed call cleans up after itself, and repeating a successful
 // call competes with the first hold instead of returning it.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	switch {
-	case r.Detached:
-		return nil, errNoDetach
-	case r.Limit > 1:
-		return nil, fmt.Errorf("%w: a quorum has no semaphores", driver.ErrUnsupported)
-	case r.Limit < 0 && !s.info.Shared:
-		return nil, fmt.Errorf("%w: a member of the quorum has no shared locks", driver.ErrUnsupported)
-	}
-	if err := s.info.CheckTTL(r.TTL); err != nil {
+	if err := s.info.Check(r); err != nil {
 		return nil, err
 	}
 	var h *hold
@@ -46,8 +37,6 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 
 // collect requests the missing parts of h. It skips suspected members unless their votes are needed.
 func (s *Store) collect(ctx context.Context, h *hold) votes {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
 	v := s.vote(ctx, votes.acquired, func(ctx context.Context, m *member) error {
 		if h.grantFrom(m) == nil && !m.shouldTry() {
 			return errSkipped
@@ -70,7 +59,8 @@ func (s *Store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter in
 	if v.acquired() == nil && v[v.arbiter()] != nil && !r.Exclusive() {
 		// The arbiter may instead have a writer waiting for other readers, and overtaking it could starve it.
 		_ = s.release(ctx, h)
-		if !s.isFree(ctx, r) {
+		free := s.probeExclusively(ctx, r)
+		if !free {
 			return nil, v.arbiter(), v[v.arbiter()]
 		}
 		h = newHold(s.ctx, r, len(s.members))
@@ -83,18 +73,22 @@ func (s *Store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter in
 	return h, v.arbiter(), nil
 }
 
-// isFree reports whether the lock has no holders, by briefly acquiring it exclusively.
-func (s *Store) isFree(ctx context.Context, r *driver.Request) bool {
+// probeExclusively reports whether the lock has no holders, by briefly acquiring it exclusively.
+func (s *Store) probeExclusively(ctx context.Context, r *driver.Request) bool {
 	exclusive := *r
-	exclusive.Limit = 1
+	exclusive.Limit = driver.ExclusiveLimit
 	h, _, err := s.try(ctx, &exclusive)
-	return err == nil && s.release(ctx, h) == nil
+	if err != nil {
+		return false
+	}
+	return s.release(ctx, h) == nil
 }
 
 // wait blocks until it has a majority, ctx is done, or a majority is unavailable.
 func (s *Store) wait(ctx context.Context, r *driver.Request) (*hold, error) {
 	var held error
-	for h := newHold(s.ctx, r, len(s.members)); ; {
+	h := newHold(s.ctx, r, len(s.members))
+	for {
 		arbiter, err := s.claim(ctx, h)
 		if err == nil {
 			return h, nil
@@ -128,11 +122,16 @@ func (s *Store) claim(ctx context.Context, h *hold) (arbiter int, _ error) {
 			}
 			return arbiter, err
 		}
-		if arbiter, held = v.arbiter(), err; v[arbiter] != nil {
+		arbiter = v.arbiter()
+		if v[arbiter] != nil {
 			return arbiter, v[arbiter]
 		}
-		if err == nil || backoff > maxBackoff || !driver.SleepJitter(ctx, backoff) {
+		if err == nil || backoff > maxBackoff {
 			return arbiter, err
+		}
+		held = err
+		if !driver.SleepJitter(ctx, backoff) {
+			return arbiter, held
 		}
 	}
 }

@@ -28,7 +28,8 @@ const (
 // remote simulates a server behind a network with a round trip of 10 to 20 ms. It keeps its data during outages.
 type remote struct {
 	driver.Store
-	state atomic.Int32
+	state      atomic.Int32
+	extraDelay atomic.Int64 // a time.Duration, for each message
 }
 
 func newRemotes() []*remote {
@@ -40,6 +41,10 @@ func (r *remote) transmit(ctx context.Context) bool {
 	if r.state.Load() == unresponsive {
 		driver.SleepJitter(ctx, 2*driver.RequestTimeout)
 		return false
+	}
+	select {
+	case <-time.After(time.Duration(r.extraDelay.Load())):
+	case <-ctx.Done():
 	}
 	return driver.SleepJitter(ctx, 10*time.Millisecond) && r.state.Load() == up
 }
@@ -254,5 +259,116 @@ func TestRepairDoesNotReviveExpiredHold(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
+	})
+}
+
+func TestLateConfirmationsKeepLock(t *testing.T) {
+	for _, down := range []int32{up, unresponsive} {
+		synctest.Test(t, func(t *testing.T) {
+			members := newRemotes()
+			lease := acquire(t, connect(t, members))
+			defer lease.Release()
+			for _, m := range members {
+				m.extraDelay.Store(int64(4 * time.Second))
+			}
+			members[0].state.Store(down)
+			time.Sleep(5 * driver.DefaultTTL)
+			if !lease.Valid() {
+				t.Error("the lock was lost at a round trip of 8s")
+			}
+		})
+	}
+}
+
+func TestHoldWithoutMajorityDoesNotDelayItsBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		s := connect(t, members).Store()
+		plant(t, members[2], time.Hour) // leaves "job" with a bare majority
+		var holds []*driver.Hold
+		for _, name := range []string{"job", "other"} {
+			h, err := s.Acquire(t.Context(), &driver.Request{Name: name, TTL: time.Minute, Limit: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			holds = append(holds, h)
+		}
+		members[0].state.Store(unresponsive)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		start := time.Now()
+		errs := s.Renew(ctx, holds)
+		if elapsed := time.Since(start); errs[0] == nil || errs[1] != nil || elapsed > time.Second {
+			t.Errorf("Renew = %v after %v, want a prompt confirmation of the second hold", errs, elapsed)
+		}
+	})
+}
+
+func TestFailedAcquiresLeaveFewGoroutines(t *testing.T) {
+	for _, state := range []int32{refusing, unresponsive} {
+		synctest.Test(t, func(t *testing.T) {
+			members := newRemotes()
+			c := connect(t, members)
+			for _, m := range members {
+				m.state.Store(state)
+			}
+			before := runtime.NumGoroutine()
+			var wg sync.WaitGroup
+			for i := range 200 {
+				wg.Go(func() {
+					for j := range 20 {
+						ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+						_, _ = c.TryAcquire(ctx, fmt.Sprint(i, "/", j))
+						cancel()
+					}
+				})
+			}
+			wg.Wait()
+			synctest.Wait()
+			if n := runtime.NumGoroutine() - before; n > 100 {
+				t.Errorf("%d more goroutines than before", n)
+			}
+		})
+	}
+}
+
+func TestRepairsOnSilentMemberAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		c := connect(t, members)
+		members[2].state.Store(unresponsive)
+		before := runtime.NumGoroutine()
+		for i := range 1000 {
+			lease, err := c.TryAcquire(t.Context(), fmt.Sprint(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer lease.Release()
+		}
+		for range 30 {
+			time.Sleep(time.Second)
+			if n := runtime.NumGoroutine() - before; n > 120 {
+				t.Fatalf("%d more goroutines than before", n)
+			}
+		}
+	})
+}
+
+func TestImpatientCallerDoesNotSidelineMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		c := connect(t, members)
+		members[2].extraDelay.Store(int64(30 * time.Millisecond))
+		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Millisecond)
+		defer cancel()
+		if lease, err := c.TryAcquire(ctx, "impatient"); err == nil {
+			defer lease.Release()
+		}
+		time.Sleep(100 * time.Millisecond)
+		defer acquire(t, c).Release()
+		for range members[2].List(t.Context(), "job", true) {
+			return
+		}
+		t.Error("the lock was not requested from the slowest member")
 	})
 }

@@ -27,10 +27,13 @@ type hold struct {
 
 // A part is the state of a hold on one member.
 type part struct {
-	grant     *driver.Hold // nil unless the member has granted the lock
-	inFlight  bool         // an Acquire is in progress
-	uncertain bool         // a failed Acquire may have left a hold or queue entry
-	owner     string       // replaces the hold's owner after a discard
+	grant    *driver.Hold // nil unless the member has granted the lock
+	inFlight bool         // an Acquire is in progress
+	owner    string       // replaces the hold's owner after a discard
+
+	// The latest Acquire that may have left a hold or queue entry although it failed, and its error.
+	failed  *driver.Request
+	failure error
 }
 
 func newHold(ctx context.Context, r *driver.Request, members int) *hold {
@@ -48,43 +51,62 @@ func holdOf(grant *driver.Hold) *hold {
 	return nil
 }
 
-// requestFor returns the request to send to m. The caller must hold h.mu.
-func (h *hold) requestFor(m *member, wait bool) driver.Request {
-	r := h.request
-	r.Owner, r.Wait = cmp.Or(h.parts[m.index].owner, r.Owner), wait
-	return r
-}
-
 // acquirePart requests the lock from m, unless m has granted it or a request is in flight.
 func (h *hold) acquirePart(ctx context.Context, m *member, wait bool) error {
+	r, err := h.beginRequest(m, wait)
+	if r == nil {
+		return err
+	}
+	grant, err := m.Acquire(ctx, r)
+	h.endRequest(m, r, grant, err)
+	return err
+}
+
+// beginRequest returns the request to send to m. If none is to be sent, it returns m's vote instead.
+func (h *hold) beginRequest(m *member, wait bool) (_ *driver.Request, vote error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := &h.parts[m.index]
 	switch {
 	case h.ended || p.inFlight:
-		return errPending
+		return nil, errPending
 	case p.grant != nil:
-		return nil
+		return nil, nil
 	}
-	r := h.requestFor(m, wait)
 	p.inFlight = true
-	h.mu.Unlock()
-	grant, err := m.Acquire(ctx, &r)
-	h.mu.Lock()
-	p.inFlight = false
+	r := h.request
+	r.Owner = cmp.Or(p.owner, r.Owner)
+	r.Wait = wait
+	return &r, nil
+}
 
+// endRequest records the result of sending r to m, and cleans up what the hold cannot use.
+func (h *hold) endRequest(m *member, r *driver.Request, grant *driver.Hold, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := &h.parts[m.index]
+	p.inFlight = false
 	switch {
 	case err == nil && !h.ended && driver.Now() < h.expiry:
 		p.grant = grant
+		p.failed = nil // the owner is the same, so the release of the grant covers it
 	case grant != nil:
 		h.discard(m, grant)
-	case wait || !errors.Is(err, driver.ErrHeld):
-		p.uncertain = true
+	case r.Wait || !errors.Is(err, driver.ErrHeld):
+		p.failed = r
+		p.failure = err
 	}
-	if h.ended && p.uncertain {
-		h.discard(m, &driver.Hold{Request: r})
+	if h.ended {
+		h.abandonFailed(m)
 	}
-	return err
+}
+
+// abandonFailed cleans up after a failed request to m, if there was one. The caller must hold h.mu.
+func (h *hold) abandonFailed(m *member) {
+	if p := &h.parts[m.index]; p.failed != nil {
+		m.releaser.Abandon(p.failed, nil, p.failure)
+		p.failed = nil
+	}
 }
 
 // discard releases a part in the background. Any later request to m uses an owner that the release cannot affect.
@@ -149,19 +171,28 @@ func (h *hold) repair(m *member) {
 	if p := h.parts[m.index]; p.grant != nil || p.inFlight || remaining <= 0 {
 		return
 	}
+	if m.suspected() && m.repairs.Load() >= maxSuspectedRepairs {
+		return
+	}
+	m.repairs.Add(1)
 	m.calls.Go(func() {
-		ctx, cancel := context.WithTimeout(h.ctx, remaining)
+		defer m.repairs.Add(-1)
+		ctx, cancel := driver.WithTimeout(h.ctx, remaining)
 		defer cancel()
-		_ = h.acquirePart(ctx, m, true) // the next renewal tries again
+		err := h.acquirePart(ctx, m, true) // after a failure, the next renewal tries again
+		if wasSent(err) {
+			m.recordResult(ctx, err)
+		}
 	})
 }
 
-// end stops further requests and cleans up uncertain parts. It returns the grants that the caller must release, by
+// end stops further requests and cleans up after the failed ones. It returns the grants that the caller must release, by
 // member index, and reports whether this is the first call. Requests in flight clean up after themselves.
 func (h *hold) end(members []*member) (grants []*driver.Hold, first bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	first, h.ended = !h.ended, true
+	first = !h.ended
+	h.ended = true
 	h.cancel()
 	grants = make([]*driver.Hold, len(members))
 	for i, m := range members {
@@ -169,8 +200,8 @@ func (h *hold) end(members []*member) (grants []*driver.Hold, first bool) {
 			grant := *p.grant
 			grant.TTL = h.request.TTL
 			grants[i] = &grant
-		} else if p.uncertain && !p.inFlight {
-			h.discard(m, &driver.Hold{Request: h.requestFor(m, false)})
+		} else if !p.inFlight {
+			h.abandonFailed(m)
 		}
 	}
 	return grants, first

@@ -24,19 +24,24 @@ type Store struct {
 
 	ctx    context.Context // for waits on members
 	cancel context.CancelFunc
+
+	callCtx     context.Context // for other requests, which Close allows to finish
+	cancelCalls context.CancelFunc
 }
 
 // Open calls the given functions concurrently and combines the stores as [New] does. A minority may be unavailable
 // or slow; those members are opened later, when they respond.
 func Open(ctx context.Context, open ...func(context.Context) (driver.Store, error)) (*Store, error) {
-	stores, errs := make([]driver.Store, len(open)), make([]error, len(open))
+	stores := make([]driver.Store, len(open))
+	errs := make([]error, len(open))
 	gather(ctx, len(open), func(ctx context.Context, i int) error {
 		store, err := driver.OpenLazy(ctx, open[i])
 		if err != nil {
 			errs[i] = memberError(i, err)
 			return err
 		}
-		if stores[i] = store; store.Info().Unopened {
+		stores[i] = store
+		if store.Info().Unopened {
 			return driver.ErrUnavailable
 		}
 		return nil
@@ -64,6 +69,7 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 		Shared: true, List: true, Break: true,
 	}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.callCtx, s.cancelCalls = context.WithCancel(context.Background())
 	for i, store := range stores {
 		s.members = append(s.members, newMember(store, i))
 		info := store.Info()
@@ -71,7 +77,8 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 			continue
 		}
 		shortest, longest := info.TTLRange()
-		s.info.MinTTL, s.info.MaxTTL = max(s.info.MinTTL, shortest), min(s.info.MaxTTL, longest)
+		s.info.MinTTL = max(s.info.MinTTL, shortest)
+		s.info.MaxTTL = min(s.info.MaxTTL, longest)
 		s.info.MaxRenewBatch = min(s.info.MaxRenewBatch, info.MaxRenewBatch)
 		s.info.Shared = s.info.Shared && info.Shared
 		s.info.List = s.info.List && info.List
@@ -81,7 +88,7 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 		}
 	}
 	if err := s.check(ctx); err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, errors.Join(driver.OpenError(err), s.Close())
 	}
 	return s, nil
 }
@@ -96,19 +103,21 @@ func (s *Store) check(ctx context.Context) error {
 		return fmt.Errorf("%w quorum: one member needs a TTL of at least %v, but another allows at most %v",
 			driver.ErrInvalid, s.info.MinTTL, s.info.MaxTTL)
 	}
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
-	name, ttl := "quorum/"+rand.Text(), min(max(s.info.MinTTL, 10*time.Second), s.info.MaxTTL)
+	name := "quorum/" + rand.Text()
+	ttl := min(max(s.info.MinTTL, 10*time.Second), s.info.MaxTTL)
+	requests := make([]driver.Request, len(s.members))
 	holds := make([]*driver.Hold, len(s.members))
 	errs := gather(ctx, len(s.members), func(ctx context.Context, i int) (err error) {
-		r := driver.Request{Name: name, Owner: driver.NewOwner(), Label: "quorum", TTL: ttl, Limit: driver.ExclusiveLimit}
-		if holds[i], err = s.members[i].Acquire(ctx, &r); holds[i] == nil {
-			holds[i] = &driver.Hold{Request: r}
+		requests[i] = driver.Request{
+			Name: name, Owner: driver.NewOwner(), Label: "quorum", TTL: ttl, Limit: driver.ExclusiveLimit,
 		}
+		holds[i], err = s.members[i].Acquire(ctx, &requests[i])
 		return err
 	})
-	for i, h := range holds {
-		s.members[i].releaser.Release(h, 0)
+	for i, m := range s.members {
+		m.releaser.Abandon(&requests[i], holds[i], errs[i])
 	}
 	for i, err := range errs {
 		if errors.Is(err, driver.ErrHeld) {
@@ -118,29 +127,35 @@ func (s *Store) check(ctx context.Context) error {
 			return memberError(i, err)
 		}
 	}
-	if v := votes(errs); v.count(nil) < v.majority() {
+	// Members that refuse requests for now, for example because they are full, do not prevent opening.
+	v := votes(errs)
+	if running := v.count(nil) + v.count(driver.ErrRefused) - v.count(driver.ErrDenied); running < v.majority() {
 		return v.noMajority()
 	}
 	return nil
 }
-
-var errNoDetach = fmt.Errorf("%w: a quorum has no detached holds or delayed release", driver.ErrUnsupported)
 
 // Renew implements [driver.Store]. It also starts to reacquire each hold on the members that lack it, so that holds
 // survive a rolling restart.
 func (s *Store) Renew(ctx context.Context, grants []*driver.Hold) []error {
 	sent := driver.Now()
 	all := s.broadcast(ctx, len(grants), votes.renewed, func(ctx context.Context, m *member) []error {
+		if m.Info().ConnectionBound { // canceling the request would free the lock
+			var cancel context.CancelFunc
+			ctx, cancel = driver.WithTimeout(s.callCtx, grants[0].TTL)
+			defer cancel()
+		}
 		return renewParts(ctx, m, grants)
 	})
 	errs := make([]error, len(grants))
 	for i, v := range all {
 		h := holdOf(grants[i])
 		if h == nil {
-			errs[i] = errNoDetach
+			errs[i] = driver.ErrNoDetach
 			continue
 		}
-		if errs[i] = v.renewed(); errs[i] == nil {
+		errs[i] = v.renewed()
+		if errs[i] == nil {
 			h.extend(sent, grants[i].TTL)
 		}
 		// Repair even without a majority: one member may have recovered just as another failed.
@@ -164,7 +179,9 @@ func renewParts(ctx context.Context, m *member, grants []*driver.Hold) []error {
 			if original := h.grantFrom(m); original != nil {
 				renewed := *original
 				renewed.TTL = g.TTL
-				indexes, originals, batch = append(indexes, i), append(originals, original), append(batch, &renewed)
+				indexes = append(indexes, i)
+				originals = append(originals, original)
+				batch = append(batch, &renewed)
 			}
 		}
 	}
@@ -173,7 +190,8 @@ func renewParts(ctx context.Context, m *member, grants []*driver.Hold) []error {
 	}
 	for n, err := range m.Renew(ctx, batch) {
 		i := indexes[n]
-		if errs[i] = err; errors.Is(err, driver.ErrLost) {
+		errs[i] = err
+		if errors.Is(err, driver.ErrLost) {
 			holdOf(grants[i]).lose(m, originals[n])
 		}
 	}
@@ -183,14 +201,12 @@ func renewParts(ctx context.Context, m *member, grants []*driver.Hold) []error {
 // Release implements [driver.Store]. It retries in the background on members that do not respond.
 func (s *Store) Release(ctx context.Context, grant *driver.Hold, delay time.Duration) error {
 	if delay > 0 {
-		return errNoDetach
+		return driver.ErrNoDetach
 	}
 	if h, ok := grant.State.(*hold); ok {
 		return s.release(ctx, h)
 	}
-	return s.vote(ctx, votes.released, func(ctx context.Context, m *member) error {
-		return m.Release(ctx, &driver.Hold{Request: grant.Request}, 0)
-	}).released()
+	return driver.ErrLost // no member has seen the owner of a request; see Acquire
 }
 
 // Break implements [driver.Store].
@@ -227,7 +243,10 @@ func (s *Store) Close() error {
 	s.cancel()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+	defer s.cancelCalls()
 	return errors.Join(gather(ctx, len(s.members), func(ctx context.Context, i int) error {
+		stop := context.AfterFunc(ctx, s.cancelCalls)
+		defer stop()
 		return s.members[i].shutDown(ctx)
 	})...)
 }

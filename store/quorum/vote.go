@@ -95,14 +95,21 @@ func gracePeriod(start driver.Instant) time.Duration {
 	return 200*time.Millisecond + 2*driver.Now().Sub(start)
 }
 
+// cancelGracePeriod is how long canceled calls get to return. Their errors say more than errPending does, in
+// particular whether a fallback is allowed.
+const cancelGracePeriod = 50 * time.Millisecond
+
 // vote is broadcast for a single hold.
 func (s *Store) vote(ctx context.Context, result func(votes) error, call func(context.Context, *member) error) votes {
 	return s.broadcast(ctx, 1, result, func(ctx context.Context, m *member) []error { return []error{call(ctx, m)} })[0]
 }
 
-// broadcast calls all members concurrently and returns the votes for each of n holds. The operation is decided when
-// result no longer returns ErrUnavailable for any hold. After that, broadcast waits only for members that are not
-// suspected, and suspects those that exceed the grace period. Calls still in flight continue in the background.
+// broadcast calls all members concurrently and returns the votes for each of n holds. It leaves timeouts to ctx and
+// to the members' drivers.
+//
+// A hold is decided when result no longer returns ErrUnavailable for it. Once one is, broadcast allows the remaining
+// members a grace period, and suspects those that exceed it. It does not wait for a member that is already suspected
+// unless a hold is undecided. Calls that are still in flight then continue in the background for a request timeout.
 func (s *Store) broadcast(
 	ctx context.Context, n int, result func(votes) error, call func(context.Context, *member) []error,
 ) []votes {
@@ -114,13 +121,16 @@ func (s *Store) broadcast(
 	start := driver.Now()
 	var graceEnd atomic.Int64 // an Instant
 	graceEnd.Store(int64(driver.Never))
+	callCtx, cancelCalls := context.WithCancelCause(s.callCtx)
 	for _, m := range s.members {
 		m.calls.Go(func() {
-			ctx, cancel := context.WithTimeout(m.ctx, driver.RequestTimeout)
-			defer cancel()
-			errs := call(ctx, m)
-			if i := slices.IndexFunc(errs, wasSent); i >= 0 && int64(driver.Now()) < graceEnd.Load() {
-				m.recordResult(errs[i])
+			errs := call(callCtx, m)
+			if i := slices.IndexFunc(errs, wasSent); i >= 0 {
+				// A response after the grace period does not clear the suspicion that it caused.
+				late := int64(driver.Now()) >= graceEnd.Load()
+				if !late || errors.Is(errs[i], driver.ErrUnavailable) {
+					m.recordResult(callCtx, errs[i])
+				}
 			}
 			responses <- response{m, errs}
 		})
@@ -130,32 +140,52 @@ func (s *Store) broadcast(
 	for i := range all {
 		all[i] = slices.Repeat(votes{errPending}, len(s.members))
 	}
-	undecided := func(v votes) bool { return errors.Is(result(v), driver.ErrUnavailable) }
-	var graceOver <-chan time.Time
-	for pending, anySent := slices.Clone(s.members), false; len(pending) > 0; {
+	pending := slices.Clone(s.members)
+	defer func() {
+		if len(pending) == 0 {
+			cancelCalls(nil)
+		} else {
+			time.AfterFunc(driver.RequestTimeout, func() { cancelCalls(nil) })
+		}
+	}()
+	isUndecided := func(v votes) bool { return errors.Is(result(v), driver.ErrUnavailable) }
+	isDecided := func(v votes) bool { return !isUndecided(v) }
+	isTrusted := func(m *member) bool { return !m.suspected() }
+	var graceOver, giveUp <-chan time.Time
+	done := ctx.Done()
+	anySent := false
+	for len(pending) > 0 {
 		select {
 		case r := <-responses:
 			for i, err := range r.errs {
-				all[i][r.member.index], anySent = err, anySent || wasSent(err)
+				all[i][r.member.index] = err
 			}
+			anySent = anySent || slices.ContainsFunc(r.errs, wasSent)
 			pending = slices.DeleteFunc(pending, func(m *member) bool { return m == r.member })
 		case <-graceOver:
 			for _, m := range pending {
 				m.suspect()
 			}
 			return all
-		case <-ctx.Done():
+		case <-done:
+			cancelCalls(context.Cause(ctx)) // the cause tells the members whether it was our own timeout
+			done = nil
+			giveUp = time.After(cancelGracePeriod)
+		case <-giveUp:
 			return all
 		}
-		if len(pending) > len(s.members)/2 || slices.ContainsFunc(all, undecided) {
+		if len(pending) > len(s.members)/2 || !slices.ContainsFunc(all, isDecided) {
 			continue
 		}
-		if graceOver == nil && anySent {
+		if graceOver == nil && anySent && ctx.Err() == nil {
 			grace := gracePeriod(start)
 			graceOver = time.After(grace)
 			graceEnd.Store(int64(driver.Now().Add(grace)))
+			if deadline, ok := ctx.Deadline(); ok { // return while the majority's result is still of use
+				giveUp = time.After(time.Until(deadline) / 2)
+			}
 		}
-		if !slices.ContainsFunc(pending, func(m *member) bool { return !m.suspected() }) {
+		if !slices.ContainsFunc(pending, isTrusted) && !slices.ContainsFunc(all, isUndecided) {
 			break
 		}
 	}
@@ -169,10 +199,16 @@ func gather(ctx context.Context, n int, call func(ctx context.Context, i int) er
 	defer cancel()
 	var wg sync.WaitGroup
 	var succeeded atomic.Int32
-	start, errs := driver.Now(), make([]error, n)
+	start := driver.Now()
+	errs := make([]error, n)
 	for i := range errs {
 		wg.Go(func() {
-			if errs[i] = call(ctx, i); errs[i] == nil && int(succeeded.Add(1)) == votes(errs).majority() {
+			errs[i] = call(ctx, i)
+			if errs[i] != nil {
+				return
+			}
+			count := int(succeeded.Add(1))
+			if count == votes(errs).majority() {
 				time.AfterFunc(gracePeriod(start), cancel)
 			}
 		})

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -17,28 +18,64 @@ import (
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
-var errAuth = errors.New("memcached authentication failed")
+var errAuth = fmt.Errorf("%w: memcached authentication failed", driver.ErrDenied)
 
 // tooManyConnections is what a server at its connection limit sends in place of any reply.
 const tooManyConnections = "ERROR Too many open connections"
 
-// A client adds contexts, reconnection and error classification to a gomemcache client.
+// A client adds contexts, admission, reconnection and error classification to a gomemcache client.
 type client struct {
 	pool    *memcache.Client
 	servers memcache.ServerSelector
+
+	mu     sync.Mutex
+	limits map[string]*limits // by address, so that an unresponsive server does not affect the others
 }
 
-func (c client) add(ctx context.Context, item *memcache.Item) error {
-	return c.call(ctx, func() error { return c.pool.Add(item) })
+// slotsPerServer is the number of requests in flight, each of which needs a connection.
+const slotsPerServer = 128
+
+// limits bound the load on one server.
+type limits struct {
+	gate     *driver.Gate
+	commands chan struct{} // counts the commands that have not ended, including the abandoned ones
 }
 
-func (c client) compareAndSwap(ctx context.Context, item *memcache.Item) error {
-	return c.call(ctx, func() error { return c.pool.CompareAndSwap(item) })
+func newClient(pool *memcache.Client, servers memcache.ServerSelector) *client {
+	return &client{pool: pool, servers: servers, limits: map[string]*limits{}}
 }
 
-func (c client) get(ctx context.Context, key string) (*memcache.Item, error) {
+// limitsFor returns the limits of the server that has the given key.
+func (c *client) limitsFor(key string) *limits {
+	server := ""
+	if addr, err := c.servers.PickServer(key); err == nil { // otherwise the command itself reports the error
+		server = addr.String()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.limits[server] == nil {
+		c.limits[server] = &limits{
+			gate:     driver.NewGate(slotsPerServer, c.closeIdle),
+			commands: make(chan struct{}, 2*slotsPerServer),
+		}
+	}
+	return c.limits[server]
+}
+
+// closeIdle makes later commands use new connections.
+func (c *client) closeIdle() { _ = c.pool.Close() }
+
+func (c *client) add(ctx context.Context, item *memcache.Item) error {
+	return c.call(ctx, item.Key, func() error { return c.pool.Add(item) })
+}
+
+func (c *client) compareAndSwap(ctx context.Context, item *memcache.Item) error {
+	return c.call(ctx, item.Key, func() error { return c.pool.CompareAndSwap(item) })
+}
+
+func (c *client) get(ctx context.Context, key string) (*memcache.Item, error) {
 	var item *memcache.Item
-	err := c.call(ctx, func() (err error) {
+	err := c.call(ctx, key, func() (err error) {
 		item, err = c.pool.Get(key)
 		return err
 	})
@@ -50,16 +87,23 @@ func (c client) get(ctx context.Context, key string) (*memcache.Item, error) {
 
 // call runs command, and retries it once if the server had closed the pooled connection. gomemcache does not support
 // contexts, so when ctx is done the command is left to finish or time out in the background.
-func (c client) call(ctx context.Context, command func() error) error {
+func (c *client) call(ctx context.Context, key string, command func() error) error {
 	if ctx.Err() != nil {
+		return classify(ctx.Err())
+	}
+	commands := c.limitsFor(key).commands
+	select {
+	case commands <- struct{}{}:
+	case <-ctx.Done():
 		return classify(ctx.Err())
 	}
 	done := make(chan error, 1)
 	go func() {
+		defer func() { <-commands }()
 		err := command()
 		closed := errors.Is(err, io.EOF) || socket.IsReset(err) || errors.Is(err, syscall.EPIPE)
 		if closed && ctx.Err() == nil {
-			_ = c.pool.Close() // the other idle connections are probably stale too
+			c.closeIdle() // the other idle connections are probably stale too
 			err = command()
 		}
 		done <- err
@@ -76,7 +120,7 @@ func (c client) call(ctx context.Context, command func() error) error {
 //
 // This requires the meta get command (https://docs.memcached.org/protocols/meta/), which gomemcache lacks. It is
 // needed only after a hold's TTL has been reduced, so it uses a temporary connection.
-func (c client) remainingSeconds(ctx context.Context, item *memcache.Item) (int32, error) {
+func (c *client) remainingSeconds(ctx context.Context, item *memcache.Item) (int32, error) {
 	addr, err := c.servers.PickServer(item.Key)
 	if err != nil {
 		return 0, err
@@ -122,18 +166,20 @@ func roundTrip(ctx context.Context, conn net.Conn, command string) (string, erro
 	return strings.TrimSpace(reply), err
 }
 
-// classify converts network errors and timeouts to ErrUnavailable.
+// classify converts network errors and the server's error replies to the driver's errors.
 func classify(err error) error {
 	switch {
 	case err == nil, errors.Is(err, memcache.ErrCacheMiss), errors.Is(err, memcache.ErrNotStored),
-		errors.Is(err, memcache.ErrCASConflict), errors.Is(err, memcache.ErrNoServers), errors.Is(err, errAuth):
+		errors.Is(err, memcache.ErrCASConflict), errors.Is(err, memcache.ErrNoServers), errors.Is(err, driver.ErrDenied):
 		return err
 	case strings.Contains(err.Error(), "CLIENT_ERROR unauthenticated"):
 		return fmt.Errorf("%w: the server requires a user and a password", errAuth)
 	case strings.Contains(err.Error(), tooManyConnections):
-		return fmt.Errorf("%w: memcached has reached its connection limit (--conn-limit)", driver.ErrUnavailable)
+		return fmt.Errorf("%w: memcached has reached its connection limit (--conn-limit)", driver.ErrRefused)
+	case strings.Contains(err.Error(), "SERVER_ERROR out of memory"): // with evictions disabled
+		return fmt.Errorf("%w: %w", driver.ErrRefused, err)
 	case strings.Contains(err.Error(), "unexpected response"): // the server rejected the command
 		return err
 	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, dsn.ExplainTLS(err))
+	return driver.Classify(dsn.ExplainTLS(err))
 }

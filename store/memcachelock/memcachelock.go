@@ -13,12 +13,12 @@ import (
 	"fmt"
 	"iter"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/renewal"
 )
 
 var errCASDisabled = fmt.Errorf("%w: CAS is disabled; restart memcached without -C (--disable-cas)",
@@ -28,15 +28,30 @@ var errCASDisabled = fmt.Errorf("%w: CAS is disabled; restart memcached without 
 //
 // Each lock is one item. Its value is the owner, a space and the label, and its flags record the expiration with which
 // it was last written.
-type Store struct{ client client }
+type Store struct {
+	client *client
+
+	// renewer has connections of its own, because gomemcache has one timeout for all commands, and a renewal must not
+	// end with the request timeout.
+	renewer *client
+
+	onClose func() // may be nil
+}
+
+// renewalsPerServer is how many holds of one batch are renewed at a time. gomemcache cannot pipeline writes.
+const renewalsPerServer = 16
 
 // New returns a store that uses c, which must have been created with the given servers. It does not block, and c
-// remains usable after the store is closed.
+// remains usable after the store is closed. Renewals use separate connections, which are dialed with c.DialContext.
 //
 // All programs that share locks must list the same servers in the same order. Set c.MaxIdleConns to the expected
 // number of concurrent calls, because the default of 2 makes every other call open a new connection.
 func New(c *memcache.Client, servers memcache.ServerSelector) *Store {
-	return &Store{client{c, servers}}
+	pool := memcache.NewFromSelector(servers)
+	pool.DialContext = c.DialContext
+	pool.Timeout = max(c.Timeout, driver.ConnectTimeout)
+	pool.MaxIdleConns = slotsPerServer
+	return &Store{client: newClient(c, servers), renewer: newClient(pool, servers)}
 }
 
 // Info implements [driver.Store].
@@ -52,11 +67,8 @@ func (s *Store) Info() driver.Info {
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !r.Exclusive() {
-		return nil, fmt.Errorf("%w: memcached has only exclusive locks", driver.ErrUnsupported)
-	}
 	info := s.Info()
-	if err := info.CheckTTL(r.TTL); err != nil {
+	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	if r.Wait {
@@ -66,80 +78,76 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 }
 
 func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	h := &driver.Hold{Request: *r, ValidFrom: driver.Now()}
+	h := &driver.Hold{Request: *r}
 	item := &memcache.Item{Key: itemKey(r.Name), Value: formatValue(r.Owner, r.Label)}
 	setTTL(item, r.TTL)
-	for {
-		err := s.client.add(ctx, item)
-		if errors.Is(err, memcache.ErrNotStored) {
-			err = s.extend(ctx, r) // succeeds if an earlier attempt by this owner created the item
+	err := s.client.limitsFor(item.Key).gate.Do(ctx, func(ctx context.Context) error {
+		h.ValidFrom = driver.Now()
+		for {
+			err := s.client.add(ctx, item)
+			if errors.Is(err, memcache.ErrNotStored) {
+				err = s.client.extend(ctx, r) // succeeds if an earlier attempt by this owner created the item
+			}
+			if !errors.Is(err, memcache.ErrCacheMiss) { // a miss means that the lock has just become free
+				return err
+			}
 		}
-		if err == nil {
-			return h, nil
-		}
-		if !errors.Is(err, memcache.ErrCacheMiss) { // a miss means that the lock has just become free
-			return nil, err
-		}
+	})
+	if err != nil {
+		return nil, err
 	}
+	return h, nil
 }
 
-// Renew implements [driver.Store]. It calls the servers concurrently, because one of them may be unresponsive.
+// Renew implements [driver.Store].
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	errs := make([]error, len(holds))
-	byServer := map[string][]int{}
-	for i, h := range holds {
-		addr, err := s.client.servers.PickServer(itemKey(h.Name))
-		if err != nil {
-			errs[i] = classify(err)
-			continue
+	type group struct {
+		gate  *driver.Gate
+		index int
+	}
+	groupOf := func(i int) group {
+		return group{s.renewer.limitsFor(itemKey(holds[i].Name)).gate, i % renewalsPerServer}
+	}
+	return renewal.InGroups(ctx, holds, groupOf, func(ctx context.Context, g group, holds []*driver.Hold) []error {
+		errs := make([]error, len(holds))
+		for i, h := range holds {
+			errs[i] = g.gate.Renew(ctx, h.TTL, func(ctx context.Context) error {
+				return lostIfNotOwner(s.renewer.extend(ctx, &h.Request))
+			})
 		}
-		byServer[addr.String()] = append(byServer[addr.String()], i)
-	}
-	var wg sync.WaitGroup
-	for _, indexes := range byServer {
-		wg.Go(func() {
-			for _, i := range indexes {
-				errs[i] = lostIfNotOwner(s.extend(ctx, &holds[i].Request))
-			}
-		})
-	}
-	wg.Wait()
-	return errs
+		return errs
+	})
 }
 
 // extend makes the owner's item last for at least r.TTL, without shortening it.
-func (s *Store) extend(ctx context.Context, r *driver.Request) error {
-	return s.update(ctx, r, func(item *memcache.Item) error {
+func (c *client) extend(ctx context.Context, r *driver.Request) error {
+	return c.update(ctx, r, func(item *memcache.Item) error {
 		previous := item.Flags
 		setTTL(item, r.TTL)
 		if item.Flags < previous {
-			remaining, err := s.client.remainingSeconds(ctx, item)
+			remaining, err := c.remainingSeconds(ctx, item)
 			if err != nil || remaining >= item.Expiration {
 				return err
 			}
 		}
-		return s.client.compareAndSwap(ctx, item)
+		return c.compareAndSwap(ctx, item)
 	})
 }
 
 // Release implements [driver.Store]. A delayed release takes effect up to three seconds late.
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	return lostIfNotOwner(s.update(ctx, &h.Request, func(item *memcache.Item) error {
-		if delay > 0 {
-			_, label := parseValue(item.Value)
-			item.Value = formatValue(driver.NewRetiredOwner(), label)
-			setTTL(item, delay)
-		} else {
-			item.Expiration = -1 // expires immediately; the delete command cannot be made conditional
-		}
-		return s.client.compareAndSwap(ctx, item)
-	}))
+	return s.client.limitsFor(itemKey(h.Name)).gate.Release(ctx, func(ctx context.Context) error {
+		return lostIfNotOwner(s.client.update(ctx, &h.Request, func(item *memcache.Item) error {
+			if delay > 0 {
+				_, label := parseValue(item.Value)
+				item.Value = formatValue(driver.NewRetiredOwner(), label)
+				setTTL(item, delay)
+			} else {
+				item.Expiration = -1 // expires immediately; the delete command cannot be made conditional
+			}
+			return s.client.compareAndSwap(ctx, item)
+		}))
+	})
 }
 
 // Break implements [driver.Store].
@@ -149,9 +157,9 @@ func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
 
 // update reads the lock's item and passes it to write, starting over after a CAS conflict. It returns ErrHeld if the
 // item has another owner, and memcache.ErrCacheMiss if there is no item.
-func (s *Store) update(ctx context.Context, r *driver.Request, write func(*memcache.Item) error) error {
+func (c *client) update(ctx context.Context, r *driver.Request, write func(*memcache.Item) error) error {
 	for {
-		item, err := s.client.get(ctx, itemKey(r.Name))
+		item, err := c.get(ctx, itemKey(r.Name))
 		if err != nil {
 			return err
 		}
@@ -161,7 +169,8 @@ func (s *Store) update(ctx context.Context, r *driver.Request, write func(*memca
 		if owner, label := parseValue(item.Value); owner != r.Owner {
 			return driver.HeldError(label)
 		}
-		if err := write(item); !errors.Is(err, memcache.ErrCASConflict) {
+		err = write(item)
+		if !errors.Is(err, memcache.ErrCASConflict) {
 			return err
 		}
 	}
@@ -181,12 +190,17 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			yield(driver.LockInfo{}, fmt.Errorf("%w: memcached cannot list locks", driver.ErrUnsupported))
 			return
 		}
-		ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-		defer cancel()
-		switch item, err := s.client.get(ctx, itemKey(prefix)); {
+		key := itemKey(prefix)
+		var item *memcache.Item
+		err := s.client.limitsFor(key).gate.Do(ctx, func(ctx context.Context) (err error) {
+			item, err = s.client.get(ctx, key)
+			return err
+		})
+		switch {
 		case err == nil:
 			owner, label := parseValue(item.Value)
-			yield(driver.LockInfo{Name: prefix, Holders: []driver.Contender{{Label: label, Owner: owner, Limit: 1}}}, nil)
+			holder := driver.Contender{Label: label, Owner: owner, Limit: driver.ExclusiveLimit}
+			yield(driver.LockInfo{Name: prefix, Holders: []driver.Contender{holder}}, nil)
 		case !errors.Is(err, memcache.ErrCacheMiss):
 			yield(driver.LockInfo{}, err)
 		}
@@ -194,7 +208,12 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 }
 
 // Close implements [driver.Store]. It closes the client's idle connections.
-func (s *Store) Close() error { return s.client.pool.Close() }
+func (s *Store) Close() error {
+	if s.onClose != nil {
+		s.onClose()
+	}
+	return errors.Join(s.client.pool.Close(), s.renewer.pool.Close())
+}
 
 // itemKey returns the key for a lock, within memcached's limit of 250 bytes.
 func itemKey(name string) string { return "holdfast:" + driver.EscapeName(name, 200) }

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
@@ -42,7 +43,7 @@ func start(t *testing.T, args ...string) *memcachedtest.Server {
 
 func TestConformance(t *testing.T) {
 	s := start(t)
-	drivertest.Run(t, drivertest.Server{URL: s.URL(), Pause: s.Pause})
+	drivertest.Run(t, drivertest.Server{URL: s.URL(), Pause: s.Pause, Reroute: drivertest.ReplaceAddrs(s.URL(), s.Addr())})
 }
 
 func open(t *testing.T, url string) *holdfast.Client {
@@ -229,4 +230,25 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 	if errs := store.Renew(t.Context(), holds); !errors.Is(errs[0], driver.ErrUnavailable) || errs[1] != nil {
 		t.Errorf("Renew = %v, want ErrUnavailable and nil", errs)
 	}
+}
+
+// memcached reads its users only at startup, so the conformance suite cannot rotate one of them.
+func TestRotatedPasswordIsDeniedUntilFileIsUpdated(t *testing.T) {
+	t.Parallel()
+	users := filepath.Join(t.TempDir(), "users")
+	password := filepath.Join(t.TempDir(), "password")
+	write := func(file, text string) { storetest.Check(t, os.WriteFile(file, []byte(text), 0o600)) }
+	write(users, "app:old\n")
+	write(password, "old")
+	s := start(t, "-Y", users)
+	locks := open(t, "memcached://app@"+s.Addr()+"?password_file="+password)
+
+	write(users, "app:new\n")
+	storetest.Check(t, s.Restart())
+	_, err := locks.TryAcquire(t.Context(), "job")
+	storetest.WantError(t, "TryAcquire with the old password", err, driver.ErrDenied)
+	storetest.WantError(t, "TryAcquire with the old password", err, driver.ErrUnavailable)
+
+	time.AfterFunc(100*time.Millisecond, func() { _ = os.WriteFile(password, []byte("new"), 0o600) })
+	storetest.Check(t, locks.Do(t.Context(), "job", func(context.Context) error { return nil }))
 }

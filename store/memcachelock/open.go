@@ -18,8 +18,6 @@ import (
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
-const maxIdleConns = 64
-
 // Open connects to the memcached server at url and returns a lock client. The options may be nil. See [OpenStore] for
 // the URL format and errors, and the package documentation for the faults that can produce two holders.
 func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
@@ -37,18 +35,23 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 //
 // The scheme memcacheds uses TLS, and memcache is a synonym for memcached. The parameters are tls, ca, cert, key,
 // password_file and password_env, as described in package dsn, and timeout and connect_timeout, which can shorten the
-// 3-second limit on each call.
+// limits of 3 seconds for a command other than a renewal and 15 seconds for a new connection.
 //
 // OpenStore acquires and releases a test lock. It returns [driver.ErrInvalid] for a malformed URL,
-// [driver.ErrUnavailable] if the server does not respond, and [driver.ErrUnsupported] if the server has CAS disabled.
+// [driver.ErrUnavailable] if the server does not respond, and [driver.ErrUnsupported] if the server has CAS disabled. A
+// rejected password or certificate is a [driver.ErrDenied] that does not match ErrUnavailable.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	e, err := parseURL(url)
 	if err != nil {
 		return nil, err
 	}
 	c := memcache.NewFromSelector(e)
-	c.DialContext, c.Timeout, c.MaxIdleConns = e.dial, e.timeout, maxIdleConns
+	d := newDialer(e.connect)
+	c.DialContext = d.dial
+	c.Timeout = e.timeout
+	c.MaxIdleConns = slotsPerServer
 	s := New(c, e)
+	s.onClose = d.close
 	r := &driver.Request{
 		Name: "check/" + rand.Text(), Owner: driver.NewOwner(), TTL: driver.DefaultTTL, Limit: driver.ExclusiveLimit,
 	}
@@ -57,7 +60,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 		err = s.Release(ctx, h, 0)
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, errors.Join(driver.OpenError(err), s.Close())
 	}
 	return s, nil
 }
@@ -75,14 +78,16 @@ func parseURL(url string) (*endpoint, error) {
 	u := dsn.Parse(url, "11211", "memcached", "memcached+unix", "memcache")
 	e := &endpoint{
 		tls: u.TLS(), login: u.Credentials(),
-		timeout: cmp.Or(u.Duration("timeout", 0), driver.RequestTimeout), connectTimeout: u.Duration("connect_timeout", 0),
+		timeout:        cmp.Or(u.Duration("timeout", 0), driver.RequestTimeout),
+		connectTimeout: cmp.Or(u.Duration("connect_timeout", 0), driver.ConnectTimeout),
 	}
 	if len(u.Hosts) > 1 {
 		u.Errorf("multiple hosts are not supported; choose one server for locks")
 	}
 	switch hasPath := u.Path != "" && u.Path != "/"; {
 	case u.Scheme == "memcached+unix":
-		e.network, e.address = "unix", u.Path
+		e.network = "unix"
+		e.address = u.Path
 		if !hasPath {
 			u.Errorf("the socket path is missing")
 		}
@@ -92,7 +97,8 @@ func parseURL(url string) (*endpoint, error) {
 	case hasPath:
 		u.Errorf("a path is not supported; use memcached+unix:///PATH for a Unix socket")
 	case len(u.Hosts) == 1:
-		e.network, e.address = "tcp", u.Hosts[0]
+		e.network = "tcp"
+		e.address = u.Hosts[0]
 	}
 	return e, u.Err()
 }
@@ -102,13 +108,14 @@ func (e *endpoint) String() string                      { return e.address }
 func (e *endpoint) PickServer(string) (net.Addr, error) { return e, nil }
 func (e *endpoint) Each(f func(net.Addr) error) error   { return f(e) }
 
-func (e *endpoint) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := &net.Dialer{Timeout: e.connectTimeout}
-	dial := dialer.DialContext
-	if e.tls != nil {
-		dial = (&tls.Dialer{NetDialer: dialer, Config: e.tls}).DialContext
+// connect returns a connection that is ready for commands.
+func (e *endpoint) connect(ctx context.Context) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, e.connectTimeout)
+	defer cancel()
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		return dsn.Dial(ctx, new(net.Dialer), network, address, e.tls)
 	}
-	conn, err := socket.DiscardOnClose(dial)(ctx, network, address)
+	conn, err := socket.DiscardOnClose(dial)(ctx, e.network, e.address)
 	if err != nil {
 		return nil, err
 	}
@@ -124,8 +131,11 @@ func (e *endpoint) dial(ctx context.Context, network, address string) (net.Conn,
 // authentication from storing them.
 func (e *endpoint) authenticate(ctx context.Context, conn net.Conn) error {
 	user, password, err := e.login()
-	if err != nil || user+password == "" {
-		return err
+	if err != nil {
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
+	}
+	if user+password == "" {
+		return nil
 	}
 	credentials := user + " " + password
 	reply, err := roundTrip(ctx, conn, fmt.Sprintf("set holdfast-login 0 -1 %d\r\n%s", len(credentials), credentials))

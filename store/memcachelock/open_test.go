@@ -11,12 +11,12 @@ import (
 
 func TestParseURL(t *testing.T) {
 	for url, want := range map[string]string{
-		"memcached://cache":                             "tcp cache:11211 tls=false 3s 0s",
-		"memcache://[::1]:1/":                           "tcp [::1]:1 tls=false 3s 0s",
-		"memcacheds://cache":                            "tcp cache:11211 tls=true 3s 0s",
-		"memcached://cache?tls=skip-verify":             "tcp cache:11211 tls=true 3s 0s",
+		"memcached://cache":                             "tcp cache:11211 tls=false 3s 15s",
+		"memcache://[::1]:1/":                           "tcp [::1]:1 tls=false 3s 15s",
+		"memcacheds://cache":                            "tcp cache:11211 tls=true 3s 15s",
+		"memcached://cache?tls=skip-verify":             "tcp cache:11211 tls=true 3s 15s",
 		"memcached://c?timeout=2&connect_timeout=500ms": "tcp c:11211 tls=false 2s 500ms",
-		"memcached+unix:///run/memcached.sock":          "unix /run/memcached.sock tls=false 3s 0s",
+		"memcached+unix:///run/memcached.sock":          "unix /run/memcached.sock tls=false 3s 15s",
 	} {
 		e, err := parseURL(url)
 		got := fmt.Sprintf("%s %s tls=%t %v %v", e.network, e.address, e.tls != nil, e.timeout, e.connectTimeout)

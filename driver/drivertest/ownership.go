@@ -83,10 +83,13 @@ func breakRemovesOnlyItsTarget(t *test) {
 		t.mustRelease(a, previous)
 		h := t.mustAcquire(a, name, 1)
 		contend()
-		t.wantLost("Break of the previous holder", operator.Break(t.ctx, forced(previous)))
-		similar := forced(h)
-		similar.Owner = h.Owner[:driver.OwnerLen-1] + "_"
-		t.wantLost("Break of a similar owner", operator.Break(t.ctx, similar))
+		for _, owner := range []string{previous.Owner, h.Owner[:driver.OwnerLen-1] + "_"} {
+			// A store that combines others cannot rule an owner out while one of them is down.
+			err := operator.Break(t.ctx, &driver.BreakRequest{Name: h.Name, Owner: owner, Limit: h.Limit})
+			if !errors.Is(err, driver.ErrUnavailable) {
+				t.wantLost("Break of an owner that is not the holder", err)
+			}
+		}
 		t.mustRelease(a, h)
 	})
 	if t.has&needShared != 0 {

@@ -169,13 +169,7 @@ func (a *acquisition) obtainLease(ctx, parent context.Context) (*Lease, error) {
 		if err != nil {
 			return nil, err
 		}
-		lease, err := newLease(parent, h, enclosing, a.holdTime)
-		if err == nil && !a.deferHoldTime {
-			err = a.writeMinimum(callCtx, lease)
-			if err != nil {
-				lease.discard()
-			}
-		}
+		lease, err := a.leaseHold(callCtx, parent, h, enclosing)
 		switch {
 		case err == nil:
 			return lease, nil
@@ -187,6 +181,19 @@ func (a *acquisition) obtainLease(ctx, parent context.Context) (*Lease, error) {
 		a.request.Owner = driver.NewOwner()
 	}
 	return nil, ctx.Err()
+}
+
+// leaseHold makes the minimum hold time durable and then creates a lease on h.
+func (a *acquisition) leaseHold(ctx, parent context.Context, h *hold, enclosing *Lease) (*Lease, error) {
+	if enclosing == nil && !a.deferHoldTime {
+		if err := a.writeMinimum(ctx, h); err != nil {
+			a.client.mu.Lock()
+			defer a.client.mu.Unlock()
+			h.releaseInBackground()
+			return nil, err
+		}
+	}
+	return newLease(parent, h, enclosing, a.holdTime)
 }
 
 // obtainHold returns the enclosing lease's hold if there is one, and otherwise competes for the lock.
@@ -242,13 +249,13 @@ func (a *acquisition) followUpContext(ctx context.Context) (context.Context, con
 	return driver.WithTimeout(ctx, max(a.timeLeft(), driver.RequestTimeout))
 }
 
-func (a *acquisition) writeMinimum(ctx context.Context, l *Lease) error {
+func (a *acquisition) writeMinimum(ctx context.Context, h *hold) error {
 	if a.holdTime.atLeast == 0 {
 		return nil
 	}
 	ctx, cancel := a.followUpContext(ctx)
 	defer cancel()
-	return l.writeMinimum(ctx)
+	return h.writeMinimum(ctx, a.holdTime.atLeast)
 }
 
 // reenter returns the enclosing lease's hold if the options allow sharing it.

@@ -77,28 +77,26 @@ func longestMinimum(info *driver.Info) time.Duration {
 	return longest
 }
 
-// writeMinimum has the store keep the lock for the lease's minimum hold time, whatever happens to this client. Later
-// renewals never shorten a hold, so they leave the minimum in place. It retries until ctx is done or the lease ends.
-func (l *Lease) writeMinimum(ctx context.Context) error {
-	c, h, minimum := l.client, l.hold, l.holdTime.atLeast
+// writeMinimum has the store keep the lock for at least minimum, whatever happens to this client. Later renewals never
+// shorten a hold, so they leave that in place. It retries until ctx is done, and returns ErrLost if the hold's present
+// deadline passes first.
+func (h *hold) writeMinimum(ctx context.Context, minimum time.Duration) error {
+	c := h.client
 	c.mu.Lock()
 	covered := h.timed || h.confirmedAt.Add(h.TTL) >= driver.Now().Add(minimum)
+	// The store may apply the request even if it fails, and no other goroutine should inherit the longer expiry.
+	h.noHandOff = true
 	c.mu.Unlock()
 	if covered || !c.store.Info().Detach {
 		return nil
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
+	deadline := h.trustedUntil()
+	ctx, cancel := driver.WithTimeout(ctx, until(deadline))
 	defer cancel()
-	stop := context.AfterFunc(l.ctx, cancel)
-	defer stop()
-	// The store may apply the request even if it fails, and no other goroutine should inherit the longer expiry.
-	c.mu.Lock()
-	h.noHandOff = true
-	c.mu.Unlock()
 	_, err := claim.Extend(ctx, c.store, h.Hold, max(minimum, h.TTL))
-	if !l.Valid() {
-		return l.stateErr()
+	if err != nil && driver.Now() >= deadline {
+		return errNotRenewed
 	}
 	return err
 }

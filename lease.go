@@ -91,21 +91,6 @@ func (l *Lease) register(enclosing *Lease) error {
 	return nil
 }
 
-// discard ends a lease that was never returned to the caller, and releases the lock in the background.
-func (l *Lease) discard() {
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
-	if l.stateErr() != nil {
-		return
-	}
-	l.end(stateReleased)
-	l.cancel(ErrReleased)
-	l.hold.removeLease(l)
-	if len(l.hold.leases) == 0 {
-		l.hold.releaseInBackground()
-	}
-}
-
 // Name returns the lock name, without the client's prefix.
 func (l *Lease) Name() string { return l.hold.Name[len(l.client.opts.Prefix):] }
 

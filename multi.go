@@ -81,7 +81,7 @@ func (a *acquisition) writeMinimums(ctx context.Context, leases []*Lease) error 
 	var wg sync.WaitGroup
 	for i, lease := range leases {
 		wg.Go(func() {
-			if err := a.writeMinimum(callCtx, lease); err != nil {
+			if err := a.writeMinimum(callCtx, lease.hold); err != nil {
 				errs[i] = c.wrap("acquire", lease.Name(), c.explainInterruption(ctx, err))
 			}
 		})

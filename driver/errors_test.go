@@ -1,0 +1,39 @@
+package driver_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"syscall"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func TestClassify(t *testing.T) {
+	for _, tt := range []struct {
+		err    error
+		denied bool
+	}{
+		{io.EOF, false},
+		{syscall.ECONNREFUSED, false},
+		{errors.New("net/http: TLS handshake timeout"), false},
+		{errors.New("tls: use of closed connection"), false},
+		{tls.AlertError(80), false}, // internal error
+		{&tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}, true},
+		{tls.AlertError(42), true},  // bad certificate
+		{tls.AlertError(48), true},  // unknown CA
+		{tls.AlertError(116), true}, // certificate required
+		{tls.RecordHeaderError{Msg: "first record does not look like a TLS handshake"}, true},
+	} {
+		err := driver.Classify(tt.err)
+		if !driver.IsTemporary(err) || errors.Is(err, driver.ErrDenied) != tt.denied || driver.IsOutage(err) == tt.denied {
+			t.Errorf("Classify(%q) = %q, want denied = %t", tt.err, err, tt.denied)
+		}
+		atOpen := driver.OpenError(err)
+		if driver.IsTemporary(atOpen) == tt.denied || !errors.Is(atOpen, tt.err) {
+			t.Errorf("OpenError(%q) = %q, want permanent = %t", err, atOpen, tt.denied)
+		}
+	}
+}

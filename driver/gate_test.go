@@ -1,0 +1,154 @@
+package driver_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const roundTrip = 80 * time.Millisecond
+
+// takes returns a request that is answered after d.
+func takes(d time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error {
+		select {
+		case <-time.After(d):
+			return nil
+		case <-ctx.Done():
+			return driver.Classify(ctx.Err())
+		}
+	}
+}
+
+var silent = takes(time.Hour)
+
+func wantResult(t *testing.T, want error, after time.Duration, call func() error) {
+	t.Helper()
+	start := time.Now()
+	if err := call(); !errors.Is(err, want) || time.Since(start) != after {
+		t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), want, after)
+	}
+}
+
+func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(16, func() { t.Error("a busy server was reported silent") })
+		var flood sync.WaitGroup
+		for range 1500 {
+			flood.Go(func() {
+				// The timeout starts at admission, so none of these fails although the last waits for 15 s.
+				if err := g.Do(t.Context(), takes(roundTrip)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		wantResult(t, nil, roundTrip, func() error { return g.Release(t.Context(), takes(roundTrip)) })
+		for range 500 {
+			flood.Go(func() { g.Release(t.Context(), takes(roundTrip)) })
+		}
+		time.Sleep(time.Second)
+		wantResult(t, nil, roundTrip, func() error { return g.Renew(t.Context(), time.Minute, takes(roundTrip)) })
+		flood.Wait()
+	})
+}
+
+func TestGateOverloadIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(4, func() { t.Error("a busy server was reported silent") })
+		var flood sync.WaitGroup
+		var served atomic.Int32
+		for range 1500 {
+			time.Sleep(10 * time.Millisecond) // four times the capacity
+			flood.Go(func() {
+				ctx, cancel := driver.WithRequestTimeout(t.Context())
+				defer cancel()
+				err := g.Do(ctx, takes(roundTrip))
+				for errors.Is(err, driver.ErrRefused) && driver.SleepJitter(ctx, 200*time.Millisecond) {
+					err = g.Do(ctx, takes(roundTrip))
+				}
+				if err == nil {
+					served.Add(1)
+				} else if driver.IsOutage(err) {
+					t.Error(err)
+				}
+			})
+		}
+		flood.Wait()
+		if served.Load() < 375 {
+			t.Errorf("%d requests were served, want the full capacity of 375", served.Load())
+		}
+	})
+}
+
+func TestGateReportsOutageToWholeCrowd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var silences atomic.Int32
+		g := driver.NewGate(4, func() { silences.Add(1) })
+		var crowd sync.WaitGroup
+		for range 100 {
+			crowd.Go(func() {
+				wantResult(t, driver.ErrUnavailable, driver.RequestTimeout, func() error { return g.Do(t.Context(), silent) })
+			})
+		}
+		crowd.Wait()
+		if silences.Load() != 1 {
+			t.Errorf("silence was reported %d times, want once", silences.Load())
+		}
+	})
+}
+
+func TestGateIgnoresCallersDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(4, func() { t.Error("a caller's deadline was taken for silence") })
+		for _, d := range []time.Duration{25 * time.Millisecond, 2900 * time.Millisecond} {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			wantResult(t, context.DeadlineExceeded, d, func() error { return g.Do(ctx, silent) })
+			cancel()
+		}
+	})
+}
+
+func TestGateReportsSilenceBeforeHedge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var silences atomic.Int32
+		g := driver.NewGate(4, func() { silences.Add(1) })
+		var late sync.WaitGroup
+		late.Go(func() {
+			wantResult(t, nil, 10*time.Second, func() error { return g.Renew(t.Context(), 4*time.Second, takes(10*time.Second)) })
+		})
+		for range 3 {
+			time.Sleep(time.Second)
+			g.Renew(t.Context(), 4*time.Second, func(context.Context) error {
+				if silences.Load() != 1 {
+					t.Errorf("silence was reported %d times before the hedge, want once", silences.Load())
+				}
+				return nil
+			})
+		}
+		late.Wait()
+	})
+}
+
+func TestGateMakesRoomForHedge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(2, nil)
+		var stuck sync.WaitGroup
+		for _, want := range []error{nil, context.Canceled} {
+			stuck.Go(func() {
+				if err := g.Renew(t.Context(), time.Minute, silent); !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			})
+			time.Sleep(driver.RequestTimeout)
+		}
+		wantResult(t, nil, roundTrip, func() error { return g.Renew(t.Context(), time.Minute, takes(roundTrip)) })
+		stuck.Wait()
+	})
+}

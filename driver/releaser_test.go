@@ -1,0 +1,100 @@
+package driver_test
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// releaseLog is a store that counts releases by lock name.
+type releaseLog struct {
+	driver.Store
+
+	mu            sync.Mutex
+	down          bool
+	sent, givenUp map[string]int
+}
+
+func newReleaseLog(down bool) *releaseLog {
+	return &releaseLog{down: down, sent: map[string]int{}, givenUp: map[string]int{}}
+}
+
+func (s *releaseLog) Release(ctx context.Context, h *driver.Hold, _ time.Duration) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case ctx.Err() != nil:
+		s.givenUp[h.Name]++
+		return driver.ErrUnavailable
+	case s.down:
+		return driver.ErrUnavailable
+	}
+	s.sent[h.Name]++
+	return nil
+}
+
+func newRequest(name string) *driver.Request { return &driver.Request{Name: name, TTL: time.Minute} }
+
+// An acquire that was still in flight may reach the server after the first release.
+func TestReleaserRepeatsRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newReleaseLog(false)
+		r := driver.NewReleaser(s)
+		r.Abandon(newRequest("uncertain"), nil, driver.ErrUnavailable)
+		r.Abandon(newRequest("never queued"), nil, driver.ErrHeld)
+		r.Abandon(newRequest("rejected"), nil, driver.ErrLimitChanged)
+		for _, want := range []int{1, 2, 2} {
+			time.Sleep(900 * time.Millisecond)
+			s.mu.Lock()
+			if s.sent["uncertain"] != want || len(s.sent) != 1 {
+				t.Errorf("sent %v, want %d releases of one lock", s.sent, want)
+			}
+			s.mu.Unlock()
+		}
+		r.Close(t.Context())
+	})
+}
+
+func TestReleaserBoundsItsBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newReleaseLog(true)
+		r := driver.NewReleaser(s)
+		for i := range 20_000 {
+			if i == 100 {
+				r.Release(&driver.Hold{Request: *newRequest("granted")}, 0)
+			}
+			r.Abandon(newRequest(strconv.Itoa(i)), nil, driver.ErrUnavailable)
+		}
+		time.Sleep(time.Second)
+		s.mu.Lock()
+		if n := len(s.givenUp); n < 9_900 || s.givenUp["granted"] != 0 {
+			t.Errorf("gave up on %d releases and %d granted holds, want about 10,000 and none", n, s.givenUp["granted"])
+		}
+		s.down = false
+		s.mu.Unlock()
+		r.Close(t.Context())
+
+		// The driver must hear of every entry, or its session could keep one alive.
+		if n := len(s.sent) + len(s.givenUp); n != 20_001 {
+			t.Errorf("the store heard of %d entries, want 20,001", n)
+		}
+	})
+}
+
+func TestReleaserGivesUpAfterTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newReleaseLog(true)
+		r := driver.NewReleaser(s)
+		r.Release(&driver.Hold{Request: *newRequest("a")}, 0)
+		start := time.Now()
+		r.Close(t.Context())
+		if took := time.Since(start); took < time.Minute || took > 61*time.Second || s.givenUp["a"] != 1 {
+			t.Errorf("gave up %d times after %v, want once after a minute", s.givenUp["a"], took)
+		}
+	})
+}

@@ -61,6 +61,14 @@ test-matrix: ## test the drivers against the server versions that test-all does 
 	HOLDFAST_TEST_ZOOKEEPER=system $(GOTEST) -count=1 -tags=integration ./store/zklock
 	HOLDFAST_TEST_HAZELCAST=hazelcast-5.3.8 $(GOTEST) -count=1 -tags=integration ./store/hazelcastlock
 
+.PHONY: test-long
+test-long: servers ## run the crowd and capacity scenarios at full size; needs root
+	HOLDFAST_TEST_LONG=1 $(GOTEST) -timeout=2h -p=1 -tags=integration,long -run='^TestLong|Conformance' work
+
+.PHONY: simulate
+simulate: ## run the simulation of the core for many seeds; SEEDS=10000 takes about 20 minutes
+	$(GOTEST) -timeout=0 -run='^TestSimulation$$' . -seeds=$(or $(SEEDS),10000)
+
 .PHONY: chaos
 chaos: servers ## run the fault campaign as root and update docs/reference/fault-tests.md (see CHAOSFLAGS=-help)
 	go run ./integration/chaos -write docs/reference/fault-tests.md -logs .tools/chaos-logs $(CHAOSFLAGS)

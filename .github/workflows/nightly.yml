@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [chaos, test-matrix, test-windows]
+        target: [chaos, simulate, test-long, test-matrix, test-windows]
     timeout-minutes: 300
     runs-on: ubuntu-latest
     container:

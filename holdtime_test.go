@@ -166,3 +166,79 @@ func TestInvalidHoldTime(t *testing.T) {
 		wantErr(t, l.Release())
 	})
 }
+
+func TestMinimumIsWrittenAtGrant(t *testing.T) {
+	const minimum = 5 * time.Minute
+	for name, obtain := range map[string]func(*testing.T, *holdfast.Client) *holdfast.Lease{
+		"Acquire": func(t *testing.T, c *holdfast.Client) *holdfast.Lease {
+			return acquire(t, c, "a", holdfast.HoldAtLeast(minimum))
+		},
+		"hand-off": func(t *testing.T, c *holdfast.Client) *holdfast.Lease {
+			first := acquire(t, c, "a")
+			time.AfterFunc(time.Millisecond, func() { first.Release() })
+			return acquire(t, c, "a", holdfast.HoldAtLeast(minimum))
+		},
+		"AcquireAll": func(t *testing.T, c *holdfast.Client) *holdfast.Lease {
+			leases, err := c.AcquireAll(t.Context(), []string{"a", "b"}, holdfast.HoldAtLeast(minimum))
+			wantErr(t, err)
+			return leases.All[0]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+				c, other := newClient(t, s, nil), newClient(t, s.Store, nil)
+				l := obtain(t, c)
+				wantExpiry(t, other, "a", minimum)
+				if deadline, _ := l.Deadline(); time.Until(deadline) > trusted(ttl) {
+					t.Errorf("the minimum extended the deadline to %v", time.Until(deadline))
+				}
+
+				// Neither the loss of the lease nor its cleanup may cancel the minimum.
+				time.Sleep(10 * time.Second)
+				s.SetDown(true)
+				time.Sleep(ttl + time.Second)
+				s.SetDown(false)
+				time.Sleep(2 * ttl)
+				wantErr(t, l.Release(), holdfast.ErrLost)
+				wantExpiry(t, other, "a", minimum-20*time.Second)
+			})
+		})
+	}
+}
+
+func TestAcquireFailsUnlessMinimumIsWritten(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, &renewalLog{Store: s, respond: neverRespond}, &holdfast.Options{})
+		_, err := c.TryAcquire(t.Context(), "a", holdfast.HoldAtLeast(time.Hour))
+		wantErr(t, err, holdfast.ErrUnavailable)
+		wantGrantAfter(t, newClient(t, s, nil), "a", 0)
+	})
+}
+
+func TestReleaseAfterAlwaysEndsLease(t *testing.T) {
+	forEachKind(t, func(t *testing.T, c, other *holdfast.Client) {
+		wantErr(t, acquire(t, c, "a").ReleaseAfter(-time.Second))
+		wantGrantAfter(t, other, "a", 0)
+
+		var wantDelayErr []error
+		if !c.Info().Detach {
+			wantDelayErr = []error{holdfast.ErrUnsupported}
+		}
+		outer := acquire(t, c, "a")
+		inner, err := c.Acquire(outer.Context(), "a", holdfast.Reentrant())
+		wantErr(t, err)
+		wantErr(t, inner.ReleaseAfter(time.Minute), wantDelayErr...)
+		wantErr(t, inner.Release(), holdfast.ErrReleased)
+		time.Sleep(10 * time.Second)
+		wantErr(t, outer.Release())
+		wantGrantAfter(t, other, "a", 50*time.Second)
+	})
+}
+
+func TestExcessiveReleaseDelayIsCut(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, nil)
+		wantErr(t, acquire(t, c, "a").ReleaseAfter(math.MaxInt64), holdfast.ErrInvalid)
+		wantExpiry(t, c, "a", driver.MaxTTL)
+	})
+}

@@ -1,0 +1,459 @@
+package holdfast_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/store/fallback"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+// overLink runs a test in a bubble with a client that has the default TTL and reaches its store over a link.
+func overLink(t *testing.T, test func(t *testing.T, l *link, c *holdfast.Client)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLink(memlock.New(), 1)
+		t.Cleanup(l.inFlight.Wait)
+		test(t, l, newClient(t, l, &holdfast.Options{}))
+	})
+}
+
+// wantDuration checks how long f takes.
+func wantDuration(t *testing.T, want time.Duration, f func()) {
+	t.Helper()
+	start := time.Now()
+	f()
+	if got := time.Since(start); got != want {
+		t.Errorf("took %v, want %v", got, want)
+	}
+}
+
+func wantDeadlineIn(t *testing.T, l *holdfast.Lease, want time.Duration) {
+	t.Helper()
+	if deadline, _ := l.Deadline(); time.Until(deadline) != want {
+		t.Errorf("the deadline is in %v, want %v", time.Until(deadline), want)
+	}
+}
+
+// trusted returns how long a lease can be trusted after the request that confirmed it was sent.
+func trusted(ttl time.Duration) time.Duration { return ttl*98/100 - 50*time.Millisecond }
+
+func TestDeadlineCountsFromRequest(t *testing.T) {
+	const roundTrip = 400 * time.Millisecond
+	overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+		l.set(conditions{latency: roundTrip / 2})
+		want := trusted(driver.DefaultTTL) - roundTrip
+
+		lease := acquire(t, c, "a")
+		wantDeadlineIn(t, lease, want)
+		wantErr(t, lease.Renew(t.Context()))
+		wantDeadlineIn(t, lease, want)
+		wantDeadlineIn(t, acquire(t, c, "claimed", holdfast.TTL(time.Hour)), trusted(time.Hour)-roundTrip)
+
+		handle, err := lease.Detach(t.Context())
+		wantErr(t, err)
+		_, deadline, err := c.RenewHandle(t.Context(), handle, 0)
+		if wantErr(t, err); time.Until(deadline) != want {
+			t.Errorf("RenewHandle returned a deadline in %v, want %v", time.Until(deadline), want)
+		}
+		lease, err = c.Adopt(t.Context(), handle)
+		wantErr(t, err)
+		wantDeadlineIn(t, lease, want-roundTrip) // the guard was acquired one round trip earlier
+	})
+}
+
+func TestLateConfirmationCounts(t *testing.T) {
+	for _, roundTrip := range []time.Duration{2 * time.Second, 3300 * time.Millisecond, 12 * time.Second} {
+		overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+			lease := acquire(t, c, "a")
+			l.set(conditions{latency: roundTrip / 2})
+			time.Sleep(5 * time.Minute)
+			l.set(conditions{})
+			wantErr(t, lease.Release())
+		})
+	}
+}
+
+func TestOlderConfirmationDoesNotMoveDeadlineBack(t *testing.T) {
+	overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+		lease := acquire(t, c, "a")
+		l.set(conditions{latency: time.Second})
+		go lease.Renew(t.Context())
+		time.Sleep(time.Second)
+		l.set(conditions{})
+		wantErr(t, lease.Renew(t.Context()))
+		time.Sleep(2 * time.Second)
+		wantDeadlineIn(t, lease, trusted(driver.DefaultTTL)-2*time.Second)
+		wantErr(t, lease.Release())
+	})
+}
+
+// renewalLog records the calls to Renew, and lets a test decide their outcome.
+type renewalLog struct {
+	driver.Store
+	respond func(ctx context.Context, holds []*driver.Hold) error // nil passes the call on
+
+	mu                sync.Mutex
+	sent              []time.Time
+	inFlight, busiest int
+}
+
+func (s *renewalLog) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	s.mu.Lock()
+	s.sent = append(s.sent, time.Now())
+	s.inFlight++
+	s.busiest = max(s.busiest, s.inFlight)
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.inFlight--
+	}()
+	if s.respond != nil {
+		if err := s.respond(ctx, holds); err != nil {
+			return slices.Repeat([]error{err}, len(holds))
+		}
+	}
+	return s.Store.Renew(ctx, holds)
+}
+
+// since returns when the renewals were sent, relative to start.
+func (s *renewalLog) since(start time.Time) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var offsets []time.Duration
+	for _, at := range s.sent {
+		offsets = append(offsets, at.Sub(start))
+	}
+	return fmt.Sprint(offsets)
+}
+
+func neverRespond(ctx context.Context, _ []*driver.Hold) error {
+	<-ctx.Done()
+	return driver.ErrUnavailable
+}
+
+func TestSilentRenewalIsHedged(t *testing.T) {
+	for name, tt := range map[string]struct {
+		connectionBound bool
+		option          holdfast.AcquireOption
+		want            string
+	}{
+		"default":          {option: holdfast.Wait(0), want: "[10s 13s 16s 19s 22s 25s 28s]"},
+		"connection-bound": {option: holdfast.Wait(0), want: "[10s]", connectionBound: true},
+		"maximum":          {option: holdfast.HoldAtMost(15 * time.Second), want: "[10s 13s]"},
+	} {
+		bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+			log := &renewalLog{respond: neverRespond}
+			log.Store = &hookStore{Store: s, onInfo: func(i *driver.Info) { i.ConnectionBound = tt.connectionBound }}
+			start := time.Now()
+			acquire(t, newClient(t, log, &holdfast.Options{}), "a", tt.option)
+			time.Sleep(time.Minute)
+			if got := log.since(start); got != tt.want {
+				t.Errorf("%s: renewals were sent at %s, want %s", name, got, tt.want)
+			}
+		})
+	}
+}
+
+func TestNoRenewalAfterLeaseEnds(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		log := &renewalLog{Store: s, respond: neverRespond}
+		start := time.Now()
+		lease := acquire(t, newClient(t, log, &holdfast.Options{}), "a")
+		time.Sleep(11 * time.Second)
+		wantErr(t, lease.Release())
+		time.Sleep(time.Minute)
+		if got := log.since(start); got != "[10s]" {
+			t.Errorf("renewals were sent at %s, want only one", got)
+		}
+	})
+}
+
+func TestBlockedHoldDoesNotLoseItsBatch(t *testing.T) {
+	for _, n := range []int{20, 1000} {
+		bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+			c := newClient(t, &renewalLog{Store: s, respond: func(ctx context.Context, holds []*driver.Hold) error {
+				if slices.ContainsFunc(holds, func(h *driver.Hold) bool { return h.Name == "9" }) {
+					return neverRespond(ctx, holds)
+				}
+				return nil
+			}}, &holdfast.Options{})
+			var leases []*holdfast.Lease
+			for i := range n {
+				leases = append(leases, acquire(t, c, strconv.Itoa(i)))
+			}
+			time.Sleep(time.Minute)
+			for i, l := range leases {
+				if err := l.Release(); (err != nil) != (i == 9) {
+					t.Fatalf("lock %d of %d: %v", i, n, err)
+				}
+			}
+		})
+	}
+}
+
+// A store that slows down with the number of concurrent batches must still finish some of them in time.
+func TestConcurrentRenewalsAreLimited(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		log := &renewalLog{Store: &hookStore{Store: s, onInfo: func(i *driver.Info) { i.MaxRenewBatch = 20 }}}
+		log.respond = func(context.Context, []*driver.Hold) error {
+			time.Sleep(700 * time.Millisecond)
+			return nil
+		}
+		c := newClient(t, log, &holdfast.Options{})
+		var leases []*holdfast.Lease
+		for i := range 2000 {
+			leases = append(leases, acquire(t, c, strconv.Itoa(i)))
+		}
+		time.Sleep(time.Minute)
+		for _, l := range leases {
+			wantErr(t, l.Release())
+		}
+		wantErr(t, c.Close())
+		if log.busiest != 16 {
+			t.Errorf("%d renewals were in flight at once, want 16", log.busiest)
+		}
+	})
+}
+
+func TestCallersDeadlineIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLink(memlock.New(), 1)
+		t.Cleanup(l.inFlight.Wait)
+		acquire(t, newClient(t, l.Store, nil), "held")
+		c := newClient(t, l, &holdfast.Options{OnEvent: func(e holdfast.Event) {
+			if e.Type == holdfast.EventUnavailable {
+				t.Errorf("the store was reported unavailable: %v", e.Err)
+			}
+		}})
+		l.set(conditions{latency: 20 * time.Millisecond})
+		go c.Acquire(t.Context(), "held")
+		time.Sleep(time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 25*time.Millisecond)
+		defer cancel()
+		_, err := c.Acquire(ctx, "free")
+		wantErr(t, err, context.DeadlineExceeded)
+		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err = c.Acquire(ctx, "held")
+		wantErr(t, err, holdfast.ErrHeld)
+	})
+}
+
+func TestSingleAttemptRetriesForThreeSeconds(t *testing.T) {
+	for _, failure := range []conditions{{err: driver.ErrUnavailable}, {err: driver.ErrDenied}, {loss: 1}} {
+		overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+			l.set(failure)
+			wantDuration(t, 3*time.Second, func() {
+				_, err := c.TryAcquire(t.Context(), "a")
+				wantErr(t, err, holdfast.ErrUnavailable)
+			})
+			if failure.err != nil {
+				time.AfterFunc(2*time.Second, func() { l.set(conditions{}) })
+				wantErr(t, acquire(t, c, "a", holdfast.Wait(-1)).Release())
+			}
+		})
+	}
+}
+
+// spinningStore never completes an acquire, like a driver that retries a conflict without a bound.
+type spinningStore struct{ driver.Store }
+
+func (spinningStore) Acquire(ctx context.Context, _ *driver.Request) (*driver.Hold, error) {
+	<-ctx.Done()
+	return nil, driver.ErrUnavailable
+}
+
+func TestDriverCannotOverrunSingleAttempt(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, spinningStore{s}, nil)
+		wantDuration(t, 3*time.Second, func() {
+			_, err := c.Acquire(t.Context(), "a", holdfast.Shared(), holdfast.Wait(time.Second))
+			wantErr(t, err, holdfast.ErrUnavailable)
+		})
+	})
+}
+
+// lostResponseStore grants its first acquire but reports a failure.
+type lostResponseStore struct {
+	driver.Store
+	failed atomic.Bool
+}
+
+func (s *lostResponseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := s.Store.Acquire(ctx, r)
+	if !s.failed.Swap(true) {
+		return nil, driver.ErrUnavailable
+	}
+	return h, err
+}
+
+func TestSingleAttemptRecoversItsOwnGrant(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		lease := acquire(t, newClient(t, &lostResponseStore{Store: s}, nil), "a", holdfast.Wait(0))
+		time.Sleep(2 * ttl)
+		wantErr(t, lease.Release())
+	})
+}
+
+func TestFallbackGetsItsOwnThreeSeconds(t *testing.T) {
+	for _, wait := range []time.Duration{0, 3500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			primary, secondary := newLink(memlock.New(), 1), newLink(memlock.New(), 2)
+			t.Cleanup(secondary.inFlight.Wait)
+			primary.set(conditions{loss: 1})
+			secondary.set(conditions{latency: 1400 * time.Millisecond})
+			c := newClient(t, fallback.New(primary, secondary), &holdfast.Options{})
+			wantErr(t, acquire(t, c, "a", holdfast.Wait(wait)).Release())
+		})
+	}
+}
+
+func TestRefusalDoesNotFallBack(t *testing.T) {
+	for _, refusal := range []error{driver.ErrRefused, driver.ErrDenied} {
+		synctest.Test(t, func(t *testing.T) {
+			primary := newLink(memlock.New(), 1)
+			primary.set(conditions{err: refusal})
+			_, err := newClient(t, fallback.New(primary, fallback.None), nil).TryAcquire(t.Context(), "a")
+			wantErr(t, err, refusal)
+		})
+	}
+}
+
+func TestWaitersReportAndSurviveRejectedCredentials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLink(memlock.New(), 1)
+		t.Cleanup(l.inFlight.Wait)
+		events := make(chan holdfast.EventType, 10)
+		c := newClient(t, l, &holdfast.Options{OnEvent: func(e holdfast.Event) {
+			if e.Name == "" {
+				events <- e.Type
+			}
+		}})
+		l.set(conditions{err: driver.ErrUnavailable}) // a rotation begins with a closed connection
+		time.AfterFunc(time.Second, func() { l.set(conditions{err: driver.ErrDenied}) })
+		time.AfterFunc(2*time.Second, func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := c.Acquire(ctx, "a") // waits in the local queue
+			wantErr(t, err, holdfast.ErrDenied)
+		})
+		time.AfterFunc(11*time.Second, func() { l.set(conditions{}) })
+		wantErr(t, acquire(t, c, "a").Release())
+		if got := fmt.Sprintln(<-events, <-events, <-events, len(events)); got != "unavailable denied available 0\n" {
+			t.Errorf("events: %s", got)
+		}
+	})
+}
+
+func TestFailedAcquiresLeaveFewGoroutines(t *testing.T) {
+	for _, outage := range []conditions{{err: driver.ErrUnavailable}, {loss: 1}} {
+		overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+			l.set(outage)
+			before := runtime.NumGoroutine()
+			for batch := range 20 {
+				var wg sync.WaitGroup
+				for i := range 1000 {
+					wg.Go(func() {
+						ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
+						defer cancel()
+						_, err := c.TryAcquire(ctx, fmt.Sprint(batch, "/", i))
+						wantErr(t, err, holdfast.ErrUnavailable)
+					})
+				}
+				wg.Wait()
+			}
+			synctest.Wait()
+			if n := runtime.NumGoroutine() - before; n > 20 {
+				t.Errorf("20,000 failed acquires left %d goroutines", n)
+			}
+		})
+	}
+}
+
+func TestScheduledJobOutlastsOutage(t *testing.T) {
+	overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+		l.set(conditions{err: driver.ErrUnavailable})
+		wantDuration(t, 5*time.Minute, func() {
+			_, err := c.Acquire(t.Context(), "a", holdfast.Scheduled(10*time.Minute))
+			wantErr(t, err, holdfast.ErrUnavailable)
+		})
+		time.AfterFunc(4*time.Minute, func() { l.set(conditions{}) })
+		wantErr(t, acquire(t, c, "a", holdfast.Scheduled(10*time.Minute)).Release())
+		wantDuration(t, 0, func() {
+			_, err := c.Acquire(t.Context(), "a", holdfast.Scheduled(10*time.Minute))
+			wantErr(t, err, holdfast.ErrHeld)
+		})
+	})
+}
+
+// openLater returns a store that cannot be opened until up is set.
+func openLater(t *testing.T, s driver.Store, up *atomic.Bool) driver.Store {
+	lazy, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
+		if !up.Load() {
+			return nil, driver.ErrUnavailable
+		}
+		return s, nil
+	})
+	wantErr(t, err)
+	return lazy
+}
+
+func TestClientStartedDuringOutageLearnsCapabilities(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var up atomic.Bool
+		narrow := &hookStore{Store: s, onInfo: func(i *driver.Info) { i.MaxTTL = 20 * time.Second }}
+		c := newClient(t, openLater(t, narrow, &up), &holdfast.Options{})
+		time.AfterFunc(time.Minute, func() { up.Store(true) })
+		wantErr(t, acquire(t, c, "a", holdfast.HoldAtLeast(15*time.Second)).Release())
+		if c.TTL() != 20*time.Second {
+			t.Errorf("TTL = %v, want the store's maximum", c.TTL())
+		}
+		wantErr(t, c.Close())
+		wantExpiry(t, newClient(t, s, nil), "a", 15*time.Second)
+	})
+}
+
+func TestFailingOpenAtStartupIsLogged(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var log bytes.Buffer
+		store := fallback.New(openLater(t, s, new(atomic.Bool)), fallback.None)
+		c := newClient(t, store, &holdfast.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		wantErr(t, acquire(t, c, "a").Release())
+		if !strings.Contains(log.String(), "lock granted by a weaker store") {
+			t.Errorf("logged %q, want a warning", log.String())
+		}
+	})
+}
+
+func TestCloseInsideListLoop(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		holder, c := newClient(t, s, nil), newClient(t, s, nil)
+		acquire(t, holder, "a")
+		acquire(t, holder, "b")
+		var last error
+		for _, last = range c.List(t.Context(), "") {
+			wantErr(t, c.Close())
+		}
+		if !errors.Is(last, holdfast.ErrClosed) {
+			t.Errorf("the listing ended with %v, want %v", last, holdfast.ErrClosed)
+		}
+	})
+}

@@ -1,21 +1,32 @@
 package redislock
 
 import (
+	"bufio"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net"
 	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
 // maxReplicaLag is the largest min-replicas-max-lag, in seconds, that does not cause a warning.
 const maxReplicaLag = 5
 
-// serverInfo contains the fields of INFO and, if CONFIG GET is permitted, a few configuration settings.
+// aclRules are the permissions that a user needs, as listed in docs/stores/redis.md.
+const aclRules = "~holdfast:* &holdfast:* +@read +@write +@scripting +@pubsub +@connection +select +time +cluster"
+
+// infoErrorField is the field of a serverInfo that says why INFO failed.
+const infoErrorField = "INFO error"
+
+// serverInfo contains the fields of INFO and, if CONFIG GET is permitted, a few configuration settings. If INFO is not
+// permitted, it contains infoErrorField and the few fields that can be derived from HELLO.
 type serverInfo map[string]string
 
 // readServerInfo describes the server. In a Cluster, it describes the first primary that responds.
@@ -24,53 +35,106 @@ func (s *Store) readServerInfo(ctx context.Context) (serverInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	results := make(chan []any, len(nodes))
+	type result struct {
+		info serverInfo
+		err  error
+	}
+	results := make(chan result, len(nodes))
 	for _, node := range nodes {
 		go func() {
-			ctx, cancel := driver.WithRequestTimeout(ctx)
-			defer cancel()
-			results <- s.do(ctx, node, 0, []string{"INFO"},
-				[]string{"CONFIG", "GET", "appendfsync"}, []string{"CONFIG", "GET", "min-replicas-max-lag"})
+			info, err := s.describe(ctx, node)
+			results <- result{info, err}
 		}()
 	}
 	err = fmt.Errorf("%w: the cluster has no primary", driver.ErrUnavailable)
 	for range nodes {
-		replies := <-results
-		if infoErr, ok := replies[0].(error); ok {
-			err = fmt.Errorf("INFO: %w", infoErr)
-		} else if info := parseServerInfo(replies[0], replies[1:]); !s.cluster || info["role"] == "master" {
-			return info, nil
+		r := <-results
+		if r.err != nil {
+			err = r.err
+		} else if !s.cluster || r.info["role"] == "master" {
+			return r.info, nil
 		}
 	}
 	return nil, err
 }
 
-func parseServerInfo(infoReply any, configReplies []any) serverInfo {
+// describe reads the serverInfo of one server.
+func (s *Store) describe(ctx context.Context, node Client) (serverInfo, error) {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	replies := s.do(ctx, node, 0, []string{"INFO"}, []string{"HELLO"},
+		[]string{"CONFIG", "GET", "appendfsync"}, []string{"CONFIG", "GET", "min-replicas-max-lag"})
+
+	var info serverInfo
+	switch err := firstError(replies[0]); {
+	case err == nil:
+		info = parseInfo(replies[0])
+	case driver.IsOutage(err), firstError(replies[1]) != nil:
+		return nil, fmt.Errorf("INFO: %w", err)
+	default:
+		info = parseHello(replies[1])
+		info[infoErrorField] = err.Error()
+	}
+	for _, setting := range replies[2:] {
+		maps.Copy(info, toMap(setting))
+	}
+	return info, nil
+}
+
+func parseInfo(reply any) serverInfo {
 	info := serverInfo{}
-	for line := range strings.Lines(fmt.Sprint(infoReply)) {
+	for line := range strings.Lines(fmt.Sprint(reply)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
 		info[name] = value
-	}
-	for _, reply := range configReplies {
-		if settings, ok := reply.(map[string]any); ok { // RESP3
-			for name, value := range settings {
-				info[name] = fmt.Sprint(value)
-			}
-		} else if pair := toStrings(reply); len(pair) == 2 {
-			info[pair[0]] = pair[1]
-		}
 	}
 	return info
 }
 
+// parseHello translates the reply to HELLO, which every user may run, into fields of INFO.
+func parseHello(reply any) serverInfo {
+	hello := toMap(reply)
+	info := serverInfo{"redis_version": hello["version"], "redis_mode": hello["mode"], "role": hello["role"]}
+	if hello["mode"] == "cluster" {
+		info["cluster_enabled"] = "1"
+	}
+	if hello["role"] == "replica" {
+		info["role"] = "slave"
+	}
+	return info
+}
+
+// toMap returns the fields of a map reply, which RESP2 sends as an array. An error has none.
+func toMap(reply any) map[string]string {
+	fields := map[string]string{}
+	if resp3, ok := reply.(map[string]any); ok {
+		for name, value := range resp3 {
+			fields[name] = fmt.Sprint(value)
+		}
+	}
+	resp2 := toStrings(reply)
+	for i := 0; i+1 < len(resp2); i += 2 {
+		fields[resp2[i]] = resp2[i+1]
+	}
+	return fields
+}
+
+// isOlderThan reports whether the server's version precedes the given one.
+func (info serverInfo) isOlderThan(major, minor int) bool {
+	var actualMajor, actualMinor int
+	_, _ = fmt.Sscanf(info["redis_version"], "%d.%d", &actualMajor, &actualMinor)
+	return actualMajor < major || actualMajor == major && actualMinor < minor
+}
+
 // check returns an error if the server cannot store locks.
 func (info serverInfo) check(cluster bool) error {
-	var major, minor int
-	_, _ = fmt.Sscanf(info["redis_version"], "%d.%d", &major, &minor)
 	switch {
 	case info["redis_mode"] == "sentinel" || info["server_mode"] == "sentinel":
 		return errors.New("the server is a sentinel; use redis+sentinel://HOST/MASTER")
-	case major < 6 || major == 6 && minor < 2:
+	case info["kvrocks_version"] != "":
+		// Whichever Redis version it reports: its first notification makes rueidis panic on a goroutine of its own.
+		return fmt.Errorf("%w: Kvrocks %s sends Pub/Sub messages differently from Redis; use Redis or Valkey",
+			driver.ErrUnsupported, info["kvrocks_version"])
+	case info.isOlderThan(6, 2):
 		return fmt.Errorf("%w: Redis %s is too old; use 6.2 or later", driver.ErrUnsupported, info["redis_version"])
 	case !cluster && info["cluster_enabled"] == "1":
 		return errors.New("the server is a Cluster node; use redis+cluster://")
@@ -78,8 +142,12 @@ func (info serverInfo) check(cluster bool) error {
 		return fmt.Errorf("%w: with active replication, several servers could grant the same lock; use a single primary",
 			driver.ErrUnsupported)
 	case info["role"] == "slave":
-		return fmt.Errorf("%w: the server is a replica; unless a failover is in progress, use its primary, %s",
-			driver.ErrUnavailable, net.JoinHostPort(info["master_host"], info["master_port"]))
+		primary := "its primary"
+		if info["master_host"] != "" {
+			primary += ", " + net.JoinHostPort(info["master_host"], info["master_port"])
+		}
+		return fmt.Errorf("%w: the server is a replica; unless a failover is in progress, use %s",
+			driver.ErrUnavailable, primary)
 	}
 	return nil
 }
@@ -87,6 +155,13 @@ func (info serverInfo) check(cluster bool) error {
 // warnings returns a message for each setting that weakens mutual exclusion.
 func (info serverInfo) warnings(replicated bool) (warnings []string) {
 	warn := func(message string) { warnings = append(warnings, message) }
+	if info[infoErrorField] != "" {
+		unknown := "The server's persistence, eviction and replication settings could not be checked"
+		if info.isOlderThan(7, 2) { // see lua/primary.lua
+			unknown += ", and a replica that accepts writes would grant locks"
+		}
+		return []string{fmt.Sprintf("%s (%s). Allow INFO with the ACL rule +info.", unknown, info[infoErrorField])}
+	}
 	if parseInt(info["maxmemory"]) > 0 && info["maxmemory_policy"] != "noeviction" {
 		warn("The server evicts locks when it runs out of memory. Set maxmemory-policy noeviction.")
 	}
@@ -121,21 +196,53 @@ func (s *Store) checkPermissions(ctx context.Context) error {
 		r := &driver.Request{Name: name, Owner: owner, TTL: driver.RequestTimeout, Wait: true, Limit: driver.ExclusiveLimit}
 		return acquireScript.withSource(s.acquireCommand(r))
 	}
-	for _, reply := range s.do(ctx, s.client, keysPerLock,
+	replies := s.do(ctx, s.client, keysPerLock,
 		acquire("holder"),
 		acquire("waiter"),
 		renewScript.withSource(renewScript.command(name, "holder", "0", formatMillis(time.Second))),
 		listScript.withSource(listScript.command(name)),
 		releaseScript.withSource(releaseScript.command(name, "holder", "0")),
 		releaseScript.withSource(releaseScript.command(name, "waiter", "0")),
-	) {
-		if err, ok := reply.(error); ok {
-			return fmt.Errorf("acquire and release a test lock: %w", err)
-		}
+	)
+	if err := firstError(replies...); err != nil {
+		return fmt.Errorf("acquire and release a test lock: %w", err)
+	}
+	if err := firstError(s.do(ctx, s.client, 0, []string{"PUBLISH", s.subscription.channel, ""})...); err != nil {
+		return fmt.Errorf("publish to %s: %w", s.subscription.channel, err)
 	}
 	err := s.client.Subscribe(ctx, s.subscription.channel, cancel, func(string) {})
 	if isRejection(err) {
 		return fmt.Errorf("subscribe to %s: %w", s.subscription.channel, classify(err))
 	}
 	return nil
+}
+
+// explainHangUp returns a permanent error in place of err if the handshake failed because of a proxy that closes the
+// connection at any command it does not know, as twemproxy does. That looks like a TCP proxy whose server is down,
+// except that a PING on the same connection still gets a reply.
+func explainHangUp(ctx context.Context, cfg *config, err error) error {
+	isHangUp := func(err error) bool { return errors.Is(err, io.EOF) || socket.IsReset(err) }
+	if !isHangUp(err) || cfg.topology == sentinel {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, cfg.dialTimeout)
+	defer cancel()
+	conn, dialErr := cfg.dial(ctx, cfg.addrs[0])
+	if dialErr != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	reader := bufio.NewReader(conn)
+	send := func(command string) (string, error) {
+		_, _ = fmt.Fprintf(conn, "*1\r\n$%d\r\n%s\r\n", len(command), command) // the read fails too
+		return reader.ReadString('\n')
+	}
+	if reply, _ := send("PING"); !strings.HasPrefix(reply, "+PONG") && !strings.HasPrefix(reply, "-NOAUTH") {
+		return err
+	}
+	if _, helloErr := send("HELLO"); !isHangUp(helloErr) {
+		return err
+	}
+	return fmt.Errorf("%w: %s answers PING but closes the connection at HELLO; if it is a proxy such as twemproxy, "+
+		"which lacks that command and Pub/Sub, connect to the Redis server itself", driver.ErrUnsupported, cfg.addrs[0])
 }

@@ -57,7 +57,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 	s, err := connect(ctx, cfg)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, explainHangUp(ctx, cfg, err)
 	}
 	info, err := s.readServerInfo(ctx)
 	if err == nil {
@@ -65,7 +65,10 @@ func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 	}
 	if err == nil {
 		err = s.checkPermissions(ctx)
-		if errors.Is(err, driver.ErrRefused) && !errors.Is(err, driver.ErrDenied) {
+		switch {
+		case errors.Is(err, driver.ErrDenied):
+			err = fmt.Errorf("%w; the user needs the ACL rules %s", err, aclRules)
+		case errors.Is(err, driver.ErrRefused):
 			err = nil // the server is full, for example, which need not last
 		}
 	}
@@ -73,7 +76,7 @@ func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 		return nil, info, errors.Join(err, s.Close())
 	}
 	replicated := cfg.topology == sentinel || parseInt(info["connected_slaves"]) > 0
-	if replicated {
+	if replicated || info[infoErrorField] != "" { // without INFO, replicas cannot be ruled out
 		s.info.Class = driver.ClassD
 	}
 	s.info.Warnings = info.warnings(replicated)

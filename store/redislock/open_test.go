@@ -27,7 +27,7 @@ func TestOpenErrors(t *testing.T) {
 	addr := server.Addr()
 	wantOpenError(t, startReplica(t, server).URL(), "use its primary, "+addr)
 	wantOpenError(t, "redis://locker:secret@"+addr, "WRONGPASS")
-	wantOpenError(t, "redis://mute:secret@"+addr, "test lock")
+	wantOpenError(t, "redis://mute:secret@"+addr, "publish to")
 	wantOpenError(t, "redis://127.0.0.1:1", "refused")
 	wantOpenError(t, sentinel.URL(), "use redis+sentinel://")
 	wantOpenError(t, "redis+sentinel://"+addr+"/main", "unknown command")

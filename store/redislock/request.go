@@ -102,7 +102,7 @@ var errorClasses = []struct {
 	pattern *regexp.Regexp
 	class   error
 }{
-	{regexp.MustCompile(`\b(WRONGPASS|NOAUTH|NOPERM|ACL failure|No permissions|user executing the script|` +
+	{regexp.MustCompile(`\b(WRONGPASS|NOAUTH|NOPERM|DENIED|ACL failure|No permissions|user executing the script|` +
 		`invalid password|without any password configured)\b`), driver.ErrDenied},
 	{regexp.MustCompile(`\b(OOM|NOREPLICAS|max number of clients)\b`), driver.ErrRefused},
 	{regexp.MustCompile(`\b(READONLY|MASTERDOWN|LOADING|CLUSTERDOWN|TRYAGAIN|MOVED|ASK|BUSY|MISCONF|` +

@@ -73,8 +73,9 @@ local function has_subscriber(channel)
 end
 
 -- Tells a waiter that it holds the lock with the given token or, if that is 0, that it should repeat its request.
+-- A missing permission must not stop the script halfway. The waiter then finds out at its next request.
 local function notify(owner, entry, token)
-  redis.call('PUBLISH', entry.channel, token .. ' ' .. owner .. string.match(lock, ':lock:(.*)$'))
+  redis.pcall('PUBLISH', entry.channel, token .. ' ' .. owner .. string.match(lock, ':lock:(.*)$'))
 end
 
 -- Grants the lock to waiters in order, as long as the number of holders stays within every holder's limit. The

@@ -1,0 +1,135 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
+)
+
+// withUser returns the server arguments for the user "app" with the given ACL rules.
+func withUser(rules string) []string {
+	return strings.Fields("--user app on >secret resetchannels " + rules)
+}
+
+func asApp(url string) string { return strings.Replace(url, "//", "//app:secret@", 1) }
+
+const applicationRules = "~* &* +@all -@dangerous"
+
+func TestUserWithoutInfoGetsWarning(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, withUser(applicationRules)...)
+	for _, query := range []string{"", "?protocol=2"} {
+		s := mustOpen(t, asApp(server.URL())+query)
+		info := s.Info()
+		if info.Class != driver.ClassD || len(info.Warnings) != 1 || !strings.Contains(info.Warnings[0], "+info") {
+			t.Errorf("class %s with the warnings %q, want class D and a warning about +info", info.Class, info.Warnings)
+		}
+		wantHandOff(t, s, mustAcquire(t, s, "a"), enqueue(t, s, "b"))
+		mustDo(t, server, "FLUSHALL")
+	}
+
+	replica := startReplica(t, server, append(withUser(applicationRules), "--replica-read-only", "no")...)
+	wantOpenError(t, asApp(replica.URL()), "is a replica")
+}
+
+func TestUserWithoutInfoOnSeveralServers(t *testing.T) {
+	t.Parallel()
+	user := withUser(applicationRules + " +cluster")
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(false, user...))
+	redlock := "redlock://" + startServer(t, user...).Addr() + "," + startServer(t, user...).Addr()
+	for _, url := range []string{c.URL(), c.Primaries[0].URL(), redlock + "," + startServer(t, user...).Addr()} {
+		s := mustOpen(t, asApp(url))
+		must(t, release(t, s, mustAcquire(t, s, "a")))
+	}
+}
+
+func TestMissingPermissionIsPermanentAndNamesRules(t *testing.T) {
+	t.Parallel()
+	for _, rules := range []string{
+		"~* +@all", "~other:* &* +@all", "~* &* +@all -@scripting", "~* &* +@all -subscribe", "~* &* +@all -zadd",
+	} {
+		_, err := open(asApp(startServer(t, withUser(rules)...).URL()), 0)
+		if !errors.Is(err, driver.ErrDenied) || errors.Is(err, driver.ErrUnavailable) ||
+			!strings.Contains(err.Error(), "~holdfast:* &holdfast:* +@read") {
+			t.Errorf("OpenStore with %q = %v, want a permanent ErrDenied that lists the rules", rules, err)
+		}
+	}
+}
+
+// Nothing checks the permissions of the application's own client in advance.
+func TestReleaseSucceedsWithoutChannelPermission(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, withUser("~* +@all")...)
+	client := redis.NewClient(&redis.Options{Addr: server.Addr(), Username: "app", Password: "secret"})
+	defer client.Close()
+	s := goredislock.New(client)
+	defer s.Close()
+	wantHandOff(t, s, mustAcquire(t, s, "a"), enqueue(t, s, "b"))
+}
+
+func TestOpenSucceedsOnFullServer(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, "--maxmemory", "1")
+	s, err := open(server.URL(), 0)
+	must(t, err)
+	defer s.Close()
+	_, err = s.Acquire(t.Context(), request("a"))
+	wantError(t, "Acquire", err, driver.ErrRefused)
+}
+
+func startTwemproxy(t *testing.T, backend *redistest.Server) *testserver.Server {
+	t.Helper()
+	proxy := started[*testserver.Server](t)(testserver.NewServer("twemproxy"))
+	proxy.Command = func() *exec.Cmd {
+		file := filepath.Join(proxy.Dir, "nutcracker.yml")
+		config := fmt.Sprintf("locks:\n  listen: %s\n  redis: true\n  hash_tag: '{}'\n  servers:\n    - %s:1\n",
+			proxy.Addr(), backend.Addr())
+		must(t, os.WriteFile(file, []byte(config), 0o600))
+		binary, err := exec.LookPath("nutcracker")
+		if err != nil {
+			binary = "/usr/sbin/nutcracker"
+		}
+		return exec.Command(binary, "-c", file, "-a", "127.0.0.1", "-s", fmt.Sprint(testserver.FreePort()))
+	}
+	proxy.Ready = func() bool {
+		conn, err := net.Dial("tcp", proxy.Addr())
+		return err == nil && conn.Close() == nil
+	}
+	must(t, proxy.Start())
+	return proxy
+}
+
+func TestTwemproxyIsRejected(t *testing.T) {
+	t.Parallel()
+	url := "redis://" + startTwemproxy(t, startServer(t)).Addr()
+	for _, url := range []string{url, url + "?protocol=2", strings.Replace(url, "redis", "redis+cluster", 1)} {
+		_, err := open(url, 0)
+		if !errors.Is(err, driver.ErrUnsupported) || errors.Is(err, driver.ErrUnavailable) ||
+			!strings.Contains(err.Error(), "proxy") {
+			t.Errorf("OpenStore(%q) = %v, want ErrUnsupported with a hint about the proxy", url, err)
+		}
+	}
+}
+
+// A TCP proxy also closes the connection during the handshake, but only while its server is down.
+func TestProxyWithoutServerIsOutage(t *testing.T) {
+	t.Parallel()
+	relay := started[*testserver.Relay](t)(testserver.NewRelay("127.0.0.1:1"))
+	if _, err := open("redis://"+relay.Addr(), 0); !driver.IsOutage(err) {
+		t.Errorf("OpenStore = %v, want an outage", err)
+	}
+}

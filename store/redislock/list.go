@@ -6,12 +6,19 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
 // lockKeyPattern matches the part of a lock key that precedes the name, and has the same length.
 const lockKeyPattern = "holdfast:{??}:lock:"
+
+// contendedValue is the value of a lock key whose contenders have moved to the queue keys.
+const contendedValue = "+"
+
+// microsecondsLua returns the server's time.
+const microsecondsLua = "local time = redis.call('TIME') return time[1] * 1000000 + time[2]"
 
 var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 
@@ -27,15 +34,61 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 				yield(driver.LockInfo{}, err)
 				return
 			}
-			names := make([]string, len(keys))
-			for i, key := range keys {
-				names[i] = key[len(lockKeyPattern):]
+			locks, contended, err := s.readUncontended(ctx, keys)
+			if err != nil {
+				yield(driver.LockInfo{}, err)
+				return
 			}
-			if !s.inspect(ctx, names, yield) {
+			for _, info := range locks {
+				if !yield(info, nil) {
+					return
+				}
+			}
+			if contended != nil && !s.inspect(ctx, contended, yield) {
 				return
 			}
 		}
 	}
+}
+
+// readUncontended returns the uncontended locks among the given lock keys, and the names of the contended ones. It uses
+// plain commands, which cost the server a fraction of what a script does.
+func (s *Store) readUncontended(
+	ctx context.Context, keys []string,
+) (locks []driver.LockInfo, contended []string, _ error) {
+	commands := make([][]string, 0, 2*len(keys)+1)
+	for _, key := range keys {
+		commands = append(commands, []string{"GET", key}, []string{"PTTL", key})
+	}
+	commands = append(commands, []string{"EVAL", primaryLua + microsecondsLua, "1", keys[0]})
+	replies, err := s.query(ctx, s.client, 1, commands...)
+	if err != nil {
+		return nil, nil, err
+	}
+	now, _ := replies[len(replies)-1].(int64)
+
+	for i, key := range keys {
+		name := key[len(lockKeyPattern):]
+		value, _ := replies[2*i].(string)
+		expiresIn, _ := replies[2*i+1].(int64)
+		if value == contendedValue {
+			contended = append(contended, name)
+			continue
+		}
+		fields := strings.SplitN(value, " ", 7) // OWNER and ENTRY, as described in lua/queue.lua
+		if len(fields) < 7 || expiresIn < 0 {   // released since the scan
+			continue
+		}
+		token := parseInt(fields[1])
+		holder := driver.Contender{
+			Owner: fields[0], Token: uint64(token), Limit: parseLimit(fields[2]), TTL: parseMillis(fields[3]),
+			Label:     fields[6],
+			ExpiresIn: time.Duration(expiresIn) * time.Millisecond,
+			Age:       time.Duration(max(now-token, 0)) * time.Microsecond, // a token is the time of arrival
+		}
+		locks = append(locks, driver.LockInfo{Name: name, Holders: []driver.Contender{holder}})
+	}
+	return locks, contended, nil
 }
 
 // scanKeys yields pages of the keys that match a glob pattern, on all nodes.
@@ -117,11 +170,15 @@ func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.L
 // parseContender parses one row of the result of lua/list.lua.
 func parseContender(row []string) (c driver.Contender, holds bool) {
 	c = driver.Contender{
-		Owner: row[1], Label: row[2], Limit: int(parseInt(row[3])), Token: uint64(parseInt(row[4])),
+		Owner: row[1], Label: row[2], Limit: parseLimit(row[3]), Token: uint64(parseInt(row[4])),
 		TTL: parseMillis(row[5]), ExpiresIn: parseMillis(row[6]), Age: parseMillis(row[7]),
 	}
-	if c.Limit == sharedLimit {
-		c.Limit = driver.SharedLimit
-	}
 	return c, row[0] == "1"
+}
+
+func parseLimit(s string) int {
+	if limit := int(parseInt(s)); limit != sharedLimit {
+		return limit
+	}
+	return driver.SharedLimit
 }

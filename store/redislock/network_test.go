@@ -1,0 +1,131 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+)
+
+// relayedTopologies start the deployments whose addresses the client discovers, so that the conformance suite cannot
+// reroute them. Their servers announce the addresses of relays instead.
+var relayedTopologies = map[string]func(*testing.T) (url string, relays []*testserver.Relay){
+	"Sentinel": func(t *testing.T) (string, []*testserver.Relay) {
+		primary := startServer(t)
+		relay := storetest.NewRelay(t, primary.Addr())
+		sentinel := started[*redistest.Server](t)(redistest.StartSentinel(nil, primary))
+		mustDo(t, sentinel, "SENTINEL", "MONITOR", "relayed", "127.0.0.1", portOf(relay), "2")
+		return "redis+sentinel://" + sentinel.Addr() + "/relayed", []*testserver.Relay{relay}
+	},
+	"Cluster": func(t *testing.T) (url string, relays []*testserver.Relay) {
+		c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
+		for _, node := range c.Primaries {
+			relay := storetest.NewRelay(t, node.Addr())
+			relays = append(relays, relay)
+			mustDo(t, node, "CONFIG", "SET", "cluster-announce-port", portOf(relay))
+		}
+		for _, node := range c.Primaries {
+			for _, relay := range relays {
+				must(t, testserver.WaitFor("the nodes to learn the new ports", func() bool {
+					return strings.Contains(mustDo(t, node, "CLUSTER", "NODES"), ":"+portOf(relay)+"@")
+				}))
+			}
+		}
+		return "redis+cluster://" + relays[0].Addr(), relays
+	},
+}
+
+func portOf(relay *testserver.Relay) string {
+	_, port, _ := net.SplitHostPort(relay.Addr())
+	return port
+}
+
+// acquireMany takes locks with the given TTL, which are enough to involve every shard of a Cluster.
+func acquireMany(t *testing.T, url string, ttl time.Duration) (leases []*holdfast.Lease) {
+	t.Helper()
+	locks, err := holdfast.New(mustOpen(t, url), &holdfast.Options{TTL: ttl})
+	must(t, err)
+	t.Cleanup(func() { locks.Close() })
+	for i := range 30 {
+		lease, err := locks.Acquire(t.Context(), fmt.Sprint("job", i))
+		must(t, err)
+		leases = append(leases, lease)
+	}
+	return leases
+}
+
+// wantRenewed waits until each lease has outlived its current deadline.
+func wantRenewed(t *testing.T, leases []*holdfast.Lease) {
+	t.Helper()
+	var latest time.Time
+	for _, lease := range leases {
+		if deadline, _ := lease.Deadline(); deadline.After(latest) {
+			latest = deadline
+		}
+	}
+	time.Sleep(time.Until(latest))
+	for _, lease := range leases {
+		if !lease.Valid() {
+			t.Fatalf("%s was lost: %v", lease.Name(), lease.Release())
+		}
+	}
+}
+
+// wantLocksSurvive applies a fault to every connection in each of relayedTopologies.
+func wantLocksSurvive(t *testing.T, ttl time.Duration, fault func(*testserver.Relay)) {
+	t.Parallel()
+	for name, start := range relayedTopologies {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url, relays := start(t)
+			leases := acquireMany(t, url, ttl)
+			for _, relay := range relays {
+				fault(relay)
+			}
+			wantRenewed(t, leases)
+		})
+	}
+}
+
+func TestLocksSurviveDroppedConnections(t *testing.T) {
+	wantLocksSurvive(t, 3*time.Second, (*testserver.Relay).Blackhole)
+}
+
+func TestUnresponsiveShardDoesNotBlockOtherRenewals(t *testing.T) {
+	t.Parallel()
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(false,
+		"--cluster-require-full-coverage", "no"))
+	var elsewhere []*holdfast.Lease
+	for _, lease := range acquireMany(t, c.URL(), 4*time.Second) {
+		if mustDo(t, c.Primaries[0], "KEYS", "*:lock:"+lease.Name()) == "" {
+			elsewhere = append(elsewhere, lease)
+		}
+	}
+	c.Primaries[0].Pause()
+	wantRenewed(t, elsewhere)
+}
+
+// The first reconnect reaches a host that accepts the connection and never responds. Then the address moves.
+func TestStuckHandshakeDoesNotHideLiveServer(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	frozen := startServer(t)
+	frozen.Pause()
+	relay := storetest.NewRelay(t, server.Addr())
+	leases := acquireMany(t, "redis://"+relay.Addr(), 6*time.Second)
+
+	relay.SetTarget(frozen.Addr())
+	before := relay.Connections()
+	relay.Disconnect()
+	must(t, testserver.WaitFor("a reconnect", func() bool { return relay.Connections() > before }))
+	relay.SetTarget(server.Addr())
+	wantRenewed(t, leases)
+}

@@ -115,7 +115,13 @@ func TestEveryMethodReportsMissedDeadline(t *testing.T) {
 			"Release": (*holdfast.Lease).Release,
 			"Renew":   func(l *holdfast.Lease) error { return l.Renew(t.Context()) },
 			"Context": func(l *holdfast.Lease) error { return context.Cause(l.Context()) },
-			"Detach":  func(l *holdfast.Lease) error { _, err := l.Detach(t.Context()); return err },
+			"Valid": func(l *holdfast.Lease) error {
+				if l.Valid() {
+					return nil
+				}
+				return holdfast.ErrLost
+			},
+			"Detach": func(l *holdfast.Lease) error { _, err := l.Detach(t.Context()); return err },
 		} {
 			l := acquire(t, c, name)
 			l.MissDeadline()
@@ -225,6 +231,61 @@ func TestHandOffConditions(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestGoroutinesAreServedInOrder(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, nil)
+		first := acquire(t, c, "a")
+		served := make(chan int, 5)
+		for i := range cap(served) {
+			go c.Do(t.Context(), "a", func(context.Context) error { served <- i; return nil })
+			synctest.Wait()
+		}
+		wantErr(t, first.Release())
+		for want := range cap(served) {
+			if got := <-served; got != want {
+				t.Errorf("goroutine %d was served in place %d", got, want)
+			}
+		}
+	})
+}
+
+func TestNoHandOffAfterTurn(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c, other := newClient(t, s, nil), newClient(t, s, nil)
+		first := acquire(t, c, "a")
+		for _, waiter := range []*holdfast.Client{other, c} {
+			go waiter.Acquire(t.Context(), "a", holdfast.Label(first.Label()))
+			synctest.Wait()
+		}
+		first.MissTurnEnd()
+		wantErr(t, first.Release())
+		if info, _ := c.Inspect(t.Context(), "a"); info.Holders[0].Owner == first.Owner() {
+			t.Error("a goroutine overtook another client after the turn had ended")
+		}
+	})
+}
+
+// The cleanup of a hold that was lost before the acquire returned must not affect the grant that replaces it. Only the
+// owner tells them apart on a store without tokens.
+func TestAcquireStartsOverWithNewOwner(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var grants atomic.Int32
+		store := &renewalLog{Store: &hookStore{Store: s, onGrant: func(h *driver.Hold) {
+			h.Token = 0
+			grants.Add(1)
+		}}}
+		store.respond = func(ctx context.Context, holds []*driver.Hold) error {
+			if grants.Load() == 1 {
+				return neverRespond(ctx, holds)
+			}
+			return nil
+		}
+		l := acquire(t, newClient(t, store, nil), "a", holdfast.HoldAtLeast(2*ttl))
+		time.Sleep(5 * ttl)
+		wantErr(t, l.Release())
+	})
 }
 
 func TestShortWaitOnSlowStore(t *testing.T) {

@@ -139,14 +139,11 @@ func (q *queue) pop() *waiter {
 // canHandOff reports whether the current hold may pass to the first waiter without a call to the store.
 func (q *queue) canHandOff() bool {
 	h := q.hold
-	now := driver.Now()
 	switch {
-	case len(q.waiters) == 0, q.client.closed:
+	case len(q.waiters) == 0, q.client.closed, h.noHandOff:
 		return false
-	case q.inStoreCall, now >= q.turnEnd:
+	case q.inStoreCall, driver.Now() >= q.turnEnd:
 		return false // it is another process's turn
-	case h.noHandOff, !h.validAt(now):
-		return false
 	}
 	next := q.waiters[0]
 	return next.label == h.Label && next.ttl == h.TTL

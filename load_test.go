@@ -313,6 +313,33 @@ func TestSingleAttemptRecoversItsOwnGrant(t *testing.T) {
 	})
 }
 
+// lateRequestStore fails its first acquire, and applies it half a second later.
+type lateRequestStore struct {
+	driver.Store
+	failed atomic.Bool
+}
+
+func (s *lateRequestStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if s.failed.Swap(true) {
+		return s.Store.Acquire(ctx, r)
+	}
+	late := *r
+	time.AfterFunc(500*time.Millisecond, func() { s.Store.Acquire(context.Background(), &late) })
+	return nil, driver.ErrUnavailable
+}
+
+// A retry that finds the lock held does not prove that the first request has arrived.
+func TestSingleAttemptCleansUpEarlierRequest(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		other := newClient(t, s, nil)
+		l := acquire(t, other, "a")
+		wantHeld(t, newClient(t, &lateRequestStore{Store: s}, &holdfast.Options{}), "a")
+		wantErr(t, l.Release())
+		time.Sleep(2 * time.Second)
+		wantGrantAfter(t, other, "a", 0)
+	})
+}
+
 func TestFallbackGetsItsOwnThreeSeconds(t *testing.T) {
 	for _, wait := range []time.Duration{0, 3500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {

@@ -53,7 +53,7 @@ func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 		for range 500 {
 			flood.Go(func() { g.Release(t.Context(), takes(roundTrip)) })
 		}
-		time.Sleep(time.Second)
+		time.Sleep(time.Second + roundTrip/4) // not just as other requests finish
 		wantResult(t, nil, roundTrip, func() error { return g.Renew(t.Context(), time.Minute, takes(roundTrip)) })
 		flood.Wait()
 	})

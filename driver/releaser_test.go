@@ -86,6 +86,32 @@ func TestReleaserBoundsItsBacklog(t *testing.T) {
 	})
 }
 
+// slowReleases is a store whose releases take a second.
+type slowReleases struct{ *releaseLog }
+
+func (s slowReleases) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	time.Sleep(time.Second)
+	return s.releaseLog.Release(ctx, h, delay)
+}
+
+func TestReleaserServesGrantedHoldsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newReleaseLog(false)
+		r := driver.NewReleaser(slowReleases{s})
+		for i := range 200 {
+			r.Abandon(newRequest(strconv.Itoa(i)), nil, driver.ErrUnavailable)
+		}
+		r.Release(&driver.Hold{Request: *newRequest("granted")}, 0)
+		time.Sleep(2500 * time.Millisecond)
+		s.mu.Lock()
+		if s.sent["granted"] == 0 {
+			t.Error("the granted hold is waiting behind speculative releases")
+		}
+		s.mu.Unlock()
+		r.Close(t.Context())
+	})
+}
+
 func TestReleaserGivesUpAfterTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newReleaseLog(true)

@@ -25,24 +25,22 @@ const tooManyConnections = "ERROR Too many open connections"
 
 // A client adds contexts, admission, reconnection and error classification to a gomemcache client.
 type client struct {
-	pool    *memcache.Client
-	servers memcache.ServerSelector
+	pool        *memcache.Client
+	servers     memcache.ServerSelector
+	maxCommands int // per server, including the abandoned ones
+	onSilence   func()
 
 	mu     sync.Mutex
 	limits map[string]*limits // by address, so that an unresponsive server does not affect the others
 }
 
 // slotsPerServer is the number of requests in flight, each of which needs a connection.
-const slotsPerServer = 128
+const slotsPerServer = 64
 
 // limits bound the load on one server.
 type limits struct {
 	gate     *driver.Gate
 	commands chan struct{} // counts the commands that have not ended, including the abandoned ones
-}
-
-func newClient(pool *memcache.Client, servers memcache.ServerSelector) *client {
-	return &client{pool: pool, servers: servers, limits: map[string]*limits{}}
 }
 
 // limitsFor returns the limits of the server that has the given key.
@@ -53,10 +51,13 @@ func (c *client) limitsFor(key string) *limits {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.limits == nil {
+		c.limits = map[string]*limits{}
+	}
 	if c.limits[server] == nil {
 		c.limits[server] = &limits{
-			gate:     driver.NewGate(slotsPerServer, c.closeIdle),
-			commands: make(chan struct{}, 2*slotsPerServer),
+			gate:     driver.NewGate(slotsPerServer, c.onSilence),
+			commands: make(chan struct{}, c.maxCommands),
 		}
 	}
 	return c.limits[server]

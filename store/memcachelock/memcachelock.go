@@ -31,9 +31,9 @@ var errCASDisabled = fmt.Errorf("%w: CAS is disabled; restart memcached without 
 type Store struct {
 	client *client
 
-	// renewer has connections of its own, because gomemcache has one timeout for all commands, and a renewal must not
-	// end with the request timeout.
-	renewer *client
+	// holders sends renewals and releases. It has connections of its own, because gomemcache has one timeout for all
+	// commands, and a renewal must not end with the request timeout.
+	holders *client
 
 	onClose func() // may be nil
 }
@@ -42,7 +42,8 @@ type Store struct {
 const renewalsPerServer = 16
 
 // New returns a store that uses c, which must have been created with the given servers. It does not block, and c
-// remains usable after the store is closed. Renewals use separate connections, which are dialed with c.DialContext.
+// remains usable after the store is closed. Renewals and releases use separate connections, which are dialed with
+// c.DialContext.
 //
 // All programs that share locks must list the same servers in the same order. Set c.MaxIdleConns to the expected
 // number of concurrent calls, because the default of 2 makes every other call open a new connection.
@@ -51,7 +52,15 @@ func New(c *memcache.Client, servers memcache.ServerSelector) *Store {
 	pool.DialContext = c.DialContext
 	pool.Timeout = max(c.Timeout, driver.ConnectTimeout)
 	pool.MaxIdleConns = slotsPerServer
-	return &Store{client: newClient(c, servers), renewer: newClient(pool, servers)}
+	s := new(Store)
+	closeIdle := func() { // if one pool's connections are dead, so are the other's
+		s.client.closeIdle()
+		s.holders.closeIdle()
+	}
+	s.client = &client{pool: c, servers: servers, maxCommands: slotsPerServer, onSilence: closeIdle}
+	// A renewal on a dead connection lingers, and must not keep its hedges waiting.
+	s.holders = &client{pool: pool, servers: servers, maxCommands: 8 * slotsPerServer, onSilence: closeIdle}
+	return s
 }
 
 // Info implements [driver.Store].
@@ -106,13 +115,13 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 		index int
 	}
 	groupOf := func(i int) group {
-		return group{s.renewer.limitsFor(itemKey(holds[i].Name)).gate, i % renewalsPerServer}
+		return group{s.holders.limitsFor(itemKey(holds[i].Name)).gate, i % renewalsPerServer}
 	}
 	return renewal.InGroups(ctx, holds, groupOf, func(ctx context.Context, g group, holds []*driver.Hold) []error {
 		errs := make([]error, len(holds))
 		for i, h := range holds {
 			errs[i] = g.gate.Renew(ctx, h.TTL, func(ctx context.Context) error {
-				return lostIfNotOwner(s.renewer.extend(ctx, &h.Request))
+				return lostIfNotOwner(s.holders.extend(ctx, &h.Request))
 			})
 		}
 		return errs
@@ -136,8 +145,8 @@ func (c *client) extend(ctx context.Context, r *driver.Request) error {
 
 // Release implements [driver.Store]. A delayed release takes effect up to three seconds late.
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	return s.client.limitsFor(itemKey(h.Name)).gate.Release(ctx, func(ctx context.Context) error {
-		return lostIfNotOwner(s.client.update(ctx, &h.Request, func(item *memcache.Item) error {
+	return s.holders.limitsFor(itemKey(h.Name)).gate.Release(ctx, func(ctx context.Context) error {
+		return lostIfNotOwner(s.holders.update(ctx, &h.Request, func(item *memcache.Item) error {
 			if delay > 0 {
 				_, label := parseValue(item.Value)
 				item.Value = formatValue(driver.NewRetiredOwner(), label)
@@ -145,7 +154,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 			} else {
 				item.Expiration = -1 // expires immediately; the delete command cannot be made conditional
 			}
-			return s.client.compareAndSwap(ctx, item)
+			return s.holders.compareAndSwap(ctx, item)
 		}))
 	})
 }
@@ -212,7 +221,7 @@ func (s *Store) Close() error {
 	if s.onClose != nil {
 		s.onClose()
 	}
-	return errors.Join(s.client.pool.Close(), s.renewer.pool.Close())
+	return errors.Join(s.client.pool.Close(), s.holders.pool.Close())
 }
 
 // itemKey returns the key for a lock, within memcached's limit of 250 bytes.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/redis/rueidis"
 
@@ -36,30 +37,56 @@ type Client interface {
 	Close()
 }
 
+// Pool is implemented by a [Client] that needs a connection for each request in flight.
+type Pool interface {
+	// PoolSize returns the largest number of connections. The store leaves some of them free for renewals.
+	PoolSize() int
+
+	// DiscardIdle closes the idle connections, or at least those that may be dead. It is called when the server has
+	// been silent, and must return within a few milliseconds.
+	DiscardIdle()
+}
+
+// A pooledClient keeps the requests that follow a silence from trying one dead connection after another.
+type pooledClient struct {
+	Client
+	pool   Pool
+	silent atomic.Bool
+}
+
+func (c *pooledClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
+	wasSilent := c.silent.Swap(false)
+	if wasSilent {
+		c.pool.DiscardIdle()
+	}
+	return c.Client.Do(ctx, numKeys, commands...)
+}
+
 // A promptClient makes the calls of a [Client] return as soon as their context is done, by running them in goroutines.
 type promptClient struct {
 	Client
-	calls chan struct{} // bounds the calls that have not ended, including the abandoned ones
+	calls chan struct{} // bounds the calls other than renewals that have not ended, including the abandoned ones
 }
 
-func newPromptClient(c Client, cluster bool) promptClient {
-	limit := slotsPerServer
-	if cluster {
-		limit = numTags * slotsPerTag
-	}
+func newPromptClient(c Client, limit int) promptClient {
 	return promptClient{Client: c, calls: make(chan struct{}, limit)}
 }
 
 func (c promptClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
-	select {
-	case c.calls <- struct{}{}:
-	case <-ctx.Done():
-		return failAll(commands, driver.Classify(ctx.Err()))
+	bounded := !renewScript.isRunBy(commands[0])
+	if bounded {
+		select {
+		case c.calls <- struct{}{}:
+		case <-ctx.Done():
+			return failAll(commands, driver.Classify(ctx.Err()))
+		}
 	}
 	done := make(chan []any, 1)
 	go func() {
 		done <- c.Client.Do(ctx, numKeys, commands...)
-		<-c.calls
+		if bounded {
+			<-c.calls
+		}
 	}()
 	select {
 	case replies := <-done:

@@ -15,6 +15,9 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
+// maxStalledCalls limits the further calls on a connection that has left one unanswered.
+const maxStalledCalls = 64
+
 // A link is one rueidis client together with its connections, which rueidis does not expose.
 type link struct {
 	rueidisClient
@@ -58,7 +61,11 @@ func dialLink(ctx context.Context, r *redialer, addrs []string, timeout time.Dur
 	}
 	l.rueidisClient = rueidisClient{Client: c}
 	l.cluster = c.Mode() == rueidis.ClientModeCluster
-	l.prompt = newPromptClient(l.rueidisClient, l.cluster)
+	limit := maxStalledCalls
+	if l.cluster {
+		limit = slotsPerCluster
+	}
+	l.prompt = newPromptClient(l.rueidisClient, limit)
 	return l, nil
 }
 

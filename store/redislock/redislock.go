@@ -23,8 +23,9 @@ import (
 // Limits on the requests in flight. A server works through a full pipeline in a few milliseconds, which is the longest
 // that a renewal waits behind it.
 const (
-	slotsPerServer = 512
-	slotsPerTag    = 64 // in a Cluster
+	slotsPerServer  = 256
+	slotsPerTag     = 64 // in a Cluster
+	slotsPerCluster = numTags * slotsPerTag
 )
 
 // Store is a [driver.Store] backed by Redis or Valkey.
@@ -54,12 +55,17 @@ func New(c rueidis.Client) *Store {
 // NewFromAdapter returns a store that uses any Redis client library through the [Client] interface. Set cluster if
 // the client connects to a Redis Cluster. Closing the store calls c.Close.
 //
-// If c has a method PoolSize() int, the store keeps part of that many connections free for renewals. This does not
-// apply to a Cluster.
+// A client with a pool of connections to one server should also implement [Pool].
 func NewFromAdapter(c Client, cluster bool) *Store {
-	s := newStore(newPromptClient(c, cluster), cluster)
-	if pool, ok := c.(interface{ PoolSize() int }); ok && !cluster && pool.PoolSize() > 0 {
-		s.gates[0] = driver.NewGate(min(pool.PoolSize(), slotsPerServer), nil)
+	if cluster {
+		return newStore(newPromptClient(c, slotsPerCluster), true)
+	}
+	s := newStore(newPromptClient(c, slotsPerServer), false)
+	if pool, ok := c.(Pool); ok {
+		pooled := &pooledClient{Client: s.client, pool: pool}
+		s.client = pooled
+		s.data = pooled
+		s.gates[0] = driver.NewGate(min(pool.PoolSize(), slotsPerServer), func() { pooled.silent.Store(true) })
 	}
 	return s
 }

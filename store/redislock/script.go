@@ -63,6 +63,11 @@ func (s *script) command(name string, args ...string) []string {
 	return append(command, args...)
 }
 
+// isRunBy reports whether command runs s.
+func (s *script) isRunBy(command []string) bool {
+	return len(command) > 1 && (command[1] == s.sha || command[1] == s.source)
+}
+
 // withSource converts an EVALSHA command to EVAL, which does not depend on the server's script cache.
 func (s *script) withSource(command []string) []string {
 	return append([]string{"EVAL", s.source}, command[2:]...)

@@ -21,6 +21,9 @@ import (
 // A [redis.Ring] moves keys to another shard when one is unreachable, which would let two clients hold the same
 // lock. With a Ring, every operation returns [driver.ErrUnsupported].
 func New(c redis.UniversalClient) *redislock.Store {
+	if single, ok := c.(*redis.Client); ok {
+		return redislock.NewFromAdapter(pool{client{c}, single}, false)
+	}
 	_, cluster := c.(*redis.ClusterClient)
 	return redislock.NewFromAdapter(client{c}, cluster)
 }
@@ -40,7 +43,6 @@ func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 	if _, ok := c.UniversalClient.(*redis.Ring); ok {
 		return slices.Repeat([]any{errRing}, len(commands))
 	}
-	c = c.waitingUntilDeadline(ctx)
 	cmds := make([]noRetryCmd, len(commands))
 	for i, command := range commands {
 		args := make([]any, len(command))
@@ -67,25 +69,6 @@ func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 		}
 	}
 	return replies
-}
-
-// waitingUntilDeadline returns a client with the same pool whose read timeout does not precede the deadline of ctx.
-// A renewal's deadline is that of its lease, and a late confirmation still counts.
-func (c client) waitingUntilDeadline(ctx context.Context) client {
-	single, isSingle := c.UniversalClient.(*redis.Client)
-	deadline, hasDeadline := ctx.Deadline()
-	if !isSingle || !hasDeadline || time.Until(deadline) <= max(single.Options().ReadTimeout, driver.RequestTimeout) {
-		return c
-	}
-	return client{single.WithTimeout(time.Until(deadline))}
-}
-
-// PoolSize returns the number of connections for requests, or 0 if that is unknown.
-func (c client) PoolSize() int {
-	if single, ok := c.UniversalClient.(*redis.Client); ok {
-		return single.Options().PoolSize
-	}
-	return 0
 }
 
 // wrapNetworkError classifies err unless it is an error reply from the server.
@@ -131,3 +114,41 @@ func (c client) Nodes(ctx context.Context) (nodes []redislock.Client, err error)
 }
 
 func (client) Close() {}
+
+// pool implements [redislock.Pool] for a standalone or Sentinel client.
+type pool struct {
+	client
+	single *redis.Client
+}
+
+// Do raises the read timeout to the deadline of ctx. That of a renewal is the lease's, and a late confirmation counts.
+func (p pool) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
+	c := p.client
+	deadline, ok := ctx.Deadline()
+	if ok && time.Until(deadline) > max(p.single.Options().ReadTimeout, driver.RequestTimeout) {
+		c = client{p.single.WithTimeout(time.Until(deadline))} // shares the pool
+	}
+	return c.Do(ctx, numKeys, commands...)
+}
+
+func (p pool) PoolSize() int { return p.single.Options().PoolSize }
+
+// DiscardIdle pings every idle connection with a very short timeout. go-redis has no way to close them, but it discards
+// a connection on which a command has timed out.
+func (p pool) DiscardIdle() {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond) // limits the wait for a connection
+	defer cancel()
+	impatient := client{p.single.WithTimeout(2 * time.Millisecond)}
+	ping := []string{"PING"}
+	stats := p.single.PoolStats()
+	var wg sync.WaitGroup
+	for range stats.IdleConns {
+		wg.Go(func() { impatient.Do(ctx, 0, ping) })
+	}
+	if stats.PipelineStats != nil { // pipelines have a pool of their own
+		for range stats.PipelineStats.IdleConns {
+			wg.Go(func() { impatient.Do(ctx, 0, ping, ping) })
+		}
+	}
+	wg.Wait()
+}

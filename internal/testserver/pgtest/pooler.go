@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
@@ -24,13 +25,14 @@ auth_type = any
 pool_mode = transaction
 default_pool_size = 2
 max_client_conn = 500
+%s
 `
 
 // Pooler is a PgBouncer in transaction pooling mode with two server connections.
 type Pooler struct{ *testserver.Server }
 
-// StartPooler starts a PgBouncer in front of the server.
-func (s *Server) StartPooler() (*Pooler, error) {
+// StartPooler starts a PgBouncer in front of the server. Each setting is a line for its configuration file.
+func (s *Server) StartPooler(settings ...string) (*Pooler, error) {
 	path, err := exec.LookPath("pgbouncer")
 	if err != nil {
 		return nil, fmt.Errorf("PgBouncer is not installed (Debian: apt-get install pgbouncer): %w", err)
@@ -42,7 +44,8 @@ func (s *Server) StartPooler() (*Pooler, error) {
 	p.Command = func() *exec.Cmd {
 		config := filepath.Join(s.Dir, "pgbouncer.ini") // s.Dir is accessible to UID
 		cmd := Command(path, config)
-		if err := os.WriteFile(config, fmt.Appendf(nil, poolerConfig, s.Port, p.Port), 0o644); err != nil {
+		text := fmt.Appendf(nil, poolerConfig, s.Port, p.Port, strings.Join(settings, "\n"))
+		if err := os.WriteFile(config, text, 0o644); err != nil {
 			cmd.Err = err
 		}
 		return cmd

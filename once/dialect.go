@@ -6,11 +6,17 @@ import "github.com/holdfast-go/holdfast/internal/sqldialect"
 // it. The expires_at column is in Unix seconds by the server's clock.
 const (
 	MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_once (name VARBINARY(1024) PRIMARY KEY, data LONGBLOB NOT NULL, " +
-		"expires_at BIGINT NOT NULL, INDEX holdfast_once_expires_at (expires_at)) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;\n"
+		"expires_at BIGINT NOT NULL, INDEX holdfast_once_expires_at (expires_at)) ENGINE=InnoDB ROW_FORMAT=DYNAMIC " +
+		"COMMENT='holdfast schema version 1';\n"
 	PostgresSchema = `CREATE TABLE IF NOT EXISTS holdfast_once (name TEXT COLLATE "C" PRIMARY KEY, ` +
 		"data BYTEA NOT NULL, expires_at BIGINT NOT NULL);\n" +
-		"CREATE INDEX IF NOT EXISTS holdfast_once_expires_at ON holdfast_once (expires_at);\n"
+		"CREATE INDEX IF NOT EXISTS holdfast_once_expires_at ON holdfast_once (expires_at);\n" +
+		"DO $$ BEGIN IF obj_description('holdfast_once'::regclass, 'pg_class') IS NULL THEN " +
+		"COMMENT ON TABLE holdfast_once IS 'holdfast schema version 1'; END IF; END $$;\n"
 )
+
+// schemaVersion is the version that the statements above record in the table's comment.
+const schemaVersion = 1
 
 // A dialect holds the SQL that differs between databases.
 type dialect struct {
@@ -19,11 +25,13 @@ type dialect struct {
 	dataHash  string // the SHA-256 digest of the data column, in hexadecimal
 	isPrimary string // a query that reports whether the server accepts writes
 
+	tableComment string // a query for the table's comment, which is empty if there is no table
+
 	// These insert a row from a name, data and a TTL in seconds. Both leave an existing row unchanged.
 	insertOrIgnore string
 	insertOrLock   string
 
-	bind func(query string) string // converts question marks to the server's placeholders
+	bind func(query string) string // converts question marks to the server's placeholders, and routes to the primary
 }
 
 const (
@@ -40,6 +48,8 @@ var mysqlDialect = &dialect{
 	insertOrIgnore: "INSERT IGNORE " + insertRow + mysqlNow + ")",
 	insertOrLock:   "INSERT " + insertRow + mysqlNow + ") ON DUPLICATE KEY UPDATE name = name",
 	bind:           func(query string) string { return query },
+	tableComment: "SELECT COALESCE(MAX(table_comment), '') FROM information_schema.tables " +
+		"WHERE table_schema = DATABASE() AND table_name = 'holdfast_once'",
 }
 
 var postgresDialect = &dialect{
@@ -49,5 +59,6 @@ var postgresDialect = &dialect{
 	isPrimary:      "SELECT current_setting('transaction_read_only') = 'off'",
 	insertOrIgnore: "INSERT " + insertRow + postgresNow + ") ON CONFLICT (name) DO NOTHING",
 	insertOrLock:   "INSERT " + insertRow + postgresNow + ") ON CONFLICT (name) DO UPDATE SET data = '' WHERE false",
-	bind:           sqldialect.NumberPlaceholders,
+	bind:           func(query string) string { return sqldialect.OnPrimary + sqldialect.NumberPlaceholders(query) },
+	tableComment:   "SELECT coalesce(obj_description(to_regclass('holdfast_once'), 'pg_class'), '')",
 }

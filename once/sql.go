@@ -33,15 +33,19 @@ var errReadOnly = errors.New("the database server is read-only")
 // Expired rows are deleted in small batches as new ones are written. On MySQL, a record is limited to half of
 // max_allowed_packet. A read-only server is never trusted: the store closes the connection and returns
 // [driver.ErrUnavailable], so that a later call can reach the new primary.
+//
+// NewSQLStore blocks for up to 10 seconds. It returns [driver.ErrUnsupported] if a later version of Holdfast has
+// changed the table's format. A rejected password, permission or certificate is a permanent error here, and a temporary
+// [driver.ErrDenied] from the store's methods.
 func NewSQLStore(ctx context.Context, db *sql.DB) (ResultStore, error) {
-	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	ctx, cancel := driver.WithTimeout(ctx, runrecord.RequestTimeout)
 	defer cancel()
 	s := &sqlStore{db: db, dialect: postgresDialect, autocommit: true, maxValueSize: MaxSize}
 	if err := s.detectServer(ctx); err != nil {
-		return nil, classifySQL(err)
+		return nil, driver.OpenError(sqldialect.Classify(err))
 	}
 	if err := s.ensureTable(ctx); err != nil {
-		return nil, err
+		return nil, driver.OpenError(err)
 	}
 	return s, nil
 }
@@ -67,13 +71,16 @@ func (s *sqlStore) detectServer(ctx context.Context) error {
 }
 
 func (s *sqlStore) ensureTable(ctx context.Context) error {
+	if err := s.checkVersion(ctx); err != nil {
+		return err
+	}
 	if _, err := s.Load(ctx, ""); !sqldialect.IsMissingTable(err) {
 		return err
 	}
 	var createErr error
 	for statement := range strings.Lines(s.schema) {
 		_, err := s.db.ExecContext(ctx, statement)
-		createErr = cmp.Or(createErr, classifySQL(err))
+		createErr = cmp.Or(createErr, sqldialect.Classify(err))
 	}
 	// Creation can fail because another client won the race, so check again.
 	if _, err := s.Load(ctx, ""); err != nil {
@@ -83,18 +90,24 @@ func (s *sqlStore) ensureTable(ctx context.Context) error {
 	return nil
 }
 
-func classifySQL(err error) error {
-	if err != nil && sqldialect.IsTemporary(err) {
-		return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+// checkVersion rejects a table whose format is newer than this program. There is no older one to upgrade yet.
+func (s *sqlStore) checkVersion(ctx context.Context) error {
+	var comment string
+	err := s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) error {
+		return conn.QueryRowContext(ctx, s.bind(s.tableComment)).Scan(&comment)
+	})
+	if err != nil {
+		return err
 	}
+	_, err = sqldialect.CheckVersion("holdfast_once", comment, schemaVersion)
 	return err
 }
 
 // onPrimary calls fn with a connection to a writable server, retrying after deadlocks.
 func (s *sqlStore) onPrimary(ctx context.Context, fn func(context.Context, *sql.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	ctx, cancel := driver.WithTimeout(ctx, runrecord.RequestTimeout)
 	defer cancel()
-	return classifySQL(sqlrow.Retry(ctx, func() error {
+	return sqldialect.Classify(sqlrow.Retry(ctx, func() error {
 		conn, err := s.db.Conn(ctx)
 		if err != nil {
 			return err
@@ -118,12 +131,12 @@ func (s *sqlStore) onPrimary(ctx context.Context, fn func(context.Context, *sql.
 // apply to privileged users.
 func (s *sqlStore) checkPrimary(ctx context.Context, conn *sql.Conn) error {
 	var primary bool
-	if err := conn.QueryRowContext(ctx, s.isPrimary).Scan(&primary); err != nil || primary {
+	if err := conn.QueryRowContext(ctx, s.bind(s.isPrimary)).Scan(&primary); err != nil || primary {
 		return err
 	}
 	if s.dialect == postgresDialect {
 		// Closing the connection is not enough when it is borrowed from a pgx pool.
-		_, _ = conn.ExecContext(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
+		_, _ = conn.ExecContext(ctx, s.bind("SELECT pg_terminate_backend(pg_backend_pid())"))
 	}
 	return errReadOnly
 }
@@ -245,7 +258,7 @@ func (s *sqlStore) selectEntries(ctx context.Context, conn *sql.Conn, clauses st
 // sweep deletes a batch of expired rows, leaving failures to a later sweep. It deletes by primary key, because a range
 // delete would take gap locks that block the application's transactions.
 func (s *sqlStore) sweep(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	_ = s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) error {
 		expired, err := s.selectEntries(ctx, conn, fmt.Sprintf("WHERE expires_at < %s LIMIT %d", s.now, rowsPerSweep))

@@ -40,6 +40,22 @@ func TestResultStoreWithUnusualSettings(t *testing.T) {
 	}, "MariaDB")
 }
 
+func TestResultTableHasVersion(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		statement := "ALTER TABLE holdfast_once COMMENT = '%s'"
+		if strings.HasPrefix(a.url, "postgres") {
+			statement = "COMMENT ON TABLE holdfast_once IS '%s'"
+		}
+		a.exec(t, fmt.Sprintf(statement, "")) // as created before there were versions
+		_, err := once.NewSQLStore(t.Context(), a.db)
+		must(t, err)
+
+		a.exec(t, fmt.Sprintf(statement, "holdfast schema version 2"))
+		_, err = once.NewSQLStore(t.Context(), a.db)
+		wantError(t, err, holdfast.ErrUnsupported)
+	})
+}
+
 func TestExpiredRowsAreDeleted(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		a.exec(t, "INSERT INTO holdfast_once VALUES ('a', 'x', 0), ('it''s', 'x', 0)")

@@ -3,11 +3,17 @@ package sqldialect
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
+
+// OnPrimary is a prefix for PostgreSQL statements. Pgpool-II sends anything else that looks like a read to a standby.
+const OnPrimary = "/*NO LOAD BALANCE*/ "
 
 // NumberPlaceholders replaces each question mark in query with a PostgreSQL placeholder: $1, $2 and so on.
 func NumberPlaceholders(query string) string {
@@ -43,23 +49,77 @@ var conflictCodes = []string{
 	"40P01", "1213", // deadlock
 }
 
-var outageCodes = []string{
-	"08000", "08003", "08006", "08P01", "25P03", "57P05", "1927", "4031", // connection lost
-	"53300", "1040", "1203", "1226", // too many connections
-	"57P01", "57P02", "57P03", "1047", "1053", // starting up or shutting down
-	"25006", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
-	"55P03", "57014", "1205", "1317", "1969", "3024", // statement timed out or was canceled
+// failureKinds lists the temporary server errors, most specific first. A two-character code is a SQLSTATE class.
+var failureKinds = []struct {
+	kind  error
+	codes []string
+}{
+	{driver.ErrDenied, []string{
+		"28", "1045", "1130", "1698", "1820", "1862", "3118", "3159", "3955", "4151", // login rejected
+		"42501", "1044", "1142", "1143", "1227", // permission missing
+	}},
+	{driver.ErrRefused, []string{
+		"53", "1021", "1037", "1038", "1041", "1114", // out of disk space, memory or another resource
+		"1040", "1129", "1203", "1226", // too many connections
+		"55P03", "1205", // blocked by another transaction
+		"40001", "40P01", "1020", "1213", // aborted because of another transaction
+	}},
+	{driver.ErrUnavailable, []string{
+		"08", "1927", "4031", // connection lost
+		"57", "58", "1047", "1053", // starting up, shutting down or failing
+		"25", "40", "55", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
+		"1317", "1969", "3024", // statement timed out or was canceled
+	}},
+}
+
+// PgBouncer reports all of its own errors as a protocol violation, and Pgpool-II many as an internal error, so only
+// the message tells them apart.
+var (
+	poolerCodes   = []string{"08P01", "XX000"}
+	poolerDenial  = regexp.MustCompile(`(?i)authentication|password|no such (user|database)|login rejected|SSL required`)
+	poolerRefusal = regexp.MustCompile(`no more connections allowed|query_wait_timeout`)
+)
+
+// FailureKind returns [driver.ErrDenied], [driver.ErrRefused] or [driver.ErrUnavailable] for a non-nil error from a
+// server or its client library, or nil if a retry would not help.
+func FailureKind(err error) error {
+	code := errorCode(err)
+	switch {
+	case code == "" && driver.IsOutage(driver.Classify(err)):
+		return driver.ErrUnavailable
+	case code == "":
+		return driver.ErrDenied
+	case !slices.Contains(poolerCodes, code):
+	case poolerDenial.MatchString(err.Error()):
+		return driver.ErrDenied
+	case poolerRefusal.MatchString(err.Error()):
+		return driver.ErrRefused
+	case strings.Contains(err.Error(), "FATAL"):
+		return driver.ErrUnavailable
+	}
+	isSQLState := len(code) == 5
+	for _, f := range failureKinds {
+		if slices.Contains(f.codes, code) || isSQLState && slices.Contains(f.codes, code[:2]) {
+			return f.kind
+		}
+	}
+	return nil
+}
+
+// Classify wraps err in its [FailureKind]. It returns err unchanged if that is nil, permanent or already classified.
+func Classify(err error) error {
+	if err == nil || errors.Is(err, driver.ErrUnavailable) {
+		return err
+	}
+	if kind := FailureKind(err); kind != nil {
+		return fmt.Errorf("%w: %w", kind, err)
+	}
+	return err
 }
 
 // IsConflict reports whether the non-nil err is a deadlock or serialization failure, after which the whole transaction
 // can be retried.
 func IsConflict(err error) bool { return slices.Contains(conflictCodes, errorCode(err)) }
-
-// IsTemporary reports whether the non-nil err is a conflict, a connection failure or a sign of a server outage.
-func IsTemporary(err error) bool {
-	code := errorCode(err)
-	return code == "" || IsConflict(err) || slices.Contains(outageCodes, code)
-}
 
 // IsMissingTable reports whether err means that a table does not exist.
 func IsMissingTable(err error) bool {

@@ -1,0 +1,54 @@
+package sqldialect
+
+import (
+	"errors"
+	"io"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+type serverError struct{ code, message string }
+
+func (e serverError) Error() string { return e.message }
+
+func (e serverError) SQLState() string { return e.code }
+
+func TestFailureKind(t *testing.T) {
+	for kind, errs := range map[error][]error{
+		driver.ErrDenied: {
+			errors.New("tls: failed to verify certificate: x509: certificate signed by unknown authority"),
+			errors.New("Error 1045 (28000): Access denied for user 'locker'"),
+			errors.New("Error 1142 (42000): INSERT command denied to user 'locker'"),
+			serverError{"28P01", "FATAL: password authentication failed"},
+			serverError{"42501", "ERROR: permission denied for table holdfast_once"},
+			serverError{"08P01", "FATAL: SASL authentication failed"},
+		},
+		driver.ErrRefused: {
+			errors.New("Error 1040 (08004): Too many connections"),
+			errors.New("Error 1114 (HY000): The table 'holdfast_once' is full"),
+			serverError{"53100", "ERROR: could not extend file"},
+			serverError{"08P01", "FATAL: no more connections allowed (max_client_conn)"},
+		},
+		driver.ErrUnavailable: {
+			io.EOF,
+			errors.New("Error 1290 (HY000): The MySQL server is running with the --read-only option"),
+			serverError{"25006", "ERROR: cannot execute INSERT in a read-only transaction"},
+			serverError{"57P03", "FATAL: the database system is starting up"},
+			serverError{"08P01", "FATAL: server login has been failing, try again later"},
+			serverError{"XX000", "FATAL: pgpool is not accepting any new connections"},
+		},
+		nil: {
+			errors.New("Error 1146 (42S02): Table 'shop.holdfast_once' doesn't exist"),
+			errors.New("Error 4025 (23000): CONSTRAINT failed"), // begins like SQLSTATE class 40
+			serverError{"3D000", `FATAL: database "none" does not exist`},
+			serverError{"XX000", "ERROR: cache lookup failed"},
+		},
+	} {
+		for _, err := range errs {
+			if got := FailureKind(err); !errors.Is(got, kind) || !errors.Is(kind, got) {
+				t.Errorf("FailureKind(%q) = %v, want %v", err, got, kind)
+			}
+		}
+	}
+}

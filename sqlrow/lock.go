@@ -35,7 +35,7 @@ func Lock(ctx context.Context, tx Conn, name string) error {
 	if tx.IsPostgres() {
 		sum := sha256.Sum256([]byte("holdfast_tx_lock\x00" + name))
 		// A standby grants advisory locks independently of its primary. Requesting a transaction ID fails there.
-		const lock = "SELECT pg_advisory_xact_lock($1), txid_current()"
+		const lock = sqldialect.OnPrimary + "SELECT pg_advisory_xact_lock($1), txid_current()"
 		_, err := tx.ExecContext(ctx, lock, int64(binary.BigEndian.Uint64(sum[:])))
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 const (
@@ -24,6 +25,9 @@ const (
 
 	// cancelGracePeriod is how long a canceled request may take to finish cleanly.
 	cancelGracePeriod = 100 * time.Millisecond
+
+	// onPrimary begins every message to the server.
+	onPrimary = sqldialect.OnPrimary
 )
 
 // baseSettings override the server's, the role's and the application's defaults on the store's connections.

@@ -55,7 +55,7 @@ func openDatabase(ctx context.Context, cfg *config, info *driver.Info, settings 
 	d.results.SetConnMaxIdleTime(time.Minute)
 
 	if err := d.setUp(ctx, cfg); err != nil {
-		return nil, errors.Join(err, d.Close())
+		return nil, errors.Join(driver.OpenError(err), d.Close())
 	}
 	return d, nil
 }
@@ -73,13 +73,15 @@ func (d *database) setUp(ctx context.Context, cfg *config) error {
 	if err := d.checkServer(ctx, conn, cfg.mode); err != nil {
 		return err
 	}
-	var others []string
-	if d.schema, others, err = ensureSchema(ctx, conn, cfg.schema); err != nil {
+	table, err := ensureSchema(ctx, conn, cfg.schema)
+	if err != nil {
 		return err
 	}
-	if len(others) > 0 {
+	d.schema = table.schema
+	if len(table.others) > 0 {
 		d.warn("This client uses the lock table in schema %q, but there are others in %q. Clients of different "+
-			"schemas share neither leases nor fencing tokens: give all of them the same schema=NAME.", d.schema, others)
+			"schemas share neither leases nor fencing tokens: give all of them the same schema=NAME.",
+			d.schema, table.others)
 	}
 	if err := d.checkPrivileges(ctx, conn, cfg.mode); err != nil {
 		return err
@@ -188,7 +190,7 @@ func (d *database) request(ctx context.Context, fn func(context.Context, *pgx.Co
 			d.pool.Reset() // the other connections lead to the same server
 			retry = true
 		case sqlState(err) == undefinedTable:
-			_, _, createErr := ensureSchema(ctx, conn.Conn(), d.schema)
+			_, createErr := ensureSchema(ctx, conn.Conn(), d.schema)
 			retry = createErr == nil
 		case sqlState(err) == insufficientPrivilege && d.missingGrant != "":
 			err = fmt.Errorf("%w (ask an administrator to run: %s)", err, d.missingGrant)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 // SQLSTATE codes, from appendix A of the PostgreSQL manual.
@@ -21,20 +22,10 @@ const (
 	untranslatableCharacter = "22P05"
 	readOnlyTransaction     = "25006"
 	insufficientPrivilege   = "42501"
+	undefinedFunction       = "42883"
 	undefinedTable          = "42P01"
 	lockNotAvailable        = "55P03"
 )
-
-// temporaryClasses are the SQLSTATE classes for which a retry may succeed.
-var temporaryClasses = []string{
-	"08", // connection exception
-	"25", // invalid transaction state, such as read-only
-	"40", // transaction rollback
-	"53", // insufficient resources
-	"55", // object not in prerequisite state
-	"57", // operator intervention
-	"58", // system error
-}
 
 // sqlState returns the SQLSTATE code of err, or "" if err did not come from the server.
 func sqlState(err error) string {
@@ -44,8 +35,16 @@ func sqlState(err error) string {
 	return ""
 }
 
+// contextError returns the error for a request whose context is done.
+func contextError(ctx context.Context) error {
+	if driver.TimedOut(ctx) {
+		return driver.Classify(context.Cause(ctx))
+	}
+	return driver.Classify(ctx.Err())
+}
+
 // classify adds the remedy to an error from pgx, if one is known, and marks a temporary error as
-// [driver.ErrUnavailable]. It returns nil for nil.
+// [driver.ErrUnavailable] or one of its refinements. It returns nil for nil.
 func classify(err error) error {
 	if err == nil || errors.Is(err, driver.ErrUnavailable) {
 		return err
@@ -59,23 +58,57 @@ func classify(err error) error {
 		err = fmt.Errorf("%w (the server is a standby or has default_transaction_read_only on; "+
 			"locks require a writable primary)", err)
 	case sqlState(err) == lockNotAvailable:
-		err = fmt.Errorf("%w (table holdfast_locks may be locked by a restore, VACUUM FULL or LOCK TABLE)", err)
+		err = fmt.Errorf("%w (table holdfast_locks may be locked by an open transaction, a restore or VACUUM FULL)", err)
 	}
-	if isTemporary(err) {
-		return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	connectErr, ok := errors.AsType[*pgconn.ConnectError](err)
+	if !ok {
+		return sqldialect.Classify(err)
+	}
+	if kind := connectFailure(connectErr); kind != nil {
+		return fmt.Errorf("%w: %w", kind, err)
 	}
 	return err
 }
 
-func isTemporary(err error) bool {
-	if code := sqlState(err); code != "" {
-		return slices.ContainsFunc(temporaryClasses, func(class string) bool { return strings.HasPrefix(code, class) })
+// failureKinds orders the results of connection attempts, from the most to the least temporary. Nil is permanent.
+var failureKinds = []error{driver.ErrUnavailable, driver.ErrRefused, nil, driver.ErrDenied}
+
+// connectFailure returns one of failureKinds.
+//
+// pgx tries every address, and with sslmode=prefer it tries each twice. A server often denies one of the two attempts
+// as a matter of course, so the more temporary failure describes it. Among the servers it is the other way around: one
+// that is down must not hide that another rejects this client.
+func connectFailure(err *pgconn.ConnectError) error {
+	attempts := []error{err.Unwrap()}
+	if joined, ok := err.Unwrap().(interface{ Unwrap() []error }); ok { //nolint:errorlint // only this level
+		attempts = joined.Unwrap()
 	}
-	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !connecting {
-		return true
+	ranks := map[string]int{}
+	for _, attempt := range attempts {
+		addr, _, _ := strings.Cut(attempt.Error(), " ") // pgx exposes the address only in the message
+		rank := slices.Index(failureKinds, attemptFailure(attempt))
+		if previous, ok := ranks[addr]; ok {
+			rank = min(rank, previous)
+		}
+		ranks[addr] = rank
 	}
-	// Failing to reach a writable server is temporary. Failing to negotiate TLS or authentication is not.
+	worst := 0
+	for _, rank := range ranks {
+		worst = max(worst, rank)
+	}
+	return failureKinds[worst]
+}
+
+// attemptFailure returns one of failureKinds for a single attempt to connect.
+func attemptFailure(err error) error {
+	kind := sqldialect.FailureKind(err)
+	if sqlState(err) != "" || errors.Is(kind, driver.ErrDenied) {
+		return kind
+	}
 	_, network := errors.AsType[net.Error](err)
 	causes := []error{io.EOF, io.ErrUnexpectedEOF, context.Canceled, pgconn.ErrConnClosed, pgconn.ErrReadOnlyConnection}
-	return network || slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+	if network || slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) }) {
+		return driver.ErrUnavailable
+	}
+	return driver.ErrDenied // the two sides could not agree on TLS or on an authentication method
 }

@@ -5,95 +5,129 @@ import (
 	_ "embed" // for Schema
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
-// Schema is the SQL script that creates the lock table, the token sequence and their functions in the current schema.
-// Opening a store runs it if they are missing. It is safe to run more than once.
+// Schema is the SQL script that creates or upgrades the lock table, the token sequence and their functions in the
+// current schema. Opening a store runs it if they are missing or outdated. It is safe to run more than once and while
+// locks are held, and it fails without changing anything if the table is newer than the script.
 //
 //go:embed schema.sql
 var Schema string
 
-const catalogSQL = `
-SELECT ARRAY(
-		SELECT nspname::text FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
-		WHERE relname IN ('holdfast_locks', 'holdfast_tokens') GROUP BY 1 HAVING count(*) = 2 ORDER BY 1),
+// schemaVersion is the version that schema.sql installs. Raise it in both places with every change to that file.
+const schemaVersion = 2
+
+const catalogSQL = onPrimary + `
+SELECT (SELECT coalesce(json_object_agg(nspname, coalesce(obj_description(t.oid, 'pg_class'), '')), '{}')
+		FROM pg_class t JOIN pg_class s USING (relnamespace) JOIN pg_namespace n ON n.oid = relnamespace
+		WHERE t.relname = 'holdfast_locks' AND s.relname = 'holdfast_tokens'),
 	current_schemas(false)::text[], current_user,
 	(SELECT source IN ('client', 'session') FROM pg_settings WHERE name = 'search_path')`
 
 // A catalog describes the database's schemas as one connection sees them.
 type catalog struct {
-	installed    []string // the schemas that contain a lock table
+	comments     map[string]string // for each schema that contains a lock table, the table's comment
 	searchPath   []string
 	user         string
 	explicitPath bool // the client set search_path itself
 }
 
-func (c *catalog) read(ctx context.Context, conn *pgx.Conn) error {
-	return classify(conn.QueryRow(ctx, catalogSQL).Scan(&c.installed, &c.searchPath, &c.user, &c.explicitPath))
-}
+func (c *catalog) installed() []string { return slices.Sorted(maps.Keys(c.comments)) }
 
 // defaultSchema returns the schema to use if the connection string has no schema parameter. The default search path
 // differs between users, so an existing lock table is preferred even if it is not on the path.
 func (c *catalog) defaultSchema() (string, error) {
+	installed := c.installed()
 	for _, schema := range c.searchPath {
 		// Skip the user's personal schema, which is not on other users' paths.
-		if slices.Contains(c.installed, schema) && (c.explicitPath || schema != c.user) {
+		if slices.Contains(installed, schema) && (c.explicitPath || schema != c.user) {
 			return schema, nil
 		}
 	}
 	switch {
-	case len(c.installed) == 1 && !c.explicitPath:
-		return c.installed[0], nil
-	case len(c.installed) > 1 && !c.explicitPath:
-		return "", fmt.Errorf("schemas %q each have a lock table; choose one with schema=NAME", c.installed)
+	case len(installed) == 1 && !c.explicitPath:
+		return installed[0], nil
+	case len(installed) > 1 && !c.explicitPath:
+		return "", fmt.Errorf("schemas %q each have a lock table; choose one with schema=NAME", installed)
 	case len(c.searchPath) == 0:
 		return "", errors.New("search_path contains no schema that this user can access; choose one with schema=NAME")
 	}
 	return c.searchPath[0], nil
 }
 
-// ensureSchema creates the lock table if necessary. It returns the table's schema and any other schemas that have a
-// lock table. An empty requested name selects the default. After an error, the caller must close or release conn to
-// end its transaction.
-func ensureSchema(ctx context.Context, conn *pgx.Conn, requested string) (schema string, others []string, err error) {
+// A location says where the lock table is or should be.
+type location struct {
+	schema   string
+	others   []string // the other schemas that have a lock table
+	missing  bool
+	outdated bool
+}
+
+// locate finds the lock table in the requested schema, or in the default one if that is empty.
+func locate(ctx context.Context, conn *pgx.Conn, requested string) (*location, error) {
 	var c catalog
-	locate := func() (found bool, err error) {
-		if err := c.read(ctx, conn); err != nil {
-			return false, err
-		}
-		if schema = requested; schema == "" {
-			schema, err = c.defaultSchema()
-		}
-		others = slices.DeleteFunc(slices.Clone(c.installed), func(s string) bool { return s == schema })
-		return len(others) < len(c.installed), err
+	err := conn.QueryRow(ctx, catalogSQL).Scan(&c.comments, &c.searchPath, &c.user, &c.explicitPath)
+	if err != nil {
+		return nil, classify(err)
 	}
-	if found, err := locate(); found || err != nil {
-		return schema, others, err
+	l := &location{schema: requested}
+	if requested == "" {
+		if l.schema, err = c.defaultSchema(); err != nil {
+			return nil, err
+		}
+	}
+	l.others = slices.DeleteFunc(c.installed(), func(s string) bool { return s == l.schema })
+	comment, found := c.comments[l.schema]
+	l.missing = !found
+	if found {
+		l.outdated, err = sqldialect.CheckVersion(l.schema+".holdfast_locks", comment, schemaVersion)
+	}
+	return l, err
+}
+
+// ensureSchema is like locate, but creates or upgrades the lock table if necessary. After an error, the caller must
+// close or release conn to end its transaction.
+func ensureSchema(ctx context.Context, conn *pgx.Conn, requested string) (*location, error) {
+	l, err := locate(ctx, conn, requested)
+	if err != nil || !l.missing && !l.outdated {
+		return l, err
 	}
 
-	// Check again under a lock, so that clients that start together create only one table.
-	const beginSQL = `BEGIN ISOLATION LEVEL READ COMMITTED;
+	// Check again under the script's lock, so that clients that start together agree on one schema and install it once.
+	const beginSQL = onPrimary + `BEGIN ISOLATION LEVEL READ COMMITTED;
 		SET LOCAL idle_in_transaction_session_timeout = '5s';
+		SET LOCAL lock_timeout = 0;
 		SELECT pg_advisory_xact_lock(1752132708, 0)`
 	if _, err := conn.Exec(ctx, beginSQL); err != nil {
-		return "", nil, classify(err)
+		return nil, classify(err)
 	}
-	found, err := locate()
-	if err != nil {
-		return "", nil, err
+	if l, err = locate(ctx, conn, requested); err != nil {
+		return nil, err
 	}
-	script := "COMMIT"
-	if !found {
-		script = "SET LOCAL search_path = " + quoteIdentifier(schema) + ";" + Schema + script
+	script := "COMMIT;"
+	if l.missing || l.outdated {
+		script = "SET LOCAL search_path = " + quoteIdentifier(l.schema) + ";\n" + Schema + script
 	}
-	if _, err := conn.Exec(ctx, script); err != nil {
-		return "", nil, fmt.Errorf("create lock table in schema %q: %w (check that the schema exists, or ask an "+
-			"administrator to run the output of `holdfast schema`)", schema, classify(err))
+	_, err = conn.Exec(ctx, onPrimary+script)
+	err = classify(err)
+	switch {
+	case err == nil:
+		return l, nil
+	case l.missing:
+		return nil, fmt.Errorf("create lock table in schema %q: %w (check that the schema exists, or ask an "+
+			"administrator to run the output of `holdfast schema`)", l.schema, err)
+	case errors.Is(err, driver.ErrDenied):
+		return nil, fmt.Errorf("upgrade lock table in schema %q to version %d: %w; ask the table's owner to run the "+
+			"output of `holdfast schema`, or these statements:\nBEGIN;\n%s", l.schema, schemaVersion, err, script)
 	}
-	return schema, others, nil
+	return nil, fmt.Errorf("upgrade lock table in schema %q to version %d: %w", l.schema, schemaVersion, err)
 }
 
 func quoteIdentifier(name string) string { return pgx.Identifier{name}.Sanitize() }

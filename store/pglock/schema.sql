@@ -1,3 +1,18 @@
+-- Creates or upgrades Holdfast's lock table in the current schema. It is a single statement, so it takes effect
+-- completely or not at all. It is safe to run repeatedly, and while locks are held.
+DO $install$
+DECLARE
+    v_installed integer;
+BEGIN
+
+PERFORM pg_advisory_xact_lock(1752132708, 0); -- 1752132708 is "hold" in ASCII
+v_installed := substring(
+    obj_description(to_regclass(quote_ident(current_schema()) || '.holdfast_locks'), 'pg_class')
+    FROM 'holdfast schema version (\d+)');
+IF v_installed > 2 THEN
+    RAISE 'holdfast_locks has schema version %, which is newer than this script', v_installed;
+END IF;
+
 CREATE SEQUENCE IF NOT EXISTS holdfast_tokens;
 
 -- One row per holder or waiter in lease mode. The rows of a lock, ordered by token, form its queue.
@@ -9,27 +24,44 @@ CREATE TABLE IF NOT EXISTS holdfast_locks (
     token        bigint NOT NULL,
     granted      boolean NOT NULL,
     requested_at timestamptz NOT NULL,
-    expires_at   timestamptz NOT NULL,
+    expires_at   timestamptz NOT NULL, -- not indexed, so that a renewal need not touch any index
     ttl_ms       bigint NOT NULL,
     channels     text[] NOT NULL, -- where to notify the waiter
     PRIMARY KEY (name, owner)
 ) WITH (vacuum_truncate = false); -- truncation would take an exclusive table lock
+
+IF v_installed IS NULL THEN -- a new table, or version 1
+    -- While these statements wait for another transaction, renewals wait behind them.
+    SET LOCAL lock_timeout = '1250ms';
+    -- A batch of renewals can rewrite every row of a page, and leaves the indexes alone only if the new rows fit.
+    ALTER TABLE holdfast_locks SET (fillfactor = 45);
+    -- Every queue entry meets the condition. It keeps the planner from using this index to look up an owner.
+    CREATE INDEX IF NOT EXISTS holdfast_locks_queue ON holdfast_locks (name, token) WHERE token > 0;
+    DROP FUNCTION IF EXISTS holdfast_advance;
+    COMMENT ON TABLE holdfast_locks IS 'holdfast schema version 2';
+END IF;
 
 -- Returns a fencing token. The sequence keeps tokens increasing if the clock steps back. It is kept within 100 ms of
 -- the Unix time in microseconds, so tokens also increase if a failover or restore sets the sequence back.
 CREATE OR REPLACE FUNCTION holdfast_next_token() RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     v_clock bigint := date_part('epoch', clock_timestamp()) * 1000000;
-    v_floor bigint := v_clock - 100000;
     v_token bigint := nextval('holdfast_tokens');
 BEGIN
-    IF v_token < v_floor THEN
-        -- Concurrent calls to setval could move the sequence backward. 1752132708 is "hold" in ASCII.
-        PERFORM pg_advisory_xact_lock(1752132708, 1);
-        v_token := nextval('holdfast_tokens');
-        IF v_token < v_floor THEN
-            v_token := setval('holdfast_tokens', v_clock);
-        END IF;
+    IF v_token < v_clock - 100000 THEN
+        -- Concurrent calls to setval could move the sequence backward, so they take a lock. Keeping it until the commit
+        -- would make all acquires take turns. Aborting the block releases it, and does not undo setval.
+        BEGIN
+            PERFORM pg_advisory_xact_lock(1752132708, 1);
+            v_clock := date_part('epoch', clock_timestamp()) * 1000000;
+            v_token := nextval('holdfast_tokens');
+            IF v_token < v_clock - 100000 THEN
+                v_token := setval('holdfast_tokens', v_clock);
+            END IF;
+            RAISE SQLSTATE 'HF000';
+        EXCEPTION WHEN SQLSTATE 'HF000' THEN
+            NULL;
+        END;
     END IF;
     RETURN v_token;
 END $$;
@@ -42,56 +74,133 @@ BEGIN
     RETURN clock_timestamp();
 END $$;
 
--- Removes expired entries from a locked queue, then grants the lock to the waiters that fit and notifies them.
--- Renewals do not lock the queue, so an entry counts until it has been deleted, even if it appears to have expired.
-CREATE OR REPLACE FUNCTION holdfast_advance(p_name text, p_now timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+-- A transaction that notifies holds a server-wide lock until its commit is flushed and replicated. The driver therefore
+-- sets holdfast.outbox to an empty array, commits its change, and then calls holdfast_send_outbox in a transaction that
+-- has nothing to flush. For any other caller the outbox is NULL, and the functions behave like ordinary SQL.
+CREATE OR REPLACE FUNCTION holdfast_outbox() RETURNS text[] LANGUAGE sql AS $$
+    SELECT nullif(current_setting('holdfast.outbox', true), '')::text[]
+$$;
+
+-- Tells the owners to look at their entries.
+CREATE OR REPLACE FUNCTION holdfast_wake(p_name text, p_owners text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    v_entry record;
-    v_position integer := 0;
-    v_limit integer;
+    v_outbox text[] := holdfast_outbox();
+    v_owner text;
+    v_channel text;
 BEGIN
-    DELETE FROM holdfast_locks WHERE name = p_name AND expires_at <= p_now;
-    FOR v_entry IN
-        SELECT owner, max_holders, granted, channels FROM holdfast_locks WHERE name = p_name ORDER BY token
-    LOOP
-        v_position := v_position + 1;
-        v_limit := least(v_limit, v_entry.max_holders);
-        EXIT WHEN v_position > v_limit;
-        CONTINUE WHEN v_entry.granted;
-        UPDATE holdfast_locks SET granted = true WHERE name = p_name AND owner = v_entry.owner;
-        PERFORM pg_notify(channel, v_entry.owner) FROM unnest(v_entry.channels) AS channel;
+    FOREACH v_owner IN ARRAY p_owners LOOP
+        FOR v_channel IN SELECT unnest(channels) FROM holdfast_locks WHERE name = p_name AND owner = v_owner LOOP
+            IF v_outbox IS NULL THEN
+                PERFORM pg_notify(v_channel, v_owner);
+            ELSE
+                v_outbox := array_append(v_outbox, v_channel || ' ' || v_owner);
+            END IF;
+        END LOOP;
     END LOOP;
+    IF cardinality(v_outbox) > 0 THEN
+        PERFORM set_config('holdfast.outbox', v_outbox::text, false); -- outlasts the commit
+    END IF;
 END $$;
 
--- Creates or extends the owner's entry, and returns whether it holds the lock and its token. If it does not hold the
--- lock, the other results describe the entries ahead: the first label, the number of waiters, and the earliest expiry.
+CREATE OR REPLACE FUNCTION holdfast_send_outbox() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('holdfast.outbox', true) <> '' THEN
+        PERFORM pg_notify(split_part(message, ' ', 1), split_part(message, ' ', 2))
+        FROM unnest(current_setting('holdfast.outbox')::text[]) AS message;
+        PERFORM set_config('holdfast.outbox', '', false);
+        SET LOCAL synchronous_commit = off;
+    END IF;
+END $$;
+
+-- Lowers synchronous_commit for a transaction of the driver that changed only waiters. The queue stays locked during
+-- the commit, so a crowd would otherwise delay every hand-off. This is safe because a later grant is committed in full,
+-- which also flushes and replicates everything before it.
+CREATE OR REPLACE FUNCTION holdfast_relax_commit(p_level text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF holdfast_outbox() IS NOT NULL AND current_setting('synchronous_commit') <> 'off' THEN
+        PERFORM set_config('synchronous_commit', p_level, true);
+    END IF;
+END $$;
+
+-- Walks a locked queue as far as its first waiter. It removes expired entries, and grants the lock to the waiters that
+-- fit and wakes them. Renewals do not lock the queue, so an entry counts until it has been deleted, even if it appears
+-- to have expired.
+--
+-- The results are the number of holders, whether there is no room for another, the first label, the earliest expiry,
+-- and whether any of the holders is new.
+CREATE OR REPLACE FUNCTION holdfast_grant(
+    p_name text, p_now timestamptz,
+    OUT r_holders integer, OUT r_full boolean, OUT r_label text, OUT r_expiry timestamptz, OUT r_changed boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    v_entry record;
+    v_limit integer;
+    v_granted text[] := '{}';
+BEGIN
+    r_holders := 0;
+    FOR v_entry IN
+        SELECT owner, label, max_holders, granted, expires_at FROM holdfast_locks
+        WHERE name = p_name AND token > 0 ORDER BY token
+    LOOP
+        IF v_entry.expires_at <= p_now THEN
+            DELETE FROM holdfast_locks WHERE name = p_name AND owner = v_entry.owner AND expires_at <= p_now;
+            CONTINUE WHEN FOUND;
+        END IF;
+        v_limit := least(v_limit, v_entry.max_holders);
+        EXIT WHEN r_holders >= v_limit;
+        IF NOT v_entry.granted THEN
+            UPDATE holdfast_locks SET granted = true WHERE name = p_name AND owner = v_entry.owner;
+            v_granted := array_append(v_granted, v_entry.owner);
+        END IF;
+        r_holders := r_holders + 1;
+        r_label := coalesce(r_label, v_entry.label);
+        r_expiry := least(r_expiry, v_entry.expires_at);
+    END LOOP;
+    r_full := coalesce(r_holders >= v_limit, false);
+    r_changed := cardinality(v_granted) > 0;
+    IF r_changed THEN
+        PERFORM holdfast_wake(p_name, v_granted);
+    END IF;
+END $$;
+
+-- Creates or extends the owner's entry, and returns whether it holds the lock and its token. Otherwise it also returns
+-- the first holder's label and, for a waiter, the number of waiters ahead and the time until one of them may expire.
+--
+-- A waiter looks at no more than the 25 waiters just ahead of it, so its cost does not depend on the length of the
+-- queue. If there are fewer, it watches the holders' expiry too.
 --
 -- The planner settings keep plans that were cached while the table was nearly empty from scanning all of it later.
 CREATE OR REPLACE FUNCTION holdfast_acquire(
     p_name text, p_owner text, p_label text, p_limit integer, p_ttl_ms bigint, p_wait boolean, p_channel text,
     OUT r_granted boolean, OUT r_token bigint, OUT r_holder text, OUT r_waiters integer, OUT r_expires_in_ms bigint
-) LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
+) LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := holdfast_lock_queue(p_name);
     v_expiry timestamptz := v_now + p_ttl_ms * interval '1 millisecond';
     v_last_token bigint;
     v_limit integer;
+    v_front record;
+    v_next_expiry timestamptz;
+    v_commit_level text := 'off'; -- a lost refresh only leaves the previous expiry
 BEGIN
     r_granted := true;
-    IF EXISTS (SELECT FROM holdfast_locks WHERE name = p_name) THEN
-        PERFORM holdfast_advance(p_name, v_now);
+    SELECT token INTO v_last_token FROM holdfast_locks WHERE name = p_name AND token > 0 ORDER BY token DESC LIMIT 1;
+    IF FOUND THEN
+        DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner AND expires_at <= v_now;
+        v_front := holdfast_grant(p_name, v_now);
         UPDATE holdfast_locks
         SET expires_at = greatest(expires_at, v_expiry), ttl_ms = p_ttl_ms,
             channels = array_remove(channels, p_channel) || p_channel
         WHERE name = p_name AND owner = p_owner
         RETURNING token, granted, max_holders INTO r_token, r_granted, v_limit;
         IF NOT FOUND THEN
-            SELECT (count(*) < least(min(max_holders), p_limit)) IS NOT FALSE, max(token) INTO r_granted, v_last_token
-            FROM holdfast_locks WHERE name = p_name;
+            r_granted := NOT v_front.r_full AND (p_limit IS NULL OR v_front.r_holders < p_limit);
         ELSIF v_limit IS DISTINCT FROM p_limit THEN
             RAISE invalid_parameter_value;
         ELSIF NOT r_granted AND NOT p_wait THEN
-            PERFORM holdfast_release(p_name, p_owner, 0, 0);
+            DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner;
+            PERFORM holdfast_grant(p_name, v_now);
         END IF;
     END IF;
 
@@ -99,24 +208,40 @@ BEGIN
         r_token := greatest(holdfast_next_token(), v_last_token + 1);
         INSERT INTO holdfast_locks
         VALUES (p_name, p_owner, p_label, p_limit, r_token, r_granted, v_now, v_expiry, p_ttl_ms, ARRAY[p_channel]);
+        v_commit_level := 'local'; -- a place in the queue survives a restart
+    END IF;
+    IF r_granted THEN
+        RETURN;
     END IF;
 
-    IF NOT r_granted THEN
-        SELECT (array_agg(label ORDER BY token) FILTER (WHERE granted))[1], count(*) FILTER (WHERE NOT granted),
-            ceil(date_part('epoch', min(expires_at) - v_now) * 1000)
-        INTO r_holder, r_waiters, r_expires_in_ms
-        FROM holdfast_locks WHERE name = p_name AND (r_token IS NULL OR token < r_token);
+    r_holder := v_front.r_label;
+    IF p_wait THEN
+        SELECT count(*) FILTER (WHERE NOT granted), min(expires_at) INTO r_waiters, v_next_expiry
+        FROM (
+            SELECT granted, expires_at FROM holdfast_locks
+            WHERE name = p_name AND token > 0 AND token < r_token AND expires_at > v_now ORDER BY token DESC LIMIT 25
+        ) AS ahead;
+        IF r_waiters < 25 THEN
+            v_next_expiry := least(v_next_expiry, v_front.r_expiry);
+        END IF;
+        r_expires_in_ms := ceil(date_part('epoch', v_next_expiry - v_now) * 1000);
+        IF NOT v_front.r_changed THEN
+            PERFORM holdfast_relax_commit(v_commit_level);
+        END IF;
     END IF;
 END $$;
 
 -- Removes the owner's entry and returns whether there was one. A p_token of 0 matches any token. With a positive
 -- delay, a hold passes to a random owner instead and expires after the delay.
 CREATE OR REPLACE FUNCTION holdfast_release(p_name text, p_owner text, p_token bigint, p_delay_ms bigint)
-RETURNS boolean
-LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
+RETURNS boolean LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := holdfast_lock_queue(p_name);
-    v_released boolean;
+    v_token bigint;
+    v_was_granted boolean;
+    v_was_live boolean;
+    v_changed boolean := false;
 BEGIN
     IF p_delay_ms > 0 THEN
         UPDATE holdfast_locks
@@ -124,16 +249,84 @@ BEGIN
             expires_at = v_now + p_delay_ms * interval '1 millisecond'
         WHERE name = p_name AND owner = p_owner AND p_token IN (0, token) AND expires_at > v_now AND granted;
         IF FOUND THEN
-            PERFORM pg_notify(channel, owner) FROM holdfast_locks, unnest(channels) AS channel
-            WHERE name = p_name AND NOT granted;
+            -- These are the waiters that watch the holders' expiry.
+            PERFORM holdfast_wake(p_name, ARRAY(
+                SELECT owner FROM holdfast_locks WHERE name = p_name AND token > 0 AND NOT granted AND expires_at > v_now
+                ORDER BY token LIMIT 25));
             RETURN true;
         END IF;
     END IF;
 
-    DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner AND p_token IN (0, token) AND expires_at > v_now;
-    v_released := FOUND;
+    DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner AND p_token IN (0, token)
+    RETURNING token, granted, expires_at > v_now INTO v_token, v_was_granted, v_was_live;
     IF EXISTS (SELECT FROM holdfast_locks WHERE name = p_name) THEN
-        PERFORM holdfast_advance(p_name, v_now);
+        v_changed := (holdfast_grant(p_name, v_now)).r_changed;
     END IF;
-    RETURN v_released;
+    IF NOT v_was_granted THEN
+        -- The next waiter may have been relying on this one to watch the entries further ahead.
+        PERFORM holdfast_wake(p_name, ARRAY(
+            SELECT owner FROM holdfast_locks WHERE name = p_name AND token > 0 AND token > v_token AND expires_at > v_now
+            ORDER BY token LIMIT 1));
+        IF NOT v_changed THEN
+            PERFORM holdfast_relax_commit('local');
+        END IF;
+    END IF;
+    RETURN coalesce(v_was_live, false);
 END $$;
+
+-- Extends a batch of holds, and returns the positions, from 1, of those that it renewed and of those whose rows are
+-- locked by another transaction. It waits neither for those rows nor for any queue, so nothing can hold up the rest.
+CREATE OR REPLACE FUNCTION holdfast_renew(
+    p_names text[], p_owners text[], p_tokens bigint[], p_ttl_ms bigint, OUT r_renewed integer[], OUT r_blocked integer[]
+) LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    v_rows tid[];
+    v_expiry timestamptz := clock_timestamp() + p_ttl_ms * interval '1 millisecond';
+BEGIN
+    -- The subqueries look up one row each. For a join, the planner would read the whole table.
+    SELECT array_agg(entry.ctid), array_agg(hold.position) FILTER (WHERE entry.ctid IS NOT NULL),
+        array_agg(hold.position) FILTER (WHERE entry.ctid IS NULL AND (
+            SELECT hold.token IN (0, token) AND granted AND expires_at > clock_timestamp()
+            FROM holdfast_locks WHERE name = hold.name AND owner = hold.owner))
+    INTO v_rows, r_renewed, r_blocked
+    FROM ROWS FROM (unnest(p_names), unnest(p_owners), unnest(p_tokens))
+        WITH ORDINALITY AS hold (name, owner, token, position)
+    LEFT JOIN LATERAL (
+        SELECT ctid FROM holdfast_locks
+        WHERE name = hold.name AND owner = hold.owner AND hold.token IN (0, token) AND granted
+            AND expires_at > clock_timestamp()
+        FOR NO KEY UPDATE SKIP LOCKED
+    ) AS entry ON true;
+
+    -- This is a separate statement because a row version that was just locked may be too new for the first to see.
+    UPDATE holdfast_locks SET expires_at = greatest(expires_at, v_expiry), ttl_ms = p_ttl_ms WHERE ctid = ANY (v_rows);
+END $$;
+
+-- Deletes expired rows, which would otherwise remain until their lock is used again. Every client calls it, so after
+-- scanning a large table it leaves a row with an empty name, which turns the calls into no-ops until that expires.
+CREATE OR REPLACE FUNCTION holdfast_sweep(p_interval_ms bigint) RETURNS void LANGUAGE plpgsql
+SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    c_marker CONSTANT text := '';
+    c_batch CONSTANT integer := 50000;
+    v_large boolean := pg_relation_size('holdfast_locks') > 256 * 1024;
+    v_deleted integer;
+BEGIN
+    IF EXISTS (SELECT FROM holdfast_locks WHERE name = c_marker AND expires_at > now()) THEN
+        RETURN;
+    END IF;
+    IF v_large AND NOT pg_try_advisory_xact_lock(1752132708, 2) THEN
+        RETURN; -- another client is sweeping
+    END IF;
+    DELETE FROM holdfast_locks WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM holdfast_locks WHERE expires_at <= now() LIMIT c_batch FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS v_deleted = ROW_COUNT;
+    IF v_large AND v_deleted < c_batch THEN
+        INSERT INTO holdfast_locks VALUES (c_marker, '', 'last sweep', 1, 0, false, now(),
+            now() + p_interval_ms * interval '1 millisecond', p_interval_ms, '{}')
+        ON CONFLICT DO NOTHING;
+    END IF;
+    SET LOCAL synchronous_commit = off; -- an acquire may be waiting for one of the rows
+END $$;
+
+END $install$;

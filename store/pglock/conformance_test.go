@@ -4,13 +4,18 @@ package pglock_test
 
 import (
 	"context"
+	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -29,9 +34,18 @@ func TestConformance(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			server := drivertest.Server{URL: s.URL() + "?mode=" + mode, Pause: s.Pause, Restart: restart}
+			requirePasswords(t, s)
+			url := s.URL() + "?mode=" + mode
+			server := drivertest.Server{
+				URL: url, Pause: s.Pause, Restart: restart, Crowds: true,
+				Reroute:  drivertest.ReplaceAddrs(url, s.Addr()),
+				NewLogin: func() drivertest.Login { return newLogin(t, s, mode) },
+			}
 			if mode == "session" {
 				server.Waiters = sessionWaiters(t, s.URL())
+				server.Capacity = 60 // the default max_conns, less a few holders
+			} else {
+				server.Work = func() int64 { return tableRowsRead(t, s) }
 			}
 			drivertest.Run(t, server)
 		})
@@ -42,6 +56,44 @@ func TestConformance(t *testing.T) {
 		execute(t, s.URL(), "CREATE SCHEMA locks")
 		drivertest.Run(t, drivertest.Server{URL: startPooler(t, s).URL() + "?schema=locks"})
 	})
+}
+
+// runSQL runs a statement on a new connection and scans its result, if any. It may be called from any goroutine.
+func runSQL(t *testing.T, s *pgtest.Server, statement string, dest ...any) {
+	conn, err := pgx.Connect(t.Context(), s.URL())
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer conn.Close(t.Context())
+	if err := conn.QueryRow(t.Context(), statement).Scan(dest...); err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		t.Errorf("%s: %v", statement, err)
+	}
+}
+
+func tableRowsRead(t *testing.T, s *pgtest.Server) (n int64) {
+	runSQL(t, s, "SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_user_tables", &n)
+	return n
+}
+
+func newLogin(t *testing.T, s *pgtest.Server, mode string) drivertest.Login {
+	user := "user_" + driver.NewOwner()
+	file := filepath.Join(t.TempDir(), "password")
+	write := func(password string) {
+		if err := os.WriteFile(file, []byte(password), 0o600); err != nil {
+			t.Error(err)
+		}
+	}
+	runSQL(t, s, "CREATE ROLE "+user+" SUPERUSER LOGIN PASSWORD 'old'")
+	write("old")
+	return drivertest.Login{
+		URL: urlFor(user, s.Addr()) + "?mode=" + mode + "&password_file=" + file,
+		Rotate: func() {
+			runSQL(t, s, "ALTER ROLE "+user+" PASSWORD 'new'")
+			runSQL(t, s, "SELECT count(pg_terminate_backend(pid, 60000)) FROM pg_stat_activity WHERE usename = '"+user+"'", nil)
+		},
+		Update: func() { write("new") },
+	}
 }
 
 // sessionWaiters returns a function that counts the waiters for an advisory lock, or returns -1 during an outage.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"time"
@@ -20,8 +21,9 @@ import (
 )
 
 const (
-	singleHostConnectTimeout = 5 * time.Second
-	multiHostConnectTimeout  = 2 * time.Second // leaves time to try the next host within one request
+	// These limit how long an address may take to accept a connection, and then to start responding.
+	singleHostTimeout = 5 * time.Second
+	multiHostTimeout  = 2500 * time.Millisecond // leaves time to try the next host within one request
 
 	// cancelGracePeriod is how long a canceled request may take to finish cleanly.
 	cancelGracePeriod = 100 * time.Millisecond
@@ -52,44 +54,101 @@ type connector struct {
 	servers  map[*pgconn.PgConn]string // for each connection, the start time of its server
 }
 
+// A connState is what the store knows about one connection. It is accessed only by the connection's current user.
+type connState struct {
+	direct bool           // the connection has one session for life, with the store's settings
+	usedAt driver.Instant // when the server last responded
+}
+
+const connStateKey = "holdfast"
+
+// stateOf returns the state of a connection that was opened with a connector's configuration.
+func stateOf(conn *pgconn.PgConn) *connState {
+	state, _ := conn.CustomData()[connStateKey].(*connState)
+	return state
+}
+
 // newConnector takes ownership of config and adapts it for locking. The settings are applied on top of baseSettings.
 func newConnector(config *pgxpool.Config, settings map[string]string) *connector {
 	c := &connector{config: config, settings: maps.Clone(baseSettings), servers: map[*pgconn.PgConn]string{}}
 	maps.Copy(c.settings, settings)
 
-	config.MinConns, config.MinIdleConns = 0, 0
-	config.MaxConnIdleTime, config.HealthCheckPeriod = time.Minute, time.Minute
-	// A ping would add a round trip to the hand-off. Requests retry on a stale connection instead.
-	config.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
-	// The application's per-use hooks could reset the session's settings.
-	config.PrepareConn, config.BeforeAcquire, config.AfterRelease = nil, nil, nil //nolint:staticcheck // still honored
-	afterConnect := config.AfterConnect
-	config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-		defer cancel()
-		if afterConnect != nil {
-			if err := afterConnect(ctx, conn); err != nil {
+	cc := config.ConnConfig
+	timeout := cmp.Or(cc.ConnectTimeout, singleHostTimeout)
+	if countHosts(cc) > 1 {
+		timeout = cmp.Or(cc.ConnectTimeout, multiHostTimeout)
+	}
+	cc.ConnectTimeout = max(timeout, driver.ConnectTimeout)
+	beforeConnect := config.BeforeConnect
+	config.BeforeConnect = func(ctx context.Context, cc *pgx.ConnConfig) error {
+		if beforeConnect != nil {
+			if err := beforeConnect(ctx, cc); err != nil {
 				return err
 			}
 		}
-		return c.configure(ctx, conn)
+		cc.DialFunc = skipSilent(cc.DialFunc, timeout)
+		return nil
+	}
+	cc.ValidateConnect = c.configure
+	if afterConnect := config.AfterConnect; afterConnect != nil {
+		config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
+			ctx, cancel := driver.WithTimeout(ctx, driver.ConnectTimeout)
+			defer cancel()
+			if err := afterConnect(ctx, conn); err != nil {
+				return err
+			}
+			return c.configure(ctx, conn.PgConn()) // the application's hook may have changed the settings
+		}
 	}
 
-	cc := config.ConnConfig
-	if countHosts(cc) > 1 {
-		cc.ConnectTimeout = cmp.Or(cc.ConnectTimeout, multiHostConnectTimeout)
-	}
-	cc.ConnectTimeout = cmp.Or(cc.ConnectTimeout, singleHostConnectTimeout)
-	cc.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	cc.OnNotification = nil
 	cc.OnPgError = func(_ *pgconn.PgConn, err *pgconn.PgError) (keepOpen bool) {
 		return err.Code != readOnlyTransaction && !strings.EqualFold(cmp.Or(err.SeverityUnlocalized, err.Severity), "FATAL")
 	}
 	params := map[string]string{"application_name": "holdfast"}
 	maps.Copy(params, cc.RuntimeParams)
-	params["client_encoding"], params["standard_conforming_strings"] = "UTF8", "on" // required by the simple protocol
+	// The simple protocol requires these two.
+	params["client_encoding"] = "UTF8"
+	params["standard_conforming_strings"] = "on"
 	cc.RuntimeParams = params
 	return c
+}
+
+// skipSilent wraps dial for one attempt to connect. It gives up on an address that does not accept the connection
+// within the timeout, or then sends nothing for as long. A dead address thus delays the next one only briefly, while
+// a distant server has time for the many round trips of a handshake.
+func skipSilent(dial pgconn.DialFunc, timeout time.Duration) pgconn.DialFunc {
+	var silent sync.Map // of addresses; with sslmode=prefer, pgx would wait for each a second time
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if _, ok := silent.Load(addr); ok {
+			return nil, os.ErrDeadlineExceeded
+		}
+		ctx, cancel := driver.WithTimeout(ctx, timeout)
+		defer cancel()
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			if driver.TimedOut(ctx) {
+				silent.Store(addr, true)
+			}
+			return nil, err
+		}
+		watchdog := time.AfterFunc(timeout, func() {
+			silent.Store(addr, true)
+			_ = conn.SetReadDeadline(time.Now())
+		})
+		return &watchedConn{Conn: conn, stopWatchdog: sync.OnceValue(watchdog.Stop)}, nil
+	}
+}
+
+// A watchedConn stops a watchdog when its first read returns.
+type watchedConn struct {
+	net.Conn
+	stopWatchdog func() bool
+}
+
+func (c *watchedConn) Read(p []byte) (int, error) {
+	defer c.stopWatchdog()
+	return c.Conn.Read(p)
 }
 
 func countHosts(cc *pgx.ConnConfig) int {
@@ -103,14 +162,12 @@ func countHosts(cc *pgx.ConnConfig) int {
 // connect opens a connection outside the pool.
 func (c *connector) connect(ctx context.Context) (*pgx.Conn, error) {
 	cc := c.config.ConnConfig.Copy()
-	if c.config.BeforeConnect != nil {
-		if err := c.config.BeforeConnect(ctx, cc); err != nil {
-			return nil, err
-		}
+	if err := c.config.BeforeConnect(ctx, cc); err != nil {
+		return nil, err
 	}
 	conn, err := pgx.ConnectConfig(ctx, cc)
-	if err != nil {
-		return nil, err
+	if err != nil || c.config.AfterConnect == nil {
+		return conn, err
 	}
 	if err := c.config.AfterConnect(ctx, conn); err != nil {
 		c.disconnect(conn)
@@ -143,22 +200,30 @@ func (c *connector) set(name, value string) {
 }
 
 // configureSQL skips settings that the server's version lacks. Behind a pooler, which reports a made-up process ID, it
-// skips all of them, because they would leak to other clients.
-const configureSQL = `
-SELECT extract(epoch FROM pg_postmaster_start_time())::text, count(set_config(name, value, false))
-FROM unnest($1::text[], $2::text[]) AS setting (name, value)
-WHERE current_setting(name, true) IS NOT NULL AND pg_backend_pid() = $3::bigint`
+// skips all of them, because they would leak to other clients. Its arguments are the process ID and the settings.
+const configureSQL = onPrimary + `
+SELECT extract(epoch FROM pg_postmaster_start_time()), current_setting('transaction_read_only'),
+	pg_backend_pid() = %[1]d, count(set_config(name, value, false))
+FROM (VALUES %[2]s) AS setting (name, value)
+WHERE current_setting(name, true) IS NOT NULL AND pg_backend_pid() = %[1]d`
 
-// configure applies the settings to conn and records its server as the current primary.
-func (c *connector) configure(ctx context.Context, conn *pgx.Conn) error {
-	server, err := c.applySettings(ctx, conn)
+// configure applies the settings to conn and records its server as the current primary, in one round trip. It returns
+// [pgconn.ErrReadOnlyConnection] if the server does not accept writes.
+func (c *connector) configure(ctx context.Context, conn *pgconn.PgConn) error {
+	results, err := conn.Exec(ctx, c.configureStatement(conn)).ReadAll()
 	if sqlState(err) == invalidParameterValue {
 		c.set("client_connection_check_interval", "0") // not available on every operating system
-		server, err = c.applySettings(ctx, conn)
+		results, err = conn.Exec(ctx, c.configureStatement(conn)).ReadAll()
 	}
 	if err != nil {
 		return err
 	}
+	row := results[0].Rows[0]
+	server := string(row[0])
+	if readOnly := string(row[1]) == "on"; readOnly {
+		return pgconn.ErrReadOnlyConnection
+	}
+	conn.CustomData()[connStateKey] = &connState{direct: string(row[2]) == "t", usedAt: driver.Now()}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,26 +237,28 @@ func (c *connector) configure(ctx context.Context, conn *pgx.Conn) error {
 			}
 		}
 	}
-	c.servers[conn.PgConn()] = server
+	c.servers[conn] = server
 	return nil
 }
 
-func (c *connector) applySettings(ctx context.Context, conn *pgx.Conn) (server string, err error) {
-	var names, values []string
+func (c *connector) configureStatement(conn *pgconn.PgConn) string {
 	c.mu.Lock()
+	defer c.mu.Unlock()
+	var rows []string
 	for name, value := range c.settings {
-		names, values = append(names, name), append(values, value)
+		rows = append(rows, fmt.Sprintf("('%s', '%s')", name, strings.ReplaceAll(value, "'", "''")))
 	}
-	c.mu.Unlock()
-	row := conn.QueryRow(ctx, configureSQL, pgx.QueryExecModeSimpleProtocol, names, values, int64(conn.PgConn().PID()))
-	err = row.Scan(&server, nil)
-	return server, err
+	return fmt.Sprintf(configureSQL, conn.PID(), strings.Join(rows, ", "))
 }
 
 // rawConn returns the network connection beneath any TLS layer. Unlike conn, it is safe for concurrent use.
 func rawConn(conn *pgconn.PgConn) net.Conn {
-	if tlsConn, ok := conn.Conn().(*tls.Conn); ok {
-		return tlsConn.NetConn()
+	raw := conn.Conn()
+	if secure, ok := raw.(*tls.Conn); ok {
+		raw = secure.NetConn()
 	}
-	return conn.Conn()
+	if watched, ok := raw.(*watchedConn); ok {
+		raw = watched.Conn
+	}
+	return raw
 }

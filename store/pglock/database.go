@@ -22,7 +22,8 @@ const maxResultConns = 8
 // A database is the part of a store that both modes share.
 type database struct {
 	connector *connector
-	pool      *pgxpool.Pool
+	pool      *pool
+	gate      *driver.Gate
 	results   *sql.DB // separate from pool, so that locks and results cannot crowd each other out
 
 	info         driver.Info
@@ -40,14 +41,15 @@ func openDatabase(ctx context.Context, cfg *config, info *driver.Info, settings 
 	d := &database{connector: newConnector(cfg.pool, settings), info: *info}
 	d.info.Warnings = cfg.warnings
 	var err error
-	if d.pool, err = pgxpool.NewWithConfig(ctx, cfg.pool); err != nil {
+	if d.pool, err = newPool(d.connector); err != nil {
 		return nil, err
 	}
+	d.gate = driver.NewGate(int(cfg.pool.MaxConns), d.pool.onSilence)
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 
-	opts := []stdlib.OptionOpenDB{stdlib.OptionAfterConnect(cfg.pool.AfterConnect)}
-	if cfg.pool.BeforeConnect != nil {
-		opts = append(opts, stdlib.OptionBeforeConnect(cfg.pool.BeforeConnect))
+	opts := []stdlib.OptionOpenDB{stdlib.OptionBeforeConnect(cfg.pool.BeforeConnect)}
+	if cfg.pool.AfterConnect != nil {
+		opts = append(opts, stdlib.OptionAfterConnect(cfg.pool.AfterConnect))
 	}
 	d.results = stdlib.OpenDB(*cfg.pool.ConnConfig, opts...)
 	d.results.SetMaxOpenConns(maxResultConns)
@@ -61,13 +63,13 @@ func openDatabase(ctx context.Context, cfg *config, info *driver.Info, settings 
 }
 
 func (d *database) setUp(ctx context.Context, cfg *config) error {
-	pooled, err := d.pool.Acquire(ctx)
+	pooled, err := d.pool.conns.Acquire(ctx)
 	if err != nil {
 		return classify(err)
 	}
-	defer d.release(pooled)
+	defer d.pool.release(pooled)
 	conn := pooled.Conn()
-	ctx, cancel := context.WithTimeout(ctx, 3*driver.RequestTimeout)
+	ctx, cancel := driver.WithTimeout(ctx, driver.ConnectTimeout)
 	defer cancel()
 
 	if err := d.checkServer(ctx, conn, cfg.mode); err != nil {
@@ -87,11 +89,11 @@ func (d *database) setUp(ctx context.Context, cfg *config) error {
 		return err
 	}
 	d.connector.set("search_path", quoteIdentifier(d.schema))
-	return classify(d.connector.configure(ctx, conn))
+	return classify(d.connector.configure(ctx, conn.PgConn()))
 }
 
-const serverSQL = `
-SELECT pg_backend_pid(), current_setting('server_version_num')::int / 10000,
+const serverSQL = onPrimary + `
+SELECT current_setting('server_version_num')::int / 10000,
 	'off' IN (current_setting('fsync'), current_setting('synchronous_commit')),
 	(current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') IN ('off', 'local'))
 		AND EXISTS (SELECT FROM pg_stat_replication)`
@@ -99,21 +101,19 @@ SELECT pg_backend_pid(), current_setting('server_version_num')::int / 10000,
 // checkServer rejects a server that cannot support mode and records warnings about unsafe settings.
 func (d *database) checkServer(ctx context.Context, conn *pgx.Conn, mode Mode) error {
 	var (
-		pid                       uint32
 		version                   int
 		notDurable, asyncReplicas bool
 	)
 	row := conn.QueryRow(ctx, serverSQL, pgx.QueryExecModeSimpleProtocol)
-	if err := row.Scan(&pid, &version, &notDurable, &asyncReplicas); err != nil {
+	if err := row.Scan(&version, &notDurable, &asyncReplicas); err != nil {
 		return classify(err)
 	}
-	d.behindPooler = pid != conn.PgConn().PID()
+	d.behindPooler = !stateOf(conn.PgConn()).direct
 	switch {
 	case version < 14:
 		return fmt.Errorf("%w: PostgreSQL %d; version 14 or later is required", driver.ErrUnsupported, version)
 	case d.behindPooler && mode == Session:
-		return errors.New("mode=session is unsafe behind a connection pooler such as PgBouncer; " +
-			"connect directly or use mode=lease")
+		return errSessionBehindPooler
 	case d.behindPooler:
 		d.warn("Waiters poll because a connection pooler such as PgBouncer may drop notifications: " +
 			"connect directly for faster hand-offs.")
@@ -131,7 +131,7 @@ func (d *database) checkServer(ctx context.Context, conn *pgx.Conn, mode Mode) e
 	return nil
 }
 
-const privilegesSQL = `
+const privilegesSQL = onPrimary + `
 SELECT current_database(), current_user, bool_and(has_schema_privilege(n.oid, 'USAGE')), bool_and(CASE relkind
 	WHEN 'S' THEN has_sequence_privilege(c.oid, 'UPDATE')
 	ELSE NOT $2 OR has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT')
@@ -167,57 +167,27 @@ func (d *database) warn(format string, args ...any) {
 	d.info.Warnings = append(d.info.Warnings, fmt.Sprintf(format, args...))
 }
 
-// request calls fn with a pooled connection, allowing one request timeout in total. On success it returns the
-// connection, which the caller must release.
-//
-// If the connection turns out to be broken or its server read-only, request calls fn once more on a new connection. It
-// does the same after recreating a lock table that was dropped.
-func (d *database) request(ctx context.Context, fn func(context.Context, *pgx.Conn) error) (*pgxpool.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	for retried := false; ; retried = true {
-		conn, err := d.pool.Acquire(ctx)
-		if err != nil {
-			return nil, classify(err)
+// request is like [pool.request], but also calls fn once more after recreating a lock table that was dropped, or
+// replaced by an older one.
+func (d *database) request(
+	ctx context.Context, s share, patience time.Duration, fn statementFunc,
+) (*pgxpool.Conn, error) {
+	conn, err := d.pool.request(ctx, s, patience, func(ctx context.Context, conn *pgx.Conn) error {
+		err := fn(ctx, conn)
+		if code := sqlState(err); code != undefinedTable && code != undefinedFunction {
+			return err
 		}
-		if err = fn(ctx, conn.Conn()); err == nil {
-			return conn, nil
+		if _, installErr := ensureSchema(ctx, conn, d.schema); installErr != nil {
+			return errors.Join(err, installErr)
 		}
-
-		retry := false
-		switch {
-		case conn.Conn().IsClosed() && !errors.Is(ctx.Err(), context.Canceled):
-			d.pool.Reset() // the other connections lead to the same server
-			retry = true
-		case sqlState(err) == undefinedTable:
-			_, createErr := ensureSchema(ctx, conn.Conn(), d.schema)
-			retry = createErr == nil
-		case sqlState(err) == insufficientPrivilege && d.missingGrant != "":
-			err = fmt.Errorf("%w (ask an administrator to run: %s)", err, d.missingGrant)
-		}
-		if d.info.ConnectionBound {
-			d.discard(conn) // advisory locks survive a failed statement
-		} else {
-			d.release(conn)
-		}
-		if !retry || retried || ctx.Err() != nil {
-			return nil, classify(err)
-		}
+		return fn(ctx, conn)
+	})
+	if sqlState(err) == insufficientPrivilege && d.missingGrant != "" {
+		// The user never had the privilege, so this is a mistake in the configuration rather than a rotation.
+		return nil, driver.OpenError(fmt.Errorf("%w (ask an administrator to run: %s)", err, d.missingGrant))
 	}
+	return conn, err
 }
-
-// release returns conn to the pool unless it is broken.
-func (d *database) release(conn *pgxpool.Conn) {
-	if conn.Conn().IsClosed() {
-		d.discard(conn)
-	} else {
-		conn.Release()
-	}
-}
-
-// discard closes conn and frees its place in the pool at once. The pool itself would wait up to 15 seconds for an
-// unresponsive server.
-func (d *database) discard(conn *pgxpool.Conn) { d.connector.disconnect(conn.Hijack()) }
 
 // every calls fn in the background at the given interval until the store is closed.
 func (d *database) every(interval time.Duration, fn func(context.Context)) {
@@ -246,14 +216,14 @@ func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
 	return once.NewSQLStore(ctx, d.results)
 }
 
-const resultSchemaSQL = `
+const resultSchemaSQL = onPrimary + `
 SELECT coalesce(min(nspname::text), current_schema(), '')
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass('holdfast_once')`
 
 // checkResultSchema verifies that the role's own search path leads to the store's schema. Otherwise clients that share
 // locks might not share results.
 func (d *database) checkResultSchema(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	var schema string
 	if err := d.results.QueryRowContext(ctx, resultSchemaSQL).Scan(&schema); err != nil || schema == d.schema {
@@ -267,7 +237,7 @@ func (d *database) checkResultSchema(ctx context.Context) error {
 func (d *database) Close() error {
 	d.cancel()
 	d.wg.Wait()
-	d.pool.Close()
+	d.pool.close()
 	_ = d.results.Close() // fails only for connections that are already broken
 	return nil
 }

@@ -4,6 +4,7 @@ package pglock_test
 
 import (
 	"context"
+	"crypto/md5"
 	"errors"
 	"fmt"
 	"strings"
@@ -20,19 +21,19 @@ import (
 
 var modes = []string{"lease", "session"}
 
-func check(t *testing.T, err error) {
+func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func eventually(t *testing.T, what string, condition func() bool) {
+func eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	check(t, testserver.WaitFor(what, condition))
 }
 
-func startServer(t *testing.T, args ...string) *pgtest.Server {
+func startServer(t testing.TB, args ...string) *pgtest.Server {
 	t.Helper()
 	s, err := pgtest.Start(args...)
 	check(t, err)
@@ -40,7 +41,7 @@ func startServer(t *testing.T, args ...string) *pgtest.Server {
 	return s
 }
 
-func startStandby(t *testing.T, primary *pgtest.Server) *pgtest.Server {
+func startStandby(t testing.TB, primary *pgtest.Server) *pgtest.Server {
 	t.Helper()
 	s, err := pgtest.StartStandby(primary)
 	check(t, err)
@@ -48,7 +49,7 @@ func startStandby(t *testing.T, primary *pgtest.Server) *pgtest.Server {
 	return s
 }
 
-func startPooler(t *testing.T, s *pgtest.Server) *pgtest.Pooler {
+func startPooler(t testing.TB, s *pgtest.Server) *pgtest.Pooler {
 	t.Helper()
 	p, err := s.StartPooler()
 	check(t, err)
@@ -56,7 +57,7 @@ func startPooler(t *testing.T, s *pgtest.Server) *pgtest.Pooler {
 	return p
 }
 
-func startRelay(t *testing.T, s *pgtest.Server) *testserver.Relay {
+func startRelay(t testing.TB, s *pgtest.Server) *testserver.Relay {
 	t.Helper()
 	r, err := testserver.NewRelay(s.Addr())
 	check(t, err)
@@ -66,7 +67,7 @@ func startRelay(t *testing.T, s *pgtest.Server) *testserver.Relay {
 
 func urlFor(user, hosts string) string { return "postgres://" + user + "@" + hosts + "/postgres" }
 
-func connect(t *testing.T, url string) *pgx.Conn {
+func connect(t testing.TB, url string) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), url)
 	check(t, err)
@@ -75,7 +76,7 @@ func connect(t *testing.T, url string) *pgx.Conn {
 }
 
 // execute runs statements on a connection that stays open until the end of the test.
-func execute(t *testing.T, url string, statements ...string) {
+func execute(t testing.TB, url string, statements ...string) {
 	t.Helper()
 	conn := connect(t, url)
 	for _, statement := range statements {
@@ -86,7 +87,7 @@ func execute(t *testing.T, url string, statements ...string) {
 }
 
 // awaitSQL waits until "SELECT condition" returns true.
-func awaitSQL(t *testing.T, url, condition string) {
+func awaitSQL(t testing.TB, url, condition string) {
 	t.Helper()
 	conn := connect(t, url)
 	eventually(t, condition, func() (ok bool) {
@@ -95,17 +96,18 @@ func awaitSQL(t *testing.T, url, condition string) {
 	})
 }
 
-func awaitSessionWaiters(t *testing.T, s *pgtest.Server, n int) {
+func awaitSessionWaiters(t testing.TB, s *pgtest.Server, n int) {
 	t.Helper()
 	awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM pg_locks WHERE objsubid = 1 AND NOT granted", n))
 }
 
-func awaitListeners(t *testing.T, s *pgtest.Server, n int) {
+func awaitListeners(t testing.TB, s *pgtest.Server, n int) {
 	t.Helper()
-	awaitSQL(t, s.URL(), fmt.Sprintf("count(*) >= %d FROM pg_stat_activity WHERE query ~ '^(LISTEN|show)'", n))
+	const listening = "query ~* '^(/[*].*[*]/ )?(LISTEN|SHOW)'"
+	awaitSQL(t, s.URL(), fmt.Sprintf("count(*) >= %d FROM pg_stat_activity WHERE %s", n, listening))
 }
 
-func openStore(t *testing.T, url string) driver.Store {
+func openStore(t testing.TB, url string) driver.Store {
 	t.Helper()
 	store, err := pglock.OpenStore(t.Context(), url)
 	check(t, err)
@@ -119,7 +121,7 @@ func newRequest(name string) *driver.Request {
 }
 
 // startWaiter waits for a lock in the background, retrying outages. The returned function blocks until the grant.
-func startWaiter(t *testing.T, store driver.Store, r *driver.Request) (await func() *driver.Hold) {
+func startWaiter(t testing.TB, store driver.Store, r *driver.Request) (await func() *driver.Hold) {
 	var h *driver.Hold
 	waiting := *r
 	waiting.Wait = true
@@ -143,22 +145,24 @@ func startWaiter(t *testing.T, store driver.Store, r *driver.Request) (await fun
 	}
 }
 
-func acquire(t *testing.T, store driver.Store, name string) *driver.Hold {
+func acquire(t testing.TB, store driver.Store, name string) *driver.Hold {
 	t.Helper()
 	return startWaiter(t, store, newRequest(name))()
 }
 
 // renew returns the first definite result of renewing h.
-func renew(t *testing.T, store driver.Store, h *driver.Hold) (err error) {
+func renew(t testing.TB, store driver.Store, h *driver.Hold) (err error) {
 	t.Helper()
 	eventually(t, "a response to a renewal", func() bool {
-		err = store.Renew(t.Context(), []*driver.Hold{h})[0]
+		ctx, cancel := driver.WithRequestTimeout(t.Context()) // Renew has no timeout of its own
+		defer cancel()
+		err = store.Renew(ctx, []*driver.Hold{h})[0]
 		return !errors.Is(err, driver.ErrUnavailable)
 	})
 	return err
 }
 
-func wantHeld(t *testing.T, store driver.Store, name string) {
+func wantHeld(t testing.TB, store driver.Store, name string) {
 	t.Helper()
 	if _, err := store.Acquire(t.Context(), newRequest(name)); !errors.Is(err, driver.ErrHeld) {
 		t.Errorf("Acquire(%q) = %v, want ErrHeld", name, err)
@@ -166,7 +170,7 @@ func wantHeld(t *testing.T, store driver.Store, name string) {
 }
 
 // wantError checks that err mentions want and does not reveal a password.
-func wantError(t *testing.T, err error, want string) {
+func wantError(t testing.TB, err error, want string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 		t.Errorf("got error %v, want %q and no password", err, want)
@@ -174,7 +178,7 @@ func wantError(t *testing.T, err error, want string) {
 }
 
 // wantRejected checks that opening url fails with a permanent error that mentions want.
-func wantRejected(t *testing.T, url, want string) {
+func wantRejected(t testing.TB, url, want string) {
 	t.Helper()
 	_, err := pglock.OpenStore(t.Context(), url)
 	wantError(t, err, want)
@@ -183,9 +187,55 @@ func wantRejected(t *testing.T, url, want string) {
 	}
 }
 
-func wantWarning(t *testing.T, store driver.Store, want string) {
+func wantWarning(t testing.TB, store driver.Store, want string) {
 	t.Helper()
 	if warnings := store.Info().Warnings; !strings.Contains(strings.Join(warnings, "\n"), want) {
 		t.Errorf("warnings = %q, want one about %q", warnings, want)
 	}
+}
+
+// startReplicated starts a server whose commits wait for a synchronous standby behind the returned relay.
+func startReplicated(t testing.TB) (*pgtest.Server, *testserver.Relay) {
+	t.Helper()
+	s := startServer(t, "-c", "synchronous_standby_names=*")
+	relay := startRelay(t, s)
+	receiver, err := s.StartWALReceiver(relay.Addr())
+	check(t, err)
+	t.Cleanup(receiver.Kill)
+	awaitSQL(t, s.URL(), "count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
+	return s, relay
+}
+
+// insertHolds writes n exclusive holds directly to the table, which is much faster than acquiring them.
+func insertHolds(t testing.TB, s *pgtest.Server, n int) []*driver.Hold {
+	t.Helper()
+	execute(t, s.URL(), fmt.Sprintf(`INSERT INTO holdfast_locks
+		SELECT 'job' || i, md5(i::text), 'host:1', 1, i, true, now(), now() + '10 min', 600000, '{channel}'
+		FROM generate_series(1, %d) AS i`, n), "ANALYZE holdfast_locks")
+	holds := make([]*driver.Hold, n)
+	for i := range holds {
+		r := newRequest(fmt.Sprint("job", i+1))
+		r.Owner = fmt.Sprintf("%x", md5.Sum(fmt.Append(nil, i+1)))
+		holds[i] = &driver.Hold{Request: *r, Token: uint64(i + 1)}
+	}
+	return holds
+}
+
+// rowsRead returns how many rows of the lock table a new store reads, from Open until Close, in order to run fn.
+func rowsRead(t testing.TB, s *pgtest.Server, fn func(driver.Store)) int {
+	t.Helper()
+	conn := connect(t, s.URL())
+	total := func() (n int) {
+		// A session reports its statistics when it ends, before it leaves pg_stat_activity.
+		awaitSQL(t, s.URL(), "count(*) = 0 FROM pg_stat_activity WHERE application_name = 'measured'")
+		const query = "SELECT coalesce(sum(seq_tup_read + idx_tup_fetch), 0) FROM pg_stat_user_tables"
+		check(t, conn.QueryRow(t.Context(), query).Scan(&n))
+		return n
+	}
+	before := total()
+	store, err := pglock.OpenStore(t.Context(), s.URL()+"?application_name=measured")
+	check(t, err)
+	fn(store)
+	check(t, store.Close())
+	return total() - before
 }

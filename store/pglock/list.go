@@ -37,7 +37,7 @@ func (s *leaseStore) List(ctx context.Context, prefix string, exact bool) iter.S
 			return err
 		}
 		for after := ""; ; after = page[len(page)-1].Name {
-			if _, err := s.query(ctx, scan, listSQL, prefix, exact, after, listPageSize); err != nil {
+			if err := s.query(ctx, newStatement(scan, listSQL, prefix, exact, after, listPageSize)); err != nil {
 				yield(driver.LockInfo{}, err)
 				return
 			}

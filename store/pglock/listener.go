@@ -1,11 +1,11 @@
 package pglock
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,6 +17,10 @@ import (
 const (
 	listenerCheckInterval  = 3 * time.Second
 	listenerReconnectDelay = time.Second
+
+	// maxPollers is how many of a store's waiters for one lock poll while there are no notifications. Grants follow the
+	// order of the queue, so the others would learn nothing more.
+	maxPollers = 8
 )
 
 // A listener wakes a store's waiters when the server notifies them. The payload is the waiter's owner ID. Any
@@ -25,29 +29,83 @@ type listener struct {
 	db        *database
 	channel   string // unique to this store
 	startOnce sync.Once
-	connected atomic.Bool
 
-	mu      sync.Mutex
-	waiters map[string][]chan struct{} // by owner
+	mu        sync.Mutex
+	connected bool
+	byOwner   map[string][]*waiter
+	byName    map[string][]*waiter // those known to be in a queue, ordered by token
+}
+
+// A waiter is one call to Acquire.
+type waiter struct {
+	owner    string
+	notified chan struct{} // the server says that the entry may have been granted
+	recheck  chan struct{} // the waiter may have missed a notification, or should start polling
+
+	// These identify its place in listener.byName, once it has one.
+	name  string
+	token uint64
 }
 
 func newListener(db *database) *listener {
-	return &listener{db: db, channel: "holdfast_" + rand.Text(), waiters: map[string][]chan struct{}{}}
+	return &listener{
+		db: db, channel: "holdfast_" + rand.Text(), byOwner: map[string][]*waiter{}, byName: map[string][]*waiter{},
+	}
 }
 
-// subscribe returns a channel that receives a value when owner should check its queue entry.
-func (l *listener) subscribe(owner string) (_ <-chan struct{}, unsubscribe func()) {
-	wake := make(chan struct{}, 1)
+// subscribe starts delivering the notifications for owner.
+func (l *listener) subscribe(owner string) *waiter {
+	w := &waiter{owner: owner, notified: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waiters[owner] = append(l.waiters[owner], wake)
-	return wake, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.waiters[owner] = slices.DeleteFunc(l.waiters[owner], func(c chan struct{}) bool { return c == wake })
-		if len(l.waiters[owner]) == 0 {
-			delete(l.waiters, owner)
-		}
+	l.byOwner[owner] = append(l.byOwner[owner], w)
+	return w
+}
+
+func (l *listener) unsubscribe(w *waiter) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	removeWaiter(l.byOwner, w.owner, w)
+	l.leaveQueue(w)
+}
+
+// mustPoll records that w is waiting with the queue entry h, and starts listening if that is possible. It reports
+// whether w has to poll for now. If that changes, w receives from its recheck channel.
+func (l *listener) mustPoll(w *waiter, h *driver.Hold) bool {
+	if !l.db.behindPooler {
+		l.start()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if w.token != h.Token {
+		l.leaveQueue(w)
+		w.name = h.Name
+		w.token = h.Token
+		i, _ := slices.BinarySearchFunc(l.byName[w.name], w, func(a, b *waiter) int { return cmp.Compare(a.token, b.token) })
+		l.byName[w.name] = slices.Insert(l.byName[w.name], i, w)
+	}
+	return !l.connected && slices.Contains(l.pollers(w.name), w)
+}
+
+// pollers returns the waiters for a lock that poll when they have to. The caller must hold l.mu.
+func (l *listener) pollers(name string) []*waiter {
+	queue := l.byName[name]
+	return queue[:min(len(queue), maxPollers)]
+}
+
+// leaveQueue removes w from l.byName. The caller must hold l.mu.
+func (l *listener) leaveQueue(w *waiter) {
+	wasPolling := !l.connected && slices.Contains(l.pollers(w.name), w)
+	removeWaiter(l.byName, w.name, w)
+	if pollers := l.pollers(w.name); wasPolling && len(pollers) == maxPollers {
+		signal(pollers[maxPollers-1].recheck)
+	}
+}
+
+func removeWaiter(waiters map[string][]*waiter, key string, w *waiter) {
+	waiters[key] = slices.DeleteFunc(waiters[key], func(other *waiter) bool { return other == w })
+	if len(waiters[key]) == 0 {
+		delete(waiters, key)
 	}
 }
 
@@ -72,9 +130,12 @@ func (l *listener) listen(ctx context.Context) {
 		return
 	}
 	defer l.db.connector.disconnect(conn)
-	listenCtx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	if !stateOf(conn.PgConn()).direct {
+		return
+	}
+	listenCtx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
-	if _, err := conn.Exec(listenCtx, "LISTEN "+quoteIdentifier(l.channel)); err != nil {
+	if _, err := conn.Exec(listenCtx, onPrimary+"LISTEN "+quoteIdentifier(l.channel)); err != nil {
 		return
 	}
 	l.setConnected(true)
@@ -94,39 +155,46 @@ func (l *listener) receive(ctx context.Context, conn *pgx.Conn) error {
 	case err == nil:
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		wakeAll(l.waiters[notification.Payload])
+		for _, w := range l.byOwner[notification.Payload] {
+			signal(w.notified)
+		}
 		return nil
 	case waitCtx.Err() == nil:
 		return err
 	case !l.hasWaiters():
 		return nil
 	}
-	checkCtx, cancelCheck := context.WithTimeout(ctx, driver.RequestTimeout)
+	checkCtx, cancelCheck := driver.WithRequestTimeout(ctx)
 	defer cancelCheck()
-	return pgconn.ValidateConnectTargetSessionAttrsReadWrite(checkCtx, conn.PgConn())
+	var readOnly string
+	err = conn.QueryRow(checkCtx, onPrimary+"SHOW transaction_read_only").Scan(&readOnly)
+	if readOnly == "on" {
+		return pgconn.ErrReadOnlyConnection
+	}
+	return err
 }
 
 // setConnected records the listener's state and wakes every waiter, since any of them may have missed a notification.
 func (l *listener) setConnected(connected bool) {
-	l.connected.Store(connected)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, waiters := range l.waiters {
-		wakeAll(waiters)
+	l.connected = connected
+	for _, waiters := range l.byOwner {
+		for _, w := range waiters {
+			signal(w.recheck)
+		}
 	}
 }
 
 func (l *listener) hasWaiters() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.waiters) > 0
+	return len(l.byOwner) > 0
 }
 
-func wakeAll(waiters []chan struct{}) {
-	for _, wake := range waiters {
-		select {
-		case wake <- struct{}{}:
-		default: // a wake-up is already pending
-		}
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // a signal is already pending
 	}
 }

@@ -41,8 +41,8 @@ func Open(ctx context.Context, connString string, opts *holdfast.Options) (*hold
 	return holdfast.New(store, opts)
 }
 
-// OpenStore connects to a database and runs [Schema] if the lock table is missing. It accepts both forms of libpq
-// connection string, and takes missing values from the PG* environment variables:
+// OpenStore connects to a database and runs [Schema] if the lock table is missing or outdated. It accepts both forms
+// of libpq connection string, and takes missing values from the PG* environment variables:
 //
 //	postgres://user:password@host1,host2:5433/database?sslmode=verify-full
 //	host=/run/postgresql dbname=database
@@ -56,9 +56,10 @@ func Open(ctx context.Context, connString string, opts *holdfast.Options) (*hold
 //	password_env=NAME    an environment variable that contains the password
 //	tls, ca, cert, key   the TLS parameters common to all stores
 //
-// OpenStore returns [driver.ErrInvalid] for a malformed string or an unknown parameter, and [driver.ErrUnavailable] if
-// no writable server responds within connect_timeout. That defaults to 5 seconds, or to 2 seconds per host if there
-// are several.
+// OpenStore returns [driver.ErrInvalid] for a malformed string or an unknown parameter, [driver.ErrUnsupported] for a
+// lock table that a later version of Holdfast has upgraded, and [driver.ErrUnavailable] if no writable server responds
+// within connect_timeout. That defaults to 5 seconds, or to 2.5 seconds per host if there are several. A rejected
+// password, privilege or certificate is a permanent error.
 func OpenStore(ctx context.Context, connString string) (driver.Store, error) {
 	cfg, err := parseConnString(connString)
 	if err != nil {

@@ -44,20 +44,29 @@ var (
 // In these statements, $1 is the lock name, $2 is the idle timeout, and %s is "_shared" or empty.
 const (
 	// A read-only server must not report the lock as held, so call the token function, which fails on such a server.
-	tryLockSQL = `
+	tryLockSQL = onPrimary + `
 SELECT set_config('idle_session_timeout', $2, false), holdfast_next_token()
 WHERE pg_try_advisory_lock%s(hashtextextended($1, 0)) OR current_setting('transaction_read_only')::bool`
 
 	// The TCP settings last only for the wait. They remove an unreachable waiter from the queue.
-	lockSQL = `
+	lockSQL = onPrimary + `
 SELECT set_config('tcp_keepalives_idle', '5', true) || set_config('tcp_keepalives_interval', '1', true) ||
 		set_config('tcp_user_timeout', '10000', true) || set_config('idle_session_timeout', $2, false),
 	pg_advisory_lock%s(hashtextextended($1, 0)), holdfast_next_token()`
 
-	unlockSQL = `SELECT pg_advisory_unlock%s(hashtextextended($1, 0)), set_config('idle_session_timeout', $2, false)`
+	unlockSQL = onPrimary + `
+SELECT pg_advisory_unlock%s(hashtextextended($1, 0)), set_config('idle_session_timeout', $2, false)`
 )
 
-const extendSQL = `SELECT set_config('idle_session_timeout', $1, false), current_setting('transaction_read_only')::bool`
+const (
+	extendSQL = onPrimary + `
+SELECT set_config('idle_session_timeout', $1, false), current_setting('transaction_read_only')::bool`
+
+	resetSQL = onPrimary + `SELECT pg_advisory_unlock_all(), set_config('idle_session_timeout', $1, false)`
+)
+
+var errSessionBehindPooler = errors.New("mode=session is unsafe behind a connection pooler such as PgBouncer or Pgpool-II; " +
+	"connect directly or use mode=lease")
 
 // forRequest returns the shared or exclusive variant of a statement.
 func forRequest(sql string, r *driver.Request) string {
@@ -74,7 +83,8 @@ func idleTimeout(d time.Duration) string { return strconv.FormatInt(millis(d), 1
 type sessionStore struct {
 	*database
 
-	occupied atomic.Int32 // connections that hold or wait for a lock
+	share    share
+	occupied atomic.Int32 // connections that hold, wait for or are trying to take a lock
 }
 
 func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
@@ -89,7 +99,11 @@ func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &sessionStore{database: d}
+	d.pool.reset = func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, resetSQL, pooledIdleTimeout) // advisory locks survive a failed statement
+		return err
+	}
+	s := &sessionStore{database: d, share: make(share, cfg.pool.MaxConns)}
 	s.every(probeInterval, s.probe)
 	return s, nil
 }
@@ -111,12 +125,12 @@ func requiresLeaseMode(feature string) error {
 
 func (s *sessionStore) checkSupported(r *driver.Request) error {
 	switch {
-	case r.Limit > 1:
+	case r.Limit > driver.ExclusiveLimit:
 		return requiresLeaseMode("a semaphore")
 	case r.Detached:
 		return requiresLeaseMode("a detached hold")
 	}
-	return s.info.CheckTTL(r.TTL)
+	return s.info.Check(r)
 }
 
 // Acquire implements [driver.Store].
@@ -125,35 +139,55 @@ func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.
 		return nil, err
 	}
 	h := &driver.Hold{Request: *r}
-	if limit := s.connector.config.MaxConns; s.occupied.Load() >= limit {
-		return nil, fmt.Errorf("all %d connections are holding or waiting for a lock; raise max_conns or use mode=lease",
-			limit)
-	}
-	conn, err := s.request(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		h.Token, h.ValidFrom = 0, driver.Now()
-		err := conn.QueryRow(ctx, forRequest(tryLockSQL, r), r.Name, idleTimeout(r.TTL)).Scan(nil, &h.Token)
-		if errors.Is(err, pgx.ErrNoRows) {
-			return nil
-		}
+	var conn *pgxpool.Conn
+	err := s.gate.Do(ctx, func(ctx context.Context) (err error) {
+		conn, err = s.tryLock(ctx, h)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	if h.Token == 0 && !r.Wait {
-		s.release(conn)
+		s.pool.release(conn)
+		s.occupied.Add(-1)
 		return nil, driver.ErrHeld
 	}
-	s.occupied.Add(1)
 	if h.Token == 0 {
 		if err := s.wait(ctx, conn, h); err != nil {
+			s.pool.discard(conn) // the lock may have been granted at the last moment
 			s.occupied.Add(-1)
-			s.discard(conn) // the lock may have been granted at the last moment
 			return nil, err
 		}
 	}
 	h.State = newSession(s, conn, h)
 	return h, nil
+}
+
+// tryLock occupies a connection and tries to take the lock on it. If the lock is held, it leaves h.Token at 0.
+func (s *sessionStore) tryLock(ctx context.Context, h *driver.Hold) (*pgxpool.Conn, error) {
+	limit := s.connector.config.MaxConns
+	occupied := s.occupied.Add(1)
+	if occupied > limit {
+		s.occupied.Add(-1)
+		return nil, fmt.Errorf("%w: all %d connections are holding or waiting for a lock; "+
+			"raise max_conns or use mode=lease", driver.ErrRefused, limit)
+	}
+	conn, err := s.request(ctx, s.share, driver.RequestTimeout, func(ctx context.Context, conn *pgx.Conn) error {
+		if !stateOf(conn.PgConn()).direct {
+			return fmt.Errorf("%w: %w", driver.ErrRefused, errSessionBehindPooler)
+		}
+		h.Token = 0
+		h.ValidFrom = driver.Now()
+		err := conn.QueryRow(ctx, forRequest(tryLockSQL, &h.Request), h.Name, idleTimeout(h.TTL)).Scan(nil, &h.Token)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		s.occupied.Add(-1)
+	}
+	return conn, err
 }
 
 // wait blocks in the server's queue until the lock is granted, and then completes h.
@@ -261,10 +295,13 @@ func (s *session) renew(ctx context.Context, ttl time.Duration) error {
 
 func (s *session) unlock(ctx context.Context) error {
 	s.stopCleanup()
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
 	err := s.use(ctx, func() error {
 		_, err := s.conn.Exec(ctx, forRequest(unlockSQL, &s.request), s.request.Name, pooledIdleTimeout)
 		if err == nil {
-			s.store.release(s.takeConn())
+			stateOf(s.conn.Conn().PgConn()).usedAt = driver.Now()
+			s.store.pool.release(s.takeConn())
 		}
 		return err
 	})
@@ -282,7 +319,7 @@ func (s *session) use(ctx context.Context, fn func() error) error {
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil {
-		return classify(ctx.Err())
+		return contextError(ctx)
 	}
 	if s.conn == nil {
 		return driver.ErrLost
@@ -292,9 +329,9 @@ func (s *session) use(ctx context.Context, fn func() error) error {
 		return nil
 	}
 	s.stopCleanup()
-	s.store.discard(s.takeConn())
+	s.store.pool.discard(s.takeConn())
 	if ctx.Err() != nil { // the server may not have noticed yet
-		return classify(ctx.Err())
+		return contextError(ctx)
 	}
 	return fmt.Errorf("%w: %w", driver.ErrLost, err)
 }
@@ -304,7 +341,7 @@ func (s *session) close() {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	if s.conn != nil {
-		s.store.discard(s.takeConn())
+		s.store.pool.discard(s.takeConn())
 	}
 }
 

@@ -1,0 +1,118 @@
+package pglock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// Without notifications, a waiter polls at an interval proportional to its queue position, which the server counts up
+// to 25.
+const (
+	pollIntervalPerWaiter = 20 * time.Millisecond
+	maxPollInterval       = 500 * time.Millisecond
+)
+
+// Acquire implements [driver.Store].
+func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := errors.Join(r.Validate(), s.info.Check(r)); err != nil {
+		return nil, err
+	}
+	w := s.listener.subscribe(r.Owner) // before the entry exists, so that no notification is missed
+	defer s.listener.unsubscribe(w)
+	var held error
+	for {
+		e, err := s.enqueue(ctx, r)
+		if err != nil {
+			if held != nil && ctx.Err() != nil {
+				return nil, held
+			}
+			return nil, err
+		}
+		if e.granted {
+			return e.hold, nil
+		}
+		held = driver.HeldError(e.holder)
+		if !r.Wait {
+			return nil, held
+		}
+
+		retryIn := min(e.hold.ValidFrom.Add(r.TTL/3).Sub(driver.Now()), e.nextExpiry)
+		if s.listener.mustPoll(w, e.hold) {
+			retryIn = min(retryIn, time.Duration(e.waitersAhead+1)*pollIntervalPerWaiter, maxPollInterval)
+		}
+		select {
+		case <-w.notified:
+			if s.confirmGrant(ctx, e.hold) {
+				return e.hold, nil
+			}
+		case <-w.recheck:
+		case <-time.After(retryIn):
+		case <-ctx.Done():
+			return nil, held
+		}
+	}
+}
+
+// An entry is the server's answer to a request for a lock.
+type entry struct {
+	granted bool
+	hold    *driver.Hold // for a waiter, the hold that the entry will become
+
+	holder       string        // the first holder's label
+	waitersAhead int           // at most 25
+	nextExpiry   time.Duration // until an entry that this one watches may expire
+}
+
+// enqueue creates or refreshes the queue entry for r.
+func (s *leaseStore) enqueue(ctx context.Context, r *driver.Request) (*entry, error) {
+	var (
+		granted                              bool
+		holder                               pgtype.Text
+		token, waitersAhead, expiresInMillis pgtype.Int8
+	)
+	limit := pgtype.Int8{Int64: int64(r.Limit), Valid: !r.Shared()}
+	st := newStatement(into(&granted, &token, &holder, &waitersAhead, &expiresInMillis),
+		"SELECT * FROM holdfast_acquire($1, $2, $3, $4, $5, $6, $7)",
+		r.Name, r.Owner, r.Label, limit, millis(r.TTL), r.Wait, s.listener.channel)
+	st.notifies = true
+	err := s.query(ctx, st)
+	if sqlState(err) == invalidParameterValue {
+		return nil, driver.ErrLimitChanged
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &entry{
+		granted:      granted,
+		hold:         &driver.Hold{Request: *r, Token: uint64(max(token.Int64, 0)), ValidFrom: st.sent},
+		holder:       holder.String,
+		waitersAhead: int(waitersAhead.Int64),
+		nextExpiry:   time.Duration(expiresInMillis.Int64) * time.Millisecond,
+	}, nil
+}
+
+const grantedSQL = `
+SELECT floor(date_part('epoch', expires_at - clock_timestamp()) * 1000)::bigint FROM holdfast_locks
+WHERE name = $1 AND owner = $2 AND token = $3 AND granted AND NOT current_setting('transaction_read_only')::bool`
+
+// confirmGrant reports whether the primary confirms that the queue entry for h holds the lock, and has enough time
+// left to be used without a refresh. Unlike enqueue, it waits for neither the queue's lock nor a disk flush.
+func (s *leaseStore) confirmGrant(ctx context.Context, h *driver.Hold) bool {
+	if driver.Now().Sub(h.ValidFrom) >= h.TTL/3 {
+		return false
+	}
+	var remainingMillis int64
+	st := newStatement(into(&remainingMillis), grantedSQL, h.Name, h.Owner, h.Token)
+	if err := s.query(ctx, st); err != nil {
+		return false
+	}
+	// A crash can undo the entry's latest refresh, so go by the expiry that the server has now.
+	expiry := st.sent.Add(time.Duration(remainingMillis) * time.Millisecond)
+	h.ValidFrom = min(h.ValidFrom, expiry.Add(-h.TTL))
+	return driver.Now().Sub(h.ValidFrom) < h.TTL/2
+}

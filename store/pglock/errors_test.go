@@ -1,0 +1,116 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/pglock"
+)
+
+// requirePasswords makes the server demand a password from every user but postgres.
+func requirePasswords(t *testing.T, s *pgtest.Server) {
+	t.Helper()
+	const rules = "host all postgres all trust\nhost all all all scram-sha-256\n"
+	check(t, os.WriteFile(filepath.Join(s.DataDir(), "pg_hba.conf"), []byte(rules), 0o600))
+	check(t, s.Restart())
+}
+
+func wantKind(t *testing.T, op string, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) || !errors.Is(err, driver.ErrUnavailable) {
+		t.Errorf("%s = %v, want a temporary %q", op, err, want)
+	}
+}
+
+func TestRejectionsAreNoOutage(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	requirePasswords(t, s)
+	execute(t, s.URL(), pglock.Schema, once.PostgresSchema)
+	for i, tt := range []struct {
+		change string
+		want   error
+	}{
+		{"ALTER ROLE %s PASSWORD 'new'", driver.ErrDenied},
+		{"ALTER ROLE %s NOLOGIN", driver.ErrDenied},
+		{"REVOKE ALL ON holdfast_locks, holdfast_tokens, holdfast_once FROM %s", driver.ErrDenied},
+		{"ALTER ROLE %s CONNECTION LIMIT 0", driver.ErrRefused},
+	} {
+		for _, mode := range modes {
+			user := fmt.Sprint(mode, i)
+			execute(t, s.URL(), "CREATE ROLE "+user+" LOGIN PASSWORD 'secret'",
+				"GRANT ALL ON holdfast_locks, holdfast_tokens, holdfast_once TO "+user)
+			store := openStore(t, urlFor(user+":secret", s.Addr())+"?mode="+mode)
+			results, err := once.ResultsOf(t.Context(), store)
+			check(t, err)
+			execute(t, s.URL(), fmt.Sprintf(tt.change, user),
+				"SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '"+user+"'")
+
+			_, err = store.Acquire(t.Context(), newRequest("job"))
+			wantKind(t, tt.change+": Acquire", err, tt.want)
+			eventually(t, "the result store to reconnect", func() bool {
+				_, err = results.CompareAndSwap(t.Context(), "key", "", "value", time.Hour)
+				return !driver.IsOutage(err)
+			})
+			wantKind(t, tt.change+": CompareAndSwap", err, tt.want)
+		}
+	}
+
+	dead := testserver.Addr(testserver.FreePort())
+	wantRejected(t, urlFor("lease0:secret", dead+","+s.Addr()), "password authentication failed")
+	wantRejected(t, urlFor("postgres", dead+","+s.Addr())+"?sslmode=require", "refused TLS")
+}
+
+func TestPoolerRejectsPassword(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	requirePasswords(t, s)
+	execute(t, s.URL(), "CREATE ROLE locker SUPERUSER LOGIN PASSWORD 'right'")
+	users := filepath.Join(s.Dir, "users.txt")
+	check(t, os.WriteFile(users, []byte(`"locker" "right"`+"\n"), 0o644))
+	pgbouncer, err := s.StartPooler("auth_type = scram-sha-256", "auth_file = "+users)
+	check(t, err)
+	t.Cleanup(pgbouncer.Close)
+	pgpool := startPgpool(t, []*pgtest.Server{s}, "allow_clear_text_frontend_auth = on")
+	for _, addr := range []string{pgbouncer.Addr(), pgpool.Addr()} {
+		acquire(t, openStore(t, urlFor("locker:right", addr)), addr)
+		wantRejected(t, urlFor("locker:secret", addr), "authenticat")
+		wantRejected(t, urlFor("stranger:secret", addr), "")
+	}
+}
+
+func TestSilentHostDoesNotHideNextHost(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	silent := startRelay(t, s)
+	defer silent.PauseResponses()()
+	acquire(t, openStore(t, urlFor("postgres", silent.Addr()+","+s.Addr())), "job")
+	if n := silent.Connections(); n != 1 {
+		t.Errorf("tried the silent host %d times, want 1", n)
+	}
+}
+
+// The handshake takes longer than a request may, and a statement takes most of that time too.
+func TestRequestsSucceedAfterReconnectOverSlowNetwork(t *testing.T) {
+	t.Parallel()
+	for _, mode := range modes {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			relay := startRelay(t, startServer(t))
+			store := openStore(t, urlFor("postgres", relay.Addr())+"?mode="+mode)
+			relay.SetLatency(700 * time.Millisecond)
+			relay.Disconnect()
+			acquire(t, store, "job")
+		})
+	}
+}

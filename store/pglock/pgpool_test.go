@@ -1,0 +1,80 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/pglock"
+)
+
+func startPgpool(t *testing.T, servers []*pgtest.Server, settings ...string) *pgtest.Pgpool {
+	t.Helper()
+	p, err := pgtest.StartPgpool(servers, settings...)
+	check(t, err)
+	t.Cleanup(p.Close)
+	return p
+}
+
+func TestPgpoolSendsEverythingToThePrimary(t *testing.T) {
+	t.Parallel()
+	primary := startServer(t)
+	standby := startStandby(t, primary)
+	execute(t, standby.URL(), "SELECT pg_wal_replay_pause()") // so that no read can succeed there by luck
+	for name, url := range map[string]string{
+		"PrimaryFirst": startPgpool(t, []*pgtest.Server{primary, standby}).URL(),
+		"StandbyFirst": startPgpool(t, []*pgtest.Server{standby, primary}).URL(),
+		// With this setting, Pgpool-II assumes that every other function only reads.
+		"WriteFunctionList": startPgpool(t, []*pgtest.Server{primary, standby}, "write_function_list = 'nextval'").URL(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			// Pgpool-II picks a server for reads when a session starts.
+			for i := range 20 {
+				name := fmt.Sprint(name, i)
+				store, err := pglock.OpenStore(t.Context(), url)
+				check(t, err)
+				h, err := store.Acquire(t.Context(), newRequest(name))
+				check(t, err)
+				await := startWaiter(t, store, newRequest(name))
+				eventually(t, "a listed waiter", func() bool {
+					for lock, err := range store.List(t.Context(), name, true) {
+						check(t, err)
+						return len(lock.Waiters) == 1
+					}
+					t.Fatal("the lock is not listed")
+					return false
+				})
+				check(t, renew(t, store, h))
+				check(t, store.Release(t.Context(), h, 0))
+				await()
+
+				results, err := once.ResultsOf(t.Context(), store)
+				check(t, err)
+				_, err = results.CompareAndSwap(t.Context(), name, "", "result", time.Hour)
+				check(t, err)
+				if value, err := results.Load(t.Context(), name); value != "result" {
+					t.Errorf("Load = %q, %v", value, err)
+				}
+				check(t, store.Close())
+			}
+		})
+	}
+}
+
+// Pgpool-II reports the process ID of its last backend, so only then does it look like a direct connection.
+func TestSessionModeBehindPgpool(t *testing.T) {
+	t.Parallel()
+	primary := startServer(t)
+	standby := startStandby(t, primary)
+	wantRejected(t, startPgpool(t, []*pgtest.Server{primary, standby}).URL()+"?mode=session", "pooler")
+
+	url := startPgpool(t, []*pgtest.Server{standby, primary}, "write_function_list = 'nextval'").URL() + "?mode=session"
+	for i := range 10 {
+		acquire(t, openStore(t, url), fmt.Sprint(i))
+	}
+	awaitSQL(t, primary.URL(), "count(*) = 10 FROM pg_locks WHERE locktype = 'advisory'")
+}

@@ -1,0 +1,249 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/pglock"
+)
+
+// Many SQL consoles leave an operator's DELETE uncommitted.
+func TestBlockedRowLosesOnlyItsOwnLock(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{20, 1000} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			s := startServer(t)
+			client, err := pglock.Open(t.Context(), s.URL(), &holdfast.Options{TTL: 6 * time.Second})
+			check(t, err)
+			t.Cleanup(func() { _ = client.Close() })
+			leases := make([]*holdfast.Lease, n)
+			for i := range leases {
+				leases[i], err = client.Acquire(t.Context(), fmt.Sprint("job", i))
+				check(t, err)
+			}
+			execute(t, s.URL(), "BEGIN", "DELETE FROM holdfast_locks WHERE name = 'job9'")
+			<-leases[9].Context().Done()
+			wantError(t, context.Cause(leases[9].Context()), "another transaction")
+			// Outlast every expiry that was written before the row was blocked.
+			awaitSQL(t, s.URL(), "expires_at < now() - interval '3 s' FROM holdfast_locks WHERE name = 'job9'")
+			lost := 0
+			for _, lease := range leases {
+				if lease.Context().Err() != nil {
+					lost++
+				}
+			}
+			if lost != 1 {
+				t.Errorf("lost %d of %d locks, want 1", lost, n)
+			}
+		})
+	}
+}
+
+func TestConcurrentRenewalsOfOneHoldSucceed(t *testing.T) {
+	t.Parallel()
+	s, standby := startReplicated(t)
+	store := openStore(t, s.URL())
+	h := acquire(t, store, "job")
+	standby.SetLatency(20 * time.Millisecond)
+	var wg sync.WaitGroup
+	for range 3 {
+		wg.Go(func() {
+			if err := store.Renew(t.Context(), []*driver.Hold{h})[0]; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// If a transaction held anything database-wide across its commit, only one would get as far as waiting for the standby.
+func TestCommitsForDifferentLocksOverlap(t *testing.T) {
+	t.Parallel()
+	const names = 6
+	type operation func(ctx context.Context, store driver.Store, h *driver.Hold)
+	acquireAnother := func(ctx context.Context, store driver.Store, h *driver.Hold) {
+		_, _ = store.Acquire(ctx, newRequest(h.Name+"/other"))
+	}
+	for name, op := range map[string]operation{
+		"Acquire": acquireAnother,
+		"Renew":   func(ctx context.Context, store driver.Store, h *driver.Hold) { store.Renew(ctx, []*driver.Hold{h}) },
+		"HandOff": func(ctx context.Context, store driver.Store, h *driver.Hold) { _ = store.Release(ctx, h, 0) },
+		"DelayedRelease": func(ctx context.Context, store driver.Store, h *driver.Hold) {
+			_ = store.Release(ctx, h, time.Minute)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, standby := startReplicated(t)
+			store := openStore(t, s.URL())
+			var holds []*driver.Hold
+			for i := range names {
+				holds = append(holds, acquire(t, store, fmt.Sprint(i)))
+				startWaiter(t, store, newRequest(fmt.Sprint(i)))
+			}
+			awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM holdfast_locks WHERE NOT granted", names))
+			awaitListeners(t, s, 1)
+			awaitSQL(t, s.URL(), "count(*) = 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			defer standby.PauseRequests()()
+			for _, h := range holds {
+				time.Sleep(120 * time.Millisecond) // lets the token sequence fall behind the clock
+				wg.Go(func() { op(t.Context(), store, h) })
+			}
+			awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM pg_stat_activity WHERE wait_event = 'SyncRep'", names))
+		})
+	}
+}
+
+// Waiters take turns with releases for their lock's queue, so a crowd of them must not each wait for the standby.
+func TestOnlyGrantsWaitForTheStandby(t *testing.T) {
+	t.Parallel()
+	s, standby := startReplicated(t)
+	store := openStore(t, s.URL())
+	h := acquire(t, store, "job")
+	resume := sync.OnceFunc(standby.PauseRequests())
+	defer resume()
+
+	leaver := newRequest("job")
+	enqueue(t, store, leaver)
+	enqueue(t, store, leaver)
+	await := startWaiter(t, store, newRequest("job"))
+	awaitSQL(t, s.URL(), "count(*) = 3 FROM holdfast_locks")
+	check(t, store.Release(t.Context(), &driver.Hold{Request: *leaver}, 0))
+
+	released := make(chan error, 1)
+	go func() { released <- store.Release(t.Context(), h, 0) }()
+	awaitSQL(t, s.URL(), "count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+	resume()
+	check(t, <-released)
+	await()
+}
+
+// enqueue creates or refreshes the queue entry for r, and leaves it behind.
+func enqueue(t *testing.T, store driver.Store, r *driver.Request) {
+	t.Helper()
+	waiting := *r
+	waiting.Wait = true
+	eventually(t, "a queue entry", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		_, err := store.Acquire(ctx, &waiting)
+		return errors.Is(err, driver.ErrHeld)
+	})
+}
+
+// A crash can undo a waiter's latest refresh, because that is not flushed.
+func TestGrantDoesNotRelyOnLostRefresh(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL())
+	h := acquire(t, store, "job")
+	await := startWaiter(t, store, newRequest("job"))
+	awaitListeners(t, s, 1)
+	awaitSQL(t, s.URL(), `count(*) = 0 FROM pg_stat_activity
+		WHERE application_name = 'holdfast' AND state_change > now() - interval '300 ms'`)
+	execute(t, s.URL(), "UPDATE holdfast_locks SET expires_at = now() + '10 min' WHERE NOT granted")
+	check(t, store.Release(t.Context(), h, 0))
+
+	granted := await()
+	var seconds float64
+	const query = "SELECT date_part('epoch', expires_at - now()) FROM holdfast_locks"
+	check(t, connect(t, s.URL()).QueryRow(t.Context(), query).Scan(&seconds))
+	if trusted := granted.Deadline(granted.ValidFrom).Sub(driver.Now()); trusted.Seconds() > seconds {
+		t.Errorf("the hold is trusted for %v but expires in %.0fs", trusted, seconds)
+	}
+}
+
+func TestQueueOperationsDoNotReadTheWholeQueue(t *testing.T) {
+	t.Parallel()
+	for mode, limit := range map[string]int{"Exclusive": 1, "Shared": driver.SharedLimit, "Semaphore": 5} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			s := startServer(t, "-c", "autovacuum=off")
+			holderLimit := max(limit, 1)
+			cost := func(waiters int) int {
+				name := fmt.Sprint(waiters)
+				var first *driver.Hold
+				rowsRead(t, s, func(store driver.Store) {
+					for range holderLimit {
+						r := newRequest(name)
+						r.Limit = holderLimit
+						first = startWaiter(t, store, r)()
+					}
+				})
+				execute(t, s.URL(), fmt.Sprintf(`INSERT INTO holdfast_locks
+					SELECT '%s', md5(i::text), '', CASE WHEN i = 1 THEN %d ELSE nullif(%d, -1) END, %d + i, false,
+						now(), now() + '1 h', 0, '{}'
+					FROM generate_series(1, %d) AS i`, name, holderLimit, limit, first.Token, waiters))
+				rowsRead(t, s, func(driver.Store) {}) // sweeps if that is due
+				idle := rowsRead(t, s, func(driver.Store) {})
+				const calls = 20
+				return rowsRead(t, s, func(store driver.Store) {
+					r := newRequest(name)
+					r.Limit = limit
+					for range calls {
+						_, _ = store.Acquire(t.Context(), r)
+					}
+					enqueue(t, store, r)
+					check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
+					check(t, store.Release(t.Context(), first, 0))
+				}) - idle
+			}
+			// The number of polls varies with timing, so the bound is absolute: less than one reading of the queue.
+			if rows := cost(5000); rows >= 5000 {
+				t.Errorf("read %d rows of a queue of 5000", rows)
+			}
+		})
+	}
+}
+
+func TestRenewalsAndNewClientsDoNotScanTheTable(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "-c", "autovacuum=off")
+	rowsRead(t, s, func(driver.Store) {})
+	holds := insertHolds(t, s, 30_000)
+	rowsRead(t, s, func(driver.Store) {}) // sweeps on behalf of the next clients
+	if rows := rowsRead(t, s, func(driver.Store) {}); rows > 10 {
+		t.Errorf("opening a store read %d rows", rows)
+	}
+	rows := rowsRead(t, s, func(store driver.Store) { check(t, errors.Join(store.Renew(t.Context(), holds[:1000])...)) })
+	if rows > 3000 {
+		t.Errorf("renewing 1000 holds read %d rows", rows)
+	}
+}
+
+func TestImpatientCallersKeepConnections(t *testing.T) {
+	t.Parallel()
+	for _, mode := range modes {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			s := startServer(t)
+			relay := startRelay(t, s)
+			store := openStore(t, urlFor("postgres", relay.Addr())+"?sslmode=disable&mode="+mode)
+			relay.SetLatency(100 * time.Millisecond)
+			before := relay.Connections()
+			for i := range 10 {
+				ctx, cancel := context.WithTimeout(t.Context(), 25*time.Millisecond)
+				_, _ = store.Acquire(ctx, newRequest(fmt.Sprint(i)))
+				cancel()
+				awaitSQL(t, s.URL(), `count(*) = 0 FROM pg_stat_activity
+					WHERE application_name = 'holdfast' AND state_change > now() - interval '400 ms'`)
+			}
+			if n := relay.Connections() - before; n > 2 {
+				t.Errorf("10 impatient calls caused %d new connections", n)
+			}
+			awaitSQL(t, s.URL(), "count(*) = 0 FROM pg_locks WHERE locktype = 'advisory'")
+		})
+	}
+}

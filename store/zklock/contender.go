@@ -1,129 +1,253 @@
 package zklock
 
 import (
-	"strings"
+	"fmt"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
-// A contender is a request of this client, from its first Acquire until its Release.
+// maxSessionBytes bounds the paths of a session's nodes, as ZooKeeper encodes them.
+//
+// When a session ends, the leader writes all its paths into one transaction, without checking the size. If the servers
+// cannot read that transaction back, the ensemble stops and does not restart (ZOOKEEPER-4306). They read up to
+// jute.maxbuffer, which is just under 1 MiB by default, and by default as much again.
+const maxSessionBytes = 1_000_000
+
+// A contender stands for one node, from before the client asks for its creation until it is known not to exist. If the
+// node disappears, the request continues with a new contender.
 type contender struct {
-	id     string // see [driver.Request.ID]
-	prefix string // the path of its nodes without the sequence number; never reused
-	grant  *node  // nil until Acquire succeeds; guarded by the table's mutex until the contender is retired
+	id      string // see [driver.Request.ID]
+	session *session
+	dir     string
+	prefix  string // the node's path without the sequence number; never reused
+
+	// created is closed when the call that creates the node has finished, and will send no more requests to do so.
+	created chan struct{}
+
+	// The remaining fields are guarded by the table's mutex.
+	state   state
+	node    node
+	granted bool
+	window  *window // set while the contender is known to be waiting
 }
 
-// A node is a queue entry that this client created.
+type state int
+
+const (
+	active    state = iota
+	releasing       // a call is deleting the node
+	orphaned        // that call failed, and the sweeper takes over
+)
+
+// A node is a queue entry that this client created. It is the zero value until the client has learned its path.
 type node struct {
-	session   *zk.Session
-	path      string
-	token     uint64
-	validFrom driver.Instant
+	path  string
+	token uint64
 }
 
-// contenderTable tracks which of the session's nodes are in use. A contender is removed in two steps, retire and
-// forget, so that the sweeper does not race with the Release that is deleting its node.
+// size returns what c's node adds to the transaction that ends its session: a 4-byte length and the path.
+func (c *contender) size() int { return 4 + len(c.prefix) + sequenceLen }
+
+// contenderTable tracks every node that the client's session may own.
 type contenderTable struct {
 	mu       sync.Mutex
-	active   map[string]*contender // by request ID
-	prefixes map[string]bool       // of active and retired contenders
+	byPrefix map[string]*contender
+	byID     map[string]*contender // the latest contender of each request
+	bytes    int                   // the total size of byPrefix
+
+	unusedDirs map[string]struct{} // that a contender has recently left, and none has entered since
 }
 
-// register returns the contender for r, creating it on the first attempt.
-func (t *contenderTable) register(dir string, r *driver.Request) *contender {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	c := t.active[r.ID()]
-	if c == nil {
-		c = &contender{id: r.ID(), prefix: dir + "/" + newNodePrefix(r)}
-		t.active[c.id], t.prefixes[c.prefix] = c, true
+func newContenderTable() *contenderTable {
+	return &contenderTable{
+		byPrefix:   map[string]*contender{},
+		byID:       map[string]*contender{},
+		unusedDirs: map[string]struct{}{},
 	}
-	return c
 }
 
-// isRetry reports whether an earlier attempt has registered r.
-func (t *contenderTable) isRetry(r *driver.Request) bool {
+// active returns the active contender of the request with the given ID, or nil.
+func (t *contenderTable) active(id string) *contender {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.active[r.ID()] != nil
-}
-
-// recordGrant records that c holds the lock through n. It returns false if c has been retired.
-func (t *contenderTable) recordGrant(c *contender, n *node) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.active[c.id] != c {
-		return false
-	}
-	c.grant = n
-	return true
-}
-
-// find returns the contender that matches h's owner, name and token, or nil. The caller must hold t.mu.
-func (t *contenderTable) find(h *driver.Hold) *contender {
-	c := t.active[h.ID()]
-	if c != nil && (h.Token == 0 || c.grant != nil && c.grant.token == h.Token) {
+	if c := t.byID[id]; c != nil && c.state == active {
 		return c
 	}
 	return nil
 }
 
-// grantOf returns the node through which h was granted, or nil if h is not a current hold of this client.
-func (t *contenderTable) grantOf(h *driver.Hold) *node {
+// add registers a new contender. It returns errDequeued if a concurrent call has registered one for the same request,
+// and [driver.ErrRefused] if the session has no room for another node.
+func (t *contenderTable) add(c *contender) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if c := t.find(h); c != nil {
-		return c.grant
+	if other := t.byID[c.id]; other != nil && other.state == active {
+		return errDequeued
 	}
+	if t.bytes+c.size() > maxSessionBytes {
+		return fmt.Errorf("%w: zookeeper: this client's session is full, with %d holders and waiters whose paths take "+
+			"%d bytes; release some locks or spread them over more clients", driver.ErrRefused, len(t.byPrefix), t.bytes)
+	}
+	t.byPrefix[c.prefix] = c
+	t.byID[c.id] = c
+	t.bytes += c.size()
+	delete(t.unusedDirs, c.dir)
 	return nil
 }
 
-// retire prevents further grants and renewals for the contender that matches h, and returns it, or nil.
-func (t *contenderTable) retire(h *driver.Hold) *contender {
+// progress returns what is known about c: its node, and its window if it is waiting.
+func (t *contenderTable) progress(c *contender) (node, *window) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.find(h)
-	if c != nil {
-		delete(t.active, c.id)
+	return c.node, c.window
+}
+
+func (t *contenderTable) setNode(c *contender, n node) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c.node = n
+}
+
+func (t *contenderTable) setWindow(c *contender, w *window) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c.window = w
+}
+
+// grant records that c holds the lock and returns its token. It returns errDequeued if c is being released.
+func (t *contenderTable) grant(c *contender) (token uint64, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.state != active {
+		return 0, errDequeued
+	}
+	c.granted = true
+	c.window = nil
+	return c.node.token, nil
+}
+
+// find returns the contender that matches h's owner, name and token, or nil. The caller must hold t.mu.
+func (t *contenderTable) find(h *driver.Hold) *contender {
+	c := t.byID[h.ID()]
+	if c == nil || h.Token != 0 && h.Token != c.node.token {
+		return nil
 	}
 	return c
 }
 
-// retireWaiter retires c and returns true, unless a concurrent call has already retired it or granted it n.
-func (t *contenderTable) retireWaiter(c *contender, n *node) bool {
+// heldPath returns the path of the node through which h is held in the given session, or "" if there is none.
+func (t *contenderTable) heldPath(h *driver.Hold, sess *session) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.active[c.id] != c || c.grant != nil && c.grant.token >= n.token {
+	c := t.find(h)
+	if c == nil || c.session != sess {
+		return ""
+	}
+	if c.state != active || !c.granted {
+		return ""
+	}
+	return c.node.path
+}
+
+// retire prevents further grants and renewals for the contender that matches h. It returns the contender, or nil, and
+// whether it was granted the lock. The caller must then call forget or orphan.
+func (t *contenderTable) retire(h *driver.Hold) (c *contender, granted bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c = t.find(h)
+	if c == nil {
+		return nil, false
+	}
+	if c.state == active { // the sweeper may already be working on an orphan
+		c.state = releasing
+	}
+	return c, c.granted
+}
+
+// retireWaiter retires c and returns true, unless a concurrent call has retired it or granted it the lock.
+func (t *contenderTable) retireWaiter(c *contender) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.state != active || c.granted {
 		return false
 	}
-	delete(t.active, c.id)
+	c.state = releasing
 	return true
 }
 
-// forget gives up the nodes of a retired contender.
-func (t *contenderTable) forget(c *contender) {
+// orphan leaves c's node to the sweeper.
+func (t *contenderTable) orphan(c *contender) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.prefixes, c.prefix)
+	c.state = orphaned
 }
 
-// owns reports whether the node at path belongs to a contender.
-func (t *contenderTable) owns(path string) bool {
+// forget removes contenders whose nodes do not exist.
+func (t *contenderTable) forget(contenders ...*contender) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.prefixes[path[:strings.LastIndexByte(path, ',')+1]]
+	for _, c := range contenders {
+		c.state = orphaned
+		if t.byPrefix[c.prefix] != c {
+			continue // already forgotten
+		}
+		delete(t.byPrefix, c.prefix)
+		if t.byID[c.id] == c {
+			delete(t.byID, c.id)
+		}
+		t.bytes -= c.size()
+		t.unusedDirs[c.dir] = struct{}{}
+	}
+}
+
+// survey returns the orphans that will send no more requests, and whether any contender is waiting.
+func (t *contenderTable) survey() (orphans []*contender, anyWaiting bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.byPrefix {
+		if c.state == active && !c.granted {
+			anyWaiting = true
+		}
+		if c.state != orphaned {
+			continue
+		}
+		select {
+		case <-c.created:
+			orphans = append(orphans, c)
+		default:
+		}
+	}
+	return orphans, anyWaiting
+}
+
+// inUse reports whether a caller is responsible for the node at path.
+func (t *contenderTable) inUse(path string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c := t.byPrefix[prefixOf(path)]
+	return c != nil && c.state != orphaned
 }
 
 // anyGranted reports whether any hold has yet to be released.
 func (t *contenderTable) anyGranted() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, c := range t.active {
-		if c.grant != nil {
+	for _, c := range t.byPrefix {
+		if c.state == active && c.granted {
 			return true
 		}
 	}
 	return false
+}
+
+// takeUnusedDirs returns the directories that contenders have left since the previous call.
+func (t *contenderTable) takeUnusedDirs() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	dirs := slices.Collect(maps.Keys(t.unusedDirs))
+	clear(t.unusedDirs)
+	return dirs
 }

@@ -64,7 +64,9 @@ func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.S
 	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "held"))
 	wantUnavailable := func() {
 		var wg sync.WaitGroup
-		wg.Go(func() { storetest.WantError(t, "Renew", storetest.Renew(t, s, h), driver.ErrUnavailable) })
+		ctx, cancel := driver.WithRequestTimeout(t.Context()) // a renewal has no timeout of its own
+		defer cancel()
+		wg.Go(func() { storetest.WantError(t, "Renew", s.Renew(ctx, []*driver.Hold{h})[0], driver.ErrUnavailable) })
 		for _, r := range []*driver.Request{&h.Request, storetest.WaitRequest(t, "free")} {
 			wg.Go(func() {
 				_, err := s.Acquire(t.Context(), r)

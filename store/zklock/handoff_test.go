@@ -20,34 +20,47 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 		Addr:      s.Addr(),
 		NeedsRead: !strings.Contains(s.Admin("srvr"), zktest.Version),
 		Open: func(t *testing.T, addr string, ttl time.Duration) (driver.Store, func(*driver.Hold) bool) {
-			return openStoreWithTTL(t, "zk://"+addr, ttl), func(h *driver.Hold) bool { return isWatched(s, h.Owner) }
+			watching := func(h *driver.Hold) bool { return isWatched(s, pathOf(t, operator, &h.Request)) }
+			return openStoreWithTTL(t, "zk://"+addr, ttl), watching
 		},
 		RemoveAll: func(t *testing.T, name string) {
-			q, err := readQueue(t.Context(), operator.currentSession(), operator.dir(name))
+			q, err := operator.readQueue(t.Context(), operator.currentSession(), operator.dir(name))
 			storetest.Check(t, err)
-			var deletes []zk.Op
-			for _, e := range q {
-				deletes = append(deletes, zk.Delete(e.path))
-			}
-			_, err = operator.currentSession().Do(t.Context(), zk.Transaction(deletes...))
+			_, err = operator.currentSession().Do(t.Context(), zk.Transaction(mapOps(q.paths(), zk.Delete)...))
 			storetest.Check(t, err)
 		},
 	})
 }
 
-func isWatched(s *zktest.Server, owner string) bool { return strings.Contains(s.Admin("wchp"), owner) }
+// pathOf returns the path of r's node.
+func pathOf(t *testing.T, store *Store, r *driver.Request) string {
+	q, err := store.readQueue(t.Context(), store.currentSession(), store.dir(r.Name))
+	storetest.Check(t, err)
+	records, err := store.readRecords(t.Context(), store.currentSession(), q)
+	storetest.Check(t, err)
+	for _, record := range records {
+		if record.Owner == r.Owner {
+			return record.path
+		}
+	}
+	t.Fatalf("%s has no node", r.Owner)
+	return ""
+}
+
+func isWatched(s *zktest.Server, path string) bool { return strings.Contains(s.Admin("wchp"), path) }
 
 // An operator's write to a holder's node looks like the first half of a release.
 func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
 	a, b := openStore(t, s.URL()).(*Store), openStore(t, s.URL())
 	h := storetest.Acquire(t, a, storetest.WaitRequest(t, "job"))
+	holder := pathOf(t, a, &h.Request)
 	result := make(chan error, 1)
 	go func() {
 		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
 		result <- err
 	}()
-	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, h.Owner) }))
-	_, err := a.currentSession().Do(t.Context(), zk.SetData(a.contenders.grantOf(h).path, nil))
+	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, holder) }))
+	_, err := a.currentSession().Do(t.Context(), zk.SetData(holder, nil))
 	storetest.Check(t, err)
 	select {
 	case err := <-result:
@@ -62,17 +75,20 @@ func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
 func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
 	a, b := openStore(t, s.URL()).(*Store), openStore(t, s.URL())
 	h, r := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
-	waiter, _, err := a.enqueue(t.Context(), a.dir(r.Name), a.contenders.register(a.dir(r.Name), r))
+	first := &acquisition{Store: a, request: r, session: a.currentSession()}
+	_, err := first.join(t.Context())
 	storetest.Check(t, err)
+	holder := pathOf(t, a, &h.Request)
+	waiter := pathOf(t, a, r)
 	result := make(chan error, 1)
 	go func() {
 		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
 		result <- err
 	}()
-	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, r.Owner) }))
-	_, err = waiter.session.Do(t.Context(), zk.SetData(waiter.path, nil), zk.Delete(waiter.path))
+	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, waiter) }))
+	_, err = first.session.Do(t.Context(), zk.SetData(waiter, nil), zk.Delete(waiter))
 	storetest.Check(t, err)
-	reacted := func() bool { return len(result) > 0 || isWatched(s, h.Owner) }
+	reacted := func() bool { return len(result) > 0 || isWatched(s, holder) }
 	storetest.Check(t, testserver.WaitFor("the next watch", reacted))
 	if len(result) > 0 {
 		t.Fatalf("Acquire returned %v while the lock was held", <-result)
@@ -83,8 +99,36 @@ func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
 
 // Both nodes are removed after the waiter has read the queue but before its watches are registered.
 func testRemovalBeforeWatchStarts(t *testing.T, s *zktest.Server) {
-	session := openStore(t, s.URL()).(*Store).currentSession()
-	if d, ok := session.Watch(t.Context(), "/removed-waiter", []string{"/removed-holder"}); ok {
-		t.Errorf("Watch = %+v, true; want false", d)
-	}
+	store := openStore(t, s.URL()).(*Store)
+	h := storetest.Acquire(t, store, storetest.WaitRequest(t, "job"))
+	r := storetest.WaitRequest(t, "job")
+	a := &acquisition{Store: store, request: r, session: store.currentSession()}
+	w, err := a.join(t.Context())
+	storetest.Check(t, err)
+	storetest.Check(t, store.Break(t.Context(), &driver.BreakRequest{Name: r.Name, Owner: r.Owner}))
+	storetest.Check(t, store.Release(t.Context(), h, 0))
+	_, err = a.wait(t.Context(), w)
+	storetest.WantError(t, "wait", err, errDequeued)
+}
+
+// The server withholds the event for a deletion if the waiter may not read the node.
+func testWithheldEvent(t *testing.T, s *zktest.Server) {
+	waiter := openStore(t, s.URL()).(*Store)
+	r := storetest.WaitRequest(t, "job")
+	h := storetest.Acquire(t, waiter, storetest.WaitRequest(t, "job"))
+	owner := openStore(t, "zk://ann:secret@"+s.Addr()).(*Store)
+	hidden := storetest.WaitRequest(t, "job")
+	_, err := (&acquisition{Store: owner, request: hidden, session: owner.currentSession()}).join(t.Context())
+	storetest.Check(t, err)
+	path := pathOf(t, owner, hidden)
+	result := make(chan error, 1)
+	go func() {
+		_, err := waiter.Acquire(t.Context(), r)
+		result <- err
+	}()
+	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, path) }))
+	storetest.Check(t, waiter.Release(t.Context(), h, 0))
+	storetest.Check(t, owner.Release(t.Context(), &driver.Hold{Request: *hidden}, 0))
+	storetest.Check(t, testserver.WaitFor("the grant", func() bool { return len(result) > 0 }))
+	storetest.Check(t, <-result)
 }

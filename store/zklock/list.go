@@ -7,29 +7,55 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
 // pageSize is the number of requests that a bulk operation sends at once.
-const pageSize = 500
+const pageSize = 250
+
+// mapOps returns one request for each path.
+func mapOps(paths []string, op func(path string) zk.Op) []zk.Op {
+	ops := make([]zk.Op, len(paths))
+	for i, path := range paths {
+		ops[i] = op(path)
+	}
+	return ops
+}
+
+// readAll sends one request for each path, a page at a time, and returns the replies.
+func (s *Store) readAll(ctx context.Context, sess *session, paths []string, op func(string) zk.Op) ([]zk.Reply, error) {
+	var all []zk.Reply
+	for page := range slices.Chunk(paths, pageSize) {
+		replies, err := s.do(ctx, sess, mapOps(page, op)...)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, replies...)
+	}
+	return all, nil
+}
 
 // List implements [driver.Store]. Ages compare the leader's clock with this client's.
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		if err := s.list(ctx, prefix, exact, yield); err != nil {
+		sess := s.currentSession()
+		if err := s.list(ctx, sess, prefix, exact, yield); err != nil {
+			sess.noteDenial(err)
 			yield(driver.LockInfo{Name: prefix}, err)
 		}
 	}
 }
 
-func (s *Store) list(ctx context.Context, prefix string, exact bool, yield func(driver.LockInfo, error) bool) error {
-	session, names := s.currentSession(), []string{prefix}
+func (s *Store) list(
+	ctx context.Context, sess *session, prefix string, exact bool, yield func(driver.LockInfo, error) bool,
+) error {
+	names := []string{prefix}
 	if !exact {
 		var err error
-		if names, err = s.lockNames(ctx, session, prefix); err != nil {
+		names, err = s.lockNames(ctx, sess, prefix)
+		if err != nil {
 			return err
 		}
 	}
@@ -38,17 +64,19 @@ func (s *Store) list(ctx context.Context, prefix string, exact bool, yield func(
 		for _, name := range page {
 			ops = append(ops, zk.GetChildren(s.dir(name)))
 		}
-		replies, err := session.Do(ctx, ops...)
+		replies, err := s.do(ctx, sess, ops...)
 		if err != nil {
 			return err
 		}
 		for i, name := range page {
-			contenders, err := readContenders(ctx, session, s.dir(name), &replies[i+1])
+			lock, err := s.describeLock(ctx, sess, name, &replies[i+1])
 			if err != nil {
 				return err
 			}
-			n := driver.CountHolders(contenders, func(c driver.Contender) int { return c.Limit })
-			if n > 0 && !yield(driver.LockInfo{Name: name, Holders: contenders[:n:n], Waiters: contenders[n:]}, nil) {
+			if len(lock.Holders) == 0 {
+				continue
+			}
+			if !yield(lock, nil) {
 				return nil
 			}
 		}
@@ -57,48 +85,86 @@ func (s *Store) list(ctx context.Context, prefix string, exact bool, yield func(
 }
 
 // lockNames returns the sorted names that begin with prefix and have a directory, which may be empty.
-func (s *Store) lockNames(ctx context.Context, session *zk.Session, prefix string) (names []string, err error) {
-	replies, err := session.Do(ctx, zk.Barrier(), zk.GetChildren(s.root))
+func (s *Store) lockNames(ctx context.Context, sess *session, prefix string) ([]string, error) {
+	replies, err := s.do(ctx, sess, zk.Barrier(), zk.GetChildren(s.root))
 	if err != nil || errors.Is(replies[1].Err, zk.ErrNoNode) {
 		return nil, err
 	}
 	dirs, err := replies[1].List()
-	for _, dir := range dirs {
-		if name, err := url.PathUnescape(dir); err == nil && strings.HasPrefix(name, prefix) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names, err
-}
-
-// readContenders fetches the nodes listed in a reply to GetChildren, in queue order.
-func readContenders(ctx context.Context, session *zk.Session, dir string, reply *zk.Reply) ([]driver.Contender, error) {
-	q, err := parseQueue(dir, reply)
-	if err != nil || len(q) == 0 {
-		return nil, err
-	}
-	ops := make([]zk.Op, len(q))
-	for i, e := range q {
-		ops[i] = zk.GetData(e.path)
-	}
-	replies, err := session.Do(ctx, ops...)
 	if err != nil {
 		return nil, err
 	}
-	var contenders []driver.Contender
-	for i, e := range q {
-		data, stat, err := replies[i].Node()
-		if errors.Is(err, zk.ErrNoNode) {
-			continue // released in the meantime
-		} else if err != nil {
+	wantedHead := escape(prefix)
+	wantedHead = wantedHead[:min(len(wantedHead), dirHeadLen)]
+	var names, shortened []string
+	for _, dir := range dirs {
+		if !strings.HasPrefix(dir, wantedHead) {
+			continue
+		}
+		if strings.Contains(dir, hashMark) {
+			shortened = append(shortened, s.root+"/"+dir)
+		} else if name, err := url.PathUnescape(dir); err == nil {
+			names = append(names, name)
+		}
+	}
+	replies, err = s.readAll(ctx, sess, shortened, zk.GetData)
+	if err != nil {
+		return nil, err
+	}
+	for _, reply := range replies {
+		name, _, err := reply.Node()
+		if err == nil {
+			names = append(names, name)
+		} else if !errors.Is(err, zk.ErrNoNode) {
 			return nil, err
 		}
-		ttl, _ := time.ParseDuration(data)
-		contenders = append(contenders, driver.Contender{
-			Label: e.label, Owner: e.owner, Limit: e.limit, Token: uint64(stat.Czxid),
-			Age: max(0, time.Since(time.UnixMilli(stat.Ctime))), TTL: ttl,
-		})
 	}
-	return contenders, nil
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
+	slices.Sort(names)
+	return names, nil
+}
+
+// describeLock fetches the nodes listed in a reply to GetChildren.
+func (s *Store) describeLock(ctx context.Context, sess *session, name string, reply *zk.Reply) (driver.LockInfo, error) {
+	q, err := parseQueue(s.dir(name), reply)
+	if err != nil {
+		return driver.LockInfo{}, err
+	}
+	records, err := s.readRecords(ctx, sess, q)
+	if err != nil {
+		return driver.LockInfo{}, err
+	}
+	contenders := make([]driver.Contender, len(records))
+	for i, r := range records {
+		contenders[i] = r.Contender
+	}
+	n := driver.CountHolders(contenders, func(c driver.Contender) int { return c.Limit })
+	return driver.LockInfo{Name: name, Holders: contenders[:n:n], Waiters: contenders[n:]}, nil
+}
+
+// A record is everything that a node says about its contender.
+type record struct {
+	driver.Contender
+	path string
+}
+
+// readRecords fetches the nodes of q, omitting those that have been deleted in the meantime.
+func (s *Store) readRecords(ctx context.Context, sess *session, q queue) ([]record, error) {
+	replies, err := s.readAll(ctx, sess, q.paths(), zk.GetData)
+	if err != nil {
+		return nil, err
+	}
+	var records []record
+	for i, e := range q {
+		contender, err := parseNode(&replies[i])
+		if errors.Is(err, zk.ErrNoNode) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		contender.Limit = e.limit
+		records = append(records, record{contender, e.path})
+	}
+	return records, nil
 }

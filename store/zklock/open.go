@@ -27,7 +27,8 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 }
 
 // OpenStore connects to the ensemble at url and blocks until it has a session. The store accepts only requests with
-// the given ttl, which must be at least a second; zero means [driver.DefaultTTL]. The URL has the form
+// the given ttl, which must be at least a second; zero means [driver.DefaultTTL], or the nearest TTL that the server
+// allows. The URL has the form
 //
 //	zookeeper://[USER:PASSWORD@]HOST[:2181][,HOST...][/ROOT][?PARAMETERS]
 //
@@ -36,21 +37,45 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 //
 // OpenStore returns [driver.ErrUnavailable] if no server with a quorum responds, and [driver.ErrInvalid] for a
 // malformed URL, a TTL that the server does not allow, or a standalone server listed alongside other hosts. It also
-// fails if the server is older than 3.6 or the user lacks a required permission.
+// fails if the server is older than 3.6, and with [driver.ErrDenied] if a certificate or the user is not accepted.
 func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	s, err := newStore(url, cmp.Or(ttl, driver.DefaultTTL))
+	s, err := open(ctx, url, cmp.Or(ttl, driver.DefaultTTL))
+	if offer, ok := errors.AsType[zk.SessionTimeoutError](err); ok && ttl == 0 {
+		ttl = longestTTL(offer.Offered)
+		s, err = open(ctx, url, ttl)
+	}
+	if offer, ok := errors.AsType[zk.SessionTimeoutError](err); ok {
+		return nil, ttlError(ttl, offer)
+	}
+	if err != nil {
+		return nil, driver.OpenError(err)
+	}
+	return s, nil
+}
+
+// open returns a connected store with exactly the given TTL.
+func open(ctx context.Context, url string, ttl time.Duration) (*Store, error) {
+	s, err := newStore(url, ttl)
 	if err != nil {
 		return nil, err
 	}
-	s.session = zk.Open(s.config)
+	s.session = openSession(s.config)
 	if err := s.checkServer(ctx); err != nil {
 		s.session.Disconnect()
 		return nil, err
 	}
 	ctx, s.stopSweeps = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.sweepLoop(ctx) })
+	s.wg.Go(func() { s.pruneLoop(ctx) })
 	return s, nil
 }
+
+// maxRootLen keeps every request far below the servers' limit on its size, jute.maxbuffer.
+const maxRootLen = 512
+
+// maxRequests is the size of the [driver.Gate]. The server replies in order, so it bounds how many other requests can
+// be ahead of a renewal.
+const maxRequests = 256
 
 // newStore validates the URL and TTL and returns an unconnected store.
 func newStore(url string, ttl time.Duration) (*Store, error) {
@@ -71,11 +96,15 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 		acl:         zk.Anyone,
 		ttl:         ttl,
 		maxSequence: math.MaxInt32 - 1,
-		contenders:  contenderTable{active: map[string]*contender{}, prefixes: map[string]bool{}},
+		gate:        driver.NewGate(maxRequests, nil), // the session detects silence by itself
+		contenders:  newContenderTable(),
 		sweepNeeded: make(chan struct{}, 1),
 	}
 	if s.root == "/" || path.Clean(s.root) != s.root {
 		u.Errorf(`the root path must not contain an empty, "." or ".." element`)
+	}
+	if len(s.root) > maxRootLen {
+		u.Errorf("the root path has %d bytes, but must have at most %d", len(s.root), maxRootLen)
 	}
 	limits := driver.Info{MinTTL: time.Second}
 	if err := errors.Join(u.Err(), limits.CheckTTL(ttl)); err != nil {
@@ -92,19 +121,25 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 // learns of a client's activity only when the client's server next reports it.
 func sessionTimeout(ttl time.Duration) time.Duration { return (ttl + ttl/3).Truncate(time.Millisecond) }
 
+// longestTTL is the inverse of sessionTimeout.
+func longestTTL(sessionTimeout time.Duration) time.Duration { return sessionTimeout * 3 / 4 }
+
 // checkServer waits for the session and verifies the server's settings, version, permissions and topology.
 func (s *Store) checkServer(ctx context.Context) error {
-	if err := s.session.WaitConnected(ctx); err != nil {
-		return s.explainTimeout(err)
+	if err := s.session.Ready(ctx); err != nil {
+		return err
 	}
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
 	probe := s.root + "/.probe" // no escaped name begins with a dot
-	replies, err := s.createDir(ctx, s.session, probe,
+	replies, err := s.createDir(ctx, s.session, probe, "",
 		zk.Delete(probe), zk.GetChildren(s.root), zk.GetData("/zookeeper/config"), zk.GetEphemerals(s.root))
 	if err != nil {
 		return err
 	}
-	children, config, ephemerals := replies[1], replies[2], replies[3]
-	members, _, configErr := config.Node()
+	children := replies[1]
+	members, _, configErr := replies[2].Node()
+	ephemerals := replies[3]
 	switch {
 	case errors.Is(ephemerals.Err, zk.ErrUnimplemented):
 		return errors.New("zookeeper: the server is too old; version 3.6 or later is required")
@@ -122,18 +157,14 @@ func (s *Store) checkServer(ctx context.Context) error {
 	return nil
 }
 
-// explainTimeout converts a rejected session timeout into an error about the TTL, and returns other errors unchanged.
-func (s *Store) explainTimeout(err error) error {
-	var offer zk.SessionTimeoutError
-	if !errors.As(err, &offer) {
-		return err
-	}
+// ttlError explains a rejected session timeout in terms of the TTL.
+func ttlError(ttl time.Duration, offer zk.SessionTimeoutError) error {
+	bound := "at most"
 	remedy := "raise maxSessionTimeout"
 	if offer.Offered > offer.Requested {
+		bound = "at least"
 		remedy = "lower minSessionTimeout"
 	}
-	return &driver.SessionTTLError{
-		Requested: s.ttl, Nearest: offer.Offered * 3 / 4,
-		Remedy: fmt.Sprintf("%s to %d on the ZooKeeper servers", remedy, offer.Requested.Milliseconds()),
-	}
+	return fmt.Errorf("%w TTL %v: use %s %v, or %s to %d on the ZooKeeper servers",
+		driver.ErrInvalid, ttl, bound, longestTTL(offer.Offered), remedy, offer.Requested.Milliseconds())
 }

@@ -10,29 +10,87 @@ import (
 )
 
 func TestNodeNames(t *testing.T) {
-	r := &driver.Request{Owner: strings.Repeat("a_", 16), Label: "web1/job,a_b %", Limit: -1}
-	first, overflowed := newNodePrefix(r)+"0000000007", newNodePrefix(r)+"-2147483648"
+	first := newNodePrefix(driver.SharedLimit) + "0000000007"
+	overflowed := newNodePrefix(driver.SharedLimit) + "-2147483648"
 	q := newQueue("/dir", []string{overflowed, "unrelated", first})
-	if want := (entry{"/dir/" + first, r.Owner, r.Label, r.Limit, 7}); len(q) != 2 || q[0] != want {
+	if want := (entry{"/dir/" + first, driver.SharedLimit, 7}); len(q) != 2 || q[0] != want {
 		t.Errorf("queue = %+v, want two entries starting with %+v", q, want)
 	}
 }
 
-// An entry has blockers exactly if it must wait, and removing any other entries does not unblock it.
-func TestBlockers(t *testing.T) {
-	const length = 5
-	lastHolds := func(q queue) bool { return driver.CountHolders(q, func(e entry) int { return e.limit }) == len(q) }
-	for combination := range 1 << (2 * length) {
-		q := make(queue, length)
-		for i := range q {
-			q[i] = entry{path: strconv.Itoa(i), limit: []int{-1, 1, 2, 3}[combination>>(2*i)&3]}
+// The figure is from docs/stores/zookeeper.md.
+func TestCapacityWithLongestNames(t *testing.T) {
+	s := &Store{root: "/holdfast"}
+	for length := 1; length <= driver.MaxNameLen; length++ {
+		c := contender{prefix: s.dir(strings.Repeat("x", length)) + "/" + newNodePrefix(driver.MaxLimit)}
+		if capacity := maxSessionBytes / c.size(); capacity < 10_000 {
+			t.Fatalf("a session has room for only %d locks with names of %d bytes", capacity, length)
 		}
-		blockers := q.blockers(length - 1)
-		watched := slices.DeleteFunc(slices.Clone(q), func(e entry) bool {
-			return e != q[length-1] && !slices.Contains(blockers, e.path)
-		})
-		if holds := len(blockers) == 0; holds != lastHolds(q) || holds != lastHolds(watched) {
-			t.Fatalf("blockers of %+v = %v", q, blockers)
+	}
+}
+
+// TestWindow deletes every subset of the entries ahead of a waiter, in every queue of a given length. The waiter must
+// never take the lock too early, nor keep waiting when it could.
+func TestWindow(t *testing.T) {
+	for _, test := range []struct {
+		length int
+		limits []int
+	}{
+		{6, []int{driver.SharedLimit, 1, 2, 3}},
+		{9, []int{driver.SharedLimit, 2}}, // long enough for an incomplete window
+	} {
+		for _, q := range allQueues(test.length, test.limits) {
+			if q.lastHolds() {
+				continue
+			}
+			w := q.window()
+			for deleted := range 1 << (len(q) - 1) {
+				checkWindow(t, q, w, func(e entry) bool { return deleted>>e.sequence&1 == 1 })
+			}
+		}
+	}
+}
+
+func allQueues(length int, limits []int) []queue {
+	if length == 0 {
+		return []queue{nil}
+	}
+	var all []queue
+	for _, q := range allQueues(length-1, limits) {
+		for _, limit := range limits {
+			e := entry{path: strconv.Itoa(len(q)), limit: limit, sequence: uint32(len(q))}
+			all = append(all, append(slices.Clone(q), e))
+		}
+	}
+	return all
+}
+
+func checkWindow(t *testing.T, q queue, w *window, isDeleted func(entry) bool) {
+	holds := slices.DeleteFunc(slices.Clone(q), isDeleted).lastHolds()
+	remaining := slices.DeleteFunc(slices.Clone(w.entries), isDeleted)
+	check := func(released bool) {
+		if v := w.judge(remaining, released); v == granted && !holds || v == blocked && holds {
+			t.Fatalf("queue %v, window %+v, remaining %v, released %v: wrong verdict %d", q, w, remaining, released, v)
+		}
+	}
+	check(false)
+	for _, e := range w.entries {
+		// An entry can have been released only if it could hold the lock.
+		ahead := slices.DeleteFunc(slices.Clone(q[:e.sequence]), isDeleted)
+		if isDeleted(e) && append(ahead, e).lastHolds() {
+			check(true)
+		}
+	}
+}
+
+func TestWindowDoesNotGrowWithQueue(t *testing.T) {
+	for limit, want := range map[int]int{driver.SharedLimit: 2, 1: 2, 5: 11} {
+		q := queue{{limit: max(limit, 1)}}
+		for i := range 1000 {
+			q = append(q, entry{path: strconv.Itoa(i), limit: limit})
+		}
+		if got := len(q.window().entries); got != want {
+			t.Errorf("limit %d: the window has %d entries, want %d", limit, got, want)
 		}
 	}
 }

@@ -3,10 +3,12 @@
 package zklock
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,13 +18,15 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
 // TestStandalone runs the tests that can share a single server.
 func TestStandalone(t *testing.T) {
+	t.Parallel()
 	ca, err := certtest.New(t.TempDir(), "server", "client")
 	storetest.Check(t, err)
-	s, err := zktest.New()
+	s, err := zktest.New("-Dznode.container.checkIntervalMs=86400000")
 	storetest.Check(t, err)
 	t.Cleanup(s.Close)
 	tlsPort := testserver.FreePort()
@@ -39,12 +43,19 @@ func TestStandalone(t *testing.T) {
 		"ModifiedNode":         testModifiedNodeIsNotReleased,
 		"ModifiedWaiter":       testModifiedWaiterIsNotAHolder,
 		"RemovalBeforeWatch":   testRemovalBeforeWatchStarts,
+		"WithheldEvent":        testWithheldEvent,
+		"FullSession":          testFullSession,
+		"LongNames":            testLongNames,
+		"SlowCleanup":          testCleanupOverSlowNetwork,
+		"NewPassword":          testNewPassword,
 		"OpenErrors":           testOpenErrors,
 		"FailedRelease":        testFailedRelease,
 		"LostCreateReply":      testLostCreateReply,
 		"AllRepliesLost":       testAllRepliesLost,
 		"SameOwnerOtherClient": testSameOwnerOtherClient,
 		"SequenceExhausted":    testSequenceExhausted,
+		"SemaphoreRequests":    testSemaphoreRequests,
+		"UnusedDirectories":    testUnusedDirectories,
 		"TLS":                  func(t *testing.T, _ *zktest.Server) { testTLS(t, testserver.Addr(tlsPort), ca) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -65,10 +76,71 @@ func testAuthentication(t *testing.T, s *zktest.Server) {
 
 	for _, url := range []string{"zk://%s/apps/ann", "zk://ann:wrong@%s/apps/ann", "zk://%s/apps/missing"} {
 		_, err := OpenStore(t.Context(), fmt.Sprintf(url, s.Addr()), 0)
-		if err == nil || !strings.Contains(err.Error(), "permission") {
-			t.Errorf("OpenStore(%q) = %v, want a permission error", url, err)
-		}
+		wantPermanentDenial(t, "OpenStore "+url, err)
 	}
+}
+
+func wantPermanentDenial(t *testing.T, op string, err error) {
+	t.Helper()
+	if !errors.Is(err, driver.ErrDenied) || driver.IsTemporary(err) {
+		t.Errorf("%s: got %v, want a permanent %v", op, err, driver.ErrDenied)
+	}
+}
+
+// A client that is denied access reads its password again, although the server never closes its connection.
+func testNewPassword(t *testing.T, s *zktest.Server) {
+	file := filepath.Join(t.TempDir(), "password")
+	storetest.Check(t, os.WriteFile(file, []byte("old"), 0o600))
+	client := openStore(t, "zk://ann@"+s.Addr()+"/rotated?password_file="+file).(*Store)
+	_, err := client.currentSession().Do(t.Context(), zk.Delete(client.root))
+	storetest.Check(t, err)
+	openStore(t, "zk://ann:new@"+s.Addr()+"/rotated") // recreates the root with another ACL
+
+	r := storetest.WaitRequest(t, "job")
+	_, err = client.Acquire(t.Context(), r)
+	storetest.WantError(t, "Acquire with the old password", err, driver.ErrDenied)
+	storetest.Check(t, os.WriteFile(file, []byte("new"), 0o600))
+	storetest.Acquire(t, client, r)
+}
+
+// Names that differ only beyond the part that is kept in the path are distinct, and List filters by all of a name.
+func testLongNames(t *testing.T, s *zktest.Server) {
+	store := openStore(t, s.URL())
+	head := strings.Repeat("\u6f22", 200)
+	var names []string
+	for _, tail := range []string{"a1", "a2", "b"} {
+		names = append(names, storetest.Acquire(t, store, storetest.WaitRequest(t, head+tail)).Name)
+	}
+	var listed []string
+	for lock, err := range store.List(t.Context(), strings.TrimSuffix(names[0], "1"), false) {
+		storetest.Check(t, err)
+		listed = append(listed, lock.Name)
+	}
+	if !slices.Equal(listed, names[:2]) {
+		t.Errorf("List returned %q, want %q", listed, names[:2])
+	}
+}
+
+// On a network that is too slow for any request but a renewal, the session must not keep an abandoned node alive.
+func testCleanupOverSlowNetwork(t *testing.T, s *zktest.Server) {
+	relay := storetest.NewRelay(t, s.Addr())
+	slow := openStore(t, "zk://"+relay.Addr())
+	kept := storetest.Acquire(t, slow, storetest.WaitRequest(t, "kept"))
+	other := openStore(t, s.URL())
+	h := storetest.Acquire(t, other, storetest.WaitRequest(t, "job"))
+
+	relay.SetLatency(1650 * time.Millisecond)
+	r := storetest.WaitRequest(t, "job")
+	_, err := slow.Acquire(t.Context(), r)
+	storetest.WantError(t, "Acquire", err, driver.ErrUnavailable)
+	awaitWaiter(t, other, r.Name)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	storetest.WantError(t, "Release", slow.Release(canceled, &driver.Hold{Request: *r}, 0), driver.ErrUnavailable)
+
+	storetest.Check(t, other.Release(t.Context(), h, 0))
+	storetest.Acquire(t, other, storetest.WaitRequest(t, "job"))
+	storetest.Check(t, storetest.Renew(t, slow, kept))
 }
 
 func testOpenErrors(t *testing.T, s *zktest.Server) {
@@ -135,7 +207,7 @@ func awaitWaiter(t *testing.T, s driver.Store, name string) {
 	}))
 }
 
-// Attempts to reconnect must not keep a session alive when they reach the server but get no reply in time.
+// Attempts to reconnect must not keep a session alive when they reach the server but get no reply.
 func testAllRepliesLost(t *testing.T, s *zktest.Server) {
 	relay := storetest.NewRelay(t, s.Addr())
 	r := storetest.WaitRequest(t, "job")
@@ -147,7 +219,7 @@ func testAllRepliesLost(t *testing.T, s *zktest.Server) {
 	}))
 	defer a.Close()
 	storetest.Acquire(t, a, r)
-	relay.SetLatency(700 * time.Millisecond)
+	defer relay.PauseResponses()()
 	relay.Disconnect()
 	storetest.Acquire(t, openStore(t, s.URL()), storetest.WaitRequest(t, "job"))
 }
@@ -184,9 +256,9 @@ func testTLS(t *testing.T, addr string, ca *certtest.Authority) {
 		storetest.Check(t, s.Release(t.Context(), storetest.Acquire(t, s, storetest.WaitRequest(t, "job")), 0))
 	}
 	_, err := OpenStore(t.Context(), "zookeepers://"+addr+"?"+trust, 0)
-	storetest.WantError(t, "OpenStore without a client certificate", err, driver.ErrUnavailable)
+	wantPermanentDenial(t, "OpenStore without a client certificate", err)
 	_, err = OpenStore(t.Context(), "zk://"+addr+"?tls=true"+identity, 0)
-	storetest.WantError(t, "OpenStore with an untrusted server", err, driver.ErrUnavailable)
+	wantPermanentDenial(t, "OpenStore with an untrusted server", err)
 }
 
 // writeKeyStore writes a certificate and its PKCS #8 key to one PEM file, as ZooKeeper expects, and returns its path.

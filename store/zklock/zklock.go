@@ -8,18 +8,17 @@
 package zklock
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
+	"os"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
-
-var errSessionBound = fmt.Errorf("%w: a ZooKeeper lock cannot outlive its client's session", driver.ErrUnsupported)
 
 // Store is a [driver.Store] backed by a ZooKeeper ensemble. Create one with [OpenStore].
 type Store struct {
@@ -28,14 +27,15 @@ type Store struct {
 	acl         zk.ACL
 	ttl         time.Duration
 	maxSequence uint32 // see resetSequence
-	contenders  contenderTable
+	gate        *driver.Gate
+	contenders  *contenderTable
 
 	sweepNeeded chan struct{}
 	stopSweeps  context.CancelFunc
 	wg          sync.WaitGroup
 
 	mu      sync.Mutex
-	session *zk.Session
+	session *session
 }
 
 // Info implements [driver.Store].
@@ -46,195 +46,70 @@ func (s *Store) Info() driver.Info {
 	}
 }
 
-// currentSession returns the client's session, replacing it first if it has expired.
-func (s *Store) currentSession() *zk.Session {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.session.Expired() {
-		s.session.Disconnect()
-		s.session = zk.Open(s.config)
-	}
-	return s.session
-}
-
-// checkRequest rejects a request that the client's session cannot honor.
-func (s *Store) checkRequest(r *driver.Request) error {
-	if r.Detached {
-		return errSessionBound
-	}
-	info := s.Info()
-	return info.CheckTTL(r.TTL)
-}
-
 // Renew implements [driver.Store]. One round trip confirms any number of holds.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	session := s.currentSession()
-	exists, err := s.confirmNodes(ctx, session)
+	info := s.Info()
+	sess := s.currentSession()
 	errs := make([]error, len(holds))
+	paths := make([]string, len(holds))
+	var scope string // narrows the reply, so that renewing one hold does not list all of the session's nodes
 	for i, h := range holds {
-		if errs[i] = s.checkRequest(&h.Request); errs[i] != nil {
-			continue
+		errs[i] = info.Check(&h.Request)
+		paths[i] = s.contenders.heldPath(h, sess)
+		if errs[i] == nil && paths[i] == "" {
+			errs[i] = driver.ErrLost
 		}
-		switch n := s.contenders.grantOf(h); {
-		case n == nil || n.session.Expired():
+		if errs[i] == nil {
+			scope = commonPrefix(cmp.Or(scope, paths[i]), paths[i])
+		}
+	}
+	if scope == "" {
+		return errs
+	}
+
+	exists, err := s.renewSession(ctx, sess, scope)
+	for i := range holds {
+		switch {
+		case errs[i] != nil:
+		case sess.Expired():
 			errs[i] = driver.ErrLost
 		case err != nil:
 			errs[i] = err
-		case !exists[n.path]:
+		case !exists[paths[i]]:
 			errs[i] = driver.ErrLost
 		}
 	}
 	return errs
 }
 
-// confirmNodes has a quorum confirm that the session is alive, and returns the paths of its nodes. A read alone, even
-// after a sync, could be served by a leader that has been replaced.
-func (s *Store) confirmNodes(ctx context.Context, session *zk.Session) (map[string]bool, error) {
-	replies, err := session.Do(ctx, zk.Check(s.root), zk.GetEphemerals(s.root+"/"))
-	if err != nil {
-		return nil, err
+func commonPrefix(a, b string) string {
+	for !strings.HasPrefix(b, a) {
+		a = a[:len(a)-1]
 	}
-	if err := replies[0].WriteErr(); errors.Is(err, zk.ErrNoNode) {
-		return map[string]bool{}, nil // the root was deleted, and every lock with it
-	} else if err != nil {
-		return nil, err
-	}
-	paths, err := replies[1].List()
+	return a
+}
+
+// renewSession confirms the session and returns the set of its nodes whose paths begin with prefix. It follows the
+// session to new connections, and gives up only when ctx is done or the servers turn the client away.
+func (s *Store) renewSession(ctx context.Context, sess *session, prefix string) (map[string]bool, error) {
+	var paths []string
+	err := s.gate.Renew(ctx, s.ttl, func(ctx context.Context) (err error) {
+		for {
+			paths, err = s.confirmNodes(ctx, sess, prefix)
+			unanswered := errors.Is(err, zk.ErrDisconnected) || errors.Is(err, os.ErrDeadlineExceeded)
+			if !unanswered {
+				return err
+			}
+			if !driver.SleepJitter(ctx, 20*time.Millisecond) {
+				return err
+			}
+		}
+	})
 	exists := make(map[string]bool, len(paths))
 	for _, path := range paths {
 		exists[path] = true
 	}
 	return exists, err
-}
-
-// Release implements [driver.Store]. If it fails, the store deletes the client's node in the background.
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if delay > 0 {
-		return errSessionBound
-	}
-	c := s.contenders.retire(h)
-	switch {
-	case c == nil:
-		return s.deleteByOwner(ctx, h)
-	case c.grant == nil || h.Token == 0:
-		return s.finishRelease(c, s.deleteByOwner(ctx, h))
-	default:
-		// The mark tells the next waiter that the node held the lock, so no other deletion may use it.
-		return s.finishRelease(c, deleteNode(ctx, c.grant.session, zk.MarkAndDelete(c.grant.path)))
-	}
-}
-
-// Break implements [driver.Store].
-func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
-	return s.Release(ctx, r.Hold(), 0)
-}
-
-// finishRelease leaves any remaining nodes of a retired contender to the sweeper. It takes and returns the result of
-// the attempt to delete them.
-func (s *Store) finishRelease(c *contender, err error) error {
-	s.contenders.forget(c)
-	if errors.Is(err, driver.ErrUnavailable) {
-		select {
-		case s.sweepNeeded <- struct{}{}:
-		default:
-		}
-	}
-	return err
-}
-
-// deleteByOwner searches the queue for nodes that match h's owner and token, and deletes them.
-func (s *Store) deleteByOwner(ctx context.Context, h *driver.Hold) error {
-	session := s.currentSession()
-	q, err := readQueue(ctx, session, s.dir(h.Name))
-	if err != nil {
-		return err
-	}
-	result := driver.ErrLost
-	for _, e := range q {
-		if e.owner != h.Owner {
-			continue
-		}
-		if h.Token != 0 {
-			stat, err := statNode(ctx, session, e.path)
-			if err != nil {
-				return err
-			}
-			if uint64(stat.Czxid) != h.Token {
-				continue
-			}
-		}
-		if err := deleteNode(ctx, session, zk.Delete(e.path)); err == nil {
-			result = nil
-		} else if !errors.Is(err, driver.ErrLost) {
-			return err
-		}
-	}
-	return result
-}
-
-// statNode returns a node's metadata, or the zero Stat if the node does not exist.
-func statNode(ctx context.Context, session *zk.Session, path string) (zk.Stat, error) {
-	replies, err := session.Do(ctx, zk.GetData(path))
-	if err != nil || errors.Is(replies[0].Err, zk.ErrNoNode) {
-		return zk.Stat{}, err
-	}
-	_, stat, err := replies[0].Node()
-	return stat, err
-}
-
-// deleteNode sends op, which deletes a node. It returns ErrLost if the node or the session no longer exists.
-func deleteNode(ctx context.Context, session *zk.Session, op zk.Op) error {
-	replies, err := session.Do(ctx, op)
-	if err == nil {
-		err = replies[0].WriteErr()
-	}
-	if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrExpired) {
-		return driver.ErrLost
-	}
-	return err
-}
-
-// sweepLoop sweeps after a failed release, and periodically in case a delayed request has created a node.
-func (s *Store) sweepLoop(ctx context.Context) {
-	ticker := time.NewTicker(min(s.ttl, driver.DefaultTTL) / 3)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-s.sweepNeeded:
-		case <-ctx.Done():
-			return
-		}
-		for errors.Is(s.sweep(ctx), driver.ErrUnavailable) {
-			if !driver.SleepJitter(ctx, 200*time.Millisecond) {
-				return
-			}
-		}
-	}
-}
-
-// sweep deletes the session's nodes that belong to no contender. They would otherwise block their locks for as long
-// as the session lives.
-func (s *Store) sweep(ctx context.Context) error {
-	session := s.currentSession()
-	replies, err := session.Do(ctx, zk.GetEphemerals(s.root+"/"))
-	if err != nil {
-		return err
-	}
-	paths, err := replies[0].List()
-	if err != nil {
-		return err
-	}
-	for orphans := range slices.Chunk(slices.DeleteFunc(paths, s.contenders.owns), pageSize) {
-		ops := make([]zk.Op, len(orphans))
-		for i, path := range orphans {
-			ops[i] = zk.Delete(path)
-		}
-		if _, err := session.Do(ctx, ops...); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // Close implements [driver.Store]. It closes the session if all holds have been released, and otherwise leaves it to

@@ -9,7 +9,6 @@ import (
 	"io"
 	"math"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
@@ -23,19 +22,27 @@ type conn struct {
 	ctx  context.Context // canceled, with the reason as its cause, when the connection fails
 	fail context.CancelCauseFunc
 
+	// These are set by the handshake.
+	sessionID       int64
+	sessionPassword string
+	user, password  string
+	dialedAt        driver.Instant
+
 	mu       sync.Mutex
 	out      []byte        // encoded requests that have not been written yet
 	flush    chan struct{} // signals writeLoop that out has data
 	xid      int32
-	inFlight []request             // in the order sent
-	watchers map[string][]*watcher // by path
+	inFlight []request // in the order sent
+	watches  watchTable
 }
 
 // request is an operation that awaits its reply.
 type request struct {
 	*call
-	i, xid int32
-	sent   driver.Instant
+	index int // in call.replies
+	code  int32
+	xid   int32
+	sent  driver.Instant
 }
 
 // call is a group of pipelined requests.
@@ -50,15 +57,22 @@ const (
 	xidAuth  = -4
 )
 
-// maxFrame bounds the size of a reply. For comparison, a list of 100,000 children takes about 10 MB.
+// maxFrame bounds the size of a reply. For comparison, a list of 100,000 locks takes up to 5 MB.
 const maxFrame = 1 << 28
 
 // newConn wraps n and closes it when ctx is done.
 func newConn(ctx context.Context, n net.Conn) *conn {
-	c := &conn{net: n, in: bufio.NewReader(n), flush: make(chan struct{}, 1), watchers: map[string][]*watcher{}}
+	c := &conn{net: n, in: bufio.NewReader(n), flush: make(chan struct{}, 1)}
+	c.watches.nodes = map[string]*watchedNode{}
 	c.ctx, c.fail = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() { _ = n.Close() })
 	return c
+}
+
+// Close closes the connection.
+func (c *conn) Close() error {
+	c.fail(net.ErrClosed)
+	return nil
 }
 
 func appendFrame(b []byte, xid int32, op Op) []byte {
@@ -73,7 +87,7 @@ func (c *conn) send(ops []Op) *call {
 	for i, op := range ops {
 		c.xid = c.xid%math.MaxInt32 + 1
 		c.out = appendFrame(c.out, c.xid, op)
-		c.inFlight = append(c.inFlight, request{r, int32(i), c.xid, now})
+		c.inFlight = append(c.inFlight, request{call: r, index: i, code: op.code, xid: c.xid, sent: now})
 	}
 	select {
 	case c.flush <- struct{}{}:
@@ -82,41 +96,32 @@ func (c *conn) send(ops []Op) *call {
 	return r
 }
 
-// do pipelines requests and waits for their replies.
-func (c *conn) do(ctx context.Context, ops []Op) ([]Reply, error) {
-	c.mu.Lock()
-	r := c.send(ops)
-	c.mu.Unlock()
+// wait blocks until r has its replies, the connection fails, or ctx is done.
+func (c *conn) wait(ctx context.Context, r *call) error {
 	select {
 	case <-r.done:
-		return r.replies, nil
+		return nil
 	case <-ctx.Done():
-		return nil, unavailable(ctx.Err())
+		return unavailable(ctx.Err())
 	case <-c.ctx.Done():
-		return nil, unavailable(context.Cause(c.ctx))
+		return unavailable(fmt.Errorf("%w: %w", ErrDisconnected, context.Cause(c.ctx)))
 	}
 }
 
-func unavailable(err error) error { return fmt.Errorf("%w: zookeeper: %w", driver.ErrUnavailable, err) }
+func unavailable(err error) error { return driver.Classify(fmt.Errorf("zookeeper: %w", err)) }
 
-// subscribe passes the events for w's nodes to w. It does not register any watches with the server.
-func (c *conn) subscribe(w *watcher) {
+// maxBacklog is the number of unanswered requests above which [Session.Ready] blocks.
+const maxBacklog = 500
+
+// backlog returns the call that must finish to bring the unanswered requests down to maxBacklog, or nil.
+func (c *conn) backlog() *call {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, path := range w.paths {
-		c.watchers[path] = append(c.watchers[path], w)
+	excess := len(c.inFlight) - maxBacklog
+	if excess <= 0 {
+		return nil
 	}
-}
-
-func (c *conn) unsubscribe(w *watcher) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, path := range w.paths {
-		c.watchers[path] = slices.DeleteFunc(c.watchers[path], func(other *watcher) bool { return other == w })
-		if len(c.watchers[path]) == 0 {
-			delete(c.watchers, path)
-		}
-	}
+	return c.inFlight[excess-1].call
 }
 
 // writeLoop writes queued requests and periodic heartbeats. A heartbeat is a sync rather than a ping, so that it goes
@@ -166,17 +171,18 @@ func (c *conn) readFrame() ([]byte, error) {
 // dispatch handles one message. For a reply, it returns when the request was sent and the server's zxid.
 func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err error) {
 	d := decoder{b: frame}
-	xid, zxid, code := d.int(), d.long(), ErrorCode(d.int())
+	xid := d.int()
+	zxid = d.long()
+	code := ErrorCode(d.int())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case d.err != nil:
 		return 0, 0, d.err
 	case xid == xidWatch:
-		event, _, path := d.int(), d.int(), d.text() // the second field is the session state
-		for _, w := range c.watchers[path] {
-			w.notify(event, path, zxid)
-		}
+		event := d.int()
+		d.int() // the session's state
+		c.watches.handleEvent(event, d.text(), zxid)
 		return 0, 0, d.err
 	case xid == xidAuth && code != 0:
 		return 0, 0, code
@@ -187,11 +193,18 @@ func (c *conn) dispatch(frame []byte) (sent driver.Instant, zxid int64, err erro
 	}
 	r := c.inFlight[0]
 	c.inFlight = c.inFlight[1:]
-	r.replies[r.i].Zxid, r.replies[r.i].body = zxid, d.b
-	if code != 0 {
-		r.replies[r.i].Err = code
+	if r.code == opSetWatches {
+		if code != 0 {
+			return 0, 0, code // other callers already rely on these watches
+		}
+		c.watches.settled = true
 	}
-	if int(r.i) == len(r.replies)-1 {
+	reply := Reply{Zxid: zxid, body: d.b}
+	if code != 0 {
+		reply.Err = code
+	}
+	r.replies[r.index] = reply
+	if r.index == len(r.replies)-1 {
 		close(r.done)
 	}
 	return r.sent, zxid, nil

@@ -10,11 +10,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/redial"
 )
 
 // Config describes how to connect to an ensemble.
@@ -23,13 +26,16 @@ type Config struct {
 	TLS     *tls.Config
 	Login   func() (user, password string, err error)
 
-	ConnectTimeout time.Duration // per server, including the handshake
+	ConnectTimeout time.Duration // how long to wait for one server before trying the next
 	TTL            time.Duration // how long holders trust the session without contact; less than SessionTimeout
 	SessionTimeout time.Duration // whole milliseconds; a server that offers a different value is not used
 }
 
 // ErrExpired means that the session can no longer be used and its ephemeral nodes must be considered deleted.
 var ErrExpired = errors.New("session expired")
+
+// ErrDisconnected means that the connection failed while a request was in flight. The session may still be alive.
+var ErrDisconnected = errors.New("connection lost")
 
 // SessionTimeoutError means that a server does not allow the requested session timeout.
 type SessionTimeoutError struct{ Requested, Offered time.Duration }
@@ -45,98 +51,128 @@ type Session struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu      sync.Mutex
-	conn    *conn         // nil while disconnected
-	dialErr error         // set if the last attempt reached no server
-	changed chan struct{} // closed when conn or dialErr changes
-	id      int64
-
-	// The remaining fields belong to the goroutine that executes run.
-	password    []byte
+	mu          sync.Mutex
+	conn        *conn         // nil while disconnected
+	dialErr     error         // set if the last attempt reached no server
+	changed     chan struct{} // closed when conn or dialErr changes
+	id          int64         // 0 before the first connection
+	password    string
 	zxid        int64          // the latest transaction seen
 	lastContact driver.Instant // when the most recently acknowledged request was sent
 }
 
 // Open returns a new session and starts connecting in the background.
 func Open(config Config) *Session {
-	s := &Session{config: config, password: make([]byte, 16), changed: make(chan struct{})}
-	s.config.Servers = slices.Clone(config.Servers)
-	rand.Shuffle(len(s.config.Servers), func(i, j int) {
-		s.config.Servers[i], s.config.Servers[j] = s.config.Servers[j], s.config.Servers[i]
-	})
+	s := &Session{config: config, password: string(make([]byte, 16)), changed: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.run)
 	return s
 }
 
-// ID returns the session ID, or 0 before the first connection.
-func (s *Session) ID() int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.id
-}
-
 // Expired reports whether the session has expired or Disconnect has been called.
 func (s *Session) Expired() bool { return s.ctx.Err() != nil }
 
-// Do pipelines one or more requests, which the server executes in order, and waits up to [driver.RequestTimeout] for
-// the replies. Every error matches [driver.ErrUnavailable] and leaves the outcome unknown. If the session has expired,
-// the error also matches [ErrExpired].
+// Do pipelines one or more requests, which the server executes in order, and waits for the replies until ctx is done.
+// Every error matches [driver.ErrUnavailable] and leaves the outcome unknown. If the session has expired, the error
+// also matches [ErrExpired].
 func (s *Session) Do(ctx context.Context, ops ...Op) ([]Reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
 	c, err := s.connected(ctx)
 	if err != nil {
-		return nil, unavailable(err)
+		return nil, err
 	}
-	return c.do(ctx, ops)
+	c.mu.Lock()
+	r := c.send(ops)
+	c.mu.Unlock()
+	if err := c.wait(ctx, r); err != nil {
+		return nil, err
+	}
+	return r.replies, nil
 }
 
-// WaitConnected blocks until the session is connected, every server has been tried, or ctx is done.
-func (s *Session) WaitConnected(ctx context.Context) error {
-	if _, err := s.connected(ctx); err != nil {
-		return unavailable(err)
+// Ready blocks until the session is connected and few requests are unanswered. It fails like [Session.Do], at the
+// latest when every server has been tried.
+//
+// A request stays in the pipeline after its caller has given up, and the server replies in order. Calling Ready before
+// each request that is not urgent keeps impatient callers from delaying the urgent ones.
+func (s *Session) Ready(ctx context.Context) error {
+	c, err := s.connected(ctx)
+	if err != nil {
+		return err
+	}
+	for r := c.backlog(); r != nil; r = c.backlog() {
+		if err := c.wait(ctx, r); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
+// RefreshLogin reconnects if the credentials have changed since the connection was made. A server accepts any digest
+// password and checks it only against each node's ACL, so it never closes a connection whose password is out of date.
+func (s *Session) RefreshLogin() {
+	user, password, err := s.config.Login()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil || s.conn == nil {
+		return
+	}
+	if s.conn.user != user || s.conn.password != password {
+		s.conn.fail(errors.New("the password has changed"))
+	}
+}
+
+// connected returns the current connection. It waits for one unless the last attempt to connect has failed.
 func (s *Session) connected(ctx context.Context) (*conn, error) {
 	for {
 		s.mu.Lock()
-		c, dialErr, changed := s.conn, s.dialErr, s.changed
+		c := s.conn
+		dialErr := s.dialErr
+		changed := s.changed
 		s.mu.Unlock()
 		switch {
 		case s.Expired():
-			return nil, ErrExpired
-		case c != nil:
+			return nil, unavailable(ErrExpired)
+		case c != nil && c.ctx.Err() == nil:
 			return c, nil
 		case dialErr != nil:
-			return nil, dialErr
+			return nil, unavailable(dialErr)
 		}
 		select {
 		case <-changed:
 		case <-s.ctx.Done():
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, unavailable(ctx.Err())
 		}
 	}
 }
 
+// setConn publishes a new connection, or the absence of one.
 func (s *Session) setConn(c *conn, dialErr error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.conn, s.dialErr = c, dialErr
+	if c != nil {
+		s.id = c.sessionID
+		s.password = c.sessionPassword
+		s.lastContact = c.dialedAt
+	}
+	s.conn = c
+	s.dialErr = dialErr
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
 // run keeps the session connected until it expires.
 func (s *Session) run() {
+	servers := slices.Clone(s.config.Servers)
+	rand.Shuffle(len(servers), reflect.Swapper(servers))
+	dialer := &redial.Dialer[*conn]{Servers: servers, Timeout: s.config.ConnectTimeout, Dial: s.dial}
+	defer dialer.Wait()
 	defer s.cancel()
 	for {
-		c, err := s.dialAll()
-		if errors.Is(err, ErrExpired) {
-			return
+		stale := s.isStale()
+		c, err := dialer.Connect(s.ctx)
+		if stale && errors.Is(err, os.ErrDeadlineExceeded) {
+			return // if only the replies are being lost, further attempts would keep the session alive
 		}
 		s.setConn(c, err)
 		if err == nil {
@@ -149,111 +185,127 @@ func (s *Session) run() {
 	}
 }
 
+// isStale reports whether the session has been out of contact for so long that no holder trusts it.
+func (s *Session) isStale() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.id != 0 && driver.Now().Sub(s.lastContact) > s.config.TTL
+}
+
+// maxSilence is the longest time for which a nearby server may send nothing, not even the reply to a heartbeat.
+const maxSilence = 5 * time.Second
+
 // serve reads from a connection until it fails or the server stops responding.
+//
+// A session has one connection at a time, so a renewal cannot be hedged on another. Instead, serve gives up on a silent
+// server early enough to move the session. It adds the latest round trip to its patience, so that a new connection
+// over a slow network is not dropped in turn.
 func (s *Session) serve(c *conn) {
-	// Give up on a server early enough to move the session to another one.
-	readTimeout := min(s.config.SessionTimeout/4, driver.RequestTimeout)
-	s.wg.Go(func() { c.writeLoop(readTimeout / 4) })
+	patience := min(s.config.SessionTimeout/4, maxSilence)
+	roundTrip := driver.Now().Sub(c.dialedAt)
+	s.wg.Go(func() { c.writeLoop(patience / 4) })
 	for {
-		_ = c.net.SetReadDeadline(time.Now().Add(readTimeout))
+		_ = c.net.SetReadDeadline(time.Now().Add(patience + roundTrip))
 		frame, err := c.readFrame()
-		var sent driver.Instant
-		var zxid int64
-		if err == nil {
-			sent, zxid, err = c.dispatch(frame)
-		}
 		if err != nil {
 			c.fail(err)
 			return
 		}
-		s.lastContact, s.zxid = max(s.lastContact, sent), max(s.zxid, zxid)
-	}
-}
-
-// dialAll tries each server once, starting after the one used last.
-func (s *Session) dialAll() (*conn, error) {
-	var errs []error
-	for range s.config.Servers {
-		addr := s.config.Servers[0]
-		s.config.Servers = append(s.config.Servers[1:], addr)
-		c, err := s.dial(addr)
-		if err == nil || errors.Is(err, ErrExpired) {
-			return c, err
+		sent, zxid, err := c.dispatch(frame)
+		if err != nil {
+			c.fail(err)
+			return
 		}
-		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
+		if sent == 0 {
+			continue // not a reply
+		}
+		roundTrip = driver.Now().Sub(sent)
+		s.mu.Lock()
+		s.lastContact = sent
+		s.zxid = max(s.zxid, zxid)
+		s.mu.Unlock()
 	}
-	return nil, errors.Join(errs...)
 }
 
-func (s *Session) dial(addr string) (*conn, error) {
-	deadline := time.Now().Add(s.config.ConnectTimeout)
-	ctx, cancel := context.WithDeadline(s.ctx, deadline)
-	defer cancel()
-	dial := (&net.Dialer{}).DialContext
-	if s.config.TLS != nil {
-		dial = (&tls.Dialer{Config: s.config.TLS}).DialContext
+// dial connects to a server and creates or resumes the session there.
+func (s *Session) dial(ctx context.Context, addr string) (*conn, error) {
+	user, password, err := s.config.Login()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	}
 	start := driver.Now()
-	n, err := dial(ctx, "tcp", addr)
+	n, err := dsn.Dial(ctx, &net.Dialer{}, "tcp", addr, s.config.TLS)
 	if err != nil {
-		return nil, err
+		return nil, dsn.ExplainTLS(err)
 	}
-	_ = n.SetDeadline(deadline)
 	c := newConn(s.ctx, n)
-	if err = s.handshake(c, start); err != nil {
+	c.dialedAt = start
+	c.user = user
+	c.password = password
+
+	stop := context.AfterFunc(ctx, func() { c.fail(ctx.Err()) })
+	defer stop()
+	err = s.handshake(c)
+	if errors.Is(err, ErrExpired) {
+		s.cancel()
+	}
+	if err != nil {
 		c.fail(err)
 		return nil, err
 	}
-	_ = n.SetDeadline(time.Time{})
 	return c, nil
 }
 
-// handshake creates or resumes the session.
-func (s *Session) handshake(c *conn, start driver.Instant) error {
-	// After this long without contact, no holder trusts the session, so it is resumed only to be closed. Forgetting
-	// the zxid lets the client reach an ensemble that has lost data, because a server rejects clients that have seen
-	// later transactions than its own.
-	stale := s.id != 0 && start.Sub(s.lastContact) > s.config.TTL
-	if stale {
-		s.zxid = 0
-	}
-	hello := appendLong(appendInt(nil, 0), s.zxid)
-	hello = appendLong(appendInt(hello, int32(s.config.SessionTimeout.Milliseconds())), s.id)
-	hello = append(appendBytes(hello, s.password), 0) // do not accept a read-only server
-	if _, err := c.net.Write(appendBytes(nil, hello)); err != nil {
+// handshake creates or resumes the session on c, and logs in.
+func (s *Session) handshake(c *conn) error {
+	stale := s.isStale()
+	if _, err := c.net.Write(s.connectRequest(stale)); err != nil {
 		return err
 	}
 	frame, err := c.readFrame()
-	if stale && errors.Is(err, os.ErrDeadlineExceeded) {
-		return ErrExpired // if only the replies are being lost, further attempts would keep the session alive
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	d := decoder{b: frame}
-	d.int() // skip the protocol version
-	timeout, id, password := time.Duration(d.int())*time.Millisecond, d.long(), d.text()
+	d.int() // the protocol version
+	timeout := time.Duration(d.int()) * time.Millisecond
+	c.sessionID = d.long()
+	c.sessionPassword = d.text()
 	switch {
 	case d.err != nil:
 		return d.err
 	case timeout <= 0:
 		return ErrExpired
 	case stale:
+		// Closing the session frees its locks sooner than its timeout would.
 		_, _ = c.net.Write(appendFrame(nil, 1, CloseSession()))
 		_, _ = c.readFrame() // on failure, the session expires
 		return ErrExpired
 	case timeout != s.config.SessionTimeout:
 		return SessionTimeoutError{s.config.SessionTimeout, timeout}
-	}
-	s.mu.Lock()
-	s.id = id
-	s.mu.Unlock()
-	s.password, s.lastContact = []byte(password), start
-	user, password, err := s.config.Login()
-	if err == nil && user != "" {
-		b := appendBytes(appendBytes(appendInt(nil, 0), "digest"), user+":"+password)
-		_, err = c.net.Write(appendFrame(nil, xidAuth, Op{code: opAuth, body: b}))
+	case c.user != "":
+		_, err = c.net.Write(appendFrame(nil, xidAuth, login(c.user, c.password)))
 	}
 	return err
+}
+
+// connectRequest returns the first message of a connection.
+func (s *Session) connectRequest(stale bool) []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	zxid := s.zxid
+	if stale {
+		// A server rejects a client that has seen later transactions than its own. Claiming to have seen none lets
+		// this client reach an ensemble that has lost data.
+		zxid = 0
+	}
+	b := appendInt(nil, 0) // the protocol version
+	b = appendLong(b, zxid)
+	b = appendInt(b, int32(s.config.SessionTimeout.Milliseconds()))
+	b = appendLong(b, s.id)
+	b = appendBytes(b, s.password)
+	b = append(b, 0) // do not accept a read-only server
+	return appendBytes(nil, b)
 }
 
 // Disconnect closes the connection and waits for its goroutines. Unless [CloseSession] was sent, the servers keep the

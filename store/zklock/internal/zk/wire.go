@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"math"
 	"strconv"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -21,6 +22,7 @@ const (
 	opMulti           = 14
 	opCreateContainer = 19
 	opAuth            = 100
+	opSetWatches      = 101
 	opGetEphemerals   = 103
 	opError           = -1
 	opClose           = -11
@@ -65,7 +67,7 @@ func Create(path string, data []byte, acl ACL, mode Mode) Op {
 // Delete deletes a node.
 func Delete(path string) Op { return Op{code: opDelete, body: appendInt(appendBytes(nil, path), -1)} }
 
-// MarkAndDelete clears a node's data and deletes the node in one transaction, which [Session.Watch] can distinguish
+// MarkAndDelete clears a node's data and deletes the node in one transaction, which a [Watch] can distinguish
 // from any other deletion.
 func MarkAndDelete(path string) Op { return Transaction(SetData(path, nil), Delete(path)) }
 
@@ -77,10 +79,25 @@ func SetData(path string, data []byte) Op {
 // GetData reads a node.
 func GetData(path string) Op { return Op{code: opGetData, body: append(appendBytes(nil, path), 0)} }
 
-func watchData(path string) Op { return Op{code: opGetData, body: append(appendBytes(nil, path), 1)} }
+// setWatches sets a data watch and a child watch on each node. For a node that does not exist, the server reports a
+// deletion before it replies. Other clients send this request only after reconnecting, but it is valid at any time.
+func setWatches(paths []string) Op {
+	list := appendInt(nil, int32(len(paths)))
+	for _, path := range paths {
+		list = appendBytes(list, path)
+	}
+	b := appendLong(nil, math.MaxInt64) // report no change that has already happened
+	b = append(b, list...)              // data watches
+	b = appendInt(b, 0)                 // watches for the creation of a node
+	b = append(b, list...)              // child watches
+	return Op{code: opSetWatches, body: b}
+}
 
-func watchChildren(path string) Op {
-	return Op{code: opGetChildren, body: append(appendBytes(nil, path), 1)}
+// login authenticates the connection with the digest scheme.
+func login(user, password string) Op {
+	b := appendInt(nil, 0) // an unused field
+	b = appendBytes(b, "digest")
+	return Op{code: opAuth, body: appendBytes(b, user+":"+password)}
 }
 
 // GetChildren lists the names of a node's children, in unspecified order.
@@ -123,7 +140,6 @@ func Transaction(ops ...Op) Op {
 type Stat struct {
 	Czxid int64 // the ID of the transaction that created the node
 	Ctime int64 // the creation time, in Unix milliseconds
-	Owner int64 // the session that owns an ephemeral node
 }
 
 // Reply is the server's response to a request.
@@ -148,11 +164,10 @@ func (r *Reply) Node() (data string, stat Stat, err error) {
 		return "", stat, r.Err
 	}
 	d := decoder{b: r.body}
-	data, stat.Czxid = d.text(), d.long()
-	d.take(8)
+	data = d.text()
+	stat.Czxid = d.long()
+	d.take(8) // the ID of the last modification
 	stat.Ctime = d.long()
-	d.take(8 + 3*4)
-	stat.Owner = d.long()
 	return data, stat, d.err
 }
 
@@ -231,8 +246,11 @@ const (
 	errNoAuth           ErrorCode = -102
 	ErrNodeExists       ErrorCode = -110
 	errSessionExpired   ErrorCode = -112
+	errAuthFailed       ErrorCode = -115
 	errSessionMoved     ErrorCode = -118
 	errNotReadOnly      ErrorCode = -119
+	errAuthRequired     ErrorCode = -124
+	errQuotaExceeded    ErrorCode = -125
 	errThrottled        ErrorCode = -127
 )
 
@@ -242,17 +260,29 @@ func (c ErrorCode) Error() string {
 		return "zookeeper: no such node"
 	case errNoAuth:
 		return "zookeeper: permission denied"
+	case errAuthFailed:
+		return "zookeeper: authentication failed"
+	case errAuthRequired:
+		return "zookeeper: the server requires authentication; only the digest scheme and TLS are supported"
+	case errQuotaExceeded:
+		return "zookeeper: quota exceeded"
+	case errThrottled:
+		return "zookeeper: the server is overloaded"
 	default:
 		return "zookeeper: error " + strconv.Itoa(int(c))
 	}
 }
 
-// Is makes temporary errors match [driver.ErrUnavailable].
-func (c ErrorCode) Is(target error) bool {
+// Unwrap returns the class of a temporary error, or nil.
+func (c ErrorCode) Unwrap() error {
 	switch c {
-	case errConnectionLoss, errOperationTimeout, errSessionExpired, errSessionMoved, errNotReadOnly, errThrottled:
-		return target == driver.ErrUnavailable
+	case errConnectionLoss, errOperationTimeout, errSessionExpired, errSessionMoved, errNotReadOnly:
+		return driver.ErrUnavailable
+	case errQuotaExceeded, errThrottled:
+		return driver.ErrRefused
+	case errNoAuth, errAuthFailed, errAuthRequired:
+		return driver.ErrDenied
 	default:
-		return false
+		return nil
 	}
 }

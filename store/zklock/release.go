@@ -1,0 +1,208 @@
+package zklock
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
+)
+
+// Release implements [driver.Store]. It acts only on this client's requests, and sends nothing for one that never
+// reached a server. If it fails, the store deletes the node in the background.
+func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	info := s.Info()
+	if err := info.CheckDelay(delay); err != nil {
+		return err
+	}
+	c, granted := s.contenders.retire(h)
+	switch {
+	case c == nil:
+		return driver.ErrLost
+	case granted:
+		// The mark tells the next waiter that the node held the lock, so no other deletion may use it.
+		return s.remove(ctx, c, zk.MarkAndDelete)
+	default:
+		return s.remove(ctx, c, zk.Delete)
+	}
+}
+
+// remove deletes a retired contender's node with the given kind of request, and returns ErrLost if there is no node.
+// After any other error, the sweeper takes over.
+func (s *Store) remove(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
+	err := s.deleteNode(ctx, c, deletion)
+	if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrExpired) {
+		s.contenders.forget(c)
+		return driver.ErrLost
+	}
+	if err != nil {
+		s.contenders.orphan(c)
+		select {
+		case s.sweepNeeded <- struct{}{}:
+		default:
+		}
+		return err
+	}
+	s.contenders.forget(c)
+	return nil
+}
+
+// deleteNode deletes a contender's node, and returns [zk.ErrNoNode] if there is none.
+func (s *Store) deleteNode(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
+	select {
+	case <-c.created:
+	case <-ctx.Done():
+		return driver.Classify(ctx.Err())
+	}
+	own, _ := s.contenders.progress(c)
+	path := own.path
+	if path == "" {
+		var err error
+		path, err = s.findNode(ctx, c)
+		if err != nil {
+			return err
+		}
+	}
+	return s.gate.Release(ctx, func(ctx context.Context) error {
+		replies, err := c.session.Do(ctx, deletion(path))
+		if err != nil {
+			return err
+		}
+		return replies[0].WriteErr()
+	})
+}
+
+// findNode returns the path of a node whose creation was not acknowledged, or [zk.ErrNoNode].
+func (s *Store) findNode(ctx context.Context, c *contender) (path string, err error) {
+	err = s.gate.Release(ctx, func(ctx context.Context) error {
+		paths, err := s.confirmNodes(ctx, c.session, c.prefix)
+		if err != nil {
+			return err
+		}
+		if len(paths) == 0 {
+			return zk.ErrNoNode
+		}
+		path = paths[0]
+		return nil
+	})
+	return path, err
+}
+
+// Break implements [driver.Store]. It reads all of the lock's nodes, because their names do not include the owner.
+func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	sess := s.currentSession()
+	err := s.deleteByOwner(ctx, sess, r)
+	sess.noteDenial(err)
+	return err
+}
+
+func (s *Store) deleteByOwner(ctx context.Context, sess *session, r *driver.BreakRequest) error {
+	q, err := s.readQueue(ctx, sess, s.dir(r.Name))
+	if err != nil {
+		return err
+	}
+	records, err := s.readRecords(ctx, sess, q)
+	if err != nil {
+		return err
+	}
+	result := driver.ErrLost
+	for _, record := range records {
+		if record.Owner != r.Owner {
+			continue
+		}
+		replies, err := s.do(ctx, sess, zk.Delete(record.path))
+		if err != nil {
+			return err
+		}
+		err = replies[0].Err
+		if err == nil {
+			result = nil
+		} else if !errors.Is(err, zk.ErrNoNode) {
+			return err
+		}
+	}
+	return result
+}
+
+// sweepLoop sweeps after a failed release, and periodically in case a delayed request has created a node. The period
+// is short enough that a waiter's grant does not need an immediate renewal.
+func (s *Store) sweepLoop(ctx context.Context) {
+	ticker := time.NewTicker(min(s.ttl, driver.DefaultTTL) / 4)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-s.sweepNeeded:
+		case <-ctx.Done():
+			return
+		}
+		for {
+			err := s.sweep(ctx)
+			// Each sweep lists all of the session's nodes, so pause even after a success.
+			if !driver.SleepJitter(ctx, 200*time.Millisecond) {
+				return
+			}
+			if !errors.Is(err, driver.ErrUnavailable) {
+				break
+			}
+		}
+	}
+}
+
+// sweep deletes the session's nodes that no caller is responsible for. They would otherwise block their locks for as
+// long as the session lives. It also confirms the session on behalf of all waiters.
+//
+// Its requests bypass the gate and its timeout. They are sent one page at a time, and they must succeed on any network
+// that is fast enough to keep the session alive.
+func (s *Store) sweep(ctx context.Context) error {
+	// The session is read second, so that each orphan belongs to it or to one that has expired.
+	orphans, anyWaiting := s.contenders.survey()
+	sess := s.currentSession()
+	paths, err := s.listNodes(ctx, sess, len(orphans) > 0 || anyWaiting)
+	if err != nil {
+		return err
+	}
+	unused := slices.DeleteFunc(paths, s.contenders.inUse)
+	for page := range slices.Chunk(unused, pageSize) {
+		replies, err := sess.Do(ctx, mapOps(page, zk.Delete)...)
+		if err != nil {
+			return err
+		}
+		for _, reply := range replies {
+			if reply.Err != nil && !errors.Is(reply.Err, zk.ErrNoNode) {
+				sess.noteDenial(reply.Err)
+				return reply.Err
+			}
+		}
+	}
+	s.contenders.forget(orphans...)
+	return nil
+}
+
+// listNodes returns the paths of all the session's nodes. Unless confirm is true, it spares the servers a write.
+func (s *Store) listNodes(ctx context.Context, sess *session, confirm bool) ([]string, error) {
+	if confirm {
+		return s.confirmNodes(ctx, sess, s.root+"/")
+	}
+	replies, err := sess.Do(ctx, zk.GetEphemerals(s.root+"/"))
+	if err != nil {
+		return nil, err
+	}
+	return replies[0].List()
+}
+
+// pruneLoop deletes the directories of locks that this client has stopped using. The servers would collect them too,
+// but by default only 10,000 a minute. Deleting a directory as part of the release would cost the next acquire of
+// that lock a round trip.
+func (s *Store) pruneLoop(ctx context.Context) {
+	for driver.SleepJitter(ctx, time.Second) {
+		for page := range slices.Chunk(s.contenders.takeUnusedDirs(), pageSize) {
+			// A directory that is in use again is not deleted. After a failure, the servers collect the rest.
+			if _, err := s.do(ctx, s.currentSession(), mapOps(page, zk.Delete)...); err != nil {
+				break
+			}
+		}
+	}
+}

@@ -1,0 +1,225 @@
+//go:build integration
+
+package zklock
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
+)
+
+func longName(i int) string { return fmt.Sprintf("%04d", i) + strings.Repeat("X", 996) }
+
+func ordinaryName(i int) string { return fmt.Sprintf("tenants/%08d", i) }
+
+// acquireMany tries to acquire n locks and returns how many it obtained. Only a full session may refuse one.
+func acquireMany(t *testing.T, s driver.Store, n int, name func(int) string) int {
+	var next, acquired atomic.Int64
+	var wg sync.WaitGroup
+	for range 64 {
+		wg.Go(func() {
+			for i := int(next.Add(1)); i <= n; i = int(next.Add(1)) {
+				r := storetest.WaitRequest(t, "")
+				r.Name = name(i)
+				r.Label = "worker-17.example.com/billing[31337]"
+				r.TTL = s.Info().MaxTTL
+				_, err := s.Acquire(t.Context(), r)
+				for driver.IsOutage(err) && driver.SleepJitter(t.Context(), 50*time.Millisecond) {
+					_, err = s.Acquire(t.Context(), r)
+				}
+				if err == nil {
+					acquired.Add(1)
+				} else if !errors.Is(err, driver.ErrRefused) || !strings.Contains(err.Error(), "session is full") {
+					t.Errorf("Acquire: %v", err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return int(acquired.Load())
+}
+
+// testFullSessionsExpire lets clients exit with as many locks as they can get. The servers record the end of a session
+// in one transaction, and can neither replicate it nor restart if it is too large.
+func testFullSessionsExpire(t *testing.T, servers zktest.Ensemble, start func() error) {
+	const ttl = 9 * time.Second
+	for _, client := range []struct {
+		name            func(int) string
+		tries, expected int
+	}{
+		{longName, 900, 900},
+		{ordinaryName, 20_000, 16_500},
+	} {
+		s := openStoreWithTTL(t, servers.URL(), ttl)
+		acquired := acquireMany(t, s, client.tries, client.name)
+		if acquired < client.expected {
+			t.Errorf("acquired %d locks, want at least %d", acquired, client.expected)
+		}
+		t.Logf("acquired %d of %d locks with names of %d bytes", acquired, client.tries, len(client.name(1)))
+		storetest.Check(t, s.Close())
+	}
+	wantFree := func() {
+		s := openStoreWithTTL(t, servers.URL(), ttl)
+		for _, name := range []string{longName(1), ordinaryName(1)} {
+			r := storetest.WaitRequest(t, "")
+			r.Name = name
+			r.TTL = ttl
+			storetest.Check(t, s.Release(t.Context(), storetest.Acquire(t, s, r), 0))
+		}
+	}
+	wantFree()
+	kill(servers...)
+	storetest.Check(t, start())
+	wantFree()
+}
+
+// noSnapshots makes a restarted server read its whole transaction log.
+const noSnapshots = "-Dzookeeper.snapCount=100000000"
+
+func TestServerSurvivesFullSessions(t *testing.T) {
+	t.Parallel()
+	s, err := zktest.New(noSnapshots)
+	storetest.Check(t, err)
+	t.Cleanup(s.Close)
+	s.Config = []string{"maxSessionTimeout=20000"}
+	storetest.Check(t, s.Start())
+	t.Run("DefaultTTLFollowsServer", func(t *testing.T) {
+		if got := openStoreWithTTL(t, s.URL(), 0).Info().MaxTTL; got != 15*time.Second {
+			t.Errorf("the default TTL is %v, want 15s", got)
+		}
+	})
+	testFullSessionsExpire(t, zktest.Ensemble{s}, s.Start)
+}
+
+// testFullSession checks that a node counts until its deletion is confirmed, and no longer.
+func testFullSession(t *testing.T, s *zktest.Server) {
+	relay := storetest.NewRelay(t, s.Addr())
+	root := "/" + strings.Repeat("r", maxRootLen-1) // fills the session sooner
+	store := openStore(t, "zk://"+relay.Addr()+root)
+	h := storetest.Acquire(t, store, storetest.WaitRequest(t, "held"))
+	acquireMany(t, store, 2000, ordinaryName)
+	r := storetest.WaitRequest(t, "next")
+	wantFull := func() {
+		t.Helper()
+		if _, err := store.Acquire(t.Context(), r); !errors.Is(err, driver.ErrRefused) {
+			t.Fatalf("Acquire in a full session: %v", err)
+		}
+	}
+	wantFull()
+	storetest.Check(t, storetest.Renew(t, store, h))
+
+	func() {
+		defer relay.PauseRequests()()
+		storetest.WantError(t, "Release", store.Release(storetest.ShortContext(t), h, 0), driver.ErrUnavailable)
+		wantFull()
+	}()
+	storetest.Acquire(t, store, r)
+}
+
+// requestCounter counts the requests of one connection, each of which is preceded by its length.
+type requestCounter struct {
+	total   *atomic.Int64
+	pending []byte
+}
+
+func (c *requestCounter) Write(data []byte) (int, error) {
+	const heartbeatSize = 4 + 4 + 4 + 4 + len("/")
+	c.pending = append(c.pending, data...)
+	for len(c.pending) >= 4 {
+		size := 4 + int(binary.BigEndian.Uint32(c.pending))
+		if len(c.pending) < size {
+			break
+		}
+		c.pending = c.pending[size:]
+		if size != heartbeatSize {
+			c.total.Add(1)
+		}
+	}
+	return len(data), nil
+}
+
+// testSemaphoreRequests checks that the requests per grant do not grow with the limit, whether the contenders share a
+// client or not.
+func testSemaphoreRequests(t *testing.T, s *zktest.Server) {
+	for _, test := range []struct{ limit, goroutines, clients int }{{30, 90, 1}, {100, 200, 1}, {30, 90, 90}} {
+		const rounds, maxRequestsPerGrant = 5, 12
+		relay := storetest.NewRelay(t, s.Addr())
+		var requests atomic.Int64
+		relay.SetTap(func() io.Writer { return &requestCounter{total: &requests} })
+		clients := make([]*holdfast.Client, test.clients)
+		for i := range clients {
+			var err error
+			clients[i], err = holdfast.New(openStore(t, "zk://"+relay.Addr()), nil)
+			storetest.Check(t, err)
+		}
+		requests.Store(0)
+
+		var holders atomic.Int64
+		work := func(ctx context.Context) error {
+			defer holders.Add(-1)
+			if n := holders.Add(1); n > int64(test.limit) {
+				return fmt.Errorf("%d holders", n)
+			}
+			driver.SleepJitter(ctx, 200*time.Millisecond)
+			return nil
+		}
+		var wg sync.WaitGroup
+		for i := range test.goroutines {
+			wg.Go(func() {
+				for range rounds {
+					if err := clients[i%len(clients)].Do(t.Context(), t.Name(), work, holdfast.Limit(test.limit)); err != nil {
+						t.Errorf("%+v: %v", test, err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+		perGrant := float64(requests.Load()) / float64(rounds*test.goroutines)
+		t.Logf("%+v: %.1f requests per grant", test, perGrant)
+		if perGrant > maxRequestsPerGrant {
+			t.Errorf("%+v: too many requests per grant; want at most %d", test, maxRequestsPerGrant)
+		}
+		for _, c := range clients {
+			storetest.Check(t, c.Close())
+		}
+	}
+}
+
+// testUnusedDirectories uses many names once. The server has been told never to collect their directories.
+func testUnusedDirectories(t *testing.T, s *zktest.Server) {
+	const goroutines, each = 50, 140
+	store := openStore(t, "zk://"+s.Addr()+"/unused").(*Store)
+	var wg sync.WaitGroup
+	for i := range goroutines {
+		wg.Go(func() {
+			for j := range each {
+				h := storetest.Acquire(t, store, storetest.WaitRequest(t, fmt.Sprint(i, "-", j)))
+				_ = store.Release(t.Context(), h, 0) // on failure, the store finishes the release
+			}
+		})
+	}
+	wg.Wait()
+	storetest.Check(t, testserver.WaitFor("the directories are deleted", func() bool {
+		replies, err := store.currentSession().Do(t.Context(), zk.GetChildren(store.root))
+		if err != nil {
+			return false
+		}
+		dirs, err := replies[0].List()
+		return err == nil && len(dirs) == 0
+	}))
+}

@@ -72,6 +72,10 @@ type Server struct {
 	// the addresses by itself.
 	Reroute func(relay func(addr string) string) (url string)
 
+	// Include selects the cases to run by name, such as "Load/FloodDoesNotStarveRenewals". Nil selects all. It lets a
+	// store whose servers fix the TTL divide the cases between a deployment with a short TTL and one with 30 seconds.
+	Include func(name string) bool
+
 	// NewLogin creates a credential that no other client uses. It may be nil.
 	NewLogin func() Login
 
@@ -129,6 +133,9 @@ func Run(t *testing.T, s Server) {
 	var omitted []string
 	scheduled := map[features][]testCase{}
 	for _, c := range cases {
+		if s.Include != nil && !s.Include(c.name()) {
+			continue
+		}
 		if c.needs&^suite.has != 0 {
 			omitted = append(omitted, c.name())
 			continue

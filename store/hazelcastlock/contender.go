@@ -20,6 +20,9 @@ type contender struct {
 	retiredAt  driver.Instant
 }
 
+// waiting reports whether the contender may be in the lock's queue. The caller must hold Store.mu.
+func (c *contender) waiting() bool { return c.queued && c.token == 0 }
+
 func (c *contender) request(op uint32, invocation uuid, extra ...byte) message {
 	fields := appendLong(appendLong(make([]byte, 0, 64), c.session.id), c.threadID)
 	fields = append(append(fields, invocation[:]...), extra...)
@@ -41,6 +44,7 @@ func (c *contender) unlockRequest() message { return c.request(opUnlock, newUUID
 
 // retire prevents further grants and renewals for the contender of r. The caller must hold Store.mu.
 func (c *contender) retire(r *driver.Request) {
-	c.retired, c.retiredAt = true, driver.Now()
+	c.retired = true
+	c.retiredAt = driver.Now()
 	delete(c.session.contenders, r.ID())
 }

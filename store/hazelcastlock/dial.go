@@ -2,12 +2,13 @@ package hazelcastlock
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
 // A dialAttempt is one pass over the members, shared by all callers that need a connection.
@@ -17,30 +18,11 @@ type dialAttempt struct {
 	err  error
 }
 
-// failed reports whether the attempt has finished and has no usable connection.
-func (d *dialAttempt) failed() bool {
-	select {
-	case <-d.done:
-		return d.err != nil || d.conn.closed()
-	default:
-		return false
-	}
-}
-
-// connect returns the current connection, dialing if there is none. Dialing continues even if ctx is done, so that
-// callers with short deadlines still get past an unresponsive member.
-func (s *Store) connect(ctx context.Context) (*conn, error) {
-	s.mu.Lock()
-	d := s.lastDial
-	if d == nil || d.failed() {
-		d = &dialAttempt{done: make(chan struct{})}
-		s.lastDial = d
-		s.wg.Go(func() {
-			d.conn, d.err = s.dialAll()
-			close(d.done)
-		})
-	}
-	s.mu.Unlock()
+// connect returns the current connection. It dials if there is none, or if the connection has been silent for as long
+// as patience. Dialing continues even if ctx is done, so that callers with short deadlines still get past an
+// unresponsive member.
+func (s *Store) connect(ctx context.Context, patience time.Duration) (*conn, error) {
+	d := s.currentDial(patience)
 	select {
 	case <-d.done:
 		return d.conn, d.err
@@ -49,52 +31,84 @@ func (s *Store) connect(ctx context.Context) (*conn, error) {
 	}
 }
 
-// dialAll tries each member once, starting after the one used last.
-func (s *Store) dialAll() (*conn, error) {
-	var errs []error
-	for range s.hosts {
-		addr := s.hosts[s.nextHost]
-		s.nextHost = (s.nextHost + 1) % len(s.hosts)
-		c, err := s.dial(addr)
-		if err == nil || errors.Is(err, errAuthentication) {
-			return c, err
+// currentDial returns the attempt that is in progress or has produced a usable connection. If necessary, it starts one.
+func (s *Store) currentDial(patience time.Duration) *dialAttempt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if last := s.lastDial; last != nil {
+		select {
+		case <-last.done:
+		default:
+			return last
 		}
-		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
+		if last.conn != nil && last.conn.usable(patience) {
+			return last
+		}
+		if last.conn != nil {
+			close(last.conn.replaced)
+		}
 	}
-	return nil, unavailable(errors.Join(errs...))
+	d := &dialAttempt{done: make(chan struct{})}
+	s.lastDial = d
+	s.wg.Go(func() {
+		c, err := s.dialer.Connect(s.ctx)
+		if err != nil {
+			d.err = unavailable(err)
+			close(d.done)
+			return
+		}
+		d.conn = c
+		close(d.done)
+		s.serve(c)
+	})
+	return d
 }
 
-func (s *Store) dial(addr string) (*conn, error) {
+// serve delivers a connection's responses until it fails, the store is closed, or it has been replaced for a while.
+func (s *Store) serve(c *conn) {
+	defer c.close(net.ErrClosed)
+	failed := make(chan struct{})
+	s.wg.Go(func() {
+		defer close(failed)
+		c.readLoop()
+	})
+	select {
+	case <-c.replaced:
+	case <-failed:
+	case <-s.ctx.Done():
+	}
+	// A silent connection may only be slow, and a late response still confirms a renewal.
+	linger := min(max(s.ttl, driver.RequestTimeout), driver.DefaultTTL)
+	select {
+	case <-time.After(linger):
+	case <-failed:
+	case <-s.ctx.Done():
+	}
+}
+
+// dial connects to a member and logs in.
+func (s *Store) dial(ctx context.Context, addr string) (*conn, error) {
 	user, password, err := s.login()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, s.connectTimeout)
-	defer cancel()
-	dial := (&net.Dialer{}).DialContext
-	if s.tls != nil {
-		dial = (&tls.Dialer{Config: s.tls}).DialContext
-	}
-	n, err := dial(ctx, "tcp", addr)
+	n, err := dsn.Dial(ctx, &net.Dialer{}, "tcp", addr, s.tls)
 	if err != nil {
-		return nil, err
+		return nil, dsn.ExplainTLS(err)
 	}
 	c := newConn(n)
-	stop := context.AfterFunc(ctx, func() { c.close(errTimeout) })
+	stop := context.AfterFunc(ctx, func() { c.close(ctx.Err()) })
+	defer stop()
+	start := driver.Now()
 	err = c.authenticate(s.clientID, s.clusterName, user, password)
-	if !stop() {
-		err = errTimeout
-	} else if err == nil {
+	if err == nil {
 		err = s.checkCluster(c)
 	}
 	if err != nil {
 		c.close(err)
 		return nil, err
 	}
-	s.wg.Go(func() {
-		defer context.AfterFunc(s.ctx, func() { c.close(net.ErrClosed) })()
-		c.readLoop()
-	})
+	c.roundTrip = driver.Now().Sub(start)
 	return c, nil
 }
 
@@ -103,7 +117,11 @@ func (s *Store) dial(addr string) (*conn, error) {
 func (s *Store) checkCluster(c *conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if old := s.session; old != nil && old.clusterID != c.clusterID && driver.Now().Sub(old.confirmedAt) < s.ttl {
+	old := s.session
+	if old == nil || old.clusterID == c.clusterID {
+		return nil
+	}
+	if driver.Now().Sub(old.confirmedAt) < s.ttl {
 		return errors.New("the member belongs to a different cluster than this client's session")
 	}
 	return nil

@@ -11,17 +11,27 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 )
 
-// TestFaults uses one cluster with the settings that docs/stores/hazelcast.md recommends.
-func TestFaults(t *testing.T) {
+// TestFaultsAndConformance uses one cluster with the settings that docs/stores/hazelcast.md recommends.
+func TestFaultsAndConformance(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, driver.DefaultTTL,
 		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5",
 		"-Dhazelcast.io.output.thread.count=32")
+	t.Run("Conformance", func(t *testing.T) {
+		drivertest.Run(t, drivertest.Server{
+			URL:     c.URL(0),
+			TTL:     4 * time.Second, // the suite waits 10 TTLs for an event, such as a renewal at the default TTL
+			Reroute: drivertest.ReplaceAddrs(c.URL(0), c[0].Addr(), c[1].Addr(), c[2].Addr()),
+			Include: needsLongSession,
+			Crowds:  true,
+		})
+	})
 	t.Run("Client", func(t *testing.T) {
 		for name, test := range map[string]func(*testing.T, hazelcasttest.Cluster){
 			"SessionTTL":         testSessionTTL,
@@ -118,11 +128,18 @@ func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
 	_ = storetest.Retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
 
 	// Replay the request, as a member would after a pause.
-	response, err := store.invoke(t.Context(), sess, late)
+	response, err := store.invoke(t.Context(), sess, late, driver.RequestTimeout)
 	if err != nil || response.long(0) == 0 {
 		t.Fatalf("the late request did not obtain the lock: %v", err)
 	}
 	storetest.Acquire(t, openStore(t, c.URL(0)), storetest.WaitRequest(t, "job"))
+}
+
+// renewOnce gives up on a renewal when a client would send its hedge.
+func renewOnce(t *testing.T, s driver.Store, h *driver.Hold) error {
+	ctx, cancel := driver.WithTimeout(t.Context(), driver.HedgeDelay(h.TTL))
+	defer cancel()
+	return s.Renew(ctx, []*driver.Hold{h})[0]
 }
 
 // A client skips a member that never responds, and leaves one that stops responding.
@@ -134,7 +151,7 @@ func testUnresponsiveMember(t *testing.T, c hazelcasttest.Cluster) {
 	s := openStore(t, fmt.Sprintf("hazelcast://%s,%s,%s/locks", silent.Addr(), relay.Addr(), c[1].Addr()))
 	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "job"))
 	relay.SetLatency(2 * time.Second)
-	storetest.Check(t, storetest.Retry(func() error { return storetest.Renew(t, s, h) }))
+	storetest.Check(t, storetest.Retry(func() error { return renewOnce(t, s, h) }))
 }
 
 // Locks survive a leader that stops responding. When a second member fails, the last neither grants nor confirms.
@@ -147,7 +164,7 @@ func testMemberLoss(t *testing.T, c hazelcasttest.Cluster) {
 
 	start := time.Now()
 	c[leader].Pause()
-	storetest.Check(t, storetest.Retry(func() error { return storetest.Renew(t, a, h) }))
+	storetest.Check(t, storetest.Retry(func() error { return renewOnce(t, a, h) }))
 	storetest.Check(t, a.Release(t.Context(), h, 0))
 	next := storetest.Acquire(t, b, waiter)
 	if next.Token <= h.Token {
@@ -158,7 +175,7 @@ func testMemberLoss(t *testing.T, c hazelcasttest.Cluster) {
 	c[leader].Kill()
 	c[(leader+2)%len(c)].Kill()
 	var wg sync.WaitGroup
-	wg.Go(func() { storetest.WantError(t, "Renew", storetest.Renew(t, b, next), driver.ErrUnavailable) })
+	wg.Go(func() { storetest.WantError(t, "Renew", renewOnce(t, b, next), driver.ErrUnavailable) })
 	for _, r := range []*driver.Request{waiter, storetest.WaitRequest(t, "free")} {
 		wg.Go(func() {
 			_, err := b.Acquire(t.Context(), r)

@@ -9,27 +9,27 @@ package hazelcastlock
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"iter"
+	"os"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/redial"
 )
-
-var errSessionBound = fmt.Errorf("%w: a Hazelcast lock cannot outlive its client's session", driver.ErrUnsupported)
 
 // Store is a [driver.Store] backed by a Hazelcast cluster. Create one with [OpenStore].
 type Store struct {
-	hosts          []string
-	nextHost       int // used only by the dial attempt in progress
-	tls            *tls.Config
-	login          func() (user, password string, err error)
-	connectTimeout time.Duration
-	clusterName    string
-	clientName     string // shown in the cluster's list of sessions
-	clientID       uuid
-	ttl            time.Duration
+	dialer      *redial.Dialer[*conn] // used only by the dial attempt in progress
+	gate        *driver.Gate
+	tls         *tls.Config
+	login       func() (user, password string, err error)
+	clusterName string
+	clientName  string // shown in the cluster's list of sessions
+	clientID    uuid
+	ttl         time.Duration
 
 	ctx            context.Context // canceled by Close
 	cancel         context.CancelFunc
@@ -59,22 +59,13 @@ func (s *Store) Info() driver.Info {
 	return info
 }
 
-// checkRequest rejects a request that a FencedLock in the client's session cannot honor.
-func (s *Store) checkRequest(r *driver.Request) error {
-	if r.Detached {
-		return errSessionBound
-	}
-	if !r.Exclusive() {
-		return fmt.Errorf("%w: Hazelcast locks are always exclusive", driver.ErrUnsupported)
-	}
-	limits := driver.Info{MinTTL: s.ttl, MaxTTL: s.ttl}
-	return limits.CheckTTL(r.TTL)
-}
-
 // find returns the contender that matches h's owner, name and token, or nil. The caller must hold s.mu.
 func (s *Store) find(h *driver.Hold) *contender {
 	c := s.session.contenders[h.ID()]
-	if c == nil || s.session.expired || h.Token != 0 && h.Token != c.token {
+	if c == nil || s.session.expired {
+		return nil
+	}
+	if h.Token != 0 && h.Token != c.token {
 		return nil
 	}
 	return c
@@ -82,18 +73,30 @@ func (s *Store) find(h *driver.Hold) *contender {
 
 // Renew implements [driver.Store]. One heartbeat, committed by a majority, confirms any number of holds.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	info := s.Info()
 	s.mu.Lock()
 	sess := s.session
 	s.mu.Unlock()
-	err := s.heartbeat(ctx, sess, 0)
+	err := s.gate.Renew(ctx, s.ttl, func(ctx context.Context) error {
+		for {
+			// If an earlier renewal is still unanswered, this one is its hedge and gets a new connection.
+			err := s.heartbeat(ctx, sess, driver.HedgeDelay(s.ttl))
+			dialTimedOut := errors.Is(err, os.ErrDeadlineExceeded)
+			if !dialTimedOut || ctx.Err() != nil {
+				return err
+			}
+		}
+	})
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		if invalid := s.checkRequest(&h.Request); invalid != nil {
+		c := s.find(h)
+		held := c != nil && c.token != 0 && c.session == sess
+		if invalid := info.Check(&h.Request); invalid != nil {
 			errs[i] = invalid
-		} else if c := s.find(h); c == nil || c.token == 0 || c.session != sess {
+		} else if !held {
 			errs[i] = driver.ErrLost
 		} else {
 			errs[i] = err
@@ -113,7 +116,8 @@ func (s *Store) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, e
 // expire. It blocks for at most a second.
 func (s *Store) Close() error {
 	s.mu.Lock()
-	sess, holding := s.session, false
+	sess := s.session
+	holding := false
 	for _, c := range sess.contenders {
 		holding = holding || c.token != 0
 	}
@@ -121,7 +125,7 @@ func (s *Store) Close() error {
 	if !holding {
 		ctx, cancel := context.WithTimeout(s.ctx, time.Second)
 		defer cancel()
-		_, _ = s.invoke(ctx, sess, sess.request(opCloseSession)) // on failure, the session expires
+		_, _ = s.invoke(ctx, sess, sess.request(opCloseSession), driver.RequestTimeout) // on failure, the session expires
 	}
 	s.disconnect()
 	return nil
@@ -130,4 +134,5 @@ func (s *Store) Close() error {
 func (s *Store) disconnect() {
 	s.cancel()
 	s.wg.Wait()
+	s.dialer.Wait()
 }

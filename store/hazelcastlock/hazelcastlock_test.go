@@ -4,12 +4,17 @@ package hazelcastlock
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
@@ -32,10 +37,53 @@ func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) h
 	return c
 }
 
+// needsLongSession reports whether a conformance case uses TTLs of up to 30 seconds. Many of the others wait for a
+// session to expire, so they need a cluster with a short one.
+func needsLongSession(name string) bool {
+	group, test, _ := strings.Cut(name, "/")
+	if group == "Latency" {
+		return !strings.HasPrefix(test, "ValidFrom")
+	}
+	return group == "Load" || group == "Crowd" || test == "FailedAcquiresLeaveNothing"
+}
+
 func TestConformance(t *testing.T) {
 	const ttl = 2 * time.Second
 	c := startCluster(t, ttl)
-	drivertest.Run(t, drivertest.Server{URL: c.URL(0), TTL: ttl, Pause: c.Pause})
+	if got := openStore(t, c.URL(0)).Info().MaxTTL; got != ttl {
+		t.Errorf("the default TTL is %v, want the members' %v", got, ttl)
+	}
+	drivertest.Run(t, drivertest.Server{
+		URL: c.URL(0), TTL: ttl, Pause: c.Pause,
+		Reroute:  drivertest.ReplaceAddrs(c.URL(0), c[0].Addr(), c[1].Addr(), c[2].Addr()),
+		Include:  func(name string) bool { return !needsLongSession(name) },
+		NewLogin: func() drivertest.Login { return newLogin(t, c[0].Addr()) },
+	})
+}
+
+// newLogin rotates a client certificate, because only the Enterprise Edition has passwords.
+func newLogin(t *testing.T, addr string) drivertest.Login {
+	current, err := certtest.New(t.TempDir(), "server", "client")
+	storetest.Check(t, err)
+	next, err := certtest.New(t.TempDir(), "client")
+	storetest.Check(t, err)
+	nextProxy := proxyTLS(t, addr, current, next)
+	relay := storetest.NewRelay(t, proxyTLS(t, addr, current, current))
+	return drivertest.Login{
+		URL: fmt.Sprintf("hazelcasts://%s/locks?ca=%s&cert=%s&key=%s",
+			relay.Addr(), current.File("ca.crt"), current.File("client.crt"), current.File("client.key")),
+		Rotate: func() {
+			relay.SetTarget(nextProxy)
+			relay.Disconnect()
+		},
+		Update: func() {
+			for _, name := range []string{"client.crt", "client.key"} {
+				if err := os.Rename(next.File(name), current.File(name)); err != nil {
+					t.Error(err)
+				}
+			}
+		},
+	}
 }
 
 func TestOpenErrors(t *testing.T) {
@@ -45,7 +93,7 @@ func TestOpenErrors(t *testing.T) {
 	t.Cleanup(c.Close)
 	ca, err := certtest.New(t.TempDir(), "server")
 	storetest.Check(t, err)
-	tlsURL := "hazelcasts://" + proxyTLS(t, c[0].Addr(), ca) + "/locks"
+	tlsURL := "hazelcasts://" + proxyTLS(t, c[0].Addr(), ca, nil) + "/locks"
 	for url, want := range map[string]string{
 		"hazelcast://ann:secret@" + c[0].Addr(): `cluster name ("dev")`,
 		c.URL(0):                                "cp-member-count",
@@ -60,18 +108,28 @@ func TestOpenErrors(t *testing.T) {
 			t.Errorf("OpenStore(%q) = %v, want %q and no password", url, err, want)
 		}
 	}
-	if _, err := OpenStore(t.Context(), tlsURL, 0); err == nil || !strings.Contains(err.Error(), "certificate") {
-		t.Errorf("OpenStore with an untrusted server = %v, want a certificate error", err)
+	_, err = OpenStore(t.Context(), tlsURL, 0)
+	if !errors.Is(err, driver.ErrDenied) || driver.IsTemporary(err) {
+		t.Errorf("OpenStore with an untrusted server = %v, want a permanent %v", err, driver.ErrDenied)
 	}
 }
 
-// proxyTLS terminates TLS in front of a member, because only the Enterprise Edition supports TLS itself.
-func proxyTLS(t *testing.T, addr string, ca *certtest.Authority) string {
+// proxyTLS terminates TLS in front of a member, because only the Enterprise Edition supports TLS itself. Unless
+// clientCA is nil, it requires a client certificate.
+func proxyTLS(t *testing.T, addr string, ca, clientCA *certtest.Authority) string {
 	pair, err := tls.LoadX509KeyPair(ca.File("server.crt"), ca.File("server.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}})
+	config := &tls.Config{Certificates: []tls.Certificate{pair}}
+	if clientCA != nil {
+		pem, err := os.ReadFile(clientCA.File("ca.crt"))
+		storetest.Check(t, err)
+		config.ClientAuth = tls.RequireAndVerifyClientCert
+		config.ClientCAs = x509.NewCertPool()
+		config.ClientCAs.AppendCertsFromPEM(pem)
+	}
+	l, err := tls.Listen("tcp", "127.0.0.1:0", config)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -175,9 +175,13 @@ func (e *serverError) Is(target error) bool {
 		return target == errNotOwner
 	case 61: // unsupported operation
 		return target == driver.ErrUnsupported
+	case 3, 64, 65: // authentication, access control, login
+		return errors.Is(driver.ErrDenied, target)
+	case 20, 44: // overload, rejected execution
+		return errors.Is(driver.ErrRefused, target)
 	case 8, 19, 33, 39, 53, 62, 79, 82, // membership changes
 		22, 38, 47, 50, 52, 54, // network errors and timeouts
-		20, 44, 46, // overload and other retryable errors
+		46,                 // other retryable errors
 		80, 90, 91, 92, 93: // Raft leader changes
 		return target == driver.ErrUnavailable
 	default:

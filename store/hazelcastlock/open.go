@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/internal/redial"
 )
 
 // Open connects to the cluster at url and returns a client whose locks all have the TTL in opts. A nil opts selects
@@ -25,7 +26,8 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 }
 
 // OpenStore connects to the cluster at url and blocks until it has a session. The store accepts only requests with
-// the given ttl, which must be at least a second; zero means [driver.DefaultTTL]. The URL has the form
+// the given ttl, which must be at least a second; zero means [driver.DefaultTTL], or the members'
+// session-time-to-live-seconds if that is shorter. The URL has the form
 //
 //	hazelcast://[USER:PASSWORD@]HOST[:5701][,HOST...][/CLUSTER][?PARAMETERS]
 //
@@ -33,19 +35,33 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 // password_file, password_env, tls, ca, cert, key and connect_timeout.
 //
 // OpenStore returns [driver.ErrUnavailable] if no member with a quorum responds, [driver.ErrUnsupported] if the
-// cluster has no CP Subsystem, and [driver.ErrInvalid] for a malformed URL or a TTL that exceeds the members'
-// session-time-to-live-seconds.
+// cluster has no CP Subsystem, [driver.ErrDenied] if a certificate or the login is not accepted, and
+// [driver.ErrInvalid] for a malformed URL or a TTL that exceeds the members' session-time-to-live-seconds.
 func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	s, err := newStore(url, cmp.Or(ttl, driver.DefaultTTL))
+	s, err := open(ctx, url, cmp.Or(ttl, driver.DefaultTTL))
+	if short, ok := errors.AsType[shortSessionError](err); ok && ttl == 0 {
+		s, err = open(ctx, url, short.sessionTTL)
+	}
+	if err != nil {
+		return nil, driver.OpenError(err)
+	}
+	return s, nil
+}
+
+// open returns a connected store with exactly the given TTL.
+func open(ctx context.Context, url string, ttl time.Duration) (*Store, error) {
+	s, err := newStore(url, ttl)
 	if err != nil {
 		return nil, err
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	for range s.hosts { // a member may accept the connection but have no quorum
-		if _, err = s.connect(ctx); err != nil {
+	for range s.dialer.Servers { // a member may accept the connection but have no quorum
+		_, err = s.connect(ctx, driver.RequestTimeout)
+		if err != nil {
 			break
 		}
-		if _, err = s.currentSession(ctx); !errors.Is(err, driver.ErrUnavailable) {
+		_, err = s.currentSession(ctx)
+		if !driver.IsOutage(err) {
 			break
 		}
 	}
@@ -57,6 +73,10 @@ func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store
 	return s, nil
 }
 
+// maxRequests is the size of the [driver.Gate]. By default, the leader accepts 100 uncommitted requests from all
+// clients together and makes the others back off, so a larger number would let acquires delay a heartbeat.
+const maxRequests = 96
+
 // newStore validates the URL and TTL and returns an unconnected store.
 func newStore(url string, ttl time.Duration) (*Store, error) {
 	u := dsn.Parse(url, "5701", "hazelcast")
@@ -66,10 +86,9 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 		connectTimeout = time.Second // leave time to try the other members
 	}
 	s := &Store{
-		hosts:          u.Hosts,
+		gate:           driver.NewGate(maxRequests, nil), // the connection detects silence by itself
 		tls:            u.TLS(),
 		login:          u.Credentials(),
-		connectTimeout: cmp.Or(u.Duration("connect_timeout", 0), connectTimeout),
 		clusterName:    cmp.Or(strings.Trim(u.Path, "/"), "dev"),
 		clientName:     label.Default(os.Args[0]),
 		clientID:       newUUID(),
@@ -77,6 +96,9 @@ func newStore(url string, ttl time.Duration) (*Store, error) {
 		sessionLock:    make(chan struct{}, 1),
 		orphansChanged: make(chan struct{}, 1),
 		orphans:        map[*contender]driver.Instant{},
+	}
+	s.dialer = &redial.Dialer[*conn]{
+		Servers: u.Hosts, Timeout: cmp.Or(u.Duration("connect_timeout", 0), connectTimeout), Dial: s.dial,
 	}
 	limits := driver.Info{MinTTL: time.Second}
 	return s, errors.Join(u.Err(), limits.CheckTTL(ttl))

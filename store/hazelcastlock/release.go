@@ -1,9 +1,12 @@
 package hazelcastlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -12,10 +15,14 @@ import (
 // minUnlockBackoff is the shortest interval between background attempts to unlock an orphan.
 const minUnlockBackoff = 100 * time.Millisecond
 
+// maxConcurrentUnlocks bounds the goroutines that unlock orphans.
+const maxConcurrentUnlocks = 16
+
 // Release implements [driver.Store]. If it fails, the store keeps trying in the background.
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if delay > 0 {
-		return errSessionBound
+	info := s.Info()
+	if err := info.CheckDelay(delay); err != nil {
+		return err
 	}
 	s.mu.Lock()
 	c := s.find(h)
@@ -26,13 +33,14 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 			c = previous // the caller is retrying a failed release
 		}
 	}
-	waiter := c != nil && c.queued && c.token == 0
+	waiter := c != nil && c.waiting()
 	s.mu.Unlock()
 
 	if c == nil {
 		return driver.ErrLost
 	}
-	switch err := s.unlock(ctx, c); {
+	err := s.unlock(ctx, c)
+	switch {
 	case errors.Is(err, errNotOwner) && waiter:
 		return nil
 	case errors.Is(err, errNotOwner), errors.Is(err, errSessionExpired):
@@ -57,15 +65,20 @@ func (s *Store) unlock(ctx context.Context, c *contender) error {
 	unresolved := c.unresolved
 	s.mu.Unlock()
 
-	response, err := s.invoke(ctx, c.session, c.unlockRequest())
-	for err == nil && response.boolean() { // a FencedLock is reentrant
-		response, err = s.invoke(ctx, c.session, c.unlockRequest())
+	var err error
+	for stillHeld := true; stillHeld && err == nil; { // a FencedLock is reentrant
+		err = s.gate.Release(ctx, func(ctx context.Context) error {
+			response, err := s.invoke(ctx, c.session, c.unlockRequest(), driver.RequestTimeout)
+			stillHeld = err == nil && response.boolean()
+			return err
+		})
 	}
+	unlocked := err == nil || errors.Is(err, errNotOwner)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case c.session.expired, unresolved == 0 && (err == nil || errors.Is(err, errNotOwner)):
+	case c.session.expired, unlocked && unresolved == 0:
 		delete(s.orphans, c)
 	case c.unresolved < unresolved:
 		s.scheduleUnlock(c, 0)
@@ -91,8 +104,8 @@ func (s *Store) scheduleUnlock(c *contender, delay time.Duration) {
 func (s *Store) sweepLoop() {
 	for s.ctx.Err() == nil {
 		due, wait := s.dueOrphans()
-		for _, c := range due {
-			if errors.Is(s.unlock(s.ctx, c), driver.ErrUnavailable) {
+		for batch := range slices.Chunk(due, maxConcurrentUnlocks) {
+			if !s.unlockAll(batch) {
 				driver.SleepJitter(s.ctx, minUnlockBackoff)
 				break
 			}
@@ -105,16 +118,29 @@ func (s *Store) sweepLoop() {
 	}
 }
 
-// dueOrphans returns the orphans to unlock now, and how long to wait before checking again.
+// unlockAll unlocks orphans concurrently, and reports whether the cluster responded for all of them.
+func (s *Store) unlockAll(orphans []*contender) bool {
+	errs := make([]error, len(orphans))
+	var wg sync.WaitGroup
+	for i, c := range orphans {
+		wg.Go(func() { errs[i] = s.unlock(s.ctx, c) })
+	}
+	wg.Wait()
+	return !errors.Is(errors.Join(errs...), driver.ErrUnavailable)
+}
+
+// dueOrphans returns the orphans to unlock now, most overdue first, and how long to wait before checking again.
 func (s *Store) dueOrphans() (due []*contender, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, wait := driver.Now(), s.ttl
+	now := driver.Now()
+	wait = s.ttl
 	for c, at := range s.orphans {
 		if at <= now {
 			due = append(due, c)
 		}
 		wait = min(wait, at.Sub(now))
 	}
+	slices.SortFunc(due, func(a, b *contender) int { return cmp.Compare(s.orphans[a], s.orphans[b]) })
 	return due, wait
 }

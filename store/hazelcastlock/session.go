@@ -19,6 +19,7 @@ type session struct {
 
 	// The remaining fields are guarded by Store.mu.
 	confirmedAt driver.Instant // when the most recent successful request was sent
+	probedAt    driver.Instant // when a waiter last decided to send a heartbeat
 	expired     bool
 	contenders  map[string]*contender // by request ID
 }
@@ -39,58 +40,55 @@ func (sess *session) observe(r *call) {
 
 // connectSession returns a connection to the session's cluster. If the cluster has been replaced, the session counts
 // as expired, because the new cluster may have assigned its ID to another client.
-func (s *Store) connectSession(ctx context.Context, sess *session) (*conn, error) {
-	c, err := s.connect(ctx)
+func (s *Store) connectSession(ctx context.Context, sess *session, patience time.Duration) (*conn, error) {
+	c, err := s.connect(ctx, patience)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if sess.expired || err == nil && c.clusterID != sess.clusterID {
+	if err == nil && c.clusterID != sess.clusterID {
 		sess.expired = true
+	}
+	if sess.expired {
 		return nil, errSessionExpired
 	}
 	return c, err
 }
 
-// invoke sends a request in a session and waits up to [driver.RequestTimeout] for the response.
-func (s *Store) invoke(ctx context.Context, sess *session, m message) (message, error) {
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	c, err := s.connectSession(ctx, sess)
+// invoke sends a request in a session and waits for the response until ctx is done. The caller must have passed through
+// the gate. For patience, see connect.
+func (s *Store) invoke(ctx context.Context, sess *session, m message, patience time.Duration) (message, error) {
+	c, err := s.connectSession(ctx, sess, patience)
 	if err != nil {
 		return nil, err
 	}
-	return c.send(m, &call{onResult: func(r *call) {
+	pending := &call{onResult: func(r *call) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		sess.observe(r)
-	}}).wait(ctx)
+	}}
+	return c.send(m, pending).wait(ctx)
 }
 
-// heartbeat extends the session, unless a request sent within maxAge has already done so.
-func (s *Store) heartbeat(ctx context.Context, sess *session, maxAge time.Duration) error {
-	s.mu.Lock()
-	recent := driver.Now().Sub(sess.confirmedAt) < maxAge
-	s.mu.Unlock()
-	if recent {
-		return nil
-	}
-	_, err := s.invoke(ctx, sess, sess.request(opHeartbeat))
+// heartbeat extends the session. It is called like invoke.
+func (s *Store) heartbeat(ctx context.Context, sess *session, patience time.Duration) error {
+	_, err := s.invoke(ctx, sess, sess.request(opHeartbeat), patience)
 	return err
 }
 
 // currentSession returns the client's session, creating one if there is none or it is known to have expired.
 func (s *Store) currentSession(ctx context.Context) (*session, error) {
+	if sess := s.liveSession(); sess != nil {
+		return sess, nil
+	}
+	lockCtx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
 	select {
 	case s.sessionLock <- struct{}{}:
 		defer func() { <-s.sessionLock }()
-	case <-ctx.Done():
-		return nil, unavailable(ctx.Err())
+	case <-lockCtx.Done():
+		return nil, unavailable(lockCtx.Err())
 	}
-	s.mu.Lock()
-	sess := s.session
-	usable := sess != nil && !sess.expired
-	s.mu.Unlock()
-	if usable {
-		return sess, nil
+	if sess := s.liveSession(); sess != nil {
+		return sess, nil // another caller has just created it
 	}
 	sess, err := s.createSession(ctx)
 	if err != nil {
@@ -102,15 +100,44 @@ func (s *Store) currentSession(ctx context.Context) (*session, error) {
 	return sess, nil
 }
 
+// liveSession returns the client's session, or nil if there is none or it is known to have expired.
+func (s *Store) liveSession() *session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.session == nil || s.session.expired {
+		return nil
+	}
+	return s.session
+}
+
+// shortSessionError means that the members end sessions before the client's TTL has elapsed.
+type shortSessionError struct{ ttl, sessionTTL time.Duration }
+
+func (e shortSessionError) Error() string {
+	return fmt.Sprintf("%v TTL %v: use at most %v, or raise session-time-to-live-seconds on the Hazelcast members",
+		driver.ErrInvalid, e.ttl, e.sessionTTL)
+}
+
+func (e shortSessionError) Unwrap() error { return driver.ErrInvalid }
+
 var errNoCPSubsystem = fmt.Errorf("%w: the Hazelcast cluster has no CP Subsystem; set cp-member-count to 3 or more "+
 	"(from version 5.5, this requires the Enterprise Edition)", driver.ErrUnsupported)
 
 func (s *Store) createSession(ctx context.Context) (*session, error) {
-	c, err := s.connect(ctx)
-	if err != nil {
-		return nil, err
+	var c *conn // both requests must go to the same cluster
+	request := func(m message) (response message, err error) {
+		err = s.gate.Do(ctx, func(ctx context.Context) (err error) {
+			if c == nil {
+				c, err = s.connect(ctx, driver.RequestTimeout)
+			}
+			if err == nil {
+				response, err = c.send(m, &call{}).wait(ctx)
+			}
+			return err
+		})
+		return response, err
 	}
-	response, err := c.send(newRequest(opCreateGroup, nil, text("holdfast")), &call{}).wait(ctx)
+	response, err := request(newRequest(opCreateGroup, nil, text("holdfast")))
 	if errors.Is(err, driver.ErrUnsupported) {
 		return nil, errNoCPSubsystem
 	} else if err != nil {
@@ -126,15 +153,14 @@ func (s *Store) createSession(ctx context.Context) (*session, error) {
 	sess := &session{
 		clusterID: c.clusterID, group: slices.Clip(group), confirmedAt: driver.Now(), contenders: map[string]*contender{},
 	}
-	response, err = c.send(newRequest(opCreateSession, nil, append(sess.group, text(s.clientName))...), &call{}).wait(ctx)
+	response, err = request(newRequest(opCreateSession, nil, append(sess.group, text(s.clientName))...))
 	if err != nil {
 		return nil, err
 	}
-	sess.id, sess.ttl = response.long(0), time.Duration(response.long(8))*time.Millisecond
+	sess.id = response.long(0)
+	sess.ttl = time.Duration(response.long(8)) * time.Millisecond
 	if sess.ttl < s.ttl {
-		return nil, &driver.SessionTTLError{
-			Requested: s.ttl, Nearest: sess.ttl, Remedy: "raise session-time-to-live-seconds on the Hazelcast members",
-		}
+		return nil, shortSessionError{ttl: s.ttl, sessionTTL: sess.ttl}
 	}
 	return sess, nil
 }

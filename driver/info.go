@@ -92,25 +92,6 @@ func (i *Info) CheckDelay(delay time.Duration) error {
 	return nil
 }
 
-// SessionTTLError is the [ErrInvalid] returned when a store cannot be opened because the server's session settings
-// exclude the requested TTL.
-type SessionTTLError struct {
-	Requested time.Duration
-	Nearest   time.Duration // the closest TTL that the server allows
-	Remedy    string        // how to reconfigure the server, as an imperative clause
-}
-
-func (e *SessionTTLError) Error() string {
-	bound := "at most"
-	if e.Nearest > e.Requested {
-		bound = "at least"
-	}
-	return fmt.Sprintf("%v TTL %v: use %s %v, or %s", ErrInvalid, e.Requested, bound, e.Nearest, e.Remedy)
-}
-
-// Unwrap returns [ErrInvalid].
-func (e *SessionTTLError) Unwrap() error { return ErrInvalid }
-
 // Class rates how well a store preserves mutual exclusion under faults.
 type Class string
 

@@ -8,7 +8,6 @@ package anystore
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -99,11 +98,7 @@ func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store
 	if open == nil {
 		return nil, fmt.Errorf("%w URL: must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
 	}
-	store, err := open(ctx, url, ttl)
-	if rejected, ok := errors.AsType[*driver.SessionTTLError](err); ok && ttl == 0 {
-		return open(ctx, url, rejected.Nearest)
-	}
-	return store, err
+	return open(ctx, url, ttl)
 }
 
 // libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".

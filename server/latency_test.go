@@ -240,6 +240,16 @@ func TestSingleAttemptOutlastsBriefOutage(t *testing.T) {
 	})
 }
 
+func TestSingleAttemptBoundsClaimOfGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, lagging(forever), nil)
+		start := time.Now()
+		d.post(503, "/v1/acquire", `{"name":"a","ttl_ms":600000}`)
+		equal(t, "time until the failure", time.Since(start), 3*time.Second)
+		equal(t, "time until free", d.timeUntilFree("a"), 0)
+	})
+}
+
 func TestRefusalIsNotReportedAsOutage(t *testing.T) {
 	forEachKind(t, func(t *testing.T, wrap func(driver.Store) driver.Store) {
 		for _, test := range []struct {

@@ -218,7 +218,7 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 	}
 	a.svc.RecordHealth(callCtx, err)
 	if err == nil {
-		h, err = a.claim(ctx, h)
+		h, err = a.claim(ctx, callCtx, h)
 	}
 	if err == nil {
 		return h, nil
@@ -236,11 +236,15 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 }
 
 // claim extends a grant to the lease's TTL, unless the caller has gone. It returns the hold even on failure.
-func (a *acquisition) claim(ctx context.Context, grant *driver.Hold) (*driver.Hold, error) {
+func (a *acquisition) claim(ctx, callCtx context.Context, grant *driver.Hold) (*driver.Hold, error) {
 	if ctx.Err() != nil {
 		return grant, ctx.Err()
 	}
-	h, err := claim.Grant(ctx, a.svc.Store, grant, a.ttl)
+	// Even a grant that arrives at the end of the wait gets a full request timeout.
+	deadline, _ := callCtx.Deadline()
+	claimCtx, cancel := driver.WithTimeout(ctx, max(time.Until(deadline), driver.RequestTimeout))
+	defer cancel()
+	h, err := claim.Grant(claimCtx, a.svc.Store, grant, a.ttl)
 	return h, cmp.Or(err, ctx.Err())
 }
 

@@ -93,7 +93,6 @@ func (c *conn) check(args []string) any {
 	if err != nil {
 		return err
 	}
-	defer c.watchSlowRenewal()()
 	if err := l.lease.Renew(c.ctx); err != nil {
 		return err
 	}

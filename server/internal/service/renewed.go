@@ -37,7 +37,5 @@ func (s *Service) renewHolder(ctx context.Context, name string) error {
 	if !ok {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
 	return holder.Renew(ctx)
 }

@@ -41,13 +41,24 @@ func serveRoundRobin(t *testing.T, store driver.Store) string {
 	return "holdfast://" + listen(t, http.StripPrefix("/locks", balancer)) + "/locks"
 }
 
+// addNetworkCases enables the slow cases of the conformance suite, but only in the integration tests.
+var addNetworkCases = func(*testing.T, *drivertest.Server, driver.Store) {}
+
 func TestConformanceRoundRobin(t *testing.T) {
-	drivertest.Run(t, drivertest.Server{URL: serveRoundRobin(t, memlock.New()), TTL: 3 * time.Second})
+	store := memlock.New()
+	s := drivertest.Server{URL: serveRoundRobin(t, store), TTL: 3 * time.Second}
+	addNetworkCases(t, &s, store)
+	drivertest.Run(t, s)
 }
 
 func TestConformanceSessionBound(t *testing.T) {
-	d := newDaemon(t, sessionStore{Store: memlock.New()}, &Options{MaxLocks: 20_000})
-	drivertest.Run(t, drivertest.Server{URL: "holdfast://" + listen(t, d.Handler())})
+	store := sessionStore{Store: memlock.New()}
+	d := newDaemon(t, store, &Options{MaxLocks: 20_000})
+	s := drivertest.Server{URL: "holdfast://" + listen(t, d.Handler())}
+	if os.Getenv("HOLDFAST_TEST_LONG") != "" {
+		addNetworkCases(t, &s, store)
+	}
+	drivertest.Run(t, s)
 }
 
 // smallResults lowers the size limit, which keeps the suite's largest requests quick under the race detector.

@@ -140,6 +140,22 @@ func TestEventStream(t *testing.T) {
 	})
 }
 
+func TestReservedLocksAreHidden(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		stream, disconnect := d.start("/v1/events", "")
+		d.post(200, "/v1/acquire", `{"name":%q}`, driver.ReservedName("job", "guard"))
+		time.Sleep(5 * time.Second)
+		disconnect()
+		holders, _ := d.Contenders()
+		equal(t, "holders", holders, 0)
+		d.dialRESP().expect("LOCKS", "")
+		for _, text := range []string{(<-stream).text, d.get(200, "/v1/locks").text} {
+			equal(t, "mentions the lock", strings.Contains(text, "job"), false)
+		}
+	})
+}
+
 func TestOpenAPI(t *testing.T) {
 	var served bytes.Buffer
 	must(t, json.Indent(&served, []byte(newDaemon(t, newStore(), nil).get(200, "/openapi.json").text+"\n"), "", "  "))

@@ -111,6 +111,52 @@ type sharedStore struct{ driver.Store }
 
 func (sharedStore) Close() error { return nil }
 
+// A crowd is a number of clients that each want the lock "hot" once.
+type crowd struct {
+	t              *testing.T
+	store          driver.Store
+	size           int
+	wg             sync.WaitGroup
+	served, inside atomic.Int32
+}
+
+func newCrowd(t *testing.T, store driver.Store) *crowd {
+	c := &crowd{t: t, store: sharedStore{store}}
+	t.Cleanup(c.wg.Wait)
+	return c
+}
+
+func (c *crowd) growTo(n int) {
+	for ; c.size < n; c.size++ {
+		c.wg.Go(c.wait)
+	}
+}
+
+func (c *crowd) wait() {
+	locks, _ := holdfast.New(c.store, nil)
+	defer locks.Close()
+	err := locks.Do(c.t.Context(), "hot", func(context.Context) error {
+		if c.inside.Add(1) > 1 {
+			c.t.Error("two holders")
+		}
+		time.Sleep(time.Millisecond)
+		c.inside.Add(-1)
+		return nil
+	}, holdfast.Wait(3*time.Minute))
+	if err == nil {
+		c.served.Add(1)
+	}
+}
+
+func (c *crowd) awaitServed() {
+	start := time.Now()
+	c.wg.Wait()
+	c.t.Logf("served %d waiters in %v", c.served.Load(), time.Since(start))
+	if int(c.served.Load()) != c.size {
+		c.t.Error("not every waiter was served")
+	}
+}
+
 func TestLongThousandWaitersThroughDaemon(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, p *process) {
 		locks := p.open()
@@ -119,34 +165,12 @@ func TestLongThousandWaitersThroughDaemon(t *testing.T) {
 		other, err := locks.Acquire(t.Context(), "other", holdfast.TTL(10*time.Second))
 		must(t, err)
 
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-		defer cancel()
-		var served, inside atomic.Int32
-		wait := func() {
-			waiter, _ := holdfast.New(sharedStore{locks.Store()}, nil)
-			defer waiter.Close()
-			err := waiter.Do(ctx, "hot", func(context.Context) error {
-				if inside.Add(1) > 1 {
-					t.Error("two holders")
-				}
-				time.Sleep(time.Millisecond)
-				inside.Add(-1)
-				return nil
-			})
-			if err == nil {
-				served.Add(1)
-			}
-		}
-		waiters := 0
+		c := newCrowd(t, locks.Store())
 		idleCost := func(n int) float64 {
-			for ; waiters < n; waiters++ {
-				wg.Go(wait)
-			}
+			c.growTo(n)
 			must(t, testserver.WaitFor("the waiters to join", func() bool {
 				time.Sleep(time.Second)
-				info, _ := locks.Inspect(ctx, "hot")
+				info, _ := locks.Inspect(t.Context(), "hot")
 				return len(info.Waiters) == n
 			}))
 			const window = 20 * time.Second // two of each waiter's requests
@@ -162,14 +186,32 @@ func TestLongThousandWaitersThroughDaemon(t *testing.T) {
 			t.Errorf("a waiter costs %.1f times as much among 1,000 as among 100", long/short)
 		}
 
-		start := time.Now()
 		must(t, holder.Release())
-		wg.Wait()
-		t.Logf("served %d waiters in %v", served.Load(), time.Since(start))
-		if served.Load() != 1000 {
-			t.Error("not every waiter was served")
-		}
+		c.awaitServed()
 		must(t, other.Release())
+	})
+}
+
+// The lock is released while the waiters are still arriving.
+func TestLongThousandWaitersArriveTogether(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, p *process) {
+		locks := p.open()
+		holder, err := locks.Acquire(t.Context(), "hot")
+		must(t, err)
+		other, err := locks.Acquire(t.Context(), "other", holdfast.TTL(10*time.Second))
+		must(t, err)
+		before := procField(t, os.Getpid(), "io", 1)
+		c := newCrowd(t, locks.Store())
+		c.growTo(1000)
+		time.Sleep(2 * time.Second)
+		must(t, holder.Release())
+		c.awaitServed()
+		must(t, other.Release())
+		perWaiter := (procField(t, os.Getpid(), "io", 1) - before) / 1000
+		t.Logf("each waiter received %d bytes", perWaiter)
+		if perWaiter > 5000 {
+			t.Error("that is more than a few responses")
+		}
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -136,13 +137,19 @@ func newRueidis(ctx context.Context, options *rueidis.ClientOption) (rueidis.Cli
 	}
 }
 
-// Do hides the context's deadline from rueidis, which would apply it to any dial and handshake that the call needs.
-// One impatient caller could then abort the connection that the others are waiting for.
+// Do gives the call at least [driver.ConnectTimeout], because rueidis applies its context to any dial and handshake that
+// it needs. One impatient caller could otherwise abort the connection that the others are waiting for.
 func (c rueidisClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
 	if err := ctx.Err(); err != nil {
 		return failAll(commands, driver.Classify(err))
 	}
-	return c.send(context.WithoutCancel(ctx), numKeys, commands...)
+	timeout := driver.ConnectTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = max(timeout, time.Until(deadline))
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	return c.send(ctx, numKeys, commands...)
 }
 
 func (c rueidisClient) send(ctx context.Context, numKeys int, commands ...[]string) []any {

@@ -43,6 +43,7 @@ func dialLink(ctx context.Context, r *redialer, addrs []string, timeout time.Dur
 	l.ctx, l.cancel = context.WithCancel(r.ctx)
 	options := r.cfg.clientOptions(addrs, r.cfg.login)
 	options.SelectDB = r.cfg.db
+	options.ClusterOption.MaxMovedRedirections = 8 // nodes that disagree must not keep an abandoned request alive
 	options.Dialer.Timeout = timeout
 	options.ConnWriteTimeout = max(r.cfg.socketTimeout, driver.ConnectTimeout) // the redialer reacts sooner
 	options.DialCtxFn = func(_ context.Context, addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {

@@ -3,9 +3,15 @@
 package redislock_test
 
 import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
@@ -20,3 +26,55 @@ func TestLongLocksSurviveSlowReconnect(t *testing.T) {
 func TestLongLateConfirmationsKeepLocks(t *testing.T) {
 	wantLocksSurvive(t, driver.DefaultTTL, func(relay *testserver.Relay) { relay.SetLatency(1650 * time.Millisecond) })
 }
+
+// The conformance suite's crowd shares one store. Here each group of ten waiters has its own connections.
+func TestLongRedlockServesThousandWaiters(t *testing.T) {
+	const waiters = 1000
+	_, url := startRedlock(t, 3)
+	newClient := func(s driver.Store) *holdfast.Client {
+		locks, err := holdfast.New(unclosable{s}, nil)
+		must(t, err)
+		t.Cleanup(func() { locks.Close() })
+		return locks
+	}
+	holder, err := newClient(mustOpen(t, url)).Acquire(t.Context(), "job")
+	must(t, err)
+	first := mustOpen(t, "redis://"+strings.Split(strings.TrimPrefix(url, "redlock://"), ",")[0])
+
+	var served, inside atomic.Int32
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	for range waiters / 10 {
+		s := mustOpen(t, url)
+		for range 10 {
+			locks := newClient(s)
+			wg.Go(func() {
+				err := locks.Do(ctx, "job", func(context.Context) error {
+					defer inside.Add(-1)
+					if inside.Add(1) > 1 {
+						return errors.New("two holders")
+					}
+					return nil
+				})
+				wantError(t, "Do", err, nil)
+				served.Add(1)
+			})
+		}
+	}
+	must(t, testserver.WaitFor("the queue", func() bool {
+		time.Sleep(200 * time.Millisecond)
+		return len(inspect(t, first).Waiters) == waiters
+	}))
+	must(t, holder.Release())
+	for start := time.Now(); served.Load() < waiters; {
+		before := served.Load()
+		must(t, testserver.WaitFor("progress", func() bool { return served.Load() >= min(before+100, waiters) }))
+		t.Logf("%d served after %v", served.Load(), time.Since(start))
+	}
+}
+
+type unclosable struct{ driver.Store }
+
+func (unclosable) Close() error { return nil }

@@ -15,9 +15,22 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 )
 
-// relayedTopologies start the deployments whose addresses the client discovers, so that the conformance suite cannot
-// reroute them. Their servers announce the addresses of relays instead.
+// relayedTopologies start the deployments that the conformance suite reroutes only in a long run or not at all. Where
+// the client discovers the addresses, the servers announce those of the relays.
 var relayedTopologies = map[string]func(*testing.T) (url string, relays []*testserver.Relay){
+	"go-redis": func(t *testing.T) (string, []*testserver.Relay) {
+		relay := storetest.NewRelay(t, startServer(t).Addr())
+		return goRedis + "redis://" + relay.Addr(), []*testserver.Relay{relay}
+	},
+	"Redlock": func(t *testing.T) (url string, relays []*testserver.Relay) {
+		var addrs []string
+		for range 3 {
+			relay := storetest.NewRelay(t, startServer(t).Addr())
+			relays = append(relays, relay)
+			addrs = append(addrs, relay.Addr())
+		}
+		return "redlock://" + strings.Join(addrs, ","), relays
+	},
 	"Sentinel": func(t *testing.T) (string, []*testserver.Relay) {
 		primary := startServer(t)
 		relay := storetest.NewRelay(t, primary.Addr())

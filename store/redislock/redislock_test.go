@@ -45,6 +45,14 @@ func newLogin(t *testing.T, url string, servers ...*redistest.Server) func() dri
 	}
 }
 
+// rerouteIfLong enables the cases with a relay only in a long run, because they add half a minute to each suite.
+func rerouteIfLong(url string, addrs ...string) func(func(string) string) string {
+	if os.Getenv("HOLDFAST_TEST_LONG") == "" {
+		return nil
+	}
+	return drivertest.ReplaceAddrs(url, addrs...)
+}
+
 func TestConformance(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	s := startServer(t, slices.Concat(documentedUser,
@@ -78,5 +86,5 @@ func TestConformanceSentinel(t *testing.T) {
 func TestConformanceGoRedis(t *testing.T) {
 	s := startServer(t)
 	url := goRedis + s.URL()
-	drivertest.Run(t, drivertest.Server{URL: url, Reroute: drivertest.ReplaceAddrs(url, s.Addr())})
+	drivertest.Run(t, drivertest.Server{URL: url, Reroute: rerouteIfLong(url, s.Addr()), Crowds: true})
 }

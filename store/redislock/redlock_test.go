@@ -29,7 +29,7 @@ func TestConformanceRedlock(t *testing.T) {
 	drivertest.Run(t, drivertest.Server{
 		URL:      url,
 		Pause:    servers[1].Pause,
-		Reroute:  drivertest.ReplaceAddrs(url, servers[1].Addr(), servers[2].Addr()),
+		Reroute:  rerouteIfLong(url, servers[1].Addr(), servers[2].Addr()),
 		NewLogin: newLogin(t, url, servers[1:]...),
 		Crowds:   true,
 	})

@@ -73,6 +73,19 @@ func TestKeysExpireWithLastContender(t *testing.T) {
 	must(t, testserver.WaitFor("the keys to expire", func() bool { return mustDo(t, server, "KEYS", "*:job") == "" }))
 }
 
+// A lock with a queue takes another path through the script than the one that the conformance suite reaches.
+func TestFailedAttemptLeavesNoQueueEntry(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, startServer(t).URL())
+	mustAcquire(t, s, "a")
+	enqueue(t, s, "b")
+	_, err := s.Acquire(t.Context(), request("c"))
+	wantError(t, "Acquire", err, driver.ErrHeld)
+	if waiters := inspect(t, s).Waiters; len(waiters) != 1 {
+		t.Errorf("the waiters are %+v, want only the first", waiters)
+	}
+}
+
 // A notification for an earlier queue entry of the same owner must not count as a grant.
 func TestStaleNotification(t *testing.T) {
 	t.Parallel()

@@ -96,9 +96,9 @@ func (o *lockOptions) validate(cmd *cobra.Command, storeURL string) error {
 // requestLimit returns the lock mode in the encoding of [driver.Request.Limit].
 func (o *lockOptions) requestLimit() int {
 	if o.shared {
-		return -1
+		return driver.SharedLimit
 	}
-	return max(o.limit, 1)
+	return max(o.limit, driver.ExclusiveLimit)
 }
 
 func (o *lockOptions) modeOption() holdfast.AcquireOption {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -57,7 +58,7 @@ func (c *client) heldByEnclosingRun(name string) (bool, error) {
 		if !slices.ContainsFunc(owners, func(owner string) bool { return wire.SameOwner(holder.Owner, owner) }) {
 			continue
 		}
-		if holder.Limit != 1 && holder.Limit != c.opts.requestLimit() {
+		if holder.Limit != driver.ExclusiveLimit && holder.Limit != c.opts.requestLimit() {
 			return false, deadlockError(name, "in a different mode ("+modeName(holder.Limit)+")")
 		}
 		if c.opts.atLeast > 0 || c.opts.atMost > 0 || c.opts.waitDescendants {

@@ -52,7 +52,7 @@ func newLockJSON(lock *holdfast.LockInfo) *lockJSON {
 	}
 	if len(out.Holders) > 0 {
 		out.Mode = out.Holders[0].Mode
-		if limit := out.Holders[0].Limit; limit > 1 {
+		if limit := out.Holders[0].Limit; limit > driver.ExclusiveLimit {
 			out.Limit = limit
 		}
 	}
@@ -61,9 +61,9 @@ func newLockJSON(lock *holdfast.LockInfo) *lockJSON {
 
 func modeName(limit int) string {
 	switch {
-	case limit < 0:
+	case limit == driver.SharedLimit:
 		return "shared"
-	case limit > 1:
+	case limit > driver.ExclusiveLimit:
 		return "semaphore"
 	}
 	return "exclusive"
@@ -75,7 +75,7 @@ func describeMode(lock *holdfast.LockInfo) string {
 		return "-"
 	}
 	limit := lock.Holders[0].Limit
-	if limit > 1 {
+	if limit > driver.ExclusiveLimit {
 		return fmt.Sprintf("%d/%d", len(lock.Holders), limit)
 	}
 	return modeName(limit)
@@ -106,7 +106,7 @@ func describeLock(lock *holdfast.LockInfo) string {
 	if len(lock.Holders) == 0 {
 		return name + " is free"
 	}
-	if lock.Holders[0].Limit != 1 {
+	if lock.Holders[0].Limit != driver.ExclusiveLimit {
 		name += " (" + describeMode(lock) + ")"
 	}
 	text := name + " is held by " + describeHolder(&lock.Holders[0])

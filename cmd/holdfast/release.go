@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/holdfast-go/holdfast"
 )
 
 type releaseOptions struct {
@@ -31,9 +29,9 @@ given time. HANDLE defaults to $HOLDFAST_HANDLE.`,
 				return err
 			}
 			defer c.disconnect()
-			if info := c.Info(); info.Detach && o.after > info.MaxTTL {
-				return fmt.Errorf("%w --after %s: this store allows at most %s",
-					holdfast.ErrInvalid, formatDuration(o.after), formatDuration(info.MaxTTL))
+			info := c.Info()
+			if err := info.CheckDelay(o.after); err != nil {
+				return fmt.Errorf("--after: %w", err)
 			}
 			return releaseHandle(c, handle, o.after)
 		},

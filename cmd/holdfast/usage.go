@@ -62,10 +62,11 @@ func (a *app) validate(cmd *cobra.Command, problems ...error) error {
 	a.parsed = true
 	flags := cmd.Flags()
 	flags.Visit(func(flag *pflag.Flag) {
-		switch d, err := flags.GetDuration(flag.Name); {
+		d, err := flags.GetDuration(flag.Name)
+		switch {
 		case err != nil: // not a duration
 		case flag.Name == "ttl":
-			problems = append(problems, new(driver.Info).CheckTTL(d))
+			problems = append(problems, driver.CheckTTL(d))
 		case d < 0:
 			problems = append(problems, fmt.Errorf("invalid --%s %v: must not be negative", flag.Name, d))
 		}
@@ -109,10 +110,7 @@ func checkStoreURL(url string) error {
 func (a *app) checkNames(names ...string) error {
 	var errs []error
 	for _, name := range names {
-		r := driver.Request{
-			Name: a.prefix + name, Owner: strings.Repeat("0", driver.OwnerLen), Limit: driver.ExclusiveLimit,
-		}
-		errs = append(errs, r.Validate())
+		errs = append(errs, driver.CheckName(a.prefix+name))
 	}
 	return errors.Join(errs...)
 }

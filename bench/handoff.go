@@ -27,8 +27,28 @@ func handoffWindow(d time.Duration, clients int) time.Duration {
 	return d
 }
 
-// measureHandoff makes independent clients compete for one lock over a simulated network.
+// latencyRoundTrip is the distance to the store in the latency section, about that of a neighboring region.
+const latencyRoundTrip = 20 * time.Millisecond
+
+// latencyWindow returns the length of a sample in the latency section.
+func latencyWindow(d time.Duration, clients int) time.Duration {
+	return handoffWindow(d, clients) * 3 / 2
+}
+
 func measureHandoff(j *job, st *store, lib *library) (sample, error) {
+	return compete(j, st, lib, j.RTT, handoffWindow(j.Duration, j.Clients))
+}
+
+func measureLatency(j *job, st *store, lib *library) (s sample, err error) {
+	j.RoundTripMillis, err = measureRoundTrip(latencyRoundTrip, 11)
+	if err != nil {
+		return nil, err
+	}
+	return compete(j, st, lib, latencyRoundTrip, latencyWindow(j.Duration, j.Clients))
+}
+
+// compete makes independent clients start together and compete for one lock over a simulated network.
+func compete(j *job, st *store, lib *library, roundTrip, window time.Duration) (sample, error) {
 	net, err := newNetwork(j.Addrs)
 	if err != nil {
 		return nil, err
@@ -42,15 +62,13 @@ func measureHandoff(j *job, st *store, lib *library) (sample, error) {
 			return nil, err
 		}
 	}
-	net.setRoundTrip(j.RTT)
+	net.setRoundTrip(roundTrip)
 
 	c := &contest{name: rand.Text(), warmUpGrants: j.Clients + 32, warm: make(chan struct{})}
 	failed := make(chan error, j.Clients)
 	for i, lock := range locks {
 		go func() { failed <- c.contend(i, lock) }()
-		testserver.Sleep(holdTime) // the subject is the steady state, not a burst of arrivals
 	}
-	window := handoffWindow(j.Duration, j.Clients)
 	select {
 	case <-c.warm:
 	case <-time.After(window):
@@ -106,7 +124,8 @@ func (c *contest) contend(client int, lock lockFunc) error {
 		}
 		c.mu.Lock()
 		a.granted = time.Now()
-		if c.warmUpGrants--; c.warmUpGrants == 0 {
+		c.warmUpGrants--
+		if c.warmUpGrants == 0 {
 			close(c.warm)
 		}
 		c.mu.Unlock()

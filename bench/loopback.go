@@ -40,20 +40,29 @@ func measureLoopback(j *job, _ *store, lib *library) (sample, error) {
 		}
 		go func() { failed <- r.loop(lock, &cycles) }()
 	}
-	window := loopbackWindow(j.Duration)
-	if _, err := observe(window/4, failed); err != nil { // warm up
-		return nil, err
-	}
-	cycles.Store(0)
-	u, err := observe(window, failed)
+	n, u, err := countCycles(&cycles, loopbackWindow(j.Duration), failed)
 	if err != nil {
 		return nil, err
 	}
-	n := float64(cycles.Load())
 	if n == 0 {
 		return sample{"cycles_per_s": 0}, nil
 	}
 	return sample{"cycles_per_s": n / u.elapsed().Seconds(), "client_cpu_us": 1000 * millis(u.process) / n}, nil
+}
+
+// countCycles returns the increase of a counter during the window, which follows a warm-up.
+func countCycles(cycles *atomic.Int64, window time.Duration, failed <-chan error) (float64, usage, error) {
+	if _, err := observe(window/4, failed); err != nil {
+		return 0, usage{}, err
+	}
+	var before, after int64
+	u, err := measureUsage(func() error {
+		before = cycles.Load()
+		err := sleep(window, failed)
+		after = cycles.Load()
+		return err
+	})
+	return float64(after - before), u, err
 }
 
 // behindMutex makes goroutines queue within the process, as a careful user of a library without a local queue would.
@@ -88,20 +97,25 @@ type resource struct {
 	inUse atomic.Bool
 }
 
-// loop acquires and releases the resource's lock until that fails.
+// use acquires and releases the resource's lock.
+func (r *resource) use(lock lockFunc) error {
+	unlock, err := lock(r.name)
+	if err != nil {
+		return err
+	}
+	if r.inUse.Swap(true) {
+		return errOverlap
+	}
+	r.inUse.Store(false)
+	return unlock()
+}
+
+// loop uses the resource until that fails.
 func (r *resource) loop(lock lockFunc, cycles *atomic.Int64) error {
 	for {
-		unlock, err := lock(r.name)
-		if err != nil {
+		if err := r.use(lock); err != nil {
 			return err
-		}
-		if r.inUse.Swap(true) {
-			return errOverlap
 		}
 		cycles.Add(1)
-		r.inUse.Store(false)
-		if err := unlock(); err != nil {
-			return err
-		}
 	}
 }

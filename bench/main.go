@@ -11,7 +11,10 @@
 //
 //	go run ./bench -section handoff -store etcd,zookeeper -clients 16
 //	go run ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp/profiles
+//	go run ./bench -out docs -section crowd,commit
 //	go run ./bench -out docs -render
+//
+// With -out, a filtered run replaces only its own cells in the saved results.
 //
 // The client-go peer is slow to compile, so it requires -tags=clientgo, which "make bench" sets.
 //
@@ -77,14 +80,15 @@ func main() {
 
 func parseFlags() *options {
 	var o options
-	flag.Func("section", "comma-separated `sections`: handoff, loopback, held, election", o.sections.set)
+	flag.Func("section", "comma-separated `sections`: handoff, latency, crowd, commit, service, loopback, held, election",
+		o.sections.set)
 	flag.Func("store", "comma-separated `stores`, such as redis or postgres", o.stores.set)
 	flag.Func("library", "comma-separated `libraries`, such as holdfast or redsync", o.libraries.set)
-	flag.Func("clients", "comma-separated `numbers`: 2, 16, 128 for handoff; 1, 16, 64 for loopback", o.clients.set)
+	flag.Func("clients", "comma-separated `numbers` of clients, waiters or goroutines, such as 16 or 1000", o.clients.set)
 	flag.DurationVar(&o.RTT, "rtt", 2*time.Millisecond, "round-trip time that the relay adds in the handoff section")
 	flag.DurationVar(&o.Duration, "duration", 2*time.Second,
-		"length of a handoff sample; doubled for 128 clients and divided by 10 for loopback")
-	flag.IntVar(&o.Repeats, "repeats", 5, "samples per loopback cell")
+		"length of a handoff sample with 16 clients; latency, commit, service and loopback scale with it")
+	flag.IntVar(&o.Repeats, "repeats", 5, "samples per service or loopback cell")
 	flag.IntVar(&o.Locks, "locks", 100_000, "number of locks in the held section")
 	flag.StringVar(&o.DataDir, "data", "/var/tmp", "`directory` for durable server data; /dev/shm excludes the disk")
 	flag.StringVar(&o.profileDir, "cpuprofile", "", "write each cell's CPU profile to this `directory`")

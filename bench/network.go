@@ -46,6 +46,15 @@ func (n *network) setRoundTrip(rtt time.Duration) {
 	}
 }
 
+// bytes returns the amount of data relayed so far, in both directions.
+func (n *network) bytes() int64 {
+	var total int64
+	for _, relay := range n.relays {
+		total += relay.Bytes()
+	}
+	return total
+}
+
 func (n *network) newStream() io.Writer {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -79,7 +88,7 @@ func (s *stream) Write(p []byte) (int, error) {
 }
 
 // measureRoundTrip returns the median time in milliseconds to echo one byte over an idle network.
-func measureRoundTrip(nominal time.Duration) (float64, error) {
+func measureRoundTrip(nominal time.Duration, samples int) (float64, error) {
 	echo, err := net.Listen("tcp", testserver.Addr(0))
 	if err != nil {
 		return 0, err
@@ -99,7 +108,7 @@ func measureRoundTrip(nominal time.Duration) (float64, error) {
 		return 0, err
 	}
 	buf := make([]byte, 1)
-	return medianMillis(201, func() error {
+	return medianMillis(samples, func() error {
 		if _, err := conn.Write(buf); err != nil {
 			return err
 		}

@@ -27,6 +27,7 @@ func render(dir string) error {
 		"count":   formatCount,
 		"join":    strings.Join,
 		"handoff": handoffWindow, "loopback": loopbackWindow,
+		"latency": latencyWindow, "commit": commitWindow, "service": serviceWindow,
 	}).Parse(pageTemplate)
 	if err != nil {
 		return err

@@ -22,6 +22,7 @@ func TestRenderIncompleteResults(t *testing.T) {
 			Samples: []sample{{"cycles_per_s": 500}, {"cycles_per_s": 90}, {"cycles_per_s": 100}},
 		},
 	}}
+	r.noteUpdate("crowd", machine{Date: "2030-01-02"})
 	dir := t.TempDir()
 	if err := r.save(dir); err != nil {
 		t.Fatal(err)
@@ -30,7 +31,9 @@ func TestRenderIncompleteResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(filepath.Join(dir, "reference", "benchmarks.md"))
-	for _, want := range []string{"**Holdfast** | failed |", "| redsync | 1.3 | – | 1,050 | > 2,000 | 1 |", "100 ±10%"} {
+	for _, want := range []string{
+		"**Holdfast** | failed |", "| redsync | 1.3 | – | 1,050 | > 2,000 | 1 |", "100 ±10%", "`crowd` on 2030-01-02",
+	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the page does not contain %q", want)
 		}

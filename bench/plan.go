@@ -16,17 +16,32 @@ type section struct {
 	stores   []*store
 	clients  []int
 	durable  bool                // servers flush every write to disk
-	isolated bool                // each cell gets a new server, which has no locks left to expire
+	isolated bool                // each cell gets a new server, which has no locks or waiters left to expire
 	repeated bool                // the libraries take turns for several samples
 	parallel bool                // the cells are mostly idle and can run at the same time
 	accepts  func(*library) bool // nil accepts every library
 	measure  func(*job, *store, *library) (sample, error)
 }
 
+var queueingStores = []*store{&redis, &redlock, &daemon, &etcd, &zookeeper, &postgres, &mysql, &mariadb}
+
 var sections = []*section{
 	{
 		name: "handoff", measure: measureHandoff, clients: []int{2, 16, 128}, durable: true,
 		stores: []*store{&redis, &redlock, &daemon, &etcd, &zookeeper, &hazelcast, &postgres, &mysql, &mariadb},
+	},
+	{
+		name: "latency", measure: measureLatency, clients: []int{16, 128},
+		stores: queueingStores, accepts: supportsCrowds, // the same rows as in the crowd section
+	},
+	{
+		name: "crowd", measure: measureCrowd, clients: []int{smallCrowd, largeCrowd}, isolated: true,
+		stores: queueingStores, accepts: supportsCrowds,
+	},
+	{name: "commit", measure: measureCommits, clients: []int{24}, stores: []*store{&replicatedPostgres}},
+	{
+		name: "service", measure: measureService, clients: []int{1, 64}, repeated: true,
+		stores: []*store{&redisService, &embeddedService, &etcdService},
 	},
 	{
 		name: "loopback", measure: measureLoopback, clients: []int{1, 64, oneLockGoroutines}, repeated: true,

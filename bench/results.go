@@ -22,6 +22,17 @@ type results struct {
 	Settings settings
 	Modules  []string // the peers' paths and versions
 	Cells    []*cell
+
+	// Updates describes the latest filtered run of each section that has had one since the run that Machine describes.
+	Updates map[string]machine `json:",omitempty"`
+}
+
+// MachineOf describes the latest run of a section.
+func (r *results) MachineOf(section string) machine {
+	if m, ok := r.Updates[section]; ok {
+		return m
+	}
+	return r.Machine
 }
 
 func loadResults(dir string) (*results, error) {
@@ -56,6 +67,17 @@ func (r *results) put(c *cell) {
 	} else {
 		r.Cells = append(r.Cells, c)
 	}
+}
+
+// noteUpdate records that a filtered run on m has replaced cells of the section.
+func (r *results) noteUpdate(section string, m machine) {
+	if m == r.Machine {
+		return
+	}
+	if r.Updates == nil {
+		r.Updates = map[string]machine{}
+	}
+	r.Updates[section] = m
 }
 
 // A sample maps metric names to values. A name ends in its unit, unless the metric is a count.

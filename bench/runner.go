@@ -17,28 +17,40 @@ import (
 // A runner starts servers and workers, and collects their results.
 type runner struct {
 	opts    *options
+	machine machine
 	results *results
 }
 
+// newRunner starts from the saved results if the run is filtered, and otherwise from none.
 func newRunner(o *options) (*runner, error) {
-	if filtered := len(slices.Concat(o.sections, o.stores, o.libraries, o.clients)) > 0; filtered && o.outDir != "" {
-		saved, err := loadResults(o.outDir)
-		if err == nil && saved.Settings != o.settings {
-			err = fmt.Errorf("the saved results used %+v: use the same settings or another -out", saved.Settings)
-		}
-		if !errors.Is(err, fs.ErrNotExist) {
-			return &runner{o, saved}, err
-		}
-	}
 	m, err := describeMachine(o.settings)
-	return &runner{o, &results{Machine: m, Settings: o.settings, Modules: peerModules()}}, err
+	if err != nil {
+		return nil, err
+	}
+	r := &runner{opts: o, machine: m, results: &results{Machine: m, Settings: o.settings, Modules: peerModules()}}
+	filtered := len(slices.Concat(o.sections, o.stores, o.libraries, o.clients)) > 0
+	if !filtered || o.outDir == "" {
+		return r, nil
+	}
+	saved, err := loadResults(o.outDir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return r, nil
+	case err != nil:
+		return nil, err
+	case saved.Settings != o.settings:
+		return nil, fmt.Errorf("the saved results used %+v: use the same settings or another -out", saved.Settings)
+	}
+	r.results = saved
+	return r, nil
 }
 
 // run measures the groups and saves the results after each. It continues after a failure and returns all errors.
 func (r *runner) run(ctx context.Context, groups []group) error {
-	fmt.Printf("%+v\n", r.results.Machine)
+	fmt.Printf("%+v\n", r.machine)
 	start := time.Now()
 	var errs []error
+	measured := &results{} // without the saved cells, because targets compare figures from one run
 	for _, g := range groups {
 		fmt.Printf("\n%s on %s (%v elapsed)\n", g.section.name, g.store.name, time.Since(start).Round(time.Second))
 		cells := r.measure(ctx, g)
@@ -46,17 +58,21 @@ func (r *runner) run(ctx context.Context, groups []group) error {
 			return context.Cause(ctx)
 		}
 		for _, c := range cells {
-			fmt.Printf("  %-18s %3d  %s\n", c.Library, c.Clients, c.summary())
+			fmt.Printf("  %-18s %4d  %s\n", c.Library, c.Clients, c.summary())
 			r.results.put(c)
+			measured.put(c)
 			if c.Error != "" {
 				errs = append(errs, fmt.Errorf("%v: %s", c.cellID, c.Error))
 			}
 		}
+		r.results.noteUpdate(g.section.name, r.machine)
 		printTargets(cells)
 		if r.opts.outDir != "" {
 			errs = append(errs, r.results.save(r.opts.outDir))
 		}
 	}
+	fmt.Printf("\nfinished in %v\n", time.Since(start).Round(time.Second))
+	printScaleTargets(measured)
 	return errors.Join(errs...)
 }
 
@@ -79,7 +95,7 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 		return cells
 	}
 	for _, id := range g.cells {
-		if g.store.jvm && id.Clients == g.cells[len(g.cells)/2].Clients {
+		if g.store.jvm && !g.section.isolated && id.Clients == g.cells[(len(g.cells)-1)/2].Clients {
 			r.sample(ctx, srv, &cell{cellID: id}) // a discarded warm-up for each library
 		}
 	}
@@ -105,7 +121,7 @@ func (r *runner) sample(ctx context.Context, srv *server, c *cell) {
 	}
 	j := &job{
 		cellID: c.cellID, settings: r.opts.settings, Addrs: srv.addrs,
-		RoundTripMillis: r.results.Machine.RoundTripMillis, ProfileDir: r.opts.profileDir,
+		RoundTripMillis: r.machine.RoundTripMillis, ProfileDir: r.opts.profileDir,
 	}
 	c.Server = srv.version
 	c.add(j.spawn(ctx))

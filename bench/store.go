@@ -66,7 +66,13 @@ type library struct {
 
 	// open returns an independent client. Libraries that poll are tuned for the number of contenders.
 	open func(addrs []string, contenders int) (lockFunc, error)
+
+	// openCrowd, if not nil, returns n contenders that share their connections but have a queue entry each, as n
+	// processes would. A connection each would exceed the limits of most servers.
+	openCrowd func(addrs []string, n int) ([]lockFunc, error)
 }
+
+func supportsCrowds(l *library) bool { return l.openCrowd != nil }
 
 type (
 	// A lockFunc blocks until it has acquired the named lock. A peer's may be called concurrently only for
@@ -86,12 +92,33 @@ func (lock lockFunc) cycle(name string) error {
 
 // holdfastOn returns Holdfast on the store at urlFormat, in which %s stands for the addresses.
 func holdfastOn(urlFormat string) *library {
-	open := func(addrs []string, _ int) (lockFunc, error) {
-		ctx := context.Background()
-		client, err := anystore.Open(ctx, fmt.Sprintf(urlFormat, strings.Join(addrs, ",")), &holdfast.Options{TTL: ttl})
-		return holdfastLock(client), err
+	openCrowd := func(addrs []string, n int) ([]lockFunc, error) {
+		shared, err := anystore.OpenStore(context.Background(), fmt.Sprintf(urlFormat, strings.Join(addrs, ",")), ttl)
+		if err != nil {
+			return nil, err
+		}
+		locks := make([]lockFunc, n)
+		for i := range locks {
+			client, err := holdfast.New(shared, &holdfast.Options{TTL: ttl})
+			if err != nil {
+				return nil, err
+			}
+			locks[i] = holdfastLock(client)
+		}
+		return locks, nil
 	}
-	return &library{name: holdfastName, renewsLeases: true, open: open}
+	return &library{name: holdfastName, renewsLeases: true, open: crowdOfOne(openCrowd), openCrowd: openCrowd}
+}
+
+// crowdOfOne derives a library's open function from its openCrowd.
+func crowdOfOne(openCrowd func([]string, int) ([]lockFunc, error)) func([]string, int) (lockFunc, error) {
+	return func(addrs []string, _ int) (lockFunc, error) {
+		locks, err := openCrowd(addrs, 1)
+		if err != nil {
+			return nil, err
+		}
+		return locks[0], nil
+	}
 }
 
 func holdfastLock(client *holdfast.Client) lockFunc {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/go-zookeeper/zk"
@@ -19,14 +20,22 @@ import (
 	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 )
 
+const etcdMutexName = "concurrency.Mutex"
+
 var etcd = store{
 	name: "etcd", title: "etcd", start: startEtcd, protocol: grpcProtocol,
-	libraries: []*library{holdfastOn("etcd://%s"), {name: "concurrency.Mutex", open: openEtcdMutex, renewsLeases: true}},
+	libraries: []*library{
+		holdfastOn("etcd://%s"),
+		{name: etcdMutexName, open: crowdOfOne(openEtcdMutex), openCrowd: openEtcdMutex, renewsLeases: true},
+	},
 }
 
 var zookeeper = store{
 	name: "zookeeper", title: "ZooKeeper", start: startZooKeeper, jvm: true, protocol: zookeeperProtocol,
-	libraries: []*library{holdfastOn("zookeeper://%s"), {name: "go-zookeeper", open: openZooKeeperLock}},
+	libraries: []*library{
+		holdfastOn("zookeeper://%s"),
+		{name: "go-zookeeper", open: crowdOfOne(openZooKeeperLock), openCrowd: openZooKeeperLock},
+	},
 }
 
 var hazelcast = store{
@@ -80,24 +89,33 @@ func startHazelcast(srv *server) error {
 	return err
 }
 
-// openEtcdMutex uses one session, and therefore one keepalive, for all locks.
-func openEtcdMutex(addrs []string, _ int) (lockFunc, error) {
+// openEtcdMutex gives each contender one session, and therefore one keepalive, for all of its locks.
+func openEtcdMutex(addrs []string, n int) ([]lockFunc, error) {
 	ctx := context.Background()
 	client, err := clientv3.New(clientv3.Config{Endpoints: addrs, Logger: zap.NewNop()})
 	if err != nil {
 		return nil, err
 	}
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds())))
-	return func(name string) (unlockFunc, error) {
-		m := concurrency.NewMutex(session, name)
-		return func() error { return m.Unlock(ctx) }, m.Lock(ctx)
-	}, err
+	locks := make([]lockFunc, n)
+	for i := range locks {
+		session, err := concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds())))
+		if err != nil {
+			return nil, err
+		}
+		locks[i] = func(name string) (unlockFunc, error) {
+			m := concurrency.NewMutex(session, name)
+			return func() error { return m.Unlock(ctx) }, m.Lock(ctx)
+		}
+	}
+	return locks, nil
 }
 
-func openZooKeeperLock(addrs []string, _ int) (lockFunc, error) {
+// openZooKeeperLock returns the same function n times, because every call to it creates its own node.
+func openZooKeeperLock(addrs []string, n int) ([]lockFunc, error) {
 	conn, _, err := zk.Connect(addrs, ttl, zk.WithLogInfo(false))
-	return func(name string) (unlockFunc, error) {
-		lock := zk.NewLock(conn, "/"+name, zk.WorldACL(zk.PermAll))
-		return lock.Unlock, lock.Lock()
-	}, err
+	lock := func(name string) (unlockFunc, error) {
+		l := zk.NewLock(conn, "/"+name, zk.WorldACL(zk.PermAll))
+		return l.Unlock, l.Lock()
+	}
+	return slices.Repeat([]lockFunc{lock}, n), err
 }

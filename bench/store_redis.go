@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"os/exec"
-	"path/filepath"
 	"time"
 
 	bsm "github.com/bsm/redislock"
@@ -18,9 +16,7 @@ import (
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
-	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 var redis = store{
@@ -39,11 +35,6 @@ var redlock = store{
 	libraries: []*library{holdfastOn("redlock://%s"), {name: "redsync", open: openRedsync}},
 }
 
-var daemon = store{
-	name: "daemon", title: "Daemon on Redis", start: startDaemon, protocol: httpProtocol,
-	libraries: []*library{holdfastOn("holdfast://%s")},
-}
-
 func startRedis(srv *server) error {
 	var args []string
 	if srv.durable {
@@ -56,35 +47,6 @@ func startRedis(srv *server) error {
 	srv.add(s.Addr(), s.Close)
 	srv.setVersion("Redis", s.Info("redis_version"))
 	return nil
-}
-
-// startDaemon builds holdfastd and starts it in front of a Redis server.
-func startDaemon(srv *server) error {
-	tools, err := testserver.Tool(".")
-	if err != nil {
-		return err
-	}
-	program := filepath.Join(tools, "holdfastd")
-	if err := testserver.BuildDaemon(program); err != nil {
-		return err
-	}
-	if err := startRedis(srv); err != nil {
-		return err
-	}
-	storeURL := "redis://" + srv.addrs[0]
-	s, err := testserver.NewServer("holdfastd")
-	if err != nil {
-		return err
-	}
-	s.Command = func() *exec.Cmd { return exec.Command(program, "--store", storeURL, "--listen", s.Addr()) }
-	s.Ready = func() bool {
-		client, err := daemonlock.OpenStore(context.Background(), "holdfast://"+s.Addr())
-		return err == nil && client.Close() == nil
-	}
-	err = s.Start()
-	srv.addrs = nil // clients connect only to the daemon
-	srv.add(s.Addr(), s.Close)
-	return err
 }
 
 func openRueidislock(addrs []string, _ int) (lockFunc, error) {

@@ -7,6 +7,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"os/exec"
+	"path/filepath"
+	"syscall"
 	"time"
 
 	cirello "cirello.io/pglock"
@@ -14,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 )
@@ -32,6 +36,13 @@ var postgres = store{
 		builtinLock("pg_advisory_lock", dialPostgres,
 			"SELECT true FROM pg_advisory_lock(hashtextextended($1, 0))", "SELECT pg_advisory_unlock(hashtextextended($1, 0))"),
 	},
+}
+
+// standbyRoundTrip is the distance between replicatedPostgres and its synchronous standby.
+const standbyRoundTrip = 40 * time.Millisecond
+
+var replicatedPostgres = store{
+	name: postgres.name, title: postgres.title, start: startReplicatedPostgres, libraries: postgres.libraries,
 }
 
 var mysql = store{
@@ -56,6 +67,63 @@ func startPostgres(srv *server) error {
 	}
 	srv.add(s.Addr(), s.Close)
 	return querySQLVersion(srv, "PostgreSQL", dialPostgres)
+}
+
+// startReplicatedPostgres makes every commit wait for pg_receivewal, which acts as a distant synchronous standby.
+func startReplicatedPostgres(srv *server) error {
+	if err := startPostgres(srv); err != nil {
+		return err
+	}
+	binDir, err := pgtest.BinDir()
+	if err != nil {
+		return err
+	}
+	relay, err := testserver.NewRelay(srv.addrs[0])
+	if err != nil {
+		return err
+	}
+	srv.cleanups = append(srv.cleanups, relay.Close)
+	relay.SetLatency(standbyRoundTrip / 2)
+	db, err := dialPostgres(srv.addrs[0])
+	if err != nil {
+		return err
+	}
+	defer db.Close() //nolint:errcheck // the server is about to be measured, not this connection
+	for _, statement := range []string{"ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()"} {
+		if _, err := db.Exec(statement); err != nil {
+			return err
+		}
+	}
+
+	standby, err := testserver.NewServer("pg_receivewal")
+	if err != nil {
+		return err
+	}
+	srv.cleanups = append(srv.cleanups, standby.Close)
+	standby.Command = func() *exec.Cmd {
+		return exec.Command(filepath.Join(binDir, "pg_receivewal"), "--synchronous", "--directory", standby.Dir,
+			"--dbname", fmt.Sprintf(postgresURL, relay.Addr()))
+	}
+	standby.Ready = func() bool {
+		var state string
+		err := db.QueryRow("SELECT sync_state FROM pg_stat_replication").Scan(&state)
+		return err == nil && state == "sync"
+	}
+	return standby.Start()
+}
+
+// stallStandby stops replication from the server at addr, and with it every commit, until resume is called.
+func stallStandby(addr string) (resume func() error, err error) {
+	db, err := dialPostgres(addr)
+	if err != nil {
+		return nil, err
+	}
+	var sender int
+	err = db.QueryRow("SELECT pid FROM pg_stat_replication").Scan(&sender)
+	if err := errors.Join(err, db.Close()); err != nil {
+		return nil, err
+	}
+	return func() error { return syscall.Kill(sender, syscall.SIGCONT) }, syscall.Kill(sender, syscall.SIGSTOP)
 }
 
 func startMySQL(product string, start func(...string) (*mysqltest.Server, error)) func(*server) error {

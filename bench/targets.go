@@ -2,7 +2,10 @@
 
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
 // The project's performance goals. They appear in the command's output but not on the page.
 var (
@@ -19,6 +22,9 @@ var (
 		{"handoff", "mariadb", holdfastName, 16}:    3,
 		{"handoff", "mariadb", holdfastName, 128}:   4,
 	}
+
+	// maxDistantGaps are in round trips, with 16 clients in the latency section.
+	maxDistantGaps = map[string]float64{"redis": 1.03, "etcd": 1.15, "zookeeper": 1.15, "mariadb": 1.5, "postgres": 2.2}
 
 	// minRates are relative to each peer.
 	minRates = map[cellID]float64{
@@ -56,6 +62,45 @@ func printPeerTargets(c, peer *cell) {
 		printTarget(delay <= 2, "takeover after a crash %+.1f s later (at most 2)", delay)
 		load := c.median("requests_per_min") / peer.median("requests_per_min")
 		printTarget(load <= 1, "%.2f times the requests at rest (at most 1)", load)
+	}
+}
+
+// printScaleTargets compares Holdfast's cells with the goals for latency, crowds, slow commits and the daemon. It omits
+// a goal if a figure is missing.
+func printScaleTargets(r *results) {
+	for _, c := range r.Cells {
+		if c.Library != holdfastName {
+			continue
+		}
+		atMost := func(limit, value float64, what string) {
+			if !math.IsNaN(value) {
+				printTarget(value <= limit, "%v: %s is %.2f (at most %v)", c.cellID, what, value, limit)
+			}
+		}
+		atLeast := func(limit, value float64, what string) {
+			if !math.IsNaN(value) {
+				printTarget(value >= limit, "%v: %s is %.2f (at least %v)", c.cellID, what, value, limit)
+			}
+		}
+		ratio := func(metric, library string, clients int) float64 {
+			return c.median(metric) / r.get(cellID{c.Section, c.Store, library, clients}).median(metric)
+		}
+		switch {
+		case c.Section == "latency" && c.Clients == 16:
+			if limit, ok := maxDistantGaps[c.Store]; ok {
+				atMost(limit, c.median("gap_rtt"), "the gap in round trips")
+			}
+		case c.Section == "latency":
+			atMost(1.2, ratio("gap_rtt", holdfastName, 16), "the gap relative to 16 clients")
+		case c.Section == "crowd" && c.Clients == largeCrowd:
+			atMost(1.5, ratio("waiter_bytes_per_s", holdfastName, smallCrowd), "a waiter's traffic relative to a small crowd")
+			atMost(5, ratio("total_cpu_pct", etcdMutexName, largeCrowd), "the CPU time relative to "+etcdMutexName)
+			atMost(0, c.median("unserved"), "the number of waiters not served")
+		case c.Section == "commit":
+			atLeast(150, c.median("cycles_per_s"), "the number of grants per second")
+		case c.Section == "service":
+			atLeast(0.85, ratio("cycles_per_cpu_s", plainHTTPName, c.Clients), "the efficiency relative to "+plainHTTPName)
+		}
 	}
 }
 

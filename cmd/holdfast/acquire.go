@@ -47,17 +47,20 @@ func (a *app) acquire(cmd *cobra.Command, name string, o *acquireOptions) error 
 	if err != nil {
 		return err
 	}
-	lock, err := detach(leases.All[0])
+	lease := leases.All[0]
+	deadline, _ := lease.Deadline()
+	handle, err := lease.Detach(context.Background())
 	if err != nil {
 		_ = leases.Release()
 		return err
 	}
-	if err = context.Cause(a.ctx); err == nil {
-		err = a.printDetached(lock)
+	err = context.Cause(a.ctx)
+	if err == nil {
+		err = a.printDetached(handle, deadline)
 	}
 	if err != nil {
 		// The caller did not receive the handle and so cannot release the lock.
-		_ = releaseHandle(c, lock.Handle, 0)
+		_ = c.ReleaseHandle(context.Background(), handle, 0)
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/token"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -22,18 +23,18 @@ type detachedLock struct {
 	ExpiresIn wire.Millis `json:"expires_in_ms"`
 }
 
-// detach ends the lease without releasing its lock. A signal does not interrupt it.
-func detach(lease *holdfast.Lease) (*detachedLock, error) {
-	deadline, _ := lease.Deadline()
-	handle, err := lease.Detach(context.Background())
+// printDetached prints a handle, and the lock that it describes, as shell assignments or JSON.
+func (a *app) printDetached(lockHandle string, deadline time.Time) error {
+	hold, handOffs, err := handle.Parse(lockHandle)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return &detachedLock{lease.Name(), handle, lease.Token(), wire.WholeMillis(time.Until(deadline))}, nil
-}
-
-// printDetached prints the lock as shell assignments or JSON.
-func (a *app) printDetached(lock *detachedLock) error {
+	lock := detachedLock{
+		Name:      hold.Name,
+		Handle:    lockHandle,
+		Token:     token.Pack(hold.Token, handOffs),
+		ExpiresIn: wire.WholeMillis(time.Until(deadline)),
+	}
 	if a.json {
 		printJSON(a.out, lock)
 	} else {
@@ -64,24 +65,26 @@ func checkDetachSupport(c *client) error {
 }
 
 // connectWithHandle opens the store and returns the handle from args or the environment.
-func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, handle string, err error) {
-	if handle = optionalArg(args); len(args) == 0 {
-		handle = os.Getenv("HOLDFAST_HANDLE")
+func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, lockHandle string, err error) {
+	lockHandle = os.Getenv("HOLDFAST_HANDLE")
+	if len(args) > 0 {
+		lockHandle = args[0]
 	}
-	if handle == "" {
+	if lockHandle == "" {
 		err = errors.New("missing handle; pass it as an argument or export HOLDFAST_HANDLE")
 	}
 	if err := a.validate(cmd, err); err != nil {
 		return nil, "", err
 	}
-	if c, err = a.connectExisting(); err != nil {
+	c, err = a.connectExisting()
+	if err != nil {
 		return nil, "", err
 	}
 	if err := checkDetachSupport(c); err != nil {
 		c.disconnect()
 		return nil, "", err
 	}
-	return c, handle, nil
+	return c, lockHandle, nil
 }
 
 // explainHandleError rewords ErrLost and returns other errors, including nil, unchanged.

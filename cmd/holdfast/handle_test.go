@@ -3,10 +3,13 @@
 package main
 
 import (
+	"encoding/json"
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/server"
+	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -40,4 +43,23 @@ func TestDefaultTTLFitsStore(t *testing.T) {
 	e := serveStore(t, memlock.New(), &server.Options{MaxTTL: 20 * time.Second})
 	e.start("run", "L", "--", "holdfast", "ls", "--json").wantExit(0, `"ttl_ms":20000`)
 	e.start("run", "--ttl", "30s", "L", "--", "true").wantExit(64, "20s")
+}
+
+// Adopt allows one user of a handle at a time, but a script's commands may overlap with each other and with that user.
+func TestHandleCommandsDoNotAdopt(t *testing.T) {
+	e := newDaemonEnv(t)
+	var lock, renewed detachedLock
+	noError(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "p/", "L").wantExit(0)), &lock))
+	locks, err := anystore.Open(t.Context(), e.store, &holdfast.Options{Prefix: "p/"})
+	noError(t, err)
+	defer locks.Close()
+	lease, err := locks.Adopt(t.Context(), lock.Handle)
+	noError(t, err)
+	defer lease.Release()
+
+	noError(t, json.Unmarshal([]byte(e.start("renew", "--json", "--prefix", "p/", lock.Handle).wantExit(0)), &renewed))
+	if renewed.Name != "L" || renewed.Token != lease.Token() {
+		t.Errorf("renew printed %+v, want L with token %d", renewed, lease.Token())
+	}
+	e.start("release", "--prefix", "p/", lock.Handle).wantExit(0)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -29,22 +28,10 @@ given time. HANDLE defaults to $HOLDFAST_HANDLE.`,
 				return err
 			}
 			defer c.disconnect()
-			info := c.Info()
-			if err := info.CheckDelay(o.after); err != nil {
-				return fmt.Errorf("--after: %w", err)
-			}
-			return releaseHandle(c, handle, o.after)
+			// A signal does not interrupt the release, which would leave the lock taken.
+			return explainHandleError(c.ReleaseHandle(context.Background(), handle, o.after))
 		},
 	}
 	cmd.Flags().DurationVar(&o.after, "after", 0, "keep the lock taken for this long")
 	return cmd
-}
-
-// releaseHandle releases a detached lock. A signal does not interrupt it.
-func releaseHandle(c *client, handle string, delay time.Duration) error {
-	lease, err := c.Adopt(context.Background(), handle)
-	if err == nil {
-		err = lease.ReleaseAfter(delay)
-	}
-	return explainHandleError(err)
 }

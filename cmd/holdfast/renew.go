@@ -4,8 +4,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/holdfast-go/holdfast"
 )
 
 type renewOptions struct {
@@ -24,38 +22,21 @@ any --ttl for later renewals. A renewal never shortens a lock. The exit code is
   eval "$(holdfast renew --ttl 1h "$HOLDFAST_HANDLE")" || exit`,
 		SuggestFor: []string{"check", "extend"},
 		Args:       cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			lock, err := a.renew(cmd, args, &o)
-			if err != nil {
-				return err
-			}
-			return a.printDetached(lock)
-		},
+		RunE:       func(cmd *cobra.Command, args []string) error { return a.renew(cmd, args, &o) },
 	}
 	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "keep the lock for this long from now (default: the handle's TTL)")
 	return cmd
 }
 
-func (a *app) renew(cmd *cobra.Command, args []string, o *renewOptions) (*detachedLock, error) {
-	c, handle, err := a.connectWithHandle(cmd, args)
+func (a *app) renew(cmd *cobra.Command, args []string, o *renewOptions) error {
+	c, lockHandle, err := a.connectWithHandle(cmd, args)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var opts []holdfast.AcquireOption
-	if o.ttl != 0 {
-		opts = append(opts, holdfast.TTL(o.ttl))
-	}
-	lease, err := c.Adopt(a.ctx, handle, opts...)
+	defer c.disconnect()
+	lockHandle, deadline, err := c.RenewHandle(a.ctx, lockHandle, o.ttl)
 	if err != nil {
-		c.disconnect()
-		return nil, explainHandleError(err)
+		return explainHandleError(err)
 	}
-	lock, err := detach(lease)
-	if err != nil {
-		// The script still relies on the lock, so the lease must not be released. Exit without closing the client,
-		// which would wait for that release.
-		return nil, explainHandleError(err)
-	}
-	c.disconnect()
-	return lock, nil
+	return a.printDetached(lockHandle, deadline)
 }

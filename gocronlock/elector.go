@@ -2,8 +2,8 @@ package gocronlock
 
 import (
 	"context"
+	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/holdfast-go/holdfast"
@@ -21,14 +21,17 @@ type Elector struct {
 	opts   []holdfast.AcquireOption
 	lease  atomic.Pointer[holdfast.Lease]
 
-	mu     sync.Mutex // held during an attempt, so that jobs that are due together all see its result
+	// turn is a cancelable mutex. It is held during an attempt, so that jobs that are due together all see its result.
+	turn   chan struct{}
 	closed bool
 }
 
 // NewElector returns a candidate in the named election, which is the same one that [holdfast.Client.Lead] and
 // [holdfast.Client.Leader] use. It does not contact the store.
 func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOption) *Elector {
-	return &Elector{client: client, lock: holdfast.LeaderPrefix + name, opts: slices.Clone(opts)}
+	return &Elector{
+		client: client, lock: holdfast.LeaderPrefix + name, opts: slices.Clone(opts), turn: make(chan struct{}, 1),
+	}
 }
 
 // IsLeader returns nil, without contacting the store, if this scheduler is the leader. Otherwise it makes one attempt
@@ -36,10 +39,15 @@ func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOp
 // [holdfast.ErrClosed].
 func (e *Elector) IsLeader(ctx context.Context) error {
 	// Start the timeout first, so that jobs do not pile up behind the mutex during an outage and then run late.
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithTimeout(ctx, max(e.client.Info().AttemptTimeout, driver.RequestTimeout))
 	defer cancel()
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	select {
+	case e.turn <- struct{}{}:
+		defer func() { <-e.turn }()
+	case <-ctx.Done():
+		return fmt.Errorf("%w: an earlier attempt to become the leader is still running: %w",
+			holdfast.ErrUnavailable, ctx.Err())
+	}
 	if e.closed {
 		return holdfast.ErrClosed
 	}
@@ -61,8 +69,8 @@ func (e *Elector) Lease() *holdfast.Lease { return e.lease.Load() }
 // Close withdraws from the election. If this scheduler is the leader, Close resigns and returns the error from
 // [holdfast.Lease.Release]. Call it after the scheduler's jobs have stopped and before closing the client.
 func (e *Elector) Close() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.turn <- struct{}{}
+	defer func() { <-e.turn }()
 	e.closed = true
 	if lease := e.Lease(); lease != nil && lease.Valid() {
 		return lease.Release()

@@ -97,6 +97,30 @@ func TestLocker(t *testing.T) {
 	}
 }
 
+func TestLockerRetriesOutage(t *testing.T) {
+	const atLeast = 20 * time.Second
+	for outage, want := range map[time.Duration]int{
+		2*skew + atLeast/2 - time.Second: 1, // until every host has ticked, and the first has given up
+		3*skew + atLeast/2 + time.Second: 0, // until all have given up
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fleet{t: t, store: holdfasttest.New()}
+			for host := range 3 {
+				f.start(host, gocron.WithDistributedLocker(gocronlock.NewLocker(f.client(), atLeast)), func() {}, "job")
+			}
+			f.store.SetDown(true)
+			time.Sleep(outage)
+			f.store.SetDown(false)
+			time.Sleep(period - outage)
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if len(f.runs) != want {
+				t.Errorf("after an outage of %v, the job ran on hosts %v, want %d runs", outage, f.runs, want)
+			}
+		})
+	}
+}
+
 func TestLockerLeaseStopsHungTask(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{t: t, store: holdfasttest.New()}

@@ -22,16 +22,18 @@ type Locker struct {
 // NewLocker returns a Locker that acquires locks from client with the given options.
 //
 // Each lock stays taken for at least the duration atLeast, so that a scheduler whose tick comes slightly later does not
-// repeat a short job. It should be longer than the skew between the schedulers and less than half of the shortest
-// job period. See [holdfast.HoldAtLeast].
+// repeat a short job. It must be more than twice the skew between the schedulers, and less than half of the shortest
+// job period. See [holdfast.Scheduled].
 func NewLocker(client *holdfast.Client, atLeast time.Duration, opts ...holdfast.AcquireOption) *Locker {
-	minimum := []holdfast.AcquireOption{holdfast.HoldAtLeast(atLeast)}
-	return &Locker{client: client, opts: slices.Concat(minimum, opts)}
+	scheduled := []holdfast.AcquireOption{holdfast.Scheduled(atLeast)}
+	return &Locker{client: client, opts: slices.Concat(scheduled, opts)}
 }
 
-// Lock makes one attempt to acquire the job's lock, which is then renewed until gocron unlocks it. It returns the
-// errors of [holdfast.Client.TryAcquire]. gocron skips the run after any error, so use [gocron.AfterLockError] to log
-// those that do not match [holdfast.ErrHeld].
+// Lock acquires the job's lock, which is then renewed until gocron unlocks it. It does not wait for another holder,
+// but blocks for up to half of the minimum hold time, and at least 3 seconds, while the store is unavailable.
+//
+// It returns the errors of [holdfast.Client.TryAcquire]. gocron skips the run after any error, so use
+// [gocron.AfterLockError] to log those that do not match [holdfast.ErrHeld].
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	lease, err := l.client.TryAcquire(ctx, job, l.opts...)
 	if err != nil {

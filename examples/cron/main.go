@@ -49,11 +49,11 @@ func run(url string) error {
 	return nil
 }
 
-// exclusive returns a function that runs job, unless another host is running it or has just done so.
+// exclusive returns a function that runs job, unless another host is running it or has just done so. The
+// hosts' clocks may differ by up to 10 seconds, and the job still runs if the store is back within that time.
 func exclusive(ctx context.Context, locks *holdfast.Client, name string, job func(context.Context) error) func() {
 	return func() {
-		err := locks.Do(ctx, name, job,
-			holdfast.Wait(0), holdfast.HoldAtLeast(20*time.Second), holdfast.HoldAtMost(time.Hour))
+		err := locks.Do(ctx, name, job, holdfast.Scheduled(20*time.Second), holdfast.HoldAtMost(time.Hour))
 		if err != nil && !errors.Is(err, holdfast.ErrHeld) {
 			log.Printf("%s: %v", name, err)
 		}

@@ -11,14 +11,14 @@ import (
 	"github.com/robfig/cron/v3"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
 func TestSkewedSchedulersRunEachTickOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := memlock.New()
+		store := holdfasttest.New()
 		var runs atomic.Int32
-		for _, second := range []int{1, 3, 15} {
+		for _, second := range []int{1, 3, 10} {
 			locks, err := holdfast.New(store, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -35,7 +35,10 @@ func TestSkewedSchedulersRunEachTickOnce(t *testing.T) {
 			scheduler.Start()
 			defer scheduler.Stop()
 		}
-		time.Sleep(5 * time.Minute)
+		store.SetDown(true) // during the first tick of every host
+		time.Sleep(15 * time.Second)
+		store.SetDown(false)
+		time.Sleep(5*time.Minute - 15*time.Second)
 		if got := runs.Load(); got != 5 {
 			t.Errorf("the job ran %d times in 5 ticks", got)
 		}

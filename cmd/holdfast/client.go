@@ -32,7 +32,7 @@ type client struct {
 	lastOutage atomic.Pointer[error] // cause of the latest outage since the last acquire
 }
 
-// connect opens the store, retrying within --wait while it is unavailable.
+// connect opens the store, retrying while it is unavailable.
 func (a *app) connect(o *lockOptions) (*client, error) {
 	c := &client{app: a, opts: o, startedAt: time.Now()}
 	var store driver.Store
@@ -65,7 +65,7 @@ func (c *client) disconnect() { _ = c.Close() }
 
 func (c *client) remainingWait() time.Duration { return max(c.opts.wait-time.Since(c.startedAt), 0) }
 
-// retry calls op until the store is available, --wait elapses or a signal arrives.
+// retry calls op until the store is available, the options' retry time elapses or a signal arrives.
 func (c *client) retry(op func() error) error {
 	ctx := c.app.ctx
 	for first := true; ; first = false {
@@ -73,9 +73,9 @@ func (c *client) retry(op func() error) error {
 		switch {
 		case err != nil && ctx.Err() != nil:
 			return context.Cause(ctx)
-		case !errors.Is(err, holdfast.ErrUnavailable) || c.remainingWait() == 0:
+		case !errors.Is(err, holdfast.ErrUnavailable) || time.Since(c.startedAt) >= c.opts.retryTime():
 			return err
-		case first:
+		case first && c.opts.reportsRetries():
 			c.reportOutage(err)
 		}
 		if !driver.SleepJitter(ctx, retryInterval) {
@@ -95,12 +95,21 @@ func (c *client) handleEvent(e holdfast.Event) {
 	case holdfast.EventAcquired, holdfast.EventFailed:
 		c.stopProgress()
 		c.lastOutage.Store(nil)
-	case holdfast.EventUnavailable:
-		c.lastOutage.Store(&e.Err)
-		if c.opts.wait != 0 || c.app.commandRunning.Load() {
-			c.reportOutage(e.Err)
-		}
+	case holdfast.EventUnavailable, holdfast.EventDenied:
+		c.handleStoreFailure(e)
 	default:
+	}
+}
+
+func (c *client) handleStoreFailure(e holdfast.Event) {
+	c.lastOutage.Store(&e.Err)
+	switch {
+	case !c.opts.reportsRetries() && !c.app.commandRunning.Load(): // the attempt is about to fail with the same error
+	case e.Type == holdfast.EventDenied:
+		// Unlike an outage, this may last until somebody fixes the credentials, so --quiet does not hide it.
+		c.app.report(&message{Event: "denied", Text: errorText(e.Err) + "; retrying"})
+	case !errors.Is(e.Err, holdfast.ErrDenied): // otherwise EventDenied follows
+		c.reportOutage(e.Err)
 	}
 }
 
@@ -108,19 +117,39 @@ func (c *client) acquireOptions() []holdfast.AcquireOption {
 	opts := []holdfast.AcquireOption{
 		c.opts.modeOption(), holdfast.HoldAtLeast(c.opts.atLeast), holdfast.HoldAtMost(c.opts.atMost),
 	}
-	if c.opts.wait != forever {
+	switch {
+	case c.opts.scheduledRetry > 0:
+		opts = append(opts, holdfast.Scheduled(c.opts.atLeast))
+	case c.opts.wait != forever:
 		opts = append(opts, holdfast.Wait(c.remainingWait()))
 	}
 	return opts
 }
 
+// acquireTimeout returns the time left for acquiring n locks, or forever if the acquire options enforce it.
+func (c *client) acquireTimeout(n int) time.Duration {
+	attempt := max(c.Info().AttemptTimeout, driver.RequestTimeout)
+	switch {
+	case c.opts.scheduledRetry > 0: // the Scheduled option does not count the time spent connecting
+		return max(c.opts.scheduledRetry, openTimeout+attempt) - time.Since(c.startedAt)
+	case n > 1 && c.opts.wait != 0 && c.opts.wait != forever: // the Wait option applies to each lock separately
+		return max(c.remainingWait(), attempt)
+	}
+	return forever
+}
+
+var errTooLate = errors.New("the store became available too late; another host may have run the job by now")
+
 // acquire obtains all of the named locks or none, within what remains of --wait.
 func (c *client) acquire(names ...string) (*holdfast.Leases, error) {
 	ctx := c.app.ctx
-	if len(names) > 1 && c.opts.wait != 0 && c.opts.wait != forever {
-		// The Wait option applies to each lock separately.
+	timeout := c.acquireTimeout(len(names))
+	if timeout <= 0 {
+		return nil, errTooLate
+	}
+	if timeout != forever {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, max(c.remainingWait(), driver.RequestTimeout))
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	leases, err := c.AcquireAll(ctx, names, c.acquireOptions()...)
@@ -148,13 +177,16 @@ func (c *client) currentHolders(ctx context.Context, name string) (lock *holdfas
 func (c *client) busyError(err error) *message {
 	m := &message{Exit: exitHeld, Event: "busy", Text: errorText(err)}
 	if e, ok := errors.AsType[*holdfast.Error](err); ok {
-		m.Name, m.Text = e.Name, printable(e.Name+" was held by "+cmp.Or(e.Holder, "another process"))
+		m.Name = e.Name
+		m.Text = printable(e.Name + " was held by " + cmp.Or(e.Holder, "another process"))
 		if lock, held := c.currentHolders(c.app.ctx, e.Name); held {
-			m.Text, m.Holder = describeLock(lock), newContenderJSON(&lock.Holders[0])
+			m.Text = describeLock(lock)
+			m.Holder = newContenderJSON(&lock.Holders[0])
 		}
 	}
 	if c.opts.wait > 0 {
-		m.Exit, m.Text = exitTimeout, fmt.Sprintf("timed out after %s: %s", formatDuration(c.opts.wait), m.Text)
+		m.Exit = exitTimeout
+		m.Text = fmt.Sprintf("timed out after %s: %s", formatDuration(c.opts.wait), m.Text)
 	}
 	return m
 }
@@ -217,7 +249,11 @@ func (c *client) release(leases []*holdfast.Lease) error {
 		return c.lostError(lost)
 	}
 	if err := errors.Join(errs...); err != nil {
-		c.app.inform(&message{Event: "warning", Text: errorText(err) + "; the lock may stay taken until it expires"})
+		consequence := "the lock may stay taken until it expires"
+		if c.opts.atLeast > 0 && c.Info().Detach {
+			consequence = "the lock stays taken until --at-least has elapsed, and for up to one TTL longer"
+		}
+		c.app.inform(&message{Event: "warning", Text: errorText(err) + "; " + consequence})
 	}
 	return nil
 }

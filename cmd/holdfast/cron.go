@@ -3,8 +3,11 @@ package main
 import (
 	"cmp"
 	"errors"
+	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
 type cronOptions struct {
@@ -23,6 +26,9 @@ crontab line on every host.
 After a short job, the lock stays taken until --at-least has elapsed, so
 that a host with a slow clock does not repeat the job. On stores whose locks end
 with their process or session, holdfast keeps running until then.
+
+If the store is unavailable, holdfast retries for half of --at-least, which must
+therefore be more than twice the skew between the hosts' clocks.
 
 Set --at-most so that a hung job cannot make every host skip its later runs.`,
 		Example: `  holdfast cron --store redis://locks.internal report -- ./report.sh
@@ -44,13 +50,27 @@ func (a *app) cron(cmd *cobra.Command, args []string, o *cronOptions) error {
 		storeErr = errors.New("file locks do not exclude other hosts; use a shared --store, " +
 			"or pass --one-host if only this host schedules the job")
 	}
+	setRetryTime := func(minimum time.Duration) {
+		if o.wait == 0 {
+			o.scheduledRetry = minimum / 2
+		}
+	}
+	// Only the store knows the default TTL for certain, but the time to connect has to be limited first.
+	setRetryTime(o.minimum(cmd, cmp.Or(o.ttl, driver.DefaultTTL)))
 	c, err := a.prepareJob(cmd, &o.jobOptions, o.parse(cmd, args), storeErr)
 	if err != nil {
 		return err
 	}
 	defer c.disconnect()
-	if !cmd.Flags().Changed("at-least") && !o.oneHost {
-		o.atLeast = min(c.TTL(), cmp.Or(o.atMost, forever))
-	}
+	o.atLeast = o.minimum(cmd, c.TTL())
+	setRetryTime(o.atLeast)
 	return a.runLocked(c, &o.runOptions)
+}
+
+// minimum returns --at-least, or its default for the given TTL.
+func (o *cronOptions) minimum(cmd *cobra.Command, ttl time.Duration) time.Duration {
+	if cmd.Flags().Changed("at-least") || o.oneHost {
+		return o.atLeast
+	}
+	return min(ttl, cmp.Or(o.atMost, forever))
 }

@@ -51,6 +51,20 @@ type lockOptions struct {
 	failOpen bool
 
 	waitDescendants bool
+
+	// scheduledRetry is how long a scheduled job retries an unavailable store, counted from the start of the process.
+	// It is zero for other commands. See [holdfast.Scheduled].
+	scheduledRetry time.Duration
+}
+
+// retryTime returns how long to keep trying while the store is unavailable.
+func (o *lockOptions) retryTime() time.Duration {
+	return max(o.wait, o.scheduledRetry, driver.RequestTimeout)
+}
+
+// reportsRetries reports whether retries can take long enough to need an explanation.
+func (o *lockOptions) reportsRetries() bool {
+	return o.wait != 0 || o.retryTime() > driver.RequestTimeout
 }
 
 func (o *lockOptions) addHolderFlags(cmd *cobra.Command) {

@@ -85,6 +85,10 @@ func (s storeWithResults) Results(context.Context) (once.ResultStore, error) { r
 // serveStore exposes store through an in-process daemon.
 func serveStore(t *testing.T, store driver.Store, opts *server.Options) *env {
 	t.Parallel()
+	return &env{t, startDaemon(t, store, opts), t.TempDir()}
+}
+
+func startDaemon(t *testing.T, store driver.Store, opts *server.Options) (url string) {
 	daemon, err := server.New(store, opts)
 	noError(t, err)
 	listener := httptest.NewServer(daemon.Handler())
@@ -92,7 +96,7 @@ func serveStore(t *testing.T, store driver.Store, opts *server.Options) *env {
 		daemon.Close()
 		listener.Close()
 	})
-	return &env{t, "holdfast://" + listener.Listener.Addr().String(), t.TempDir()}
+	return "holdfast://" + listener.Listener.Addr().String()
 }
 
 // testStores lists the stores used by forEachStore. Integration tests add to it.

@@ -35,8 +35,8 @@ func TestStartDuringOutage(t *testing.T) {
 	daemonAddr := strings.TrimPrefix(e.store, "holdfast://")
 	e.store = "holdfast://" + relay.Addr()
 
-	e.start("run", "--wait", "1s", "L", "--", "true").wantExit(69, relay.Addr())
 	waiters := []*process{e.start("run", "L", "--", "true"), e.start("acquire", "--wait", "1h", "M")}
+	e.start("run", "--wait", "1s", "L", "--", "true").wantExit(69, relay.Addr())
 	for _, p := range waiters {
 		p.waitForOutput("retrying")
 	}

@@ -19,7 +19,7 @@ const openTimeout = 5 * time.Second
 func isFileStore(url string) bool { return url == "" || anystore.Scheme(url) == "file" }
 
 func openURL(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	ctx, cancel := driver.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	store, err := anystore.OpenStore(ctx, url, ttl)
 	if err != nil {

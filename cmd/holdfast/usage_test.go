@@ -56,12 +56,8 @@ func TestEveryCommandHasHelp(t *testing.T) {
 
 func TestMessagesOmitPasswords(t *testing.T) {
 	e := newFileEnv(t)
-	check := func(args ...string) {
-		p := e.start(args...)
-		if _ = p.Wait(); p.text() == "" || strings.Contains(p.text(), "hunter2") {
-			t.Errorf("%q with store %q printed %q", args, e.store, p.text())
-		}
-	}
+	stores := map[*process]string{} // they run concurrently, because many of them retry
+	check := func(args ...string) { stores[e.start(args...)] = e.store }
 	const url = "redis://u:hunter2@127.0.0.1:1"
 	check("doctor", url)
 	check("ls", "-store="+url)
@@ -90,4 +86,10 @@ func TestMessagesOmitPasswords(t *testing.T) {
 		check("ls")
 	}
 	check("--help")
+	for p, store := range stores {
+		_ = p.Wait()
+		if p.text() == "" || strings.Contains(p.text(), "hunter2") {
+			t.Errorf("%q with store %q printed %q", p.Args[1:], store, p.text())
+		}
+	}
 }

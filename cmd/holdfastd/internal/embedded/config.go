@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/pkg/v3/featuregate"
 	"go.etcd.io/etcd/server/v3/embed"
@@ -103,7 +104,10 @@ func (c *Config) bindAddress() string {
 func (c *Config) etcdConfig(id *identity) (*embed.Config, error) {
 	config := embed.NewConfig()
 	config.Dir, config.QuotaBackendBytes = c.etcdDir(), c.Quota
-	config.LogLevel, config.EnableGRPCGateway = "panic", false
+	config.LogLevel = "panic"
+	// At 0, every request counts as slow, and etcd formats it for a warning that the log level then discards.
+	config.WarningUnaryRequestDuration = time.Hour
+	config.EnableGRPCGateway = false
 	config.ListenClientUrls = nil // a listener would bypass access tokens; see Store.Dial
 	config.InitialClusterToken = fmt.Sprint(id.Founders)
 	if c.clustered() {

@@ -3,6 +3,7 @@ package driver
 import (
 	"container/list"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -103,7 +104,7 @@ func (g *Gate) runTimed(ctx context.Context, l lane, request func(context.Contex
 	ctx, cancel := WithRequestTimeout(ctx)
 	defer cancel()
 	err := request(ctx)
-	timedOut := err != nil && TimedOut(ctx)
+	timedOut := !isVerdict(err) && TimedOut(ctx)
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -131,7 +132,12 @@ func almost(d time.Duration) time.Duration { return d - d/10 }
 
 // isResponse reports whether err, the result of a request made with ctx, came from the server.
 func isResponse(ctx context.Context, err error) bool {
-	return err == nil || endCause(ctx) == nil && !IsOutage(err)
+	return isVerdict(err) || endCause(ctx) == nil && !IsOutage(err)
+}
+
+// isVerdict reports whether err can only have come from the server, however late it arrived.
+func isVerdict(err error) bool {
+	return err == nil || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost)
 }
 
 func (g *Gate) busyError() error {

@@ -152,3 +152,19 @@ func TestGateMakesRoomForHedge(t *testing.T) {
 		stuck.Wait()
 	})
 }
+
+// A driver may admit several round trips at once and time each of them itself.
+func TestGateTakesLateVerdictForResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(4, func() { t.Error("a slow server was reported silent") })
+		const slow = 2 * driver.RequestTimeout
+		for _, verdict := range []error{driver.ErrHeld, driver.ErrLost} {
+			wantResult(t, verdict, slow, func() error {
+				return g.Do(t.Context(), func(context.Context) error {
+					time.Sleep(slow)
+					return verdict
+				})
+			})
+		}
+	})
+}

@@ -12,10 +12,11 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-const (
-	maxSize     = 100 // below etcd's default limit of 128 operations per transaction
-	gracePeriod = 100 * time.Millisecond
-)
+// MaxSize is the largest number of operations in a batch. It is below etcd's default limit of 128 per transaction,
+// which also has to cover the operations nested in each.
+const MaxSize = 100
+
+const gracePeriod = 100 * time.Millisecond
 
 // Send applies ops atomically and returns one result per operation. If the server rejects a batch because of one of
 // its operations, Send returns nil, nil, and each operation is then sent separately.
@@ -33,6 +34,10 @@ type batch[Op, Result any] struct {
 	ops  []Op
 	keys map[string]bool
 
+	// The request has no timeout of its own, because its callers' differ. It is canceled when the last of them has left.
+	callers int // guarded by Group.mu
+	cancel  context.CancelFunc
+
 	done    chan struct{} // closed once results and err are set
 	results []Result
 	err     error
@@ -49,13 +54,15 @@ func (g *Group[Op, Result]) Do(ctx context.Context, key string, op Op, send Send
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(gracePeriod, cancel) })()
 
+	callers := g.callers.Add(1)
 	defer g.callers.Add(-1)
-	if g.callers.Add(1) > 1 {
+	if callers > 1 {
 		b, i := g.enqueue(key, op, send)
+		defer g.leave(b)
 		select {
 		case <-b.done:
 		case <-graceCtx.Done():
-			return zero, fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+			return zero, fmt.Errorf("%w: no response from etcd", driver.ErrUnavailable)
 		}
 		if b.err != nil {
 			return zero, b.err
@@ -76,25 +83,40 @@ func (g *Group[Op, Result]) enqueue(key string, op Op, send Send[Op, Result]) (b
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b = g.pending
-	if b == nil || b.keys[key] || len(b.ops) == maxSize {
-		b = &batch[Op, Result]{keys: map[string]bool{}, done: make(chan struct{})}
+	if b == nil || b.keys[key] || len(b.ops) == MaxSize {
+		ctx, cancel := context.WithCancel(context.Background())
+		b = &batch[Op, Result]{keys: map[string]bool{}, cancel: cancel, done: make(chan struct{})}
 		g.pending = b
-		go g.flush(b, send)
+		go g.flush(ctx, b, send)
 	}
-	b.ops, b.keys[key] = append(b.ops, op), true
+	b.ops = append(b.ops, op)
+	b.keys[key] = true
+	b.callers++
 	return b, len(b.ops) - 1
 }
 
+// leave records that a caller no longer waits for b.
+func (g *Group[Op, Result]) leave(b *batch[Op, Result]) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	b.callers--
+	if b.callers > 0 {
+		return
+	}
+	b.cancel()
+	if g.pending == b {
+		g.pending = nil
+	}
+}
+
 // flush yields so that other runnable goroutines can join b, and then sends it.
-func (g *Group[Op, Result]) flush(b *batch[Op, Result], send Send[Op, Result]) {
+func (g *Group[Op, Result]) flush(ctx context.Context, b *batch[Op, Result], send Send[Op, Result]) {
 	runtime.Gosched()
 	g.mu.Lock()
 	if g.pending == b {
 		g.pending = nil
 	}
 	g.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), driver.RequestTimeout)
-	defer cancel()
 	b.results, b.err = send(ctx, b.ops)
 	close(b.done)
 }

@@ -71,6 +71,33 @@ func TestUnresponsiveServer(t *testing.T) {
 		if elapsed := time.Since(start); elapsed != 1100*time.Millisecond {
 			t.Errorf("Do returned after %v, want 1.1s", elapsed)
 		}
-		driver.SleepJitter(context.Background(), 20*time.Second) // let the batches time out
+	})
+}
+
+// A renewal may share a request with a call that times out long before the response arrives.
+func TestBatchLastsAsLongAsItsMostPatientCaller(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var group batch.Group[int, int]
+		send := func(ctx context.Context, ops []int) ([]int, error) {
+			driver.SleepJitter(ctx, time.Minute)
+			return ops, ctx.Err()
+		}
+		var wg sync.WaitGroup
+		for i := range 20 {
+			wg.Go(func() {
+				patient := i%2 == 0
+				timeout := time.Second
+				if patient {
+					timeout = time.Hour
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				if _, err := group.Do(ctx, fmt.Sprint(i), i, send); patient != (err == nil) {
+					t.Errorf("Do with a timeout of %v = %v", timeout, err)
+				}
+			})
+		}
+		wg.Wait()
 	})
 }

@@ -3,21 +3,21 @@ package etcdlock
 import (
 	"cmp"
 	"context"
+	"errors"
 	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
 const (
-	slowResponse      = 300 * time.Millisecond // a member that takes longer is suspected of having failed
-	idleCheckInterval = 2 * time.Second        // how often waiters verify the member that serves their watches
+	minPatience       = 300 * time.Millisecond // see cluster.patience
+	idleCheckInterval = 2 * time.Second        // how often the next waiter verifies the member that serves its watch
 	retryInterval     = 100 * time.Millisecond
 )
 
@@ -26,10 +26,12 @@ const (
 // The etcd client's balancer rotates through every member that accepts connections, so one paused or partitioned
 // member would stall a share of all requests, and with them every queue.
 type cluster struct {
-	client      *clientv3.Client
-	current     atomic.Pointer[member] // nil until the first health check succeeds
-	watchStream atomic.Int64           // identifies the gRPC stream for new watches
-	writes      batch.Group[clientv3.Op, txnResult]
+	client  *clientv3.Client
+	current atomic.Pointer[member] // nil until the first health check succeeds
+	latency atomic.Int64           // the Duration of the last successful request
+	gate    *driver.Gate
+	streams streamPool
+	writes  batch.Group[clientv3.Op, txnResult]
 
 	ctx    context.Context // canceled by close, with mu held
 	cancel context.CancelFunc
@@ -41,12 +43,15 @@ type cluster struct {
 }
 
 type healthCheck struct {
-	done chan struct{}
-	err  error // set before done is closed
+	denial atomic.Pointer[error] // set as soon as a member has rejected the client
+	done   chan struct{}
+	err    error // set before done is closed
 }
 
-func newCluster(client *clientv3.Client) *cluster {
+// newCluster returns a cluster whose gate has the given number of slots. It connects on first use.
+func newCluster(client *clientv3.Client, slots int) *cluster {
 	c := &cluster{client: client}
+	c.gate = driver.NewGate(slots, c.suspect)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	inProcess := client.ActiveConnection() == nil
 	if inProcess || reflect.TypeOf(client.KV) != reflect.TypeOf(clientv3.NewKV(client)) {
@@ -56,28 +61,44 @@ func newCluster(client *clientv3.Client) *cluster {
 	return c
 }
 
-// do runs an idempotent request on a healthy member, retrying temporary failures for up to driver.RequestTimeout.
-// It reports whether the request was sent more than once.
+// do runs an idempotent request on a healthy member, and retries transient failures for as long as requestContext
+// allows. It reports whether the request was sent more than once.
 func (c *cluster) do(ctx context.Context, request func(context.Context, *member) error) (resent bool, err error) {
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), driver.RequestTimeout)
+	ctx, cancel := requestContext(clientv3.WithRequireLeader(ctx))
 	defer cancel()
-	for ; ; resent = true {
+	for {
 		if resent || !c.current.Load().connected() {
 			if err := c.connect(ctx); err != nil {
-				return resent, classify(err)
+				return resent, err
 			}
 		}
-		watchdog := time.AfterFunc(slowResponse, func() { c.startCheck() })
-		err := c.current.Load().call(ctx, request)
-		if !isTemporary(err) || errorCode(err) == codes.ResourceExhausted {
+		sent := driver.Now()
+		watchdog := time.AfterFunc(c.patience(), func() { c.startCheck() })
+		err := classify(c.current.Load().call(ctx, request))
+		if !isTransient(err) {
 			watchdog.Stop()
-			return resent, classify(err)
+			c.latency.Store(int64(driver.Now().Sub(sent)))
+			return resent, err
 		}
-		// The watchdog stays armed, so that even callers with very short deadlines cause a failover.
+		// The watchdog stays armed, so that a failed member is noticed even if all callers have very short deadlines. It
+		// only tests the member, and so does no harm if the caller was merely impatient.
 		if !driver.SleepJitter(ctx, retryInterval) {
-			return resent, classify(err)
+			return resent, err
 		}
+		resent = true
 	}
+}
+
+// patience returns how long a member may take to respond before it is suspected of having failed. It grows with the
+// latency, or else every request over a slow network would open new connections.
+func (c *cluster) patience() time.Duration {
+	return min(max(3*time.Duration(c.latency.Load())/2, minPatience), driver.RequestTimeout)
+}
+
+// suspect checks the current member without allowing for its recent latency, which may be left over from a stall.
+func (c *cluster) suspect() {
+	c.latency.Store(0)
+	c.startCheck()
 }
 
 // connect blocks until a health check has confirmed the current member or selected another.
@@ -86,11 +107,14 @@ func (c *cluster) connect(ctx context.Context) error {
 	select {
 	case <-check.done:
 		return check.err
-	case <-ctx.Done():
-		return ctx.Err()
 	case <-c.ctx.Done():
-		return c.ctx.Err()
+		return classify(c.ctx.Err())
+	case <-ctx.Done():
 	}
+	if denial := check.denial.Load(); denial != nil { // one silent member must not make it look like an outage
+		return *denial
+	}
+	return classify(ctx.Err())
 }
 
 // checkIfIdle starts a health check unless there has been one recently.
@@ -112,7 +136,7 @@ func (c *cluster) startCheck() *healthCheck {
 	c.checkedAt.Store(int64(driver.Now()))
 	if c.ctx.Err() == nil {
 		c.wg.Go(func() {
-			check.err = c.selectMember()
+			check.err = c.selectMember(check)
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.check = nil
@@ -122,65 +146,126 @@ func (c *cluster) startCheck() *healthCheck {
 	return check
 }
 
+// A probe is the outcome of testing the current member or dialing a new one.
+type probe struct {
+	member *member // nil if err is set
+	err    error
+}
+
 // selectMember keeps the current member if it responds promptly. Otherwise it dials every endpoint and switches to the
-// first healthy one. The current endpoint is dialed again too, since it may be a load balancer.
+// first healthy one. The current endpoint is dialed again too, since it may be a load balancer or the connection may
+// have been dropped. No request's context limits the check, so a slow handshake completes and serves a later request.
 //
 // Switching aborts every request and watch, which adds load to a cluster that is merely slow. A current member that
 // has yet to respond is therefore kept unless another one beats it by a clear margin.
-func (c *cluster) selectMember() error {
+func (c *cluster) selectMember(check *healthCheck) error {
 	current := c.current.Load()
 	if current != nil && current.conn == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, driver.RequestTimeout)
+	if len(c.client.Endpoints()) == 0 {
+		return classify(clientv3.ErrNoAvailableEndpoints)
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, driver.ConnectTimeout)
 	defer cancel()
-	endpoints := c.client.Endpoints()
-	results := make(chan error, len(endpoints)+1)
-	pending := len(endpoints)
-	var decided atomic.Bool
-	defer decided.Store(true)
+	probes := make(chan probe)
+	pending := 0
 
 	var margin time.Duration
 	if current.connected() {
-		c.wg.Go(func() { results <- current.waitHealthy(ctx) })
+		c.wg.Go(func() { c.testMember(ctx, current, probes) })
 		select {
-		case err := <-results:
-			if err == nil {
+		case p := <-probes:
+			if p.err == nil {
 				return nil
 			}
-		case <-time.After(slowResponse):
+		case <-time.After(c.patience()):
 			pending++ // it stays in the race, in case the whole cluster is slow
-			margin = slowResponse
+			margin = minPatience
 		}
 	}
-	// Logins use the client's own connection, whose reconnection delay grows to two minutes during an outage.
+
+	// Dial again at intervals, because a connection that was opened during a partition may never recover.
+	redial := time.NewTicker(driver.RequestTimeout)
+	defer redial.Stop()
+	pending += c.dialAll(ctx, margin, probes)
+	var err error
+	for pending > 0 {
+		select {
+		case p := <-probes:
+			if p.err == nil {
+				c.switchTo(p.member)
+				return nil
+			}
+			pending--
+			if errors.Is(p.err, driver.ErrDenied) {
+				check.denial.Store(&p.err)
+			}
+			if !errors.Is(err, driver.ErrDenied) {
+				err = p.err
+			}
+		case <-redial.C:
+			pending += c.dialAll(ctx, margin, probes)
+		case <-ctx.Done():
+			return cmp.Or(err, classify(ctx.Err()))
+		}
+	}
+	return err
+}
+
+// testMember reports on probes whether m is healthy, unless ctx is done first.
+func (c *cluster) testMember(ctx context.Context, m *member, probes chan<- probe) {
+	start := driver.Now()
+	p := probe{err: m.waitHealthy(ctx)}
+	if p.err == nil {
+		p.member = m
+		c.latency.Store(int64(driver.Now().Sub(start)))
+	}
+	select {
+	case probes <- p:
+	case <-ctx.Done():
+	}
+}
+
+// dialAll starts to dial every endpoint and returns their number. Each outcome is sent on probes unless ctx is done
+// first, a success only after the given delay.
+func (c *cluster) dialAll(ctx context.Context, delay time.Duration, probes chan<- probe) int {
+	// With the application's client, logins use its connection, whose reconnection delay grows to two minutes.
 	c.client.ActiveConnection().ResetConnectBackoff()
+	endpoints := c.client.Endpoints()
 	for _, endpoint := range endpoints {
 		c.wg.Go(func() {
 			m, err := dialMember(ctx, c.client, endpoint)
-			if err != nil {
-				results <- err
-				return
+			if err == nil {
+				select {
+				case <-time.After(delay):
+				case <-ctx.Done():
+				}
 			}
 			select {
-			case <-time.After(margin):
+			case probes <- probe{m, err}:
 			case <-ctx.Done():
+				m.close()
 			}
-			unused := m
-			if decided.CompareAndSwap(false, true) {
-				unused = c.current.Swap(m)
-				results <- nil
-			}
-			unused.close()
 		})
 	}
-	var err error
-	for range pending {
-		if err = <-results; err == nil {
-			return nil
-		}
+	return len(endpoints)
+}
+
+func (c *cluster) switchTo(m *member) {
+	previous := c.current.Swap(m)
+	if previous != m {
+		c.wg.Go(previous.close)
 	}
-	return cmp.Or(err, clientv3.ErrNoAvailableEndpoints)
+}
+
+// spawn runs task in the background with a context that close cancels. It does nothing after close.
+func (c *cluster) spawn(task func(context.Context)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() == nil {
+		c.wg.Go(func() { task(c.ctx) })
+	}
 }
 
 func (c *cluster) close() {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
@@ -48,12 +49,71 @@ func TestTLS(t *testing.T) {
 		wrongHost + trust:               "tls=verify-ca",
 		wrongHost + "&tls=verify-ca":    "ca=FILE",
 		"etcds://app:secret@" + addr:    "ca=FILE",
-		"etcds://" + addr + "?" + trust: "unavailable", // no client certificate
+		"etcds://" + addr + "?" + trust: "certificate", // of the client
 	} {
-		if _, err := etcdlock.OpenStore(t.Context(), url); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("OpenStore(%q) = %v, want an error with %q", url, err, want)
+		_, err := etcdlock.OpenStore(t.Context(), url)
+		if !strings.Contains(fmt.Sprint(err), want) || !isPermanentDenial(err) {
+			t.Errorf("OpenStore(%q) = %v, want a permanent ErrDenied with %q", url, err, want)
 		}
 	}
+}
+
+func isPermanentDenial(err error) bool {
+	return errors.Is(err, driver.ErrDenied) && !errors.Is(err, driver.ErrUnavailable)
+}
+
+func TestSilentMemberDoesNotHideUntrustedCertificate(t *testing.T) {
+	t.Parallel()
+	ca := must(certtest.New(t.TempDir(), "server"))
+	addr := start(t, 1, "--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key")).Nodes[0].TLSAddr
+	silent := storetest.NewRelay(t, addr)
+	defer silent.Freeze()()
+	for _, login := range []string{"", "app:secret@"} {
+		if _, err := etcdlock.OpenStore(t.Context(), "etcds://"+login+silent.Addr()+","+addr); !isPermanentDenial(err) {
+			t.Errorf("OpenStore as %q = %v, want a permanent ErrDenied", login, err)
+		}
+	}
+}
+
+// The client's certificate is replaced by one that the server does not trust, and later by a good one.
+func TestWaiterSurvivesCertificateRotation(t *testing.T) {
+	t.Parallel()
+	ca, other := must(certtest.New(t.TempDir(), "server", "client")), must(certtest.New(t.TempDir(), "client"))
+	c := start(t, 1, "--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key"),
+		"--trusted-ca-file="+ca.File("ca.crt"), "--client-cert-auth")
+	dir := t.TempDir()
+	install := func(from *certtest.Authority) {
+		for _, file := range []string{"client.crt", "client.key"} {
+			check(t, os.WriteFile(filepath.Join(dir, file), must(os.ReadFile(from.File(file))), 0o600))
+		}
+	}
+	install(ca)
+	relay := storetest.NewRelay(t, c.Nodes[0].TLSAddr)
+	url := fmt.Sprintf("etcds://%s?ca=%s&cert=%s/client.crt&key=%[3]s/client.key", relay.Addr(), ca.File("ca.crt"), dir)
+	locks := open(t, url, nil)
+	lease := must(open(t, c.URL(), nil).Acquire(t.Context(), "job"))
+	waiter := startWaiter(t, locks, "job")
+
+	install(other)
+	relay.Disconnect()
+	waitFor(t, "a denial", func() bool {
+		_, err := locks.Inspect(t.Context(), "job")
+		return errors.Is(err, driver.ErrDenied) && errors.Is(err, driver.ErrUnavailable)
+	})
+	check(t, lease.Release())
+	install(ca)
+	check(t, <-waiter)
+}
+
+// Only the connection for requests is tested by health checks, so a login must not depend on the other one.
+func TestLoginSurvivesDeadConnection(t *testing.T) {
+	t.Parallel()
+	relay := storetest.NewRelay(t, startWithAuth(t))
+	locks := open(t, "etcd://shop:p%40ss@"+relay.Addr(), &holdfast.Options{Prefix: "shop/"})
+	lease, loggedIn := must(locks.Acquire(t.Context(), "job")), time.Now()
+	relay.Blackhole()
+	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
+	check(t, lease.Renew(t.Context()))
 }
 
 // startWithAuth starts a server on which the user shop, with the password p@ss, may use locks that begin with "shop/".
@@ -81,10 +141,10 @@ func TestOpenChecksCredentials(t *testing.T) {
 	for login, want := range map[string]string{
 		"":             "user name is empty",
 		"shop:wrong@":  "authentication failed",
-		"shop:p%40ss@": "keys that begin with holdfast/: etcdserver: permission denied",
+		"shop:p%40ss@": "keys that begin with holdfast/: access denied",
 	} {
 		_, err := etcdlock.OpenStore(t.Context(), "etcd://"+login+addr)
-		if !strings.Contains(fmt.Sprint(err), want) || errors.Is(err, driver.ErrUnavailable) {
+		if !strings.Contains(fmt.Sprint(err), want) || !isPermanentDenial(err) {
 			t.Errorf("OpenStore as %q = %v, want a permanent error with %q", login, err, want)
 		}
 	}

@@ -33,6 +33,11 @@ func lockName(key string) (string, bool) {
 	return name, ok
 }
 
+// getOwned returns the operation that reads the keys of r's owner: its entry, and any delayed releases.
+func getOwned(r *driver.Request) clientv3.Op {
+	return clientv3.OpGet(defaultKey(r), clientv3.WithPrefix())
+}
+
 // An entry is one version of a holder's or waiter's key. It is immutable once it has been written.
 type entry struct {
 	key         string
@@ -40,11 +45,12 @@ type entry struct {
 	modRevision int64
 	lease       lease
 
-	owner string
-	limit int
-	label string
+	owner    string
+	limit    int
+	label    string
+	position position
 
-	// These fields are only displayed. The times are Unix milliseconds on the writer's clock.
+	// No safety property depends on these fields. The times are Unix milliseconds on the writer's clock.
 	ttl                  time.Duration
 	createdAt, expiresAt int64
 }
@@ -57,7 +63,40 @@ func newEntry(key string, r *driver.Request, l lease) *entry {
 	}
 }
 
-// parseEntry decodes a key written by [entry.put]. A malformed value counts as an exclusive lock.
+func (e *entry) exclusive() bool { return e.limit == driver.ExclusiveLimit }
+func (e *entry) shared() bool    { return e.limit == driver.SharedLimit }
+func (e *entry) semaphore() bool { return !e.exclusive() && !e.shared() }
+
+// retired reports whether a delayed release has replaced the owner that is part of e's key.
+func (e *entry) retired() bool { return !strings.HasPrefix(e.id(), e.owner) }
+
+// id returns the part of e's key that follows the lock name.
+func (e *entry) id() string {
+	_, id, _ := strings.Cut(e.key, entrySeparator)
+	return id
+}
+
+// prefix returns the key prefix of e's queue.
+func (e *entry) prefix() string { return strings.TrimSuffix(e.key, e.id()) }
+
+// kind returns the two digits that begin e's value, and are followed by its creation time. Sorting a queue by value
+// therefore puts shared entries first and the most recent exclusive entry last. The second digit is 0 during a delayed
+// release.
+func (e *entry) kind() string {
+	mode := "2"
+	switch {
+	case e.shared():
+		mode = "1"
+	case e.exclusive():
+		mode = "3"
+	}
+	if e.retired() {
+		return mode + "0"
+	}
+	return mode + "1"
+}
+
+// parseEntry decodes a key written by [entry.put]. A value without a limit counts as an exclusive lock.
 func parseEntry(kv *mvccpb.KeyValue) *entry {
 	rest := string(kv.Value)
 	nextField := func() (field string) {
@@ -69,30 +108,46 @@ func parseEntry(kv *mvccpb.KeyValue) *entry {
 		return n
 	}
 	e := &entry{key: string(kv.Key), token: kv.CreateRevision, modRevision: kv.ModRevision}
+	nextField() // the kind, which follows from the other fields
+	e.createdAt = nextInt()
 	e.owner = nextField()
-	e.limit = cmp.Or(int(nextInt()), 1)
+	e.limit = cmp.Or(int(nextInt()), driver.ExclusiveLimit)
 	e.ttl, _ = time.ParseDuration(nextField())
-	e.createdAt, e.expiresAt = nextInt(), nextInt()
-	e.lease = lease{id: clientv3.LeaseID(kv.Lease), seconds: nextInt(), term: uint64(nextInt())}
+	e.expiresAt = nextInt()
+	e.lease.id = clientv3.LeaseID(kv.Lease)
+	e.lease.seconds = nextInt()
+	e.lease.term = uint64(nextInt())
+	e.position = parsePosition(nextField())
 	e.label = rest
 	return e
 }
 
 // put returns the operation that writes e.
 func (e *entry) put() clientv3.Op {
-	value := fmt.Sprintf("%s %d %v %d %d %d %d %s",
-		e.owner, e.limit, e.ttl, e.createdAt, e.expiresAt, e.lease.seconds, e.lease.term, e.label)
+	value := fmt.Sprintf("%s %013d %s %d %v %d %d %d %v %s",
+		e.kind(), e.createdAt, e.owner, e.limit, e.ttl, e.expiresAt, e.lease.seconds, e.lease.term, e.position, e.label)
 	return clientv3.OpPut(e.key, value, clientv3.WithLease(e.lease.id))
 }
 
-// exists returns conditions that are true while e's key has the same token and owner.
+// exists returns conditions that are true while e's key has the same token and owner. Only a delayed release changes
+// the owner, and it also changes the kind.
 func (e *entry) exists() []clientv3.Cmp {
 	return []clientv3.Cmp{
 		clientv3.Compare(clientv3.CreateRevision(e.key), "=", e.token),
 		// etcd cannot compare a prefix of a value, so these two test for the equivalent range.
-		clientv3.Compare(clientv3.Value(e.key), ">", e.owner+" "),
-		clientv3.Compare(clientv3.Value(e.key), "<", clientv3.GetPrefixRangeEnd(e.owner+" ")),
+		clientv3.Compare(clientv3.Value(e.key), ">", e.kind()),
+		clientv3.Compare(clientv3.Value(e.key), "<", clientv3.GetPrefixRangeEnd(e.kind())),
 	}
+}
+
+// unchanged returns the condition that e is the current version of its key.
+func (e *entry) unchanged() []clientv3.Cmp {
+	return []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(e.key), "=", e.modRevision)}
+}
+
+// deletedBy reports whether event is the deletion of e, and not of an earlier entry with the same key.
+func (e *entry) deletedBy(event *clientv3.Event) bool {
+	return e.key == string(event.Kv.Key) && e.token < event.Kv.ModRevision
 }
 
 // matches reports whether e is the entry that h refers to.

@@ -11,23 +11,40 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// classify converts a temporary error from the etcd client to ErrUnavailable, and returns any other error unchanged.
+// maxAttempts bounds every loop that repeats a request because the store changed in the meantime.
+const maxAttempts = 20
+
+var errContended = fmt.Errorf("%w: the keys or leases in etcd keep changing", driver.ErrRefused)
+
+// classify converts an error from the etcd client to the matching error of package driver. It returns nil and
+// permanent errors unchanged.
 func classify(err error) error {
-	if !isTemporary(err) || errors.Is(err, driver.ErrUnavailable) {
+	err = rpctypes.Error(err)
+	if errors.Is(err, driver.ErrUnavailable) {
 		return err
 	}
-	//nolint:errorlint // an internal timeout must not be mistaken for the caller's deadline
-	return fmt.Errorf("%w: %v", driver.ErrUnavailable, err)
+	if errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrUserEmpty) {
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
+	}
+	if errors.Is(err, rpctypes.ErrAuthOldRevision) { // an operator is editing users or roles
+		return fmt.Errorf("%w: %w", driver.ErrRefused, err)
+	}
+	switch errorCode(err) { //nolint:exhaustive // all other codes are failures of the connection or the cluster
+	case codes.OK, codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.OutOfRange,
+		codes.Unimplemented:
+		return err
+	case codes.PermissionDenied, codes.Unauthenticated:
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
+	case codes.ResourceExhausted: // the database is full, or Raft has too many entries to apply
+		return fmt.Errorf("%w: %w", driver.ErrRefused, err)
+	}
+	// Keep only the text, because an internal timeout must not be mistaken for the caller's deadline.
+	return driver.Classify(errors.New(err.Error()))
 }
 
-// isTemporary reports whether a request that returned err might succeed if it were retried.
-func isTemporary(err error) bool {
-	switch errorCode(err) { //nolint:exhaustive // all other codes are temporary
-	case codes.OK, codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.FailedPrecondition,
-		codes.OutOfRange, codes.Unimplemented:
-		return errors.Is(err, rpctypes.ErrAuthOldRevision)
-	}
-	return true
+// isTransient reports whether a request that failed with err should be repeated at once, perhaps on another member.
+func isTransient(err error) bool {
+	return driver.IsOutage(err) || errors.Is(err, rpctypes.ErrAuthOldRevision)
 }
 
 func errorCode(err error) codes.Code {

@@ -9,8 +9,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -19,10 +17,11 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// maxConcurrentRenewals lets one call to Renew fill a few transactions at a time without flooding the cluster.
-const maxConcurrentRenewals = 400
-
 const listPageSize = 1000
+
+// lockSlots is the size of the gate for lock operations. It is large enough for a flood of acquires to fill whole
+// transactions, and small enough for etcd to work off the admitted surveys of a long queue in well under a second.
+const lockSlots = 256
 
 // Store is a [driver.Store] backed by etcd.
 //
@@ -32,6 +31,8 @@ const listPageSize = 1000
 type Store struct {
 	cluster    *cluster
 	leases     *leasePool
+	markers    *markerWriter
+	results    resultStore
 	ownsClient bool
 	warnings   []string
 }
@@ -39,11 +40,11 @@ type Store struct {
 // New returns a store that uses the endpoints, credentials and dial options of client. It does not block, and closing
 // the store leaves client open.
 //
-// The store opens a separate connection so that it can avoid unhealthy members. If client.KV has been replaced, for
+// The store opens its own connections so that it can avoid unhealthy members. If client.KV has been replaced, for
 // example by package namespace, requests go through client instead and may time out while a member is unhealthy.
 func New(client *clientv3.Client) *Store {
-	c := newCluster(client)
-	return &Store{cluster: c, leases: newLeasePool(c)}
+	c := newCluster(client, lockSlots)
+	return &Store{cluster: c, leases: newLeasePool(c), markers: &markerWriter{cluster: c}, results: newResultStore(client)}
 }
 
 // Info implements [driver.Store].
@@ -54,9 +55,6 @@ func (s *Store) Info() driver.Info {
 		Warnings: s.warnings,
 	}
 }
-
-// holdState caches the last known version of a hold's entry, which saves a read on each renewal.
-type holdState = atomic.Pointer[entry]
 
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
@@ -72,115 +70,55 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	return h, err
 }
 
-// Renew implements [driver.Store].
-func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	errs := make([]error, len(holds))
-	pending := make(chan int, len(holds))
-	for i := range holds {
-		pending <- i
-	}
-	close(pending)
-	var wg sync.WaitGroup
-	for range min(len(holds), maxConcurrentRenewals) {
-		wg.Go(func() {
-			for i := range pending {
-				errs[i] = s.renew(ctx, holds[i])
-			}
-		})
-	}
-	wg.Wait()
-	return errs
-}
-
-func (s *Store) renew(ctx context.Context, h *driver.Hold) error {
-	if ctx.Err() != nil {
-		return classify(ctx.Err())
-	}
-	state, cached := h.State.(*holdState)
-	if !cached || !state.Load().matches(h) {
-		e, holding, err := s.find(ctx, h)
-		if err != nil {
-			return err
-		}
-		if !holding {
-			return driver.ErrLost
-		}
-		state = new(holdState)
-		state.Store(e)
-	}
-	e, err := s.extend(ctx, state.Load(), h.TTL)
-	if err == nil {
-		state.Store(e)
-	}
-	return err
-}
-
-// extend makes e last for at least ttl from now and returns its new version. It returns ErrLost if e has expired or
-// been released.
-//
-// The lease is chosen after e was read, and the write requires that e has not changed since. Without that order, a
-// delayed write could undo a newer renewal by moving the key back to an older lease.
-func (s *Store) extend(ctx context.Context, e *entry, ttl time.Duration) (*entry, error) {
-	for {
-		l, err := s.leases.successor(ctx, e.lease, ttl)
-		if err != nil {
-			return nil, err
-		}
-		next := *e
-		next.lease, next.ttl = l, ttl
-		next.expiresAt = max(e.expiresAt, time.Now().Add(ttl).UnixMilli())
-		unchanged := clientv3.Compare(clientv3.ModRevision(e.key), "=", e.modRevision)
-		result, err := s.cluster.write(ctx, e.key, clientv3.OpTxn(
-			[]clientv3.Cmp{unchanged}, []clientv3.Op{next.put()}, []clientv3.Op{clientv3.OpGet(e.key)}))
-		switch {
-		case s.leases.discardIfMissing(l, err):
-			continue
-		case err != nil:
-			return nil, err
-		case result.Succeeded:
-			next.modRevision = result.Responses[0].GetResponsePut().Header.Revision
-			return &next, nil
-		}
-		current := parseQueue(result.keyValues())
-		if len(current) == 0 || current[0].owner != e.owner || current[0].token != e.token {
-			return nil, driver.ErrLost
-		}
-		e = current[0]
-	}
-}
-
 // Release implements [driver.Store]. The delay is rounded up to whole seconds.
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if h.Token != 0 && delay <= 0 {
-		// The entry is nearly always at its default key, in which case there is no need to read the queue.
-		e := &entry{key: defaultKey(&h.Request), owner: h.Owner, token: int64(h.Token)}
-		if err := s.endOwnership(ctx, e, clientv3.OpDelete(e.key)); !errors.Is(err, driver.ErrLost) {
-			return err
-		}
-	}
-	e, holding, err := s.find(ctx, h)
-	if err != nil {
-		return err
-	}
-	if delay <= 0 || !holding {
-		return s.endOwnership(ctx, e, clientv3.OpDelete(e.key))
-	}
-	retired := *e
-	retired.owner = driver.NewRetiredOwner()
-	retired.expiresAt = time.Now().Add(delay).UnixMilli()
-	for {
-		if retired.lease, err = s.leases.grant(ctx, ceilSeconds(delay)); err != nil {
-			return err
-		}
-		if err := s.endOwnership(ctx, e, retired.put()); !s.leases.discardIfMissing(retired.lease, err) {
-			return err
-		}
-	}
+	return s.cluster.admitRelease(ctx, func(ctx context.Context) error { return s.release(ctx, h, delay) })
 }
 
 // Break implements [driver.Store].
 func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
-	return s.Release(ctx, r.Hold(), 0)
+	return s.cluster.admit(ctx, func(ctx context.Context) error { return s.release(ctx, r.Hold(), 0) })
+}
+
+func (s *Store) release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if h.Token != 0 && delay <= 0 {
+		// The entry is nearly always at its default key, in which case there is no need to read it.
+		e := &entry{key: defaultKey(&h.Request), owner: h.Owner, limit: h.Limit, token: int64(h.Token)}
+		if err := s.endOwnership(ctx, e, clientv3.OpDelete(e.key)); !errors.Is(err, driver.ErrLost) {
+			return err
+		}
+	}
+	e, err := s.find(ctx, h)
+	if err != nil {
+		return err
+	}
+	if delay > 0 {
+		holding, err := s.isHolder(ctx, e)
+		if err != nil {
+			return err
+		}
+		if holding {
+			return s.retire(ctx, e, delay)
+		}
+	}
+	return s.endOwnership(ctx, e, clientv3.OpDelete(e.key))
+}
+
+// retire replaces the owner of a holder's entry, and makes the entry expire after delay.
+func (s *Store) retire(ctx context.Context, e *entry, delay time.Duration) error {
+	retired := *e
+	retired.owner = driver.NewRetiredOwner()
+	retired.expiresAt = time.Now().Add(delay).UnixMilli()
+	var err error
+	retired.lease, err = s.leases.grant(ctx, ceilSeconds(delay))
+	if err != nil {
+		return err
+	}
+	err = s.endOwnership(ctx, e, retired.put())
+	if isLeaseMissing(err) { // the delay has already passed
+		return s.endOwnership(ctx, e, clientv3.OpDelete(e.key))
+	}
+	return err
 }
 
 // endOwnership applies op, which deletes e or replaces its owner. It returns ErrLost if e is already gone.
@@ -193,22 +131,33 @@ func (s *Store) endOwnership(ctx context.Context, e *entry, op clientv3.Op) erro
 	return err
 }
 
-// find returns the entry for h and reports whether it holds the lock. It returns ErrLost if there is no such entry.
-func (s *Store) find(ctx context.Context, h *driver.Hold) (e *entry, holding bool, err error) {
-	q, err := s.readQueue(ctx, h.Name)
+// find returns the entry for h, or ErrLost if there is none.
+func (s *Store) find(ctx context.Context, h *driver.Hold) (*entry, error) {
+	get := getOwned(&h.Request)
+	if driver.IsRetired(h.Owner) { // a delayed release keeps the key of its original owner
+		get = getQueue(h.Name)
+	}
+	response, err := s.cluster.read(ctx, get)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	i := q.index(h.Owner)
-	if i < 0 || !q[i].matches(h) {
-		return nil, false, driver.ErrLost
+	e := parseQueue(response.Kvs).find(func(e *entry) bool { return e.matches(h) })
+	if e == nil {
+		return nil, driver.ErrLost
 	}
-	return q[i], i < q.holders(), nil
+	return e, nil
 }
 
-func (s *Store) readQueue(ctx context.Context, name string) (queue, error) {
-	response, err := s.cluster.read(ctx, getQueue(name))
-	return parseQueue(response.GetKvs()), err
+// isHolder reports whether e holds the lock. It may return ErrLost if e no longer exists.
+func (s *Store) isHolder(ctx context.Context, e *entry) (bool, error) {
+	if e.position == granted {
+		return true, nil
+	}
+	v, _, err := s.survey(ctx, e)
+	if err != nil {
+		return false, err
+	}
+	return v.grants(e.limit), nil
 }
 
 // List implements [driver.Store]. Age and ExpiresIn are estimates based on the clients' clocks.
@@ -234,7 +183,8 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 				if !flush() {
 					return
 				}
-				current, kvs = name, nil
+				current = name
+				kvs = nil
 			}
 			kvs = append(kvs, kv)
 		}
@@ -245,6 +195,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 // Close implements [driver.Store].
 func (s *Store) Close() error {
 	s.cluster.close()
+	s.results.cluster.close()
 	if s.ownsClient {
 		return s.cluster.client.Close()
 	}

@@ -6,6 +6,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"sync"
@@ -14,6 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
+	"go.uber.org/zap"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
@@ -24,13 +27,40 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	c := start(t, 1)
+	c := start(t, 1, "--bcrypt-cost=4")
+	addr, ctx := c.Nodes[0].Addr(), t.Context()
+	setup := newClient(t, c)
+	must(setup.RoleAdd(ctx, "root"))
+	addUser := func(admin *clientv3.Client, name, password string) {
+		must(admin.UserAdd(ctx, name, password))
+		must(admin.UserGrantRole(ctx, name, "root"))
+	}
+	addUser(setup, "root", "secret")
+	must(setup.AuthEnable(ctx))
+	admin := must(clientv3.New(clientv3.Config{
+		Endpoints: []string{addr}, Username: "root", Password: "secret", Logger: zap.NewNop(),
+	}))
+	t.Cleanup(func() { _ = admin.Close() })
+
+	url := "etcd://root:secret@" + addr
 	drivertest.Run(t, drivertest.Server{
-		URL:   c.URL(),
+		URL:   url,
 		Pause: c.Nodes[0].Pause,
 		Restart: func() {
 			if err := c.Restart(); err != nil {
 				t.Error(err)
+			}
+		},
+		Reroute: drivertest.ReplaceAddrs(url, addr),
+		Crowds:  true,
+		NewLogin: func() drivertest.Login {
+			user, file := rand.Text(), filepath.Join(t.TempDir(), "password")
+			addUser(admin, user, "old")
+			check(t, os.WriteFile(file, []byte("old"), 0o600))
+			return drivertest.Login{
+				URL:    "etcd://" + user + "@" + addr + "?password_file=" + file,
+				Rotate: func() { must(admin.UserChangePassword(ctx, user, "new")) }, // also revokes the user's tokens
+				Update: func() { check(t, os.WriteFile(file, []byte("new"), 0o600)) },
 			}
 		},
 	})
@@ -65,7 +95,8 @@ func TestReacquireDuringDelayedRelease(t *testing.T) {
 	t.Parallel()
 	store, ctx := newStore(t, newClient(t, start(t, 1))), t.Context()
 	r := newRequest("job")
-	r.Limit, r.Wait = -1, true
+	r.Limit = driver.SharedLimit
+	r.Wait = true
 	first := must(store.Acquire(ctx, r))
 	check(t, store.Release(ctx, first, time.Hour))
 	second := must(store.Acquire(ctx, r))

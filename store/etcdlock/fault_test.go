@@ -6,9 +6,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -25,6 +29,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 
@@ -107,7 +112,9 @@ func TestLeaderWithoutMajorityConfirmsNothing(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, ttl := range []time.Duration{h.TTL, h.TTL / 10} {
 		wg.Go(func() {
-			if err := renew(t.Context(), store, h, ttl); !errors.Is(err, driver.ErrUnavailable) {
+			ctx, cancel := driver.WithRequestTimeout(t.Context()) // a renewal has no timeout of its own
+			defer cancel()
+			if err := renew(ctx, store, h, ttl); !errors.Is(err, driver.ErrUnavailable) {
 				t.Errorf("Renew with TTL %v = %v, want ErrUnavailable", ttl, err)
 			}
 		})
@@ -294,4 +301,99 @@ func TestFailoverResendsRequestInFlight(t *testing.T) {
 	if err := store.Release(t.Context(), h, 0); err != nil || wasted.Load() > 10 {
 		t.Errorf("Release = %v after %d requests on the failed connection, want nil after a few", err, wasted.Load())
 	}
+}
+
+func TestFullDatabaseIsNotAnOutage(t *testing.T) {
+	t.Parallel()
+	c, ctx := start(t, 1), t.Context()
+	operator := newClient(t, c)
+	h := must(newStore(t, operator).Acquire(ctx, newRequest("job")))
+	must(pb.NewMaintenanceClient(operator.ActiveConnection()).Alarm(ctx, &pb.AlarmRequest{
+		Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE,
+		MemberID: must(operator.Get(ctx, "key")).Header.MemberId,
+	}))
+	store := open(t, c.URL(), nil).Store()
+	if _, err := store.Acquire(ctx, newRequest("other")); !errors.Is(err, driver.ErrRefused) {
+		t.Errorf("Acquire = %v, want ErrRefused", err)
+	}
+	check(t, store.Release(ctx, h, 0))
+}
+
+// A stallingConn stops sending for good at its first large write, like a link that large records have saturated.
+type stallingConn struct {
+	net.Conn
+	stalled *atomic.Bool
+	done    <-chan struct{}
+}
+
+func (c stallingConn) Write(p []byte) (int, error) {
+	if len(p) > 16<<10 {
+		c.stalled.Store(true)
+		<-c.done
+	}
+	return c.Conn.Write(p)
+}
+
+func TestResultsDoNotDelayRenewals(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	var stalled atomic.Bool
+	dial := func(dialCtx context.Context, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(dialCtx, "tcp", addr)
+		return stallingConn{conn, &stalled, ctx.Done()}, err
+	}
+	var lockConn atomic.Pointer[grpc.ClientConn]
+	spy := func(ctx context.Context, method string, request, response any,
+		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if txn, ok := request.(*pb.TxnRequest); ok && txn.Size() < 1000 {
+			lockConn.Store(conn)
+		}
+		return invoke(ctx, method, request, response, conn, opts...)
+	}
+	store := newStore(t, newClient(t, start(t, 1), grpc.WithContextDialer(dial), grpc.WithChainUnaryInterceptor(spy)))
+	h := must(store.Acquire(ctx, newRequest("job")))
+	original := lockConn.Load()
+	results := must(once.ResultsOf(ctx, store))
+	record := strings.Repeat("x", etcdlock.MaxResultSize)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	for i := range 300 {
+		wg.Go(func() { _, _ = results.CompareAndSwap(ctx, strconv.Itoa(i), "", record, time.Minute) })
+	}
+	waitFor(t, "a large write", stalled.Load)
+	check(t, errors.Join(renew(ctx, store, h, h.TTL), store.Release(ctx, h, 0)))
+	if lockConn.Load() != original {
+		t.Error("the renewal had to wait for a new connection")
+	}
+}
+
+// Each join gets no response, and so has to be canceled by a marker, which cannot be written either.
+func TestUnansweredJoinsLeaveFewGoroutines(t *testing.T) {
+	var silent atomic.Bool
+	dropTxns := func(ctx context.Context, method string, request, response any,
+		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if _, ok := request.(*pb.TxnRequest); ok && silent.Load() {
+			return status.Error(codes.Unavailable, "connection lost")
+		}
+		return invoke(ctx, method, request, response, conn, opts...)
+	}
+	store := newStore(t, newClient(t, start(t, 1), grpc.WithChainUnaryInterceptor(dropTxns)))
+	must(store.Acquire(t.Context(), newRequest("job")))
+	silent.Store(true)
+	before := runtime.NumGoroutine()
+	var wg sync.WaitGroup
+	for range 100 {
+		wg.Go(func() {
+			for range 3 {
+				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+				_, _ = store.Acquire(ctx, newRequest(driver.NewOwner()))
+				cancel()
+			}
+		})
+	}
+	wg.Wait()
+	waitFor(t, "the goroutines to exit", func() bool { return runtime.NumGoroutine() < before+20 })
 }

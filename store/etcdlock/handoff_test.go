@@ -84,7 +84,7 @@ func (s *watchSpy) unary(ctx context.Context, method string, request, response a
 	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
 	err := invoke(ctx, method, request, response, conn, opts...)
-	if get, ok := request.(*pb.RangeRequest); ok && get.MaxCreateRevision > 0 {
+	if txn, ok := request.(*pb.TxnRequest); ok && txn.Success[0].GetRequestRange().GetMaxCreateRevision() > 0 {
 		s.hasRead.Store(true)
 	}
 	return err

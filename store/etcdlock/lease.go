@@ -53,6 +53,8 @@ func newLeasePool(c *cluster) *leasePool {
 func (p *leasePool) get(ctx context.Context, ttl time.Duration) (lease, error) {
 	seconds := ceilSeconds(ttl)
 	slack := max(seconds/1000, 1)
+	ctx, cancel := requestContext(ctx)
+	defer cancel()
 	for {
 		pooled, isNew := p.lookup(seconds, time.Duration(slack)*time.Second)
 		if isNew {
@@ -74,7 +76,8 @@ func (p *leasePool) lookup(seconds int64, slack time.Duration) (pooled *pooledLe
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := driver.Now()
-	if pooled = p.leases[seconds]; pooled != nil && now < pooled.usableUntil {
+	pooled = p.leases[seconds]
+	if pooled != nil && now < pooled.usableUntil {
 		return pooled, false
 	}
 	maps.DeleteFunc(p.leases, func(_ int64, l *pooledLease) bool { return now >= l.usableUntil })
@@ -93,7 +96,7 @@ func (p *leasePool) fill(ctx context.Context, pooled *pooledLease, seconds, slac
 	pooled.lease = l
 	if err != nil {
 		pooled.usableUntil = 0
-		if ctx.Err() == nil { // otherwise the waiting callers try again themselves
+		if ctx.Err() == nil { // otherwise the waiting callers, which may have more time, try again themselves
 			pooled.err = err
 		}
 	}
@@ -142,13 +145,12 @@ func (p *leasePool) timeToLive(ctx context.Context, id clientv3.LeaseID) (*clien
 	return response, err
 }
 
-// discardIfMissing reports whether err means that l has expired or been revoked, and if so removes l from the pool.
-func (p *leasePool) discardIfMissing(l lease, err error) bool {
-	if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return false
-	}
+// isLeaseMissing reports whether a write failed because its lease has expired or been revoked.
+func isLeaseMissing(err error) bool { return errors.Is(err, rpctypes.ErrLeaseNotFound) }
+
+// discard removes a missing lease from the pool.
+func (p *leasePool) discard(l lease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.leases, func(_ int64, pooled *pooledLease) bool { return pooled.lease.id == l.id })
-	return true
 }

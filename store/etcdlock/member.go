@@ -20,6 +20,7 @@ type member struct {
 	kv      clientv3.KV
 	lessor  clientv3.Lease
 	watcher clientv3.Watcher
+	logins  loginGroup
 
 	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
@@ -29,13 +30,14 @@ type member struct {
 func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (*member, error) {
 	conn, err := client.Dial(endpoint)
 	if err != nil {
-		return nil, err
+		return nil, classify(err)
 	}
 	m := &member{
 		conn:    conn,
 		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), client),
 		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
 		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
+		logins:  loginGroup{turn: make(chan struct{}, 1)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.waitHealthy(ctx); err != nil {
@@ -48,7 +50,7 @@ func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (
 // waitHealthy blocks until the server completes a linearizable read, which shows that it is up to date and can reach
 // a majority. It waits out an election, but returns an error as soon as the connection fails.
 func (m *member) waitHealthy(ctx context.Context) error {
-	ctx = clientv3.WithRequireLeader(ctx)
+	ctx = withMember(clientv3.WithRequireLeader(ctx), m)
 	for {
 		_, err := pb.NewKVClient(m.conn).Range(ctx, &pb.RangeRequest{Key: []byte(rootPrefix), CountOnly: true})
 		err = rpctypes.Error(err)
@@ -56,7 +58,11 @@ func (m *member) waitHealthy(ctx context.Context) error {
 			return nil
 		}
 		_, fromServer := errors.AsType[rpctypes.EtcdError](err)
-		if !fromServer || !isTemporary(err) || !driver.SleepJitter(ctx, retryInterval) {
+		err = classify(err)
+		if !fromServer || !isTransient(err) {
+			return err
+		}
+		if !driver.SleepJitter(ctx, retryInterval) {
 			return err
 		}
 	}
@@ -68,7 +74,7 @@ func (m *member) call(ctx context.Context, request func(context.Context, *member
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
-	return request(ctx, m)
+	return request(withMember(ctx, m), m)
 }
 
 // connected reports whether m is non-nil and its connection is established.

@@ -10,7 +10,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
@@ -37,11 +36,13 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 //
 // The schemes etcds and etcds+unix use TLS. A bare list of http, https, unix or unixs endpoints is also accepted. The
 // parameters are tls, ca, cert, key, password_file and password_env, as described in package dsn, and the etcdctl
-// flags cacert, insecure-skip-tls-verify, dial-timeout (default 10s), keepalive-time (10s) and keepalive-timeout (3s).
+// flags cacert, insecure-skip-tls-verify, dial-timeout (default 10s), keepalive-time (no pings) and
+// keepalive-timeout (20s).
 //
 // OpenStore returns [driver.ErrInvalid] for a malformed URL, [driver.ErrUnavailable] if no member is healthy within
-// the dial timeout, and [driver.ErrUnsupported] if the server is older than 3.4. It also fails if the user cannot read
-// and write keys that begin with "holdfast/".
+// the dial timeout, and [driver.ErrUnsupported] if the server is older than 3.4. It returns a permanent error that
+// matches [driver.ErrDenied] if a certificate or the password is rejected, or if the user cannot read and write keys
+// that begin with "holdfast/".
 func OpenStore(ctx context.Context, url string) (driver.Store, error) { return open(ctx, url, "") }
 
 func open(ctx context.Context, url, prefix string) (driver.Store, error) {
@@ -49,50 +50,26 @@ func open(ctx context.Context, url, prefix string) (driver.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, config.DialTimeout)
+	ctx, cancel := driver.WithTimeout(ctx, config.DialTimeout)
 	defer cancel()
-	client, err := newClient(ctx, config)
+	client, err := clientv3.New(*config) // does not block
 	if err != nil {
-		return nil, fmt.Errorf("connect to etcd: %w", explainTLS(classify(err)))
+		return nil, fmt.Errorf("create etcd client: %w", err)
 	}
 	s := New(client)
 	s.ownsClient = true
 	for {
 		// Retry after a timeout, which an election can cause, but not if every member refuses the connection.
 		start := time.Now()
-		if err = s.checkServer(ctx, rootPrefix+prefix); err == nil {
+		err := s.checkServer(ctx, rootPrefix+prefix)
+		if err == nil {
 			return s, nil
 		}
-		if !errors.Is(err, driver.ErrUnavailable) || time.Since(start) < driver.RequestTimeout/2 || ctx.Err() != nil {
-			return nil, errors.Join(explainTLS(err), s.Close())
+		timedOut := driver.IsOutage(err) && time.Since(start) >= driver.RequestTimeout/2
+		if !timedOut || ctx.Err() != nil {
+			return nil, errors.Join(driver.OpenError(explainTLS(err)), s.Close())
 		}
 	}
-}
-
-// newClient is like clientv3.New, but ctx bounds the initial login without affecting the returned client.
-func newClient(ctx context.Context, config *clientv3.Config) (*clientv3.Client, error) {
-	lifetime, abort := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
-	stop := context.AfterFunc(ctx, abort)
-	config.Context = lifetime
-	config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(limitLogin))
-	client, err := clientv3.New(*config)
-	if !stop() && err == nil {
-		return nil, errors.Join(ctx.Err(), client.Close())
-	}
-	return client, err
-}
-
-// limitLogin is a gRPC interceptor for logins, which the etcd client sends through its own balancer. It lets the client
-// move past an unresponsive member, and report why a connection failed instead of timing out.
-func limitLogin(ctx context.Context, method string, request, response any,
-	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
-) error {
-	if _, isLogin := request.(*pb.AuthenticateRequest); !isLogin {
-		return invoke(ctx, method, request, response, conn, opts...)
-	}
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
-	defer cancel()
-	return invoke(ctx, method, request, response, conn, append(opts, grpc.WaitForReady(false))...)
 }
 
 // explainTLS names the remedies for a certificate error, which gRPC reports only as text.
@@ -113,6 +90,9 @@ func (s *Store) checkServer(ctx context.Context, keyPrefix string) error {
 	result, err := s.cluster.commit(ctx, clientv3.OpTxn(nil, nil, []clientv3.Op{
 		clientv3.OpPut(keyPrefix, ""), clientv3.OpGet(keyPrefix, clientv3.WithPrefix()),
 	}))
+	if errors.Is(err, driver.ErrRefused) && !errors.Is(err, driver.ErrDenied) {
+		return nil // a full database still allows releases and listings, and may recover
+	}
 	if err != nil {
 		return fmt.Errorf("read and write keys that begin with %s: %w", keyPrefix, err)
 	}

@@ -3,7 +3,6 @@ package etcdlock
 import (
 	"context"
 	"iter"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -19,9 +18,30 @@ type txnResult struct {
 	resent bool // an earlier copy of the request got no response, and may have been applied or still be in flight
 }
 
-// keyValues returns the keys read by the transaction's last operation.
-func (r txnResult) keyValues() []*mvccpb.KeyValue {
-	return r.Responses[len(r.Responses)-1].GetResponseRange().GetKvs()
+// admit runs an operation, which may consist of several requests, once the gate has a slot for it.
+//
+// The operation does not get the gate's context, whose timeout would be too short for several round trips over a slow
+// network. Each request has its own instead; see requestContext.
+func (c *cluster) admit(ctx context.Context, operation func(context.Context) error) error {
+	return c.gate.Do(ctx, func(context.Context) error { return operation(ctx) })
+}
+
+// admitRelease is like admit for a release.
+func (c *cluster) admitRelease(ctx context.Context, operation func(context.Context) error) error {
+	return c.gate.Release(ctx, func(context.Context) error { return operation(ctx) })
+}
+
+type untimedKey struct{}
+
+// untimed returns a context whose requests run for as long as ctx allows.
+func untimed(ctx context.Context) context.Context { return context.WithValue(ctx, untimedKey{}, true) }
+
+// requestContext returns the context for one request. It times out after driver.RequestTimeout unless ctx is untimed.
+func requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Value(untimedKey{}) != nil {
+		return ctx, func() {}
+	}
+	return driver.WithRequestTimeout(ctx)
 }
 
 // commit sends one transaction, which must be safe to apply twice.
@@ -37,19 +57,24 @@ func (c *cluster) commit(ctx context.Context, txn clientv3.Op) (result txnResult
 // write is like commit, but nests concurrent transactions in a single request. etcd evaluates all their conditions
 // before it applies any of them, so transactions that could conflict must have the same conflictKey.
 func (c *cluster) write(ctx context.Context, conflictKey string, txn clientv3.Op) (txnResult, error) {
+	ctx, cancel := requestContext(ctx)
+	defer cancel()
 	return c.writes.Do(ctx, conflictKey, txn, c.sendWrites)
 }
 
 func (c *cluster) sendWrites(ctx context.Context, txns []clientv3.Op) ([]txnResult, error) {
+	ctx = untimed(ctx) // it ends when the last caller has given up
 	if len(txns) == 1 {
 		result, err := c.commit(ctx, txns[0])
 		return []txnResult{result}, err
 	}
 	outer, err := c.commit(ctx, clientv3.OpTxn(nil, txns, nil))
-	if isTemporary(err) {
+	if driver.IsOutage(err) {
 		return nil, err
 	}
-	var results []txnResult // stays nil if the server rejected the batch, which is then retried one by one
+	// The results stay nil if the server rejected the batch, which is then retried one by one. The cause may be a single
+	// write, such as a put to a full database among releases.
+	var results []txnResult
 	for _, response := range outer.GetResponses() {
 		results = append(results, txnResult{response.GetResponseTxn(), outer.resent})
 	}
@@ -66,12 +91,16 @@ func (c *cluster) read(ctx context.Context, get clientv3.Op) (*pb.RangeResponse,
 	return (*pb.RangeResponse)(response.Get()), err
 }
 
-// scan yields the keys under prefix in order, reading pageSize of them at a time.
+// scan yields the keys under prefix in order, reading pageSize of them at a time. Each page is admitted separately.
 func (c *cluster) scan(ctx context.Context, prefix string, pageSize int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
 		for {
-			page, err := c.read(ctx, clientv3.OpGet(from, clientv3.WithRange(end), clientv3.WithLimit(pageSize)))
+			var page *pb.RangeResponse
+			err := c.admit(ctx, func(ctx context.Context) (err error) {
+				page, err = c.read(ctx, clientv3.OpGet(from, clientv3.WithRange(end), clientv3.WithLimit(pageSize)))
+				return err
+			})
 			if err != nil {
 				yield(nil, err)
 				return
@@ -87,24 +116,4 @@ func (c *cluster) scan(ctx context.Context, prefix string, pageSize int64) iter.
 			}
 		}
 	}
-}
-
-// putInBackground creates an empty key that expires with l. It keeps retrying for the lifetime of l, or until the
-// cluster is closed.
-func (c *cluster) putInBackground(key string, l lease) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return
-	}
-	c.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(c.ctx, time.Duration(l.seconds)*time.Second)
-		defer cancel()
-		txn := clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(key, "", clientv3.WithLease(l.id))}, nil)
-		for {
-			if _, err := c.write(ctx, key, txn); !isTemporary(err) || !driver.SleepJitter(ctx, retryInterval) {
-				return
-			}
-		}
-	})
 }

@@ -21,23 +21,35 @@ const MaxResultSize = 1 << 20
 const (
 	resultPrefix   = "holdfast-results/"
 	resultPageSize = 32 // small because etcd cannot return part of a value
+	resultSlots    = 32 // half of them are used, which limits the records ahead of a renewal in the Raft log to 16 MiB
 )
 
 // Results implements [once.ResultProvider]. Records are limited to [MaxResultSize] and stored under the key prefix
 // "holdfast-results/", which the etcd user must be able to read and write. Results does not contact the cluster.
 func (s *Store) Results(context.Context) (once.ResultStore, error) {
-	return resultStore{s.cluster, s.leases}, nil
+	return s.results, nil
 }
 
+// A resultStore has its own connection, which is opened on first use. On a shared one, a renewal would wait behind
+// megabytes of records in the socket buffers.
 type resultStore struct {
 	cluster *cluster
 	leases  *leasePool
 }
 
+func newResultStore(client *clientv3.Client) resultStore {
+	c := newCluster(client, resultSlots)
+	return resultStore{c, newLeasePool(c)}
+}
+
 func (resultStore) MaxValueSize() int { return MaxResultSize }
 
 func (r resultStore) Load(ctx context.Context, key string) (string, error) {
-	kv, err := r.get(ctx, resultPrefix+key)
+	var kv mvccpb.KeyValue
+	err := r.cluster.admit(ctx, func(ctx context.Context) (err error) {
+		kv, err = r.get(ctx, resultPrefix+key)
+		return err
+	})
 	return string(kv.Value), err
 }
 
@@ -60,8 +72,16 @@ func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string,
 		return false, fmt.Errorf("%w result of %d bytes: etcd stores at most %d",
 			driver.ErrInvalid, len(value), MaxResultSize)
 	}
-	key = resultPrefix + key
-	for {
+	var swapped bool
+	err := r.cluster.admit(ctx, func(ctx context.Context) (err error) {
+		swapped, err = r.compareAndSwap(ctx, resultPrefix+key, old, value, ttl)
+		return err
+	})
+	return swapped, err
+}
+
+func (r resultStore) compareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	for range maxAttempts {
 		kv, err := r.get(ctx, key)
 		if err != nil || string(kv.Value) != old {
 			return false, err
@@ -74,15 +94,17 @@ func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string,
 			[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)},
 			[]clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(l.id))}, nil))
 		switch {
-		case r.leases.discardIfMissing(l, err) && !result.resent:
 		case err == nil && result.Succeeded:
 			return true, nil
 		case result.resent:
 			return false, fmt.Errorf("%w: write %s: outcome unknown", driver.ErrUnavailable, key)
+		case isLeaseMissing(err):
+			r.leases.discard(l)
 		case err != nil:
 			return false, fmt.Errorf("write %s: %w", key, err)
 		}
 	}
+	return false, errContended
 }
 
 func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
@@ -109,7 +131,11 @@ func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Ent
 
 // expiresIn returns the remaining lifetime of a lease in whole seconds, and at least one.
 func (r resultStore) expiresIn(ctx context.Context, id clientv3.LeaseID) (time.Duration, error) {
-	response, err := r.leases.timeToLive(ctx, id)
+	var response *clientv3.LeaseTimeToLiveResponse
+	err := r.cluster.admit(ctx, func(ctx context.Context) (err error) {
+		response, err = r.leases.timeToLive(ctx, id)
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

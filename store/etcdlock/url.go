@@ -2,7 +2,9 @@ package etcdlock
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"net"
 	"regexp"
 	"strings"
 	"time"
@@ -15,10 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-const (
-	defaultDialTimeout   = 10 * time.Second
-	defaultKeepAliveTime = 10 * time.Second // the shortest that gRPC allows
-)
+const defaultDialTimeout = 10 * time.Second
 
 // parseURL converts a URL in the format described by [OpenStore] to a client configuration.
 func parseURL(url string) (*clientv3.Config, error) {
@@ -32,15 +31,18 @@ func parseURL(url string) (*clientv3.Config, error) {
 	if u.Enum("insecure-skip-tls-verify", "false", "true") == "true" {
 		u.Alias("insecure-skip-tls-verify", "tls", map[string]string{"true": "skip-verify"})
 	}
-	login := u.Credentials()
+	credentials := u.Credentials()
 	config := &clientv3.Config{
-		Endpoints:            u.Hosts,
-		TLS:                  u.TLS(),
-		DialTimeout:          cmp.Or(u.Duration("dial-timeout", 0), defaultDialTimeout),
-		DialKeepAliveTime:    u.Duration("keepalive-time", defaultKeepAliveTime),
-		DialKeepAliveTimeout: u.Duration("keepalive-timeout", driver.RequestTimeout),
-		DialOptions:          []grpc.DialOption{grpc.WithNoProxy()},
-		Logger:               zap.NewNop(),
+		Endpoints:   u.Hosts,
+		TLS:         u.TLS(),
+		DialTimeout: cmp.Or(u.Duration("dial-timeout", 0), defaultDialTimeout),
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
+		Logger:      zap.NewNop(),
+
+		// Pings are off by default. Health checks find a dead connection sooner, and a ping that times out on a slow one
+		// would abort the renewals in flight.
+		DialKeepAliveTime:    u.Duration("keepalive-time", 0),
+		DialKeepAliveTimeout: u.Duration("keepalive-timeout", 20*time.Second),
 	}
 	switch hasPath := u.Path != "" && u.Path != "/"; {
 	case u.Scheme == "etcd+unix" && hasPath:
@@ -49,12 +51,27 @@ func parseURL(url string) (*clientv3.Config, error) {
 		u.Errorf("the socket path is missing")
 	case hasPath:
 		u.Errorf("a path is not supported; use the prefix option to separate applications")
+	case config.TLS != nil:
+		config.DialOptions = append(config.DialOptions, grpc.WithContextDialer(dialForTLS))
 	}
-	config.Username, config.Password, err = login()
+	config.Username, config.Password, err = credentials()
 	if err == nil && (config.Username == "") != (config.Password == "") {
 		u.Errorf("a user and a password must be given together")
 	}
+	if config.Username != "" {
+		l := &login{credentials: credentials}
+		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(l.intercept))
+	}
 	return config, cmp.Or(u.Err(), err)
+}
+
+// dialForTLS opens a TCP connection on which a rejected client certificate cannot look like an outage.
+func dialForTLS(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return dsn.KeepAlerts(conn), nil
 }
 
 // endpointScheme matches the scheme of one endpoint in a list, together with the preceding delimiter.

@@ -32,12 +32,14 @@ func (a *api) checkAccess(ctx context.Context) error {
 	denied, err := a.deniedVerbs(ctx)
 	if err == nil && len(denied) > 0 {
 		// A server that is starting denies everything until it has loaded the Roles.
-		if notReady := a.ready(ctx); errors.Is(notReady, driver.ErrUnavailable) {
-			return fmt.Errorf("the API server may still be starting: %w", denied[0])
+		if driver.IsOutage(a.ready(ctx)) {
+			return fmt.Errorf("%w: the API server may still be starting: %s", driver.ErrUnavailable, denied[0].Message)
 		}
 		denied, err = a.deniedVerbs(ctx)
 	}
 	switch {
+	case errors.Is(err, errThrottled) && a.clock.known():
+		return nil // the server is running, and any missing permission will be named when it is needed
 	case err != nil:
 		return err
 	case len(denied) > 0:
@@ -45,8 +47,8 @@ func (a *api) checkAccess(ctx context.Context) error {
 		for _, d := range denied {
 			verbs = append(verbs, d.verb)
 		}
-		return fmt.Errorf("no permission to %s leases.coordination.k8s.io in namespace %q; %s (%s)",
-			strings.Join(verbs, ", "), a.namespace, roleHint, denied[0].Message)
+		return fmt.Errorf("%w: no permission to %s leases.coordination.k8s.io in namespace %q; %s (%s)",
+			driver.ErrDenied, strings.Join(verbs, ", "), a.namespace, roleHint, denied[0].Message)
 	case !a.clock.known():
 		return errors.New("the API server's responses have no Date header; configure the proxy to forward it")
 	}
@@ -71,7 +73,8 @@ func (a *api) deniedVerbs(ctx context.Context) (denied []*statusError, err error
 		case !ok:
 			return nil, err
 		case status.Code == http.StatusUnauthorized:
-			return nil, errors.New("the API server rejected the credentials (401); check the kubeconfig or service account")
+			return nil, fmt.Errorf("%w: the API server rejected the credentials (401); check the kubeconfig or service account",
+				driver.ErrDenied)
 		case status.missingPermission():
 			denied = append(denied, status)
 		case status.Code == http.StatusForbidden: // by a quota, for example, which does not affect existing locks

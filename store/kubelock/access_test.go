@@ -15,7 +15,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
 )
@@ -45,13 +48,13 @@ func missingVerbIsNamed(e *env) {
 	}
 }
 
-func laterDenialIsAnOutage(e *env) {
+func laterDenialIsTemporary(e *env) {
 	c := e.client()
 	h := c.hold("job", longTTL)
 	_, err := e.admin.AddUser(e.user.Namespace, e.user.Name, "get")
 	e.check(err)
 	e.eventually("the Role to change", func() bool { return !e.user.Can("patch") })
-	e.wantError(c.renew(h), driver.ErrUnavailable, `cannot patch resource "leases"`)
+	e.wantError(c.renew(h), driver.ErrDenied, `cannot patch resource "leases"`)
 	_, err = e.admin.AddUser(e.user.Namespace, e.user.Name, kubetest.Verbs...)
 	e.check(err)
 	e.check(c.renew(h))
@@ -85,6 +88,17 @@ func openClassifiesErrors(e *env) {
 	e.wantError(err, driver.ErrUnavailable, "refused")
 	_, err = New(e.Context(), starting, "default")
 	e.wantError(err, driver.ErrUnavailable, "starting")
+	if !driver.IsOutage(err) {
+		e.Errorf("New on a server that is starting = %v, want an outage", err)
+	}
+
+	expired := configOf(e.user)
+	expired.BearerToken = ""
+	expired.ExecProvider = &clientcmdapi.ExecConfig{
+		APIVersion: "client.authentication.k8s.io/v1", Command: "false", InteractiveMode: clientcmdapi.NeverExecInteractiveMode,
+	}
+	_, err = New(e.Context(), expired, "default")
+	e.wantError(err, nil, "getting credentials")
 }
 
 func rotatedTokenIsReread(e *env) {
@@ -102,7 +116,7 @@ func rotatedTokenIsReread(e *env) {
 		}
 		return next(r)
 	})
-	e.wantError(c.renew(h), driver.ErrUnavailable, "401")
+	e.wantError(c.renew(h), driver.ErrDenied, "401")
 	e.check(c.renew(h))
 }
 
@@ -127,15 +141,34 @@ func retryAfterIsHonored(e *env) {
 	}
 
 	throttleOnce("60")
-	e.wantError(c.try("other"), driver.ErrUnavailable, "429")
+	e.wantError(c.try("other"), driver.ErrRefused, "429")
 	ctx, cancel := context.WithTimeout(e.Context(), 100*time.Millisecond)
 	defer cancel()
 	_, err := c.Acquire(ctx, newRequest("third", 1, longTTL))
 	e.wantError(err, driver.ErrUnavailable, "")
 	e.check(c.renew(h)) // a throttled acquire does not delay it
-	if n := requests.Load(); n != 2 {
-		e.Errorf("sent %d requests, want the throttled one and the renewal", n)
+	e.check(c.release(h))
+	if n := requests.Load(); n != 3 {
+		e.Errorf("sent %d requests, want the throttled one, the renewal and the release", n)
 	}
+}
+
+func quotaIsNotAnOutage(e *env) {
+	c := e.client()
+	h := c.hold("job", longTTL)
+	// No controller runs, so the test has to fill in the status.
+	e.check(e.admin.Do(http.MethodPost, "/api/v1/namespaces/"+e.user.Namespace+"/resourcequotas",
+		`{"metadata": {"name": "leases"}, "spec": {"hard": {"count/leases.coordination.k8s.io": "2"}}}`, nil))
+	e.check(e.admin.Do(http.MethodPut, "/api/v1/namespaces/"+e.user.Namespace+"/resourcequotas/leases/status",
+		`{"metadata": {"name": "leases"}, "status": {"hard": {"count/leases.coordination.k8s.io": "2"},
+			"used": {"count/leases.coordination.k8s.io": "2"}}}`, nil))
+	var err error
+	e.eventually("the quota", func() bool {
+		err = c.try(driver.NewOwner())
+		return err != nil
+	})
+	e.wantError(err, driver.ErrRefused, "exceeded quota")
+	e.check(e.client().renew(h))
 }
 
 func proxyErrorIsNotALoss(e *env) {
@@ -174,7 +207,7 @@ func deadConnectionIsReplaced(e *env) {
 		e.Helper()
 		generation.Add(1)
 		for range 5 {
-			ctx, cancel := context.WithTimeout(e.Context(), timeout)
+			ctx, cancel := driver.WithTimeout(e.Context(), timeout)
 			defer cancel()
 			if !errors.Is(call(ctx), driver.ErrUnavailable) {
 				return
@@ -182,7 +215,10 @@ func deadConnectionIsReplaced(e *env) {
 		}
 		e.Fatal("the client keeps using the dead connection")
 	}
-	wantRecovery(time.Second, func(ctx context.Context) error { return c.Renew(ctx, []*driver.Hold{h})[0] })
+	wantRecovery(4*driver.RequestTimeout, func(ctx context.Context) error {
+		_, err := claim.Extend(ctx, c.store, h, h.TTL)
+		return err
+	})
 	wantRecovery(driver.RequestTimeout, func(ctx context.Context) error { return c.Release(ctx, h, 0) })
 }
 

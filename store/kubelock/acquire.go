@@ -46,19 +46,22 @@ type confirmation struct {
 	sent   driver.Instant
 }
 
-// limit returns the limit as it is stored.
-func (a *acquisition) limit() int { return a.Limit }
-
+// run blocks until the lock is granted, or returns why it was not.
 func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
-	for reread := true; ; {
+	reread := true
+	for {
 		h, err := a.attempt(ctx, reread)
 		if !a.Wait || !errors.Is(err, driver.ErrHeld) {
 			return h, err
 		}
 		a.held = err
 		if errors.Is(err, errFull) {
-			reread = driver.SleepJitter(ctx, a.TTL/3)
-		} else if h, reread = a.wait(ctx); h != nil {
+			driver.SleepJitter(ctx, a.TTL/3)
+			reread = true
+		} else {
+			h, reread = a.wait(ctx)
+		}
+		if h != nil {
 			return h, nil
 		}
 		if ctx.Err() != nil {
@@ -68,25 +71,25 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 }
 
 // attempt makes all the progress that is possible without waiting. It returns ErrHeld if that is not enough.
-func (a *acquisition) attempt(ctx context.Context, reread bool) (h *driver.Hold, err error) {
+func (a *acquisition) attempt(ctx context.Context, reread bool) (*driver.Hold, error) {
+	if err := a.group.takeTurn(ctx); err != nil {
+		return nil, err
+	}
+	defer a.group.endTurn()
 	v := &a.group.view
-	if err := a.group.turn.acquire(ctx, v.api); err != nil {
-		return nil, err
-	}
-	defer a.group.turn.release()
-	if err := a.group.store.attempts.acquire(ctx, v.api); err != nil {
-		return nil, err
-	}
-	defer a.group.store.attempts.release()
 	if reread {
 		v.record = nil
 	}
-	err = v.retry(ctx, func() (err error) {
-		if err = a.enqueue(ctx, v); err == nil {
-			h, err = a.advance(ctx, v)
+	var h *driver.Hold
+	try := func() error {
+		err := a.enqueue(ctx, v)
+		if err != nil {
+			return err
 		}
+		h, err = a.advance(ctx, v)
 		return err
-	})
+	}
+	err := v.api.admit(ctx, func() error { return v.retry(ctx, try) })
 	if errors.Is(err, errFull) {
 		return nil, errFull
 	}
@@ -101,7 +104,7 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 	now := v.api.clock.now()
 	live, expired := v.observer.partition(v.record.queue, now)
 	if e := live.find(a.Owner, 0); e != nil {
-		if e.limit != a.limit() {
+		if e.limit != a.Limit {
 			return driver.ErrLimitChanged
 		}
 		if c := a.confirmation(e); c != nil && now.instant.Sub(c.sent) < a.TTL/3 {
@@ -109,8 +112,9 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 		}
 		return a.group.refresh(ctx, a, now)
 	}
-	if !live.wouldAdmit(a.limit()) {
-		if a.held = driver.HeldError(live[0].label); !a.Wait {
+	if !live.wouldAdmit(a.Limit) {
+		a.held = driver.HeldError(live[0].label)
+		if !a.Wait {
 			return a.held
 		}
 	}
@@ -118,17 +122,17 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 		return errFull
 	}
 	e := &entry{
-		joined: now.server().UnixMicro(), limit: a.limit(), owner: a.Owner, label: a.Label,
+		joined: now.server().UnixMicro(), limit: a.Limit, owner: a.Owner, label: a.Label,
 		expiry: newExpiry(now, a.TTL),
 	}
 	c := newChange(v.record)
 	c.expire(expired...)
 	c.add(e)
-	err := v.write(ctx, c)
-	if err == nil {
-		a.confirmed.Store(&confirmation{e.joined, e.token, now.instant})
+	if err := v.write(ctx, c); err != nil {
+		return err
 	}
-	return err
+	a.confirmed.Store(&confirmation{e.joined, e.token, now.instant})
+	return nil
 }
 
 // advance obtains a token for the owner's entry and removes any expired entries that block it.
@@ -140,7 +144,8 @@ func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error
 		}
 		live, expired := v.observer.partition(r.queue, v.api.clock.now())
 		c := newChange(r)
-		switch e := live.find(a.Owner, 0); {
+		e := live.find(a.Owner, 0)
+		switch {
 		case a.confirmation(e) == nil: // removed or expired in the meantime
 			return nil, errConflict
 		case e.token == 0 && r.tokens.empty():
@@ -184,9 +189,10 @@ func (a *acquisition) grant(r *record) *driver.Hold {
 	return &driver.Hold{Request: a.Request, Token: uint64(e.token), ValidFrom: c.sent, State: newHoldState(r)}
 }
 
-// wait blocks until the watch reports a grant, the entry is due for a refresh, the entries that block it appear to
-// have expired, or ctx is done. A stalled watch reports an expiry only once.
-func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, expired bool) {
+// wait blocks until the watch reports a grant, the entry is due for a refresh, the entries that
+// block the caller appear to have expired, or ctx is done. It reports whether the next attempt must read the Lease
+// again. A stalled watch reports an expiry only once.
+func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, reread bool) {
 	refresh := time.After(a.confirmed.Load().sent.Add(a.TTL / 3).Sub(driver.Now()))
 	for {
 		r, changed := a.group.watch.latest()
@@ -194,8 +200,10 @@ func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, expired bool) {
 			return h, false
 		}
 		var nextExpiry <-chan time.Time
-		if e := r.queue.find(a.Owner, 0); a.confirmation(e) != nil && r.version != a.outdated {
-			now, o := a.group.view.api.clock.now(), a.group.view.observer
+		e := r.queue.find(a.Owner, 0)
+		if a.confirmation(e) != nil && r.version != a.outdated {
+			now := a.group.view.api.clock.now()
+			o := a.group.view.observer
 			ahead, gone := o.partition(r.queue[:slices.Index(r.queue, e)], now)
 			if len(gone) > 0 && ahead.wouldAdmit(e.limit) {
 				a.outdated = r.version

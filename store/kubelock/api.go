@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -20,79 +21,107 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
-	"k8s.io/client-go/util/connrotation"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// api sends requests for the Leases of one namespace. It takes only its transport from client-go, whose REST client
-// hides the Date header and puts all requests behind one rate limiter.
+// slots is the size of the gate, half of which is for acquisitions. The API server queues all of a user's requests
+// together, so a larger burst would delay the client's renewals.
+const slots = 32
+
+// api sends requests for the Leases of one namespace. It takes only its transport from client-go, because the typed
+// client would link the packages of every other Kubernetes API into the program.
 type api struct {
-	client    http.Client
-	dialer    *connrotation.Dialer
+	link      *link
+	gate      *driver.Gate
 	server    *url.URL
 	namespace string
 	clock     clock
 
 	lastResponse atomic.Int64 // a driver.Instant
 
-	// A Retry-After header delays all later requests, except that urgent ones obey only their own.
-	backoff, urgentBackoff backoff
+	// A Retry-After header delays later requests of the same priority or a lower one.
+	backoffs [renewalPriority + 1]backoff
 }
+
+type priority int
+
+const (
+	normalPriority priority = iota
+	releasePriority
+	renewalPriority
+)
 
 func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api, error) {
 	c := *config
-	c.Timeout, c.UserAgent = 0, cmp.Or(c.UserAgent, "holdfast")
+	c.Timeout = 0
+	c.UserAgent = cmp.Or(c.UserAgent, "holdfast")
 	if c.Dial == nil {
-		c.Dial = (&net.Dialer{Timeout: driver.RequestTimeout}).DialContext
+		c.Dial = dial
 	}
 	if c.Proxy == nil { // naming the default keeps the transport out of client-go's global cache
 		c.Proxy = utilnet.NewProxierWithNoProxyCIDR(http.ProxyFromEnvironment)
 	}
 	if c.BearerTokenFile != "" { // reread a rotated token after a 401, and not just once a minute
 		c.Wrap(transport.ResettableTokenSourceWrapTransport(transport.NewCachedFileTokenSource(c.BearerTokenFile)))
-		c.BearerToken, c.BearerTokenFile, c.ExecProvider = "", "", nil
+		c.BearerToken = ""
+		c.BearerTokenFile = ""
+		c.ExecProvider = nil
 	}
-	a := &api{dialer: connrotation.NewDialer(c.Dial), namespace: namespace, clock: clock{wall: wall}}
-	c.Dial = a.dialer.DialContext
-	var err error
-	if a.server, _, err = rest.DefaultServerUrlFor(&c); err != nil {
+	server, _, err := rest.DefaultServerUrlFor(&c)
+	if err != nil {
 		return nil, err
 	}
-	a.client.CheckRedirect = refuseRedirect
-	a.client.Transport, err = rest.TransportFor(&c)
-	return a, err
+	l, err := newLink(&c)
+	if err != nil {
+		return nil, err
+	}
+	return &api{
+		link: l, gate: driver.NewGate(slots, l.reconnect), server: server, namespace: namespace, clock: clock{wall: wall},
+	}, nil
 }
 
-// refuseRedirect keeps a redirect from turning a write into a GET, whose response would appear to confirm the write.
-func refuseRedirect(*http.Request, []*http.Request) error {
-	return errors.New("refusing to follow a redirect; check the server address and any proxy in front of it")
+// dial opens a connection. Package http lets it outlast the request that needed it, and uses it for a later one.
+func dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := (&net.Dialer{Timeout: driver.ConnectTimeout}).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return dsn.KeepAlerts(conn), nil
+}
+
+// admit runs an operation, which may consist of several requests, once the gate has a slot for it. Otherwise an entry
+// could expire while each of its requests waited in turn.
+//
+// The operation does not get the gate's context, whose timeout would be too short for several round trips over a slow
+// network. Each request has its own instead.
+func (a *api) admit(ctx context.Context, operation func() error) error {
+	return a.gate.Do(ctx, func(context.Context) error { return operation() })
 }
 
 type request struct {
-	verb   string // as in a Role
-	path   string // the namespace's Leases by default
-	name   string
-	query  url.Values
-	body   any
-	urgent bool // part of a renewal
+	verb  string // as in a Role
+	path  string // the namespace's Leases by default
+	name  string
+	query url.Values
+	body  any
+
+	priority priority
 }
 
 var methods = map[string]string{"create": http.MethodPost, "patch": http.MethodPatch, "delete": http.MethodDelete}
 
-// maxSilence is how long a failed request must have waited for its connection to be presumed dead. It is below the
-// request timeout because the caller's own timeout usually fires first.
-const maxSilence = driver.RequestTimeout * 2 / 3
-
-var errTimeout = fmt.Errorf("no response from the API server within %v", driver.RequestTimeout)
-
-// do sends r and decodes the response into result, unless result is nil. It takes at most [driver.RequestTimeout],
-// including any retries after status 429.
+// do sends r and decodes the response into result, unless result is nil. Unless r is part of a renewal, it takes at
+// most [driver.RequestTimeout], including any retries after status 429.
 func (a *api) do(ctx context.Context, r *request, result any) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, driver.RequestTimeout, errTimeout)
-	defer cancel()
+	if r.priority != renewalPriority {
+		var cancel context.CancelFunc
+		ctx, cancel = driver.WithRequestTimeout(ctx)
+		defer cancel()
+	}
 	body, err := a.send(ctx, r)
-	for errors.Is(err, errThrottled) {
+	for errors.Is(err, errThrottled) && ctx.Err() == nil {
 		body, err = a.send(ctx, r)
 	}
 	if err != nil {
@@ -114,11 +143,7 @@ func (a *api) do(ctx context.Context, r *request, result any) error {
 
 // send sends r once and returns the body of a successful response.
 func (a *api) send(ctx context.Context, r *request) (io.ReadCloser, error) {
-	own := &a.backoff
-	if r.urgent {
-		own = &a.urgentBackoff
-	}
-	if err := own.wait(ctx); err != nil {
+	if err := a.backoffs[r.priority].wait(ctx); err != nil {
 		return nil, err
 	}
 	encoded, err := a.encode(ctx, r)
@@ -126,17 +151,9 @@ func (a *api) send(ctx context.Context, r *request) (io.ReadCloser, error) {
 		return nil, err
 	}
 	sent := driver.Now()
-	response, err := a.client.Do(encoded)
-	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
-		return nil, fmt.Errorf("%w; check the certificate authority in the kubeconfig", err)
-	}
+	response, err := a.link.do(encoded)
 	if err != nil {
-		// HTTP/2 would keep using a dead connection for 45 seconds. A new one may reach another API server.
-		timedOut := driver.Now().Sub(sent) > maxSilence || r.urgent && errors.Is(ctx.Err(), context.DeadlineExceeded)
-		if timedOut && a.silentSince(sent) {
-			a.dialer.CloseAll()
-		}
-		return nil, fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+		return nil, classify(err)
 	}
 	a.lastResponse.Store(int64(driver.Now()))
 	if response.StatusCode < http.StatusInternalServerError { // other responses may come from a load balancer
@@ -147,10 +164,25 @@ func (a *api) send(ctx context.Context, r *request) (io.ReadCloser, error) {
 	}
 	defer response.Body.Close() //nolint:errcheck // read-only
 	if response.StatusCode == http.StatusTooManyRequests {
-		own.extend(response.Header)
-		a.backoff.extend(response.Header)
+		for p := range r.priority + 1 {
+			a.backoffs[p].extend(response.Header)
+		}
 	}
 	return nil, readStatus(r.verb, response)
+}
+
+// credentialFailure matches client-go's errors for a credential plugin that has failed and for an unusable token file.
+var credentialFailure = regexp.MustCompile(`getting credentials: |failed to read token file|read empty token from file`)
+
+// classify converts the error of a request that got no response.
+func classify(err error) error {
+	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
+		return fmt.Errorf("%w; check the certificate authority in the kubeconfig", driver.Classify(err))
+	}
+	if credentialFailure.MatchString(err.Error()) {
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
+	}
+	return driver.Classify(err)
 }
 
 func (a *api) encode(ctx context.Context, r *request) (*http.Request, error) {
@@ -215,7 +247,7 @@ func (b *backoff) wait(ctx context.Context) error {
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: the API server is throttling requests (429)", driver.ErrUnavailable)
+			return errThrottled
 		}
 	}
 }

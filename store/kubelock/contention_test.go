@@ -242,6 +242,7 @@ func staleGrantIsIgnored(e *env) {
 
 // The API server queues all of a user's requests together, so a burst of acquisitions would delay its renewals.
 func burstIsLimited(e *env) {
+	const maxAcquisitions = slots / 2
 	c := e.client()
 	h := c.hold("job", longTTL)
 	var inFlight atomic.Int64
@@ -256,14 +257,14 @@ func burstIsLimited(e *env) {
 		}
 		return next(r)
 	})
-	for i := range 3 * maxAttempts {
+	for i := range 3 * maxAcquisitions {
 		wg.Go(func() { _, _ = c.Acquire(blocked, newRequest(fmt.Sprint("burst", i), 1, longTTL)) })
 	}
-	e.eventually("the burst", func() bool { return inFlight.Load() >= maxAttempts })
+	e.eventually("the burst", func() bool { return inFlight.Load() >= maxAcquisitions })
 	e.check(c.renew(h))
 	e.check(c.release(h))
-	if n := inFlight.Load(); n != maxAttempts {
-		e.Errorf("%d requests are in flight, want %d", n, maxAttempts)
+	if n := inFlight.Load(); n != maxAcquisitions {
+		e.Errorf("%d requests are in flight, want %d", n, maxAcquisitions)
 	}
 	unblock()
 	c.hold("job", longTTL)

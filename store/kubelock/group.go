@@ -9,10 +9,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// maxAttempts limits how many groups of a client may send requests at once. The API server queues all of a user's
-// requests together, so a larger burst would delay the client's renewals.
-const maxAttempts = 16
-
 // group combines a client's concurrent acquisitions of one lock. They share a watch, refresh their entries together,
 // and have at most one other request in flight. Renewals and releases bypass the group.
 type group struct {
@@ -20,7 +16,7 @@ type group struct {
 	members []*acquisition // guarded by store.mu
 	watch   *watch
 
-	turn semaphore // guards view.record
+	turn chan struct{} // held while using view.record
 	view view
 }
 
@@ -29,7 +25,7 @@ func (s *store) enterGroup(a *acquisition) *group {
 	defer s.mu.Unlock()
 	g := s.groups[a.Name]
 	if g == nil {
-		g = &group{store: s, turn: make(semaphore, 1), view: view{api: s.api, name: a.Name, observer: &observer{}}}
+		g = &group{store: s, turn: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &observer{}}}
 		g.watch = s.newWatch(a.Name, g.view.observer)
 		s.groups[a.Name] = g
 	}
@@ -55,7 +51,8 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) 
 	g.store.mu.Unlock()
 
 	v := &g.view
-	c, confirmations := newChange(v.record), map[*acquisition]*confirmation{}
+	c := newChange(v.record)
+	confirmations := map[*acquisition]*confirmation{}
 	for _, a := range members {
 		e := c.queue.find(a.Owner, 0)
 		if a == caller || a.confirmation(e) != nil && v.observer.remaining(e, now) > 0 {
@@ -72,24 +69,26 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) 
 	return nil
 }
 
-// semaphore limits concurrent access to the API server to its capacity.
-type semaphore chan struct{}
-
-// acquire waits for a slot, for as long as the API server keeps responding.
-func (s semaphore) acquire(ctx context.Context, a *api) error {
+// takeTurn waits until no other member is sending requests, for as long as the API server keeps responding. Unless it
+// fails, the caller must call endTurn.
+func (g *group) takeTurn(ctx context.Context) error {
+	api := g.view.api
 	for {
 		start := driver.Now()
 		select {
-		case s <- struct{}{}:
+		case g.turn <- struct{}{}:
 			return nil
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", driver.ErrUnavailable, ctx.Err())
+			if api.silentSince(start) {
+				return driver.Classify(ctx.Err())
+			}
+			return fmt.Errorf("%w: too many calls of this client are acquiring the lock", driver.ErrOverloaded)
 		case <-time.After(driver.RequestTimeout):
-			if a.silentSince(start) {
-				return fmt.Errorf("%w: %w", driver.ErrUnavailable, errTimeout)
+			if api.silentSince(start) {
+				return fmt.Errorf("%w: no response from the API server within %v", driver.ErrUnavailable, driver.RequestTimeout)
 			}
 		}
 	}
 }
 
-func (s semaphore) release() { <-s }
+func (g *group) endTurn() { <-g.turn }

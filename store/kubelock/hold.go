@@ -14,6 +14,7 @@ const maxSampleAge = 5 * time.Minute
 // holdState is the State of a [driver.Hold]. It lets a renewal or release take one request instead of two.
 type holdState struct {
 	record   atomic.Pointer[record] // a snapshot in which the hold is granted, or nil
+	renewals atomic.Int64           // how many have begun
 	observer observer
 }
 
@@ -25,12 +26,12 @@ func newHoldState(r *record) *holdState {
 }
 
 // viewOf returns a view of h's lock and the state in which to save it.
-func (s *store) viewOf(h *driver.Hold) (*view, *holdState) {
+func (s *store) viewOf(h *driver.Hold, p priority) (*view, *holdState) {
 	state, ok := h.State.(*holdState)
 	if !ok {
 		state = &holdState{}
 	}
-	v := &view{api: s.api, name: h.Name, observer: &state.observer, record: state.record.Swap(nil)}
+	v := &view{api: s.api, name: h.Name, observer: &state.observer, priority: p, record: state.record.Swap(nil)}
 	if s.api.silentSince(driver.Now().Add(-maxSampleAge)) {
 		v.record = nil
 	}
@@ -41,25 +42,37 @@ func (s *store) viewOf(h *driver.Hold) (*view, *holdState) {
 func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	for i, h := range holds {
-		if errs[i] = s.info.CheckTTL(h.TTL); errs[i] != nil {
-			continue
-		}
-		v, state := s.viewOf(h)
-		v.urgent = true
-		if errs[i] = v.renew(ctx, h); errs[i] == nil {
-			state.record.Store(v.record)
-		}
+		errs[i] = s.api.gate.Renew(ctx, h.TTL, func(ctx context.Context) error { return s.renew(ctx, h) })
 	}
 	return errs
 }
 
+func (s *store) renew(ctx context.Context, h *driver.Hold) error {
+	if err := s.info.CheckTTL(h.TTL); err != nil {
+		return err
+	}
+	v, state := s.viewOf(h, renewalPriority)
+	renewal := state.renewals.Add(1)
+	err := v.renew(ctx, h, func() bool { return state.renewals.Load() != renewal })
+	if err == nil {
+		state.record.Store(v.record)
+	}
+	return err
+}
+
 // Release implements [driver.Store].
 func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	v, _ := s.viewOf(h)
-	return v.release(ctx, h, delay)
+	return s.api.gate.Release(ctx, func(context.Context) error { // see api.admit for the choice of context
+		v, _ := s.viewOf(h, releasePriority)
+		return v.release(ctx, h, delay)
+	})
 }
 
 // Break implements [driver.Store].
 func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
-	return s.Release(ctx, r.Hold(), 0)
+	return s.api.admit(ctx, func() error {
+		h := r.Hold()
+		v, _ := s.viewOf(h, normalPriority)
+		return v.release(ctx, h, 0)
+	})
 }

@@ -79,16 +79,16 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 // fields, because a renewal must not wait behind other requests.
 //
 // New checks each permission in [Role], and its error names the verbs that are missing. It returns [driver.ErrInvalid]
-// for an unusable configuration or namespace, and [driver.ErrUnavailable] if the API server is unreachable or still
-// starting. The context limits only the call to New.
+// for an unusable configuration or namespace, [driver.ErrUnavailable] if the API server is unreachable or still
+// starting, and a permanent [driver.ErrDenied] for a rejected certificate, token or permission.
+// The context limits only the call to New.
 func New(ctx context.Context, config *rest.Config, namespace string) (driver.Store, error) {
 	return newStore(ctx, config, namespace, time.Now)
 }
 
 type store struct {
-	api      *api
-	info     driver.Info
-	attempts semaphore
+	api  *api
+	info driver.Info
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -116,10 +116,10 @@ func newStore(ctx context.Context, config *rest.Config, namespace string, wall f
 		_ = a.ready(ctx) // runs the credential plugin, which may take longer than a request is allowed to
 	}
 	if err := a.checkAccess(ctx); err != nil {
-		a.dialer.CloseAll()
-		return nil, err
+		a.link.close()
+		return nil, driver.OpenError(err)
 	}
-	s := &store{api: a, attempts: make(semaphore, maxAttempts), groups: map[string]*group{}, info: driver.Info{
+	s := &store{api: a, groups: map[string]*group{}, info: driver.Info{
 		Name: "kubernetes", Class: driver.ClassA, Location: "namespace " + namespace + " at " + a.server.Host,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}}
@@ -142,6 +142,6 @@ func (s *store) Info() driver.Info {
 func (s *store) Close() error {
 	s.cancel()
 	s.wg.Wait()
-	s.api.dialer.CloseAll()
+	s.api.link.close()
 	return nil
 }

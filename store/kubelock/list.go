@@ -25,10 +25,14 @@ func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			return len(info.Holders) == 0 || !strings.HasPrefix(r.name, prefix) || yield(info, nil)
 		}
 		var err error
-		if v := (&view{api: s.api, name: prefix, observer: &observer{}}); !exact {
+		if exact {
+			v := &view{api: s.api, name: prefix, observer: &observer{}}
+			err = s.api.admit(ctx, func() error { return v.read(ctx) })
+			if err == nil {
+				visit(v.record, s.api.clock.now())
+			}
+		} else {
 			err = s.scan(ctx, visit)
-		} else if err = v.read(ctx); err == nil {
-			visit(v.record, s.api.clock.now())
 		}
 		if err != nil {
 			yield(driver.LockInfo{}, err)
@@ -61,7 +65,8 @@ func (s *store) scan(ctx context.Context, visit func(*record, *reading) bool) er
 			Metadata struct{ Continue string }
 			Items    []*lease
 		}
-		if err := s.api.do(ctx, &request{verb: "list", query: query}, &page); err != nil {
+		err := s.api.admit(ctx, func() error { return s.api.do(ctx, &request{verb: "list", query: query}, &page) })
+		if err != nil {
 			return err
 		}
 		if now == nil {
@@ -95,7 +100,8 @@ func (s *store) sweep(ctx context.Context) error {
 		if len(describe(r, now).Holders) > 0 {
 			return true
 		}
-		err := (&view{api: s.api, name: r.name, record: r}).deleteLease(ctx)
+		v := &view{api: s.api, name: r.name, record: r}
+		err := s.api.admit(ctx, func() error { return v.deleteLease(ctx) })
 		return !errors.Is(err, driver.ErrUnavailable)
 	})
 }

@@ -4,6 +4,12 @@ package kubelock
 
 import (
 	"context"
+	"crypto/rand"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,11 +41,43 @@ func check(t *testing.T, err error) {
 
 func TestConformance(t *testing.T) {
 	server := startServer(t)
-	drivertest.Run(t, drivertest.Server{URL: server.URL(), TTL: 3 * time.Second, Pause: server.Pause, Restart: func() {
-		if err := server.Restart(); err != nil {
-			t.Error(err)
-		}
-	}})
+	drivertest.Run(t, drivertest.Server{
+		URL:   server.URL(),
+		TTL:   3 * time.Second,
+		Pause: server.Pause,
+		Restart: func() {
+			if err := server.Restart(); err != nil {
+				t.Error(err)
+			}
+		},
+		Reroute: func(relay func(string) string) string {
+			user, err := server.User.Via(relay(server.User.Addr))
+			check(t, err)
+			return user.URL()
+		},
+		NewLogin: func() drivertest.Login { return newLogin(t, server) },
+		Capacity: maxContenders,
+	})
+}
+
+// newLogin creates a service account whose token is in a file. Recreating the account revokes the token.
+func newLogin(t *testing.T, server *kubetest.Server) drivertest.Login {
+	t.Helper()
+	namespace, name := server.User.Namespace, strings.ToLower("rotated-"+rand.Text())
+	user, err := server.Admin.AddUser(namespace, name, kubetest.Verbs...)
+	check(t, err)
+	tokenFile := filepath.Join(t.TempDir(), "token")
+	update := func() { check(t, os.WriteFile(tokenFile, []byte(user.Token), 0o600)) }
+	update()
+	kubeconfig, err := os.ReadFile(user.Kubeconfig)
+	check(t, err)
+	edited := strings.Replace(string(kubeconfig), "token: "+strconv.Quote(user.Token), "tokenFile: "+tokenFile, 1)
+	check(t, os.WriteFile(user.Kubeconfig, []byte(edited), 0o600))
+	return drivertest.Login{URL: user.URL(), Update: update, Rotate: func() {
+		check(t, server.Admin.Do(http.MethodDelete, "/api/v1/namespaces/"+namespace+"/serviceaccounts/"+name, "", nil))
+		user, err = server.Admin.AddUser(namespace, name, kubetest.Verbs...)
+		check(t, err)
+	}}
 }
 
 // TestStore runs the cases that are specific to Kubernetes. They share a server.
@@ -55,7 +93,8 @@ func TestStore(t *testing.T) {
 
 	e.run("RoleMatchesTestUser", roleMatchesTestUser)
 	e.run("MissingVerbIsNamed", missingVerbIsNamed)
-	e.run("LaterDenialIsAnOutage", laterDenialIsAnOutage)
+	e.run("LaterDenialIsTemporary", laterDenialIsTemporary)
+	e.run("QuotaIsNotAnOutage", quotaIsNotAnOutage)
 	e.run("OpenClassifiesErrors", openClassifiesErrors)
 	e.run("RotatedTokenIsReread", rotatedTokenIsReread)
 	e.run("RetryAfterIsHonored", retryAfterIsHonored)

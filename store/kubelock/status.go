@@ -15,7 +15,7 @@ import (
 var (
 	errNotFound  = errors.New("not found")
 	errConflict  = errors.New("a precondition failed")
-	errThrottled = fmt.Errorf("%w: throttled", driver.ErrUnavailable)
+	errThrottled = fmt.Errorf("%w: the API server is throttling requests (429)", driver.ErrRefused)
 	errFull      = fmt.Errorf("%w, and its Lease has no room for another holder or waiter", driver.ErrHeld)
 )
 
@@ -39,7 +39,8 @@ func readStatus(verb string, response *http.Response) error {
 		return fmt.Errorf("%w: %s leases: %w", driver.ErrUnavailable, verb, err)
 	}
 	_ = json.Unmarshal(data, e) // a proxy may not send a Status
-	e.Code, e.Message = response.StatusCode, cmp.Or(e.Message, http.StatusText(response.StatusCode))
+	e.Code = response.StatusCode
+	e.Message = cmp.Or(e.Message, http.StatusText(response.StatusCode))
 	return e
 }
 
@@ -48,8 +49,10 @@ func (e *statusError) Error() string {
 	if e.missingPermission() {
 		text += "; " + roleHint
 	}
-	if errors.Is(e, driver.ErrUnavailable) {
-		text = driver.ErrUnavailable.Error() + ": " + text
+	for _, class := range []error{driver.ErrDenied, driver.ErrRefused, driver.ErrUnavailable} {
+		if errors.Is(e, class) {
+			return class.Error() + ": " + text
+		}
 	}
 	return text
 }
@@ -61,7 +64,8 @@ func (e *statusError) missingPermission() bool {
 
 // Unwrap classifies the response.
 func (e *statusError) Unwrap() error {
-	switch causes := e.Details.Causes; e.Code {
+	causes := e.Details.Causes
+	switch e.Code {
 	case http.StatusNotFound:
 		if e.Details.Name == "" { // from a proxy, so it says nothing about the Lease
 			return driver.ErrUnavailable
@@ -78,11 +82,22 @@ func (e *statusError) Unwrap() error {
 		}
 	case http.StatusTooManyRequests:
 		return errThrottled
-	case http.StatusUnauthorized, http.StatusRequestTimeout, http.StatusGone:
+	case http.StatusUnauthorized:
+		return driver.ErrDenied
+	case http.StatusForbidden:
+		if e.missingPermission() {
+			return driver.ErrDenied
+		}
+		if strings.Contains(e.Message, "quota") { // a ResourceQuota is used up, or its usage is not yet known
+			return driver.ErrRefused
+		}
+	case http.StatusRequestTimeout, http.StatusGone:
 		return driver.ErrUnavailable
 	}
-	// New has verified the credentials and permissions. A later denial usually means that the server is starting.
-	if e.missingPermission() || e.Code >= http.StatusInternalServerError {
+	if strings.Contains(e.Message, "database space exceeded") { // passed on from etcd with status 500
+		return driver.ErrRefused
+	}
+	if e.Code >= http.StatusInternalServerError {
 		return driver.ErrUnavailable
 	}
 	return nil

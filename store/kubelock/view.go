@@ -15,9 +15,11 @@ type view struct {
 	api      *api
 	name     string
 	observer *observer
-	urgent   bool
+	priority priority
 	record   *record // nil if unknown
 }
+
+var errContended = fmt.Errorf("%w: the Lease keeps changing", driver.ErrRefused)
 
 // retry calls attempt, which may use v.record, until it does not conflict with another write.
 func (v *view) retry(ctx context.Context, attempt func() error) error {
@@ -32,8 +34,11 @@ func (v *view) retry(ctx context.Context, attempt func() error) error {
 		if !errors.Is(err, errConflict) {
 			return err
 		}
-		if conflicts == maxConflicts || !driver.SleepJitter(ctx, time.Duration(conflicts)*5*time.Millisecond) {
-			return fmt.Errorf("%w: the Lease keeps changing: %w", driver.ErrUnavailable, err)
+		if conflicts == maxConflicts {
+			return errContended
+		}
+		if !driver.SleepJitter(ctx, time.Duration(conflicts)*5*time.Millisecond) {
+			return errContended
 		}
 	}
 }
@@ -59,7 +64,8 @@ func (v *view) write(ctx context.Context, c *change) error {
 
 // exchange sends a request whose response is the lock's Lease.
 func (v *view) exchange(ctx context.Context, r *request) (err error) {
-	v.record, r.urgent = nil, v.urgent
+	v.record = nil
+	r.priority = v.priority
 	var l lease
 	if err := v.api.do(ctx, r, &l); err != nil {
 		return err
@@ -74,7 +80,8 @@ func (v *view) exchange(ctx context.Context, r *request) (err error) {
 func (v *view) deleteLease(ctx context.Context) error {
 	options := map[string]version{"preconditions": v.record.version}
 	v.record = nil
-	err := v.api.do(ctx, &request{verb: "delete", name: leaseName(v.name), body: options}, &struct{}{})
+	r := &request{verb: "delete", name: leaseName(v.name), body: options, priority: v.priority}
+	err := v.api.do(ctx, r, &struct{}{})
 	if errors.Is(err, errNotFound) {
 		return errConflict
 	}
@@ -112,8 +119,15 @@ func (v *view) findLive(ctx context.Context, h *driver.Hold, now *reading) (*ent
 	return nil, driver.ErrLost
 }
 
-func (v *view) renew(ctx context.Context, h *driver.Hold) error {
+// renew extends h. It gives up once superseded reports that a later renewal has begun, because on a slow network its
+// writes would keep defeating those whose confirmations are worth more.
+func (v *view) renew(ctx context.Context, h *driver.Hold, superseded func() bool) error {
+	attempts := 0
 	return v.retry(ctx, func() error {
+		attempts++
+		if attempts > 1 && superseded() {
+			return errContended
+		}
 		now := v.api.clock.now()
 		e, err := v.findLive(ctx, h, now)
 		if err != nil {

@@ -54,6 +54,9 @@ func (w *watch) run(ctx context.Context) {
 
 // stream publishes the events of one watch request until it ends or fails.
 func (w *watch) stream(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer w.api.link.afterSwitch(cancel)()
 	body, err := w.api.send(ctx, &request{verb: "watch", query: watchQuery(leaseName(w.name))})
 	if err != nil {
 		return

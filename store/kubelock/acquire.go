@@ -36,6 +36,7 @@ type acquisition struct {
 	group     *group
 	confirmed atomic.Pointer[confirmation] // nil until the call has written its entry
 	held      error                        // the latest ErrHeld
+	queuedIn  *record                      // the latest snapshot in which the call has seen itself waiting, or nil
 	outdated  version                      // a watch snapshot that must not trigger another attempt
 }
 
@@ -127,12 +128,49 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 	}
 	c := newChange(v.record)
 	c.expire(expired...)
+	if !v.record.exists() {
+		for _, standIn := range a.standIns(now) {
+			c.add(standIn)
+		}
+	}
 	c.add(e)
 	if err := v.write(ctx, c); err != nil {
 		return err
 	}
 	a.confirmed.Store(&confirmation{e.joined, e.token, now.instant})
+	a.queuedIn = nil
 	return nil
+}
+
+// standIns returns the entries that take the place of the holders if the Lease was deleted from outside, for example by
+// kubectl. Those holders go on trusting their locks until their next renewals. Each stand-in is a delayed release that
+// outlasts its holder's lease, so it holds up every other contender too.
+//
+// Holdfast itself never deletes a Lease in which a waiter's entry is still valid.
+func (a *acquisition) standIns(now *reading) queue {
+	if a.queuedIn == nil || now.instant.Sub(a.confirmed.Load().sent) >= a.TTL {
+		return nil
+	}
+	last := cmp.Or(a.group.watch.finalState(a.queuedIn.UID), a.queuedIn)
+	if last.queue.find(a.Owner, 0) == nil {
+		return nil
+	}
+	var standIns queue
+	holders := last.queue.admitted()
+	for i, holder := range holders {
+		remaining := a.group.view.observer.remaining(holder, now)
+		if !driver.IsRetired(holder.owner) { // it may have been renewed since the snapshot
+			remaining = max(remaining, micros(holder.expiry.ttl))
+		}
+		if holder.owner == a.Owner || remaining <= 0 {
+			continue
+		}
+		standIns = append(standIns, &entry{
+			joined: now.server().UnixMicro() - int64(len(holders)-i), // in their order, and ahead of the caller
+			limit:  holder.limit, owner: driver.NewRetiredOwner(), label: holder.label, expiry: newExpiry(now, remaining),
+		})
+	}
+	return standIns
 }
 
 // advance obtains a token for the owner's entry and removes any expired entries that block it.
@@ -160,6 +198,7 @@ func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error
 			c.expire(expired...)
 		case a.Wait:
 			a.confirmed.Store(&confirmation{e.joined, e.token, a.confirmed.Load().sent})
+			a.queuedIn = r
 			return nil, driver.HeldError(live[0].label)
 		default: // another client won the race for a free lock
 			c.withdraw(e)
@@ -189,7 +228,7 @@ func (a *acquisition) grant(r *record) *driver.Hold {
 	return &driver.Hold{Request: a.Request, Token: uint64(e.token), ValidFrom: c.sent, State: newHoldState(r)}
 }
 
-// wait blocks until the watch reports a grant, the entry is due for a refresh, the entries that
+// wait blocks until the watch reports a grant, the entry is due for a refresh, the Lease is deleted, the entries that
 // block the caller appear to have expired, or ctx is done. It reports whether the next attempt must read the Lease
 // again. A stalled watch reports an expiry only once.
 func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, reread bool) {
@@ -199,9 +238,13 @@ func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, reread bool) {
 		if h := a.grant(r); h != nil {
 			return h, false
 		}
+		if a.group.watch.finalState(a.queuedIn.UID) != nil {
+			return nil, true
+		}
 		var nextExpiry <-chan time.Time
 		e := r.queue.find(a.Owner, 0)
 		if a.confirmation(e) != nil && r.version != a.outdated {
+			a.queuedIn = r
 			now := a.group.view.api.clock.now()
 			o := a.group.view.observer
 			ahead, gone := o.partition(r.queue[:slices.Index(r.queue, e)], now)

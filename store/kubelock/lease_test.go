@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"reflect"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -102,14 +104,55 @@ func deletedLeaseStaysDeleted(e *env) {
 	if e.leases()[leaseName("job")] != nil {
 		e.Error("the renewal recreated the Lease")
 	}
+}
 
-	h = c.hold("job", longTTL)
-	granted := c.wait(newRequest("job", 1, shortTTL))
-	c.awaitWaiters("job", 1)
-	e.deleteLease("")
-	if next := granted(); next.Token <= h.Token {
-		e.Errorf("token %d follows %d", next.Token, h.Token)
+// An operator runs "kubectl delete lease --all" just after the leader has renewed its lock.
+func waiterOutwaitsHolderOfDeletedLease(e *env) {
+	const ttl = 15 * time.Second
+	for _, watch := range []string{"Working", "Stalled"} {
+		e.run(watch, func(e *env) {
+			leader, candidate, newcomer := e.client(), e.client(), e.client()
+			candidate.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+				if watch == "Stalled" && r.URL.Query().Has("watch") {
+					<-r.Context().Done()
+				}
+				return next(r)
+			})
+			h := leader.hold("job", ttl)
+			granted := candidate.wait(newRequest("job", 1, ttl))
+			leader.awaitWaiters("job", 1)
+			renewedAt := driver.Now()
+			e.check(leader.renew(h))
+			e.deleteLease("")
+
+			e.eventually("the candidate to rejoin", func() bool { return e.leases()[leaseName("job")] != nil })
+			e.wantError(newcomer.try("job"), driver.ErrHeld, "")
+			next := granted()
+			if early := h.Deadline(renewedAt).Sub(driver.Now()); early > 0 {
+				e.Errorf("the lock was granted %v before the leader's deadline", early)
+			}
+			if next.Token <= h.Token {
+				e.Errorf("token %d follows %d", next.Token, h.Token)
+			}
+			e.wantError(leader.renew(h), driver.ErrLost, "")
+		})
 	}
+}
+
+// The last release deletes the Lease just after the waiter's entry was removed, which must not delay the waiter.
+func removedWaiterOutwaitsNobody(e *env) {
+	c, waiter := e.client(), e.client()
+	var watching atomic.Bool
+	waiter.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
+		defer watching.Store(r.URL.Query().Has("watch"))
+		return next(r)
+	})
+	h, r := c.hold("job", longTTL), newRequest("job", 1, longTTL)
+	granted := waiter.wait(r)
+	e.eventually("the watch", watching.Load)
+	e.check(c.release(&driver.Hold{Request: *r}))
+	e.check(c.release(h))
+	granted()
 }
 
 func tokensOutlastTheirBlock(e *env) {

@@ -110,6 +110,8 @@ func TestStore(t *testing.T) {
 	e.run("ForeignLeasesAreUntouched", foreignLeasesAreUntouched)
 	e.run("DisownedLeaseIsUntouched", disownedLeaseIsUntouched)
 	e.run("DeletedLeaseStaysDeleted", deletedLeaseStaysDeleted)
+	e.run("WaiterOutwaitsHolderOfDeletedLease", waiterOutwaitsHolderOfDeletedLease)
+	e.run("RemovedWaiterOutwaitsNobody", removedWaiterOutwaitsNobody)
 	e.run("TokensOutlastTheirBlock", tokensOutlastTheirBlock)
 	e.run("FullLeaseStillRenews", fullLeaseStillRenews)
 	e.run("QueueLengthIsLimited", queueLengthIsLimited)

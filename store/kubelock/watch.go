@@ -1,6 +1,7 @@
 package kubelock
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"sync"
@@ -19,6 +20,7 @@ type watch struct {
 
 	mu      sync.Mutex
 	record  *record
+	deleted *record // the final state of the last Lease that was deleted, or nil
 	changed chan struct{}
 }
 
@@ -36,6 +38,16 @@ func (w *watch) latest() (r *record, changed <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.record, w.changed
+}
+
+// finalState returns the state in which the Lease with the given UID was deleted, or nil if that is unknown.
+func (w *watch) finalState(uid string) *record {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.deleted == nil || w.deleted.UID != uid {
+		return nil
+	}
+	return w.deleted
 }
 
 func (w *watch) run(ctx context.Context) {
@@ -71,13 +83,23 @@ func (w *watch) stream(ctx context.Context) {
 			return
 		}
 		r, err := parseRecord(&event.Object)
-		if err != nil || event.Type == "DELETED" {
-			r = &record{}
+		switch {
+		case err != nil:
+			w.publish(&record{}, nil)
+		case event.Type == "DELETED":
+			w.publish(&record{}, r)
+		default:
+			w.publish(r, nil)
 		}
-		w.observer.observe(r)
-		w.mu.Lock()
-		close(w.changed)
-		w.record, w.changed = r, make(chan struct{})
-		w.mu.Unlock()
 	}
+}
+
+func (w *watch) publish(r, deleted *record) {
+	w.observer.observe(r)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.record = r
+	w.deleted = cmp.Or(deleted, w.deleted)
+	close(w.changed)
+	w.changed = make(chan struct{})
 }

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -156,7 +157,7 @@ func (s *Store) queue(ctx context.Context, r *driver.Request, arbiter *member) (
 				err = nil
 			}
 		case <-time.After(probeInterval):
-			h, current, err = s.try(ctx, r)
+			h, current, err = s.probe(ctx, r)
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -169,4 +170,28 @@ func (s *Store) queue(ctx context.Context, r *driver.Request, arbiter *member) (
 		return nil, false, err
 	}
 	return newHold(s.ctx, r, len(s.members)), false, nil
+}
+
+// A probeKey identifies the waiters whose probes would have the same result.
+type probeKey struct {
+	name  string
+	limit int
+}
+
+// probe calls try on behalf of a waiter, unless a similar waiter has just failed. It then returns ErrHeld, and the
+// arbiter that the members' health suggests. A crowd's probes would otherwise keep taking the parts that the head of
+// the queue is collecting.
+func (s *Store) probe(ctx context.Context, r *driver.Request) (_ *hold, arbiter int, _ error) {
+	key := probeKey{r.Name, r.Limit}
+	_, recent := s.probes.LoadOrStore(key, nil)
+	if recent {
+		return nil, slices.IndexFunc(s.members, (*member).trusted), driver.ErrHeld
+	}
+	h, arbiter, err := s.try(ctx, r)
+	if errors.Is(err, driver.ErrHeld) {
+		time.AfterFunc(probeInterval/2, func() { s.probes.Delete(key) })
+	} else {
+		s.probes.Delete(key)
+	}
+	return h, arbiter, err
 }

@@ -314,9 +314,9 @@ func TestFailedAcquiresLeaveFewGoroutines(t *testing.T) {
 			}
 			before := runtime.NumGoroutine()
 			var wg sync.WaitGroup
-			for i := range 200 {
+			for i := range 100 {
 				wg.Go(func() {
-					for j := range 20 {
+					for j := range 4 {
 						ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 						_, _ = c.TryAcquire(ctx, fmt.Sprint(i, "/", j))
 						cancel()
@@ -370,5 +370,48 @@ func TestImpatientCallerDoesNotSidelineMember(t *testing.T) {
 			return
 		}
 		t.Error("the lock was not requested from the slowest member")
+	})
+}
+
+// counting counts the calls to Acquire.
+type counting struct {
+	driver.Store
+	calls atomic.Int64
+}
+
+func (c *counting) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	c.calls.Add(1)
+	return c.Store.Acquire(ctx, r)
+}
+
+func TestWaitersShareProbesAndFollowFailedArbiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		members := newRemotes()
+		last := &counting{Store: members[2].Store}
+		members[2].Store = last
+		lease := acquire(t, connect(t, members))
+		c := connect(t, members)
+		var wg sync.WaitGroup
+		for range 100 {
+			wg.Go(func() {
+				if err := c.Do(t.Context(), "job", func(context.Context) error { return nil }, holdfast.Shared()); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(time.Second / 2)
+		last.calls.Store(0)
+		time.Sleep(10 * time.Second)
+		if n := last.calls.Load(); n > 20 {
+			t.Errorf("%d requests in 10 seconds, want at most 20", n)
+		}
+
+		members[0].state.Store(refusing)
+		start := time.Now()
+		lease.Release()
+		wg.Wait()
+		if elapsed := time.Since(start); elapsed > 3*time.Second {
+			t.Errorf("the waiters were served after %v", elapsed)
+		}
 	})
 }

@@ -37,6 +37,8 @@ func (m *member) suspect() { m.probeAt.CompareAndSwap(0, int64(driver.Now().Add(
 
 func (m *member) suspected() bool { return m.probeAt.Load() != 0 }
 
+func (m *member) trusted() bool { return !m.suspected() }
+
 // recordResult updates the member's health from the result of a request that was made with ctx.
 func (m *member) recordResult(ctx context.Context, err error) {
 	switch {

@@ -12,6 +12,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -21,6 +22,7 @@ import (
 type Store struct {
 	members []*member
 	info    driver.Info
+	probes  sync.Map // the probeKeys of the probes that are running or have just failed
 
 	ctx    context.Context // for waits on members
 	cancel context.CancelFunc

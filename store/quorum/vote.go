@@ -150,7 +150,6 @@ func (s *Store) broadcast(
 	}()
 	isUndecided := func(v votes) bool { return errors.Is(result(v), driver.ErrUnavailable) }
 	isDecided := func(v votes) bool { return !isUndecided(v) }
-	isTrusted := func(m *member) bool { return !m.suspected() }
 	var graceOver, giveUp <-chan time.Time
 	done := ctx.Done()
 	anySent := false
@@ -185,7 +184,7 @@ func (s *Store) broadcast(
 				giveUp = time.After(time.Until(deadline) / 2)
 			}
 		}
-		if !slices.ContainsFunc(pending, isTrusted) && !slices.ContainsFunc(all, isUndecided) {
+		if !slices.ContainsFunc(pending, (*member).trusted) && !slices.ContainsFunc(all, isUndecided) {
 			break
 		}
 	}

@@ -295,23 +295,22 @@ func TestHoldWithoutExpiry(t *testing.T) {
 // lateStore delays its first grant and its first renewal.
 type lateStore struct {
 	*memlock.Store
-	late, lateRenew time.Duration
+	late             time.Duration
+	granted, renewed atomic.Bool
 }
 
 func (s *lateStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	h, err := s.Store.Acquire(ctx, r)
-	time.Sleep(s.late)
-	s.late = 0
+	if !s.granted.Swap(true) {
+		time.Sleep(s.late)
+	}
 	return h, err
 }
 
 func (s *lateStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := s.Store.Renew(ctx, holds)
-	if late := s.lateRenew; late > 0 {
-		s.lateRenew = 0
-		if !driver.SleepJitter(ctx, late) {
-			errs[0] = driver.ErrUnavailable
-		}
+	if !s.renewed.Swap(true) && !driver.SleepJitter(ctx, s.late) {
+		errs[0] = driver.ErrUnavailable
 	}
 	return errs
 }
@@ -320,7 +319,7 @@ func TestLateGrant(t *testing.T) {
 	const ttl = 300 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		for _, late := range []time.Duration{ttl / 2, 2 * ttl} {
-			c, err := holdfast.New(&lateStore{memlock.New(), late, late}, &holdfast.Options{TTL: ttl})
+			c, err := holdfast.New(&lateStore{Store: memlock.New(), late: late}, &holdfast.Options{TTL: ttl})
 			wantErr(t, err)
 			l := acquire(t, c, "a")
 			if deadline, _ := l.Deadline(); !l.Valid() || time.Until(deadline) < ttl/3 {

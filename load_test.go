@@ -390,11 +390,19 @@ func TestWaitersReportAndSurviveRejectedCredentials(t *testing.T) {
 	})
 }
 
+// goroutinesInBubble counts the test's goroutines. runtime.NumGoroutine would include some that are exiting.
+func goroutinesInBubble() int {
+	synctest.Wait()
+	stacks := make([]byte, 1<<20)
+	stacks = stacks[:runtime.Stack(stacks, true)]
+	return bytes.Count(stacks, []byte("(durable), synctest bubble"))
+}
+
 func TestFailedAcquiresLeaveFewGoroutines(t *testing.T) {
 	for _, outage := range []conditions{{err: driver.ErrUnavailable}, {loss: 1}} {
 		overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
 			l.set(outage)
-			before := runtime.NumGoroutine()
+			before := goroutinesInBubble()
 			for batch := range 20 {
 				var wg sync.WaitGroup
 				for i := range 1000 {
@@ -407,8 +415,7 @@ func TestFailedAcquiresLeaveFewGoroutines(t *testing.T) {
 				}
 				wg.Wait()
 			}
-			synctest.Wait()
-			if n := runtime.NumGoroutine() - before; n > 20 {
+			if n := goroutinesInBubble() - before; n == 0 || n > 16 {
 				t.Errorf("20,000 failed acquires left %d goroutines", n)
 			}
 		})

@@ -80,16 +80,19 @@ func Extend(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Du
 		}
 	}
 
-	var lastErr error
-	next := time.NewTimer(0)
+	hedgeDelay := driver.HedgeDelay(min(h.TTL, ttl))
+	if store.Info().ConnectionBound {
+		hedgeDelay = MaxRenewalTime // by which time the attempt has ended
+	}
+	attempts.Go(attempt)
+	next := time.NewTimer(hedgeDelay)
 	defer next.Stop()
+	var lastErr error
 	for {
 		select {
 		case <-next.C:
 			attempts.Go(attempt)
-			if !store.Info().ConnectionBound {
-				next.Reset(driver.HedgeDelay(min(h.TTL, ttl)))
-			}
+			next.Reset(hedgeDelay)
 		case r := <-results:
 			if !errors.Is(r.err, driver.ErrUnavailable) {
 				extended.ValidFrom = r.sent

@@ -23,7 +23,7 @@ func (a *app) schemaCommand() *cobra.Command {
 		Long: `Print the statements that create the tables for locks, idempotency records,
 fencing tokens and transaction locks or, for Kubernetes, a Role with the required
 permissions. Only the scheme of the store URL is used, and the store is not
-contacted. The output is safe to apply repeatedly.`,
+contacted. The output is safe to apply repeatedly, and upgrades older tables.`,
 		Example: `  holdfast schema --store postgres:// | psql shop
   holdfast schema --store mysql:// | mysql shop
   holdfast schema --store kubernetes:// | kubectl apply -n shop -f -`,

@@ -24,7 +24,12 @@ func BenchmarkDistantStandby(b *testing.B) {
 			stores := []driver.Store{openStore(b, s.URL()), openStore(b, s.URL())}
 			standby.SetLatency(20 * time.Millisecond)
 			takeTurns(b, stores, contenders, 100) // opens the connections
-			time.Sleep(200 * time.Millisecond)    // lets the token sequence fall behind the clock
+
+			// Start with a brief stall behind the token function's lock. A convoy must not outlast it.
+			stall := connect(b, s.URL())
+			_, err := stall.Exec(b.Context(), "SELECT pg_advisory_lock(1752132708, 1), pg_sleep(0.1)")
+			check(b, err)
+			time.AfterFunc(100*time.Millisecond, func() { _ = stall.PgConn().Conn().Close() })
 			b.ResetTimer()
 			takeTurns(b, stores, contenders, b.N)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "grants/s")

@@ -80,7 +80,7 @@ var failureKinds = []error{driver.ErrUnavailable, driver.ErrRefused, nil, driver
 // that is down must not hide that another rejects this client.
 func connectFailure(err *pgconn.ConnectError) error {
 	attempts := []error{err.Unwrap()}
-	if joined, ok := err.Unwrap().(interface{ Unwrap() []error }); ok { //nolint:errorlint // only this level
+	if joined, ok := err.Unwrap().(interface{ Unwrap() []error }); ok {
 		attempts = joined.Unwrap()
 	}
 	ranks := map[string]int{}

@@ -3,11 +3,19 @@
 package pglock_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 func TestLongConformanceBehindPgBouncer(t *testing.T) {
@@ -30,5 +38,78 @@ func TestLongConformanceBehindPgpool(t *testing.T) {
 			server.URL = pgpool.URL() + "?mode=" + mode
 			drivertest.Run(t, server)
 		})
+	}
+}
+
+// Each waiter has its own queue entry, as if it were a process, and every commit waits 40 ms for the standby.
+func TestLongCrowdWithDistantStandby(t *testing.T) {
+	for mode, limit := range map[string]int{"Exclusive": 1, "Shared": driver.SharedLimit, "Semaphore": 5} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			s, standby := startReplicated(t)
+			locks, err := pglock.Open(t.Context(), s.URL(), &holdfast.Options{TTL: 10 * time.Second})
+			check(t, err)
+			defer locks.Close()
+			unrelated, err := locks.Acquire(t.Context(), "unrelated")
+			check(t, err)
+			store := locks.Store()
+			first := acquire(t, store, "job")
+			standby.SetLatency(20 * time.Millisecond)
+
+			const size = 1000
+			errs := make(chan error, size)
+			for range size {
+				go func() {
+					r := newRequest("job")
+					r.Limit = limit
+					r.TTL = driver.DefaultTTL
+					r.Wait = true
+					h, err := store.Acquire(t.Context(), r)
+					if err == nil {
+						err = store.Release(t.Context(), h, 0)
+					}
+					errs <- err
+				}()
+			}
+			awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM holdfast_locks WHERE name = 'job'", size+1))
+			check(t, store.Release(t.Context(), first, 0))
+			start := time.Now()
+			failed := 0
+			for range size {
+				if err = <-errs; err != nil {
+					failed++
+					t.Log(err)
+				}
+			}
+			t.Logf("served %d waiters in %v", size-failed, time.Since(start))
+			if failed > 0 {
+				t.Errorf("%d waiters failed", failed)
+			}
+			check(t, unrelated.Release())
+		})
+	}
+}
+
+func TestLongFloodBeyondSessionLimit(t *testing.T) {
+	relay := startRelay(t, startServer(t))
+	url := urlFor("postgres", relay.Addr()) + "?mode=session"
+	locks, err := pglock.Open(t.Context(), url, &holdfast.Options{TTL: 10 * time.Second})
+	check(t, err)
+	defer locks.Close()
+	leases := make([]*holdfast.Lease, 8)
+	for i := range leases {
+		leases[i], err = locks.Acquire(t.Context(), fmt.Sprint("held/", i))
+		check(t, err)
+	}
+	relay.SetLatency(40 * time.Millisecond)
+	errs := make([]error, 1500)
+	var wg sync.WaitGroup
+	for i := range errs {
+		wg.Go(func() { errs[i] = locks.Do(t.Context(), fmt.Sprint(i), func(context.Context) error { return nil }) })
+	}
+	wg.Wait()
+	check(t, errors.Join(errs...))
+	for _, lease := range leases {
+		check(t, lease.Release())
 	}
 }

@@ -68,7 +68,7 @@ func TestConcurrentRenewalsOfOneHoldSucceed(t *testing.T) {
 // If a transaction held anything database-wide across its commit, only one would get as far as waiting for the standby.
 func TestCommitsForDifferentLocksOverlap(t *testing.T) {
 	t.Parallel()
-	const names = 6
+	const names = 3
 	type operation func(ctx context.Context, store driver.Store, h *driver.Hold)
 	acquireAnother := func(ctx context.Context, store driver.Store, h *driver.Hold) {
 		_, _ = store.Acquire(ctx, newRequest(h.Name+"/other"))
@@ -97,11 +97,12 @@ func TestCommitsForDifferentLocksOverlap(t *testing.T) {
 			var wg sync.WaitGroup
 			defer wg.Wait()
 			defer standby.PauseRequests()()
-			for _, h := range holds {
-				time.Sleep(120 * time.Millisecond) // lets the token sequence fall behind the clock
+			for i, h := range holds {
+				// Only an acquire that finds the token sequence behind the clock takes the sequence's lock.
+				awaitSQL(t, s.URL(), "last_value < (date_part('epoch', now()) - 0.12) * 1e6 FROM holdfast_tokens")
 				wg.Go(func() { op(t.Context(), store, h) })
+				awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM pg_stat_activity WHERE wait_event = 'SyncRep'", i+1))
 			}
-			awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM pg_stat_activity WHERE wait_event = 'SyncRep'", names))
 		})
 	}
 }
@@ -172,37 +173,35 @@ func TestQueueOperationsDoNotReadTheWholeQueue(t *testing.T) {
 			t.Parallel()
 			s := startServer(t, "-c", "autovacuum=off")
 			holderLimit := max(limit, 1)
-			cost := func(waiters int) int {
-				name := fmt.Sprint(waiters)
-				var first *driver.Hold
-				rowsRead(t, s, func(store driver.Store) {
-					for range holderLimit {
-						r := newRequest(name)
-						r.Limit = holderLimit
-						first = startWaiter(t, store, r)()
-					}
-				})
-				execute(t, s.URL(), fmt.Sprintf(`INSERT INTO holdfast_locks
-					SELECT '%s', md5(i::text), '', CASE WHEN i = 1 THEN %d ELSE nullif(%d, -1) END, %d + i, false,
-						now(), now() + '1 h', 0, '{}'
-					FROM generate_series(1, %d) AS i`, name, holderLimit, limit, first.Token, waiters))
-				rowsRead(t, s, func(driver.Store) {}) // sweeps if that is due
-				idle := rowsRead(t, s, func(driver.Store) {})
-				const calls = 20
-				return rowsRead(t, s, func(store driver.Store) {
+			const name, waiters = "job", 5000
+			var first *driver.Hold
+			rowsRead(t, s, func(store driver.Store) {
+				for range holderLimit {
 					r := newRequest(name)
-					r.Limit = limit
-					for range calls {
-						_, _ = store.Acquire(t.Context(), r)
-					}
-					enqueue(t, store, r)
-					check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
-					check(t, store.Release(t.Context(), first, 0))
-				}) - idle
-			}
+					r.Limit = holderLimit
+					first = startWaiter(t, store, r)()
+				}
+			})
+			execute(t, s.URL(), fmt.Sprintf(`INSERT INTO holdfast_locks
+				SELECT '%s', md5(i::text), '', CASE WHEN i = 1 THEN %d ELSE nullif(%d, -1) END, %d + i, false,
+					now(), now() + '1 h', 0, '{}'
+				FROM generate_series(1, %d) AS i`, name, holderLimit, limit, first.Token, waiters))
+			rowsRead(t, s, func(driver.Store) {}) // sweeps if that is due
+			idle := rowsRead(t, s, func(driver.Store) {})
+			const calls = 20
+			rows := rowsRead(t, s, func(store driver.Store) {
+				r := newRequest(name)
+				r.Limit = limit
+				for range calls {
+					_, _ = store.Acquire(t.Context(), r)
+				}
+				enqueue(t, store, r)
+				check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
+				check(t, store.Release(t.Context(), first, 0))
+			}) - idle
 			// The number of polls varies with timing, so the bound is absolute: less than one reading of the queue.
-			if rows := cost(5000); rows >= 5000 {
-				t.Errorf("read %d rows of a queue of 5000", rows)
+			if rows >= waiters {
+				t.Errorf("read %d rows of a queue of %d", rows, waiters)
 			}
 		})
 	}

@@ -7,11 +7,14 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -115,6 +118,18 @@ func TestUpgradeWithoutPermissionPrintsStatements(t *testing.T) {
 	_, statements, _ := strings.Cut(fmt.Sprint(err), "these statements:")
 	execute(t, s.URL(), statements)
 	acquire(t, openStore(t, guest), "job")
+}
+
+func TestPsqlAppliesScriptToOldSchema(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	execute(t, s.URL(), firstSchema, "CREATE ROLE guest LOGIN", "GRANT ALL ON holdfast_locks, holdfast_tokens TO guest")
+	script := filepath.Join(s.Dir, "schema.sql")
+	check(t, os.WriteFile(script, []byte(pglock.Schema+once.PostgresSchema), 0o644))
+	for range 2 {
+		check(t, s.Run("psql", "--set=ON_ERROR_STOP=1", "--file="+script, s.URL()))
+	}
+	acquire(t, openStore(t, urlFor("guest", s.Addr())), "job")
 }
 
 // Renewals would wait behind an upgrade that was waiting for the table.

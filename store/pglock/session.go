@@ -65,8 +65,8 @@ SELECT set_config('idle_session_timeout', $1, false), current_setting('transacti
 	resetSQL = onPrimary + `SELECT pg_advisory_unlock_all(), set_config('idle_session_timeout', $1, false)`
 )
 
-var errSessionBehindPooler = errors.New("mode=session is unsafe behind a connection pooler such as PgBouncer or Pgpool-II; " +
-	"connect directly or use mode=lease")
+var errSessionBehindPooler = errors.New("mode=session is unsafe behind a connection pooler such as PgBouncer or " +
+	"Pgpool-II; connect directly or use mode=lease")
 
 // forRequest returns the shared or exclusive variant of a statement.
 func forRequest(sql string, r *driver.Request) string {

@@ -24,5 +24,6 @@ func (s *Server) StartWALReceiver(addr string) (*testserver.Process, error) {
 	}
 	p := &testserver.Process{Log: dir + ".log"}
 	url := "postgres://postgres@" + addr + "/postgres"
-	return p, p.Start(Command(filepath.Join(s.binDir, "pg_receivewal"), "--synchronous", "-D", dir, "-d", url))
+	err := p.Start(Command(filepath.Join(s.binDir, "pg_receivewal"), "--synchronous", "-D", dir, "-d", url))
+	return p, err
 }

@@ -72,10 +72,14 @@ func parseURL(url string) (*config, error) {
 	u := dsn.Parse(url, port, "redis", "redis+unix", "redis+sentinel", "redis+cluster", "redlock")
 	c := &config{
 		network:       "tcp",
-		clientName:    cmp.Or(u.Param("client_name"), "holdfast"),
+		clientName:    u.Param("client_name"),
 		resp2:         u.Enum("protocol", "3", "2") == "2",
 		dialTimeout:   parseTimeout(u, "dial_timeout", "connect_timeout", "socket_connect_timeout"),
 		socketTimeout: parseTimeout(u, "read_timeout", "write_timeout", "socket_timeout", "timeout"),
+	}
+	// With RESP2, a name takes CLIENT SETNAME, which Redis 6.2 counts as a dangerous command.
+	if c.clientName == "" && !c.resp2 {
+		c.clientName = "holdfast"
 	}
 	var pathDB string
 	if u.Scheme == "redis+unix" {

@@ -44,6 +44,8 @@ var relayedTopologies = map[string]func(*testing.T) (url string, relays []*tests
 			relay := storetest.NewRelay(t, node.Addr())
 			relays = append(relays, relay)
 			mustDo(t, node, "CONFIG", "SET", "cluster-announce-port", portOf(relay))
+			mustDo(t, node, "CONFIG", "REWRITE")
+			must(t, node.Restart()) // Redis 6.2 reads that setting only at startup
 		}
 		for _, node := range c.Primaries {
 			for _, relay := range relays {

@@ -111,12 +111,13 @@ func (s *Store) lockNames(ctx context.Context, sess *session, prefix string) ([]
 	if err != nil {
 		return nil, err
 	}
-	for _, reply := range replies {
+	for i, reply := range replies {
 		name, _, err := reply.Node()
-		if err == nil {
-			names = append(names, name)
-		} else if !errors.Is(err, zk.ErrNoNode) {
+		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return nil, err
+		}
+		if s.dir(name) == shortened[i] { // otherwise the directory has gone, or Holdfast did not create it
+			names = append(names, name)
 		}
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })

@@ -132,8 +132,12 @@ func (s *Store) checkServer(ctx context.Context) error {
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	probe := s.root + "/.probe" // no escaped name begins with a dot
-	replies, err := s.createDir(ctx, s.session, probe, "",
-		zk.Delete(probe), zk.GetChildren(s.root), zk.GetData("/zookeeper/config"), zk.GetEphemerals(s.root))
+	ops := []zk.Op{zk.Delete(probe), zk.GetChildren(s.root), zk.GetData("/zookeeper/config"), zk.GetEphemerals(s.root)}
+	replies, err := s.createDir(ctx, s.session, probe, "", ops...)
+	if errors.Is(err, zk.ErrQuotaExceeded) {
+		// The permission to create is checked before the quota. A client must be able to list and break locks to make room.
+		replies, err = s.session.Do(ctx, ops...)
+	}
 	if err != nil {
 		return err
 	}

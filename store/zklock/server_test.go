@@ -26,7 +26,7 @@ func TestStandalone(t *testing.T) {
 	t.Parallel()
 	ca, err := certtest.New(t.TempDir(), "server", "client")
 	storetest.Check(t, err)
-	s, err := zktest.New("-Dznode.container.checkIntervalMs=86400000")
+	s, err := zktest.New("-Dznode.container.checkIntervalMs=86400000", "-Dzookeeper.enforceQuota=true")
 	storetest.Check(t, err)
 	t.Cleanup(s.Close)
 	tlsPort := testserver.FreePort()
@@ -48,6 +48,7 @@ func TestStandalone(t *testing.T) {
 		"LongNames":            testLongNames,
 		"SlowCleanup":          testCleanupOverSlowNetwork,
 		"NewPassword":          testNewPassword,
+		"Quota":                testQuota,
 		"OpenErrors":           testOpenErrors,
 		"FailedRelease":        testFailedRelease,
 		"LostCreateReply":      testLostCreateReply,
@@ -101,6 +102,32 @@ func testNewPassword(t *testing.T, s *zktest.Server) {
 	storetest.WantError(t, "Acquire with the old password", err, driver.ErrDenied)
 	storetest.Check(t, os.WriteFile(file, []byte("new"), 0o600))
 	storetest.Acquire(t, client, r)
+}
+
+// A root that has reached its hard quota refuses new locks, but is no outage and does not prevent Open.
+func testQuota(t *testing.T, s *zktest.Server) {
+	url := "zk://" + s.Addr() + "/limited"
+	first := openStore(t, url).(*Store)
+	h := storetest.Acquire(t, first, storetest.WaitRequest(t, "held"))
+	const quota = "/zookeeper/quota/limited"
+	replies, err := first.currentSession().Do(t.Context(),
+		zk.Create(quota, nil, zk.Anyone, zk.Persistent),
+		zk.Create(quota+"/zookeeper_limits", []byte("count=-1,bytes=-1=;countHardLimit=3"), zk.Anyone, zk.Persistent),
+		zk.Create(quota+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Anyone, zk.Persistent))
+	storetest.Check(t, err)
+	for _, reply := range replies {
+		storetest.Check(t, reply.Err)
+	}
+
+	second, err := OpenStore(t.Context(), url, 0)
+	storetest.Check(t, err)
+	defer second.Close()
+	r := storetest.WaitRequest(t, "next")
+	_, err = second.Acquire(t.Context(), r)
+	storetest.WantError(t, "Acquire", err, driver.ErrRefused)
+	storetest.Check(t, storetest.Renew(t, first, h))
+	storetest.Check(t, first.Release(t.Context(), h, 0))
+	storetest.Acquire(t, second, r)
 }
 
 // Names that differ only beyond the part that is kept in the path are distinct, and List filters by all of a name.

@@ -250,7 +250,7 @@ const (
 	errSessionMoved     ErrorCode = -118
 	errNotReadOnly      ErrorCode = -119
 	errAuthRequired     ErrorCode = -124
-	errQuotaExceeded    ErrorCode = -125
+	ErrQuotaExceeded    ErrorCode = -125
 	errThrottled        ErrorCode = -127
 )
 
@@ -264,7 +264,7 @@ func (c ErrorCode) Error() string {
 		return "zookeeper: authentication failed"
 	case errAuthRequired:
 		return "zookeeper: the server requires authentication; only the digest scheme and TLS are supported"
-	case errQuotaExceeded:
+	case ErrQuotaExceeded:
 		return "zookeeper: quota exceeded"
 	case errThrottled:
 		return "zookeeper: the server is overloaded"
@@ -278,7 +278,7 @@ func (c ErrorCode) Unwrap() error {
 	switch c {
 	case errConnectionLoss, errOperationTimeout, errSessionExpired, errSessionMoved, errNotReadOnly:
 		return driver.ErrUnavailable
-	case errQuotaExceeded, errThrottled:
+	case ErrQuotaExceeded, errThrottled:
 		return driver.ErrRefused
 	case errNoAuth, errAuthFailed, errAuthRequired:
 		return driver.ErrDenied

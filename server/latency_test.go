@@ -204,6 +204,26 @@ func TestUnansweredLargeBatchesDoNotBlockAnother(t *testing.T) {
 	})
 }
 
+// A slowReleaser takes 5 seconds to release a lock, as with two requests on a slow network.
+type slowReleaser struct{ driver.Store }
+
+func (s slowReleaser) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if err := sleep(ctx, 5*time.Second); err != nil {
+		return err
+	}
+	return s.Store.Release(ctx, h, delay)
+}
+
+func TestSlowReleaseOutlivesItsCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, slowReleaser{newStore()}, nil)
+		id := d.post(200, "/v1/acquire", `{"name":"a"}`).ID
+		_, disconnect := d.start("/v1/release", fmt.Sprintf(`{"id":%q}`, id))
+		disconnect()
+		equal(t, "time until free", d.timeUntilFree("a"), 5*time.Second)
+	})
+}
+
 // failingUntil returns a store whose acquires take 150 ms, and fail with err until the given time has elapsed.
 func failingUntil(d time.Duration, err error) driver.Store {
 	start := time.Now()

@@ -9,6 +9,10 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
+// releaseTimeout allows for a release that has to be admitted and takes several requests over a slow network. The
+// driver notices a silent store sooner.
+const releaseTimeout = 4 * driver.RequestTimeout
+
 // Release ends the lease with the given ID. With a positive delay, the lock stays taken for that long. Release returns
 // an error matching [driver.ErrLost] if the lease has already ended.
 func (m *Manager) Release(ctx context.Context, caller *auth.Caller, id string, delay time.Duration) error {
@@ -33,7 +37,7 @@ func (m *Manager) release(ctx context.Context, l *Lease, delay time.Duration) er
 		return err
 	}
 	// Complete the release even if the caller does not wait for the response.
-	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
+	ctx, cancel := driver.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	err := m.svc.Store.Release(ctx, l.hold, delay)
 	m.svc.RecordHealth(ctx, err)

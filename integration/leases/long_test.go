@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -299,6 +300,46 @@ func TestLongTenThousandLeasesThroughDaemon(t *testing.T) {
 			t.Errorf("%d leases were lost", lost.Load())
 		}
 	})
+}
+
+// The link between the daemon and its store is first flooded, and then very slow.
+func TestLongLeasesSurviveSlowStoreBehindDaemon(t *testing.T) {
+	for _, backend := range backends[1:] {
+		t.Run(backend.name, func(t *testing.T) {
+			storeURL, err := url.Parse(backend.start(t)[1])
+			must(t, err)
+			relay, err := testserver.NewRelay(storeURL.Host)
+			must(t, err)
+			t.Cleanup(relay.Close)
+			storeURL.Host = relay.Addr()
+			locks := startProcess(t, []string{"--store", storeURL.String()}).open()
+
+			leases := make([]*holdfast.Lease, 8)
+			for i := range leases {
+				leases[i], err = locks.Acquire(t.Context(), "held/"+strconv.Itoa(i), holdfast.TTL(10*time.Second))
+				must(t, err)
+			}
+			relay.SetLatency(40 * time.Millisecond)
+			start := time.Now()
+			parallel(t, 1500, 1500, func(i int) error {
+				return locks.Do(t.Context(), strconv.Itoa(i), func(context.Context) error { return nil })
+			})
+			t.Logf("the flood took %v", time.Since(start))
+			for _, lease := range leases {
+				must(t, lease.Release())
+			}
+
+			lease, err := locks.Acquire(t.Context(), "slow")
+			must(t, err)
+			relay.SetLatency(time.Second)
+			relay.Disconnect()
+			time.Sleep(lease.TTL() + 5*time.Second)
+			if !lease.Valid() {
+				t.Errorf("the lease was lost at a round trip of 2 s: %v", lease.LastRenewalError())
+			}
+			relay.SetLatency(0)
+		})
+	}
 }
 
 // BenchmarkCyclesThroughDaemon compares the Go client with a plain HTTP client, each with 64 goroutines on their own

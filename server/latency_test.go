@@ -62,6 +62,8 @@ var storeKinds = map[string]func(driver.Store) driver.Store{
 
 // forEachKind runs test in a bubble for each of the named storeKinds, or for all of them.
 func forEachKind(t *testing.T, test func(t *testing.T, wrap func(driver.Store) driver.Store), kinds ...string) {
+	// In Go 1.26, the race detector can crash when several threads run the timers of one bubble.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for kind, wrap := range storeKinds {
 		if kinds == nil || slices.Contains(kinds, kind) {
 			t.Run(kind, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, wrap) }) })

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -259,6 +260,8 @@ func TestCallersDeadlineDoesNotChangeDaemonOrPool(t *testing.T) {
 }
 
 func TestRenewalAndReleaseDoNotWaitBehindAcquires(t *testing.T) {
+	// In Go 1.26, the race detector can crash when several threads run the timers of one bubble.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDaemon{dialDelay: time.Second, handler: respond(80 * time.Millisecond)}
 		s := connect(t, d)

@@ -56,7 +56,7 @@ var failureKinds = []struct {
 }{
 	{driver.ErrDenied, []string{
 		"28", "1045", "1130", "1698", "1820", "1862", "3118", "3159", "3955", "4151", // login rejected
-		"42501", "1044", "1142", "1143", "1227", // permission missing
+		"42501", "1044", "1142", "1143", "1227", "1370", // permission missing
 	}},
 	{driver.ErrRefused, []string{
 		"53", "1021", "1037", "1038", "1041", "1114", // out of disk space, memory or another resource

@@ -13,32 +13,42 @@ import (
 
 const openTimeout = 10 * time.Second
 
-// checkServer verifies that the server can keep locks safely, records warnings in d.info, and creates the given
-// tables if they are missing. Otherwise it only reads, so that listing locks requires just the SELECT privilege.
-func (d *database) checkServer(ctx context.Context, tables ...string) error {
-	conn, err := d.checkOut(ctx, openTimeout, func(ctx context.Context, conn *sql.Conn) error {
-		var name sql.NullString
-		if err := queryPrimary(ctx, conn, "SELECT DATABASE(), "+readOnlySQL, &name); err != nil {
-			return err
-		}
-		server, err := inspectServer(ctx, conn)
-		if err != nil {
-			return err
-		}
-		if err := server.check(d.mode); err != nil {
-			return err
-		}
-		d.name, d.mariaDB, d.info.Warnings = name.String, server.isMariaDB(), server.warnings(d.mode)
-		if len(tables) > 0 {
-			d.info.Location = "database " + d.name
-			_, err = conn.ExecContext(ctx, "SELECT 1 FROM "+strings.Join(tables, ", ")+" LIMIT 0")
-		}
+// open runs the checks of a new store. If they fail, it closes d.
+func (d *database) open(ctx context.Context, checks operation) error {
+	ctx, cancel := driver.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	err := d.withConn(ctx, checks)
+	if err != nil {
+		_ = d.Close()
+	}
+	return driver.OpenError(err)
+}
+
+// checkServer verifies that the server can keep locks safely, records warnings in d.info, and creates or upgrades the
+// schema if necessary. Otherwise it only reads, so that listing locks requires just the SELECT privilege.
+func (d *database) checkServer(ctx context.Context, conn *sql.Conn) error {
+	var name sql.NullString
+	if err := queryPrimary(ctx, conn, "SELECT DATABASE(), "+readOnlySQL, &name); err != nil {
 		return err
-	})
+	}
+	server, err := inspectServer(ctx, conn)
 	if err != nil {
 		return err
 	}
-	return conn.Close()
+	if err := server.check(d.mode); err != nil {
+		return err
+	}
+	d.name = name.String
+	d.mariaDB = server.isMariaDB()
+	d.info.Warnings = append(server.warnings(d.mode), d.urlWarnings...)
+	if d.schema == nil {
+		return nil
+	}
+	if d.name == "" {
+		return fmt.Errorf("%w connection: no database is selected; add one to the data source name", driver.ErrInvalid)
+	}
+	d.info.Location = "database " + d.name
+	return d.checkSchema(ctx, conn)
 }
 
 // A serverConfig describes the settings and topology that affect the safety of locks.
@@ -53,6 +63,7 @@ func inspectServer(ctx context.Context, conn *sql.Conn) (*serverConfig, error) {
 	for _, query := range []string{
 		`SHOW VARIABLES WHERE variable_name IN ('version', 'autocommit', 'sql_mode', 'innodb_flush_log_at_trx_commit',
 			'log_bin', 'sync_binlog', 'binlog_format', 'kill_idle_transaction', 'group_replication_group_name',
+			'transaction_isolation', 'tx_isolation',
 			'group_replication_single_primary_mode', 'group_replication_unreachable_majority_timeout')`,
 		`SHOW GLOBAL STATUS WHERE variable_name IN ('wsrep_cluster_size', 'Slaves_connected',
 			'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')`,
@@ -87,6 +98,14 @@ func (s *serverConfig) isOn(name string) bool { return s.vars[name] == "ON" }
 
 func (s *serverConfig) isMariaDB() bool { return strings.Contains(s.vars["version"], "MariaDB") }
 
+// isolationVariable returns the name of the isolation level's variable, which MariaDB changed in 11.1.
+func (s *serverConfig) isolationVariable() string {
+	if s.vars["transaction_isolation"] == "" {
+		return "tx_isolation"
+	}
+	return "transaction_isolation"
+}
+
 func (s *serverConfig) isGroupMember() bool { return s.vars["group_replication_group_name"] != "" }
 
 func (s *serverConfig) isMultiPrimary() bool {
@@ -103,9 +122,11 @@ func (s *serverConfig) check(mode string) error {
 			driver.ErrUnsupported, s.vars["version"])
 	case !s.isOn("autocommit"):
 		return fmt.Errorf("%w connection: autocommit is off; add autocommit=1 to the data source name", driver.ErrInvalid)
-	case mode == modeLease && strings.Contains(s.vars["sql_mode"], "SIMULTANEOUS_ASSIGNMENT"):
-		return fmt.Errorf("%w: sql_mode includes SIMULTANEOUS_ASSIGNMENT; add sql_mode=TRADITIONAL to the URL",
-			driver.ErrUnsupported)
+	case mode == modeLease && strings.Contains(s.vars["sql_mode"], "ORACLE"): // changes the syntax of procedures
+		return fmt.Errorf("%w: sql_mode includes ORACLE; add sql_mode=TRADITIONAL to the URL", driver.ErrUnsupported)
+	case mode == modeLease && s.vars[s.isolationVariable()] == "READ-UNCOMMITTED":
+		return fmt.Errorf("%w: at READ UNCOMMITTED, a waiter could act on a release that is rolled back; "+
+			"add %s=%%27READ-COMMITTED%%27 to the URL", driver.ErrUnsupported, s.isolationVariable())
 	case mode != modeLease && s.isMultiPrimary():
 		return fmt.Errorf("%w: with mode=%s, every primary of a Galera or multi-primary Group Replication cluster "+
 			"would grant the same lock; use mode=lease", driver.ErrUnsupported, mode)

@@ -16,6 +16,8 @@ func TestUnsupportedServers(t *testing.T) {
 		{modeLease, "version", "10.6.1-MariaDB", driver.ErrUnsupported},
 		{modeLease, "version", "11.4.2-MariaDB", nil},
 		{modeLease, "sql_mode", "ORACLE,SIMULTANEOUS_ASSIGNMENT", driver.ErrUnsupported},
+		{modeLease, "tx_isolation", "READ-UNCOMMITTED", driver.ErrUnsupported},
+		{modeLease, "transaction_isolation", "READ-UNCOMMITTED", driver.ErrUnsupported},
 		{modeLease, "wsrep_cluster_size", "3", nil},
 		{modeSession, "wsrep_cluster_size", "3", driver.ErrUnsupported},
 		{modeRow, "kill_idle_transaction", "5", driver.ErrUnsupported},

@@ -3,8 +3,12 @@
 package mysqllock_test
 
 import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
@@ -14,17 +18,62 @@ func TestConformance(t *testing.T) {
 	for name, f := range flavors {
 		for _, mode := range modes {
 			t.Run(name+"/"+mode, func(t *testing.T) {
-				s := f.start(t)
-				ttl := 2 * time.Second
-				if mode == "lease" {
-					ttl *= 2 // 50 waiters must each write the same row several times per TTL
+				s := f.start(t, "--max-connections=4000")
+				server := drivertest.Server{
+					URL:      s.url(mode),
+					Pause:    s.Pause,
+					Restart:  func() { report(t, s.Restart()) },
+					Reroute:  drivertest.ReplaceAddrs(s.url(mode), s.Addr()),
+					NewLogin: func() drivertest.Login { return s.newLogin(t, mode) },
+					Crowds:   true,
 				}
-				drivertest.Run(t, drivertest.Server{URL: s.url(mode), TTL: ttl, Pause: s.Pause, Restart: func() {
-					if err := s.Restart(); err != nil {
-						t.Error(err)
-					}
-				}})
+				if mode == "lease" {
+					server.Work = func() int64 { return s.rowsRead(t) }
+				} else {
+					server.Capacity = 64
+				}
+				drivertest.Run(t, server)
 			})
 		}
 	}
+}
+
+// report fails the test without stopping it, so any goroutine may call it.
+func report(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// rowsRead returns how many rows the server has read, through an index or by scanning.
+func (s *server) rowsRead(t *testing.T) (total int64) {
+	t.Helper()
+	for _, kind := range []string{"key", "next", "prev", "rnd_next"} {
+		total += s.status(t, "Handler_read_"+kind)
+	}
+	return total
+}
+
+// newLogin creates a user whose password is in a file.
+func (s *server) newLogin(t *testing.T, mode string) drivertest.Login {
+	t.Helper()
+	user := rand.Text()
+	password := rand.Text()
+	file := filepath.Join(t.TempDir(), "password")
+	update := func() { report(t, os.WriteFile(file, []byte(password), 0o600)) }
+	update()
+	s.exec(t, fmt.Sprintf("CREATE USER %s IDENTIFIED BY '%s'", user, password), "GRANT ALL ON test.* TO "+user)
+	rotate := func() {
+		password = rand.Text()
+		s.exec(t, fmt.Sprintf("ALTER USER %s IDENTIFIED BY '%s'", user, password))
+		var ids string
+		query := "SELECT IFNULL(GROUP_CONCAT(id SEPARATOR ' '), '') FROM information_schema.processlist WHERE user = ?"
+		report(t, s.admin.QueryRow(query, user).Scan(&ids))
+		for id := range strings.FieldsSeq(ids) {
+			_, _ = s.admin.Exec("KILL " + id) // the connection may have ended
+		}
+	}
+	url := strings.Replace(s.url(mode), "root", user, 1) + "&password_file=" + file
+	return drivertest.Login{URL: url, Rotate: rotate, Update: update}
 }

@@ -1,6 +1,7 @@
 package mysqllock
 
 import (
+	"cmp"
 	"context"
 	sqldriver "database/sql/driver"
 	"errors"
@@ -12,67 +13,78 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
-// dialer uses TCP keepalives that detect a vanished host within 11 seconds.
-var dialer = net.Dialer{
-	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3},
-}
+// nextHostDelay is how long a handshake may take before the next host is tried alongside it.
+const nextHostDelay = 500 * time.Millisecond
+
+var errNoPassword = errors.New("cannot read the password")
 
 // A connector opens connections to whichever of the configured servers is writable.
 type connector struct {
 	*config
 	primary atomic.Int64 // the index of the address to try first
+	opened  atomic.Bool  // OpenStore has returned
 }
 
 // Driver implements [sqldriver.Connector].
 func (c *connector) Driver() sqldriver.Driver { return mysql.MySQLDriver{} }
 
-// Connect implements [sqldriver.Connector].
+// Connect implements [sqldriver.Connector]. It staggers its attempts as in RFC 8305 (Happy Eyeballs), so that a slow
+// handshake can complete but a silent host does not hide the others.
 func (c *connector) Connect(ctx context.Context) (sqldriver.Conn, error) {
-	var errs []error
-	for i := c.primary.Load(); ; {
-		conn, err := c.connect(ctx, c.addrs[i])
-		if err == nil {
-			c.primary.Store(i)
-			return conn, nil
-		}
-		if len(c.addrs) > 1 {
-			err = fmt.Errorf("%s: %w", c.addrs[i], err)
-		}
-		// Advance even if ctx is done, so that an unresponsive server cannot use up every call's timeout.
-		next := (i + 1) % int64(len(c.addrs))
-		c.primary.CompareAndSwap(i, next)
-		if errs = append(errs, err); len(errs) == len(c.addrs) || ctx.Err() != nil {
-			return nil, errors.Join(errs...)
-		}
-		i = next
+	if len(c.addrs) == 1 {
+		return c.connect(ctx, c.addrs[0])
 	}
+	type outcome struct {
+		index int
+		conn  sqldriver.Conn
+		err   error
+	}
+	outcomes := make(chan outcome)
+	returned := make(chan struct{})
+	defer close(returned)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	try := func(index int) {
+		conn, err := c.connectPrimary(ctx, c.addrs[index])
+		select {
+		case outcomes <- outcome{index, conn, err}:
+		case <-returned:
+			if conn != nil {
+				_ = conn.Close()
+			}
+		}
+	}
+
+	first := int(c.primary.Load())
+	started := 0
+	var errs []error
+	for len(errs) < len(c.addrs) {
+		var next <-chan time.Time
+		if started < len(c.addrs) {
+			go try((first + started) % len(c.addrs))
+			started++
+			next = time.After(nextHostDelay)
+		}
+		select {
+		case <-next:
+		case o := <-outcomes:
+			if o.err == nil {
+				c.primary.Store(int64(o.index))
+				return o.conn, nil
+			}
+			errs = append(errs, fmt.Errorf("%s: %w", c.addrs[o.index], classify(o.err)))
+		}
+	}
+	return nil, errors.Join(errs...)
 }
 
-// connect returns a connection to addr, or errReadOnly if that server is not writable.
-func (c *connector) connect(ctx context.Context, addr string) (_ sqldriver.Conn, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.mysql.Timeout)
-	defer cancel()
-	config := c.mysql.Clone()
-	if config.User, config.Passwd, err = c.login(); err != nil {
-		return nil, err
-	}
-	config.Addr, config.DialFunc, config.Logger = addr, socket.DiscardOnClose(dialer.DialContext), &mysql.NopLogger{}
-	config.MultiStatements = c.mode != modeLease
-	config.RejectReadOnly = true
-	// Short lock timeouts keep abandoned statements from piling up in the server while a table is locked.
-	err = config.Apply(mysql.AddParam("autocommit", "1"),
-		mysql.AddParam("lock_wait_timeout", "1"), mysql.AddParam("innodb_lock_wait_timeout", "3"))
-	if err != nil {
-		return nil, err
-	}
-	inner, err := mysql.NewConnector(config)
-	if err != nil {
-		return nil, err
-	}
-	conn, err := inner.Connect(ctx)
+// connectPrimary returns a connection to addr, or errReadOnly if that server is not writable.
+func (c *connector) connectPrimary(ctx context.Context, addr string) (sqldriver.Conn, error) {
+	conn, err := c.connect(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -83,13 +95,48 @@ func (c *connector) connect(ctx context.Context, addr string) (_ sqldriver.Conn,
 	return conn, nil
 }
 
+// connect returns a connection to addr.
+func (c *connector) connect(ctx context.Context, addr string) (sqldriver.Conn, error) {
+	defaultTimeout := driver.RequestTimeout // so that a program that starts during an outage soon finds out
+	if c.opened.Load() {
+		defaultTimeout = driver.ConnectTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.mysql.Timeout, defaultTimeout))
+	defer cancel()
+
+	user, password, err := c.login()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errNoPassword, err)
+	}
+	config := c.mysql.Clone()
+	config.Addr = addr
+	config.User = user
+	config.Passwd = password
+	config.DialFunc = socket.DiscardOnClose(new(net.Dialer).DialContext)
+	config.Logger = &mysql.NopLogger{}
+	config.MultiStatements = c.mode != modeLease
+	config.RejectReadOnly = true
+	// The server must give up on a locked table or row before the client does, or abandoned statements would pile up.
+	err = config.Apply(mysql.AddParam("autocommit", "1"),
+		mysql.AddParam("lock_wait_timeout", "1"), mysql.AddParam("innodb_lock_wait_timeout", "1"))
+	if err != nil {
+		return nil, err
+	}
+	inner, err := mysql.NewConnector(config)
+	if err != nil {
+		return nil, err
+	}
+	return inner.Connect(ctx)
+}
+
 func checkPrimary(ctx context.Context, conn sqldriver.Conn) error {
 	queryer, _ := conn.(sqldriver.QueryerContext) // every connection from the driver implements it
 	rows, err := queryer.QueryContext(ctx, "SELECT 1 FROM DUAL WHERE NOT "+readOnlySQL, nil)
 	if err != nil {
 		return err
 	}
-	if err = rows.Next(make([]sqldriver.Value, 1)); errors.Is(err, io.EOF) {
+	err = rows.Next(make([]sqldriver.Value, 1))
+	if errors.Is(err, io.EOF) {
 		err = errReadOnly
 	}
 	return errors.Join(err, rows.Close())

@@ -4,100 +4,211 @@ import (
 	"context"
 	"database/sql"
 	sqldriver "database/sql/driver"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
+
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/once"
 )
 
-const (
-	// nowSQL is the time at which the statement started, in Unix microseconds. It is independent of the time zone.
-	nowSQL = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
-
-	// readOnlySQL is true on a replica or a demoted primary. Some MariaDB versions report read_only as a string.
-	readOnlySQL = "(CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only)"
-
-	// writableSQL is a condition of every write, because privileged users are exempt from read_only. It is also true in
-	// a replication thread, which has no client host, so that statement-based replication applies the write.
-	writableSQL = "((NOT " + readOnlySQL + ") OR IFNULL(USER(), '@') NOT LIKE '%@_%')"
-)
-
-// literal returns s as a hexadecimal SQL literal. Unlike a quoted string, it is independent of the connection's
-// character set and SQL mode. Unlike a placeholder, it needs no round trip to prepare the statement.
-func literal(s string) string { return "x'" + hex.EncodeToString([]byte(s)) + "'" }
-
-// A database is the part of a store that is common to all modes.
+// A database is the part of a store that is common to all modes. It runs requests on a connection pool.
 type database struct {
 	db     *sql.DB
 	ownsDB bool
+	gate   *driver.Gate
 	mode   string
-	schema string // the statements that create the mode's tables
+	schema *schema // nil if the mode needs none
 	info   driver.Info
 
-	// The remaining fields are set by checkServer.
+	urlWarnings []string
+	resultSlots chan struct{} // has one element for each request of a result store
+
+	// These are set by checkServer.
 	name    string // the default database
 	mariaDB bool
+
+	ctx        context.Context // canceled by Close
+	cancel     context.CancelFunc
+	background sync.WaitGroup
+
+	executing   atomic.Int64 // the number of requests that have a connection
+	answeredAt  atomic.Int64 // the driver.Instant at which the server last completed an operation
+	idleSuspect atomic.Bool  // the idle connections may be dead, or lead to a former primary
+	discarding  sync.Mutex   // held while they are being closed
+
+	attemptsMu sync.Mutex
+	attempts   map[string]chan struct{} // by request ID; closed when the attempt in flight ends
+}
+
+func newDatabase(db *sql.DB, mode string, urlWarnings []string) *database {
+	d := &database{db: db, mode: mode, urlWarnings: urlWarnings, attempts: map[string]chan struct{}{}}
+	d.resultSlots = make(chan struct{}, resultConns(db))
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	return d
+}
+
+// onSilence is called by the gate when requests go unanswered.
+func (d *database) onSilence() {
+	// Requests that are still connecting say nothing about the idle connections, which may be brand new.
+	if d.executing.Load() > 0 {
+		d.idleSuspect.Store(true)
+	}
 }
 
 // Info implements [driver.Store].
 func (d *database) Info() driver.Info { return d.info }
 
-// Results returns a result store for package once in the same database.
-func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
-	return once.NewSQLStore(ctx, d.db)
-}
-
 // Close implements [driver.Store].
 func (d *database) Close() error {
+	d.cancel()
+	d.background.Wait()
 	if d.ownsDB {
 		_ = d.db.Close() // fails only for connections that are already broken
 	}
 	return nil
 }
 
-// do calls op with a pooled connection and a context that is limited to the request timeout. It may call op more
-// than once, and returns a classified error.
-func (d *database) do(ctx context.Context, op func(context.Context, *sql.Conn) error) error {
-	conn, err := d.checkOut(ctx, driver.RequestTimeout, op)
+// An operation runs statements on a connection. It may be called more than once.
+type operation func(context.Context, *sql.Conn) error
+
+// A lane is [driver.Gate.Do] or [driver.Gate.Release].
+type lane func(context.Context, func(context.Context) error) error
+
+// do runs op as one request and returns a classified error. If the caller is interrupted, op may still be running, so
+// the caller must not read the variables that op sets unless the error is nil.
+func (d *database) do(ctx context.Context, admit lane, op operation) error {
+	return d.detach(ctx, func() error { return d.request(ctx, admit, op) }, nil)
+}
+
+// detach runs work in the background and returns its error, or returns as soon as the caller is interrupted. The only
+// way to interrupt a statement is to close its connection, so impatient callers would otherwise empty the pool. If
+// cleanUp is not nil, it is called after work with its error, and with whether the caller has received that.
+func (d *database) detach(ctx context.Context, work func() error, cleanUp func(err error, received bool)) error {
+	result := make(chan error)
+	left := make(chan struct{})
+	d.background.Go(func() {
+		err := work()
+		received := false
+		select {
+		case result <- err:
+			received = true
+		case <-left:
+		}
+		if cleanUp != nil {
+			cleanUp(err, received)
+		}
+	})
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	if driver.TimedOut(ctx) {
+		return <-result // our own timeout ends the work as well
+	}
+	close(left)
+	return classify(ctx.Err())
+}
+
+// detachAttempt is like detach for an attempt to acquire a lock, which awaitAttempt can then wait for. If the attempt
+// succeeds after the caller has left, it calls undo, which may be nil.
+func (d *database) detachAttempt(ctx context.Context, r *driver.Request, attempt func() error, undo func()) error {
+	id := r.ID()
+	ended := make(chan struct{})
+	d.attemptsMu.Lock()
+	d.attempts[id] = ended
+	d.attemptsMu.Unlock()
+
+	return d.detach(ctx, attempt, func(err error, received bool) {
+		if err == nil && !received && undo != nil {
+			undo()
+		}
+		d.attemptsMu.Lock()
+		defer d.attemptsMu.Unlock()
+		if d.attempts[id] == ended {
+			delete(d.attempts, id)
+		}
+		close(ended)
+	})
+}
+
+// awaitAttempt waits until no attempt for r is in flight. A release that overtook one would leave its entry behind.
+func (d *database) awaitAttempt(ctx context.Context, r *driver.Request) error {
+	d.attemptsMu.Lock()
+	ended := d.attempts[r.ID()]
+	d.attemptsMu.Unlock()
+	if ended == nil {
+		return nil
+	}
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+		return classify(ctx.Err())
+	}
+}
+
+// request waits for admission and runs op. Once op has started, an interruption of ctx no longer stops it.
+func (d *database) request(ctx context.Context, admit lane, op operation) error {
+	return admit(ctx, func(ctx context.Context) error {
+		ctx, cancel := d.withoutInterruption(ctx)
+		defer cancel()
+		return d.withConn(ctx, op)
+	})
+}
+
+// withoutInterruption returns a context that ends after the request timeout, when ctx times out by one of Holdfast's
+// own timeouts, or when the store is closed.
+func (d *database) withoutInterruption(ctx context.Context) (context.Context, context.CancelFunc) {
+	cancelable, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	timed, stopTimer := driver.WithRequestTimeout(cancelable)
+	stopOnClose := context.AfterFunc(d.ctx, func() { cancel(nil) })
+	stopOnTimeout := context.AfterFunc(ctx, func() {
+		if driver.TimedOut(ctx) {
+			cancel(context.Cause(ctx))
+		}
+	})
+	return timed, func() {
+		stopOnTimeout()
+		stopOnClose()
+		stopTimer()
+		cancel(nil)
+	}
+}
+
+// withConn runs op on a pooled connection and returns a classified error.
+func (d *database) withConn(ctx context.Context, op operation) error {
+	conn, err := d.checkOut(ctx, op)
 	if conn != nil {
 		_ = conn.Close()
 	}
 	return err
 }
 
-// unresponsiveAfter is how long a request must go unanswered before its timeout counts against the server.
-const unresponsiveAfter = 200 * time.Millisecond
-
-// checkOut is like do but leaves the connection for the caller to close. The connection is nil unless the error is
-// nil, ErrHeld or ErrLost.
-func (d *database) checkOut(
-	ctx context.Context, timeout time.Duration, op func(context.Context, *sql.Conn) error,
-) (*sql.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
+// checkOut is like withConn but leaves the connection for the caller to close. The connection is nil if an error has
+// made it unusable.
+func (d *database) checkOut(ctx context.Context, op operation) (*sql.Conn, error) {
 	for retried := false; ; retried = true {
-		conn, err := d.db.Conn(ctx)
+		conn, err := d.connect(ctx)
 		if err != nil {
-			if pool := d.db.Stats(); pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections {
-				err = fmt.Errorf("all %d connections are in use (raise max_conns or SetMaxOpenConns): %w", pool.InUse, err)
-			}
-			return nil, classify(err)
+			return nil, err
 		}
-		sent := driver.Now()
-		err = classify(d.run(ctx, conn, op))
-		if err == nil || errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrLost) {
+		err = d.run(ctx, conn, op)
+		if d.isReusableAfter(err) {
+			d.answeredAt.Store(int64(driver.Now()))
 			return conn, err
 		}
 		discard(conn)
 
-		// With rejectReadOnly, go-sql-driver/mysql reports a read-only server as ErrBadConn.
+		// With rejectReadOnly, go-sql-driver/mysql reports a read-only server as ErrBadConn. In either case, the
+		// statement had no effect and can be repeated.
 		demoted := errors.Is(err, errReadOnly) || errors.Is(err, sqldriver.ErrBadConn)
-		if demoted || errors.Is(err, context.DeadlineExceeded) && driver.Now().Sub(sent) > unresponsiveAfter {
-			d.discardIdle()
+		if demoted || driver.TimedOut(ctx) || errors.Is(err, mysql.ErrInvalidConn) {
+			d.idleSuspect.Store(true)
 		}
 		if !demoted || retried {
 			return nil, err
@@ -105,38 +216,79 @@ func (d *database) checkOut(
 	}
 }
 
-// run calls op, and calls it again after a write conflict or after creating a missing table.
-func (d *database) run(ctx context.Context, conn *sql.Conn, op func(context.Context, *sql.Conn) error) error {
-	for created := false; ; {
-		switch err := op(ctx, conn); {
-		case hasCode(err, codeDeadlock, codeCertificationFailed) && driver.SleepJitter(ctx, time.Millisecond):
-		case hasCode(err, codeNoSuchTable) && !created:
-			if err := d.createTables(ctx, conn); err != nil {
-				return err
+func (d *database) isReusableAfter(err error) bool {
+	if errors.Is(err, errTableLocked) {
+		return d.mode == modeLease // the other modes have changed the session's settings by then
+	}
+	return err == nil || errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrLost)
+}
+
+// connect takes a connection from the pool. A handshake that outlasts ctx continues, and serves a later request.
+func (d *database) connect(ctx context.Context) (*sql.Conn, error) {
+	d.discardSuspectIdle()
+	type outcome struct {
+		conn *sql.Conn
+		err  error
+	}
+	result := make(chan outcome)
+	d.background.Go(func() {
+		connectCtx, cancel := context.WithTimeout(d.ctx, driver.ConnectTimeout)
+		defer cancel()
+		conn, err := d.db.Conn(connectCtx)
+		select {
+		case result <- outcome{conn, err}:
+		case <-ctx.Done():
+			if conn != nil {
+				_ = conn.Close()
 			}
-			created = true
+		}
+	})
+	select {
+	case r := <-result:
+		return r.conn, classify(r.err)
+	case <-ctx.Done():
+	}
+	if pool := d.db.Stats(); pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections {
+		return nil, fmt.Errorf("%w: all %d connections are in use (raise SetMaxOpenConns): %w",
+			driver.ErrUnavailable, pool.InUse, context.Cause(ctx))
+	}
+	return nil, classify(context.Cause(ctx))
+}
+
+// run calls op, and calls it again after a write conflict or after creating a missing table. It returns a classified
+// error.
+func (d *database) run(ctx context.Context, conn *sql.Conn, op operation) error {
+	d.executing.Add(1)
+	defer d.executing.Add(-1)
+	installed := false
+	for {
+		err := op(ctx, conn)
+		switch {
+		case isConflict(err):
+			if !driver.SleepJitter(ctx, time.Millisecond) {
+				return classify(err)
+			}
+		case hasCode(err, codeNoSuchTable, codeNoSuchProcedure) && d.schema != nil && !installed:
+			if err := d.installSchema(ctx, conn); err != nil {
+				return classify(err)
+			}
+			installed = true
+		case errors.Is(err, context.Canceled) && driver.TimedOut(ctx):
+			return classify(context.Cause(ctx))
 		default:
-			return err
+			return classify(err)
 		}
 	}
 }
 
-func (d *database) createTables(ctx context.Context, conn *sql.Conn) error {
-	if err := checkWritable(ctx, conn); err != nil {
-		return err
+// discardSuspectIdle closes the pool's idle connections if they are suspect. It does not change the pool's settings,
+// because the pool may belong to the application.
+func (d *database) discardSuspectIdle() {
+	d.discarding.Lock()
+	defer d.discarding.Unlock()
+	if !d.idleSuspect.Swap(false) {
+		return
 	}
-	for statement := range strings.SplitSeq(strings.TrimSuffix(d.schema, ";\n"), ";\n") {
-		if _, err := conn.ExecContext(ctx, statement); err != nil {
-			return fmt.Errorf("create lock table: %w (ask an administrator to run: %s)",
-				err, strings.Join(strings.Fields(d.schema), " "))
-		}
-	}
-	return nil
-}
-
-// discardIdle closes the pool's idle connections, which may all lead to a former primary. It does not change the
-// pool's settings, because the pool may belong to the application.
-func (d *database) discardIdle() {
 	// Conn blocks only if another goroutine takes the last idle connection first.
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
@@ -151,45 +303,3 @@ func (d *database) discardIdle() {
 
 // discard closes conn instead of returning it to the pool.
 func discard(conn *sql.Conn) { _ = conn.Raw(func(any) error { return sqldriver.ErrBadConn }) }
-
-// checkWritable returns errReadOnly if conn leads to a read-only server.
-func checkWritable(ctx context.Context, conn *sql.Conn) error {
-	return queryPrimary(ctx, conn, "SELECT "+readOnlySQL)
-}
-
-// queryPrimary runs a single-row query whose last column is readOnlySQL, and scans the other columns into dest. It
-// returns errReadOnly if the server is read-only.
-func queryPrimary(ctx context.Context, conn *sql.Conn, query string, dest ...any) error {
-	var readOnly bool
-	if err := conn.QueryRowContext(ctx, query).Scan(append(dest, &readOnly)...); err != nil {
-		return err
-	}
-	if readOnly {
-		return errReadOnly
-	}
-	return nil
-}
-
-// forEachRow runs query and calls scan for each row.
-func forEachRow(ctx context.Context, conn *sql.Conn, query string, scan func(*sql.Rows) error) error {
-	rows, err := conn.QueryContext(ctx, query)
-	if err != nil {
-		return err
-	}
-	defer rows.Close() //nolint:errcheck // rows.Err reports failures
-	for rows.Next() {
-		if err := scan(rows); err != nil {
-			return err
-		}
-	}
-	return rows.Err()
-}
-
-// hasRows reports whether query returns any rows.
-func hasRows(ctx context.Context, conn *sql.Conn, query string) (found bool, err error) {
-	err = forEachRow(ctx, conn, query, func(*sql.Rows) error {
-		found = true
-		return nil
-	})
-	return found, err
-}

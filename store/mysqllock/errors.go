@@ -1,7 +1,6 @@
 package mysqllock
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,21 +9,20 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 // Server error codes.
 const (
 	codeNoSuchThread        = 1094
 	codeNoSuchTable         = 1146
-	codeTooManyUserConns    = 1203
 	codeLockWaitTimeout     = 1205 // MariaDB also uses it for NOWAIT
-	codeDeadlock            = 1213
-	codeUserLimitReached    = 1226
 	codeReadOnlyOption      = 1290
+	codeProcedureExists     = 1304
+	codeNoSuchProcedure     = 1305
 	codeReadOnlyTransaction = 1792
 	codeReadOnlyMode        = 1836
 	codeCertificationFailed = 3101 // a write conflict between Group Replication primaries
-	codeTLSRequired         = 3159
 	codeNoWait              = 3572
 )
 
@@ -33,8 +31,12 @@ const dumpRemedy = "run the dump with --single-transaction, keep the locks in a 
 var (
 	errReadOnly = fmt.Errorf("%w: the server is read-only, either as a replica or during a failover",
 		driver.ErrUnavailable)
-	errTableLocked = fmt.Errorf("%w: the lock table is locked, probably by a dump such as mysqldump (%s)",
-		driver.ErrUnavailable, dumpRemedy)
+	errTableLocked = fmt.Errorf("%w: the lock table is locked, in whole or in part, by a burst of new waiters, "+
+		"an uncommitted transaction or a dump such as mysqldump (%s)", driver.ErrRefused, dumpRemedy)
+	errEntryLocked = fmt.Errorf("%w: an uncommitted transaction has locked this hold's row in holdfast_queue",
+		driver.ErrRefused)
+	errCommitsStalled = fmt.Errorf("%w: the server is not completing commits; check its disk and semisynchronous replicas",
+		driver.ErrRefused)
 )
 
 // hasCode reports whether err is a server error with one of the given codes.
@@ -43,34 +45,42 @@ func hasCode(err error, codes ...uint16) bool {
 	return ok && slices.Contains(codes, e.Number)
 }
 
+// isDenied reports whether err is about credentials or privileges.
+func isDenied(err error) bool { return errors.Is(classify(err), driver.ErrDenied) }
+
+// isConflict reports whether a statement was rolled back because of a concurrent one, and can be repeated.
+func isConflict(err error) bool {
+	return err != nil && sqldialect.IsConflict(err) || hasCode(err, codeCertificationFailed)
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
 // classify translates an error from database/sql to the driver contract. It returns contract errors unchanged.
 func classify(err error) error {
-	for _, known := range []error{
-		nil, driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrUnsupported, driver.ErrInvalid,
-	} {
-		if errors.Is(err, known) {
-			return err
-		}
-	}
 	switch {
+	case isAny(err, nil, driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrUnsupported, driver.ErrInvalid):
+		return err
 	case hasCode(err, codeReadOnlyOption, codeReadOnlyTransaction, codeReadOnlyMode):
 		return errReadOnly
 	case hasCode(err, codeLockWaitTimeout):
 		return errTableLocked
-	case isPermanent(err):
-		return dsn.ExplainTLS(err)
+	case isAny(err, errNoPassword, mysql.ErrNoTLS,
+		mysql.ErrCleartextPassword, mysql.ErrNativePassword, mysql.ErrOldPassword, mysql.ErrUnknownPlugin):
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	}
-	return fmt.Errorf("%w: %w", driver.ErrUnavailable, err)
+	if kind := sqldialect.FailureKind(err); kind != nil {
+		return fmt.Errorf("%w: %w", kind, dsn.ExplainTLS(err))
+	}
+	if isPermanent(err) {
+		return err
+	}
+	return driver.Classify(err) // proxies and clusters report an outage with error codes of their own
 }
 
 func isPermanent(err error) bool {
-	if e, ok := errors.AsType[*mysql.MySQLError](err); ok {
-		switch string(e.SQLState[:2]) {
-		case "22", "23", "28", "3D", "42": // invalid data, constraint, authentication, no database, syntax or privilege
-			return !hasCode(err, codeTooManyUserConns, codeUserLimitReached)
-		}
-		return e.Number == codeTLSRequired
-	}
-	_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
-	return badCertificate || errors.Is(err, mysql.ErrNoTLS) || errors.Is(err, errMalformedQueue)
+	e, ok := errors.AsType[*mysql.MySQLError](err)
+	// The classes are invalid data, a violated constraint, no database, and a syntax error or unknown object.
+	return ok && slices.Contains([]string{"22", "23", "3D", "42"}, string(e.SQLState[:2]))
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
@@ -86,6 +87,13 @@ func (s *server) count(t *testing.T, from string) (n int) {
 	return n
 }
 
+// status returns one of the server's counters.
+func (s *server) status(t *testing.T, name string) (value int64) {
+	t.Helper()
+	check(t, s.admin.QueryRowContext(t.Context(), "SHOW GLOBAL STATUS LIKE '"+name+"'").Scan(&name, &value))
+	return value
+}
+
 func (s *server) relay(t *testing.T) *testserver.Relay {
 	t.Helper()
 	r, err := testserver.NewRelay(s.Addr())
@@ -116,6 +124,14 @@ func wrap(t *testing.T, db *sql.DB) driver.Store {
 	check(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	return store
+}
+
+func newClient(t *testing.T, store driver.Store) *holdfast.Client {
+	t.Helper()
+	client, err := holdfast.New(store, nil)
+	check(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
 }
 
 func request(name string) *driver.Request {

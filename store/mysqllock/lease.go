@@ -1,16 +1,12 @@
 package mysqllock
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"iter"
-	"math/rand/v2"
-	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -19,171 +15,146 @@ import (
 // A leaseStore implements mode=lease. It keeps no state about holds, so any client can renew or release them.
 //
 // Entries are only ever appended to a queue, which means that a holder remains one for as long as its entry exists.
-// A waiter can therefore learn of its grant by reading, without a write.
+// A waiter can therefore learn of its grant by reading, and a release or renewal touches no row but its own.
 type leaseStore struct {
 	*database
-	tableName string
-	sweeping  sync.Mutex // held while a background sweep runs
+	joinsPerLock int // how many calls to holdfast_join may be in flight for one lock
+
+	joinTimedOut atomic.Bool // such a call may still be running in the server
+	sweeping     sync.Mutex  // held while a background sweep runs
+
+	mu    sync.Mutex
+	lines map[string]*line // by lock name
 }
 
-func newLeaseStore(ctx context.Context, d *database) (driver.Store, error) {
-	d.schema = leaseSchema
-	d.info = driver.Info{
-		Name: "mysql", Class: driver.ClassC, MinTTL: time.Second, MaxRenewBatch: 500,
+// openLeaseStore returns a store that has at most poolSize requests in flight. If it fails, it closes d.
+func openLeaseStore(ctx context.Context, d *database, poolSize int) (driver.Store, error) {
+	s := &leaseStore{database: d, joinsPerLock: max(poolSize/4, 1), lines: map[string]*line{}}
+	s.gate = driver.NewGate(poolSize, s.onSilence)
+	s.schema = leaseSchema
+	s.info = driver.Info{
+		Name: "mysql", Class: driver.ClassC, MinTTL: time.Second, MaxRenewBatch: maxExtendBatch,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
-	if err := d.checkServer(ctx, "holdfast_locks"); err != nil {
+	err := s.open(ctx, func(ctx context.Context, conn *sql.Conn) error {
+		if err := s.checkServer(ctx, conn); err != nil {
+			return err
+		}
+		return s.table(conn).checkJoin(ctx)
+	})
+	if err != nil {
 		return nil, err
 	}
-	// The name is qualified because an application that shares the pool may run USE on its connections.
-	return &leaseStore{database: d, tableName: "`" + strings.ReplaceAll(d.name, "`", "``") + "`.holdfast_locks"}, nil
+	return s, nil
 }
 
-func (s *leaseStore) withTable(ctx context.Context, op func(context.Context, table) error) error {
-	return s.do(ctx, func(ctx context.Context, conn *sql.Conn) error { return op(ctx, table{conn, s.tableName}) })
+func (s *leaseStore) table(conn *sql.Conn) table { return table{conn, quoteName(s.name)} }
+
+// withTable is like [database.do] for an operation on the tables.
+func (s *leaseStore) withTable(ctx context.Context, admit lane, op func(context.Context, table) error) error {
+	return s.do(ctx, admit, func(ctx context.Context, conn *sql.Conn) error { return op(ctx, s.table(conn)) })
 }
 
-// cancelGrace is how long a canceled Acquire lets an attempt in flight finish. Interrupting a statement closes its
-// connection, and allows the caller's Release to overtake it.
-const cancelGrace = 100 * time.Millisecond
-
-// Acquire implements [driver.Store].
-func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := cmp.Or(s.info.Check(r), classify(ctx.Err())); err != nil {
+// readFront runs [table.readFront] as a request.
+func (s *leaseStore) readFront(ctx context.Context, name string, limit, size int) (*front, error) {
+	var f *front
+	err := s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) (err error) {
+		f, err = t.readFront(ctx, name, limit, size)
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
-	attemptCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, cancel) })()
-
-	s.maybeSweep(r.Name)
-	a := &acquisition{request: r}
-	for {
-		sent := driver.Now()
-		err := s.withTable(attemptCtx, a.attempt)
-		switch {
-		case err == nil:
-			return a.hold, nil
-		case a.held != nil && ctx.Err() != nil:
-			return nil, a.held
-		case !r.Wait || !errors.Is(err, driver.ErrHeld):
-			return nil, err
-		}
-		if sleep := a.pollInterval - driver.Now().Sub(sent); sleep > 0 && !driver.SleepJitter(ctx, sleep) {
-			return nil, err
-		}
-	}
+	return f, nil
 }
 
-// Renew implements [driver.Store]. It normally takes one read and one write for the whole batch.
-func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	if err := s.info.CheckTTL(holds[0].TTL); err != nil {
-		return slices.Repeat([]error{err}, len(holds))
+// evict runs [table.evict] as a request.
+func (s *leaseStore) evict(ctx context.Context, expired []entry) error {
+	if len(expired) == 0 {
+		return nil
 	}
-	r := &renewal{holds: holds, ttl: micros(holds[0].TTL), results: map[*driver.Hold]error{}}
-	err := s.withTable(ctx, r.run)
-	errs := make([]error, len(holds))
-	for i, h := range holds {
-		var settled bool
-		if errs[i], settled = r.results[h]; !settled {
-			errs[i] = err
-		}
-	}
-	return errs
+	return s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) error { return t.evict(ctx, expired) })
 }
 
 // Release implements [driver.Store].
 func (s *leaseStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	return s.withTable(ctx, func(ctx context.Context, t table) error {
-		for {
-			if delay <= 0 {
-				if left, err := t.leave(ctx, h); left || err != nil {
-					return err
-				}
-			}
-			// After a write that changed nothing, the read distinguishes a lost hold from a read-only server.
-			q, err := t.read(ctx, h.Name)
-			if err != nil {
-				return err
-			}
-			i := q.find(h.Owner, h.Token)
-			if i < 0 {
-				return driver.ErrLost
-			}
-			if delay <= 0 || !q.isHolder(i) {
-				delay = 0
-				continue
-			}
-			retired := q.entries[i]
-			retired.owner = driver.NewRetiredOwner()
-			retired.expiry = q.now + micros(delay)
-			if swapped, err := t.swap(ctx, map[string][]edit{h.Name: {{q.entries[i], retired}}}); swapped || err != nil {
-				return err
-			}
-		}
-	})
+	if err := s.awaitAttempt(ctx, &h.Request); err != nil {
+		return err
+	}
+	return s.release(ctx, s.gate.Release, keyOf(h), delay)
 }
 
 // Break implements [driver.Store].
 func (s *leaseStore) Break(ctx context.Context, r *driver.BreakRequest) error {
-	return s.Release(ctx, r.Hold(), 0)
+	return s.release(ctx, s.gate.Do, key{name: r.Name, owner: r.Owner}, 0)
+}
+
+func (s *leaseStore) release(ctx context.Context, admit lane, k key, delay time.Duration) error {
+	defer s.wakeLine(k.name)
+	return s.withTable(ctx, admit, func(ctx context.Context, t table) error {
+		if delay <= 0 {
+			return t.remove(ctx, k)
+		}
+		granted, isHolder, err := t.findHolder(ctx, k)
+		switch {
+		case err != nil:
+			return err
+		case isHolder:
+			return t.retire(ctx, granted, delay)
+		}
+		return t.remove(ctx, k)
+	})
 }
 
 // List implements [driver.Store].
 func (s *leaseStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		from, to := prefix, prefix+"\xff" // UTF-8 never contains this byte
+		end := prefix + "\xff" // UTF-8 never contains this byte
 		if exact {
-			to = prefix + "\x00"
+			end = prefix + "\x00"
 		}
-		for {
-			var page []*queue
-			err := s.withTable(ctx, func(ctx context.Context, t table) (err error) {
-				page, err = t.scan(ctx,
-					fmt.Sprintf("name >= %s AND name < %s ORDER BY name LIMIT %d", literal(from), literal(to), pageSize))
-				return err
-			})
+		var queue []entry // of one lock, which may continue on the next page
+		for after := (key{name: prefix}); ; {
+			page, err := s.readPage(ctx, after, end)
 			if err != nil {
 				yield(driver.LockInfo{Name: prefix}, err)
 				return
 			}
-			for _, q := range page {
-				if info := q.lockInfo(); len(info.Holders) > 0 && !yield(info, nil) {
-					return
+			for _, e := range page {
+				if len(queue) > 0 && e.name != queue[0].name {
+					if !yield(lockInfo(queue), nil) {
+						return
+					}
+					queue = nil
 				}
-				from = q.name + "\x00"
+				if !e.isExpired() {
+					queue = append(queue, e)
+				}
+				after = e.key
 			}
 			if len(page) < pageSize {
-				return
+				break
 			}
+		}
+		if len(queue) > 0 {
+			yield(lockInfo(queue), nil)
 		}
 	}
 }
 
-// acquiresPerSweep is smaller than pageSize, so that sweeps can delete rows faster than acquires create them.
-const acquiresPerSweep = 100
-
-// maybeSweep occasionally deletes old rows in the background. The choice is random so that short-lived clients do
-// their share. It also evicts the expired entries of the named lock, because shared holders that never have to wait
-// would not notice them.
-func (s *leaseStore) maybeSweep(name string) {
-	if rand.N(acquiresPerSweep) != 0 || !s.sweeping.TryLock() {
-		return
+// readPage returns the entries that follow the given one, up to but excluding the lock named end.
+func (s *leaseStore) readPage(ctx context.Context, after key, end string) ([]entry, error) {
+	where := fmt.Sprintf("(name = %[1]s AND token > %d OR name > %[1]s) AND name < %[3]s ORDER BY name, token LIMIT %d",
+		literal(after.name), after.token, literal(end), pageSize)
+	var page []entry
+	err := s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) (err error) {
+		page, err = t.read(ctx, where)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	go func() {
-		defer s.sweeping.Unlock()
-		// A later sweep makes up for a failed one.
-		_ = s.withTable(context.Background(), func(ctx context.Context, t table) error {
-			q, err := t.read(ctx, name)
-			if err != nil {
-				return err
-			}
-			if _, err := t.evict(ctx, q); err != nil {
-				return err
-			}
-			return t.sweep(ctx)
-		})
-	}()
+	return page, nil
 }
 
 // Close implements [driver.Store]. It lets a running sweep finish.

@@ -59,14 +59,6 @@ func (namedLocker) unlockSQL(name string) string {
 
 func (namedLocker) checkBlocking(context.Context, *sql.Conn) error { return nil }
 
-const rowSchema = `CREATE TABLE IF NOT EXISTS holdfast_rows (
-  name VARBINARY(1024) NOT NULL PRIMARY KEY
-) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;
-CREATE TABLE IF NOT EXISTS holdfast_canary (
-  id INT NOT NULL PRIMARY KEY
-) ENGINE=InnoDB COMMENT 'always empty; used to detect a dump that is waiting for holdfast_rows';
-`
-
 // rollbackSQL ends a transaction regardless of the server's completion_type.
 const rollbackSQL = "ROLLBACK AND NO CHAIN NO RELEASE"
 

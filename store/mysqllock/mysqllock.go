@@ -3,7 +3,7 @@
 // Use [Open] to connect by URL, or [New] to share an existing *sql.DB. The URL's mode parameter selects one of three
 // implementations:
 //
-//   - lease, the default, keeps each lock's queue in a table row. It supports every feature of package holdfast and
+//   - lease, the default, keeps a table row for each holder and waiter. It supports every feature of package holdfast and
 //     needs only a few connections.
 //   - session uses GET_LOCK. Locks are exclusive, each holder and waiter occupies a connection, and a lock is freed as
 //     soon as its connection closes.
@@ -26,10 +26,6 @@ const (
 	modeRow     = "row"
 )
 
-// Schema contains the CREATE TABLE statements for the lease and row modes, each terminated by a semicolon and a
-// newline. A store creates its missing tables itself if the user has the CREATE privilege.
-const Schema = leaseSchema + rowSchema
-
 // Open returns a client for the store at url. The options may be nil. See [OpenStore] for the URL and the errors.
 func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Client, error) {
 	store, err := OpenStore(ctx, url)
@@ -39,8 +35,8 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 	return holdfast.New(store, opts)
 }
 
-// OpenStore connects to the server at url, checks its configuration, and creates any missing tables. It accepts URLs
-// and go-sql-driver/mysql data source names:
+// OpenStore connects to the server at url, checks its configuration, and creates or upgrades the [Schema]. It accepts
+// URLs and go-sql-driver/mysql data source names:
 //
 //	mysql://USER:PASSWORD@HOST:3306/DATABASE?mode=session&ssl-mode=VERIFY_IDENTITY
 //	mysql://USER:PASSWORD@localhost/DATABASE?socket=/run/mysqld/mysqld.sock
@@ -49,39 +45,39 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 // The page docs/stores/mysql.md lists every form and parameter.
 //
 // OpenStore returns [driver.ErrInvalid] for a malformed URL, [driver.ErrUnavailable] if the server is read-only or
-// does not respond within 10 seconds, and [driver.ErrUnsupported] if the server is too old or its replication
-// topology is unsafe for the mode.
+// does not respond within 10 seconds, and [driver.ErrUnsupported] if the server is too old, its replication
+// topology is unsafe for the mode, or the schema is newer than this package. An error about a password, a privilege or
+// a certificate is permanent.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	c, err := parseURL(url)
 	if err != nil {
 		return nil, err
 	}
-	poolSize := c.maxConns
-	if c.mode != modeLease {
-		poolSize += spareConns
-	}
-	db := sql.OpenDB(&connector{config: c})
-	db.SetMaxOpenConns(poolSize)
-	db.SetMaxIdleConns(poolSize)
+	connector := &connector{config: c}
+	db := sql.OpenDB(connector)
+	// The store limits its requests. A limit on the pool would let abandoned handshakes keep a renewal from connecting.
+	db.SetMaxIdleConns(c.maxConns)
 
-	var store driver.Store
-	if d := (&database{db: db, ownsDB: true, mode: c.mode}); c.mode == modeLease {
-		store, err = newLeaseStore(ctx, d)
-	} else {
-		store, err = newSessionStore(ctx, d, c.maxConns)
+	d := newDatabase(db, c.mode, c.warnings)
+	d.ownsDB = true
+	defer connector.opened.Store(true)
+	if c.mode == modeLease {
+		return openLeaseStore(ctx, d, c.maxConns)
 	}
-	if err != nil {
-		_ = db.Close()
-	}
-	return store, err
+	return openSessionStore(ctx, d, c.maxConns)
 }
 
 // New returns a lease-mode store that uses db, which must come from go-sql-driver/mysql and have autocommit enabled.
 // It performs the same checks as [OpenStore]. Closing the store does not close db.
 //
-// The pool needs spare capacity, because a lock is lost if its renewal cannot get a connection in time. When the
-// server becomes read-only or stops responding, the store closes the pool's idle connections in order to reach the
-// new primary.
+// Lock requests use at most 16 connections, or the pool's limit if that is lower, and a quarter of those is reserved
+// for renewals. The store cannot reserve them against the application, so the pool needs spare capacity. When the
+// server becomes read-only or stops responding, the store closes the pool's idle connections in order to reach the new
+// primary.
 func New(ctx context.Context, db *sql.DB) (driver.Store, error) {
-	return newLeaseStore(ctx, &database{db: db, mode: modeLease})
+	poolSize := defaultLeaseConns
+	if limit := db.Stats().MaxOpenConnections; limit > 0 {
+		poolSize = min(poolSize, limit)
+	}
+	return openLeaseStore(ctx, newDatabase(db, modeLease, nil), poolSize)
 }

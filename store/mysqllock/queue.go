@@ -1,76 +1,43 @@
 package mysqllock
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-var errMalformedQueue = errors.New("malformed row in holdfast_locks")
+// A key identifies an entry.
+type key struct {
+	name  string
+	owner string
+	token uint64 // assigned on arrival: the server's clock in Unix microseconds, or the previous token plus one
+}
 
-// An entry is a holder or a waiter. The queue column is a concatenation of entries in the format
-//
-//	<newline>OWNER TOKEN EXPIRY TTL<tab>LIMIT LABEL
-//
-// Labels cannot contain control characters, so SQL's string functions can find an owner by the newline that precedes
-// it and a limit by the tab.
+func keyOf(h *driver.Hold) key { return key{name: h.Name, owner: h.Owner, token: h.Token} }
+
+// An entry is a holder or a waiter: a row of holdfast_queue.
 type entry struct {
-	owner  string
-	token  int64 // assigned on arrival: the server's clock in Unix microseconds, or the previous token plus one
+	key
+	ticket int64
+	label  string
+	limit  int
 	expiry int64 // Unix microseconds
 	ttl    int64 // microseconds
-	limit  int
-	label  string
+
+	now    int64          // the server's clock when the row was read, in Unix microseconds
+	readAt driver.Instant // the local clock just before that
 }
 
-func (e entry) String() string {
-	return fmt.Sprintf("\n%s %d %d %d%s%s", e.owner, e.token, e.expiry, e.ttl, limitMarker(e.limit), e.label)
-}
+func (e entry) expiresIn() time.Duration { return time.Duration(e.expiry-e.now) * time.Microsecond }
 
-// extended returns a copy of e that has the given TTL and lasts at least until expiry.
-func (e entry) extended(expiry, ttl int64) entry {
-	e.expiry, e.ttl = max(e.expiry, expiry), ttl
-	return e
-}
+func (e entry) isExpired() bool { return e.expiry <= e.now }
 
-// entryPrefix returns the text with which the owner's entry begins. A zero token matches any token.
-func entryPrefix(owner string, token uint64) string {
-	if token == 0 {
-		return "\n" + owner + " "
-	}
-	return fmt.Sprintf("\n%s %d ", owner, token)
-}
-
-// limitMarker returns the text that identifies entries with the given limit.
-func limitMarker(limit int) string { return "\t" + strconv.Itoa(limit) + " " }
-
-func parseEntries(column string) ([]entry, error) {
-	lines := strings.Split(column, "\n")
-	if lines[0] != "" {
-		return nil, fmt.Errorf("%w: unexpected text %.100q", errMalformedQueue, lines[0])
-	}
-	entries := make([]entry, 0, len(lines)-1)
-	for _, line := range lines[1:] {
-		owner, rest, valid := strings.Cut(line, " ")
-		number := func(terminator string) int64 {
-			field, after, found := strings.Cut(rest, terminator)
-			n, err := strconv.ParseInt(field, 10, 64)
-			rest, valid = after, valid && found && err == nil
-			return n
-		}
-		e := entry{owner: owner, token: number(" "), expiry: number(" "), ttl: number("\t"), limit: int(number(" "))}
-		if !valid {
-			return nil, fmt.Errorf("%w: invalid entry %.100q", errMalformedQueue, line)
-		}
-		e.label = rest
-		entries = append(entries, e)
-	}
-	return entries, nil
+// hold returns the grant of r, for an entry that was read as a holder.
+func (e entry) hold(r *driver.Request) *driver.Hold {
+	sinceExtended := max(r.TTL-e.expiresIn(), 0)
+	return &driver.Hold{Request: *r, Token: e.token, ValidFrom: e.readAt.Add(-sinceExtended)}
 }
 
 func countHolders(entries []entry) int {
@@ -80,50 +47,83 @@ func countHolders(entries []entry) int {
 // micros returns d in microseconds, rounded up.
 func micros(d time.Duration) int64 { return (d + time.Microsecond - 1).Microseconds() }
 
-// A queue is a snapshot of one lock's row.
-type queue struct {
-	name      string
-	entries   []entry // in arrival order, including expired entries that have not been evicted
-	lastToken int64
-	now       int64          // the server's clock when the row was read, in Unix microseconds
-	readAt    driver.Instant // the local clock just before that
+// A front is a snapshot of the first entries of a queue, in arrival order.
+type front struct {
+	live, expired []entry
+	complete      bool   // the queue has no other entries
+	lastToken     uint64 // of the last entry, live or expired
+	holders       int    // how many of the live entries hold the lock
+	eligible      int    // how many would hold it if the expired entries were evicted
 }
 
-func (q *queue) expiresIn(e entry) time.Duration {
-	return time.Duration(e.expiry-q.now) * time.Microsecond
+func newFront(entries []entry, complete bool) *front {
+	f := &front{complete: complete}
+	// A renewal that started before an expiry may still be in flight, so an expired entry keeps its place until it is
+	// evicted.
+	holders := countHolders(entries)
+	for i, e := range entries {
+		f.lastToken = e.token
+		if e.isExpired() {
+			f.expired = append(f.expired, e)
+			continue
+		}
+		f.live = append(f.live, e)
+		if i < holders {
+			f.holders++
+		}
+	}
+	f.eligible = countHolders(f.live)
+	return f
 }
 
-func (q *queue) isExpired(e entry) bool { return e.expiry <= q.now }
+// covers reports whether the entry with the given token would be part of f if it existed.
+func (f *front) covers(token uint64) bool { return f.complete || token <= f.lastToken }
 
-// find returns the index of the owner's unexpired entry, or -1. A zero token matches any token.
-func (q *queue) find(owner string, token uint64) int {
-	return slices.IndexFunc(q.entries, func(e entry) bool {
-		return e.owner == owner && (token == 0 || token == uint64(e.token)) && !q.isExpired(e)
+// index returns the position of an entry in f.live, or -1.
+func (f *front) index(k key) int {
+	i, found := slices.BinarySearchFunc(f.live, k.token, func(e entry, token uint64) int {
+		return cmp.Compare(e.token, token)
 	})
+	if !found || f.live[i].key != k {
+		return -1
+	}
+	return i
 }
 
-// isHolder reports whether i is the index of a holder.
-func (q *queue) isHolder(i int) bool { return i >= 0 && i < countHolders(q.entries) }
+// admits reports whether a contender with the given limit, directly behind the live entries, would hold the lock.
+func (f *front) admits(limit int) bool {
+	return countHolders(append(slices.Clip(f.live), entry{limit: limit})) > len(f.live)
+}
 
-// admits reports whether a new entry with the given limit would hold the lock immediately.
-func (q *queue) admits(limit int) bool {
-	return countHolders(append(slices.Clip(q.entries), entry{limit: limit})) > len(q.entries)
+// distance returns how many successive groups of holders, and how many waiters, precede the waiter e. Beyond the end
+// of f, these are estimates from the tickets.
+func (f *front) distance(e entry) (turns, waiters int) {
+	position := f.index(e.key)
+	if position >= 0 {
+		return turnsBefore(f.live, position), position - f.eligible
+	}
+	first := f.live[0]
+	last := f.live[len(f.live)-1]
+	// Contenders that left have left gaps in the tickets. Assume that these are as frequent as within f.
+	unseen := int(max(e.ticket-last.ticket-1, 0) * int64(len(f.live)) / max(last.ticket-first.ticket+1, 1))
+	turns = turnsBefore(append(slices.Clip(f.live), e), len(f.live))
+	if e.limit != driver.SharedLimit {
+		turns += unseen / e.limit
+	}
+	return turns, len(f.live) - f.eligible + unseen
 }
 
 // turnsBefore returns how many successive groups of holders precede the entry at index i.
-func (q *queue) turnsBefore(i int) int {
+func turnsBefore(entries []entry, i int) int {
 	turns := 0
-	for served := countHolders(q.entries); served <= i; served += countHolders(q.entries[served:]) {
+	for served := countHolders(entries); served <= i; served += countHolders(entries[served:]) {
 		turns++
 	}
 	return turns
 }
 
-// live returns the unexpired entries.
-func (q *queue) live() []entry { return slices.DeleteFunc(slices.Clone(q.entries), q.isExpired) }
-
-func (q *queue) lockInfo() driver.LockInfo {
-	live := q.live()
+// lockInfo describes a lock that has the given live entries, of which there must be at least one.
+func lockInfo(live []entry) driver.LockInfo {
 	holders := countHolders(live)
 	contenders := make([]driver.Contender, len(live))
 	for i, e := range live {
@@ -131,11 +131,14 @@ func (q *queue) lockInfo() driver.LockInfo {
 			Label:     e.label,
 			Owner:     e.owner,
 			Limit:     e.limit,
-			Token:     uint64(e.token),
-			Age:       time.Duration(max(q.now-e.token, 0)) * time.Microsecond,
-			ExpiresIn: q.expiresIn(e),
+			Age:       time.Duration(max(e.now-int64(e.token), 0)) * time.Microsecond,
+			ExpiresIn: e.expiresIn(),
 			TTL:       time.Duration(e.ttl) * time.Microsecond,
 		}
+		// Renew takes a token as proof of a grant, so that of a waiter stays private.
+		if i < holders {
+			contenders[i].Token = e.token
+		}
 	}
-	return driver.LockInfo{Name: q.name, Holders: contenders[:holders:holders], Waiters: contenders[holders:]}
+	return driver.LockInfo{Name: live[0].name, Holders: contenders[:holders:holders], Waiters: contenders[holders:]}
 }

@@ -1,34 +1,20 @@
 package mysqllock
 
 import (
-	"errors"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-func TestParseEntries(t *testing.T) {
-	want := []entry{{"a", 1, 2, 3, -1, " b 4 5 ü "}, {"b", 4, 5, 6, 7, ""}}
-	if got, err := parseEntries(want[0].String() + want[1].String()); err != nil || !slices.Equal(got, want) {
-		t.Errorf("parseEntries = %v, %v; want %v", got, err, want)
-	}
-	for _, column := range []string{"[]", "\n", "\na 1 2", "\na 1 x 3\t1 label"} {
-		if _, err := parseEntries(column); !errors.Is(err, errMalformedQueue) {
-			t.Errorf("parseEntries(%q) returned %v, want %v", column, err, errMalformedQueue)
-		}
-	}
-}
-
 func TestTurnsBefore(t *testing.T) {
-	q := &queue{}
+	var entries []entry
 	for _, limit := range []int{1, -1, -1, 1, 2, 2, 2} {
-		q.entries = append(q.entries, entry{limit: limit})
+		entries = append(entries, entry{limit: limit})
 	}
 	for i, want := range []int{0, 1, 1, 2, 3, 3, 4} {
-		if got := q.turnsBefore(i); got != want {
+		if got := turnsBefore(entries, i); got != want {
 			t.Errorf("turnsBefore(%d) = %d, want %d", i, got, want)
 		}
 	}

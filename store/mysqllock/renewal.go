@@ -2,81 +2,123 @@ package mysqllock
 
 import (
 	"context"
+	"database/sql"
+	"slices"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// A renewal is the state of one call to Renew in the lease mode.
-type renewal struct {
-	holds   []*driver.Hold
-	ttl     int64                  // microseconds
-	expiry  int64                  // the expiry that every hold must reach; set by the first read
-	results map[*driver.Hold]error // for the holds whose outcome is known
-}
+// maxExtendBatch is the number of entries that one statement extends.
+const maxExtendBatch = 500
 
-// run settles every hold. It needs more than one round only if a lock has more than maxEdits holds in the batch, or
-// if one of the holds is concurrently renewed, released or evicted.
-func (r *renewal) run(ctx context.Context, t table) error {
-	r.expiry = 0 // an earlier run may have used another server's clock
-	for {
-		var names []string
-		for _, h := range r.holds {
-			if _, settled := r.results[h]; !settled {
-				names = append(names, h.Name)
+// Renew implements [driver.Store]. It normally takes one statement for the whole batch.
+func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	ttl := holds[0].TTL
+	if err := s.info.CheckTTL(ttl); err != nil {
+		return slices.Repeat([]error{err}, len(holds))
+	}
+	keys := make([]key, len(holds))
+	for i, h := range holds {
+		keys[i] = keyOf(h)
+	}
+	x := &extension{ttl: ttl, results: map[key]error{}}
+	renew := func(ctx context.Context, conn *sql.Conn) error {
+		t := s.table(conn)
+		for i, k := range keys {
+			granted, isHolder, err := t.findHolder(ctx, k)
+			if err != nil {
+				return err
+			}
+			keys[i] = granted
+			if !isHolder {
+				x.results[k] = driver.ErrLost
 			}
 		}
-		if names == nil {
-			return nil
+		return x.run(ctx, t, keys)
+	}
+	err := s.gate.Renew(ctx, ttl, func(ctx context.Context) error { return s.withConn(ctx, renew) })
+
+	errs := make([]error, len(holds))
+	for i, k := range keys {
+		result, settled := x.results[k]
+		switch {
+		case settled:
+			errs[i] = result
+		case err != nil:
+			errs[i] = err
+		default:
+			errs[i] = errEntryLocked
 		}
-		queues, err := t.scan(ctx, nameInSQL(names))
+	}
+	return errs
+}
+
+// An extension makes entries last for at least a TTL.
+type extension struct {
+	ttl     time.Duration
+	results map[key]error // nil or ErrLost, for the entries whose outcome is known
+}
+
+// maxLockedEntryWait bounds how long an extension retries entries that another transaction has locked. That is usually
+// a concurrent renewal that is about to commit. But it may be an operator's open transaction, and the results for the
+// other entries are waiting to be reported.
+const maxLockedEntryWait = 250 * time.Millisecond
+
+// run settles the entries with the given keys, except those that stay locked.
+func (x *extension) run(ctx context.Context, t table, keys []key) error {
+	giveUpAt := driver.Now().Add(min(x.ttl/10, maxLockedEntryWait))
+	var startedBy int64 // a reading of the server's clock that was taken during this call
+	keys = x.unsettled(keys)
+	for backoff := 2 * time.Millisecond; len(keys) > 0; backoff *= 2 {
+		changed, now, err := t.extendUnlocked(ctx, keys, x.ttl)
 		if err != nil {
 			return err
 		}
-		edits, edited := r.plan(queues)
-		if edited == nil {
+		if changed == int64(len(keys)) {
+			for _, k := range keys {
+				x.results[k] = nil
+			}
 			return nil
 		}
-		swapped, err := t.swap(ctx, edits)
+		if startedBy == 0 {
+			startedBy = now
+		}
+
+		// An unchanged entry is gone, is locked, or already lasted long enough.
+		entries, err := t.read(ctx, matchAnySQL(keys))
 		if err != nil {
 			return err
 		}
-		if swapped {
-			for _, h := range edited {
-				r.results[h] = nil
+		for _, k := range keys {
+			x.results[k] = driver.ErrLost
+		}
+		for _, e := range entries {
+			if startedBy == 0 {
+				startedBy = e.now
+			}
+			switch {
+			case e.isExpired():
+			case e.expiry >= startedBy+micros(x.ttl):
+				x.results[e.key] = nil
+			default:
+				delete(x.results, e.key)
 			}
 		}
+		keys = x.unsettled(keys)
+		if len(keys) == 0 || driver.Now() >= giveUpAt {
+			return nil
+		}
+		if !driver.SleepJitter(ctx, backoff) {
+			return ctx.Err()
+		}
 	}
+	return nil
 }
 
-// plan settles the holds that are lost or need no write. It returns the next edits and the holds that they extend.
-func (r *renewal) plan(queues []*queue) (edits map[string][]edit, edited []*driver.Hold) {
-	byName := make(map[string]*queue, len(queues))
-	for _, q := range queues {
-		byName[q.name] = q
-		if r.expiry == 0 {
-			r.expiry = q.now + r.ttl
-		}
-	}
-	edits = map[string][]edit{}
-	for _, h := range r.holds {
-		if _, settled := r.results[h]; settled {
-			continue
-		}
-		q, i := byName[h.Name], -1
-		if q != nil {
-			i = q.find(h.Owner, h.Token)
-		}
-		if i < 0 || !q.isHolder(i) {
-			r.results[h] = driver.ErrLost
-			continue
-		}
-		current := q.entries[i]
-		if extended := current.extended(r.expiry, r.ttl); extended == current {
-			r.results[h] = nil
-		} else if len(edits[h.Name]) < maxEdits {
-			edits[h.Name] = append(edits[h.Name], edit{current, extended})
-			edited = append(edited, h)
-		}
-	}
-	return edits, edited
+func (x *extension) unsettled(keys []key) []key {
+	return slices.DeleteFunc(slices.Clone(keys), func(k key) bool {
+		_, settled := x.results[k]
+		return settled
+	})
 }

@@ -17,8 +17,8 @@ const (
 	// the server notices a dead waiter. The price is that the waiter rejoins the server's queue at the back.
 	maxServerWait = 10 * time.Second
 
-	// spareConns is the number of connections beyond max_conns, for canceling waits and for the result store.
-	spareConns = 2
+	// gateSlots is the size of the gate, through which only the requests that cancel waits pass.
+	gateSlots = 8
 )
 
 // A sessionStore implements mode=session and mode=row, in which a hold is a connection. The connection's wait_timeout
@@ -29,19 +29,22 @@ type sessionStore struct {
 	slots  chan struct{} // has one element for each holder and waiter
 }
 
-func newSessionStore(ctx context.Context, d *database, maxConns int) (driver.Store, error) {
-	d.info = driver.Info{Name: "mysql", Class: driver.ClassB, MinTTL: time.Second, ConnectionBound: true, Fencing: true}
+// openSessionStore returns a store with room for maxConns holders and waiters. If it fails, it closes d.
+func openSessionStore(ctx context.Context, d *database, maxConns int) (driver.Store, error) {
 	s := &sessionStore{database: d, locker: namedLocker{}, slots: make(chan struct{}, maxConns)}
-	var tables []string
-	if d.mode == modeRow {
-		s.locker, d.schema, tables = rowLocker{}, rowSchema, []string{"holdfast_rows", "holdfast_canary"}
+	s.gate = driver.NewGate(gateSlots, s.onSilence)
+	s.info = driver.Info{Name: "mysql", Class: driver.ClassB, MinTTL: time.Second, ConnectionBound: true, Fencing: true}
+	if s.mode == modeRow {
+		s.locker = rowLocker{}
+		s.schema = rowSchema
 	}
-	if err := d.checkServer(ctx, tables...); err != nil {
+	if err := s.open(ctx, s.checkServer); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
+// checkRequest is like Info.Check, but names the remedy.
 func (s *sessionStore) checkRequest(r *driver.Request) error {
 	switch {
 	case !r.Exclusive():
@@ -49,58 +52,108 @@ func (s *sessionStore) checkRequest(r *driver.Request) error {
 	case r.Detached:
 		return s.unsupported("detached holds")
 	}
-	return s.info.CheckTTL(r.TTL)
+	return s.info.Check(r)
 }
 
 func (s *sessionStore) unsupported(feature string) error {
 	return fmt.Errorf("%w: %s require mode=lease, not mode=%s", driver.ErrUnsupported, feature, s.mode)
 }
 
-// Acquire implements [driver.Store].
+// An abandonedWait is the state of the hold that Acquire returns when its caller stops waiting. The wait may continue
+// in the server until the hold is released.
+type abandonedWait struct{}
+
+// Acquire implements [driver.Store]. It starts with a statement that does not block, to distinguish a held lock from
+// an unresponsive server.
 func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	if err := s.checkRequest(r); err != nil {
 		return nil, err
 	}
-	select {
-	case s.slots <- struct{}{}:
-	default:
-		return nil, fmt.Errorf("all %d connections are holding or waiting for locks; raise max_conns", cap(s.slots))
-	}
-	h, err := s.acquire(ctx, r)
-	if err != nil {
-		<-s.slots
+	h, err := s.try(ctx, *r)
+	for r.Wait && errors.Is(err, driver.ErrHeld) && ctx.Err() == nil {
+		h, err = s.wait(ctx, r)
 	}
 	return h, err
 }
 
-// acquire starts with a statement that does not block, to distinguish a held lock from an unresponsive server.
-func (s *sessionStore) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	h := &driver.Hold{Request: *r}
-	for wait := time.Duration(0); ; {
-		conn, err := s.checkOut(ctx, wait+driver.RequestTimeout, func(ctx context.Context, conn *sql.Conn) (err error) {
-			h.ValidFrom = driver.Now()
-			h.Token, err = s.locker.lock(ctx, conn, r, s.timeoutsSQL(r.TTL), seconds(wait))
-			if errors.Is(err, driver.ErrHeld) && !r.Wait {
-				_, resetErr := conn.ExecContext(ctx, "SET wait_timeout = DEFAULT")
-				return cmp.Or(resetErr, err)
-			}
-			return cmp.Or(err, ctx.Err()) // cancellation can close the connection after a successful query
-		})
-		if err == nil {
-			h.State = s.newSession(conn, h)
-			return h, nil
+// try makes an attempt that does not block. If the caller is interrupted, the attempt finishes in the background, so
+// that its connection can return to the pool.
+func (s *sessionStore) try(ctx context.Context, r driver.Request) (*driver.Hold, error) {
+	if err := s.takeSlot(ctx); err != nil {
+		return nil, err
+	}
+	var h *driver.Hold
+	attempt := func() (err error) {
+		ctx, cancel := s.withoutInterruption(ctx)
+		defer cancel()
+		h, err = s.lock(ctx, &r, 0)
+		return err
+	}
+	undo := func() { _ = s.Release(s.ctx, h, 0) } // a failure also frees the lock
+	if err := s.detachAttempt(ctx, &r, attempt, undo); err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// wait makes an attempt that blocks in the server for a limited time.
+func (s *sessionStore) wait(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.takeSlot(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil, driver.ErrHeld
 		}
+		return nil, err
+	}
+	serverWait := min(r.TTL, maxServerWait)
+	waitCtx, cancel := driver.WithTimeout(ctx, serverWait+driver.RequestTimeout)
+	defer cancel()
+	h, err := s.lock(waitCtx, r, serverWait)
+	if err != nil && ctx.Err() != nil {
+		return &driver.Hold{Request: *r, State: abandonedWait{}}, driver.ErrHeld
+	}
+	return h, err
+}
+
+// takeSlot waits up to the request timeout for a holder or waiter to finish.
+func (s *sessionStore) takeSlot(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return classify(err)
+	}
+	patience := driver.RequestTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)/2) // leaves time for the attempt itself
+	}
+	select {
+	case s.slots <- struct{}{}:
+		return nil
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
+	return fmt.Errorf("%w: all %d connections are holding or waiting for locks; raise max_conns",
+		driver.ErrOverloaded, cap(s.slots))
+}
+
+// lock waits up to the given time for the lock. It takes over the caller's slot, and frees it unless it returns a hold.
+func (s *sessionStore) lock(ctx context.Context, r *driver.Request, wait time.Duration) (*driver.Hold, error) {
+	h := &driver.Hold{Request: *r}
+	conn, err := s.checkOut(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+		h.ValidFrom = driver.Now()
+		h.Token, err = s.locker.lock(ctx, conn, r, s.timeoutsSQL(r.TTL), seconds(wait))
+		if errors.Is(err, driver.ErrHeld) && !r.Wait {
+			_, resetErr := conn.ExecContext(ctx, "SET wait_timeout = DEFAULT")
+			return cmp.Or(resetErr, err)
+		}
+		return cmp.Or(err, ctx.Err()) // cancellation can close the connection after a successful query
+	})
+	if err != nil {
 		if conn != nil {
 			_ = conn.Close()
 		}
-		if wait > 0 && ctx.Err() != nil {
-			return nil, driver.ErrHeld
-		}
-		if !r.Wait || !errors.Is(err, driver.ErrHeld) {
-			return nil, err
-		}
-		wait = min(r.TTL, maxServerWait)
+		<-s.slots
+		return nil, err
 	}
+	h.State = s.newSession(conn, h)
+	return h, nil
 }
 
 // timeoutsSQL returns assignments that make the server close an idle connection after the TTL, and that disable the
@@ -217,10 +270,13 @@ func (s *sessionStore) Release(ctx context.Context, h *driver.Hold, delay time.D
 	switch {
 	case delay > 0:
 		return s.unsupported("delayed releases")
+	case h.State == abandonedWait{}:
+		return s.cancelWait(ctx, h.Request)
 	case h.State == nil:
-		return s.cancelWait(ctx, &h.Request)
+		// An interrupted attempt cleans up after itself.
+		return cmp.Or(s.awaitAttempt(ctx, &h.Request), driver.ErrLost)
 	}
-	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
+	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	return use(ctx, h, func(c *session) error {
 		_, err := c.conn.ExecContext(ctx, s.locker.unlockSQL(h.Name))
@@ -235,10 +291,10 @@ func (s *sessionStore) Break(context.Context, *driver.BreakRequest) error {
 
 // cancelWait kills the server thread of an abandoned wait. The client has already closed the connection, but InnoDB
 // does not notice that while it waits.
-func (s *sessionStore) cancelWait(ctx context.Context, r *driver.Request) error {
-	return s.do(ctx, func(ctx context.Context, conn *sql.Conn) error {
+func (s *sessionStore) cancelWait(ctx context.Context, r driver.Request) error {
+	return s.do(ctx, s.gate.Release, func(ctx context.Context, conn *sql.Conn) error {
 		var id int64
-		query := "SELECT id FROM information_schema.processlist WHERE LOCATE(" + literal(waitTag(r)) + ", info)"
+		query := "SELECT id FROM information_schema.processlist WHERE LOCATE(" + literal(waitTag(&r)) + ", info)"
 		err := conn.QueryRowContext(ctx, query).Scan(&id)
 		if err == nil {
 			_, err = conn.ExecContext(ctx, fmt.Sprint("KILL ", id))

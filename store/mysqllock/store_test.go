@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
@@ -22,21 +23,34 @@ func TestStore(t *testing.T) {
 	forEachFlavor(t, func(t *testing.T, f flavor) {
 		shared := f.start(t)
 		for name, test := range map[string]func(*testing.T, *server){
-			"SlowSharedHolder":    testSlowSharedHolder,
-			"ManySharedHolds":     testManySharedHolds,
-			"TokenAheadOfClock":   testTokenAheadOfClock,
-			"Sweep":               testSweep,
-			"DroppedTable":        testDroppedTable,
-			"CanceledList":        testCanceledList,
-			"BrokenConnection":    testBrokenConnection,
-			"PooledConnectionTTL": testPooledConnectionTTL,
-			"AbandonedWait":       testAbandonedWait,
-			"PoolExhausted":       testPoolExhausted,
-			"PoolChangesDatabase": testPoolChangesDatabase,
-			"Privileges":          testPrivileges,
-			"ConnectionStrings":   testConnectionStrings,
-			"LockedTable":         testLockedTable,
-			"BlockedDump":         testBlockedDump,
+			"SlowSharedHolder":        testSlowSharedHolder,
+			"ManySharedHolds":         testManySharedHolds,
+			"TokenAheadOfClock":       testTokenAheadOfClock,
+			"Sweep":                   testSweep,
+			"DroppedTable":            testDroppedTable,
+			"CanceledList":            testCanceledList,
+			"BrokenConnection":        testBrokenConnection,
+			"PooledConnectionTTL":     testPooledConnectionTTL,
+			"AbandonedWait":           testAbandonedWait,
+			"PoolExhausted":           testPoolExhausted,
+			"PoolChangesDatabase":     testPoolChangesDatabase,
+			"Privileges":              testPrivileges,
+			"ConnectionStrings":       testConnectionStrings,
+			"LockedTable":             testLockedTable,
+			"BlockedRowLosesOneLock":  testBlockedRowLosesOneLock,
+			"BlockedRowAmongThousand": testBlockedRowAmongThousand,
+			"BlockedStatementsEnd":    testBlockedStatementsEnd,
+			"UpgradeKeepsLocks":       testUpgradeKeepsLocks,
+			"UpgradeUnderLoad":        testUpgradeUnderLoad,
+			"UpgradeByAdministrator":  testUpgradeByAdministrator,
+			"InterruptedUpgrade":      testInterruptedUpgrade,
+			"NewerSchema":             testNewerSchema,
+			"LongRunOfDeadWaiters":    testLongRunOfDeadWaiters,
+			"HandOffThroughHAProxy":   testHandOffThroughHAProxy,
+			"SlowHandshake":           testSlowHandshake,
+			"SilentHost":              testSilentHost,
+			"RetryAfterExpiry":        testRetryAfterExpiry,
+			"BlockedDump":             testBlockedDump,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -120,20 +134,43 @@ func testSweep(t *testing.T, s *server) {
 	waitFor(t, "the old rows to be deleted", func() bool {
 		client := wrap(t, s.admin)
 		for range 20 {
-			_, _ = client.Acquire(t.Context(), request("held0"))
+			h, err := client.Acquire(t.Context(), request("recent"))
+			check(t, err)
+			check(t, client.Release(t.Context(), h, 0))
 		}
 		check(t, client.Close())
 		return s.count(t, "holdfast_locks WHERE name LIKE 'old/%'") == 0
 	})
 	if n := s.count(t, "holdfast_locks"); n != 601 {
-		t.Errorf("%d rows remain, want 601", n)
+		t.Errorf("%d locks remain, want 601", n)
+	}
+	if n := s.count(t, "holdfast_queue"); n != 600 {
+		t.Errorf("%d entries remain, want 600", n)
+	}
+}
+
+// A waiter looks past more expired entries than one poll reads.
+func testLongRunOfDeadWaiters(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	for _, limit := range []int{driver.ExclusiveLimit, driver.SharedLimit, 3} {
+		for _, wait := range []bool{false, true} {
+			r := request(fmt.Sprint(limit, wait))
+			var rows []string
+			for i := range 700 {
+				rows = append(rows, fmt.Sprintf("('%s', %d, %[2]d, 'dead%[2]d', '', 1, 0, 0)", r.Name, i+1))
+			}
+			s.exec(t, "INSERT INTO holdfast_queue VALUES "+strings.Join(rows, ", "))
+			r.Limit = limit
+			r.Wait = wait
+			acquire(t, store, r)
+		}
 	}
 }
 
 func testDroppedTable(t *testing.T, s *server) {
 	store := open(t, s.url("lease"))
 	before := acquire(t, store, request("job"))
-	s.exec(t, "DROP TABLE holdfast_locks")
+	s.exec(t, "DROP TABLE holdfast_locks, holdfast_queue", "DROP PROCEDURE holdfast_join")
 	wantError(t, renew(t, store, before), driver.ErrLost, "")
 	if after := acquire(t, store, request("job")); after.Token <= before.Token {
 		t.Errorf("got token %d after %d", after.Token, before.Token)
@@ -161,6 +198,39 @@ func testBrokenConnection(t *testing.T, s *server) {
 		} else {
 			wantError(t, renew(t, store, h), driver.ErrLost, "")
 		}
+	}
+}
+
+// A handshake that takes longer than a request may completes anyway, and serves a later request.
+func testSlowHandshake(t *testing.T, s *server) {
+	relay := s.relay(t)
+	store := open(t, "mysql://root@"+relay.Addr()+"/"+s.database)
+	relay.SetLatency(750 * time.Millisecond)
+	relay.Disconnect()
+	_, err := newClient(t, store).Acquire(t.Context(), "job", holdfast.Wait(time.Minute))
+	check(t, err)
+	relay.SetLatency(0)
+}
+
+// A host that accepts connections but never responds does not use up the timeout of a request.
+func testSilentHost(t *testing.T, s *server) {
+	first := s.relay(t)
+	store := open(t, "mysql://root@"+first.Addr()+","+s.Addr()+"/"+s.database)
+	first.Disconnect()
+	defer first.PauseResponses()()
+	_, err := newClient(t, store).TryAcquire(t.Context(), "job")
+	check(t, err)
+}
+
+// A waiter whose entry has expired joins again at the back.
+func testRetryAfterExpiry(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	r := request("job")
+	r.Wait = true
+	first := acquire(t, store, r)
+	s.exec(t, "UPDATE holdfast_queue SET expiry = 0")
+	if second := acquire(t, store, r); second.Token <= first.Token {
+		t.Errorf("got token %d after %d", second.Token, first.Token)
 	}
 }
 
@@ -210,15 +280,17 @@ func testAbandonedWait(t *testing.T, s *server) {
 		r.Wait, r.TTL = true, tt.ttl
 		ctx, cancel := context.WithCancel(t.Context())
 		result := make(chan error, 1)
+		var abandoned *driver.Hold
 		go func() {
-			_, err := store.Acquire(ctx, r)
+			var err error
+			abandoned, err = store.Acquire(ctx, r)
 			result <- err
 		}()
 		waitFor(t, "the wait to begin", func() bool { return s.count(t, waiters+" AND info NOT LIKE '%NOWAIT%'") > 0 })
 		cancel()
 		wantError(t, <-result, driver.ErrHeld, "")
 		if tt.release {
-			check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
+			check(t, store.Release(t.Context(), abandoned, 0))
 		}
 		waitFor(t, "the server to end the wait", func() bool { return s.count(t, waiters) == 0 })
 	}
@@ -237,7 +309,7 @@ func testPoolExhausted(t *testing.T, s *server) {
 	store = open(t, s.url("row")+"&max_conns=1")
 	h := acquire(t, store, request("a"))
 	_, err = store.Acquire(t.Context(), request("b"))
-	wantError(t, err, nil, "max_conns")
+	wantError(t, err, driver.ErrRefused, "max_conns")
 	check(t, store.Release(t.Context(), h, 0))
 
 	expiring := request("b")
@@ -277,7 +349,10 @@ func testPrivileges(t *testing.T, s *server) {
 			t.Errorf("%v is reported as temporary", err)
 		}
 	}
-	s.exec(t, strings.Split(strings.TrimSpace(mysqllock.Schema), ";\n")...)
+	s.applySchema(t)
+	_, err := mysqllock.OpenStore(t.Context(), url("locker:p%40ss", "lease"))
+	wantError(t, err, driver.ErrDenied, "GRANT EXECUTE ON PROCEDURE `Privileges`.holdfast_join")
+	s.exec(t, "GRANT EXECUTE ON PROCEDURE `Privileges`.holdfast_join TO locker")
 	for _, mode := range modes {
 		store := open(t, url("locker:p%40ss", mode))
 		check(t, renew(t, store, acquire(t, store, request(s.database))))
@@ -291,8 +366,8 @@ func testPrivileges(t *testing.T, s *server) {
 	if listed != 1 {
 		t.Errorf("a user with only SELECT listed %d locks, want 1", listed)
 	}
-	_, err := viewer.Acquire(t.Context(), request("job"))
-	wantError(t, err, nil, "denied")
+	_, err = viewer.Acquire(t.Context(), request("job"))
+	wantError(t, err, driver.ErrDenied, "denied")
 }
 
 func testConnectionStrings(t *testing.T, s *server) {
@@ -328,15 +403,18 @@ func testConnectionStrings(t *testing.T, s *server) {
 // While a dump has the tables locked, errors name the cause and the remedy.
 func testLockedTable(t *testing.T, s *server) {
 	leases, rows := open(t, s.url("lease")), open(t, s.url("row"))
+	pool := wrap(t, s.admin)
 	h := acquire(t, leases, request("job"))
 	dump, err := s.admin.Conn(t.Context())
 	check(t, err)
 	defer dump.Close()
-	_, err = dump.ExecContext(t.Context(), "LOCK TABLES holdfast_locks READ LOCAL, holdfast_rows READ LOCAL")
+	_, err = dump.ExecContext(t.Context(), "LOCK TABLES holdfast_queue READ LOCAL, holdfast_rows READ LOCAL")
 	check(t, err)
 
 	wantError(t, renew(t, leases, h), driver.ErrUnavailable, "--single-transaction")
-	wantError(t, renew(t, wrap(t, s.admin), h), driver.ErrUnavailable, "--single-transaction")
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // the application's pool has no lock timeouts
+	defer cancel()
+	wantError(t, pool.Renew(ctx, []*driver.Hold{h})[0], driver.ErrUnavailable, "--single-transaction")
 	_, err = rows.Acquire(t.Context(), request("job"))
 	wantError(t, err, driver.ErrUnavailable, "--single-transaction")
 

@@ -5,45 +5,28 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
-	"slices"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-const leaseSchema = `CREATE TABLE IF NOT EXISTS holdfast_locks (
-  name      VARBINARY(1024) NOT NULL PRIMARY KEY,
-  token     BIGINT          NOT NULL COMMENT 'the latest fencing token',
-  last_used INT             NOT NULL COMMENT 'Unix time in minutes',
-  queue     LONGBLOB        NOT NULL COMMENT 'holders and waiters in arrival order, one per line',
-  INDEX holdfast_locks_last_used (last_used)
-) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;
-`
+// pageSize is the number of rows that a listing, an eviction or a sweep handles at a time.
+const pageSize = 500
 
-const (
-	microsPerMinute = 60_000_000
-
-	// retentionMinutes is how long the row of a free lock is kept. Until then its token, rather than the clock alone,
-	// guarantees that the next token is larger.
-	retentionMinutes = 10
-
-	// maxEdits limits how many entries a statement changes in one row, because each edit nests another REPLACE.
-	maxEdits = 100
-
-	// pageSize is the number of rows that a listing or a sweep reads at a time.
-	pageSize = 500
-)
-
-// A table runs the statements of the lease mode on one connection.
+// A table runs the statements of the lease mode on one connection. Each commits by itself, so a slow or paused client
+// never holds a row lock.
 //
-// Each write is a single autocommit statement, so a slow or paused client never holds a row lock. Each write also
-// edits the queue in place, depending only on the entries it changes, so contenders do not force each other to retry.
+// Writes name their rows by a complete unique key. Otherwise InnoDB would also lock the gaps between rows, and so delay
+// other locks.
 type table struct {
-	conn *sql.Conn
-	name string // quoted and qualified
+	conn     *sql.Conn
+	database string // quoted; names are qualified because an application that shares the pool may run USE
 }
+
+func (t table) locks() string { return t.database + ".holdfast_locks" }
+
+func (t table) queue() string { return t.database + ".holdfast_queue" }
 
 // write runs a statement and returns the number of affected rows and the value passed to LAST_INSERT_ID.
 func (t table) write(ctx context.Context, statement string) (affected, id int64, err error) {
@@ -59,188 +42,180 @@ func (t table) write(ctx context.Context, statement string) (affected, id int64,
 	return affected, id, nil
 }
 
-// join appends an entry for r and returns its token if the lock can be granted immediately. Otherwise it queues r
-// only if r.Wait is set, and reports whether it did. It never adds a second entry for an owner.
-//
-// The statement cannot compute the smallest limit in the queue. It grants the lock only if every limit there equals
-// that of r or of an entry in seen, so a mix of limits takes a second call.
-func (t table) join(ctx context.Context, r *driver.Request, seen []entry) (token uint64, queued bool, err error) {
-	limit := r.Limit
-	prefix := literal(entryPrefix(r.Owner, 0))
-	suffix := literal(fmt.Sprintf(" %d%s%s", micros(r.TTL), limitMarker(limit), r.Label))
-	newEntry := func(token string) string {
-		return fmt.Sprintf("%s, %s, ' ', %s + %d, %s", prefix, token, nowSQL, micros(r.TTL), suffix)
-	}
-	absent := "LOCATE(" + prefix + ", queue) = 0"
-	granted := "LENGTH(queue) = 0"
-	if !r.Exclusive() {
-		granted = absent + " AND " + admitsSQL(limit, seen)
-	}
-	appended := granted
-	if r.Wait {
-		appended = absent
-	}
-
-	// LAST_INSERT_ID carries the token, or 0, back to the client. The assignments take effect from left to right.
-	affected, id, err := t.write(ctx, fmt.Sprintf(`INSERT INTO %[1]s (name, token, last_used, queue)
-		SELECT %[2]s, LAST_INSERT_ID(%[3]s), %[3]s DIV %[4]d, CONCAT(%[5]s) FROM DUAL WHERE %[6]s
-		ON DUPLICATE KEY UPDATE
-			token = IF(%[7]s, GREATEST(token + 1, %[3]s), token),
-			last_used = GREATEST(last_used, token DIV %[4]d) + 0 * LAST_INSERT_ID(IF(%[8]s, token, 0)),
-			queue = IF(%[7]s, CONCAT(queue, %[9]s), queue)`,
-		t.name, literal(r.Name), nowSQL, microsPerMinute, newEntry(nowSQL), writableSQL, appended, granted,
-		newEntry("token")))
-	if affected == 0 {
-		return 0, false, err
-	}
-	return uint64(id), affected == 2, nil // an updated row counts twice
+// An arrival is the result of a call to holdfast_join.
+type arrival struct {
+	entry                     // the owner's, which has a zero token if there is none
+	granted    bool           // the entry is new and holds the lock
+	firstLabel string         // the label of the first entry in the queue
+	sent       driver.Instant // the local clock just before the call
 }
 
-// admitsSQL returns a condition that holds if the queue has room for another holder, and contains no limits other
-// than limit and those in seen.
-func admitsSQL(limit int, seen []entry) string {
-	limits := map[int]bool{limit: true}
-	for _, e := range seen {
-		limits[e.limit] = true
-	}
-	unknown, smallest := "queue", math.MaxInt32
-	for n := range limits {
-		unknown = "REPLACE(" + unknown + ", " + literal(limitMarker(n)) + ", x'')"
-		if n > 0 {
-			smallest = min(smallest, n)
-		}
-	}
-	return fmt.Sprintf("LOCATE(x'09', %s) = 0 AND LENGTH(queue) - LENGTH(REPLACE(queue, x'0a', x'')) < %d",
-		unknown, smallest)
+// join appends an entry for r if that grants the lock or r.Wait is set. If the owner already has an entry, join extends
+// that instead, or deletes it if it has expired. Other expired entries count as live ones.
+func (t table) join(ctx context.Context, r *driver.Request) (arrival, error) {
+	call := fmt.Sprintf("CALL %s.holdfast_join(%s, %s, %s, %d, %d, %t)",
+		t.database, literal(r.Name), literal(r.Owner), literal(r.Label), r.Limit, micros(r.TTL), r.Wait)
+	a := arrival{entry: entry{key: key{name: r.Name, owner: r.Owner}}, sent: driver.Now()}
+	var firstLabel sql.NullString
+	err := queryPrimary(ctx, t.conn, call, &a.token, &a.ticket, &a.limit, &a.granted, &firstLabel)
+	a.firstLabel = firstLabel.String
+	return a, err
 }
 
-// leave removes the entry of h unless it has expired, and reports whether it did.
-func (t table) leave(ctx context.Context, h *driver.Hold) (bool, error) {
-	start := "LOCATE(" + literal(entryPrefix(h.Owner, h.Token)) + ", queue)"
-	line := "SUBSTRING_INDEX(SUBSTRING(queue, " + start + "), x'0a', 2)"
-	expiry := "CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(" + line + ", ' ', 3), ' ', -1) AS SIGNED)"
-	affected, _, err := t.write(ctx, fmt.Sprintf(
-		"UPDATE %s SET queue = REPLACE(queue, %s, x'') WHERE name = %s AND IF(%s > 0, %s, 0) > %s AND %s",
-		t.name, line, literal(h.Name), start, expiry, nowSQL, writableSQL))
-	return affected > 0, err
-}
-
-// An edit replaces one entry with another.
-type edit struct{ from, to entry }
-
-// swap applies up to maxEdits edits to each named lock, and reports whether it applied them all. It skips a lock if
-// any entry to be replaced has changed or expired since it was read. Every edit must change its entry.
-func (t table) swap(ctx context.Context, edits map[string][]edit) (bool, error) {
-	var values, conditions strings.Builder
-	for name, list := range edits {
-		fmt.Fprintf(&values, " WHEN %s THEN %squeue", literal(name), strings.Repeat("REPLACE(", len(list)))
-		fmt.Fprintf(&conditions, " WHEN %s THEN IF(TRUE", literal(name))
-		earliest := int64(math.MaxInt64)
-		for _, e := range list {
-			from := literal(e.from.String())
-			fmt.Fprintf(&values, ", %s, %s)", from, literal(e.to.String()))
-			fmt.Fprintf(&conditions, " AND LOCATE(%s, queue)", from)
-			earliest = min(earliest, e.from.expiry)
-		}
-		fmt.Fprintf(&conditions, ", %d, 0)", earliest)
-	}
-	affected, _, err := t.write(ctx, fmt.Sprintf(
-		"UPDATE %s FORCE INDEX (PRIMARY) SET queue = CASE name%s END WHERE %s AND CASE name%s END > %s AND %s",
-		t.name, &values, nameInSQL(slices.Collect(maps.Keys(edits))), &conditions, nowSQL, writableSQL))
-	return affected == int64(len(edits)), err
-}
-
-// evict removes up to maxEdits expired entries of q, and reports whether q had any. An entry that was renewed since
-// it was read no longer matches and stays, so the caller must read the row again.
-func (t table) evict(ctx context.Context, q *queue) (bool, error) {
-	var args []string
-	for _, e := range q.entries {
-		if q.isExpired(e) && len(args) < maxEdits {
-			args = append(args, ", "+literal(e.String())+", x'')")
-		}
-	}
-	if args == nil {
-		return false, nil
-	}
-	_, _, err := t.write(ctx, fmt.Sprintf("UPDATE %s SET queue = %squeue%s WHERE name = %s AND %s",
-		t.name, strings.Repeat("REPLACE(", len(args)), strings.Join(args, ""), literal(q.name), writableSQL))
-	return true, err
-}
-
-// sweep deletes a page of rows that are past their retention and have no live entries. It marks the other old rows as
-// used, so that they do not fill the next sweep's page.
-func (t table) sweep(ctx context.Context) error {
-	minute := fmt.Sprintf("%s DIV %d", nowSQL, microsPerMinute)
-	old, err := t.scan(ctx, fmt.Sprintf("last_used < %s - %d LIMIT %d", minute, retentionMinutes, pageSize))
-	if err != nil {
+// checkJoin returns an error if the user may change the queues but cannot call holdfast_join. A user who may only read
+// them can still list locks.
+func (t table) checkJoin(ctx context.Context) error {
+	_, err := t.conn.ExecContext(ctx, "CALL "+t.database+".holdfast_join(NULL, NULL, NULL, NULL, NULL, NULL)")
+	if !isDenied(err) {
 		return err
 	}
-	var inUse, unchanged []string
-	for _, q := range old {
-		if len(q.live()) > 0 {
-			inUse = append(inUse, q.name)
-			continue
-		}
-		var column strings.Builder
-		for _, e := range q.entries {
-			column.WriteString(e.String())
-		}
-		unchanged = append(unchanged,
-			fmt.Sprintf("name = %s AND token = %d AND queue = %s", literal(q.name), q.lastToken, literal(column.String())))
+	if _, err := t.conn.ExecContext(ctx, "DELETE FROM "+t.queue()+" WHERE FALSE LIMIT 1"); isDenied(err) {
+		return nil
 	}
-	if unchanged != nil {
-		_, _, err = t.write(ctx, fmt.Sprintf("DELETE FROM %s WHERE (%s) AND %s",
-			t.name, strings.Join(unchanged, " OR "), writableSQL))
-	}
-	if inUse != nil && err == nil {
-		_, _, err = t.write(ctx, fmt.Sprintf("UPDATE %s FORCE INDEX (PRIMARY) SET last_used = %s WHERE %s AND %s",
-			t.name, minute, nameInSQL(inUse), writableSQL))
+	return fmt.Errorf("%w; ask an administrator to run: GRANT EXECUTE ON PROCEDURE %s.holdfast_join TO <user>",
+		err, t.database)
+}
+
+// checkCommits returns errCommitsStalled if a call to holdfast_join by this user is stuck in its commit.
+func (t table) checkCommits(ctx context.Context) error {
+	stalled, err := hasRows(ctx, t.conn,
+		"SELECT 1 FROM information_schema.processlist WHERE time >= 2 AND info LIKE 'COMMIT AND NO CHAIN%' LIMIT 1")
+	if stalled {
+		return errCommitsStalled
 	}
 	return err
 }
 
-// read returns the queue of the named lock, which is empty if the lock has no row.
-func (t table) read(ctx context.Context, name string) (*queue, error) {
-	queues, err := t.scan(ctx, "name = "+literal(name))
-	if len(queues) == 0 {
-		return &queue{name: name}, err
+// matchSQL returns a condition that selects the entry with key k. A zero token matches any token.
+func matchSQL(k key) string {
+	condition := "name = " + literal(k.name) + " AND owner = " + literal(k.owner)
+	if k.token != 0 {
+		condition += fmt.Sprint(" AND token = ", k.token)
 	}
-	return queues[0], err
+	return condition
 }
 
-// scan returns the rows that satisfy a WHERE clause. On a replica, whose rows may be stale, it returns errReadOnly.
-func (t table) scan(ctx context.Context, where string) ([]*queue, error) {
-	var queues []*queue
-	query := "SELECT name, token, queue, " + nowSQL + ", " + readOnlySQL + " FROM " + t.name + " WHERE " + where
-	readAt := driver.Now()
-	err := forEachRow(ctx, t.conn, query, func(rows *sql.Rows) (err error) {
-		var (
-			q        = &queue{readAt: readAt}
-			column   string
-			readOnly bool
-		)
-		if err := rows.Scan(&q.name, &q.lastToken, &column, &q.now, &readOnly); err != nil {
-			return err
+// matchAnySQL returns a condition that selects the entries with the given keys, of which there must be at least one.
+func matchAnySQL(keys []key) string {
+	conditions := make([]string, len(keys))
+	for i, k := range keys {
+		conditions[i] = matchSQL(k)
+	}
+	return "(" + strings.Join(conditions, " OR ") + ")"
+}
+
+// changeLive applies a DELETE or UPDATE to the entry with key k. It returns ErrLost if that is missing or has expired.
+func (t table) changeLive(ctx context.Context, statement string, k key) error {
+	affected, _, err := t.write(ctx,
+		fmt.Sprintf("%s WHERE %s AND expiry > %s AND %s", statement, matchSQL(k), nowSQL, writableSQL))
+	if affected > 0 || err != nil {
+		return err
+	}
+	if err := checkWritable(ctx, t.conn); err != nil {
+		return err
+	}
+	return driver.ErrLost
+}
+
+// remove deletes an entry, or returns ErrLost.
+func (t table) remove(ctx context.Context, k key) error {
+	return t.changeLive(ctx, "DELETE FROM "+t.queue(), k)
+}
+
+// retire takes an entry from its owner and makes it expire after the delay, or returns ErrLost.
+func (t table) retire(ctx context.Context, k key, delay time.Duration) error {
+	update := fmt.Sprintf("UPDATE %s SET owner = %s, expiry = %s + %d",
+		t.queue(), literal(driver.NewRetiredOwner()), nowSQL, micros(delay))
+	return t.changeLive(ctx, update, k)
+}
+
+// extendUnlocked makes the live entries with the given keys last for at least the TTL, but skips those that another
+// transaction has locked. It returns how many it changed, and the server's clock if that is any.
+func (t table) extendUnlocked(ctx context.Context, keys []key, ttl time.Duration) (changed, now int64, err error) {
+	// UPDATE has no SKIP LOCKED, so a subquery takes the locks. Its LIMIT keeps the optimizer from merging it.
+	return t.write(ctx, fmt.Sprintf(`UPDATE (
+			SELECT name, token FROM %[1]s FORCE INDEX (PRIMARY) WHERE %[2]s LIMIT %[3]d FOR UPDATE SKIP LOCKED
+		) AS unlocked
+		STRAIGHT_JOIN %[1]s AS q FORCE INDEX (PRIMARY) ON q.name = unlocked.name AND q.token = unlocked.token
+		SET q.expiry = GREATEST(q.expiry, LAST_INSERT_ID(%[4]s) + %[5]d), q.ttl = %[5]d
+		WHERE q.expiry > %[4]s AND %[6]s`,
+		t.queue(), matchAnySQL(keys), len(keys), nowSQL, micros(ttl), writableSQL))
+}
+
+// evict deletes up to a page of the given entries, unless they have been renewed since they were read as expired.
+func (t table) evict(ctx context.Context, expired []entry) error {
+	if len(expired) == 0 {
+		return nil
+	}
+	var keys []key
+	for _, e := range expired[:min(len(expired), pageSize)] {
+		keys = append(keys, e.key)
+	}
+	// Only the multiple-table form of DELETE accepts an index hint. A table scan would lock every row.
+	_, _, err := t.write(ctx, fmt.Sprintf("DELETE %[1]s FROM %[1]s FORCE INDEX (PRIMARY) WHERE %s AND expiry <= %s AND %s",
+		t.queue(), matchAnySQL(keys), nowSQL, writableSQL))
+	return err
+}
+
+// readFront returns the first entries of a queue. It reads at least size of them, and as many more as it takes to
+// decide whether a contender with the given limit is a holder.
+func (t table) readFront(ctx context.Context, name string, limit, size int) (*front, error) {
+	const growth = 16
+	for {
+		// Starting at the recorded head skips the deleted rows that InnoDB keeps while an old snapshot is open.
+		entries, err := t.read(ctx, fmt.Sprintf(
+			"name = %[1]s AND token >= IFNULL((SELECT head FROM %[2]s WHERE name = %[1]s), 0) ORDER BY token LIMIT %[3]d",
+			literal(name), t.locks(), size))
+		if err != nil {
+			return nil, err
 		}
+		f := newFront(entries, len(entries) < size)
+		if f.complete || !f.admits(limit) {
+			return f, nil
+		}
+		size *= growth
+		if limit != driver.SharedLimit {
+			size = min(size, limit+growth*len(f.expired)+lookahead)
+		}
+	}
+}
+
+// findHolder reports whether k belongs to a holder rather than a waiter, and fills in its token. A key that has a token
+// needs no request, because only holders learn theirs.
+func (t table) findHolder(ctx context.Context, k key) (_ key, found bool, err error) {
+	if k.token != 0 {
+		return k, true, nil
+	}
+	f, err := t.readFront(ctx, k.name, driver.SharedLimit, lookahead)
+	if err != nil {
+		return k, false, err
+	}
+	for _, e := range f.live[:f.holders] {
+		if e.owner == k.owner {
+			return e.key, true, nil
+		}
+	}
+	return k, false, nil
+}
+
+// read returns the entries that satisfy a WHERE clause. On a replica, whose rows may be stale, it returns errReadOnly.
+func (t table) read(ctx context.Context, where string) ([]entry, error) {
+	query := fmt.Sprintf("SELECT name, owner, token, ticket, label, max_holders, expiry, ttl, %s AS clock, %s AS ro "+
+		"FROM %s FORCE INDEX (PRIMARY) WHERE %s", nowSQL, readOnlySQL, t.queue(), where)
+	var entries []entry
+	sent := driver.Now()
+	err := forEachRow(ctx, t.conn, query, func(rows *sql.Rows) error {
+		e := entry{readAt: sent}
+		var readOnly bool
+		err := rows.Scan(&e.name, &e.owner, &e.token, &e.ticket, &e.label, &e.limit, &e.expiry, &e.ttl, &e.now, &readOnly)
 		if readOnly {
 			return errReadOnly
 		}
-		if q.entries, err = parseEntries(column); err != nil {
-			return fmt.Errorf("lock %q: %w", q.name, err)
-		}
-		queues = append(queues, q)
-		return nil
+		entries = append(entries, e)
+		return err
 	})
-	if err == nil && queues == nil {
+	if err == nil && entries == nil {
 		err = checkWritable(ctx, t.conn)
 	}
-	return queues, err
-}
-
-func nameInSQL(names []string) string {
-	literals := make([]string, len(names))
-	for i, name := range names {
-		literals[i] = literal(name)
-	}
-	return "name IN (" + strings.Join(literals, ", ") + ")"
+	return entries, err
 }

@@ -1,7 +1,6 @@
 package mysqllock
 
 import (
-	"cmp"
 	"maps"
 	"net/url"
 	"regexp"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
@@ -28,6 +26,7 @@ type config struct {
 	addrs    []string // the candidates for the primary
 	login    func() (user, password string, err error)
 	mysql    *mysql.Config // without the address and credentials
+	warnings []string      // about ignored parameters
 }
 
 // driverParams are passed to go-sql-driver/mysql. It would send any parameter that it does not know to the server as
@@ -107,9 +106,7 @@ func (c *config) parseAddress(u *dsn.URL) {
 }
 
 func parseDriverParams(u *dsn.URL) *mysql.Config {
-	for _, name := range ignoredParams {
-		u.Param(name)
-	}
+	u.Ignore(ignoredParams...)
 	params := url.Values{}
 	for _, name := range driverParams {
 		if value := u.Param(name); value != "" {
@@ -125,7 +122,7 @@ func parseDriverParams(u *dsn.URL) *mysql.Config {
 	u.Alias("connect_timeout", "timeout", nil)
 	u.Alias("connect-timeout", "timeout", nil)
 	jdbcTimeout := u.Duration("connectTimeout", 0) / 1000
-	c.Timeout = cmp.Or(u.Duration("timeout", jdbcTimeout), driver.RequestTimeout)
+	c.Timeout = u.Duration("timeout", jdbcTimeout)
 	return c
 }
 

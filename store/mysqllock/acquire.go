@@ -1,0 +1,97 @@
+package mysqllock
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// errRejoin means that an acquisition must call holdfast_join again, because the queue has changed.
+var errRejoin = errors.New("the queue has changed")
+
+// Acquire implements [driver.Store]. It takes one request to acquire a free lock or to join the queue.
+func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := s.info.Check(r); err != nil {
+		return nil, err
+	}
+	request := *r // an interrupted attempt outlives this call
+	l := s.enterLine(r.Name)
+	defer s.leaveLine(l)
+	for {
+		h, err := s.attempt(ctx, l, &request)
+		if errors.Is(err, errRejoin) {
+			continue
+		}
+		if r.Wait && errors.Is(err, driver.ErrUnavailable) && driver.Interrupted(ctx) {
+			return nil, l.waitReason(err)
+		}
+		return h, err
+	}
+}
+
+// attempt joins the queue and, with r.Wait, waits for the grant.
+func (s *leaseStore) attempt(ctx context.Context, l *line, r *driver.Request) (*driver.Hold, error) {
+	a, err := s.join(ctx, l, r)
+	switch {
+	case err != nil:
+		return nil, err
+	case a.granted:
+		s.maybeSweep(r.Name)
+		return &driver.Hold{Request: *r, Token: a.token, ValidFrom: a.sent}, nil
+	case a.token != 0 && a.limit != r.Limit:
+		return nil, driver.ErrLimitChanged
+	case !r.Wait:
+		return s.confirmRefusal(ctx, r, a)
+	case a.token == 0:
+		return nil, errRejoin // the owner's earlier entry had expired
+	}
+	return l.wait(ctx, r, a)
+}
+
+// join calls holdfast_join.
+func (s *leaseStore) join(ctx context.Context, l *line, r *driver.Request) (arrival, error) {
+	// A commit has no timeout in the server, so each further attempt would leave another thread behind.
+	if s.joinTimedOut.Load() {
+		err := s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) error { return t.checkCommits(ctx) })
+		if err != nil {
+			return arrival{}, err
+		}
+		s.joinTimedOut.Store(false)
+	}
+
+	var a arrival
+	call := func(ctx context.Context, conn *sql.Conn) (err error) {
+		a, err = s.table(conn).join(ctx, r)
+		if err != nil && driver.TimedOut(ctx) {
+			s.joinTimedOut.Store(true)
+		}
+		return err
+	}
+	err := s.detachAttempt(ctx, r, func() error { return s.request(ctx, l.admitJoin, call) }, nil)
+	if err != nil {
+		return arrival{}, err
+	}
+	return a, nil
+}
+
+// confirmRefusal completes an attempt that does not wait. The procedure also refuses a request that only expired
+// entries stand in the way of, and one whose owner already holds the lock.
+func (s *leaseStore) confirmRefusal(ctx context.Context, r *driver.Request, a arrival) (*driver.Hold, error) {
+	f, err := s.readFront(ctx, r.Name, r.Limit, lookahead)
+	if err != nil {
+		return nil, err
+	}
+	position := f.index(a.key)
+	switch {
+	case position >= 0 && position < f.holders:
+		return f.live[position].hold(r), nil
+	case position >= f.eligible, position < 0 && !f.admits(r.Limit):
+		return nil, driver.HeldError(f.live[0].label)
+	}
+	if err := s.evict(ctx, f.expired); err != nil {
+		return nil, err
+	}
+	return nil, errRejoin
+}

@@ -1,0 +1,110 @@
+//go:build integration
+
+package mysqllock_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// leaveUncommitted runs statements in a transaction that stays open until the test ends, as a SQL console would.
+func (s *server) leaveUncommitted(t *testing.T, statements ...string) {
+	t.Helper()
+	tx, err := s.admin.BeginTx(t.Context(), nil)
+	check(t, err)
+	t.Cleanup(func() { _ = tx.Rollback() })
+	for _, statement := range statements {
+		_, err := tx.ExecContext(t.Context(), statement)
+		check(t, err)
+	}
+}
+
+// An uncommitted DELETE costs a client only the lock that it names.
+func testBlockedRowLosesOneLock(t *testing.T, s *server) {
+	client := newClient(t, open(t, s.url("lease")))
+	leases := make([]*holdfast.Lease, 20)
+	for i := range leases {
+		var err error
+		leases[i], err = client.Acquire(t.Context(), fmt.Sprint("job", i), holdfast.TTL(5*time.Second))
+		check(t, err)
+	}
+	acquire(t, open(t, s.url("lease")), request("k")) // bounds the gap in which the DELETE also blocks new entries
+	s.leaveUncommitted(t, "DELETE FROM holdfast_locks WHERE name = 'job9'",
+		"DELETE FROM holdfast_queue WHERE name = 'job9'")
+	<-leases[9].Context().Done()
+	outlast(t, s, 2*time.Second)
+	for i, lease := range leases {
+		if i != 9 {
+			check(t, lease.Release())
+		}
+	}
+}
+
+func testBlockedRowAmongThousand(t *testing.T, s *server) {
+	store := open(t, s.url("lease"))
+	holds := make([]*driver.Hold, 1000)
+	for i := range holds {
+		var err error
+		holds[i], err = store.Acquire(t.Context(), request(fmt.Sprint("job", i)))
+		check(t, err)
+	}
+	s.leaveUncommitted(t, "DELETE FROM holdfast_queue WHERE name = 'job9'")
+	ctx, cancel := context.WithTimeout(t.Context(), driver.DefaultTTL)
+	defer cancel()
+	for i, err := range store.Renew(ctx, holds) {
+		if i == 9 {
+			wantError(t, err, driver.ErrUnavailable, "uncommitted transaction")
+		} else {
+			check(t, err)
+		}
+	}
+}
+
+// runningSQL selects the statements that are running in a test's database.
+const runningSQL = "information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info IS NOT NULL"
+
+// The server gives up on a blocked acquire before the client does, even on a pool with the default timeouts.
+func testBlockedStatementsEnd(t *testing.T, s *server) {
+	stores := []driver.Store{open(t, s.url("lease")), wrap(t, s.admin)}
+	check(t, stores[0].Release(t.Context(), acquire(t, stores[0], request("job")), 0))
+	s.leaveUncommitted(t, "DELETE FROM holdfast_locks WHERE name = 'job'")
+	for _, store := range stores {
+		_, err := store.Acquire(t.Context(), request("job"))
+		wantError(t, err, driver.ErrRefused, "uncommitted transaction")
+		check(t, store.Release(t.Context(), acquire(t, store, request("other")), 0))
+	}
+	waitFor(t, "the server to be idle", func() bool { return s.count(t, runningSQL) == 0 })
+}
+
+// While commits wait for a replica that is missing, further acquires do not leave more threads in the server.
+func TestStalledCommitsDoNotPileUp(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		s := f.start(t, "--log-bin=binlog")
+		store := open(t, s.url("lease"))
+		prefix := "SET GLOBAL rpl_semi_sync_master_"
+		if !s.MariaDB {
+			s.exec(t, "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
+			prefix = "SET GLOBAL rpl_semi_sync_source_"
+		}
+		s.exec(t, prefix+"timeout = 3600000", prefix+"enabled = ON")
+
+		_, err := store.Acquire(t.Context(), request("first"))
+		wantError(t, err, driver.ErrUnavailable, "")
+		for i := range 20 {
+			_, err := store.Acquire(t.Context(), request(fmt.Sprint("job", i)))
+			wantError(t, err, driver.ErrRefused, "not completing commits")
+		}
+		if n := s.count(t, runningSQL); n != 1 {
+			t.Errorf("%d statements are running, want 1", n)
+		}
+
+		s.exec(t, prefix+"enabled = OFF")
+		waitFor(t, "the commit to finish", func() bool { return s.count(t, runningSQL) == 0 })
+		acquire(t, store, request("last"))
+	})
+}

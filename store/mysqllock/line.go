@@ -1,0 +1,315 @@
+package mysqllock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	// lookahead is how many entries a poll reads beyond the holders. Waiters within it know their exact position.
+	lookahead = 8
+
+	// A line retries a failed poll for a while before it tells its waiters, because each of them then joins again.
+	pollRetryPeriod = time.Second
+	pollRetryDelay  = 50 * time.Millisecond
+)
+
+// A line is the set of this client's calls to Acquire for one lock. One goroutine polls and refreshes on behalf of all
+// that wait, so that a crowd costs few requests and its first waiter does not queue for a connection behind the rest.
+type line struct {
+	store *leaseStore
+	name  string
+	users int           // the number of calls; guarded by store.mu
+	joins chan struct{} // has one element for each call to holdfast_join in flight
+	wake  chan struct{} // makes the goroutine poll at once
+
+	mu      sync.Mutex
+	waiters []*waiter // in queue order
+	polling bool      // the goroutine is running
+	held    error     // the latest ErrHeld, unless the store has failed since
+
+	holders int // the number of holders that the latest poll read; private to the goroutine
+}
+
+// A waiter is a call to Acquire that has a queue entry.
+type waiter struct {
+	entry
+	request *driver.Request
+	done    chan struct{} // closed once hold or err is set
+	hold    *driver.Hold
+	err     error
+
+	// These are private to the line's goroutine.
+	refreshedAt driver.Instant
+	pacer       pacer
+}
+
+// enterLine returns the line for a lock. The caller must call leaveLine.
+func (s *leaseStore) enterLine(name string) *line {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.lines[name]
+	if l == nil {
+		l = &line{store: s, name: name, joins: make(chan struct{}, s.joinsPerLock), wake: make(chan struct{}, 1)}
+		s.lines[name] = l
+	}
+	l.users++
+	return l
+}
+
+func (s *leaseStore) leaveLine(l *line) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l.users--
+	if l.users == 0 {
+		delete(s.lines, l.name)
+	}
+}
+
+// wakeLine tells this client's waiters for a lock, if there are any, that its queue has changed.
+func (s *leaseStore) wakeLine(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.lines[name]; l != nil {
+		l.wakeUp()
+	}
+}
+
+func (l *line) wakeUp() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// admitJoin is the lane for calls to holdfast_join. The server runs them one at a time for each lock, so letting a
+// crowd fill the gate would gain nothing and delay all other requests.
+func (l *line) admitJoin(ctx context.Context, request func(context.Context) error) error {
+	start := driver.Now()
+	select {
+	case l.joins <- struct{}{}:
+		defer func() { <-l.joins }()
+		return l.store.gate.Do(ctx, request)
+	case <-ctx.Done():
+	}
+	if driver.Instant(l.store.answeredAt.Load()) > start {
+		return fmt.Errorf("%w: this client has too many requests in flight for the lock", driver.ErrOverloaded)
+	}
+	return classify(context.Cause(ctx))
+}
+
+// waitReason returns the latest ErrHeld for the lock if there is one, and otherwise err.
+func (l *line) waitReason(err error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return cmp.Or(l.held, err)
+}
+
+// wait blocks until the entry of a is granted. It returns errRejoin if the entry is gone, and ErrHeld if ctx is done.
+func (l *line) wait(ctx context.Context, r *driver.Request, a arrival) (*driver.Hold, error) {
+	w := &waiter{entry: a.entry, request: r, done: make(chan struct{}), refreshedAt: a.sent}
+	held := driver.HeldError(a.firstLabel)
+	l.add(w, held)
+	select {
+	case <-w.done:
+		return w.hold, w.err
+	case <-ctx.Done():
+	}
+	err := l.waitReason(held)
+	l.finish(w, nil, err)
+	return w.hold, w.err
+}
+
+// add inserts a waiter, and starts the goroutine if necessary.
+func (l *line) add(w *waiter, held error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i, _ := slices.BinarySearchFunc(l.waiters, w, func(a, b *waiter) int { return cmp.Compare(a.token, b.token) })
+	l.waiters = slices.Insert(l.waiters, i, w)
+	l.held = held
+	switch {
+	case !l.polling:
+		l.polling = true
+		l.store.background.Go(l.run)
+	case i == 0 || w.token == l.waiters[0].token || w.request.TTL/3 < maxPollInterval:
+		l.wakeUp() // the goroutine may be sleeping for longer than this waiter can afford
+	}
+}
+
+// finish ends a wait, unless it has already ended.
+func (l *line) finish(w *waiter, h *driver.Hold, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.waiters, w)
+	if i < 0 {
+		return
+	}
+	l.waiters = slices.Delete(l.waiters, i, i+1)
+	w.hold = h
+	w.err = err
+	close(w.done)
+}
+
+func (l *line) setHeld(held error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.held = held
+}
+
+// nextRound returns the current waiters. If there are none, the goroutine must exit.
+func (l *line) nextRound() []*waiter {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.polling = len(l.waiters) > 0
+	return slices.Clone(l.waiters)
+}
+
+// run polls and refreshes until no waiters are left.
+func (l *line) run() {
+	ctx := l.store.ctx
+	var failingSince driver.Instant
+	for {
+		// A read says nothing about the entries that were created after it was sent, so a round's waiters are fixed.
+		waiters := l.nextRound()
+		if len(waiters) == 0 {
+			return
+		}
+		start := driver.Now()
+		next, err := l.round(ctx, waiters)
+		if err == nil {
+			failingSince = 0
+			l.sleepUntil(ctx, next)
+			continue
+		}
+
+		failingSince = cmp.Or(failingSince, start)
+		if ctx.Err() == nil && driver.IsTemporary(err) && driver.Now().Sub(failingSince) < pollRetryPeriod {
+			driver.SleepJitter(ctx, pollRetryDelay)
+			continue
+		}
+		l.setHeld(nil)
+		for _, w := range waiters {
+			l.finish(w, nil, err)
+		}
+	}
+}
+
+func (l *line) sleepUntil(ctx context.Context, next driver.Instant) {
+	sleep := next.Sub(driver.Now())
+	if sleep <= 0 {
+		return
+	}
+	select {
+	case <-time.After(sleep - rand.N(sleep/2+1)): // the jitter keeps clients from polling in step
+	case <-l.wake:
+	case <-ctx.Done():
+	}
+}
+
+// round serves the waiters once, and returns when the next round is due.
+func (l *line) round(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
+	nextRefresh, err := l.refresh(ctx, waiters)
+	if err != nil {
+		return 0, err
+	}
+	nextPoll, err := l.poll(ctx, waiters)
+	return min(nextRefresh, nextPoll), err
+}
+
+// refresh extends the waiters' entries if any is due, and returns when the next one will be.
+func (l *line) refresh(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
+	now := driver.Now()
+	if next := nextRefresh(waiters); next > now {
+		return next, nil
+	}
+	// Taking along the entries that will be due soon keeps the batches large.
+	byTTL := map[time.Duration][]*waiter{}
+	for _, w := range waiters {
+		if ttl := w.request.TTL; now.Sub(w.refreshedAt) >= ttl/8 {
+			byTTL[ttl] = append(byTTL[ttl], w)
+		}
+	}
+	for ttl, group := range byTTL {
+		for batch := range slices.Chunk(group, maxExtendBatch) {
+			if err := l.extend(ctx, batch, ttl); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return nextRefresh(waiters), nil
+}
+
+func nextRefresh(waiters []*waiter) driver.Instant {
+	next := driver.Never
+	for _, w := range waiters {
+		next = min(next, w.refreshedAt.Add(w.request.TTL/4))
+	}
+	return next
+}
+
+// extend refreshes the entries of waiters that have the same TTL, and ends the waits of those that have lost theirs.
+func (l *line) extend(ctx context.Context, waiters []*waiter, ttl time.Duration) error {
+	keys := make([]key, len(waiters))
+	for i, w := range waiters {
+		keys[i] = w.key
+	}
+	x := &extension{ttl: ttl, results: map[key]error{}}
+	sent := driver.Now()
+	err := l.store.withTable(ctx, l.store.gate.Do, func(ctx context.Context, t table) error { return x.run(ctx, t, keys) })
+	if err != nil {
+		return err
+	}
+	for _, w := range waiters {
+		// An entry that was locked gets another chance when it is next due.
+		w.refreshedAt = sent
+		if errors.Is(x.results[w.key], driver.ErrLost) {
+			l.finish(w, nil, errRejoin)
+		}
+	}
+	return nil
+}
+
+// poll reads the front of the queue, ends the waits that it decides, and returns when to poll again.
+func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
+	// Nobody is granted the lock before the first waiter, so the entries beyond its limit do not matter.
+	limit := waiters[0].limit
+	if limit != driver.SharedLimit {
+		l.holders = min(l.holders, limit)
+	}
+	sent := driver.Now()
+	f, err := l.store.readFront(ctx, l.name, limit, l.holders+lookahead)
+	if err != nil {
+		return 0, err
+	}
+	l.holders = f.eligible
+
+	var first *waiter // the first that is still waiting
+	for _, w := range waiters {
+		position := f.index(w.key)
+		switch {
+		case position < 0 && f.covers(w.token):
+			l.finish(w, nil, errRejoin)
+		case position >= 0 && position < f.holders:
+			l.finish(w, f.live[position].hold(w.request), nil)
+		case position >= 0 && position < f.eligible:
+			// A waiter evicts only if that gives it the lock, so that one expiry does not cause a write from every client.
+			return sent, l.store.evict(ctx, f.expired)
+		case first == nil:
+			first = w
+		}
+	}
+	if first == nil {
+		return sent, nil
+	}
+	l.setHeld(driver.HeldError(f.live[0].label))
+	turns, waitersAhead := f.distance(first.entry)
+	return sent.Add(first.pacer.next(sent, driver.Now().Sub(sent), turns, waitersAhead)), nil
+}

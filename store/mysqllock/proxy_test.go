@@ -1,0 +1,55 @@
+//go:build integration
+
+package mysqllock_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+)
+
+const haproxyConfig = `listen mysql
+  mode tcp
+  bind %s
+  timeout connect 5s
+  timeout client 1m
+  timeout server 1m
+  server primary %s
+`
+
+func testHandOffThroughHAProxy(t *testing.T, s *server) {
+	proxy, err := testserver.NewServer("haproxy")
+	check(t, err)
+	t.Cleanup(proxy.Close)
+	config := filepath.Join(proxy.Dir, "haproxy.cfg")
+	url := func() string { return "mysql://root@" + proxy.Addr() + "/" + s.database }
+	proxy.Command = func() *exec.Cmd {
+		check(t, os.WriteFile(config, fmt.Appendf(nil, haproxyConfig, proxy.Addr(), s.Addr()), 0o600))
+		return exec.Command("haproxy", "-db", "-f", config)
+	}
+	proxy.Ready = func() bool {
+		store, err := mysqllock.OpenStore(t.Context(), url())
+		return err == nil && store.Close() == nil
+	}
+	check(t, proxy.Start())
+
+	for _, mode := range modes {
+		store := open(t, url()+"?mode="+mode)
+		h := acquire(t, store, request(s.database))
+		next := request(s.database)
+		_, err := store.Acquire(t.Context(), next)
+		wantError(t, err, driver.ErrHeld, "")
+		check(t, renew(t, store, h))
+		released := make(chan error, 1)
+		go func() { released <- store.Release(t.Context(), h, 0) }()
+		next.Wait = true
+		acquire(t, store, next)
+		check(t, <-released)
+	}
+}

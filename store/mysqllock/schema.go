@@ -1,0 +1,166 @@
+package mysqllock
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
+)
+
+// Schema is a script for the mysql command-line client, whose DELIMITER command it uses. It creates the tables and the
+// stored procedure of the lease and row modes, or upgrades older ones, and is safe to apply repeatedly. A store does
+// the same by itself if its user has the privileges.
+var Schema = leaseSchema.script() + "\n" + rowSchema.script()
+
+// A schema describes the database objects of one mode.
+type schema struct {
+	version int
+	tables  []string // the comment of the first one records the version
+	create  string   // creates the objects that are missing; the first table comes last, to mark completion
+	upgrade string   // follows create, and does nothing unless the version is older
+}
+
+var (
+	//go:embed schema.sql
+	createLeaseSQL string
+	//go:embed upgrade.sql
+	upgradeLeaseSQL string
+
+	leaseSchema = &schema{
+		version: 2,
+		tables:  []string{"holdfast_locks", "holdfast_queue"},
+		create:  createLeaseSQL,
+		upgrade: upgradeLeaseSQL,
+	}
+	rowSchema = &schema{version: 1, tables: []string{"holdfast_rows", "holdfast_canary"}, create: createRowSQL}
+)
+
+const createRowSQL = `CREATE TABLE IF NOT EXISTS holdfast_canary (
+  id INT NOT NULL PRIMARY KEY
+) ENGINE=InnoDB COMMENT 'always empty; used to detect a dump that is waiting for holdfast_rows';
+
+CREATE TABLE IF NOT EXISTS holdfast_rows (
+  name VARBINARY(1024) NOT NULL PRIMARY KEY
+) ENGINE=InnoDB ROW_FORMAT=DYNAMIC COMMENT 'holdfast schema version 1';
+`
+
+func (s *schema) script() string { return s.create + s.upgrade }
+
+// A schemaState is what a database has of a schema.
+type schemaState int
+
+const (
+	schemaMissing schemaState = iota
+	schemaOutdated
+	schemaCurrent
+)
+
+// state inspects the named database. It returns ErrUnsupported if that has a newer version than s.
+func (s *schema) state(ctx context.Context, conn *sql.Conn, database string) (schemaState, error) {
+	// The server opens only the one table if it can compare the names with text.
+	query := fmt.Sprintf("SELECT table_comment FROM information_schema.tables "+
+		"WHERE table_schema = _utf8mb4 %s AND table_name = '%s'", literal(database), s.tables[0])
+	var comment string
+	err := conn.QueryRowContext(ctx, query).Scan(&comment)
+	if errors.Is(err, sql.ErrNoRows) {
+		return schemaMissing, nil
+	}
+	if err != nil {
+		return schemaMissing, err
+	}
+	outdated, err := sqldialect.CheckVersion(s.tables[0], comment, s.version)
+	if outdated || err != nil {
+		return schemaOutdated, err
+	}
+	return schemaCurrent, nil
+}
+
+// checkSchema brings the schema up to date, and verifies that the user can read its tables.
+func (d *database) checkSchema(ctx context.Context, conn *sql.Conn) error {
+	state, err := d.schema.state(ctx, conn, d.name)
+	if err != nil {
+		return err
+	}
+	if state != schemaCurrent {
+		installErr := d.installSchema(ctx, conn)
+		// A client with more privileges may have succeeded in the meantime.
+		state, err = d.schema.state(ctx, conn, d.name)
+		if state != schemaCurrent {
+			return cmp.Or(installErr, err, errVersionNotRecorded)
+		}
+	}
+	_, err = conn.ExecContext(ctx, "SELECT 1 FROM "+strings.Join(d.schema.tables, ", ")+" LIMIT 0")
+	return err
+}
+
+var errVersionNotRecorded = fmt.Errorf("%w schema: holdfast_locks does not have the current version; "+
+	"apply the output of holdfast schema, and restore the table's comment if it was changed", driver.ErrInvalid)
+
+// schemaLockSQL is the name of the GET_LOCK lock under which clients take turns to change a database's schema. The
+// space keeps it apart from the locks of mode=session, whose names are escaped.
+const schemaLockSQL = "LEFT(CONCAT('holdfast schema ', DATABASE()), 64)"
+
+// installSchema creates the missing objects and upgrades older ones.
+func (d *database) installSchema(ctx context.Context, conn *sql.Conn) error {
+	if err := checkWritable(ctx, conn); err != nil {
+		return err
+	}
+	// An application that shares the pool may have run USE on the connection.
+	if _, err := conn.ExecContext(ctx, "USE "+quoteName(d.name)); err != nil {
+		return err
+	}
+	// The lock only avoids errors from concurrent DDL. The scripts are safe without it.
+	if _, err := conn.ExecContext(ctx, "DO GET_LOCK("+schemaLockSQL+", 10)"); err != nil {
+		return err
+	}
+	defer conn.ExecContext(ctx, "DO RELEASE_LOCK("+schemaLockSQL+")") //nolint:errcheck // closing also releases it
+
+	state, err := d.schema.state(ctx, conn, d.name)
+	if err != nil {
+		return err
+	}
+	action := "create the lock tables"
+	script := d.schema.create
+	if state == schemaOutdated {
+		action = fmt.Sprint("upgrade the lock tables to schema version ", d.schema.version)
+		script = d.schema.script()
+	}
+	for _, statement := range splitScript(script) {
+		_, err := conn.ExecContext(ctx, statement)
+		switch {
+		case err == nil:
+		case hasCode(err, codeProcedureExists): // MySQL before 8.0.29 has no CREATE PROCEDURE IF NOT EXISTS
+		case isDenied(err):
+			return fmt.Errorf("%s: %w; ask an administrator to run the output of holdfast schema, or this part of it:\n%s",
+				action, err, script)
+		default:
+			return fmt.Errorf("%s: %w", action, err)
+		}
+	}
+	return nil
+}
+
+// splitScript returns the statements of a script in which each ends with the delimiter and a newline.
+func splitScript(script string) []string {
+	var statements []string
+	delimiter := ";\n"
+	pending := ""
+	for line := range strings.Lines(script) {
+		if next, ok := strings.CutPrefix(line, "DELIMITER "); ok {
+			delimiter = next
+			continue
+		}
+		pending += line
+		if statement, ok := strings.CutSuffix(pending, delimiter); ok {
+			statements = append(statements, statement)
+			pending = ""
+		}
+	}
+	return statements
+}

@@ -72,6 +72,9 @@ func parseURL(rawURL string) (*config, error) {
 	c.mysql = parseDriverParams(u)
 	c.parseAddress(u)
 	parseTLS(u, c.mysql)
+	if foreignSchemePattern.MatchString(rawURL) {
+		c.warnings = u.IgnoreUnknown()
+	}
 	return c, u.Err()
 }
 
@@ -131,6 +134,9 @@ var (
 	// which SQLAlchemy names a client library.
 	schemePattern = regexp.MustCompile(`^(?:jdbc:)?(?:mysql2?|mariadb)(s?)` +
 		`(\+(?:unix|aiomysql|asyncmy|mariadbconnector|mysqlconnector|mysqldb|pymysql))?://`)
+
+	// foreignSchemePattern matches the schemes that only other clients use, whose parameters are too many to list.
+	foreignSchemePattern = regexp.MustCompile(`^(?:jdbc:|mysql2|\w+\+(?:aio|async|m|py))`)
 
 	// dataSourcePattern matches a go-sql-driver/mysql data source name. Its groups are the credentials, the network,
 	// the address, and the database with the parameters.

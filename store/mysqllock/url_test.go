@@ -41,6 +41,20 @@ func TestParseURL(t *testing.T) {
 	}
 }
 
+func TestForeignURLWarnsAboutUnknownParameters(t *testing.T) {
+	for _, scheme := range []string{"jdbc:mysql", "jdbc:mariadb", "mysql2", "mysql+pymysql", "mysql+aiomysql"} {
+		c, err := parseURL(scheme + "://db/shop?createDatabaseIfNotExist=true")
+		if err != nil || len(c.warnings) != 1 || !strings.Contains(c.warnings[0], "createDatabaseIfNotExist") {
+			t.Errorf("%s: got warnings %q and error %v, want one warning", scheme, c.warnings, err)
+		}
+		for _, param := range []string{"trustCertificateKeyStoreUrl=x", "mdoe=session"} {
+			if _, err := parseURL(scheme + "://db/shop?" + param); !errors.Is(err, driver.ErrInvalid) {
+				t.Errorf("%s: got error %v for %s, want %v", scheme, err, param, driver.ErrInvalid)
+			}
+		}
+	}
+}
+
 func TestParseTLS(t *testing.T) {
 	for url, want := range map[string]tlsMode{
 		"mysql://db/shop":                                          tlsPreferred,

@@ -7,8 +7,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"syscall"
 	"time"
 
@@ -61,55 +59,46 @@ var mariadb = store{
 }
 
 func startPostgres(srv *server) error {
-	s, err := pgtest.Start("-c", "shared_buffers=128MB") // PostgreSQL's default
+	_, err := startPostgresWith(srv)
+	return err
+}
+
+func startPostgresWith(srv *server, args ...string) (*pgtest.Server, error) {
+	s, err := pgtest.Start(append(args, "-c", "shared_buffers=128MB")...) // PostgreSQL's default
 	if err != nil {
-		return err
+		return nil, err
 	}
 	srv.add(s.Addr(), s.Close)
-	return querySQLVersion(srv, "PostgreSQL", dialPostgres)
+	return s, querySQLVersion(srv, "PostgreSQL", dialPostgres)
 }
 
 // startReplicatedPostgres makes every commit wait for pg_receivewal, which acts as a distant synchronous standby.
 func startReplicatedPostgres(srv *server) error {
-	if err := startPostgres(srv); err != nil {
-		return err
-	}
-	binDir, err := pgtest.BinDir()
+	primary, err := startPostgresWith(srv, "-c", "synchronous_standby_names=*")
 	if err != nil {
 		return err
 	}
-	relay, err := testserver.NewRelay(srv.addrs[0])
+	relay, err := testserver.NewRelay(primary.Addr())
 	if err != nil {
 		return err
 	}
 	srv.cleanups = append(srv.cleanups, relay.Close)
 	relay.SetLatency(standbyRoundTrip / 2)
-	db, err := dialPostgres(srv.addrs[0])
+	standby, err := primary.StartWALReceiver(relay.Addr())
 	if err != nil {
 		return err
 	}
-	defer db.Close() //nolint:errcheck // the server is about to be measured, not this connection
-	for _, statement := range []string{"ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()"} {
-		if _, err := db.Exec(statement); err != nil {
-			return err
-		}
-	}
-
-	standby, err := testserver.NewServer("pg_receivewal")
+	srv.cleanups = append(srv.cleanups, standby.Kill)
+	db, err := dialPostgres(primary.Addr())
 	if err != nil {
 		return err
 	}
-	srv.cleanups = append(srv.cleanups, standby.Close)
-	standby.Command = func() *exec.Cmd {
-		return exec.Command(filepath.Join(binDir, "pg_receivewal"), "--synchronous", "--directory", standby.Dir,
-			"--dbname", fmt.Sprintf(postgresURL, relay.Addr()))
-	}
-	standby.Ready = func() bool {
+	err = standby.WaitReady(func() bool {
 		var state string
-		err := db.QueryRow("SELECT sync_state FROM pg_stat_replication").Scan(&state)
-		return err == nil && state == "sync"
-	}
-	return standby.Start()
+		_ = db.QueryRow("SELECT sync_state FROM pg_stat_replication").Scan(&state)
+		return state == "sync"
+	})
+	return errors.Join(err, db.Close())
 }
 
 // stallStandby stops replication from the server at addr, and with it every commit, until resume is called.

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -23,7 +22,6 @@ import (
 	"k8s.io/client-go/transport"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
 // slots is the size of the gate, half of which is for acquisitions. The API server queues all of a user's requests
@@ -58,7 +56,7 @@ func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api,
 	c.Timeout = 0
 	c.UserAgent = cmp.Or(c.UserAgent, "holdfast")
 	if c.Dial == nil {
-		c.Dial = dial
+		c.Dial = connect
 	}
 	if c.Proxy == nil { // naming the default keeps the transport out of client-go's global cache
 		c.Proxy = utilnet.NewProxierWithNoProxyCIDR(http.ProxyFromEnvironment)
@@ -80,15 +78,6 @@ func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api,
 	return &api{
 		link: l, gate: driver.NewGate(slots, l.reconnect), server: server, namespace: namespace, clock: clock{wall: wall},
 	}, nil
-}
-
-// dial opens a connection. Package http lets it outlast the request that needed it, and uses it for a later one.
-func dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := (&net.Dialer{Timeout: driver.ConnectTimeout}).DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return dsn.KeepAlerts(conn), nil
 }
 
 // admit runs an operation, which may consist of several requests, once the gate has a slot for it. Otherwise an entry

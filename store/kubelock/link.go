@@ -19,7 +19,8 @@ type pool struct {
 }
 
 func newPool(config rest.Config) (*pool, error) {
-	p := &pool{dialer: connrotation.NewDialer(config.Dial)}
+	d := &dialer{connect: config.Dial}
+	p := &pool{dialer: connrotation.NewDialer(d.dial)}
 	config.Dial = p.dialer.DialContext
 	roundTripper, err := rest.TransportFor(&config)
 	p.client = http.Client{Transport: roundTripper, CheckRedirect: refuseRedirect}
@@ -69,7 +70,7 @@ func (l *link) do(request *http.Request) (*http.Response, error) {
 	p := l.current
 	l.mu.Unlock()
 
-	response, err := p.client.Do(request)
+	response, err := p.client.Do(withOrigin(request))
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -497,8 +497,35 @@ func (r *recorder) Errorf(format string, args ...any) {
 	r.Logf(format, args...)
 }
 
+func wantDetected(t *testing.T, s *suite, c testCase) {
+	t.Helper()
+	s.waitTimeout = 3 * s.TTL
+	for range 3 { // some faults depend on timing
+		r := &recorder{TB: t}
+		s.run(r, c)
+		if r.Failed() {
+			return
+		}
+	}
+	t.Error("the case did not detect the fault")
+}
+
+// canSimulate reports whether c can run in a testing/synctest bubble.
+func canSimulate(c testCase) bool {
+	switch c.name() {
+	case "Ownership/RenewalDoesNotUndoRelease", "Cleanup/ThousandsOfLocksAreRenewed":
+		return false // their loops never block, so the clock would stand still
+	case "Cleanup/CanceledAcquireLeavesNothing":
+		return false // a request that takes no time is never canceled in flight
+	case "Cleanup/ClosedClientLeavesNoGoroutine":
+		return false // a bubble cannot end with a goroutine left
+	}
+	return c.needs&(needProcesses|needPause|needRestart) == 0
+}
+
 // TestBroken checks that every case fails on at least one faulty driver.
 func TestBroken(t *testing.T) {
+	useOneCPU(t)
 	caught := map[string]bool{}
 	for name, f := range faults {
 		for _, run := range f.caughtBy {
@@ -510,27 +537,15 @@ func TestBroken(t *testing.T) {
 				if c.needs&(serial|alone) == 0 {
 					t.Parallel()
 				}
-				r := &recorder{}
-				if isSimulated(c) {
-					simulate(t, name, func(t *testing.T, s *suite) {
-						s.waitTimeout = 3 * s.TTL
-						r.TB = t
-						s.run(r, c)
-					})
-				} else {
-					s, err := newSuite(openRemote, serve(t, testserver.Loopback()).server(time.Second, name))
-					if err != nil {
-						t.Fatal(err)
-					}
-					s.waitTimeout = 3 * s.TTL
-					r.TB = t
-					for attempt := 0; attempt < 3 && !r.Failed(); attempt++ { // some faults depend on timing
-						s.run(r, c)
-					}
+				if canSimulate(c) {
+					simulate(t, name, func(t *testing.T, s *suite) { wantDetected(t, s, c) })
+					return
 				}
-				if !r.Failed() {
-					t.Error("the case did not detect the fault")
+				s, err := newSuite(openRemote, serve(t, testserver.Loopback()).server(time.Second, name))
+				if err != nil {
+					t.Fatal(err)
 				}
+				wantDetected(t, s, c)
 			})
 		}
 	}

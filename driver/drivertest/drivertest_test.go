@@ -1,6 +1,7 @@
 package drivertest
 
 import (
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,8 +15,9 @@ func TestConformance(t *testing.T) { Run(t, serve(t, testserver.Loopback()).serv
 
 // TestSimulatedConformance runs the cases that TestConformance omits because they would take too long in real time.
 func TestSimulatedConformance(t *testing.T) {
+	useOneCPU(t)
 	for _, c := range cases {
-		if isSimulated(c) {
+		if c.needs&(needRelay|needLogin) != 0 {
 			t.Run(c.name(), func(t *testing.T) {
 				simulate(t, "", func(t *testing.T, s *suite) { s.run(t, c) })
 			})
@@ -23,7 +25,13 @@ func TestSimulatedConformance(t *testing.T) {
 	}
 }
 
-func isSimulated(c testCase) bool { return c.needs&(needRelay|needLogin) != 0 }
+// useOneCPU works around a crash of the race detector in Go 1.26. All timers of a bubble share one race context, which
+// is corrupted when two threads run timers that are already due.
+func useOneCPU(t *testing.T) {
+	t.Helper()
+	previous := runtime.GOMAXPROCS(1)
+	t.Cleanup(func() { runtime.GOMAXPROCS(previous) })
+}
 
 // simulate calls f in a testing/synctest bubble, with a suite whose clients have the named fault, if any.
 func simulate(t *testing.T, fault string, f func(*testing.T, *suite)) {

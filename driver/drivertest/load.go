@@ -186,7 +186,9 @@ func (t *test) wantCrowdServed(contend func(locks *holdfast.Client) error) {
 	locks := t.publicClientAt(l.url, holdfast.Options{TTL: roomyTTL})
 	unrelated := t.lease(locks, "unrelated")
 	l.setRoundTrip(5 * time.Millisecond)
-	t.sleep(pick(t, 0, locks.TTL()/4))
+	if t.long {
+		t.sleep(locks.TTL() / 4) // so that even a fast store has the crowd when the renewal is due
+	}
 
 	size := t.withinCapacity(pick(t, 300, 1000))
 	var failed failures

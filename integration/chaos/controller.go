@@ -92,7 +92,7 @@ func (c *controller) setUp() error {
 		return err
 	}
 	network.Env = []string{"GOMAXPROCS=1"} // keeps dozens of mostly idle Go processes from spinning
-	c.config = topology.Config{Network: network, TTL: c.spec.TTL}
+	c.config = topology.Config{Network: network, TTL: c.spec.TTL, Load: c.spec.Load}
 	if c.topology, err = topology.Find(c.spec.Topology); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 	c.history.Faults = append(c.history.Faults, record)
 	err = fault.Run(&topology.Injection{
 		Config: c.config, Topology: c.topology, Cluster: c.cluster,
-		Leader: leader, Follower: follower, Worker: h, Record: record,
+		Leader: leader, Follower: follower, Worker: h, Workers: c.workers, Record: record,
 	})
 	record.End = history.Now()
 	if err != nil {

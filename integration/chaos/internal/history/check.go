@@ -22,7 +22,8 @@ const (
 	UnexpectedError Kind = "unexpected error" // a fault was reported as something other than held, lost or unavailable
 )
 
-// Violations of the availability targets, which apply only to a TTL of at least [DefaultTTL].
+// Violations of the availability targets, which apply only to a TTL of at least [DefaultTTL]. During a
+// [Fault.LoadOnly], a lost lock is a violation from [MinLoadTTL] on.
 const (
 	LostLock   Kind = "lost lock"   // a lock was lost although both its holder and the store could have kept it
 	SlowResume Kind = "slow resume" // an outage exceeded MaxMinorityOutage or MaxPromotionOutage
@@ -31,6 +32,7 @@ const (
 // The availability targets.
 const (
 	DefaultTTL         = 30 * time.Second
+	MinLoadTTL         = 10 * time.Second
 	MaxMinorityOutage  = 10 * time.Second
 	MaxPromotionOutage = 15 * time.Second
 )
@@ -120,15 +122,26 @@ func (h *History) Check(ttl time.Duration) Report {
 }
 
 func (c *checker) violation(kind Kind, at Time, format string, args ...any) {
-	if (kind == LostLock || kind == SlowResume) && c.ttl < DefaultTTL {
+	v := Violation{Kind: kind, At: at, Detail: fmt.Sprintf(format, args...), Fault: c.history.faultAt(at)}
+	if c.ttl < minTTL(v) {
 		return
 	}
-	v := Violation{Kind: kind, At: at, Detail: fmt.Sprintf(format, args...), Fault: c.history.faultAt(at)}
 	if v.Fault != nil && slices.Contains(v.Fault.Unavoidable, kind) {
 		c.report.Unavoidable = append(c.report.Unavoidable, v)
 	} else {
 		c.report.Violations = append(c.report.Violations, v)
 	}
+}
+
+// minTTL returns the shortest TTL at which v counts.
+func minTTL(v Violation) time.Duration {
+	switch {
+	case v.Kind != LostLock && v.Kind != SlowResume:
+		return 0
+	case v.Fault != nil && v.Fault.LoadOnly:
+		return MinLoadTTL
+	}
+	return DefaultTTL
 }
 
 // checkProblems classifies the problems that workers reported themselves.

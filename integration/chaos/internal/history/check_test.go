@@ -166,6 +166,14 @@ func TestLostLocks(t *testing.T) {
 	}
 }
 
+func TestLoadMustNotCostLocksAtShorterTTL(t *testing.T) {
+	h := New()
+	h.Faults = []*Fault{{Start: at(10), End: at(50), KeepsLocks: true, LoadOnly: true}}
+	h.Add(Event{Type: Lost, At: at(20), Hold: h.addLease(lease{worker: "a", from: 1, to: 20})})
+	wantKinds(t, h.Check(MinLoadTTL).Violations, LostLock)
+	wantKinds(t, h.Check(MinLoadTTL-time.Second).Violations)
+}
+
 func TestOutages(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault                       Fault // lasts from 10 to 60

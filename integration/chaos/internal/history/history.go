@@ -21,6 +21,7 @@ type Fault struct {
 
 	Minority    bool   // a majority of the servers stayed healthy
 	KeepsLocks  bool   // workers other than Worker should keep their locks; after a promotion, the replicated ones
+	LoadOnly    bool   // nothing failed; the store was only slow, distant or busy
 	Unavoidable []Kind // the violations that this store cannot prevent under this fault
 }
 

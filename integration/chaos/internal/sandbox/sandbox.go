@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package sandbox simulates a network of hosts with Linux namespaces. It requires root, iproute2 and nftables.
+// Package sandbox simulates a network of hosts with Linux namespaces. It requires root, iproute2, nftables and
+// /dev/net/tun.
 //
 // A sandbox is a child process with private PID, network, mount and IPC namespaces. It has no route to the outside and
 // keeps its files in memory. When that process or its parent exits, the kernel removes everything in the sandbox, so
@@ -48,7 +49,8 @@ type Network struct {
 	// Env holds additional "NAME=value" environment variables for the processes started by [Host.Start].
 	Env []string
 
-	hosts []*Host
+	hosts  []*Host
+	delays []delayLine
 }
 
 // Init mounts the sandbox's file systems and creates its bridge.
@@ -119,12 +121,12 @@ func (n *Network) Partition(a, b []*Host) error {
 	return shell(`nft "$1; $2"`, dropRule(a, b), dropRule(b, a))
 }
 
-// Heal ends all partitions and resumes all paused hosts.
+// Heal ends all partitions and delays, and resumes all paused hosts.
 func (n *Network) Heal() error {
 	for _, h := range n.hosts {
 		h.signalAll(syscall.SIGCONT)
 	}
-	return shell("nft flush chain bridge faults partitions")
+	return errors.Join(n.removeDelays(), shell("nft flush chain bridge faults partitions"))
 }
 
 func dropRule(from, to []*Host) string {

@@ -31,23 +31,27 @@ var restartProxy = Fault{"restart-proxy", func(in *Injection) error {
 func daemonClusterTopology() Topology {
 	return Topology{
 		Name: "daemon-cluster", Burst: 12, Quorum: true, Build: buildDaemon,
-		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults,
-			[]Fault{leaderFault("wipe-leader", wipeDaemon), restartAll, rollingRestart, restartProxy}),
+		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, loadFaults,
+			[]Fault{leaderFault("wipe-leader", wipeDaemon), restartAll, rollingRestart, restartProxy, slowCommit}),
 		New: func(c Config) (Cluster, error) { return newDaemons(c, nil) },
 	}
 }
 
-// daemonTopology describes stateless daemons over an external store, which is subjected to one fault that loses no
+// daemonTopology describes stateless daemons over an external store, which is subjected to faults that lose no
 // writes. The store's own topology covers the others.
-func daemonTopology(name string, store Topology, lossless Fault) Topology {
+func daemonTopology(name string, store Topology, lossless ...Fault) Topology {
+	var storeFaults []Fault
+	for _, f := range lossless {
+		storeFaults = append(storeFaults, storeFault(store, f))
+	}
 	return Topology{
 		Name: name, Burst: 12, Quorum: true, Build: buildDaemon,
-		Faults: append([]Fault{
+		Faults: slices.Concat([]Fault{
 			leaderFault("kill-daemon", (*Injection).kill), leaderFault("pause-daemon", (*Injection).pause),
 			leaderFault("cut-daemon", (*Injection).cut), leaderFault("mute-daemon", (*Injection).mute),
 			leaderFault("isolate-daemon", isolateDaemon),
-			restartAll, rollingRestart, restartProxy, storeFault(store, lossless),
-		}, workerFaults...),
+			restartAll, rollingRestart, restartProxy,
+		}, storeFaults, workerFaults, loadFaults),
 		New: func(c Config) (Cluster, error) {
 			cluster, err := store.New(c)
 			if err != nil {
@@ -140,7 +144,7 @@ func (d *daemons) Repair() error {
 		_, err := httpCall(http.MethodGet, "http://"+h.IP+daemonPort+"/healthz", "")
 		return err
 	})
-	return errors.Join(err, d.proxy.Start("haproxy", "haproxy", "-db", "-n", "1000", "-f", "haproxy.cfg"))
+	return errors.Join(err, d.proxy.Start("haproxy", "haproxy", "-db", "-n", "4000", "-f", "haproxy.cfg"))
 }
 
 // Roles treats the first daemon as the leader if the store is external.

@@ -17,8 +17,9 @@ import (
 func etcdTopology() Topology {
 	return Topology{
 		Name: "etcd", Burst: 12, Quorum: true,
-		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, []Fault{switchover, restartAll, rollingRestart}),
-		New:    func(c Config) (Cluster, error) { return newEtcd(c, 3) },
+		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, loadFaults,
+			[]Fault{switchover, restartAll, rollingRestart, slowCommit}),
+		New: func(c Config) (Cluster, error) { return newEtcd(c, 3) },
 	}
 }
 

@@ -28,6 +28,7 @@ type Injection struct {
 	Cluster          Cluster
 	Leader, Follower *sandbox.Host // from Cluster.Roles
 	Worker           *sandbox.Host // the worker to use if the fault involves one
+	Workers          []*sandbox.Host
 	Record           *history.Fault
 }
 
@@ -107,9 +108,11 @@ func workerFault(name string, disrupt action) Fault {
 	}}
 }
 
-// outlastTTL waits long enough for a lock that is not renewed to expire, even in ZooKeeper, whose sessions last 4/3 of
+// faultDuration is long enough for a lock that is not renewed to expire, even in ZooKeeper, whose sessions last 4/3 of
 // the TTL.
-func (in *Injection) outlastTTL() { <-time.After(in.TTL*4/3 + time.Second) }
+func (in *Injection) faultDuration() time.Duration { return in.TTL*4/3 + time.Second }
+
+func (in *Injection) outlastTTL() { <-time.After(in.faultDuration()) }
 
 func (in *Injection) heal() error { return errors.Join(in.Network.Heal(), in.Cluster.Repair()) }
 

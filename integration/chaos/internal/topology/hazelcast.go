@@ -19,7 +19,7 @@ import (
 func hazelcastTopology() Topology {
 	return Topology{
 		Name: "hazelcast", Burst: 8, New: newHazelcast,
-		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults),
+		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, loadFaults, []Fault{slowCommit}),
 	}
 }
 

@@ -33,7 +33,9 @@ listen apiservers
 `
 
 func kubernetesTopology() Topology {
-	return Topology{Name: "kubernetes", Burst: 4, Quorum: true, Faults: etcdTopology().Faults, New: newKubernetes}
+	return Topology{
+		Name: "kubernetes", Burst: 4, Capacity: 60, Quorum: true, Faults: etcdTopology().Faults, New: newKubernetes,
+	}
 }
 
 // kubernetes is a stacked control plane behind HAProxy: each host runs an etcd member and an API server that uses only

@@ -11,7 +11,7 @@ import (
 func memcachedTopology() Topology {
 	return Topology{
 		Name: "memcached", Burst: 30,
-		Faults:      slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
+		Faults:      slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartAll}),
 		Unavoidable: unavoidable{}.add(twoHolders, restartAll),
 		New: func(c Config) (Cluster, error) {
 			hosts, err := c.Network.AddHosts("memcached", 1)

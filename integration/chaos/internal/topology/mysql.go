@@ -21,6 +21,7 @@ type mysqlFlavor struct {
 	server       []string
 	binlogStatus string
 	changeSource string // takes a host, a binary log file and a position
+	delayCommits string // takes microseconds
 }
 
 func newMySQL(c Config, mode string) (Cluster, error) {
@@ -35,6 +36,7 @@ func newMySQL(c Config, mode string) (Cluster, error) {
 		binlogStatus: "SHOW BINARY LOG STATUS",
 		changeSource: "CHANGE REPLICATION SOURCE TO SOURCE_USER='admin', SOURCE_HOST='%s', " +
 			"SOURCE_LOG_FILE='%s', SOURCE_LOG_POS=%d",
+		delayCommits: "SET GLOBAL binlog_group_commit_sync_delay = %d",
 	})
 }
 
@@ -45,6 +47,8 @@ func newMariaDB(c Config, mode string) (Cluster, error) {
 		server:       []string{"mariadbd", "--no-defaults", "--innodb-log-file-size=16M", "--binlog-format=ROW"},
 		binlogStatus: "SHOW MASTER STATUS",
 		changeSource: "CHANGE MASTER TO MASTER_USER='admin', MASTER_HOST='%s', MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d",
+		delayCommits: "SET GLOBAL binlog_commit_wait_count = IF(%[1]d > 0, 10000, 0), " +
+			"GLOBAL binlog_commit_wait_usec = %[1]d",
 	})
 }
 
@@ -160,6 +164,11 @@ func (m *mysql) waitForReplica() error {
 		return err
 	}
 	return m.expectRow(m.replica, "SELECT 1 FROM DUAL WHERE MASTER_POS_WAIT(?, ?, 50) >= 0", file, position)
+}
+
+// setCommitDelay makes the primary wait before each group commit.
+func (m *mysql) setCommitDelay(d time.Duration) error {
+	return m.exec(m.primary, fmt.Sprintf(m.delayCommits, d.Microseconds()))
 }
 
 func (m *mysql) promote(*sandbox.Host) error {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"syscall"
+	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib" // the administrative connection
 
@@ -13,10 +14,15 @@ import (
 )
 
 // postgres uses streaming replication. Clients list both hosts in their URL.
-type postgres struct{ sqlPair }
+type postgres struct {
+	sqlPair
+
+	network *sandbox.Network
+}
 
 func newPostgres(c Config, mode string) (Cluster, error) {
-	p := &postgres{sqlPair{mode: mode, driver: "pgx", adminDSN: "postgres://postgres@%s/postgres?sslmode=disable"}}
+	const adminDSN = "postgres://postgres@%s/postgres?sslmode=disable"
+	p := &postgres{sqlPair{mode: mode, driver: "pgx", adminDSN: adminDSN}, c.Network}
 	if err := p.addHosts(c.Network, "postgres"); err != nil {
 		return nil, err
 	}
@@ -67,6 +73,24 @@ func (p *postgres) startReplica() error {
 		return err
 	}
 	return servers{p.replica}.start("postgres", p.command, p.ping)
+}
+
+// setCommitDelay makes the standby synchronous and moves it away. The end of the fault moves it back.
+func (p *postgres) setCommitDelay(d time.Duration) error {
+	standbys := ""
+	if d > 0 {
+		standbys = "*"
+		if err := p.network.Delay(p.replica, d); err != nil {
+			return err
+		}
+	}
+	err := p.exec(p.primary, "ALTER SYSTEM SET synchronous_standby_names = '"+standbys+"'")
+	if err := errors.Join(err, p.exec(p.primary, "SELECT pg_reload_conf()")); err != nil {
+		return err
+	}
+	return retry("change the standby's mode", func() error {
+		return p.expectRow(p.primary, "SELECT 1 FROM pg_stat_replication WHERE (sync_state = 'sync') = $1", d > 0)
+	})
 }
 
 func (p *postgres) promote(*sandbox.Host) error {

@@ -18,7 +18,7 @@ const redisServer = sandbox.Tools + "/redis-8.8/bin/redis-server"
 
 func redisTopology() Topology {
 	return Topology{
-		Name: "redis", Burst: 400, Faults: slices.Concat(serverFaults, workerFaults, []Fault{restartAll}),
+		Name: "redis", Burst: 400, Faults: slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartAll}),
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, redisDurable) },
 	}
 }
@@ -27,7 +27,7 @@ func redisTopology() Topology {
 func redlockTopology() Topology {
 	return Topology{
 		Name: "redlock", Burst: 40, Quorum: true,
-		Faults: slices.Concat(serverFaults, workerFaults,
+		Faults: slices.Concat(serverFaults, workerFaults, loadFaults,
 			[]Fault{splitLeader, killFollower, pauseFollower, cutFollower, restartAll, rollingRestart}),
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redlock", 3, redisDurable) },
 	}

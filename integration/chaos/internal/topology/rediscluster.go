@@ -16,7 +16,8 @@ import (
 func redisClusterTopology() Topology {
 	return Topology{
 		Name: "redis-cluster", Burst: 80, New: newRedisCluster,
-		Faults:      slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, cutFollower, switchover, restartAll}),
+		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults,
+			[]Fault{killFollower, cutFollower, switchover, restartAll}),
 		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...),
 	}
 }

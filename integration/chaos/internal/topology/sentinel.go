@@ -17,7 +17,8 @@ import (
 func sentinelTopology() Topology {
 	return Topology{
 		Name: "sentinel", Burst: 140, New: newSentinel,
-		Faults: slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, cutFollower, switchover, restartAll}),
+		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults,
+			[]Fault{killFollower, cutFollower, switchover, restartAll}),
 		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...).add(twoHolders, switchover).
 			add([]history.Kind{history.TokenRegression}, switchover),
 	}

@@ -18,13 +18,16 @@ import (
 // Session locks are neither replicated nor durable, so every promotion and restart loses all of them.
 func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cluster, error)) Topology {
 	excused := unavoidable{}.add(twoHolders, leaderFaults...)
+	capacity := 0
 	if mode == "session" {
+		capacity = 90 // each holder and waiter needs one of the server's 300 connections
 		lost := []history.Kind{history.LostLock}
 		excused.add(twoHolders, switchover, restartAll).add(lost, leaderFaults...).add(lost, switchover)
 	}
 	return Topology{
-		Name: server + "-" + mode, Burst: 4,
-		Faults:      slices.Concat(leaderFaults, workerFaults, []Fault{killFollower, switchover, restartAll}),
+		Name: server + "-" + mode, Burst: 4, Capacity: capacity,
+		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults,
+			[]Fault{killFollower, switchover, restartAll, slowCommit}),
 		Unavoidable: excused,
 		New:         func(c Config) (Cluster, error) { return newCluster(c, mode) },
 	}

@@ -26,6 +26,9 @@ type Topology struct {
 	Quorum bool // any majority of the servers can grant and renew locks
 	Faults []Fault
 
+	// Capacity limits a flood or crowd, for a store that documents a limit on its contenders. Zero means no limit.
+	Capacity int
+
 	// Unavoidable maps the name of a fault to the violations that no client could prevent during it. Every entry must
 	// be documented in docs/concepts/guarantees.md.
 	Unavoidable map[string][]history.Kind
@@ -41,6 +44,7 @@ type Topology struct {
 type Config struct {
 	Network *sandbox.Network
 	TTL     time.Duration // the clients' TTL
+	Load    float64       // multiplies the size of a flood or crowd
 }
 
 // Cluster is a running deployment. Its methods block until they succeed or time out.
@@ -74,6 +78,12 @@ type switcher interface {
 	switchover(from, to *sandbox.Host) error
 }
 
+// A slowCommitter is a cluster whose commits do not normally wait for another server.
+type slowCommitter interface {
+	// setCommitDelay makes every commit take at least d. Zero restores the normal setting.
+	setCommitDelay(d time.Duration) error
+}
+
 // All returns the topologies of a full campaign, those that are slowest to start first.
 func All() []Topology {
 	return []Topology{
@@ -83,7 +93,7 @@ func All() []Topology {
 		sqlTopology("mariadb", "lease", newMariaDB), sqlTopology("mariadb", "session", newMariaDB),
 		sqlTopology("postgres", "lease", newPostgres), sqlTopology("postgres", "session", newPostgres),
 		daemonClusterTopology(), daemonTopology("daemon-redis", redisTopology(), restartAll),
-		daemonTopology("daemon-postgres", sqlTopology("postgres", "lease", newPostgres), switchover),
+		daemonTopology("daemon-postgres", sqlTopology("postgres", "lease", newPostgres), switchover, slowCommit),
 		memcachedTopology(),
 	}
 }

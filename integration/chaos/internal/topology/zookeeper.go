@@ -19,7 +19,8 @@ import (
 func zookeeperTopology() Topology {
 	return Topology{
 		Name: "zookeeper", Burst: 20, Quorum: true, New: newZooKeeper,
-		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, []Fault{restartAll, rollingRestart}),
+		Faults: slices.Concat(leaderFaults, followerFaults, workerFaults, loadFaults,
+			[]Fault{restartAll, rollingRestart, slowCommit}),
 	}
 }
 

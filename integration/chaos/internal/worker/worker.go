@@ -80,6 +80,7 @@ func Run(ctx context.Context, config Config) error {
 	go w.holdLong(ctx)
 	go w.challenge(ctx)
 	go w.bursts(ctx)
+	go w.serveSurges(ctx)
 	w.probe(ctx)
 	return client.Close()
 }

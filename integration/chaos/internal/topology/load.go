@@ -1,0 +1,116 @@
+//go:build linux
+
+package topology
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
+)
+
+// In these faults nothing fails, so no lease may be lost.
+var (
+	loadFaults = []Fault{
+		loadFault("slow-worker", (*Injection).slowWorker),
+		loadFault("flood-worker", (*Injection).floodWorker),
+		loadFault("crowd", (*Injection).crowd),
+	}
+	slowCommit = loadFault("slow-commit", (*Injection).slowCommit)
+)
+
+// commitTime is how long a commit takes during slowCommit, as with a synchronous replica in another region.
+const commitTime = 40 * time.Millisecond
+
+func loadFault(name string, run func(*Injection) error) Fault {
+	return Fault{name, func(in *Injection) error {
+		in.Record.KeepsLocks = true
+		in.Record.LoadOnly = true
+		return errors.Join(run(in), in.Network.Heal())
+	}}
+}
+
+// slowWorker gives one worker a round trip of 2 seconds at the default TTL, and the same share of any other.
+func (in *Injection) slowWorker() error {
+	roundTrip := in.TTL / 15
+	in.Record.Target = fmt.Sprintf("%s, %v away", in.Worker.Name, roundTrip.Round(time.Millisecond))
+	if err := in.Network.Delay(in.Worker, roundTrip); err != nil {
+		return err
+	}
+	in.outlastTTL()
+	return nil
+}
+
+// floodWorker gives one distant worker far more calls than it has connections.
+func (in *Injection) floodWorker() error {
+	calls := in.surgeSize(1500, 1)
+	in.Record.Target = fmt.Sprintf("%d calls on %s", calls, in.Worker.Name)
+	if err := in.Network.Delay(in.Worker, 80*time.Millisecond); err != nil {
+		return err
+	}
+	return in.surge(worker.Surge{Flood: calls}, in.Worker)
+}
+
+// crowd makes a long queue wait for more than a TTL and then drain.
+func (in *Injection) crowd() error {
+	each := in.surgeSize(1000, len(in.Workers))
+	in.Record.Target = fmt.Sprint(each*len(in.Workers), " waiters")
+	return in.surge(worker.Surge{Crowd: each}, in.Workers...)
+}
+
+// slowCommit has many calls for distinct locks commit at once, which exposes anything that they take turns for.
+func (in *Injection) slowCommit() error {
+	in.Record.Target = fmt.Sprint(commitTime, " per commit")
+	flood := worker.Surge{Flood: in.surgeSize(300, len(in.Workers))}
+	if c, ok := in.Cluster.(slowCommitter); ok {
+		if err := c.setCommitDelay(commitTime); err != nil {
+			return err
+		}
+		return errors.Join(in.surge(flood, in.Workers...), c.setCommitDelay(0))
+	}
+	// The leader of a consensus group must hear from a follower before it commits.
+	for _, h := range servers(in.Cluster.Servers()).except(in.Leader) {
+		if err := in.Network.Delay(h, commitTime); err != nil {
+			return err
+		}
+	}
+	return in.surge(flood, in.Workers...)
+}
+
+// surgeSize scales a number of concurrent calls by the run's load and the store's capacity, and divides it among some
+// workers.
+func (in *Injection) surgeSize(total, workers int) int {
+	total = int(float64(total) * in.Load)
+	if in.Topology.Capacity > 0 {
+		total = min(total, in.Topology.Capacity)
+	}
+	return max(total/workers, 1)
+}
+
+// surge orders s from some workers, for as long as other faults last, and waits until every call has been served.
+func (in *Injection) surge(s worker.Surge, workers ...*sandbox.Host) error {
+	s.End = history.Now().Add(in.faultDuration())
+	order, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	err = servers(workers).each(func(h *sandbox.Host) error { return h.WriteFile(worker.SurgeFile, string(order)) })
+	if err != nil {
+		return err
+	}
+	in.outlastTTL()
+	return retry("serve the surge", func() error {
+		return servers(workers).each(func(h *sandbox.Host) error {
+			if _, err := os.Stat(filepath.Join(h.Dir, worker.SurgeFile)); err == nil {
+				return errors.New("calls are still waiting")
+			}
+			return nil
+		})
+	})
+}

@@ -99,7 +99,8 @@ func lateConfirmationCounts(t *test) {
 
 // lockSurvivesDeadConnection uses a TTL that leaves no time to wait for a request timeout or a keep-alive.
 func lockSurvivesDeadConnection(t *test) {
-	t.wantLockSurvives(pick(t, 4*time.Second, 3*time.Second), "with a connection that was silently dropped", func(l *link) {
+	ttl := pick(t, 4*time.Second, 3*time.Second)
+	t.wantLockSurvives(ttl, "with a connection that was silently dropped", func(l *link) {
 		l.each((*testserver.Relay).Blackhole)
 	})
 }

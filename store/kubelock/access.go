@@ -73,8 +73,8 @@ func (a *api) deniedVerbs(ctx context.Context) (denied []*statusError, err error
 		case !ok:
 			return nil, err
 		case status.Code == http.StatusUnauthorized:
-			return nil, fmt.Errorf("%w: the API server rejected the credentials (401); check the kubeconfig or service account",
-				driver.ErrDenied)
+			return nil, fmt.Errorf("%w: the API server rejected the credentials (401); "+
+				"check the kubeconfig or service account", driver.ErrDenied)
 		case status.missingPermission():
 			denied = append(denied, status)
 		case status.Code == http.StatusForbidden: // by a quota, for example, which does not affect existing locks

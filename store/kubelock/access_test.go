@@ -95,7 +95,8 @@ func openClassifiesErrors(e *env) {
 	expired := configOf(e.user)
 	expired.BearerToken = ""
 	expired.ExecProvider = &clientcmdapi.ExecConfig{
-		APIVersion: "client.authentication.k8s.io/v1", Command: "false", InteractiveMode: clientcmdapi.NeverExecInteractiveMode,
+		APIVersion: "client.authentication.k8s.io/v1", Command: "false",
+		InteractiveMode: clientcmdapi.NeverExecInteractiveMode,
 	}
 	_, err = New(e.Context(), expired, "default")
 	e.wantError(err, nil, "getting credentials")

@@ -242,8 +242,12 @@ func (a *acquisition) resume(ctx context.Context) error {
 
 // survey replaces the view.
 func (a *acquisition) survey(ctx context.Context) error {
+	e := *a.entry
+	if a.view != nil {
+		e.position = a.view.position
+	}
 	read := func() (revision int64, err error) {
-		a.view, revision, err = a.store.survey(ctx, a.entry)
+		a.view, revision, err = a.store.survey(ctx, &e)
 		if errors.Is(err, driver.ErrLost) {
 			a.forget()
 			return 0, nil

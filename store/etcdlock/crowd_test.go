@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 )
 
-// A meter counts a client's reads and writes, the bytes of their responses, and the keys that the server scanned for them.
+// A meter counts a client's reads and writes, the bytes of their responses, and the keys scanned for them.
 type meter struct{ requests, bytes, scanned atomic.Int64 }
 
 func newMeteredStore(t *testing.T, c *etcdtest.Cluster) (driver.Store, *meter) {
@@ -75,7 +75,8 @@ func limitedRequest(name string, limit int) *driver.Request {
 
 func countKeys(tb testing.TB, client *clientv3.Client, name string) int {
 	tb.Helper()
-	return int(must(client.Get(tb.Context(), "holdfast/"+name+"\n", clientv3.WithPrefix(), clientv3.WithCountOnly())).Count)
+	prefix := "holdfast/" + name + "\n"
+	return int(must(client.Get(tb.Context(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())).Count)
 }
 
 // A contender is a call to Acquire that waits in the background.

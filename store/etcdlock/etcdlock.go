@@ -44,7 +44,9 @@ type Store struct {
 // example by package namespace, requests go through client instead and may time out while a member is unhealthy.
 func New(client *clientv3.Client) *Store {
 	c := newCluster(client, lockSlots)
-	return &Store{cluster: c, leases: newLeasePool(c), markers: &markerWriter{cluster: c}, results: newResultStore(client)}
+	return &Store{
+		cluster: c, leases: newLeasePool(c), markers: &markerWriter{cluster: c}, results: newResultStore(client),
+	}
 }
 
 // Info implements [driver.Store].

@@ -28,7 +28,8 @@ func startProxy(t *testing.T, c *etcdtest.Cluster, command string, args ...strin
 		server.Close()
 	})
 	server.Port = testserver.FreePort()
-	args = append([]string{command, "start", "--endpoints=" + c.Nodes[0].Addr(), "--listen-addr=" + server.Addr()}, args...)
+	args = append([]string{command, "start"}, args...)
+	args = append(args, "--endpoints="+c.Nodes[0].Addr(), "--listen-addr="+server.Addr())
 	if command == "grpc-proxy" { // it exits if it cannot reach itself at this address
 		args = append(args, "--advertise-client-url="+server.Addr())
 	}

@@ -130,7 +130,12 @@ func newFullSurvey(e *entry) survey {
 	}
 }
 
+// getHolder returns the operation that reads the front of the queue. Finding it takes a scan, which is not worth
+// repeating for an error message, so a contender that has found it once only looks whether it is still there.
 func getHolder(e *entry) clientv3.Op {
+	if e.position.holderID != "" {
+		return clientv3.OpGet(e.prefix()+e.position.holderID, clientv3.WithMaxCreateRev(e.token-1))
+	}
 	oldestFirst := clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend)
 	return getAhead(e, prefixRange(e.prefix()), oldestFirst, clientv3.WithLimit(1))
 }
@@ -180,7 +185,7 @@ func hasMore(page *pb.ResponseOp) bool { return page.GetResponseRange().GetMore(
 func (s survey) view(e *entry, responses []*pb.ResponseOp) *view {
 	v := new(view)
 	v.blockers, v.complete = s.choose(responses[1:len(s.reads)])
-	queueLength := responses[0].GetResponseRange().GetCount()
+	queueLength := responses[1].GetResponseRange().GetCount()
 	waitsForOneWriter := e.shared() && v.complete && len(v.blockers) == 1
 	v.crowded = waitsForOneWriter && queueLength > maxWatchingReaders
 	for _, blocker := range v.blockers {
@@ -189,6 +194,7 @@ func (s survey) view(e *entry, responses []*pb.ResponseOp) *view {
 		}
 		v.last = max(v.last, blocker.id())
 	}
+	v.holderID = e.position.holderID
 	if front := rangeQueue(responses[0]); len(front) > 0 {
 		v.holder = front[0]
 		v.holderID = v.holder.id()

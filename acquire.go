@@ -318,7 +318,8 @@ func (a *acquisition) joinLocal(wait bool) (*queue, *waiter, error) {
 		return q, nil, nil
 	case wait:
 		a.lastErr = q.waitReason()
-		return q, q.join(&a.request), nil
+		w := q.join(&a.request)
+		return q, w, nil
 	case q.hold != nil && q.hold.validAt(driver.Now()):
 		return nil, nil, q.waitReason()
 	}

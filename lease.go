@@ -161,8 +161,8 @@ func (l *Lease) Files() []*os.File {
 // Renew asks the store to confirm and extend the lock now. Leases are renewed automatically, so call it only to
 // detect a forced release without delay.
 //
-// Renew waits up to 3 seconds for the store. It returns [ErrLost] or [ErrReleased] if the lease has ended. If it returns
-// [ErrUnavailable] or [ErrHeldTooLong], the lease remains valid until its deadline.
+// Renew waits up to 3 seconds for the store. It returns [ErrLost] or [ErrReleased] if the lease has ended. If it
+// returns [ErrUnavailable] or [ErrHeldTooLong], the lease remains valid until its deadline.
 func (l *Lease) Renew(ctx context.Context) error {
 	return l.client.wrap("renew", l.Name(), l.renew(ctx))
 }

@@ -78,7 +78,7 @@ type Store interface {
 	// Info describes the store. It does not block.
 	Info() Info
 
-	// Close frees the driver's resources and is the last call made, apart from Info. It does not release holds: a session that still
-	// has any is left to expire.
+	// Close frees the driver's resources and is the last call made, apart from Info. It does not release holds: a
+	// session that still has any is left to expire.
 	Close() error
 }

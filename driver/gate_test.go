@@ -121,7 +121,8 @@ func TestGateReportsSilenceBeforeHedge(t *testing.T) {
 		g := driver.NewGate(4, func() { silences.Add(1) })
 		var late sync.WaitGroup
 		late.Go(func() {
-			wantResult(t, nil, 10*time.Second, func() error { return g.Renew(t.Context(), 4*time.Second, takes(10*time.Second)) })
+			slow := takes(10 * time.Second)
+			wantResult(t, nil, 10*time.Second, func() error { return g.Renew(t.Context(), 4*time.Second, slow) })
 		})
 		for range 3 {
 			time.Sleep(time.Second)

@@ -99,7 +99,8 @@ func (h *health) responds() bool {
 	shortest, longest := info.TTLRange()
 	owner := driver.NewOwner()
 	r := driver.Request{
-		Name: "fallback-probe/" + owner, Owner: owner, TTL: min(max(shortest, 5*time.Second), longest), Limit: driver.ExclusiveLimit,
+		Name: "fallback-probe/" + owner, Owner: owner, Limit: driver.ExclusiveLimit,
+		TTL: min(max(shortest, 5*time.Second), longest),
 	}
 	hold, err := h.store.Acquire(h.ctx, &r)
 	h.releaser.Abandon(&r, hold, err)

@@ -13,6 +13,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
 
+var relayedFlavor = map[string]string{"lease": "MySQL", "session": "MariaDB", "row": "MariaDB"}
+
 // The suites run one at a time, because they count the goroutines of the whole process.
 func TestConformance(t *testing.T) {
 	for name, f := range flavors {
@@ -23,9 +25,12 @@ func TestConformance(t *testing.T) {
 					URL:      s.url(mode),
 					Pause:    s.Pause,
 					Restart:  func() { report(t, s.Restart()) },
-					Reroute:  drivertest.ReplaceAddrs(s.url(mode), s.Addr()),
 					NewLogin: func() drivertest.Login { return s.newLogin(t, mode) },
 					Crowds:   true,
+				}
+				// The cases with a relay are slow and depend little on the server, so each mode normally runs them on one.
+				if os.Getenv("HOLDFAST_TEST_LONG") == "1" || relayedFlavor[mode] == name {
+					server.Reroute = drivertest.ReplaceAddrs(s.url(mode), s.Addr())
 				}
 				if mode == "lease" {
 					server.Work = func() int64 { return s.rowsRead(t) }

@@ -35,8 +35,8 @@ var (
 		"an uncommitted transaction or a dump such as mysqldump (%s)", driver.ErrRefused, dumpRemedy)
 	errEntryLocked = fmt.Errorf("%w: an uncommitted transaction has locked this hold's row in holdfast_queue",
 		driver.ErrRefused)
-	errCommitsStalled = fmt.Errorf("%w: the server is not completing commits; check its disk and semisynchronous replicas",
-		driver.ErrRefused)
+	errCommitsStalled = fmt.Errorf("%w: the server is not completing commits; "+
+		"check its disk and its semisynchronous replicas", driver.ErrRefused)
 )
 
 // hasCode reports whether err is a server error with one of the given codes.

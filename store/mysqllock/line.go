@@ -263,7 +263,9 @@ func (l *line) extend(ctx context.Context, waiters []*waiter, ttl time.Duration)
 	}
 	x := &extension{ttl: ttl, results: map[key]error{}}
 	sent := driver.Now()
-	err := l.store.withTable(ctx, l.store.gate.Do, func(ctx context.Context, t table) error { return x.run(ctx, t, keys) })
+	err := l.store.withTable(ctx, l.store.gate.Do, func(ctx context.Context, t table) error {
+		return x.run(ctx, t, keys)
+	})
 	if err != nil {
 		return err
 	}

@@ -3,8 +3,8 @@
 // Use [Open] to connect by URL, or [New] to share an existing *sql.DB. The URL's mode parameter selects one of three
 // implementations:
 //
-//   - lease, the default, keeps a table row for each holder and waiter. It supports every feature of package holdfast and
-//     needs only a few connections.
+//   - lease, the default, keeps a table row for each holder and waiter. It supports every feature of package holdfast
+//     and needs only a few connections.
 //   - session uses GET_LOCK. Locks are exclusive, each holder and waiter occupies a connection, and a lock is freed as
 //     soon as its connection closes.
 //   - row behaves like session but uses SELECT FOR UPDATE, so lock names are scoped to a database.

@@ -30,8 +30,8 @@ func (s *server) joinVersion1(r *driver.Request) (*driver.Hold, error) {
 	expiry := time.Now().Add(r.TTL).UnixMicro()
 	line := fmt.Sprintf("\n%s %d %d %d\t%d %s", r.Owner, token, expiry, r.TTL.Microseconds(), r.Limit, r.Label)
 	_, err := s.admin.Exec(fmt.Sprintf("INSERT INTO holdfast_locks (name, token, last_used, queue) "+
-		"VALUES (x'%x', %d, %[2]d DIV 60000000, x'%x') ON DUPLICATE KEY UPDATE token = %[2]d, queue = CONCAT(queue, x'%[3]x')",
-		r.Name, token, line))
+		"VALUES (x'%x', %d, %[2]d DIV 60000000, x'%x') "+
+		"ON DUPLICATE KEY UPDATE token = %[2]d, queue = CONCAT(queue, x'%[3]x')", r.Name, token, line))
 	return &driver.Hold{Request: *r, Token: uint64(token)}, err
 }
 
@@ -130,7 +130,8 @@ func testUpgradeUnderLoad(t *testing.T, s *server) {
 // A user who may not upgrade gets the statements, and leaves the database usable for old clients.
 func testUpgradeByAdministrator(t *testing.T, s *server) {
 	held := s.holdVersion1(t)
-	s.exec(t, "CREATE USER limited", "GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE, CREATE ON "+s.database+".* TO limited")
+	s.exec(t, "CREATE USER limited",
+		"GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE, CREATE ON "+s.database+".* TO limited")
 	url := strings.Replace(s.url("lease"), "root", "limited", 1)
 	_, err := mysqllock.OpenStore(t.Context(), url)
 	wantError(t, err, driver.ErrDenied, "to schema version 2")

@@ -152,7 +152,8 @@ func (t table) evict(ctx context.Context, expired []entry) error {
 		keys = append(keys, e.key)
 	}
 	// Only the multiple-table form of DELETE accepts an index hint. A table scan would lock every row.
-	_, _, err := t.write(ctx, fmt.Sprintf("DELETE %[1]s FROM %[1]s FORCE INDEX (PRIMARY) WHERE %s AND expiry <= %s AND %s",
+	_, _, err := t.write(ctx, fmt.Sprintf(
+		"DELETE %[1]s FROM %[1]s FORCE INDEX (PRIMARY) WHERE %s AND expiry <= %s AND %s",
 		t.queue(), matchAnySQL(keys), nowSQL, writableSQL))
 	return err
 }

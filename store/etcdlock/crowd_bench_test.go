@@ -49,15 +49,15 @@ func BenchmarkIdleWaiters(b *testing.B) {
 		want := queued() + waiters
 		for range waiters { // spread over a refresh interval, as independent waiters would be
 			wg.Go(func() { wait(ctx) })
-			time.Sleep(driver.DefaultTTL / 3 / waiters)
+			testserver.Sleep(driver.DefaultTTL / 3 / waiters)
 		}
 		for queued() < want {
-			time.Sleep(time.Second)
+			testserver.Sleep(time.Second)
 		}
-		time.Sleep(driver.DefaultTTL / 3)
+		testserver.Sleep(driver.DefaultTTL / 3)
 		before := cpuTime(b, c.Nodes[0])
 		for b.Loop() {
-			time.Sleep(driver.DefaultTTL / 3)
+			testserver.Sleep(driver.DefaultTTL / 3)
 		}
 		b.ReportMetric(100*float64(cpuTime(b, c.Nodes[0])-before)/float64(b.Elapsed()), "%cpu")
 	}

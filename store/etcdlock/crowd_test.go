@@ -208,10 +208,8 @@ func TestWaiterCostIsIndependentOfQueueLength(t *testing.T) {
 func TestLongQueueWithMixedLimits(t *testing.T) {
 	t.Parallel()
 	c := start(t, 1)
-	for i, limits := range [][]int{
-		{1}, {2}, {3, 4}, {1, -1, -1, -1}, append(slices.Repeat([]int{-1}, 40), 1),
-		{-1, -1, 2, 5}, {1, -1, -1, 2, 3},
-	} {
+	mostlyReaders := append(slices.Repeat([]int{-1}, 40), 1)
+	for i, limits := range [][]int{{1}, {2}, {3, 4}, {1, -1, -1, -1}, mostlyReaders, {-1, -1, 2, 5}, {1, -1, -1, 2, 3}} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			name, client := t.Name(), newClient(t, c)

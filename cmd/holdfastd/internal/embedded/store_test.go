@@ -61,7 +61,7 @@ func BenchmarkIdleLeases(b *testing.B) {
 				b.Fatal(err)
 			}
 		}
-		time.Sleep(time.Until(next))
+		<-time.After(time.Until(next))
 	}
 	b.ReportMetric(100*float64(cpuTime(b)-before)/float64(b.Elapsed()), "%cpu")
 }

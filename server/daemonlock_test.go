@@ -173,7 +173,8 @@ func TestClientDoesNotFailOpenAfterRefusal(t *testing.T) {
 	opts := tenants()
 	opts.MaxLocks = 1
 	var storeErr atomic.Pointer[error]
-	d := newDaemon(t, sessionStore{Store: hookStore{newStore(), func(context.Context) error { return *storeErr.Load() }}}, opts)
+	backend := hookStore{newStore(), func(context.Context) error { return *storeErr.Load() }}
+	d := newDaemon(t, sessionStore{Store: backend}, opts)
 	address := listen(t, d.Handler())
 	wantDeniedAtOpen(t, "holdfast://:wrong@"+address)
 	store := openClient(t, "holdfast://:admin@"+address).Store()

@@ -15,8 +15,8 @@ import (
 // probeTimeout is short enough for a health check to fail before a typical load balancer gives up on it.
 const probeTimeout = 2 * time.Second
 
-// CheckHealth returns nil if the daemon can grant locks, or is merely too busy to. It acquires and releases a probe lock
-// at most once a second.
+// CheckHealth returns nil if the daemon can grant locks, or is merely too busy to. It acquires and releases a
+// probe lock at most once a second.
 func (s *Service) CheckHealth() error {
 	if s.serving.Err() != nil {
 		return ErrShuttingDown

@@ -186,8 +186,8 @@ func (h *hold) repair(m *member) {
 	})
 }
 
-// end stops further requests and cleans up after the failed ones. It returns the grants that the caller must release, by
-// member index, and reports whether this is the first call. Requests in flight clean up after themselves.
+// end stops further requests and cleans up after the failed ones. It returns the grants that the caller must release,
+// by member index, and reports whether this is the first call. Requests in flight clean up after themselves.
 func (h *hold) end(members []*member) (grants []*driver.Hold, first bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

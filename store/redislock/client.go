@@ -137,8 +137,8 @@ func newRueidis(ctx context.Context, options *rueidis.ClientOption) (rueidis.Cli
 	}
 }
 
-// Do gives the call at least [driver.ConnectTimeout], because rueidis applies its context to any dial and handshake that
-// it needs. One impatient caller could otherwise abort the connection that the others are waiting for.
+// Do gives the call at least [driver.ConnectTimeout], because rueidis applies its context to any dial and handshake
+// that it needs. One impatient caller could otherwise abort the connection that the others are waiting for.
 func (c rueidisClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
 	if err := ctx.Err(); err != nil {
 		return failAll(commands, driver.Classify(err))

@@ -34,8 +34,10 @@ var (
 	daemonClients = []*library{holdfastOn("holdfast://%s"), {name: plainHTTPName, open: openPlainHTTP}}
 
 	redisService    = store{name: daemon.name, title: daemon.title, start: daemon.start, libraries: daemonClients}
-	embeddedService = store{name: "embedded", title: "Daemon, embedded store", start: startEmbedded, libraries: daemonClients}
-	etcdService     = store{
+	embeddedService = store{
+		name: "embedded", title: "Daemon, embedded store", start: startEmbedded, libraries: daemonClients,
+	}
+	etcdService = store{
 		name: etcd.name, title: "etcd's lock API", start: startEtcd,
 		libraries: []*library{{name: plainHTTPName, open: openEtcdGateway}, {name: "gRPC", open: openEtcdLockAPI}},
 	}

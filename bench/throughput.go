@@ -19,7 +19,7 @@ const commitClients = 2
 func commitWindow(d time.Duration) time.Duration { return 2 * d }
 
 // measureCommits looks for serialization between unrelated locks, which a slow commit makes visible. A convoy can
-// sustain itself once it has formed, so the goroutines arrive while the standby stalls, rather than leave that to chance.
+// sustain itself once it has formed, so the goroutines provoke one by arriving while the standby stalls.
 func measureCommits(j *job, _ *store, lib *library) (sample, error) {
 	const arrivalInterval = 20 * time.Millisecond
 	locks, err := openGoroutines(j, lib, commitClients)

@@ -158,7 +158,9 @@ func mutualTLS(e *env, ca *certtest.Authority) *tls.Config {
 	noError(e.T, err)
 	clients := x509.NewCertPool()
 	clients.AppendCertsFromPEM(readFile(e, ca.File("ca.crt")))
-	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: clients, ClientAuth: tls.RequireAndVerifyClientCert}
+	return &tls.Config{
+		Certificates: []tls.Certificate{pair}, ClientCAs: clients, ClientAuth: tls.RequireAndVerifyClientCert,
+	}
 }
 
 func redisTLS(ca *certtest.Authority) *redistest.TLS {
@@ -179,7 +181,8 @@ func secureRedis(e *env, ca *certtest.Authority) []policyURLs {
 	sentinel, err := redistest.StartSentinel(redisTLS(ca), primary)
 	noError(e.T, err)
 	e.Cleanup(sentinel.Close)
-	shard := startSecuredRedis(e, ca, "--cluster-enabled", "yes", "--tls-cluster", "yes", "--cluster-announce-ip", "127.0.0.1")
+	shard := startSecuredRedis(e, ca,
+		"--cluster-enabled", "yes", "--tls-cluster", "yes", "--cluster-announce-ip", "127.0.0.1")
 	_, err = shard.Do("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 	noError(e.T, err)
 	return []policyURLs{
@@ -236,7 +239,7 @@ func secureZooKeeper(e *env, ca *certtest.Authority) []policyURLs {
 	return []policyURLs{urls}
 }
 
-// The open-source edition of Hazelcast has no TLS, so a proxy adds it. It checks the cluster name instead of a password.
+// The open-source edition of Hazelcast has no TLS, so a proxy adds it. The cluster name serves as the password.
 func secureHazelcast(e *env, ca *certtest.Authority) []policyURLs {
 	cluster, err := hazelcasttest.StartWithoutCP() // the CP Subsystem would take three JVMs
 	noError(e.T, err)

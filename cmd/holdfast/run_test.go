@@ -146,7 +146,8 @@ func TestFallback(t *testing.T) {
 	const down = "redis://127.0.0.1:1"
 	defer e.start("run", "--store", down, "--wait", "0", "L", "--", "echo", "ran").wantExit(69, "connection refused")
 	// A scheduled job does not wait for the store if it has an alternative.
-	e.start("cron", "--store", down, "--fallback", e.store, "--at-least", "1h", "J", "--", "echo", "ran").waitForOutput("ran\n")
+	e.start("cron", "--store", down, "--fallback", e.store, "--at-least", "1h", "J", "--", "echo", "ran").
+		waitForOutput("ran\n")
 	e.start("run", "--store", down, "--fail-open", "--ttl", "2s", "L", "--", "sh", "-c", "sleep 2.5; echo ran").
 		wantExit(0, "running WITHOUT the lock L", "ran") // outlasts the TTL
 	e.hold("L")

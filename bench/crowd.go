@@ -40,7 +40,7 @@ func measureCrowd(j *job, _ *store, lib *library) (sample, error) {
 	}
 
 	// Arrivals must be over before the observation begins, and the refreshes that follow them must fall within it.
-	arrivalTime := time.Second + time.Duration(j.Clients)*4*time.Millisecond
+	arrivalTime := time.Second + time.Duration(j.Clients)*7*time.Millisecond
 	if err := sleep(arrivalTime, results); err != nil {
 		return nil, err
 	}

@@ -126,7 +126,9 @@ func (s *Store) lockNames(ctx context.Context, sess *session, prefix string) ([]
 }
 
 // describeLock fetches the nodes listed in a reply to GetChildren.
-func (s *Store) describeLock(ctx context.Context, sess *session, name string, reply *zk.Reply) (driver.LockInfo, error) {
+func (s *Store) describeLock(
+	ctx context.Context, sess *session, name string, reply *zk.Reply,
+) (driver.LockInfo, error) {
 	q, err := parseQueue(s.dir(name), reply)
 	if err != nil {
 		return driver.LockInfo{}, err

@@ -13,6 +13,7 @@ const (
 	maxPollInterval      = time.Second
 	maxIntervalPerTurn   = 50 * time.Millisecond
 	stallBackoffFraction = 16 // a stalled queue is polled at this fraction of the stall's length
+	loadSheddingFraction = 16 // a waiter sleeps for at least this fraction of its wait at the latest latency
 )
 
 // A pacer chooses a waiter's polling intervals. It sleeps for half of the expected time until the waiter is next
@@ -49,5 +50,7 @@ func (p *pacer) next(now driver.Instant, latency time.Duration, turns, waitersAh
 		min(time.Duration(turns)*stall/stallBackoffFraction, stall/2),
 	)
 	interval = max(min(interval, time.Duration(turns)*maxIntervalPerTurn), time.Duration(waitersAhead+1)*minPollInterval)
-	return min(interval, maxPollInterval)
+	// On an overloaded server, the polls of distant waiters would crowd out the hand-offs that they are waiting for.
+	loadShedding := time.Duration(turns-1) * latency / loadSheddingFraction
+	return max(min(interval, maxPollInterval), loadShedding)
 }

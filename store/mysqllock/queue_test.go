@@ -37,6 +37,19 @@ func TestPacer(t *testing.T) {
 	}
 }
 
+// However long the queue, only a few polls are in flight at a time, even if each takes seconds.
+func TestPacerShedsLoad(t *testing.T) {
+	const waiters, latency = 1000, 2 * time.Second
+	inFlight := 0.0
+	for turns := 1; turns <= waiters; turns++ {
+		var p pacer
+		inFlight += float64(latency) / float64(max(p.next(0, latency, turns, turns-1), latency))
+	}
+	if inFlight > waiters/10 {
+		t.Errorf("%.0f of %d waiters are polling at a time", inFlight, waiters)
+	}
+}
+
 // A waiter that oversleeps stalls the queue. That must not make the waiters behind it oversleep in turn.
 func TestPacerRecoversFromStall(t *testing.T) {
 	const clients, grants, turnTime, latency = 128, 1000, 8 * time.Millisecond, 2 * time.Millisecond

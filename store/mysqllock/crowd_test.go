@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 // slowCommits makes each commit take 5 ms, as with a synchronous replica in another zone.
@@ -31,7 +32,7 @@ func (c *crowd) do(
 ) {
 	c.wg.Go(func() {
 		err := client.Do(ctx, name, func(context.Context) error {
-			time.Sleep(work)
+			testserver.Sleep(work)
 			return nil
 		}, opts...)
 		c.mu.Lock()
@@ -115,10 +116,10 @@ func testThousandWaiters(t *testing.T, s *server, kind holdfast.AcquireOption, n
 		c.do(ctx, client, "job", 0, kind)
 	}
 	const rest = driver.DefaultTTL / 3 // long enough for every waiter to refresh its entry
-	time.Sleep(rest / 2)
+	testserver.Sleep(rest / 2)
 	bytes := s.status(t, "Bytes_sent")
 	rows := s.rowsRead(t)
-	time.Sleep(rest)
+	testserver.Sleep(rest)
 	waiterSeconds := float64(len(clients)) * rest.Seconds()
 	t.Logf("a waiter reads %.0f bytes and %.1f rows per second",
 		float64(s.status(t, "Bytes_sent")-bytes)/waiterSeconds, float64(s.rowsRead(t)-rows)/waiterSeconds)
@@ -161,7 +162,7 @@ func TestLongClientsStartAndStopTogether(t *testing.T) {
 							if !released.IsZero() {
 								gaps = append(gaps, time.Since(released))
 							}
-							time.Sleep(work)
+							testserver.Sleep(work)
 							released = time.Now()
 							return nil
 						})

@@ -140,7 +140,7 @@ func (c *crowd) wait() {
 		if c.inside.Add(1) > 1 {
 			c.t.Error("two holders")
 		}
-		time.Sleep(time.Millisecond)
+		testserver.Sleep(time.Millisecond)
 		c.inside.Add(-1)
 		return nil
 	}, holdfast.Wait(3*time.Minute))
@@ -170,14 +170,14 @@ func TestLongThousandWaitersThroughDaemon(t *testing.T) {
 		idleCost := func(n int) float64 {
 			c.growTo(n)
 			must(t, testserver.WaitFor("the waiters to join", func() bool {
-				time.Sleep(time.Second)
+				testserver.Sleep(time.Second)
 				info, _ := locks.Inspect(t.Context(), "hot")
 				return len(info.Waiters) == n
 			}))
 			const window = 20 * time.Second // two of each waiter's requests
 			before := p.bytesRead()
 			cpuBefore := cpuTime(t, p.cmd.Process.Pid)
-			time.Sleep(window)
+			testserver.Sleep(window)
 			cost := float64(p.bytesRead()-before) / float64(n) / window.Seconds()
 			t.Logf("%d idle waiters: the daemon read %.0f bytes a second for each, and used %v of CPU time in %v",
 				n, cost, cpuTime(t, p.cmd.Process.Pid)-cpuBefore, window)
@@ -204,7 +204,7 @@ func TestLongThousandWaitersArriveTogether(t *testing.T) {
 		before := procField(t, os.Getpid(), "io", 1)
 		c := newCrowd(t, locks.Store())
 		c.growTo(1000)
-		time.Sleep(2 * time.Second)
+		testserver.Sleep(2 * time.Second)
 		must(t, holder.Release())
 		c.awaitServed()
 		must(t, other.Release())
@@ -286,7 +286,7 @@ func TestLongTenThousandLeasesThroughDaemon(t *testing.T) {
 			return err
 		})
 		before := cpuTime(t, p.cmd.Process.Pid)
-		time.Sleep(2 * ttl)
+		testserver.Sleep(2 * ttl)
 		t.Logf("the daemon used %v of CPU time in %v", cpuTime(t, p.cmd.Process.Pid)-before, 2*ttl)
 		var lost atomic.Int32
 		parallel(t, 64, len(leases), func(i int) error {
@@ -333,7 +333,7 @@ func TestLongLeasesSurviveSlowStoreBehindDaemon(t *testing.T) {
 			must(t, err)
 			relay.SetLatency(time.Second)
 			relay.Disconnect()
-			time.Sleep(lease.TTL() + 5*time.Second)
+			testserver.Sleep(lease.TTL() + 5*time.Second)
 			if !lease.Valid() {
 				t.Errorf("the lease was lost at a round trip of 2 s: %v", lease.LastRenewalError())
 			}

@@ -109,7 +109,7 @@ func TestDelayedRelease(t *testing.T) {
 		for _, store := range []driver.Store{newStore(), sessionStore{Store: newStore()}} {
 			d := newDaemon(t, store, &Options{MaxTTL: 20 * time.Second})
 			lease := d.post(200, "/v1/acquire", `{"name":"a","request_id":"r"}`)
-			d.post(422, "/v1/acquire", `{"name":"planned","max_delay_ms":20001}`)
+			d.post(422, "/v1/acquire", `{"name":"planned","hold_at_least_ms":20001}`)
 			d.post(422, "/v1/release", `{"id":%q,"delay_ms":20001}`, lease.ID)
 			d.post(204, "/v1/release", `{"id":%q,"delay_ms":5000}`, lease.ID)
 			d.post(410, "/v1/release", `{"id":%q}`, lease.ID)

@@ -107,11 +107,15 @@ func holdAtLeast(s *scenario) {
 	s.expectContenders(0, 0)
 
 	d.call(success, "acquire", s.lock, fields{"hold_at_least_ms": time.Hour.Milliseconds()})
+	expectHour := func(when string) {
+		if left := s.holder().ExpiresIn.Duration(); left < 58*time.Minute || left > time.Hour+time.Second {
+			s.Errorf("%s, the lock expires in %v, want about an hour", when, left)
+		}
+	}
+	expectHour("before the release") // so that a crash or an outage cannot cancel the minimum
 	d.call(success, "release")
 	d.call("held", "acquire", s.lock, noWait)
-	if left := s.holder().ExpiresIn.Duration(); left < 58*time.Minute || left > time.Hour+time.Second {
-		s.Errorf("the lock expires in %v, want about an hour", left)
-	}
+	expectHour("after the release")
 }
 
 func minimumAboveMaxTTL(s *scenario) {

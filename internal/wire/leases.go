@@ -13,7 +13,7 @@ type AcquireRequest struct {
 	Owner string `json:"owner,omitempty" doc:"For drivers: the owner to record in the store. Replaces request_id"`
 	AcquireOptions
 
-	MaxDelay Millis `json:"max_delay_ms,omitempty" minimum:"0" doc:"Planned release delay, to validate it early"`
+	HoldAtLeast Millis `json:"hold_at_least_ms,omitempty" minimum:"0" doc:"Earliest expiry, from the grant"`
 }
 
 // AcquireOptions are the fields common to all requests that acquire a lock.

@@ -40,7 +40,7 @@ export class Hold implements Lease {
     this.name = request.name;
     this.token = grant.token;
     this.#transport = transport;
-    this.#holdUntil = now() + (request.fields.max_delay_ms ?? 0);
+    this.#holdUntil = now() + (request.fields.hold_at_least_ms ?? 0);
     this.#grant = grant;
     void this.#keepAlive();
   }

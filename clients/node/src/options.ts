@@ -7,7 +7,7 @@ import type { CommonOptions, LockOptions, OnceOptions } from "./types.js";
 export interface Request {
   path: "/v1/acquire" | "/v1/once/begin";
   name: string;
-  fields: { request_id: string; ttl_ms?: number; limit?: number; max_delay_ms?: number; [field: string]: unknown };
+  fields: { request_id: string; ttl_ms?: number; limit?: number; hold_at_least_ms?: number; [field: string]: unknown };
   waitMs: number;
   signal?: AbortSignal;
 }
@@ -24,7 +24,7 @@ export function lockRequest(name: string, options: LockOptions): Request {
   return newRequest("/v1/acquire", name, options, {
     name,
     limit: shared ? -1 : limit,
-    max_delay_ms: duration("holdAtLeastMs", options.holdAtLeastMs, 0),
+    hold_at_least_ms: duration("holdAtLeastMs", options.holdAtLeastMs, 0),
   });
 }
 

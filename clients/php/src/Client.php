@@ -101,7 +101,7 @@ final class Client
         [$grant] = (new Acquisition($this->transport, $name, $limit, $wait))->run('/v1/acquire', [
             'name' => $name,
             'limit' => $limit,
-            'max_delay_ms' => Time::millis('holdAtLeast', $holdAtLeast),
+            'hold_at_least_ms' => Time::millis('holdAtLeast', $holdAtLeast),
             'ttl_ms' => Time::positiveMillis('ttl', $ttl),
             'label' => $label,
         ]);

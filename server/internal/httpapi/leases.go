@@ -30,11 +30,13 @@ func (h *handler) acquire(
 	ctx context.Context, caller *auth.Caller, in *message[wire.AcquireRequest],
 ) (*message[wire.Lease], error) {
 	start := driver.Now()
-	if err := h.leases.CheckDelay(in.Body.MaxDelay.Duration()); err != nil {
+	if err := h.leases.CheckDelay(in.Body.HoldAtLeast.Duration()); err != nil {
 		return nil, fmt.Errorf("minimum hold time: %w", err)
 	}
 	r := newLeaseRequest(in.Body.Name, &in.Body.AcquireOptions)
-	r.Limit, r.Owner = in.Body.Limit, in.Body.Owner
+	r.Limit = in.Body.Limit
+	r.Owner = in.Body.Owner
+	r.HoldAtLeast = in.Body.HoldAtLeast.Duration()
 	lease, err := h.leases.Acquire(ctx, caller, r)
 	if err != nil {
 		return nil, err

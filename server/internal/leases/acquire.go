@@ -38,6 +38,9 @@ type Request struct {
 	TTL   time.Duration // defaults to the daemon's TTL
 	Wait  time.Duration // 0 makes a single attempt
 
+	// HoldAtLeast keeps the lock from expiring for this long after the grant. It does not extend the lease.
+	HoldAtLeast time.Duration
+
 	// Setting either RequestID or Owner makes the acquisition idempotent. It also makes the caller responsible for
 	// cleaning up after a failure, because a retry may be using the same owner on another daemon.
 	// Only drivers set Owner.
@@ -131,6 +134,7 @@ type acquisition struct {
 	start      driver.Instant
 	request    driver.Request // for the queue entry, which has a short TTL; see package claim
 	ttl        time.Duration  // for the lease
+	minimum    time.Duration
 	idempotent bool
 	forDriver  bool
 
@@ -140,7 +144,7 @@ type acquisition struct {
 
 func newAcquisition(svc *service.Service, request *driver.Request, r *Request) *acquisition {
 	a := &acquisition{
-		svc: svc, start: driver.Now(), request: *request, ttl: request.TTL,
+		svc: svc, start: driver.Now(), request: *request, ttl: request.TTL, minimum: r.HoldAtLeast,
 		idempotent: r.idempotent(), forDriver: r.Owner != "",
 	}
 	a.request.TTL = claim.InitialTTL(svc.Store, request.TTL, svc.Locks.TTL())
@@ -235,7 +239,8 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 	return nil, err
 }
 
-// claim extends a grant to the lease's TTL, unless the caller has gone. It returns the hold even on failure.
+// claim extends a grant to the lease's TTL and minimum hold time, unless the caller has gone. It returns the hold even
+// on failure.
 func (a *acquisition) claim(ctx, callCtx context.Context, grant *driver.Hold) (*driver.Hold, error) {
 	if ctx.Err() != nil {
 		return grant, ctx.Err()
@@ -245,6 +250,14 @@ func (a *acquisition) claim(ctx, callCtx context.Context, grant *driver.Hold) (*
 	claimCtx, cancel := driver.WithTimeout(ctx, max(time.Until(deadline), driver.RequestTimeout))
 	defer cancel()
 	h, err := claim.Grant(claimCtx, a.svc.Store, grant, a.ttl)
+	if err == nil && h.ValidFrom.Add(a.ttl) < driver.Now().Add(a.minimum) {
+		// Renewals never shorten a hold, so nothing that happens to the caller can cancel the minimum after this.
+		h, err = claim.Extend(claimCtx, a.svc.Store, h, max(a.minimum, a.ttl))
+		h.TTL = a.ttl
+		if errors.Is(err, driver.ErrLost) {
+			err = fmt.Errorf("%w: the lock was lost before its minimum hold time was written", driver.ErrUnavailable)
+		}
+	}
 	return h, cmp.Or(err, ctx.Err())
 }
 

@@ -69,7 +69,7 @@ def lock_request(name: str, options: LockOptions) -> Request:
         raise ValueError(f"invalid limit {limit!r}: pass either shared or limit, not both")
     fields.update(name=name, limit=-1 if options.get("shared") else limit)
     hold_at_least = seconds("hold_at_least", options.get("hold_at_least", 0), allow_zero=True)
-    fields["max_delay_ms"] = millis(hold_at_least)
+    fields["hold_at_least_ms"] = millis(hold_at_least)
     return Request("/v1/acquire", name, fields, _wait(options), hold_at_least)
 
 

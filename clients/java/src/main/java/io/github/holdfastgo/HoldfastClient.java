@@ -50,7 +50,7 @@ public final class HoldfastClient {
     var body = new JsonObject();
     body.addProperty("name", Objects.requireNonNull(name, "name"));
     body.addProperty("limit", options.limit);
-    body.addProperty("max_delay_ms", options.holdAtLeastMillis);
+    body.addProperty("hold_at_least_ms", options.holdAtLeastMillis);
     return new Acquisition(transport, name, options).run("/v1/acquire", body).lease();
   }
 

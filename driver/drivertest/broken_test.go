@@ -525,7 +525,6 @@ func canSimulate(c testCase) bool {
 
 // TestBroken checks that every case fails on at least one faulty driver.
 func TestBroken(t *testing.T) {
-	useOneCPU(t)
 	caught := map[string]bool{}
 	for name, f := range faults {
 		for _, run := range f.caughtBy {
@@ -534,12 +533,12 @@ func TestBroken(t *testing.T) {
 			})]
 			caught[c.name()] = true
 			t.Run(name+"/"+c.name(), func(t *testing.T) {
-				if c.needs&(serial|alone) == 0 {
-					t.Parallel()
-				}
 				if canSimulate(c) {
 					simulate(t, name, func(t *testing.T, s *suite) { wantDetected(t, s, c) })
 					return
+				}
+				if c.needs&(serial|alone) == 0 {
+					t.Parallel()
 				}
 				s, err := newSuite(openRemote, serve(t, testserver.Loopback()).server(time.Second, name))
 				if err != nil {

@@ -15,7 +15,6 @@ func TestConformance(t *testing.T) { Run(t, serve(t, testserver.Loopback()).serv
 
 // TestSimulatedConformance runs the cases that TestConformance omits because they would take too long in real time.
 func TestSimulatedConformance(t *testing.T) {
-	useOneCPU(t)
 	for _, c := range cases {
 		if c.needs&(needRelay|needLogin) != 0 {
 			t.Run(c.name(), func(t *testing.T) {
@@ -33,9 +32,11 @@ func useOneCPU(t *testing.T) {
 	t.Cleanup(func() { runtime.GOMAXPROCS(previous) })
 }
 
-// simulate calls f in a testing/synctest bubble, with a suite whose clients have the named fault, if any.
+// simulate calls f in a testing/synctest bubble, with a suite whose clients have the named fault, if any. The test
+// must not be parallel, because it would starve those that run in real time.
 func simulate(t *testing.T, fault string, f func(*testing.T, *suite)) {
 	t.Helper()
+	useOneCPU(t)
 	synctest.Test(t, func(t *testing.T) {
 		server := serve(t, memoryNetwork())
 		s, err := newSuite(server.open, server.simulatedServer(fault))

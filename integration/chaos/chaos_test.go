@@ -68,6 +68,26 @@ func TestFaults(t *testing.T) {
 	group.Wait()
 }
 
+// TestLoadFaults uses a TTL at which a lost lock fails the run. It is separate from TestFaults, whose many servers
+// could starve its workers.
+func TestLoadFaults(t *testing.T) {
+	var group errgroup.Group
+	for topology, fault := range map[string]string{
+		"mariadb-lease": "flood-worker", "etcd": "crowd", "postgres-lease": "slow-commit", "redis": "slow-worker",
+	} {
+		group.Go(func() error {
+			t.Run(topology+"/"+fault, func(t *testing.T) {
+				s := spec{Topology: topology, Faults: []string{fault}, TTL: history.MinLoadTTL, Seed: *seed, Rounds: 1, Load: 0.3}
+				if err := s.run(t.Context(), t.Output()).failure(); err != nil {
+					t.Fatal(err)
+				}
+			})
+			return nil
+		})
+	}
+	group.Wait()
+}
+
 func TestDetectsUnsafeDeployments(t *testing.T) {
 	for _, test := range []struct {
 		spec spec

@@ -3,9 +3,14 @@
 package zklock
 
 import (
+	"context"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 )
 
@@ -14,4 +19,41 @@ func TestLongEnsembleSurvivesFullSessions(t *testing.T) {
 	storetest.Check(t, err)
 	t.Cleanup(e.Close)
 	testFullSessionsExpire(t, e, e.Start)
+}
+
+// In the conformance suite, a crowd shares one session and therefore its watches. Here each waiter has its own.
+func TestLongCrowdOfClientsIsServed(t *testing.T) {
+	const size = 1000
+	s, err := zktest.Start()
+	storetest.Check(t, err)
+	t.Cleanup(s.Close)
+	clients := make([]*holdfast.Client, size+1)
+	for i := range clients {
+		clients[i], err = holdfast.New(openStore(t, s.URL()), nil)
+		storetest.Check(t, err)
+		t.Cleanup(func() { _ = clients[i].Close() })
+	}
+	for name, mode := range map[string]holdfast.AcquireOption{
+		"exclusive": holdfast.Limit(1), "shared": holdfast.Shared(), "semaphore": holdfast.Limit(5),
+	} {
+		lease, err := clients[size].Acquire(t.Context(), name)
+		storetest.Check(t, err)
+		var wg sync.WaitGroup
+		for _, c := range clients[:size] {
+			wg.Go(func() {
+				noWork := func(context.Context) error { return nil }
+				if err := c.Do(t.Context(), name, noWork, mode, holdfast.Wait(2*time.Minute)); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			})
+		}
+		storetest.Check(t, testserver.WaitFor("all waiters are queued", func() bool {
+			lock, err := clients[size].Inspect(t.Context(), name)
+			return err == nil && len(lock.Waiters) == size
+		}))
+		start := time.Now()
+		storetest.Check(t, lease.Release())
+		wg.Wait()
+		t.Logf("%s: served in %v", name, time.Since(start))
+	}
 }

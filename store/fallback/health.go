@@ -35,13 +35,14 @@ type probe struct {
 
 // wait reports whether the probe succeeds within probeWait of its start.
 func (p *probe) wait(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, p.started.Add(probeWait).Sub(driver.Now()))
+	defer cancel()
 	select {
 	case <-p.done:
 		return p.up
-	case <-time.After(p.started.Add(probeWait).Sub(driver.Now())):
 	case <-ctx.Done():
+		return false
 	}
-	return false
 }
 
 func newHealth(store driver.Store) *health {

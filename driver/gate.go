@@ -26,6 +26,7 @@ type Gate struct {
 	running    [lanes]list.List // of *ticket, in order of admission
 	answeredAt Instant          // when a request last got a response
 	quietSince Instant          // since when requests have been in flight without a response or a call to onSilence
+	silent     bool             // a request has timed out in silence, and none has been answered since
 }
 
 type lane int
@@ -68,7 +69,7 @@ func NewGate(slots int, onSilence func()) *Gate {
 //
 // Do returns [ErrOverloaded] if no slot is free within half of the time that ctx has left, because a request that is
 // admitted at the last moment would only waste its slot. If the requests ahead of it time out, it returns
-// [ErrUnavailable] at once.
+// [ErrUnavailable] at once, and reports a lack of slots in the same way until the server responds again.
 func (g *Gate) Do(ctx context.Context, request func(context.Context) error) error {
 	return g.runTimed(ctx, otherLane, request)
 }
@@ -116,6 +117,7 @@ func (g *Gate) runTimed(ctx context.Context, l lane, request func(context.Contex
 	recently := Now().Add(-almost(RequestTimeout))
 	switch {
 	case g.quietSince <= recently:
+		g.silent = true
 		g.reportSilence()
 		g.rejectWaiting(releaseLane)
 		g.rejectWaiting(otherLane)
@@ -170,8 +172,11 @@ func (g *Gate) enter(ctx context.Context, t *ticket) error {
 		return err
 	default:
 		g.waiting[t.lane].Remove(t.element)
-		return g.busyError()
 	}
+	if g.silent {
+		return errSilent // the slots are taken because of the outage, so a refusal would hide it
+	}
+	return g.busyError()
 }
 
 // join adds t to its lane and reports whether it was admitted at once.
@@ -250,6 +255,7 @@ func (g *Gate) leave(t *ticket, answered bool) {
 	if answered {
 		g.answeredAt = Now()
 		g.quietSince = g.answeredAt
+		g.silent = false
 	}
 }
 

@@ -169,3 +169,33 @@ func TestGateTakesLateVerdictForResponse(t *testing.T) {
 		}
 	})
 }
+
+// A refusal forbids a fallback, so a gate that is full because the server is silent must report an outage.
+func TestGateFullOfSilentRequestsReportsOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(4, nil)
+		var crowd sync.WaitGroup
+		// attempts starts more calls than the gate admits, and returns how many were refused.
+		attempts := func(request func(context.Context) error) int32 {
+			var refused atomic.Int32
+			for range 100 {
+				crowd.Go(func() {
+					ctx, cancel := driver.WithRequestTimeout(t.Context())
+					defer cancel()
+					if err := g.Do(ctx, request); errors.Is(err, driver.ErrRefused) {
+						refused.Add(1)
+					}
+				})
+			}
+			crowd.Wait()
+			return refused.Load()
+		}
+		attempts(silent) // the silence takes a request timeout to notice
+		if refused := attempts(silent); refused > 0 {
+			t.Errorf("%d calls were refused during an outage", refused)
+		}
+		if refused := attempts(takes(roundTrip)); refused == 0 {
+			t.Error("an overload after the outage was not reported as a refusal")
+		}
+	})
+}

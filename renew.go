@@ -202,7 +202,8 @@ func (r *renewal) finished() bool {
 // must hold c.mu.
 func (c *Client) startRenewal(holds []*hold, finished chan<- struct{}) *renewal {
 	r := &renewal{holds: holds, sent: driver.Now(), hedgeAt: driver.Never, done: make(chan struct{})}
-	connectionBound := c.store.Info().ConnectionBound
+	info := c.store.Info()
+	connectionBound := slices.ContainsFunc(holds, func(h *hold) bool { return info.Binds(h.Hold) })
 	if !connectionBound {
 		// A renewal is sent just after a tick, so without the small allowance its hedge would miss the intended tick.
 		delay := driver.HedgeDelay(holds[0].TTL)
@@ -317,6 +318,7 @@ func (l *Lease) renewOnce(ctx context.Context) error {
 // instead return one that is already in flight.
 func (l *Lease) nextRenewal() (r *renewal, own bool, _ error) {
 	c, h := l.client, l.hold
+	info := c.store.Info()
 	l.checkDeadline()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -325,7 +327,7 @@ func (l *Lease) nextRenewal() (r *renewal, own bool, _ error) {
 		return nil, false, l.stateErr()
 	case h.heldTooLong():
 		return nil, false, ErrHeldTooLong
-	case h.renewal != nil && c.store.Info().ConnectionBound:
+	case h.renewal != nil && info.Binds(h.Hold):
 		return h.renewal, false, nil
 	}
 	return c.startRenewal([]*hold{h}, nil), true, nil

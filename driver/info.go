@@ -45,6 +45,9 @@ type Info struct {
 	Warnings []string // unsafe server settings, one complete message each
 }
 
+// Binds reports whether h ends with its connection, so that its renewals must be neither hedged nor canceled.
+func (i *Info) Binds(h *Hold) bool { return i.ConnectionBound && !h.Unbound }
+
 // TTLRange returns the shortest and longest TTL that may be requested from the store.
 func (i *Info) TTLRange() (shortest, longest time.Duration) {
 	return max(i.MinTTL, MinTTL), min(cmp.Or(i.MaxTTL, MaxTTL), MaxTTL)

@@ -152,6 +152,9 @@ type Hold struct {
 	// periodically, to detect a loss.
 	NoExpiry bool
 
+	// Unbound reports that Info.ConnectionBound does not apply to this hold. Only a store that combines others sets it.
+	Unbound bool
+
 	State any   // private to the driver, such as a connection
 	Class Class // set if this hold is weaker than Info.Class
 }

@@ -81,7 +81,7 @@ func Extend(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Du
 	}
 
 	hedgeDelay := driver.HedgeDelay(min(h.TTL, ttl))
-	if store.Info().ConnectionBound {
+	if info := store.Info(); info.Binds(h) {
 		hedgeDelay = MaxRenewalTime // by which time the attempt has ended
 	}
 	attempts.Go(attempt)

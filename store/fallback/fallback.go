@@ -102,7 +102,9 @@ func (s *Store) acquireFrom(ctx context.Context, store int, r *driver.Request) (
 	h := *inner
 	h.State = origin{store, inner}
 	h.Token = 0
-	h.Class = cmp.Or(h.Class, s.stores[store].Info().Class)
+	info = s.stores[store].Info() // the call may have opened the store
+	h.Class = cmp.Or(h.Class, info.Class)
+	h.Unbound = !info.Binds(inner)
 	if err == nil {
 		_, err = s.local.Acquire(ctx, &localHold(&h).Request)
 	}

@@ -1,0 +1,70 @@
+package fallback_test
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+// lossyStore never responds to the next renewal after drop is set, as when a firewall has dropped its connection.
+type lossyStore struct {
+	*memlock.Store
+	drop atomic.Bool
+}
+
+func (s *lossyStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	if s.drop.Swap(false) {
+		<-ctx.Done()
+		return slices.Repeat([]error{driver.ErrUnavailable}, len(holds))
+	}
+	return s.Store.Renew(ctx, holds)
+}
+
+// boundStore is connection-bound, and counts its renewals.
+type boundStore struct {
+	driver.Store
+	renewals atomic.Int32
+}
+
+func (s *boundStore) Info() driver.Info {
+	info := s.Store.Info()
+	info.ConnectionBound = true
+	return info
+}
+
+func (s *boundStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	s.renewals.Add(1)
+	return s.Store.Renew(ctx, holds)
+}
+
+func TestOnlyConnectionBoundHoldsGoWithoutHedges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		primary := &lossyStore{Store: memlock.New()}
+		c := open(t, primary, &boundStore{Store: memlock.New()})
+		defer c.Close()
+		l := acquire(t, c, driver.ClassB)
+		primary.drop.Store(true)
+		time.Sleep(10 * time.Second)
+		if !l.Valid() {
+			t.Error("one unanswered renewal cost the lock:", context.Cause(l.Context()))
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		lossy := &lossyStore{Store: memlock.New()}
+		primary := &boundStore{Store: lossy}
+		c := open(t, primary, memlock.New())
+		defer c.Close()
+		l := acquire(t, c, driver.ClassB)
+		lossy.drop.Store(true)
+		<-l.Context().Done()
+		if n := primary.renewals.Load(); n != 1 {
+			t.Errorf("a connection-bound hold had %d renewals in flight", n)
+		}
+	})
+}

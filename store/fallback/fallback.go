@@ -138,15 +138,25 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 		positions[o.store] = append(positions[o.store], i)
 		s.local.Renew(ctx, []*driver.Hold{localHold(h)})
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var wg sync.WaitGroup
 	for store, batch := range batches {
-		if len(batch) > 0 {
-			wg.Go(func() {
-				for i, err := range s.stores[store].Renew(ctx, batch) {
-					errs[positions[store][i]] = err
-				}
-			})
+		if len(batch) == 0 {
+			continue
 		}
+		wg.Go(func() {
+			results := s.stores[store].Renew(ctx, batch)
+			for i, err := range results {
+				errs[positions[store][i]] = err
+			}
+			// A confirmation is useless until the caller has it, so the other store gets only a little longer. The
+			// caller then retries that store's holds by themselves.
+			mixed := len(batch) < len(holds)
+			if mixed && slices.Contains(results, nil) && !s.Info().ConnectionBound {
+				time.AfterFunc(driver.HedgeDelay(batch[0].TTL)/2, cancel)
+			}
+		})
 	}
 	wg.Wait()
 	return errs

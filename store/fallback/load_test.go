@@ -3,12 +3,15 @@ package fallback_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -65,6 +68,36 @@ func TestOnlyConnectionBoundHoldsGoWithoutHedges(t *testing.T) {
 		<-l.Context().Done()
 		if n := primary.renewals.Load(); n != 1 {
 			t.Errorf("a connection-bound hold had %d renewals in flight", n)
+		}
+	})
+}
+
+func TestSilentStoreDoesNotCostTheOthersLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		primary, secondary := holdfasttest.New(), &remote{Store: holdfasttest.New(), batch: 1000}
+		c := open(t, primary, secondary)
+		defer c.Close()
+		acquireMany := func(prefix string) (leases []*holdfast.Lease) {
+			for i := range 200 {
+				l, err := c.TryAcquire(t.Context(), prefix+strconv.Itoa(i))
+				if err != nil {
+					t.Fatal(err)
+				}
+				leases = append(leases, l)
+			}
+			return leases
+		}
+		primary.SetDown(true)
+		acquireMany("secondary/")
+		primary.SetDown(false)
+		time.Sleep(3 * time.Second) // a multiple of the renewal interval, so that the holds share their batches
+		leases := acquireMany("primary/")
+		time.Sleep(2 * time.Second)
+
+		secondary.hung.Store(true)
+		time.Sleep(10 * time.Second)
+		if lost := slices.DeleteFunc(leases, (*holdfast.Lease).Valid); len(lost) > 0 {
+			t.Errorf("%d locks in the healthy store were lost", len(lost))
 		}
 	})
 }

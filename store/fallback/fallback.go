@@ -62,6 +62,10 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		return s.acquireFrom(ctx, secondary, r)
 	}
 	h, err := s.acquireFrom(ctx, primary, r)
+	// An interrupted wait also returns ErrHeld, from an earlier response.
+	if err == nil || !r.Wait && errors.Is(err, driver.ErrHeld) {
+		s.health.recordResponse()
+	}
 	if !driver.IsOutage(err) || errors.Is(ctx.Err(), context.Canceled) {
 		return h, err
 	}

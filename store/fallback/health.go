@@ -3,6 +3,7 @@ package fallback
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -31,9 +32,12 @@ type probe struct {
 	started driver.Instant
 	done    chan struct{}
 	up      bool // valid once done is closed
+
+	overtaken atomic.Bool // the store has answered another acquire since the probe started
 }
 
-// wait reports whether the probe succeeds within probeWait of its start.
+// wait reports whether the store responds within probeWait of the probe's start. The probe may be queued behind this
+// client's other requests, so a response to one of those counts too.
 func (p *probe) wait(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, p.started.Add(probeWait).Sub(driver.Now()))
 	defer cancel()
@@ -41,7 +45,7 @@ func (p *probe) wait(ctx context.Context) bool {
 	case <-p.done:
 		return p.up
 	case <-ctx.Done():
-		return false
+		return p.overtaken.Load()
 	}
 }
 
@@ -69,6 +73,15 @@ func (h *health) lastFailure() driver.Instant {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.failedAt
+}
+
+// recordResponse notes that the store has answered an acquire.
+func (h *health) recordResponse() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.probe != nil {
+		h.probe.overtaken.Store(true)
+	}
 }
 
 // startProbe returns the probe in flight, starting one if necessary.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -99,5 +101,49 @@ func TestSilentStoreDoesNotCostTheOthersLocks(t *testing.T) {
 		if lost := slices.DeleteFunc(leases, (*holdfast.Lease).Valid); len(lost) > 0 {
 			t.Errorf("%d locks in the healthy store were lost", len(lost))
 		}
+	})
+}
+
+// gatedStore admits a few acquires at a time over a slow network. It fails one after reset is set.
+type gatedStore struct {
+	*memlock.Store
+	gate  *driver.Gate
+	reset atomic.Bool
+}
+
+func (s *gatedStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	var h *driver.Hold
+	err := s.gate.Do(ctx, func(ctx context.Context) (err error) {
+		time.Sleep(80 * time.Millisecond)
+		if s.reset.Swap(false) {
+			return driver.ErrUnavailable
+		}
+		h, err = s.Store.Acquire(ctx, r)
+		return err
+	})
+	return h, err
+}
+
+func TestBacklogIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		primary := &gatedStore{Store: memlock.New(), gate: driver.NewGate(4, nil)}
+		c := open(t, primary, fallback.None)
+		defer c.Close()
+		primary.reset.Store(true)
+		var crowd sync.WaitGroup
+		for i := range 100 {
+			crowd.Go(func() {
+				err := c.Do(t.Context(), strconv.Itoa(i), func(ctx context.Context) error {
+					if holdfast.FromContext(ctx).Class() == fallback.Unlocked {
+						t.Error("ran without a lock while the primary store was granting others")
+					}
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		crowd.Wait()
 	})
 }

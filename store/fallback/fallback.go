@@ -21,10 +21,10 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/renewal"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -32,6 +32,7 @@ import (
 const (
 	primary = iota
 	secondary
+	neither // for a hold that this store did not grant
 )
 
 // Store uses a primary store, and a secondary store while the primary is unavailable.
@@ -126,44 +127,31 @@ func localHold(h *driver.Hold) *driver.Hold {
 	return local
 }
 
-// Renew implements [driver.Store]. It calls the two stores concurrently, because one of them may be unresponsive.
+// Renew implements [driver.Store]. It calls the two stores independently, because one of them may be unresponsive.
 func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	errs := slices.Repeat([]error{driver.ErrUnsupported}, len(holds))
-	var batches [2][]*driver.Hold
-	var positions [2][]int
-	for i, h := range holds {
-		o, ok := h.State.(origin)
-		if !ok || h.Detached {
-			continue
+	storeOf := func(i int) int {
+		o, ok := holds[i].State.(origin)
+		if !ok || holds[i].Detached {
+			return neither
 		}
+		return o.store
+	}
+	return renewal.InGroups(ctx, holds, storeOf, s.renewIn)
+}
+
+func (s *Store) renewIn(ctx context.Context, store int, holds []*driver.Hold) []error {
+	if store == neither {
+		return slices.Repeat([]error{driver.ErrUnsupported}, len(holds))
+	}
+	batch := make([]*driver.Hold, len(holds))
+	for i, h := range holds {
+		o, _ := h.State.(origin)
 		inner := *o.hold
 		inner.TTL = h.TTL
-		batches[o.store] = append(batches[o.store], &inner)
-		positions[o.store] = append(positions[o.store], i)
+		batch[i] = &inner
 		s.local.Renew(ctx, []*driver.Hold{localHold(h)})
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var wg sync.WaitGroup
-	for store, batch := range batches {
-		if len(batch) == 0 {
-			continue
-		}
-		wg.Go(func() {
-			results := s.stores[store].Renew(ctx, batch)
-			for i, err := range results {
-				errs[positions[store][i]] = err
-			}
-			// A confirmation is useless until the caller has it, so the other store gets only a little longer. The
-			// caller then retries that store's holds by themselves.
-			mixed := len(batch) < len(holds)
-			if mixed && slices.Contains(results, nil) && !s.Info().ConnectionBound {
-				time.AfterFunc(driver.HedgeDelay(batch[0].TTL)/2, cancel)
-			}
-		})
-	}
-	wg.Wait()
-	return errs
+	return s.stores[store].Renew(ctx, batch)
 }
 
 // Release implements [driver.Store].
@@ -244,6 +232,9 @@ func (s *Store) Info() driver.Info {
 	info.Name += " with fallback to " + other.Name
 	info.MaxRenewBatch = min(info.MaxRenewBatch, other.MaxRenewBatch)
 	info.ConnectionBound = info.ConnectionBound || other.ConnectionBound
+	if info.ConnectionBound {
+		info.MaxRenewBatch = 1 // Renew may cancel the slower part of a batch
+	}
 	info.MinTTL, info.MaxTTL = info.TTLRange()
 	shortest, longest := other.TTLRange()
 	info.MinTTL, info.MaxTTL = max(info.MinTTL, shortest), min(info.MaxTTL, longest)

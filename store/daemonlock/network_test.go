@@ -268,7 +268,7 @@ func TestRenewalAndReleaseDoNotWaitBehindAcquires(t *testing.T) {
 		for range 1500 {
 			go s.Acquire(t.Context(), newRequest("held", true))
 		}
-		sleep(t.Context(), 5 * time.Second)
+		sleep(t.Context(), 5*time.Second)
 		// The waits have not taken the established connections.
 		wantSuccessAfter(t, 80*time.Millisecond, func() error { return renewOne(t, s) })
 		wantSuccessAfter(t, 80*time.Millisecond, func() error { return s.Release(t.Context(), newHold(), 0) })

@@ -176,9 +176,9 @@ func (e *serverError) Is(target error) bool {
 	case 61: // unsupported operation
 		return target == driver.ErrUnsupported
 	case 3, 64, 65: // authentication, access control, login
-		return errors.Is(driver.ErrDenied, target)
+		return target == driver.ErrDenied || target == driver.ErrRefused || target == driver.ErrUnavailable
 	case 20, 44: // overload, rejected execution
-		return errors.Is(driver.ErrRefused, target)
+		return target == driver.ErrRefused || target == driver.ErrUnavailable
 	case 8, 19, 33, 39, 53, 62, 79, 82, // membership changes
 		22, 38, 47, 50, 52, 54, // network errors and timeouts
 		46,                 // other retryable errors

@@ -13,11 +13,11 @@ import (
 func TestSlowHandshakeServesLaterCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDialer(func(ctx context.Context) (net.Conn, error) {
-			time.Sleep(5 * time.Second)
+			<-time.After(5 * time.Second)
 			conn, _ := net.Pipe()
 			return conn, ctx.Err()
 		})
-		defer time.Sleep(time.Minute) // lets the second dial finish
+		defer func() { <-time.After(time.Minute) }() // lets the second dial finish
 		defer d.close()
 		for attempt := range 3 {
 			ctx, cancel := driver.WithRequestTimeout(t.Context())

@@ -64,7 +64,7 @@ func TestLongRedlockServesThousandWaiters(t *testing.T) {
 		}
 	}
 	must(t, testserver.WaitFor("the queue", func() bool {
-		time.Sleep(200 * time.Millisecond)
+		testserver.Sleep(200 * time.Millisecond)
 		return len(inspect(t, first).Waiters) == waiters
 	}))
 	must(t, holder.Release())

@@ -86,7 +86,7 @@ func wantRenewed(t *testing.T, leases []*holdfast.Lease) {
 			latest = deadline
 		}
 	}
-	time.Sleep(time.Until(latest))
+	testserver.Sleep(time.Until(latest))
 	for _, lease := range leases {
 		if !lease.Valid() {
 			t.Fatalf("%s was lost: %v", lease.Name(), lease.Release())

@@ -29,7 +29,8 @@ type redialer struct {
 	current  *link          // nil while disconnected
 	dials    int            // in progress
 	dialedAt driver.Instant // when the latest one started
-	failure  *error         // of the latest dial that failed; the pointer tells two equal errors apart
+	failures int            // dials that have failed so far
+	failure  error          // of the latest one
 	changed  chan struct{}  // closed and replaced when a waiting request may be able to continue
 }
 
@@ -112,11 +113,11 @@ func (r *redialer) check(patience time.Duration) {
 // use waits for a link that is not suspected, or for a dial to fail. The caller must pass the link to done.
 func (r *redialer) use(ctx context.Context) (*link, error) {
 	r.mu.Lock()
-	earlierFailure := r.failure
+	earlierFailures := r.failures
 	r.mu.Unlock()
 	for ctx.Err() == nil {
 		r.check(r.cfg.socketTimeout)
-		l, changed, err := r.tryUse(earlierFailure)
+		l, changed, err := r.tryUse(earlierFailures)
 		if changed == nil {
 			return l, err
 		}
@@ -129,10 +130,10 @@ func (r *redialer) use(ctx context.Context) (*link, error) {
 }
 
 // tryUse returns the result of use or, if there is none yet, a channel to wait for.
-func (r *redialer) tryUse(earlierFailure *error) (*link, <-chan struct{}, error) {
+func (r *redialer) tryUse(earlierFailures int) (*link, <-chan struct{}, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	failed := r.failure != earlierFailure
+	failed := r.failures > earlierFailures
 	switch {
 	case r.ctx.Err() != nil:
 		return nil, nil, driver.Classify(net.ErrClosed)
@@ -140,7 +141,7 @@ func (r *redialer) tryUse(earlierFailure *error) (*link, <-chan struct{}, error)
 		r.current.users++
 		return r.current, nil, nil
 	case failed:
-		return nil, nil, *r.failure
+		return nil, nil, r.failure
 	case r.dials == 0:
 		r.startDial()
 	}
@@ -188,7 +189,8 @@ func (r *redialer) dial(addrs []string) {
 	r.dials--
 	switch {
 	case err != nil:
-		r.failure = &err
+		r.failures++
+		r.failure = err
 	case r.isHealthy(), r.ctx.Err() != nil:
 		go l.Close()
 	default:

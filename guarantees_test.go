@@ -25,10 +25,12 @@ type hookStore struct {
 }
 
 func (s *hookStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	select {
-	case <-time.After(s.latency):
-	case <-ctx.Done():
-		return nil, driver.ErrUnavailable
+	if s.latency > 0 {
+		select {
+		case <-time.After(s.latency):
+		case <-ctx.Done():
+			return nil, driver.ErrUnavailable
+		}
 	}
 	h, err := s.Store.Acquire(ctx, r)
 	if err == nil && s.onGrant != nil {

@@ -23,6 +23,10 @@ const forever = 1000 * time.Hour
 
 // sleep waits for d, or returns ErrUnavailable if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) error {
+	// A timer that has already expired can crash the race detector of Go 1.26 in a synctest bubble.
+	if d == 0 && ctx.Err() == nil {
+		return nil
+	}
 	select {
 	case <-time.After(d):
 		return nil

@@ -101,6 +101,10 @@ func connect(t *testing.T, daemons ...*fakeDaemon) *Store {
 }
 
 func sleep(ctx context.Context, d time.Duration) bool {
+	// A timer that has already expired can crash the race detector of Go 1.26 in a synctest bubble.
+	if d == 0 {
+		return ctx.Err() == nil
+	}
 	select {
 	case <-time.After(d):
 		return true

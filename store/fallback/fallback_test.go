@@ -147,9 +147,9 @@ func (s *remote) Renew(ctx context.Context, holds []*driver.Hold) []error {
 func TestRenewAfterOpenLazy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		primary, secondary := &remote{Store: holdfasttest.New(), batch: 1}, &remote{Store: holdfasttest.New(), batch: 9}
-		up := false
+		var up atomic.Bool
 		later, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
-			if !up {
+			if !up.Load() {
 				return nil, driver.ErrUnavailable
 			}
 			return primary, nil
@@ -160,7 +160,7 @@ func TestRenewAfterOpenLazy(t *testing.T) {
 		c := open(t, later, secondary)
 		defer c.Close()
 		kept := acquire(t, c, driver.ClassB) // in the secondary store
-		up = true
+		up.Store(true)
 		time.Sleep(2 * time.Second)
 		leases := map[string]*holdfast.Lease{}
 		for _, name := range []string{"a", "b", "c", "d", "e", "f"} {

@@ -42,9 +42,12 @@ func (r *remote) transmit(ctx context.Context) bool {
 		driver.SleepJitter(ctx, 2*driver.RequestTimeout)
 		return false
 	}
-	select {
-	case <-time.After(time.Duration(r.extraDelay.Load())):
-	case <-ctx.Done():
+	// A timer that has already expired can crash the race detector of Go 1.26 in a synctest bubble.
+	if delay := time.Duration(r.extraDelay.Load()); delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+		}
 	}
 	return driver.SleepJitter(ctx, 10*time.Millisecond) && r.state.Load() == up
 }

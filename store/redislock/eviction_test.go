@@ -4,6 +4,7 @@ package redislock_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -118,6 +119,37 @@ func TestLockStaysTakenAfterEvictionOfOneQueueKey(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRebuiltExpiryIsNotShortened(t *testing.T) {
+	t.Parallel()
+	for name, extendByAnHour := range map[string]func(*testing.T, driver.Store, *driver.Hold) error{
+		"MinimumHoldTime": func(t *testing.T, s driver.Store, h *driver.Hold) error {
+			long := *h
+			long.TTL = time.Hour
+			return errors.Join(renew(t, s, &long), renew(t, s, h))
+		},
+		"DelayedRelease": func(t *testing.T, s driver.Store, h *driver.Hold) error {
+			return s.Release(t.Context(), h, time.Hour)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := startServer(t)
+			s := mustOpen(t, server.URL())
+			r := request("a")
+			r.TTL = time.Minute
+			h, err := s.Acquire(t.Context(), r)
+			must(t, err)
+			join(t, s, request("b"))
+			must(t, extendByAnHour(t, s, h))
+
+			mustDo(t, server, "DEL", mustDo(t, server, "KEYS", "*:expiries:job"))
+			if holders := inspect(t, s).Holders; len(holders) != 1 || holders[0].ExpiresIn < 30*time.Minute {
+				t.Errorf("List reports the holders %+v, want one that expires in about an hour", holders)
+			}
+		})
+	}
 }
 
 func TestWaitersAreServedAfterCacheTrafficEvictsLocks(t *testing.T) {

@@ -8,7 +8,7 @@
 --
 --   queue      sorted set of owners: holders scored by their limit, then waiters scored by their token
 --   expiries   sorted set of owners, scored by expiry in Unix milliseconds
---   entries    hash from owner to ENTRY
+--   entries    hash from owner to "EXPIRY ENTRY", from which the other two can be rebuilt
 --
 -- An ENTRY is "TOKEN LIMIT TTL CHANNEL WATCHED LABEL". CHANNEL is where a waiter receives notifications. If WATCHED
 -- is 1, the waiter is presumed dead once that channel has no subscriber on this server.
@@ -39,13 +39,20 @@ end
 -- Returns the owner's entry, or false if there is none.
 local function get_entry(owner)
   local text = redis.call('HGET', entries, owner)
-  return text and decode(text)
+  if not text then
+    return false
+  end
+  local expiry, rest = string.match(text, '^(%d+) (.*)$')
+  local entry = decode(rest)
+  entry.expiry = tonumber(expiry)
+  return entry
 end
 
 -- Stores the owner's entry and makes it last at least ttl milliseconds.
 local function put_entry(owner, entry, ttl)
-  redis.call('HSET', entries, owner, encode(entry))
-  redis.call('ZADD', expiries, 'GT', now + ttl, owner)
+  local expiry = math.max(now + ttl, tonumber(redis.call('ZSCORE', expiries, owner)) or 0)
+  redis.call('HSET', entries, owner, string.format('%.0f %s', expiry, encode(entry)))
+  redis.call('ZADD', expiries, expiry, owner)
 end
 
 local function remove(owner)
@@ -127,9 +134,8 @@ local function rebuild_from_entries()
   for _, owner in ipairs(redis.call('HKEYS', entries)) do
     local entry = get_entry(owner)
     entry.watched = '0' -- a holder need not have a subscription any more
-    redis.call('HSET', entries, owner, encode(entry))
     redis.call('ZADD', queue, 'NX', entry.token, owner)
-    redis.call('ZADD', expiries, 'NX', now + entry.ttl, owner)
+    put_entry(owner, entry, entry.expiry - now)
   end
 end
 

@@ -105,7 +105,7 @@ func TestMetricsAndSpans(t *testing.T) {
 		locks.Acquire(t.Context(), "b", holdfast.Wait(time.Second))
 		want(t, reader, map[string]string{
 			"held": "0", "lost": "1", "store.down": "1", "store.outages": "1",
-			"wait.duration error.type=unavailable": "1/1",
+			"wait.duration error.type=unavailable": "1/3", // however short the wait, the store gets 3 s
 		})
 		store.SetDown(false)
 		last, err := locks.Acquire(t.Context(), "b")

@@ -21,6 +21,7 @@ var errClaimLost = errors.New("the key's record changed during the transaction, 
 // blocks until tx ends. Roll back after any error; [sqlrow.Tx] does so, and also retries after a deadlock.
 //
 // r.Results must be an SQL result store for the same database; any other kind fails with [holdfast.ErrUnsupported].
+// A store that wraps one can expose it with the method Unwrap() ResultStore.
 // r.Locks supplies only the key prefix and may be nil, and r.AtMostOnce is ignored. Tx returns [holdfast.ErrInvalid] if
 // tx is not a transaction, and [ErrInterrupted] if Do has an unfinished run for the key.
 func Tx[T any](
@@ -31,7 +32,11 @@ func Tx[T any](
 		if err := errors.Join(err, tx.RequireTx()); err != nil {
 			return nil, err
 		}
-		store, ok := r.Results.(*sqlStore)
+		results := r.Results
+		if wrapper, ok := results.(interface{ Unwrap() ResultStore }); ok {
+			results = wrapper.Unwrap()
+		}
+		store, ok := results.(*sqlStore)
 		if !ok {
 			return nil, fmt.Errorf("%w: Tx needs a result store from NewSQLStore", holdfast.ErrUnsupported)
 		}

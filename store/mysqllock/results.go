@@ -35,6 +35,9 @@ type limitedResults struct {
 	slots chan struct{}
 }
 
+// Unwrap gives [once.Tx] the SQL store. It needs no slot, because it uses the caller's transaction.
+func (r *limitedResults) Unwrap() once.ResultStore { return r.ResultStore }
+
 // Load implements [once.ResultStore].
 func (r *limitedResults) Load(ctx context.Context, key string) (string, error) {
 	if err := r.takeSlot(ctx); err != nil {

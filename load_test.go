@@ -390,6 +390,24 @@ func TestWaitersReportAndSurviveRejectedCredentials(t *testing.T) {
 	})
 }
 
+func TestRefusedRenewalIsReported(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		store := &renewalLog{Store: s, respond: func(context.Context, []*driver.Hold) error { return driver.ErrRefused }}
+		reported := make(chan error, 1)
+		l := acquire(t, newClient(t, store, &holdfast.Options{OnEvent: func(e holdfast.Event) {
+			if e.Type == holdfast.EventUnavailable {
+				reported <- e.Err
+			}
+		}}), "a")
+		select {
+		case err := <-reported:
+			wantErr(t, err, holdfast.ErrRefused)
+		case <-l.Context().Done():
+			t.Error("the lock was lost without a warning")
+		}
+	})
+}
+
 // goroutinesInBubble counts the test's goroutines. runtime.NumGoroutine would include some that are exiting.
 func goroutinesInBubble() int {
 	synctest.Wait()

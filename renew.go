@@ -228,7 +228,7 @@ func (c *Client) startRenewal(holds []*hold, finished chan<- struct{}) *renewal 
 		if slices.ContainsFunc(r.errs, func(err error) bool { return !errors.Is(err, ErrUnavailable) }) {
 			c.health.Record(ctx, nil)
 		} else if current {
-			c.health.Record(ctx, r.errs[0])
+			c.health.RecordRenewal(ctx, r.errs[0])
 		}
 	})
 	return r

@@ -41,6 +41,17 @@ func (h *Health) Record(ctx context.Context, err error) {
 	}
 }
 
+// RecordRenewal is like [Health.Record] for a renewal. A store that refuses those is about to cost the client its
+// locks, so that also makes it unusable.
+func (h *Health) RecordRenewal(ctx context.Context, err error) {
+	refusedByStore := errors.Is(err, ErrRefused) && !errors.Is(err, ErrOverloaded)
+	if refusedByStore && !Interrupted(ctx) {
+		h.recordFailure(err)
+	} else {
+		h.Record(ctx, err)
+	}
+}
+
 func (h *Health) recordFailure(err error) {
 	previous := h.latest.Load()
 	wasDenied := previous != nil && previous.denied

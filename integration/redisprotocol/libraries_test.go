@@ -72,6 +72,7 @@ func startDaemon(t *testing.T) *daemon {
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	return &daemon{t, locks, []string{
 		"HOLDFAST_REDIS_PORT=" + port,
+		"PATH=" + os.Getenv("PATH") + ":" + tool(t, "redis-8.8/bin"), // for redis-cli
 		"PYTHONPATH=" + tool(t, "python-clients"),
 		"PYTHONDONTWRITEBYTECODE=1",
 		"NODE_PATH=" + tool(t, "node-clients/node_modules"),

@@ -113,7 +113,7 @@ func (l *Lease) checkDetachable() error {
 // Adopt returns [ErrHeld] if the handle is in use, [ErrLost] if the lock has expired or been released, [ErrInvalid]
 // for a malformed handle or a bad option, and [ErrUnsupported] on stores without [StoreInfo.Detach]. It returns
 // [ErrUnavailable] if the store does not respond to either request within 3 seconds, in which case the handle can be
-// used again.
+// used again, though it may be reported as in use until the guard has been cleaned up.
 func (c *Client) Adopt(ctx context.Context, lockHandle string, opts ...AcquireOption) (*Lease, error) {
 	var o acquireOptions
 	for _, opt := range opts {

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 )
 
@@ -37,6 +37,8 @@ func (a *actor) passHandle(ctx context.Context) {
 		if err := errors.Join(err, os.WriteFile(private, data, 0o600), os.Rename(private, published)); err != nil {
 			log.Fatal(err)
 		}
+		// A worker that is behind schedule would otherwise adopt its own handle every time, and starve the others.
+		sleep(ctx, a.upTo(2*a.interval))
 	}
 }
 
@@ -61,7 +63,8 @@ func (a *actor) adopt(ctx context.Context, t transfer) {
 	grant := newGrant(a.name, 1)
 	grant.Adopted = true
 	lease, err := a.client.Adopt(ctx, t.Handle)
-	for errors.Is(err, holdfast.ErrUnavailable) && sleep(ctx, retryDelay) {
+	// After a failed attempt, the handle is in use until that attempt's guard lock has been cleaned up.
+	for driver.IsTemporary(err) && sleep(ctx, retryDelay) {
 		lease, err = a.client.Adopt(ctx, t.Handle)
 	}
 	switch {

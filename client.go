@@ -70,10 +70,11 @@ func New(store driver.Store, opts *Options) (*Client, error) {
 }
 
 // Info returns the store's guarantees and capabilities, including the range of TTLs it accepts. It does not block.
-// For a store from [driver.OpenLazy], the result changes once the store has been opened.
+// A positive Grace caps TTLs too. For a store from [driver.OpenLazy], the result changes once it has been opened.
 func (c *Client) Info() StoreInfo {
 	info := c.store.Info()
-	info.MinTTL, info.MaxTTL = info.TTLRange()
+	info.MinTTL, _ = info.TTLRange()
+	info.MaxTTL = info.MaxDelay()
 	return info
 }
 

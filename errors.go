@@ -39,6 +39,11 @@ var (
 	// ErrRefused nor ErrUnavailable.
 	ErrDenied = driver.ErrDenied
 
+	// ErrPaused is the [ErrRefused] of a store that withholds grants for a while, because a restart, a failover or a
+	// missing replica could otherwise give a lock two holders. Existing leases are still renewed. Use [errors.As] with
+	// a [*PausedError] for the reason and the remaining time.
+	ErrPaused = driver.ErrPaused
+
 	// ErrUnsupported means that the store lacks the requested feature. See [Client.Info].
 	ErrUnsupported = driver.ErrUnsupported
 
@@ -48,6 +53,10 @@ var (
 	// ErrClosed means that [Client.Close] has been called.
 	ErrClosed = errors.New("client closed")
 )
+
+// PausedError is an [ErrPaused] with a Reason for an operator, and an estimate of the Remaining time, or 0 if the store
+// has none.
+type PausedError = driver.PausedError
 
 // Error records a failed operation and the lock it concerned.
 type Error struct {

@@ -73,8 +73,7 @@ func longestMinimum(info *driver.Info) time.Duration {
 	if !info.Detach {
 		return maxHoldTime // the client keeps renewing it
 	}
-	_, longest := info.TTLRange()
-	return longest
+	return info.MaxDelay()
 }
 
 // writeMinimum has the store keep the lock for at least minimum, whatever happens to this client. Later renewals never

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"time"
 )
 
 // Errors returned by a [Store]; test for them with [errors.Is]. Only ErrHeld and ErrUnavailable are temporary.
@@ -29,7 +30,28 @@ var (
 
 	// ErrOverloaded is the ErrRefused of a [Gate] that has no slot for the request. Nothing is wrong with the store.
 	ErrOverloaded error = &subError{"request refused", ErrRefused}
+
+	// ErrPaused is the ErrRefused of a store that withholds grants because it cannot be sure that the lock is free, or
+	// that a grant would survive a failover. Drivers return it as a [*PausedError].
+	ErrPaused error = &subError{"grants are paused", ErrRefused}
 )
+
+// PausedError is an [ErrPaused] that says why the store grants nothing, and for how long.
+type PausedError struct {
+	Reason    string        // a clause for an operator, such as "the server was restarted"
+	Remaining time.Duration // an estimate as of the store's response; 0 if unknown
+}
+
+func (e *PausedError) Error() string {
+	if e.Remaining <= 0 {
+		return "grants are paused: " + e.Reason
+	}
+	rounded := (e.Remaining + time.Second - 1).Truncate(time.Second)
+	return fmt.Sprintf("grants are paused for another %v: %s", rounded, e.Reason)
+}
+
+// Unwrap returns [ErrPaused].
+func (e *PausedError) Unwrap() error { return ErrPaused }
 
 // A subError is a sentinel that matches a more general one without repeating its text.
 type subError struct {

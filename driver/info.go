@@ -23,6 +23,12 @@ type Info struct {
 	// applies. A store that keeps all holds in one session sets both to that session's TTL.
 	MinTTL, MaxTTL time.Duration
 
+	// Grace is the grace period that applies to this client, or 0 if none was configured. After a restart or a
+	// failover, the store withholds grants for that long plus [GraceMargin], so that every earlier lease has ended. It
+	// therefore caps TTLs, but not minimum hold times or release delays. It may change when the driver learns of a
+	// period that another client has recorded in the store.
+	Grace time.Duration
+
 	// MaxRenewBatch is the largest number of holds accepted by one call to Renew. Zero means 1.
 	MaxRenewBatch int
 
@@ -45,13 +51,20 @@ type Info struct {
 	Warnings []string // unsafe server settings, one complete message each
 }
 
+// GraceMargin is added to a grace period, for a former primary that keeps confirming leases briefly after a promotion.
+const GraceMargin = 2 * time.Second
+
 // Binds reports whether h ends with its connection, so that its renewals must be neither hedged nor canceled.
 func (i *Info) Binds(h *Hold) bool { return i.ConnectionBound && !h.Unbound }
 
-// TTLRange returns the shortest and longest TTL that may be requested from the store.
+// TTLRange returns the shortest and longest TTL that a lease may have.
 func (i *Info) TTLRange() (shortest, longest time.Duration) {
-	return max(i.MinTTL, MinTTL), min(cmp.Or(i.MaxTTL, MaxTTL), MaxTTL)
+	return max(i.MinTTL, MinTTL), min(i.MaxDelay(), cmp.Or(i.Grace, MaxTTL))
 }
+
+// MaxDelay returns the longest time for which the store can keep a lock without a renewal. It bounds release delays,
+// and the TTL of a call to [Store.Renew], which may be writing a minimum hold time.
+func (i *Info) MaxDelay() time.Duration { return min(cmp.Or(i.MaxTTL, MaxTTL), MaxTTL) }
 
 // CheckTTL returns an error matching [ErrInvalid] if ttl is outside [Info.TTLRange].
 func (i *Info) CheckTTL(ttl time.Duration) error {
@@ -59,6 +72,9 @@ func (i *Info) CheckTTL(ttl time.Duration) error {
 	switch {
 	case shortest <= ttl && ttl <= longest:
 		return nil
+	case i.Grace > 0 && ttl > i.Grace && i.Grace < i.MaxDelay():
+		return fmt.Errorf("%w TTL %v: must not exceed the store's grace period of %v; "+
+			"use a shorter TTL, or raise grace= in the store's URL", ErrInvalid, ttl, i.Grace)
 	case shortest == longest:
 		return fmt.Errorf("%w TTL %v: all locks of this client share a session with a TTL of %v; "+
 			"open another client to use a different TTL", ErrInvalid, ttl, shortest)
@@ -84,12 +100,12 @@ func (i *Info) Check(r *Request) error {
 var ErrNoDetach = fmt.Errorf("%w: its locks cannot outlive the client", ErrUnsupported)
 
 // CheckDelay returns an error unless [Store.Release] accepts delay: [ErrNoDetach] for a positive delay in a store
-// without Info.Detach, and an error matching [ErrInvalid] if it is negative or exceeds the longest TTL.
+// without Info.Detach, and an error matching [ErrInvalid] if it is negative or exceeds [Info.MaxDelay].
 func (i *Info) CheckDelay(delay time.Duration) error {
 	if delay > 0 && !i.Detach {
 		return ErrNoDetach
 	}
-	if _, longest := i.TTLRange(); delay < 0 || delay > longest {
+	if longest := i.MaxDelay(); delay < 0 || delay > longest {
 		return fmt.Errorf("%w delay %v: must be between 0 and %v", ErrInvalid, delay, longest)
 	}
 	return nil
@@ -101,7 +117,7 @@ type Class string
 // The classes, from strongest to weakest. Each store's documentation lists the faults it does not tolerate.
 const (
 	ClassA Class = "A" // consensus among several servers
-	ClassB Class = "B" // a single server or host; holds end with their session
-	ClassC Class = "C" // a single server; holds expire by its clock
+	ClassB Class = "B" // one primary server or host at a time; holds end with their session
+	ClassC Class = "C" // one primary server at a time; holds expire by its clock
 	ClassD Class = "D" // best effort; a documented fault can produce two holders
 )

@@ -212,6 +212,16 @@ func (u *URL) Duration(name string, fallback time.Duration) time.Duration {
 	return d
 }
 
+// Grace consumes the parameter grace, which sets a store's grace period; see [driver.Info.Grace]. The period is 0 if
+// the parameter is absent or zero, and off reports the latter.
+func (u *URL) Grace() (period time.Duration, off bool) {
+	period = u.Duration("grace", 0)
+	if period > 0 && (period < time.Second || period > driver.MaxTTL) {
+		u.Errorf("grace=%v: must be 0, or between 1s and %v", period, driver.MaxTTL)
+	}
+	return period, period == 0 && u.Param("grace") != ""
+}
+
 // Alias makes the parameter alias another spelling of name. If values is not nil, it maps the alias's values, in
 // lowercase, to values of name, and any other value is an error. Call Alias before reading name.
 func (u *URL) Alias(alias, name string, values map[string]string) {

@@ -25,6 +25,7 @@ var (
 // The values of [Problem.Code] with status 503 that distinguish a refusal from an outage.
 const (
 	CodeRefused = "refused" // see driver.ErrRefused
+	CodePaused  = "paused"  // see driver.ErrPaused
 	CodeDenied  = "denied"  // see driver.ErrDenied; it concerns the daemon's credentials for its store
 )
 
@@ -76,7 +77,10 @@ type Problem struct {
 	Title  string `json:"title" doc:"Name of the status code"`
 	Detail string `json:"detail" doc:"Human-readable explanation"`
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
-	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,refused,denied" doc:"Cause"`
+	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,refused,paused,denied" doc:"Cause"`
+
+	Reason    string `json:"reason,omitempty" doc:"With the code paused, why the store grants no locks"`
+	Remaining Millis `json:"remaining_ms,omitempty" doc:"With the code paused, how long that should last, if known"`
 }
 
 // NewProblem returns a problem with the given HTTP status code.
@@ -92,8 +96,13 @@ func ProblemOf(err error) *Problem {
 	p := NewProblem(StatusOf(err), strings.ReplaceAll(err.Error(), "\n", "; "))
 	holder, _ := errors.AsType[driver.HeldError](err)
 	p.Holder = string(holder)
+	pause, paused := errors.AsType[*driver.PausedError](err)
 	switch {
 	case p.Status != http.StatusServiceUnavailable:
+	case paused:
+		p.Code = CodePaused
+		p.Reason = pause.Reason
+		p.Remaining = WholeMillis(pause.Remaining)
 	case errors.Is(err, driver.ErrDenied):
 		p.Code = CodeDenied
 	case errors.Is(err, driver.ErrRefused):
@@ -109,6 +118,8 @@ func (p *Problem) Unwrap() error {
 	switch {
 	case p.Status == http.StatusLocked && p.Holder != "":
 		return driver.HeldError(p.Holder)
+	case p.Code == CodePaused:
+		return &driver.PausedError{Reason: p.Reason, Remaining: p.Remaining.Duration()}
 	case p.Code == CodeDenied:
 		return driver.ErrDenied
 	case p.Code == CodeRefused:

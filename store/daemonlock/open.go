@@ -44,6 +44,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	s.info = driver.Info{
 		Name: "holdfastd on " + info.Name, Class: info.Class, Warnings: info.Warnings,
 		MinTTL: info.MinTTL.Duration(), MaxTTL: info.MaxTTL.Duration(), MaxRenewBatch: wire.MaxRenewBatch,
+		Grace:  info.Grace.Duration(),
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
 		Detach: true, List: info.List, Break: info.Break,
 	}

@@ -235,9 +235,9 @@ func (s *Store) Info() driver.Info {
 	if info.ConnectionBound {
 		info.MaxRenewBatch = 1 // Renew may cancel the slower part of a batch
 	}
-	info.MinTTL, info.MaxTTL = info.TTLRange()
-	shortest, longest := other.TTLRange()
-	info.MinTTL, info.MaxTTL = max(info.MinTTL, shortest), min(info.MaxTTL, longest)
+	info.MinTTL = max(info.MinTTL, other.MinTTL, driver.MinTTL)
+	info.MaxTTL = min(info.MaxDelay(), other.MaxDelay())
+	info.Grace = min(cmp.Or(info.Grace, other.Grace), cmp.Or(other.Grace, info.Grace))
 	info.Shared = info.Shared && other.Shared
 	info.Semaphores = info.Semaphores && other.Semaphores
 	info.Fair, info.Fencing, info.Detach = false, false, false

@@ -66,7 +66,7 @@ func (h *handler) storeInfo(context.Context, *auth.Caller, *noContent) (*message
 	return &message[wire.StoreInfo]{wire.StoreInfo{
 		Name: info.Name, Class: info.Class, SessionBound: h.svc.SessionBound(), Warnings: info.Warnings,
 		TTL:    wire.WholeMillis(h.svc.Locks.TTL()),
-		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL),
+		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL), Grace: wire.WholeMillis(info.Grace),
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
 		List: info.List, Break: info.Break,
 	}}, nil

@@ -103,6 +103,10 @@ func (m *Manager) prepareRenewal(caller *auth.Caller, id string, ttl time.Durati
 	}
 	l.hold.TTL = cmp.Or(ttl, l.hold.TTL)
 	info := m.svc.Info()
+	if ttl == 0 {
+		// The TTL in the ID was checked at the grant, or is a minimum hold time that a driver is writing.
+		info.Grace = 0
+	}
 	return &Renewal{l, info.CheckTTL(l.hold.TTL)}
 }
 

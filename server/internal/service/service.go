@@ -88,7 +88,8 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		s.Store = s.adapter
 	}
 	info := s.Info()
-	ttl := cmp.Or(opts.TTL, min(max(driver.DefaultTTL, info.MinTTL), info.MaxTTL))
+	_, longest := info.TTLRange()
+	ttl := cmp.Or(opts.TTL, min(max(driver.DefaultTTL, info.MinTTL), longest))
 	if shortest := max(ttl, info.MinTTL); s.maxTTL < shortest || s.maxTTL > driver.MaxTTL {
 		err := fmt.Errorf("%w maximum TTL %v: must be between %v and %v",
 			driver.ErrInvalid, s.maxTTL, shortest, driver.MaxTTL)
@@ -107,8 +108,8 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 // Info describes the store as the daemon's callers experience it. MinTTL and MaxTTL are always set.
 func (s *Service) Info() driver.Info {
 	info := s.Store.Info()
-	info.MinTTL, info.MaxTTL = info.TTLRange()
-	info.MaxTTL = min(info.MaxTTL, s.maxTTL)
+	info.MinTTL, _ = info.TTLRange()
+	info.MaxTTL = min(info.MaxDelay(), s.maxTTL)
 	if info.Name == "memory" || s.ConnectionBound() {
 		info.Class = driver.ClassD
 		info.Warnings = append(slices.Clip(info.Warnings),

@@ -95,13 +95,15 @@ func TestStalledCommitsDoNotPileUp(t *testing.T) {
 
 		_, err := store.Acquire(t.Context(), request("first"))
 		wantError(t, err, driver.ErrUnavailable, "")
+		// On a busy machine, the call may have spent much of its timeout on the way to its commit.
+		waitFor(t, "the commit to count as stalled", func() bool { return s.count(t, runningSQL+" AND time >= 2") > 0 })
 		for i := range 20 {
 			_, err := store.Acquire(t.Context(), request(fmt.Sprint("job", i)))
 			wantError(t, err, driver.ErrRefused, "not completing commits")
 		}
-		if n := s.count(t, runningSQL); n != 1 {
-			t.Errorf("%d statements are running, want 1", n)
-		}
+		// The server lists a statement for a moment after sending its result, so the last check for stalled commits may
+		// still be there. Waiting cannot hide a second commit, which would never end.
+		waitFor(t, "only the first commit to be running", func() bool { return s.count(t, runningSQL) == 1 })
 
 		s.exec(t, prefix+"enabled = OFF")
 		waitFor(t, "the commit to finish", func() bool { return s.count(t, runningSQL) == 0 })

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/holdfast-go/holdfast/internal/tenant"
 )
 
 // Gate limits the requests that a driver has in flight, so that no amount of other work delays a renewal. Pass each
@@ -14,7 +16,7 @@ import (
 //
 // Requests are admitted in arrival order within three lanes. Renewals come first and may use every slot. Releases
 // come next, and then all other requests. Each of these two lanes may use half of the slots, and together they leave a
-// quarter free for renewals.
+// quarter free for renewals. In holdfastd, the requests of different access tokens take turns within each lane.
 //
 // A Gate also notices when a server has gone silent. It is safe for concurrent use and needs no closing.
 type Gate struct {
@@ -22,7 +24,7 @@ type Gate struct {
 	onSilence func()
 
 	mu         sync.Mutex
-	waiting    [lanes]list.List // of *ticket, in arrival order
+	waiting    [lanes]list.List // of *ticket, in order of turn and then of arrival
 	running    [lanes]list.List // of *ticket, in order of admission
 	answeredAt Instant          // when a request last got a response
 	quietSince Instant          // since when requests have been in flight without a response or a call to onSilence
@@ -42,6 +44,8 @@ const (
 // A ticket is one request's place in a lane. Its fields are guarded by Gate.mu.
 type ticket struct {
 	lane       lane
+	tenant     string        // empty outside the daemon
+	turn       int           // see enqueue
 	element    *list.Element // in Gate.waiting or Gate.running
 	admittedAt Instant       // 0 until the ticket is admitted
 	decided    chan error    // for a ticket that has to wait; receives nil if it is admitted
@@ -151,6 +155,7 @@ func (g *Gate) enter(ctx context.Context, t *ticket) error {
 	if err := ctx.Err(); err != nil {
 		return Classify(err)
 	}
+	t.tenant = tenant.Of(ctx)
 	if g.join(t) {
 		return nil
 	}
@@ -191,11 +196,31 @@ func (g *Gate) join(t *ticket) (admitted bool) {
 		return true
 	}
 	t.decided = make(chan error, 1)
-	t.element = g.waiting[t.lane].PushBack(t)
+	g.enqueue(t)
 	return false
 }
 
 // The remaining methods require g.mu.
+
+// enqueue gives t the turn after its tenant's last waiting ticket or, if there is none, after the turn being served.
+// One tenant's backlog therefore delays another's request by two admissions at most. With a single tenant this is
+// arrival order, and neither loop goes beyond the last ticket.
+func (g *Gate) enqueue(t *ticket) {
+	queue := &g.waiting[t.lane]
+	if queue.Len() == 0 {
+		t.element = queue.PushBack(t)
+		return
+	}
+	previous := queue.Back()
+	for previous != queue.Front() && ticketOf(previous).tenant != t.tenant {
+		previous = previous.Prev()
+	}
+	t.turn = ticketOf(previous).turn + 1
+	for previous.Next() != nil && ticketOf(previous.Next()).turn <= t.turn {
+		previous = previous.Next()
+	}
+	t.element = queue.InsertAfter(t, previous)
+}
 
 // checkOverdueRenewals prepares for a new renewal, which may be the hedge of one that has had no response.
 func (g *Gate) checkOverdueRenewals() {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/tenant"
 )
 
 const roundTrip = 80 * time.Millisecond
@@ -56,6 +57,27 @@ func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 		time.Sleep(time.Second + roundTrip/4) // not just as other requests finish
 		wantResult(t, nil, roundTrip, func() error { return g.Renew(t.Context(), time.Minute, takes(roundTrip)) })
 		flood.Wait()
+	})
+}
+
+func TestGateLetsTenantsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := driver.NewGate(16, nil)
+		busy := tenant.With(t.Context(), "busy")
+		quiet := tenant.With(t.Context(), "quiet")
+		for _, call := range []func(context.Context) error{
+			func(ctx context.Context) error { return g.Do(ctx, takes(roundTrip)) },
+			func(ctx context.Context) error { return g.Release(ctx, takes(roundTrip)) },
+			func(ctx context.Context) error { return g.Renew(ctx, time.Minute, takes(roundTrip)) },
+		} {
+			var flood sync.WaitGroup
+			for range 1500 {
+				flood.Go(func() { call(busy) })
+			}
+			synctest.Wait()
+			wantResult(t, nil, 2*roundTrip, func() error { return call(quiet) })
+			flood.Wait()
+		}
 	})
 }
 

@@ -1,4 +1,5 @@
-// Package label formats and parses the default holder label, HOST/PROGRAM[PID].
+// Package label formats and parses the default holder label, HOST/PROGRAM[PID], and the name of the
+// access token that a daemon appends to a label.
 package label
 
 import (
@@ -19,7 +20,7 @@ var pattern = regexp.MustCompile(`^([^/]+)/.+\[(\d+)\]$`)
 
 // Parse returns the host and process ID in a default label, or zero values for any other label.
 func Parse(label string) (host string, pid int) {
-	match := pattern.FindStringSubmatch(label)
+	match := pattern.FindStringSubmatch(Text(label))
 	if match == nil {
 		return "", 0
 	}

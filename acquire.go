@@ -83,6 +83,9 @@ type acquisition struct {
 	start   driver.Instant
 	lastErr error // the latest known reason for waiting
 
+	// For a scheduled job, when the store last said that the lock is free but grants are paused; otherwise 0.
+	pausedAt driver.Instant
+
 	deferHoldTime bool // the caller starts the lease's hold time later
 }
 
@@ -237,13 +240,14 @@ func (a *acquisition) attemptTimeout() time.Duration {
 
 // timeLeft returns how much longer an acquisition with a timeout may keep trying.
 func (a *acquisition) timeLeft() time.Duration {
-	return max(a.timeout, a.attemptTimeout()) - driver.Now().Sub(a.start)
+	return max(a.timeout, a.attemptTimeout()) - driver.Now().Sub(max(a.start, a.pausedAt))
 }
 
 // followUpContext returns the context for a request that completes a grant. Even a grant that arrives at the end of
-// the wait gets a full request timeout.
+// the wait gets a full request timeout. A scheduled job tries for as long as the grant lasts, because the other hosts
+// have skipped the run.
 func (a *acquisition) followUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	if !a.hasTimeout {
+	if !a.hasTimeout || a.scheduled {
 		return ctx, func() {}
 	}
 	return driver.WithTimeout(ctx, max(a.timeLeft(), driver.RequestTimeout))
@@ -331,6 +335,8 @@ func (a *acquisition) joinLocal(wait bool) (*queue, *waiter, error) {
 func (a *acquisition) acquireFromStore(ctx, tryCtx context.Context, wait bool) (*driver.Hold, error) {
 	c := a.client
 	var dirty error // the latest failure that may have left something in the store under the current owner
+	cancelExtension := func() {}
+	defer func() { cancelExtension() }()
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		r := a.request
 		r.TTL = claim.InitialTTL(c.store, r.TTL, c.TTL())
@@ -352,8 +358,13 @@ func (a *acquisition) acquireFromStore(ctx, tryCtx context.Context, wait bool) (
 			dirty = err
 		}
 
-		retry := errors.Is(err, ErrUnavailable) || wait && errors.Is(err, ErrHeld)
-		if retry && driver.SleepJitter(tryCtx, backoff) {
+		if a.scheduled && !wait && errors.Is(err, ErrPaused) && tryCtx.Err() == nil {
+			// No other host has the lock, so the time for retries starts over.
+			a.pausedAt = driver.Now()
+			cancelExtension()
+			tryCtx, cancelExtension = driver.WithTimeout(ctx, a.timeLeft())
+		}
+		if a.awaitRetry(tryCtx, err, wait, backoff) {
 			continue
 		}
 		if dirty != nil {
@@ -363,8 +374,22 @@ func (a *acquisition) acquireFromStore(ctx, tryCtx context.Context, wait bool) (
 	}
 }
 
+// awaitRetry sleeps until the next call to the store is due after err, and reports whether there should be one.
+func (a *acquisition) awaitRetry(ctx context.Context, err error, wait bool, backoff time.Duration) bool {
+	switch {
+	case errors.Is(err, ErrHeld):
+		return wait && driver.SleepJitter(ctx, backoff)
+	case !errors.Is(err, ErrUnavailable):
+		return false
+	case a.scheduled:
+		// Between slower polls, another host could run the job and release the lock.
+		return driver.SleepJitter(ctx, backoff)
+	}
+	return driver.SleepBeforeRetry(ctx, err, backoff)
+}
+
 // defaultTTLChanged reports whether the request has a default TTL that is out of date, because the store has been
-// opened since and allows only other TTLs.
+// opened since and allows only other TTLs, or has reported a grace period.
 func (a *acquisition) defaultTTLChanged() bool { return !a.hasTTL && a.request.TTL != a.client.TTL() }
 
 // callStore calls Store.Acquire. A request that is cut short by the end of the wait is no evidence of an outage, so in

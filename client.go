@@ -63,6 +63,7 @@ func New(store driver.Store, opts *Options) (*Client, error) {
 	}
 	c.health.OnChange = c.emitHealth
 	c.health.OnDenied = func(err error) { c.emit(Event{Type: EventDenied, Err: err}) }
+	c.health.OnPaused = func(err error) { c.emit(Event{Type: EventPaused, Err: err}) }
 	c.releaser = driver.NewReleaser(store)
 	c.callCtx, c.cancelCalls = context.WithCancel(context.Background())
 	c.renewCtx, c.stopRenewals = context.WithCancel(context.Background())

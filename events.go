@@ -30,6 +30,7 @@ const (
 	EventLost        EventType = "lost"        // a lease was lost
 	EventUnavailable EventType = "unavailable" // the store stopped responding or rejects the client
 	EventDenied      EventType = "denied"      // during an outage, the store began to reject the credentials
+	EventPaused      EventType = "paused"      // an acquire found that the store withholds grants; see ErrPaused
 	EventAvailable   EventType = "available"   // the store recovered, or the client was closed during an outage
 )
 
@@ -42,6 +43,8 @@ func (c *Client) emit(e Event) {
 			log.Warn("lock store unavailable", "store", c.store.Info().Name, "error", e.Err)
 		case EventDenied:
 			log.Error("lock store rejects this client", "store", c.store.Info().Name, "error", e.Err)
+		case EventPaused:
+			log.Warn("lock store withholds grants", "store", c.store.Info().Name, "error", e.Err)
 		case EventAvailable:
 			log.Info("lock store available again", "store", c.store.Info().Name)
 		case EventAcquired:

@@ -25,7 +25,8 @@ func HoldAtLeast(d time.Duration) AcquireOption {
 // the lock stays taken after a short job, so that a host whose clock is behind does not run it again.
 //
 // So that an outage does not skip the run, the acquire retries an unavailable store for half of atLeast, and for at
-// least 3 seconds. Choose an atLeast that is more than twice the skew between the hosts' clocks and less than half of
+// least 3 seconds. If the lock is free but grants are paused (see [ErrPaused]), it waits for the pause to end, however
+// long that takes. Choose an atLeast that is more than twice the skew between the hosts' clocks and less than half of
 // the job's period.
 func Scheduled(atLeast time.Duration) AcquireOption {
 	return func(o *acquireOptions) {

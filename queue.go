@@ -1,6 +1,7 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -81,7 +82,7 @@ func (q *queue) waitReason() error {
 	if err := q.client.health.FailureSince(recently); err != nil {
 		return err
 	}
-	return ErrHeld
+	return cmp.Or(q.client.health.Pause(), ErrHeld)
 }
 
 // startTurn completes a store call that obtained h.

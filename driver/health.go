@@ -16,8 +16,15 @@ type Health struct {
 	// often comes to light only after the store has become unusable, when the client reconnects.
 	OnDenied func(err error)
 
+	// OnPaused, if not nil, is called with an [ErrPaused] at the first sign of each pause.
+	OnPaused func(err error)
+
 	latest atomic.Pointer[failure] // nil while the store is usable
+	pause  atomic.Pointer[failure] // the latest ErrPaused
 }
+
+// pauseMemory is how long an ErrPaused shows that a pause is under way. A caller that waits retries well within it.
+const pauseMemory = RequestTimeout
 
 type failure struct {
 	err    error
@@ -26,19 +33,55 @@ type failure struct {
 }
 
 // Record notes the result of a call to the store that was made with ctx. An outage and [ErrDenied] make the store
-// unusable. Any other [ErrRefused] concerns only that request, and is ignored like a call that was [Interrupted].
+// unusable. A store that reports a pause is usable, because it renews leases. Any other [ErrRefused] concerns only
+// that request, and is ignored like a call that was [Interrupted].
 func (h *Health) Record(ctx context.Context, err error) {
 	switch {
 	case Interrupted(ctx):
 	case IsOutage(err), errors.Is(err, ErrDenied):
 		h.recordFailure(err)
+	case errors.Is(err, ErrPaused):
+		h.recordPause(err)
 	case errors.Is(err, ErrRefused):
 	case h.Down():
-		previous := h.latest.Swap(nil)
-		if previous != nil && h.OnChange != nil {
-			h.OnChange(nil)
-		}
+		h.recordRecovery()
 	}
+}
+
+func (h *Health) recordRecovery() {
+	previous := h.latest.Swap(nil)
+	if previous != nil && h.OnChange != nil {
+		h.OnChange(nil)
+	}
+}
+
+func (h *Health) recordPause(err error) {
+	// A refused renewal may have the same cause as the pause, so only an outage is known to be over.
+	if f := h.latest.Load(); f != nil && IsOutage(f.err) {
+		h.recordRecovery()
+	}
+	now := Now()
+	previous := h.pause.Swap(&failure{err: err, at: now})
+	continued := previous != nil && now.Sub(previous.at) < pauseMemory
+	if !continued && h.OnPaused != nil {
+		h.OnPaused(err)
+	}
+}
+
+// Pause returns the latest [ErrPaused] if that pause may still be under way, and otherwise nil.
+func (h *Health) Pause() error {
+	latest := h.pause.Load()
+	if latest == nil {
+		return nil
+	}
+	lasts := pauseMemory
+	if pause, ok := errors.AsType[*PausedError](latest.err); ok && pause.Remaining > 0 {
+		lasts = min(lasts, pause.Remaining)
+	}
+	if Now().Sub(latest.at) >= lasts {
+		return nil
+	}
+	return latest.err
 }
 
 // RecordRenewal is like [Health.Record] for a renewal. A store that refuses those is about to cost the client its

@@ -24,10 +24,31 @@ func Poll(ctx context.Context, try func() (*Hold, error)) (*Hold, error) {
 	}
 }
 
+// pausePollInterval is the longest time between attempts during a pause. It keeps a waiter's queue entry alive, and
+// notices a pause that ends early.
+const pausePollInterval = time.Second
+
+// SleepBeforeRetry is like [SleepJitter], except after a [*PausedError] that lasts longer than backoff. Then it sleeps
+// until the pause should end, but for at most a second, so that a crowd does not flood a store that is recovering.
+func SleepBeforeRetry(ctx context.Context, err error, backoff time.Duration) bool {
+	pause, paused := errors.AsType[*PausedError](err)
+	switch {
+	case !paused || pause.Remaining <= backoff:
+		return SleepJitter(ctx, backoff)
+	case pause.Remaining > pausePollInterval:
+		return SleepJitter(ctx, pausePollInterval)
+	}
+	return sleep(ctx, pause.Remaining)
+}
+
 // SleepJitter sleeps for a random duration between d/2 and d and returns true. It returns false as soon as ctx is
 // done.
 func SleepJitter(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d - rand.N(max(d, 0)/2+1))
+	return sleep(ctx, d-rand.N(max(d, 0)/2+1))
+}
+
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

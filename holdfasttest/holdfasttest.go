@@ -24,6 +24,8 @@ type Store struct {
 	mu   sync.Mutex
 	up   context.Context // canceled when the store goes down
 	stop context.CancelFunc
+
+	openAt driver.Instant // the end of the latest pause
 }
 
 // New returns an empty store.
@@ -55,6 +57,20 @@ func (s *Store) SetDown(down bool) {
 	}
 }
 
+// Pause withholds grants for the next d, as a real store does after a restart or a failover. An acquire that finds its
+// lock free then fails with [driver.ErrPaused]. Everything else works as usual.
+func (s *Store) Pause(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.openAt = driver.Now().Add(d)
+}
+
+func (s *Store) remainingPause() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.openAt.Sub(driver.Now())
+}
+
 // uptime returns a context that is canceled if the store is down or when it goes down.
 func (s *Store) uptime() context.Context {
 	s.mu.Lock()
@@ -74,6 +90,10 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	h, err := s.Store.Acquire(ctx, r)
 	if err != nil && up.Err() != nil {
 		err = driver.ErrUnavailable
+	}
+	if remaining := s.remainingPause(); err == nil && remaining > 0 {
+		_ = s.Store.Release(context.WithoutCancel(ctx), h, 0)
+		return nil, &driver.PausedError{Reason: "the test simulates a failover", Remaining: remaining}
 	}
 	return h, err
 }

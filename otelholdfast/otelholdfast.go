@@ -119,6 +119,7 @@ func (ob *observer) observe(e holdfast.Event) {
 	case holdfast.EventAvailable:
 		ob.down.Add(ctx, -1)
 	case holdfast.EventDenied: // already counted as an outage
+	case holdfast.EventPaused: // shows in the wait times
 	}
 }
 

@@ -1,0 +1,206 @@
+package holdfast_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/store/fallback"
+)
+
+const pause = 32 * time.Second
+
+func TestPauseExplainsItself(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		store.Pause(pause)
+		_, err := c.TryAcquire(t.Context(), "job")
+		wantErr(t, err, holdfast.ErrPaused, holdfast.ErrRefused, holdfast.ErrUnavailable)
+		e, ok := errors.AsType[*holdfast.PausedError](err)
+		if !ok || e.Remaining < pause-3*time.Second || e.Remaining > pause-2*time.Second {
+			t.Errorf("got %#v, want the time that remained at the last attempt", e)
+		}
+		if want := "grants are paused for another 30s: the test simulates"; !strings.Contains(err.Error(), want) {
+			t.Errorf("got %q, want %q", err, want)
+		}
+	})
+}
+
+func TestPauseLeavesHoldersAlone(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		lease := acquire(t, newClient(t, store, nil), "job")
+		store.Pause(pause)
+		time.Sleep(pause / 2)
+		_, err := newClient(t, store, nil).Acquire(t.Context(), "job", holdfast.Scheduled(time.Second))
+		wantErr(t, err, holdfast.ErrHeld)
+		wantErr(t, lease.Release())
+	})
+}
+
+func TestPauseStartsNoFallback(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, fallback.New(store, fallback.None), nil)
+		store.Pause(pause)
+		_, err := c.TryAcquire(t.Context(), "job")
+		wantErr(t, err, holdfast.ErrPaused)
+	})
+}
+
+// countingStore counts the calls to Acquire.
+type countingStore struct {
+	driver.Store
+	acquires atomic.Int64
+}
+
+func (s *countingStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	s.acquires.Add(1)
+	return s.Store.Acquire(ctx, r)
+}
+
+func TestWaiterPollsSlowlyAndResumesWhenPauseEnds(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		counted := &countingStore{Store: store}
+		var events []holdfast.EventType
+		c := newClient(t, counted, &holdfast.Options{OnEvent: func(e holdfast.Event) { events = append(events, e.Type) }})
+		store.Pause(pause)
+		start := time.Now()
+		lease := acquire(t, c, "job")
+		if waited := time.Since(start); waited < pause || waited > pause+200*time.Millisecond {
+			t.Errorf("waited %v for a pause of %v", waited, pause)
+		}
+		if n := counted.acquires.Load(); n > 2*int64(pause/time.Second)+2 {
+			t.Errorf("made %d attempts, want at most two a second", n)
+		}
+		if len(events) != 3 || events[1] != holdfast.EventPaused {
+			t.Errorf("events %v, want one for the pause between waiting and acquired", events)
+		}
+		wantErr(t, lease.Release())
+	})
+}
+
+func TestLocalWaitersLearnOfPause(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		store.Pause(pause)
+		var wg sync.WaitGroup
+		for _, wait := range []time.Duration{20 * time.Second, 10 * time.Second} {
+			wg.Go(func() {
+				_, err := c.Acquire(t.Context(), "job", holdfast.Wait(wait))
+				wantErr(t, err, holdfast.ErrPaused)
+			})
+			synctest.Wait()
+		}
+		wg.Wait()
+	})
+}
+
+func TestScheduledJobRunsOnceAfterPause(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		store.Pause(pause)
+		var runs atomic.Int64
+		var wg sync.WaitGroup
+		for range 20 {
+			c := newClient(t, store, nil)
+			wg.Go(func() {
+				job := func(context.Context) error {
+					runs.Add(1)
+					return nil
+				}
+				if err := c.Do(t.Context(), "job", job, holdfast.Scheduled(time.Second)); err != nil {
+					wantErr(t, err, holdfast.ErrHeld)
+				}
+			})
+			time.Sleep(13 * time.Millisecond)
+		}
+		wg.Wait()
+		if n := runs.Load(); n != 1 {
+			t.Errorf("the job ran %d times", n)
+		}
+	})
+}
+
+// Another host may run the job unseen during an outage, so a pause before it must not make this host wait any longer.
+func TestScheduledJobGivesUpInOutageAfterPause(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		const atLeast = 10 * time.Second
+		c := newClient(t, store, nil)
+		store.Pause(pause)
+		time.AfterFunc(20*time.Second, func() { store.SetDown(true) })
+		start := time.Now()
+		_, err := c.Acquire(t.Context(), "job", holdfast.Scheduled(atLeast))
+		wantErr(t, err, holdfast.ErrUnavailable)
+		if late := time.Since(start) - 20*time.Second; late > atLeast/2 || late < atLeast/2-200*time.Millisecond {
+			t.Errorf("gave up %v after the outage began, want %v", late, atLeast/2)
+		}
+		store.SetDown(false)
+	})
+}
+
+// graceStore has a grace period that its client learns of only when it first acquires a lock.
+type graceStore struct {
+	driver.Store
+	grace time.Duration
+	known atomic.Bool
+}
+
+func (s *graceStore) Info() driver.Info {
+	info := s.Store.Info()
+	if s.known.Load() {
+		info.Grace = s.grace
+	}
+	return info
+}
+
+func (s *graceStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	s.known.Store(true)
+	info := s.Info()
+	if err := info.Check(r); err != nil {
+		return nil, err
+	}
+	return s.Store.Acquire(ctx, r)
+}
+
+func TestGracePeriodShortensDefaultTTL(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, &graceStore{Store: store, grace: 5 * time.Second}, &holdfast.Options{})
+		lease := acquire(t, c, "job")
+		if deadline, _ := lease.Deadline(); time.Until(deadline) > 5*time.Second {
+			t.Errorf("the lease lasts %v, which is longer than the grace period", time.Until(deadline))
+		}
+		wantErr(t, lease.Release())
+	})
+}
+
+func TestGracePeriodRejectsLongerTTL(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, &graceStore{Store: store, grace: time.Minute}, &holdfast.Options{})
+		for range 2 { // the first attempt queues with the default TTL, which the store accepts
+			_, err := c.Acquire(t.Context(), "job", holdfast.TTL(time.Hour))
+			wantErr(t, err, holdfast.ErrInvalid)
+			if want := "grace period of 1m0s"; err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+		wantErr(t, acquire(t, c, "job", holdfast.Wait(time.Second)).Release())
+	})
+}
+
+func TestGracePeriodAllowsLongerMinimumHoldTime(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		graced := &graceStore{Store: store, grace: 5 * time.Second}
+		graced.known.Store(true)
+		c := newClient(t, graced, nil)
+		wantErr(t, acquire(t, c, "job", holdfast.HoldAtLeast(time.Hour)).Release())
+		time.Sleep(time.Hour - time.Second)
+		_, err := c.TryAcquire(t.Context(), "job")
+		wantErr(t, err, holdfast.ErrHeld)
+	})
+}

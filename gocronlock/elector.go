@@ -22,25 +22,27 @@ type Elector struct {
 	lease  atomic.Pointer[holdfast.Lease]
 
 	// turn is a cancelable mutex. It is held during an attempt, so that jobs that are due together all see its result.
-	turn   chan struct{}
-	closed bool
+	turn       chan struct{}
+	closed     bool
+	failure    error // of the latest attempt
+	finishedAt driver.Instant
 }
 
 // NewElector returns a candidate in the named election, which is the same one that [holdfast.Client.Lead] and
 // [holdfast.Client.Leader] use. It does not contact the store.
 func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOption) *Elector {
 	return &Elector{
-		client: client, lock: holdfast.LeaderPrefix + name, opts: slices.Clone(opts), turn: make(chan struct{}, 1),
+		client: client, lock: holdfast.LeaderPrefix + name, turn: make(chan struct{}, 1),
+		opts: slices.Concat([]holdfast.AcquireOption{holdfast.Scheduled(0)}, opts),
 	}
 }
 
 // IsLeader returns nil, without contacting the store, if this scheduler is the leader. Otherwise it makes one attempt
-// to become the leader and returns the error from [holdfast.Client.TryAcquire]. After Close, it returns
+// to become the leader and returns the error from [holdfast.Client.TryAcquire]. If there is no leader and grants are
+// paused, it blocks until the pause ends, so that runs are late rather than skipped. After Close, it returns
 // [holdfast.ErrClosed].
 func (e *Elector) IsLeader(ctx context.Context) error {
-	// Start the timeout first, so that jobs do not pile up behind the mutex during an outage and then run late.
-	ctx, cancel := driver.WithTimeout(ctx, max(e.client.Info().AttemptTimeout, driver.RequestTimeout))
-	defer cancel()
+	start := driver.Now()
 	select {
 	case e.turn <- struct{}{}:
 		defer func() { <-e.turn }()
@@ -54,7 +56,13 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 	if lease := e.Lease(); lease != nil && lease.Context().Err() == nil {
 		return nil
 	}
+	if e.failure != nil && e.finishedAt > start {
+		// With an attempt of their own, jobs would pile up behind the mutex during an outage and then run late.
+		return e.failure
+	}
 	lease, err := e.client.TryAcquire(ctx, e.lock, e.opts...)
+	e.finishedAt = driver.Now()
+	e.failure = err
 	if err == nil {
 		e.lease.Store(lease)
 	}

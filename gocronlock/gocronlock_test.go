@@ -97,6 +97,35 @@ func TestLocker(t *testing.T) {
 	}
 }
 
+func TestPauseDelaysRuns(t *testing.T) {
+	for name, option := range map[string]func(*fleet) gocron.SchedulerOption{
+		"locker": func(f *fleet) gocron.SchedulerOption {
+			return gocron.WithDistributedLocker(gocronlock.NewLocker(f.client(), 10*time.Second))
+		},
+		"elector": func(f *fleet) gocron.SchedulerOption {
+			elector := gocronlock.NewElector(f.client(), "scheduler")
+			f.t.Cleanup(func() { f.check(elector.Close()) })
+			return gocron.WithDistributedElector(elector)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := &fleet{t: t, store: holdfasttest.New()}
+				f.store.Pause(40 * time.Second)
+				for host := range 3 {
+					f.start(host, option(f), func() {}, "first", "second")
+				}
+				time.Sleep(period)
+				f.mu.Lock()
+				defer f.mu.Unlock()
+				if len(f.runs) != 2 {
+					t.Errorf("jobs ran on hosts %v, want one run of each", f.runs)
+				}
+			})
+		})
+	}
+}
+
 func TestLockerRetriesOutage(t *testing.T) {
 	const atLeast = 20 * time.Second
 	for outage, want := range map[time.Duration]int{

@@ -30,7 +30,8 @@ func NewLocker(client *holdfast.Client, atLeast time.Duration, opts ...holdfast.
 }
 
 // Lock acquires the job's lock, which is then renewed until gocron unlocks it. It does not wait for another holder,
-// but blocks for up to half of the minimum hold time, and at least 3 seconds, while the store is unavailable.
+// but blocks for up to half of the minimum hold time, and at least 3 seconds, while the store is unavailable. It
+// also waits out a pause; see [holdfast.ErrPaused].
 //
 // It returns the errors of [holdfast.Client.TryAcquire]. gocron skips the run after any error, so use
 // [gocron.AfterLockError] to log those that do not match [holdfast.ErrHeld].

@@ -130,6 +130,17 @@ func TestHeadlineReportsFailingStore(t *testing.T) {
 	})
 }
 
+func TestHeadlineExplainsPause(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.store.Pause(32 * time.Second)
+		advance(2 * time.Second)
+		f.get("").want(200, "Grants are paused for another 3", "simulates a failover", "Memory store paused").
+			without("All is well", "failing")
+		advance(32 * time.Second)
+		f.get("").want(200, "All is well")
+	})
+}
+
 func TestClusterMembers(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.get("overview").want(200).without("cluster")

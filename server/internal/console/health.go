@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -9,7 +10,8 @@ import (
 
 // storeView is the store's status in the top bar.
 type storeView struct {
-	Err     error // why the daemon cannot grant locks
+	Err     error               // why the daemon cannot grant locks
+	Pause   *driver.PausedError // the reason, if it is a pause
 	Text    string
 	Latency string
 }
@@ -18,7 +20,11 @@ type storeView struct {
 // space can still list its locks.
 func (r *request) storeStatus() storeView {
 	name := r.storeName()
-	if err := r.svc.CheckHealth(); err != nil {
+	err := r.svc.CheckHealth()
+	if pause, paused := errors.AsType[*driver.PausedError](err); paused {
+		return storeView{Err: err, Pause: pause, Text: r.sprintf("%s paused", name)}
+	}
+	if err != nil {
 		return storeView{Err: err, Text: r.sprintf("%s unavailable", name)}
 	}
 	v := storeView{Text: r.sprintf("%s healthy", name)}
@@ -80,7 +86,7 @@ func (r *request) guaranteesPanel() panel {
 	case driver.ClassA:
 		add(true, r.markup("Mutual exclusion, even if a server fails."))
 	case driver.ClassB, driver.ClassC:
-		add(true, r.markup("Mutual exclusion while the store’s server stays up."))
+		add(true, r.markup("Mutual exclusion, also through a restart or failover under the store’s documented conditions."))
 	default:
 		add(false, r.markup("**A fault can give a lock two holders.**"))
 	}

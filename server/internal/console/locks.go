@@ -110,6 +110,13 @@ func (r *request) locksPage(v *pageView) {
 func (r *request) setHeadline(page *pageView, status monitor.Status, locks []*monitor.Lock) {
 	v := page.Locks
 	switch {
+	case page.Store.Pause != nil:
+		v.Headline = r.translate("Grants are paused")
+		if remaining := page.Store.Pause.Remaining; remaining > 0 {
+			v.Headline = r.sprintf("Grants are paused for another %s", r.duration(remaining))
+		}
+		v.Error = escapeInvisible(page.Store.Pause.Reason)
+		v.Detail = r.markup("The store is making sure that no lock gets a second holder. Waiters are served afterward.")
 	case page.Store.Err != nil:
 		v.Headline, v.Error = r.translate("Locks cannot be acquired"), escapeInvisible(page.Store.Err.Error())
 		v.Detail = r.markup("!!This daemon is failing its health check.!! Leases that cannot be renewed will expire.")

@@ -84,18 +84,25 @@ func (h *handler) auditLog(_ context.Context, caller *auth.Caller, in *listQuery
 }
 
 type health struct {
-	Status string `json:"status" enum:"ok"`
+	Status    string      `json:"status" enum:"ok,paused" doc:"With paused, leases are renewed but no lock is granted"`
+	Reason    string      `json:"reason,omitempty" doc:"Why grants are paused"`
+	Remaining wire.Millis `json:"remaining_ms,omitempty" doc:"How long the pause should last, if known"`
 }
 
 func (h *handler) readiness(context.Context, *auth.Caller, *noContent) (*message[health], error) {
 	err := h.svc.CheckHealth()
+	if pause, paused := errors.AsType[*driver.PausedError](err); paused {
+		// Every daemon on the store is paused. A load balancer that dropped them would cut off the renewals.
+		body := health{Status: "paused", Reason: pause.Reason, Remaining: wire.WholeMillis(pause.Remaining)}
+		return &message[health]{body}, nil
+	}
 	if err != nil && !errors.Is(err, service.ErrShuttingDown) {
 		// The endpoint is public, and the store's error may contain addresses or user names.
 		err = fmt.Errorf("%w: cannot acquire a probe lock; see the daemon's log", driver.ErrUnavailable)
 	}
-	return &message[health]{health{"ok"}}, err
+	return &message[health]{health{Status: "ok"}}, err
 }
 
 func (h *handler) liveness(context.Context, *auth.Caller, *noContent) (*message[health], error) {
-	return &message[health]{health{"ok"}}, nil
+	return &message[health]{health{Status: "ok"}}, nil
 }

@@ -173,7 +173,10 @@ func (a *acquisition) wait(ctx context.Context, timeout time.Duration) (*driver.
 		if !driver.IsTemporary(err) {
 			return h, err
 		}
-		if !driver.SleepJitter(waitCtx, retryDelay) {
+		if a.forDriver && errors.Is(err, driver.ErrPaused) {
+			return nil, err // its caller reports the pause and retries
+		}
+		if !driver.SleepBeforeRetry(waitCtx, err, retryDelay) {
 			break
 		}
 	}
@@ -203,7 +206,7 @@ func (a *acquisition) try(ctx context.Context) (*driver.Hold, error) {
 		if !errors.Is(err, driver.ErrUnavailable) {
 			return h, err
 		}
-		driver.SleepJitter(callCtx, retryDelay)
+		driver.SleepBeforeRetry(callCtx, err, retryDelay)
 		// A wait that came first counts toward the time for retries.
 		if callCtx.Err() != nil || driver.Now().Sub(a.start) >= driver.RequestTimeout {
 			return nil, err

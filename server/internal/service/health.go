@@ -16,7 +16,7 @@ import (
 const probeTimeout = 2 * time.Second
 
 // CheckHealth returns nil if the daemon can grant locks, or is merely too busy to. It acquires and releases a
-// probe lock at most once a second.
+// probe lock at most once a second. A daemon that returns a [*driver.PausedError] should stay in service.
 func (s *Service) CheckHealth() error {
 	if s.serving.Err() != nil {
 		return ErrShuttingDown
@@ -33,7 +33,11 @@ func (s *Service) probe() error {
 	case errors.Is(err, driver.ErrOverloaded):
 		// Renewals are still being served. A load balancer that dropped every busy daemon would cut them off.
 		return nil
-	case err == nil, driver.IsOutage(err), errors.Is(err, driver.ErrDenied):
+	case errors.Is(err, driver.ErrHeld):
+		// The store works, but the previous probe's release has not arrived or was lost in a failover.
+		s.RecordHealth(ctx, nil)
+		return s.health.Pause()
+	case err == nil, driver.IsOutage(err), errors.Is(err, driver.ErrDenied), errors.Is(err, driver.ErrPaused):
 		s.RecordHealth(ctx, err)
 	default:
 		// Nothing is wrong with the probe's request, so a store that rejects it can grant no lock.
@@ -72,6 +76,10 @@ func (s *Service) onHealthChange(err error) {
 		s.Log.Info("lock store available again")
 		s.publish(holdfast.Event{Type: holdfast.EventAvailable})
 	}
+}
+
+func (s *Service) onPaused(err error) {
+	s.Log.Warn("lock store withholds grants", "error", err)
 }
 
 func (s *Service) onDenied(err error) {

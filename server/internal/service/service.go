@@ -83,6 +83,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	}
 	s.health.OnChange = s.onHealthChange
 	s.health.OnDenied = s.onDenied
+	s.health.OnPaused = s.onPaused
 	if !store.Info().Detach {
 		s.adapter = session.New(store)
 		s.Store = s.adapter

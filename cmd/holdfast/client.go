@@ -28,6 +28,7 @@ type client struct {
 	opts         *lockOptions
 	startedAt    time.Time // when --wait started to count
 	stopProgress func()    // set for the duration of each acquire
+	onPause      func()    // if not nil, called when an acquire meets a pause
 
 	lastOutage atomic.Pointer[error] // cause of the latest outage since the last acquire
 }
@@ -97,7 +98,19 @@ func (c *client) handleEvent(e holdfast.Event) {
 		c.lastOutage.Store(nil)
 	case holdfast.EventUnavailable, holdfast.EventDenied:
 		c.handleStoreFailure(e)
+	case holdfast.EventPaused:
+		c.handlePause(e.Err)
 	default:
+	}
+}
+
+func (c *client) handlePause(err error) {
+	if c.onPause != nil {
+		c.onPause()
+	}
+	// A single attempt fails with the same error, unless the pause is so short that nobody need know.
+	if c.opts.wait != 0 || c.opts.scheduledRetry > 0 {
+		c.app.inform(&message{Event: "paused", Text: errorText(err) + "; waiting"})
 	}
 }
 
@@ -149,8 +162,14 @@ func (c *client) acquire(names ...string) (*holdfast.Leases, error) {
 	}
 	if timeout != forever {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
+		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
+		timer := time.AfterFunc(timeout, cancel)
+		defer timer.Stop()
+		if c.opts.scheduledRetry > 0 {
+			// No host can have run the job during a pause, so from then on the Scheduled option's own limit is enough.
+			c.onPause = func() { timer.Stop() }
+		}
 	}
 	leases, err := c.AcquireAll(ctx, names, c.acquireOptions()...)
 	switch {
@@ -161,6 +180,10 @@ func (c *client) acquire(names ...string) (*holdfast.Leases, error) {
 		return nil, context.Cause(c.app.ctx)
 	case errors.Is(err, holdfast.ErrHeld):
 		return nil, c.busyError(err)
+	case err != nil && ctx.Err() != nil:
+		m := classify(err)
+		m.Text = strings.TrimSuffix(m.Text, context.Canceled.Error()) + "timed out"
+		return nil, m
 	}
 	return leases, err
 }

@@ -28,7 +28,8 @@ that a host with a slow clock does not repeat the job. On stores whose locks end
 with their process or session, holdfast keeps running until then.
 
 If the store is unavailable, holdfast retries for half of --at-least, which must
-therefore be more than twice the skew between the hosts' clocks.
+therefore be more than twice the skew between the hosts' clocks. If the store
+has paused its grants after a restart or failover, holdfast waits for that to end.
 
 Set --at-most so that a hung job cannot make every host skip its later runs.`,
 		Example: `  holdfast cron --store redis://locks.internal report -- ./report.sh
@@ -52,7 +53,7 @@ func (a *app) cron(cmd *cobra.Command, args []string, o *cronOptions) error {
 	}
 	setRetryTime := func(minimum time.Duration) {
 		if o.wait == 0 {
-			o.scheduledRetry = minimum / 2
+			o.scheduledRetry = max(minimum/2, driver.RequestTimeout)
 		}
 	}
 	// Only the store knows the default TTL for certain, but the time to connect has to be limited first.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -23,7 +24,8 @@ func (a *app) doctorCommand() *cobra.Command {
 		Short: "Check a store's guarantees and settings",
 		Long: `Print the store's class, features, TTL range and unsafe settings. Then test mutual
 exclusion, hand-off, fencing and expiry with temporary locks under doctor/.
-The exit code is 1 if a test fails. Warnings do not affect it.`,
+The exit code is 1 if a test fails, and 69 if the store is unavailable or has
+paused its grants. Warnings do not affect it.`,
 		Example: `  holdfast doctor --store postgres://app@db.internal/shop
   holdfast doctor --json --ttl 5m`,
 		Args: cobra.NoArgs,
@@ -56,6 +58,10 @@ func (a *app) doctor(cmd *cobra.Command, o *doctorOptions) error {
 		}
 	}}
 	err = p.run(a.ctx)
+	if pause, paused := errors.AsType[*holdfast.PausedError](err); paused {
+		d.Paused = pause.Error()
+		err = fmt.Errorf("cannot run the tests: %w", pause)
+	}
 	if d.OK = err == nil; a.json {
 		printJSON(a.out, d)
 	}
@@ -64,8 +70,8 @@ func (a *app) doctor(cmd *cobra.Command, o *doctorOptions) error {
 
 var classGuarantees = map[holdfast.Class]string{
 	driver.ClassA: "consensus; locks survive the failure of a minority of servers",
-	driver.ClassB: "single server or host; a lock ends with its holder's process or connection",
-	driver.ClassC: "single server with leases; locks are lost if the server loses data",
+	driver.ClassB: "one server or host at a time; a lock ends with its holder's process or connection",
+	driver.ClassC: "one primary at a time, with leases; the store's page says which failovers it survives",
 	driver.ClassD: "best effort; a documented fault can produce two holders",
 }
 
@@ -77,6 +83,8 @@ type diagnosis struct {
 	Guarantee   string         `json:"guarantee"`
 	MinTTL      wire.Millis    `json:"min_ttl_ms"`
 	MaxTTL      wire.Millis    `json:"max_ttl_ms"`
+	Grace       wire.Millis    `json:"grace_ms,omitempty"`
+	Paused      string         `json:"paused,omitempty"`
 	Supported   []string       `json:"supported"`
 	Unsupported []string       `json:"unsupported"`
 	Warnings    []string       `json:"warnings"`
@@ -85,9 +93,10 @@ type diagnosis struct {
 }
 
 func newDiagnosis(info holdfast.StoreInfo) *diagnosis {
+	_, longest := info.TTLRange()
 	d := &diagnosis{
 		Store: info.Name, Location: info.Location, Class: info.Class, Guarantee: classGuarantees[info.Class],
-		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL),
+		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(longest), Grace: wire.WholeMillis(info.Grace),
 		// Encode empty lists as [] rather than null.
 		Supported: []string{}, Unsupported: []string{}, Passed: []string{}, Warnings: append([]string{}, info.Warnings...),
 	}
@@ -123,6 +132,9 @@ func (a *app) printDiagnosis(d *diagnosis) {
 	a.printField("location", d.Location)
 	a.printField("class", string(d.Class)+": "+d.Guarantee)
 	a.printField("TTL", ttl)
+	if d.Grace > 0 {
+		a.printField("grace", formatDuration(d.Grace.Duration())+" without grants after a restart or failover")
+	}
 	a.printField("supports", strings.Join(d.Supported, ", "))
 	a.printField("lacks", strings.Join(d.Unsupported, ", "))
 	for _, warning := range d.Warnings {

@@ -57,6 +57,8 @@ func classify(err error) *message {
 	switch {
 	case errors.Is(err, holdfast.ErrInvalid), errors.Is(err, holdfast.ErrUnsupported):
 		return &message{Exit: exitUsage, Event: "usage", Text: text}
+	case errors.Is(err, holdfast.ErrPaused):
+		return &message{Exit: exitUnavailable, Event: "paused", Text: text}
 	case errors.Is(err, holdfast.ErrLost):
 		return &message{Exit: exitLost, Event: "lost", Text: text}
 	}

@@ -10,8 +10,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -43,6 +45,45 @@ func TestStartDuringOutage(t *testing.T) {
 	relay.SetTarget(daemonAddr)
 	for _, p := range waiters {
 		p.wantExit(0)
+	}
+}
+
+func TestPauseIsExplained(t *testing.T) {
+	store := holdfasttest.New()
+	e := serveStore(t, store, nil)
+	store.Pause(time.Hour)
+	const explanation = "grants are paused for another"
+	waiter := e.start("run", "L", "--", "true")
+	failing := []*process{
+		e.start("run", "--wait", "0", "M", "--", "true"),
+		e.start("run", "--wait", "0", "--fail-open", "M", "--", "true"),
+		e.start("doctor"),
+	}
+	for _, p := range failing {
+		p.wantExit(69, explanation, "simulates a failover")
+	}
+	waiter.waitForOutput(explanation)
+	store.Pause(0)
+	waiter.wantExit(0)
+}
+
+func TestCronWaitsForPause(t *testing.T) {
+	store := holdfasttest.New()
+	e := serveStore(t, store, nil)
+	store.Pause(time.Hour)
+	var hosts []*process
+	for range 3 {
+		hosts = append(hosts, e.start("cron", "--at-least", "16s", "job", "--", "sh", "-c", "echo ran >>log"))
+	}
+	for _, p := range hosts {
+		p.waitForOutput("grants are paused")
+	}
+	store.Pause(9 * time.Second) // longer than the hosts would retry an outage
+	for _, p := range hosts {
+		p.wantExit(0)
+	}
+	if e.log() != "ran\n" {
+		t.Errorf("log %q, want one run", e.log())
 	}
 }
 

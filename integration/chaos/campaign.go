@@ -33,6 +33,7 @@ type spec struct {
 	Seed     uint64
 	Rounds   int
 	Load     float64
+	Params   string // replaces the failover parameters in the store URL, if not empty
 	Worker   string // the workers' executable; empty for this one
 	Logs     string // where to save the logs if the run fails; empty to discard them
 }
@@ -45,6 +46,9 @@ func (s spec) flags() string {
 		s.Topology, s.TTL, s.Seed, s.Rounds, s.Load)
 	if len(s.Faults) > 0 {
 		flags += " -faults " + strings.Join(s.Faults, ",")
+	}
+	if s.Params != "" {
+		flags += " -params '" + s.Params + "'"
 	}
 	return flags
 }

@@ -93,9 +93,9 @@ func TestDetectsUnsafeDeployments(t *testing.T) {
 		spec spec
 		want []history.Kind
 	}{
-		// Leases overlap only until the holder's next renewal, so use a longer TTL and more than one attempt.
+		// The leases of the worker that is cut off must outlast the start of the new workers.
 		{
-			spec{Topology: "unsafe-redis", TTL: 15 * time.Second, Rounds: 3},
+			spec{Topology: "unsafe-redis", TTL: 15 * time.Second, Rounds: 1},
 			[]history.Kind{history.Overlap, history.LostUpdate},
 		},
 		{spec{Topology: "unsafe-etcd", TTL: 5 * time.Second, Rounds: 1}, []history.Kind{history.TokenRegression}},

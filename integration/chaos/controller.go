@@ -10,6 +10,7 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +47,9 @@ func control(s spec) result {
 		r.Err = err.Error()
 	}
 	r.Report = c.history.Check(s.TTL)
+	for i, f := range c.history.Faults {
+		log.Print(r.summarize(f, r.Outages[i]))
+	}
 	if failure := r.failure(); failure != nil && s.Logs != "" {
 		if err := c.saveLogs(failure); err != nil {
 			log.Print("save logs: ", err)
@@ -92,7 +96,7 @@ func (c *controller) setUp() error {
 		return err
 	}
 	network.Env = []string{"GOMAXPROCS=1"} // keeps dozens of mostly idle Go processes from spinning
-	c.config = topology.Config{Network: network, TTL: c.spec.TTL, Load: c.spec.Load}
+	c.config = topology.Config{Network: network, TTL: c.spec.TTL, Load: c.spec.Load, Params: c.spec.Params}
 	if c.topology, err = topology.Find(c.spec.Topology); err != nil {
 		return err
 	}
@@ -106,19 +110,19 @@ func (c *controller) setUp() error {
 		return err
 	}
 	c.workers, err = network.AddHosts("worker", workerCount)
-	for i := range c.workers {
-		err = errors.Join(err, c.startWorker(i))
+	for _, h := range c.workers {
+		err = errors.Join(err, c.startWorker(h))
 	}
 	return err
 }
 
-func (c *controller) startWorker(i int) error {
-	h := c.workers[i]
+func (c *controller) startWorker(h *sandbox.Host) error {
+	i := slices.Index(c.workers, h)
 	config, err := json.Marshal(worker.Config{
 		Name: h.Name, Peer: c.workers[(i+1)%workerCount].Name,
 		URL: c.cluster.URL(), TTL: c.spec.TTL, Seed: c.rand.Uint64(),
 		Rate: workerRate * c.spec.Load, Burst: int(float64(c.topology.Burst) * c.spec.Load), Epoch: c.started,
-		History: historyFile, Dir: sandbox.Dir, NeverCancel: i == 0,
+		Fresh: c.topology.Fresh, History: historyFile, Dir: sandbox.Dir, NeverCancel: i == 0,
 	})
 	if err != nil {
 		return err
@@ -142,13 +146,17 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 	if err != nil {
 		return nil, err
 	}
-	victim := c.rand.IntN(workerCount)
-	h := c.workers[victim]
-	record := &history.Fault{Name: fault.Name, Start: history.Now(), Unavoidable: c.topology.Unavoidable[fault.Name]}
+	h := c.workers[c.rand.IntN(workerCount)]
+	record := &history.Fault{
+		Name: fault.Name, Start: history.Now(),
+		MaxOutage: c.topology.MaxOutage, Unavoidable: c.topology.Unavoidable[fault.Name],
+	}
 	c.history.Faults = append(c.history.Faults, record)
 	err = fault.Run(&topology.Injection{
 		Config: c.config, Topology: c.topology, Cluster: c.cluster,
 		Leader: leader, Follower: follower, Worker: h, Workers: c.workers, Record: record,
+		KillWorker:  func(h *sandbox.Host) error { return c.killWorker(h, history.Now()) },
+		StartWorker: c.startWorker,
 	})
 	record.End = history.Now()
 	if err != nil {
@@ -156,7 +164,7 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 	}
 	record.Healed = record.End
 	if h.Killed() {
-		err = errors.Join(c.killWorker(h, record.Start), c.startWorker(victim))
+		err = errors.Join(c.killWorker(h, record.Start), c.startWorker(h))
 	}
 	return record, err
 }

@@ -35,6 +35,7 @@ func main() {
 	flag.Uint64Var(&c.base.Seed, "seed", 0, "seed for the fault schedule and the workloads (default random)")
 	flag.IntVar(&c.base.Rounds, "rounds", 1, "number of times each fault is injected in a run")
 	flag.Float64Var(&c.base.Load, "load", 1, "multiplier for each topology's request rate, floods and crowds")
+	flag.StringVar(&c.base.Params, "params", "", "URL `query` that replaces the failover settings, such as grace=0")
 	flag.StringVar(&c.base.Worker, "worker", "", "`path` of another build of this program to use for the workers")
 	flag.StringVar(&c.base.Logs, "logs", "", "save the history and logs of failed runs in this `directory`")
 	page := flag.String("write", "", "update the rows for these runs in the results table of this Markdown `file`")

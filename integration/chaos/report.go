@@ -61,6 +61,16 @@ func (r result) failure() error {
 	return errors.New(strings.Join(lines, "\n"))
 }
 
+// summarize describes the violations and the outage during one of the run's faults.
+func (r result) summarize(f *history.Fault, outage history.Outage) string {
+	during := func(violations []history.Violation) string {
+		elsewhere := func(v history.Violation) bool { return v.Fault != f }
+		return safetyCounts(slices.DeleteFunc(slices.Clone(violations), elsewhere))
+	}
+	return fmt.Sprintf("%s: violations %s, unavoidable %s, outage %s, after promotion %s",
+		f.Name, during(r.Violations), during(r.Unavoidable), seconds(outage.Longest), seconds(outage.AfterPromotion))
+}
+
 // A row holds the cells of one line of the results table. The first two identify the run.
 type row []string
 

@@ -31,20 +31,24 @@ func (c *checker) checkOutages(f *Fault, probesByWorker map[string][]*hold, cont
 		return length
 	}
 	r := &c.report
+	var outage Outage
 	for worker, probes := range probesByWorker {
 		if worker == f.Worker {
 			continue
 		}
-		_, outage := longestGap(probes, f.Start, f.End)
-		r.LongestOutage = max(r.LongestOutage, outage)
+		_, gap := longestGap(probes, f.Start, f.End)
+		outage.Longest = max(outage.Longest, gap)
 		what := "a free lock to " + worker
 		if f.Minority {
 			r.MinorityOutage = max(r.MinorityOutage, measure(what, probes, f.Start, MaxMinorityOutage))
 		}
 		if f.Promoted != 0 {
-			r.PromotionOutage = max(r.PromotionOutage, measure(what, probes, f.Promoted, MaxPromotionOutage))
+			outage.AfterPromotion = max(outage.AfterPromotion, measure(what, probes, f.Promoted, f.MaxOutage))
 		}
 	}
+	r.Outages = append(r.Outages, outage)
+	r.LongestOutage = max(r.LongestOutage, outage.Longest)
+	r.PromotionOutage = max(r.PromotionOutage, outage.AfterPromotion)
 	// A partitioned worker, or a release that was not replicated, legitimately blocks the contended lock for a TTL.
 	if f.Minority && f.Worker == "" {
 		r.MinorityOutage = max(r.MinorityOutage, measure("the contended lock", contended, f.Start, MaxMinorityOutage))

@@ -26,15 +26,17 @@ const (
 // [Fault.LoadOnly], a lost lock is a violation from [MinLoadTTL] on.
 const (
 	LostLock   Kind = "lost lock"   // a lock was lost although both its holder and the store could have kept it
-	SlowResume Kind = "slow resume" // an outage exceeded MaxMinorityOutage or MaxPromotionOutage
+	SlowResume Kind = "slow resume" // an outage exceeded MaxMinorityOutage or Fault.MaxOutage
 )
 
 // The availability targets.
 const (
-	DefaultTTL         = 30 * time.Second
-	MinLoadTTL         = 10 * time.Second
-	MaxMinorityOutage  = 10 * time.Second
-	MaxPromotionOutage = 15 * time.Second
+	DefaultTTL        = 30 * time.Second
+	MinLoadTTL        = 10 * time.Second
+	MaxMinorityOutage = 10 * time.Second
+
+	// MaxOutageAfterGrace is the time allowed beyond one TTL where a promotion must wait for earlier leases to end.
+	MaxOutageAfterGrace = 10 * time.Second
 )
 
 // Violation is one breach of a guarantee or target.
@@ -70,6 +72,14 @@ type Report struct {
 	LongestOutage   time.Duration // during any fault
 	MinorityOutage  time.Duration // during a minority fault
 	PromotionOutage time.Duration // after a promotion
+
+	Outages []Outage // one for each fault, in order
+}
+
+// Outage is the longest time during one fault in which an unaffected worker could not acquire a free lock.
+type Outage struct {
+	Longest        time.Duration
+	AfterPromotion time.Duration // zero if no replica was promoted
 }
 
 // Count returns the number of violations of the given kind.

@@ -187,8 +187,8 @@ func TestOutages(t *testing.T) {
 		"never resumes":    {Fault{Minority: true}, 100, 15, 50, 50, 0, 1},
 		"livelock":         {Fault{Minority: true}, 11, 40, 30, 30, 0, 1},
 		"affected worker":  {Fault{Minority: true, Worker: "a"}, 50, 40, 1, 1, 0, 0},
-		"follows failover": {Fault{Promoted: at(20)}, 35, 50, 25, 0, 15, 0},
-		"misses failover":  {Fault{Promoted: at(20)}, 36, 50, 26, 0, 16, 1},
+		"follows failover": {Fault{Promoted: at(20), MaxOutage: 15 * time.Second}, 35, 50, 25, 0, 15, 0},
+		"misses failover":  {Fault{Promoted: at(20), MaxOutage: 15 * time.Second}, 36, 50, 26, 0, 16, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := New()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Fault describes an injected fault and what clients may expect during it.
@@ -19,7 +20,9 @@ type Fault struct {
 	Healed   Time // when all servers were healthy again
 	End      Time // when all workloads had made progress again, or the harness stopped waiting
 
-	Minority    bool   // a majority of the servers stayed healthy
+	MaxOutage time.Duration // the target for the time from Promoted to the next grant
+
+	Minority    bool   // a majority of the servers stayed healthy, or only a replica failed
 	KeepsLocks  bool   // workers other than Worker should keep their locks; after a promotion, the replicated ones
 	LoadOnly    bool   // nothing failed; the store was only slow, distant or busy
 	Unavoidable []Kind // the violations that this store cannot prevent under this fault

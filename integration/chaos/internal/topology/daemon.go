@@ -37,15 +37,15 @@ func daemonClusterTopology() Topology {
 	}
 }
 
-// daemonTopology describes stateless daemons over an external store, which is subjected to faults that lose no
-// writes. The store's own topology covers the others.
-func daemonTopology(name string, store Topology, lossless ...Fault) Topology {
+// daemonTopology describes stateless daemons over an external store, which is subjected to the given faults. The
+// store's own topology covers the others.
+func daemonTopology(name string, store Topology, faults ...Fault) Topology {
 	var storeFaults []Fault
-	for _, f := range lossless {
+	for _, f := range faults {
 		storeFaults = append(storeFaults, storeFault(store, f))
 	}
 	return Topology{
-		Name: name, Burst: 12, Quorum: true, Build: buildDaemon,
+		Name: name, Burst: 12, Fresh: 1, MaxOutage: store.MaxOutage, Quorum: true, Build: buildDaemon,
 		Faults: slices.Concat([]Fault{
 			leaderFault("kill-daemon", (*Injection).kill), leaderFault("pause-daemon", (*Injection).pause),
 			leaderFault("cut-daemon", (*Injection).cut), leaderFault("mute-daemon", (*Injection).mute),

@@ -30,6 +30,9 @@ type Injection struct {
 	Worker           *sandbox.Host // the worker to use if the fault involves one
 	Workers          []*sandbox.Host
 	Record           *history.Fault
+
+	// KillWorker and StartWorker replace a worker's process in the middle of a fault.
+	KillWorker, StartWorker func(*sandbox.Host) error
 }
 
 var (
@@ -88,7 +91,10 @@ func leaderFault(name string, disrupt action) Fault {
 
 func followerFault(name string, disrupt action) Fault {
 	return Fault{name, func(in *Injection) error {
-		in.Record.Target, in.Record.Minority, in.Record.KeepsLocks = in.Follower.Name, in.Topology.Quorum, true
+		in.Record.Target = in.Follower.Name
+		in.Record.KeepsLocks = true
+		_, replicated := in.Cluster.(promoter)
+		in.Record.Minority = in.Topology.Quorum || replicated
 		if err := disrupt(in, in.Follower); err != nil {
 			return err
 		}

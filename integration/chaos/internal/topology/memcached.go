@@ -10,19 +10,23 @@ import (
 
 func memcachedTopology() Topology {
 	return Topology{
-		Name: "memcached", Burst: 30,
-		Faults:      slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartAll}),
+		Name: "memcached", Burst: 30, Fresh: 1,
+		Faults:      slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartAll, restartEmpty, restartUnwitnessed}),
 		Unavoidable: unavoidable{}.add(twoHolders, restartAll),
 		New: func(c Config) (Cluster, error) {
 			hosts, err := c.Network.AddHosts("memcached", 1)
-			return memcached{hosts}, err
+			return memcached{hosts, c.Params}, err
 		},
 	}
 }
 
-type memcached struct{ servers }
+type memcached struct {
+	servers
 
-func (m memcached) URL() string { return "memcached://" + m.servers[0].IP }
+	params string
+}
+
+func (m memcached) URL() string { return withParams("memcached://"+m.servers[0].IP, m.params) }
 
 func (m memcached) Roles() (leader, follower *sandbox.Host, err error) { return m.servers[0], nil, nil }
 

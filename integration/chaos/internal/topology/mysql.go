@@ -74,7 +74,7 @@ GRANT ALL ON locks.* TO locker;
 
 func newMySQLPair(c Config, mode string, flavor mysqlFlavor) (Cluster, error) {
 	const adminDSN = "admin@tcp(%s)/?multiStatements=true&interpolateParams=true&sql_log_bin=0"
-	m := &mysql{sqlPair{mode: mode, driver: "mysql", adminDSN: adminDSN}, flavor, c.Network}
+	m := &mysql{sqlPair{config: c, mode: mode, driver: "mysql", adminDSN: adminDSN}, flavor, c.Network}
 	if err := m.addHosts(c.Network, flavor.name); err != nil {
 		return nil, err
 	}
@@ -96,13 +96,13 @@ func (m *mysql) commonFlags(h *sandbox.Host) []string {
 
 func (m *mysql) command(h *sandbox.Host) []string {
 	return slices.Concat(m.server, m.commonFlags(h), []string{
-		"--socket=" + h.Dir + "/socket", "--init-file=" + h.Dir + "/init.sql", "--max-connections=300",
+		"--socket=" + h.Dir + "/socket", "--init-file=" + h.Dir + "/init.sql", "--max-connections=400",
 		"--log-bin=binlog", "--sync-binlog=1", "--skip-slave-start", "--slave-exec-mode=IDEMPOTENT",
 		fmt.Sprint("--server-id=", slices.Index(m.servers, h)+1), fmt.Sprint("--read-only=", h != m.primary),
 	})
 }
 
-func (m *mysql) URL() string { return "mysql://locker@" + mysqlAlias + "/locks?mode=" + m.mode }
+func (m *mysql) URL() string { return m.url("mysql://locker@" + mysqlAlias + "/locks") }
 
 // Repair rebuilds the replica, which may be a former primary whose data has diverged. The copy need not be consistent,
 // because the replica then replays the binary log idempotently from a position before it.

@@ -4,6 +4,7 @@ package topology
 
 import (
 	"errors"
+	"io"
 	"os"
 	"syscall"
 	"time"
@@ -12,6 +13,12 @@ import (
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
+
+func postgresTopology(mode string) Topology {
+	t := sqlTopology("postgres", mode, newPostgres)
+	t.Faults = append(t.Faults, crashBackend)
+	return t
+}
 
 // postgres uses streaming replication. Clients list both hosts in their URL.
 type postgres struct {
@@ -22,7 +29,7 @@ type postgres struct {
 
 func newPostgres(c Config, mode string) (Cluster, error) {
 	const adminDSN = "postgres://postgres@%s/postgres?sslmode=disable"
-	p := &postgres{sqlPair{mode: mode, driver: "pgx", adminDSN: adminDSN}, c.Network}
+	p := &postgres{sqlPair{config: c, mode: mode, driver: "pgx", adminDSN: adminDSN}, c.Network}
 	if err := p.addHosts(c.Network, "postgres"); err != nil {
 		return nil, err
 	}
@@ -42,11 +49,11 @@ func (p *postgres) tool(name string, args ...string) []string {
 
 func (p *postgres) command(h *sandbox.Host) []string {
 	return p.tool("postgres", "-h", h.IP, "-k", "", "--shared_buffers=32MB", "--wal_keep_size=32MB",
-		"--max_connections=300", "--primary_conninfo=user=postgres host="+p.except(h)[0].IP)
+		"--max_connections=400", "--primary_conninfo=user=postgres host="+p.except(h)[0].IP)
 }
 
 func (p *postgres) URL() string {
-	return "postgres://postgres@" + sandbox.IPs(p.servers) + "/postgres?sslmode=disable&mode=" + p.mode
+	return p.url("postgres://postgres@" + sandbox.IPs(p.servers) + "/postgres?sslmode=disable")
 }
 
 // Repair rebuilds a stopped replica from a base backup, because it may be a former primary whose data has diverged.
@@ -91,6 +98,15 @@ func (p *postgres) setCommitDelay(d time.Duration) error {
 	return retry("change the standby's mode", func() error {
 		return p.expectRow(p.primary, "SELECT 1 FROM pg_stat_replication WHERE (sync_state = 'sync') = $1", d > 0)
 	})
+}
+
+// crashBackend has a backend start a shell that kills it.
+func (p *postgres) crashBackend() error {
+	err := p.exec(p.primary, "COPY (SELECT 1) TO PROGRAM 'kill -KILL $PPID'")
+	if !errors.Is(err, io.ErrUnexpectedEOF) {
+		return errors.Join(errors.New("the backend did not crash"), err)
+	}
+	return nil
 }
 
 func (p *postgres) promote(*sandbox.Host) error {

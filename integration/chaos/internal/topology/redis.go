@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -18,30 +20,38 @@ const redisServer = sandbox.Tools + "/redis-8.8/bin/redis-server"
 
 func redisTopology() Topology {
 	return Topology{
-		Name: "redis", Burst: 400, Faults: slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartAll}),
-		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, redisDurable) },
+		Name: "redis", Burst: 400, Fresh: redisFresh,
+		Faults: slices.Concat(serverFaults, workerFaults, loadFaults,
+			[]Fault{restartAll, restartEmpty, restartStale, restartUnwitnessed}),
+		// To a new client, a server that restarted empty is a new server.
+		Unavoidable: unavoidable{}.add(twoHolders, restartUnwitnessed),
+		New:         func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, redisDurable) },
 	}
 }
 
 // Redlock has no leader. The leader faults hit the first member, where waiters queue.
 func redlockTopology() Topology {
 	return Topology{
-		Name: "redlock", Burst: 40, Quorum: true,
+		Name: "redlock", Burst: 40, Fresh: redisFresh, Quorum: true,
 		Faults: slices.Concat(serverFaults, workerFaults, loadFaults,
-			[]Fault{splitLeader, killFollower, pauseFollower, cutFollower, restartAll, rollingRestart}),
+			[]Fault{splitLeader, killFollower, pauseFollower, cutFollower, restartAll, rollingRestart},
+			[]Fault{restartEmpty, restartStale, restartLeaderEmpty, wipeBareMajority}),
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redlock", 3, redisDurable) },
 	}
 }
 
 func unsafeRedisTopology() Topology {
 	return Topology{
-		Name: "unsafe-redis", Burst: 10, Faults: []Fault{restartAll},
+		Name: "unsafe-redis", Burst: 10, Faults: []Fault{restartUnwitnessed},
 		New: func(c Config) (Cluster, error) { return newRedis(c, "redis", 1, "") },
 	}
 }
 
 const (
 	redisPort = ":6379"
+
+	redisFresh     = 3               // enough for every shard of a cluster to grant a few locks while its replica lags
+	redisMaxOutage = 5 * time.Second // after a promotion that lost no confirmed write
 
 	redisBase    = "protected-mode no\nsave \"\"\nrepl-diskless-sync-delay 0\n"
 	redisDurable = "appendonly yes\nappendfsync always\nauto-aof-rewrite-min-size 4mb\n"
@@ -52,6 +62,7 @@ type redis struct {
 	servers
 
 	scheme string
+	params string
 }
 
 func newRedis(c Config, scheme string, count int, config string) (redis, error) {
@@ -59,10 +70,14 @@ func newRedis(c Config, scheme string, count int, config string) (redis, error) 
 	for _, h := range hosts {
 		err = errors.Join(err, h.WriteFile("redis.conf", redisBase+config))
 	}
-	return redis{hosts, scheme}, err
+	return redis{hosts, scheme, c.Params}, err
 }
 
-func (r redis) URL() string { return r.scheme + "://" + sandbox.IPs(r.servers) }
+func (r redis) URL() string { return r.url("") }
+
+func (r redis) url(path string) string {
+	return withParams(r.scheme+"://"+sandbox.IPs(r.servers)+path, r.params)
+}
 
 func (r redis) Roles() (leader, follower *sandbox.Host, err error) {
 	return r.findLeader(isRedisPrimary)
@@ -71,6 +86,14 @@ func (r redis) Roles() (leader, follower *sandbox.Host, err error) {
 func (r redis) Repair() error {
 	command := func(*sandbox.Host) []string { return []string{redisServer, "./redis.conf"} }
 	return r.start("redis", command, func(h *sandbox.Host) error { return redisExpect(h.IP+redisPort, "PING", "PONG") })
+}
+
+func (r redis) wipe(h *sandbox.Host) error {
+	return errors.Join(os.RemoveAll(h.Dir+"/appendonlydir"), os.RemoveAll(h.Dir+"/dump.rdb"))
+}
+
+func (r redis) stopPersisting(h *sandbox.Host) error {
+	return redisExpect(h.IP+redisPort, "CONFIG SET appendonly no", "OK")
 }
 
 func isRedisPrimary(h *sandbox.Host) bool {

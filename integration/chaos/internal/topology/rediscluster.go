@@ -15,9 +15,10 @@ import (
 // Replication is asynchronous, so an automatic failover can lose the latest grants. CLUSTER FAILOVER waits for them.
 func redisClusterTopology() Topology {
 	return Topology{
-		Name: "redis-cluster", Burst: 80, New: newRedisCluster,
-		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults,
-			[]Fault{killFollower, cutFollower, switchover, restartAll}),
+		Name: "redis-cluster", Burst: 80, Fresh: redisFresh, MaxOutage: redisMaxOutage, New: newRedisCluster,
+		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
+			[]Fault{killFollower, pauseFollower, cutFollower, switchover},
+			[]Fault{restartAll, restartEmpty, restartStale, restartLeaderEmpty}),
 		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...),
 	}
 }

@@ -16,9 +16,10 @@ import (
 // without stopping the primary, so both issue tokens for a moment.
 func sentinelTopology() Topology {
 	return Topology{
-		Name: "sentinel", Burst: 140, New: newSentinel,
-		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults,
-			[]Fault{killFollower, cutFollower, switchover, restartAll}),
+		Name: "sentinel", Burst: 140, Fresh: redisFresh, MaxOutage: redisMaxOutage, New: newSentinel,
+		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
+			[]Fault{killFollower, pauseFollower, cutFollower, switchover},
+			[]Fault{restartAll, restartEmpty, restartStale, restartLeaderEmpty}),
 		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...).add(twoHolders, switchover).
 			add([]history.Kind{history.TokenRegression}, switchover),
 	}
@@ -54,7 +55,7 @@ func newSentinel(c Config) (Cluster, error) {
 	return sentinel{r}, err
 }
 
-func (s sentinel) URL() string { return s.redis.URL() + "/locks" }
+func (s sentinel) URL() string { return s.url("/locks") }
 
 func (s sentinel) Repair() error {
 	if err := s.redis.Repair(); err != nil {
@@ -84,6 +85,20 @@ func (s sentinel) checkHealth(h *sandbox.Host) error {
 func (s sentinel) promote(failed *sandbox.Host) error {
 	_, _, err := s.except(failed).findLeader(isRedisPrimary)
 	return err
+}
+
+// prefer also rewrites the configuration files, in which a failover records the priorities of its time.
+func (s sentinel) prefer(replica *sandbox.Host) error {
+	return s.each(func(h *sandbox.Host) error {
+		priority := "100"
+		if h == replica {
+			priority = "1"
+		}
+		return errors.Join(
+			redisExpect(h.IP+redisPort, "CONFIG SET replica-priority "+priority, "OK"),
+			redisExpect(h.IP+redisPort, "CONFIG REWRITE", "OK"),
+		)
+	})
 }
 
 func (s sentinel) switchover(from, to *sandbox.Host) error {

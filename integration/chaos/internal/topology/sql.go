@@ -19,15 +19,18 @@ import (
 func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cluster, error)) Topology {
 	excused := unavoidable{}.add(twoHolders, leaderFaults...)
 	capacity := 0
-	if mode == "session" {
-		capacity = 90 // each holder and waiter needs one of the server's 300 connections
+	faults := slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
+		[]Fault{killFollower, switchover, restartAll, slowCommit})
+	if mode != "lease" {
+		capacity = 90 // each holder and waiter needs one of the server's 400 connections
+		faults = append(faults, restartUnwitnessed)
 		lost := []history.Kind{history.LostLock}
-		excused.add(twoHolders, switchover, restartAll).add(lost, leaderFaults...).add(lost, switchover)
+		excused.add(twoHolders, switchover, restartAll).add(lost, leaderFaults...).add(lost, switchover, lagThenKillLeader)
 	}
 	return Topology{
-		Name: server + "-" + mode, Burst: 4, Capacity: capacity,
-		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults,
-			[]Fault{killFollower, switchover, restartAll, slowCommit}),
+		Name: server + "-" + mode, Burst: 4, Fresh: 1, Capacity: capacity,
+		MaxOutage:   history.DefaultTTL + history.MaxOutageAfterGrace,
+		Faults:      faults,
 		Unavoidable: excused,
 		New:         func(c Config) (Cluster, error) { return newCluster(c, mode) },
 	}
@@ -38,9 +41,15 @@ type sqlPair struct {
 	servers
 
 	primary, replica *sandbox.Host
+	config           Config
 	mode             string
 	driver           string // the database/sql driver
 	adminDSN         string // the superuser's data source name, with %s for the address
+}
+
+// url adds the parameters to a store URL.
+func (p *sqlPair) url(base string) string {
+	return withParams(withParams(base, "mode="+p.mode), p.config.Params)
 }
 
 func (p *sqlPair) addHosts(network *sandbox.Network, prefix string) error {

@@ -26,6 +26,13 @@ type Topology struct {
 	Quorum bool // any majority of the servers can grant and renew locks
 	Faults []Fault
 
+	// Fresh is the number of locks per second that each worker acquires and keeps for a TTL, to expose lost grants. It
+	// is zero for stores that replicate by consensus.
+	Fresh int
+
+	// MaxOutage is the target for the time from a promotion to the next grant, at the default TTL.
+	MaxOutage time.Duration
+
 	// Capacity limits a flood or crowd, for a store that documents a limit on its contenders. Zero means no limit.
 	Capacity int
 
@@ -45,6 +52,18 @@ type Config struct {
 	Network *sandbox.Network
 	TTL     time.Duration // the clients' TTL
 	Load    float64       // multiplies the size of a flood or crowd
+	Params  string        // if not empty, replaces the topology's failover parameters in the store URL
+}
+
+// withParams adds query parameters, if there are any, to a URL.
+func withParams(url, params string) string {
+	switch {
+	case params == "":
+		return url
+	case strings.Contains(url, "?"):
+		return url + "&" + params
+	}
+	return url + "?" + params
 }
 
 // Cluster is a running deployment. Its methods block until they succeed or time out.
@@ -91,15 +110,18 @@ func All() []Topology {
 		sentinelTopology(), redisClusterTopology(), redlockTopology(), redisTopology(),
 		sqlTopology("mysql", "lease", newMySQL), sqlTopology("mysql", "session", newMySQL),
 		sqlTopology("mariadb", "lease", newMariaDB), sqlTopology("mariadb", "session", newMariaDB),
-		sqlTopology("postgres", "lease", newPostgres), sqlTopology("postgres", "session", newPostgres),
-		daemonClusterTopology(), daemonTopology("daemon-redis", redisTopology(), restartAll),
-		daemonTopology("daemon-postgres", sqlTopology("postgres", "lease", newPostgres), switchover, slowCommit),
+		sqlTopology("mysql", "row", newMySQL), sqlTopology("mariadb", "row", newMariaDB),
+		postgresTopology("lease"), postgresTopology("session"),
+		daemonClusterTopology(),
+		daemonTopology("daemon-redis", redisTopology(), restartAll, restartEmpty, restartStale),
+		daemonTopology("daemon-sentinel", sentinelTopology(), slices.Concat(failoverFaults, []Fault{restartEmpty})...),
+		daemonTopology("daemon-postgres", postgresTopology("lease"), switchover, slowCommit, lagThenKillLeader),
 		memcachedTopology(),
 	}
 }
 
 // Find returns the named topology. Besides those in [All], it knows "unsafe-redis" and "unsafe-etcd", which lose their
-// data on restart and exist to prove that the checker detects violations.
+// data with no excuse and exist to prove that the checker detects violations.
 func Find(name string) (Topology, error) {
 	var names []string
 	for _, t := range append(All(), unsafeRedisTopology(), unsafeEtcdTopology()) {

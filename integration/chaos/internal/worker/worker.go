@@ -37,6 +37,7 @@ type Config struct {
 	TTL     time.Duration
 	Rate    float64      // attempts per second, summed over the paced workloads
 	Burst   int          // attempts in each burst
+	Fresh   int          // locks per second that are acquired and kept for a TTL
 	Epoch   history.Time // all workers start a burst at this time and every second afterward
 	Seed    uint64
 	History string // the file to which events are appended
@@ -79,6 +80,7 @@ func Run(ctx context.Context, config Config) error {
 	w.record(history.Event{Type: history.Joined, Name: longPrefix + w.Name})
 	go w.holdLong(ctx)
 	go w.challenge(ctx)
+	go w.holdFresh(ctx)
 	go w.bursts(ctx)
 	go w.serveSurges(ctx)
 	w.probe(ctx)

@@ -1,0 +1,209 @@
+//go:build linux
+
+package topology
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
+)
+
+// In these faults the store forgets writes that its servers had applied. One worker is also cut off as the writes are
+// lost. It cannot find out, so it trusts its leases until their deadlines while the other workers try to take them.
+var (
+	lagThenKillLeader   = lossFault("lag-then-kill-leader", (*Injection).lagThenKillLeader)
+	promoteStaleReplica = lossFault("promote-stale-replica", (*Injection).promoteStaleReplica)
+	doubleFailover      = lossFault("double-failover", (*Injection).doubleFailover)
+	failoverFaults      = []Fault{lagThenKillLeader, promoteStaleReplica, doubleFailover}
+
+	restartEmpty       = lossFault("restart-empty", (*Injection).restartEmpty)
+	restartStale       = lossFault("restart-stale", (*Injection).restartStale)
+	restartLeaderEmpty = lossFault("restart-leader-empty", (*Injection).restartLeaderEmpty)
+	restartUnwitnessed = lossFault("restart-unwitnessed", (*Injection).restartUnwitnessed)
+	wipeBareMajority   = lossFault("wipe-bare-majority", (*Injection).wipeBareMajority)
+	crashBackend       = lossFault("crash-backend", (*Injection).crashBackend)
+)
+
+const (
+	// lagTime is how long writes are neither replicated nor persisted before a crash.
+	lagTime = 3 * time.Second
+
+	// staleTime is long enough for a Redis primary to stop waiting for a replica and to grant locks without it.
+	staleTime = 12 * time.Second
+)
+
+// A wiper is a cluster whose servers can lose locks that would normally survive a restart.
+type wiper interface {
+	// wipe deletes the data of a server that is not running.
+	wipe(*sandbox.Host) error
+
+	// stopPersisting makes a running server keep further writes only in memory, until it restarts.
+	stopPersisting(*sandbox.Host) error
+}
+
+// A chooser is a promoter with more than one replica.
+type chooser interface {
+	// prefer makes the next failover promote the given replica, however far behind it is. Nil ends the preference.
+	prefer(replica *sandbox.Host) error
+}
+
+func lossFault(name string, lose func(*Injection) error) Fault {
+	return Fault{name, func(in *Injection) error {
+		in.Record.Target = in.Leader.Name
+		in.Record.Worker = in.Worker.Name
+		if err := lose(in); err != nil {
+			return err
+		}
+		in.Record.Target += ", with " + in.Worker.Name + " cut off"
+		in.outlastTTL()
+		if err := in.heal(); err != nil {
+			return err
+		}
+		return in.prefer(nil)
+	}}
+}
+
+func (in *Injection) lagThenKillLeader() error {
+	in.Record.KeepsLocks = true
+	return in.failOver(in.peers(), lagTime)
+}
+
+// promoteStaleReplica leaves any other replica connected, so that the primary can keep granting locks.
+func (in *Injection) promoteStaleReplica() error {
+	in.Record.MaxOutage = in.TTL + history.MaxOutageAfterGrace
+	return in.failOver(servers{in.Follower}, staleTime)
+}
+
+// doubleFailover fails back as soon as the old primary has rejoined as a replica.
+func (in *Injection) doubleFailover() error {
+	if err := in.failOver(in.peers(), lagTime); err != nil {
+		return err
+	}
+	if err := errors.Join(in.Network.Heal(), in.cut(in.Worker), in.Cluster.Repair()); err != nil {
+		return err
+	}
+	in.Leader, in.Follower = in.Follower, in.Leader
+	in.Record.Target += ", then " + in.Leader.Name
+	return in.failOver(in.peers(), lagTime)
+}
+
+// failOver withholds the leader's writes from some servers for a time, kills it, and has the follower promoted.
+func (in *Injection) failOver(lagging servers, lag time.Duration) error {
+	p, ok := in.Cluster.(promoter)
+	if !ok {
+		return errors.New("the cluster has no replicas to promote")
+	}
+	if err := errors.Join(in.prefer(in.Follower), in.Network.Partition(servers{in.Leader}, lagging)); err != nil {
+		return err
+	}
+	<-time.After(lag)
+	if err := in.crash(in.Leader); err != nil {
+		return err
+	}
+	if err := p.promote(in.Leader); err != nil {
+		return err
+	}
+	in.Record.Promoted = history.Now()
+	return nil
+}
+
+func (in *Injection) prefer(replica *sandbox.Host) error {
+	if c, ok := in.Cluster.(chooser); ok {
+		return c.prefer(replica)
+	}
+	return nil
+}
+
+func (in *Injection) peers() servers { return servers(in.Cluster.Servers()).except(in.Leader) }
+
+// crash cuts off the worker and kills some servers.
+func (in *Injection) crash(hosts ...*sandbox.Host) error {
+	if err := in.cut(in.Worker); err != nil {
+		return err
+	}
+	for _, h := range hosts {
+		h.Kill()
+	}
+	return nil
+}
+
+// wipe crashes some servers and restarts them without their locks.
+func (in *Injection) wipe(hosts ...*sandbox.Host) error {
+	if err := in.crash(hosts...); err != nil {
+		return err
+	}
+	// Other stores keep their locks in memory or in sessions, so the crash was enough.
+	if w, ok := in.Cluster.(wiper); ok {
+		if err := servers(hosts).each(w.wipe); err != nil {
+			return err
+		}
+	}
+	return in.Cluster.Repair()
+}
+
+func (in *Injection) restartEmpty() error {
+	in.Record.Target = "all servers"
+	return in.wipe(in.Cluster.Servers()...)
+}
+
+// restartLeaderEmpty brings the primary back before a failover can begin, so that its replicas copy the empty data set.
+func (in *Injection) restartLeaderEmpty() error { return in.wipe(in.Leader) }
+
+// restartStale is a restart from a snapshot that is a few seconds old.
+func (in *Injection) restartStale() error {
+	w, ok := in.Cluster.(wiper)
+	if !ok {
+		return errors.New("the cluster cannot stop persisting its writes")
+	}
+	in.Record.Target = "all servers"
+	all := servers(in.Cluster.Servers())
+	if err := all.each(w.stopPersisting); err != nil {
+		return err
+	}
+	<-time.After(lagTime)
+	if err := in.crash(all...); err != nil {
+		return err
+	}
+	return in.Cluster.Repair()
+}
+
+// restartUnwitnessed also replaces the other workers, so that no client that reaches the store knows of its past.
+func (in *Injection) restartUnwitnessed() error {
+	witnesses := servers(in.Workers).except(in.Worker)
+	if err := witnesses.each(in.KillWorker); err != nil {
+		return err
+	}
+	if err := in.restartEmpty(); err != nil {
+		return err
+	}
+	return witnesses.each(in.StartWorker)
+}
+
+// wipeBareMajority is the known weakness of Redlock. Locks are granted while one member of three is unreachable. That
+// member returns as another restarts empty, and the two form a majority that has never heard of those locks.
+func (in *Injection) wipeBareMajority() error {
+	if err := in.cut(in.Follower); err != nil {
+		return err
+	}
+	<-time.After(lagTime)
+	in.Leader.Kill()
+	if err := in.Network.Heal(); err != nil {
+		return err
+	}
+	return in.wipe(in.Leader)
+}
+
+// crashBackend kills one PostgreSQL backend. The postmaster then ends every session and recovers, but keeps running.
+func (in *Injection) crashBackend() error {
+	p, ok := in.Cluster.(*postgres)
+	if !ok {
+		return fmt.Errorf("%T has no backends", in.Cluster)
+	}
+	if err := in.cut(in.Worker); err != nil {
+		return err
+	}
+	return p.crashBackend()
+}

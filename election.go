@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // LeaderPrefix is prepended to an election's name to form the name of its lock.
@@ -30,13 +31,16 @@ func (c *Client) Lead(
 }
 
 // Leader returns the current leader of the named election, or the zero Contender if there is none. Candidates can
-// publish an address through their [Label]. Leader returns the same errors as [Client.Inspect].
+// publish an address through their [Label], which Leader reports without the name of any access token. Leader returns
+// the same errors as [Client.Inspect].
 func (c *Client) Leader(ctx context.Context, name string) (Contender, error) {
 	info, err := c.Inspect(ctx, LeaderPrefix+name)
 	if err != nil || len(info.Holders) == 0 || driver.IsRetired(info.Holders[0].Owner) {
 		return Contender{}, err
 	}
-	return info.Holders[0], nil
+	leader := info.Holders[0]
+	leader.Label = label.Text(leader.Label) // an address is useless with the name of an access token appended
+	return leader, nil
 }
 
 // leaderPollInterval is the longest time that WatchLeader waits between two lookups.

@@ -19,7 +19,7 @@ type LockInfo struct {
 // Contender is a holder of a lock or a waiter for it. Durations are measured by the store's clock and are zero if
 // the store does not track them.
 type Contender struct {
-	Label string
+	Label string // as requested; a daemon with access tokens appends " (access token NAME)"
 	Owner string
 	Limit int // as in Request: 1 for an exclusive lock, n for a semaphore, -1 for a shared lock
 	Token uint64

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 const (
@@ -244,7 +245,7 @@ func (c *client) lostError(lease *holdfast.Lease) *message {
 	if errors.Is(lease.LastRenewalError(), holdfast.ErrUnavailable) {
 		return m
 	}
-	if lock, held := c.currentHolders(c.app.ctx, m.Name); held && lock.Holders[0].Label != lease.Label() {
+	if lock, held := c.currentHolders(c.app.ctx, m.Name); held && label.Text(lock.Holders[0].Label) != lease.Label() {
 		m.Text += "; now " + describeLock(lock)
 	}
 	return m

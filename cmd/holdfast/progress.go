@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 const (
@@ -57,7 +58,7 @@ func (c *client) updateStatusLine(ctx context.Context, name, label string) {
 }
 
 // nextProgress polls until it finds a holder, and describes the wait. It returns nil when ctx is done.
-func (c *client) nextProgress(ctx context.Context, name, label string, interval time.Duration) *message {
+func (c *client) nextProgress(ctx context.Context, name, ownLabel string, interval time.Duration) *message {
 	for {
 		select {
 		case <-ctx.Done():
@@ -69,7 +70,8 @@ func (c *client) nextProgress(ctx context.Context, name, label string, interval 
 			continue
 		}
 		text := "waiting"
-		if ahead := slices.IndexFunc(lock.Waiters, func(w holdfast.Contender) bool { return w.Label == label }); ahead > 0 {
+		ahead := slices.IndexFunc(lock.Waiters, func(w holdfast.Contender) bool { return label.Text(w.Label) == ownLabel })
+		if ahead > 0 {
 			text += fmt.Sprintf(" (%d ahead in the queue)", ahead)
 		}
 		text += ": " + describeLock(lock)

@@ -232,15 +232,3 @@ func (d *daemon) tlsConfig() *tls.Config {
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return d.certificate.Load(), nil },
 	}
 }
-
-func readTokens(path string) ([]server.AccessToken, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("--tokens: %w", err)
-	}
-	tokens, err := server.ParseAccessTokens(string(text))
-	if err != nil {
-		return nil, fmt.Errorf("--tokens %s: %w", path, err)
-	}
-	return tokens, nil
-}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -74,5 +75,28 @@ func TestTokensApplyWithoutTLS(t *testing.T) {
 	must(t, err)
 	if got := info.Mode().Perm(); got != 0o660 {
 		t.Errorf("the socket has mode %#o, want 0660", got)
+	}
+}
+
+func TestUnsafeTokenFileIsReported(t *testing.T) {
+	t.Parallel()
+	const warning = "other users can write to the token file"
+	tokens := t.TempDir() + "/tokens"
+	writeToken(t, tokens)
+	p := startDaemon(t, "--store", "memory://", "--tokens", tokens)
+	if strings.Contains(readFile(t, p.Log), warning) {
+		t.Error("a private token file was reported")
+	}
+	must(t, os.Chmod(tokens, 0o666))
+	must(t, p.Signal(syscall.SIGHUP))
+	p.waitForLog(warning)
+}
+
+func TestTokenCommandSettings(t *testing.T) {
+	t.Parallel()
+	output, err := daemonCommand(t.Context(), "token", "shop", "--expires", "2999-01-31", "--max-locks", "5").Output()
+	must(t, err)
+	if want := " expires=2999-01-31 max-locks=5\n"; !strings.HasSuffix(string(output), want) {
+		t.Errorf("the line %q does not end with %q", output, want)
 	}
 }

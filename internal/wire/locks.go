@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/token"
 )
 
@@ -40,7 +41,8 @@ func (l *Lock) LockInfo() driver.LockInfo {
 
 // Contender is the JSON form of [driver.Contender].
 type Contender struct {
-	Label     string `json:"label"`
+	Label     string `json:"label" doc:"Chosen by the contender"`
+	Caller    string `json:"caller,omitempty" doc:"Name of the access token that requested the lock, if any"`
 	Owner     string `json:"owner,omitempty" doc:"Identifies the contender to /v1/break; hidden from viewers"`
 	Limit     int    `json:"limit" doc:"1 for an exclusive lock, n for a semaphore, -1 for a shared lock"`
 	Token     uint64 `json:"token,string,omitempty" doc:"The holder's fencing token in decimal"`
@@ -51,8 +53,9 @@ type Contender struct {
 
 // NewContender converts a contender returned by a holdfast.Client.
 func NewContender(c *driver.Contender) Contender {
+	text, caller := label.Split(c.Label)
 	return Contender{
-		Label: c.Label, Owner: c.Owner, Limit: c.Limit, Token: c.Token,
+		Label: text, Caller: caller, Owner: c.Owner, Limit: c.Limit, Token: c.Token,
 		Age: WholeMillis(c.Age), ExpiresIn: WholeMillis(c.ExpiresIn), TTL: WholeMillis(c.TTL),
 	}
 }
@@ -61,7 +64,7 @@ func storeContenders(contenders []Contender) (converted []driver.Contender) {
 	for _, c := range contenders {
 		storeToken, _ := token.Unpack(c.Token)
 		converted = append(converted, driver.Contender{
-			Label: c.Label, Owner: c.Owner, Limit: c.Limit, Token: storeToken,
+			Label: label.Join(c.Label, c.Caller), Owner: c.Owner, Limit: c.Limit, Token: storeToken,
 			Age: c.Age.Duration(), ExpiresIn: c.ExpiresIn.Duration(), TTL: c.TTL.Duration(),
 		})
 	}
@@ -100,5 +103,6 @@ type StoreInfo struct {
 	Fencing      bool         `json:"fencing" doc:"Issues fencing tokens"`
 	List         bool         `json:"list" doc:"Supports /v1/locks"`
 	Break        bool         `json:"break" doc:"Supports /v1/break"`
+	Prefix       string       `json:"prefix,omitempty" doc:"The caller's access token is limited to names with this prefix"`
 	Warnings     []string     `json:"warnings,omitempty" doc:"Unsafe settings, one message each"`
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // Errors that the daemon adds to those of the store.
@@ -77,6 +78,7 @@ type Problem struct {
 	Title  string `json:"title" doc:"Name of the status code"`
 	Detail string `json:"detail" doc:"Human-readable explanation"`
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
+	Caller string `json:"caller,omitempty" doc:"With status 423, the name of the holder's access token"`
 	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,refused,paused,denied" doc:"Cause"`
 
 	Reason    string `json:"reason,omitempty" doc:"With the code paused, why the store grants no locks"`
@@ -95,7 +97,7 @@ func ProblemOf(err error) *Problem {
 	}
 	p := NewProblem(StatusOf(err), strings.ReplaceAll(err.Error(), "\n", "; "))
 	holder, _ := errors.AsType[driver.HeldError](err)
-	p.Holder = string(holder)
+	p.Holder, p.Caller = label.Split(string(holder))
 	pause, paused := errors.AsType[*driver.PausedError](err)
 	switch {
 	case p.Status != http.StatusServiceUnavailable:
@@ -117,7 +119,7 @@ func (p *Problem) Error() string { return p.Detail }
 func (p *Problem) Unwrap() error {
 	switch {
 	case p.Status == http.StatusLocked && p.Holder != "":
-		return driver.HeldError(p.Holder)
+		return driver.HeldError(label.Join(p.Holder, p.Caller))
 	case p.Code == CodePaused:
 		return &driver.PausedError{Reason: p.Reason, Remaining: p.Remaining.Duration()}
 	case p.Code == CodeDenied:

@@ -3,12 +3,15 @@ package auth
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -16,11 +19,35 @@ import (
 type Caller struct {
 	Identity
 
-	// Valid is canceled when the caller's access token is revoked or its permissions change.
+	// Valid is canceled when the caller's access token expires or is revoked, or its permissions change.
 	Valid  context.Context
 	revoke context.CancelFunc
 
 	sessionKey sessionKey
+
+	// These fields are guarded by Authenticator.mu.
+	expires    time.Time // zero for never
+	stopExpiry func() bool
+}
+
+// setExpiry arranges for the caller to be revoked at the given time, instead of any earlier arrangement.
+func (c *Caller) setExpiry(expires time.Time) {
+	if c.stopExpiry != nil {
+		c.stopExpiry()
+	}
+	c.expires = expires
+	if !expires.IsZero() {
+		c.stopExpiry = time.AfterFunc(time.Until(expires), c.revoke).Stop
+	}
+}
+
+// Label returns the label under which the store records a request that the caller has labeled with text. It names the
+// caller's access token, if there is one.
+func (c *Caller) Label(text string) string {
+	if c == Local {
+		return text
+	}
+	return label.Join(text, c.Name)
 }
 
 // Local is the caller on a daemon without access tokens, and the identity of the daemon's own background work.
@@ -45,39 +72,49 @@ func New(tokens []AccessToken, allowedHosts []string) *Authenticator {
 // Required reports whether callers must present an access token. The result never changes.
 func (a *Authenticator) Required() bool { return a.required }
 
-// SetTokens replaces the accepted tokens and revokes the callers whose tokens were removed or changed.
+// SetTokens replaces the accepted tokens and revokes the callers whose tokens were removed or have another
+// identity. A change of limits or expiry interrupts nothing.
 func (a *Authenticator) SetTokens(tokens []AccessToken) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	callers := make(map[string]*Caller, len(tokens))
 	for _, t := range tokens {
 		caller := a.callers[t.Hash]
-		if caller == nil || caller.Identity != t.Identity {
-			caller = &Caller{Identity: t.Identity, sessionKey: newSessionKey(t)}
+		if caller == nil || caller.Identity != t.Identity || caller.Valid.Err() != nil {
+			caller = &Caller{Identity: t.Identity, sessionKey: newSessionKey(&t)}
 			caller.Valid, caller.revoke = context.WithCancel(context.Background())
 		}
+		caller.setExpiry(t.Expires)
 		callers[t.Hash] = caller
 	}
 	for hash, caller := range a.callers {
 		if callers[hash] != caller {
+			caller.setExpiry(time.Time{})
 			caller.revoke()
 		}
 	}
 	a.callers = callers
 }
 
-// Authenticate returns the caller that owns secret, or [wire.ErrUnauthenticated]. If authentication is off, the empty
-// secret identifies [Local].
+// Authenticate returns the caller that owns secret, or an error matching [wire.ErrUnauthenticated]. If authentication
+// is off, the empty secret identifies [Local].
 func (a *Authenticator) Authenticate(secret string) (*Caller, error) {
 	if secret == "" && !a.required {
 		return Local, nil
 	}
 	// The timing of the lookup can reveal only the hash, which does not help to find the secret.
 	a.mu.RLock()
+	defer a.mu.RUnlock()
 	caller := a.callers[hashSecret(secret)]
-	a.mu.RUnlock()
 	if caller == nil || secret == "" {
 		return nil, wire.ErrUnauthenticated
+	}
+	if !caller.expires.IsZero() && time.Until(caller.expires) <= 0 {
+		caller.revoke() // the timer does not follow a change of the clock
+	}
+	if caller.Valid.Err() != nil {
+		return nil, fmt.Errorf("%w: the token of %s expired at %s; ask for a new one",
+			wire.ErrUnauthenticated, caller.Name, caller.expires.Format(time.RFC3339))
 	}
 	return caller, nil
 }

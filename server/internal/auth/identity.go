@@ -35,7 +35,7 @@ const ReservedPrefix = ".holdfast/"
 
 // Identity describes a caller and its permissions.
 type Identity struct {
-	Name   string // appears in logs; identities with the same name share a quota and their request IDs
+	Name   string // appears in logs and listings; identities with the same name share their limits and request IDs
 	Role   Role
 	Prefix string // restricts the identity to locks whose names begin with it
 }

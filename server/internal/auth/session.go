@@ -1,9 +1,11 @@
 package auth
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
 	"crypto/hmac"
-	"crypto/rand"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"fmt"
 	"strconv"
@@ -13,51 +15,70 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// A sessionKey signs the console sessions of one access token. It is derived from the token's hash and identity, so
+// A sessionKey encrypts the console sessions of one access token. It is derived from the token's hash and identity, so
 // daemons with the same token file accept each other's sessions, and removing or changing a token ends its sessions.
+//
+// Anyone who can read the token file can derive the key too. A session therefore contains the token's secret, which
+// the file does not reveal.
 type sessionKey struct {
-	id     string // public; selects the key
-	secret string
+	id   string // public; selects the key
+	aead cipher.AEAD
 }
 
-func newSessionKey(t AccessToken) sessionKey {
-	secret := sign(t.Hash, fmt.Sprintf("console session %q %q %q", t.Name, t.Role, t.Prefix))
-	return sessionKey{id: sign(secret, "key ID")[:16], secret: secret}
+func newSessionKey(t *AccessToken) sessionKey {
+	derive := func(purpose string) []byte {
+		mac := hmac.New(sha256.New, []byte(t.Hash))
+		fmt.Fprintf(mac, "console session %s %q %q %q", purpose, t.Name, t.Role, t.Prefix)
+		return mac.Sum(nil)
+	}
+	block, _ := aes.NewCipher(derive("key")) // neither call can fail with a key of 32 bytes
+	aead, _ := cipher.NewGCMWithRandomNonce(block)
+	return sessionKey{id: hex.EncodeToString(derive("key ID")[:8]), aead: aead}
 }
 
-// sign returns the HMAC-SHA256 of message in hexadecimal.
-func sign(key, message string) string {
-	mac := hmac.New(sha256.New, []byte(key))
-	mac.Write([]byte(message))
-	return hex.EncodeToString(mac.Sum(nil))
+// NewSession returns a console session of the form KEYID.EXPIRY.CIPHERTEXT, given the secret with which the caller
+// authenticated. Without the token file, the session reveals neither the secret nor its hash.
+func (c *Caller) NewSession(secret string, expiry time.Time) string {
+	expiryText := strconv.FormatInt(expiry.Unix(), 10)
+	sealed := c.sessionKey.aead.Seal(nil, nil, []byte(secret), []byte(expiryText))
+	return c.sessionKey.id + "." + expiryText + "." + base64.RawURLEncoding.EncodeToString(sealed)
 }
 
-// NewSession returns a console session of the form KEYID.EXPIRY.NONCE.SIGNATURE. It reveals neither the caller's
-// access token nor its hash.
-func (c *Caller) NewSession(expiry time.Time) string {
-	payload := fmt.Sprintf("%s.%d.%s", c.sessionKey.id, expiry.Unix(), rand.Text())
-	return payload + "." + sign(c.sessionKey.secret, payload)
-}
-
-// AuthenticateSession returns the caller and expiry of a session created by [Caller.NewSession]. It returns
+// AuthenticateSession returns the caller and expiry of a session created by [Caller.NewSession]. The error matches
 // [wire.ErrUnauthenticated] if the session is malformed, forged, expired or revoked.
 func (a *Authenticator) AuthenticateSession(session string) (*Caller, time.Time, error) {
-	fields := strings.SplitN(session, ".", 4)
-	if len(fields) != 4 {
+	fields := strings.SplitN(session, ".", 3)
+	if len(fields) != 3 {
 		return nil, time.Time{}, wire.ErrUnauthenticated
 	}
-	keyID, payload, signature := fields[0], strings.Join(fields[:3], "."), fields[3]
 	expiry, err := strconv.ParseInt(fields[1], 10, 64)
 	if err != nil || time.Now().Unix() >= expiry {
 		return nil, time.Time{}, wire.ErrUnauthenticated
 	}
+	claimed := a.findSessionKey(fields[0])
+	sealed, err := base64.RawURLEncoding.Strict().DecodeString(fields[2])
+	if err != nil || claimed == nil {
+		return nil, time.Time{}, wire.ErrUnauthenticated
+	}
+	secret, err := claimed.sessionKey.aead.Open(nil, nil, sealed, []byte(fields[1]))
+	if err != nil {
+		return nil, time.Time{}, wire.ErrUnauthenticated
+	}
+	caller, err := a.Authenticate(string(secret))
+	if err != nil || caller != claimed {
+		return nil, time.Time{}, wire.ErrUnauthenticated
+	}
+	return caller, time.Unix(expiry, 0), nil
+}
+
+// findSessionKey returns the caller whose session key has the given ID, or nil.
+func (a *Authenticator) findSessionKey(id string) *Caller {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	for _, caller := range a.callers {
-		key := caller.sessionKey
-		if key.id == keyID && hmac.Equal([]byte(signature), []byte(sign(key.secret, payload))) {
-			return caller, time.Unix(expiry, 0), nil
+		if caller.sessionKey.id == id {
+			return caller
 		}
 	}
-	return nil, time.Time{}, wire.ErrUnauthenticated
+	return nil
 }

@@ -7,13 +7,19 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 	"unicode"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
 
 // AccessToken grants an identity to callers that present its secret.
 type AccessToken struct {
 	Identity
-	Hash string // SHA-256 of the secret, in lowercase hexadecimal
+	Hash    string    // SHA-256 of the secret, in lowercase hexadecimal
+	Expires time.Time // the zero value means never
+	Limits  Limits    // overrides the daemon's defaults
 }
 
 func hashSecret(secret string) string {
@@ -21,22 +27,42 @@ func hashSecret(secret string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// NewAccessToken generates a secret and the corresponding line for [ParseAccessTokens].
-func NewAccessToken(name string, role Role, prefix string) (secret, line string, err error) {
+const expiresSetting = "expires"
+
+// NewAccessToken generates a secret and the corresponding line for [ParseAccessTokens]. Each setting has the form
+// SETTING=VALUE. Unlike in the file, the expiry may be a duration from now.
+func NewAccessToken(name string, role Role, prefix string, settings ...string) (secret, line string, err error) {
 	if name == "" || name[0] == '#' || strings.ContainsFunc(name+prefix, unicode.IsSpace) {
 		return "", "", fmt.Errorf("invalid name %q or prefix %q: neither may contain spaces, "+
 			"and the name must not be empty or begin with #", name, prefix)
 	}
 	secret = "hf_" + rand.Text() + rand.Text()
 	fields := []string{name, string(role), prefix + "*", hashSecret(secret)}
-	if _, err := parseFields(fields); err != nil {
+	for _, setting := range settings {
+		fields = append(fields, withAbsoluteExpiry(setting))
+	}
+	t, err := parseFields(fields)
+	if err != nil {
 		return "", "", err
+	}
+	if !t.Expires.IsZero() && time.Until(t.Expires) <= 0 {
+		return "", "", fmt.Errorf("invalid expiry %s: must be in the future", t.Expires.Format(time.RFC3339))
 	}
 	return secret, strings.Join(fields, " "), nil
 }
 
-// ParseAccessTokens parses lines of the form NAME ROLE PREFIX* HASH, ignoring blank lines and lines that begin with #.
-// The result is never nil on success, so an empty file cannot turn authentication off.
+// withAbsoluteExpiry converts a setting such as "expires=90d" to a time, and returns any other setting unchanged.
+func withAbsoluteExpiry(setting string) string {
+	value, isExpiry := strings.CutPrefix(setting, expiresSetting+"=")
+	lifetime, err := parseDuration(value)
+	if !isExpiry || err != nil {
+		return setting
+	}
+	return expiresSetting + "=" + time.Now().Add(lifetime).UTC().Format(time.RFC3339)
+}
+
+// ParseAccessTokens parses lines of the form NAME ROLE PREFIX* HASH [SETTING=VALUE ...], ignoring blank lines and
+// lines that begin with #. The result is never nil on success, so an empty file cannot turn authentication off.
 func ParseAccessTokens(text string) ([]AccessToken, error) {
 	tokens := []AccessToken{}
 	lineByHash := map[string]int{}
@@ -52,20 +78,24 @@ func ParseAccessTokens(text string) ([]AccessToken, error) {
 		if first, ok := lineByHash[t.Hash]; ok {
 			return nil, fmt.Errorf("line %d: same hash as line %d; generate a separate token for each line", i+1, first)
 		}
-		tokens, lineByHash[t.Hash] = append(tokens, t), i+1
+		tokens = append(tokens, t)
+		lineByHash[t.Hash] = i + 1
 	}
 	return tokens, nil
 }
 
 // parseFields parses one line. Its errors do not quote the line or the hash, which may be a secret pasted by mistake.
 func parseFields(fields []string) (AccessToken, error) {
-	if len(fields) != 4 {
+	if len(fields) < 4 {
 		return AccessToken{}, fmt.Errorf("found %d fields, expected NAME ROLE PREFIX* HASH", len(fields))
 	}
 	name, role := fields[0], Role(fields[1])
 	prefix, hasStar := strings.CutSuffix(fields[2], "*")
 	sum, err := hex.DecodeString(fields[3])
 	switch {
+	case driver.CheckText("name", name, label.MaxCallerLen) != nil:
+		return AccessToken{}, fmt.Errorf("invalid name: must be at most %d bytes of UTF-8 without control characters",
+			label.MaxCallerLen)
 	case permissions[role] == nil:
 		return AccessToken{}, fmt.Errorf("invalid role %q: expected viewer, user or admin", role)
 	case !hasStar:
@@ -73,5 +103,31 @@ func parseFields(fields []string) (AccessToken, error) {
 	case err != nil || len(sum) != sha256.Size:
 		return AccessToken{}, errors.New("invalid hash: expected the secret's SHA-256 as 64 hexadecimal digits")
 	}
-	return AccessToken{Identity{name, role, prefix}, hex.EncodeToString(sum)}, nil
+	t := AccessToken{Identity: Identity{name, role, prefix}, Hash: hex.EncodeToString(sum)}
+	for i, field := range fields[4:] {
+		setting, value, found := strings.Cut(field, "=")
+		switch {
+		case !found:
+			err = fmt.Errorf("invalid field %d: expected SETTING=VALUE after the hash", i+5)
+		case setting == expiresSetting:
+			t.Expires, err = parseTime(value)
+		default:
+			err = t.Limits.Set(setting, value)
+		}
+		if err != nil {
+			return AccessToken{}, err
+		}
+	}
+	return t, nil
+}
+
+// parseTime parses an RFC 3339 time, or a date, which stands for the start of that day in UTC.
+func parseTime(text string) (time.Time, error) {
+	for _, layout := range []string{time.RFC3339, time.DateOnly} {
+		t, err := time.Parse(layout, text)
+		if err == nil && !t.IsZero() {
+			return t, nil
+		}
+	}
+	return time.Time{}, fmt.Errorf("invalid expiry %.30q: expected a date such as 2030-01-31 or an RFC 3339 time", text)
 }

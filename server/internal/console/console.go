@@ -1,8 +1,8 @@
 // Package console serves the daemon's web console.
 //
 // Pages are rendered on the server and updated through server-sent events. All pages are in one directory and all
-// URLs are relative, so a reverse proxy can mount the console under any path. Sessions are signed cookies, so any
-// replica can serve any request.
+// URLs are relative, so a reverse proxy can mount the console under any path. Sessions are encrypted cookies, so
+// any replica can serve any request.
 package console
 
 import (

@@ -90,14 +90,15 @@ var returnPath = regexp.MustCompile(`^/(lock|overview|once|log)?(\?[[:graph:]]*)
 
 func (r *request) signIn(v *pageView) {
 	r.signInPage(v)
-	caller, err := r.svc.Auth.Authenticate(strings.TrimSpace(r.PostForm.Get("token")))
+	secret := strings.TrimSpace(r.PostForm.Get("token"))
+	caller, err := r.svc.Auth.Authenticate(secret)
 	if err != nil || caller == auth.Local {
 		r.logRejection("invalid access token")
 		r.status, v.Error = http.StatusUnauthorized, r.translate("Invalid access token.")
 		return
 	}
 	r.logger().Info("console sign-in", "caller", caller.Name, "role", caller.Role)
-	r.setCookie(sessionCookie, caller.NewSession(r.now.Add(sessionLifetime)), sessionLifetime)
+	r.setCookie(sessionCookie, caller.NewSession(secret, r.now.Add(sessionLifetime)), sessionLifetime)
 	r.redirect = "./"
 	if returnPath.MatchString(v.Next) {
 		r.redirect = "." + v.Next

@@ -55,10 +55,37 @@ func TestSessionCookie(t *testing.T) {
 	}, admin)
 }
 
+func TestTokenFileCannotForgeSession(t *testing.T) {
+	run(t, func(f *fixture) {
+		// The attacker has the viewer's secret, and runs the daemon's own code on a copy of the file.
+		forger := auth.New(f.tokens, nil)
+		adminCaller, err := forger.Authenticate(f.secrets[admin.Name])
+		f.check(err)
+		for _, guess := range []string{"", f.tokens[0].Hash, f.secrets[viewer.Name]} {
+			f.header.Set("Cookie", sessionCookie+"="+adminCaller.NewSession(guess, time.Now().Add(time.Hour)))
+			f.get("").want(303)
+		}
+	}, admin, viewer)
+}
+
+func TestPagesNameTheAccessToken(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.hold("db-1/payroll[7] (access token shop)", "orders/42", time.Hour)
+		advance(4 * time.Second)
+		f.signIn(admin)
+		f.get("").want(200, "shop db-1/payroll")
+		f.get("lock?name=orders/42").want(200, "Access token shop", "Process 7")
+	}, admin)
+}
+
 func TestSessionEnds(t *testing.T) {
 	for name, endInOneMinute := range map[string]func(*fixture){
 		"expiry":     func(*fixture) { advance(sessionLifetime - time.Minute) },
 		"revocation": func(f *fixture) { time.AfterFunc(time.Minute, func() { f.svc.Auth.SetTokens(nil) }) },
+		"token expiry": func(f *fixture) {
+			f.tokens[0].Expires = time.Now().Add(time.Minute)
+			f.svc.Auth.SetTokens(f.tokens)
+		},
 		"role change": func(f *fixture) {
 			f.tokens[0].Role = auth.RoleUser
 			time.AfterFunc(time.Minute, func() { f.svc.Auth.SetTokens(f.tokens) })

@@ -11,6 +11,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/sse"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
@@ -28,6 +29,7 @@ type event struct {
 	Time     time.Time          `json:"time"`
 	Name     string             `json:"name,omitempty"`
 	Label    string             `json:"label,omitempty" doc:"The holder or waiter; for broken, the administrator"`
+	Caller   string             `json:"caller,omitempty" doc:"Name of the holder's or waiter's access token"`
 	Token    uint64             `json:"token,string,omitempty"`
 	Duration wire.Millis        `json:"duration_ms,omitempty" doc:"Time spent waiting for or holding the lock"`
 	Error    string             `json:"error,omitempty"`
@@ -35,8 +37,9 @@ type event struct {
 
 func newEvent(e *service.Event) *event {
 	converted := &event{
-		Type: e.Type, Time: e.Time, Name: e.Name, Label: e.Label, Token: e.Token, Duration: wire.WholeMillis(e.Duration),
+		Type: e.Type, Time: e.Time, Name: e.Name, Token: e.Token, Duration: wire.WholeMillis(e.Duration),
 	}
+	converted.Label, converted.Caller = label.Split(e.Label)
 	if e.Err != nil {
 		converted.Error = e.Err.Error()
 	}

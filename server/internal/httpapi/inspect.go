@@ -61,12 +61,13 @@ func (h *handler) inspect(ctx context.Context, caller *auth.Caller, in *inspectQ
 	return &message[wire.Lock]{wire.NewLock(&info)}, err
 }
 
-func (h *handler) storeInfo(context.Context, *auth.Caller, *noContent) (*message[wire.StoreInfo], error) {
+func (h *handler) storeInfo(_ context.Context, caller *auth.Caller, _ *noContent) (*message[wire.StoreInfo], error) {
 	info := h.svc.Info()
 	return &message[wire.StoreInfo]{wire.StoreInfo{
 		Name: info.Name, Class: info.Class, SessionBound: h.svc.SessionBound(), Warnings: info.Warnings,
 		TTL:    wire.WholeMillis(h.svc.Locks.TTL()),
 		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL), Grace: wire.WholeMillis(info.Grace),
+		Prefix: caller.Prefix,
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
 		List: info.List, Break: info.Break,
 	}}, nil

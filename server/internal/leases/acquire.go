@@ -73,6 +73,7 @@ func (m *Manager) storeRequest(caller *auth.Caller, r *Request) (*driver.Request
 	if err := request.Validate(); err != nil {
 		return nil, err
 	}
+	request.Label = caller.Label(request.Label)
 	info := m.svc.Info()
 	return request, info.Check(request)
 }

@@ -75,6 +75,7 @@ func (m *Manager) resolve(caller *auth.Caller, id string) (*Lease, error) {
 	if err := caller.Authorize(auth.Use, h.Name); err != nil {
 		return nil, err
 	}
+	h.Label = caller.Label(h.Label) // the caller can put any label in an ID
 	if err := m.checkMode(h.Request); err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/token"
 )
 
@@ -232,13 +233,16 @@ type Label struct {
 	Text          string // the label without its PID
 	Host, Program string // empty if Text has no slash
 	PID           string // may be empty
+	Caller        string // the name of the contender's access token, which is not part of Text; may be empty
 }
 
 // ParseLabel splits a label. It accepts any string.
-func ParseLabel(label string) Label {
-	l := Label{Text: label}
-	if i := strings.LastIndexByte(label, '['); i > 0 && strings.HasSuffix(label, "]") {
-		l.Text, l.PID = label[:i], label[i+1:len(label)-1]
+func ParseLabel(stored string) Label {
+	text, caller := label.Split(stored)
+	l := Label{Text: text, Caller: caller}
+	if i := strings.LastIndexByte(text, '['); i > 0 && strings.HasSuffix(text, "]") {
+		l.Text = text[:i]
+		l.PID = text[i+1 : len(text)-1]
 	}
 	if host, program, ok := strings.Cut(l.Text, "/"); ok {
 		l.Host, l.Program = host, program

@@ -43,6 +43,9 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 	if r.RequestID != "" {
 		return nil, fmt.Errorf("%w option REQUEST: requires TTL", driver.ErrInvalid)
 	}
+	if err := driver.CheckText("label", r.Label, driver.MaxLabelLen); err != nil {
+		return nil, err
+	}
 	if previous := c.locks[r.Name]; previous != nil {
 		if previous.lease.Valid() {
 			return nil, replyError(fmt.Sprintf("INVALID this connection already holds %q", r.Name))
@@ -56,7 +59,7 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 	}
 	ctx, cancel := c.svc.WaitContext(c.ctx, c.caller)
 	defer cancel()
-	lease, err := c.svc.AcquireRenewed(ctx, r.Name, r.Wait, modeOption(r.Limit), holdfast.Label(r.Label))
+	lease, err := c.svc.AcquireRenewed(ctx, r.Name, r.Wait, modeOption(r.Limit), holdfast.Label(c.caller.Label(r.Label)))
 	if err != nil {
 		freeQuota()
 		return nil, cmp.Or(context.Cause(ctx), err)

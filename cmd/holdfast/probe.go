@@ -5,9 +5,11 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 const (
@@ -27,7 +29,7 @@ func checkFailed(text string) error {
 }
 
 func (p *probe) run(ctx context.Context) error {
-	name := "doctor/" + rand.Text()
+	name := p.tokenPrefix() + "doctor/" + rand.Text()
 	held, err := p.client.TryAcquire(ctx, name)
 	if err != nil {
 		return err
@@ -47,6 +49,19 @@ func (p *probe) run(ctx context.Context) error {
 		return nil
 	}
 	return p.checkExpiry(ctx, name+"/expiry")
+}
+
+// tokenPrefix returns what must follow --prefix for a daemon to accept a name from this client's access token.
+func (p *probe) tokenPrefix() string {
+	daemon, ok := p.client.Store().(*daemonlock.Store)
+	if !ok {
+		return ""
+	}
+	rest, found := strings.CutPrefix(daemon.Prefix(), p.client.app.prefix)
+	if !found {
+		return ""
+	}
+	return rest
 }
 
 // tryFromNewClient makes a single attempt at the lock, and releases it on success.

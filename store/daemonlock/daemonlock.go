@@ -24,6 +24,7 @@ import (
 type Store struct {
 	client *client
 	info   driver.Info
+	prefix string
 
 	// unfinished has the latest error of each waiting Acquire that failed and has been neither retried nor released,
 	// by request ID.
@@ -104,6 +105,10 @@ func (s *Store) inspect(ctx context.Context, name string) (*wire.Lock, error) {
 
 // Info implements [driver.Store]. It returns what the daemon reported when the store was opened.
 func (s *Store) Info() driver.Info { return s.info }
+
+// Prefix returns the prefix of the names that the access token could use when the store was opened. It is empty if
+// there is no restriction.
+func (s *Store) Prefix() string { return s.prefix }
 
 // Close implements [driver.Store].
 func (s *Store) Close() error {

@@ -41,6 +41,7 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	if err := c.do(ctx, &call{path: "/v1/store", response: &info}); err != nil {
 		return nil, errors.Join(driver.OpenError(err), s.Close())
 	}
+	s.prefix = info.Prefix
 	s.info = driver.Info{
 		Name: "holdfastd on " + info.Name, Class: info.Class, Warnings: info.Warnings,
 		MinTTL: info.MinTTL.Duration(), MaxTTL: info.MaxTTL.Duration(), MaxRenewBatch: wire.MaxRenewBatch,

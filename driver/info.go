@@ -19,6 +19,10 @@ type Info struct {
 	// URL alone determines that.
 	Location string
 
+	// ID tells this store from all others, and consists of letters and digits. It is empty unless the server has such an
+	// ID. A daemon then creates one, which it keeps in a result record or in the label of a lock.
+	ID string
+
 	// MinTTL and MaxTTL bound the TTLs the store can honor. Zero means that only the package's [MinTTL] or [MaxTTL]
 	// applies. A store that keeps all holds in one session sets both to that session's TTL.
 	MinTTL, MaxTTL time.Duration

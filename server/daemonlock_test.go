@@ -173,6 +173,7 @@ func TestClientDoesNotFailOpenAfterRefusal(t *testing.T) {
 	opts := tenants()
 	opts.MaxLocks = 1
 	var storeErr atomic.Pointer[error]
+	storeErr.Store(new(error))
 	backend := hookStore{newStore(), func(context.Context) error { return *storeErr.Load() }}
 	d := newDaemon(t, sessionStore{Store: backend}, opts)
 	address := listen(t, d.Handler())

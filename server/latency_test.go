@@ -42,6 +42,13 @@ type laggingStore struct {
 	calls, running, canceled atomic.Int32
 }
 
+// Info reports an ID, so that the daemon renews no lock of its own.
+func (s *laggingStore) Info() driver.Info {
+	info := s.Store.Info()
+	info.ID = "lagging"
+	return info
+}
+
 func (s *laggingStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	s.running.Add(1)
 	defer s.running.Add(-1)
@@ -340,7 +347,8 @@ func TestImpatientCallersAndRefusalsAreNoOutage(t *testing.T) {
 			cancel()
 		}
 		d.post(423, "/v1/acquire", `{"name":"a","wait_ms":25}`)
-		newDaemon(t, wrap(failingUntil(forever, driver.ErrRefused)), opts).post(503, "/v1/acquire", `{"name":"a"}`)
+		// The refusals end before the first health probe, to which they would mean that no lock can be granted.
+		newDaemon(t, wrap(failingUntil(4*time.Second, driver.ErrRefused)), opts).post(503, "/v1/acquire", `{"name":"a"}`)
 		time.Sleep(time.Minute)
 	})
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -81,7 +82,7 @@ func TestOnceUnencodable(t *testing.T) {
 	equal(t, "code", d.post(409, "/v1/once/begin", `{"key":"k"}`).Code, "unencodable")
 }
 
-// stallingResults applies its first write but does not respond to it.
+// stallingResults applies the first write of a run but does not respond to it.
 type stallingResults struct {
 	once.ResultStore
 	stalled atomic.Bool
@@ -89,7 +90,7 @@ type stallingResults struct {
 
 func (s *stallingResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
 	swapped, err := s.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
-	if !s.stalled.Swap(true) {
+	if strings.HasPrefix(key, once.LockPrefix) && !s.stalled.Swap(true) {
 		<-ctx.Done()
 		return false, driver.ErrUnavailable
 	}

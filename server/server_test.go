@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
 func TestInvalidOptions(t *testing.T) {
@@ -33,13 +34,16 @@ func TestInvalidOptions(t *testing.T) {
 	}
 }
 
-// hookStore calls a function before each Acquire.
+// hookStore calls a function before each Acquire, except for that of the store's ID.
 type hookStore struct {
 	driver.Store
 	before func(context.Context) error
 }
 
 func (s hookStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if strings.HasPrefix(r.Name, service.StoreIDPrefix) {
+		return s.Store.Acquire(ctx, r)
+	}
 	if err := s.before(ctx); err != nil {
 		return nil, err
 	}

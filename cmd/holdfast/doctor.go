@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 type doctorOptions struct {
@@ -40,6 +41,9 @@ func (a *app) doctor(cmd *cobra.Command, o *doctorOptions) error {
 		return err
 	}
 	c, err := a.connect(&lockOptions{ttl: o.ttl})
+	if errors.Is(err, daemonlock.ErrDifferentStores) {
+		return checkFailed(errorText(err))
+	}
 	if err != nil {
 		return err
 	}
@@ -57,6 +61,12 @@ func (a *app) doctor(cmd *cobra.Command, o *doctorOptions) error {
 			a.printField("passed", check)
 		}
 	}}
+	p.warn = func(text string) {
+		d.Warnings = append(d.Warnings, text)
+		if !a.json {
+			a.printField("warning", text)
+		}
+	}
 	err = p.run(a.ctx)
 	if pause, paused := errors.AsType[*holdfast.PausedError](err); paused {
 		d.Paused = pause.Error()
@@ -78,6 +88,7 @@ var classGuarantees = map[holdfast.Class]string{
 // A diagnosis is the output of doctor.
 type diagnosis struct {
 	Store       string         `json:"store"`
+	ID          string         `json:"id,omitempty"`
 	Location    string         `json:"location,omitempty"`
 	Class       holdfast.Class `json:"class"`
 	Guarantee   string         `json:"guarantee"`
@@ -95,7 +106,8 @@ type diagnosis struct {
 func newDiagnosis(info holdfast.StoreInfo) *diagnosis {
 	_, longest := info.TTLRange()
 	d := &diagnosis{
-		Store: info.Name, Location: info.Location, Class: info.Class, Guarantee: classGuarantees[info.Class],
+		Store: info.Name, ID: info.ID, Location: info.Location,
+		Class: info.Class, Guarantee: classGuarantees[info.Class],
 		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(longest), Grace: wire.WholeMillis(info.Grace),
 		// Encode empty lists as [] rather than null.
 		Supported: []string{}, Unsupported: []string{}, Passed: []string{}, Warnings: append([]string{}, info.Warnings...),
@@ -129,6 +141,7 @@ func (a *app) printDiagnosis(d *diagnosis) {
 		ttl += " to " + formatDuration(d.MaxTTL.Duration())
 	}
 	a.printField("store", d.Store)
+	a.printField("ID", d.ID)
 	a.printField("location", d.Location)
 	a.printField("class", string(d.Class)+": "+d.Guarantee)
 	a.printField("TTL", ttl)

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -52,6 +53,27 @@ func (s nonExpiringStore) Acquire(ctx context.Context, r *driver.Request) (*driv
 	extended := *r
 	extended.TTL = driver.MaxTTL
 	return s.Store.Acquire(ctx, &extended)
+}
+
+// copiedStore has the same ID as its original.
+type copiedStore struct{ driver.Store }
+
+func (s copiedStore) Info() driver.Info {
+	info := s.Store.Info()
+	info.ID = "original"
+	return info
+}
+
+func TestDoctorChecksEveryDaemon(t *testing.T) {
+	store := copiedStore{memlock.New()}
+	e := serveStore(t, store, nil)
+	with := func(other driver.Store) string {
+		return e.store + "," + strings.TrimPrefix(startDaemon(t, other, nil), "holdfast://")
+	}
+	e.start("doctor", "--store", with(memlock.New())).wantExit(1, "different stores")
+	e.start("doctor", "--store", with(copiedStore{memlock.New()})).wantExit(1, "different stores")
+	e.start("doctor", "--store", with(store)+",127.0.0.1:1").
+		wantExit(0, "original", e.store+" shares its locks", "127.0.0.1:1 could not be checked")
 }
 
 func TestDoctorDetectsMissingExpiry(t *testing.T) {

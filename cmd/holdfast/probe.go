@@ -22,6 +22,7 @@ const (
 type probe struct {
 	client *client
 	passed func(check string)
+	warn   func(text string)
 }
 
 func checkFailed(text string) error {
@@ -42,6 +43,9 @@ func (p *probe) run(ctx context.Context) error {
 		return err
 	}
 	p.passed("a held lock excludes a second client")
+	if err := p.checkHosts(ctx, name); err != nil {
+		return err
+	}
 	if err := p.checkHandOff(ctx, held); err != nil {
 		return err
 	}

@@ -159,6 +159,27 @@ func sessionBoundStore(s *scenario) {
 	}
 }
 
+// A failure sends the client to a daemon on another store, whose ignorance of the lease is neither a loss nor a release.
+func daemonOnOtherStore(s *scenario) {
+	other := startDaemon(s.T, servers.redis.URL()+"/1")
+	connect := func(path string) *driver {
+		return s.connect(s.proxy(onFirst(s.T, path, errorPage(http.StatusBadGateway))), other.url())
+	}
+	for _, path := range []string{"/v1/renew", "/v1/release"} {
+		d := connect(path)
+		d.call(success, "acquire", s.lock, withShortTTL)
+		if path == "/v1/renew" {
+			d.keepHolding(shortTTL)
+		}
+		d.call(success, "release")
+		s.expectContenders(0, 0)
+	}
+	d := connect("/v1/once/finish")
+	s.begin(d)
+	d.call(success, "return", fields{"result": "done"})
+	s.equal("reply", s.connect().call(success, "once", s.key), reply{Result: "done"})
+}
+
 func proxyErrors(s *scenario) {
 	d := s.connect(unreachableURL, s.proxy(errorPage(http.StatusInternalServerError)), servers.second.url())
 	d.call(success, "acquire", s.lock, noWait)

@@ -41,6 +41,7 @@ var scenarios = []struct {
 	{name: "DaemonHangs", run: daemonHangs},
 	{name: "Outage", run: outage},
 	{name: "SessionBoundStore", run: sessionBoundStore},
+	{name: "DaemonOnOtherStore", run: daemonOnOtherStore},
 	{name: "ProxyErrors", run: proxyErrors},
 	{name: "RejectedRenewal", run: rejectedRenewal},
 	{name: "ThrottledRelease", run: throttledRelease},

@@ -160,6 +160,8 @@ func testStore(t *testing.T, open openFunc, url string) {
 	}
 	a, b := newDaemon(), newDaemon()
 	a.expect(200, "/healthz", "")
+	awaitOneStoreID(a, b)
+	testOtherStore(a, startDaemon(t, filelock.OpenStore, "file://"+t.TempDir()))
 	replica := b // a daemon that can serve a's leases
 	if !info.Detach {
 		replica = a

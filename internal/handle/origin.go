@@ -9,31 +9,39 @@ import (
 const originSeparator = "."
 
 // Origin is the suffix that a daemon appends to a handle to form a lease ID. It plays no part in identifying the
-// hold, so a lease ID is a valid handle and a handle is a valid lease ID.
+// hold, so a lease ID is a valid handle and a handle is a valid lease ID. Every field is optional, and none can be
+// trusted, since the caller can edit them.
 type Origin struct {
 	GrantedAt time.Time // by the granting daemon's clock; used only to report hold times
 	Daemon    string    // set if only the granting daemon can renew or release the hold
+	Store     string    // the ID of the store that has the hold
+	IssuedAt  time.Time // when a daemon last confirmed the hold; zero if the caller does not keep the latest lease ID
 }
 
 // String returns the suffix, which is empty for the zero Origin.
 func (o Origin) String() string {
-	if o.GrantedAt.IsZero() {
-		return ""
-	}
-	s := originSeparator + strconv.FormatInt(o.GrantedAt.UnixMilli(), 36)
-	if o.Daemon != "" {
-		s += originSeparator + o.Daemon
-	}
-	return s
+	fields := []string{"", formatTime(o.GrantedAt), o.Daemon, o.Store, formatTime(o.IssuedAt)}
+	return strings.TrimRight(strings.Join(fields, originSeparator), originSeparator)
 }
 
 // OriginOf returns the origin of a lease ID, or the zero Origin if it has none.
 func OriginOf(id string) Origin {
-	_, suffix, _ := strings.Cut(strings.TrimSpace(id), originSeparator)
-	grantedAt, daemon, _ := strings.Cut(suffix, originSeparator)
-	millis, err := strconv.ParseInt(grantedAt, 36, 48)
-	if err != nil {
-		return Origin{}
+	var fields [5]string // the first is the handle
+	copy(fields[:], strings.SplitN(strings.TrimSpace(id), originSeparator, len(fields)))
+	return Origin{GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3], IssuedAt: parseTime(fields[4])}
+}
+
+func formatTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
 	}
-	return Origin{GrantedAt: time.UnixMilli(millis), Daemon: daemon}
+	return strconv.FormatInt(t.UnixMilli(), 36)
+}
+
+func parseTime(s string) time.Time {
+	millis, err := strconv.ParseInt(s, 36, 48)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.UnixMilli(millis)
 }

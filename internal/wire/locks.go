@@ -90,6 +90,8 @@ func SameOwner(listed, owner string) bool {
 
 // StoreInfo is the response to GET /v1/store.
 type StoreInfo struct {
+	ID string `json:"id,omitempty" doc:"Equal on all daemons that share their locks; absent until the store is reached"`
+
 	Name         string       `json:"name" doc:"Kind of store, such as etcd"`
 	Class        driver.Class `json:"class" doc:"Strength of mutual exclusion, from A (consensus) to D (best effort)"`
 	TTL          Millis       `json:"ttl_ms" doc:"Default TTL"`

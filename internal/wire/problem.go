@@ -17,6 +17,7 @@ var (
 	ErrUnauthenticated = fmt.Errorf("%w: missing or invalid access token", driver.ErrDenied)
 	ErrQuota           = fmt.Errorf("%w: quota exceeded", driver.ErrRefused)
 	ErrMisdirected     = fmt.Errorf("%w: only the daemon that granted this lease can serve it", driver.ErrUnavailable)
+	ErrOtherStore      = fmt.Errorf("%w: the request is for another store", driver.ErrUnavailable)
 
 	// ErrForbidden is permanent. The access token is valid, so no rotation is under way: the caller has asked for a
 	// name or an operation that it may not use.
@@ -39,6 +40,7 @@ var statuses = []struct {
 	{ErrForbidden, http.StatusForbidden},
 	{ErrQuota, http.StatusTooManyRequests},
 	{ErrMisdirected, http.StatusMisdirectedRequest},
+	{ErrOtherStore, http.StatusMisdirectedRequest},
 	{driver.ErrLost, http.StatusGone},
 	{driver.ErrHeld, http.StatusLocked},
 	{driver.ErrInvalid, http.StatusUnprocessableEntity},

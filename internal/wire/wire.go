@@ -16,6 +16,10 @@ const (
 	MaxListLimit  = 1_000_000 // locks in a LockList
 )
 
+// StoreIDHeader names the request header with the ID of the store that the caller expects. A daemon on another store
+// responds with 421. The header does not apply to /v1/store, or to requests with a lease ID, which names its own store.
+const StoreIDHeader = "Holdfast-Store-Id"
+
 // Millis is a duration in milliseconds. Requests may contain fractions, because many languages compute durations in
 // floating point. Responses contain only whole numbers.
 type Millis float64

@@ -95,7 +95,10 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Durati
 	if lease.ID == "" {
 		return nil, errors.New("the response contains no lease; check that the URL points to holdfastd")
 	}
-	h := &driver.Hold{Request: *r, Class: lease.Class, State: handle.OriginOf(lease.ID)}
+	origin := handle.OriginOf(lease.ID)
+	origin.IssuedAt = time.Time{} // renewals do not update it
+	s.client.binding.confirm(c.baseURL, origin.Store)
+	h := &driver.Hold{Request: *r, Class: lease.Class, State: origin}
 	h.Token, _ = token.Unpack(lease.Token)
 	// Choose ValidFrom so that the hold's deadline is the one the daemon confirmed.
 	now := driver.Now()

@@ -37,6 +37,7 @@ type client struct {
 	login    func() (user, secret string, err error)
 	baseURLs []string
 	current  atomic.Uint32 // modulo len(baseURLs), the daemon in use
+	binding  binding
 
 	// Waits have their own connections. Otherwise they would take every established one, and renewals would depend
 	// on new connections, which a daemon at its limit rejects.
@@ -48,6 +49,7 @@ func newClient(rawURL string) (*client, error) {
 	u := dsn.Parse(rawURL, "4653", "holdfast", "holdfast+unix")
 	dialer := &net.Dialer{Timeout: driver.ConnectTimeout}
 	c := &client{login: u.Credentials(), dial: socket.DiscardOnClose(dialer.DialContext)}
+	c.binding.daemons = map[string]bool{}
 	// The gate would also report the silence of a slow handshake, which closing the idle connections aborts.
 	c.gate = driver.NewGate(maxRequests, nil)
 	tlsConfig := u.TLS()
@@ -117,15 +119,23 @@ type call struct {
 	extraTime time.Duration // how long the daemon may take in addition to the request timeout
 
 	// These fields are set by the client.
-	sent       driver.Instant // when the latest attempt began
-	connected  bool           // the latest attempt got a connection
-	maybeTwice bool           // an earlier attempt failed in a way that may have taken effect
+	baseURL     string         // of the latest attempt
+	sent        driver.Instant // when the latest attempt began
+	connected   bool           // the latest attempt got a connection
+	maybeTwice  bool           // an earlier attempt failed in a way that may have taken effect
+	misdirected bool           // a daemon has responded with 421
 }
 
 // do waits until a call is admitted, and performs it.
 func (c *client) do(ctx context.Context, call *call) error {
 	// The gate's context allows for one request, whereas a call may try several daemons, each with its own timeout.
-	perform := func(context.Context) error { return c.failOver(ctx, call) }
+	perform := func(context.Context) error {
+		err := c.failOver(ctx, call)
+		if call.misdirected && errors.Is(err, driver.ErrUnavailable) && c.followStore(ctx) {
+			err = c.failOver(ctx, call)
+		}
+		return err
+	}
 	switch call.lane {
 	case waitLane:
 		return perform(ctx)
@@ -152,6 +162,9 @@ func (c *client) failOver(ctx context.Context, call *call) error {
 			return err
 		}
 		failure = preferRefusal(failure, err)
+		if errors.Is(err, wire.ErrMisdirected) {
+			call.misdirected = true
+		}
 		if driver.Interrupted(ctx) {
 			return failure // which says nothing about the daemon
 		}
@@ -223,6 +236,7 @@ func (c *client) send(ctx context.Context, index uint32, call *call) error {
 		transport = c.waits
 	}
 	var body []byte
+	call.baseURL = baseURL
 	call.sent = driver.Now()
 	response, err := transport.RoundTrip(request)
 	if err == nil {
@@ -276,6 +290,9 @@ func (c *client) newRequest(ctx context.Context, baseURL string, call *call) (*h
 		return nil, err
 	}
 	request.Header.Set("Content-Type", "application/json")
+	if id := c.binding.storeID(); id != "" {
+		request.Header.Set(wire.StoreIDHeader, id)
+	}
 	if secret != "" {
 		request.Header.Set("Authorization", "Bearer "+secret)
 	}

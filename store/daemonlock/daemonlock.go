@@ -37,15 +37,18 @@ const bulkTimeout = 30 * time.Second
 var errNoResponse = fmt.Errorf("%w: no daemon has responded", driver.ErrUnavailable)
 
 // leaseID builds the ID from the hold, whose TTL may have changed since the daemon granted it.
-func leaseID(h *driver.Hold) string {
-	origin, _ := h.State.(handle.Origin)
+func (s *Store) leaseID(h *driver.Hold) string {
+	origin, granted := h.State.(handle.Origin)
+	if !granted {
+		origin.Store = s.client.binding.storeID()
+	}
 	return handle.Format(h, 0) + origin.String()
 }
 
 // Release implements [driver.Store].
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	s.unfinished.Delete(h.ID())
-	request := wire.ReleaseRequest{ID: leaseID(h), Delay: wire.ToMillis(delay)}
+	request := wire.ReleaseRequest{ID: s.leaseID(h), Delay: wire.ToMillis(delay)}
 	return s.remove(ctx, &call{path: "/v1/release", request: request, lane: releaseLane})
 }
 
@@ -103,8 +106,13 @@ func (s *Store) inspect(ctx context.Context, name string) (*wire.Lock, error) {
 	return lock, s.client.do(ctx, &call{path: "/v1/lock?name=" + url.QueryEscape(name), response: lock})
 }
 
-// Info implements [driver.Store]. It returns what the daemon reported when the store was opened.
-func (s *Store) Info() driver.Info { return s.info }
+// Info implements [driver.Store]. It returns what the daemon reported when the store was opened, except that the
+// ID follows the store's.
+func (s *Store) Info() driver.Info {
+	info := s.info
+	info.ID = s.client.binding.storeID()
+	return info
+}
 
 // Prefix returns the prefix of the names that the access token could use when the store was opened. It is empty if
 // there is no restriction.

@@ -31,16 +31,23 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 // OpenStore returns an error matching [holdfast.ErrInvalid] for a malformed URL, and [holdfast.ErrUnavailable] if no
 // daemon responds. A rejected access token or certificate is a permanent error here, and is retried once the store
 // is open.
+//
+// OpenStore asks every host for its store's ID, and returns [ErrDifferentStores] if those that respond disagree.
+// Afterward the client skips a daemon that turns out to use another store. It moves to a new ID, as after a loss of
+// data, only when all daemons that respond have it, including one that had the old ID.
 func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	c, err := newClient(url)
 	if err != nil {
 		return nil, err
 	}
 	s := &Store{client: c}
-	var info wire.StoreInfo
-	if err := c.do(ctx, &call{path: "/v1/store", response: &info}); err != nil {
+	reports, err := c.survey(ctx)
+	if err != nil {
 		return nil, errors.Join(driver.OpenError(err), s.Close())
 	}
+	c.binding.bind(reports)
+	c.current.Store(reports[0].index)
+	info := reports[0].StoreInfo
 	s.prefix = info.Prefix
 	s.info = driver.Info{
 		Name: "holdfastd on " + info.Name, Class: info.Class, Warnings: info.Warnings,

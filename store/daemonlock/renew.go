@@ -17,7 +17,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	var ids []string
 	size := 0
 	for i, h := range holds {
-		id := leaseID(h)
+		id := s.leaseID(h)
 		ids = append(ids, id)
 		size += len(id) + len(`"",`)
 		if i == len(holds)-1 || size > wire.MaxRenewBody-wire.MaxBody {

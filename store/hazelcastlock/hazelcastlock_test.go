@@ -53,6 +53,9 @@ func TestConformance(t *testing.T) {
 	if got := openStore(t, c.URL(0)).Info().MaxTTL; got != ttl {
 		t.Errorf("the default TTL is %v, want the members' %v", got, ttl)
 	}
+	if a, b := openStore(t, c.URL(0)).Info().ID, openStore(t, c.URL(1)).Info().ID; a == "" || a != b {
+		t.Errorf("two members report the IDs %q and %q, want the cluster's", a, b)
+	}
 	drivertest.Run(t, drivertest.Server{
 		URL: c.URL(0), TTL: ttl, Pause: c.Pause,
 		Reroute:  drivertest.ReplaceAddrs(c.URL(0), c[0].Addr(), c[1].Addr(), c[2].Addr()),

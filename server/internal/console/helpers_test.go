@@ -44,6 +44,13 @@ func (s *testStore) Results(context.Context) (once.ResultStore, error) {
 	return s.results, nil
 }
 
+// Info reports an ID, so that the daemon does not open the result store before a test has configured it.
+func (s *testStore) Info() driver.Info {
+	info := s.Store.Info()
+	info.ID = "test"
+	return info
+}
+
 func (s *testStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	if s.readOnly.Load() {
 		return nil, fmt.Errorf("%w: read-only replica", driver.ErrUnavailable)

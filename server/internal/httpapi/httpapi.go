@@ -192,8 +192,25 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			reject(w, wire.ProblemOf(err))
 			return
 		}
+		if err := h.checkStore(r, caller); err != nil {
+			reject(w, wire.ProblemOf(err))
+			return
+		}
 		h.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, caller)))
 	}
+}
+
+// checkStore rejects a request whose [wire.StoreIDHeader] names another store.
+func (h *handler) checkStore(r *http.Request, caller *auth.Caller) error {
+	switch r.URL.Path {
+	case "/v1/store", "/v1/renew", "/v1/renew-many", "/v1/release", "/v1/once/finish":
+		return nil
+	}
+	id := r.Header.Get(wire.StoreIDHeader)
+	if h.svc.StoreID.IsForeign(r.Context(), id) {
+		return h.svc.StoreID.Reject(caller, id)
+	}
+	return nil
 }
 
 // authorize authenticates the sender of r and checks that its role permits the action.

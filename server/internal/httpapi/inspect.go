@@ -61,10 +61,19 @@ func (h *handler) inspect(ctx context.Context, caller *auth.Caller, in *inspectQ
 	return &message[wire.Lock]{wire.NewLock(&info)}, err
 }
 
-func (h *handler) storeInfo(_ context.Context, caller *auth.Caller, _ *noContent) (*message[wire.StoreInfo], error) {
+type storeQuery struct {
+	Refresh bool `query:"refresh" doc:"Read the ID from the store now; otherwise it may be 5 seconds old"`
+}
+
+func (h *handler) storeInfo(ctx context.Context, caller *auth.Caller, in *storeQuery) (*message[wire.StoreInfo], error) {
+	if in.Refresh {
+		h.svc.StoreID.Refresh(ctx)
+	} else {
+		h.svc.StoreID.Await(ctx)
+	}
 	info := h.svc.Info()
 	return &message[wire.StoreInfo]{wire.StoreInfo{
-		Name: info.Name, Class: info.Class, SessionBound: h.svc.SessionBound(), Warnings: info.Warnings,
+		ID: info.ID, Name: info.Name, Class: info.Class, SessionBound: h.svc.SessionBound(), Warnings: info.Warnings,
 		TTL:    wire.WholeMillis(h.svc.Locks.TTL()),
 		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL), Grace: wire.WholeMillis(info.Grace),
 		Prefix: caller.Prefix,

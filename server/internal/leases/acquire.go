@@ -108,7 +108,9 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 		return nil, e.Err
 	}
 
-	l := &Lease{hold: h, origin: handle.Origin{GrantedAt: time.Now()}}
+	storeID := m.svc.StoreID.Await(ctx)
+	l := &Lease{hold: h, origin: handle.Origin{GrantedAt: time.Now(), Store: storeID}}
+	l.origin.IssuedAt = l.origin.GrantedAt
 	if m.svc.SessionBound() {
 		l.origin.Daemon = m.svc.ID
 	}

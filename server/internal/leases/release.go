@@ -20,7 +20,8 @@ func (m *Manager) Release(ctx context.Context, caller *auth.Caller, id string, d
 	if err != nil {
 		return err
 	}
-	return m.release(ctx, l, delay)
+	err = m.release(ctx, l, delay)
+	return m.newExplainer(ctx, caller)(l, err)
 }
 
 // ReleaseRequest is like Release, but finds the hold or queue entry by the Name, Limit and RequestID that created it.

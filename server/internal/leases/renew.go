@@ -30,7 +30,12 @@ type Renewal struct {
 func (m *Manager) Renew(ctx context.Context, caller *auth.Caller, id string, ttl time.Duration) (*Lease, error) {
 	r := m.prepareRenewal(caller, id, ttl)
 	if r.Err == nil {
-		m.renewBatch(ctx, []*Renewal{r})
+		m.renewBatch(ctx, caller, []*Renewal{r})
+	}
+	if r.Err == nil && r.Lease.origin.Store != "" {
+		// See StoreID.MayBeElsewhere.
+		r.Lease.origin.Store = cmp.Or(m.svc.StoreID.Current(), r.Lease.origin.Store)
+		r.Lease.origin.IssuedAt = time.Now()
 	}
 	return r.Lease, r.Err
 }
@@ -61,7 +66,7 @@ func (m *Manager) RenewMany(ctx context.Context, caller *auth.Caller, ids []stri
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			m.renewBatch(ctx, batch)
+			m.renewBatch(ctx, caller, batch)
 			confirmed := slices.ContainsFunc(batch, func(r *Renewal) bool { return r.Err == nil })
 			if confirmed && len(batches) > 1 {
 				startGrace()
@@ -111,11 +116,12 @@ func (m *Manager) prepareRenewal(caller *auth.Caller, id string, ttl time.Durati
 }
 
 // renewBatch renews leases that share a TTL, and sets their results.
-func (m *Manager) renewBatch(ctx context.Context, batch []*Renewal) {
+func (m *Manager) renewBatch(ctx context.Context, caller *auth.Caller, batch []*Renewal) {
 	answer := m.renewHedged(ctx, batch)
+	explain := m.newExplainer(ctx, caller)
 	for i, r := range batch {
 		r.Lease.hold.ValidFrom = answer.sent
-		r.Err = answer.errs[i]
+		r.Err = explain(r.Lease, answer.errs[i])
 		if errors.Is(r.Err, driver.ErrLost) {
 			m.emitEnd(ctx, holdfast.EventLost, r.Lease, r.Err)
 		} else if r.Err == nil && driver.Now() >= r.Lease.Deadline() {

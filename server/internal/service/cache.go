@@ -18,7 +18,8 @@ type Cache[T any] struct {
 	PauseFactor int
 
 	stale  atomic.Bool
-	mu     sync.Mutex
+	init   sync.Once
+	mu     chan struct{} // unlike a sync.Mutex, it lets the clock of package synctest advance during a load
 	value  T
 	err    error
 	expiry driver.Instant
@@ -26,8 +27,9 @@ type Cache[T any] struct {
 
 // Get returns the cached result, first calling load if it has expired. Concurrent callers share one call.
 func (c *Cache[T]) Get(load func() (T, error)) (T, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.init.Do(func() { c.mu = make(chan struct{}, 1) })
+	c.mu <- struct{}{}
+	defer func() { <-c.mu }()
 	stale := c.stale.Swap(false)
 	start := driver.Now()
 	if stale || c.expiry == 0 || start >= c.expiry {

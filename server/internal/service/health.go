@@ -25,6 +25,23 @@ func (s *Service) CheckHealth() error {
 	return err
 }
 
+// probeInterval is how often the daemon checks its store when nobody asks it to.
+const probeInterval = 5 * time.Second
+
+// watchHealth probes the store until the service is closed, so that an idle daemon notices an outage.
+func (s *Service) watchHealth() {
+	ticker := time.NewTicker(probeInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			_ = s.CheckHealth() // the probe reports changes itself
+		case <-s.running.Done():
+			return
+		}
+	}
+}
+
 func (s *Service) probe() error {
 	ctx, cancel := driver.WithTimeout(s.running, probeTimeout)
 	defer cancel()

@@ -41,6 +41,7 @@ type Service struct {
 	Releaser *driver.Releaser // usable only between Begin and End
 	Auth     *auth.Authenticator
 	Log      *slog.Logger
+	StoreID  *StoreID
 	Events   EventLog
 	Quota    Quota
 
@@ -81,6 +82,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		pollSlots:  make(chan struct{}, maxConcurrentPolls),
 		localAudit: once.NewMemoryStore(),
 	}
+	s.StoreID = newStoreID(s)
 	s.health.OnChange = s.onHealthChange
 	s.health.OnDenied = s.onDenied
 	s.health.OnPaused = s.onPaused
@@ -103,12 +105,15 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	s.Releaser = driver.NewReleaser(s.Store)
 	s.running, s.stopRunning = context.WithCancel(context.Background())
 	s.serving, s.stopServing = context.WithCancel(s.running)
+	s.Go(s.StoreID.run)
+	s.Go(s.watchHealth)
 	return s, nil
 }
 
 // Info describes the store as the daemon's callers experience it. MinTTL and MaxTTL are always set.
 func (s *Service) Info() driver.Info {
 	info := s.Store.Info()
+	info.ID = s.StoreID.Current()
 	info.MinTTL, _ = info.TTLRange()
 	info.MaxTTL = min(info.MaxDelay(), s.maxTTL)
 	if info.Name == "memory" || s.ConnectionBound() {

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/anystore"
+)
+
+// daemonURLs returns one URL for each host in a valid URL of several daemons, and nil for any other store.
+func daemonURLs(url string) []string {
+	if scheme := anystore.Scheme(url); scheme != "holdfast" && scheme != "holdfasts" {
+		return nil
+	}
+	scheme, rest, _ := strings.Cut(url, "://")
+	end := strings.IndexAny(rest+"/", "/?")
+	start := strings.LastIndex(rest[:end], "@") + 1
+	var urls []string
+	for host := range strings.SplitSeq(rest[start:end], ",") {
+		urls = append(urls, scheme+"://"+rest[:start]+host+rest[end:])
+	}
+	if len(urls) == 1 {
+		return nil
+	}
+	return urls
+}
+
+// checkHosts verifies that every daemon in the URL sees the named lock, which the probe holds. Unlike a comparison of
+// store IDs, this also catches a copy of the store.
+func (p *probe) checkHosts(ctx context.Context, name string) error {
+	for _, url := range daemonURLs(p.client.app.store) {
+		host := anystore.Redact(url)
+		err := p.tryThrough(ctx, url, name)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, holdfast.ErrHeld):
+			p.passed(host + " shares its locks with the others")
+		case err == nil:
+			return checkFailed(host + " granted a lock that is held through another daemon; they use different stores")
+		case driver.IsOutage(err):
+			p.warn(fmt.Sprintf("%s could not be checked: %s", host, errorText(err)))
+		default:
+			return checkFailed(fmt.Sprintf("%s: %s", host, errorText(err)))
+		}
+	}
+	return nil
+}
+
+// tryThrough makes a single attempt at the lock through the daemon at url, and releases it on success.
+func (p *probe) tryThrough(ctx context.Context, url, name string) error {
+	ctx, cancel := driver.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	c, err := anystore.Open(ctx, url, &holdfast.Options{TTL: p.client.opts.ttl, Prefix: p.client.app.prefix})
+	if err != nil {
+		return err
+	}
+	defer c.Close() //nolint:errcheck // the lock is not used again
+	_, err = c.TryAcquire(ctx, name)
+	return err
+}

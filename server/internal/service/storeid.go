@@ -1,0 +1,297 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// StoreIDPrefix begins the name of the record or lock that contains a store's ID.
+const StoreIDPrefix = auth.ReservedPrefix + "store-id/"
+
+const (
+	storeIDLen       = 16
+	storeIDRetention = 100 * 365 * 24 * time.Hour
+	maxFormerIDs     = 100
+
+	minStoreIDInterval = 100 * time.Millisecond // between reads, however many callers ask for one
+	maxStoreIDWait     = time.Second            // for a caller; less than a client allows for a response
+	foreignLogInterval = 10 * time.Second
+)
+
+// StoreID tracks the random ID that tells the daemon's store from all others. It is safe for concurrent use.
+//
+// The ID lives in the store, and the store's copy always wins. A daemon that finds none, because the store is new or
+// has lost its data, writes one, and the other daemons adopt it at their next read.
+//
+// The ID only explains failures. Whether a lease exists is still up to the store, so a lease survives a change of ID.
+type StoreID struct {
+	svc  *Service
+	wake chan struct{}
+	hold *driver.Hold // of the lock that carries the ID, if this daemon has it; used only by run
+
+	mu       sync.Mutex
+	id       string
+	since    time.Time     // when this daemon first saw id
+	former   []string      // the IDs that this daemon saw before
+	err      error         // from the latest read
+	nextRead chan struct{} // closed when a read that has not yet begun completes
+	loggedAt time.Time
+}
+
+func newStoreID(svc *Service) *StoreID {
+	return &StoreID{svc: svc, wake: make(chan struct{}, 1), nextRead: make(chan struct{})}
+}
+
+// Current returns the ID as of the latest read, or "" if none has succeeded. It does not block.
+func (s *StoreID) Current() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.id
+}
+
+// Await is like Current, but waits briefly for a read if the ID is unknown only because the store was not ready.
+func (s *StoreID) Await(ctx context.Context) string {
+	s.mu.Lock()
+	id := s.id
+	notReady := s.err == nil || driver.IsOutage(s.err) || errors.Is(s.err, driver.ErrPaused)
+	s.mu.Unlock()
+	if id == "" && notReady {
+		return s.Refresh(ctx)
+	}
+	return id
+}
+
+// Refresh reads the ID from the store. If that fails or takes more than a second, it returns the same as Current.
+func (s *StoreID) Refresh(ctx context.Context) string {
+	s.mu.Lock()
+	done := s.nextRead
+	s.mu.Unlock()
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxStoreIDWait)
+	defer cancel()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+	return s.Current()
+}
+
+// run reads the ID periodically, and on request, until the service is closed.
+func (s *StoreID) run() {
+	ctx := s.svc.running
+	for {
+		s.update(ctx)
+		// The lock that carries the ID may be bound to a session with a short TTL.
+		periodic := time.After(min(probeInterval, s.lockTTL()/3))
+		select {
+		case <-time.After(minStoreIDInterval):
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-periodic:
+		case <-s.wake:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *StoreID) update(ctx context.Context) {
+	s.mu.Lock()
+	done := s.nextRead
+	s.nextRead = make(chan struct{})
+	s.mu.Unlock()
+	defer close(done)
+
+	id, err := s.read(ctx)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
+		// The health probe reports outages and pauses.
+		expected := ctx.Err() != nil || driver.IsOutage(err) || errors.Is(err, driver.ErrPaused)
+		if !expected && fmt.Sprint(s.err) != err.Error() && s.mayLog() {
+			s.svc.Log.Warn("cannot read or create the store's ID; daemons on other stores may go unnoticed", "error", err)
+		}
+		s.err = err
+		return
+	}
+	s.err = nil
+	if id == s.id {
+		return
+	}
+	if s.id == "" {
+		s.svc.Log.Info("identified the lock store", "store_id", id)
+	} else {
+		s.svc.Log.Warn("the store's ID has changed; it has lost data or been replaced", "store_id", id, "previous", s.id)
+		s.former = append(s.former[max(0, len(s.former)-maxFormerIDs):], s.id)
+	}
+	s.id = id
+	s.since = time.Now()
+}
+
+// read returns the store's ID, and creates one if necessary.
+func (s *StoreID) read(ctx context.Context) (string, error) {
+	if id := s.svc.backend.Info().ID; id != "" {
+		return id, nil
+	}
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	results, err := s.svc.Results(ctx)
+	switch {
+	case err == nil:
+		return s.readRecord(ctx, results)
+	case errors.Is(err, driver.ErrUnavailable), ctx.Err() != nil:
+		return "", err
+	}
+	return s.readLock(ctx)
+}
+
+func newRandomStoreID() string { return strings.ToLower(rand.Text()[:storeIDLen]) }
+
+// readRecord keeps the ID in the result store, where it lasts as long as the data.
+//
+// It never writes back the ID that this daemon remembers. The daemon's address for the store may now lead to an empty
+// server while other daemons still reach the old one, and copying the ID would hide that.
+func (s *StoreID) readRecord(ctx context.Context, results once.ResultStore) (string, error) {
+	// The lease and session modes of one SQL database share their results, but do not exclude each other.
+	key := StoreIDPrefix + "leases"
+	if s.svc.SessionBound() {
+		key = StoreIDPrefix + "sessions"
+	}
+	for {
+		id, err := results.Load(ctx, key)
+		if id != "" || err != nil {
+			return id, err
+		}
+		id = newRandomStoreID()
+		created, err := results.CompareAndSwap(ctx, key, "", id, storeIDRetention)
+		if created || err != nil {
+			return id, err
+		}
+	}
+}
+
+// readLock keeps the ID of a store without results in the label of a lock, which one of its daemons holds. The lock
+// ends with that daemon, so the next holder does pass on the ID that it remembers.
+func (s *StoreID) readLock(ctx context.Context) (string, error) {
+	store := s.svc.backend
+	if h := s.hold; h != nil {
+		// Only a fallback store sets Class. Its hold may be on the secondary, so acquire again to return to the primary.
+		err := driver.ErrLost
+		if h.Class == "" {
+			err = store.Renew(ctx, []*driver.Hold{h})[0]
+		}
+		if !errors.Is(err, driver.ErrLost) {
+			return h.Label, err
+		}
+		s.hold = nil
+		_ = store.Release(ctx, h, 0) // on failure, it expires
+	}
+	r := &driver.Request{
+		Name: driver.ReservedName(StoreIDPrefix, ""), Owner: driver.NewOwner(), Limit: driver.ExclusiveLimit,
+		Label: cmp.Or(s.Current(), newRandomStoreID()), TTL: s.lockTTL(), Detached: !s.svc.SessionBound(),
+	}
+	h, err := store.Acquire(ctx, r)
+	if err == nil {
+		s.hold = h
+		return h.Label, nil
+	}
+	if h != nil || !errors.Is(err, driver.ErrHeld) {
+		s.abandon(r, h)
+	}
+	if holder, _ := errors.AsType[driver.HeldError](err); holder != "" {
+		return string(holder), nil
+	}
+	return "", err
+}
+
+// abandon cleans up after a failed Acquire. The service's Releaser would not do: it works on the session adapter.
+func (s *StoreID) abandon(r *driver.Request, h *driver.Hold) {
+	ctx, cancel := driver.WithRequestTimeout(s.svc.running)
+	defer cancel()
+	_ = s.svc.backend.Release(ctx, cmp.Or(h, &driver.Hold{Request: *r}), 0) // if it stays, its label is as good as any
+}
+
+// lockTTL returns the TTL of the lock that carries the ID. It outlasts every lease that another daemon could serve.
+func (s *StoreID) lockTTL() time.Duration {
+	info := s.svc.backend.Info()
+	shortest, longest := info.TTLRange()
+	if info.Detach {
+		return longest
+	}
+	return min(max(driver.DefaultTTL, shortest), longest)
+}
+
+// IsForeign reports whether id belongs to another store. It reads the store's ID before it says so, because another
+// daemon may just have created a new one. An empty or unknown ID on either side matches.
+func (s *StoreID) IsForeign(ctx context.Context, id string) bool {
+	if id == "" {
+		return false
+	}
+	s.Await(ctx)
+	if s.matches(id) {
+		return false
+	}
+	s.Refresh(ctx)
+	return !s.matches(id)
+}
+
+func (s *StoreID) matches(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return id == "" || s.id == "" || id == s.id || slices.Contains(s.former, id)
+}
+
+// MayBeElsewhere reports whether a lease with the given origin and TTL may be valid on another store, going by the
+// latest read. It does not block.
+//
+// A daemon that started after its store lost its data cannot tell that store's old ID from another store's. But a
+// lease ID from before this daemon's time, and past its TTL, is dead on either: a renewal would have issued a newer one.
+func (s *StoreID) MayBeElsewhere(origin handle.Origin, ttl time.Duration) bool {
+	if s.matches(origin.Store) {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	issued := origin.IssuedAt
+	return issued.IsZero() || issued.After(s.since) || time.Since(issued) < ttl
+}
+
+// Reject logs a request that was meant for the store with the given ID, at a bounded rate, and returns its error.
+func (s *StoreID) Reject(caller *auth.Caller, id string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mayLog() {
+		s.svc.Log.Error("received a request for another store; daemons on different stores grant the same locks",
+			"store_id", s.id, "requested_store_id", fmt.Sprintf("%.64s", id), "caller", caller.Name)
+	}
+	return fmt.Errorf("%w: this daemon uses store %s, not %.64q; all daemons of a deployment must use the same store",
+		wire.ErrOtherStore, s.id, id)
+}
+
+// mayLog reports whether it is time for another message. The caller must hold s.mu.
+func (s *StoreID) mayLog() bool {
+	if time.Since(s.loggedAt) < foreignLogInterval {
+		return false
+	}
+	s.loggedAt = time.Now()
+	return true
+}

@@ -54,6 +54,16 @@ func (s *memoryStore) CompareAndSwap(ctx context.Context, key, old, value string
 	return true, nil
 }
 
+func (s *memoryStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ctx.Err(); err != nil || s.entries[key].current() != old {
+		return false, err
+	}
+	delete(s.entries, key)
+	return true, nil
+}
+
 func (s *memoryStore) Scan(_ context.Context, prefix string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		s.mu.Lock()

@@ -29,8 +29,13 @@ var (
 	// ErrMismatch means that the key was already used with a different payload. See [Runner.WithPayload].
 	ErrMismatch = runrecord.ErrMismatch
 
-	// ErrTooLarge means that an earlier run completed with a result larger than [Runner.MaxResultSize].
+	// ErrTooLarge means that an earlier run completed with a result larger than [Runner.MaxResultSize], or than
+	// the room that was left in the result store.
 	ErrTooLarge = runrecord.ErrTooLarge
+
+	// ErrFull means that the work did not start because the result store has no room for another run. Stores keep part
+	// of their capacity for locks. It matches [holdfast.ErrRefused], but Do does not wait for room.
+	ErrFull = runrecord.ErrFull
 
 	// ErrUnencodable means that an earlier run completed with a result that [json.Marshal] rejected.
 	ErrUnencodable = runrecord.ErrUnencodable

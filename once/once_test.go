@@ -25,6 +25,8 @@ type faultyStore struct {
 	once.ResultStore
 	down atomic.Bool
 
+	refuse func(old, value string) bool // if set, selects the writes that fail with ErrFull
+
 	// intercept, if set, wraps every call. It performs the call by invoking apply, and returns the error to report.
 	intercept func(ctx context.Context, apply func()) error
 }
@@ -48,9 +50,18 @@ func (s *faultyStore) Load(ctx context.Context, key string) (value string, err e
 }
 
 func (s *faultyStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	if s.refuse != nil && s.refuse(old, value) {
+		return false, once.ErrFull
+	}
 	var swapped bool
 	err := s.call(ctx, func() { swapped, _ = s.ResultStore.CompareAndSwap(context.Background(), key, old, value, ttl) })
 	return swapped && err == nil, err
+}
+
+func (s *faultyStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	var deleted bool
+	err := s.call(ctx, func() { deleted, _ = s.ResultStore.CompareAndDelete(context.Background(), key, old) })
+	return deleted && err == nil, err
 }
 
 func (s *faultyStore) MaxValueSize() int { return 64 << 10 }
@@ -406,5 +417,62 @@ func TestCorruptRecord(t *testing.T) {
 			f.Errorf("Forget = %+v, %v", run, err)
 		}
 		f.want(1, nil, succeed)
+	})
+}
+
+func refuseGrowth(old, value string) bool { return !runrecord.Shrinks(old, value) }
+
+func refuseAll(string, string) bool { return true }
+
+func TestFullStoreRefusesNewRunsAtOnce(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.AtMostOnce = true
+		f.results.refuse = refuseGrowth
+		start := time.Now()
+		_, err := f.do(f.Context(), succeed)
+		if !errors.Is(err, once.ErrFull) || !errors.Is(err, holdfast.ErrRefused) || f.runs != 0 || time.Since(start) != 0 {
+			f.Errorf("Do = %v after %v and %d runs, want ErrFull at once", err, time.Since(start), f.runs)
+		}
+		f.results.refuse = nil
+		f.want(1, nil, succeed)
+	})
+}
+
+func TestRunThatFinishesOnFullStoreIsNotRepeated(t *testing.T) {
+	for result, want := range map[any]error{strings.Repeat("x", 100): once.ErrTooLarge, math.Inf(1): once.ErrUnencodable} {
+		withFixture(t, func(f *fixture) {
+			_, err := once.Do(f.Context(), f.Runner, "k", func(context.Context) (any, error) {
+				time.Sleep(time.Millisecond) // lengthens the record's timestamp
+				f.results.refuse = refuseGrowth
+				return result, nil
+			})
+			if err != nil {
+				f.Errorf("Do = %v", err)
+			}
+			f.want(0, want, succeed)
+		})
+	}
+}
+
+func TestResultIsStoredOnceStoreAcceptsWritesAgain(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, nil, func(context.Context) error {
+			until := time.Now().Add(5 * time.Second)
+			f.results.refuse = func(string, string) bool { return time.Now().Before(until) }
+			return nil
+		})
+		f.want(1, nil, succeed)
+	})
+}
+
+func TestForgetOnFullStore(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.want(1, nil, succeed)
+		f.results.refuse = refuseAll
+		if run, err := f.Forget(f.Context(), "k"); !run.Done || err != nil {
+			f.Errorf("Forget = %+v, %v", run, err)
+		}
+		f.results.refuse = nil
+		f.want(2, nil, succeed)
 	})
 }

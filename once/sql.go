@@ -169,6 +169,9 @@ func (s *sqlStore) CompareAndSwap(ctx context.Context, key, old, value string, t
 		swapped, err = s.swap(ctx, conn, key, old, value, ttl)
 		return err
 	})
+	if sqldialect.IsOutOfSpace(err) {
+		return false, fmt.Errorf(`%w: %w (delete results with "holdfast purge", or add space)`, ErrFull, err)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -178,6 +181,19 @@ func (s *sqlStore) CompareAndSwap(ctx context.Context, key, old, value string, t
 	return swapped, nil
 }
 
+func (s *sqlStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	statement := fmt.Sprintf("DELETE FROM holdfast_once WHERE name = ? AND %s = ? AND expires_at >= %s", s.dataHash, s.now)
+	var deleted bool
+	err := s.onPrimary(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+		deleted, err = s.exec(ctx, conn, statement, key, digest(old))
+		return err
+	})
+	return deleted && err == nil, err
+}
+
+// digest returns the value that dialect.dataHash has for a row that contains value.
+func digest(value string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(value))) }
+
 // swap implements CompareAndSwap on a connection or transaction.
 func (s *sqlStore) swap(
 	ctx context.Context, db sqlrow.Execer, key, old, value string, ttl time.Duration,
@@ -186,7 +202,7 @@ func (s *sqlStore) swap(
 		// Comparing digests avoids sending two large values in one packet.
 		update := fmt.Sprintf("UPDATE holdfast_once SET data = ?, expires_at = ? + %s "+
 			"WHERE name = ? AND %s = ? AND expires_at >= %[1]s", s.now, s.dataHash)
-		return s.exec(ctx, db, update, []byte(value), ceilSeconds(ttl), key, fmt.Sprintf("%x", sha256.Sum256([]byte(old))))
+		return s.exec(ctx, db, update, []byte(value), ceilSeconds(ttl), key, digest(old))
 	}
 	row := []any{key, []byte(value), ceilSeconds(ttl)}
 	if inserted, err := s.exec(ctx, db, s.insertOrIgnore, row...); inserted || err != nil {

@@ -26,8 +26,8 @@ const (
 // Keys are valid lock names and are compared byte for byte. Values are arbitrary bytes and are never empty. An expired
 // key behaves exactly like a missing one.
 //
-// Methods must be safe for concurrent use and return promptly when ctx is done. Load and CompareAndSwap must be
-// linearizable, so neither may trust a replica or a demoted primary. Temporary failures must match
+// Methods must be safe for concurrent use and return promptly when ctx is done. All but Scan must be
+// linearizable, so they may not trust a replica or a demoted primary. Temporary failures must match
 // [driver.ErrUnavailable]; other errors are not retried.
 type ResultStore interface {
 	// Load returns the value of key, or "" if there is none.
@@ -38,7 +38,14 @@ type ResultStore interface {
 	//
 	// The key then expires after ttl, whatever its previous expiry, and outlives this client. The ttl is positive and
 	// at most 101 years. A store may round it up to its granularity.
+	//
+	// A store that has no room returns [ErrFull] and changes nothing. If it shares its capacity with locks, it should do
+	// so well before they are affected, but still accept a value that is no longer than either old or HeadSize.
 	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (swapped bool, err error)
+
+	// CompareAndDelete atomically deletes key if its current value is old, which is never empty, and reports whether it
+	// did. It must work while the store is full. After an error, the deletion may or may not take effect.
+	CompareAndDelete(ctx context.Context, key, old string) (deleted bool, err error)
 
 	// Scan yields the entries whose keys begin with prefix, in no particular order, and stops after the first error.
 	// It reads in pages so that it never stalls the server. The loop body may call the store.

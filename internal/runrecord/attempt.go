@@ -74,7 +74,8 @@ func (a *Attempt) Lookup(ctx context.Context) (result []byte, err error) {
 }
 
 // Begin records that the run has started and returns nil, nil, after which the caller does the work. Otherwise it
-// returns what [Attempt.Replay] would, [ErrInterrupted], or a store error after retrying for [RequestTimeout].
+// returns what [Attempt.Replay] would, [ErrInterrupted], [ErrFull], or another store error after retrying for
+// [RequestTimeout].
 //
 // The caller must hold the lock; held reports whether its deadline is still ahead. If the lock is lost, ctx is done or
 // the store fails, Begin spends up to another RequestTimeout undoing its write, so that work which never started is
@@ -90,6 +91,7 @@ func (a *Attempt) Begin(ctx context.Context, held func() bool) (result []byte, e
 	defer cancel()
 	beginID := rand.Text()
 	var replaced *Record // set once a write has been attempted
+	writes := 0
 	err = update(retryCtx, a.Store, a.Name, func(current Record) (_ *Record, err error) {
 		if result, err = a.Replay(current); result != nil || err != nil || current.BeginID == beginID {
 			return nil, err
@@ -107,12 +109,17 @@ func (a *Attempt) Begin(ctx context.Context, held func() bool) (result []byte, e
 			return nil, ErrInterrupted
 		}
 		replaced = &current
+		writes++
 		return &started, nil
 	})
 	if result != nil {
 		return result, nil
 	}
-	if err = cmp.Or(mayStart(), err); err != nil && replaced != nil {
+	if errors.Is(err, ErrFull) {
+		writes-- // the last one certainly had no effect
+	}
+	err = cmp.Or(mayStart(), err)
+	if err != nil && writes > 0 {
 		err = errors.Join(err, a.restore(ctx, beginID, replaced))
 	}
 	a.began = err == nil
@@ -139,8 +146,10 @@ func (a *Attempt) restore(ctx context.Context, beginID string, replaced *Record)
 // Finish records the run's result as [Record.Finished] describes, retrying until ctx is done while the store is
 // unavailable. It succeeds even if the lock has expired, and changes nothing if the run is already finished. It returns
 // [ErrSuperseded] if another run has begun or the key was forgotten.
+//
+// If the store has no room for the result, Finish records the run as done and too large, so that it is not repeated.
 func (a *Attempt) Finish(ctx context.Context, result []byte) error {
-	return update(ctx, a.Store, a.Name, func(current Record) (*Record, error) {
+	finish := func(current Record) (*Record, error) {
 		if a.began && current.Nonce == "" {
 			current = a.Started() // the record expired or was lost in a failover, but the result still stands
 		}
@@ -151,11 +160,30 @@ func (a *Attempt) Finish(ctx context.Context, result []byte) error {
 			return nil, nil
 		}
 		return new(current.Finished(result, a.Store)), nil
-	})
+	}
+	finishWithoutResult := func(current Record) (*Record, error) {
+		finished, err := finish(current)
+		if finished == nil {
+			return nil, err
+		}
+		return new(finished.withoutResult()), nil
+	}
+	for {
+		err := update(ctx, a.Store, a.Name, finish)
+		if errors.Is(err, ErrFull) {
+			err = tryUpdate(ctx, a.Store, a.Name, finishWithoutResult)
+		}
+		if !errors.Is(err, driver.ErrUnavailable) {
+			return err
+		}
+		if !driver.SleepJitter(ctx, retryInterval) {
+			return err
+		}
+	}
 }
 
 // Retract undoes Begin for a run that had no effect, so that the key can run again even with AtMostOnce. It retries
-// like Finish, and does nothing if the run has finished or been superseded.
+// while the store is unavailable, and does nothing if the run has finished or been superseded.
 func (a *Attempt) Retract(ctx context.Context) error {
 	return update(ctx, a.Store, a.Name, func(current Record) (*Record, error) {
 		if current.RunID != a.RunID || current.Done {

@@ -41,6 +41,9 @@ const (
 	runAllowance     = 24 * time.Hour // added to the retention of an unfinished record, to cover the run itself
 )
 
+// runHeaderPrefix is how every encoded Record begins unless it is a tombstone.
+const runHeaderPrefix = `{"run":`
+
 // Record is the state of a key. It is stored as one line of JSON followed by the result.
 //
 // A record without a RunID is a tombstone: the key is free to run. Deleting the record instead would allow a delayed
@@ -54,7 +57,8 @@ type Record struct {
 	UpdatedAt  time.Time     `json:"updated_at,omitzero"`
 	Retention  time.Duration `json:"retention_ns,omitempty"`
 	AtMostOnce bool          `json:"at_most_once,omitempty"`
-	Nonce      string        `json:"nonce,omitempty"` // makes every stored value unique
+	Nonce      string        `json:"nonce,omitempty"`     // makes every stored value unique
+	Forgotten  bool          `json:"forgotten,omitempty"` // marks the tombstone that Forget leaves
 
 	Done        bool   `json:"done,omitempty"`
 	TooLarge    bool   `json:"too_large,omitempty"`
@@ -100,7 +104,11 @@ func (r Record) TTL() time.Duration {
 // Finished returns r completed with a JSON result, which is dropped if it does not fit in store. An empty result
 // means that encoding failed.
 func (r Record) Finished(result []byte, store Store) Record {
-	r.Done, r.UpdatedAt = true, now()
+	r.Done = true
+	r.UpdatedAt = now()
+	// Dropping these makes room for the flags, so that a record without its result never outgrows the unfinished one.
+	r.BeginID = ""
+	r.PreviousID = ""
 	switch {
 	case len(result) == 0:
 		r.Unencodable = true
@@ -108,6 +116,15 @@ func (r Record) Finished(result []byte, store Store) Record {
 		r.TooLarge = true
 	default:
 		r.Result = result
+	}
+	return r
+}
+
+// withoutResult returns the finished record r as it is stored when there is no room for its result.
+func (r Record) withoutResult() Record {
+	if len(r.Result) > 0 {
+		r.Result = nil
+		r.TooLarge = true
 	}
 	return r
 }
@@ -124,7 +141,9 @@ func (r Record) retracted() Record {
 func now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
 // Forget replaces the named record, even a corrupt one, with a tombstone and returns it. The RunID is empty if there
-// was no run. Forget does not retry after an error, because it could then erase a run that began in the meantime.
+// was no run. If the store is too full even for a tombstone, Forget deletes the record.
+//
+// Forget does not retry after an error, because it could then erase a run that began in the meantime.
 func Forget(ctx context.Context, store Store, name string) (Record, error) {
 	for {
 		value, err := load(ctx, store, name)
@@ -137,7 +156,11 @@ func Forget(ctx context.Context, store Store, name string) (Record, error) {
 		} else if r.RunID == "" {
 			return Record{}, nil
 		}
-		if swapped, err := swap(ctx, store, name, value, Record{}); swapped || err != nil {
+		erased, err := swap(ctx, store, name, value, Record{Forgotten: true})
+		if errors.Is(err, ErrFull) {
+			erased, err = remove(ctx, store, name, value)
+		}
+		if erased || err != nil {
 			return r, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 type Store interface {
 	Load(ctx context.Context, key string) (string, error)
 	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error)
+	CompareAndDelete(ctx context.Context, key, old string) (bool, error)
 	MaxValueSize() int
 }
 
@@ -38,6 +39,13 @@ func swap(ctx context.Context, store Store, name, old string, r Record) (bool, e
 	return swapped, classify(err)
 }
 
+func remove(ctx context.Context, store Store, name, old string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+	deleted, err := store.CompareAndDelete(ctx, name, old)
+	return deleted, classify(err)
+}
+
 // classify makes a timeout match ErrUnavailable.
 func classify(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, driver.ErrUnavailable) {
@@ -50,11 +58,15 @@ func classify(err error) error {
 type editFunc func(current Record) (*Record, error)
 
 // update applies edit to the named record atomically, retrying until ctx is done while the store is unavailable. A
-// write that reported an error may have taken effect, so edit must recognize its own output.
+// write that reported an error may have taken effect, so edit must recognize its own output. It does not retry after
+// ErrFull, which tends to last until an operator steps in.
 func update(ctx context.Context, store Store, name string, edit editFunc) error {
 	for {
 		err := tryUpdate(ctx, store, name, edit)
-		if !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(ctx, retryInterval) {
+		if !errors.Is(err, driver.ErrUnavailable) || errors.Is(err, ErrFull) {
+			return err
+		}
+		if !driver.SleepJitter(ctx, retryInterval) {
 			return err
 		}
 	}

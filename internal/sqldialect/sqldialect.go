@@ -125,3 +125,8 @@ func IsConflict(err error) bool { return slices.Contains(conflictCodes, errorCod
 func IsMissingTable(err error) bool {
 	return err != nil && slices.Contains([]string{"42P01", "1146"}, errorCode(err))
 }
+
+// IsOutOfSpace reports whether err means that the server's disk or a table is full.
+func IsOutOfSpace(err error) bool {
+	return err != nil && slices.Contains([]string{"53100", "1021", "1114"}, errorCode(err))
+}

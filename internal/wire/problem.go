@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
 // Errors that the daemon adds to those of the store.
@@ -30,6 +31,9 @@ const (
 	CodePaused  = "paused"  // see driver.ErrPaused
 	CodeDenied  = "denied"  // see driver.ErrDenied; it concerns the daemon's credentials for its store
 )
+
+// CodeFull is the [Problem.Code] of a refusal to store an idempotency result. See [runrecord.ErrFull].
+const CodeFull = "full"
 
 // statuses maps errors to HTTP status codes and back. The first match applies.
 var statuses = []struct {
@@ -81,7 +85,7 @@ type Problem struct {
 	Detail string `json:"detail" doc:"Human-readable explanation"`
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
 	Caller string `json:"caller,omitempty" doc:"With status 423, the name of the holder's access token"`
-	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,refused,paused,denied" doc:"Cause"`
+	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,full,refused,paused,denied" doc:"Cause"`
 
 	Reason    string `json:"reason,omitempty" doc:"With the code paused, why the store grants no locks"`
 	Remaining Millis `json:"remaining_ms,omitempty" doc:"With the code paused, how long that should last, if known"`
@@ -102,6 +106,8 @@ func ProblemOf(err error) *Problem {
 	p.Holder, p.Caller = label.Split(string(holder))
 	pause, paused := errors.AsType[*driver.PausedError](err)
 	switch {
+	case errors.Is(err, runrecord.ErrFull):
+		p.Code = CodeFull
 	case p.Status != http.StatusServiceUnavailable:
 	case paused:
 		p.Code = CodePaused
@@ -122,6 +128,9 @@ func (p *Problem) Unwrap() error {
 	switch {
 	case p.Status == http.StatusLocked && p.Holder != "":
 		return driver.HeldError(label.Join(p.Holder, p.Caller))
+		return driver.HeldError(p.Holder)
+	case p.Code == CodeFull:
+		return runrecord.ErrFull
 	case p.Code == CodePaused:
 		return &driver.PausedError{Reason: p.Reason, Remaining: p.Remaining.Duration()}
 	case p.Code == CodeDenied:

@@ -23,6 +23,17 @@ type SwapResponse struct {
 	Swapped bool `json:"swapped"`
 }
 
+// DeleteRequest is the body of POST /v1/results/delete.
+type DeleteRequest struct {
+	Key string `json:"key"`
+	Old []byte `json:"old" doc:"Expected current value"`
+}
+
+// DeleteResponse is the response to POST /v1/results/delete.
+type DeleteResponse struct {
+	Deleted bool `json:"deleted"`
+}
+
 // ScanResponse is the response to GET /v1/results/scan.
 type ScanResponse struct {
 	Entries []ScanEntry `json:"entries" nullable:"false"`

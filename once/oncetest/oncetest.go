@@ -23,6 +23,8 @@ import (
 func Run(t *testing.T, open func(t *testing.T) once.ResultStore) {
 	for name, test := range map[string]func(*suite){
 		"CompareAndSwap": (*suite).testCompareAndSwap,
+		"Delete":         (*suite).testDelete,
+		"DeleteRace":     (*suite).testDeleteRace,
 		"Contention":     (*suite).testContention,
 		"Keys":           (*suite).testKeys,
 		"LargeValues":    (*suite).testLargeValues,
@@ -68,6 +70,13 @@ func (s *suite) wantSwap(key, old, value string, ttl time.Duration, want bool) {
 	}
 }
 
+func (s *suite) wantDelete(key, old string, want bool) {
+	s.Helper()
+	if got, err := s.store.CompareAndDelete(s.Context(), s.prefix+key, old); got != want || err != nil {
+		s.Errorf("CompareAndDelete(%.40q, %.40q) = %v, %v; want %v", key, old, got, err, want)
+	}
+}
+
 func (s *suite) scan(prefix string) map[string]once.Entry {
 	s.Helper()
 	entries := map[string]once.Entry{}
@@ -95,6 +104,42 @@ func (s *suite) testCompareAndSwap() {
 	s.wantValue("k", "a")
 	s.wantSwap("k", "a", "\x00\xff\n'\\", 101*365*24*time.Hour, true)
 	s.wantValue("k", "\x00\xff\n'\\")
+}
+
+func (s *suite) testDelete() {
+	s.wantDelete("k", "a", false)
+	s.wantSwap("k", "", "a", time.Hour, true)
+	s.wantSwap("k2", "", "a", time.Hour, true)
+	for _, old := range []string{"b", "A", "a ", "a\x00"} {
+		s.wantDelete("k", old, false)
+	}
+	s.wantValue("k", "a")
+	s.wantDelete("k", "a", true)
+	s.wantDelete("k", "a", false)
+	s.wantValue("k", "")
+	if keys := slices.Collect(maps.Keys(s.scan("k"))); !slices.Equal(keys, []string{"k2"}) {
+		s.Errorf("Scan yielded %q after a deletion, want only k2", keys)
+	}
+	s.wantSwap("k", "a", "b", time.Hour, false)
+	s.wantSwap("k", "", "b", time.Hour, true)
+}
+
+// testDeleteRace swaps and deletes the same value at the same time. Exactly one of the two may succeed.
+func (s *suite) testDeleteRace() {
+	other := s.open(s.T)
+	for i := range 20 {
+		key := strconv.Itoa(i)
+		s.wantSwap(key, "", "a", time.Hour, true)
+		var swapped bool
+		var swapErr error
+		var wg sync.WaitGroup
+		wg.Go(func() { swapped, swapErr = other.CompareAndSwap(s.Context(), s.prefix+key, "a", "b", time.Hour) })
+		deleted, err := s.store.CompareAndDelete(s.Context(), s.prefix+key, "a")
+		wg.Wait()
+		if err != nil || swapErr != nil || swapped == deleted {
+			s.Fatalf("CompareAndDelete = %v, %v and CompareAndSwap = %v, %v; want one success", deleted, err, swapped, swapErr)
+		}
+	}
 }
 
 // testContention increments a counter from several clients. A swap that is not atomic loses an increment.
@@ -166,6 +211,9 @@ func (s *suite) testLargeValues() {
 		s.Errorf("Scan yielded %.40q (%d bytes), want the first %d bytes of the value", head, len(head), once.HeadSize)
 	}
 	s.wantSwap("k", base+"2", "small", time.Hour, true)
+	s.wantSwap("k", "small", base+"1", time.Hour, true)
+	s.wantDelete("k", base+"2", false)
+	s.wantDelete("k", base+"1", true)
 }
 
 func (s *suite) testExpiry() {
@@ -192,6 +240,7 @@ func (s *suite) testExpiry() {
 		s.Errorf("Scan yielded an expired key: %v", entries)
 	}
 	s.wantSwap("shortened", "b", "c", time.Hour, false)
+	s.wantDelete("shortened", "b", false)
 	s.wantSwap("shortened", "", "d", time.Hour, true)
 	s.wantValue("shortened", "d")
 	s.wantValue("extended", "b")

@@ -15,6 +15,12 @@ import (
 // transferTime is added to the timeout of requests that carry a record, which can be megabytes long.
 const transferTime = 4 * time.Second
 
+var errOutcomeUnknown = fmt.Errorf("%w: a response was lost, so the outcome of the write is unknown",
+	driver.ErrUnavailable)
+
+// uploadTime returns the extra time for a request that carries size bytes: transferTime, and as much again per MiB.
+func uploadTime(size int) time.Duration { return transferTime * time.Duration(1+size>>20) }
+
 // Results implements [once.ResultProvider]. The records are kept in the daemon's store, where they are shared with
 // clients that connect to it directly. Results returns [driver.ErrUnsupported] if that store cannot keep them.
 func (s *Store) Results(ctx context.Context) (once.ResultStore, error) {
@@ -44,14 +50,27 @@ func (r *resultStore) CompareAndSwap(ctx context.Context, key, old, value string
 	var response wire.SwapResponse
 	c := &call{
 		path: "/v1/results/swap", response: &response,
-		extraTime: transferTime * time.Duration(1+(len(old)+len(value))>>20), // once more per MiB
+		extraTime: uploadTime(len(old) + len(value)),
 		request:   wire.SwapRequest{Key: key, Old: []byte(old), Value: []byte(value), TTL: wire.ToMillis(ttl)},
 	}
 	err := r.client.do(ctx, c)
 	if err == nil && !response.Swapped && c.maybeTwice {
-		return false, fmt.Errorf("%w: a response was lost, so the outcome of the write is unknown", driver.ErrUnavailable)
+		return false, errOutcomeUnknown
 	}
 	return response.Swapped, err
+}
+
+func (r *resultStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	var response wire.DeleteResponse
+	c := &call{
+		path: "/v1/results/delete", response: &response, extraTime: uploadTime(len(old)),
+		request: wire.DeleteRequest{Key: key, Old: []byte(old)},
+	}
+	err := r.client.do(ctx, c)
+	if err == nil && !response.Deleted && c.maybeTwice {
+		return false, errOutcomeUnknown
+	}
+	return response.Deleted, err
 }
 
 func (r *resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {

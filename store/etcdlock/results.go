@@ -90,9 +90,7 @@ func (r resultStore) compareAndSwap(ctx context.Context, key, old, value string,
 		if err != nil {
 			return false, err
 		}
-		result, err := r.cluster.commit(ctx, clientv3.OpTxn(
-			[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)},
-			[]clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(l.id))}, nil))
+		result, err := r.cluster.commit(ctx, ifUnchanged(key, &kv, clientv3.OpPut(key, value, clientv3.WithLease(l.id))))
 		switch {
 		case err == nil && result.Succeeded:
 			return true, nil
@@ -105,6 +103,41 @@ func (r resultStore) compareAndSwap(ctx context.Context, key, old, value string,
 		}
 	}
 	return false, errContended
+}
+
+func (r resultStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	var deleted bool
+	err := r.cluster.admit(ctx, func(ctx context.Context) (err error) {
+		deleted, err = r.compareAndDelete(ctx, resultPrefix+key, old)
+		return err
+	})
+	return deleted, err
+}
+
+// compareAndDelete needs neither a put nor a lease, which are what etcd rejects while its NOSPACE alarm is raised.
+func (r resultStore) compareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	for range maxAttempts {
+		kv, err := r.get(ctx, key)
+		if err != nil || string(kv.Value) != old {
+			return false, err
+		}
+		result, err := r.cluster.commit(ctx, ifUnchanged(key, &kv, clientv3.OpDelete(key)))
+		switch {
+		case err == nil && result.Succeeded:
+			return true, nil
+		case result.resent:
+			return false, fmt.Errorf("%w: delete %s: outcome unknown", driver.ErrUnavailable, key)
+		case err != nil:
+			return false, fmt.Errorf("delete %s: %w", key, err)
+		}
+	}
+	return false, errContended
+}
+
+// ifUnchanged returns a transaction that applies op unless key has been written since kv was read.
+func ifUnchanged(key string, kv *mvccpb.KeyValue, op clientv3.Op) clientv3.Op {
+	unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)
+	return clientv3.OpTxn([]clientv3.Cmp{unchanged}, []clientv3.Op{op}, nil)
 }
 
 func (r resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {

@@ -77,6 +77,20 @@ func (s *resultStore) CompareAndSwap(ctx context.Context, key, old, value string
 	return err == nil, err
 }
 
+func (s *resultStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	lock, err := s.lockDir(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer lock.Close() //nolint:errcheck // nothing is written to it
+	current, err := s.Load(ctx, key)
+	if err != nil || current != old {
+		return false, err
+	}
+	err = os.Remove(s.path(key))
+	return err == nil, err
+}
+
 // lockDir locks the directory. It polls, because a blocking call could not be canceled.
 func (s *resultStore) lockDir(ctx context.Context) (io.Closer, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, 20*time.Millisecond) {

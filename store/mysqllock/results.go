@@ -56,6 +56,15 @@ func (r *limitedResults) CompareAndSwap(ctx context.Context, key, old, value str
 	return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
 }
 
+// CompareAndDelete implements [once.ResultStore].
+func (r *limitedResults) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	if err := r.takeSlot(ctx); err != nil {
+		return false, err
+	}
+	defer func() { <-r.slots }()
+	return r.ResultStore.CompareAndDelete(ctx, key, old)
+}
+
 func (r *limitedResults) takeSlot(ctx context.Context) error {
 	select {
 	case r.slots <- struct{}{}:

@@ -2,11 +2,13 @@ package redislock
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -16,18 +18,47 @@ const resultPrefix = "holdfast:result:"
 // instead of returning stale data.
 const loadLua = "return redis.call('GETEX', KEYS[1])"
 
+// compareAndSwapLua replaces the value ARGV[1] with ARGV[2] for ARGV[3] milliseconds. It returns 1 if it did and 0 if
+// the value differs. If more than ARGV[4] percent of maxmemory is in use, which includes the arguments, it returns
+// {maxmemory} instead. An empty ARGV[4] means that the write needs no room.
+//
+// Redis checks its memory only at a script's first write, and GETEX counts as one. It therefore precedes only the SET
+// that must not be refused. The other SET is still refused at maxmemory if the user may not call INFO.
 const compareAndSwapLua = `
-if (redis.call('GETEX', KEYS[1]) or '') ~= ARGV[1] then
+if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then
+  redis.call('GETEX', KEYS[1]) -- as in loadLua
   return 0
+end
+if ARGV[4] == '' then
+  redis.call('GETEX', KEYS[1])
+else
+  local memory = redis.pcall('INFO', 'memory')
+  local function field(name)
+    return type(memory) == 'string' and tonumber(string.match(memory, '\n' .. name .. ':(%d+)')) or 0
+  end
+  local capacity = field('maxmemory')
+  local used = field('used_memory') - field('mem_not_counted_for_evict')
+  if capacity > 0 and used > capacity * ARGV[4] / 100 then
+    return {capacity}
+  end
 end
 redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3])
 return 1`
+
+const compareAndDeleteLua = `
+if redis.call('GETEX', KEYS[1]) ~= ARGV[1] then
+  return 0
+end
+return redis.call('DEL', KEYS[1])`
 
 // headLua returns the start of a value and its remaining TTL in milliseconds.
 const headLua = "return {redis.call('GETRANGE', KEYS[1], 0, ARGV[1]), redis.call('PTTL', KEYS[1])}"
 
 // Results implements [once.ResultProvider]. Each record is a string key that begins with "holdfast:result:", and is
 // only as durable as the server's persistence, replication and eviction settings make it.
+//
+// If the server has a maxmemory setting, new records fail with [once.ErrFull] once 70% of it is in use, whatever the
+// eviction policy, so that results cause locks to be neither refused nor evicted.
 func (s *Store) Results(context.Context) (once.ResultStore, error) { return resultStore{s}, nil }
 
 type resultStore struct{ store *Store }
@@ -39,7 +70,24 @@ func (r resultStore) Load(ctx context.Context, key string) (string, error) {
 }
 
 func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	reply, err := r.store.eval(ctx, compareAndSwapLua, []string{resultPrefix + key}, old, value, formatMillis(ttl))
+	limit := runrecord.FillLimit(old)
+	limitArg := strconv.FormatInt(limit, 10)
+	if runrecord.Shrinks(old, value) {
+		limitArg = ""
+	}
+	keys := []string{resultPrefix + key}
+	reply, err := r.store.eval(ctx, compareAndSwapLua, keys, old, value, formatMillis(ttl), limitArg)
+	if hasCode(err, "OOM") {
+		return false, fmt.Errorf(`%w: %w (delete results with "holdfast purge", or raise maxmemory)`, once.ErrFull, err)
+	}
+	if refusal := toStrings(reply); len(refusal) > 0 {
+		return false, runrecord.FullError("Redis's maxmemory", parseInt(refusal[0]), limit)
+	}
+	return reply == int64(1), err
+}
+
+func (r resultStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	reply, err := r.store.eval(ctx, compareAndDeleteLua, []string{resultPrefix + key}, old)
 	return reply == int64(1), err
 }
 

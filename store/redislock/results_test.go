@@ -3,8 +3,16 @@
 package redislock_test
 
 import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -18,4 +26,88 @@ func TestResultStore(t *testing.T) {
 		}
 		oncetest.Run(t, func(*testing.T) once.ResultStore { return results })
 	})
+}
+
+func TestLocksHavePriorityOverResults(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []string{"noeviction", "volatile-lru"} {
+		server := startServer(t, "--maxmemory", "16mb", "--maxmemory-policy", policy)
+		runner := newRunner(t, server.URL())
+		lease, err := runner.Locks.Acquire(t.Context(), "held")
+		must(t, err)
+
+		// This run is under way while the others fill the server.
+		_, err = once.Do(t.Context(), runner, "slow", func(context.Context) (string, error) {
+			err := fillWithResults(t, runner)
+			if !errors.Is(err, once.ErrFull) || driver.IsOutage(err) || !strings.Contains(err.Error(), "maxmemory") {
+				t.Fatalf("%s: the last run returned %v, want ErrFull", policy, err)
+			}
+			return strings.Repeat("x", 3e6), nil
+		})
+		must(t, err)
+		_, err = storeMegabyte(t, runner, "slow")
+		wantError(t, "the repetition of a run whose result did not fit", err, once.ErrTooLarge)
+
+		must(t, lease.Renew(t.Context()))
+		_, err = runner.Locks.Acquire(t.Context(), "new", holdfast.Wait(0))
+		must(t, err)
+		if evicted := server.Info("evicted_keys"); evicted != "0" {
+			t.Errorf("%s: %s keys were evicted", policy, evicted)
+		}
+	}
+}
+
+func TestResultsAreFinishedAndDeletedWhenMemoryIsFull(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	runner := newRunner(t, server.URL())
+	_, err := once.Do(t.Context(), runner, "k", func(context.Context) (string, error) {
+		mustDo(t, server, "CONFIG", "SET", "maxmemory", "1")
+		return strings.Repeat("x", 1000), nil
+	})
+	must(t, err)
+	_, err = storeMegabyte(t, runner, "k")
+	wantError(t, "the repetition", err, once.ErrTooLarge)
+
+	value, err := runner.Results.Load(t.Context(), "once/k")
+	must(t, err)
+	deleted, err := runner.Results.CompareAndDelete(t.Context(), "once/k", value)
+	if !deleted || err != nil {
+		t.Errorf("CompareAndDelete = %v, %v", deleted, err)
+	}
+}
+
+func TestResultsRespectMaxmemoryWithoutInfo(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, slices.Concat([]string{"--maxmemory", "16mb"}, documentedUser, []string{"-info"})...)
+	results := newRunner(t, asDocumentedUser(server.URL())).Results
+	var err error
+	for i := 0; i < 20 && err == nil; i++ {
+		_, err = results.CompareAndSwap(t.Context(), strconv.Itoa(i), "", strings.Repeat("x", 1e6), time.Hour)
+	}
+	wantError(t, "the last write", err, once.ErrFull)
+}
+
+func newRunner(t *testing.T, url string) *once.Runner {
+	locks, err := holdfast.New(mustOpen(t, url), nil)
+	must(t, err)
+	t.Cleanup(func() { locks.Close() })
+	results, err := once.ResultsOf(t.Context(), locks.Store())
+	must(t, err)
+	return &once.Runner{Locks: locks, Results: results}
+}
+
+func storeMegabyte(t *testing.T, runner *once.Runner, key string) (string, error) {
+	work := func(context.Context) (string, error) { return strings.Repeat("x", 1e6), nil }
+	return once.Do(t.Context(), runner, key, work, holdfast.Wait(0))
+}
+
+// fillWithResults stores up to 80 MB of results, and returns the error that stopped it.
+func fillWithResults(t *testing.T, runner *once.Runner) error {
+	for i := range 80 {
+		if _, err := storeMegabyte(t, runner, strconv.Itoa(i)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

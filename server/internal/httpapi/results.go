@@ -28,6 +28,8 @@ func (h *handler) registerResults() {
 	register(h, h.get("/v1/results/scan", auth.Use, "For drivers: list records"), h.scanResults)
 	swap := h.post("/v1/results/swap", auth.Use, "For drivers: compare and swap a record")
 	register(h, withLargeBody(swap, maxSwapBody), h.swapResult)
+	remove := h.post("/v1/results/delete", auth.Use, "For drivers: compare and delete a record")
+	register(h, withLargeBody(remove, maxSwapBody), h.deleteResult)
 }
 
 // resultsFor returns the result store if key is valid and the caller may use it.
@@ -82,6 +84,22 @@ func (h *handler) swapResult(
 	}
 	swapped, err := results.CompareAndSwap(ctx, key, old, value, ttl)
 	return &message[wire.SwapResponse]{wire.SwapResponse{Swapped: swapped}}, err
+}
+
+func (h *handler) deleteResult(
+	ctx context.Context, caller *auth.Caller, in *message[wire.DeleteRequest],
+) (*message[wire.DeleteResponse], error) {
+	ctx, cancel := context.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	results, err := h.resultsFor(ctx, caller, in.Body.Key)
+	if err != nil {
+		return nil, err
+	}
+	if in.Body.Key == "" || len(in.Body.Old) == 0 {
+		return nil, fmt.Errorf("%w request: key and old are required", driver.ErrInvalid)
+	}
+	deleted, err := results.CompareAndDelete(ctx, in.Body.Key, string(in.Body.Old))
+	return &message[wire.DeleteResponse]{wire.DeleteResponse{Deleted: deleted}}, err
 }
 
 func (h *handler) scanResults(

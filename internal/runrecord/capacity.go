@@ -1,0 +1,48 @@
+package runrecord
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// ErrFull means that a store has no room for a record, and did not write it. Package once exports and documents it.
+var ErrFull error = fullError{}
+
+type fullError struct{}
+
+func (fullError) Error() string { return "no room for idempotency results" }
+
+func (fullError) Unwrap() error { return driver.ErrRefused }
+
+// Results share a store's capacity with locks, which have priority. These are the percentages of the capacity that may
+// be in use after a write. The gap lets the runs that are under way store their results once new runs are refused.
+const (
+	newKeyPercent = 70
+	growthPercent = 80
+)
+
+// Shrinks reports whether replacing old with value takes neither more space nor a large write. Such a write is how a
+// run records its end when there is no room for its result, so no limit on results may refuse it.
+//
+// The size of the write matters because some stores keep the old value for a while.
+func Shrinks(old, value string) bool { return len(value) <= min(len(old), MaxHeaderSize) }
+
+// FillLimit returns the percentage of a store's capacity that may be in use once old has been replaced. It does not
+// apply to a write that [Shrinks].
+func FillLimit(old string) int64 {
+	// A tombstone is no run, so a write that replaces one starts a new key.
+	if !strings.HasPrefix(old, runHeaderPrefix) {
+		return newKeyPercent
+	}
+	return growthPercent
+}
+
+// FullError returns the [ErrFull] for a write that would take the named resource, such as "etcd's quota", beyond limit
+// percent of its capacity in bytes.
+func FullError(resource string, capacity, limit int64) error {
+	return fmt.Errorf("%w: this write would fill more than %d%% of %s (%d MiB), and the rest is reserved for locks; "+
+		"delete results with \"holdfast purge\", shorten their retention, or add capacity",
+		ErrFull, limit, resource, capacity>>20)
+}

@@ -56,7 +56,7 @@ func TestFlushedRedisGetsOneNewID(t *testing.T) {
 	redis, err := redistest.Start()
 	must(t, err)
 	t.Cleanup(redis.Close)
-	url := redis.URL() + "?grace=0"
+	url := redis.URL()
 	open := redislock.OpenStore
 	a, b := startDaemon(t, open, url), startDaemon(t, open, url)
 	before := awaitOneStoreID(a, b)

@@ -13,9 +13,6 @@ var errRejoin = errors.New("the queue has changed")
 
 // Acquire implements [driver.Store]. It takes one request to acquire a free lock or to join the queue.
 func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.Check(r); err != nil {
-		return nil, err
-	}
 	request := *r // an interrupted attempt outlives this call
 	l := s.enterLine(r.Name)
 	defer s.leaveLine(l)
@@ -33,7 +30,15 @@ func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Ho
 
 // attempt joins the queue and, with r.Wait, waits for the grant.
 func (s *leaseStore) attempt(ctx context.Context, l *line, r *driver.Request) (*driver.Hold, error) {
-	a, err := s.join(ctx, l, r)
+	var a arrival
+	err := s.withView(ctx, func(v *view) (err error) {
+		info := s.Info() // which depends on the view
+		if err := info.Check(r); err != nil {
+			return err
+		}
+		a, err = s.join(ctx, l, r, v)
+		return err
+	})
 	switch {
 	case err != nil:
 		return nil, err
@@ -51,7 +56,7 @@ func (s *leaseStore) attempt(ctx context.Context, l *line, r *driver.Request) (*
 }
 
 // join calls holdfast_join.
-func (s *leaseStore) join(ctx context.Context, l *line, r *driver.Request) (arrival, error) {
+func (s *leaseStore) join(ctx context.Context, l *line, r *driver.Request, v *view) (arrival, error) {
 	// A commit has no timeout in the server, so each further attempt would leave another thread behind.
 	if s.joinTimedOut.Load() {
 		err := s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) error { return t.checkCommits(ctx) })
@@ -63,7 +68,7 @@ func (s *leaseStore) join(ctx context.Context, l *line, r *driver.Request) (arri
 
 	var a arrival
 	call := func(ctx context.Context, conn *sql.Conn) (err error) {
-		a, err = s.table(conn).join(ctx, r)
+		a, err = s.table(conn).join(ctx, r, v)
 		if err != nil && driver.TimedOut(ctx) {
 			s.joinTimedOut.Store(true)
 		}
@@ -86,7 +91,7 @@ func (s *leaseStore) confirmRefusal(ctx context.Context, r *driver.Request, a ar
 	position := f.index(a.key)
 	switch {
 	case position >= 0 && position < f.holders:
-		return f.live[position].hold(r), nil
+		return s.grant(r, f, position)
 	case position >= f.eligible, position < 0 && !f.admits(r.Limit):
 		return nil, driver.HeldError(f.live[0].label)
 	}

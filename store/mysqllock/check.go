@@ -25,48 +25,63 @@ func (d *database) open(ctx context.Context, checks operation) error {
 }
 
 // checkServer verifies that the server can keep locks safely, records warnings in d.info, and creates or upgrades the
-// schema if necessary. Otherwise it only reads, so that listing locks requires just the SELECT privilege.
+// schema if necessary. Once that exists, it requires just the SELECT privilege, which is enough to list locks.
 func (d *database) checkServer(ctx context.Context, conn *sql.Conn) error {
 	var name sql.NullString
 	if err := queryPrimary(ctx, conn, "SELECT DATABASE(), "+readOnlySQL, &name); err != nil {
 		return err
 	}
-	server, err := inspectServer(ctx, conn)
+	server, err := readVariables(ctx, conn)
 	if err != nil {
 		return err
 	}
+	// This needs a privilege that the user may lack, and affects only the warnings.
+	server.isReplica, _ = hasRows(ctx, conn, "SHOW REPLICA STATUS")
 	if err := server.check(d.mode); err != nil {
 		return err
 	}
 	d.name = name.String
 	d.mariaDB = server.isMariaDB()
+	d.needsPauses = d.mode != modeLease || server.canLoseCommits()
 	d.info.Warnings = append(server.warnings(d.mode), d.urlWarnings...)
-	if d.schema == nil {
-		return nil
+	if d.mode != modeSession { // which can do without a table
+		if d.name == "" {
+			return fmt.Errorf("%w connection: no database is selected; add one to the data source name", driver.ErrInvalid)
+		}
+		d.info.Location = "database " + d.name
+		if err := d.checkSchema(ctx, conn, d.schema); err != nil {
+			return err
+		}
 	}
-	if d.name == "" {
-		return fmt.Errorf("%w connection: no database is selected; add one to the data source name", driver.ErrInvalid)
+	warning, err := d.openEpoch(ctx, conn, server)
+	if warning != "" {
+		d.info.Warnings = append(d.info.Warnings, warning)
 	}
-	d.info.Location = "database " + d.name
-	return d.checkSchema(ctx, conn)
+	return err
 }
 
 // A serverConfig describes the settings and topology that affect the safety of locks.
 type serverConfig struct {
-	vars        map[string]string // system and status variables, by lowercase name
-	isReplica   bool
-	hasReplicas bool
+	vars      map[string]string // system and status variables, by lowercase name
+	isReplica bool
 }
 
-func inspectServer(ctx context.Context, conn *sql.Conn) (*serverConfig, error) {
+// roleCounters count the statements that make a server a replica or end that, under the names of all versions.
+var roleCounters = []string{
+	"com_change_master", "com_change_replication_source",
+	"com_stop_slave", "com_stop_all_slaves", "com_slave_stop", "com_replica_stop",
+}
+
+// readVariables needs no privileges.
+func readVariables(ctx context.Context, conn *sql.Conn) (*serverConfig, error) {
 	s := &serverConfig{vars: map[string]string{}}
 	for _, query := range []string{
 		`SHOW VARIABLES WHERE variable_name IN ('version', 'autocommit', 'sql_mode', 'innodb_flush_log_at_trx_commit',
 			'log_bin', 'sync_binlog', 'binlog_format', 'kill_idle_transaction', 'group_replication_group_name',
-			'transaction_isolation', 'tx_isolation',
+			'transaction_isolation', 'tx_isolation', 'gtid_executed', 'wsrep_on',
 			'group_replication_single_primary_mode', 'group_replication_unreachable_majority_timeout')`,
-		`SHOW GLOBAL STATUS WHERE variable_name IN ('wsrep_cluster_size', 'Slaves_connected',
-			'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')`,
+		`SHOW GLOBAL STATUS WHERE variable_name IN ('wsrep_cluster_size', 'wsrep_cluster_status',
+			'wsrep_cluster_state_uuid', '` + strings.Join(roleCounters, "', '") + "')",
 	} {
 		err := forEachRow(ctx, conn, query, func(rows *sql.Rows) error {
 			var name, value sql.NullString
@@ -77,13 +92,6 @@ func inspectServer(ctx context.Context, conn *sql.Conn) (*serverConfig, error) {
 		if err != nil {
 			return nil, err
 		}
-	}
-	// The SHOW REPLICA statements need privileges that the user may lack, and they affect only the warnings.
-	s.isReplica, _ = hasRows(ctx, conn, "SHOW REPLICA STATUS")
-	if s.isMariaDB() {
-		s.hasReplicas = s.number("slaves_connected") > 0
-	} else {
-		s.hasReplicas, _ = hasRows(ctx, conn, "SHOW REPLICAS")
 	}
 	return s, nil
 }
@@ -110,6 +118,43 @@ func (s *serverConfig) isGroupMember() bool { return s.vars["group_replication_g
 
 func (s *serverConfig) isMultiPrimary() bool {
 	return s.number("wsrep_cluster_size") > 1 || s.isGroupMember() && !s.isOn("group_replication_single_primary_mode")
+}
+
+// cluster returns the ID of the Galera or Group Replication cluster that the server is a member of, or "". Such a
+// cluster confirms a commit only once the other members have it.
+//
+// Semisynchronous replication does not count. It becomes asynchronous after a timeout or at an operator's command,
+// typically just as the replica is cut off, and so the replica never learns of it.
+func (s *serverConfig) cluster() string {
+	if s.isOn("wsrep_on") && s.vars["wsrep_cluster_status"] == "Primary" {
+		return s.vars["wsrep_cluster_state_uuid"]
+	}
+	// The name is only a setting. A group that has run has also put it in transaction IDs.
+	group := strings.ToLower(s.vars["group_replication_group_name"])
+	if strings.Contains(s.vars["gtid_executed"], group) {
+		return group
+	}
+	return ""
+}
+
+// roleChanges returns a number that grows when the server is made a replica or promoted, and is 0 when it starts.
+func (s *serverConfig) roleChanges() int {
+	total := 0
+	for _, name := range roleCounters {
+		total += s.number(name)
+	}
+	return total
+}
+
+// flushesAtCommit reports whether InnoDB's commits are durable, as with the setting 1 and MariaDB's 3.
+func (s *serverConfig) flushesAtCommit() bool {
+	return s.number("innodb_flush_log_at_trx_commit")%2 == 1
+}
+
+// canLoseCommits reports whether a crash or the promotion of a replica can lose commits. A server with a binary log may
+// have replicas, which an unprivileged user cannot see.
+func (s *serverConfig) canLoseCommits() bool {
+	return !s.flushesAtCommit() || s.isOn("log_bin") && s.cluster() == ""
 }
 
 // check returns an error if the mode cannot work safely on the server.
@@ -147,19 +192,15 @@ func (s *serverConfig) warnings(mode string) []string {
 	warnIf(s.isReplica, "This server is a writable replica, so it and its source can grant the same lock. "+
 		"Set read_only = ON on every server except the primary.")
 	if mode != modeLease {
-		warnIf(s.hasReplicas, "Locks in mode="+mode+" are not replicated, so a failover frees them before their holders "+
-			"notice. Use mode=lease to keep locks through a failover.")
 		warnIf(s.isGroupMember() && s.number("group_replication_unreachable_majority_timeout") == 0,
 			"A primary that is cut off from its group keeps granting locks. "+
 				"Set group_replication_unreachable_majority_timeout, or use mode=lease.")
 		return warnings
 	}
-	warnIf(s.number("innodb_flush_log_at_trx_commit")%2 == 0, // 1 and MariaDB's 3 flush at commit
+	warnIf(!s.flushesAtCommit(),
 		"A crash can lose the locks granted in the last second. Set innodb_flush_log_at_trx_commit = 1.")
 	warnIf(s.isOn("log_bin") && s.number("sync_binlog") != 1,
 		"A crash of the server's host can lose recently granted locks. Set sync_binlog = 1.")
-	warnIf(s.hasReplicas && !s.isOn("rpl_semi_sync_master_status") && !s.isOn("rpl_semi_sync_source_status"),
-		"Replication is asynchronous, so a failover can lose recently granted locks. Enable semisynchronous replication.")
 	warnIf(s.isOn("log_bin") && s.vars["binlog_format"] == "STATEMENT",
 		"With binlog_format = STATEMENT, the server logs a warning for every lock operation. Use ROW or MIXED.")
 	warnIf(s.isMultiPrimary(), "This cluster has several primaries, each of which expires locks by its own clock. "+

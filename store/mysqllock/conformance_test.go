@@ -24,7 +24,6 @@ func TestConformance(t *testing.T) {
 				server := drivertest.Server{
 					URL:      s.url(mode),
 					Pause:    s.Pause,
-					Restart:  func() { report(t, s.Restart()) },
 					NewLogin: func() drivertest.Login { return s.newLogin(t, mode) },
 					Crowds:   true,
 				}
@@ -38,6 +37,15 @@ func TestConformance(t *testing.T) {
 					server.Capacity = 64
 				}
 				drivertest.Run(t, server)
+
+				// A short grace period shortens the pause after a restart, but would cap the TTLs of the other cases.
+				t.Run("Restart", func(t *testing.T) {
+					drivertest.Run(t, drivertest.Server{
+						URL:     s.url(mode) + "&grace=2s",
+						Restart: func() { report(t, s.Restart()) },
+						Include: func(name string) bool { return name == "Outage/ClientsSurviveServerRestart" },
+					})
+				})
 			})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 // A database is the part of a store that is common to all modes. It runs requests on a connection pool.
@@ -21,15 +22,21 @@ type database struct {
 	ownsDB bool
 	gate   *driver.Gate
 	mode   string
-	schema *schema // nil if the mode needs none
-	info   driver.Info
+	schema *schema
+	info   driver.Info // the part that does not change
+	grace  *sqldialect.Grace
 
 	urlWarnings []string
 	resultSlots chan struct{} // has one element for each request of a result store
 
 	// These are set by checkServer.
-	name    string // the default database
-	mariaDB bool
+	name        string // the default database
+	mariaDB     bool
+	needsPauses bool // an ordinary restart or promotion can lose locks
+
+	view      atomic.Pointer[view]
+	refreshMu sync.Mutex
+	refresh   *refresh // nil unless one is in progress
 
 	ctx        context.Context // canceled by Close
 	cancel     context.CancelFunc
@@ -44,8 +51,8 @@ type database struct {
 	attempts   map[string]chan struct{} // by request ID; closed when the attempt in flight ends
 }
 
-func newDatabase(db *sql.DB, mode string, urlWarnings []string) *database {
-	d := &database{db: db, mode: mode, urlWarnings: urlWarnings, attempts: map[string]chan struct{}{}}
+func newDatabase(db *sql.DB, mode string, grace *sqldialect.Grace) *database {
+	d := &database{db: db, mode: mode, grace: grace, attempts: map[string]chan struct{}{}}
 	d.resultSlots = make(chan struct{}, resultConns(db))
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	return d
@@ -58,9 +65,6 @@ func (d *database) onSilence() {
 		d.idleSuspect.Store(true)
 	}
 }
-
-// Info implements [driver.Store].
-func (d *database) Info() driver.Info { return d.info }
 
 // Close implements [driver.Store].
 func (d *database) Close() error {
@@ -207,6 +211,9 @@ func (d *database) checkOut(ctx context.Context, op operation) (*sql.Conn, error
 		// With rejectReadOnly, go-sql-driver/mysql reports a read-only server as ErrBadConn. In either case, the
 		// statement had no effect and can be repeated.
 		demoted := errors.Is(err, errReadOnly) || errors.Is(err, sqldriver.ErrBadConn)
+		if errors.Is(err, errReadOnly) {
+			d.doubtView()
+		}
 		if demoted || driver.TimedOut(ctx) || errors.Is(err, mysql.ErrInvalidConn) {
 			d.idleSuspect.Store(true)
 		}
@@ -220,7 +227,7 @@ func (d *database) isReusableAfter(err error) bool {
 	if errors.Is(err, errTableLocked) {
 		return d.mode == modeLease // the other modes have changed the session's settings by then
 	}
-	return err == nil || errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrLost)
+	return isAny(err, nil, driver.ErrHeld, driver.ErrLost, driver.ErrPaused, errStaleView)
 }
 
 // connect takes a connection from the pool. A handshake that outlasts ctx continues, and serves a later request.
@@ -268,8 +275,8 @@ func (d *database) run(ctx context.Context, conn *sql.Conn, op operation) error 
 			if !driver.SleepJitter(ctx, time.Millisecond) {
 				return classify(err)
 			}
-		case hasCode(err, codeNoSuchTable, codeNoSuchProcedure) && d.schema != nil && !installed:
-			if err := d.installSchema(ctx, conn); err != nil {
+		case hasCode(err, codeNoSuchTable, codeNoSuchProcedure) && !installed:
+			if err := d.installSchema(ctx, conn, d.schema); err != nil {
 				return classify(err)
 			}
 			installed = true

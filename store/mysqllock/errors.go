@@ -62,6 +62,8 @@ func classify(err error) error {
 	switch {
 	case isAny(err, nil, driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrUnsupported, driver.ErrInvalid):
 		return err
+	case errors.Is(err, errStaleView):
+		return err
 	case hasCode(err, codeReadOnlyOption, codeReadOnlyTransaction, codeReadOnlyMode):
 		return errReadOnly
 	case hasCode(err, codeLockWaitTimeout):

@@ -16,14 +16,38 @@ import (
 func startReplicated(t *testing.T, f flavor, format string) (primary, replica *server) {
 	t.Helper()
 	primary = f.start(t, "--log-bin=binlog", "--sync-binlog=0", "--binlog-format="+format)
-	replica = f.start(t, "--read-only")
-	change := fmt.Sprint("SOURCE_HOST='127.0.0.1', SOURCE_USER='root', SOURCE_PORT=", primary.Port)
-	if replica.MariaDB {
-		replica.exec(t, "CHANGE MASTER TO "+strings.ReplaceAll(change, "SOURCE", "MASTER"), "START REPLICA")
-	} else {
-		replica.exec(t, "CHANGE REPLICATION SOURCE TO "+change, "START REPLICA")
-	}
+	replica = f.start(t)
+	replica.follow(t, primary)
 	return primary, replica
+}
+
+// follow makes s a read-only replica that receives the primary's writes from now on.
+func (s *server) follow(t *testing.T, primary *server) {
+	t.Helper()
+	file, position := primary.binlogPosition(t)
+	change := fmt.Sprintf("CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_USER='root', SOURCE_PORT=%d, "+
+		"SOURCE_LOG_FILE='%s', SOURCE_LOG_POS=%s", primary.Port, file, position)
+	if s.MariaDB {
+		change = strings.NewReplacer("REPLICATION SOURCE", "MASTER", "SOURCE", "MASTER").Replace(change)
+	}
+	s.exec(t, "SET GLOBAL read_only = ON", change, "START REPLICA")
+}
+
+// binlogPosition returns the end of the binary log.
+func (s *server) binlogPosition(t *testing.T) (file, position string) {
+	t.Helper()
+	rows, err := s.admin.QueryContext(t.Context(), "SHOW BINARY LOGS")
+	check(t, err)
+	defer rows.Close()
+	columns := []any{&file, &position}
+	if !s.MariaDB {
+		columns = append(columns, new(string)) // whether the file is encrypted
+	}
+	for rows.Next() {
+		check(t, rows.Scan(columns...))
+	}
+	check(t, rows.Err())
+	return file, position
 }
 
 // catchUp waits until the replica has applied everything that the primary has committed.
@@ -57,7 +81,8 @@ func TestSwitchover(t *testing.T) {
 	})
 }
 
-// The address moves to a promoted replica, while existing connections stay with the demoted primary.
+// The address moves to a promoted replica, while existing connections stay with the demoted primary. Nothing is lost,
+// so the clients do without a pause.
 func testSwitchover(t *testing.T, f flavor, format string) {
 	primary, replica := startReplicated(t, f, format)
 	primary.exec(t, "CREATE USER app", "GRANT ALL ON test.* TO app")
@@ -67,18 +92,18 @@ func testSwitchover(t *testing.T, f flavor, format string) {
 	stores := map[string]driver.Store{}
 	for _, user := range []string{"app", "root"} { // root is exempt from read_only
 		for _, mode := range modes {
-			stores[user+"-"+mode] = open(t, "mysql://"+user+"@"+relay.Addr()+"/test?mode="+mode)
+			stores[user+"-"+mode] = open(t, "mysql://"+user+"@"+relay.Addr()+"/test?grace=0&mode="+mode)
 		}
-		stores[user+"-pool"] = wrap(t, warmPool(t, user+"@tcp("+relay.Addr()+")/test"))
+		stores[user+"-pool"] = wrap(t, warmPool(t, user+"@tcp("+relay.Addr()+")/test"), mysqllock.Grace(0))
 	}
-	stores["hosts"] = open(t, "mysql://app@"+replica.Addr()+","+primary.Addr()+"/test")
+	stores["hosts"] = open(t, "mysql://app@"+replica.Addr()+","+primary.Addr()+"/test?grace=0")
 	holds := map[string]*driver.Hold{}
 	for name, store := range stores {
 		holds[name] = acquire(t, store, request(name))
 		check(t, renew(t, store, holds[name]))
 		check(t, store.Release(t.Context(), acquire(t, store, request("released")), 0))
 	}
-	for _, want := range []string{"sync_binlog", "asynchronous"} {
+	for _, want := range []string{"sync_binlog", "grace=0"} {
 		if warnings := fmt.Sprint(stores["root-lease"].Info().Warnings); !strings.Contains(warnings, want) {
 			t.Errorf("warnings %s do not mention %q", warnings, want)
 		}
@@ -106,7 +131,7 @@ func testSwitchover(t *testing.T, f flavor, format string) {
 			if store.Info().ConnectionBound {
 				_, mode, _ = strings.Cut(name, "-")
 			}
-			_, err := open(t, replica.url(mode)).Acquire(t.Context(), request("released"))
+			_, err := open(t, replica.url(mode)+"&grace=0").Acquire(t.Context(), request("released"))
 			wantError(t, err, driver.ErrHeld, "")
 			check(t, store.Release(t.Context(), next, 0))
 		})
@@ -167,7 +192,7 @@ func TestFrozenServer(t *testing.T) {
 		old, promoted := f.start(t), f.start(t)
 		open(t, promoted.URL())
 		relay := old.relay(t)
-		store := wrap(t, warmPool(t, "root@tcp("+relay.Addr()+")/test"))
+		store := wrap(t, warmPool(t, "root@tcp("+relay.Addr()+")/test"), mysqllock.Grace(0))
 		defer old.Pause()()
 		relay.SetTarget(promoted.Addr())
 		_, err := store.Acquire(t.Context(), request("job"))

@@ -118,9 +118,9 @@ func open(t *testing.T, url string) driver.Store {
 	return store
 }
 
-func wrap(t *testing.T, db *sql.DB) driver.Store {
+func wrap(t *testing.T, db *sql.DB, opts ...mysqllock.Option) driver.Store {
 	t.Helper()
-	store, err := mysqllock.New(t.Context(), db)
+	store, err := mysqllock.New(t.Context(), db, opts...)
 	check(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	return store

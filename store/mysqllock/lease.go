@@ -48,24 +48,44 @@ func openLeaseStore(ctx context.Context, d *database, poolSize int) (driver.Stor
 	return s, nil
 }
 
-func (s *leaseStore) table(conn *sql.Conn) table { return table{conn, quoteName(s.name)} }
+func (s *leaseStore) table(conn *sql.Conn) table {
+	return table{conn: conn, database: quoteName(s.name), mariaDB: s.mariaDB}
+}
 
 // withTable is like [database.do] for an operation on the tables.
 func (s *leaseStore) withTable(ctx context.Context, admit lane, op func(context.Context, table) error) error {
 	return s.do(ctx, admit, func(ctx context.Context, conn *sql.Conn) error { return op(ctx, s.table(conn)) })
 }
 
-// readFront runs [table.readFront] as a request.
+// readFront runs [table.readFront] as a request, for a caller that may grant the lock.
 func (s *leaseStore) readFront(ctx context.Context, name string, limit, size int) (*front, error) {
 	var f *front
-	err := s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) (err error) {
-		f, err = t.readFront(ctx, name, limit, size)
-		return err
+	err := s.withView(ctx, func(v *view) error {
+		return s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) (err error) {
+			t.isCurrent = s.isCurrentSQL(v)
+			f, err = t.readFront(ctx, name, limit, size)
+			if err == nil {
+				f.view = v
+			}
+			return err
+		})
 	})
 	if err != nil {
 		return nil, err
 	}
 	return f, nil
+}
+
+// grant returns the hold of r, whose entry is the holder at the given position of f, unless grants are paused.
+func (s *leaseStore) grant(r *driver.Request, f *front, position int) (*driver.Hold, error) {
+	if err := f.view.pause(); err != nil {
+		return nil, err
+	}
+	info := s.Info() // the read may have revealed a grace period
+	if err := info.CheckTTL(r.TTL); err != nil {
+		return nil, err
+	}
+	return f.live[position].hold(r), nil
 }
 
 // evict runs [table.evict] as a request.

@@ -300,7 +300,8 @@ func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, err
 		case position < 0 && f.covers(w.token):
 			l.finish(w, nil, errRejoin)
 		case position >= 0 && position < f.holders:
-			l.finish(w, f.live[position].hold(w.request), nil)
+			h, err := l.store.grant(w.request, f, position)
+			l.finish(w, h, err)
 		case position >= 0 && position < f.eligible:
 			// A waiter evicts only if that gives it the lock, so that one expiry does not cause a write from every client.
 			return sent, l.store.evict(ctx, f.expired)

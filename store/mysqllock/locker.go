@@ -12,15 +12,29 @@ import (
 
 // A locker is a kind of server lock that belongs to a connection.
 type locker interface {
-	// lock applies the settings, a list of SQL assignments, and waits up to waitSeconds for the lock. It returns the
-	// fencing token. If the lock is taken, it returns ErrHeld and leaves the connection ready for reuse.
-	lock(ctx context.Context, conn *sql.Conn, r *driver.Request, settings string, waitSeconds int) (uint64, error)
+	// lock waits for the lock and returns the fencing token. If the lock is taken or the view is stale, it returns
+	// ErrHeld or errStaleView, and leaves the connection ready for reuse.
+	lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uint64, error)
 
 	// unlockSQL returns the statements that release the lock and prepare the connection for reuse.
 	unlockSQL(name string) string
 
 	// checkBlocking returns errTableLocked if the held lock is blocking a dump.
 	checkBlocking(ctx context.Context, conn *sql.Conn) error
+}
+
+// A lockAttempt is the input of a locker.
+type lockAttempt struct {
+	*driver.Request
+	settings    string // a list of SQL assignments to apply
+	isCurrent   string // the SQL condition that verifies the client's view
+	waitSeconds int
+}
+
+// verifySQL returns a statement that sets @holdfast_current. It must run outside a transaction, which would otherwise
+// keep a snapshot and a lock on holdfast_epoch for as long as the hold lasts.
+func (a lockAttempt) verifySQL() string {
+	return "SELECT " + a.isCurrent + " INTO @holdfast_current; "
 }
 
 // waitTag returns the SQL comment that identifies the statement of r in the process list.
@@ -30,27 +44,30 @@ func waitTag(r *driver.Request) string { return "/* holdfast " + driver.EscapeNa
 // they did not. The clock and the server's role are fixed when a statement starts, so a final statement in the same
 // round trip reads them after the wait.
 func runLock(ctx context.Context, conn *sql.Conn, statements string) (token uint64, err error) {
-	var locked bool
-	err = queryPrimary(ctx, conn, statements+"; SELECT @holdfast <=> 1, "+nowSQL+", "+readOnlySQL, &locked, &token)
-	if err == nil && !locked {
+	var isCurrent, locked bool
+	query := statements + "; SELECT @holdfast_current, @holdfast <=> 1, " + nowSQL + ", " + readOnlySQL
+	err = queryPrimary(ctx, conn, query, &isCurrent, &locked, &token)
+	switch {
+	case err != nil:
+		return 0, err
+	case !isCurrent:
+		return 0, errStaleView
+	case !locked:
 		return 0, driver.ErrHeld
 	}
-	return token, err
+	return token, nil
 }
 
 // namedLocker uses GET_LOCK, whose names are case-insensitive and limited to 64 characters.
 type namedLocker struct{}
 
-func (namedLocker) lock(
-	ctx context.Context, conn *sql.Conn, r *driver.Request, settings string, waitSeconds int,
-) (uint64, error) {
-	if waitSeconds > 0 {
-		settings += "; SET " + waitTag(r) // statement timeouts take effect from the next statement
-	} else {
-		settings += ","
+func (namedLocker) lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uint64, error) {
+	settings := a.settings + ","
+	if a.waitSeconds > 0 {
+		settings = a.settings + "; SET " + waitTag(a.Request) // statement timeouts take effect from the next statement
 	}
-	return runLock(ctx, conn,
-		fmt.Sprintf("SET %s @holdfast = GET_LOCK('%s', %d)", settings, driver.EscapeName(r.Name, 64), waitSeconds))
+	return runLock(ctx, conn, a.verifySQL()+fmt.Sprintf("SET %s @holdfast = IF(@holdfast_current, GET_LOCK('%s', %d), 0)",
+		settings, driver.EscapeName(a.Name, 64), a.waitSeconds))
 }
 
 func (namedLocker) unlockSQL(name string) string {
@@ -65,28 +82,31 @@ const rollbackSQL = "ROLLBACK AND NO CHAIN NO RELEASE"
 // rowLocker uses SELECT FOR UPDATE on a row per lock, in a transaction that lasts as long as the hold.
 type rowLocker struct{}
 
-func (rowLocker) lock(
-	ctx context.Context, conn *sql.Conn, r *driver.Request, settings string, waitSeconds int,
-) (uint64, error) {
-	statements := fmt.Sprintf("SET %s, innodb_lock_wait_timeout = %d, @holdfast = 0; START TRANSACTION; "+
-		"SELECT %s 1 INTO @holdfast FROM holdfast_rows WHERE name = %s FOR UPDATE",
-		settings, max(waitSeconds, 1), waitTag(r), literal(r.Name))
-	if waitSeconds == 0 {
+func (rowLocker) lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uint64, error) {
+	statements := a.verifySQL() + fmt.Sprintf("SET %s, innodb_lock_wait_timeout = %d, @holdfast = 0; START TRANSACTION; "+
+		"SELECT %s 1 INTO @holdfast FROM holdfast_rows WHERE name = %s AND @holdfast_current FOR UPDATE",
+		a.settings, max(a.waitSeconds, 1), waitTag(a.Request), literal(a.Name))
+	if a.waitSeconds == 0 {
 		statements += " NOWAIT"
 	}
 	for {
 		token, err := runLock(ctx, conn, statements)
 		if hasCode(err, codeLockWaitTimeout, codeNoWait) {
 			// A table lock causes the same error as a row lock, but also blocks a statement that matches no rows.
-			_, err := conn.ExecContext(ctx, rollbackSQL+"; SELECT 1 FROM holdfast_rows WHERE FALSE FOR UPDATE")
+			_, err := conn.ExecContext(ctx,
+				rollbackSQL+"; "+a.verifySQL()+"SELECT 1 FROM holdfast_rows WHERE FALSE FOR UPDATE")
 			return 0, cmp.Or(err, driver.ErrHeld)
+		}
+		if errors.Is(err, errStaleView) {
+			_, rollbackErr := conn.ExecContext(ctx, rollbackSQL)
+			return 0, cmp.Or(rollbackErr, err)
 		}
 		if !errors.Is(err, driver.ErrHeld) {
 			return token, err
 		}
 		// The row does not exist. The insert times out if another client creates and locks it first.
 		_, err = conn.ExecContext(ctx, rollbackSQL+"; SET innodb_lock_wait_timeout = 1; "+
-			"INSERT IGNORE INTO holdfast_rows (name) SELECT "+literal(r.Name)+" FROM DUAL WHERE "+writableSQL)
+			"INSERT IGNORE INTO holdfast_rows (name) SELECT "+literal(a.Name)+" FROM DUAL WHERE "+writableSQL)
 		if err != nil && !hasCode(err, codeLockWaitTimeout) {
 			return 0, err
 		}

@@ -10,14 +10,19 @@
 //   - row behaves like session but uses SELECT FOR UPDATE, so lock names are scoped to a database.
 //
 // The modes do not see each other's locks, so all clients of a lock must use the same mode.
+//
+// After a restart or a failover that may have lost locks, every mode returns [driver.ErrPaused] instead of a grant until
+// their leases have ended, which takes 32 seconds by default. See [Grace].
 package mysqllock
 
 import (
 	"context"
 	"database/sql"
+	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 const (
@@ -58,7 +63,8 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	// The store limits its requests. A limit on the pool would let abandoned handshakes keep a renewal from connecting.
 	db.SetMaxIdleConns(c.maxConns)
 
-	d := newDatabase(db, c.mode, c.warnings)
+	d := newDatabase(db, c.mode, &c.grace)
+	d.urlWarnings = c.warnings
 	d.ownsDB = true
 	defer connector.opened.Store(true)
 	if c.mode == modeLease {
@@ -74,10 +80,31 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 // for renewals. The store cannot reserve them against the application, so the pool needs spare capacity. When the
 // server becomes read-only or stops responding, the store closes the pool's idle connections in order to reach the new
 // primary.
-func New(ctx context.Context, db *sql.DB) (driver.Store, error) {
+func New(ctx context.Context, db *sql.DB, opts ...Option) (driver.Store, error) {
+	var o options
+	for _, opt := range opts {
+		if err := opt(&o); err != nil {
+			return nil, err
+		}
+	}
 	poolSize := defaultLeaseConns
 	if limit := db.Stats().MaxOpenConnections; limit > 0 {
 		poolSize = min(poolSize, limit)
 	}
-	return openLeaseStore(ctx, newDatabase(db, modeLease, nil), poolSize)
+	return openLeaseStore(ctx, newDatabase(db, modeLease, &o.grace), poolSize)
+}
+
+// An Option configures [New].
+type Option func(*options) error
+
+type options struct{ grace sqldialect.Grace }
+
+// Grace sets the grace period, like the URL parameter grace. After a restart or failover that may have lost locks, the
+// store grants none for that long plus [driver.GraceMargin].
+//
+// A positive period must be between a second and [driver.MaxTTL], or New returns [driver.ErrInvalid]. It is recorded in
+// the database and caps the TTLs of all clients. Zero turns pauses off, unless a period is recorded. Without this
+// option, pauses cover TTLs of up to [driver.DefaultTTL], and longer ones are allowed.
+func Grace(period time.Duration) Option {
+	return func(o *options) error { return o.grace.Set(period) }
 }

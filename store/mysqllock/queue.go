@@ -54,6 +54,7 @@ type front struct {
 	lastToken     uint64 // of the last entry, live or expired
 	holders       int    // how many of the live entries hold the lock
 	eligible      int    // how many would hold it if the expired entries were evicted
+	view          *view  // the one that the read verified, if any
 }
 
 func newFront(entries []entry, complete bool) *front {

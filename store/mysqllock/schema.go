@@ -14,16 +14,16 @@ import (
 )
 
 // Schema is a script for the mysql command-line client, whose DELIMITER command it uses. It creates the tables and the
-// stored procedure of the lease and row modes, or upgrades older ones, and is safe to apply repeatedly. A store does
-// the same by itself if its user has the privileges.
-var Schema = leaseSchema.script() + "\n" + rowSchema.script()
+// stored procedure of all modes, and is safe to apply repeatedly. A store does the same by itself if its user has the
+// privileges. It also upgrades an older schema, or else returns an error that contains the statements.
+var Schema = createEpochSQL + createLeaseSQL + "\n" + createRowSQL
 
-// A schema describes the database objects of one mode.
+// A schema describes a set of database objects.
 type schema struct {
 	version int
 	tables  []string // the comment of the first one records the version
 	create  string   // creates the objects that are missing; the first table comes last, to mark completion
-	upgrade string   // follows create, and does nothing unless the version is older
+	upgrade string   // replaces create if the version is older
 }
 
 var (
@@ -33,13 +33,34 @@ var (
 	upgradeLeaseSQL string
 
 	leaseSchema = &schema{
-		version: 2,
+		version: 3,
 		tables:  []string{"holdfast_locks", "holdfast_queue"},
-		create:  createLeaseSQL,
-		upgrade: upgradeLeaseSQL,
+		create:  createEpochSQL + createLeaseSQL,
+		upgrade: "DROP PROCEDURE IF EXISTS holdfast_join;\n\n" + createEpochSQL + createLeaseSQL + upgradeLeaseSQL,
 	}
-	rowSchema = &schema{version: 1, tables: []string{"holdfast_rows", "holdfast_canary"}, create: createRowSQL}
+	rowSchema = &schema{
+		version: 1,
+		tables:  []string{"holdfast_rows", "holdfast_canary"},
+		create:  createEpochSQL + createRowSQL,
+	}
+
+	// Every mode uses this one, but also works without access to it.
+	epochSchema = &schema{version: 1, tables: []string{"holdfast_epoch"}, create: createEpochSQL}
 )
+
+const createEpochSQL = `CREATE TABLE IF NOT EXISTS holdfast_epoch (
+  mode         VARBINARY(16)   NOT NULL PRIMARY KEY,
+  grace_ms     BIGINT          NOT NULL COMMENT 'the longest grace period that a client has set, or 0',
+  began_at     BIGINT          NOT NULL COMMENT 'Unix time in microseconds',
+  open_at      BIGINT          NOT NULL COMMENT 'no lock is granted before this Unix time in microseconds',
+  cause        VARBINARY(16)   NOT NULL COMMENT 'of the latest pause',
+  processes    VARBINARY(2048) NOT NULL COMMENT 'the server processes that may grant locks',
+  cluster      VARBINARY(64)   NOT NULL COMMENT 'their Galera or Group Replication cluster, if any',
+  role_changes BIGINT          NOT NULL COMMENT 'how often the process had been made a replica or promoted',
+  promotions   INT             NOT NULL COMMENT 'how many occurred in the latest pause'
+) ENGINE=InnoDB COMMENT 'holdfast schema version 1';
+
+`
 
 const createRowSQL = `CREATE TABLE IF NOT EXISTS holdfast_canary (
   id INT NOT NULL PRIMARY KEY
@@ -49,8 +70,6 @@ CREATE TABLE IF NOT EXISTS holdfast_rows (
   name VARBINARY(1024) NOT NULL PRIMARY KEY
 ) ENGINE=InnoDB ROW_FORMAT=DYNAMIC COMMENT 'holdfast schema version 1';
 `
-
-func (s *schema) script() string { return s.create + s.upgrade }
 
 // A schemaState is what a database has of a schema.
 type schemaState int
@@ -82,20 +101,20 @@ func (s *schema) state(ctx context.Context, conn *sql.Conn, database string) (sc
 }
 
 // checkSchema brings the schema up to date, and verifies that the user can read its tables.
-func (d *database) checkSchema(ctx context.Context, conn *sql.Conn) error {
-	state, err := d.schema.state(ctx, conn, d.name)
+func (d *database) checkSchema(ctx context.Context, conn *sql.Conn, s *schema) error {
+	state, err := s.state(ctx, conn, d.name)
 	if err != nil {
 		return err
 	}
 	if state != schemaCurrent {
-		installErr := d.installSchema(ctx, conn)
+		installErr := d.installSchema(ctx, conn, s)
 		// A client with more privileges may have succeeded in the meantime.
-		state, err = d.schema.state(ctx, conn, d.name)
+		state, err = s.state(ctx, conn, d.name)
 		if state != schemaCurrent {
 			return cmp.Or(installErr, err, errVersionNotRecorded)
 		}
 	}
-	_, err = conn.ExecContext(ctx, "SELECT 1 FROM "+strings.Join(d.schema.tables, ", ")+" LIMIT 0")
+	_, err = conn.ExecContext(ctx, "SELECT 1 FROM "+strings.Join(s.tables, ", ")+" LIMIT 0")
 	return err
 }
 
@@ -107,7 +126,7 @@ var errVersionNotRecorded = fmt.Errorf("%w schema: holdfast_locks does not have 
 const schemaLockSQL = "LEFT(CONCAT('holdfast schema ', DATABASE()), 64)"
 
 // installSchema creates the missing objects and upgrades older ones.
-func (d *database) installSchema(ctx context.Context, conn *sql.Conn) error {
+func (d *database) installSchema(ctx context.Context, conn *sql.Conn, s *schema) error {
 	if err := checkWritable(ctx, conn); err != nil {
 		return err
 	}
@@ -121,15 +140,17 @@ func (d *database) installSchema(ctx context.Context, conn *sql.Conn) error {
 	}
 	defer conn.ExecContext(ctx, "DO RELEASE_LOCK("+schemaLockSQL+")") //nolint:errcheck // closing also releases it
 
-	state, err := d.schema.state(ctx, conn, d.name)
+	state, err := s.state(ctx, conn, d.name)
 	if err != nil {
 		return err
 	}
 	action := "create the lock tables"
-	script := d.schema.create
+	remedy := "the output of holdfast schema, or this part of it"
+	script := s.create
 	if state == schemaOutdated {
-		action = fmt.Sprint("upgrade the lock tables to schema version ", d.schema.version)
-		script = d.schema.script()
+		action = fmt.Sprint("upgrade the lock tables to schema version ", s.version)
+		remedy = "these statements"
+		script = s.upgrade
 	}
 	for _, statement := range splitScript(script) {
 		_, err := conn.ExecContext(ctx, statement)
@@ -137,8 +158,7 @@ func (d *database) installSchema(ctx context.Context, conn *sql.Conn) error {
 		case err == nil:
 		case hasCode(err, codeProcedureExists): // MySQL before 8.0.29 has no CREATE PROCEDURE IF NOT EXISTS
 		case isDenied(err):
-			return fmt.Errorf("%s: %w; ask an administrator to run the output of holdfast schema, or this part of it:\n%s",
-				action, err, script)
+			return fmt.Errorf("%s: %w; ask an administrator to run %s:\n%s", action, err, remedy, script)
 		default:
 			return fmt.Errorf("%s: %w", action, err)
 		}

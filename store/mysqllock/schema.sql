@@ -14,13 +14,15 @@ CREATE TABLE IF NOT EXISTS holdfast_queue (
 DELIMITER //
 CREATE PROCEDURE /*!80029 IF NOT EXISTS */ /*M! IF NOT EXISTS */ holdfast_join(
   lock_name VARBINARY(1024), new_owner VARBINARY(32), new_label VARBINARY(256),
-  new_limit INT, new_ttl BIGINT, will_wait BOOLEAN
+  new_limit INT, new_ttl BIGINT, will_wait BOOLEAN,
+  this_process VARBINARY(64), known_epoch VARBINARY(64), paused_until BIGINT
 ) SQL SECURITY INVOKER COMMENT 'adds a holder or waiter to holdfast_queue'
 BEGIN
   DECLARE own_token, own_ticket, own_limit, own_expiry BIGINT;
   DECLARE clock, latest_token, first_token, tail_token, tail_ticket, ahead, smallest_limit BIGINT;
   DECLARE first_label VARBINARY(256);
   DECLARE granted BOOLEAN DEFAULT FALSE;
+  DECLARE is_current BOOLEAN DEFAULT TRUE;
   DECLARE callers_timeout BIGINT DEFAULT @@innodb_lock_wait_timeout;
   DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN
     ROLLBACK AND NO CHAIN NO RELEASE;
@@ -32,6 +34,16 @@ BEGIN
     -- A client passes NULL to find out whether it may call this procedure.
     IF lock_name IS NULL OR CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only THEN
       LEAVE joining;
+    END IF;
+
+    -- Verify what the client knows of the epoch. It passes NULL if it may not read the table.
+    IF known_epoch IS NOT NULL THEN
+      SELECT COUNT(*) INTO is_current FROM holdfast_epoch
+        WHERE mode = 'lease' AND CAST(CONCAT_WS(' ', began_at, open_at, grace_ms) AS BINARY) = known_epoch
+          AND FIND_IN_SET(this_process, processes);
+      IF NOT is_current THEN
+        LEAVE joining;
+      END IF;
     END IF;
 
     -- Give up before the client does, or abandoned calls would pile up behind a locked row.
@@ -84,8 +96,10 @@ BEGIN
         WHERE name = lock_name AND token >= first_token ORDER BY token DESC LIMIT 1;
     END IF;
 
-    IF granted OR will_wait THEN
-      SET own_token = GREATEST(clock, latest_token + 1, IFNULL(tail_token, 0) + 1);
+    -- During a pause, only waiters are added. Their tokens must exceed those that were lost, even if this server's clock
+    -- is behind.
+    IF IF(granted, paused_until = 0, will_wait) THEN
+      SET own_token = GREATEST(clock, paused_until, latest_token + 1, IFNULL(tail_token, 0) + 1);
       SET own_ticket = IFNULL(tail_ticket, 0) + 1;
       SET own_limit = new_limit;
       INSERT INTO holdfast_queue (name, token, ticket, owner, label, max_holders, expiry, ttl)
@@ -99,7 +113,7 @@ BEGIN
 
   SET innodb_lock_wait_timeout = callers_timeout;
   SELECT IFNULL(own_token, 0) AS token, IFNULL(own_ticket, 0) AS ticket, IFNULL(own_limit, 0) AS max_holders,
-    granted, first_label, CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only AS read_only;
+    granted, first_label, is_current, CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only AS read_only;
 END//
 DELIMITER ;
 
@@ -109,4 +123,4 @@ CREATE TABLE IF NOT EXISTS holdfast_locks (
   head      BIGINT          NOT NULL COMMENT 'no entry in holdfast_queue has a smaller token',
   last_used INT             NOT NULL COMMENT 'Unix time in minutes',
   INDEX holdfast_locks_last_used (last_used)
-) ENGINE=InnoDB ROW_FORMAT=DYNAMIC COMMENT 'holdfast schema version 2';
+) ENGINE=InnoDB ROW_FORMAT=DYNAMIC COMMENT 'holdfast schema version 3';

@@ -47,9 +47,14 @@ func (s *server) holdVersion1(t *testing.T) *driver.Hold {
 // applySchema pipes the schema into the command-line client.
 func (s *server) applySchema(t *testing.T) {
 	t.Helper()
+	s.runScript(t, mysqllock.Schema)
+}
+
+func (s *server) runScript(t *testing.T, script string) {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "mariadb", "--no-defaults", "--protocol=tcp", "--host=127.0.0.1",
 		"--port="+strconv.Itoa(s.Port), "--user=root", s.database)
-	cmd.Stdin = strings.NewReader(mysqllock.Schema)
+	cmd.Stdin = strings.NewReader(script)
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)
 	}
@@ -134,16 +139,17 @@ func testUpgradeByAdministrator(t *testing.T, s *server) {
 		"GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE, CREATE ON "+s.database+".* TO limited")
 	url := strings.Replace(s.url("lease"), "root", "limited", 1)
 	_, err := mysqllock.OpenStore(t.Context(), url)
-	wantError(t, err, driver.ErrDenied, "to schema version 2")
+	wantError(t, err, driver.ErrDenied, "to schema version 3")
 	wantError(t, err, driver.ErrDenied, "CALL holdfast_upgrade_to_2();")
 	if driver.IsTemporary(err) {
 		t.Errorf("%v is reported as temporary", err)
 	}
+	_, statements, _ := strings.Cut(fmt.Sprint(err), "these statements:")
 	_, err = s.joinVersion1(request("other"))
 	check(t, err)
 
-	s.applySchema(t)
-	s.applySchema(t)
+	s.runScript(t, statements)
+	s.runScript(t, statements)
 	wantHeld(t, open(t, url), held)
 }
 

@@ -34,6 +34,7 @@ func openSessionStore(ctx context.Context, d *database, maxConns int) (driver.St
 	s := &sessionStore{database: d, locker: namedLocker{}, slots: make(chan struct{}, maxConns)}
 	s.gate = driver.NewGate(gateSlots, s.onSilence)
 	s.info = driver.Info{Name: "mysql", Class: driver.ClassB, MinTTL: time.Second, ConnectionBound: true, Fencing: true}
+	s.schema = epochSchema
 	if s.mode == modeRow {
 		s.locker = rowLocker{}
 		s.schema = rowSchema
@@ -66,19 +67,27 @@ type abandonedWait struct{}
 // Acquire implements [driver.Store]. It starts with a statement that does not block, to distinguish a held lock from
 // an unresponsive server.
 func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.checkRequest(r); err != nil {
-		return nil, err
-	}
-	h, err := s.try(ctx, *r)
-	for r.Wait && errors.Is(err, driver.ErrHeld) && ctx.Err() == nil {
-		h, err = s.wait(ctx, r)
-	}
+	var h *driver.Hold
+	err := s.withView(ctx, func(v *view) (err error) {
+		if err := s.checkRequest(r); err != nil {
+			return err
+		}
+		info := s.Info() // which depends on the view
+		if err := info.CheckTTL(r.TTL); err != nil {
+			return err
+		}
+		h, err = s.try(ctx, *r, v)
+		for r.Wait && errors.Is(err, driver.ErrHeld) && ctx.Err() == nil {
+			h, err = s.wait(ctx, r, v)
+		}
+		return err
+	})
 	return h, err
 }
 
 // try makes an attempt that does not block. If the caller is interrupted, the attempt finishes in the background, so
 // that its connection can return to the pool.
-func (s *sessionStore) try(ctx context.Context, r driver.Request) (*driver.Hold, error) {
+func (s *sessionStore) try(ctx context.Context, r driver.Request, v *view) (*driver.Hold, error) {
 	if err := s.takeSlot(ctx); err != nil {
 		return nil, err
 	}
@@ -86,7 +95,7 @@ func (s *sessionStore) try(ctx context.Context, r driver.Request) (*driver.Hold,
 	attempt := func() (err error) {
 		ctx, cancel := s.withoutInterruption(ctx)
 		defer cancel()
-		h, err = s.lock(ctx, &r, 0)
+		h, err = s.lock(ctx, &r, v, 0)
 		return err
 	}
 	undo := func() { _ = s.Release(s.ctx, h, 0) } // a failure also frees the lock
@@ -97,7 +106,7 @@ func (s *sessionStore) try(ctx context.Context, r driver.Request) (*driver.Hold,
 }
 
 // wait makes an attempt that blocks in the server for a limited time.
-func (s *sessionStore) wait(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+func (s *sessionStore) wait(ctx context.Context, r *driver.Request, v *view) (*driver.Hold, error) {
 	if err := s.takeSlot(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil, driver.ErrHeld
@@ -107,7 +116,7 @@ func (s *sessionStore) wait(ctx context.Context, r *driver.Request) (*driver.Hol
 	serverWait := min(r.TTL, maxServerWait)
 	waitCtx, cancel := driver.WithTimeout(ctx, serverWait+driver.RequestTimeout)
 	defer cancel()
-	h, err := s.lock(waitCtx, r, serverWait)
+	h, err := s.lock(waitCtx, r, v, serverWait)
 	if err != nil && ctx.Err() != nil {
 		return &driver.Hold{Request: *r, State: abandonedWait{}}, driver.ErrHeld
 	}
@@ -134,12 +143,16 @@ func (s *sessionStore) takeSlot(ctx context.Context) error {
 }
 
 // lock waits up to the given time for the lock. It takes over the caller's slot, and frees it unless it returns a hold.
-func (s *sessionStore) lock(ctx context.Context, r *driver.Request, wait time.Duration) (*driver.Hold, error) {
+func (s *sessionStore) lock(ctx context.Context, r *driver.Request, v *view, wait time.Duration) (*driver.Hold, error) {
 	h := &driver.Hold{Request: *r}
+	a := lockAttempt{Request: r, settings: s.timeoutsSQL(r.TTL), isCurrent: s.isCurrentSQL(v), waitSeconds: seconds(wait)}
 	conn, err := s.checkOut(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+		if pause := v.pause(); pause != nil {
+			return cmp.Or(verifyView(ctx, conn, a.isCurrent), pause)
+		}
 		h.ValidFrom = driver.Now()
-		h.Token, err = s.locker.lock(ctx, conn, r, s.timeoutsSQL(r.TTL), seconds(wait))
-		if errors.Is(err, driver.ErrHeld) && !r.Wait {
+		h.Token, err = s.locker.lock(ctx, conn, a)
+		if errors.Is(err, driver.ErrHeld) && !r.Wait || errors.Is(err, errStaleView) {
 			_, resetErr := conn.ExecContext(ctx, "SET wait_timeout = DEFAULT")
 			return cmp.Or(resetErr, err)
 		}
@@ -154,6 +167,18 @@ func (s *sessionStore) lock(ctx context.Context, r *driver.Request, wait time.Du
 	}
 	h.State = s.newSession(conn, h)
 	return h, nil
+}
+
+// verifyView returns errStaleView unless a condition from [database.isCurrentSQL] is true.
+func verifyView(ctx context.Context, conn *sql.Conn, isCurrentSQL string) error {
+	var isCurrent bool
+	if err := queryPrimary(ctx, conn, "SELECT "+isCurrentSQL+", "+readOnlySQL, &isCurrent); err != nil {
+		return err
+	}
+	if !isCurrent {
+		return errStaleView
+	}
+	return nil
 }
 
 // timeoutsSQL returns assignments that make the server close an idle connection after the TTL, and that disable the

@@ -1,6 +1,7 @@
 package mysqllock
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -22,6 +23,10 @@ const pageSize = 500
 type table struct {
 	conn     *sql.Conn
 	database string // quoted; names are qualified because an application that shares the pool may run USE
+	mariaDB  bool
+
+	// isCurrent is a condition from [database.isCurrentSQL], without which reads return errStaleView. It may be empty.
+	isCurrent string
 }
 
 func (t table) locks() string { return t.database + ".holdfast_locks" }
@@ -52,20 +57,37 @@ type arrival struct {
 
 // join appends an entry for r if that grants the lock or r.Wait is set. If the owner already has an entry, join extends
 // that instead, or deletes it if it has expired. Other expired entries count as live ones.
-func (t table) join(ctx context.Context, r *driver.Request) (arrival, error) {
-	call := fmt.Sprintf("CALL %s.holdfast_join(%s, %s, %s, %d, %d, %t)",
-		t.database, literal(r.Name), literal(r.Owner), literal(r.Label), r.Limit, micros(r.TTL), r.Wait)
+//
+// During a pause, join returns that instead of granting the lock. It does nothing if v is stale.
+func (t table) join(ctx context.Context, r *driver.Request, v *view) (arrival, error) {
+	pause := v.pause()
+	var pausedUntil int64
+	if pause != nil {
+		pausedUntil = v.epoch.openAt
+	}
+	call := fmt.Sprintf("CALL %s.holdfast_join(%s, %s, %s, %d, %d, %t, %s, %s, %d)",
+		t.database, literal(r.Name), literal(r.Owner), literal(r.Label), r.Limit, micros(r.TTL), r.Wait,
+		processSQL(t.mariaDB), v.fingerprintSQL(), pausedUntil)
 	a := arrival{entry: entry{key: key{name: r.Name, owner: r.Owner}}, sent: driver.Now()}
 	var firstLabel sql.NullString
-	err := queryPrimary(ctx, t.conn, call, &a.token, &a.ticket, &a.limit, &a.granted, &firstLabel)
+	var isCurrent bool
+	err := queryPrimary(ctx, t.conn, call, &a.token, &a.ticket, &a.limit, &a.granted, &firstLabel, &isCurrent)
 	a.firstLabel = firstLabel.String
-	return a, err
+	switch {
+	case err != nil:
+		return a, err
+	case !isCurrent:
+		return a, errStaleView
+	case a.granted:
+		return a, pause
+	}
+	return a, nil
 }
 
 // checkJoin returns an error if the user may change the queues but cannot call holdfast_join. A user who may only read
 // them can still list locks.
 func (t table) checkJoin(ctx context.Context) error {
-	_, err := t.conn.ExecContext(ctx, "CALL "+t.database+".holdfast_join(NULL, NULL, NULL, NULL, NULL, NULL)")
+	_, err := t.conn.ExecContext(ctx, "CALL "+t.database+".holdfast_join(NULL"+strings.Repeat(", NULL", 8)+")")
 	if !isDenied(err) {
 		return err
 	}
@@ -201,19 +223,26 @@ func (t table) findHolder(ctx context.Context, k key) (_ key, found bool, err er
 
 // read returns the entries that satisfy a WHERE clause. On a replica, whose rows may be stale, it returns errReadOnly.
 func (t table) read(ctx context.Context, where string) ([]entry, error) {
-	query := fmt.Sprintf("SELECT name, owner, token, ticket, label, max_holders, expiry, ttl, %s AS clock, %s AS ro "+
-		"FROM %s FORCE INDEX (PRIMARY) WHERE %s", nowSQL, readOnlySQL, t.queue(), where)
+	query := fmt.Sprintf("SELECT name, owner, token, ticket, label, max_holders, expiry, ttl, "+
+		"%s AS clock, %s AS ro, %s AS ok FROM %s FORCE INDEX (PRIMARY) WHERE %s",
+		nowSQL, readOnlySQL, cmp.Or(t.isCurrent, "TRUE"), t.queue(), where)
 	var entries []entry
 	sent := driver.Now()
 	err := forEachRow(ctx, t.conn, query, func(rows *sql.Rows) error {
 		e := entry{readAt: sent}
-		var readOnly bool
-		err := rows.Scan(&e.name, &e.owner, &e.token, &e.ticket, &e.label, &e.limit, &e.expiry, &e.ttl, &e.now, &readOnly)
-		if readOnly {
+		var readOnly, isCurrent bool
+		err := rows.Scan(&e.name, &e.owner, &e.token, &e.ticket, &e.label, &e.limit, &e.expiry, &e.ttl,
+			&e.now, &readOnly, &isCurrent)
+		switch {
+		case err != nil:
+			return err
+		case readOnly:
 			return errReadOnly
+		case !isCurrent:
+			return errStaleView
 		}
 		entries = append(entries, e)
-		return err
+		return nil
 	})
 	if err == nil && entries == nil {
 		err = checkWritable(ctx, t.conn)

@@ -49,14 +49,15 @@ BEGIN
     CLOSE queues;
     COMMIT AND NO CHAIN NO RELEASE;
 
-    -- Clients of version 2 start only after this statement, so a repeated copy cannot revive a released entry.
     ALTER TABLE holdfast_locks
       DROP COLUMN retired_queue,
-      ADD COLUMN head BIGINT NOT NULL COMMENT 'no entry in holdfast_queue has a smaller token' AFTER token,
-      COMMENT 'holdfast schema version 2';
+      ADD COLUMN head BIGINT NOT NULL COMMENT 'no entry in holdfast_queue has a smaller token' AFTER token;
   END IF;
 END//
 DELIMITER ;
 
 CALL holdfast_upgrade_to_2();
 DROP PROCEDURE IF EXISTS holdfast_upgrade_to_2;
+
+-- Clients start only after this statement, so a repeated copy cannot revive a released entry.
+ALTER TABLE holdfast_locks COMMENT 'holdfast schema version 3';

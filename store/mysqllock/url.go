@@ -11,6 +11,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 // The default values of max_conns.
@@ -23,6 +24,7 @@ const (
 type config struct {
 	mode     string
 	maxConns int
+	grace    sqldialect.Grace
 	addrs    []string // the candidates for the primary
 	login    func() (user, password string, err error)
 	mysql    *mysql.Config // without the address and credentials
@@ -69,6 +71,7 @@ func parseURL(rawURL string) (*config, error) {
 			u.Errorf("max_conns must be a positive integer, not %q", value)
 		}
 	}
+	c.grace.Period, c.grace.Off = u.Grace()
 	c.mysql = parseDriverParams(u)
 	c.parseAddress(u)
 	parseTLS(u, c.mysql)

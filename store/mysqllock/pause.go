@@ -1,0 +1,260 @@
+package mysqllock
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
+)
+
+// errStaleView means that a statement did nothing, because its client must call refreshView first.
+var errStaleView = errors.New("the epoch has changed")
+
+// A view is what a client knows of the current epoch. It is immutable.
+//
+// Every statement that can grant a lock also verifies the view: the row of holdfast_epoch must be unchanged, and must
+// list the server's process. That takes one read without a lock, and no further round trip. A client without access to
+// the table has a nil view, which is always current and never paused.
+type view struct {
+	epoch
+	openAt   driver.Instant // the end of the pause on the local clock
+	doubtful bool           // it must be refreshed even if the row is unchanged
+}
+
+// pause returns a PausedError if the client may not grant locks yet.
+func (v *view) pause() error {
+	if v == nil {
+		return nil
+	}
+	if remaining := v.openAt.Sub(driver.Now()); remaining > 0 {
+		return sqldialect.Paused(v.cause, remaining)
+	}
+	return nil
+}
+
+// fingerprintSQL returns a literal for the fingerprint that the row must have.
+func (v *view) fingerprintSQL() string {
+	switch {
+	case v == nil:
+		return "NULL"
+	case v.doubtful:
+		return "'unknown'"
+	}
+	return literal(v.fingerprint())
+}
+
+func (d *database) epochTable() string { return quoteName(d.name) + ".holdfast_epoch" }
+
+// isCurrentSQL returns a condition that verifies v. It takes no lock as long as it is part of a SELECT.
+func (d *database) isCurrentSQL(v *view) string {
+	if v == nil {
+		return "TRUE"
+	}
+	return fmt.Sprintf("(SELECT COUNT(*) FROM %s WHERE mode = '%s' AND %s = %s AND FIND_IN_SET(%s, processes))",
+		d.epochTable(), d.mode, fingerprintSQL, v.fingerprintSQL(), processSQL(d.mariaDB))
+}
+
+// withView calls attempt with the client's view, and again with a new one whenever it returns errStaleView.
+func (d *database) withView(ctx context.Context, attempt func(*view) error) error {
+	for range maxProcesses { // behind a load balancer, each attempt may find another member
+		v := d.view.Load()
+		if err := attempt(v); !errors.Is(err, errStaleView) {
+			return err
+		}
+		if err := d.refreshView(ctx, v); err != nil {
+			return err
+		}
+	}
+	return &driver.PausedError{Reason: "the database server keeps changing"}
+}
+
+// doubtView makes the next attempt refresh the view. A server that has been read-only may be promoted again without
+// any change to the row.
+func (d *database) doubtView() {
+	if v := d.view.Load(); v != nil {
+		d.view.CompareAndSwap(v, &view{epoch: v.epoch, doubtful: true})
+	}
+}
+
+// A refresh is a call to updateEpoch in the background.
+type refresh struct {
+	done chan struct{}
+	err  error // valid once done is closed
+}
+
+// refreshView replaces a stale view. Concurrent callers share one refresh. It takes several round trips, so it has a
+// longer timeout than a request, and continues if ctx is done.
+func (d *database) refreshView(ctx context.Context, stale *view) error {
+	r := d.startRefresh(stale)
+	if r == nil {
+		return nil
+	}
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	select {
+	case <-r.done:
+		return r.err
+	case <-ctx.Done():
+		return classify(context.Cause(ctx))
+	}
+}
+
+// startRefresh returns the refresh that is in progress or starts one. It returns nil if stale has been replaced.
+func (d *database) startRefresh(stale *view) *refresh {
+	d.refreshMu.Lock()
+	defer d.refreshMu.Unlock()
+	if d.view.Load() != stale {
+		return nil
+	}
+	if d.refresh != nil {
+		return d.refresh
+	}
+	r := &refresh{done: make(chan struct{})}
+	d.refresh = r
+	d.background.Go(func() {
+		ctx, cancel := driver.WithTimeout(d.ctx, openTimeout)
+		defer cancel()
+		r.err = d.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error {
+			server, err := readVariables(ctx, conn)
+			if err != nil {
+				return err
+			}
+			return d.updateEpoch(ctx, conn, server)
+		})
+		d.refreshMu.Lock()
+		defer d.refreshMu.Unlock()
+		d.refresh = nil
+		close(r.done)
+	})
+	return r
+}
+
+// openEpoch gives a new store its view, or else returns a warning that says what the user lacks.
+func (d *database) openEpoch(ctx context.Context, conn *sql.Conn, server *serverConfig) (warning string, _ error) {
+	if d.name == "" {
+		return "Without a database in the URL, a restart or failover goes undetected and allows two holders. " +
+			"Add one in which the user may create the table holdfast_epoch.", nil
+	}
+	err := d.checkSchema(ctx, conn, epochSchema)
+	if err == nil {
+		err = checkPrivileges(ctx, conn,
+			"INSERT INTO "+d.epochTable()+" (mode) VALUES ('') ON DUPLICATE KEY UPDATE cause = ''")
+	}
+	if isDenied(err) {
+		return sqldialect.NoEpochWarning("the output of holdfast schema, and then " +
+			"GRANT SELECT, INSERT, UPDATE ON " + d.epochTable() + " TO <user>"), nil
+	}
+	if err != nil {
+		return "", err
+	}
+
+	// Writing the row now gives it time to reach the replicas before there is a lock to lose. If a dump is in the way,
+	// the first acquire makes up for it.
+	d.view.Store(&view{doubtful: true})
+	if err := d.updateEpoch(ctx, conn, server); !hasCode(err, codeLockWaitTimeout) {
+		return "", err
+	}
+	return "", nil
+}
+
+// checkPrivileges returns an error if the user may not run a statement. Unlike running it, that waits for no lock.
+func checkPrivileges(ctx context.Context, conn *sql.Conn, statement string) error {
+	prepared, err := conn.PrepareContext(ctx, statement)
+	if err != nil {
+		return err
+	}
+	return prepared.Close()
+}
+
+// updateEpoch brings the row of holdfast_epoch up to date with the server, and then the client's view.
+func (d *database) updateEpoch(ctx context.Context, conn *sql.Conn, server *serverConfig) error {
+	lastSeen := d.view.Load().beganAt
+	for {
+		recorded, o, err := d.observe(ctx, conn, server)
+		if err != nil {
+			return err
+		}
+		current := recorded.advance(o, d.grace.Period.Round(time.Millisecond), lastSeen)
+		if current == recorded {
+			d.grace.Learn(current.grace)
+			v := &view{epoch: current}
+			if current.openAt > o.now && !d.grace.Disabled() {
+				v.openAt = driver.Now().Add(time.Duration(current.openAt-o.now) * time.Microsecond)
+			}
+			d.view.Store(v)
+			return nil
+		}
+		// The next read shows whether this client or another has won.
+		if err := d.replaceEpoch(ctx, conn, recorded, current); err != nil {
+			return err
+		}
+	}
+}
+
+// observe returns the recorded epoch, which is zero if there is none, and the state of the server.
+func (d *database) observe(ctx context.Context, conn *sql.Conn, server *serverConfig) (epoch, observation, error) {
+	query := fmt.Sprintf(`SELECT IFNULL(began_at, 0), IFNULL(open_at, 0), IFNULL(cause, ''), IFNULL(grace_ms, 0),
+		IFNULL(processes, ''), IFNULL(cluster, ''), IFNULL(role_changes, 0), IFNULL(promotions, 0), %s, %s, %s
+		FROM (SELECT 1) AS one LEFT JOIN %s ON mode = '%s'`,
+		processSQL(d.mariaDB), nowSQL, readOnlySQL, d.epochTable(), d.mode)
+	var (
+		e           epoch
+		graceMillis int64
+		process     string
+	)
+	o := observation{roleChanges: server.roleChanges(), volatile: d.mode != modeLease || server.isOn("log_bin")}
+	if d.mode == modeLease { // no cluster replicates the locks of the other modes
+		o.cluster = server.cluster()
+	}
+	err := queryPrimary(ctx, conn, query, &e.beganAt, &e.openAt, &e.cause, &graceMillis,
+		&e.processes, &e.cluster, &e.roleChanges, &e.promotions, &process, &o.now)
+	e.grace = time.Duration(graceMillis) * time.Millisecond
+	o.process = parseProcess(process)
+	return e, o, err
+}
+
+// replaceEpoch writes next, unless the row no longer contains recorded. The statement has only literal values, because
+// with statement-based replication, a replica would evaluate an expression for itself.
+func (d *database) replaceEpoch(ctx context.Context, conn *sql.Conn, recorded, next epoch) error {
+	var statement string
+	if recorded.beganAt == 0 {
+		statement = fmt.Sprintf("INSERT IGNORE INTO %s "+
+			"(mode, began_at, open_at, cause, grace_ms, processes, cluster, role_changes, promotions) "+
+			"SELECT '%s', %d, %d, %s, %d, %s, %s, %d, %d FROM DUAL WHERE ",
+			d.epochTable(), d.mode, next.beganAt, next.openAt, literal(next.cause), next.grace.Milliseconds(),
+			literal(next.processes), literal(next.cluster), next.roleChanges, next.promotions)
+	} else {
+		statement = fmt.Sprintf("UPDATE %s SET began_at = %d, open_at = %d, cause = %s, grace_ms = %d, processes = %s, "+
+			"cluster = %s, role_changes = %d, promotions = %d WHERE mode = '%s' AND %s = %s AND processes = %s AND ",
+			d.epochTable(), next.beganAt, next.openAt, literal(next.cause), next.grace.Milliseconds(),
+			literal(next.processes), literal(next.cluster), next.roleChanges, next.promotions,
+			d.mode, fingerprintSQL, literal(recorded.fingerprint()), literal(recorded.processes))
+	}
+	_, err := conn.ExecContext(ctx, statement+writableSQL)
+	return err
+}
+
+// Info implements [driver.Store].
+func (d *database) Info() driver.Info {
+	info := d.info
+	info.Grace = d.grace.Cap()
+	v := d.view.Load()
+	if d.grace.Disabled() {
+		info.Warnings = append(slices.Clip(info.Warnings), sqldialect.GraceOffWarning)
+	}
+	if d.needsPauses && (v == nil || d.grace.Disabled()) {
+		info.Class = driver.ClassD
+	}
+	if v != nil && v.hasRivalPrimaries() {
+		info.Class = driver.ClassD
+		info.Warnings = append(slices.Clip(info.Warnings), "Clients reach several writable servers that are not a "+
+			"synchronous cluster, and each can grant the same lock. Route all clients to one server, and then run: "+
+			"UPDATE holdfast_epoch SET promotions = 0, processes = ''")
+	}
+	return info
+}

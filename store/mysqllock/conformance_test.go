@@ -37,14 +37,15 @@ func TestConformance(t *testing.T) {
 					server.Capacity = 64
 				}
 				drivertest.Run(t, server)
+			})
 
-				// A short grace period shortens the pause after a restart, but would cap the TTLs of the other cases.
-				t.Run("Restart", func(t *testing.T) {
-					drivertest.Run(t, drivertest.Server{
-						URL:     s.url(mode) + "&grace=2s",
-						Restart: func() { report(t, s.Restart()) },
-						Include: func(name string) bool { return name == "Outage/ClientsSurviveServerRestart" },
-					})
+			// A short grace period shortens the pause after a restart, but would cap the TTLs of the other cases.
+			t.Run(name+"/"+mode+"-restart", func(t *testing.T) {
+				s := f.start(t)
+				drivertest.Run(t, drivertest.Server{
+					URL:     s.url(mode) + "&grace=2s",
+					Restart: func() { report(t, s.Restart()) },
+					Include: func(name string) bool { return name == "Outage/ClientsSurviveServerRestart" },
 				})
 			})
 		}

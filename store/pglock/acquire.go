@@ -19,7 +19,8 @@ const (
 
 // Acquire implements [driver.Store].
 func (s *leaseStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := errors.Join(r.Validate(), s.info.Check(r)); err != nil {
+	info := s.Info()
+	if err := errors.Join(r.Validate(), info.Check(r)); err != nil {
 		return nil, err
 	}
 	w := s.listener.subscribe(r.Owner) // before the entry exists, so that no notification is missed
@@ -74,17 +75,23 @@ func (s *leaseStore) enqueue(ctx context.Context, r *driver.Request) (*entry, er
 		granted                              bool
 		holder                               pgtype.Text
 		token, waitersAhead, expiresInMillis pgtype.Int8
+		epoch                                epochState
 	)
 	limit := pgtype.Int8{Int64: int64(r.Limit), Valid: !r.Shared()}
-	st := newStatement(into(&granted, &token, &holder, &waitersAhead, &expiresInMillis),
-		"SELECT * FROM holdfast_acquire($1, $2, $3, $4, $5, $6, $7)",
-		r.Name, r.Owner, r.Label, limit, millis(r.TTL), r.Wait, s.listener.channel)
+	st := newStatement(
+		into(&granted, &token, &holder, &waitersAhead, &expiresInMillis,
+			&epoch.graceMillis, &epoch.pauseMillis, &epoch.cause),
+		"SELECT * FROM holdfast_acquire($1, $2, $3, $4, $5, $6, $7, $8)",
+		r.Name, r.Owner, r.Label, limit, millis(r.TTL), r.Wait, s.listener.channel, s.graceArg())
 	st.notifies = true
 	err := s.query(ctx, st)
 	if sqlState(err) == invalidParameterValue {
 		return nil, driver.ErrLimitChanged
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := s.admit(r, &epoch); err != nil {
 		return nil, err
 	}
 	return &entry{
@@ -96,18 +103,15 @@ func (s *leaseStore) enqueue(ctx context.Context, r *driver.Request) (*entry, er
 	}, nil
 }
 
-const grantedSQL = `
-SELECT floor(date_part('epoch', expires_at - clock_timestamp()) * 1000)::bigint FROM holdfast_locks
-WHERE name = $1 AND owner = $2 AND token = $3 AND granted AND NOT current_setting('transaction_read_only')::bool`
-
 // confirmGrant reports whether the primary confirms that the queue entry for h holds the lock, and has enough time
-// left to be used without a refresh. Unlike enqueue, it waits for neither the queue's lock nor a disk flush.
+// left to be used without a refresh. Unlike enqueue, it does not wait for the queue's lock.
 func (s *leaseStore) confirmGrant(ctx context.Context, h *driver.Hold) bool {
 	if driver.Now().Sub(h.ValidFrom) >= h.TTL/3 {
 		return false
 	}
 	var remainingMillis int64
-	st := newStatement(into(&remainingMillis), grantedSQL, h.Name, h.Owner, h.Token)
+	st := newStatement(into(&remainingMillis), "SELECT holdfast_confirm($1, $2, $3, $4)",
+		h.Name, h.Owner, h.Token, s.graceArg())
 	if err := s.query(ctx, st); err != nil {
 		return false
 	}

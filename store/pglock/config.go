@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
 // A config describes the store to open.
@@ -27,6 +28,7 @@ type config struct {
 	mode     Mode
 	schema   string // empty selects the default
 	maxConns int32  // zero selects the mode's default
+	grace    sqldialect.Grace
 	warnings []string
 }
 
@@ -147,6 +149,7 @@ func parseConnString(connString string) (*config, error) {
 	}
 	u.Enum("gssencmode", "disable", "prefer")
 	cfg := &config{mode: Mode(u.Enum("mode", string(Lease), string(Session))), schema: u.Param("schema")}
+	cfg.grace.Period, cfg.grace.Off = u.Grace()
 	if value := u.Param("max_conns"); value != "" {
 		n, err := strconv.ParseInt(value, 10, 32)
 		if err != nil || n < 2 {

@@ -33,6 +33,9 @@ func TestConformance(t *testing.T) {
 				if err := s.Restart(); err != nil {
 					t.Error(err)
 				}
+				// A grace parameter would rule out the cases with long TTLs, so cut the pause to what this one needs.
+				runSQL(t, s, "SELECT FROM holdfast_pause('"+mode+"', -1)")
+				runSQL(t, s, "UPDATE holdfast_epoch SET open_at = open_at - interval '28 s'")
 			}
 			requirePasswords(t, s)
 			url := s.URL() + "?mode=" + mode

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -26,10 +28,15 @@ type database struct {
 	gate      *driver.Gate
 	results   *sql.DB // separate from pool, so that locks and results cannot crowd each other out
 
-	info         driver.Info
+	info         driver.Info // without what depends on the grace period; see Info
+	mode         Mode
 	schema       string
 	behindPooler bool   // consecutive transactions may run in different server sessions
 	missingGrant string // the statements that would allow this user to take locks; empty if it already can
+
+	grace       *sqldialect.Grace
+	tracksEpoch bool // the user may use the epoch tables
+	losesLocks  bool // an ordinary restart or promotion can lose locks
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -38,7 +45,7 @@ type database struct {
 
 // openDatabase connects, finds or creates the lock table, and checks the server's configuration.
 func openDatabase(ctx context.Context, cfg *config, info *driver.Info, settings map[string]string) (*database, error) {
-	d := &database{connector: newConnector(cfg.pool, settings), info: *info}
+	d := &database{connector: newConnector(cfg.pool, settings), info: *info, mode: cfg.mode, grace: &cfg.grace}
 	d.info.Warnings = cfg.warnings
 	var err error
 	if d.pool, err = newPool(d.connector); err != nil {
@@ -89,23 +96,29 @@ func (d *database) setUp(ctx context.Context, cfg *config) error {
 		return err
 	}
 	d.connector.set("search_path", quoteIdentifier(d.schema))
-	return classify(d.connector.configure(ctx, conn.PgConn()))
+	if err := d.connector.configure(ctx, conn.PgConn()); err != nil {
+		return classify(err)
+	}
+	if d.missingGrant != "" {
+		return nil
+	}
+	return d.joinEpoch(ctx, conn)
 }
 
 const serverSQL = onPrimary + `
 SELECT current_setting('server_version_num')::int / 10000,
 	'off' IN (current_setting('fsync'), current_setting('synchronous_commit')),
-	(current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') IN ('off', 'local'))
-		AND EXISTS (SELECT FROM pg_stat_replication)`
+	current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') IN ('off', 'local'),
+	EXISTS (SELECT FROM pg_stat_replication)`
 
 // checkServer rejects a server that cannot support mode and records warnings about unsafe settings.
 func (d *database) checkServer(ctx context.Context, conn *pgx.Conn, mode Mode) error {
 	var (
-		version                   int
-		notDurable, asyncReplicas bool
+		version                               int
+		notDurable, asynchronous, hasStandbys bool
 	)
 	row := conn.QueryRow(ctx, serverSQL, pgx.QueryExecModeSimpleProtocol)
-	if err := row.Scan(&version, &notDurable, &asyncReplicas); err != nil {
+	if err := row.Scan(&version, &notDurable, &asynchronous, &hasStandbys); err != nil {
 		return classify(err)
 	}
 	d.behindPooler = !stateOf(conn.PgConn()).direct
@@ -118,14 +131,15 @@ func (d *database) checkServer(ctx context.Context, conn *pgx.Conn, mode Mode) e
 		d.warn("Waiters poll because a connection pooler such as PgBouncer may drop notifications: " +
 			"connect directly for faster hand-offs.")
 	}
-	risk := "can lose recently granted locks"
+	d.losesLocks = mode == Session || asynchronous
+	risk := "can lose recent leases and idempotency results"
 	if mode == Session {
 		risk = "can set the token sequence back, so that token order depends on the server's clock"
 	}
 	if notDurable {
 		d.warn("A server crash %s: set fsync and synchronous_commit to on.", risk)
 	}
-	if asyncReplicas {
+	if asynchronous && hasStandbys {
 		d.warn("A failover %s: set synchronous_standby_names, and set synchronous_commit to on.", risk)
 	}
 	return nil
@@ -134,24 +148,29 @@ func (d *database) checkServer(ctx context.Context, conn *pgx.Conn, mode Mode) e
 const privilegesSQL = onPrimary + `
 SELECT current_database(), current_user, bool_and(has_schema_privilege(n.oid, 'USAGE')), bool_and(CASE relkind
 	WHEN 'S' THEN has_sequence_privilege(c.oid, 'UPDATE')
-	ELSE NOT $2 OR has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT')
-		AND has_table_privilege(c.oid, 'UPDATE') AND has_table_privilege(c.oid, 'DELETE') END)
-FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-WHERE nspname = $1 AND relname IN ('holdfast_locks', 'holdfast_tokens')`
+	ELSE NOT $2 OR writable AND has_table_privilege(c.oid, 'DELETE') END) FILTER (WHERE NOT epoch),
+	count(*) FILTER (WHERE epoch AND writable) = 2
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, LATERAL (
+	SELECT relname IN ('holdfast_epoch', 'holdfast_alive'), has_table_privilege(c.oid, 'SELECT')
+		AND has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'UPDATE')
+) AS relation (epoch, writable)
+WHERE nspname = $1 AND relname IN ('holdfast_locks', 'holdfast_tokens', 'holdfast_epoch', 'holdfast_alive')`
 
 // checkPrivileges returns an error if the user cannot access the schema. Missing write privileges only cause a
 // warning, so that a monitoring user can list locks.
 func (d *database) checkPrivileges(ctx context.Context, conn *pgx.Conn, mode Mode) error {
 	var name, user string
 	var canAccess, canLock bool
-	err := conn.QueryRow(ctx, privilegesSQL, d.schema, mode == Lease).Scan(&name, &user, &canAccess, &canLock)
-	if err != nil {
+	row := conn.QueryRow(ctx, privilegesSQL, d.schema, mode == Lease)
+	if err := row.Scan(&name, &user, &canAccess, &canLock, &d.tracksEpoch); err != nil {
 		return classify(err)
 	}
 	d.info.Location = fmt.Sprintf("database %s, schema %s", name, d.schema)
-	grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %[1]s TO %[2]s; GRANT UPDATE ON %[1]s.holdfast_tokens TO %[2]s; "+
-		"GRANT SELECT, INSERT, UPDATE, DELETE ON %[1]s.holdfast_locks TO %[2]s",
+	epochGrant := fmt.Sprintf("GRANT SELECT, INSERT, UPDATE ON %[1]s.holdfast_epoch, %[1]s.holdfast_alive TO %[2]s",
 		quoteIdentifier(d.schema), quoteIdentifier(user))
+	grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %[1]s TO %[2]s; GRANT UPDATE ON %[1]s.holdfast_tokens TO %[2]s; "+
+		"GRANT SELECT, INSERT, UPDATE, DELETE ON %[1]s.holdfast_locks TO %[2]s; %[3]s",
+		quoteIdentifier(d.schema), quoteIdentifier(user), epochGrant)
 	if !canAccess {
 		return fmt.Errorf("the lock table is in schema %q, which user %q cannot access; use schema=NAME to keep "+
 			"separate locks, or ask an administrator to run: %s", d.schema, user, grant)
@@ -159,6 +178,8 @@ func (d *database) checkPrivileges(ctx context.Context, conn *pgx.Conn, mode Mod
 	if !canLock {
 		d.missingGrant = grant
 		d.warn("User %q cannot acquire locks. Ask an administrator to run: %s", user, grant)
+	} else if !d.tracksEpoch {
+		d.warn("%s", sqldialect.NoEpochWarning(epochGrant))
 	}
 	return nil
 }
@@ -204,7 +225,18 @@ func (d *database) every(interval time.Duration, fn func(context.Context)) {
 }
 
 // Info implements [driver.Store].
-func (d *database) Info() driver.Info { return d.info }
+func (d *database) Info() driver.Info {
+	info := d.info
+	info.Grace = d.grace.Cap()
+	if d.grace.Disabled() {
+		info.Warnings = append(slices.Clip(info.Warnings), sqldialect.GraceOffWarning)
+	}
+	skipsPauses := d.grace.Disabled() || !d.tracksEpoch && d.missingGrant == ""
+	if skipsPauses && d.losesLocks {
+		info.Class = driver.ClassD
+	}
+	return info
+}
 
 // Results returns a result store for package once in the same database. It is valid until the store is closed.
 func (d *database) Results(ctx context.Context) (once.ResultStore, error) {

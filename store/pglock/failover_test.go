@@ -58,6 +58,10 @@ func TestFailover(t *testing.T) {
 
 			check(t, renew(t, leases, lease))
 			check(t, leases.Release(t.Context(), lease, 0))
+			for _, store := range []driver.Store{leases, sessions} {
+				wantPaused(t, store, newRequest("free"), "promoted")
+			}
+			endPause(t, standby)
 			wantLaterToken(t, awaitLease(), lease)
 			wantLaterToken(t, awaitSession(), session)
 			wantHeld(t, openStore(t, standby.URL()+"?mode=session"), "job")

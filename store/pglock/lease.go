@@ -97,12 +97,12 @@ func (s *leaseStore) run(ctx context.Context, share share, patience time.Duratio
 }
 
 // send executes st in one round trip.
-func (s *leaseStore) send(ctx context.Context, conn *pgx.Conn, st *statement) error {
+func (d *database) send(ctx context.Context, conn *pgx.Conn, st *statement) error {
 	var batch pgx.Batch
 	if !stateOf(conn.PgConn()).direct { // session settings are not available
 		batch.Queue("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
 		batch.Queue("SET LOCAL lock_timeout = '" + lockTimeout + "'")
-		batch.Queue("SET LOCAL search_path = " + quoteIdentifier(s.schema))
+		batch.Queue("SET LOCAL search_path = " + quoteIdentifier(d.schema))
 	}
 	if st.notifies {
 		batch.Queue("SET LOCAL holdfast.outbox = '{}'")
@@ -116,7 +116,7 @@ func (s *leaseStore) send(ctx context.Context, conn *pgx.Conn, st *statement) er
 			committed = true
 			return nil
 		})
-		batch.Queue("SELECT " + quoteIdentifier(s.schema) + ".holdfast_send_outbox()")
+		batch.Queue("SELECT " + quoteIdentifier(d.schema) + ".holdfast_send_outbox()")
 	}
 	batch.QueuedQueries[0].SQL = onPrimary + batch.QueuedQueries[0].SQL
 
@@ -154,7 +154,8 @@ func (s *leaseStore) remove(
 		return driver.ErrLost
 	}
 	var released bool
-	st := newStatement(into(&released), "SELECT holdfast_release($1, $2, $3, $4)", h.Name, h.Owner, h.Token, millis(delay))
+	st := newStatement(into(&released), "SELECT holdfast_release($1, $2, $3, $4, $5)",
+		h.Name, h.Owner, h.Token, millis(delay), s.graceArg())
 	st.notifies = true
 	err := admit(ctx, func(ctx context.Context) error { return s.run(ctx, s.otherShare, driver.RequestTimeout, st) })
 	switch {

@@ -113,3 +113,7 @@ func TestLongFloodBeyondSessionLimit(t *testing.T) {
 		check(t, lease.Release())
 	}
 }
+
+func TestLongOneHolderWithDefaultSettings(t *testing.T) {
+	testOneHolder(t, "", driver.DefaultTTL+10*time.Second)
+}

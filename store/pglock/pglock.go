@@ -9,6 +9,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -32,6 +33,19 @@ const (
 	Session Mode = "session"
 )
 
+// An Option configures a store that is created by [New] or [NewFromDB].
+type Option func(*config) error
+
+// Grace sets the grace period, like the grace parameter of [OpenStore]. It must be between 1 second and 24 hours, or 0.
+//
+// After a restart or failover that may have lost locks, the store grants nothing for that period plus 2 seconds. A
+// positive period is recorded in the database, and limits the TTLs of all clients that use the same mode. A period of 0
+// turns pauses off for this client, unless one is recorded. By default, pauses cover TTLs of up to 30 seconds, and
+// longer TTLs are allowed.
+func Grace(period time.Duration) Option {
+	return func(cfg *config) error { return cfg.grace.Set(period) }
+}
+
 // Open connects as [OpenStore] does and returns a client for the store. A nil opts selects the defaults.
 func Open(ctx context.Context, connString string, opts *holdfast.Options) (*holdfast.Client, error) {
 	store, err := OpenStore(ctx, connString)
@@ -51,6 +65,7 @@ func Open(ctx context.Context, connString string, opts *holdfast.Options) (*hold
 //
 //	mode=lease|session   see Mode; the default is lease
 //	schema=NAME          the schema that contains the lock table
+//	grace=DURATION       the longest TTL that is safe across a restart or failover; see Grace
 //	max_conns=N          the size of the connection pool, at least 2
 //	password_file=PATH   a file that contains the password, read for every connection
 //	password_env=NAME    an environment variable that contains the password
@@ -70,8 +85,8 @@ func OpenStore(ctx context.Context, connString string) (driver.Store, error) {
 
 // New returns a store that connects with pool's configuration, including its BeforeConnect and AfterConnect hooks. It
 // never uses or closes pool itself. New blocks and fails as [OpenStore] does.
-func New(ctx context.Context, pool *pgxpool.Pool, mode Mode) (driver.Store, error) {
-	return open(ctx, &config{pool: pool.Config(), mode: mode})
+func New(ctx context.Context, pool *pgxpool.Pool, mode Mode, opts ...Option) (driver.Store, error) {
+	return open(ctx, &config{pool: pool.Config(), mode: mode}, opts...)
 }
 
 // NewFromDB returns a store that connects with the same settings as db. It borrows one connection to read them, and
@@ -80,7 +95,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, mode Mode) (driver.Store, erro
 // The database must use pgx's driver, as GORM does by default; otherwise NewFromDB returns [driver.ErrUnsupported].
 // With another driver, such as lib/pq, pass the same connection string to [OpenStore]. Connection hooks are not
 // accessible through db, so use [New] if a hook supplies short-lived credentials.
-func NewFromDB(ctx context.Context, db *sql.DB, mode Mode) (driver.Store, error) {
+func NewFromDB(ctx context.Context, db *sql.DB, mode Mode, opts ...Option) (driver.Store, error) {
 	poolConfig, err := pgxpool.ParseConfig("")
 	if err != nil {
 		return nil, err
@@ -102,10 +117,15 @@ func NewFromDB(ctx context.Context, db *sql.DB, mode Mode) (driver.Store, error)
 	if err != nil {
 		return nil, err
 	}
-	return open(ctx, &config{pool: poolConfig, mode: mode})
+	return open(ctx, &config{pool: poolConfig, mode: mode}, opts...)
 }
 
-func open(ctx context.Context, cfg *config) (driver.Store, error) {
+func open(ctx context.Context, cfg *config, opts ...Option) (driver.Store, error) {
+	for _, opt := range opts {
+		if err := opt(cfg); err != nil {
+			return nil, err
+		}
+	}
 	switch cfg.mode {
 	case Lease:
 		return openLeaseStore(ctx, cfg)

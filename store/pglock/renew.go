@@ -15,7 +15,7 @@ var errRowLocked = fmt.Errorf("%w: another transaction has locked this lock's ro
 // Renew implements [driver.Store].
 func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	ttl := holds[0].TTL
-	if err := s.info.CheckTTL(ttl); err != nil {
+	if err := s.info.CheckTTL(ttl); err != nil { // the grace period does not limit a minimum hold time
 		return slices.Repeat([]error{err}, len(holds))
 	}
 	errs := make([]error, len(holds))
@@ -73,7 +73,7 @@ func (s *leaseStore) renew(ctx context.Context, holds []*driver.Hold, indexes []
 	ttl := holds[0].TTL
 	var renewedAt, blockedAt []int // positions in indexes, from 1
 	st := newStatement(into(&renewedAt, &blockedAt),
-		"SELECT * FROM holdfast_renew($1, $2, $3, $4)", names, owners, tokens, millis(ttl))
+		"SELECT * FROM holdfast_renew($1, $2, $3, $4, $5)", names, owners, tokens, millis(ttl), s.graceArg())
 	err := s.gate.Renew(ctx, ttl, func(ctx context.Context) error {
 		return s.run(ctx, s.renewalShare, driver.HedgeDelay(ttl), st)
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
-// Schema is the SQL script that creates or upgrades the lock table, the token sequence and their functions in the
+// Schema is the SQL script that creates or upgrades the tables, the token sequence and their functions in the
 // current schema. Opening a store runs it if they are missing or outdated. It is safe to run more than once and while
 // locks are held, and it fails without changing anything if the table is newer than the script.
 //
@@ -22,7 +22,7 @@ import (
 var Schema string
 
 // schemaVersion is the version that schema.sql installs. Raise it in both places with every change to that file.
-const schemaVersion = 2
+const schemaVersion = 3
 
 const catalogSQL = onPrimary + `
 SELECT (SELECT coalesce(json_object_agg(nspname, coalesce(obj_description(t.oid, 'pg_class'), '')), '{}')

@@ -9,7 +9,7 @@ PERFORM pg_advisory_xact_lock(1752132708, 0); -- 1752132708 is "hold" in ASCII
 v_installed := substring(
     obj_description(to_regclass(quote_ident(current_schema()) || '.holdfast_locks'), 'pg_class')
     FROM 'holdfast schema version (\d+)');
-IF v_installed > 2 THEN
+IF v_installed > 3 THEN
     RAISE 'holdfast_locks has schema version %, which is newer than this script', v_installed;
 END IF;
 
@@ -30,16 +30,171 @@ CREATE TABLE IF NOT EXISTS holdfast_locks (
     PRIMARY KEY (name, owner)
 ) WITH (vacuum_truncate = false); -- truncation would take an exclusive table lock
 
-IF v_installed IS NULL THEN -- a new table, or version 1
+IF v_installed IS DISTINCT FROM 3 THEN
     -- While these statements wait for another transaction, renewals wait behind them.
     SET LOCAL lock_timeout = '1250ms';
     -- A batch of renewals can rewrite every row of a page, and leaves the indexes alone only if the new rows fit.
     ALTER TABLE holdfast_locks SET (fillfactor = 45);
     -- Every queue entry meets the condition. It keeps the planner from using this index to look up an owner.
     CREATE INDEX IF NOT EXISTS holdfast_locks_queue ON holdfast_locks (name, token) WHERE token > 0;
-    DROP FUNCTION IF EXISTS holdfast_advance;
-    COMMENT ON TABLE holdfast_locks IS 'holdfast schema version 2';
+    COMMENT ON TABLE holdfast_locks IS 'holdfast schema version 3';
 END IF;
+
+-- One row for each mode that has been used. An epoch is the time for which one server has been the primary without a
+-- restart. Locks from an earlier epoch may have been lost while their holders still trust them.
+CREATE TABLE IF NOT EXISTS holdfast_epoch (
+    mode        text COLLATE "C" PRIMARY KEY,
+    grace_ms    bigint NOT NULL, -- the grace period; 0 selects the default, which does not limit TTLs
+    timeline    bigint NOT NULL, -- changes with every promotion; 0 if unknown
+    synchronous boolean NOT NULL DEFAULT false, -- a standby confirms every grant and renewal
+    open_at     timestamptz, -- nothing is granted before this time
+    cause       text -- of the latest pause: 'promoted' or 'restarted'
+);
+
+-- Identifies the epoch that holdfast_epoch describes. The table is unlogged, so it is empty on a promoted standby and
+-- after crash recovery, which follows the crash of any server process and does not change the server's start time.
+CREATE UNLOGGED TABLE IF NOT EXISTS holdfast_alive (
+    mode       text COLLATE "C" PRIMARY KEY,
+    started_at timestamptz NOT NULL
+);
+
+-- Returns the server's timeline, or 0 if the server does not reveal it.
+CREATE OR REPLACE FUNCTION holdfast_timeline() RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint;
+EXCEPTION WHEN insufficient_privilege OR feature_not_supported OR object_not_in_prerequisite_state THEN
+    RETURN 0;
+END $$;
+
+-- Returns a time by which the current epoch had certainly begun, so that an epoch which is first noticed days later
+-- costs no pause. PostgreSQL does not record that time, so this is the earliest of several bounds.
+CREATE OR REPLACE FUNCTION holdfast_epoch_start(p_promoted boolean) RETURNS timestamptz LANGUAGE plpgsql AS $$
+DECLARE
+    v_start timestamptz := clock_timestamp();
+BEGIN
+    -- A server that has replayed no WAL has been the primary since it started. Crash recovery resets the statistics.
+    IF NOT p_promoted OR pg_last_wal_replay_lsn() IS NULL THEN
+        SELECT least(v_start, greatest(pg_postmaster_start_time(), stats_reset)) INTO v_start FROM pg_stat_archiver;
+    END IF;
+    -- The WAL writer starts when recovery ends. Only members of pg_read_all_stats can see it.
+    SELECT least(v_start, min(backend_start)) INTO v_start FROM pg_stat_get_activity(NULL) WHERE backend_type = 'walwriter';
+    -- A checkpoint follows every promotion and crash recovery. Its time is rounded down to a second.
+    SELECT least(v_start, min(greatest(pg_postmaster_start_time(), checkpoint_time + interval '1 second'))) INTO v_start
+    FROM pg_control_checkpoint() WHERE timeline_id = holdfast_timeline();
+    RETURN v_start;
+EXCEPTION WHEN insufficient_privilege OR feature_not_supported THEN
+    RETURN v_start;
+END $$;
+
+-- Brings a mode's row up to date and returns it. The arguments are the client's grace period or 0, and whether its
+-- commits wait for a standby. A renewal must not wait, so if another transaction has locked the row, the result is the
+-- same but is not saved.
+CREATE OR REPLACE FUNCTION holdfast_update_epoch(p_mode text, p_grace_ms bigint, p_synchronous boolean)
+RETURNS holdfast_epoch LANGUAGE plpgsql AS $$
+DECLARE
+    c_default_grace_ms CONSTANT bigint := 30000; -- driver.DefaultTTL
+    c_margin_ms CONSTANT bigint := 2000; -- driver.GraceMargin
+    v_timeline bigint := holdfast_timeline();
+    v_first_use boolean := false;
+    v_writable boolean;
+    v_epoch holdfast_epoch;
+    v_started_at timestamptz;
+    v_row record;
+    v_previous_ms bigint;
+    v_period_ms bigint;
+    v_promoted boolean;
+    v_lost boolean;
+BEGIN
+    IF NOT EXISTS (SELECT FROM holdfast_epoch WHERE mode = p_mode) THEN
+        -- A promotion may have lost the row itself, so a missing one counts as a row from the first timeline.
+        INSERT INTO holdfast_epoch VALUES (p_mode, p_grace_ms, least(v_timeline, 1)) ON CONFLICT DO NOTHING;
+        v_first_use := FOUND;
+    END IF;
+    PERFORM FROM holdfast_epoch WHERE mode = p_mode FOR UPDATE SKIP LOCKED;
+    v_writable := FOUND;
+    SELECT epoch, started_at INTO STRICT v_row -- one statement, so that the two tables agree
+    FROM holdfast_epoch AS epoch LEFT JOIN holdfast_alive USING (mode) WHERE mode = p_mode;
+    v_epoch := v_row.epoch;
+    v_started_at := v_row.started_at;
+
+    -- Leases may have been granted under the previous period, or under a longer one whose record was lost.
+    v_previous_ms := coalesce(nullif(v_epoch.grace_ms, 0), c_default_grace_ms);
+    v_period_ms := greatest(v_previous_ms, p_grace_ms);
+    v_epoch.grace_ms := greatest(v_epoch.grace_ms, p_grace_ms);
+    IF v_epoch.open_at > clock_timestamp() THEN
+        v_epoch.open_at := v_epoch.open_at + (v_period_ms - v_previous_ms) * interval '1 millisecond';
+    END IF;
+
+    IF v_started_at IS DISTINCT FROM pg_postmaster_start_time() THEN
+        v_promoted := v_timeline <> v_epoch.timeline OR v_timeline = 0 AND NOT v_first_use;
+        v_lost := CASE
+            WHEN p_mode = 'session' THEN v_promoted OR NOT v_first_use
+            -- The row says nothing about how a timeline in between was replicated.
+            WHEN v_promoted THEN NOT (v_epoch.synchronous AND v_epoch.timeline > 0 AND v_timeline = v_epoch.timeline + 1)
+            WHEN v_first_use OR v_epoch.synchronous THEN false
+            ELSE v_started_at IS NULL AND current_setting('synchronous_commit') = 'off' -- a crash lost the last commits
+        END;
+        IF v_lost THEN
+            -- The pause of the previous epoch may not be over.
+            v_epoch.open_at := greatest(v_epoch.open_at,
+                holdfast_epoch_start(v_promoted) + (v_period_ms + c_margin_ms) * interval '1 millisecond');
+            v_epoch.cause := CASE WHEN v_promoted AND v_timeline > 0 THEN 'promoted' ELSE 'restarted' END;
+        END IF;
+    END IF;
+
+    v_epoch.synchronous := p_synchronous;
+    IF v_writable THEN
+        UPDATE holdfast_epoch
+        SET grace_ms = v_epoch.grace_ms, timeline = v_timeline, synchronous = v_epoch.synchronous,
+            open_at = v_epoch.open_at, cause = v_epoch.cause
+        WHERE mode = p_mode;
+        INSERT INTO holdfast_alive VALUES (p_mode, pg_postmaster_start_time())
+        ON CONFLICT (mode) DO UPDATE SET started_at = excluded.started_at;
+    END IF;
+    RETURN v_epoch;
+END $$;
+
+-- Returns the recorded grace period, the time for which nothing may be granted, and the cause of that pause. It
+-- normally only reads, and it reports a pause instead of raising an error, which would roll back the epoch's record.
+--
+-- Here and below, p_grace_ms is the client's grace period: -1 if it has none, 0 if it ignores pauses unless a period is
+-- recorded, and NULL if it may not use the epoch tables.
+CREATE OR REPLACE FUNCTION holdfast_pause(
+    p_mode text, p_grace_ms bigint, OUT r_grace_ms bigint, OUT r_pause_ms bigint, OUT r_cause text
+) LANGUAGE plpgsql AS $$
+DECLARE
+    v_epoch holdfast_epoch;
+    v_synchronous boolean := p_mode = 'lease' AND current_setting('synchronous_standby_names') <> '';
+BEGIN
+    IF current_setting('transaction_read_only')::boolean THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'cannot grant or confirm a lock in a read-only transaction';
+    END IF;
+    r_grace_ms := 0;
+    r_pause_ms := 0;
+    r_cause := '';
+    IF p_grace_ms IS NULL THEN
+        RETURN;
+    END IF;
+
+    SELECT epoch.* INTO v_epoch FROM holdfast_epoch AS epoch JOIN holdfast_alive USING (mode)
+    WHERE mode = p_mode AND started_at = pg_postmaster_start_time();
+    IF v_synchronous AND current_setting('synchronous_commit') IN ('off', 'local') THEN
+        -- Sessions can differ in this setting. Once the row says that a promotion needs no pause, all must wait.
+        v_synchronous := coalesce(v_epoch.synchronous, false);
+        IF v_synchronous THEN
+            SET LOCAL synchronous_commit = on;
+        END IF;
+    END IF;
+    IF v_epoch.mode IS NULL OR v_epoch.grace_ms < p_grace_ms OR v_epoch.synchronous <> v_synchronous THEN
+        v_epoch := holdfast_update_epoch(p_mode, greatest(p_grace_ms, 0), v_synchronous);
+    END IF;
+
+    r_grace_ms := v_epoch.grace_ms;
+    IF v_epoch.open_at > clock_timestamp() AND (p_grace_ms <> 0 OR r_grace_ms > 0) THEN
+        r_pause_ms := greatest(ceil(date_part('epoch', v_epoch.open_at - clock_timestamp()) * 1000), 1);
+        r_cause := v_epoch.cause;
+    END IF;
+END $$;
 
 -- Returns a fencing token. The sequence keeps tokens increasing if the clock steps back. It is kept within 100 ms of
 -- the Unix time in microseconds, so tokens also increase if a failover or restore sets the sequence back.
@@ -124,12 +279,12 @@ END $$;
 
 -- Walks a locked queue as far as its first waiter. It removes expired entries, and grants the lock to the waiters that
 -- fit and wakes them. Renewals do not lock the queue, so an entry counts until it has been deleted, even if it appears
--- to have expired.
+-- to have expired. During a pause it grants nothing, and wakes the first waiter that fits.
 --
 -- The results are the number of holders, whether there is no room for another, the first label, the earliest expiry,
 -- and whether any of the holders is new.
 CREATE OR REPLACE FUNCTION holdfast_grant(
-    p_name text, p_now timestamptz,
+    p_name text, p_now timestamptz, p_paused boolean,
     OUT r_holders integer, OUT r_full boolean, OUT r_label text, OUT r_expiry timestamptz, OUT r_changed boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -148,7 +303,10 @@ BEGIN
         END IF;
         v_limit := least(v_limit, v_entry.max_holders);
         EXIT WHEN r_holders >= v_limit;
-        IF NOT v_entry.granted THEN
+        IF NOT v_entry.granted AND p_paused THEN
+            PERFORM holdfast_wake(p_name, ARRAY[v_entry.owner]);
+            EXIT;
+        ELSIF NOT v_entry.granted THEN
             UPDATE holdfast_locks SET granted = true WHERE name = p_name AND owner = v_entry.owner;
             v_granted := array_append(v_granted, v_entry.owner);
         END IF;
@@ -166,42 +324,67 @@ END $$;
 -- Creates or extends the owner's entry, and returns whether it holds the lock and its token. Otherwise it also returns
 -- the first holder's label and, for a waiter, the number of waiters ahead and the time until one of them may expire.
 --
+-- The last three results are those of holdfast_pause, except that no pause is reported if holders are in the way. A
+-- pause overrides r_granted. If the TTL exceeds the recorded grace period, the queue is left unchanged.
+--
 -- A waiter looks at no more than the 25 waiters just ahead of it, so its cost does not depend on the length of the
 -- queue. If there are fewer, it watches the holders' expiry too.
 --
 -- The planner settings keep plans that were cached while the table was nearly empty from scanning all of it later.
 CREATE OR REPLACE FUNCTION holdfast_acquire(
     p_name text, p_owner text, p_label text, p_limit integer, p_ttl_ms bigint, p_wait boolean, p_channel text,
-    OUT r_granted boolean, OUT r_token bigint, OUT r_holder text, OUT r_waiters integer, OUT r_expires_in_ms bigint
+    p_grace_ms bigint,
+    OUT r_granted boolean, OUT r_token bigint, OUT r_holder text, OUT r_waiters integer, OUT r_expires_in_ms bigint,
+    OUT r_grace_ms bigint, OUT r_pause_ms bigint, OUT r_cause text
 ) LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
+    v_pause record := holdfast_pause('lease', p_grace_ms);
+    v_paused boolean := v_pause.r_pause_ms > 0;
     v_now timestamptz := holdfast_lock_queue(p_name);
     v_expiry timestamptz := v_now + p_ttl_ms * interval '1 millisecond';
+    v_has_room boolean := true;
     v_last_token bigint;
     v_limit integer;
     v_front record;
+    v_holders_expiry timestamptz;
+    v_changed boolean := false;
     v_next_expiry timestamptz;
     v_commit_level text := 'off'; -- a lost refresh only leaves the previous expiry
 BEGIN
-    r_granted := true;
+    r_granted := false;
+    r_grace_ms := v_pause.r_grace_ms;
+    r_pause_ms := 0;
+    r_cause := v_pause.r_cause;
+    IF r_grace_ms > 0 AND p_ttl_ms > r_grace_ms THEN
+        RETURN;
+    END IF;
+
     SELECT token INTO v_last_token FROM holdfast_locks WHERE name = p_name AND token > 0 ORDER BY token DESC LIMIT 1;
     IF FOUND THEN
         DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner AND expires_at <= v_now;
-        v_front := holdfast_grant(p_name, v_now);
+        v_front := holdfast_grant(p_name, v_now, v_paused);
+        v_has_room := NOT v_front.r_full AND (p_limit IS NULL OR v_front.r_holders < p_limit);
+        r_holder := v_front.r_label;
+        v_holders_expiry := v_front.r_expiry;
+        v_changed := v_front.r_changed;
         UPDATE holdfast_locks
         SET expires_at = greatest(expires_at, v_expiry), ttl_ms = p_ttl_ms,
             channels = array_remove(channels, p_channel) || p_channel
         WHERE name = p_name AND owner = p_owner
         RETURNING token, granted, max_holders INTO r_token, r_granted, v_limit;
-        IF NOT FOUND THEN
-            r_granted := NOT v_front.r_full AND (p_limit IS NULL OR v_front.r_holders < p_limit);
-        ELSIF v_limit IS DISTINCT FROM p_limit THEN
+        IF FOUND AND v_limit IS DISTINCT FROM p_limit THEN
             RAISE invalid_parameter_value;
-        ELSIF NOT r_granted AND NOT p_wait THEN
+        ELSIF FOUND AND NOT r_granted AND NOT p_wait THEN
             DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner;
-            PERFORM holdfast_grant(p_name, v_now);
+            PERFORM holdfast_grant(p_name, v_now, v_paused);
         END IF;
+    END IF;
+    IF r_token IS NULL THEN
+        r_granted := v_has_room AND NOT v_paused;
+    END IF;
+    IF r_granted OR v_has_room THEN
+        r_pause_ms := v_pause.r_pause_ms;
     END IF;
 
     IF r_token IS NULL AND (r_granted OR p_wait) THEN
@@ -210,37 +393,61 @@ BEGIN
         VALUES (p_name, p_owner, p_label, p_limit, r_token, r_granted, v_now, v_expiry, p_ttl_ms, ARRAY[p_channel]);
         v_commit_level := 'local'; -- a place in the queue survives a restart
     END IF;
-    IF r_granted THEN
-        RETURN;
-    END IF;
 
-    r_holder := v_front.r_label;
-    IF p_wait THEN
+    IF p_wait AND NOT r_granted THEN
         SELECT count(*) FILTER (WHERE NOT granted), min(expires_at) INTO r_waiters, v_next_expiry
         FROM (
             SELECT granted, expires_at FROM holdfast_locks
             WHERE name = p_name AND token > 0 AND token < r_token AND expires_at > v_now ORDER BY token DESC LIMIT 25
         ) AS ahead;
         IF r_waiters < 25 THEN
-            v_next_expiry := least(v_next_expiry, v_front.r_expiry);
+            v_next_expiry := least(v_next_expiry, v_holders_expiry);
         END IF;
         r_expires_in_ms := ceil(date_part('epoch', v_next_expiry - v_now) * 1000);
-        IF NOT v_front.r_changed THEN
+        IF NOT v_changed THEN
             PERFORM holdfast_relax_commit(v_commit_level);
         END IF;
     END IF;
 END $$;
 
+-- Returns the milliseconds until a waiter's entry expires if it has been granted the lock, and 0 if the waiter must ask
+-- holdfast_acquire. Unlike that function, it does not wait for the queue.
+CREATE OR REPLACE FUNCTION holdfast_confirm(p_name text, p_owner text, p_token bigint, p_grace_ms bigint)
+RETURNS bigint LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    v_pause record := holdfast_pause('lease', p_grace_ms);
+    v_expiry timestamptz;
+BEGIN
+    SELECT expires_at INTO v_expiry FROM holdfast_locks
+    WHERE name = p_name AND owner = p_owner AND token = p_token AND granted
+        AND (v_pause.r_grace_ms = 0 OR ttl_ms <= v_pause.r_grace_ms);
+    IF NOT FOUND OR v_pause.r_pause_ms > 0 THEN
+        RETURN 0;
+    END IF;
+    IF current_setting('synchronous_standby_names') <> '' THEN
+        -- A visible grant need not have reached the standby: a commit whose wait is canceled still takes effect. This
+        -- write makes the waiter's own commit wait, for the grant too.
+        UPDATE holdfast_locks SET granted = true WHERE name = p_name AND owner = p_owner AND token = p_token;
+        IF NOT FOUND THEN
+            RETURN 0;
+        END IF;
+    END IF;
+    RETURN floor(date_part('epoch', v_expiry - clock_timestamp()) * 1000);
+END $$;
+
 -- Removes the owner's entry and returns whether there was one. A p_token of 0 matches any token. With a positive
 -- delay, a hold passes to a random owner instead and expires after the delay.
-CREATE OR REPLACE FUNCTION holdfast_release(p_name text, p_owner text, p_token bigint, p_delay_ms bigint)
-RETURNS boolean LANGUAGE plpgsql
+CREATE OR REPLACE FUNCTION holdfast_release(
+    p_name text, p_owner text, p_token bigint, p_delay_ms bigint, p_grace_ms bigint
+) RETURNS boolean LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_now timestamptz := holdfast_lock_queue(p_name);
     v_token bigint;
     v_was_granted boolean;
     v_was_live boolean;
+    v_paused boolean;
     v_changed boolean := false;
 BEGIN
     IF p_delay_ms > 0 THEN
@@ -260,7 +467,11 @@ BEGIN
     DELETE FROM holdfast_locks WHERE name = p_name AND owner = p_owner AND p_token IN (0, token)
     RETURNING token, granted, expires_at > v_now INTO v_token, v_was_granted, v_was_live;
     IF EXISTS (SELECT FROM holdfast_locks WHERE name = p_name) THEN
-        v_changed := (holdfast_grant(p_name, v_now)).r_changed;
+        v_paused := (holdfast_pause('lease', p_grace_ms)).r_pause_ms > 0;
+        v_changed := (holdfast_grant(p_name, v_now, v_paused)).r_changed;
+    END IF;
+    IF v_changed AND current_setting('synchronous_standby_names') <> '' THEN
+        PERFORM holdfast_relax_commit('local'); -- the new holder waits for the standby instead; see holdfast_confirm
     END IF;
     IF NOT v_was_granted THEN
         -- The next waiter may have been relying on this one to watch the entries further ahead.
@@ -277,12 +488,17 @@ END $$;
 -- Extends a batch of holds, and returns the positions, from 1, of those that it renewed and of those whose rows are
 -- locked by another transaction. It waits neither for those rows nor for any queue, so nothing can hold up the rest.
 CREATE OR REPLACE FUNCTION holdfast_renew(
-    p_names text[], p_owners text[], p_tokens bigint[], p_ttl_ms bigint, OUT r_renewed integer[], OUT r_blocked integer[]
+    p_names text[], p_owners text[], p_tokens bigint[], p_ttl_ms bigint, p_grace_ms bigint,
+    OUT r_renewed integer[], OUT r_blocked integer[]
 ) LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     v_rows tid[];
     v_expiry timestamptz := clock_timestamp() + p_ttl_ms * interval '1 millisecond';
 BEGIN
+    -- Renewals continue during a pause, but they must be replicated as the epoch's row says, and a holder is often the
+    -- first to reach a new primary.
+    PERFORM holdfast_pause('lease', p_grace_ms);
+
     -- The subqueries look up one row each. For a join, the planner would read the whole table.
     SELECT array_agg(entry.ctid), array_agg(hold.position) FILTER (WHERE entry.ctid IS NOT NULL),
         array_agg(hold.position) FILTER (WHERE entry.ctid IS NULL AND (

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,17 +24,17 @@ var firstSchema string
 
 // definitionsSQL describes everything that the schema script creates.
 const definitionsSQL = `
-SELECT string_agg(definition, E'\n' ORDER BY definition) FROM (
+SELECT array_agg(definition ORDER BY definition) FROM (
 	SELECT pg_get_functiondef(oid) FROM pg_proc WHERE proname LIKE 'holdfast%'
 	UNION ALL SELECT indexdef FROM pg_indexes WHERE tablename = 'holdfast_locks'
 	UNION ALL SELECT concat(relname, reloptions, obj_description(oid, 'pg_class')) FROM pg_class
 		WHERE relname LIKE 'holdfast%'
 ) AS objects (definition)`
 
-func definitions(t *testing.T, url string) (text string) {
+func definitions(t *testing.T, url string) (objects []string) {
 	t.Helper()
-	check(t, connect(t, url).QueryRow(t.Context(), definitionsSQL).Scan(&text))
-	return text
+	check(t, connect(t, url).QueryRow(t.Context(), definitionsSQL).Scan(&objects))
+	return objects
 }
 
 func TestUpgradeWhileLocksAreHeld(t *testing.T) {
@@ -97,8 +98,11 @@ func TestUpgradeWhileLocksAreHeld(t *testing.T) {
 
 	freshURL := "postgres://postgres@" + s.Addr() + "/fresh"
 	openStore(t, freshURL)
-	if got, want := definitions(t, s.URL()), definitions(t, freshURL); got != want {
-		t.Errorf("the upgraded schema differs from a new one:\n%s\n\nwant:\n%s", got, want)
+	upgradedDefinitions := definitions(t, s.URL()) // includes the functions that only older clients call
+	for _, definition := range definitions(t, freshURL) {
+		if !slices.Contains(upgradedDefinitions, definition) {
+			t.Errorf("the upgraded schema lacks:\n%s", definition)
+		}
 	}
 }
 
@@ -110,7 +114,7 @@ func TestUpgradeWithoutPermissionPrintsStatements(t *testing.T) {
 	guest := urlFor("guest", s.Addr())
 	before := definitions(t, s.URL())
 	wantRejected(t, guest, "holdfast schema")
-	if definitions(t, s.URL()) != before {
+	if !slices.Equal(definitions(t, s.URL()), before) {
 		t.Error("a failed upgrade changed the schema")
 	}
 

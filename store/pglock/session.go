@@ -43,10 +43,14 @@ var (
 
 // In these statements, $1 is the lock name, $2 is the idle timeout, and %s is "_shared" or empty.
 const (
-	// A read-only server must not report the lock as held, so call the token function, which fails on such a server.
+	// The last result is the token, or 0. A session does not outlive its epoch, so lockSQL need not check for a pause
+	// again. $3 is the grace period.
 	tryLockSQL = onPrimary + `
-SELECT set_config('idle_session_timeout', $2, false), holdfast_next_token()
-WHERE pg_try_advisory_lock%s(hashtextextended($1, 0)) OR current_setting('transaction_read_only')::bool`
+SELECT r_grace_ms, r_pause_ms, r_cause, CASE
+	WHEN r_pause_ms > 0 OR r_grace_ms > 0 AND $2::text::bigint > r_grace_ms THEN 0
+	WHEN NOT pg_try_advisory_lock%s(hashtextextended($1, 0)) THEN 0
+	WHEN set_config('idle_session_timeout', $2, false) IS NOT NULL THEN holdfast_next_token() END
+FROM holdfast_pause('session', $3)`
 
 	// The TCP settings last only for the wait. They remove an unreachable waiter from the queue.
 	lockSQL = onPrimary + `
@@ -123,19 +127,20 @@ func requiresLeaseMode(feature string) error {
 	return fmt.Errorf("%w: %s requires mode=lease", driver.ErrUnsupported, feature)
 }
 
-func (s *sessionStore) checkSupported(r *driver.Request) error {
+func checkSessionRequest(info *driver.Info, r *driver.Request) error {
 	switch {
 	case r.Limit > driver.ExclusiveLimit:
 		return requiresLeaseMode("a semaphore")
 	case r.Detached:
 		return requiresLeaseMode("a detached hold")
 	}
-	return s.info.Check(r)
+	return info.Check(r)
 }
 
 // Acquire implements [driver.Store].
 func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := errors.Join(r.Validate(), s.checkSupported(r)); err != nil {
+	info := s.Info()
+	if err := errors.Join(r.Validate(), checkSessionRequest(&info, r)); err != nil {
 		return nil, err
 	}
 	h := &driver.Hold{Request: *r}
@@ -172,22 +177,25 @@ func (s *sessionStore) tryLock(ctx context.Context, h *driver.Hold) (*pgxpool.Co
 		return nil, fmt.Errorf("%w: all %d connections are holding or waiting for a lock; "+
 			"raise max_conns or use mode=lease", driver.ErrRefused, limit)
 	}
+	var epoch epochState
 	conn, err := s.request(ctx, s.share, driver.RequestTimeout, func(ctx context.Context, conn *pgx.Conn) error {
 		if !stateOf(conn.PgConn()).direct {
 			return fmt.Errorf("%w: %w", driver.ErrRefused, errSessionBehindPooler)
 		}
-		h.Token = 0
 		h.ValidFrom = driver.Now()
-		err := conn.QueryRow(ctx, forRequest(tryLockSQL, &h.Request), h.Name, idleTimeout(h.TTL)).Scan(nil, &h.Token)
-		if errors.Is(err, pgx.ErrNoRows) {
-			return nil
-		}
-		return err
+		row := conn.QueryRow(ctx, forRequest(tryLockSQL, &h.Request), h.Name, idleTimeout(h.TTL), s.graceArg())
+		return row.Scan(&epoch.graceMillis, &epoch.pauseMillis, &epoch.cause, &h.Token)
 	})
 	if err != nil {
 		s.occupied.Add(-1)
+		return nil, err
 	}
-	return conn, err
+	if err := s.admit(&h.Request, &epoch); err != nil {
+		s.pool.release(conn)
+		s.occupied.Add(-1)
+		return nil, err
+	}
+	return conn, nil
 }
 
 // wait blocks in the server's queue until the lock is granted, and then completes h.
@@ -215,7 +223,7 @@ func setKeepAlive(conn *pgxpool.Conn, config net.KeepAliveConfig) {
 // Renew implements [driver.Store].
 func (s *sessionStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	h := holds[0]
-	if err := s.checkSupported(&h.Request); err != nil {
+	if err := checkSessionRequest(&s.info, &h.Request); err != nil {
 		return []error{err}
 	}
 	sess := sessionOf(h)

@@ -196,6 +196,7 @@ func (d *database) withConn(ctx context.Context, op operation) error {
 // checkOut is like withConn but leaves the connection for the caller to close. The connection is nil if an error has
 // made it unusable.
 func (d *database) checkOut(ctx context.Context, op operation) (*sql.Conn, error) {
+	start := driver.Now()
 	for retried := false; ; retried = true {
 		conn, err := d.connect(ctx)
 		if err != nil {
@@ -214,7 +215,10 @@ func (d *database) checkOut(ctx context.Context, op operation) (*sql.Conn, error
 		if errors.Is(err, errReadOnly) {
 			d.doubtView()
 		}
-		if demoted || driver.TimedOut(ctx) || errors.Is(err, mysql.ErrInvalidConn) {
+		// A timeout alone is no sign of dead connections. On a slow network, a hedged renewal that had to connect runs out
+		// of time while the others are being answered.
+		silent := driver.TimedOut(ctx) && driver.Instant(d.answeredAt.Load()) < start
+		if demoted || silent || errors.Is(err, mysql.ErrInvalidConn) {
 			d.idleSuspect.Store(true)
 		}
 		if !demoted || retried {

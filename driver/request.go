@@ -55,6 +55,10 @@ type Request struct {
 	// expires after its TTL even if this client stays open. A store whose holds all work that way ignores the field.
 	// A store without Info.Detach returns ErrUnsupported.
 	Detached bool
+
+	// Reclaim reports that the caller already holds the lock through the other members of a quorum, so that no earlier
+	// lease can be in use. A store may then grant a free lock during a pause.
+	Reclaim bool
 }
 
 // NewOwner returns a random, unguessable value for [Request.Owner].

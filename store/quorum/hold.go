@@ -77,6 +77,7 @@ func (h *hold) beginRequest(m *member, wait bool) (_ *driver.Request, vote error
 	r := h.request
 	r.Owner = cmp.Or(p.owner, r.Owner)
 	r.Wait = wait
+	r.Reclaim = h.expiry != driver.Never // a repair, which counts only while the hold is valid
 	return &r, nil
 }
 

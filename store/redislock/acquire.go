@@ -3,7 +3,6 @@ package redislock
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -21,9 +20,23 @@ const (
 	clusterPollInterval = time.Second
 )
 
+// Results of lua/acquire.lua other than a token.
+const (
+	resultLimitChanged = 0
+	resultPaused       = -1
+	resultTTLTooLong   = -2
+)
+
+// A turn is what a waiter learns from one request.
+type turn struct {
+	hold    *driver.Hold   // that a notification would grant
+	ticket  string         // of that notification; empty if the waiter may trust none
+	retryAt driver.Instant // when to repeat the request
+}
+
 // Acquire implements [driver.Store].
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.Check(r); err != nil {
+	if err := s.info.Load().Check(r); err != nil {
 		return nil, err
 	}
 	if !r.Wait {
@@ -35,7 +48,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	id := r.ID()
 	notified := s.subscription.register(id)
 	defer s.subscription.unregister(id, notified)
-	h, retryIn, err := s.tryAcquire(ctx, r)
+	h, next, err := s.tryAcquire(ctx, r)
 	for errors.Is(err, driver.ErrHeld) {
 		held := err
 		if err := s.subscription.start(); err != nil {
@@ -43,18 +56,18 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		}
 		polled := false
 		select {
-		case token := <-notified:
+		case ticket := <-notified:
 			// The hold keeps the ValidFrom of the latest request, because a notification does not extend it.
-			if token == h.Token {
-				return h, nil
+			if ticket != "" && ticket == next.ticket {
+				return next.hold, nil
 			}
-		case <-time.After(retryIn):
+		case <-time.After(next.retryAt.Sub(driver.Now())):
 			polled = true
 		case <-ctx.Done():
 			return nil, held
 		}
-		h, retryIn, err = s.tryAcquire(ctx, r)
-		if err != nil && ctx.Err() != nil {
+		h, next, err = s.tryAcquire(ctx, r)
+		if err != nil && ctx.Err() != nil && !errors.Is(err, driver.ErrPaused) {
 			return nil, held
 		}
 		if err == nil && polled && s.cluster {
@@ -64,41 +77,82 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	return h, err
 }
 
-// tryAcquire runs the acquire script once. For a waiter, it returns ErrHeld together with the hold that a
-// notification would grant and the time after which to call it again.
-func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (_ *driver.Hold, retryIn time.Duration, _ error) {
+// tryAcquire runs the acquire script and has the replicas confirm its effect. For a waiter, it returns ErrHeld together
+// with its turn.
+func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold, turn, error) {
 	h := &driver.Hold{Request: *r}
-	var reply any
-	err := s.gateFor(r.Name).Do(ctx, func(ctx context.Context) error {
-		h.ValidFrom = driver.Now()
-		reply = s.run(ctx, acquireScript, s.acquireCommand(r))[0]
-		return firstError(reply)
-	})
+	reply, err := s.sendAcquire(ctx, h)
+	if err == nil && reply.result == int64(resultPaused) && s.sitsOut(ctx, reply.status.paused) {
+		if !sleep(ctx, reply.status.paused) {
+			return nil, turn{}, reply.status.pausedError()
+		}
+		reply, err = s.sendAcquire(ctx, h)
+	}
 	if err != nil {
-		return nil, 0, err
+		return nil, turn{}, err
 	}
 
-	switch reply := reply.(type) {
-	case int64:
-		if reply == 0 {
-			return nil, 0, driver.ErrLimitChanged
-		}
-		h.Token = uint64(reply)
-		return h, 0, nil
-	case []any:
-		fields := toStrings(reply)
+	token, isNumber := reply.result.(int64)
+	switch {
+	case !isNumber:
+		fields := toStrings(reply.result)
 		held := driver.HeldError(fields[0])
 		if !r.Wait {
-			return nil, 0, held
+			return nil, turn{}, held
 		}
-		h.Token = uint64(parseInt(fields[1]))
-		retryIn = min(parseMillis(fields[2]), r.TTL/3)
-		if s.cluster {
-			retryIn = min(retryIn, clusterPollInterval)
-		}
-		return h, retryIn, held
+		return nil, s.confirmEntry(ctx, h, reply), held
+	case token == resultLimitChanged:
+		return nil, turn{}, driver.ErrLimitChanged
+	case token == resultPaused:
+		return nil, turn{}, reply.status.pausedError()
+	case token == resultTTLTooLong:
+		info := driver.Info{Grace: reply.status.grace}
+		return nil, turn{}, info.CheckTTL(r.TTL)
 	}
-	return nil, 0, fmt.Errorf("unexpected reply %v", reply)
+	if err := s.confirmWithin(ctx, driver.RequestTimeout, reply, r.TTL); err != nil {
+		return nil, turn{}, err
+	}
+	h.Token = uint64(token)
+	return h, turn{}, nil
+}
+
+// sendAcquire runs the acquire script once, and sets h.ValidFrom.
+func (s *Store) sendAcquire(ctx context.Context, h *driver.Hold) (r *receipt, _ error) {
+	err := s.gateFor(h.Name).Do(ctx, func(ctx context.Context) error {
+		h.ValidFrom = driver.Now()
+		reply := s.run(ctx, s.client, acquireScript, s.acquireCommand(&h.Request))[0]
+		r, _ = reply.(*receipt)
+		if r == nil {
+			return replyError(reply)
+		}
+		return nil
+	})
+	return r, err
+}
+
+// sitsOut reports whether to sleep through a pause, so that a single call succeeds on a server that has just started.
+// A quorum would rather hear of the pause at once, and use its other members.
+func (s *Store) sitsOut(ctx context.Context, pause time.Duration) bool {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause+driver.RequestTimeout/10 {
+		return false
+	}
+	return pause <= driver.GraceMargin && !s.options.member
+}
+
+// confirmEntry returns the turn of a waiter. Unless the replicas confirm its queue entry before that must be refreshed,
+// the turn has no ticket. The waiter then keeps waiting, but asks again before it trusts a grant.
+func (s *Store) confirmEntry(ctx context.Context, h *driver.Hold, reply *receipt) turn {
+	fields := toStrings(reply.result)
+	h.Token = uint64(parseInt(fields[1]))
+	retryIn := min(parseMillis(fields[2]), h.TTL/3)
+	if s.cluster {
+		retryIn = min(retryIn, clusterPollInterval)
+	}
+	t := turn{hold: h, retryAt: driver.Now().Add(retryIn)}
+	if s.confirmWithin(ctx, min(retryIn, driver.RequestTimeout), reply, h.TTL) == nil {
+		t.ticket = fields[3]
+	}
+	return t
 }
 
 func (s *Store) acquireCommand(r *driver.Request) []string {
@@ -110,6 +164,11 @@ func (s *Store) acquireCommand(r *driver.Request) []string {
 	if r.Wait {
 		channel = s.subscription.channel
 	}
-	return acquireScript.command(r.Name,
-		r.Owner, strconv.Itoa(limit), formatMillis(r.TTL), channel, strconv.FormatBool(r.Detached), r.Label)
+	mode := "attached"
+	if r.Detached {
+		mode = "detached"
+	} else if r.Reclaim {
+		mode = "reclaim"
+	}
+	return acquireScript.command(r.Name, r.Owner, strconv.Itoa(limit), formatMillis(r.TTL), channel, mode, r.Label)
 }

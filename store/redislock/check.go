@@ -16,16 +16,14 @@ import (
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
-// maxReplicaLag is the largest min-replicas-max-lag, in seconds, that does not cause a warning.
-const maxReplicaLag = 5
-
 // aclRules are the permissions that a user needs, as listed in docs/stores/redis.md.
-const aclRules = "~holdfast:* &holdfast:* +@read +@write +@scripting +@pubsub +@connection +select +time +cluster"
+const aclRules = "~holdfast:* &holdfast:* +@read +@write +@scripting +@pubsub +@connection +select +time +wait " +
+	"+cluster"
 
 // infoErrorField is the field of a serverInfo that says why INFO failed.
 const infoErrorField = "INFO error"
 
-// serverInfo contains the fields of INFO and, if CONFIG GET is permitted, a few configuration settings. If INFO is not
+// serverInfo contains the fields of INFO and, if CONFIG GET is permitted, appendfsync. If INFO is not
 // permitted, it contains infoErrorField and the few fields that can be derived from HELLO.
 type serverInfo map[string]string
 
@@ -62,8 +60,8 @@ func (s *Store) readServerInfo(ctx context.Context) (serverInfo, error) {
 func (s *Store) describe(ctx context.Context, node Client) (serverInfo, error) {
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
-	replies := s.do(ctx, node, 0, []string{"INFO"}, []string{"HELLO"},
-		[]string{"CONFIG", "GET", "appendfsync"}, []string{"CONFIG", "GET", "min-replicas-max-lag"})
+	replies := s.do(ctx, node, 0, []string{"INFO"}, []string{"HELLO"}, []string{"CONFIG", "GET", "appendfsync"},
+		[]string{"WAIT", "0", "1"})
 
 	var info serverInfo
 	switch err := firstError(replies[0]); {
@@ -75,9 +73,8 @@ func (s *Store) describe(ctx context.Context, node Client) (serverInfo, error) {
 		info = parseHello(replies[1])
 		info[infoErrorField] = err.Error()
 	}
-	for _, setting := range replies[2:] {
-		maps.Copy(info, toMap(setting))
-	}
+	maps.Copy(info, toMap(replies[2]))
+	s.checkWait(replies[3])
 	return info, nil
 }
 
@@ -156,54 +153,44 @@ func (info serverInfo) check(cluster bool) error {
 func (info serverInfo) warnings(replicated bool) (warnings []string) {
 	warn := func(message string) { warnings = append(warnings, message) }
 	if info[infoErrorField] != "" {
-		unknown := "The server's persistence, eviction and replication settings could not be checked"
-		if info.isOlderThan(7, 2) { // see lua/primary.lua
-			unknown += ", and a replica that accepts writes would grant locks"
-		}
-		return []string{fmt.Sprintf("%s (%s). Allow INFO with the ACL rule +info.", unknown, info[infoErrorField])}
+		return nil
 	}
 	if parseInt(info["maxmemory"]) > 0 && info["maxmemory_policy"] != "noeviction" {
 		warn("The server evicts locks when it runs out of memory. Set maxmemory-policy noeviction.")
 	}
 	if info["aof_enabled"] != "1" {
-		warn("A server restart loses locks. Set appendonly yes.")
+		warn("A server restart loses locks and results. Unless grace= is set, a holder that cannot reach the server at that " +
+			"time may overlap with the next one. Set appendonly yes.")
 	} else if fsync := info["appendfsync"]; fsync != "" && fsync != "always" {
 		warn("A crash of the server's host can lose the most recent locks. Set appendfsync always.")
 	}
-	if !replicated {
-		return warnings
-	}
-	warn("Replication is asynchronous, so a failover can lose the most recent locks. Use fencing tokens.")
-	switch lag := parseInt(info["min-replicas-max-lag"]); {
-	case info["cluster_enabled"] == "1": // an isolated primary stops after cluster-node-timeout
-	case info["min_slaves_good_slaves"] == "": // present only if both settings are nonzero
-		warn("A primary that is cut off from its replicas keeps granting locks after one of them is promoted. " +
-			"Set min-replicas-to-write 1 and min-replicas-max-lag 2 on every server.")
-	case lag > maxReplicaLag:
-		warn(fmt.Sprintf("A primary that is cut off from its replicas keeps granting locks for %d seconds. "+
-			"Set min-replicas-max-lag 2 on every server.", lag))
+	if replicated && info["min_slaves_good_slaves"] == "" { // present only if min-replicas-max-lag is nonzero too
+		warn("A primary that is cut off from its replicas resumes granting locks after 5 seconds, even if one of them " +
+			"has been promoted. Set min-replicas-to-write 1 on every server.")
 	}
 	return warnings
 }
 
-// checkPermissions exercises every script and the subscription, so that a missing permission is reported by Open
+// checkPermissions exercises the scripts and the subscription, so that a missing permission is reported by Open
 // and not when a lock is first contended. It also fills the server's script cache.
 func (s *Store) checkPermissions(ctx context.Context) error {
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	name := "check/" + rand.Text()
 	acquire := func(owner string) []string {
-		r := &driver.Request{Name: name, Owner: owner, TTL: driver.RequestTimeout, Wait: true, Limit: driver.ExclusiveLimit}
+		r := &driver.Request{
+			Name: name, Owner: owner, TTL: driver.RequestTimeout, Wait: true, Limit: driver.ExclusiveLimit,
+			Reclaim: true, // nobody else can have held this lock, so a pause need not apply
+		}
 		return acquireScript.withSource(s.acquireCommand(r))
 	}
-	replies := s.do(ctx, s.client, keysPerLock,
+	replies := s.exchange(ctx, s.client, acquireScript, keysPerLock, [][]string{
 		acquire("holder"),
 		acquire("waiter"),
 		renewScript.withSource(renewScript.command(name, "holder", "0", formatMillis(time.Second))),
-		listScript.withSource(listScript.command(name)),
 		releaseScript.withSource(releaseScript.command(name, "holder", "0")),
 		releaseScript.withSource(releaseScript.command(name, "waiter", "0")),
-	)
+	})
 	if err := firstError(replies...); err != nil {
 		return fmt.Errorf("acquire and release a test lock: %w", err)
 	}

@@ -20,7 +20,8 @@ import (
 type Client interface {
 	// Do sends commands in one pipeline and returns their replies in order. A reply is an int64, a string, a []any,
 	// nil or an error. If numKeys is positive, each command has that many keys, which share a Cluster slot. They start
-	// at index 3 in EVAL and EVALSHA, and otherwise at index 1.
+	// at index 3 in EVAL and EVALSHA, and otherwise at index 1. The exception is WAIT, which has no keys, and should use
+	// the same connection as the command before it.
 	//
 	// Do must not resend a command that may have reached the server. After a READONLY error it should discard the
 	// connection, because the address may now lead to a new primary.
@@ -66,7 +67,7 @@ func (c *pooledClient) Do(ctx context.Context, numKeys int, commands ...[]string
 // A promptClient makes the calls of a [Client] return as soon as their context is done, by running them in goroutines.
 type promptClient struct {
 	Client
-	calls chan struct{} // bounds the calls other than renewals that have not ended, including the abandoned ones
+	calls chan struct{} // bounds the calls other than renewals and rounds that have not ended, including the abandoned ones
 }
 
 func newPromptClient(c Client, limit int) promptClient {
@@ -74,7 +75,7 @@ func newPromptClient(c Client, limit int) promptClient {
 }
 
 func (c promptClient) Do(ctx context.Context, numKeys int, commands ...[]string) []any {
-	bounded := !renewScript.isRunBy(commands[0])
+	bounded := !renewScript.isRunBy(commands[0]) && !statusScript.isRunBy(commands[0])
 	if bounded {
 		select {
 		case c.calls <- struct{}{}:
@@ -106,7 +107,10 @@ func (c promptClient) Nodes(ctx context.Context) ([]Client, error) {
 }
 
 // rueidisClient implements [Client] for rueidis. It does not close the underlying client.
-type rueidisClient struct{ rueidis.Client }
+type rueidisClient struct {
+	rueidis.Client
+	shared bool // with the application, whose commands must not queue behind a WAIT
+}
 
 // newRueidis is rueidis.NewClient with a context.
 func newRueidis(ctx context.Context, options *rueidis.ClientOption) (rueidis.Client, error) {
@@ -159,10 +163,14 @@ func (c rueidisClient) send(ctx context.Context, numKeys int, commands ...[]stri
 		if strings.HasPrefix(args[0], "EVAL") {
 			start = firstKey
 		}
-		if end := start + numKeys; numKeys > 0 {
-			built[i] = c.B().Arbitrary(args[:start]...).Keys(args[start:end]...).Args(args[end:]...).Build()
-		} else {
+		end := start + numKeys
+		switch {
+		case args[0] == "WAIT" && c.shared:
+			built[i] = c.B().Arbitrary(args...).Blocking() // moves the whole pipeline to a connection of its own
+		case args[0] == "WAIT", numKeys == 0:
 			built[i] = c.B().Arbitrary(args...).Build()
+		default:
+			built[i] = c.B().Arbitrary(args[:start]...).Keys(args[start:end]...).Args(args[end:]...).Build()
 		}
 	}
 	replies := make([]any, len(built))

@@ -36,6 +36,7 @@ type config struct {
 	addrs      []string // servers or sentinels
 	masterName string
 	db         int
+	options    options
 
 	login, sentinelLogin loginFunc
 	tls                  *tls.Config
@@ -81,6 +82,8 @@ func parseURL(url string) (*config, error) {
 	if c.clientName == "" && !c.resp2 {
 		c.clientName = "holdfast"
 	}
+	c.options.grace, c.options.graceOff = u.Grace()
+	c.options.async = u.Enum("replication", "sync", "async") == "async"
 	var pathDB string
 	if u.Scheme == "redis+unix" {
 		c.network, c.addrs = "unix", []string{u.Path}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
@@ -20,15 +21,19 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
 )
 
-func TestMain(m *testing.M) { drivertest.Main(m, open) }
+func TestMain(m *testing.M) {
+	logging.Disable() // go-redis reports every failed dial
+	drivertest.Main(m, open)
+}
 
 // goRedis is a URL prefix that makes open use go-redis.
 const goRedis = "go-"
 
 func open(url string, _ time.Duration) (driver.Store, error) {
 	if strings.HasPrefix(url, goRedis) {
-		_, hosts, _ := strings.Cut(url, "://")
-		c := redis.NewUniversalClient(&redis.UniversalOptions{Addrs: strings.Split(hosts, ",")})
+		_, rest, _ := strings.Cut(url, "://")
+		hosts, masterName, _ := strings.Cut(rest, "/")
+		c := redis.NewUniversalClient(&redis.UniversalOptions{Addrs: strings.Split(hosts, ","), MasterName: masterName})
 		return goRedisStore{goredislock.New(c), c}, nil
 	}
 	return redislock.OpenStore(context.Background(), url)
@@ -36,7 +41,7 @@ func open(url string, _ time.Duration) (driver.Store, error) {
 
 // goRedisStore closes its client along with the store.
 type goRedisStore struct {
-	driver.Store
+	*redislock.Store
 	client redis.UniversalClient
 }
 
@@ -44,7 +49,7 @@ func (s goRedisStore) Close() error { return errors.Join(s.Store.Close(), s.clie
 
 // documentedUser creates a user with the permissions listed in docs/stores/redis.md.
 var documentedUser = strings.Fields("--user locker on >p@ss resetchannels ~holdfast:* &holdfast:* " +
-	"+@read +@write +@scripting +@pubsub +@connection +select +time +info +cluster")
+	"+@read +@write +@scripting +@pubsub +@connection +select +time +wait +info +cluster")
 
 func asDocumentedUser(url string) string { return strings.Replace(url, "//", "//locker:p%40ss@", 1) }
 
@@ -113,10 +118,15 @@ func request(owner string) *driver.Request {
 	return &driver.Request{Name: "job", Owner: owner, Label: "test", TTL: time.Hour, Limit: 1}
 }
 
-func mustAcquire(t *testing.T, s driver.Store, owner string) (h *driver.Hold) {
+func mustAcquire(t *testing.T, s driver.Store, owner string) *driver.Hold {
+	t.Helper()
+	return mustGrant(t, s, request(owner))
+}
+
+func mustGrant(t *testing.T, s driver.Store, r *driver.Request) (h *driver.Hold) {
 	t.Helper()
 	must(t, retry(t, func() (err error) {
-		h, err = s.Acquire(t.Context(), request(owner))
+		h, err = s.Acquire(t.Context(), r)
 		return err
 	}))
 	return h

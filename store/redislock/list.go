@@ -14,8 +14,8 @@ import (
 // lockKeyPattern matches the part of a lock key that precedes the name, and has the same length.
 const lockKeyPattern = "holdfast:{??}:lock:"
 
-// contendedValue is the value of a lock key whose contenders have moved to the queue keys.
-const contendedValue = "+"
+// contendedPrefix begins the value of a lock key whose contenders have moved to the queue keys.
+const contendedPrefix = "+"
 
 // microsecondsLua returns the server's time.
 const microsecondsLua = "local time = redis.call('TIME') return time[1] * 1000000 + time[2]"
@@ -71,7 +71,7 @@ func (s *Store) readUncontended(
 		name := key[len(lockKeyPattern):]
 		value, _ := replies[2*i].(string)
 		expiresIn, _ := replies[2*i+1].(int64)
-		if value == contendedValue {
+		if strings.HasPrefix(value, contendedPrefix) {
 			contended = append(contended, name)
 			continue
 		}
@@ -143,7 +143,7 @@ func (s *Store) inspect(ctx context.Context, names []string, yield func(driver.L
 	}
 	var replies []any
 	err := s.gateFor(names[0]).Do(ctx, func(ctx context.Context) error {
-		replies = s.run(ctx, listScript, commands...)
+		replies = s.run(ctx, s.client, listScript, commands...)
 		return firstError(replies...)
 	})
 	if err != nil {

@@ -75,11 +75,12 @@ func open(ctx context.Context, cfg *config) (driver.Store, serverInfo, error) {
 	if err != nil {
 		return nil, info, errors.Join(err, s.Close())
 	}
-	replicated := cfg.topology == sentinel || parseInt(info["connected_slaves"]) > 0
-	if replicated || info[infoErrorField] != "" { // without INFO, replicas cannot be ruled out
-		s.info.Class = driver.ClassD
-	}
-	s.info.Warnings = info.warnings(replicated)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limits.server = info
+	s.limits.replicated = s.limits.replicated || cfg.topology == sentinel || parseInt(info["connected_slaves"]) > 0
+	s.limits.infoDenied = info[infoErrorField] != ""
+	s.updateInfo()
 	return s, info, nil
 }
 
@@ -101,7 +102,7 @@ func connect(ctx context.Context, cfg *config) (*Store, error) {
 		stopWatching()
 		return nil, err
 	}
-	s := newStore(client, isCluster)
+	s := newStore(client, isCluster, cfg.options)
 	s.data = newRedialer(cfg, dial) // so that renewals never queue behind large values
 	s.onClose = func() {
 		s.data.Close()
@@ -118,6 +119,7 @@ func openRedlock(ctx context.Context, cfg *config) (driver.Store, error) {
 	for _, addr := range cfg.addrs {
 		member := *cfg
 		member.topology = standalone
+		member.options.member = true
 		member.addrs = []string{addr}
 		members = append(members, func(ctx context.Context) (driver.Store, error) {
 			s, info, err := open(ctx, &member)

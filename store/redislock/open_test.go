@@ -49,7 +49,7 @@ func TestWarnings(t *testing.T) {
 	startReplica(t, server)
 	for _, setting := range []string{
 		"maxmemory-policy noeviction", "appendonly yes", "appendfsync always",
-		"min-replicas-to-write 1", "min-replicas-max-lag 2",
+		"min-replicas-to-write 1",
 	} {
 		warnings := func() string { return strings.Join(mustOpen(t, server.URL()).Info().Warnings, "\n") }
 		if w := warnings(); !strings.Contains(w, setting) {

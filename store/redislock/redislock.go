@@ -4,14 +4,15 @@
 // Use [Open] to connect by URL, or [New] to share an existing rueidis client. Package goredislock adapts a go-redis
 // client.
 //
-// Redis replicates asynchronously, so a failover can lose a lock and let a second holder acquire it. Use fencing
-// tokens if that would corrupt data.
+// Locks stay exclusive through ordinary failovers and restarts: replicas confirm each grant and renewal, and a new
+// primary pauses before it grants anything. That is not consensus, and docs/stores/redis.md states the conditions.
 package redislock
 
 import (
 	"context"
-	"fmt"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -33,13 +34,24 @@ type Store struct {
 	client       Client
 	data         Client // for results and fenced writes, whose values may be large; possibly the same as client
 	cluster      bool
-	info         driver.Info
+	options      options
+	info         atomic.Pointer[driver.Info]
 	subscription *subscription
 	onClose      func() // may be nil
 
 	// gates has one element, except in a Cluster. There each hash tag has its own gate, so that the requests for an
 	// unreachable shard cannot use up the slots of the others.
 	gates []*driver.Gate
+
+	ctx    context.Context // for heartbeats and rounds; canceled by Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu         sync.Mutex
+	shards     map[string]*shard // by key
+	routes     [numTags]*shard   // by hash tag; only the first is used outside a Cluster
+	longestTTL time.Duration     // of any lease so far, up to maxReportedTTL
+	limits     limits
 }
 
 // New returns a store that uses an existing rueidis client. It does not contact the server, and closing the store
@@ -48,19 +60,23 @@ type Store struct {
 // Create the client with AlwaysPipelining set and a PipelineMultiplex of -1, so that the server receives commands in
 // order. For Sentinel, also set the Timeout and KeepAlive of Sentinel.Dialer; otherwise rueidis does not notice an
 // unreachable sentinel. If a standalone server has become a replica, the store makes the client reconnect.
-func New(c rueidis.Client) *Store {
-	return NewFromAdapter(rueidisClient{Client: c}, c.Mode() == rueidis.ClientModeCluster)
+func New(c rueidis.Client, opts ...Option) *Store {
+	return NewFromAdapter(rueidisClient{Client: c, shared: true}, c.Mode() == rueidis.ClientModeCluster, opts...)
 }
 
 // NewFromAdapter returns a store that uses any Redis client library through the [Client] interface. Set cluster if
 // the client connects to a Redis Cluster. Closing the store calls c.Close.
 //
 // A client with a pool of connections to one server should also implement [Pool].
-func NewFromAdapter(c Client, cluster bool) *Store {
-	if cluster {
-		return newStore(newPromptClient(c, slotsPerCluster), true)
+func NewFromAdapter(c Client, cluster bool, opts ...Option) *Store {
+	var o options
+	for _, opt := range opts {
+		opt(&o)
 	}
-	s := newStore(newPromptClient(c, slotsPerServer), false)
+	if cluster {
+		return newStore(newPromptClient(c, slotsPerCluster), true, o)
+	}
+	s := newStore(newPromptClient(c, slotsPerServer), false, o)
 	if pool, ok := c.(Pool); ok {
 		pooled := &pooledClient{Client: s.client, pool: pool}
 		s.client = pooled
@@ -71,19 +87,16 @@ func NewFromAdapter(c Client, cluster bool) *Store {
 }
 
 // newStore returns a store for a client that returns as soon as its context is done.
-func newStore(c Client, cluster bool) *Store {
+func newStore(c Client, cluster bool, o options) *Store {
 	s := &Store{
-		client: c, data: c, cluster: cluster, subscription: newSubscription(c),
-		info: driver.Info{
-			Name: "redis", Class: driver.ClassC, MaxRenewBatch: 500,
-			Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
-		},
+		client: c, data: c, cluster: cluster, options: o, subscription: newSubscription(c), shards: map[string]*shard{},
 	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.updateInfo()
 	if !cluster {
 		s.gates = []*driver.Gate{driver.NewGate(slotsPerServer, nil)}
 		return s
 	}
-	s.info.Class = driver.ClassD
 	for range numTags {
 		s.gates = append(s.gates, driver.NewGate(slotsPerTag, nil))
 	}
@@ -114,15 +127,24 @@ func (s *Store) renew(ctx context.Context, gate *driver.Gate, holds []*driver.Ho
 	}
 	var replies []any
 	err := gate.Renew(ctx, holds[0].TTL, func(ctx context.Context) error {
-		replies = s.run(ctx, renewScript, commands...)
+		replies = s.run(ctx, s.client, renewScript, commands...)
 		return firstError(replies...)
 	})
 	if replies == nil {
 		replies = failAll(commands, err)
 	}
 	errs := make([]error, len(holds))
+	var unconfirmed error // applies to the rest of the batch as well
 	for i, reply := range replies {
 		errs[i] = holdError(reply)
+		r, ok := reply.(*receipt)
+		if errs[i] != nil || !ok {
+			continue
+		}
+		if unconfirmed == nil {
+			unconfirmed = s.confirm(ctx, r, holds[i].TTL)
+		}
+		errs[i] = unconfirmed
 	}
 	return errs
 }
@@ -133,9 +155,15 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	if delay > 0 {
 		command = append(command, formatMillis(delay), driver.NewRetiredOwner())
 	}
-	return s.gateFor(h.Name).Release(ctx, func(ctx context.Context) error {
-		return holdError(s.run(ctx, releaseScript, command)[0])
+	var reply any
+	err := s.gateFor(h.Name).Release(ctx, func(ctx context.Context) error {
+		reply = s.run(ctx, s.client, releaseScript, command)[0]
+		return holdError(reply)
 	})
+	if err == nil && delay > 0 {
+		_, err = s.settle(ctx, reply, delay)
+	}
+	return err
 }
 
 // Break implements [driver.Store].
@@ -145,25 +173,30 @@ func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
 
 // holdError converts the reply of the renew or release script.
 func holdError(reply any) error {
-	if err, ok := reply.(error); ok {
-		return err
+	result := reply
+	if r, ok := reply.(*receipt); ok {
+		result = r.result
 	}
-	switch reply {
+	switch result {
 	case int64(1):
 		return nil
 	case int64(0):
 		return driver.ErrLost
 	}
-	return fmt.Errorf("unexpected reply %v", reply)
+	return replyError(result)
 }
 
 // Info implements [driver.Store].
-func (s *Store) Info() driver.Info { return s.info }
+func (s *Store) Info() driver.Info { return *s.info.Load() }
 
 // Close implements [driver.Store]. It waits at most a second for an unresponsive server.
 func (s *Store) Close() error {
+	s.mu.Lock()
+	s.cancel() // under the mutex, so that no heartbeat or round starts afterward
+	s.mu.Unlock()
 	closed := make(chan struct{})
 	go func() {
+		s.wg.Wait()
 		s.subscription.close()
 		s.client.Close()
 		if s.onClose != nil {

@@ -15,8 +15,8 @@ import (
 )
 
 // run sends commands created by sc.command and returns one reply for each. The caller must have passed a gate.
-func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any {
-	replies := s.do(ctx, s.client, sc.numKeys, commands...)
+func (s *Store) run(ctx context.Context, c Client, sc *script, commands ...[]string) []any {
+	replies := s.exchange(ctx, c, sc, sc.numKeys, commands)
 
 	// retry resends, in one pipeline, the commands that the server rejected with the given error code.
 	retry := func(code string, numKeys int, rewrite func([]string) []string) {
@@ -29,7 +29,7 @@ func (s *Store) run(ctx context.Context, sc *script, commands ...[]string) []any
 			}
 		}
 		if indexes != nil {
-			for i, reply := range s.do(ctx, s.client, numKeys, rewritten...) {
+			for i, reply := range s.exchange(ctx, c, sc, numKeys, rewritten) {
 				replies[indexes[i]] = reply
 			}
 		}
@@ -79,6 +79,14 @@ func firstError(replies ...any) error {
 		}
 	}
 	return nil
+}
+
+// replyError returns the error for a reply that is not the expected one.
+func replyError(reply any) error {
+	if err, ok := reply.(error); ok {
+		return err
+	}
+	return fmt.Errorf("unexpected reply %v", reply)
 }
 
 // failAll returns err as the reply to each command.

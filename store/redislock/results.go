@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/once"
 )
@@ -55,16 +56,45 @@ return redis.call('DEL', KEYS[1])`
 const headLua = "return {redis.call('GETRANGE', KEYS[1], 0, ARGV[1]), redis.call('PTTL', KEYS[1])}"
 
 // Results implements [once.ResultProvider]. Each record is a string key that begins with "holdfast:result:", and is
-// only as durable as the server's persistence, replication and eviction settings make it.
+// only as durable as the server's persistence and eviction settings make it. Replicas confirm it as they do a lock.
 //
 // If the server has a maxmemory setting, new records fail with [once.ErrFull] once 70% of it is in use, whatever the
 // eviction policy, so that results cause locks to be neither refused nor evicted.
 func (s *Store) Results(context.Context) (once.ResultStore, error) { return resultStore{s}, nil }
 
+var (
+	loadScript             = newResultScript(loadLua)
+	compareAndSwapScript   = newResultScript(compareAndSwapLua)
+	compareAndDeleteScript = newResultScript(compareAndDeleteLua)
+)
+
+// newResultScript returns a script that runs body, which does not see the view among its arguments.
+func newResultScript(body string) *script {
+	prelude := "local view = table.remove(ARGV, 1)\n" + epochLua
+	return newScript(prelude+"local function body()\n"+body+"\nend\nreturn respond(body())", 1)
+}
+
 type resultStore struct{ store *Store }
 
+// run runs a script on one record, and waits for the replicas to confirm it. That includes a read, which may have seen
+// a write whose own confirmation failed.
+func (r resultStore) run(ctx context.Context, sc *script, key string, args ...string) (any, error) {
+	s := r.store
+	var reply any
+	err := s.gateFor(key).Do(ctx, func(context.Context) error {
+		ctx, cancel := driver.WithTimeout(ctx, dataTimeout)
+		defer cancel()
+		reply = s.run(ctx, s.data, sc, sc.keyCommand(resultPrefix+key, args...))[0]
+		return firstError(reply)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s.settle(ctx, reply, 0)
+}
+
 func (r resultStore) Load(ctx context.Context, key string) (string, error) {
-	reply, err := r.store.eval(ctx, loadLua, []string{resultPrefix + key})
+	reply, err := r.run(ctx, loadScript, key)
 	value, _ := reply.(string)
 	return value, err
 }
@@ -75,8 +105,7 @@ func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string,
 	if runrecord.Shrinks(old, value) {
 		limitArg = ""
 	}
-	keys := []string{resultPrefix + key}
-	reply, err := r.store.eval(ctx, compareAndSwapLua, keys, old, value, formatMillis(ttl), limitArg)
+	reply, err := r.run(ctx, compareAndSwapScript, key, old, value, formatMillis(ttl), limitArg)
 	if hasCode(err, "OOM") {
 		return false, fmt.Errorf(`%w: %w (delete results with "holdfast purge", or raise maxmemory)`, once.ErrFull, err)
 	}
@@ -87,7 +116,7 @@ func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string,
 }
 
 func (r resultStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
-	reply, err := r.store.eval(ctx, compareAndDeleteLua, []string{resultPrefix + key}, old)
+	reply, err := r.run(ctx, compareAndDeleteScript, key, old)
 	return reply == int64(1), err
 }
 

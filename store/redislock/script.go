@@ -12,6 +12,8 @@ import (
 var (
 	//go:embed lua/primary.lua
 	primaryLua string
+	//go:embed lua/epoch.lua
+	epochLua string
 	//go:embed lua/queue.lua
 	queueLua string
 	//go:embed lua/acquire.lua
@@ -27,6 +29,9 @@ var (
 	renewScript   = newScript(renewLua, keysPerLock)
 	releaseScript = newScript(releaseLua, keysPerLock)
 	listScript    = newScript(listLua, keysPerLock)
+
+	// statusScript only runs lua/epoch.lua. Its key is that of the epoch, which routes it in a Cluster.
+	statusScript = newScript("local view = ARGV[1]\n"+epochLua+"return respond(1)", 1)
 )
 
 const (
@@ -35,14 +40,15 @@ const (
 	numTags     = 256
 )
 
-// A script is a Lua script that operates on one lock.
+// A script is a Lua script whose first argument is the client's view of the epoch; see lua/epoch.lua.
 type script struct {
 	source, sha string
 	numKeys     int
 }
 
 func newScript(source string, numKeys int) *script {
-	source = primaryLua + strings.Replace(source, "-- include queue.lua\n", queueLua, 1)
+	includes := strings.NewReplacer("-- include epoch.lua\n", epochLua, "-- include queue.lua\n", queueLua)
+	source = primaryLua + includes.Replace(source)
 	sum := sha1.Sum([]byte(source))
 	return &script{source: source, sha: hex.EncodeToString(sum[:]), numKeys: numKeys}
 }
@@ -54,13 +60,19 @@ func tagOf(name string) byte { return byte(crc32.ChecksumIEEE([]byte(name))) }
 // command returns the EVALSHA command that runs s on the named lock.
 func (s *script) command(name string, args ...string) []string {
 	tag := "holdfast:{" + hex.EncodeToString([]byte{tagOf(name)}) + "}:"
-	command := make([]string, 0, firstKey+s.numKeys+len(args))
+	command := make([]string, 0, firstKey+s.numKeys+1+len(args))
 	command = append(command, "EVALSHA", s.sha, strconv.Itoa(s.numKeys),
 		tag+"lock:"+name, tag+"queue:"+name, tag+"expiries:"+name, tag+"entries:"+name)
 	if s.numKeys > keysPerLock {
 		command = append(command, tag+"token")
 	}
+	command = append(command, cachedView)
 	return append(command, args...)
+}
+
+// keyCommand returns the EVALSHA command that runs s, which must take a single key.
+func (s *script) keyCommand(key string, args ...string) []string {
+	return append([]string{"EVALSHA", s.sha, "1", key, cachedView}, args...)
 }
 
 // isRunBy reports whether command runs s.
@@ -69,11 +81,16 @@ func (s *script) isRunBy(command []string) bool {
 }
 
 // withSource converts an EVALSHA command to EVAL, which does not depend on the server's script cache.
+//
+// The command does not accept a cached verdict. An empty script cache is a sign of a restart, and a server that has
+// restarted from a very recent snapshot may have the verdict of its previous epoch.
 func (s *script) withSource(command []string) []string {
-	return append([]string{"EVAL", s.source}, command[2:]...)
+	converted := append([]string{"EVAL", s.source}, command[2:]...)
+	converted[firstKey+s.numKeys] = freshView
+	return converted
 }
 
 // withLockKeyOnly converts a command to one that declares only the lock key, which suffices for an uncontended lock.
 func (s *script) withLockKeyOnly(command []string) []string {
-	return append([]string{"EVAL", s.source, "1", command[firstKey]}, command[firstKey+s.numKeys:]...)
+	return append([]string{"EVAL", s.source, "1", command[firstKey], freshView}, command[firstKey+s.numKeys+1:]...)
 }

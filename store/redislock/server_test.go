@@ -134,7 +134,7 @@ func TestDisconnectedWaiterIsSkippedUnlessDetached(t *testing.T) {
 func TestTokensIncreaseAfterRestore(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
-	s := mustOpen(t, server.URL())
+	s := mustOpen(t, server.URL()+"?grace=0") // the lost lock would cause a pause
 	must(t, release(t, s, mustAcquire(t, s, "a")))
 	mustDo(t, server, "SAVE")
 	h := mustAcquire(t, s, "b")
@@ -175,7 +175,7 @@ func TestFallbackDuringOutage(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
 	first, second := mustOpen(t, server.URL()), mustOpen(t, startServer(t).URL())
-	c, err := holdfast.New(fallback.New(first, second), nil)
+	c, err := holdfast.New(fallback.New(first, second), &holdfast.Options{TTL: 3 * time.Second}) // bounds the pause
 	must(t, err)
 	defer c.Close()
 	awaitGrantFrom := func(s driver.Store) {

@@ -23,31 +23,31 @@ type subscription struct {
 	wg      sync.WaitGroup
 
 	mu         sync.Mutex
-	waiters    map[string][]chan uint64 // by request ID; a retry can overlap the original call
+	waiters    map[string][]chan string // by request ID; a retry can overlap the original call
 	disconnect context.CancelFunc       // ends the current call to Subscribe
 	err        error                    // set while the server rejects the subscription
 }
 
 func newSubscription(c Client) *subscription {
-	s := &subscription{client: c, channel: "holdfast:" + rand.Text(), waiters: map[string][]chan uint64{}}
+	s := &subscription{client: c, channel: "holdfast:" + rand.Text(), waiters: map[string][]chan string{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// register adds a waiter. The returned channel receives the waiter's token when it is granted the lock. Any other
+// register adds a waiter. The returned channel receives the waiter's ticket when it is granted the lock. Any other
 // value means that the waiter should repeat its request.
-func (s *subscription) register(id string) chan uint64 {
+func (s *subscription) register(id string) chan string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	notified := make(chan uint64, 1)
+	notified := make(chan string, 1)
 	s.waiters[id] = append(s.waiters[id], notified)
 	return notified
 }
 
-func (s *subscription) unregister(id string, notified chan uint64) {
+func (s *subscription) unregister(id string, notified chan string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.waiters[id] = slices.DeleteFunc(s.waiters[id], func(c chan uint64) bool { return c == notified })
+	s.waiters[id] = slices.DeleteFunc(s.waiters[id], func(c chan string) bool { return c == notified })
 	if len(s.waiters[id]) == 0 {
 		delete(s.waiters, id)
 	}
@@ -89,22 +89,22 @@ func (s *subscription) setResult(err error) {
 	defer s.mu.Unlock()
 	s.err = err
 	for _, waiters := range s.waiters {
-		notify(waiters, 0)
+		notify(waiters, "")
 	}
 }
 
-// deliver handles a message of the form "TOKEN REQUEST-ID".
+// deliver handles a message of the form "TICKET REQUEST-ID".
 func (s *subscription) deliver(message string) {
-	token, id, _ := strings.Cut(message, " ")
+	ticket, id, _ := strings.Cut(message, " ")
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	notify(s.waiters[id], uint64(parseInt(token)))
+	notify(s.waiters[id], ticket)
 }
 
-func notify(waiters []chan uint64, token uint64) {
+func notify(waiters []chan string, ticket string) {
 	for _, notified := range waiters {
 		select {
-		case notified <- token:
+		case notified <- ticket:
 		default: // the pending notification will wake the waiter
 		}
 	}

@@ -16,16 +16,16 @@ import (
 )
 
 // New returns a store that uses a standalone, Sentinel or Cluster client. It does not contact the server, and closing
-// the store leaves the client open.
+// the store leaves the client open. The options are the equivalents of the URL parameters grace and replication.
 //
 // A [redis.Ring] moves keys to another shard when one is unreachable, which would let two clients hold the same
 // lock. With a Ring, every operation returns [driver.ErrUnsupported].
-func New(c redis.UniversalClient) *redislock.Store {
+func New(c redis.UniversalClient, opts ...redislock.Option) *redislock.Store {
 	if single, ok := c.(*redis.Client); ok {
-		return redislock.NewFromAdapter(pool{client{c}, single}, false)
+		return redislock.NewFromAdapter(pool{client{c}, single}, false, opts...)
 	}
 	_, cluster := c.(*redis.ClusterClient)
-	return redislock.NewFromAdapter(client{c}, cluster)
+	return redislock.NewFromAdapter(client{c}, cluster, opts...)
 }
 
 var errRing = fmt.Errorf("%w: a redis.Ring cannot guarantee mutual exclusion; use a client for one of its shards",
@@ -42,6 +42,16 @@ func (noRetryCmd) NoRetry() bool { return true }
 func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 	if _, ok := c.UniversalClient.(*redis.Ring); ok {
 		return slices.Repeat([]any{errRing}, len(commands))
+	}
+	cluster, isCluster := c.UniversalClient.(*redis.ClusterClient)
+	if isCluster && len(commands) > 1 && commands[1][0] == "WAIT" {
+		// go-redis would send a command without keys to any node.
+		const firstKey = 3
+		node, err := cluster.MasterForKey(ctx, commands[0][firstKey])
+		if err != nil {
+			return slices.Repeat([]any{wrapNetworkError(err)}, len(commands))
+		}
+		c = client{node}
 	}
 	cmds := make([]noRetryCmd, len(commands))
 	for i, command := range commands {
@@ -66,6 +76,9 @@ func (c client) Do(ctx context.Context, _ int, commands ...[]string) []any {
 		replies[i] = value
 		if err != nil && !errors.Is(err, redis.Nil) {
 			replies[i] = wrapNetworkError(err)
+			if isCluster && errors.Is(wrapNetworkError(err), driver.ErrUnavailable) {
+				cluster.ReloadState(ctx) // in the background; go-redis would take a minute to find a promoted replica
+			}
 		}
 	}
 	return replies

@@ -1,9 +1,19 @@
 -- Acquires a lock, or creates or refreshes a queue entry. A channel of "-" means that the owner does not wait.
 --
--- Returns the token if the owner holds the lock. Otherwise returns {LABEL} with a holder's label or, for a waiter,
--- {LABEL, TOKEN, MILLISECONDS} with the token it will be granted and the time until the next contender expires.
--- Returns 0 if the owner already has an entry with a different limit.
-local owner, limit, ttl, channel, detached, label = unpack(ARGV)
+-- The mode is "attached", "detached" or "reclaim", which is exempt from pauses and from the grace period.
+--
+-- The result is the token if the owner holds the lock. Otherwise it is {LABEL} with a holder's label or, for a waiter,
+-- {LABEL, TOKEN, MILLISECONDS, TICKET} with the token it will be granted, the time until the next contender expires,
+-- and the ticket of a notification that it may trust. It is 0 if the owner already has an entry with a different limit,
+-- -1 if a pause withholds the grant, and -2 if the TTL exceeds the recorded grace period.
+local view, owner, limit, ttl, channel, mode, label = unpack(ARGV)
+
+-- include epoch.lua
+
+if grace > 0 and tonumber(ttl) > grace and mode ~= 'reclaim' then
+  return respond(-2)
+end
+local refused = withheld and mode ~= 'reclaim'
 
 -- The token is the arrival time in microseconds, so it keeps increasing after data loss. KEYS[5] has the previous
 -- token, in case the clock has moved backward.
@@ -15,31 +25,37 @@ if previous >= token then
   redis.call('SET', KEYS[5], token)
 end
 local new_entry = string.format('%.0f %s %s - 0 %s', token, limit, ttl, label)
-if redis.call('SET', KEYS[1], owner .. ' ' .. new_entry, 'NX', 'PX', ttl) then
-  return token
+if not refused and redis.call('SET', KEYS[1], owner .. ' ' .. new_entry, 'NX', 'PX', ttl) then
+  return respond(token)
+end
+local value = redis.call('GET', KEYS[1])
+if not value then
+  return respond(-1)
 end
 
 -- include queue.lua
 
-local value = redis.call('GET', lock)
-if value ~= '+' then
+if string.sub(value, 1, 1) ~= '+' then
   local holder, text = string.match(value, '^(%S+) (.*)$')
   local entry, remaining = decode(text), redis.call('PTTL', lock)
   if holder == owner then
     if entry.limit ~= limit then
-      return 0
+      return respond(0)
+    elseif refused then
+      return respond(-1)
     end
     entry.ttl = ttl
     redis.call('SET', lock, owner .. ' ' .. encode(entry), 'PX', math.max(remaining, tonumber(ttl)))
-    return tonumber(entry.token)
+    return respond(tonumber(entry.token))
   end
   if channel == '-' and (limit == '1' or entry.limit == '1') then
-    return {entry.label}
+    return respond({entry.label})
   end
   redis.call('DEL', queue, expiries, entries) -- left over if only the lock key was deleted or evicted
   redis.call('ZADD', queue, entry.limit, holder)
   put_entry(holder, entry, remaining)
-  redis.call('SET', lock, '+')
+  value = '+'
+  redis.call('SET', lock, value)
 end
 
 repair()
@@ -47,26 +63,32 @@ remove_expired()
 local entry = get_entry(owner) or decode(new_entry)
 if entry.limit ~= limit then
   update_key_expiry()
-  return 0
+  return respond(0)
 end
 entry.ttl = ttl
 entry.channel = channel -- a retry may come from another client
-entry.watched = detached == 'false' and channel ~= '-' and has_subscriber(channel) and '1' or '0'
+entry.watched = mode ~= 'detached' and channel ~= '-' and has_subscriber(channel) and epoch_id or '0'
 redis.call('ZADD', queue, 'NX', entry.token, owner)
 put_entry(owner, entry, ttl)
 advance(owner)
+local has_turn = withheld and has_room(entry)
+if has_turn and not refused then
+  redis.call('ZADD', queue, entry.limit, owner) -- ahead of the waiters to which the pause applies
+end
 local granted = is_holder(owner)
 if not granted and channel == '-' then
   remove(owner)
   advance()
 end
 update_key_expiry()
-if granted then
-  return tonumber(entry.token)
+if refused and (granted or has_turn) then
+  return respond(-1)
+elseif granted then
+  return respond(tonumber(entry.token))
 end
 
 local holder = get_entry(redis.call('ZRANGE', queue, 0, 0)[1]) or {label = ''}
 if channel == '-' then
-  return {holder.label}
+  return respond({holder.label})
 end
-return {holder.label, entry.token, score_at(expiries, 0) - now + 1}
+return respond({holder.label, entry.token, score_at(expiries, 0) - now + 1, ticket(entry)})

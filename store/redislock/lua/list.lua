@@ -1,6 +1,12 @@
 -- Returns {HOLDS, OWNER, LABEL, LIMIT, TOKEN, TTL, EXPIRES_IN, AGE} for each contender, in queue order. HOLDS is 1 for
 -- a holder and 0 for a waiter. Durations are in milliseconds.
 
+-- A listing does not write unless it has to repair the lock, so it does without epoch.lua.
+local verdict = '- - 0 ?'
+local paused = 0
+local withheld = false
+local value = redis.call('GET', KEYS[1])
+
 -- include queue.lua
 
 local contenders = {}
@@ -9,8 +15,7 @@ local function add(holds, owner, e, expires_in)
   table.insert(contenders, {holds and 1 or 0, owner, e.label, e.limit, e.token, e.ttl, expires_in, age})
 end
 
-local value = redis.call('GET', lock)
-if value == '+' then
+if value and string.sub(value, 1, 1) == '+' then
   if repair() then
     update_key_expiry()
   end

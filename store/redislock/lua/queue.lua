@@ -1,4 +1,5 @@
--- Queue operations. Each script includes this file after its fast path for an uncontended lock.
+-- Queue operations. Each script includes this file after its fast path for an uncontended lock, and after it has set
+-- the variables of epoch.lua and read the lock key into the variable value.
 --
 -- An uncontended lock is a single string key:
 --
@@ -11,7 +12,8 @@
 --   entries    hash from owner to "EXPIRY ENTRY", from which the other two can be rebuilt
 --
 -- An ENTRY is "TOKEN LIMIT TTL CHANNEL WATCHED LABEL". CHANNEL is where a waiter receives notifications. If WATCHED
--- is 1, the waiter is presumed dead once that channel has no subscriber on this server.
+-- is the current epoch, the waiter is presumed dead once that channel has no subscriber on this server. A waiter of an
+-- earlier epoch is not, because the former primary may have handed it the lock.
 local lock, queue, expiries, entries = unpack(KEYS)
 if not queue then
   return redis.error_reply('TRYAGAIN the keys of the lock are being migrated')
@@ -20,10 +22,12 @@ end
 local min_token = 1e12 -- greater than every limit and less than every token
 local clock = redis.call('TIME')
 local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
+local epoch_id, replicas = string.match(verdict, '^%S+ (%S+) %S+ (%S+)')
+local ask_again = '0' -- a ticket that no waiter has
 
 local function decode(text)
   local e = {}
-  e.token, e.limit, e.ttl, e.channel, e.watched, e.label = string.match(text, '^(%d+) (%d+) (%d+) (%S+) (%d) (.*)$')
+  e.token, e.limit, e.ttl, e.channel, e.watched, e.label = string.match(text, '^(%d+) (%d+) (%d+) (%S+) (%S+) (.*)$')
   return e
 end
 
@@ -61,9 +65,24 @@ local function remove(owner)
   redis.call('HDEL', entries, owner)
 end
 
+-- Returns what a notification must contain for the waiter to take it as a grant.
+local function ticket(entry)
+  return entry.token .. '.' .. epoch_id .. value
+end
+
+-- Removes a contender that has not asked for it. A promoted replica may still have that contender and let it hold the
+-- lock, so the waiters behind it must have the removal confirmed. Adding the time to the "+" voids their tickets.
+local function expel(owner)
+  remove(owner)
+  if replicas ~= '0' then
+    value = '+' .. clock[1] .. '.' .. clock[2]
+    redis.call('SET', lock, value, 'KEEPTTL')
+  end
+end
+
 local function remove_expired()
   for _, owner in ipairs(redis.call('ZRANGEBYSCORE', expiries, '-inf', now - 1)) do
-    remove(owner)
+    expel(owner)
   end
 end
 
@@ -79,15 +98,24 @@ local function has_subscriber(channel)
   return (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) > 0
 end
 
--- Tells a waiter that it holds the lock with the given token or, if that is 0, that it should repeat its request.
+-- Sends a waiter a ticket. If it is the expected one, the waiter holds the lock, and otherwise it repeats its request.
 -- A missing permission must not stop the script halfway. The waiter then finds out at its next request.
-local function notify(owner, entry, token)
-  redis.pcall('PUBLISH', entry.channel, token .. ' ' .. owner .. string.match(lock, ':lock:(.*)$'))
+local function notify(owner, entry, message)
+  redis.pcall('PUBLISH', entry.channel, message .. ' ' .. owner .. string.match(lock, ':lock:(.*)$'))
+end
+
+-- Reports whether the holders leave room for the given entry.
+local function has_room(entry)
+  local holders = redis.call('ZCOUNT', queue, '-inf', min_token)
+  return holders < score_at(queue, 0) and holders < tonumber(entry.limit)
 end
 
 -- Grants the lock to waiters in order, as long as the number of holders stays within every holder's limit. The
 -- caller, if given, learns of its grant from the script's result.
 local function advance(caller)
+  if withheld then
+    return
+  end
   local holders = redis.call('ZCOUNT', queue, '-inf', min_token)
   while true do
     local owner = redis.call('ZRANGE', queue, holders, holders)[1]
@@ -99,14 +127,15 @@ local function advance(caller)
       remove(owner)
     elseif holders >= tonumber(entry.limit) then
       return
-    elseif entry.watched == '1' and not has_subscriber(entry.channel) then
-      remove(owner)
-      notify(owner, entry, 0) -- after a failover, the waiter may still be subscribed through a replica
+    elseif entry.watched == epoch_id and not has_subscriber(entry.channel) then
+      expel(owner)
+      notify(owner, entry, ask_again) -- after a failover, the waiter may still be subscribed through a replica
     else
       redis.call('ZADD', queue, entry.limit, owner)
       holders = holders + 1
       if owner ~= caller then
-        notify(owner, entry, entry.token)
+        -- This client may be ignoring a pause that applies to the waiter.
+        notify(owner, entry, paused > 0 and ask_again or ticket(entry))
       end
     end
   end

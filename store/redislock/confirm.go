@@ -1,0 +1,189 @@
+package redislock
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	// waitTimeout is the timeout of WAIT, and so the longest time for which a round holds up the requests behind it.
+	waitTimeout = 100 * time.Millisecond
+
+	// roundPatience is how long a round may go unanswered before another starts. Its connection may be dead.
+	roundPatience = 500 * time.Millisecond
+
+	// confirmTimeout limits a round, and the confirmation of a call that cannot simply be repeated. It allows for a
+	// stalled replica to be given up.
+	confirmTimeout = 10 * time.Second
+)
+
+// A confirmation is the progress of the required replicas within an epoch.
+type confirmation struct {
+	confirmed int64 // they have every call up to this count
+	marks     []mark
+	givenUpAt driver.Instant // when the missing ones will no longer be required
+	round     *round         // the latest; nil if it has finished
+}
+
+// A mark says that a replica with the given offset has every call up to the given count.
+type mark struct{ count, offset int64 }
+
+// maxMarks is more than the rounds can produce before a replica is given up. Further ones are not worth keeping.
+const maxMarks = 256
+
+// A round prompts the replicas and reads their offsets, on behalf of all calls that are waiting for them.
+type round struct {
+	overdueAt driver.Instant
+	done      chan struct{}
+	err       error // valid once done is closed
+}
+
+// record notes the offsets in a receipt that has a status.
+func (c *confirmation) record(r *receipt) {
+	c.givenUpAt = driver.Now().Add(r.status.givenUpIn)
+	// The offset was read before the script's own writes, so it covers only the earlier calls.
+	c.marks = append(c.marks, mark{count: r.count - 1, offset: r.status.offset})
+	pending := c.marks[:0]
+	for _, m := range c.marks {
+		if m.offset <= r.status.acknowledged {
+			c.confirmed = max(c.confirmed, m.count)
+		} else if len(pending) < maxMarks {
+			pending = append(pending, m)
+		}
+	}
+	c.marks = pending
+}
+
+// confirm waits until the required replicas have the call that returned r. The call has promised a lease of the given
+// duration, or none if that is 0. If ctx is done while a replica is lagging, confirm returns a [*driver.PausedError].
+//
+// The caller must not hold a slot of a gate, because the rounds need one.
+func (s *Store) confirm(ctx context.Context, r *receipt, ttl time.Duration) error {
+	if r.epoch == nil {
+		return nil
+	}
+	for {
+		current, err := s.joinRound(r, ttl)
+		if current == nil {
+			return err
+		}
+		select {
+		case <-current.done:
+			if current.err != nil {
+				return current.err
+			}
+		case <-time.After(current.overdueAt.Sub(driver.Now())):
+		case <-ctx.Done():
+			return s.unconfirmedError(r.epoch)
+		}
+	}
+}
+
+// needsRound reports whether confirm may have to wait for r.
+func (s *Store) needsRound(r *receipt) bool { return r.replicated && !s.options.async }
+
+// joinRound returns the round to wait for, which it starts if necessary, or else the result of confirm.
+func (s *Store) joinRound(r *receipt, ttl time.Duration) (*round, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := r.epoch
+	switch {
+	case e.ended():
+		return nil, errEpochEnded
+	case !s.needsRound(r), s.limits.waitError != "", r.count <= e.confirmed:
+		if ttl > 0 { // no pause can bring back a lost result
+			s.rely(r, ttl)
+		}
+		return nil, nil
+	case s.ctx.Err() != nil:
+		return nil, driver.Classify(s.ctx.Err())
+	case e.round == nil || driver.Now() >= e.round.overdueAt:
+		next := &round{overdueAt: driver.Now().Add(roundPatience), done: make(chan struct{})}
+		replicas := e.replicas
+		e.round = next
+		s.wg.Go(func() { s.runRound(e, next, replicas) })
+	}
+	return e.round, nil
+}
+
+// runRound sends a round. The replies confirm calls as a side effect, in [confirmation.record].
+func (s *Store) runRound(e *epoch, current *round, replicas int) {
+	ctx, cancel := driver.WithTimeout(s.ctx, confirmTimeout)
+	defer cancel()
+	start := driver.Now()
+	readOffsets := func() []string {
+		command := statusScript.keyCommand(e.shard.key)
+		command[firstKey+1] = freshView
+		return command
+	}
+	wait := []string{"WAIT", strconv.Itoa(replicas), formatMillis(waitTimeout)}
+	replies, err := s.askShard(ctx, e.shard, readOffsets(), wait, readOffsets())
+	if err == nil {
+		s.checkWait(replies[1])
+		before, _ := replies[0].(*receipt)
+		after, _ := replies[2].(*receipt)
+		switch {
+		case after == nil:
+			err = firstError(replies[2])
+		case after.epoch != e:
+			err = errEpochEnded
+		case after.status.acknowledged < before.status.offset:
+			// WAIT returns early if it counts a replica that is not required, and the next round must not follow at once.
+			sleep(ctx, start.Add(waitTimeout).Sub(driver.Now()))
+		}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	current.err = err
+	close(current.done)
+	if e.round == current {
+		e.round = nil
+	}
+}
+
+// checkWait turns confirmation off if the reply shows that this client may not use WAIT. The replicas would report
+// their offsets only once a second. No other error counts, such as that of a server that has just become a replica.
+func (s *Store) checkWait(reply any) {
+	if !hasCode(reply, "NOPERM") && !hasCode(reply, "unknown command") {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limits.waitError = firstError(reply).Error()
+	s.updateInfo()
+}
+
+func (s *Store) unconfirmedError(e *epoch) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return &driver.PausedError{
+		Reason:    "a replica has not confirmed the latest writes, and may have been promoted",
+		Remaining: max(e.givenUpAt.Sub(driver.Now()), 0),
+	}
+}
+
+// confirmWithin is like [Store.confirm] with a timeout.
+func (s *Store) confirmWithin(ctx context.Context, timeout time.Duration, r *receipt, ttl time.Duration) error {
+	if s.needsRound(r) { // otherwise a timer is not worth its cost
+		var cancel context.CancelFunc
+		ctx, cancel = driver.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	return s.confirm(ctx, r, ttl)
+}
+
+// settle returns the result in the reply of a script, once the call has been confirmed. See [Store.confirm] for ttl.
+func (s *Store) settle(ctx context.Context, reply any, ttl time.Duration) (any, error) {
+	r, ok := reply.(*receipt)
+	if !ok {
+		return nil, replyError(reply)
+	}
+	if err := s.confirmWithin(ctx, confirmTimeout, r, ttl); err != nil {
+		return nil, err
+	}
+	return r.result, nil
+}

@@ -1,0 +1,309 @@
+package redislock
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// This file, confirm.go and lua/epoch.lua implement the protocol of docs/development/decisions/009-failovers.md.
+
+const (
+	// heartbeatInterval lets a client report lost writes several times within the short pause that begins an epoch.
+	heartbeatInterval = 500 * time.Millisecond
+
+	// maxReportedTTL keeps one long lease from pausing every lock for hours.
+	maxReportedTTL = time.Minute
+
+	// A command has one of these in place of the view until it is sent. They are the values of the field CACHED.
+	cachedView = "+"
+	freshView  = "!"
+
+	// firstVerdict is the view of a client that has not heard from the server. Outside a Cluster, its key is right.
+	firstVerdict = "holdfast:{00}:epoch - 0 0"
+)
+
+// pauseReasons has the explanation for each cause that lua/epoch.lua reports.
+var pauseReasons = map[string]string{
+	"started":  "the server was started recently, and locks granted before may still be in use",
+	"promoted": "the server was promoted, and locks granted before may still be in use",
+	"lost":     "the server lost writes in a restart or a failover, and locks granted before may still be in use",
+}
+
+var errEpochEnded = &driver.PausedError{Reason: "the server was restarted or replaced during the request"}
+
+// A shard is a primary and its successors. There is only one outside a Cluster. Its fields are guarded by Store.mu.
+type shard struct {
+	key   string // of the epoch's record; constant
+	epoch *epoch // the latest that the client has entered
+
+	leasedUntil driver.Instant // when the last lease that this client has obtained here expires
+	heardAt     driver.Instant // when the latest reply arrived
+	beating     bool           // the heartbeat is running
+}
+
+// An epoch is what the client knows about one epoch of a shard. Its fields are guarded by Store.mu.
+type epoch struct {
+	shard *shard // constant
+	id    string // constant
+
+	verdict  string
+	grace    time.Duration // recorded on the server
+	replicas int           // required
+	seen     int64         // the count of the latest call that this client relies on
+
+	confirmation
+}
+
+func (e *epoch) ended() bool { return e.shard.epoch != e }
+
+// A view is the state of an epoch when a request was sent. The zero value stands for an unknown server.
+type view struct {
+	epoch    *epoch
+	seen     int64
+	replicas int
+}
+
+// A receipt is the reply of a script that includes lua/epoch.lua.
+type receipt struct {
+	result     any
+	epoch      *epoch // nil if the server denies access to the record
+	count      int64  // identifies the call within the epoch
+	replicated bool   // the epoch had required replicas
+	status     status // zero if the server used its cached verdict
+}
+
+// A status is what a script reports after it has examined the server.
+type status struct {
+	key, id  string
+	verdict  string
+	grace    time.Duration
+	replicas int
+	blind    bool // INFO is denied
+
+	paused time.Duration
+	cause  string
+
+	offset       int64         // of the primary
+	acknowledged int64         // by all required replicas
+	givenUpIn    time.Duration // when the missing replicas are no longer required; 0 if none is missing
+}
+
+func (s *status) pausedError() error {
+	return &driver.PausedError{Reason: pauseReasons[s.cause], Remaining: s.paused}
+}
+
+// parseStatus parses the fields of a reply from VERDICT onward.
+func parseStatus(fields []string) status {
+	verdict := strings.Fields(fields[0])
+	return status{
+		key: verdict[0], id: verdict[1], verdict: fields[0], grace: parseMillis(verdict[2]),
+		replicas: int(parseInt(verdict[3])), blind: verdict[3] == "?",
+		paused: parseMillis(fields[1]), cause: fields[2],
+		offset: parseInt(fields[3]), acknowledged: parseInt(fields[4]), givenUpIn: parseMillis(fields[5]),
+	}
+}
+
+// exchange fills in the view of each command that runs sc, and sends the commands in one pipeline. It converts the
+// replies that come from lua/epoch.lua to receipts. In a Cluster, the commands must share a hash tag unless they list.
+func (s *Store) exchange(ctx context.Context, c Client, sc *script, numKeys int, commands [][]string) []any {
+	if sc == listScript {
+		return s.do(ctx, c, numKeys, commands...)
+	}
+	route := s.routeFor(commands[0][firstKey])
+	sent, verdict, report := s.viewOf(route)
+	for _, command := range commands {
+		if command[0] != "WAIT" {
+			slot := &command[firstKey+int(parseInt(command[firstKey-1]))]
+			*slot = verdict + " " + *slot + report
+		}
+	}
+	replies := s.do(ctx, c, numKeys, commands...)
+
+	var unreported *shard
+	s.mu.Lock()
+	for i, reply := range replies {
+		fields, ok := reply.([]any)
+		if !ok {
+			continue
+		}
+		r := s.receive(sent, fields)
+		replies[i] = r
+		if r.epoch == nil {
+			continue
+		}
+		if route != nil {
+			*route = r.epoch.shard
+		}
+		if r.epoch.ended() {
+			unreported = r.epoch.shard
+		}
+	}
+	s.mu.Unlock()
+	if unreported != nil && sc != statusScript {
+		s.beat(ctx, unreported) // so that the caller's retry succeeds
+	}
+	return replies
+}
+
+// routeFor returns the place that records which shard has the given key, or nil if there is none. In a Cluster, only
+// the keys with one of the locks' hash tags have such a place.
+func (s *Store) routeFor(key string) **shard {
+	if !s.cluster {
+		return &s.routes[0]
+	}
+	rest, tagged := strings.CutPrefix(key, "holdfast:{")
+	if !tagged {
+		return nil
+	}
+	tag, _ := strconv.ParseUint(rest[:2], 16, 8)
+	return &s.routes[tag]
+}
+
+// viewOf returns the view for a request, and its text before and after the field CACHED.
+func (s *Store) viewOf(route **shard) (v view, verdict, report string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	verdict = firstVerdict
+	if route != nil && *route != nil {
+		e := (*route).epoch
+		v = view{epoch: e, seen: e.seen, replicas: e.replicas}
+		verdict = e.verdict
+	}
+	grace := formatMillis(s.options.grace)
+	if s.options.graceOff {
+		grace = "off"
+	}
+	return v, verdict, " " + strconv.FormatInt(v.seen, 10) + " " + formatMillis(s.longestTTL) + " " + grace
+}
+
+// receive converts the reply to a request that was sent with the given view. The caller must hold s.mu.
+func (s *Store) receive(sent view, fields []any) *receipt {
+	r := &receipt{result: fields[0], epoch: sent.epoch, replicated: sent.replicas > 0}
+	r.count, _ = fields[1].(int64)
+	switch len(fields) {
+	case 2: // the view is up to date
+	case 3:
+		r.epoch = nil
+		r.replicated = false
+		// A Cluster node that serves none of the hash tags has nowhere to keep a record, but denies nothing.
+		if message := fmt.Sprint(fields[2]); !strings.Contains(message, "local key") && s.limits.recordError == "" {
+			s.limits.recordError = message
+			s.updateInfo()
+		}
+		return r
+	default:
+		r.status = parseStatus(toStrings(fields[2:]))
+		r.replicated = r.status.replicas > 0
+		r.epoch = s.enter(sent, r)
+	}
+	r.epoch.shard.heardAt = driver.Now()
+	return r
+}
+
+// enter returns the epoch from which r comes, and updates it. The caller must hold s.mu.
+//
+// The client moves to another epoch only if the request has told that epoch everything that the client relies on.
+// Otherwise the result counts as an epoch that has already ended, so that nothing in it is confirmed.
+func (s *Store) enter(sent view, r *receipt) *epoch {
+	sh := s.shards[r.status.key]
+	if sh == nil {
+		sh = &shard{key: r.status.key}
+		s.shards[sh.key] = sh
+	}
+	e := sh.epoch
+	if e == nil || e.id != r.status.id {
+		reported := e == nil || e == sent.epoch && e.seen == sent.seen
+		e = &epoch{shard: sh, id: r.status.id}
+		if !reported {
+			return e
+		}
+		if r.status.cause == "lost" {
+			e.seen = r.count // a further epoch must not forget the pause
+		}
+		sh.epoch = e
+	}
+	if e.verdict != r.status.verdict {
+		e.verdict = r.status.verdict
+		e.grace = r.status.grace
+		e.replicas = r.status.replicas
+		s.limits.infoDenied = r.status.blind
+		s.limits.replicated = s.limits.replicated || r.replicated
+		s.updateInfo()
+	}
+	e.record(r)
+	return e
+}
+
+// rely records that the client is about to act on a confirmed call, which has promised a lease of the given duration.
+// The caller must hold s.mu.
+func (s *Store) rely(r *receipt, ttl time.Duration) {
+	sh := r.epoch.shard
+	r.epoch.seen = max(r.epoch.seen, r.count)
+	s.longestTTL = max(s.longestTTL, min(ttl, maxReportedTTL))
+	sh.leasedUntil = max(sh.leasedUntil, driver.Now().Add(ttl))
+	if !sh.beating && s.ctx.Err() == nil {
+		sh.beating = true
+		s.wg.Go(func() { s.heartbeat(sh) })
+	}
+}
+
+// heartbeat keeps in touch with a shard for as long as the client may have a lease there. Each call carries the view,
+// and so reports any lost writes to a new epoch.
+func (s *Store) heartbeat(sh *shard) {
+	for {
+		delay, leased := s.nextBeat(sh)
+		if !leased {
+			return
+		}
+		if delay <= 0 {
+			s.beat(s.ctx, sh)
+			delay = heartbeatInterval
+		}
+		if !sleep(s.ctx, delay) {
+			return
+		}
+	}
+}
+
+// nextBeat returns the time until a heartbeat is due. If it reports that no lease is left, the heartbeat must end.
+func (s *Store) nextBeat(sh *shard) (delay time.Duration, leased bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := driver.Now()
+	sh.beating = now < sh.leasedUntil
+	return sh.heardAt.Add(heartbeatInterval).Sub(now), sh.beating
+}
+
+// beat sends the client's view to a shard. A failure needs no handling, because the next call carries the view again.
+func (s *Store) beat(ctx context.Context, sh *shard) {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	_, _ = s.askShard(ctx, sh, statusScript.keyCommand(sh.key))
+}
+
+// askShard sends calls of statusScript, with the priority of a renewal. It returns the error of the first one.
+func (s *Store) askShard(ctx context.Context, sh *shard, commands ...[]string) (replies []any, err error) {
+	s.mu.Lock()
+	*s.routeFor(sh.key) = sh
+	s.mu.Unlock()
+	err = s.gateFor(sh.key).Renew(ctx, driver.DefaultTTL, func(ctx context.Context) error {
+		replies = s.run(ctx, s.client, statusScript, commands...)
+		return firstError(replies[0])
+	})
+	return replies, err
+}
+
+// sleep waits for d, and reports whether ctx has lasted that long.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,169 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+// The holder is gone, so nobody reports the loss.
+func TestGracePeriodCoversUnreportedRestart(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	url := server.URL() + "?grace=3s"
+	r := request("holder")
+	r.TTL = 3 * time.Second
+	holder := mustOpen(t, url)
+	h := mustGrant(t, holder, r)
+	must(t, holder.Close())
+	must(t, server.Restart())
+	r.Owner = "rival"
+	mustGrant(t, mustOpen(t, url), r)
+	if left := h.Deadline(h.ValidFrom).Sub(driver.Now()); left > 0 {
+		t.Errorf("two holders: the first lease is valid for another %v", left)
+	}
+}
+
+func TestRecordedGracePeriodBindsEveryClient(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	earlier := mustOpen(t, server.URL()+"?grace=0")
+	must(t, release(t, earlier, mustAcquire(t, earlier, "a")))
+	mustOpen(t, server.URL()+"?grace=10m")
+	_, err := earlier.Acquire(t.Context(), request("a"))
+	wantError(t, "Acquire with a longer TTL", err, driver.ErrInvalid)
+	if grace := earlier.Info().Grace; grace != 10*time.Minute {
+		t.Errorf("Info().Grace = %v, want 10m", grace)
+	}
+	_, err = earlier.Acquire(t.Context(), lease("a"))
+	wantError(t, "Acquire during the pause", err, driver.ErrPaused)
+}
+
+func TestPauseStopsQueueButNotHolder(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	s := mustOpen(t, server.URL())
+	h := mustGrant(t, s, lease("holder"))
+	waiter := make(chan error, 1)
+	go func() {
+		r := lease("waiter")
+		r.Wait = true
+		_, err := s.Acquire(t.Context(), r)
+		waiter <- err
+	}()
+	must(t, testserver.WaitFor("the waiter to queue", func() bool { return len(inspect(t, s).Waiters) == 1 }))
+	mustOpen(t, server.URL()+"?grace=10m") // counts from the server's start
+
+	_, err := s.Acquire(t.Context(), lease("rival"))
+	wantError(t, "Acquire by a rival", err, driver.ErrHeld)
+	_, err = s.Acquire(t.Context(), &h.Request)
+	wantError(t, "Acquire by the recorded owner", err, driver.ErrPaused)
+	must(t, renew(t, s, h))
+	must(t, release(t, s, h))
+	wantError(t, "Acquire by the waiter", <-waiter, driver.ErrPaused)
+	if info := inspect(t, s); len(info.Holders) != 0 || len(info.Waiters) != 1 {
+		t.Errorf("List reports %+v, want only the waiter", info)
+	}
+}
+
+// The replica has the entry of the waiter that the primary skips, so it would grant the lock to that waiter.
+func TestHandOffPastSkippedWaiterNeedsConfirmation(t *testing.T) {
+	t.Parallel()
+	d := startPair(t)
+	holder := mustOpen(t, d.url)
+	h := mustGrant(t, holder, lease("holder"))
+	skipped := mustOpen(t, d.url)
+	waiter := mustOpen(t, d.url)
+	waitOnce(t.Context(), t, skipped, "skipped", 1)
+	must(t, testserver.WaitFor("the server to watch the subscription", func() bool {
+		entry := mustDo(t, d.primary, "HGET", mustDo(t, d.primary, "KEYS", "*:entries:job"), "skipped")
+		return !strings.HasSuffix(entry, " 0 test")
+	}))
+	result := waitOnce(t.Context(), t, waiter, "waiter", 2)
+	testserver.Sleep(time.Second) // for the entries to be confirmed; otherwise the test passes for another reason
+	channels := d.primary.Info("pubsub_channels")
+	must(t, skipped.Close())
+	must(t, testserver.WaitFor("the disconnect", func() bool { return d.primary.Info("pubsub_channels") != channels }))
+	cutAt := time.Now()
+	d.cutReplication(t)
+	must(t, release(t, holder, h))
+	if err := <-result; err == nil && time.Since(cutAt) < 5*time.Second {
+		t.Error("the waiter trusted a hand-off that the replica would undo")
+	}
+}
+
+func TestLockSurvivesReplicaFault(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*testserver.Relay){
+		"Crash": func(link *testserver.Relay) { link.Refuse() },
+		"Stall": (*testserver.Relay).Blackhole,
+		"Lag":   func(link *testserver.Relay) { link.SetLatency(2 * time.Second) },
+		"Slow":  func(link *testserver.Relay) { link.SetLatency(500 * time.Millisecond) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			primary := startServer(t)
+			link := storetest.NewRelay(t, primary.Addr())
+			startServer(t, "--replicaof", "127.0.0.1", portOf(link))
+			must(t, testserver.WaitFor("the replica", func() bool { return strings.Contains(primary.Info("slave0"), "online") }))
+			s := mustOpen(t, primary.URL())
+			h := mustGrant(t, s, lease("holder"))
+			fault(link)
+			start := time.Now()
+			other := lease("other")
+			other.Name = "other"
+			mustGrant(t, s, other)
+			t.Logf("grants resumed after %v", time.Since(start))
+			must(t, renew(t, s, h))
+		})
+	}
+}
+
+func TestPromotionThatLostNothingPausesBriefly(t *testing.T) {
+	eachDeployment(t, func(t *testing.T, d *deployment) {
+		s := mustOpen(t, d.url)
+		h := mustGrant(t, s, lease("holder"))
+		d.failOver()
+		promoted := time.Now()
+		must(t, retry(t, func() error {
+			_, err := s.Acquire(t.Context(), &h.Request)
+			if paused := (*driver.PausedError)(nil); errors.As(err, &paused) && strings.Contains(paused.Reason, "lost") {
+				t.Fatal(err)
+			}
+			return err
+		}))
+		t.Logf("grants resumed after %v", time.Since(promoted))
+		must(t, renew(t, s, h))
+	})
+}
+
+func TestWeakerSetupsWorkAndSaySo(t *testing.T) {
+	t.Parallel()
+	for warning, setup := range map[string]struct{ rules, query string }{
+		"+wait":             {"~* &* +@all -wait", ""},
+		"+info":             {"~* &* +@all -info", ""},
+		"without declaring": {"~holdfast:*:token ~holdfast:*job ~holdfast:*check/* &* +@all", ""},
+		"replication=async": {"~* &* +@all", "?replication=async"},
+	} {
+		t.Run(warning, func(t *testing.T) {
+			t.Parallel()
+			d := startPair(t, withUser(setup.rules)...)
+			s := mustOpen(t, asApp(d.url)+setup.query)
+			info := s.Info()
+			if info.Class != driver.ClassD || !strings.Contains(strings.Join(info.Warnings, "\n"), warning) {
+				t.Errorf("class %s with the warnings %q, want class D and %q", info.Class, info.Warnings, warning)
+			}
+			h := mustAcquire(t, s, "a")
+			d.cutReplication(t)
+			must(t, s.Renew(t.Context(), []*driver.Hold{h})[0])
+			wantHandOff(t, s, h, enqueue(t, s, "b"))
+		})
+	}
+}

@@ -1,0 +1,301 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// A deployment is a primary with replicas, as far as the lock "job" is concerned.
+type deployment struct {
+	url      string
+	primary  *redistest.Server
+	replicas []*redistest.Server
+	failOver func() // returns once a replica has been promoted
+}
+
+// startPair returns a primary and one replica, behind an address that moves when the primary crashes.
+func startPair(t *testing.T, args ...string) *deployment {
+	primary := startServer(t, args...)
+	replica := startReplica(t, primary, args...)
+	address := storetest.NewRelay(t, primary.Addr())
+	return &deployment{
+		url: "redis://" + address.Addr(), primary: primary, replicas: []*redistest.Server{replica},
+		failOver: func() {
+			primary.Kill()
+			mustDo(t, replica, "REPLICAOF", "NO", "ONE")
+			address.SetTarget(replica.Addr())
+		},
+	}
+}
+
+func startSentinelGroup(t *testing.T, crash bool) *deployment {
+	g := started[*redistest.SentinelGroup](t)(redistest.StartSentinelGroup(nil))
+	return &deployment{url: g.URL(), primary: g.Servers[0], replicas: g.Servers[1:], failOver: func() {
+		if crash {
+			g.Servers[0].Kill()
+		}
+		must(t, testserver.WaitFor("a promotion", func() bool {
+			if !crash {
+				_, _ = g.Sentinels[2].Do("SENTINEL", "FAILOVER", redistest.MasterName) // fails if one is in progress
+			}
+			for _, sentinel := range g.Sentinels {
+				addr := mustDo(t, sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", redistest.MasterName)
+				if strings.HasSuffix(addr, "\n"+strconv.Itoa(g.Servers[0].Port)) {
+					return false
+				}
+			}
+			return true
+		}))
+	}}
+}
+
+func startShard(t *testing.T) *deployment {
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(true))
+	s := mustOpen(t, c.URL())
+	h := mustAcquire(t, s, "probe")
+	i, _ := shardOf(t, c)
+	must(t, release(t, s, h))
+	must(t, s.Close())
+	return &deployment{url: c.URL(), primary: c.Primaries[i], replicas: c.Replicas[i : i+1], failOver: func() {
+		c.Primaries[i].Kill()
+		must(t, testserver.WaitFor("a promotion", func() bool { return c.Replicas[i].Info("role") == "master" }))
+	}}
+}
+
+// eachDeployment runs a test on every kind of failover, with both client libraries.
+func eachDeployment(t *testing.T, test func(*testing.T, *deployment)) {
+	t.Parallel()
+	for name, start := range map[string]func(*testing.T) *deployment{
+		"Replica":          func(t *testing.T) *deployment { return startPair(t) },
+		"SentinelCrash":    func(t *testing.T) *deployment { return startSentinelGroup(t, true) },
+		"SentinelFailover": func(t *testing.T) *deployment { return startSentinelGroup(t, false) },
+		"Cluster":          startShard,
+	} {
+		for library, prefix := range map[string]string{"rueidis": "", "go-redis": goRedis} {
+			t.Run(name+"/"+library, func(t *testing.T) {
+				t.Parallel()
+				d := start(t)
+				d.url = prefix + d.url
+				test(t, d)
+			})
+		}
+	}
+}
+
+// openWarm returns a store that has used the lock "job" and is therefore past the first pause.
+func openWarm(t *testing.T, url string) driver.Store {
+	t.Helper()
+	s := mustOpen(t, url)
+	must(t, release(t, s, mustAcquire(t, s, "warm-up")))
+	return s
+}
+
+// cutReplication disconnects the replicas once they are up to date, and keeps them from reconnecting.
+func (d *deployment) cutReplication(t *testing.T) {
+	t.Helper()
+	awaitReplication(t, d.primary, d.replicas...)
+	for _, replica := range d.replicas {
+		mustDo(t, replica, "CONFIG", "SET", "masterauth", "wrong")
+	}
+	mustDo(t, d.primary, "CLIENT", "KILL", "TYPE", "replica")
+}
+
+// lease returns a request for the lock "job" with the default TTL.
+func lease(owner string) *driver.Request {
+	r := request(owner)
+	r.TTL = driver.DefaultTTL
+	return r
+}
+
+// briefly returns a context for one attempt, which ends before a missing replica is given up.
+func briefly(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// wantWithheld checks that a new client cannot get the lock "job" because of a pause that outlasts h.
+func wantWithheld(t *testing.T, url string, h *driver.Hold) {
+	t.Helper()
+	rival := mustOpen(t, url)
+	deadline := h.Deadline(h.ValidFrom)
+	must(t, testserver.WaitFor("a pause that outlasts the lease", func() bool {
+		_, err := rival.Acquire(t.Context(), lease("rival"))
+		if err == nil {
+			t.Fatalf("two holders: the first lease is valid for another %v", deadline.Sub(driver.Now()))
+		}
+		var paused *driver.PausedError
+		return errors.As(err, &paused) && driver.Now().Add(paused.Remaining) >= deadline
+	}))
+}
+
+// The holder is gone before the failover, so that only the refusal can prevent two holders.
+func TestUnreplicatedGrantIsRefused(t *testing.T) {
+	eachDeployment(t, func(t *testing.T, d *deployment) {
+		holder := openWarm(t, d.url)
+		d.cutReplication(t)
+		_, err := holder.Acquire(briefly(t), lease("holder"))
+		must(t, holder.Close())
+		d.failOver()
+		mustAcquire(t, mustOpen(t, d.url), "rival")
+		wantError(t, "the first of two acquires", err, driver.ErrPaused)
+	})
+}
+
+// The primary gives up on its replicas and grants the lock alone. One of them is promoted all the same.
+func TestHolderReportsStaleReplica(t *testing.T) {
+	eachDeployment(t, func(t *testing.T, d *deployment) {
+		holder := openWarm(t, d.url)
+		d.cutReplication(t)
+		h := mustGrant(t, holder, lease("holder"))
+		d.failOver()
+		must(t, testserver.WaitFor("the holder to reach the new primary", func() bool {
+			return errors.Is(renew(t, holder, h), driver.ErrLost)
+		}))
+		wantWithheld(t, d.url, h)
+	})
+}
+
+func TestUnreplicatedPromisesAreRefused(t *testing.T) {
+	t.Parallel()
+	for name, promise := range map[string]func(context.Context, driver.Store, *driver.Hold) error{
+		"Renewal": func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+			return s.Renew(ctx, []*driver.Hold{h})[0]
+		},
+		"MinimumHoldTime": func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+			h.TTL = time.Hour
+			return s.Renew(ctx, []*driver.Hold{h})[0]
+		},
+		"RepeatedAcquire": func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+			_, err := s.Acquire(ctx, &h.Request)
+			return err
+		},
+		"DelayedRelease": func(ctx context.Context, s driver.Store, h *driver.Hold) error {
+			return s.Release(ctx, h, time.Hour)
+		},
+		"Result": func(ctx context.Context, s driver.Store, _ *driver.Hold) error {
+			_, err := resultsOf(ctx, s).CompareAndSwap(ctx, "key", "", "value", time.Hour)
+			return err
+		},
+		"ResultOfAnotherCall": func(ctx context.Context, s driver.Store, _ *driver.Hold) error {
+			writeCtx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+			defer cancel()
+			_, _ = resultsOf(ctx, s).CompareAndSwap(writeCtx, "key", "", "value", time.Hour)
+			_, err := resultsOf(ctx, s).Load(ctx, "key")
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := startPair(t)
+			s := mustOpen(t, d.url)
+			h := mustGrant(t, s, lease("holder"))
+			d.cutReplication(t)
+			wantError(t, "a call that a failover would undo", promise(briefly(t), s, h), driver.ErrPaused)
+		})
+	}
+}
+
+func resultsOf(ctx context.Context, s driver.Store) once.ResultStore {
+	results, _ := once.ResultsOf(ctx, s) // cannot fail for Redis
+	return results
+}
+
+// The replica lacks the waiter's queue entry, so it would grant the lock to a newcomer.
+func TestUnreplicatedWaiterDistrustsHandOff(t *testing.T) {
+	t.Parallel()
+	d := startPair(t)
+	holder := mustOpen(t, d.url)
+	waiter := mustOpen(t, d.url)
+	h := mustGrant(t, holder, lease("holder"))
+	d.cutReplication(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // ends before the replica is given up
+	defer cancel()
+	result := waitOnce(ctx, t, waiter, "waiter", 1)
+	must(t, release(t, holder, h))
+	if err := <-result; !driver.IsTemporary(err) {
+		t.Errorf("Acquire by the waiter = %v, want ErrHeld or ErrPaused", err)
+	}
+}
+
+// waitOnce makes one blocking call to Acquire in the background, and returns once the lock has n waiters.
+func waitOnce(ctx context.Context, t *testing.T, s driver.Store, owner string, n int) <-chan error {
+	t.Helper()
+	result := make(chan error, 1)
+	go func() {
+		r := request(owner)
+		r.Wait = true
+		_, err := s.Acquire(ctx, r)
+		result <- err
+	}()
+	must(t, testserver.WaitFor("the waiter to queue", func() bool { return len(inspect(t, s).Waiters) == n }))
+	return result
+}
+
+// The old primary keeps serving its clients, and cannot tell for a while that its replica is gone.
+func TestSplitBrainWithMinReplicas(t *testing.T) {
+	t.Parallel()
+	old := startServer(t, "--min-replicas-to-write", "1", "--min-replicas-max-lag", "60")
+	link := storetest.NewRelay(t, old.Addr())
+	promoted := startServer(t, "--replicaof", "127.0.0.1", portOf(link))
+	holder := openWarm(t, old.URL())
+	awaitReplication(t, old, promoted)
+	link.Blackhole()
+	mustDo(t, promoted, "REPLICAOF", "NO", "ONE")
+	mustAcquire(t, mustOpen(t, promoted.URL()), "rival")
+
+	for start := time.Now(); time.Since(start) < 10*time.Second; { // longer than a missing replica is required
+		_, err := holder.Acquire(t.Context(), lease("holder"))
+		if !errors.Is(err, driver.ErrRefused) {
+			t.Fatalf("Acquire on the old primary = %v after %v, want ErrRefused", err, time.Since(start))
+		}
+	}
+}
+
+func TestHolderReportsRestart(t *testing.T) {
+	t.Parallel()
+	for library, prefix := range map[string]string{"rueidis": "", "go-redis": goRedis} {
+		for _, data := range []string{"Empty", "Snapshot"} {
+			t.Run(data+"/"+library, func(t *testing.T) {
+				t.Parallel()
+				server := startServer(t)
+				holder := openWarm(t, prefix+server.URL())
+				if data == "Snapshot" {
+					mustDo(t, server, "SAVE")
+				}
+				h := mustGrant(t, holder, lease("holder"))
+				must(t, server.Restart())
+				wantWithheld(t, prefix+server.URL(), h) // the holder makes no call of its own
+				wantError(t, "Renew", renew(t, holder, h), driver.ErrLost)
+			})
+		}
+	}
+}
+
+// The holder has a bare majority, and one of its two members restarts.
+func TestRedlockMemberRestartsEmpty(t *testing.T) {
+	t.Parallel()
+	servers, url := startRedlock(t, 3)
+	servers[2].Kill()
+	holder := mustOpen(t, url)
+	h := mustGrant(t, holder, lease("holder"))
+	must(t, servers[2].Start())
+	must(t, servers[1].Restart())
+	openWarm(t, servers[2].URL())
+	wantWithheld(t, servers[1].URL(), h)
+	if _, err := mustOpen(t, url).Acquire(t.Context(), lease("rival")); err == nil {
+		t.Error("two holders")
+	}
+}

@@ -1,0 +1,237 @@
+-- Epochs, required replicas and reports of lost writes; see docs/development/decisions/009-failovers.md.
+--
+-- A server has one hash, "holdfast:{xx}:epoch", under the first tag that it serves. It has three fields:
+--
+--   record   the table that begin_epoch creates, in MessagePack
+--   writes   a counter that every script increments, and by which a client names the writes that it relies on
+--   grace    the recorded grace period in milliseconds, if there is one
+--
+-- Comparing the record with INFO is expensive, so the result, the VERDICT, is cached for 100 ms in a second key. That
+-- key is never replicated, and a promoted replica therefore lacks it. A VERDICT is "KEY EPOCH GRACE REPLICAS", where
+-- REPLICAS is the number of required replicas, or "?" if INFO is denied.
+--
+-- The first argument of a script is the client's view, "VERDICT CACHED SEEN TTL GRACE":
+--
+--   VERDICT  the latest that the client has received
+--   CACHED   "+" if a cached verdict will do, and otherwise "!"
+--   SEEN     the count of the latest call that the client relies on
+--   TTL      the grace period that the client demands if that call was lost
+--   GRACE    the grace period in the client's URL, 0 if it has none, or "off"
+--
+-- This file defines the following variables, and the function respond, through which the script must return.
+local verdict
+local paused = 0 -- milliseconds until the pause ends
+local withheld = false -- the pause applies to this client
+local grace = 0 -- the recorded grace period, if the client may not know it
+local respond
+
+local epoch_key = string.sub(view, 1, 19)
+verdict = redis.pcall('GET', epoch_key .. ':verdict')
+if type(verdict) == 'string' and string.sub(view, 1, #verdict) == verdict then
+  -- Returns {RESULT, COUNT}.
+  respond = function(result)
+    local count = redis.pcall('HINCRBY', epoch_key, 'writes', '1')
+    if type(count) ~= 'number' then
+      redis.call('HDEL', epoch_key, '') -- the server may be full; see allow_writes_when_full
+      count = redis.call('HINCRBY', epoch_key, 'writes', '1')
+    end
+    return {result, count}
+  end
+else
+  local margin = 2000 -- driver.GraceMargin
+  local max_lag = 1200 -- a replica reports its offset once a second, unless it is prompted
+  local departure = 5000 -- for which a missing replica stays required
+  local max_ancestors = 8
+
+  local time = redis.call('TIME')
+  local now = time[1] * 1000 + math.floor(time[2] / 1000)
+  local known_key, known_id, seen, ttl, own_grace = string.match(view, '^(%S+) (%S+) %S+ %S+ %S+ (%d+) (%d+) (%S+)$')
+
+  local function read_info(section)
+    local text = redis.pcall('INFO', section)
+    return type(text) == 'string' and text or ''
+  end
+
+  -- Sets epoch_key and returns its fields, or an error reply if this script may not use it.
+  local function find_epoch_key()
+    local fields
+    for tag = 0, 255 do
+      epoch_key = string.format('holdfast:{%02x}:epoch', tag)
+      fields = redis.pcall('HMGET', epoch_key, 'record', 'writes', 'grace')
+      if not (fields.err and string.find(fields.err, 'local key', 1, true)) then
+        break
+      end
+    end
+    return fields
+  end
+
+  -- Returns the record of a new epoch. The previous record is false if there is none.
+  local function begin_epoch(previous, writes, server, promoted)
+    -- Redis does not note when it was promoted. Otherwise every earlier lease was granted before this process started.
+    local began = now
+    local uptime = string.match(server, 'uptime_in_seconds:(%d+)')
+    if uptime and not promoted then
+      began = math.min(now, (time[1] - uptime + 1) * 1000)
+    end
+    local epoch = {
+      id = string.sub(redis.sha1hex(server .. time[1] .. time[2]), 1, 12),
+      run_id = string.match(server, 'run_id:(%x+)'),
+      began = began,
+      open_at = began + margin, -- 0 once that time has passed
+      period = 0, -- the longest grace period that open_at allows for
+      cause = promoted and 'promoted' or 'started',
+      ancestors = {}, -- {ID, WRITES} for each earlier epoch, latest first
+      required = {}, -- by address: since when the replica has been missing, or 0
+      mark = 0, -- the replication offset at marked_at
+      marked_at = now,
+    }
+    if previous then
+      -- No client could report anything while the server was loading its data, so its uptime does not count.
+      epoch.open_at = math.max(previous.open_at, now + margin)
+      epoch.ancestors = previous.ancestors
+      table.insert(epoch.ancestors, 1, {previous.id, writes})
+      epoch.ancestors[max_ancestors + 1] = nil
+    end
+    return epoch
+  end
+
+  -- Returns the record of the current epoch. Without INFO, only a missing record reveals a new one.
+  local function current_epoch(stored, writes, replication)
+    local epoch = stored and cmsgpack.unpack(stored)
+    local replid = string.match(replication, 'master_replid:(%x+)')
+    if epoch and (not replid or replid == epoch.replid) then
+      return epoch
+    end
+    local server = read_info('server')
+    local promoted = string.find(replication, 'master_replid2:0*[1-9a-f]')
+    -- The replication ID also changes when the first replica connects, and an hour after the last one leaves.
+    local same_process = epoch and epoch.run_id == string.match(server, 'run_id:(%x+)')
+    if promoted or not same_process then
+      epoch = begin_epoch(epoch, writes, server, promoted)
+    end
+    epoch.replid = replid
+    return epoch
+  end
+
+  local function client_lost_writes(epoch)
+    if known_id == '-' or known_id == epoch.id or known_key ~= epoch_key then -- another key means another shard
+      return false
+    end
+    for _, ancestor in ipairs(epoch.ancestors) do
+      if ancestor[1] == known_id then
+        return tonumber(seen) > ancestor[2]
+      end
+    end
+    return true
+  end
+
+  -- Each period is applied only once, so that a backward step of the clock does not resume the pause.
+  local function extend_pause(epoch, period, cause)
+    if period > epoch.period then
+      epoch.period = period
+      epoch.cause = cause
+      epoch.open_at = math.max(epoch.open_at, math.min(epoch.began, now) + period + margin)
+    end
+  end
+
+  -- Updates the required replicas. Returns their number, the offset that all of them have acknowledged, and the time
+  -- until the last of the missing ones is given up.
+  local function update_replicas(epoch, replication, offset)
+    local offsets = {}
+    local highest = -1
+    for address, text in string.gmatch(replication, 'ip=([^,]+,port=%d+),state=online,offset=(%d+)') do
+      while offsets[address] do -- replicas behind a proxy share an address
+        address = address .. '+'
+      end
+      offsets[address] = tonumber(text)
+      highest = math.max(highest, offsets[address])
+      if offsets[address] >= epoch.mark then
+        epoch.required[address] = 0
+      end
+    end
+
+    local mark_is_due = math.abs(now - epoch.marked_at) >= max_lag
+    local count = 0
+    local acknowledged = offset
+    local given_up_in = 0
+    for address, since in pairs(epoch.required) do
+      local missing = not offsets[address] or mark_is_due and offsets[address] < epoch.mark
+      if since == 0 and missing or since > now then
+        since = now
+      end
+      if since > 0 and now - since >= departure then
+        epoch.required[address] = nil
+      else
+        epoch.required[address] = since
+        count = count + 1
+        acknowledged = math.min(acknowledged, offsets[address] or -1)
+        given_up_in = math.max(given_up_in, since + departure - now)
+      end
+    end
+    if mark_is_due then
+      epoch.mark = offset
+      epoch.marked_at = now
+    end
+
+    if count == 0 and string.find(replication, 'min_slaves_good_slaves', 1, true) then
+      return 1, highest, 0 -- min-replicas-to-write is set, so the server never confirms alone
+    end
+    return count, acknowledged, given_up_in
+  end
+
+  local fields = find_epoch_key()
+  if fields.err then
+    verdict = '- - 0 ?'
+    -- Returns {RESULT, 0, ERROR}.
+    respond = function(result)
+      return {result, 0, fields.err}
+    end
+  else
+    local replication = read_info('replication')
+    local epoch = current_epoch(fields[1], tonumber(fields[2]) or 0, replication)
+
+    local recorded_grace = tonumber(fields[3]) or 0
+    grace = math.max(recorded_grace, tonumber(own_grace) or 0)
+    extend_pause(epoch, grace, epoch.cause)
+    if client_lost_writes(epoch) then
+      extend_pause(epoch, tonumber(ttl), 'lost')
+    end
+    if epoch.open_at <= now then
+      epoch.open_at = 0
+    end
+    paused = math.max(epoch.open_at - now, 0)
+    withheld = paused > 0 and (own_grace ~= 'off' or grace > 0)
+
+    local offset = tonumber(string.match(replication, 'master_repl_offset:(%d+)') or 0)
+    local replicas, acknowledged, given_up_in = '?', 0, 0
+    if replication ~= '' then
+      replicas, acknowledged, given_up_in = update_replicas(epoch, replication, offset)
+    end
+    verdict = table.concat({epoch_key, epoch.id, grace, replicas}, ' ')
+
+    -- Saves the record, and returns {RESULT, COUNT, VERDICT, PAUSED, CAUSE, OFFSET, ACKNOWLEDGED, GIVEN_UP_IN}. These
+    -- writes come last, so that the script's own first write decides whether a full server rejects it.
+    respond = function(result)
+      redis.call('HDEL', epoch_key, '')
+      local record = cmsgpack.pack(epoch)
+      if record ~= fields[1] then
+        redis.call('HSET', epoch_key, 'record', record)
+      end
+      if grace > recorded_grace then
+        redis.call('HSET', epoch_key, 'grace', grace)
+      end
+      local count = redis.call('HINCRBY', epoch_key, 'writes', '1')
+
+      -- A server that lacks set_repl does without the cache.
+      if pcall(function() redis.set_repl(redis.REPL_NONE) end) then
+        if paused > 0 then
+          redis.pcall('DEL', epoch_key .. ':verdict')
+        else
+          redis.pcall('SET', epoch_key .. ':verdict', verdict .. ' +', 'PX', 100)
+        end
+        redis.set_repl(redis.REPL_ALL)
+      end
+      return {result, count, verdict, paused, epoch.cause, offset, acknowledged, given_up_in}
+    end
+  end
+end

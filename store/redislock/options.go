@@ -1,0 +1,99 @@
+package redislock
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// An Option does for a store on the application's own client what a parameter does in a URL.
+type Option func(*options)
+
+type options struct {
+	grace    time.Duration
+	graceOff bool
+	async    bool
+	member   bool // of a Redlock quorum
+}
+
+// Grace is the equivalent of grace=D. After every restart or promotion, the server then grants nothing for d plus 2
+// seconds, which keeps locks exclusive whatever data was lost. The period is recorded on the server, and caps the TTLs
+// of all its clients. A d of zero or less instead makes this client ignore pauses, unless a period is recorded.
+//
+// By default the pause lasts 2 seconds, and a full TTL only if writes are known to be lost.
+func Grace(d time.Duration) Option {
+	return func(o *options) {
+		o.grace = max(d, 0)
+		o.graceOff = d <= 0
+	}
+}
+
+// AsyncReplication is the equivalent of replication=async. The store then does not wait for replicas, so a failover can
+// lose recent locks and results.
+func AsyncReplication() Option { return func(o *options) { o.async = true } }
+
+// limits is what a store has learned about the ways in which its server weakens the guarantees.
+type limits struct {
+	server      serverInfo // as of Open; nil for the application's own client
+	replicated  bool       // the server has or had replicas
+	infoDenied  bool
+	waitError   string // why WAIT was rejected, if it was
+	recordError string // why the record of the epoch cannot be read, if so
+}
+
+// updateInfo recomputes the result of [Store.Info]. The caller must hold s.mu.
+func (s *Store) updateInfo() {
+	info := &driver.Info{
+		Name: "redis", Class: driver.ClassC, MaxRenewBatch: 500,
+		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
+		Grace: cmp.Or(s.options.grace, s.recordedGrace()),
+	}
+	l := &s.limits
+	if l.server != nil {
+		info.Warnings = l.server.warnings(l.replicated)
+	}
+	warn := func(unsafe bool, format string, args ...any) {
+		info.Warnings = append(info.Warnings, fmt.Sprintf(format, args...))
+		if unsafe {
+			info.Class = driver.ClassD
+		}
+	}
+
+	switch {
+	case l.recordError != "":
+		warn(true, "Scripts cannot use the key holdfast:{00}:epoch without declaring it (%s). Restarts and failovers "+
+			"therefore go unnoticed and can give two holders, even with grace=. Allow the keys with the ACL rule "+
+			"~holdfast:*, or use fencing tokens.", l.recordError)
+	case l.infoDenied:
+		unchecked := "The server's settings could not be checked either"
+		if l.server != nil && l.server.isOlderThan(7, 2) { // see lua/primary.lua
+			unchecked += ", and a replica that accepts writes would grant locks"
+		}
+		warn(true, "INFO is denied, so a failover or a restart from a snapshot goes unnoticed and can give two holders, "+
+			"even with grace=. %s. Allow INFO with the ACL rule +info.", unchecked)
+	case l.waitError != "":
+		warn(info.Grace == 0, "WAIT is denied (%s), so replicas confirm nothing. A failover can lose recent results and, "+
+			"without grace=, give two holders. Allow WAIT with the ACL rule +wait.", l.waitError)
+	case s.options.async && l.replicated:
+		warn(info.Grace == 0, "With replication=async, replicas confirm nothing. A failover can lose recent results and, "+
+			"without grace=, give two holders.")
+	}
+	if s.options.graceOff && info.Grace == 0 {
+		durable := l.server["aof_enabled"] == "1" && !l.replicated
+		warn(!durable, "With grace=0, this client ignores pauses, so a restart or a failover that loses writes can "+
+			"give two holders.")
+	}
+	s.info.Store(info)
+}
+
+// recordedGrace returns the shortest grace period that is recorded on any shard, or 0. The caller must hold s.mu.
+func (s *Store) recordedGrace() (shortest time.Duration) {
+	for _, sh := range s.shards {
+		if grace := sh.epoch.grace; grace > 0 && (shortest == 0 || grace < shortest) {
+			shortest = grace
+		}
+	}
+	return shortest
+}

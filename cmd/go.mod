@@ -5,7 +5,6 @@ go 1.26.0
 require (
 	github.com/coreos/go-systemd/v22 v22.5.0
 	github.com/holdfast-go/holdfast v0.1.0
-	github.com/holdfast-go/holdfast/otelholdfast v0.1.0
 	github.com/holdfast-go/holdfast/server v0.1.0
 	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
 	github.com/holdfast-go/holdfast/store/kubelock v0.1.0
@@ -16,8 +15,6 @@ require (
 	github.com/spf13/pflag v1.0.10
 	go.etcd.io/etcd/client/v3 v3.6.16
 	go.etcd.io/etcd/server/v3 v3.6.16
-	go.opentelemetry.io/otel/exporters/prometheus v0.70.0
-	go.opentelemetry.io/otel/sdk/metric v1.48.0
 	go.uber.org/zap v1.27.0
 	golang.org/x/sys v0.51.0
 	google.golang.org/grpc v1.83.2
@@ -79,9 +76,8 @@ require (
 	github.com/jonboulle/clockwork v0.5.0 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/pandatix/go-abnf v0.5.5 // indirect
-	github.com/prometheus/client_model v0.6.3 // indirect
+	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.74.0 // indirect
-	github.com/prometheus/otlptranslator v1.0.0 // indirect
 	github.com/prometheus/procfs v0.23.0 // indirect
 	github.com/redis/rueidis v1.0.80 // indirect
 	github.com/sirupsen/logrus v1.9.4 // indirect

@@ -13,6 +13,7 @@ tests:
           - exp_labels: {job: holdfastd, instance: a, severity: warning}
             exp_annotations:
               summary: "a cannot be scraped. Check the process and the scraper's access token."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastdaemondown
 
   - interval: 1m
     input_series:
@@ -28,6 +29,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No daemon can be scraped. Holders lose their locks within one TTL."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastalldaemonsdown
 
   - interval: 1m
     input_series:
@@ -41,6 +43,7 @@ tests:
           - exp_labels: {job: holdfastd, instance: a, severity: critical}
             exp_annotations:
               summary: "a cannot use its lock store. Its log has the reason."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfaststoreunavailable
 
   - interval: 1m
     input_series:
@@ -56,19 +59,23 @@ tests:
           - exp_labels: {job: holdfastd, severity: warning}
             exp_annotations:
               summary: "More than 5% of acquires fail because the store is unavailable."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastacquiresfailing
 
   - interval: 1m
     input_series:
-      - series: holdfast_lost_total{job="holdfastd", instance="a"}
+      - series: holdfast_lost_total{job="holdfastd", instance="a", tenant="shop"}
         values: 3x20 4x10
+      - series: holdfast_lost_total{job="holdfastd", instance="a", tenant="bank"}
+        values: 0x30
     alert_rule_test:
       - {alertname: HoldfastLocksLost, eval_time: 10m, exp_alerts: []}
       - alertname: HoldfastLocksLost
         eval_time: 25m
         exp_alerts:
-          - exp_labels: {job: holdfastd, severity: warning}
+          - exp_labels: {job: holdfastd, tenant: shop, severity: warning}
             exp_annotations:
-              summary: "A holder lost its lock before releasing it. Look for late renewals and forced releases."
+              summary: "Access token shop tried to renew a lease that had ended."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastlockslost
 
   - interval: 1m
     input_series:
@@ -84,6 +91,7 @@ tests:
           - exp_labels: {job: holdfastd, member: c, severity: warning}
             exp_annotations:
               summary: "Cluster member c is unhealthy. Another failure may stop the cluster."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastmemberunhealthy
 
   - interval: 1m
     input_series:
@@ -99,6 +107,7 @@ tests:
           - exp_labels: {job: holdfastd, severity: critical}
             exp_annotations:
               summary: "The cluster has no leader and cannot grant or renew locks. Restore a majority of its members."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastnoleader
 
   - interval: 1m
     input_series:
@@ -114,3 +123,138 @@ tests:
           - exp_labels: {job: holdfastd, instance: a, severity: warning}
             exp_annotations:
               summary: "The database on a is over 70% full. Raise --quota-mib."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastdatabasefilling
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_store_info{job="holdfastd", instance="a", store_id="x"}
+        values: 1x30
+      - series: holdfast_store_info{job="holdfastd", instance="b", store_id="x"}
+        values: 1x10 stale
+      - series: holdfast_store_info{job="holdfastd", instance="b", store_id="y"}
+        values: _x11 1x20
+    alert_rule_test:
+      - {alertname: HoldfastSeveralStores, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastSeveralStores
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, severity: critical}
+            exp_annotations:
+              summary: "The daemons use different stores, and each store grants the same locks."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastseveralstores
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_store_paused{job="holdfastd", instance="a"}
+        values: 0x9 1 0 1x20
+    alert_rule_test:
+      - {alertname: HoldfastStorePaused, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastStorePaused
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, severity: critical}
+            exp_annotations:
+              summary: "The store has withheld grants for over two minutes."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfaststorepaused
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_oldest_wait_seconds{job="holdfastd", instance="a", tenant="shop"}
+        values: 0x10 60+60x20
+    alert_rule_test:
+      - {alertname: HoldfastLongWait, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastLongWait
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, tenant: shop, severity: warning}
+            exp_annotations:
+              summary: "A client of shop has waited for a lock for over five minutes."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastlongwait
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_oldest_hold_seconds{job="holdfastd", instance="a", tenant="shop"}
+        values: 2700+60x30
+    alert_rule_test:
+      - {alertname: HoldfastLongHold, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastLongHold
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, tenant: shop, severity: info}
+            exp_annotations:
+              summary: "A client of shop has held a lock for over an hour."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastlonghold
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_certificate_expiry_timestamp_seconds{job="holdfastd", instance="a", certificate="peer"}
+        values: 1210500x30
+    alert_rule_test:
+      - {alertname: HoldfastCertificateExpiring, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastCertificateExpiring
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, instance: a, certificate: peer, severity: warning}
+            exp_annotations:
+              summary: "The peer certificate of a expires within 14 days."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastcertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_certificate_expiry_timestamp_seconds{job="holdfastd", instance="a", certificate="peer"}
+        values: 900x30
+    alert_rule_test:
+      - {alertname: HoldfastCertificateExpired, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastCertificateExpired
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, instance: a, certificate: peer, severity: critical}
+            exp_annotations:
+              summary: "The peer certificate of a has expired."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastcertificateexpired
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_cluster_failure_tolerance{job="holdfastd", instance="a"}
+        values: 1x10 0x20
+    alert_rule_test:
+      - {alertname: HoldfastNoFailureTolerance, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastNoFailureTolerance
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, severity: warning}
+            exp_annotations:
+              summary: "The cluster cannot lose another member. Do not restart one."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastnofailuretolerance
+
+  - interval: 1m
+    input_series:
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{job="holdfastd", instance="a", le="0.008"}
+        values: 0+100x10 1000x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{job="holdfastd", instance="a", le="1.024"}
+        values: 0+100x31
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{job="holdfastd", instance="a", le="+Inf"}
+        values: 0+100x31
+    alert_rule_test:
+      - {alertname: HoldfastSlowDisk, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastSlowDisk
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, instance: a, severity: warning}
+            exp_annotations:
+              summary: "The disk of a takes over 250 ms for 1% of its syncs."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastslowdisk
+
+  - interval: 1m
+    input_series:
+      - series: etcd_server_leader_changes_seen_total{job="holdfastd", instance="a"}
+        values: 1x10 2+1x20
+    alert_rule_test:
+      - {alertname: HoldfastFrequentElections, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastFrequentElections
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, severity: warning}
+            exp_annotations:
+              summary: "The cluster has changed its leader more than four times in 15 minutes."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastfrequentelections

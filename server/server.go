@@ -61,6 +61,10 @@ type Options struct {
 	// for concurrent use and return promptly.
 	Members func(context.Context) ([]Member, error)
 
+	// Warnings, if not nil, returns a message for each problem of the daemon that needs attention, such as an expiring
+	// certificate. The console and /v1/store show them. It must be safe for concurrent use and return promptly.
+	Warnings func() []string
+
 	// Logger receives forced releases, rejected callers and store outages. If it is nil, nothing is logged.
 	Logger *slog.Logger
 
@@ -104,6 +108,9 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{svc: svc, monitor: monitor.New(svc, opts.Members), mux: http.NewServeMux()}
+	if opts.Warnings != nil {
+		svc.Warnings = opts.Warnings
+	}
 	svc.OnBreak = s.monitor.RecordBreak
 	svc.Go(s.monitor.Run)
 	s.mux.Handle("/", httpapi.New(svc, opts.Metrics))

@@ -269,17 +269,3 @@ func TestClientFollowsRecreatedStore(t *testing.T) {
 	must(t, err)
 	equal(t, "ID", locks.Info().ID, after.storeID())
 }
-
-func TestIdleDaemonNoticesOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log logRecorder
-		store := newStore()
-		newDaemon(t, store, &Options{Logger: log.logger()})
-		store.SetDown(true)
-		time.Sleep(8 * time.Second)
-		equal(t, "outages", log.count("lock store unavailable"), 1)
-		store.SetDown(false)
-		time.Sleep(8 * time.Second)
-		equal(t, "recoveries", log.count("lock store available again"), 1)
-	})
-}

@@ -34,6 +34,7 @@ var testHookEmbeddedOpened = func(*embedded.Store) {}
 type daemon struct {
 	opts        options
 	certificate atomic.Pointer[tls.Certificate]
+	expiry      *certificateWatch
 	server      *server.Server
 	storeFailed <-chan error // nil for an external store
 }
@@ -69,13 +70,15 @@ func (d *daemon) run(ctx context.Context) (err error) {
 
 // startServer opens the store and sets d.server.
 func (d *daemon) startServer(ctx context.Context) error {
-	m, err := newMetrics()
-	if err != nil {
-		return err
-	}
+	m := newMetrics()
+	d.expiry = newCertificateWatch(d.certificate.Load, d.opts.embedded.CertDir)
+	go d.expiry.run(ctx)
+	m.addCertificates(d.expiry)
 	opts := &d.opts.server
+	opts.Warnings = d.expiry.warnings
 	opts.Logger, opts.OnEvent, opts.Metrics = slog.Default(), m.observe, m.handler()
 	var store driver.Store
+	var err error
 	if d.opts.storeURL == "" {
 		store, err = d.openEmbedded(m)
 	} else {
@@ -192,6 +195,7 @@ func (d *daemon) reload() {
 		slog.Error("keeping the previous TLS certificate", "error", err)
 	} else if d.opts.certFile != "" {
 		slog.Info("reloaded the TLS certificate", "expires", d.certificate.Load().Leaf.NotAfter)
+		d.expiry.log()
 	}
 	if d.opts.tokenFile == "" {
 		return

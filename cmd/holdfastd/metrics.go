@@ -1,90 +1,229 @@
 package main
 
 import (
+	"errors"
 	"net/http"
+	"runtime"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	exporter "go.opentelemetry.io/otel/exporters/prometheus"
-	"go.opentelemetry.io/otel/sdk/metric"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
-	"github.com/holdfast-go/holdfast/otelholdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/version"
+	"github.com/holdfast-go/holdfast/internal/tenant"
 	"github.com/holdfast-go/holdfast/server"
 )
 
-// metrics exports the library's metrics and the daemon's own to Prometheus. docs/daemon/running.md lists them.
+// durationBuckets are in seconds. There are few, because every tenant has its own histograms.
+var durationBuckets = []float64{0.001, 0.005, 0.025, 0.1, 0.5, 1, 5, 30, 60, 300, 1800, 7200}
+
+// etcdMetrics lists the metrics of the embedded server that the daemon passes on, out of several hundred.
+var etcdMetrics = []string{
+	"etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds",
+	"etcd_server_leader_changes_seen_total", "etcd_server_proposals_failed_total",
+}
+
+// metrics exports the daemon's metrics to Prometheus. docs/guides/observability.md lists them.
+//
+// The label tenant is the name of an access token. It never comes from a request's content, so a caller can neither
+// create time series nor add to another's.
 type metrics struct {
-	registry       *prometheus.Registry
-	onEvent        func(holdfast.Event)
-	forcedReleases prometheus.Counter
+	registry  *prometheus.Registry
+	gatherers prometheus.Gatherers
+
+	waiting                 *prometheus.GaugeVec
+	waitTime, holdTime      *prometheus.HistogramVec
+	lost                    *prometheus.CounterVec
+	down                    prometheus.Gauge
+	outages, forcedReleases prometheus.Counter
 }
 
-func newMetrics() (*metrics, error) {
-	m := &metrics{registry: prometheus.NewRegistry(), forcedReleases: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "holdfast_forced_releases_total", Help: "Number of forced releases through this daemon.",
-	})}
-	m.registry.MustRegister(m.forcedReleases,
-		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	reader, err := exporter.New(exporter.WithRegisterer(m.registry), exporter.WithoutScopeInfo())
-	if err != nil {
-		return nil, err
+func newMetrics() *metrics {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	add := promauto.With(registry)
+	add.NewGauge(prometheus.GaugeOpts{
+		Name: "holdfast_build_info", Help: "The daemon's version. Always 1.",
+		ConstLabels: prometheus.Labels{"version": version.String(), "goversion": runtime.Version()},
+	}).Set(1)
+	return &metrics{
+		registry: registry, gatherers: prometheus.Gatherers{registry},
+		waiting: add.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "holdfast_waiting", Help: "Number of acquires in progress.",
+		}, []string{"tenant"}),
+		waitTime: add.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "holdfast_wait_duration_seconds", Help: "Time spent waiting for a lock.", Buckets: durationBuckets,
+		}, []string{"tenant", "error_type"}),
+		holdTime: add.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "holdfast_hold_duration_seconds", Help: "Time from a grant to its release.", Buckets: durationBuckets,
+		}, []string{"tenant"}),
+		lost: add.NewCounterVec(prometheus.CounterOpts{
+			Name: "holdfast_lost_total", Help: "Number of renewals that found their lease gone.",
+		}, []string{"tenant"}),
+		down: add.NewGauge(prometheus.GaugeOpts{
+			Name: "holdfast_store_down", Help: "Whether the store is unavailable.",
+		}),
+		outages: add.NewCounter(prometheus.CounterOpts{
+			Name: "holdfast_store_outages_total", Help: "Number of store outages.",
+		}),
+		forcedReleases: add.NewCounter(prometheus.CounterOpts{
+			Name: "holdfast_forced_releases_total", Help: "Number of forced releases through this daemon.",
+		}),
 	}
-	// Acquires minus releases would drift, because a lease may expire or be released through another daemon.
-	dropHeld := metric.NewView(
-		metric.Instrument{Name: "holdfast.held"}, metric.Stream{Aggregation: metric.AggregationDrop{}})
-	meters := metric.NewMeterProvider(metric.WithReader(reader), metric.WithView(dropHeld))
-	m.onEvent, err = otelholdfast.OnEvent(&otelholdfast.Options{Meters: meters})
-	return m, err
 }
 
+// handler serves the metrics. All calls that add some must precede its first request.
 func (m *metrics) handler() http.Handler {
-	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
+	return promhttp.HandlerFor(&m.gatherers, promhttp.HandlerOpts{})
 }
 
 func (m *metrics) observe(e holdfast.Event) {
-	if e.Type == server.EventBroken {
-		m.forcedReleases.Inc()
+	name := ""
+	if e.Context != nil {
+		name = tenant.Of(e.Context)
 	}
-	m.onEvent(e)
+	switch e.Type {
+	case holdfast.EventWaiting:
+		m.waiting.WithLabelValues(name).Inc()
+		m.lost.WithLabelValues(name) // start at 0, or increase() would miss the first loss
+	case holdfast.EventAcquired, holdfast.EventFailed:
+		m.waiting.WithLabelValues(name).Dec()
+		m.waitTime.WithLabelValues(name, errorType(e.Err)).Observe(e.Duration.Seconds())
+	case holdfast.EventReleased:
+		m.holdTime.WithLabelValues(name).Observe(e.Duration.Seconds())
+	case holdfast.EventLost:
+		m.lost.WithLabelValues(name).Inc()
+	case holdfast.EventUnavailable:
+		m.down.Inc()
+		m.outages.Inc()
+	case holdfast.EventAvailable:
+		m.down.Dec()
+	case server.EventBroken:
+		m.forcedReleases.Inc()
+	default:
+	}
 }
 
-func (m *metrics) addGauge(name, help string, labels prometheus.Labels, value func() float64) {
-	m.registry.MustRegister(prometheus.NewGaugeFunc(
-		prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
+// errorType classifies the result of an acquire. Refusals are apart from outages, because one tenant can cause them.
+func errorType(err error) string {
+	switch {
+	case err == nil:
+		return ""
+	case errors.Is(err, holdfast.ErrHeld):
+		return "held"
+	case errors.Is(err, holdfast.ErrPaused):
+		return "paused"
+	case errors.Is(err, holdfast.ErrRefused):
+		return "refused"
+	case errors.Is(err, holdfast.ErrUnavailable):
+		return "unavailable"
+	}
+	return "other"
+}
+
+// A reportFunc reports one sample, with a value for each of the metric's labels.
+type reportFunc func(value float64, labels ...string)
+
+// addSampled adds a metric whose samples collect reports at each scrape.
+func (m *metrics) addSampled(kind prometheus.ValueType, name, help string, labels []string, collect func(reportFunc)) {
+	m.registry.MustRegister(&sampled{prometheus.NewDesc(name, help, labels, nil), kind, collect})
+}
+
+func (m *metrics) addGauge(name, help string, labels []string, collect func(reportFunc)) {
+	m.addSampled(prometheus.GaugeValue, name, help, labels, collect)
+}
+
+type sampled struct {
+	desc    *prometheus.Desc
+	kind    prometheus.ValueType
+	collect func(reportFunc)
+}
+
+func (s *sampled) Describe(out chan<- *prometheus.Desc) { out <- s.desc }
+
+func (s *sampled) Collect(out chan<- prometheus.Metric) {
+	s.collect(func(value float64, labels ...string) {
+		// A label that is not UTF-8 must not fail the whole scrape.
+		if metric, err := prometheus.NewConstMetric(s.desc, s.kind, value, labels...); err == nil {
+			out <- metric
+		}
+	})
 }
 
 func (m *metrics) addServer(s *server.Server) {
+	m.addGauge("holdfast_store_info", "The store, once its ID is known. Always 1.", []string{"store_id", "store", "class"},
+		func(report reportFunc) {
+			if info := s.Info(); info.ID != "" {
+				report(1, info.ID, info.Name, string(info.Class))
+			}
+		})
+	m.addGauge("holdfast_store_paused", "Whether the store withholds grants.", nil,
+		func(report reportFunc) { report(oneIf(s.Paused())) })
 	if !s.Info().List {
 		return
 	}
-	m.addGauge("holdfast_store_holders", "Number of holders in the whole store.", nil, func() float64 {
-		holders, _ := s.Contenders()
-		return float64(holders)
-	})
-	m.addGauge("holdfast_store_waiters", "Number of waiters in the whole store.", nil, func() float64 {
-		_, waiters := s.Contenders()
-		return float64(waiters)
-	})
+	addLoad := func(name, help string, value func(server.Load) float64) {
+		m.addGauge(name, help, []string{"tenant"}, func(report reportFunc) {
+			for caller, load := range s.Loads() {
+				report(value(load), caller)
+			}
+		})
+	}
+	addLoad("holdfast_store_holders", "Number of holders in the whole store.",
+		func(l server.Load) float64 { return float64(l.Holders) })
+	addLoad("holdfast_store_waiters", "Number of waiters in the whole store.",
+		func(l server.Load) float64 { return float64(l.Waiters) })
+	addLoad("holdfast_oldest_hold_seconds", "Age of the oldest hold in the whole store, except for elections.",
+		func(l server.Load) float64 { return l.OldestHold.Seconds() })
+	addLoad("holdfast_oldest_wait_seconds", "Age of the oldest wait in the whole store, except for elections.",
+		func(l server.Load) float64 { return l.OldestWait.Seconds() })
+}
+
+func (m *metrics) addCertificates(c *certificateWatch) {
+	m.addGauge("holdfast_certificate_expiry_timestamp_seconds", "When a certificate expires, in Unix time.",
+		[]string{"certificate"}, func(report reportFunc) {
+			for role, expiry := range c.expiries() {
+				report(float64(expiry.Unix()), role)
+			}
+		})
 }
 
 func (m *metrics) addDatabase(store *embedded.Store, quota int64) {
 	m.addGauge("holdfast_database_used_bytes", "Size of the embedded database, excluding free pages.", nil,
-		func() float64 { return float64(store.UsedBytes()) })
+		func(report reportFunc) { report(float64(store.UsedBytes())) })
 	m.addGauge("holdfast_database_quota_bytes", "Maximum size of the embedded database.", nil,
-		func() float64 { return float64(quota) })
+		func(report reportFunc) { report(float64(quota)) })
+	m.gatherers = append(m.gatherers, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		families, err := prometheus.DefaultGatherer.Gather() // etcd registers its metrics globally
+		unwanted := func(f *dto.MetricFamily) bool { return !slices.Contains(etcdMetrics, f.GetName()) }
+		return slices.DeleteFunc(families, unwanted), err
+	}))
 }
 
 func (m *metrics) addCluster(store *embedded.Store) {
-	for i, member := range store.Members() {
-		labels := prometheus.Labels{"member": member.Address}
-		m.addGauge("holdfast_member_healthy", "Whether the member responds and is in sync with a majority.", labels,
-			func() float64 { return oneIf(store.Members()[i].Healthy) })
-		m.addGauge("holdfast_member_leader", "Whether the member is the cluster's leader.", labels,
-			func() float64 { return oneIf(store.Members()[i].Leader) })
+	addMember := func(name, help string, value func(*server.Member) bool) {
+		m.addGauge(name, help, []string{"member"}, func(report reportFunc) {
+			for _, member := range store.Members() {
+				report(oneIf(value(&member)), member.Address)
+			}
+		})
 	}
+	addMember("holdfast_member_healthy", "Whether the member responds and is in sync with a majority.",
+		func(member *server.Member) bool { return member.Healthy })
+	addMember("holdfast_member_leader", "Whether the member is the cluster's leader.",
+		func(member *server.Member) bool { return member.Leader })
+	m.addGauge("holdfast_cluster_failure_tolerance", "How many more members can fail without causing an outage.", nil,
+		func(report reportFunc) {
+			members := store.Members()
+			majority := len(members)/2 + 1
+			healthy := slices.DeleteFunc(members, func(member server.Member) bool { return !member.Healthy })
+			report(float64(max(len(healthy)-majority, 0)))
+		})
 }
 
 func oneIf(condition bool) float64 {

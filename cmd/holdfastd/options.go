@@ -26,6 +26,7 @@ type options struct {
 	socketMode          fileMode
 	maxConnections      int64
 	drainTimeout        time.Duration
+	logFormat, logLevel string
 
 	tokenFile, certFile, keyFile   string
 	allowPlaintext, allowAnonymous bool
@@ -67,11 +68,15 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.allowAnonymous, "allow-anonymous", false,
 		"serve other hosts without --tokens, making everyone on the network an administrator")
 	f.StringSliceVar(&o.server.AllowedHosts, "host", nil, "additional Host header `names` to accept without --tokens")
+
+	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
+	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` to log: debug, info, warn or error")
 }
 
 // complete applies environment variables and dependent defaults, and validates the result.
 func (o *options) complete(f *pflag.FlagSet) error {
 	errs := []error{applyEnvironment(f)}
+	errs = append(errs, configureLog(o.logFormat, o.logLevel))
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
 			errs = append(errs, fmt.Errorf(format, args...))

@@ -96,6 +96,17 @@ func (a *Authenticator) SetTokens(tokens []AccessToken) {
 	a.callers = callers
 }
 
+// Names returns the set of the access tokens' names.
+func (a *Authenticator) Names() map[string]bool {
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	names := map[string]bool{}
+	for _, caller := range a.callers {
+		names[caller.Name] = true
+	}
+	return names
+}
+
 // Authenticate returns the caller that owns secret, or an error matching [wire.ErrUnauthenticated]. If authentication
 // is off, the empty secret identifies [Local].
 func (a *Authenticator) Authenticate(secret string) (*Caller, error) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -80,6 +81,7 @@ func (r *request) clusterPanel() *panel {
 // guaranteesPanel lists the store's guarantees and warnings.
 func (r *request) guaranteesPanel() panel {
 	info := r.svc.Info()
+	info.Warnings = slices.Concat(info.Warnings, r.svc.Warnings())
 	p := panel{Question: r.translate("What does the store guarantee?")}
 	add := func(ok bool, text []span) { p.Checks = append(p.Checks, checkItem{ok, text}) }
 	switch info.Class {

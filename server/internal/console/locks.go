@@ -134,6 +134,9 @@ func (r *request) setHeadline(page *pageView, status monitor.Status, locks []*mo
 		} else if alerts > 0 {
 			v.Headline = r.plural(alerts, "1 lock needs attention", "%s locks need attention")
 			page.Title = "(" + r.number(alerts) + ") " + page.Title
+		} else if warnings := r.svc.Warnings(); len(warnings) > 0 {
+			v.Headline = r.translate("This daemon needs attention")
+			v.Detail = []span{{Text: warnings[0], Link: "./overview"}}
 		} else {
 			v.Headline = r.translate("All is well")
 			v.Detail = r.markup("The store is granting locks, no wait exceeds a minute, and no hold is unusually long.")

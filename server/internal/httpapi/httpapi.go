@@ -15,6 +15,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
+	"github.com/holdfast-go/holdfast/internal/tenant"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
@@ -156,7 +157,11 @@ func register[I, O any](h *handler, op huma.Operation, serve func(context.Contex
 			return nil, wire.ProblemOf(err)
 		}
 		defer h.svc.End()
-		out, err := serve(ctx, callerOf(ctx), in)
+		caller := callerOf(ctx)
+		if caller != nil {
+			ctx = tenant.With(ctx, caller.Name)
+		}
+		out, err := serve(ctx, caller, in)
 		if err != nil {
 			return nil, wire.ProblemOf(err)
 		}

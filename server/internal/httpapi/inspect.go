@@ -72,6 +72,7 @@ func (h *handler) storeInfo(ctx context.Context, caller *auth.Caller, in *storeQ
 		h.svc.StoreID.Await(ctx)
 	}
 	info := h.svc.Info()
+	info.Warnings = slices.Concat(info.Warnings, h.svc.Warnings())
 	return &message[wire.StoreInfo]{wire.StoreInfo{
 		ID: info.ID, Name: info.Name, Class: info.Class, SessionBound: h.svc.SessionBound(), Warnings: info.Warnings,
 		TTL:    wire.WholeMillis(h.svc.Locks.TTL()),

@@ -36,6 +36,11 @@ func (s *Service) watchHealth() {
 		select {
 		case <-ticker.C:
 			_ = s.CheckHealth() // the probe reports changes itself
+			if s.Paused() {
+				ticker.Reset(minCacheLifetime) // driver.Health forgets a pause that nothing confirms for a few seconds
+			} else {
+				ticker.Reset(probeInterval)
+			}
 		case <-s.running.Done():
 			return
 		}
@@ -77,6 +82,9 @@ func (s *Service) cycleProbeLock(ctx context.Context) error {
 	}
 	return err
 }
+
+// Paused reports whether the latest acquire met a pause.
+func (s *Service) Paused() bool { return s.health.Pause() != nil }
 
 // RecordHealth records the result of a call to the store that was made with ctx. See [driver.Health.Record].
 func (s *Service) RecordHealth(ctx context.Context, err error) {

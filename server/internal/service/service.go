@@ -45,6 +45,9 @@ type Service struct {
 	Events   EventLog
 	Quota    Quota
 
+	// Warnings, if replaced before the service is used, returns problems of the daemon that need attention.
+	Warnings func() []string
+
 	// OnBreak, if set before the service is used, is called after every forced release.
 	OnBreak func(*AuditRecord)
 
@@ -83,6 +86,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		localAudit: once.NewMemoryStore(),
 	}
 	s.StoreID = newStoreID(s)
+	s.Warnings = func() []string { return nil }
 	s.health.OnChange = s.onHealthChange
 	s.health.OnDenied = s.onDenied
 	s.health.OnPaused = s.onPaused

@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/pkg/v3/featuregate"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap"
 )
 
 const defaultPeerPort = "4655"
@@ -104,8 +105,9 @@ func (c *Config) bindAddress() string {
 func (c *Config) etcdConfig(id *identity) (*embed.Config, error) {
 	config := embed.NewConfig()
 	config.Dir, config.QuotaBackendBytes = c.etcdDir(), c.Quota
-	config.LogLevel = "panic"
-	// At 0, every request counts as slow, and etcd formats it for a warning that the log level then discards.
+	config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(newLogCore()))
+	// At 0, every request counts as slow, and etcd formats it for a warning.
+	// The disk has its own warnings.
 	config.WarningUnaryRequestDuration = time.Hour
 	config.EnableGRPCGateway = false
 	config.ListenClientUrls = nil // a listener would bypass access tokens; see Store.Dial

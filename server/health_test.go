@@ -1,0 +1,61 @@
+package server
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+func TestIdleDaemonNoticesOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log logRecorder
+		store := newStore()
+		newDaemon(t, store, &Options{Logger: log.logger()})
+		store.SetDown(true)
+		time.Sleep(8 * time.Second)
+		equal(t, "outages", log.count("lock store unavailable"), 1)
+		store.SetDown(false)
+		time.Sleep(8 * time.Second)
+		equal(t, "recoveries", log.count("lock store available again"), 1)
+	})
+}
+
+func TestIdleDaemonNoticesPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		d := newDaemon(t, store, nil)
+		store.Pause(10 * time.Second)
+		time.Sleep(8 * time.Second)
+		equal(t, "paused", d.Paused(), true)
+		time.Sleep(8 * time.Second)
+		equal(t, "paused", d.Paused(), false)
+	})
+}
+
+func TestLoadsByTenant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		d := newDaemon(t, store, tenants())
+		d.as("bank").post(200, "/v1/acquire", `{"name":"bank/leader/a","ttl_ms":600000}`)
+		d.as("shop").post(200, "/v1/acquire", `{"name":"shop/a","ttl_ms":600000}`)
+		_, err := store.Acquire(t.Context(), &driver.Request{
+			Name: "b", Owner: driver.NewOwner(), Label: "x (access token invented)", Limit: 1, TTL: time.Hour,
+		})
+		must(t, err)
+		time.Sleep(time.Minute)
+		_, disconnect := d.as("admin").start("/v1/acquire", `{"name":"shop/a","wait_ms":600000}`)
+		defer disconnect()
+		time.Sleep(time.Minute + time.Second)
+
+		loads := d.Loads()
+		equal(t, "shop's oldest hold", loads["shop"].OldestHold.Round(time.Minute), 2*time.Minute)
+		equal(t, "admin's oldest wait", loads["admin"].OldestWait.Round(time.Minute), time.Minute)
+		equal(t, "load of an election", loads["bank"], Load{Holders: 1})
+		equal(t, "holders without a known token", loads[""].Holders, 1)
+		store.SetDown(true)
+		time.Sleep(8 * time.Second)
+		equal(t, "loads during an outage", len(d.Loads()), 0)
+	})
+}

@@ -98,7 +98,7 @@ type observation struct {
 func (e epoch) advance(o observation, grace time.Duration, lastSeen int64) epoch {
 	if e.beganAt == 0 && lastSeen == 0 { // a new database
 		return epoch{
-			beganAt: o.now, grace: grace, processes: o.process.String(), cluster: o.cluster, roleChanges: o.roleChanges,
+			beganAt: o.now, grace: grace, processes: o.String(), cluster: o.cluster, roleChanges: o.roleChanges,
 		}
 	}
 
@@ -115,11 +115,11 @@ func (e epoch) advance(o observation, grace time.Duration, lastSeen int64) epoch
 	next := e
 	switch {
 	case !e.isSharedWith(o):
-		next.processes = o.process.String()
+		next.processes = o.String()
 		next.cluster = o.cluster
 		next.roleChanges = o.roleChanges
 	case !e.includes(o.process):
-		processes := append(strings.Split(e.processes, ","), o.process.String())
+		processes := append(strings.Split(e.processes, ","), o.String())
 		next.processes = strings.Join(processes[max(len(processes)-maxProcesses, 0):], ",")
 	}
 	if cause != "" {
@@ -193,7 +193,7 @@ func (e epoch) hasRivalPrimaries() bool {
 	return e.promotions >= maxPromotions && strings.Contains(e.processes, ",")
 }
 
-// fingerprintSQL is an expression for the fingerprint of a row of holdfast_epoch. The procedure holdfast_join has a copy.
+// fingerprintSQL is an expression for the fingerprint of a row of holdfast_epoch. holdfast_join has a copy.
 const fingerprintSQL = "CAST(CONCAT_WS(' ', began_at, open_at, grace_ms) AS BINARY)"
 
 // fingerprint returns text that changes with anything that a client has to know about.

@@ -13,8 +13,6 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
-const defaultPause = driver.DefaultTTL + driver.GraceMargin
-
 // A pair is a primary and an asynchronous replica behind an address that moves with a promotion.
 type pair struct {
 	primary, replica *server
@@ -122,4 +120,182 @@ func TestRestartPausesGrants(t *testing.T) {
 			wantPaused(t, open(t, s.url(mode)), request("free"), "restarted")
 		}
 	})
+}
+
+// shortRequest returns a request that a grace period of 3 seconds allows.
+func shortRequest(name string) *driver.Request {
+	r := request(name)
+	r.TTL = 3 * time.Second
+	return r
+}
+
+// awaitGrant repeats an attempt until the pause is over.
+func awaitGrant(t *testing.T, store driver.Store, r *driver.Request) (h *driver.Hold) {
+	t.Helper()
+	waitFor(t, "the pause to end", func() bool {
+		var err error
+		h, err = tryAcquire(t, store, r)
+		return err == nil
+	})
+	return h
+}
+
+// TestFailover runs the scenarios that leave both servers running, one after the other.
+func TestFailover(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		p := startPair(t, f)
+		for name, test := range map[string]func(*testing.T, *pair, string){
+			"GrantsResume":          testGrantsResume,
+			"ReplicatedLeases":      testReplicatedLeases,
+			"FailbackWithoutWrites": testFailbackWithoutWrites,
+		} {
+			t.Run(name, func(t *testing.T) {
+				test(t, p, p.newDatabase(t, name))
+				p.replica.exec(t, "STOP REPLICA")
+				p.replica.follow(t, p.primary)
+			})
+		}
+	})
+}
+
+// The next grant comes after the deadline of a lost lease, and has a larger token.
+func testGrantsResume(t *testing.T, p *pair, url string) {
+	stores := map[string]driver.Store{}
+	for _, mode := range modes {
+		stores[mode] = open(t, url+"?grace=3s&mode="+mode)
+	}
+	p.cutReplication(t)
+	lost := map[string]*driver.Hold{}
+	for mode, store := range stores {
+		lost[mode] = acquire(t, store, shortRequest("resume"))
+	}
+	p.promote(t)
+
+	for mode := range stores {
+		stores[mode] = open(t, url+"?grace=0&mode="+mode) // the recorded period binds it
+		_, err := stores[mode].Acquire(t.Context(), request("resume"))
+		wantError(t, err, driver.ErrInvalid, "grace period of 3s")
+	}
+	for mode, store := range stores {
+		next := awaitGrant(t, store, shortRequest("resume"))
+		if early := lost[mode].Deadline(lost[mode].ValidFrom).Sub(driver.Now()); early > 0 {
+			t.Errorf("mode=%s: granted %v before the deadline of the lost lease", mode, early)
+		}
+		if next.Token <= lost[mode].Token {
+			t.Errorf("mode=%s: got token %d after %d", mode, next.Token, lost[mode].Token)
+		}
+	}
+}
+
+// A replicated lease is kept, but neither a retry by its owner nor the next waiter is granted the lock.
+func testReplicatedLeases(t *testing.T, p *pair, url string) {
+	store := open(t, url+"?grace=5m")
+	held := acquire(t, store, request("job"))
+	p.cutReplication(t)
+	p.promote(t)
+
+	wantPaused(t, store, &held.Request, "promoted")
+	check(t, renew(t, store, held))
+	_, err := store.Acquire(t.Context(), request("job"))
+	wantError(t, err, driver.ErrHeld, "")
+
+	waiter := request("job")
+	waiter.Wait = true
+	waited := make(chan error, 1)
+	go func() {
+		_, err := store.Acquire(t.Context(), waiter)
+		waited <- err
+	}()
+	const queue = "ReplicatedLeases.holdfast_queue"
+	waitFor(t, "the waiter to join", func() bool { return p.primary.count(t, queue) == 2 })
+	check(t, store.Release(t.Context(), held, 0))
+	wantError(t, <-waited, driver.ErrPaused, "promoted")
+	wantPaused(t, store, waiter, "promoted")
+	wantPaused(t, store, sharedRequest("free"), "promoted")
+	if n := p.primary.count(t, queue); n != 1 {
+		t.Errorf("the queues have %d entries, want only that of the waiter", n)
+	}
+}
+
+// The original primary returns without a restart, and without any write from the primary in between.
+func testFailbackWithoutWrites(t *testing.T, p *pair, url string) {
+	witness := open(t, url+"?grace=5m&mode=session")
+	open(t, url+"?grace=5m")
+	p.cutReplication(t)
+	p.promote(t)
+	wantPaused(t, witness, request("job"), "promoted")
+	p.promote(t)
+	wantPaused(t, witness, request("job"), "promoted")
+
+	// A new client needs the server to have been a replica.
+	p.primary.exec(t, "STOP REPLICA")
+	wantPaused(t, open(t, url), request("job"), "promoted")
+}
+
+// A user who may not use holdfast_epoch gets locks, a warning, and class D.
+func testWithoutEpoch(t *testing.T, s *server) {
+	s.applySchema(t)
+	s.exec(t, "CREATE USER restricted", "GRANT EXECUTE ON "+s.database+".* TO restricted")
+	for _, table := range []string{"locks", "queue", "rows", "canary"} {
+		s.exec(t, "GRANT ALL ON "+s.database+".holdfast_"+table+" TO restricted")
+	}
+	urls := []string{"mysql://restricted@" + s.Addr() + "?mode=session"}
+	for _, mode := range modes {
+		urls = append(urls, strings.Replace(s.url(mode), "root", "restricted", 1))
+	}
+	for _, url := range urls {
+		store := open(t, url)
+		check(t, store.Release(t.Context(), acquire(t, store, request(s.database)), 0))
+		info := store.Info()
+		if !strings.Contains(fmt.Sprint(info.Warnings), "holdfast_epoch") ||
+			info.ConnectionBound && info.Class != driver.ClassD {
+			t.Errorf("%s has class %s and warnings %q", url, info.Class, info.Warnings)
+		}
+	}
+}
+
+// A client learns from its next acquire that another has recorded a grace period, which does not cap renewals.
+func testGraceBindsOtherClients(t *testing.T, s *server) {
+	for _, mode := range modes {
+		store := open(t, s.url(mode))
+		held := acquire(t, store, request(s.database))
+		open(t, s.url(mode)+"&grace=3s")
+		_, err := store.Acquire(t.Context(), request(s.database+"/long"))
+		wantError(t, err, driver.ErrInvalid, "grace period of 3s")
+		check(t, renew(t, store, held))
+	}
+}
+
+// Clients of a multi-primary group share their leases, and moving between its members causes no pause.
+func TestGroupMembersShareEpoch(t *testing.T) {
+	t.Parallel()
+	var members []*server
+	for i := range 2 {
+		s := flavors["MySQL"].start(t, "--log-bin=binlog", "--gtid-mode=ON", "--enforce-gtid-consistency=ON",
+			"--report-host=127.0.0.1", "--plugin-load-add=group_replication.so", "--performance-schema=ON",
+			"--loose-group-replication-group-name=11111111-2222-3333-4444-555555555555",
+			"--loose-group-replication-single-primary-mode=OFF", "--loose-group-replication-start-on-boot=OFF",
+			"--loose-group-replication-communication-stack=MYSQL", "--loose-group-replication-consistency=BEFORE")
+		if s.MariaDB { // selected by HOLDFAST_TEST_MYSQL; it has no Group Replication
+			return
+		}
+		members = append(members, s)
+		s.exec(t, "SET GLOBAL group_replication_local_address = '"+s.Addr()+"'",
+			"SET GLOBAL group_replication_group_seeds = '"+members[0].Addr()+"'",
+			fmt.Sprint("SET GLOBAL group_replication_bootstrap_group = ", i == 0), "START GROUP_REPLICATION USER = 'root'")
+		waitFor(t, "the member to be writable", func() bool { return s.count(t, "DUAL WHERE NOT @@read_only") == 1 })
+	}
+	members[0].exec(t, "CREATE USER app", "GRANT ALL ON test.* TO app")
+	address := members[0].relay(t)
+	store := open(t, "mysql://app@"+address.Addr()+"/test")
+	acquire(t, store, request("job"))
+	members[1].count(t, "mysql.user") // at consistency BEFORE, this waits until the member has the user
+	for i := 1; i <= 4; i++ {
+		address.SetTarget(members[i%2].Addr())
+		address.Disconnect()
+		_, err := tryAcquire(t, store, request("job"))
+		wantError(t, err, driver.ErrHeld, "")
+		_, err = tryAcquire(t, store, request(fmt.Sprint("free", i)))
+		check(t, err)
+	}
 }

@@ -11,8 +11,8 @@
 //
 // The modes do not see each other's locks, so all clients of a lock must use the same mode.
 //
-// After a restart or a failover that may have lost locks, every mode returns [driver.ErrPaused] instead of a grant until
-// their leases have ended, which takes 32 seconds by default. See [Grace].
+// After a restart or a failover that may have lost locks, every mode returns [driver.ErrPaused] instead of a grant
+// until their leases have ended, which takes 32 seconds by default. See [Grace].
 package mysqllock
 
 import (

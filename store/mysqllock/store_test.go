@@ -51,6 +51,8 @@ func TestStore(t *testing.T) {
 			"SilentHost":              testSilentHost,
 			"RetryAfterExpiry":        testRetryAfterExpiry,
 			"BlockedDump":             testBlockedDump,
+			"WithoutEpoch":            testWithoutEpoch,
+			"GraceBindsOtherClients":  testGraceBindsOtherClients,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()

@@ -126,11 +126,7 @@ func (c *client) remainingSeconds(ctx context.Context, item *memcache.Item) (int
 	if err != nil {
 		return 0, err
 	}
-	dial := c.pool.DialContext
-	if dial == nil {
-		dial = new(net.Dialer).DialContext
-	}
-	conn, err := dial(ctx, addr.Network(), addr.String())
+	conn, err := c.dial(ctx, addr.Network(), addr.String())
 	if err != nil {
 		return 0, classify(err)
 	}
@@ -152,6 +148,14 @@ func (c *client) remainingSeconds(ctx context.Context, item *memcache.Item) (int
 		return 0, memcache.ErrCASConflict
 	}
 	return seconds, nil
+}
+
+// dial opens a connection outside the pool.
+func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if c.pool.DialContext == nil {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	return c.pool.DialContext(ctx, network, address)
 }
 
 // roundTrip sends a command and returns its one-line reply. It closes conn if ctx is done first.

@@ -1,8 +1,8 @@
 // Package memcachelock stores exclusive locks in memcached 1.6 or later.
 //
 // memcached loses locks when it restarts or runs out of memory, and another client can then acquire them immediately
-// (class D). Use it only for work that may occasionally run twice. It has no fencing tokens, shared locks, semaphores
-// or fair queuing.
+// (class D). A grace period covers restarts; see [Grace]. Use it only for work that may occasionally run twice. It has
+// no fencing tokens, shared locks, semaphores or fair queuing.
 //
 // Use [Open] to connect by URL, or [New] to use an existing gomemcache client.
 package memcachelock
@@ -35,6 +35,10 @@ type Store struct {
 	// commands, and a renewal must not end with the request timeout.
 	holders *client
 
+	// grants sends acquires. It is the same as client unless there is a grace period; see dialForGrant.
+	grants *client
+	grace  time.Duration
+
 	onClose func() // may be nil
 }
 
@@ -43,11 +47,11 @@ const renewalsPerServer = 16
 
 // New returns a store that uses c, which must have been created with the given servers. It does not block, and c
 // remains usable after the store is closed. Renewals and releases use separate connections, which are dialed with
-// c.DialContext.
+// c.DialContext. With [Grace], so do acquires.
 //
 // All programs that share locks must list the same servers in the same order. Set c.MaxIdleConns to the expected
 // number of concurrent calls, because the default of 2 makes every other call open a new connection.
-func New(c *memcache.Client, servers memcache.ServerSelector) *Store {
+func New(c *memcache.Client, servers memcache.ServerSelector, opts ...Option) *Store {
 	pool := memcache.NewFromSelector(servers)
 	pool.DialContext = c.DialContext
 	pool.Timeout = max(c.Timeout, driver.ConnectTimeout)
@@ -56,19 +60,36 @@ func New(c *memcache.Client, servers memcache.ServerSelector) *Store {
 	closeIdle := func() { // if one pool's connections are dead, so are the other's
 		s.client.closeIdle()
 		s.holders.closeIdle()
+		s.grants.closeIdle()
 	}
 	s.client = &client{pool: c, servers: servers, maxCommands: slotsPerServer, onSilence: closeIdle}
 	// A renewal on a dead connection lingers, and must not keep its hedges waiting.
 	s.holders = &client{pool: pool, servers: servers, maxCommands: 8 * slotsPerServer, onSilence: closeIdle}
+	s.grants = s.client
+	for _, opt := range opts {
+		opt(s)
+	}
+	if s.grace > 0 {
+		guarded := memcache.NewFromSelector(servers)
+		guarded.DialContext = s.dialForGrant
+		guarded.Timeout = c.Timeout
+		guarded.MaxIdleConns = slotsPerServer
+		s.grants = &client{pool: guarded, servers: servers, maxCommands: slotsPerServer, onSilence: closeIdle}
+	}
 	return s
 }
 
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
+	faults := "restarts (unless every client sets grace=) or runs out of memory"
+	if s.grace > 0 {
+		faults = "runs out of memory or is flushed"
+	}
 	return driver.Info{
 		Name: "memcached", Class: driver.ClassD, MaxRenewBatch: 100, MinTTL: time.Second, Detach: true, Break: true,
+		Grace: s.grace,
 		Warnings: []string{
-			"memcached loses locks when it restarts or runs out of memory, and has no fencing tokens: " +
+			"memcached loses locks when it " + faults + ", and has no fencing tokens: " +
 				"use it only for work that may run twice",
 		},
 	}
@@ -87,15 +108,29 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 }
 
 func (s *Store) tryAcquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := s.grants.acquire(ctx, r)
+	if !errors.Is(err, driver.ErrPaused) {
+		return h, err
+	}
+	// A client with a shorter grace period may have taken the lock.
+	for lock, listErr := range s.List(ctx, r.Name, true) {
+		if listErr == nil && lock.Holders[0].Owner != r.Owner {
+			return nil, driver.HeldError(lock.Holders[0].Label)
+		}
+	}
+	return nil, err
+}
+
+func (c *client) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	h := &driver.Hold{Request: *r}
 	item := &memcache.Item{Key: itemKey(r.Name), Value: formatValue(r.Owner, r.Label)}
 	setTTL(item, r.TTL)
-	err := s.client.limitsFor(item.Key).gate.Do(ctx, func(ctx context.Context) error {
+	err := c.limitsFor(item.Key).gate.Do(ctx, func(ctx context.Context) error {
 		h.ValidFrom = driver.Now()
 		for {
-			err := s.client.add(ctx, item)
+			err := c.add(ctx, item)
 			if errors.Is(err, memcache.ErrNotStored) {
-				err = s.client.extend(ctx, r) // succeeds if an earlier attempt by this owner created the item
+				err = c.extend(ctx, r) // succeeds if an earlier attempt by this owner created the item
 			}
 			if !errors.Is(err, memcache.ErrCacheMiss) { // a miss means that the lock has just become free
 				return err
@@ -221,7 +256,7 @@ func (s *Store) Close() error {
 	if s.onClose != nil {
 		s.onClose()
 	}
-	return errors.Join(s.client.pool.Close(), s.holders.pool.Close())
+	return errors.Join(s.client.pool.Close(), s.holders.pool.Close(), s.grants.pool.Close())
 }
 
 // itemKey returns the key for a lock, within memcached's limit of 250 bytes.

@@ -35,7 +35,8 @@ func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Clien
 //
 // The scheme memcacheds uses TLS, and memcache is a synonym for memcached. The parameters are tls, ca, cert, key,
 // password_file and password_env, as described in package dsn, and timeout and connect_timeout, which can shorten the
-// limits of 3 seconds for a command other than a renewal and 15 seconds for a new connection.
+// limits of 3 seconds for a command other than a renewal and 15 seconds for a new connection. The parameter
+// grace sets a grace period; see [Grace].
 //
 // OpenStore acquires and releases a test lock. It returns [driver.ErrInvalid] for a malformed URL,
 // [driver.ErrUnavailable] if the server does not respond, and [driver.ErrUnsupported] if the server has CAS disabled. A
@@ -50,12 +51,12 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	c.DialContext = d.dial
 	c.Timeout = e.timeout
 	c.MaxIdleConns = slotsPerServer
-	s := New(c, e)
+	s := New(c, e, Grace(e.grace))
 	s.onClose = d.close
 	r := &driver.Request{
 		Name: "check/" + rand.Text(), Owner: driver.NewOwner(), TTL: driver.DefaultTTL, Limit: driver.ExclusiveLimit,
 	}
-	h, err := s.Acquire(ctx, r)
+	h, err := s.client.acquire(ctx, r) // works during a pause
 	if err == nil {
 		err = s.Release(ctx, h, 0)
 	}
@@ -72,6 +73,7 @@ type endpoint struct {
 	tls                     *tls.Config
 	login                   func() (user, password string, err error)
 	timeout, connectTimeout time.Duration
+	grace                   time.Duration
 }
 
 func parseURL(url string) (*endpoint, error) {
@@ -81,6 +83,7 @@ func parseURL(url string) (*endpoint, error) {
 		timeout:        cmp.Or(u.Duration("timeout", 0), driver.RequestTimeout),
 		connectTimeout: cmp.Or(u.Duration("connect_timeout", 0), driver.ConnectTimeout),
 	}
+	e.grace, _ = u.Grace() // off by default
 	if len(u.Hosts) > 1 {
 		u.Errorf("multiple hosts are not supported; choose one server for locks")
 	}

@@ -1,0 +1,73 @@
+package memcachelock
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// An Option configures a store that is created by [New].
+type Option func(*Store)
+
+// Grace keeps locks exclusive when a server restarts, like the grace parameter of [OpenStore]. The store takes no lock
+// from a server that has been running for less than period plus 2 seconds, and rejects TTLs above period. All clients
+// must use the same period. A period of 0 turns this off, which is the default, and one below 1 second is rounded up.
+func Grace(period time.Duration) Option {
+	return func(s *Store) {
+		if period > 0 {
+			s.grace = max(period, time.Second)
+		}
+	}
+}
+
+// uptimeExcess is the most by which memcached overstates its uptime: it starts counting at 2, in whole seconds.
+const uptimeExcess = 3 * time.Second
+
+// dialForGrant is like dial, but fails with a [*driver.PausedError] if the server started within the grace period. A
+// restart closes every connection, so one check covers all the acquires on it.
+func (s *Store) dialForGrant(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := s.client.dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	uptime, err := readUptime(ctx, conn)
+	if remaining := s.grace + driver.GraceMargin - (uptime - uptimeExcess); err == nil && remaining > 0 {
+		err = &driver.PausedError{
+			Reason:    "the server was started recently, and locks granted before may still be in use",
+			Remaining: remaining,
+		}
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// readUptime returns the uptime that the server reports. It closes conn if ctx is done first.
+func readUptime(ctx context.Context, conn net.Conn) (time.Duration, error) {
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if _, err := io.WriteString(conn, "stats\r\n"); err != nil {
+		return 0, err
+	}
+	seconds := 0
+	for reader := bufio.NewReader(conn); ; {
+		line, err := reader.ReadString('\n')
+		switch {
+		case err != nil:
+			return 0, err
+		case strings.HasPrefix(line, "STAT "):
+			_, _ = fmt.Sscanf(line, "STAT uptime %d", &seconds) // fails for the other statistics
+		case line == "END\r\n" && seconds > 0:
+			return time.Duration(seconds) * time.Second, nil
+		default:
+			return 0, fmt.Errorf("a grace period requires the server's uptime: unexpected response %q to stats", line)
+		}
+	}
+}

@@ -1,0 +1,68 @@
+//go:build integration
+
+package memcachelock_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/store/memcachelock"
+)
+
+func TestGracePeriodKeepsOneHolderThroughRestart(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	url := s.URL() + "?grace=3s"
+	holder, rival := open(t, url), open(t, url)
+	old, err := holder.Acquire(t.Context(), "job", holdfast.Wait(testserver.WaitTimeout))
+	storetest.Check(t, err)
+	_, err = rival.TryAcquire(t.Context(), "other") // leaves an idle connection to the old server
+	storetest.Check(t, err)
+	deadline, _ := old.Deadline()
+
+	storetest.Check(t, s.Restart())
+	_, err = rival.Acquire(t.Context(), "job", holdfast.Wait(testserver.WaitTimeout))
+	storetest.Check(t, err)
+	if overlap := time.Until(deadline); overlap > 0 {
+		t.Errorf("the lock has two holders for %v", overlap)
+	}
+}
+
+func TestPauseWithholdsOnlyGrants(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	servers := new(memcache.ServerList)
+	storetest.Check(t, servers.SetServers(s.Addr()))
+	fromURL, err := memcachelock.OpenStore(t.Context(), s.URL()+"?grace=1h")
+	storetest.Check(t, err)
+	fromClient := memcachelock.New(memcache.NewFromSelector(servers), servers, memcachelock.Grace(time.Hour))
+	unguarded := open(t, s.URL())
+	_, err = unguarded.Acquire(t.Context(), "held")
+	storetest.Check(t, err)
+
+	for _, store := range []driver.Store{fromURL, fromClient} {
+		t.Cleanup(func() { _ = store.Close() })
+		r := &driver.Request{Name: "free", Owner: driver.NewOwner(), TTL: time.Hour, Limit: 1, Wait: true}
+		_, err := store.Acquire(t.Context(), r)
+		if paused, ok := errors.AsType[*driver.PausedError](err); !ok || paused.Remaining < 50*time.Minute {
+			t.Errorf("Acquire = %v, want a pause of about an hour", err)
+		}
+		for lock, err := range store.List(t.Context(), "free", true) {
+			t.Errorf("List = %v, %v, want nothing", lock, err)
+		}
+		r.Name = "held"
+		r.Wait = false
+		_, err = store.Acquire(t.Context(), r)
+		storetest.WantError(t, "Acquire of a held lock", err, driver.ErrHeld)
+		r.TTL = 2 * time.Hour
+		_, err = store.Acquire(t.Context(), r)
+		storetest.WantError(t, "Acquire with a TTL above the grace period", err, driver.ErrInvalid)
+	}
+}

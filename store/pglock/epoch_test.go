@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -183,4 +184,184 @@ func testOneHolder(t *testing.T, parameters string, within time.Duration) {
 func TestOneHolderThroughRestartsAndFailovers(t *testing.T) {
 	t.Parallel()
 	testOneHolder(t, "&grace=3s", testserver.WaitTimeout)
+}
+
+func TestPauseKeepsLeasesAndQueues(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	store := openStore(t, p.url(""))
+	kept, released := acquire(t, store, "kept"), acquire(t, store, "queued")
+	first, second := newRequest("queued"), newRequest("queued")
+	enqueue(t, store, first)
+	enqueue(t, store, second)
+	p.catchUp(t)
+	p.failOver(t)
+
+	check(t, renew(t, store, kept))
+	wantHeld(t, store, "kept")
+	wantPaused(t, store, &kept.Request, "promoted") // its release may have been lost
+	wantPaused(t, store, newRequest("free"), "promoted")
+	check(t, store.Release(t.Context(), released, 0))
+	first.Wait = true
+	wantPaused(t, store, first, "promoted")
+	wantPaused(t, store, newRequest("queued"), "promoted")
+	awaitSQL(t, p.primary.URL(), "count(*) = 3 AND count(*) FILTER (WHERE granted) = 1 FROM holdfast_locks")
+
+	endPause(t, p.primary)
+	wantHeld(t, store, "queued")
+	_, err := store.Acquire(t.Context(), first)
+	check(t, err)
+}
+
+func TestSynchronousPromotionDoesNotPauseLeases(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	store := openStore(t, p.url(""))
+	p.makeSynchronous(t)
+	h := acquire(t, store, "job")
+	p.failOver(t)
+	wantNoPause(t, store)
+	check(t, renew(t, store, h))
+
+	// The new primary replicates asynchronously, so the next promotion is not exempt.
+	p.standby = startStandby(t, p.primary)
+	p.failOver(t)
+	wantPaused(t, store, newRequest("free"), "promoted")
+}
+
+func TestWaiterDoesNotTrustUnreplicatedHandOff(t *testing.T) {
+	t.Parallel()
+	s, standby := startReplicated(t)
+	store := openStore(t, s.URL())
+	h := acquire(t, store, "job")
+	// This client must wait too, because the other has recorded that replication is synchronous.
+	await := startWaiter(t, openStore(t, s.URL()+"?synchronous_commit=local"), newRequest("job"))
+	awaitListeners(t, s, 1)
+	resume := sync.OnceFunc(standby.PauseRequests())
+	defer resume()
+	check(t, store.Release(t.Context(), h, 0))
+	awaitSQL(t, s.URL(), "count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+	resume()
+	await()
+}
+
+func TestPromotionThatLosesTheSchemaPauses(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	p.stall(t)
+	acquire(t, openStore(t, p.url("")), "job")
+	p.failOver(t)
+	for _, mode := range modes {
+		wantPaused(t, openStore(t, p.url("mode="+mode)), newRequest("job"), "promoted")
+	}
+}
+
+func TestSecondRestartDoesNotShortenPause(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	url := s.URL() + "?mode=session"
+	wantNoPause(t, openStore(t, url))
+	check(t, s.Restart())
+	store := openStore(t, url+"&grace=1s") // too late for the locks that were granted with the default
+	check(t, s.Restart())
+	if remaining := wantPaused(t, store, shortRequest("job"), "restarted"); remaining <= 3*time.Second {
+		t.Errorf("the pause has %v left, want the rest of the first", remaining)
+	}
+	wantNoPause(t, openStore(t, s.URL())) // leases survive a restart
+}
+
+func TestUnobservedEpochCostsNoPause(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	execute(t, p.primary.URL(), pglock.Schema, "CREATE ROLE guest LOGIN",
+		"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO guest",
+		"GRANT UPDATE ON holdfast_tokens TO guest")
+	url := urlFor("guest", p.relay.Addr()) + "?mode=session&grace=1s"
+	run := func() {
+		store := openStore(t, url)
+		wantNoPause(t, store)
+		check(t, store.Close())
+	}
+	run()
+	p.catchUp(t)
+
+	crashBackend(t, p.primary)
+	execute(t, p.primary.URL(), "SELECT pg_sleep(3)", "CHECKPOINT") // a recent checkpoint proves nothing
+	run()
+	p.failOver(t)
+	execute(t, p.primary.URL(), "CHECKPOINT", "SELECT pg_sleep(4)")
+	run()
+}
+
+func TestPauseBehindPoolers(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	acquire(t, openStore(t, p.url("")), "job")
+	p.catchUp(t)
+	p.failOver(t)
+	for _, url := range []string{
+		startPooler(t, p.primary).URL(),
+		startPgpool(t, []*pgtest.Server{p.primary, startStandby(t, p.primary)}).URL(),
+	} {
+		store := openStore(t, url+"?grace=1h")
+		wantHeld(t, store, "job")
+		wantPaused(t, store, newRequest("free"), "promoted")
+	}
+}
+
+func TestRecordedGracePeriodBindsEveryClient(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	for _, mode := range modes {
+		url := s.URL() + "?mode=" + mode
+		earlier := openStore(t, url+"&grace=0")
+		h := acquire(t, earlier, "long")
+		wantWarning(t, earlier, "grace=0")
+		if class := earlier.Info().Class; class != driver.ClassD {
+			t.Errorf("%s: class %s with grace=0, want D", mode, class)
+		}
+		openStore(t, url+"&grace=1m")
+		openStore(t, url+"&grace=5s")
+		if _, err := earlier.Acquire(t.Context(), newRequest("job")); !errors.Is(err, driver.ErrInvalid) {
+			t.Errorf("%s: Acquire with a TTL above the recorded period = %v, want ErrInvalid", mode, err)
+		}
+		check(t, renew(t, earlier, h))
+		for _, store := range []driver.Store{earlier, openStore(t, url)} {
+			if info := store.Info(); info.Grace != time.Minute || info.Class == driver.ClassD {
+				t.Errorf("%s: grace period %v and class %s, want 1m and a better class", mode, info.Grace, info.Class)
+			}
+		}
+	}
+}
+
+func TestRestrictedUserIsWarned(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	execute(t, s.URL(), pglock.Schema, "CREATE ROLE guest LOGIN", "GRANT ALL ON holdfast_locks, holdfast_tokens TO guest",
+		"REVOKE EXECUTE ON FUNCTION pg_walfile_name, pg_control_checkpoint FROM PUBLIC")
+	url := urlFor("guest", s.Addr()) + "?mode="
+	for _, mode := range modes {
+		store := openStore(t, url+mode)
+		wantNoPause(t, store)
+		wantWarning(t, store, "holdfast_epoch")
+		if class := store.Info().Class; class != driver.ClassD {
+			t.Errorf("%s: class %s without access to the epoch, want D", mode, class)
+		}
+	}
+
+	execute(t, s.URL(), "GRANT SELECT, INSERT, UPDATE ON holdfast_epoch, holdfast_alive TO guest")
+	store := openStore(t, url+"lease")
+	wantNoPause(t, store)
+	wantWarning(t, store, "pg_walfile_name")
+	check(t, s.Restart())
+	wantPaused(t, store, newRequest("job"), "restarted") // it might have been a promotion
+}
+
+func TestCrashWithoutDurableCommitsPausesLeases(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "-c", "synchronous_commit=off")
+	store := openStore(t, s.URL())
+	wantNoPause(t, store)
+	crashBackend(t, s)
+	wantPaused(t, store, newRequest("job"), "restarted")
 }

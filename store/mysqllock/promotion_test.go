@@ -1,0 +1,50 @@
+//go:build integration && long
+
+package mysqllock_test
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// With default settings, a rival gets a lost lock after its holder has stopped, and within one TTL plus 10 seconds.
+func TestLongPromotionWithDefaults(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		p := startPair(t, f)
+		url := p.newDatabase(t, "locks")
+		holders := map[string]*holdfast.Client{}
+		for _, mode := range modes {
+			// The holders cannot reach the new primary, so they trust their leases for as long as possible.
+			holders[mode] = newClient(t, open(t, "mysql://app@"+p.primary.Addr()+"/locks?mode="+mode))
+		}
+		p.cutReplication(t)
+		leases := map[string]*holdfast.Lease{}
+		for mode, holder := range holders {
+			lease, err := holder.Acquire(t.Context(), "job")
+			check(t, err)
+			leases[mode] = lease
+		}
+		defer p.primary.Pause()()
+		p.promote(t)
+		promoted := time.Now()
+
+		var wg sync.WaitGroup
+		for mode, lost := range leases {
+			rival := newClient(t, open(t, url+"?mode="+mode))
+			wg.Go(func() {
+				_, err := rival.Acquire(t.Context(), "job", holdfast.Wait(time.Minute))
+				report(t, err)
+				elapsed := time.Since(promoted)
+				t.Logf("mode=%s: granted after %v", mode, elapsed)
+				if lost.Context().Err() == nil || elapsed > driver.DefaultTTL+10*time.Second {
+					t.Errorf("mode=%s: granted after %v; the lost lease has error %v", mode, elapsed, lost.Context().Err())
+				}
+			})
+		}
+		wg.Wait()
+	})
+}

@@ -78,9 +78,9 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 		if info.Unopened {
 			continue
 		}
-		shortest, longest := info.TTLRange()
+		shortest, _ := info.TTLRange()
 		s.info.MinTTL = max(s.info.MinTTL, shortest)
-		s.info.MaxTTL = min(s.info.MaxTTL, longest)
+		s.info.MaxTTL = min(s.info.MaxTTL, info.MaxDelay())
 		s.info.MaxRenewBatch = min(s.info.MaxRenewBatch, info.MaxRenewBatch)
 		s.info.Shared = s.info.Shared && info.Shared
 		s.info.List = s.info.List && info.List
@@ -101,14 +101,16 @@ func (s *Store) check(ctx context.Context) error {
 	if len(s.members) < 3 {
 		return fmt.Errorf("%w quorum: need at least 3 members, not %d", driver.ErrInvalid, len(s.members))
 	}
-	if s.info.MinTTL > s.info.MaxTTL {
+	info := s.Info()
+	shortest, longest := info.TTLRange()
+	if shortest > longest {
 		return fmt.Errorf("%w quorum: one member needs a TTL of at least %v, but another allows at most %v",
-			driver.ErrInvalid, s.info.MinTTL, s.info.MaxTTL)
+			driver.ErrInvalid, shortest, longest)
 	}
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	name := "quorum/" + rand.Text()
-	ttl := min(max(s.info.MinTTL, 10*time.Second), s.info.MaxTTL)
+	ttl := min(max(shortest, 10*time.Second), longest)
 	requests := make([]driver.Request, len(s.members))
 	holds := make([]*driver.Hold, len(s.members))
 	errs := gather(ctx, len(s.members), func(ctx context.Context, i int) (err error) {
@@ -235,7 +237,11 @@ func (s *Store) release(ctx context.Context, h *hold) error {
 func (s *Store) Info() driver.Info {
 	info := s.info
 	for _, m := range s.members { // including those that were opened after New
-		info.ConnectionBound = info.ConnectionBound || m.Info().ConnectionBound
+		member := m.Info()
+		info.ConnectionBound = info.ConnectionBound || member.ConnectionBound
+		if member.Grace > 0 && (info.Grace == 0 || member.Grace < info.Grace) {
+			info.Grace = member.Grace
+		}
 	}
 	return info
 }

@@ -53,7 +53,7 @@ func TestConformanceRoundRobin(t *testing.T) {
 
 func TestConformanceSessionBound(t *testing.T) {
 	store := sessionStore{Store: memlock.New()}
-	d := newDaemon(t, store, &Options{MaxLocks: 20_000})
+	d := newDaemon(t, store, &Options{Limits: Limits{Waits: 20_000}, MaxConnections: 40_000})
 	s := drivertest.Server{URL: "holdfast://" + listen(t, d.Handler())}
 	if os.Getenv("HOLDFAST_TEST_LONG") != "" {
 		addNetworkCases(t, &s, store)
@@ -171,7 +171,7 @@ func wantDeniedAtOpen(t *testing.T, url string) {
 
 func TestClientDoesNotFailOpenAfterRefusal(t *testing.T) {
 	opts := tenants()
-	opts.MaxLocks = 1
+	opts.Limits.Locks = 1
 	var storeErr atomic.Pointer[error]
 	storeErr.Store(new(error))
 	backend := hookStore{newStore(), func(context.Context) error { return *storeErr.Load() }}

@@ -195,7 +195,7 @@ func TestLeaseIDsAreHandles(t *testing.T) {
 func TestSessionBoundLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := sessionStore{Store: newStore()}
-		a, b := newDaemon(t, store, &Options{MaxLocks: 1}), newDaemon(t, store, nil)
+		a, b := newDaemon(t, store, &Options{Limits: Limits{Locks: 1}}), newDaemon(t, store, nil)
 		a.post(422, "/v1/acquire", `{"name":"a","ttl_ms":30001}`)
 		lease := a.post(200, "/v1/acquire", `{"name":"a","ttl_ms":5000,"request_id":"r"}`)
 		a.post(429, "/v1/acquire", `{"name":"b"}`)

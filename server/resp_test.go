@@ -249,7 +249,7 @@ func TestRESPHandshakesAndErrors(t *testing.T) {
 func TestRESPAuthentication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := tenants()
-		opts.MaxLocks = 1
+		opts.Limits.Locks = 1
 		d := newDaemon(t, newStore(), opts)
 		a, b := d.dialRESP(), d.dialRESP()
 		a.expect("LOCK shop/a", "NOAUTH .*")

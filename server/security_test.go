@@ -88,17 +88,17 @@ func TestBadIDAffectsOnlyItself(t *testing.T) {
 func TestQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := tenants()
-		opts.MaxLocks = 1
+		opts.Limits.Waits = 1
 		d := newDaemon(t, newStore(), opts)
 		shop := d.as("shop")
 		lease := shop.post(200, "/v1/acquire", `{"name":"shop/1"}`)
 		_, disconnect := shop.start("/v1/acquire", `{"name":"shop/1","wait_ms":1000}`)
-		shop.post(429, "/v1/acquire", `{"name":"shop/2"}`)
-		shop.get(429, "/v1/events")
+		shop.post(429, "/v1/acquire", `{"name":"shop/2","wait_ms":1000}`)
+		shop.get(429, "/v1/lock?name=shop/2&wait_ms=1000")
 		shop.post(200, "/v1/renew", `{"id":%q}`, lease.ID)
 		d.as("bank").post(200, "/v1/acquire", `{"name":"bank/1"}`)
 		disconnect()
-		shop.post(200, "/v1/acquire", `{"name":"shop/2"}`)
+		shop.post(200, "/v1/acquire", `{"name":"shop/2","wait_ms":1000}`)
 	})
 }
 

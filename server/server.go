@@ -50,9 +50,15 @@ type Options struct {
 	// addresses.
 	AllowedHosts []string
 
-	// MaxLocks limits what each identity can have open on this server: waiting requests, event streams,
-	// connection-scoped locks, and leases on session-bound stores. Other leases do not count. The default is 10,000.
-	MaxLocks int
+	// MaxConnections limits the authenticated connections to this server; see [Server.Listen]. The default is 10,000.
+	// It is lowered, with a warning in the log, if the process's limit on open files requires that.
+	MaxConnections int
+
+	// Limits applies to each access token name that does not override it. By default, a name gets a quarter of
+	// MaxConnections, of which waits may take three quarters and streams a tenth; 10,000 locks; 256 MiB of results; and
+	// a retention of 90 days. If authentication is off, all callers together get all connections, and locks, results and
+	// retention are unlimited by default.
+	Limits Limits
 
 	// Metrics, if not nil, is served at /metrics to callers of any role.
 	Metrics http.Handler
@@ -74,11 +80,14 @@ type Options struct {
 }
 
 func (o *Options) validate() error {
+	l := o.Limits
 	switch {
 	case o.AccessTokens != nil && len(o.AccessTokens) == 0:
 		return fmt.Errorf("%w access tokens: the list is empty; add at least one", driver.ErrInvalid)
-	case o.MaxLocks < 0:
-		return fmt.Errorf("%w lock quota %d: must not be negative", driver.ErrInvalid, o.MaxLocks)
+	case o.MaxConnections < 0:
+		return fmt.Errorf("%w connection limit %d: must not be negative", driver.ErrInvalid, o.MaxConnections)
+	case min(l.Connections, l.Waits, l.Streams, l.Locks, l.ResultMiB, int64(l.Retention)) < 0:
+		return fmt.Errorf("%w limits %+v: must not be negative", driver.ErrInvalid, l)
 	}
 	return nil
 }
@@ -102,7 +111,8 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 	}
 	svc, err := service.New(store, &service.Options{
 		Auth: auth.New(opts.AccessTokens, opts.AllowedHosts),
-		TTL:  opts.TTL, MaxTTL: opts.MaxTTL, MaxLocks: opts.MaxLocks, Logger: opts.Logger, OnEvent: opts.OnEvent,
+		TTL:  opts.TTL, MaxTTL: opts.MaxTTL, Logger: opts.Logger, OnEvent: opts.OnEvent,
+		MaxConnections: opts.MaxConnections, Limits: opts.Limits, AccessTokens: opts.AccessTokens,
 	})
 	if err != nil {
 		return nil, err
@@ -118,20 +128,10 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 	return s, nil
 }
 
-// bodyTimeout limits how long a client may take to send a request body.
-const bodyTimeout = 5 * time.Second
-
-// Handler returns the handler for the HTTP API and the console. It sets its own deadline for request bodies. Set
-// ReadHeaderTimeout and IdleTimeout on the [http.Server], but not WriteTimeout, which would interrupt waits.
-func (s *Server) Handler() http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ContentLength != 0 {
-			// Package http clears the deadline at the end of the body.
-			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
-		}
-		s.mux.ServeHTTP(w, r)
-	})
-}
+// Handler returns the handler for the HTTP API and the console. It sets its own deadlines for request bodies and
+// responses. Set ReadHeaderTimeout and IdleTimeout on the [http.Server], but not WriteTimeout, which would interrupt
+// waits. Use [Server.Listen] to limit connections that have not sent a request.
+func (s *Server) Handler() http.Handler { return s.svc.Quota.Handler(s.mux) }
 
 // ServeRESP serves the Redis protocol on l. It blocks until l or the server is closed, and then returns nil.
 // Established connections stay open until the server is closed. Enable TCP keep-alives on l, or a client whose host
@@ -158,6 +158,7 @@ func (s *Server) SetAccessTokens(tokens []AccessToken) error {
 	if !s.svc.Auth.Required() {
 		return fmt.Errorf("%w operation: the server was started without access tokens", driver.ErrInvalid)
 	}
+	s.svc.Quota.SetTokens(tokens)
 	s.svc.Auth.SetTokens(tokens)
 	return nil
 }

@@ -23,7 +23,7 @@ func TestInvalidOptions(t *testing.T) {
 	must(t, err)
 	for _, opts := range []Options{
 		{AccessTokens: noTokens},
-		{MaxLocks: -1},
+		{Limits: Limits{Locks: -1}},
 		{MaxTTL: -1},
 		{MaxTTL: 25 * time.Hour},
 		{TTL: time.Hour, MaxTTL: time.Minute},

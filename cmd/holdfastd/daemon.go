@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -54,11 +55,11 @@ func (d *daemon) run(ctx context.Context) (err error) {
 	if err := d.loadCertificate(); err != nil {
 		return err
 	}
-	web, err := listenAll(ctx, &d.opts, d.opts.listen, d.tlsConfig(), httpRejection)
+	web, err := listenAll(ctx, &d.opts, d.opts.listen, d.tlsConfig())
 	if err != nil {
 		return err
 	}
-	redis, err := listenAll(ctx, &d.opts, d.opts.redisListen, d.tlsConfig(), redisRejection)
+	redis, err := listenAll(ctx, &d.opts, d.opts.redisListen, d.tlsConfig())
 	if err != nil {
 		return err
 	}
@@ -142,7 +143,10 @@ func (d *daemon) openExternal(ctx context.Context) (driver.Store, error) {
 
 func (d *daemon) serve(ctx context.Context, web, redis []*listener, hangups <-chan os.Signal) error {
 	httpServer := &http.Server{
-		Handler: dropAbandoned(d.server.Handler()), ConnContext: withSocket,
+		Handler: dropAbandoned(d.server.Handler()),
+		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+			return withSocket(d.server.ConnContext(ctx, conn), conn)
+		},
 		ErrorLog:          slog.NewLogLogger(slog.Default().Handler(), slog.LevelDebug),
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 16 << 10,
 		DisableGeneralOptionsHandler: true, // it would read a request body without a deadline
@@ -150,11 +154,11 @@ func (d *daemon) serve(ctx context.Context, web, redis []*listener, hangups <-ch
 	failed := make(chan error, len(web)+len(redis))
 	for _, l := range web {
 		slog.Info("serving the HTTP API and the console", "url", l.url("http"))
-		go func() { failed <- httpServer.Serve(l) }()
+		go func() { failed <- httpServer.Serve(l.servedBy(d.server)) }()
 	}
 	for _, l := range redis {
 		slog.Info("serving the Redis protocol", "url", l.url("redis"))
-		go func() { failed <- d.server.ServeRESP(l) }()
+		go func() { failed <- d.server.ServeRESP(l.servedBy(d.server)) }()
 	}
 	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
 	for {

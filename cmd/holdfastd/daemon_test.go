@@ -114,26 +114,6 @@ func TestUnauthenticatedConnectionsTimeOut(t *testing.T) {
 	}
 }
 
-func TestConnectionLimit(t *testing.T) {
-	t.Parallel()
-	web, redis := testserver.Addr(testserver.FreePort()), testserver.Addr(testserver.FreePort())
-	startDaemon(t, "--store", "memory://", "--listen", web, "--redis-listen", redis, "--max-connections", "1")
-	for _, test := range []struct{ address, request, reply, rejection string }{
-		{web, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 200", httpRejection},
-		{redis, "*1\r\n$4\r\nPING\r\n", "+PONG", redisRejection},
-	} {
-		first := send(t, test.address, test.request)
-		receive(first)
-		if got := receive(send(t, test.address, test.request)); got != test.rejection {
-			t.Errorf("the second connection got %q, want %q", got, test.rejection)
-		}
-		first.Close()
-		waitFor(t, "a free connection", func() bool {
-			return strings.HasPrefix(receive(send(t, test.address, test.request)), test.reply)
-		})
-	}
-}
-
 func TestVersionIsNotASetting(t *testing.T) {
 	t.Setenv("HOLDFASTD_VERSION", "1.2.3")
 	startDaemon(t, "--store", "memory://").waitForLog("version=")

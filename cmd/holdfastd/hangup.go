@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"net/http"
 	"syscall"
@@ -13,11 +12,12 @@ type socketKey struct{}
 
 // withSocket is an [http.Server.ConnContext] function for connections from a [listener].
 func withSocket(ctx context.Context, conn net.Conn) context.Context {
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	if counted, ok := conn.(*countedConn); ok {
-		conn = counted.Conn
+	for {
+		wrapper, ok := conn.(interface{ NetConn() net.Conn })
+		if !ok {
+			break
+		}
+		conn = wrapper.NetConn()
 	}
 	return context.WithValue(ctx, socketKey{}, conn)
 }

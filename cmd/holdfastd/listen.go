@@ -8,18 +8,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"sync"
-	"sync/atomic"
 	"time"
-)
 
-// The replies to connections over the limit. Redis client libraries recognize the exact text.
-const (
-	httpRejection = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n" +
-		"Retry-After: 1\r\nConnection: close\r\n\r\n" +
-		`{"status":503,"title":"Service Unavailable","code":"refused",` +
-		`"detail":"too many connections; see --max-connections"}`
-	redisRejection = "-ERR max number of clients reached\r\n"
+	"github.com/holdfast-go/holdfast/server"
 )
 
 // listenConfig detects a failed client host within 25 seconds, which ends its waits and connection-scoped locks.
@@ -29,10 +20,10 @@ var listenConfig = net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
 
 // listenAll opens a listener for each address. tlsConfig may be nil, and does not apply to Unix sockets.
 func listenAll(
-	ctx context.Context, o *options, addresses []string, tlsConfig *tls.Config, rejection string,
+	ctx context.Context, o *options, addresses []string, tlsConfig *tls.Config,
 ) (listeners []*listener, err error) {
 	for _, address := range addresses {
-		l := &listener{limit: o.maxConnections, rejection: rejection}
+		l := &listener{}
 		if filepath.IsAbs(address) {
 			l.Listener, err = listenUnix(ctx, address, os.FileMode(o.socketMode))
 		} else {
@@ -67,46 +58,29 @@ func listenUnix(ctx context.Context, path string, mode os.FileMode) (net.Listene
 	return listenConfig.Listen(ctx, "unix", path)
 }
 
-// A listener limits the number of open connections. It rejects the excess with a reply instead of making them wait.
+// A listener is a bound address that is not being served yet.
 type listener struct {
 	net.Listener
 
 	tlsConfig *tls.Config // nil for plaintext
-	limit     int64
-	rejection string
-	open      atomic.Int64
 }
 
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
-		if errors.Is(err, errNotConnected) { // the client has already reset the connection
-			continue
+		if !errors.Is(err, errNotConnected) { // the client has already reset the connection
+			return conn, err
 		}
-		if err != nil {
-			return nil, err
-		}
-		admitted := l.open.Load() < l.limit
-		if admitted {
-			l.open.Add(1)
-			conn = &countedConn{Conn: conn, onClose: sync.OnceFunc(func() { l.open.Add(-1) })}
-		}
-		if l.tlsConfig != nil {
-			conn = tls.Server(conn, l.tlsConfig)
-		}
-		if admitted {
-			return conn, nil
-		}
-		go l.reject(conn)
 	}
 }
 
-// reject reads the first request before replying. Otherwise the client might see only a connection reset.
-func (l *listener) reject(conn net.Conn) {
-	_ = conn.SetDeadline(time.Now().Add(time.Second))
-	_, _ = conn.Read(make([]byte, 16<<10))
-	_, _ = conn.Write([]byte(l.rejection))
-	_ = conn.Close()
+// servedBy returns the listener to serve. The server counts a connection before its TLS handshake, which may stall.
+func (l *listener) servedBy(s *server.Server) net.Listener {
+	counted := s.Listen(l)
+	if l.tlsConfig == nil {
+		return counted
+	}
+	return tls.NewListener(counted, l.tlsConfig)
 }
 
 // url returns the listener's URL, given the protocol's plaintext scheme.
@@ -118,16 +92,4 @@ func (l *listener) url(scheme string) string {
 		scheme += "s"
 	}
 	return scheme + "://" + l.Addr().String()
-}
-
-// A countedConn counts toward its listener's limit until it is closed.
-type countedConn struct {
-	net.Conn
-
-	onClose func()
-}
-
-func (c *countedConn) Close() error {
-	c.onClose()
-	return c.Conn.Close()
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +18,7 @@ import (
 
 const (
 	minQuotaMiB = 16   // the margin kept by quota recovery must fit the largest write
+	locksPerMiB = 64   // holds with the longest names and labels then take about an eighth of the quota
 	maxQuotaMiB = 8192 // the largest size that etcd recommends
 )
 
@@ -24,7 +26,6 @@ const (
 type options struct {
 	listen, redisListen []string
 	socketMode          fileMode
-	maxConnections      int64
 	drainTimeout        time.Duration
 	logFormat, logLevel string
 
@@ -56,8 +57,8 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 
 	f.DurationVar(&o.server.TTL, "ttl", driver.DefaultTTL, "TTL of leases whose caller does not choose one")
 	f.DurationVar(&o.server.MaxTTL, "max-ttl", driver.MaxTTL, "longest TTL or release delay that callers may request")
-	f.IntVar(&o.server.MaxLocks, "max-locks", 10_000, "limit on each caller's waits, streams and connection-scoped locks")
-	f.Int64Var(&o.maxConnections, "max-connections", 10_000, "limit on open connections per address")
+	f.IntVar(&o.server.MaxConnections, "max-connections", 10_000, "limit on authenticated connections to all addresses")
+	addLimitFlags(f, o.server.Limits.Set)
 	f.DurationVar(&o.drainTimeout, "drain-timeout", time.Minute,
 		"how long shutdown waits for file locks and SQL session locks to be released")
 
@@ -97,12 +98,17 @@ func (o *options) complete(f *pflag.FlagSet) error {
 		"invalid --ttl %v or --max-ttl %v: expected 0 < ttl <= max-ttl <= 24h", o.server.TTL, o.server.MaxTTL)
 	check(len(o.listen)+len(o.redisListen) > 0, "no address to serve: set --listen or --redis-listen")
 	check((o.certFile == "") == (o.keyFile == ""), "--tls-cert and --tls-key must be given together")
-	check(o.server.MaxLocks > 0, "invalid --max-locks %d: must be positive", o.server.MaxLocks)
-	check(o.maxConnections > 0, "invalid --max-connections %d: must be positive", o.maxConnections)
+	check(o.server.MaxConnections > 0, "invalid --max-connections %d: must be positive", o.server.MaxConnections)
 	check(o.drainTimeout >= 0, "invalid --drain-timeout %v: must not be negative", o.drainTimeout)
 	check(minQuotaMiB <= o.quotaMiB && o.quotaMiB <= maxQuotaMiB,
 		"invalid --quota-mib %d: must be between %d and %d", o.quotaMiB, minQuotaMiB, maxQuotaMiB)
 	o.embedded.Quota = o.quotaMiB << 20
+	if o.tokenFile != "" && o.storeURL == "" {
+		// However small the database is, one tenant gets only a part of it.
+		limits := &o.server.Limits
+		limits.ResultMiB = cmp.Or(limits.ResultMiB, o.quotaMiB/8)
+		limits.Locks = cmp.Or(limits.Locks, min(o.quotaMiB*locksPerMiB, 10_000))
+	}
 	o.explicitStore = f.Changed("store") || f.Changed("data") || f.Changed("peers")
 	return errors.Join(errs...)
 }

@@ -3,6 +3,7 @@ package runrecord
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -33,7 +34,7 @@ func Shrinks(old, value string) bool { return len(value) <= min(len(old), MaxHea
 // apply to a write that [Shrinks].
 func FillLimit(old string) int64 {
 	// A tombstone is no run, so a write that replaces one starts a new key.
-	if !strings.HasPrefix(old, runHeaderPrefix) {
+	if !IsRun(old) {
 		return newKeyPercent
 	}
 	return growthPercent
@@ -45,4 +46,16 @@ func FullError(resource string, capacity, limit int64) error {
 	return fmt.Errorf("%w: this write would fill more than %d%% of %s (%d MiB), and the rest is reserved for locks; "+
 		"delete results with \"holdfast purge\", shorten their retention, or add capacity",
 		ErrFull, limit, resource, capacity>>20)
+}
+
+// IsRun reports whether value is the record of a run, as opposed to a tombstone or anything else.
+func IsRun(value string) bool { return strings.HasPrefix(value, runHeaderPrefix) }
+
+// RetentionOf returns the retention that a write of value with the given TTL amounts to. It undoes [Record.TTL].
+func RetentionOf(value string, ttl time.Duration) time.Duration {
+	r, err := Parse(value[:min(len(value), MaxHeaderSize)])
+	if err != nil || r.Done {
+		return ttl
+	}
+	return ttl - runAllowance
 }

@@ -11,7 +11,9 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
+	"github.com/holdfast-go/holdfast/server/internal/quota"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
@@ -30,7 +32,7 @@ type console struct {
 // A pageFunc fills in the view of a page. It may also set the request's status or redirect.
 type pageFunc func(*request, *pageView)
 
-// Register adds the console's pages and assets to mux. The caller must set a read deadline for request bodies.
+// Register adds the console's pages and assets to mux. The caller must serve mux through [quota.Meter.Handler].
 func Register(mux *http.ServeMux, svc *service.Service, m *monitor.Monitor) {
 	c := &console{svc: svc, monitor: m}
 	mux.HandleFunc("GET /assets/{file}", c.serveAsset)
@@ -51,10 +53,18 @@ func Register(mux *http.ServeMux, svc *service.Service, m *monitor.Monitor) {
 
 // serve authorizes the request and responds with the page, its update stream or a redirect.
 func (r *request) serve(page pageFunc) {
+	if r.caller != nil {
+		ctx, err := r.svc.Quota.Admit(r.Context(), r.caller, quota.Ordinary)
+		if err != nil {
+			r.fail(wire.StatusOf(err), err.Error())
+			return
+		}
+		r.Request = r.WithContext(ctx)
+	}
 	switch {
 	case !r.svc.Auth.Required() && !r.svc.Auth.AllowsHost(r.Host):
 		message := fmt.Sprintf("unknown host %.100q; use localhost or an IP address, or allow the name with --host", r.Host)
-		r.logRejection(message)
+		r.logRejection(wire.ErrForbidden, message)
 		r.fail(http.StatusForbidden, message)
 	case r.Method == http.MethodGet && r.savePreferences():
 		r.sendRedirect(r.pageURL())
@@ -81,7 +91,7 @@ func (r *request) serveForm(page pageFunc) {
 	case err != nil:
 		r.fail(http.StatusBadRequest, "the form is malformed or incomplete")
 	case !r.passesCSRFCheck():
-		r.logRejection("CSRF check failed; a reverse proxy should forward the Host header")
+		r.logRejection(wire.ErrForbidden, "CSRF check failed; a reverse proxy should forward the Host header")
 		r.servePage((*request).csrfErrorPage)
 	default:
 		r.servePage(page)

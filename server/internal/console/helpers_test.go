@@ -116,7 +116,7 @@ func (f *fixture) startReplica() {
 	svc.Go(m.Run)
 	mux := http.NewServeMux()
 	Register(mux, svc, m)
-	f.svc, f.handler = svc, http.StripPrefix("/locks", mux)
+	f.svc, f.handler = svc, http.StripPrefix("/locks", svc.Quota.Handler(mux))
 	synctest.Wait()
 }
 

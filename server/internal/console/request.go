@@ -46,10 +46,6 @@ func (c *console) newRequest(w http.ResponseWriter, req *http.Request) *request 
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Referrer-Policy", "same-origin")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if r.caller == nil {
-		// Anonymous clients must not use up the daemon's connection limit with idle connections.
-		w.Header().Set("Connection", "close")
-	}
 	return r
 }
 
@@ -112,8 +108,10 @@ func (r *request) logger() *slog.Logger {
 	return r.svc.Log.With("remote", r.RemoteAddr, "forwarded_for", fmt.Sprintf("%.200s", r.Header.Get("X-Forwarded-For")))
 }
 
-func (r *request) logRejection(reason string) {
-	r.logger().Warn("request rejected", "path", r.URL.Path, "error", reason)
+// logRejection counts and logs a request that failed with kind, which is wire.ErrForbidden or wire.ErrUnauthenticated.
+func (r *request) logRejection(kind error, reason string) {
+	r.svc.Quota.Reject(r.caller, fmt.Errorf("%w: %s", kind, reason), "path", r.URL.Path, "remote", r.RemoteAddr,
+		"forwarded_for", fmt.Sprintf("%.200s", r.Header.Get("X-Forwarded-For")))
 }
 
 // cookie returns the value of the named cookie, or "" if there is none.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
@@ -93,7 +94,7 @@ func (r *request) signIn(v *pageView) {
 	secret := strings.TrimSpace(r.PostForm.Get("token"))
 	caller, err := r.svc.Auth.Authenticate(secret)
 	if err != nil || caller == auth.Local {
-		r.logRejection("invalid access token")
+		r.logRejection(wire.ErrUnauthenticated, "invalid access token")
 		r.status, v.Error = http.StatusUnauthorized, r.translate("Invalid access token.")
 		return
 	}

@@ -14,13 +14,12 @@ import (
 const (
 	updateInterval    = time.Second
 	heartbeatInterval = 15 * time.Second // keeps proxies from closing an idle stream, and detects departed clients
-	writeTimeout      = 10 * time.Second
 )
 
 // serveUpdates streams the changes to a page as server-sent events. It returns when the client disconnects, the
 // session expires or is revoked, or the daemon shuts down.
 func (r *request) serveUpdates(page pageFunc) {
-	freeQuota, err := r.svc.Quota.Reserve(r.caller)
+	freeQuota, err := r.svc.Quota.Stream(r.caller)
 	if err != nil {
 		r.fail(wire.StatusOf(err), err.Error())
 		return
@@ -46,11 +45,9 @@ func (r *request) serveUpdates(page pageFunc) {
 		}
 		if event := sent.update(string(html)); event != "" || time.Since(lastWrite) >= heartbeatInterval {
 			lastWrite = time.Now()
-			_ = controller.SetWriteDeadline(lastWrite.Add(writeTimeout))
 			if _, err := io.WriteString(r.w, cmp.Or(event, ":\n")+"\n"); err != nil || controller.Flush() != nil {
 				return
 			}
-			_ = controller.SetWriteDeadline(time.Time{}) // HTTP/2 would reset the idle stream at the deadline
 		}
 		wait(ctx, nil, updateInterval)
 		if r.URL.Path != "/lock" { // the lock page queries the store itself

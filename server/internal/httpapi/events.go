@@ -57,7 +57,7 @@ func (h *handler) registerEvents() {
 
 // openStream runs before the response headers are sent, so a client that has received them misses no later event.
 func (h *handler) openStream(ctx huma.Context, next func(huma.Context)) {
-	free, err := h.svc.Quota.Reserve(callerOf(ctx.Context()))
+	free, err := h.svc.Quota.Stream(callerOf(ctx.Context()))
 	if err != nil {
 		_ = huma.WriteErr(h.api, ctx, wire.StatusOf(err), err.Error())
 		return

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
+	"github.com/holdfast-go/holdfast/server/internal/quota"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
@@ -185,15 +186,17 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", route.method)
 		reject(w, wire.NewProblem(http.StatusMethodNotAllowed, r.URL.Path+" requires "+route.method))
 	case route.action == public:
-		if h.svc.Auth.Required() {
-			w.Header().Set("Connection", "close") // see reject
-		}
 		h.mux.ServeHTTP(w, r)
 	default:
 		caller, err := h.authorize(r, route.action)
 		if err != nil {
-			h.svc.Log.Warn("request rejected", "path", r.URL.Path, "remote", r.RemoteAddr,
-				"forwarded_for", fmt.Sprintf("%.200s", r.Header.Get("X-Forwarded-For")), "error", err)
+			h.svc.Quota.Reject(caller, err, "path", r.URL.Path, "remote", r.RemoteAddr,
+				"forwarded_for", fmt.Sprintf("%.200s", r.Header.Get("X-Forwarded-For")))
+			reject(w, wire.ProblemOf(err))
+			return
+		}
+		ctx, err := h.svc.Quota.Admit(r.Context(), caller, priorityOf(r.URL.Path))
+		if err != nil {
 			reject(w, wire.ProblemOf(err))
 			return
 		}
@@ -201,8 +204,18 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			reject(w, wire.ProblemOf(err))
 			return
 		}
-		h.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, caller)))
+		h.mux.ServeHTTP(w, r.WithContext(context.WithValue(ctx, callerKey{}, caller)))
 	}
+}
+
+// priorityOf lets the requests that keep or end locks, and those that show the daemon's state to an operator, use the
+// connections that others cannot.
+func priorityOf(path string) quota.Priority {
+	switch path {
+	case "/v1/renew", "/v1/renew-many", "/v1/release", "/v1/once/finish", "/v1/break", "/metrics":
+		return quota.Urgent
+	}
+	return quota.Ordinary
 }
 
 // checkStore rejects a request whose [wire.StoreIDHeader] names another store.
@@ -239,8 +252,7 @@ func (h *handler) authorize(r *http.Request, action auth.Action) (*auth.Caller, 
 	return caller, err
 }
 
-// reject responds without reading the body. It closes the connection, so that unauthorized clients cannot use up the
-// daemon's connection limit with idle connections.
+// reject responds without reading the body. It closes the connection, so that nothing waits for the body.
 func reject(w http.ResponseWriter, p *wire.Problem) {
 	if p.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Holdfast: use the access token as the password"`)

@@ -84,6 +84,9 @@ func (h *handler) beginRun(
 	if result, err := attempt.Lookup(ctx); result != nil || err != nil && !errors.Is(err, driver.ErrUnavailable) {
 		return replay(result, err)
 	}
+	if err := h.svc.Quota.CheckRetention(caller.Name, attempt.Started().Retention); err != nil {
+		return nil, err
+	}
 	lease, err := h.leases.Acquire(ctx, caller, newLeaseRequest(attempt.Name, &body.AcquireOptions))
 	if err != nil {
 		return nil, err

@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
-	"github.com/holdfast-go/holdfast/server/internal/session"
 )
 
 // MaxWait is the longest that one request may wait for a lock.
@@ -90,7 +89,7 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	freeQuota, err := m.svc.Quota.Reserve(caller)
+	done, err := m.svc.AdmitAcquire(ctx, caller, request, r.Wait > 0)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +99,7 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	a := newAcquisition(m.svc, request, r)
 	h, err := a.run(ctx, r.Wait)
 	e.Duration = driver.Now().Sub(a.start)
-	m.freeQuotaAfter(&a.request, freeQuota)
+	done(err == nil)
 	if err != nil {
 		e.Type = holdfast.EventFailed
 		e.Err = cmp.Or(context.Cause(ctx), err)
@@ -119,16 +118,6 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	e.Class = cmp.Or(h.Class, m.svc.Store.Info().Class)
 	m.svc.Emit(e)
 	return l, nil
-}
-
-// freeQuotaAfter calls freeQuota once r no longer occupies this daemon. That is now, except on a session-bound store,
-// where the daemon keeps the hold or queue entry beyond the request.
-func (m *Manager) freeQuotaAfter(r *driver.Request, freeQuota func()) {
-	if adapter, ok := m.svc.Store.(*session.Store); ok {
-		adapter.AfterEnd(r, freeQuota)
-	} else {
-		freeQuota()
-	}
 }
 
 // An acquisition is the state of one call to Acquire.

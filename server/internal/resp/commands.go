@@ -53,6 +53,11 @@ func (c *conn) execute(args []string) any {
 	case c.caller == nil && name != "AUTH" && name != "HELLO", c.caller != nil && c.caller.Valid.Err() != nil:
 		return wire.ErrUnauthenticated
 	}
+	if c.caller != nil && c.freeQuota == nil { // without access tokens, there is no AUTH
+		if err := c.charge(c.caller); err != nil {
+			return err
+		}
+	}
 	return cmd.run(c, args)
 }
 
@@ -62,11 +67,18 @@ const redisVersion = "7.0.0"
 func (c *conn) authenticate(args []string) any {
 	caller, err := c.svc.Auth.Authenticate(args[len(args)-1])
 	if err != nil {
-		c.svc.Log.Warn("request rejected", "command", "AUTH", "remote", c.RemoteAddr(), "error", err)
+		c.svc.Quota.Reject(nil, err, "command", "AUTH", "remote", c.RemoteAddr().String())
+		c.authFailures++
+		c.closing = c.authFailures >= maxAuthFailures
 		return replyError("WRONGPASS " + err.Error())
 	}
 	if caller != c.caller && len(c.locks) > 0 {
 		return replyError("INVALID unlock this connection's locks before switching to another access token")
+	}
+	if caller != c.caller {
+		if err := c.charge(caller); err != nil {
+			return err
+		}
 	}
 	c.stopRevocation()
 	c.caller, c.stopRevocation = caller, context.AfterFunc(caller.Valid, c.cancel)

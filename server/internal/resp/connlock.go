@@ -16,8 +16,7 @@ import (
 
 // A connLock is a connection-scoped lock, which the daemon renews for as long as the connection is open.
 type connLock struct {
-	lease     *holdfast.Lease
-	freeQuota func()
+	lease *holdfast.Lease
 }
 
 // reply returns the fencing token. Without fencing it returns OK, because "0" is false in PHP.
@@ -29,7 +28,6 @@ func (l *connLock) reply() any {
 }
 
 func (l *connLock) release(delay time.Duration) error {
-	defer l.freeQuota()
 	return l.lease.ReleaseAfter(delay)
 }
 
@@ -51,20 +49,20 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 			return nil, replyError(fmt.Sprintf("INVALID this connection already holds %q", r.Name))
 		}
 		delete(c.locks, r.Name)
-		previous.freeQuota()
 	}
-	freeQuota, err := c.svc.Quota.Reserve(c.caller)
+	request := &driver.Request{Name: r.Name, Owner: driver.NewOwner(), Limit: cmp.Or(r.Limit, driver.ExclusiveLimit)}
+	done, err := c.svc.AdmitAcquire(c.ctx, c.caller, request, r.Wait > 0)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := c.svc.WaitContext(c.ctx, c.caller)
 	defer cancel()
 	lease, err := c.svc.AcquireRenewed(ctx, r.Name, r.Wait, modeOption(r.Limit), holdfast.Label(c.caller.Label(r.Label)))
+	done(err == nil)
 	if err != nil {
-		freeQuota()
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	l := &connLock{lease, freeQuota}
+	l := &connLock{lease}
 	if ctx.Err() != nil {
 		_ = l.release(0)
 		return nil, context.Cause(ctx)

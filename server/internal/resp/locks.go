@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
 )
 
@@ -33,6 +34,10 @@ func (c *conn) lock(args []string) any {
 	switch {
 	case errors.Is(err, driver.ErrHeld):
 		return nil
+	case errors.Is(err, wire.ErrQuota):
+		// Refused waiters must not keep the connections that renewals need.
+		c.closing = len(c.locks) == 0 && c.svc.Quota.Crowded(c.caller)
+		return err
 	case err != nil:
 		return err
 	}
@@ -87,6 +92,11 @@ func (c *conn) release(args []string) any {
 // list returns the lock name, label, token and age in seconds of each holder.
 func (c *conn) list(args []string) any {
 	defer c.watchDisconnect()()
+	free, err := c.svc.Quota.List(c.ctx, c.caller)
+	if err != nil {
+		return err
+	}
+	defer free()
 	rows := []any{}
 	for info, err := range c.svc.List(c.ctx, c.caller, cmp.Or(args...)) {
 		if err != nil {

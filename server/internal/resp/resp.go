@@ -15,13 +15,18 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/internal/tenant"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
+	"github.com/holdfast-go/holdfast/server/internal/quota"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
-// ioTimeout limits the time to authenticate, to finish sending a command, and to accept a reply.
+// ioTimeout limits the time to authenticate and to finish sending a command.
 const ioTimeout = 10 * time.Second
+
+// maxAuthFailures is how many wrong secrets a connection may send.
+const maxAuthFailures = 3
 
 // Serve accepts connections until l or svc is closed. Accepted connections are served until svc is closed.
 func Serve(svc *service.Service, l net.Listener) {
@@ -52,7 +57,12 @@ type conn struct {
 	clientName   string               // set by CLIENT SETNAME
 	locks        map[string]*connLock // by name
 
-	ctx            context.Context // canceling it closes the connection
+	authFailures int
+	freeQuota    func() // nil until the connection has been charged to its caller
+	closing      bool   // the connection ends after the current reply
+
+	lifetime       context.Context // canceling it closes the connection
+	ctx            context.Context // lifetime, with the caller's name for the store
 	cancel         context.CancelFunc
 	stopRevocation func() bool
 }
@@ -69,12 +79,17 @@ func serveConn(svc *service.Service, netConn net.Conn) {
 		stopRevocation: func() bool { return false },
 	}
 	c.caller, _ = svc.Auth.Authenticate("")
-	c.ctx, c.cancel = context.WithCancel(svc.Running())
+	c.lifetime, c.cancel = context.WithCancel(svc.Running())
+	c.ctx = c.lifetime
+	_ = c.SetWriteDeadline(c.authDeadline) // for the TLS handshake
 	defer c.cancel()
-	context.AfterFunc(c.ctx, func() { _ = c.Close() })
+	context.AfterFunc(c.lifetime, func() { _ = c.Close() })
 
 	finished := c.serve()
 	c.stopRevocation()
+	if c.freeQuota != nil {
+		defer c.freeQuota()
+	}
 	var wg sync.WaitGroup
 	for _, l := range c.locks {
 		if finished {
@@ -100,7 +115,9 @@ func (c *conn) serve() (finished bool) {
 			return c.ctx.Err() == nil && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
 				socket.IsReset(err))
 		}
-		_ = c.SetReadDeadline(time.Now().Add(ioTimeout))
+		if c.caller != nil {
+			_ = c.SetReadDeadline(time.Now().Add(ioTimeout))
+		}
 		args, err := readCommand(c.reader)
 		if err != nil {
 			if reply, ok := errors.AsType[replyError](err); ok {
@@ -112,16 +129,42 @@ func (c *conn) serve() (finished bool) {
 			_ = c.write(replyOK)
 			return true
 		}
-		if c.write(c.execute(args)) != nil || c.ctx.Err() != nil {
+		if c.write(c.execute(args)) != nil || c.closing || c.ctx.Err() != nil {
 			return false
 		}
 	}
 }
 
 func (c *conn) write(reply any) error {
-	_ = c.SetWriteDeadline(time.Now().Add(ioTimeout))
-	_, err := c.Write(appendReply(nil, reply, c.version))
+	data := appendReply(nil, reply, c.version)
+	deadline := c.authDeadline
+	if c.caller != nil {
+		free, err := c.svc.Quota.Respond(c.caller, len(data))
+		if err != nil {
+			return c.write(err)
+		}
+		defer free()
+		deadline = time.Now().Add(quota.WriteTimeout(len(data)))
+	}
+	_ = c.SetWriteDeadline(deadline)
+	_, err := c.Write(data)
 	return err
+}
+
+// charge moves the connection to the caller's account. If that is full, the connection ends after the reply.
+func (c *conn) charge(caller *auth.Caller) error {
+	// The daemon cannot know yet whether the connection is for a renewal.
+	free, err := c.svc.Quota.Connect(quota.SocketOf(c.Conn), caller, quota.Urgent)
+	if err != nil {
+		c.closing = true
+		return err
+	}
+	if c.freeQuota != nil {
+		c.freeQuota()
+	}
+	c.freeQuota = free
+	c.ctx = tenant.With(c.lifetime, caller.Name)
+	return nil
 }
 
 // watchDisconnect cancels c.ctx if the client disconnects before stop is called. Commands that arrive in the meantime

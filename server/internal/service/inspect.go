@@ -94,7 +94,7 @@ func (s *Service) Watch(
 	if !s.Store.Info().Fencing {
 		return holdfast.LockInfo{}, fmt.Errorf("%w: watching a lock requires fencing tokens", driver.ErrUnsupported)
 	}
-	free, err := s.Quota.Reserve(caller)
+	free, err := s.Quota.Wait(caller)
 	if err != nil {
 		return holdfast.LockInfo{}, err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
+	"github.com/holdfast-go/holdfast/server/internal/quota"
 	"github.com/holdfast-go/holdfast/server/internal/session"
 )
 
@@ -26,11 +27,13 @@ var ErrShuttingDown = fmt.Errorf("%w: the daemon is shutting down", driver.ErrUn
 
 // Options configures a [Service]. Auth is required; package server documents the other fields and their defaults.
 type Options struct {
-	Auth        *auth.Authenticator
-	TTL, MaxTTL time.Duration
-	MaxLocks    int
-	Logger      *slog.Logger
-	OnEvent     func(holdfast.Event)
+	Auth           *auth.Authenticator
+	TTL, MaxTTL    time.Duration
+	MaxConnections int
+	Limits         auth.Limits
+	AccessTokens   []auth.AccessToken
+	Logger         *slog.Logger
+	OnEvent        func(holdfast.Event)
 }
 
 // Service gives the daemon's front ends access to one store. It is safe for concurrent use.
@@ -43,7 +46,7 @@ type Service struct {
 	Log      *slog.Logger
 	StoreID  *StoreID
 	Events   EventLog
-	Quota    Quota
+	Quota    *quota.Meter
 
 	// Warnings, if replaced before the service is used, returns problems of the daemon that need attention.
 	Warnings func() []string
@@ -78,7 +81,6 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		Store:      store,
 		Auth:       opts.Auth,
 		Log:        cmp.Or(opts.Logger, slog.New(slog.DiscardHandler)),
-		Quota:      Quota{limit: cmp.Or(opts.MaxLocks, defaultQuota), used: map[string]int{}},
 		backend:    store,
 		maxTTL:     cmp.Or(opts.MaxTTL, driver.MaxTTL),
 		onEvent:    opts.OnEvent,
@@ -94,6 +96,11 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		s.adapter = session.New(store)
 		s.Store = s.adapter
 	}
+	s.Quota = quota.New(&quota.Options{
+		MaxConnections: opts.MaxConnections, Limits: opts.Limits, AccessTokens: opts.AccessTokens,
+		Log: s.Log, Store: s.Store, Results: s.Results, Spawn: s.spawn,
+	})
+	s.Store = s.Quota.Store()
 	info := s.Info()
 	_, longest := info.TTLRange()
 	ttl := cmp.Or(opts.TTL, min(max(driver.DefaultTTL, info.MinTTL), longest))
@@ -111,6 +118,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	s.serving, s.stopServing = context.WithCancel(s.running)
 	s.Go(s.StoreID.run)
 	s.Go(s.watchHealth)
+	s.spawn(s.Quota.Run)
 	return s, nil
 }
 
@@ -143,6 +151,7 @@ func (s *Service) Results(ctx context.Context) (once.ResultStore, error) {
 		if err != nil {
 			return nil, err
 		}
+		results = s.Quota.Results(results)
 		s.results.CompareAndSwap(nil, &results)
 	}
 	return *s.results.Load(), nil
@@ -168,6 +177,45 @@ func (s *Service) End() { s.wg.Done() }
 
 // Go runs f in a goroutine that Close waits for. It must not be called once Close has been.
 func (s *Service) Go(f func()) { s.wg.Go(f) }
+
+// spawn runs f in the background until Close, and reports false if that has already been called.
+func (s *Service) spawn(f func(context.Context)) bool {
+	if s.Begin() != nil {
+		return false
+	}
+	go func() {
+		defer s.End()
+		f(s.running)
+	}()
+	return true
+}
+
+// AdmitAcquire charges the caller for the hold that r may obtain and, if it may block, for a wait. It returns an error
+// matching [wire.ErrQuota] if either is over the limit. Call done with the outcome of the acquire.
+func (s *Service) AdmitAcquire(
+	ctx context.Context, caller *auth.Caller, r *driver.Request, mayBlock bool,
+) (done func(granted bool), err error) {
+	freeWait := func() {}
+	if mayBlock {
+		freeWait, err = s.Quota.Wait(caller)
+		if err != nil {
+			return nil, err
+		}
+	}
+	freeHold, err := s.Quota.Hold(ctx, caller, r)
+	if err != nil {
+		freeWait()
+		return nil, err
+	}
+	return func(granted bool) {
+		freeHold()
+		if s.adapter != nil && !granted {
+			s.adapter.AfterWait(r, freeWait) // the adapter keeps waiting beyond the request
+		} else {
+			freeWait()
+		}
+	}, nil
+}
 
 // WaitContext returns the context for a request that may block. In addition to ctx, shutdown and the revocation of
 // the caller's access token cancel it, with the error to report as the cause.

@@ -37,7 +37,7 @@ type entry struct {
 	ttl       time.Duration
 	expiry    driver.Instant
 	timer     *time.Timer
-	afterEnd  func()
+	afterWait func()
 }
 
 func newEntry(s *Store, r *driver.Request) *entry {
@@ -290,6 +290,7 @@ func (e *entry) stopTrying() {
 // confirm promises the hold to its owner for ttl from now. It never shortens an earlier promise.
 func (e *entry) confirm(ttl time.Duration) {
 	e.confirmed = true
+	e.endWait()
 	e.ttl = ttl
 	e.setExpiry(max(e.expiry, driver.Now().Add(ttl)))
 }
@@ -306,8 +307,14 @@ func (e *entry) end() {
 		delete(e.store.byCaller, e.request.ID())
 	}
 	delete(e.store.entries, e.backendOwner)
-	if e.afterEnd != nil {
-		e.afterEnd()
+	e.endWait()
+}
+
+// endWait calls the function passed to Store.AfterWait, at most once.
+func (e *entry) endWait() {
+	if e.afterWait != nil {
+		e.afterWait()
+		e.afterWait = nil
 	}
 }
 

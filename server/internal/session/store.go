@@ -229,17 +229,17 @@ func (s *Store) describe(contenders []driver.Contender) {
 	}
 }
 
-// AfterEnd arranges for f to be called when the hold or queue entry for r ends. If there is no such entry, or an
-// earlier attempt has already given it a function, AfterEnd calls f at once. f must not use the store.
-func (s *Store) AfterEnd(r *driver.Request, f func()) {
+// AfterWait arranges for f to be called when the entry for r is confirmed or ends. If there is no such entry, or an
+// earlier attempt has already given it a function, AfterWait calls f at once. f must not use the store.
+func (s *Store) AfterWait(r *driver.Request, f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.byCaller[r.ID()]
-	if e == nil || e.afterEnd != nil {
+	if e == nil || e.confirmed || e.afterWait != nil {
 		f()
 		return
 	}
-	e.afterEnd = f
+	e.afterWait = f
 }
 
 // Drain abandons all waits. If closing the backend would free its locks, Drain then blocks until every hold has been

@@ -1,0 +1,159 @@
+package quota
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// holdKey identifies a hold in a ledger. An exclusive lock has at most one holder, so any number of requests for it
+// need room for only one hold.
+func holdKey(name, owner string, limit int) uint64 {
+	if limit == driver.ExclusiveLimit {
+		return hash(name)
+	}
+	return hash(name + "\x00" + owner)
+}
+
+// callerOf returns the name of the account to which a hold is charged, or "" if there is none.
+func (m *Meter) callerOf(name, holdLabel string) string {
+	switch {
+	case strings.HasPrefix(name, auth.ReservedPrefix):
+		return ""
+	case !m.hasTokens:
+		return auth.Local.Name
+	}
+	_, caller := label.Split(holdLabel)
+	return caller
+}
+
+func (m *Meter) newHoldLedger(a *account) *ledger {
+	scan := func(ctx context.Context, found func(uint64, item)) error {
+		m.mu.Lock()
+		prefix := a.prefix
+		m.mu.Unlock()
+		for info, err := range m.opts.Store.List(ctx, prefix, false) {
+			if err != nil {
+				return err
+			}
+			for _, c := range info.Holders {
+				if m.callerOf(info.Name, c.Label) != a.name {
+					continue
+				}
+				i := item{size: 1, expiry: driver.Never, owner: hash(c.Owner)}
+				if c.ExpiresIn > 0 {
+					i.expiry = driver.Now().Add(c.ExpiresIn)
+				}
+				found(holdKey(info.Name, c.Owner, c.Limit), i)
+			}
+		}
+		return nil
+	}
+	return &ledger{spawn: m.opts.Spawn, scan: scan, entries: map[uint64]entry{}}
+}
+
+// Hold reserves room for the hold that r may obtain. Call free when the acquire has ended, whatever its outcome. Hold
+// may block for up to half of [driver.RequestTimeout] while the caller's holds are counted.
+func (m *Meter) Hold(ctx context.Context, caller *auth.Caller, r *driver.Request) (free func(), err error) {
+	a, limits := m.lookUp(caller.Name)
+	if limits.Locks == 0 {
+		return func() {}, nil
+	}
+	free, ok := a.holds.reserve(ctx, holdKey(r.Name, r.Owner, r.Limit), 1, limits.Locks)
+	if !ok {
+		return nil, m.refuse(a.name, holds, fmt.Errorf("%s already holds or is acquiring %d locks, and its limit is %d; "+
+			"release some, or raise %s", a.name, a.holds.total(), limits.Locks, auth.MaxLocks))
+	}
+	return free, nil
+}
+
+// Store returns a store that records each grant, renewal and release in the account that the hold's label names. It
+// refuses nothing; see [Meter.Hold].
+func (m *Meter) Store() driver.Store {
+	if !m.hasTokens && m.opts.Limits.Locks == 0 {
+		return m.opts.Store
+	}
+	return &meteredStore{m.opts.Store, m}
+}
+
+type meteredStore struct {
+	driver.Store
+	meter *Meter
+}
+
+// ledgerOf returns the ledger that has h, or nil.
+func (s *meteredStore) ledgerOf(h *driver.Hold) *ledger {
+	caller := s.meter.callerOf(h.Name, h.Label)
+	if caller == "" {
+		return nil
+	}
+	a, _ := s.meter.lookUp(caller)
+	return a.holds
+}
+
+func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := s.Store.Acquire(ctx, r)
+	if err == nil {
+		s.confirm(&driver.Hold{Request: *r})
+	}
+	return h, err
+}
+
+func (s *meteredStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	errs := s.Store.Renew(ctx, holds)
+	for i, h := range holds {
+		if errs[i] == nil {
+			s.confirm(h)
+		} else if errors.Is(errs[i], driver.ErrLost) && h.Token == 0 {
+			s.remove(h) // with a token, the error says nothing about a later grant to the same owner
+		}
+	}
+	return errs
+}
+
+func (s *meteredStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	err := s.Store.Release(ctx, h, delay)
+	l := s.ledgerOf(h)
+	if err != nil || l == nil {
+		return err
+	}
+	s.remove(h)
+	if delay > 0 {
+		// The store has retired the owner, which is free to acquire a shared lock again.
+		l.set(holdKey(h.Name, driver.NewOwner(), h.Limit), item{size: 1, expiry: driver.Now().Add(delay)})
+	}
+	return nil
+}
+
+func (s *meteredStore) confirm(h *driver.Hold) {
+	l := s.ledgerOf(h)
+	if l == nil {
+		return
+	}
+	confirmed := item{size: 1, expiry: driver.Now().Add(h.TTL), owner: hash(h.Owner)}
+	l.update(holdKey(h.Name, h.Owner, h.Limit), func(old item) item {
+		if old.owner == confirmed.owner && old.expiry != driver.Never {
+			confirmed.expiry = max(confirmed.expiry, old.expiry) // a renewal never shortens a hold
+		}
+		return confirmed
+	})
+}
+
+func (s *meteredStore) remove(h *driver.Hold) {
+	l := s.ledgerOf(h)
+	if l == nil {
+		return
+	}
+	l.update(holdKey(h.Name, h.Owner, h.Limit), func(old item) item {
+		if old.owner != hash(h.Owner) {
+			return old // h was a waiter, or the lock already has its next holder
+		}
+		return item{}
+	})
+}

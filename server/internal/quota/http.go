@@ -1,0 +1,142 @@
+package quota
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/tenant"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// bodyTimeout limits how long a client may take to send a request body.
+const bodyTimeout = 5 * time.Second
+
+// WriteTimeout returns how long a client may take to accept the given number of bytes: 10 seconds, and 4 more per MiB.
+func WriteTimeout(size int) time.Duration {
+	return 10*time.Second + 4*time.Second*time.Duration(size>>10)/1024
+}
+
+type (
+	socketKey   struct{}
+	exchangeKey struct{}
+)
+
+// ConnContext is an [http.Server.ConnContext] function for connections from [Meter.Listen].
+func ConnContext(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, socketKey{}, SocketOf(conn))
+}
+
+// Handler applies the rules that hold for every HTTP request, so that no endpoint can forget them. The body and each
+// write have a deadline, a large response is charged to the caller, and the connection is closed afterward unless
+// [Meter.Admit] has accepted the request.
+func (m *Meter) Handler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		e := &exchange{ResponseWriter: w, controller: http.NewResponseController(w), meter: m, status: http.StatusOK}
+		if r.ContentLength != 0 {
+			// Package http clears the deadline at the end of the body.
+			_ = e.controller.SetReadDeadline(time.Now().Add(bodyTimeout))
+		}
+		defer func() {
+			if e.caller != nil {
+				e.free()
+			}
+		}()
+		next.ServeHTTP(e, r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e)))
+		e.sendHeader()
+		// Package http sends what is still buffered after this function has returned.
+		_ = e.controller.SetWriteDeadline(time.Now().Add(WriteTimeout(0)))
+	})
+}
+
+// Admit charges the caller for the request with the given context until its response has been written, and returns a
+// context that names the caller for [tenant.Of]. It may be called once for a request that came through [Meter.Handler].
+func (m *Meter) Admit(ctx context.Context, caller *auth.Caller, priority Priority) (context.Context, error) {
+	socket, _ := ctx.Value(socketKey{}).(*Socket)
+	free, err := m.Connect(socket, caller, priority)
+	if err != nil {
+		return nil, err
+	}
+	e, _ := ctx.Value(exchangeKey{}).(*exchange)
+	e.caller = caller
+	e.priority = priority
+	e.free = free
+	return tenant.With(ctx, caller.Name), nil
+}
+
+// An exchange is the [http.ResponseWriter] of one request. It holds back the header until the body begins, so that a
+// response for which there is no room can still become an error.
+type exchange struct {
+	http.ResponseWriter
+	controller *http.ResponseController
+	meter      *Meter
+	status     int
+	headerSent bool
+
+	// These fields are set by Admit.
+	caller   *auth.Caller
+	priority Priority
+	free     func()
+}
+
+// Unwrap is for [http.ResponseController].
+func (e *exchange) Unwrap() http.ResponseWriter { return e.ResponseWriter }
+
+func (e *exchange) WriteHeader(status int) { e.status = status }
+
+func (e *exchange) sendHeader() {
+	if e.headerSent {
+		return
+	}
+	e.headerSent = true
+	if e.caller == nil || e.meter.Crowded(e.caller) {
+		e.Header().Set("Connection", "close")
+	}
+	e.ResponseWriter.WriteHeader(e.status)
+}
+
+// Write sends part of the body. Handlers write a whole document at once, and a stream in small pieces.
+func (e *exchange) Write(data []byte) (int, error) {
+	if e.headerSent || e.caller == nil || e.priority == Urgent {
+		return e.write(data)
+	}
+	free, err := e.meter.Respond(e.caller, len(data))
+	if err != nil {
+		problem := wire.ProblemOf(err)
+		e.status = problem.Status
+		e.Header().Del("Content-Length")
+		e.Header().Del("Content-Encoding")
+		e.Header().Set("Content-Type", wire.ProblemType)
+		body, _ := json.Marshal(problem)
+		_, _ = e.write(body)
+		// An error would make the API's framework panic, and the client has its answer.
+		return len(data), nil
+	}
+	defer free()
+	return e.write(data)
+}
+
+func (e *exchange) write(data []byte) (int, error) {
+	e.sendHeader()
+	defer e.limitTime(len(data))()
+	return e.ResponseWriter.Write(data)
+}
+
+// FlushError is for [http.ResponseController].
+func (e *exchange) FlushError() error {
+	e.sendHeader()
+	defer e.limitTime(0)()
+	return e.controller.Flush()
+}
+
+// Flush implements [http.Flusher].
+func (e *exchange) Flush() { _ = e.FlushError() }
+
+// limitTime sets the write deadline until done is called. HTTP/2 would reset an idle stream if it stayed in force.
+func (e *exchange) limitTime(size int) (done func()) {
+	_ = e.controller.SetWriteDeadline(time.Now().Add(WriteTimeout(size)))
+	return func() { _ = e.controller.SetWriteDeadline(time.Time{}) }
+}

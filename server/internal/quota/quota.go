@@ -1,0 +1,383 @@
+// Package quota charges the daemon's resources to the names of access tokens, so that no caller can use them up.
+// docs/daemon/limits.md describes the limits from the operator's side.
+//
+// Connections, waits, streams and unread responses belong to one daemon and are counted exactly. Holds and result
+// bytes belong to the store, which other daemons share and which outlives this one, so a [ledger] estimates them.
+package quota
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// DefaultMaxConnections is the default of [Options.MaxConnections].
+const DefaultMaxConnections = 10_000
+
+// storeDefaults applies only with access tokens. Without them, there is no other tenant to protect.
+var storeDefaults = auth.Limits{Locks: 10_000, ResultMiB: 256, Retention: 90 * 24 * time.Hour}
+
+// The resources, as named by [Usage] and [Rejection].
+const (
+	connections   = "connections"
+	waits         = "waits"
+	streams       = "streams"
+	holds         = "holds"
+	resultBytes   = "result_bytes"
+	retention     = "retention"
+	responseBytes = "response_bytes"
+)
+
+const (
+	maxListings      = 4        // scans of the store at a time, per account
+	maxResponseBytes = 64 << 20 // in the large responses that an account has not read yet
+)
+
+// Options configures a [Meter]. Package server documents the first three fields.
+type Options struct {
+	MaxConnections int
+	Limits         auth.Limits
+	AccessTokens   []auth.AccessToken
+
+	Log     *slog.Logger
+	Store   driver.Store
+	Results func(context.Context) (once.ResultStore, error)
+
+	// Spawn runs a function in the background, with a context that is canceled before the store is closed. It reports
+	// false if it is too late for that.
+	Spawn func(func(context.Context)) bool
+}
+
+// Meter keeps the accounts of all callers. It is safe for concurrent use. Unless a method says otherwise, it does not
+// block, its error matches [wire.ErrQuota], and the function that it returns must be called exactly once.
+type Meter struct {
+	opts       Options
+	hasTokens  bool
+	sockets    socketTable
+	rejections rejectionLog
+
+	mu       sync.Mutex
+	accounts map[string]*account // by name; an account outlives its tokens, because its requests may too
+	records  map[string]*ledger  // by the prefix of a token that can write records
+	inUse    int64               // the sum of the accounts' connections
+}
+
+// An account is the usage of all tokens with one name. Meter.mu guards its mutable fields.
+type account struct {
+	name     string
+	holds    *ledger
+	listings chan struct{}
+
+	listed bool        // the token file has this name
+	writes bool        // one of its tokens can acquire locks and write records
+	prefix string      // common to all its tokens
+	limits auth.Limits // a zero field means no limit
+	used   map[string]int64
+}
+
+// New returns a meter. Call [Meter.Run] to keep its view of the store up to date.
+func New(opts *Options) *Meter {
+	m := &Meter{opts: *opts, hasTokens: opts.AccessTokens != nil, accounts: map[string]*account{}}
+	m.rejections.log = opts.Log
+	requested := cmp.Or(opts.MaxConnections, DefaultMaxConnections)
+	files := fileLimit()
+	m.sockets.setCapacity(requested, files)
+	if m.sockets.limit < requested {
+		opts.Log.Warn("the limit on open files is too low for --max-connections; raise it with ulimit -n or LimitNOFILE",
+			"open_files", files, "requested", requested, "max_connections", m.sockets.limit)
+	}
+	if m.hasTokens {
+		m.SetTokens(opts.AccessTokens)
+	} else {
+		m.SetTokens([]auth.AccessToken{{Identity: auth.Local.Identity}})
+	}
+	return m
+}
+
+// SetTokens applies the limits in a new token file. It interrupts nothing, even if usage is now over a limit.
+func (m *Meter) SetTokens(tokens []auth.AccessToken) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, a := range m.accounts {
+		a.listed = false
+	}
+	records := map[string]*ledger{}
+	for i := range tokens {
+		t := &tokens[i]
+		a := m.account(t.Name)
+		if !a.listed {
+			a.listed = true
+			a.writes = false
+			a.prefix = t.Prefix
+			a.limits = auth.Limits{}
+		}
+		for !strings.HasPrefix(t.Prefix, a.prefix) {
+			runes := []rune(a.prefix)
+			a.prefix = string(runes[:len(runes)-1])
+		}
+		a.limits = t.Limits.Or(a.limits)
+		if t.AuthorizeRole(auth.Use) == nil {
+			a.writes = true
+			records[t.Prefix] = cmp.Or(m.records[t.Prefix], m.newRecordLedger(t.Prefix))
+		}
+	}
+	m.records = records
+	for _, a := range m.accounts {
+		a.limits = m.withDefaults(a.limits)
+	}
+}
+
+// account returns the named account, creating it if necessary. The caller must hold m.mu.
+func (m *Meter) account(name string) *account {
+	a := m.accounts[name]
+	if a == nil {
+		a = &account{
+			name: name, listings: make(chan struct{}, maxListings),
+			limits: m.withDefaults(auth.Limits{}), used: map[string]int64{},
+		}
+		a.holds = m.newHoldLedger(a)
+		m.accounts[name] = a
+	}
+	return a
+}
+
+// lookUp returns the named account and its current limits.
+func (m *Meter) lookUp(name string) (*account, auth.Limits) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a := m.account(name)
+	return a, a.limits
+}
+
+func (m *Meter) withDefaults(l auth.Limits) auth.Limits {
+	l = l.Or(m.opts.Limits)
+	share := int64(m.sockets.limit)
+	if m.hasTokens {
+		l = l.Or(storeDefaults)
+		share /= 4
+	}
+	// Raising only the limit on waits should be enough to allow more of them.
+	l.Connections = cmp.Or(l.Connections, max(share, l.Waits*4/3, 1))
+	l.Waits = cmp.Or(l.Waits, max(l.Connections*3/4, 1))
+	l.Streams = cmp.Or(l.Streams, max(l.Connections/10, 1))
+	return l
+}
+
+// A Priority decides how much of a connection limit a request may fill, in sixteenths.
+type Priority int64
+
+// The priorities. The gap between them is reserved for the requests that keep or end locks.
+const (
+	Ordinary Priority = 14
+	Urgent   Priority = 16
+)
+
+func (p Priority) of(limit int64) int64 { return max(limit*int64(p)/16, 1) }
+
+// Connect charges the caller for one HTTP request in progress or one Redis connection. The socket, which may be nil,
+// is safe from eviction until the charge is freed.
+func (m *Meter) Connect(socket *Socket, caller *auth.Caller, priority Priority) (free func(), err error) {
+	a, err := m.takeConnection(caller.Name, priority)
+	if err != nil {
+		return nil, m.refuse(caller.Name, connections, err)
+	}
+	m.sockets.markBusy(socket)
+	return func() {
+		m.sockets.markIdle(socket, a.name)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		a.used[connections]--
+		m.inUse--
+	}, nil
+}
+
+func (m *Meter) takeConnection(name string, priority Priority) (*account, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a := m.account(name)
+	used := a.used[connections]
+	if used >= priority.of(a.limits.Connections) {
+		flag := auth.MaxConnections
+		if !m.hasTokens && m.opts.Limits.Connections == 0 {
+			flag = "--max-connections"
+		}
+		return nil, fmt.Errorf("%s is using %d of its %d connections to this daemon, and any others are reserved for "+
+			"renewals and releases; send fewer requests at a time, or raise %s", name, used, a.limits.Connections, flag)
+	}
+	// The accounts' limits add up to more than the daemon's. When that is near, an account may grow only while it has
+	// less than what is left, so the largest ones stop first and leave room for the others. This is the dynamic
+	// threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking 6(2), 1998).
+	capacity := int64(m.sockets.limit)
+	nearlyFull := m.inUse >= priority.of(capacity)-capacity/16
+	if nearlyFull && used >= capacity-m.inUse {
+		return nil, fmt.Errorf("this daemon is using %d of its %d connections, %d of them for %s; "+
+			"send fewer requests at a time, or raise --max-connections", m.inUse, capacity, used, name)
+	}
+	a.used[connections]++
+	m.inUse++
+	return a, nil
+}
+
+// Crowded reports whether the caller has so many connections, busy or idle, that the current one should be closed
+// after its response. Closing an idle one instead could race with its next request, which behind a proxy may be another
+// caller's.
+func (m *Meter) Crowded(caller *auth.Caller) bool {
+	idle := m.sockets.idleCount(caller.Name)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a := m.account(caller.Name)
+	return a.used[connections]+int64(idle) > Ordinary.of(a.limits.Connections)
+}
+
+// Wait charges the caller for a request that may block until a lock changes.
+func (m *Meter) Wait(caller *auth.Caller) (free func(), err error) {
+	a, limits := m.lookUp(caller.Name)
+	free, ok := m.take(a, waits, 1, limits.Waits)
+	if !ok {
+		return nil, m.refuse(a.name, waits, fmt.Errorf("%s already has %d waiting requests on this daemon; "+
+			"wait for fewer locks at a time, or raise %s", a.name, limits.Waits, auth.MaxWaits))
+	}
+	return free, nil
+}
+
+// Stream charges the caller for an event stream or a live console page.
+func (m *Meter) Stream(caller *auth.Caller) (free func(), err error) {
+	a, limits := m.lookUp(caller.Name)
+	free, ok := m.take(a, streams, 1, limits.Streams)
+	if !ok {
+		return nil, m.refuse(a.name, streams, fmt.Errorf("%s already has %d event streams and console pages on this "+
+			"daemon; close some, or raise %s", a.name, limits.Streams, auth.MaxStreams))
+	}
+	return free, nil
+}
+
+// smallResponse is the size up to which the limit on connections is enough to bound the memory used by responses.
+const smallResponse = 32 << 10
+
+// Respond charges the caller for the memory of a response of the given size in bytes, while it is being sent.
+func (m *Meter) Respond(caller *auth.Caller, size int) (free func(), err error) {
+	if size <= smallResponse {
+		return func() {}, nil
+	}
+	a, _ := m.lookUp(caller.Name)
+	free, ok := m.take(a, responseBytes, min(int64(size), maxResponseBytes), maxResponseBytes)
+	if !ok {
+		return nil, m.refuse(a.name, responseBytes, fmt.Errorf("%s would have more than %d MiB of unread responses on "+
+			"this daemon; read them before requesting more", a.name, maxResponseBytes>>20))
+	}
+	return free, nil
+}
+
+func (m *Meter) take(a *account, resource string, amount, limit int64) (free func(), ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if a.used[resource]+amount > limit {
+		return nil, false
+	}
+	a.used[resource] += amount
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		a.used[resource] -= amount
+	}, true
+}
+
+// List blocks until the caller may scan the store. It fails only if ctx is done.
+func (m *Meter) List(ctx context.Context, caller *auth.Caller) (free func(), err error) {
+	a, _ := m.lookUp(caller.Name)
+	select {
+	case a.listings <- struct{}{}:
+		return func() { <-a.listings }, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// refuse records that the named account has reached a limit, and returns the error for the caller.
+func (m *Meter) refuse(name, resource string, explanation error) error {
+	err := fmt.Errorf("%w: %w", wire.ErrQuota, explanation)
+	m.rejections.add(name, resource, err)
+	return err
+}
+
+// Usage is one account's use of one resource.
+type Usage struct {
+	Caller      string
+	Resource    string
+	Used, Limit int64
+}
+
+// Usage returns the use of every limited resource by every name in the token file, sorted by name.
+func (m *Meter) Usage() []Usage {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var usage []Usage
+	for _, name := range slices.Sorted(maps.Keys(m.accounts)) {
+		a := m.accounts[name]
+		add := func(resource string, used, limit int64) {
+			if a.listed && limit > 0 {
+				usage = append(usage, Usage{Caller: name, Resource: resource, Used: used, Limit: limit})
+			}
+		}
+		add(connections, a.used[connections], a.limits.Connections)
+		add(waits, a.used[waits], a.limits.Waits)
+		add(streams, a.used[streams], a.limits.Streams)
+		if a.writes {
+			add(holds, a.holds.total(), a.limits.Locks)
+		}
+		if records := m.records[a.prefix]; a.writes && records != nil {
+			add(resultBytes, records.total(), a.limits.ResultMiB<<20)
+		}
+	}
+	return usage
+}
+
+const (
+	roundInterval    = 30 * time.Second
+	roundPauseFactor = 19 // Run reads the store for at most 5% of the time
+)
+
+// Run recounts the holds and records of one account after another, until ctx is done. That is how the meter learns of
+// changes made through other daemons, when the account itself gives it no reason to look.
+func (m *Meter) Run(ctx context.Context) {
+	for {
+		for _, l := range m.limitedLedgers() {
+			start := driver.Now()
+			select {
+			case <-l.requestCount():
+			case <-ctx.Done():
+				return
+			}
+			driver.SleepJitter(ctx, min(roundPauseFactor*driver.Now().Sub(start), countTimeout))
+		}
+		if !driver.SleepJitter(ctx, roundInterval) {
+			return
+		}
+	}
+}
+
+func (m *Meter) limitedLedgers() []*ledger {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var ledgers []*ledger
+	for _, a := range m.accounts {
+		if a.listed && a.writes && a.limits.Locks > 0 {
+			ledgers = append(ledgers, a.holds)
+		}
+	}
+	if m.hasTokens || m.opts.Limits.ResultMiB > 0 {
+		ledgers = slices.AppendSeq(ledgers, maps.Values(m.records))
+	}
+	return ledgers
+}

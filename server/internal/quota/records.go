@@ -1,0 +1,141 @@
+package quota
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/tenant"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// minRecordSize is what a small record is charged, since the store has its own overhead for each key.
+const minRecordSize = 512
+
+func newRecordItem(key string, valueSize int, ttl time.Duration) item {
+	return item{size: int64(max(len(key)+valueSize, minRecordSize)), expiry: driver.Now().Add(ttl)}
+}
+
+// recordLedger returns the ledger of the longest prefix that key begins with, or nil if there is none. A record does
+// not say who wrote it, and whoever may use its name can replace it, so records are charged to prefixes.
+func (m *Meter) recordLedger(key string) (l *ledger, prefix string) {
+	if strings.HasPrefix(key, auth.ReservedPrefix) {
+		return nil, ""
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for p, candidate := range m.records {
+		if len(p) >= len(prefix) && strings.HasPrefix(key, p) {
+			l = candidate
+			prefix = p
+		}
+	}
+	return l, prefix
+}
+
+func (m *Meter) newRecordLedger(prefix string) *ledger {
+	l := &ledger{spawn: m.opts.Spawn, entries: map[uint64]entry{}}
+	l.scan = func(ctx context.Context, found func(uint64, item)) error {
+		results, err := m.opts.Results(ctx)
+		if err != nil {
+			return err
+		}
+		for e, err := range results.Scan(ctx, prefix) {
+			if err != nil {
+				return err
+			}
+			if charged, _ := m.recordLedger(e.Key); charged != l {
+				continue
+			}
+			value := e.Head
+			if len(value) >= once.HeadSize { // a scan does not report the full size
+				value, err = results.Load(ctx, e.Key)
+			}
+			if err != nil {
+				return err
+			}
+			found(hash(e.Key), newRecordItem(e.Key, len(value), e.ExpiresIn))
+		}
+		return nil
+	}
+	return l
+}
+
+// Results returns a result store that applies the limits of the caller that [tenant.Of] finds in each context. Its
+// CompareAndSwap returns an error matching both [runrecord.ErrFull] and [wire.ErrQuota] for too many bytes, and
+// [driver.ErrInvalid] for too long a TTL. Like [Meter.Hold], it may block while the records are counted.
+func (m *Meter) Results(results once.ResultStore) once.ResultStore {
+	return &meteredResults{results, m}
+}
+
+// CheckRetention returns an error matching [driver.ErrInvalid] if the named caller may not keep a result for that long.
+func (m *Meter) CheckRetention(caller string, requested time.Duration) error {
+	_, limits := m.lookUp(caller)
+	if limits.Retention == 0 || requested <= limits.Retention {
+		return nil
+	}
+	err := fmt.Errorf("%w retention %v: %s may keep results for at most %v; ask for less, or raise %s",
+		driver.ErrInvalid, requested, caller, limits.Retention, auth.MaxRetention)
+	m.rejections.add(caller, retention, err)
+	return err
+}
+
+type meteredResults struct {
+	once.ResultStore
+	meter *Meter
+}
+
+func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	caller := tenant.Of(ctx)
+	l, prefix := r.meter.recordLedger(key)
+	if caller == "" || l == nil {
+		return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+	}
+	if err := r.meter.CheckRetention(caller, runrecord.RetentionOf(value, ttl)); err != nil {
+		return false, err
+	}
+	_, limits := r.meter.lookUp(caller)
+	if limits.ResultMiB == 0 {
+		return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+	}
+
+	written := newRecordItem(key, len(value), ttl)
+	if !runrecord.Shrinks(old, value) {
+		limit := limits.ResultMiB << 20
+		if !runrecord.IsRun(old) {
+			limit -= limit / 8 // leaves room for the results of the runs that are under way
+		}
+		free, ok := l.reserve(ctx, hash(key), written.size, limit)
+		if !ok {
+			err := fmt.Errorf("%w: %w: the records under %q take %.1f of the %d MiB that %s may use; "+
+				"forget some, shorten their retention, or raise %s", wire.ErrQuota, runrecord.ErrFull,
+				prefix+"*", float64(l.total())/(1<<20), limits.ResultMiB, caller, auth.MaxResultMiB)
+			r.meter.rejections.add(caller, resultBytes, err)
+			return false, err
+		}
+		defer free()
+	}
+	swapped, err := r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+	if swapped {
+		l.set(hash(key), written)
+	} else if err != nil && ctx.Err() != nil {
+		// The write may have taken effect, and disconnecting must not be a way to avoid the charge.
+		l.update(hash(key), func(previous item) item {
+			return item{size: max(previous.size, written.size), expiry: max(previous.expiry, written.expiry)}
+		})
+	}
+	return swapped, err
+}
+
+func (r *meteredResults) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	deleted, err := r.ResultStore.CompareAndDelete(ctx, key, old)
+	if l, _ := r.meter.recordLedger(key); deleted && l != nil {
+		l.set(hash(key), item{})
+	}
+	return deleted, err
+}

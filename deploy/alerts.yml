@@ -152,3 +152,21 @@ groups:
         annotations:
           summary: "The cluster has changed its leader more than four times in 15 minutes."
           runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastfrequentelections
+
+      - alert: HoldfastConnectionsNearLimit
+        expr: holdfast_connections{job="holdfastd"} / holdfast_connections_limit > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80% of --max-connections."
+          runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastconnectionsnearlimit
+
+      - alert: HoldfastTenantRejected
+        expr: sum by (job, tenant, reason) (rate(holdfast_rejections_total{job="holdfastd", tenant!=""}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests of {{ $labels.tenant }} are being rejected: {{ $labels.reason }}."
+          runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfasttenantrejected

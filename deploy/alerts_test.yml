@@ -258,3 +258,35 @@ tests:
             exp_annotations:
               summary: "The cluster has changed its leader more than four times in 15 minutes."
               runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastfrequentelections
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_connections{job="holdfastd", instance="a"}
+        values: 10x10 90x20
+      - series: holdfast_connections_limit{job="holdfastd", instance="a"}
+        values: 100x30
+    alert_rule_test:
+      - {alertname: HoldfastConnectionsNearLimit, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastConnectionsNearLimit
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a uses over 80% of --max-connections."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastconnectionsnearlimit
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_rejections_total{job="holdfastd", instance="a", tenant="shop", reason="holds"}
+        values: 0x10 5+5x20
+      - series: holdfast_rejections_total{job="holdfastd", instance="a", reason="unauthenticated"}
+        values: 0+9x30
+    alert_rule_test:
+      - {alertname: HoldfastTenantRejected, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastTenantRejected
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, tenant: shop, reason: holds, severity: warning}
+            exp_annotations:
+              summary: "Requests of shop are being rejected: holds."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfasttenantrejected

@@ -164,6 +164,7 @@ func (m *metrics) addServer(s *server.Server) {
 		})
 	m.addGauge("holdfast_store_paused", "Whether the store withholds grants.", nil,
 		func(report reportFunc) { report(oneIf(s.Paused())) })
+	m.addLimits(s)
 	if !s.Info().List {
 		return
 	}
@@ -182,6 +183,41 @@ func (m *metrics) addServer(s *server.Server) {
 		func(l server.Load) float64 { return l.OldestHold.Seconds() })
 	addLoad("holdfast_oldest_wait_seconds", "Age of the oldest wait in the whole store, except for elections.",
 		func(l server.Load) float64 { return l.OldestWait.Seconds() })
+}
+
+func (m *metrics) addLimits(s *server.Server) {
+	m.addGauge("holdfast_connections", "Number of open connections.", nil, func(report reportFunc) {
+		open, _, _ := s.Connections()
+		report(float64(open))
+	})
+	m.addGauge("holdfast_anonymous_connections", "Number of open connections that have not authenticated.", nil,
+		func(report reportFunc) {
+			_, anonymous, _ := s.Connections()
+			report(float64(anonymous))
+		})
+	m.addGauge("holdfast_connections_limit", "Maximum number of open connections.", nil, func(report reportFunc) {
+		_, _, limit := s.Connections()
+		report(float64(limit))
+	})
+	labels := []string{"tenant", "resource"}
+	m.addGauge("holdfast_tenant_usage", "A tenant's use of a resource.", labels, func(report reportFunc) {
+		for _, u := range s.Usage() {
+			report(float64(u.Used), u.Caller, u.Resource)
+		}
+	})
+	m.addGauge("holdfast_tenant_limit", "A tenant's limit on a resource, if it has one.", labels, func(report reportFunc) {
+		for _, u := range s.Usage() {
+			if u.Limit > 0 {
+				report(float64(u.Limit), u.Caller, u.Resource)
+			}
+		}
+	})
+	m.addSampled(prometheus.CounterValue, "holdfast_rejections_total", "Number of rejected requests and connections.",
+		[]string{"tenant", "reason"}, func(report reportFunc) {
+			for _, r := range s.Rejections() {
+				report(float64(r.Count), r.Caller, r.Reason)
+			}
+		})
 }
 
 func (m *metrics) addCertificates(c *certificateWatch) {

@@ -1,10 +1,17 @@
 package server
 
 import (
+	"encoding/json"
+	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
 )
 
 func TestHoldLimitSurvivesRestartsAndSpansReplicas(t *testing.T) {
@@ -84,5 +91,63 @@ func TestRESPAuthenticationCannotBeProlonged(t *testing.T) {
 			}
 		}
 		equal(t, "replies before the deadline", replies, 2)
+	})
+}
+
+func TestListsArePagedAcrossReplicas(t *testing.T) {
+	store := newStore()
+	const count = 600
+	for i := range count {
+		r := &driver.Request{Name: fmt.Sprintf("%04d", i), Owner: driver.NewOwner(), Limit: 1, TTL: time.Hour}
+		_, err := store.Acquire(t.Context(), r)
+		must(t, err)
+		_, err = store.results.CompareAndSwap(t.Context(), "r/"+r.Name, "", strings.Repeat("x", 4096), time.Hour)
+		must(t, err)
+	}
+	a := newDaemon(t, store, nil)
+	b := newDaemon(t, store, nil)
+	a.get(422, "/v1/locks?cursor=garbage")
+	listed := 0
+	var cursor string
+	for _, d := range []*daemon{a, a, b, a, b, b} {
+		var page wire.LockList
+		must(t, json.Unmarshal([]byte(d.get(200, "/v1/locks?prefix=0&limit=100&cursor="+cursor).text), &page))
+		for _, lock := range page.Locks {
+			equal(t, "name", lock.Name, fmt.Sprintf("%04d", listed))
+			listed++
+		}
+		cursor = page.Next
+	}
+	equal(t, "locks", listed, count)
+	equal(t, "last cursor", cursor, "")
+
+	// The records exceed the size of a page.
+	first := a.get(200, "/v1/results/scan?prefix=r/&limit=1000000")
+	equal(t, "more", strings.Contains(first.text, `"more":true`), true)
+	results, err := once.ResultsOf(t.Context(), openClient(t, "holdfast://"+listen(t, a.Handler())).Store())
+	must(t, err)
+	scanned := 0
+	for _, err := range results.Scan(t.Context(), "r/") {
+		must(t, err)
+		scanned++
+	}
+	equal(t, "records", scanned, count)
+}
+
+func TestResponsesHaveAWriteDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		l := newPipeListener()
+		defer l.Close()
+		go http.Serve(l, d.Handler())
+		for _, path := range []string{"/v1/locks", "/v1/events", "/openapi.json", "/overview", "/unknown"} {
+			conn := l.dial()
+			fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path)
+			time.Sleep(time.Minute)
+			if n, _ := conn.Read(make([]byte, 1)); n > 0 {
+				t.Errorf("%s: the daemon was still sending after a minute", path)
+			}
+			conn.Close()
+		}
 	})
 }

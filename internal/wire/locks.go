@@ -12,7 +12,8 @@ import (
 // LockList is the response to GET /v1/locks.
 type LockList struct {
 	Locks []Lock `json:"locks" nullable:"false"`
-	More  bool   `json:"more" doc:"Whether the limit truncated the list"`
+	More  bool   `json:"more" doc:"Whether there is another page"`
+	Next  string `json:"next,omitempty" doc:"The cursor of that page"`
 }
 
 // Lock is the JSON form of [driver.LockInfo].

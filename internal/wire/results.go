@@ -37,7 +37,8 @@ type DeleteResponse struct {
 // ScanResponse is the response to GET /v1/results/scan.
 type ScanResponse struct {
 	Entries []ScanEntry `json:"entries" nullable:"false"`
-	More    bool        `json:"more" doc:"Whether the limit, or a total size of 64 MiB, truncated the list"`
+	More    bool        `json:"more" doc:"Whether there is another page"`
+	Next    string      `json:"next,omitempty" doc:"The cursor of that page"`
 }
 
 // ScanEntry is one key in a [ScanResponse].

@@ -78,27 +78,30 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 			}
 			return
 		}
-		var list wire.LockList
-		err := s.client.do(ctx, &call{path: "/v1/locks" + listQuery(prefix), response: &list, extraTime: bulkTimeout})
-		if err == nil && list.More {
-			err = errTooManyMatches
-		}
-		if err != nil {
-			yield(driver.LockInfo{}, err)
-			return
-		}
-		for _, lock := range list.Locks {
-			if !yield(lock.LockInfo(), nil) {
+		for cursor := ""; ; {
+			var page wire.LockList
+			c := &call{path: "/v1/locks" + listQuery(prefix, cursor), response: &page, extraTime: bulkTimeout}
+			if err := s.client.do(ctx, c); err != nil {
+				yield(driver.LockInfo{}, err)
 				return
 			}
+			for _, lock := range page.Locks {
+				if !yield(lock.LockInfo(), nil) {
+					return
+				}
+			}
+			if page.Next == "" {
+				return
+			}
+			cursor = page.Next
 		}
 	}
 }
 
-var errTooManyMatches = errors.New("too many names match for the daemon to list; use a longer prefix")
-
-func listQuery(prefix string) string {
-	return fmt.Sprintf("?limit=%d&prefix=%s", wire.MaxListLimit, url.QueryEscape(prefix))
+// listQuery asks for as large a page as the daemon will send.
+func listQuery(prefix, cursor string) string {
+	return fmt.Sprintf("?limit=%d&prefix=%s&cursor=%s",
+		wire.MaxListLimit, url.QueryEscape(prefix), url.QueryEscape(cursor))
 }
 
 func (s *Store) inspect(ctx context.Context, name string) (*wire.Lock, error) {

@@ -75,20 +75,22 @@ func (r *resultStore) CompareAndDelete(ctx context.Context, key, old string) (bo
 
 func (r *resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
 	return func(yield func(once.Entry, error) bool) {
-		var response wire.ScanResponse
-		c := &call{path: "/v1/results/scan" + listQuery(prefix), response: &response, extraTime: bulkTimeout}
-		err := r.client.do(ctx, c)
-		if err == nil && response.More {
-			err = errTooManyMatches
-		}
-		if err != nil {
-			yield(once.Entry{}, err)
-			return
-		}
-		for _, e := range response.Entries {
-			if !yield(once.Entry{Key: e.Key, Head: string(e.Head), ExpiresIn: e.ExpiresIn.Duration()}, nil) {
+		for cursor := ""; ; {
+			var page wire.ScanResponse
+			c := &call{path: "/v1/results/scan" + listQuery(prefix, cursor), response: &page, extraTime: bulkTimeout}
+			if err := r.client.do(ctx, c); err != nil {
+				yield(once.Entry{}, err)
 				return
 			}
+			for _, e := range page.Entries {
+				if !yield(once.Entry{Key: e.Key, Head: string(e.Head), ExpiresIn: e.ExpiresIn.Duration()}, nil) {
+					return
+				}
+			}
+			if page.Next == "" {
+				return
+			}
+			cursor = page.Next
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/tenant"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -39,11 +40,18 @@ type handler struct {
 	mux         *http.ServeMux
 	routes      map[string]route // by path
 	crossOrigin http.CrossOriginProtection
+
+	lockPages   *pager[holdfast.LockInfo]
+	recordPages *pager[wire.ScanEntry]
+	auditPages  *pager[service.AuditRecord]
 }
 
 // New returns the API's handler. If metrics is not nil, it is served at /metrics.
 func New(svc *service.Service, metrics http.Handler) http.Handler {
 	h := &handler{svc: svc, leases: leases.New(svc), mux: http.NewServeMux(), routes: map[string]route{}}
+	h.lockPages = &pager[holdfast.LockInfo]{meter: svc.Quota, key: lockName, size: lockSize}
+	h.recordPages = &pager[wire.ScanEntry]{meter: svc.Quota, key: recordKey, size: recordSize}
+	h.auditPages = &pager[service.AuditRecord]{meter: svc.Quota, key: auditKey, size: auditSize}
 	h.api = humago.New(h.mux, newConfig())
 	h.routes["/openapi.json"] = route{method: http.MethodGet, action: public}
 	if metrics != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -23,23 +24,28 @@ func (h *handler) registerInspection() {
 	register(h, h.get("/livez", public, "Check that the daemon is running"), h.liveness)
 }
 
-type listQuery struct {
-	Prefix string `query:"prefix" doc:"Include only names that begin with this prefix"`
-	Limit  int    `query:"limit" minimum:"1" maximum:"1000000" default:"1000" doc:"Maximum number of entries"`
+func lockName(info *holdfast.LockInfo) string { return info.Name }
+
+func lockSize(info *holdfast.LockInfo) int {
+	size := entryOverhead + len(info.Name)
+	for _, contenders := range [][]holdfast.Contender{info.Holders, info.Waiters} {
+		for i := range contenders {
+			size += entryOverhead + len(contenders[i].Label)
+		}
+	}
+	return size
 }
 
 func (h *handler) list(ctx context.Context, caller *auth.Caller, in *listQuery) (*message[wire.LockList], error) {
 	ctx, cancel := h.svc.WaitContext(ctx, caller)
 	defer cancel()
-	list := wire.LockList{Locks: []wire.Lock{}}
-	for info, err := range h.svc.List(ctx, caller, in.Prefix) {
-		if err != nil {
-			return nil, err
-		}
-		if list.More = len(list.Locks) == in.Limit; list.More {
-			break
-		}
-		list.Locks = append(list.Locks, wire.NewLock(&info))
+	locks, next, err := h.lockPages.page(ctx, caller, in, h.svc.List(ctx, caller, in.Prefix))
+	if err != nil {
+		return nil, err
+	}
+	list := wire.LockList{Locks: []wire.Lock{}, More: next != "", Next: next}
+	for i := range locks {
+		list.Locks = append(list.Locks, wire.NewLock(&locks[i]))
 	}
 	return &message[wire.LockList]{list}, nil
 }
@@ -85,13 +91,34 @@ func (h *handler) storeInfo(ctx context.Context, caller *auth.Caller, in *storeQ
 
 type auditLog struct {
 	Records []service.AuditRecord `json:"records" nullable:"false" doc:"Newest first"`
-	More    bool                  `json:"more" doc:"Whether the limit truncated the list"`
+	More    bool                  `json:"more" doc:"Whether there is another page"`
+	Next    string                `json:"next,omitempty" doc:"The cursor of that page"`
 }
 
-func (h *handler) auditLog(_ context.Context, caller *auth.Caller, in *listQuery) (*message[auditLog], error) {
-	records, err := h.svc.AuditLog(caller)
-	records = slices.DeleteFunc(records, func(r service.AuditRecord) bool { return !strings.HasPrefix(r.Name, in.Prefix) })
-	return &message[auditLog]{auditLog{records[:min(len(records), in.Limit)], len(records) > in.Limit}}, err
+// auditKey sorts the newest record first.
+func auditKey(r *service.AuditRecord) string {
+	return fmt.Sprintf("%019d %s %s", math.MaxInt64-r.Time.UnixNano(), r.Owner, r.Name)
+}
+
+func auditSize(r *service.AuditRecord) int {
+	return entryOverhead + len(r.Name) + len(r.Label) + len(r.Reason)
+}
+
+func (h *handler) auditLog(ctx context.Context, caller *auth.Caller, in *listQuery) (*message[auditLog], error) {
+	matches := func(yield func(service.AuditRecord, error) bool) {
+		records, err := h.svc.AuditLog(caller)
+		if err != nil {
+			yield(service.AuditRecord{}, err)
+			return
+		}
+		for _, r := range records {
+			if strings.HasPrefix(r.Name, in.Prefix) && !yield(r, nil) {
+				return
+			}
+		}
+	}
+	records, next, err := h.auditPages.page(ctx, caller, in, matches)
+	return &message[auditLog]{auditLog{Records: records, More: next != "", Next: next}}, err
 }
 
 type health struct {

@@ -17,7 +17,6 @@ import (
 const (
 	maxSwapBody  = 3 * once.MaxSize // two values in base64
 	maxResultTTL = 101 * 365 * 24 * time.Hour
-	maxScanSize  = 64 << 20
 )
 
 // registerResults exposes the result store itself, so that package once works unchanged on top of package daemonlock.
@@ -102,6 +101,10 @@ func (h *handler) deleteResult(
 	return &message[wire.DeleteResponse]{wire.DeleteResponse{Deleted: deleted}}, err
 }
 
+func recordKey(e *wire.ScanEntry) string { return e.Key }
+
+func recordSize(e *wire.ScanEntry) int { return entryOverhead + len(e.Key) + len(e.Head) }
+
 func (h *handler) scanResults(
 	ctx context.Context, caller *auth.Caller, in *listQuery,
 ) (*message[wire.ScanResponse], error) {
@@ -114,20 +117,21 @@ func (h *handler) scanResults(
 	if err != nil {
 		return nil, err
 	}
-	response, size := wire.ScanResponse{Entries: []wire.ScanEntry{}}, 0
-	for e, err := range results.Scan(ctx, in.Prefix) {
-		if err != nil {
-			return nil, err
+	permitted := func(yield func(wire.ScanEntry, error) bool) {
+		for e, err := range results.Scan(ctx, in.Prefix) {
+			if err == nil && caller.Authorize(auth.Use, e.Key) != nil {
+				continue
+			}
+			head := []byte(e.Head[:min(len(e.Head), once.HeadSize)])
+			if !yield(wire.ScanEntry{Key: e.Key, Head: head, ExpiresIn: wire.WholeMillis(e.ExpiresIn)}, err) {
+				return
+			}
 		}
-		if caller.Authorize(auth.Use, e.Key) != nil {
-			continue
-		}
-		if response.More = len(response.Entries) == in.Limit || size > maxScanSize; response.More {
-			break
-		}
-		head := []byte(e.Head[:min(len(e.Head), once.HeadSize)])
-		entry := wire.ScanEntry{Key: e.Key, Head: head, ExpiresIn: wire.WholeMillis(e.ExpiresIn)}
-		response.Entries, size = append(response.Entries, entry), size+len(e.Key)+len(head)
 	}
+	entries, next, err := h.recordPages.page(ctx, caller, in, permitted)
+	if err != nil {
+		return nil, err
+	}
+	response := wire.ScanResponse{Entries: entries, More: next != "", Next: next}
 	return &message[wire.ScanResponse]{response}, nil
 }

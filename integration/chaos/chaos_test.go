@@ -88,7 +88,41 @@ func TestLoadFaults(t *testing.T) {
 	group.Wait()
 }
 
+// TestLostWrites has a TTL that outlasts a failover, so that the leases whose records are lost still matter after it.
+func TestLostWrites(t *testing.T) {
+	t.Parallel()
+	var group errgroup.Group
+	for topology, fault := range map[string]string{
+		"sentinel":         "promote-stale-replica",
+		"redis-cluster":    "lag-then-kill-leader",
+		"redis":            "restart-empty",
+		"redlock":          "wipe-bare-majority",
+		"daemon-redis":     "store-restart-stale",
+		"postgres-lease":   "double-failover",
+		"postgres-session": "crash-backend",
+		"mariadb-lease":    "lag-then-kill-leader",
+		"mariadb-row":      "restart-unwitnessed",
+		"memcached":        "restart-unwitnessed",
+	} {
+		group.Go(func() error {
+			t.Run(topology+"/"+fault, func(t *testing.T) {
+				s := spec{Topology: topology, Faults: []string{fault}, TTL: 10 * time.Second, Seed: *seed, Rounds: 1, Load: 0.2}
+				r := s.run(t.Context(), t.Output())
+				if err := r.failure(); err != nil {
+					t.Fatal(err)
+				}
+				if r.Faults != 1 {
+					t.Errorf("injected %d faults, want 1", r.Faults)
+				}
+			})
+			return nil
+		})
+	}
+	group.Wait()
+}
+
 func TestDetectsUnsafeDeployments(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		spec spec
 		want []history.Kind
@@ -96,6 +130,13 @@ func TestDetectsUnsafeDeployments(t *testing.T) {
 		// The leases of the worker that is cut off must outlast the start of the new workers.
 		{
 			spec{Topology: "unsafe-redis", TTL: 15 * time.Second, Rounds: 1},
+			[]history.Kind{history.Overlap, history.LostUpdate},
+		},
+		{
+			spec{
+				Topology: "postgres-lease", Faults: []string{"lag-then-kill-leader"}, Params: "grace=0",
+				TTL: 15 * time.Second, Rounds: 1,
+			},
 			[]history.Kind{history.Overlap, history.LostUpdate},
 		},
 		{spec{Topology: "unsafe-etcd", TTL: 5 * time.Second, Rounds: 1}, []history.Kind{history.TokenRegression}},

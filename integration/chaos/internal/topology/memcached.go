@@ -11,11 +11,10 @@ import (
 func memcachedTopology() Topology {
 	return Topology{
 		Name: "memcached", Burst: 30, Fresh: 1,
-		Faults:      slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartAll, restartEmpty, restartUnwitnessed}),
-		Unavoidable: unavoidable{}.add(twoHolders, restartAll),
+		Faults: slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartEmpty, restartUnwitnessed}),
 		New: func(c Config) (Cluster, error) {
 			hosts, err := c.Network.AddHosts("memcached", 1)
-			return memcached{hosts, c.Params}, err
+			return memcached{hosts, c.params(c.grace())}, err
 		},
 	}
 }

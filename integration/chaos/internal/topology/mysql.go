@@ -114,8 +114,7 @@ func (m *mysql) Repair() error {
 	if err != nil {
 		return err
 	}
-	const reset = "STOP REPLICA; RESET REPLICA ALL; DROP DATABASE locks; CREATE DATABASE locks"
-	if err := m.exec(m.replica, reset); err != nil {
+	if err := m.exec(m.replica, "STOP REPLICA; RESET REPLICA ALL"); err != nil {
 		return err
 	}
 	tables, err := m.query(m.primary, "SHOW TABLES FROM locks")
@@ -140,7 +139,9 @@ func (m *mysql) copyTable(table string) error {
 	if err != nil {
 		return err
 	}
-	err = m.exec(m.replica, fmt.Sprintf("USE locks; %s", definition[0][1]))
+	// Clients that have cached the former primary's address still use its tables, so empty them instead of dropping them.
+	create := strings.Replace(fmt.Sprintf("%s", definition[0][1]), "CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1)
+	err = m.exec(m.replica, "USE locks; "+create+"; DELETE FROM "+table)
 	if err != nil || len(rows) == 0 {
 		return err
 	}

@@ -29,6 +29,18 @@ func redisTopology() Topology {
 	}
 }
 
+// redisGraceTopology has a grace period, which needs no witness of a loss.
+func redisGraceTopology() Topology {
+	return Topology{
+		Name: "redis-grace", Burst: 40, Fresh: redisFresh,
+		Faults: []Fault{restartAll, restartEmpty, restartStale, restartUnwitnessed},
+		New: func(c Config) (Cluster, error) {
+			c.Params = c.params(c.grace())
+			return newRedis(c, "redis", 1, redisDurable)
+		},
+	}
+}
+
 // Redlock has no leader. The leader faults hit the first member, where waiters queue.
 func redlockTopology() Topology {
 	return Topology{

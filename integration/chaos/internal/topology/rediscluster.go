@@ -12,14 +12,12 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
 
-// Replication is asynchronous, so an automatic failover can lose the latest grants. CLUSTER FAILOVER waits for them.
 func redisClusterTopology() Topology {
 	return Topology{
 		Name: "redis-cluster", Burst: 80, Fresh: redisFresh, MaxOutage: redisMaxOutage, New: newRedisCluster,
 		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
 			[]Fault{killFollower, pauseFollower, cutFollower, switchover},
 			[]Fault{restartAll, restartEmpty, restartStale, restartLeaderEmpty}),
-		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...),
 	}
 }
 

@@ -8,20 +8,15 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
 
-// Replication is asynchronous, so any promotion can lose the latest grants. SENTINEL FAILOVER also promotes a replica
-// without stopping the primary, so both issue tokens for a moment.
 func sentinelTopology() Topology {
 	return Topology{
 		Name: "sentinel", Burst: 140, Fresh: redisFresh, MaxOutage: redisMaxOutage, New: newSentinel,
 		Faults: slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
 			[]Fault{killFollower, pauseFollower, cutFollower, switchover},
 			[]Fault{restartAll, restartEmpty, restartStale, restartLeaderEmpty}),
-		Unavoidable: unavoidable{}.add(twoHolders, leaderFaults...).add(twoHolders, switchover).
-			add([]history.Kind{history.TokenRegression}, switchover),
 	}
 }
 

@@ -14,10 +14,10 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
 
-// sqlTopology describes a primary with an asynchronous replica, so an unplanned promotion can lose the latest grants.
-// Session locks are neither replicated nor durable, so every promotion and restart loses all of them.
+// sqlTopology describes a primary with an asynchronous replica. Session and row locks are neither replicated nor
+// durable, so their holders lose them in every promotion.
 func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cluster, error)) Topology {
-	excused := unavoidable{}.add(twoHolders, leaderFaults...)
+	excused := unavoidable{}
 	capacity := 0
 	faults := slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
 		[]Fault{killFollower, switchover, restartAll, slowCommit})
@@ -25,7 +25,7 @@ func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cl
 		capacity = 90 // each holder and waiter needs one of the server's 400 connections
 		faults = append(faults, restartUnwitnessed)
 		lost := []history.Kind{history.LostLock}
-		excused.add(twoHolders, switchover, restartAll).add(lost, leaderFaults...).add(lost, switchover, lagThenKillLeader)
+		excused.add(lost, leaderFaults...).add(lost, switchover, lagThenKillLeader)
 	}
 	return Topology{
 		Name: server + "-" + mode, Burst: 4, Fresh: 1, Capacity: capacity,
@@ -47,9 +47,13 @@ type sqlPair struct {
 	adminDSN         string // the superuser's data source name, with %s for the address
 }
 
-// url adds the parameters to a store URL.
+// url adds the parameters to a store URL. The grace period is shortened with the TTL, so that runs stay short.
 func (p *sqlPair) url(base string) string {
-	return withParams(withParams(base, "mode="+p.mode), p.config.Params)
+	grace := p.config.grace()
+	if p.config.TTL == history.DefaultTTL {
+		grace = "" // tests the default
+	}
+	return withParams(withParams(base, "mode="+p.mode), p.config.params(grace))
 }
 
 func (p *sqlPair) addHosts(network *sandbox.Network, prefix string) error {

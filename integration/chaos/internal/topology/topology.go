@@ -6,6 +6,7 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,9 @@ type Config struct {
 	Params  string        // if not empty, replaces the topology's failover parameters in the store URL
 }
 
+// params returns the failover parameters for the store URL, given the topology's own.
+func (c Config) params(own string) string { return cmp.Or(c.Params, own) }
+
 // withParams adds query parameters, if there are any, to a URL.
 func withParams(url, params string) string {
 	switch {
@@ -64,6 +68,14 @@ func withParams(url, params string) string {
 		return url + "&" + params
 	}
 	return url + "?" + params
+}
+
+// grace returns the parameter for a grace period of one TTL, or nothing if the clients choose their own TTLs.
+func (c Config) grace() string {
+	if c.TTL == 0 {
+		return ""
+	}
+	return "grace=" + c.TTL.String()
 }
 
 // Cluster is a running deployment. Its methods block until they succeed or time out.
@@ -107,7 +119,7 @@ type slowCommitter interface {
 func All() []Topology {
 	return []Topology{
 		hazelcastTopology(), kubernetesTopology(), zookeeperTopology(), etcdTopology(),
-		sentinelTopology(), redisClusterTopology(), redlockTopology(), redisTopology(),
+		sentinelTopology(), redisClusterTopology(), redlockTopology(), redisTopology(), redisGraceTopology(),
 		sqlTopology("mysql", "lease", newMySQL), sqlTopology("mysql", "session", newMySQL),
 		sqlTopology("mariadb", "lease", newMariaDB), sqlTopology("mariadb", "session", newMariaDB),
 		sqlTopology("mysql", "row", newMySQL), sqlTopology("mariadb", "row", newMariaDB),

@@ -75,7 +75,8 @@ func (a *app) rootCommand() *cobra.Command {
 	addGroup("Run a command:", a.runCommand(), a.cronCommand(), a.electCommand(), a.onceCommand())
 	addGroup("Hold a lock in a script:", a.acquireCommand(), a.renewCommand(), a.releaseCommand())
 	addGroup("Inspect and administer:",
-		a.lsCommand(), a.showCommand(), a.watchCommand(), a.breakCommand(), a.doctorCommand(), a.schemaCommand())
+		a.lsCommand(), a.showCommand(), a.watchCommand(), a.breakCommand(), a.purgeCommand(),
+		a.doctorCommand(), a.schemaCommand())
 	root.AddCommand(a.versionCommand())
 	return root
 }

@@ -128,7 +128,6 @@ func (p *Problem) Unwrap() error {
 	switch {
 	case p.Status == http.StatusLocked && p.Holder != "":
 		return driver.HeldError(label.Join(p.Holder, p.Caller))
-		return driver.HeldError(p.Holder)
 	case p.Code == CodeFull:
 		return runrecord.ErrFull
 	case p.Code == CodePaused:

@@ -34,6 +34,11 @@ type DeleteResponse struct {
 	Deleted bool `json:"deleted"`
 }
 
+// PurgeRequest is the body of POST /v1/once/purge.
+type PurgeRequest struct {
+	Prefix string `json:"prefix" doc:"Beginning of the records' lock names, such as shop/; empty matches all"`
+}
+
 // ScanResponse is the response to GET /v1/results/scan.
 type ScanResponse struct {
 	Entries []ScanEntry `json:"entries" nullable:"false"`

@@ -73,6 +73,15 @@ func (r *resultStore) CompareAndDelete(ctx context.Context, key, old string) (bo
 	return response.Deleted, err
 }
 
+// Purge lets [once.Runner.Purge] leave the work to the daemon.
+func (r *resultStore) Purge(ctx context.Context, prefix string) (once.Purged, error) {
+	var purged once.Purged
+	err := r.client.do(ctx, &call{
+		path: "/v1/once/purge", request: wire.PurgeRequest{Prefix: prefix}, response: &purged, extraTime: time.Hour,
+	})
+	return purged, err
+}
+
 func (r *resultStore) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
 	return func(yield func(once.Entry, error) bool) {
 		for cursor := ""; ; {

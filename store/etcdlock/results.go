@@ -2,12 +2,14 @@ package etcdlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -26,6 +28,8 @@ const (
 
 // Results implements [once.ResultProvider]. Records are limited to [MaxResultSize] and stored under the key prefix
 // "holdfast-results/", which the etcd user must be able to read and write. Results does not contact the cluster.
+//
+// New records fail with [once.ErrFull] once 70% of etcd's quota is in use, which leaves the rest to locks.
 func (s *Store) Results(context.Context) (once.ResultStore, error) {
 	return s.results, nil
 }
@@ -35,11 +39,12 @@ func (s *Store) Results(context.Context) (once.ResultStore, error) {
 type resultStore struct {
 	cluster *cluster
 	leases  *leasePool
+	space   *spaceMeter
 }
 
 func newResultStore(client *clientv3.Client) resultStore {
 	c := newCluster(client, resultSlots)
-	return resultStore{c, newLeasePool(c)}
+	return resultStore{c, newLeasePool(c), &spaceMeter{cluster: c}}
 }
 
 func (resultStore) MaxValueSize() int { return MaxResultSize }
@@ -74,9 +79,17 @@ func (r resultStore) CompareAndSwap(ctx context.Context, key, old, value string,
 	}
 	var swapped bool
 	err := r.cluster.admit(ctx, func(ctx context.Context) (err error) {
+		done, err := r.space.reserve(ctx, old, value)
+		if err != nil {
+			return err
+		}
+		defer done()
 		swapped, err = r.compareAndSwap(ctx, resultPrefix+key, old, value, ttl)
 		return err
 	})
+	if errors.Is(err, rpctypes.ErrNoSpace) {
+		return false, fmt.Errorf(`%w: %w (delete results with "holdfast purge", or raise the quota)`, once.ErrFull, err)
+	}
 	return swapped, err
 }
 

@@ -56,7 +56,12 @@ func (r *request) logPage(v *pageView) {
 			Time: r.clock(record.Time), User: escapeInvisible(record.Caller), Action: r.sprintf("removed %s", holder),
 			Name: newNameView(record.Name), Reason: escapeInvisible(record.Reason),
 		}
-		if record.Unconfirmed {
+		switch {
+		case record.Action == service.ActionForget:
+			row.Action = r.translate("deleted the result")
+		case record.Action == service.ActionPurge:
+			row.Action = r.sprintf("purged %s results with this prefix", record.Deleted)
+		case record.Unconfirmed:
 			row.Action = r.sprintf("tried to remove %s; outcome unknown", holder)
 		}
 		v.Log.Rows = append(v.Log.Rows, row)

@@ -21,6 +21,7 @@ func (h *handler) registerOnce() {
 	finish := h.post("/v1/once/finish", auth.Use, "Store a run's result and release its lock")
 	register(h, withLargeBody(finish, once.MaxSize+wire.MaxBody), h.finishRun)
 	register(h, h.post("/v1/once/forget", auth.Use, "Erase a key's record so that it can run again"), h.forgetRun)
+	register(h, h.post("/v1/once/purge", auth.Break, "Delete the records under a prefix"), h.purgeRuns)
 }
 
 // RunKey identifies an idempotent run. It is exported because huma ignores unexported embedded structs.
@@ -155,5 +156,13 @@ func (h *handler) forgetRun(
 		return nil, err
 	}
 	record, err := runrecord.Forget(ctx, results, in.Body.name())
+	h.svc.AuditForget(ctx, caller, in.Body.name(), record.RunID != "", err)
 	return &message[forgetResponse]{forgetResponse{Found: record.RunID != ""}}, err
+}
+
+func (h *handler) purgeRuns(
+	ctx context.Context, caller *auth.Caller, in *message[wire.PurgeRequest],
+) (*message[once.Purged], error) {
+	purged, err := h.svc.Purge(ctx, caller, in.Body.Prefix)
+	return &message[once.Purged]{purged}, err
 }

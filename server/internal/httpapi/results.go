@@ -82,6 +82,9 @@ func (h *handler) swapResult(
 		return nil, fmt.Errorf("%w TTL %v: must be positive and at most 101 years", driver.ErrInvalid, ttl)
 	}
 	swapped, err := results.CompareAndSwap(ctx, key, old, value, ttl)
+	if runrecord.Erases(old, value) {
+		h.svc.AuditForget(ctx, caller, key, swapped, err)
+	}
 	return &message[wire.SwapResponse]{wire.SwapResponse{Swapped: swapped}}, err
 }
 
@@ -98,6 +101,7 @@ func (h *handler) deleteResult(
 		return nil, fmt.Errorf("%w request: key and old are required", driver.ErrInvalid)
 	}
 	deleted, err := results.CompareAndDelete(ctx, in.Body.Key, string(in.Body.Old))
+	h.svc.AuditForget(ctx, caller, in.Body.Key, deleted, err)
 	return &message[wire.DeleteResponse]{wire.DeleteResponse{Deleted: deleted}}, err
 }
 

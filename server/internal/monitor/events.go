@@ -103,6 +103,9 @@ type breakKey struct {
 
 // RecordBreak adds a forced release to the history. It ignores records that are repeated, unconfirmed or too old.
 func (m *Monitor) RecordBreak(record *service.AuditRecord) {
+	if record.Action != "" {
+		return // a deletion of results affects no lock
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, key := m.recorder, breakKey{record.Time.UnixNano(), record.Name, record.Owner}

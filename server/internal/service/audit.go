@@ -25,12 +25,14 @@ const (
 	auditScanTimeout = 30 * time.Second
 )
 
-// AuditRecord describes a forced release.
+// AuditRecord describes a forced release or a deletion of idempotency results.
 type AuditRecord struct {
 	Time        time.Time `json:"time"`
-	Caller      string    `json:"caller" doc:"Name of the access token that forced the release"`
+	Action      string    `json:"action,omitempty" enum:"forget,purge" doc:"Absent for a forced release"`
+	Deleted     int       `json:"deleted,omitempty" doc:"With purge, the number of records deleted"`
+	Caller      string    `json:"caller" doc:"Name of the access token that acted"`
 	Reason      string    `json:"reason"`
-	Name        string    `json:"name" doc:"Lock name"`
+	Name        string    `json:"name" doc:"Lock name or, with purge, the prefix"`
 	Label       string    `json:"label" doc:"Label of the removed holder or waiter"`
 	Owner       string    `json:"owner" doc:"Its owner, as reported by /v1/lock"`
 	Token       uint64    `json:"token,string,omitempty" doc:"Its fencing token"`
@@ -75,7 +77,7 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 	return err
 }
 
-// writeAudit saves a record in the result store or, failing that, in memory.
+// writeAudit saves a record in the result store or, failing that, in memory until the store accepts it.
 func (s *Service) writeAudit(ctx context.Context, record *AuditRecord) {
 	defer s.audit.invalidate()
 	key := auditPrefix + rand.Text()
@@ -86,7 +88,8 @@ func (s *Service) writeAudit(ctx context.Context, record *AuditRecord) {
 		defer cancel()
 		for {
 			_, err = results.CompareAndSwap(ctx, key, "", string(value), AuditRetention)
-			if !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(ctx, 200*time.Millisecond) {
+			retry := errors.Is(err, driver.ErrUnavailable) && !errors.Is(err, once.ErrFull)
+			if !retry || !driver.SleepJitter(ctx, 200*time.Millisecond) {
 				break
 			}
 		}
@@ -98,9 +101,12 @@ func (s *Service) writeAudit(ctx context.Context, record *AuditRecord) {
 		s.Log.Error("cannot save the audit record in the store", "name", record.Name, "error", err)
 	}
 	_, _ = s.localAudit.CompareAndSwap(ctx, key, "", string(value), AuditRetention)
+	if results != nil {
+		s.saveAuditLater(results)
+	}
 }
 
-// AuditLog returns the forced releases of locks that the caller may view, newest first. With a result store, it
+// AuditLog returns the records for the names that the caller may view, newest first. With a result store, it
 // includes those made through other daemons, up to a second late. On error it returns the records it could read.
 func (s *Service) AuditLog(caller *auth.Caller) ([]AuditRecord, error) {
 	records, err := s.audit.Get(s.readAudit)

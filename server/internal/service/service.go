@@ -65,7 +65,9 @@ type Service struct {
 	probed    Cache[struct{}]
 	audit     Cache[[]AuditRecord]
 	// localAudit holds the audit records that could not be written to the backend.
-	localAudit once.ResultStore
+	localAudit  once.ResultStore
+	savingAudit atomic.Bool
+	forgets     dailyCounter
 
 	serving, running         context.Context
 	stopServing, stopRunning context.CancelFunc

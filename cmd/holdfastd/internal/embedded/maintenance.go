@@ -59,7 +59,8 @@ func (m *maintainer) reclaimSpace(ctx context.Context) error {
 		}
 	}
 	if len(alarms) > 0 && db.Size() > m.quota-margin {
-		return fmt.Errorf("live data fills the quota of %d MiB; restart with a larger --quota-mib", m.quota>>20)
+		return fmt.Errorf("live data fills the quota of %d MiB; delete results with \"holdfast purge\", "+
+			"or restart with a larger --quota-mib", m.quota>>20)
 	}
 	// This includes other members' alarms, since those members may be down. One that is still full raises a new alarm.
 	for _, a := range alarms {

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast/once"
+)
+
+func (a *app) purgeCommand() *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "purge [flags] PREFIX",
+		Short: "Delete stored idempotency results by prefix",
+		Long: `Delete the idempotency results whose lock names begin with PREFIX, so that their
+keys can run again. The lock name of a key is the client's prefix, "once/" and the
+key. Runs in progress are kept. This works while the store is full.
+
+Through a daemon, it requires the admin role and is recorded in the audit log.`,
+		Example: `  holdfast purge shop/
+  holdfast purge once/report/2025-`,
+		RunE: func(cmd *cobra.Command, args []string) error { return a.purge(cmd, args, all) },
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "delete all results instead of those under a prefix")
+	return cmd
+}
+
+func (a *app) purge(cmd *cobra.Command, args []string, all bool) error {
+	var prefix string
+	switch {
+	case all && len(args) == 0:
+	case !all && len(args) == 1 && args[0] != "":
+		prefix = args[0]
+	default:
+		return errors.New("purge takes either one PREFIX or --all")
+	}
+	if err := a.validate(cmd, nil); err != nil {
+		return err
+	}
+	c, err := a.connectExisting()
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	var runner once.Runner
+	if err := a.bindRunner(c, &runner); err != nil {
+		return err
+	}
+	purged, err := runner.Purge(a.ctx, prefix)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("deleted %d records (%d bytes); kept %d of runs in progress",
+		purged.Deleted, purged.Bytes, purged.Running)
+	a.inform(&message{Event: "purged", Name: prefix, Text: text})
+	return nil
+}

@@ -1,0 +1,55 @@
+package once
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
+)
+
+// reservedPrefix begins the keys of a daemon's own records, such as its audit log.
+const reservedPrefix = ".holdfast/"
+
+// Purged counts the records that [Runner.Purge] has Deleted, their size in Bytes, and the records that it has kept
+// because their work is still Running.
+type Purged = runrecord.Purged
+
+// A purger is a result store whose server does the purging.
+type purger interface {
+	Purge(ctx context.Context, prefix string) (Purged, error)
+}
+
+// Purge deletes every record whose lock name, not counting the client's prefix, begins with prefix. To match keys, pass
+// [LockPrefix] plus their beginning. The purged keys can run again. Runs in progress are kept.
+//
+// Purge works while the store is full. It blocks while it reads and deletes the records one by one, and after an error
+// it can be repeated. Through a daemon, it requires the admin role and is audited.
+func (r *Runner) Purge(ctx context.Context, prefix string) (Purged, error) {
+	if r.Locks == nil || r.Results == nil {
+		return Purged{}, fmt.Errorf("%w runner: Purge needs both Locks and Results", holdfast.ErrInvalid)
+	}
+	prefix = r.Locks.Prefix() + prefix
+	if remote, ok := r.Results.(purger); ok {
+		return remote.Purge(ctx, prefix)
+	}
+	names := func(yield func(string, error) bool) {
+		for entry, err := range r.Results.Scan(ctx, prefix) {
+			if strings.HasPrefix(entry.Key, reservedPrefix) {
+				continue
+			}
+			if !yield(entry.Key, err) {
+				return
+			}
+		}
+	}
+	return runrecord.Purge(ctx, r.Results, names, func(name string) (bool, error) {
+		lock, err := r.Locks.Inspect(ctx, strings.TrimPrefix(name, r.Locks.Prefix()))
+		if errors.Is(err, holdfast.ErrUnsupported) {
+			return true, nil // the run may be in progress
+		}
+		return len(lock.Holders) > 0, err
+	})
+}

@@ -1,0 +1,117 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// The values of [AuditRecord.Action] other than that of a forced release, which is empty.
+const (
+	ActionForget = "forget"
+	ActionPurge  = "purge"
+)
+
+// maxDailyForgets limits the audit records that a caller without the admin role can add through one daemon. Without a
+// limit, forgetting keys would be a way to fill the store. The daemon's log still has every deletion.
+const maxDailyForgets = 100
+
+// A dailyCounter counts events by caller name, and starts afresh every day.
+type dailyCounter struct {
+	mu     sync.Mutex
+	since  time.Time
+	counts map[string]int
+}
+
+// add counts an event and returns the caller's total.
+func (c *dailyCounter) add(name string) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.since) > 24*time.Hour {
+		c.since = time.Now()
+		c.counts = map[string]int{}
+	}
+	c.counts[name]++
+	return c.counts[name]
+}
+
+// AuditForget records that the caller has erased the named idempotency record, or may have if err is an outage. It
+// does nothing unless erased is set or err is one.
+func (s *Service) AuditForget(ctx context.Context, caller *auth.Caller, name string, erased bool, err error) {
+	unconfirmed := driver.IsOutage(err)
+	if !unconfirmed && (!erased || err != nil) {
+		return
+	}
+	s.Log.Warn("result deleted", "name", name, "caller", caller.Name, "error", err)
+	isAdmin := caller.Authorize(auth.Break, name) == nil
+	if !isAdmin && s.forgets.add(caller.Name) > maxDailyForgets {
+		return
+	}
+	s.writeAudit(context.WithoutCancel(ctx), &AuditRecord{
+		Time: time.Now().UTC(), Action: ActionForget, Caller: caller.Name, Name: name, Unconfirmed: unconfirmed,
+	})
+}
+
+// Purge deletes the idempotency records whose names begin with prefix, as [once.Runner.Purge] does, and records that in
+// the log and the audit log. It requires the admin role.
+func (s *Service) Purge(ctx context.Context, caller *auth.Caller, prefix string) (once.Purged, error) {
+	if err := caller.Authorize(auth.Break, prefix); err != nil {
+		return once.Purged{}, err
+	}
+	if err := driver.CheckText("prefix", prefix, driver.MaxNameLen); err != nil {
+		return once.Purged{}, err
+	}
+	results, err := s.Results(ctx)
+	if err != nil {
+		return once.Purged{}, err
+	}
+	ctx, cancel := s.WaitContext(ctx, caller)
+	defer cancel()
+	runner := once.Runner{Locks: s.Locks, Results: results}
+	purged, err := runner.Purge(ctx, prefix)
+	s.Log.Warn("results purged", "prefix", prefix, "records", purged.Deleted, "bytes", purged.Bytes,
+		"caller", caller.Name, "error", err)
+	s.writeAudit(context.WithoutCancel(ctx), &AuditRecord{
+		Time: time.Now().UTC(), Action: ActionPurge, Caller: caller.Name, Name: prefix, Deleted: purged.Deleted,
+		Unconfirmed: err != nil,
+	})
+	return purged, err
+}
+
+// saveAuditLater moves the audit records from memory to the store once that has room for them. At most one call is
+// active at a time.
+func (s *Service) saveAuditLater(results once.ResultStore) {
+	if s.Begin() != nil {
+		return
+	}
+	if !s.savingAudit.CompareAndSwap(false, true) {
+		s.End()
+		return
+	}
+	go func() {
+		defer s.End()
+		// This continues until shutdown, so that a record that is added during a pass cannot be overlooked.
+		for driver.SleepJitter(s.running, 2*time.Second) {
+			s.saveLocalAudit(results)
+		}
+	}()
+}
+
+func (s *Service) saveLocalAudit(results once.ResultStore) {
+	for entry := range s.localAudit.Scan(s.running, auditPrefix) {
+		ctx, cancel := driver.WithRequestTimeout(s.running)
+		_, err := results.CompareAndSwap(ctx, entry.Key, "", entry.Head, entry.ExpiresIn)
+		cancel()
+		if errors.Is(err, driver.ErrUnavailable) {
+			return
+		}
+		if err == nil {
+			_, _ = s.localAudit.CompareAndDelete(s.running, entry.Key, entry.Head) // fails only during shutdown
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
 func TestLeaseLifecycle(t *testing.T) {
@@ -79,12 +80,30 @@ func TestAbandonedWait(t *testing.T) {
 		b.post(204, "/v1/release", `{"name":"a","request_id":"r","limit":-1}`)
 		equal(t, "waiters", len(a.get(200, "/v1/lock?name=a").Waiters), 0)
 
-		// An entry that is never withdrawn blocks the queue for the default TTL, not the requested one.
+		// An entry that is never withdrawn blocks the queue for 5 s, whatever its TTL.
 		_, disconnect = a.start("/v1/acquire", `{"name":"a","wait_ms":1,"request_id":"r","ttl_ms":600000}`)
 		disconnect()
 		a.post(204, "/v1/release", `{"id":%q}`, lease.ID)
-		equal(t, "time until free", b.timeUntilFree("a"), 30*time.Second)
+		equal(t, "time until free", b.timeUntilFree("a"), 5*time.Second)
 	})
+}
+
+func TestDepartedWaitersExpireTogether(t *testing.T) {
+	for _, store := range []func() driver.Store{
+		func() driver.Store { return newStore() },
+		func() driver.Store { return sessionStore{Store: holdfasttest.New()} },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDaemon(t, store(), nil)
+			lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+			for _, id := range []string{"1", "2", "3"} {
+				_, disconnect := d.start("/v1/acquire", `{"name":"a","wait_ms":60000,"request_id":"`+id+`"}`)
+				disconnect()
+			}
+			d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+			equal(t, "time until free", d.timeUntilFree("a"), 5*time.Second)
+		})
+	}
 }
 
 func TestCallerChoosesTTL(t *testing.T) {

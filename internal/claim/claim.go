@@ -16,6 +16,10 @@ import (
 // MaxRenewalTime limits one call to Store.Renew, and thereby the hedges that pile up for a hold with a long TTL.
 const MaxRenewalTime = driver.DefaultTTL
 
+// UnattendedTTL is how long the daemon keeps a queue entry for a caller that has no request in flight. A live caller
+// repeats its request within milliseconds, and one that is late loses only its position.
+const UnattendedTTL = 5 * time.Second
+
 const (
 	// grantTimeout allows for a renewal that takes several requests over a slow network.
 	grantTimeout = 4 * driver.RequestTimeout

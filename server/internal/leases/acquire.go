@@ -126,6 +126,7 @@ type acquisition struct {
 	start      driver.Instant
 	request    driver.Request // for the queue entry, which has a short TTL; see package claim
 	ttl        time.Duration  // for the lease
+	waitTTL    time.Duration  // replaces request.TTL in an attempt that waits
 	minimum    time.Duration
 	idempotent bool
 	forDriver  bool
@@ -140,6 +141,12 @@ func newAcquisition(svc *service.Service, request *driver.Request, r *Request) *
 		idempotent: r.idempotent(), forDriver: r.Owner != "",
 	}
 	a.request.TTL = claim.InitialTTL(svc.Store, request.TTL, svc.Locks.TTL())
+	a.waitTTL = a.request.TTL
+	// The daemon cannot release an idempotent request's entry when the caller goes away, so it must expire soon. The
+	// session adapter sees to that itself, without shortening the session.
+	if a.idempotent && !svc.SessionBound() {
+		a.waitTTL = min(a.waitTTL, max(claim.UnattendedTTL, svc.Store.Info().MinTTL))
+	}
 	return a
 }
 
@@ -210,6 +217,9 @@ func (a *acquisition) try(ctx context.Context) (*driver.Hold, error) {
 func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.Hold, error) {
 	r := a.request
 	r.Wait = wait
+	if wait {
+		r.TTL = a.waitTTL
+	}
 	h, err := a.svc.Store.Acquire(callCtx, &r)
 	cutShort := driver.Interrupted(callCtx) || driver.TimedOut(callCtx)
 	if cutShort && driver.IsOutage(err) && errors.Is(a.lastErr, driver.ErrRefused) {
@@ -229,7 +239,8 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 		a.cleanUp = func() { a.svc.Releaser.Abandon(&r, h, err) }
 	}
 	if h != nil {
-		a.abandon() // a retry cannot use this hold
+		a.abandon()               // a retry cannot use this hold
+		a.waitTTL = a.request.TTL // the store may be too slow to extend a short grant in time
 	}
 	return nil, err
 }

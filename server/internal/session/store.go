@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -62,8 +63,8 @@ func (s *Store) backendTTL(ttl time.Duration) time.Duration {
 	return max(ttl, s.backend.Info().MinTTL, driver.MinTTL)
 }
 
-// Acquire implements [driver.Store]. The wait continues for one TTL after ctx is done, so that a retry keeps its
-// queue position.
+// Acquire implements [driver.Store]. The wait continues for up to [claim.UnattendedTTL] after ctx is done, so that a
+// retry keeps its queue position.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
 	if err := info.Check(r); err != nil {
@@ -75,7 +76,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 			return nil, err
 		}
 		h, err := e.await(ctx, r)
-		e.leave(r.TTL)
+		e.leave(min(r.TTL, claim.UnattendedTTL))
 		// ErrLost means that a retry has found a hold that has just ended. The next iteration starts afresh.
 		if !errors.Is(err, driver.ErrLost) {
 			return h, err

@@ -20,7 +20,7 @@ type logRow struct {
 }
 
 var auditTable = table[service.AuditRecord]{
-	search: "User, lock or reason", singular: "1 forced release", plural: "%s forced releases",
+	search: "User, lock or reason", singular: "1 record", plural: "%s records",
 	filters: []filter[service.AuditRecord]{{"", "All", func(service.AuditRecord) bool { return true }}},
 	columns: []column{
 		{Key: "time", Text: "Time"},
@@ -35,7 +35,7 @@ var auditTable = table[service.AuditRecord]{
 	},
 }
 
-// logPage lists the forced releases in the audit log.
+// logPage lists the forced releases and deletions of results in the audit log.
 func (r *request) logPage(v *pageView) {
 	v.Page, v.Title, v.Log = "log", r.translate("Audit log")+" · Holdfast", &logView{}
 	records, err := r.svc.AuditLog(r.caller)
@@ -45,11 +45,11 @@ func (r *request) logPage(v *pageView) {
 		v.Log.Note = r.markup("This store cannot save audit records. Showing this daemon’s records since %s.",
 			r.dateTime(r.monitor.Status().StartedAt))
 	} else {
-		v.Log.Note = r.markup("Forced releases through any daemon in the last %s days.",
+		v.Log.Note = r.markup("Forced releases and deleted results from all daemons in the last %s days.",
 			int(service.AuditRetention/(24*time.Hour)))
 	}
 	v.List, records = auditTable.show(r, records)
-	v.List.Empty = r.markup("No forced releases found.")
+	v.List.Empty = r.markup("No records found.")
 	for _, record := range records {
 		holder := cmp.Or(escapeInvisible(record.Label), "?")
 		row := logRow{
@@ -57,6 +57,10 @@ func (r *request) logPage(v *pageView) {
 			Name: newNameView(record.Name), Reason: escapeInvisible(record.Reason),
 		}
 		switch {
+		case record.Action == service.ActionForget && record.Unconfirmed:
+			row.Action = r.translate("tried to delete the result; outcome unknown")
+		case record.Action == service.ActionPurge && record.Unconfirmed:
+			row.Action = r.sprintf("purged at least %s results with this prefix; did not finish", record.Deleted)
 		case record.Action == service.ActionForget:
 			row.Action = r.translate("deleted the result")
 		case record.Action == service.ActionPurge:

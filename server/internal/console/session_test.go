@@ -143,7 +143,7 @@ func TestBreakAcrossReplicas(t *testing.T) {
 			f.stream(5 * time.Second)
 			f.get("lock?name=a").want(200, "You broke the lock", "“stuck”")
 			f.startReplica()
-			f.get("log").want(200, "removed worker a stuck", "1 forced release")
+			f.get("log").want(200, "removed worker a stuck", "1 record")
 		}, identities...)
 	}
 }

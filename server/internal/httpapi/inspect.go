@@ -19,7 +19,7 @@ func (h *handler) registerInspection() {
 	register(h, h.get("/v1/locks", auth.View, "List the held locks"), h.list)
 	register(h, h.get("/v1/lock", auth.View, "Inspect a lock, or wait for its holder to change"), h.inspect)
 	register(h, h.get("/v1/store", auth.View, "Describe the store's guarantees and capabilities"), h.storeInfo)
-	register(h, h.get("/v1/audit", auth.View, "List forced releases"), h.auditLog)
+	register(h, h.get("/v1/audit", auth.View, "List forced releases and deletions of results"), h.auditLog)
 	register(h, h.get("/healthz", public, "Check that the daemon can grant locks"), h.readiness)
 	register(h, h.get("/livez", public, "Check that the daemon is running"), h.liveness)
 }

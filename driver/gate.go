@@ -16,7 +16,8 @@ import (
 //
 // Requests are admitted in arrival order within three lanes. Renewals come first and may use every slot. Releases
 // come next, and then all other requests. Each of these two lanes may use half of the slots, and together they leave a
-// quarter free for renewals. In holdfastd, the requests of different access tokens take turns within each lane.
+// quarter free for renewals. In holdfastd, the requests of different access tokens take turns within each lane,
+// and each token has at most 16 of the other requests in flight.
 //
 // A Gate also notices when a server has gone silent. It is safe for concurrent use and needs no closing.
 type Gate struct {
@@ -26,6 +27,7 @@ type Gate struct {
 	mu         sync.Mutex
 	waiting    [lanes]list.List // of *ticket, in order of turn and then of arrival
 	running    [lanes]list.List // of *ticket, in order of admission
+	byTenant   map[string]int   // the number of running tickets that are capped
 	answeredAt Instant          // when a request last got a response
 	quietSince Instant          // since when requests have been in flight without a response or a call to onSilence
 	silent     bool             // a request has timed out in silence, and none has been answered since
@@ -55,6 +57,15 @@ type ticket struct {
 	cancel   context.CancelFunc // nil once it has been called
 }
 
+// maxPerTenant limits a tenant's running tickets in otherLane. Taking turns is not enough, because a server that works
+// through its requests in order keeps another tenant waiting for all those that are already in flight.
+const maxPerTenant = 16
+
+// capped reports whether maxPerTenant applies to t.
+func (t *ticket) capped() bool {
+	return t.lane == otherLane && t.tenant != "" && t.tenant != tenant.Local
+}
+
 var errSilent = fmt.Errorf("%w: no response to any request for %v", ErrUnavailable, RequestTimeout)
 
 // NewGate returns a gate that admits the given number of requests at a time. For a connection pool, that is the size
@@ -65,7 +76,7 @@ var errSilent = fmt.Errorf("%w: no response to any request for %v", ErrUnavailab
 // merely slow. The function should make later requests use new connections and let those in flight finish. It must not
 // block or use the gate.
 func NewGate(slots int, onSilence func()) *Gate {
-	return &Gate{slots: max(slots, 1), onSilence: onSilence}
+	return &Gate{slots: max(slots, 1), onSilence: onSilence, byTenant: map[string]int{}}
 }
 
 // Do waits for a slot, calls request with a context that times out [RequestTimeout] later, and returns its error. Use
@@ -191,7 +202,7 @@ func (g *Gate) join(t *ticket) (admitted bool) {
 	if t.lane == renewalLane {
 		g.checkOverdueRenewals()
 	}
-	if g.hasRoom(t.lane) {
+	if g.hasRoom(t.lane) && g.withinCap(t) {
 		g.start(t)
 		return true
 	}
@@ -266,7 +277,12 @@ func (g *Gate) hasRoom(l lane) bool {
 	return unreservedInFlight < max(g.slots-reserved, 1) && g.running[l].Len() < max(g.slots/2, 1)
 }
 
+func (g *Gate) withinCap(t *ticket) bool { return !t.capped() || g.byTenant[t.tenant] < maxPerTenant }
+
 func (g *Gate) start(t *ticket) {
+	if t.capped() {
+		g.byTenant[t.tenant]++
+	}
 	t.admittedAt = Now()
 	if g.inFlight() == 0 {
 		g.quietSince = t.admittedAt
@@ -277,6 +293,9 @@ func (g *Gate) start(t *ticket) {
 // leave frees the slot of a finished request. The caller must then call admit.
 func (g *Gate) leave(t *ticket, answered bool) {
 	g.running[t.lane].Remove(t.element)
+	if t.capped() {
+		g.byTenant[t.tenant]--
+	}
 	if answered {
 		g.answeredAt = Now()
 		g.quietSince = g.answeredAt
@@ -288,8 +307,12 @@ func (g *Gate) leave(t *ticket, answered bool) {
 func (g *Gate) admit() {
 	for l := range lanes {
 		queue := &g.waiting[l]
-		for queue.Len() > 0 && g.hasRoom(l) {
-			t := ticketOf(queue.Front())
+		for next := queue.Front(); next != nil && g.hasRoom(l); {
+			t := ticketOf(next)
+			next = next.Next()
+			if !g.withinCap(t) {
+				continue
+			}
 			queue.Remove(t.element)
 			g.start(t)
 			t.decided <- nil

@@ -81,6 +81,29 @@ func TestGateLetsTenantsTakeTurns(t *testing.T) {
 	})
 }
 
+func TestGateCapsEachTenantsRequestsInFlight(t *testing.T) {
+	for name, want := range map[string]int32{"shop": 16, tenant.Local: 128, "": 128} {
+		synctest.Test(t, func(t *testing.T) {
+			g := driver.NewGate(256, nil)
+			var flood sync.WaitGroup
+			var started atomic.Int32
+			for range 500 {
+				flood.Go(func() {
+					g.Do(tenant.With(t.Context(), name), func(ctx context.Context) error {
+						started.Add(1)
+						return takes(roundTrip)(ctx)
+					})
+				})
+			}
+			time.Sleep(roundTrip * 3 / 2)
+			if got := started.Load(); got != 2*want {
+				t.Errorf("tenant %q started %d requests in two round trips, want %d", name, got, 2*want)
+			}
+			flood.Wait()
+		})
+	}
+}
+
 func TestGateOverloadIsNoOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := driver.NewGate(4, func() { t.Error("a busy server was reported silent") })

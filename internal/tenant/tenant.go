@@ -3,6 +3,9 @@ package tenant
 
 import "context"
 
+// Local is the name of every caller on a daemon without access tokens.
+const Local = "local"
+
 type key struct{}
 
 // With returns a context for work that is done for the access token with the given name.

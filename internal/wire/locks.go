@@ -106,6 +106,6 @@ type StoreInfo struct {
 	Fencing      bool         `json:"fencing" doc:"Issues fencing tokens"`
 	List         bool         `json:"list" doc:"Supports /v1/locks"`
 	Break        bool         `json:"break" doc:"Supports /v1/break"`
-	Prefix       string       `json:"prefix,omitempty" doc:"The caller's access token is limited to names with this prefix"`
+	Prefix       string       `json:"prefix,omitempty" doc:"Prefix to which the caller's access token is limited"`
 	Warnings     []string     `json:"warnings,omitempty" doc:"Unsafe settings, one message each"`
 }

@@ -34,8 +34,8 @@ type listQuery struct {
 // A pager divides listings into pages, in order of a key.
 //
 // Stores list in no particular order and cannot resume, so a page takes a whole scan, of which the pager keeps the
-// entries that follow the cursor. To spare most of these scans, it keeps a window of many pages for each caller's latest
-// listing. The cursor contains the last key, so a daemon without the window just scans again.
+// entries that follow the cursor. To spare most of these scans, it keeps a window of many pages for each caller's
+// latest listing. The cursor contains the last key, so a daemon without the window just scans again.
 type pager[T any] struct {
 	meter   *quota.Meter
 	key     func(*T) string
@@ -103,7 +103,8 @@ func (p *pager[T]) keep(caller *auth.Caller, w *window[T]) {
 }
 
 func (p *pager[T]) entriesAfter(w *window[T], key string) []T {
-	i, found := slices.BinarySearchFunc(w.entries, key, func(e T, key string) int { return strings.Compare(p.key(&e), key) })
+	compare := func(e T, key string) int { return strings.Compare(p.key(&e), key) }
+	i, found := slices.BinarySearchFunc(w.entries, key, compare)
 	if found {
 		i++
 	}

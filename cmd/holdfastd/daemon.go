@@ -88,6 +88,9 @@ func (d *daemon) startServer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if grace := store.Info().Grace; d.opts.defaultTTL && grace > 0 {
+		opts.TTL = min(opts.TTL, grace)
+	}
 	if d.server, err = server.New(store, opts); err != nil {
 		return err
 	}

@@ -38,6 +38,8 @@ type options struct {
 	explicitStore bool // --store, --data or --peers was given
 
 	server server.Options
+
+	defaultTTL bool // --ttl was omitted, so the TTL may be lowered to what the store allows
 }
 
 func (o *options) addFlags(f *pflag.FlagSet) {
@@ -91,7 +93,8 @@ func (o *options) complete(f *pflag.FlagSet) error {
 	for _, name := range []string{"peers", "self", "peer-certs", "quota-mib"} {
 		check(!f.Changed(name) || o.storeURL == "", "--%s configures the embedded store: omit it or --store", name)
 	}
-	if !f.Changed("ttl") {
+	o.defaultTTL = !f.Changed("ttl")
+	if o.defaultTTL {
 		o.server.TTL = min(o.server.TTL, o.server.MaxTTL)
 	}
 	check(0 < o.server.TTL && o.server.TTL <= o.server.MaxTTL && o.server.MaxTTL <= driver.MaxTTL,

@@ -144,6 +144,9 @@ func (s *Server) ServeRESP(l net.Listener) error {
 // Info describes the store as the server's callers experience it, including the range of TTLs they may request.
 func (s *Server) Info() holdfast.StoreInfo { return s.svc.Info() }
 
+// TTL returns the TTL of a lease whose caller does not choose one; see [Options.TTL].
+func (s *Server) TTL() time.Duration { return s.svc.Locks.TTL() }
+
 // Contenders returns the number of holders and waiters in the whole store, as of the latest poll. It does not block.
 // Both numbers are 0 if the store cannot list its locks. A store with 10,000 locks or more is polled only while the
 // console is open or Contenders is being called, so the first result after a pause may be old.

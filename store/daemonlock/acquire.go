@@ -26,7 +26,8 @@ const (
 // The daemon is silent while a request waits, but an interrupted wait must report whether the lock was held. A wait
 // therefore begins with a single attempt, which is also the only request that a free lock takes.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if err := s.info.Check(r); err != nil {
+	info := s.Info()
+	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	if !r.Wait {
@@ -90,6 +91,9 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Durati
 		c.extraTime = driver.RequestTimeout
 	}
 	if err := s.client.do(ctx, c); err != nil {
+		if errors.Is(err, driver.ErrInvalid) {
+			s.learnGrace(ctx)
+		}
 		return nil, err
 	}
 	if lease.ID == "" {
@@ -105,4 +109,13 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Durati
 	deadline := min(c.sent.Add(lease.Waited.Duration()), now).Add(lease.TTL.Duration())
 	h.ValidFrom = now.Add(deadline.Sub(h.Deadline(now)))
 	return h, nil
+}
+
+// learnGrace reads the store's grace period, which another client may have recorded since the store was opened. After a
+// failure, the next rejected acquire tries again.
+func (s *Store) learnGrace(ctx context.Context) {
+	var info wire.StoreInfo
+	if err := s.client.do(ctx, &call{path: "/v1/store", response: &info}); err == nil {
+		s.grace.Store(int64(info.Grace.Duration()))
+	}
 }

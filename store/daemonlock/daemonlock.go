@@ -13,6 +13,7 @@ import (
 	"iter"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -23,7 +24,8 @@ import (
 // Store is a [driver.Store] backed by one or more daemons.
 type Store struct {
 	client *client
-	info   driver.Info
+	info   driver.Info // without Grace
+	grace  atomic.Int64
 	prefix string
 
 	// unfinished has the latest error of each waiting Acquire that failed and has been neither retried nor released,
@@ -110,9 +112,10 @@ func (s *Store) inspect(ctx context.Context, name string) (*wire.Lock, error) {
 }
 
 // Info implements [driver.Store]. It returns what the daemon reported when the store was opened, except that the
-// ID follows the store's.
+// ID follows the store's, and that Grace is read again whenever the daemon rejects an acquire as invalid.
 func (s *Store) Info() driver.Info {
 	info := s.info
+	info.Grace = time.Duration(s.grace.Load())
 	info.ID = s.client.binding.storeID()
 	return info
 }

@@ -49,10 +49,10 @@ func OpenStore(ctx context.Context, url string) (driver.Store, error) {
 	c.current.Store(reports[0].index)
 	info := reports[0].StoreInfo
 	s.prefix = info.Prefix
+	s.grace.Store(int64(info.Grace.Duration()))
 	s.info = driver.Info{
 		Name: "holdfastd on " + info.Name, Class: info.Class, Warnings: info.Warnings,
 		MinTTL: info.MinTTL.Duration(), MaxTTL: info.MaxTTL.Duration(), MaxRenewBatch: wire.MaxRenewBatch,
-		Grace:  info.Grace.Duration(),
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
 		Detach: true, List: info.List, Break: info.Break,
 	}

@@ -98,6 +98,11 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	m.svc.Emit(e)
 	a := newAcquisition(m.svc, request, r)
 	h, err := a.run(ctx, r.Wait)
+	if errors.Is(err, driver.ErrInvalid) && r.TTL == 0 && a.ttl != m.svc.Locks.TTL() {
+		// The store has just reported a grace period, which shortens the default TTL.
+		a.setTTL(m.svc.Locks.TTL())
+		h, err = a.run(ctx, max(r.Wait-driver.Now().Sub(a.start), 0))
+	}
 	e.Duration = driver.Now().Sub(a.start)
 	done(err == nil)
 	if err != nil {
@@ -137,17 +142,22 @@ type acquisition struct {
 
 func newAcquisition(svc *service.Service, request *driver.Request, r *Request) *acquisition {
 	a := &acquisition{
-		svc: svc, start: driver.Now(), request: *request, ttl: request.TTL, minimum: r.HoldAtLeast,
+		svc: svc, start: driver.Now(), request: *request, minimum: r.HoldAtLeast,
 		idempotent: r.idempotent(), forDriver: r.Owner != "",
 	}
-	a.request.TTL = claim.InitialTTL(svc.Store, request.TTL, svc.Locks.TTL())
+	a.setTTL(request.TTL)
+	return a
+}
+
+func (a *acquisition) setTTL(ttl time.Duration) {
+	a.ttl = ttl
+	a.request.TTL = claim.InitialTTL(a.svc.Store, ttl, a.svc.Locks.TTL())
 	a.waitTTL = a.request.TTL
 	// The daemon cannot release an idempotent request's entry when the caller goes away, so it must expire soon. The
 	// session adapter sees to that itself, without shortening the session.
-	if a.idempotent && !svc.SessionBound() {
-		a.waitTTL = min(a.waitTTL, max(claim.UnattendedTTL, svc.Store.Info().MinTTL))
+	if a.idempotent && !a.svc.SessionBound() {
+		a.waitTTL = min(a.waitTTL, max(claim.UnattendedTTL, a.svc.Store.Info().MinTTL))
 	}
-	return a
 }
 
 // run obtains a hold, waiting up to the given time, and cleans up after a failure.

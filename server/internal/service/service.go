@@ -111,6 +111,9 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 			driver.ErrInvalid, s.maxTTL, shortest, driver.MaxTTL)
 		return nil, errors.Join(err, s.Store.Close())
 	}
+	if opts.TTL == 0 && s.maxTTL >= driver.DefaultTTL {
+		ttl = 0 // the client's own default is the same, and follows a grace period that is recorded later
+	}
 	var err error
 	if s.Locks, err = holdfast.New(s.Store, &holdfast.Options{TTL: ttl, OnEvent: s.forwardEvent}); err != nil {
 		return nil, err

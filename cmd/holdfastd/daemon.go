@@ -88,16 +88,13 @@ func (d *daemon) startServer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if grace := store.Info().Grace; d.opts.defaultTTL && grace > 0 {
-		opts.TTL = min(opts.TTL, grace)
-	}
 	if d.server, err = server.New(store, opts); err != nil {
 		return err
 	}
 	m.addServer(d.server)
 	info := d.server.Info()
 	slog.Info("started", "version", version.String(), "store", info.Name, "class", info.Class,
-		"ttl", opts.TTL, "max_ttl", info.MaxTTL, "authentication", d.opts.tokenFile != "")
+		"ttl", d.server.TTL(), "max_ttl", info.MaxTTL, "authentication", d.opts.tokenFile != "")
 	for _, warning := range info.Warnings {
 		slog.Warn(warning)
 	}
@@ -128,7 +125,7 @@ func (d *daemon) openExternal(ctx context.Context) (driver.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	for first := true; ; first = false {
-		store, err := anystore.OpenStore(ctx, d.opts.storeURL, d.opts.server.TTL)
+		store, err := anystore.OpenStore(ctx, d.opts.storeURL, d.opts.ttl)
 		switch {
 		case err == nil:
 			slog.Info("using an external store", "url", anystore.Redact(d.opts.storeURL))

@@ -33,13 +33,12 @@ type options struct {
 	allowPlaintext, allowAnonymous bool
 
 	storeURL      string
+	ttl           time.Duration // for the store's session; server.TTL is 0 unless --ttl was given
 	embedded      embedded.Config
 	quotaMiB      int64
 	explicitStore bool // --store, --data or --peers was given
 
 	server server.Options
-
-	defaultTTL bool // --ttl was omitted, so the TTL may be lowered to what the store allows
 }
 
 func (o *options) addFlags(f *pflag.FlagSet) {
@@ -57,7 +56,7 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.embedded.Self, "self", "", "this member's `address` in --peers")
 	f.StringVar(&o.embedded.CertDir, "peer-certs", "", "`directory` with the cluster's TLS credentials")
 
-	f.DurationVar(&o.server.TTL, "ttl", driver.DefaultTTL, "TTL of leases whose caller does not choose one")
+	f.DurationVar(&o.ttl, "ttl", driver.DefaultTTL, "TTL of leases whose caller does not choose one")
 	f.DurationVar(&o.server.MaxTTL, "max-ttl", driver.MaxTTL, "longest TTL or release delay that callers may request")
 	f.IntVar(&o.server.MaxConnections, "max-connections", 10_000, "limit on authenticated connections to all addresses")
 	addLimitFlags(f, o.server.Limits.Set)
@@ -93,12 +92,13 @@ func (o *options) complete(f *pflag.FlagSet) error {
 	for _, name := range []string{"peers", "self", "peer-certs", "quota-mib"} {
 		check(!f.Changed(name) || o.storeURL == "", "--%s configures the embedded store: omit it or --store", name)
 	}
-	o.defaultTTL = !f.Changed("ttl")
-	if o.defaultTTL {
-		o.server.TTL = min(o.server.TTL, o.server.MaxTTL)
+	if f.Changed("ttl") {
+		o.server.TTL = o.ttl // otherwise the server picks one that the store allows
+	} else {
+		o.ttl = min(o.ttl, o.server.MaxTTL)
 	}
-	check(0 < o.server.TTL && o.server.TTL <= o.server.MaxTTL && o.server.MaxTTL <= driver.MaxTTL,
-		"invalid --ttl %v or --max-ttl %v: expected 0 < ttl <= max-ttl <= 24h", o.server.TTL, o.server.MaxTTL)
+	check(0 < o.ttl && o.ttl <= o.server.MaxTTL && o.server.MaxTTL <= driver.MaxTTL,
+		"invalid --ttl %v or --max-ttl %v: expected 0 < ttl <= max-ttl <= 24h", o.ttl, o.server.MaxTTL)
 	check(len(o.listen)+len(o.redisListen) > 0, "no address to serve: set --listen or --redis-listen")
 	check((o.certFile == "") == (o.keyFile == ""), "--tls-cert and --tls-key must be given together")
 	check(o.server.MaxConnections > 0, "invalid --max-connections %d: must be positive", o.server.MaxConnections)

@@ -52,6 +52,12 @@ else
     return type(text) == 'string' and text or ''
   end
 
+  -- Returns the decimal or hexadecimal value of a field of INFO, or nil. A plain search is much cheaper than a pattern.
+  local function info_field(text, name)
+    local _, colon = string.find(text, name .. ':', 1, true)
+    return colon and string.match(text, '^%x+', colon + 1)
+  end
+
   -- Sets epoch_key and returns its fields, or an error reply if this script may not use it.
   local function find_epoch_key()
     local fields
@@ -69,13 +75,13 @@ else
   local function begin_epoch(previous, writes, server, promoted)
     -- Redis does not note when it was promoted. Otherwise every earlier lease was granted before this process started.
     local began = now
-    local uptime = string.match(server, 'uptime_in_seconds:(%d+)')
+    local uptime = info_field(server, 'uptime_in_seconds')
     if uptime and not promoted then
       began = math.min(now, (time[1] - uptime + 1) * 1000)
     end
     local epoch = {
       id = string.sub(redis.sha1hex(server .. time[1] .. time[2]), 1, 12),
-      run_id = string.match(server, 'run_id:(%x+)'),
+      run_id = info_field(server, 'run_id'),
       began = began,
       open_at = began + margin, -- 0 once that time has passed
       period = 0, -- the longest grace period that open_at allows for
@@ -98,14 +104,14 @@ else
   -- Returns the record of the current epoch. Without INFO, only a missing record reveals a new one.
   local function current_epoch(stored, writes, replication)
     local epoch = stored and cmsgpack.unpack(stored)
-    local replid = string.match(replication, 'master_replid:(%x+)')
+    local replid = info_field(replication, 'master_replid')
     if epoch and (not replid or replid == epoch.replid) then
       return epoch
     end
     local server = read_info('server')
     local promoted = string.find(replication, 'master_replid2:0*[1-9a-f]')
     -- The replication ID also changes when the first replica connects, and an hour after the last one leaves.
-    local same_process = epoch and epoch.run_id == string.match(server, 'run_id:(%x+)')
+    local same_process = epoch and epoch.run_id == info_field(server, 'run_id')
     if promoted or not same_process then
       epoch = begin_epoch(epoch, writes, server, promoted)
     end
@@ -139,7 +145,8 @@ else
   local function update_replicas(epoch, replication, offset)
     local offsets = {}
     local highest = -1
-    for address, text in string.gmatch(replication, 'ip=([^,]+,port=%d+),state=online,offset=(%d+)') do
+    local listing = string.find(replication, 'state=online', 1, true) and replication or '' -- see info_field
+    for address, text in string.gmatch(listing, 'ip=([^,]+,port=%d+),state=online,offset=(%d+)') do
       while offsets[address] do -- replicas behind a proxy share an address
         address = address .. '+'
       end
@@ -202,7 +209,7 @@ else
     paused = math.max(epoch.open_at - now, 0)
     withheld = paused > 0 and (own_grace ~= 'off' or grace > 0)
 
-    local offset = tonumber(string.match(replication, 'master_repl_offset:(%d+)') or 0)
+    local offset = tonumber(info_field(replication, 'master_repl_offset') or 0)
     local replicas, acknowledged, given_up_in = '?', 0, 0
     if replication ~= '' then
       replicas, acknowledged, given_up_in = update_replicas(epoch, replication, offset)

@@ -264,6 +264,16 @@ func TestSplitBrainWithMinReplicas(t *testing.T) {
 	}
 }
 
+// awaitReport waits until a client has told the server that it lost writes. On a busy machine that can take longer than
+// the short pause, so TestHeartbeatReportsWithinShortPause checks the timing instead.
+func awaitReport(t *testing.T, server *redistest.Server) {
+	t.Helper()
+	must(t, testserver.WaitFor("a report of lost writes", func() bool {
+		record, _ := server.Do("HGET", "holdfast:{00}:epoch", "record")
+		return strings.Contains(record, "lost")
+	}))
+}
+
 func TestHolderReportsRestart(t *testing.T) {
 	t.Parallel()
 	for library, prefix := range map[string]string{"rueidis": "", "go-redis": goRedis} {
@@ -277,10 +287,24 @@ func TestHolderReportsRestart(t *testing.T) {
 				}
 				h := mustGrant(t, holder, lease("holder"))
 				must(t, server.Restart())
-				wantWithheld(t, prefix+server.URL(), h) // the holder makes no call of its own
+				awaitReport(t, server) // the holder makes no call of its own
+				wantWithheld(t, prefix+server.URL(), h)
 				wantError(t, "Renew", renew(t, holder, h), driver.ErrLost)
 			})
 		}
+	}
+}
+
+// A server that restarts empty knows of no earlier client, and must still give those time to report.
+func TestRestartPausesLongEnoughForReport(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	server.Kill()
+	start := time.Now()
+	must(t, server.Start())
+	mustGrant(t, mustOpen(t, server.URL()), lease("rival"))
+	if elapsed := time.Since(start); elapsed < driver.GraceMargin {
+		t.Errorf("a lock was granted %v after the restart, want at least %v", elapsed, driver.GraceMargin)
 	}
 }
 
@@ -293,6 +317,7 @@ func TestRedlockMemberRestartsEmpty(t *testing.T) {
 	h := mustGrant(t, holder, lease("holder"))
 	must(t, servers[2].Start())
 	must(t, servers[1].Restart())
+	awaitReport(t, servers[1])
 	openWarm(t, servers[2].URL())
 	wantWithheld(t, servers[1].URL(), h)
 	if _, err := mustOpen(t, url).Acquire(t.Context(), lease("rival")); err == nil {

@@ -46,6 +46,17 @@ func TestRecordedGracePeriodBindsEveryClient(t *testing.T) {
 	wantError(t, "Acquire during the pause", err, driver.ErrPaused)
 }
 
+func TestDeletingRecordEndsMistakenPause(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	must(t, mustOpen(t, server.URL()+"?grace=24h").Close())
+	s := mustOpen(t, server.URL())
+	_, err := s.Acquire(t.Context(), lease("a"))
+	wantError(t, "Acquire during the pause", err, driver.ErrPaused)
+	mustDo(t, server, "DEL", "holdfast:{00}:epoch")
+	mustGrant(t, s, lease("a"))
+}
+
 func TestPauseStopsQueueButNotHolder(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)

@@ -1,0 +1,69 @@
+//go:build integration
+
+package leases_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/store/pglock"
+	"github.com/holdfast-go/holdfast/store/redislock"
+)
+
+// The holder's caller is silent, so its daemon has to report the loss.
+func TestRedisRestartsEmpty(t *testing.T) {
+	t.Parallel()
+	redis, err := redistest.Start()
+	must(t, err)
+	t.Cleanup(redis.Close)
+	testRestart(t, redislock.OpenStore, redis.URL(), func() {
+		must(t, redis.Restart())
+		must(t, testserver.WaitFor("the daemon to report the loss", func() bool {
+			record, _ := redis.Do("HGET", "holdfast:{00}:epoch", "record")
+			return strings.Contains(record, "lost")
+		}))
+	})
+}
+
+func TestPostgreSQLRestartEndsSessions(t *testing.T) {
+	t.Parallel()
+	postgres, err := pgtest.Start()
+	must(t, err)
+	t.Cleanup(postgres.Close)
+	testRestart(t, pglock.OpenStore, postgres.URL()+"?mode=session", func() { must(t, postgres.Restart()) })
+}
+
+// testRestart checks that a lease which the store loses in a restart is not granted again before its deadline, even by
+// a daemon that starts afterward. It does not wait for the end of the pause, which takes over 30 seconds.
+func testRestart(t *testing.T, open openFunc, url string, restart func()) {
+	holder := startDaemon(t, open, url)
+	lease := holder.expect(200, "/v1/acquire", `{"name":"job","ttl_ms":30000,"wait_ms":60000}`)
+	restart()
+
+	rival := startDaemon(t, open, url)
+	must(t, testserver.WaitFor("a pause that outlasts the lease", func() bool {
+		r := rival.send(t.Context(), "/v1/acquire", `{"name":"job"}`)
+		if r.status == 200 {
+			t.Fatalf("two holders: the first lease is valid for another %v", time.Until(lease.deadline))
+		}
+		var pause struct {
+			Remaining wire.Millis `json:"remaining_ms"`
+		}
+		must(t, json.Unmarshal([]byte(r.text), &pause))
+		return pause.Remaining > 0 && pause.Remaining.Duration() >= time.Until(lease.deadline)
+	}))
+	must(t, testserver.WaitFor("the health check to explain the pause", func() bool {
+		r := rival.send(t.Context(), "/healthz", "")
+		return r.status == 200 && strings.Contains(r.text, "locks granted before may still be in use")
+	}))
+	must(t, testserver.WaitFor("the holder to learn of its loss", func() bool {
+		return holder.send(t.Context(), "/v1/renew", fmt.Sprintf(`{"id":%q}`, lease.ID)).status == 410
+	}))
+}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/console"
 	"github.com/holdfast-go/holdfast/server/internal/httpapi"
@@ -31,6 +32,19 @@ const EventBroken = service.EventBroken
 // Member describes one daemon of a cluster: its Name and peer Address, whether it is the reporting daemon (Self) or the
 // Leader, and whether it is Healthy. If it is not, Problem says why.
 type Member = service.Member
+
+// ClusterStatus is the response to GET /v1/cluster, whose fields the OpenAPI description documents.
+type ClusterStatus = wire.Cluster
+
+// EmbeddedStore is implemented by a store that runs inside the daemon. If the store passed to [New] has these methods,
+// they serve GET /v1/cluster and GET /v1/snapshot:
+//
+//	// CheckStatus checks every member, and may block for a few seconds. The server fills in Store and Version.
+//	CheckStatus(ctx context.Context) (ClusterStatus, error)
+//
+//	// Snapshot returns a consistent copy of the store and its size in bytes. The server closes the copy.
+//	Snapshot(ctx context.Context) (snapshot io.ReadCloser, size int64, err error)
+type EmbeddedStore = service.EmbeddedStore
 
 // Options configures a [Server]. The zero value selects the defaults.
 type Options struct {
@@ -70,6 +84,9 @@ type Options struct {
 	// Warnings, if not nil, returns a message for each problem of the daemon that needs attention, such as an expiring
 	// certificate. The console and /v1/store show them. It must be safe for concurrent use and return promptly.
 	Warnings func() []string
+
+	// Version is the version of the program, as reported by GET /v1/cluster. It may be empty.
+	Version string
 
 	// Logger receives forced releases, rejected callers and store outages. If it is nil, nothing is logged.
 	Logger *slog.Logger
@@ -122,6 +139,8 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 		svc.Warnings = opts.Warnings
 	}
 	svc.OnBreak = s.monitor.RecordBreak
+	svc.Embedded, _ = store.(EmbeddedStore)
+	svc.Version = opts.Version
 	svc.Go(s.monitor.Run)
 	s.mux.Handle("/", httpapi.New(svc, opts.Metrics))
 	console.Register(s.mux, svc, s.monitor)

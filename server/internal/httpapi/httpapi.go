@@ -60,6 +60,7 @@ func New(svc *service.Service, metrics http.Handler) http.Handler {
 	}
 	h.registerLeases()
 	h.registerInspection()
+	h.registerCluster()
 	h.registerEvents()
 	h.registerOnce()
 	h.registerResults()

@@ -1,11 +1,17 @@
 package service
 
+import (
+	"context"
+	"io"
+
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
 // Member describes one daemon of a cluster, as seen by the daemon that reports it.
-type Member struct {
-	Name    string
-	Address string // the HOST:PORT that the other members connect to
-	Self    bool   // it is the reporting daemon
-	Leader  bool
-	Healthy bool   // it responds and follows a leader
-	Problem string // why it is not healthy
+type Member = wire.Member
+
+// An EmbeddedStore is a store that runs inside the daemon. Package server documents its methods.
+type EmbeddedStore interface {
+	CheckStatus(ctx context.Context) (wire.Cluster, error)
+	Snapshot(ctx context.Context) (snapshot io.ReadCloser, size int64, err error)
 }

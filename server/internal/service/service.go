@@ -54,6 +54,10 @@ type Service struct {
 	// OnBreak, if set before the service is used, is called after every forced release.
 	OnBreak func(*AuditRecord)
 
+	// These describe the daemon, and may be set before the service is used.
+	Embedded EmbeddedStore // nil for an external store
+	Version  string
+
 	backend   driver.Store   // the store passed to New
 	adapter   *session.Store // nil unless the backend is session-bound
 	maxTTL    time.Duration

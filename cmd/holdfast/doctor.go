@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,6 +50,11 @@ func (a *app) doctor(cmd *cobra.Command, o *doctorOptions) error {
 	}
 	defer c.disconnect()
 	d := newDiagnosis(c.Info())
+	for _, warning := range a.clusterWarnings() {
+		if !slices.Contains(d.Warnings, warning) { // the daemon's own warnings are in both
+			d.Warnings = append(d.Warnings, warning)
+		}
+	}
 	if isFileStore(a.store) {
 		d.Location = strings.TrimPrefix(a.store, "file://")
 	}

@@ -78,6 +78,7 @@ func (d *daemon) startServer(ctx context.Context) error {
 	opts := &d.opts.server
 	opts.Warnings = d.expiry.warnings
 	opts.Logger, opts.OnEvent, opts.Metrics = slog.Default(), m.observe, m.handler()
+	opts.Version = version.String()
 	var store driver.Store
 	var err error
 	if d.opts.storeURL == "" {
@@ -103,6 +104,7 @@ func (d *daemon) startServer(ctx context.Context) error {
 
 func (d *daemon) openEmbedded(m *metrics) (driver.Store, error) {
 	config := d.opts.embedded
+	config.TTL = d.opts.server.TTL
 	store, err := embedded.Open(config)
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func TestInvalidConfiguration(t *testing.T) {
 		{"--socket-mode 999", "octal"},
 		{"--store memory:// --peers a,b,c", "omit it or --store"},
 		{"--peers a,b,c --self a", "--peer-certs"},
-		{"--peers a,b --self a --peer-certs certs", "odd number"},
+		{"--peers a,b --self a --peer-certs certs", "at least 3"},
 		{"--peers a,b,c --self d --peer-certs certs", "must be one of"},
 		{"--peers a:1,a:2,c --self c --peer-certs certs", "overlaps"},
 		{"--peers https://a,b,c --self c --peer-certs certs", "expected HOST"},

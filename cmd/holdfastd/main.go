@@ -51,6 +51,6 @@ SIGHUP reloads the access tokens and the TLS certificate. SIGTERM shuts down gra
 		},
 	}
 	opts.addFlags(cmd.Flags())
-	cmd.AddCommand(newTokenCommand(), newCertsCommand())
+	cmd.AddCommand(newTokenCommand(), newCertsCommand(), newSnapshotCommand(), newRecoverCommand())
 	return cmd
 }

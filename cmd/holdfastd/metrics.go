@@ -254,12 +254,7 @@ func (m *metrics) addCluster(store *embedded.Store) {
 	addMember("holdfast_member_leader", "Whether the member is the cluster's leader.",
 		func(member *server.Member) bool { return member.Leader })
 	m.addGauge("holdfast_cluster_failure_tolerance", "How many more members can fail without causing an outage.", nil,
-		func(report reportFunc) {
-			members := store.Members()
-			majority := len(members)/2 + 1
-			healthy := slices.DeleteFunc(members, func(member server.Member) bool { return !member.Healthy })
-			report(float64(max(len(healthy)-majority, 0)))
-		})
+		func(report reportFunc) { report(float64(store.Status().FailureTolerance)) })
 }
 
 func oneIf(condition bool) float64 {

@@ -17,7 +17,7 @@ kind: StatefulSet
 metadata:
   name: holdfastd
 spec:
-  replicas: 3 # the member list cannot change
+  replicas: 3 # must match --peers; see docs/daemon/deployment.md before changing it
   podManagementPolicy: Parallel # all members must be running to form the cluster
   serviceName: holdfastd-peers
   selector:

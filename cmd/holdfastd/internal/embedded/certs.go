@@ -49,11 +49,10 @@ func loadCertificates(dir, host string) (server, client *tls.Config, err error) 
 	return server, client, err
 }
 
-// WriteCertificates fills dir with a key and a self-signed certificate for all members to share. The certificate is
-// valid for ten years, for the hosts in peers. WriteCertificates fails if dir is not empty.
-func WriteCertificates(dir string, peers []string) error {
+// newTemplate returns a certificate for the hosts in peers that is valid for ten years.
+func newTemplate(name string, peers []string) (*x509.Certificate, error) {
 	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: "holdfastd cluster"},
+		Subject:   pkix.Name{CommonName: name},
 		NotBefore: time.Now().AddDate(0, 0, -1), NotAfter: time.Now().AddDate(10, 0, 0),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -61,7 +60,7 @@ func WriteCertificates(dir string, peers []string) error {
 	for _, peer := range peers {
 		peer, err := parsePeer(peer)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if ip := net.ParseIP(hostOf(peer)); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
@@ -69,8 +68,44 @@ func WriteCertificates(dir string, peers []string) error {
 			template.DNSNames = append(template.DNSNames, hostOf(peer))
 		}
 	}
+	return template, nil
+}
+
+// UpdateCertificate replaces tls.crt in a directory from [WriteCertificates] with a certificate for the hosts in peers.
+// The key and ca.crt stay the same, so running members accept it.
+func UpdateCertificate(dir string, peers []string) error {
+	template, err := newTemplate("holdfastd member", peers)
+	if err != nil {
+		return err
+	}
+	files := peerTLS(dir)
+	ca, err := tls.LoadX509KeyPair(files.TrustedCAFile, files.KeyFile)
+	if err != nil {
+		return fmt.Errorf("tls.key must be the key of the first certificate in ca.crt: %w", err)
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.Leaf, ca.Leaf.PublicKey, ca.PrivateKey)
+	if err != nil {
+		return err
+	}
+	encoded := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	if err := os.WriteFile(files.CertFile+".new", encoded, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(files.CertFile+".new", files.CertFile) // a running member may read it at any time
+}
+
+// WriteCertificates fills dir with a key and a self-signed certificate for all members to share. The certificate is
+// valid for ten years, for the hosts in peers. WriteCertificates fails if dir is not empty.
+func WriteCertificates(dir string, peers []string) error {
+	template, err := newTemplate("holdfastd cluster", peers)
+	if err != nil {
+		return err
+	}
+	template.IsCA = true // see UpdateCertificate
+	template.BasicConstraintsValid = true
+	template.KeyUsage |= x509.KeyUsageCertSign
 	if entries, _ := os.ReadDir(dir); len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: choose another directory", dir)
+		return fmt.Errorf("%s is not empty: choose another directory, or pass --update to change the hosts", dir)
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -23,6 +23,9 @@ type Config struct {
 	Dir   string // the data directory; created if necessary
 	Quota int64  // the maximum size of the database in bytes
 
+	// TTL is the daemon's default TTL. The pause after a recovery lasts at least as long.
+	TTL time.Duration
+
 	// Peers lists every member as HOST[:PORT], and is empty for a standalone store. A member uses PORT for Raft and
 	// PORT+1 for status checks.
 	Peers   []string
@@ -44,8 +47,8 @@ func (c *Config) normalize() (err error) {
 		return nil
 	case !c.clustered() || c.Self == "" || c.CertDir == "":
 		return errors.New("cluster mode requires --peers, --self and --peer-certs; see holdfastd certs --help")
-	case len(c.Peers) < 3 || len(c.Peers)%2 == 0:
-		return fmt.Errorf("invalid --peers %v: list an odd number of members, at least 3, including this one", c.Peers)
+	case len(c.Peers) < 3:
+		return fmt.Errorf("invalid --peers %v: list at least 3 members, including this one", c.Peers)
 	}
 	var peers, used []string
 	for _, peer := range c.Peers {
@@ -59,10 +62,16 @@ func (c *Config) normalize() (err error) {
 	}
 	slices.Sort(peers)
 	c.Peers = peers
-	if c.Self, err = parsePeer(c.Self); err == nil && !slices.Contains(peers, c.Self) {
-		return fmt.Errorf("invalid --self %s: must be one of %v", c.Self, peers)
-	}
+	c.Self, err = parsePeer(c.Self)
 	return err
+}
+
+// list formats addresses as they would be passed to --peers.
+func list(addresses []string) string { return strings.Join(addresses, ",") }
+
+// without returns the elements of all that are not among excluded.
+func without(all []string, excluded ...string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(excluded, s) })
 }
 
 // parsePeer converts HOST[:PORT] to HOST:PORT.
@@ -105,7 +114,7 @@ func (c *Config) bindAddress() string {
 func (c *Config) etcdConfig(id *identity) (*embed.Config, error) {
 	config := embed.NewConfig()
 	config.Dir, config.QuotaBackendBytes = c.etcdDir(), c.Quota
-	config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(newLogCore()))
+	config.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(newLogCore(), fatalHook(c.explainFatal).options()...))
 	// At 0, every request counts as slow, and etcd formats it for a warning.
 	// The disk has its own warnings.
 	config.WarningUnaryRequestDuration = time.Hour
@@ -114,7 +123,7 @@ func (c *Config) etcdConfig(id *identity) (*embed.Config, error) {
 	config.InitialClusterToken = fmt.Sprint(id.Founders)
 	if c.clustered() {
 		var members []string
-		for _, peer := range c.Peers {
+		for _, peer := range id.addresses() {
 			members = append(members, peer+"="+raftURL(peer))
 		}
 		config.Name, config.InitialCluster = c.Self, strings.Join(members, ",")
@@ -126,7 +135,7 @@ func (c *Config) etcdConfig(id *identity) (*embed.Config, error) {
 		config.InitialCluster = config.InitialClusterFromName(config.Name)
 		config.TickMs, config.ElectionMs = 10, 100 // start quickly, since there is no other candidate to wait for
 	}
-	if id.isReplacement() {
+	if !id.isFounder() {
 		config.ClusterState = embed.ClusterStateFlagExisting
 	}
 	// Without checkpoints, every election would restart the countdown of long leases and stored results.

@@ -21,7 +21,12 @@ type maintainer struct {
 	etcd     *etcdserver.EtcdServer
 	quota    int64
 	revision int64 // as of the previous call to compact
+
+	fullMembers func() []string // returns the running members that have no room
 }
+
+// isNearQuota reports whether a database of the given size has too little room left to accept writes again.
+func isNearQuota(size, quota int64) bool { return size > quota-quota/10 }
 
 // compact discards the history that precedes the previous call. The leader does this for the whole cluster.
 func (m *maintainer) compact(ctx context.Context) error {
@@ -52,15 +57,22 @@ func (m *maintainer) reclaimSpace(ctx context.Context) error {
 		}
 	}
 	db, margin := m.etcd.Backend(), m.quota/10
-	if size := db.Size(); size > m.quota-margin && size-db.SizeInUse() > margin {
+	if size := db.Size(); isNearQuota(size, m.quota) && size-db.SizeInUse() > margin {
 		slog.Warn("defragmenting the database", "bytes", size, "used_bytes", db.SizeInUse())
 		if err := m.etcd.Defragment(); err != nil {
 			return err
 		}
 	}
-	if len(alarms) > 0 && db.Size() > m.quota-margin {
+	if len(alarms) > 0 && isNearQuota(db.Size(), m.quota) {
 		return fmt.Errorf("live data fills the quota of %d MiB; delete results with \"holdfast purge\", "+
 			"or restart with a larger --quota-mib", m.quota>>20)
+	}
+	if len(alarms) == 0 {
+		return nil
+	}
+	// A member with a smaller quota would raise its alarm again at the next write, so writes would fail at random.
+	if full := m.fullMembers(); len(full) > 0 {
+		return fmt.Errorf("the database is still full on %s; restart there with a larger --quota-mib", list(full))
 	}
 	// This includes other members' alarms, since those members may be down. One that is still full raises a new alarm.
 	for _, a := range alarms {

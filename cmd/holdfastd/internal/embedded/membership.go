@@ -1,140 +1,199 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
-
-	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/server"
 )
 
-// join blocks until a member without a Raft log can safely start etcd.
+// The leader changes the membership in two cases, and by one member at a time:
 //
-// Such a member cannot tell a first start from a lost disk. After a lost disk it must neither vote under its old ID,
-// having forgotten the writes it acknowledged, nor form a second cluster. So a cluster is formed only when every member
-// reports that it is new. In any other case, the member waits for the leader to add it under a new ID.
-func (s *Store) join(ctx context.Context) error {
-	slog.Info("the data directory is new; waiting for all members to start, or for a majority to admit this one")
-	for {
-		statuses := s.peers.poll(ctx)
-		id := *s.identity.Load()
-		if founders := findFounders(statuses); len(id.Founders) == 0 && len(founders) > 0 {
-			id.Founders = founders
-			if err := id.save(&s.config); err != nil {
-				return err
-			}
-			s.identity.Store(&id)
-		}
-		if slices.Contains(id.Founders, id.Incarnation) || id.isReplacement() && admitted(&id, statuses) {
-			return nil
-		}
-		if !driver.SleepJitter(ctx, pollInterval/2) {
-			return ctx.Err()
-		}
+//   - A daemon asks to join, and its --peers consists of itself and all the members, or all but one. It is added, and
+//     takes the place of the omitted member. That covers growing, moving, and replacing a lost disk.
+//   - The operator has taken one member out of the --peers of the others. It is removed.
+//
+// A member that is running is never removed. Adding does not wait for the others to be reconfigured, because
+// restarting them would cause an outage if the newcomer is to replace a dead member.
+
+func majorityOf(members int) int { return members/2 + 1 }
+
+// membersOf returns etcd's member list in order of address.
+func membersOf(etcd *etcdserver.EtcdServer) []member {
+	var members []member
+	for _, m := range etcd.Cluster().Members() {
+		members = append(members, member{m.ID, strings.TrimPrefix(m.PeerURLs[0], raftURL(""))})
 	}
+	slices.SortFunc(members, func(a, b member) int { return cmp.Compare(a.Address, b.Address) })
+	return members
 }
 
-// findFounders returns the founders of the existing cluster, or of a new one if every member is new. It returns nil if
-// that depends on a member that did not respond.
-func findFounders(statuses []status) []incarnation {
-	var founders []incarnation
-	for _, st := range statuses {
-		if len(st.Founders) > 0 {
-			return st.Founders
-		}
-		if st.err == nil {
-			founders = append(founders, st.Incarnation)
+// partition divides members into those whose address is listed and the rest.
+func partition(members []member, addresses []string) (listed, omitted []member) {
+	for _, m := range members {
+		if slices.Contains(addresses, m.Address) {
+			listed = append(listed, m)
+		} else {
+			omitted = append(omitted, m)
 		}
 	}
-	if len(founders) < len(statuses) {
+	return listed, omitted
+}
+
+func isLeader(etcd *etcdserver.EtcdServer) bool { return etcd.Leader() == etcd.MemberID() }
+
+// checkPeers refreshes the members' statuses. On the leader, it also removes a member that is no longer wanted.
+func (s *Store) checkPeers(ctx context.Context) error {
+	statuses := s.peers.poll(ctx, s.identity.Load().addresses())
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	etcd := s.etcd.Load()
+	err := s.recordMembers(ctx, etcd)
+	s.logAdvice()
+	if err != nil || !isLeader(etcd) {
+		return err
+	}
+	return s.removeUnlisted(ctx, etcd, statuses)
+}
+
+// recordMembers saves etcd's member list in the identity, unless it may be out of date. A member that is catching up
+// goes through every list that the cluster has had.
+func (s *Store) recordMembers(ctx context.Context, etcd *etcdserver.EtcdServer) error {
+	s.recording.Lock()
+	defer s.recording.Unlock()
+	id := *s.identity.Load()
+	members := membersOf(etcd)
+	var listed []types.ID
+	for _, m := range members {
+		if slices.Contains(id.Peers, m.Address) || slices.Contains(id.Listed, m.ID) {
+			listed = append(listed, m.ID)
+		}
+	}
+	if slices.Equal(members, id.Members) && slices.Equal(listed, id.Listed) {
 		return nil
 	}
-	return founders
+	if !isInSync(ctx, etcd) || !slices.Equal(members, membersOf(etcd)) {
+		return nil
+	}
+	id.Members = members
+	id.Listed = listed
+	return s.saveIdentity(&id)
 }
 
-// admitted reports whether a majority is running and every running member knows the replacement. etcd may fetch the
-// member list from any of them.
-func admitted(id *identity, statuses []status) bool {
+// removeUnlisted removes a stopped member if the operator has taken it out of the --peers of every healthy one.
+func (s *Store) removeUnlisted(ctx context.Context, etcd *etcdserver.EtcdServer, statuses []status) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	staying, leaving := partition(membersOf(etcd), s.config.Peers)
+	if len(leaving) != 1 || !agreeToRemove(statuses, staying, leaving[0]) {
+		return nil
+	}
+	if _, isRunning := statusOf(statuses, leaving[0]); isRunning {
+		return nil
+	}
+	if _, err := etcd.RemoveMember(ctx, uint64(leaving[0].ID)); err != nil {
+		return fmt.Errorf("remove %s: %w", leaving[0].Address, err)
+	}
+	slog.Warn("removed a member that --peers no longer lists", "member", leaving[0].Address)
+	return nil
+}
+
+// agreeToRemove reports whether a majority of the staying members is running, and each of those has had the leaving
+// member taken out of its --peers.
+func agreeToRemove(statuses []status, staying []member, leaving member) bool {
 	running := 0
-	for _, st := range statuses {
-		if len(st.Members) == 0 {
+	for _, m := range staying {
+		st, isRunning := statusOf(statuses, m)
+		if !isRunning {
 			continue
 		}
-		if len(st.Members) != len(statuses) || !slices.Contains(st.Members, id.Incarnation.ID) {
+		if !slices.Equal(st.Peers, addressesOf(staying)) || !slices.Contains(st.Listed, leaving.ID) {
 			return false
 		}
 		running++
 	}
-	return running > len(statuses)/2
+	return running >= majorityOf(len(staying))
 }
 
-// checkPeers refreshes the members' statuses. On the leader, it also admits a waiting replacement.
-func (s *Store) checkPeers(ctx context.Context) error {
-	etcd, founders := s.etcd.Load(), s.identity.Load().Founders
-	for _, st := range s.peers.poll(ctx) {
-		id := st.Incarnation.ID
-		waiting := st.isReplacement() && len(st.Members) == 0 && !etcd.IsMemberExist(id) && !etcd.IsIDRemoved(uint64(id))
-		if waiting && slices.Equal(st.Founders, founders) && etcd.Leader() == etcd.MemberID() {
-			return s.replace(ctx, &st.identity)
-		}
+// admit runs on the leader, and makes a daemon that asks to join a member. The error is for that daemon's log.
+func (s *Store) admit(ctx context.Context, candidate *identity) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	etcd := s.etcd.Load()
+	if etcd == nil || !isLeader(etcd) || !isInSync(ctx, etcd) {
+		return errors.New("the cluster is electing a leader")
 	}
-	return nil
-}
-
-// replace removes a member's previous incarnation, if it is still present, and adds the new one.
-func (s *Store) replace(ctx context.Context, id *identity) error {
-	etcd, urls := s.etcd.Load(), []string{raftURL(id.Self)}
-	for _, old := range etcd.Cluster().Members() {
-		if slices.Equal(old.PeerURLs, urls) && old.ID != id.Incarnation.ID {
-			if _, err := etcd.RemoveMember(ctx, uint64(old.ID)); err != nil {
-				return err
-			}
-		}
+	members := membersOf(etcd)
+	if slices.Contains(members, member{candidate.MemberID, candidate.Self}) {
+		return nil
 	}
-	member := membership.Member{ID: id.Incarnation.ID, RaftAttributes: membership.RaftAttributes{PeerURLs: urls}}
-	if _, err := etcd.AddMember(ctx, member); err != nil {
+	others := without(candidate.Peers, candidate.Self)
+	staying, leaving := partition(members, others)
+	if len(staying) < len(others) || len(leaving) > 1 {
+		return errTooManyChanges(candidate.Peers, addressesOf(members))
+	}
+	if err := s.checkAdmission(ctx, candidate, staying, leaving); err != nil {
 		return err
 	}
-	slog.Warn("replaced a member that lost its data", "member", id.Self)
+
+	entry := membership.Member{ID: candidate.MemberID}
+	entry.PeerURLs = []string{raftURL(candidate.Self)}
+	if hasData := len(candidate.Founders) > 0; hasData {
+		isSameCluster := slices.Equal(candidate.Founders, s.identity.Load().Founders)
+		if !isSameCluster || len(leaving) == 0 || leaving[0].ID != candidate.MemberID {
+			return errors.New("the data directory is not that of a member which --peers omits: " +
+				"to move a member, replace its address in --peers; to add one, use an empty directory")
+		}
+		if _, err := etcd.UpdateMember(ctx, entry); err != nil {
+			return err
+		}
+		slog.Warn("moved a member", "from", leaving[0].Address, "member", candidate.Self)
+		return s.recordMembers(ctx, etcd)
+	}
+
+	// Removing comes first, because adding to a cluster with a dead member would raise the majority out of reach.
+	for _, old := range leaving {
+		if _, err := etcd.RemoveMember(ctx, uint64(old.ID)); err != nil {
+			return err
+		}
+		slog.Warn("removed a member that is being replaced", "member", old.Address, "by", candidate.Self)
+	}
+	if _, err := etcd.AddMember(ctx, entry); err != nil {
+		return err
+	}
+	slog.Warn("added a member", "member", candidate.Self)
+	return s.recordMembers(ctx, etcd)
+}
+
+// checkAdmission returns an error unless the cluster would stay available even if the candidate never started.
+func (s *Store) checkAdmission(ctx context.Context, candidate *identity, staying, leaving []member) error {
+	addresses := append(addressesOf(slices.Concat(staying, leaving)), candidate.Self)
+	statuses := s.peers.fetchAll(ctx, addresses)
+	if _, isRunning := statusOf(statuses, member{candidate.MemberID, candidate.Self}); !isRunning {
+		return fmt.Errorf("the leader cannot reach this daemon at %s: %s", statusAddress(candidate.Self),
+			cmp.Or(statuses[len(statuses)-1].Problem, "another daemon responds there"))
+	}
+	for _, old := range leaving {
+		if _, isRunning := statusOf(statuses, old); isRunning {
+			return fmt.Errorf("--peers omits %s, which is still running: stop it to replace it, or list it too", old.Address)
+		}
+	}
+	var unhealthy []string
+	for _, m := range staying {
+		if st, isRunning := statusOf(statuses, m); !isRunning || !st.healthy() {
+			unhealthy = append(unhealthy, m.Address)
+		}
+	}
+	if len(staying)-len(unhealthy) < majorityOf(len(staying)+1) {
+		return fmt.Errorf("adding a member would leave too few healthy ones: first repair or replace %s", list(unhealthy))
+	}
 	return nil
-}
-
-// status returns what this member reports to its peers.
-func (s *Store) status(ctx context.Context) status {
-	st := status{identity: *s.identity.Load()}
-	etcd := s.etcd.Load()
-	if etcd == nil {
-		st.Problem = "waiting to join the cluster"
-		return st
-	}
-	for _, m := range etcd.Cluster().Members() {
-		st.Members = append(st.Members, m.ID)
-	}
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout/2)
-	defer cancel()
-	if etcd.Lead() == 0 || etcd.LinearizableReadNotify(ctx) != nil {
-		st.Problem = "not in sync with a majority"
-		return st
-	}
-	st.Leader = etcd.Leader() == etcd.MemberID()
-	if alarms := etcd.Alarms(); len(alarms) > 0 {
-		st.Problem = "etcd alarm " + alarms[0].Alarm.String()
-	}
-	return st
-}
-
-// Members returns the cluster's members as of the latest poll. It must not be called on a standalone store.
-func (s *Store) Members() []server.Member {
-	var members []server.Member
-	for i, st := range *s.peers.latest.Load() {
-		peer := s.config.Peers[i]
-		members = append(members, server.Member{
-			Name: hostOf(peer), Address: peer, Self: peer == s.config.Self,
-			Leader: st.Leader, Healthy: st.Problem == "", Problem: st.Problem,
-		})
-	}
-	return members
 }

@@ -1,7 +1,7 @@
 // Package embedded runs an etcd server inside holdfastd, either standalone or as one member of a cluster.
 //
 // Consensus is left entirely to etcd. This package automates the work of an etcd operator: forming the cluster,
-// replacing a member that lost its disk, compacting the history and recovering from a full database.
+// changing its members, taking and restoring snapshots, compacting the history and recovering from a full database.
 package embedded
 
 import (
@@ -43,7 +43,15 @@ type Store struct {
 	etcd     atomic.Pointer[etcdserver.EtcdServer] // nil until the member has joined its cluster
 	peers    *peerMonitor                          // nil for a standalone store
 
-	ready  chan struct{}
+	waiting   atomic.Pointer[string] // why the member is not ready yet
+	epochs    atomic.Pointer[epochs] // the latest that were parsed
+	grants    grantGate
+	spooling  atomic.Bool // a snapshot is being written or downloaded
+	changing  sync.Mutex  // held by the leader while it changes the membership
+	recording sync.Mutex  // held while the identity's member list is updated
+	advice    []string    // what logAdvice has logged and still applies
+
+	ready  chan struct{} // closed once the member serves requests
 	failed chan error
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -54,7 +62,9 @@ type Store struct {
 func Open(config Config) (*Store, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Store{config: config, ready: make(chan struct{}), failed: make(chan error, 1), cancel: cancel}
-	if err := s.init(); err != nil {
+	s.grants.turn = make(chan struct{}, 1)
+	s.setWaiting("this member is starting, and has not reached a majority yet")
+	if err := s.init(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	s.wg.Go(func() {
@@ -73,20 +83,34 @@ func Open(config Config) (*Store, error) {
 	}
 }
 
-func (s *Store) init() (err error) {
+func (s *Store) init(ctx context.Context) (err error) {
 	if err := s.config.normalize(); err != nil {
 		return err
 	}
 	if s.dirLock, err = lockDir(s.config.Dir); err != nil {
 		return err
 	}
+	previous, err := switchToNextDir(&s.config)
+	if err != nil {
+		return err
+	}
+	if previous != "" {
+		slog.Warn("set the previous data aside; delete it once the store is healthy", "directory", previous)
+	}
+	_ = os.Remove(s.config.spoolPath()) // left by a crash during a download
 	id, err := loadIdentity(&s.config)
 	if err != nil {
 		return err
 	}
+	if err := checkSeedFits(&s.config, id); err != nil {
+		return err
+	}
 	s.identity.Store(id)
 	if s.config.clustered() {
-		if s.peers, err = newPeerMonitor(&s.config, s.status); err != nil {
+		if s.peers, err = newPeerMonitor(s); err != nil {
+			return err
+		}
+		if err := s.checkNewPeers(ctx, id); err != nil {
 			return err
 		}
 	}
@@ -138,45 +162,96 @@ func (s *Store) run(ctx context.Context) error {
 	defer cancel()
 	api := v3rpc.Server(e.Server, nil, nil)
 	defer api.Stop()
-	m := &maintainer{etcd: e.Server, quota: s.config.Quota}
+	m := &maintainer{etcd: e.Server, quota: s.config.Quota, fullMembers: s.fullMembers}
 	tasks.Go(func() { repeat(ctx, compactionInterval, "compaction", m.compact) })
 	tasks.Go(func() { repeat(ctx, time.Second, "quota recovery", m.reclaimSpace) })
 	if s.config.clustered() {
-		tasks.Go(func() { repeat(ctx, pollInterval, "member replacement", s.checkPeers) })
+		tasks.Go(func() { repeat(ctx, pollInterval, "membership check", s.checkPeers) })
 	}
-	for ready := e.Server.ReadyNotify(); ; ready = nil {
+	restored := make(chan error, 1)
+	for started := e.Server.ReadyNotify(); ; started = nil {
 		select {
-		case <-ready:
+		case <-started:
+			tasks.Go(func() { restored <- s.restore(ctx, e.Server) })
+		case err := <-restored:
+			if err != nil {
+				return err
+			}
 			tasks.Go(func() { _ = api.Serve(s.listener) }) // fails only after Stop
 			close(s.ready)
 		case err := <-e.Err():
 			return err
 		case <-e.Server.StopNotify():
-			return errors.New("the server stopped; if this member has been replaced, restart it with an empty directory")
+			return errors.New("this member was removed from its cluster; to add it again, start it with an empty directory")
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// start starts etcd, first joining the cluster and creating the database if the data directory is new.
+// start starts etcd, first joining the cluster if the data directory or the address is new.
 func (s *Store) start(ctx context.Context) (*embed.Etcd, error) {
-	if !hasRaftLog(&s.config) {
-		if s.config.clustered() {
-			if err := s.join(ctx); err != nil {
-				return nil, err
-			}
-		}
-		slog.Info("creating a new database", "data", s.config.Dir)
-		if err := s.identity.Load().createDatabase(&s.config); err != nil {
+	id := *s.identity.Load()
+	isNew := !hasRaftLog(s.config.etcdDir())
+	hasMoved := id.Self != s.config.Self
+	id.Self = s.config.Self
+	id.Peers = s.config.Peers
+	if s.config.clustered() && (hasMoved || isNew && !id.isFounder()) {
+		s.identity.Store(new(id)) // not saved, so that a move that is refused changes nothing
+		if err := s.join(ctx, &id); err != nil {
 			return nil, err
 		}
+		s.setWaiting("this member is catching up with its cluster")
 	}
-	config, err := s.config.etcdConfig(s.identity.Load())
+	if err := s.saveIdentity(new(id)); err != nil {
+		return nil, err
+	}
+	if isNew {
+		slog.Info("creating a new database", "data", s.config.Dir)
+	}
+	config, err := s.config.etcdConfig(&id)
 	if err != nil {
 		return nil, err
 	}
-	return embed.StartEtcd(config)
+	e, err := embed.StartEtcd(config)
+	if err != nil {
+		return nil, err
+	}
+	id.MemberID = e.Server.MemberID()
+	if err := s.saveIdentity(&id); err != nil {
+		e.Server.Stop()
+		e.Close()
+		return nil, err
+	}
+	return e, nil
+}
+
+// saveIdentity replaces the member's identity, which the caller must not change afterward.
+func (s *Store) saveIdentity(id *identity) error {
+	if err := id.save(s.config.etcdDir()); err != nil {
+		return err
+	}
+	s.identity.Store(id)
+	return nil
+}
+
+// setWaiting records why the member is not ready, and reports whether the reason is new.
+func (s *Store) setWaiting(reason string) bool {
+	previous := s.waiting.Swap(&reason)
+	return previous == nil || *previous != reason
+}
+
+func (s *Store) isReady() bool {
+	select {
+	case <-s.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+func (s *Store) errNotReady() error {
+	return fmt.Errorf("%w: %s", driver.ErrUnavailable, *s.waiting.Load())
 }
 
 // repeat runs a task periodically until ctx is done. It logs each error that differs from the previous one.

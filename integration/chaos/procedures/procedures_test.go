@@ -1,0 +1,126 @@
+//go:build integration && linux
+
+package procedures_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+// shortTTL keeps the pause after a recovery short.
+const shortTTL = 5 * time.Second
+
+func TestReplaceAndMove(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 5, history.DefaultTTL)
+	m := c.members
+
+	m[0].wipe()
+	c.waitForStatus("a dead member to be reported", func(exit int, status *wire.Cluster) bool {
+		return exit == 1 && status.FailureTolerance == 0 && status.Leader != "" && status.Problem == ""
+	})
+	doctor, _ := try(t, holdfast, "doctor", "--store", m[1].url())
+	wantText(t, doctor, m[0].self+" is unhealthy")
+	c.start(m[0], m[:3])
+	c.waitHealthy(m[:3]...)
+
+	m[2].wipe()
+	replaced := []*member{m[0], m[1], m[3]}
+	c.start(m[3], replaced)
+	c.waitHealthy(replaced...)
+
+	m[1].stop()
+	must(t, os.Rename(m[1].data(), m[4].data()))
+	moved := []*member{m[0], m[3], m[4]}
+	c.start(m[4], moved)
+	c.waitHealthy(moved...)
+	c.roll(moved[:2], moved, moved)
+	c.waitForGrants()
+}
+
+func TestRollingRestartChangesQuotaAndAuthority(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3, history.DefaultTTL)
+	m := c.members
+	next := t.TempDir()
+	run(t, 0, holdfastd, "certs", next, "--peers", "127.0.0.1")
+	ca := filepath.Join(c.certs, "ca.crt")
+	nextCA := readFile(t, filepath.Join(next, "ca.crt"))
+
+	run(t, 0, holdfastd, "certs", c.certs, "--update", "--peers", "127.0.0.1,127.0.0.2")
+	writeFile(t, ca, readFile(t, ca)+nextCA)
+	for _, member := range m {
+		member.args = []string{"--quota-mib", "4096"}
+	}
+	c.roll(m[:1], m, m)
+	wantText(t, run(t, 0, holdfast, "status", "--store", c.url(), "--wait", "1m"), "ranges from 2048 to 4096")
+	c.roll(m[1:], m, m)
+	c.waitForStatus("the new quota", func(_ int, status *wire.Cluster) bool { return status.QuotaBytes == 4096<<20 })
+
+	for _, name := range []string{"tls.key", "tls.crt"} {
+		writeFile(t, filepath.Join(c.certs, name), readFile(t, filepath.Join(next, name)))
+	}
+	writeFile(t, ca, nextCA)
+	c.roll(m, m, m)
+	c.waitForGrants()
+}
+
+func TestRecovery(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3, shortTTL)
+	m := c.members
+	recoverFrom := func(source string) {
+		t.Helper()
+		run(t, 0, holdfastd, "recover", "--from", source, "--data", m[0].data(), "--ttl", shortTTL.String())
+		c.startAll(m)
+		c.waitForGrants()
+		wantText(t, c.once("key", "second"), "first")
+	}
+	c.once("key", "first")
+	snapshot := filepath.Join(t.TempDir(), "snapshot")
+	waitFor(t, "a snapshot", func() bool {
+		_, exit := try(t, holdfastd, "snapshot", snapshot, "--from", c.url())
+		return exit == 0
+	})
+	c.waitForGrants()
+
+	m[1].wipe()
+	m[2].wipe()
+	c.waitForStatus("advice to recover", func(_ int, status *wire.Cluster) bool {
+		return strings.Contains(status.Problem, "holdfastd recover")
+	})
+	m[0].Kill()
+	recoverFrom(m[0].data())
+
+	for _, member := range m {
+		member.wipe()
+	}
+	recoverFrom(snapshot)
+}
+
+func TestMistakesInPeersChangeNothing(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 5, history.DefaultTTL)
+	m := c.members
+	c.startAll(m[:3])
+
+	c.start(m[3], []*member{m[0], m[1], m[3]})
+	m[3].waitForLog("which is still running")
+	m[3].wipe()
+	c.start(m[3], m)
+	m[3].waitForLog("by more than one")
+	m[3].wipe()
+
+	m[2].stop()
+	c.start(m[2], m)
+	m[2].waitForExit()
+	m[2].waitForLog("by more than one")
+	c.start(m[2], m[:3])
+	c.waitHealthy(m[:3]...)
+}

@@ -16,6 +16,26 @@ import (
 // shortTTL keeps the pause after a recovery short.
 const shortTTL = 5 * time.Second
 
+func TestGrowAndShrink(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 5, history.DefaultTTL)
+	m := c.members
+	c.start(m[3], m[:4])
+	c.waitHealthy(m[:4]...)
+	c.start(m[4], m)
+	c.waitHealthy(m...)
+	c.roll(m[:4], m, m)
+	c.waitForStatus("a tolerance of 2", func(_ int, status *wire.Cluster) bool {
+		return status.FailureTolerance == 2 && len(status.Warnings) == 0
+	})
+	for n := 4; n >= 3; n-- {
+		c.roll(m[:n], m[:n+1], m[:n])
+		m[n].stop()
+		c.waitHealthy(m[:n]...)
+	}
+	c.waitForGrants()
+}
+
 func TestReplaceAndMove(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5, history.DefaultTTL)
@@ -41,6 +61,35 @@ func TestReplaceAndMove(t *testing.T) {
 	c.start(m[4], moved)
 	c.waitHealthy(moved...)
 	c.roll(moved[:2], moved, moved)
+	c.waitForGrants()
+}
+
+func TestRolledBackMemberRepairsItself(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3, history.DefaultTTL)
+	m := c.members[0]
+	old := filepath.Join(m.Dir, "old")
+	m.stop()
+	copyDir(t, m.data(), old)
+	c.start(m, c.members)
+	c.waitHealthy(c.members...)
+	c.waitForGrants()
+	m.stop()
+	copyDir(t, old, m.data())
+
+	// A leader that was elected in the meantime does not know what the member acknowledged, and lets it catch up.
+	c.start(m, c.members)
+	c.waitForStatus("the member to exit or catch up", func(exit int, _ *wire.Cluster) bool {
+		return exit == 0 || m.Exited()
+	})
+	if m.Exited() {
+		m.waitForLog("start it again")
+		c.start(m, c.members)
+		m.waitForLog("set the previous data aside")
+	} else {
+		t.Log("the member caught up with a new leader")
+	}
+	c.waitHealthy(c.members...)
 	c.waitForGrants()
 }
 

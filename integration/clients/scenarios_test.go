@@ -24,6 +24,8 @@ var scenarios = []struct {
 	{name: "BoundedWait", run: boundedWait},
 	{name: "CanceledWait", run: canceledWait, needsCancellation: true},
 	{name: "CanceledGrant", run: canceledGrant, needsCancellation: true},
+	{name: "ReleaseOvertakesAcquire", run: releaseOvertakesAcquire, needsCancellation: true},
+	{name: "TerminatedWaiter", run: terminatedWaiter},
 	{name: "SharedLock", run: sharedLock},
 	{name: "Semaphore", run: semaphore},
 	{name: "HoldAtLeast", run: holdAtLeast},

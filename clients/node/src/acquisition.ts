@@ -9,6 +9,7 @@ import { CLEANUP_TIMEOUT_MS, type Json, type Transport } from "./transport.js";
 const MAX_POLL_MS = 5000;
 // The time allowed for a daemon to notice a closed request.
 const DISCONNECT_DELAY_MS = 100;
+const FIRST_REPEAT_MS = 1000;
 
 /** The lock, or the stored result of an idempotent run. */
 type Outcome = Hold | { result: unknown };
@@ -19,6 +20,7 @@ export class Acquisition {
   readonly #request: Request;
   readonly #end: number;
   #attempts = 0;
+  #inFlightUntil = 0; // when the last request that got no response times out
 
   constructor(transport: Transport, request: Request) {
     this.#transport = transport;
@@ -32,9 +34,13 @@ export class Acquisition {
     signal?.throwIfAborted();
     try {
       const outcome = await this.#wait();
-      if (!(outcome instanceof Hold) && this.#attempts > 1) await this.#leaveQueue();
+      if (!(outcome instanceof Hold) && this.#attempts > 1) {
+        void this.#repeatRelease();
+        await this.#leaveQueue();
+      }
       return outcome;
     } catch (error) {
+      void this.#repeatRelease();
       if (signal?.aborted) {
         await Promise.race([this.#abandon(), sleep(CLEANUP_TIMEOUT_MS, undefined, { ref: false })]);
         throw signal.reason;
@@ -68,9 +74,19 @@ export class Acquisition {
     this.#attempts++;
     const { path, fields, signal } = this.#request;
     const sent = now();
-    const waitMs = Math.ceil(Math.max(0, Math.min(this.#end - sent, MAX_POLL_MS, (fields.ttl_ms ?? Infinity) / 3)));
+    // A free lock costs the daemon less if the request does not wait.
+    const maxWaitMs = this.#attempts === 1 ? 0 : Math.min(MAX_POLL_MS, (fields.ttl_ms ?? Infinity) / 3);
+    const waitMs = Math.ceil(Math.max(0, Math.min(this.#end - sent, maxWaitMs)));
     const timeoutMs = waitMs + this.#transport.timeoutMs;
-    const response = await this.#transport.post(url + path, { ...fields, wait_ms: waitMs }, timeoutMs, signal);
+    let response: Json;
+    try {
+      response = await this.#transport.post(url + path, { ...fields, wait_ms: waitMs }, timeoutMs, signal);
+    } catch (error) {
+      if (signal?.aborted || error instanceof UnavailableError) {
+        this.#inFlightUntil = Math.max(this.#inFlightUntil, sent + timeoutMs);
+      }
+      throw error;
+    }
     if (path === "/v1/once/begin" && response.state === "done") return { result: response.result };
     const grant = parseGrant((response.lease ?? response) as Json, sent);
     if (grant.deadline - now() <= grant.ttlMs / 3) {
@@ -84,6 +100,14 @@ export class Acquisition {
     await this.#leaveQueue();
     await sleep(DISCONNECT_DELAY_MS);
     await this.#leaveQueue();
+  }
+
+  /** Releases at growing intervals while a release can overtake a request. It does not keep the process alive. */
+  async #repeatRelease(): Promise<void> {
+    for (let delayMs = FIRST_REPEAT_MS; now() < this.#inFlightUntil; delayMs *= 2) {
+      await sleep(delayMs, undefined, { ref: false });
+      void this.#leaveQueue();
+    }
   }
 
   async #leaveQueue(): Promise<void> {

@@ -6,6 +6,7 @@ namespace Holdfast\Internal;
 
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 
 /**
@@ -18,11 +19,16 @@ final class Acquisition
     /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
     private const MAX_POLL_SECONDS = 10.0;
 
+    /** How long a release waits for a request that it may have overtaken. PHP cannot do that in the background. */
+    private const REPEAT_DELAY_MICROSECONDS = 1_000_000;
+
     private readonly string $requestId;
     private readonly float $waitUntil;
 
     /** Whether a completed request may have left a queue entry or a grant. */
     private bool $queued = false;
+
+    private bool $first = true;
 
     public function __construct(
         private readonly Transport $transport,
@@ -59,8 +65,13 @@ final class Acquisition
             $this->queued = true; // for example, a signal handler threw while the grant was in flight
             throw $e;
         } finally {
-            if ($grant === null && ($this->queued || $this->transport->uncertainAttempts() > $uncertain)) {
-                $this->abandon();
+            $unanswered = $this->transport->uncertainAttempts() > $uncertain;
+            if ($grant === null && ($this->queued || $unanswered)) {
+                $foundNothing = $this->abandon();
+                if ($foundNothing && $unanswered) {
+                    usleep(self::REPEAT_DELAY_MICROSECONDS);
+                    $this->abandon();
+                }
             }
         }
     }
@@ -86,7 +97,9 @@ final class Acquisition
 
     private function attempt(string $path, array $body): array
     {
-        $wait = min(Time::until($this->waitUntil), self::MAX_POLL_SECONDS);
+        // A free lock costs the daemon less if the request does not wait.
+        $wait = $this->first ? 0.0 : min(Time::until($this->waitUntil), self::MAX_POLL_SECONDS);
+        $this->first = false;
         $body['wait_ms'] = Time::millis('wait', $wait);
         $response = $this->transport->attempt($path, $body, $wait + $this->transport->timeout);
         if (isset($body['key'])) {
@@ -99,13 +112,18 @@ final class Acquisition
         return [$response->unexpired(), null];
     }
 
-    private function abandon(): void
+    /** Releases by request ID, and reports whether the daemon found nothing to release. */
+    private function abandon(): bool
     {
         $body = ['name' => $this->name, 'limit' => $this->limit, 'request_id' => $this->requestId];
         try {
             $this->transport->send('/v1/release', $body);
+        } catch (LockLostException) {
+            return true;
         } catch (HoldfastException) {
-            // The entry is already gone, or will expire.
+            // The entry will expire.
         }
+
+        return false;
     }
 }

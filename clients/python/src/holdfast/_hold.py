@@ -21,10 +21,13 @@ logger = logging.getLogger("holdfast")
 MAX_POLL = 5.0  # the longest wait in one request, so that a hung daemon is noticed before the queue entry expires
 CLEANUP_TIMEOUT = 1.0  # for requests whose outcome does not affect the caller
 DISCONNECT_DELAY = 0.1  # the time allowed for a daemon to notice a closed request
+FIRST_REPEAT = 1.0  # the delay before a release that may have overtaken a request is repeated
 MAX_SLEEP = 1.0  # timers stop during system suspend, so the clock is read at least this often
 MIN_RENEWAL_TIMEOUT = 0.1
 
 MAX_RESULT_BYTES = 8 << 20
+
+_cleanups: set[asyncio.Task[None]] = set()  # the event loop keeps only weak references to its tasks
 
 
 class Grant(NamedTuple):
@@ -59,6 +62,7 @@ class Hold:
         self._request_id = str(uuid.uuid4())
         self._pid = os.getpid()
         self._attempts = 0
+        self._in_flight_until = 0.0  # when the last request that got no response times out
         self._granted_at = 0.0
         self._loss: str | None = None
         self._renewal_error: HoldfastError | None = None
@@ -102,6 +106,11 @@ class Hold:
                 if self.request.wait or self._attempts > 1 or not isinstance(error, HeldError):
                     await self._leave_queue()
                 raise
+            finally:
+                if not self.grant.id and now() < self._in_flight_until:
+                    cleanup = asyncio.create_task(self._repeat_release())
+                    _cleanups.add(cleanup)
+                    cleanup.add_done_callback(_cleanups.discard)
             if self.grant.id:
                 self._task = asyncio.create_task(self._keep_alive())
             elif self._attempts > 1:
@@ -127,9 +136,15 @@ class Hold:
     async def _try_acquire(self, url: str, end: float) -> Json:
         self._attempts += 1
         sent, ttl = now(), self.request.fields.get("ttl_ms", math.inf) / 1000
-        wait = max(0, min(end - sent, MAX_POLL, ttl / 3))
+        # A free lock costs the daemon less if the request does not wait.
+        wait = 0 if self._attempts == 1 else max(0, min(end - sent, MAX_POLL, ttl / 3))
         body = {"label": default_label(), "request_id": self._request_id, "wait_ms": millis(wait)} | self.request.fields
-        response = await self._transport.post(url + self.request.path, body, wait + self._transport.timeout)
+        timeout = wait + self._transport.timeout
+        try:
+            response = await self._transport.post(url + self.request.path, body, timeout)
+        except (asyncio.CancelledError, UnavailableError):
+            self._in_flight_until = max(self._in_flight_until, sent + timeout)
+            raise
         if self.request.is_run and response.get("state") == "done":
             return response
         grant = Grant.parse(response.get("lease", response), sent)
@@ -137,6 +152,16 @@ class Hold:
             raise UnavailableError(f"the grant from {url} arrived too late to be renewed; use a longer TTL")
         self.grant, self._granted_at = grant, now()
         return response
+
+    async def _repeat_release(self) -> None:
+        """Release at growing intervals for as long as a release can overtake one of the requests."""
+        delay = FIRST_REPEAT
+        last = False
+        while not last:
+            await asyncio.sleep(delay)
+            last = now() >= self._in_flight_until
+            await self._leave_queue()
+            delay *= 2
 
     async def _leave_queue(self) -> None:
         body = {"name": self.request.name, "limit": self.request.fields.get("limit", 1), "request_id": self._request_id}

@@ -3,6 +3,7 @@ package io.github.holdfastgo;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import java.lang.System.Logger.Level;
+import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.util.UUID;
@@ -11,6 +12,8 @@ import java.util.UUID;
 final class Acquisition {
   /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
   private static final long MAX_POLL_MILLIS = 10_000;
+
+  private static final long FIRST_REPEAT_MILLIS = 1000;
 
   private static final String DEFAULT_LABEL = hostName() + ":" + ProcessHandle.current().pid();
 
@@ -24,6 +27,8 @@ final class Acquisition {
   private final String requestId = UUID.randomUUID().toString();
   private final long waitUntil;
   private boolean queued; // a completed request may have left a queue entry or a grant
+  private boolean first = true;
+  private long inFlightUntil; // when the last request that got no response times out
 
   Acquisition(Transport transport, String name, LockOptions options) {
     this.transport = transport;
@@ -59,7 +64,8 @@ final class Acquisition {
       throw e;
     } finally {
       if (!granted && (queued || call.isUncertain())) {
-        abandon();
+        release(call);
+        repeatRelease(FIRST_REPEAT_MILLIS);
       }
     }
   }
@@ -88,9 +94,21 @@ final class Acquisition {
   }
 
   private Outcome attempt(String path, JsonObject body) throws InterruptedException {
-    long wait = Math.min(Time.until(waitUntil), MAX_POLL_MILLIS);
+    // A free lock costs the daemon less if the request does not wait.
+    long wait = first ? 0 : Math.min(Time.until(waitUntil), MAX_POLL_MILLIS);
+    first = false;
     body.addProperty("wait_ms", wait);
-    Response response = call.attempt(path, body, wait + transport.timeout);
+    long limit = wait + transport.timeout;
+    long timesOutAt = Time.now() + limit;
+    Response response;
+    try {
+      response = call.attempt(path, body, limit);
+    } catch (InterruptedException | UnavailableException e) {
+      if (call.isUncertain() || !(e.getCause() instanceof ConnectException)) {
+        inFlightUntil = Math.max(inFlightUntil, timesOutAt);
+      }
+      throw e;
+    }
     if (body.has("key")) {
       if (response.get("state").getAsString().equals("done")) {
         return new Outcome(null, response.get("result"));
@@ -106,7 +124,20 @@ final class Acquisition {
     return new Outcome(Lease.start(transport, response, options), null);
   }
 
-  private void abandon() {
+  /** Releases at growing intervals for as long as a release can overtake one of the requests. */
+  private void repeatRelease(long delay) {
+    if (inFlightUntil == 0 || Time.now() >= inFlightUntil) {
+      return;
+    }
+    Threads.schedule(
+        delay,
+        () -> {
+          repeatRelease(2 * delay);
+          release(transport.newCall());
+        });
+  }
+
+  private void release(Transport.Call call) {
     var body = new JsonObject();
     body.addProperty("name", name);
     body.addProperty("limit", options.limit);

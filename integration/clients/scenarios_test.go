@@ -29,6 +29,7 @@ var scenarios = []struct {
 	{name: "SharedLock", run: sharedLock},
 	{name: "Semaphore", run: semaphore},
 	{name: "HoldAtLeast", run: holdAtLeast},
+	{name: "ScheduledJobWaitsForPause", run: scheduledJobWaitsForPause},
 	{name: "MinimumAboveMaxTTL", run: minimumAboveMaxTTL},
 	{name: "AccessTokenAndTLS", run: accessTokenAndTLS},
 	{name: "ClientCertificate", run: clientCertificate},

@@ -51,21 +51,25 @@ export class Acquisition {
   }
 
   async #wait(): Promise<Outcome> {
-    const { name, signal, waitMs } = this.#request;
+    const { name, fields, signal, waitMs } = this.#request;
+    const scheduled = waitMs === 0 && (fields.hold_at_least_ms ?? 0) > 0;
     let warned = false;
     for (;;) {
       try {
         return await this.#transport.failover((url) => this.#attempt(url));
       } catch (error) {
-        if (signal?.aborted || now() >= this.#end) throw error;
+        // No host can run a scheduled job during a pause, so giving up would skip the run.
+        const postponed = scheduled && error instanceof UnavailableError && error.paused;
+        const end = postponed ? Infinity : this.#end;
+        if (signal?.aborted || now() >= end) throw error;
         if (error instanceof HeldError) continue;
         if (!(error instanceof UnavailableError)) throw error;
         // Otherwise an unlimited wait with a wrong URL would hang silently.
-        if (waitMs === Infinity && !warned) {
+        if (end === Infinity && !warned) {
           process.emitWarning(`lock "${name}" is unavailable, retrying: ${error.message}`, "HoldfastWarning");
           warned = true;
         }
-        await sleep(retryDelay(this.#end), undefined, { signal });
+        await sleep(retryDelay(end), undefined, { signal });
       }
     }
   }

@@ -30,6 +30,13 @@ export class HeldError extends HoldfastError {
 /** No daemon could serve the request. The lock may be free or held. */
 export class UnavailableError extends HoldfastError {
   override name = "UnavailableError";
+  /** Whether the lock is free, but the store withholds grants after a restart or failover. */
+  readonly paused: boolean;
+
+  constructor(message: string, details: Details & { paused?: boolean } = {}) {
+    super(message, details);
+    this.paused = details.paused ?? false;
+  }
 }
 
 /** The lease has ended, and another process may have acquired the lock. */

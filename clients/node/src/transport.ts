@@ -109,7 +109,9 @@ function decode(url: string, response: http.IncomingMessage, content: string): J
 
   const problem = response.headers["content-type"]?.startsWith("application/problem+json") ? body : undefined;
   const message = String(problem?.detail ?? `${url} responded with status ${status}`);
-  if (RETRYABLE.includes(status) || (status >= 500 && !problem)) throw new UnavailableError(message, { status });
+  if (RETRYABLE.includes(status) || (status >= 500 && !problem)) {
+    throw new UnavailableError(message, { status, paused: problem?.code === "paused" });
+  }
   if (!problem) throw new HoldfastError(`${message}; check that the URL points to holdfastd`, { status });
   switch (status) {
     case 409:

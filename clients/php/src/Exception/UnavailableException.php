@@ -7,4 +7,13 @@ namespace Holdfast\Exception;
 /** No daemon could serve the request. The lock may be free or held. */
 final class UnavailableException extends HoldfastException
 {
+    /** @param bool $paused Whether the lock is free, but the store withholds grants after a restart or failover. */
+    public function __construct(
+        string $message,
+        int $code = 0,
+        ?\Throwable $previous = null,
+        public readonly bool $paused = false,
+    ) {
+        parent::__construct($message, $code, $previous);
+    }
 }

@@ -87,10 +87,13 @@ final class Acquisition
                     throw $e;
                 }
             } catch (UnavailableException $e) {
-                if (Time::now() >= $this->waitUntil) {
+                // No host can run a scheduled job during a pause, so giving up would skip the run.
+                $scheduled = $this->wait == 0 && ($body['hold_at_least_ms'] ?? 0) > 0;
+                $until = $scheduled && $e->paused ? INF : $this->waitUntil;
+                if (Time::now() >= $until) {
                     throw $e;
                 }
-                Time::backOff($this->waitUntil);
+                Time::backOff($until);
             }
         }
     }

@@ -47,7 +47,8 @@ final class Response
                 : new HoldfastException("$message; check that the URL points to holdfastd", $status);
         }
         if ($temporary) {
-            throw new UnavailableException("$message: {$body['detail']}", $status);
+            $paused = ($body['code'] ?? '') === 'paused';
+            throw new UnavailableException("$message: {$body['detail']}", $status, paused: $paused);
         }
         throw match ($status) {
             409 => new ConflictException($body['detail'], $body['code'] ?? ''),

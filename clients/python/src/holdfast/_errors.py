@@ -18,7 +18,14 @@ class HeldError(HoldfastError):
 
 
 class UnavailableError(HoldfastError):
-    """No daemon could serve the request. The lock may be free or held."""
+    """No daemon could serve the request. The lock may be free or held.
+
+    `paused` is true if the lock is free, but the store withholds grants after a restart or failover.
+    """
+
+    def __init__(self, message: str, status: int | None = None, paused: bool = False) -> None:
+        super().__init__(message, status)
+        self.paused = paused
 
 
 class LostError(HoldfastError):

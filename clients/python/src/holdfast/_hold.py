@@ -126,12 +126,14 @@ class Hold:
                 if now() >= end:
                     raise
             except UnavailableError as error:
-                if now() >= end:
+                # No host can run a scheduled job during a pause, so giving up would skip the run.
+                postponed = error.paused and self.request.wait == 0 and self.request.hold_at_least > 0
+                if now() >= end and not postponed:
                     raise
                 if not warned:
                     logger.warning("lock %r is unavailable, retrying: %s", self.request.name, error)
                     warned = True
-                await back_off(end)
+                await back_off(math.inf if postponed else end)
 
     async def _try_acquire(self, url: str, end: float) -> Json:
         self._attempts += 1

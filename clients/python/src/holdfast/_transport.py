@@ -97,7 +97,7 @@ def _decode(url: str, response: aiohttp.ClientResponse, content: bytes) -> Json:
     if from_daemon:
         message = body.get("detail", message)
     if status in (408, 421, 429, 502, 503, 504) or (status >= 500 and not from_daemon):
-        raise UnavailableError(message, status)
+        raise UnavailableError(message, status, paused=from_daemon and body.get("code") == "paused")
     if not from_daemon:
         raise HoldfastError(f"{message}; check that the URL points to holdfastd", status)
     match status:

@@ -81,14 +81,17 @@ final class Acquisition {
           throw e;
         }
       } catch (UnavailableException e) {
-        if (Time.now() >= waitUntil) {
+        // No host can run a scheduled job during a pause, so giving up would skip the run.
+        boolean scheduled = options.waitMillis == 0 && options.holdAtLeastMillis > 0;
+        long until = scheduled && e.isPaused() ? Time.now() + MAX_POLL_MILLIS : waitUntil;
+        if (Time.now() >= until) {
           throw e;
         }
         if (!warned) { // otherwise a wrong URL would look like a held lock
           HoldfastClient.LOG.log(Level.WARNING, "lock {0} is unavailable, retrying: {1}", name, e);
           warned = true;
         }
-        Threads.backOff(waitUntil);
+        Threads.backOff(until);
       }
     }
   }

@@ -44,7 +44,8 @@ record Response(JsonObject body, long sent, long received) {
               message + "; check that the URL points to holdfastd", status, null);
     }
     if (TEMPORARY.contains(status)) {
-      return new UnavailableException(message + ": " + problem.detail(), status, null);
+      boolean paused = "paused".equals(problem.code());
+      return new UnavailableException(status, message + ": " + problem.detail(), paused);
     }
     return switch (status) {
       case 409 -> new ConflictException(problem.detail(), problem.code(), null);

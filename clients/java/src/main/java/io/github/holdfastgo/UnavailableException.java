@@ -4,7 +4,20 @@ package io.github.holdfastgo;
 public final class UnavailableException extends HoldfastException {
   private static final long serialVersionUID = 1;
 
+  private final boolean paused;
+
   UnavailableException(String message, int status, Throwable cause) {
     super(message, status, cause);
+    this.paused = false;
+  }
+
+  UnavailableException(int status, String message, boolean paused) {
+    super(message, status, null);
+    this.paused = paused;
+  }
+
+  /** Returns whether the store withholds grants, as it does after a restart or failover. */
+  public boolean isPaused() {
+    return paused;
   }
 }

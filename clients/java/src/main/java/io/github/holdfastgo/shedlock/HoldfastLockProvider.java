@@ -20,7 +20,8 @@ import net.javacrumbs.shedlock.support.LockException;
  * lockAtLeastFor} delays its release. The store enforces both, even if this process exits.
  *
  * <p>If no daemon is available or {@code lockAtMostFor} exceeds the maximum TTL, {@link #lock}
- * throws a {@link io.github.holdfastgo.HoldfastException} instead of skipping the task silently.
+ * throws a {@link io.github.holdfastgo.HoldfastException} instead of skipping the task silently. A
+ * task with a {@code lockAtLeastFor} waits for a pause in the store's grants to end.
  */
 public final class HoldfastLockProvider implements ExtensibleLockProvider {
   private static final System.Logger LOG = System.getLogger(HoldfastLockProvider.class.getName());
@@ -42,7 +43,8 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
 
   @Override
   public Optional<SimpleLock> lock(LockConfiguration config) {
-    var options = LockOptions.defaults().withManualRenewal();
+    var options =
+        LockOptions.defaults().withManualRenewal().withHoldAtLeast(config.getLockAtLeastFor());
     if (!isBelowMinTtl(config)) {
       options = options.withTtl(config.getLockAtMostFor());
     }

@@ -336,7 +336,7 @@ func (a *acquisition) acquireFromStore(ctx, tryCtx context.Context, wait bool) (
 	c := a.client
 	var dirty error // the latest failure that may have left something in the store under the current owner
 	cancelExtension := func() {}
-	defer func() { cancelExtension() }()
+	defer func() { cancelExtension() }() //nolint:gocritic // the variable changes
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		r := a.request
 		r.TTL = claim.InitialTTL(c.store, r.TTL, c.TTL())

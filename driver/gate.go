@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/holdfast-go/holdfast/internal/tenant"
 )
 
 // Gate limits the requests that a driver has in flight, so that no amount of other work delays a renewal. Pass each
@@ -63,7 +61,7 @@ const maxPerTenant = 16
 
 // capped reports whether maxPerTenant applies to t.
 func (t *ticket) capped() bool {
-	return t.lane == otherLane && t.tenant != "" && t.tenant != tenant.Local
+	return t.lane == otherLane && t.tenant != "" && t.tenant != LocalTenant
 }
 
 var errSilent = fmt.Errorf("%w: no response to any request for %v", ErrUnavailable, RequestTimeout)
@@ -166,7 +164,7 @@ func (g *Gate) enter(ctx context.Context, t *ticket) error {
 	if err := ctx.Err(); err != nil {
 		return Classify(err)
 	}
-	t.tenant = tenant.Of(ctx)
+	t.tenant = TenantOf(ctx)
 	if g.join(t) {
 		return nil
 	}
@@ -331,4 +329,21 @@ func (g *Gate) rejectWaiting(l lane) {
 func ticketOf(e *list.Element) *ticket {
 	t, _ := e.Value.(*ticket)
 	return t
+}
+
+// LocalTenant is the only tenant of a server that does not tell its callers apart. A [Gate] does not limit it.
+const LocalTenant = "local"
+
+type tenantKey struct{}
+
+// WithTenant returns a context for calls that a server makes to its store on behalf of the named tenant. A [Gate] lets
+// tenants take turns.
+func WithTenant(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, tenantKey{}, name)
+}
+
+// TenantOf returns the name that was passed to [WithTenant], or "" if there is none.
+func TenantOf(ctx context.Context) string {
+	name, _ := ctx.Value(tenantKey{}).(string)
+	return name
 }

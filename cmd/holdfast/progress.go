@@ -19,8 +19,8 @@ const (
 )
 
 // startProgress reports the holder of the named lock until stop is called. On a terminal it keeps a status line up to
-// date; otherwise it prints a single message. The label identifies this process in the queue.
-func (c *client) startProgress(name, label string) (stop func()) {
+// date; otherwise it prints a single message. ownLabel identifies this process in the queue.
+func (c *client) startProgress(name, ownLabel string) (stop func()) {
 	if c.app.quiet || c.opts.wait == 0 {
 		return func() {}
 	}
@@ -28,8 +28,8 @@ func (c *client) startProgress(name, label string) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if c.app.interactive() {
-			c.updateStatusLine(ctx, name, label)
-		} else if m := c.nextProgress(ctx, name, label, logProgressDelay); m != nil {
+			c.updateStatusLine(ctx, name, ownLabel)
+		} else if m := c.nextProgress(ctx, name, ownLabel, logProgressDelay); m != nil {
 			c.app.inform(m)
 		}
 	})
@@ -39,10 +39,10 @@ func (c *client) startProgress(name, label string) (stop func()) {
 	}
 }
 
-func (c *client) updateStatusLine(ctx context.Context, name, label string) {
+func (c *client) updateStatusLine(ctx context.Context, name, ownLabel string) {
 	stderr := c.app.stderr
 	for shown := false; ; shown = true {
-		m := c.nextProgress(ctx, name, label, terminalProgressInterval)
+		m := c.nextProgress(ctx, name, ownLabel, terminalProgressInterval)
 		if m == nil {
 			if shown {
 				stderr.writeInfo(eraseLine)

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
 	"github.com/holdfast-go/holdfast/cmd/internal/version"
-	"github.com/holdfast-go/holdfast/internal/tenant"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/server"
 )
 
@@ -85,7 +85,7 @@ func (m *metrics) handler() http.Handler {
 func (m *metrics) observe(e holdfast.Event) {
 	name := ""
 	if e.Context != nil {
-		name = tenant.Of(e.Context)
+		name = driver.TenantOf(e.Context)
 	}
 	switch e.Type {
 	case holdfast.EventWaiting:

@@ -77,7 +77,8 @@ var labelUse = regexp.MustCompile(`\{\{ ?(?:\$labels\.)?(\w+) ?\}\}|^\w+ by \(([
 
 // hasResult reports whether q yields a series with every label that q uses.
 func (q shippedQuery) hasResult(prometheus *testserver.Server) bool {
-	_, body := readResponse(httpClient.Get("http://" + prometheus.Addr() + "/api/v1/query?query=" + url.QueryEscape(q.expr)))
+	target := "http://" + prometheus.Addr() + "/api/v1/query?query=" + url.QueryEscape(q.expr)
+	_, body := readResponse(httpClient.Get(target))
 	var response struct {
 		Data struct {
 			Result []struct{ Metric map[string]string }
@@ -103,7 +104,8 @@ func TestDashboardAndAlertQueriesHaveResults(t *testing.T) {
 	ca, err := certtest.New(t.TempDir(), "daemon")
 	must(t, err)
 	tokens, secrets := writeTenants(t, "shop", "prometheus")
-	members, _ := newCluster(t, "--tokens", tokens, "--tls-cert", ca.File("daemon.crt"), "--tls-key", ca.File("daemon.key"))
+	members, _ := newCluster(t, "--tokens", tokens,
+		"--tls-cert", ca.File("daemon.crt"), "--tls-key", ca.File("daemon.key"))
 	for _, member := range members {
 		must(t, member.Start())
 	}

@@ -159,7 +159,7 @@ func sessionBoundStore(s *scenario) {
 	}
 }
 
-// A failure sends the client to a daemon on another store, whose ignorance of the lease is neither a loss nor a release.
+// A failure sends the client to a daemon on another store, whose ignorance of the lease is no loss or release.
 func daemonOnOtherStore(s *scenario) {
 	other := startDaemon(s.T, servers.redis.URL()+"/1")
 	connect := func(path string) *driver {

@@ -85,7 +85,8 @@ type Problem struct {
 	Detail string `json:"detail" doc:"Human-readable explanation"`
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
 	Caller string `json:"caller,omitempty" doc:"With status 423, the name of the holder's access token"`
-	Code   string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,full,refused,paused,denied" doc:"Cause"`
+
+	Code string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,full,refused,paused,denied"`
 
 	Reason    string `json:"reason,omitempty" doc:"With the code paused, why the store grants no locks"`
 	Remaining Millis `json:"remaining_ms,omitempty" doc:"With the code paused, how long that should last, if known"`

@@ -54,7 +54,7 @@ func (s *Store) Info() driver.Info {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	info.ID = hex.EncodeToString([]byte(s.session.clusterID[1:])) // the first byte is a null flag
-	if s.session.ttl >= s.ttl+time.Second { // the setting is in whole seconds
+	if s.session.ttl >= s.ttl+time.Second {                       // the setting is in whole seconds
 		info.Warnings = []string{fmt.Sprintf("a crashed client keeps its locks for %v instead of its TTL of %v; "+
 			"lower session-time-to-live-seconds on the Hazelcast members", s.session.ttl, s.ttl)}
 	}

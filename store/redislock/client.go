@@ -67,7 +67,7 @@ func (c *pooledClient) Do(ctx context.Context, numKeys int, commands ...[]string
 // A promptClient makes the calls of a [Client] return as soon as their context is done, by running them in goroutines.
 type promptClient struct {
 	Client
-	calls chan struct{} // bounds the calls other than renewals and rounds that have not ended, including the abandoned ones
+	calls chan struct{} // bounds the calls other than renewals and rounds that have not ended, even if abandoned
 }
 
 func newPromptClient(c Client, limit int) promptClient {

@@ -16,7 +16,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/tenant"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
@@ -169,7 +169,7 @@ func register[I, O any](h *handler, op huma.Operation, serve func(context.Contex
 		defer h.svc.End()
 		caller := callerOf(ctx)
 		if caller != nil {
-			ctx = tenant.With(ctx, caller.Name)
+			ctx = driver.WithTenant(ctx, caller.Name)
 		}
 		out, err := serve(ctx, caller, in)
 		if err != nil {

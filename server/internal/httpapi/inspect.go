@@ -71,7 +71,9 @@ type storeQuery struct {
 	Refresh bool `query:"refresh" doc:"Read the ID from the store now; otherwise it may be 5 seconds old"`
 }
 
-func (h *handler) storeInfo(ctx context.Context, caller *auth.Caller, in *storeQuery) (*message[wire.StoreInfo], error) {
+func (h *handler) storeInfo(
+	ctx context.Context, caller *auth.Caller, in *storeQuery,
+) (*message[wire.StoreInfo], error) {
 	if in.Refresh {
 		h.svc.StoreID.Refresh(ctx)
 	} else {

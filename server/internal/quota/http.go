@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/tenant"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -53,7 +53,7 @@ func (m *Meter) Handler(next http.Handler) http.Handler {
 }
 
 // Admit charges the caller for the request with the given context until its response has been written, and returns a
-// context that names the caller for [tenant.Of]. It may be called once for a request that came through [Meter.Handler].
+// context that names the caller for [driver.TenantOf]. It may be called once for a request that came through [Meter.Handler].
 func (m *Meter) Admit(ctx context.Context, caller *auth.Caller, priority Priority) (context.Context, error) {
 	socket, _ := ctx.Value(socketKey{}).(*Socket)
 	free, err := m.Connect(socket, caller, priority)
@@ -64,7 +64,7 @@ func (m *Meter) Admit(ctx context.Context, caller *auth.Caller, priority Priorit
 	e.caller = caller
 	e.priority = priority
 	e.free = free
-	return tenant.With(ctx, caller.Name), nil
+	return driver.WithTenant(ctx, caller.Name), nil
 }
 
 // An exchange is the [http.ResponseWriter] of one request. It holds back the header until the body begins, so that a

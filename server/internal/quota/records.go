@@ -8,7 +8,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
-	"github.com/holdfast-go/holdfast/internal/tenant"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -66,7 +65,7 @@ func (m *Meter) newRecordLedger(prefix string) *ledger {
 	return l
 }
 
-// Results returns a result store that applies the limits of the caller that [tenant.Of] finds in each context. Its
+// Results returns a result store that applies the limits of the caller that [driver.TenantOf] finds in each context. Its
 // CompareAndSwap returns an error matching both [runrecord.ErrFull] and [wire.ErrQuota] for too many bytes, and
 // [driver.ErrInvalid] for too long a TTL. Like [Meter.Hold], it may block while the records are counted.
 func (m *Meter) Results(results once.ResultStore) once.ResultStore {
@@ -91,7 +90,7 @@ type meteredResults struct {
 }
 
 func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	caller := tenant.Of(ctx)
+	caller := driver.TenantOf(ctx)
 	l, prefix := r.meter.recordLedger(key)
 	if caller == "" || l == nil {
 		return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)

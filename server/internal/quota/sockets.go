@@ -56,7 +56,8 @@ func (l *listener) Accept() (net.Conn, error) {
 		if added {
 			return s, nil
 		}
-		time.Sleep(evictionRetryDelay) // later connections wait in the kernel's backlog
+		// Later connections wait in the kernel's backlog.
+		time.Sleep(evictionRetryDelay) //nolint:forbidigo // Accept has no context
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/socket"
-	"github.com/holdfast-go/holdfast/internal/tenant"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
 	"github.com/holdfast-go/holdfast/server/internal/quota"
@@ -163,7 +162,7 @@ func (c *conn) charge(caller *auth.Caller) error {
 		c.freeQuota()
 	}
 	c.freeQuota = free
-	c.ctx = tenant.With(c.lifetime, caller.Name)
+	c.ctx = driver.WithTenant(c.lifetime, caller.Name)
 	return nil
 }
 

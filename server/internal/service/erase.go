@@ -103,7 +103,7 @@ func (s *Service) saveAuditLater(results once.ResultStore) {
 }
 
 func (s *Service) saveLocalAudit(results once.ResultStore) {
-	for entry := range s.localAudit.Scan(s.running, auditPrefix) {
+	for entry := range s.localAudit.Scan(s.running, auditPrefix) { //nolint:errcheck // a memory store never fails
 		ctx, cancel := driver.WithRequestTimeout(s.running)
 		_, err := results.CompareAndSwap(ctx, entry.Key, "", entry.Head, entry.ExpiresIn)
 		cancel()

@@ -218,7 +218,7 @@ func (s *StoreID) readLock(ctx context.Context) (string, error) {
 		s.abandon(r, h)
 	}
 	if holder, _ := errors.AsType[driver.HeldError](err); holder != "" {
-		return string(holder), nil
+		return string(holder), nil //nolint:nilerr // the holder's label is the ID
 	}
 	return "", err
 }
@@ -264,7 +264,7 @@ func (s *StoreID) matches(id string) bool {
 // latest read. It does not block.
 //
 // A daemon that started after its store lost its data cannot tell that store's old ID from another store's. But a
-// lease ID from before this daemon's time, and past its TTL, is dead on either: a renewal would have issued a newer one.
+// lease ID from before this daemon's time, and past its TTL, is dead on either: a renewal would have replaced it.
 func (s *StoreID) MayBeElsewhere(origin handle.Origin, ttl time.Duration) bool {
 	if s.matches(origin.Store) {
 		return false

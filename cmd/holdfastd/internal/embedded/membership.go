@@ -20,7 +20,7 @@ import (
 //     takes the place of the omitted member. That covers growing, moving, and replacing a lost disk.
 //   - The operator has taken one member out of the --peers of the others. It is removed.
 //
-// A member that is running is never removed. Adding does not wait for the others to be reconfigured, because
+// A member that responds is never removed. Adding does not wait for the others to be reconfigured, because
 // restarting them would cause an outage if the newcomer is to replace a dead member.
 
 func majorityOf(members int) int { return members/2 + 1 }

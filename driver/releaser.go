@@ -3,6 +3,8 @@ package driver
 import (
 	"context"
 	"errors"
+	"slices"
+	"sort"
 	"sync"
 	"time"
 )
@@ -18,14 +20,18 @@ const (
 
 	releaseRetryDelay  = 200 * time.Millisecond
 	releaseRepeatDelay = time.Second
+
+	// unansweredRepeats is how often the cleanup of a request that got no response is repeated. The delay doubles each
+	// time, so the last one comes after 7 s, by when the request has timed out.
+	unansweredRepeats = 3
 )
 
 // Releaser releases holds and queue entries in the background, with a fixed number of goroutines. Use it to clean up
 // after a failed Acquire or to retry a failed Release. It is safe for concurrent use.
 //
 // While the store is unavailable, the Releaser retries each release for up to one TTL. It repeats a successful release
-// after a second, because an Acquire that was still in flight may reach the server after the first one. The owner must
-// therefore not be used again.
+// after a second, because an Acquire that was still in flight may reach the server after the first one. If that Acquire
+// got no response, it repeats the release after 3 and 7 seconds too. The owner must therefore not be used again.
 //
 // When it gives up on a release, it calls [Store.Release] with a canceled context, so that the driver can free its
 // local state and stop keeping the entry alive.
@@ -50,6 +56,8 @@ type cleanup struct {
 	keepUntil   Instant // when a delayed release should free the lock
 	giveUpAt    Instant
 	repeatAt    Instant // 0 until the store has responded once
+	repeats     int     // how many have been scheduled
+	maxRepeats  int
 	speculative bool
 }
 
@@ -81,6 +89,7 @@ func (r *Releaser) Release(h *Hold, delay time.Duration) { r.enqueue(newCleanup(
 // After [ErrUnavailable], the request may never have arrived. Such cleanups come after all others, and the Releaser
 // gives up on the oldest when 10,000 are pending.
 func (r *Releaser) Abandon(request *Request, h *Hold, err error) {
+	unanswered := h == nil && IsOutage(err)
 	if h == nil {
 		rejected := errors.Is(err, ErrInvalid) || errors.Is(err, ErrUnsupported)
 		neverQueued := errors.Is(err, ErrHeld) && !request.Wait
@@ -91,12 +100,15 @@ func (r *Releaser) Abandon(request *Request, h *Hold, err error) {
 	}
 	c := newCleanup(h, 0)
 	c.speculative = errors.Is(err, ErrUnavailable)
+	if unanswered {
+		c.maxRepeats = unansweredRepeats
+	}
 	r.enqueue(c)
 }
 
 func newCleanup(h *Hold, delay time.Duration) *cleanup {
 	now := Now()
-	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: now.Add(max(h.TTL, RequestTimeout))}
+	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: now.Add(max(h.TTL, RequestTimeout)), maxRepeats: 1}
 }
 
 // enqueue adds a release to its queue, or schedules its repetition.
@@ -105,7 +117,7 @@ func (r *Releaser) enqueue(c *cleanup) {
 	r.mu.Lock()
 	switch {
 	case c.repeatAt > Now():
-		r.repeats.push(c)
+		r.schedule(c)
 	case c.speculative:
 		r.speculative.push(c)
 		if len(r.speculative) > maxSpeculativeReleases {
@@ -122,11 +134,24 @@ func (r *Releaser) enqueue(c *cleanup) {
 	}
 }
 
+// schedule adds c to the repetitions, and brings the timer forward if c is due first. The caller must hold r.mu.
+func (r *Releaser) schedule(c *cleanup) {
+	i := sort.Search(len(r.repeats), func(i int) bool { return r.repeats[i].repeatAt > c.repeatAt })
+	r.repeats = slices.Insert(r.repeats, i, c)
+	// A timer that cannot be stopped is about to call dispatch.
+	if i == 0 && r.repeatTimer != nil && r.repeatTimer.Stop() {
+		r.repeatTimer = nil
+	}
+}
+
 // dispatch queues the repetitions that are due and starts workers as needed. The caller must hold r.mu.
 func (r *Releaser) dispatch() {
 	for len(r.repeats) > 0 && (r.closing || r.repeats[0].repeatAt <= Now()) {
 		c := r.repeats.pop()
 		c.repeatAt = min(c.repeatAt, Now())
+		if r.closing {
+			c.maxRepeats = 0 // more releases in quick succession would not help
+		}
 		r.speculative.push(c)
 	}
 	if len(r.repeats) > 0 && r.repeatTimer == nil {
@@ -157,8 +182,9 @@ func (r *Releaser) work() {
 		case errors.Is(err, ErrUnavailable):
 			SleepJitter(r.ctx, releaseRetryDelay)
 			r.enqueue(c)
-		case c.repeatAt == 0:
-			c.repeatAt = Now().Add(releaseRepeatDelay)
+		case c.repeats < c.maxRepeats:
+			c.repeatAt = Now().Add(releaseRepeatDelay << c.repeats)
+			c.repeats++
 			c.giveUpAt = max(c.giveUpAt, c.repeatAt.Add(RequestTimeout))
 			c.speculative = true
 			r.enqueue(c)

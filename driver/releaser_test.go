@@ -2,6 +2,7 @@ package driver_test
 
 import (
 	"context"
+	"maps"
 	"strconv"
 	"sync"
 	"testing"
@@ -53,6 +54,29 @@ func TestReleaserRepeatsRelease(t *testing.T) {
 			s.mu.Lock()
 			if s.sent["uncertain"] != want || len(s.sent) != 1 {
 				t.Errorf("sent %v, want %d releases of one lock", s.sent, want)
+			}
+			s.mu.Unlock()
+		}
+		r.Close(t.Context())
+	})
+}
+
+func TestReleaserRepeatsUntilUnansweredRequestHasTimedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newReleaseLog(false)
+		r := driver.NewReleaser(s)
+		r.Abandon(newRequest("unanswered"), nil, driver.ErrUnavailable)
+		time.Sleep(3500 * time.Millisecond)
+		r.Abandon(newRequest("refused"), nil, driver.ErrRefused) // due again before the other
+		for _, want := range []map[string]int{
+			{"unanswered": 3, "refused": 2},
+			{"unanswered": 4, "refused": 2},
+			{"unanswered": 4, "refused": 2},
+		} {
+			time.Sleep(2 * time.Second)
+			s.mu.Lock()
+			if !maps.Equal(s.sent, want) {
+				t.Errorf("sent %v, want %v", s.sent, want)
 			}
 			s.mu.Unlock()
 		}

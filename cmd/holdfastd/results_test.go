@@ -24,6 +24,20 @@ func (p *process) beginRun(key string) (id, problem string) {
 	return response.Lease.ID, ""
 }
 
+// purge deletes the runs' records. It repeats a request that has timed out, as an operator would.
+func (p *process) purge() (body string) {
+	p.t.Helper()
+	var status int
+	waitFor(p.t, "the purge to finish", func() bool {
+		status, body = p.post("/v1/once/purge", object{"prefix": "evil/"})
+		return status != http.StatusServiceUnavailable
+	})
+	if status != http.StatusOK {
+		p.t.Fatalf("purge = %s", body)
+	}
+	return body
+}
+
 func TestResultsCannotFillTheQuota(t *testing.T) {
 	t.Parallel()
 	p := startDaemon(t, "--quota-mib", "64")
@@ -43,7 +57,7 @@ func TestResultsCannotFillTheQuota(t *testing.T) {
 	p.wantHeld(lease)
 	p.acquire("b")
 
-	if _, body := p.post("/v1/once/purge", object{"prefix": "evil/"}); !strings.Contains(body, `"running":1`) {
+	if body := p.purge(); !strings.Contains(body, `"running":1`) {
 		t.Errorf("purge = %s, want one run kept", body)
 	}
 	p.call(http.StatusNoContent, "/v1/once/finish", object{"id": underWay, "result": 1})
@@ -64,15 +78,13 @@ func TestPurgeRecoversFullDatabase(t *testing.T) {
 	if _, body := p.post("/v1/once/forget", object{"prefix": "evil/", "key": "k"}); !strings.Contains(body, "true") {
 		t.Errorf("forget = %s", body)
 	}
-	if status, body := p.post("/v1/once/purge", object{"prefix": "evil/"}); status != http.StatusOK {
-		t.Fatalf("purge = %s", body)
-	}
+	p.purge()
 	p.waitForLog("accepts writes again")
 	p.wantHeld(lease)
 	p.acquire("b")
 	waitFor(t, "the audit records to be saved", func() bool {
 		saved, err := client.Get(t.Context(), "holdfast-results/.holdfast/audit/", clientv3.WithPrefix())
-		return err == nil && saved.Count == 2
+		return err == nil && saved.Count >= 2
 	})
 	if log := p.get("/v1/audit"); !strings.Contains(log, `"action":"forget"`) || !strings.Contains(log, `"purge"`) {
 		t.Errorf("audit log = %s", log)

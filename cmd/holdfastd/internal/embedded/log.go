@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +25,14 @@ var irrelevant = []string{
 	"it isn't recommended to use default name",
 	"Failed to detect storage schema version",
 	"simple token is not cryptographically signed",
+}
+
+// harmless lists the errors that etcd logs while a new member has applied nothing yet, and during an orderly shutdown.
+var harmless = []string{"missing term information", net.ErrClosed.Error()}
+
+func isHarmless(field zapcore.Field) bool {
+	err, ok := field.Interface.(error)
+	return ok && slices.ContainsFunc(harmless, func(text string) bool { return strings.HasSuffix(err.Error(), text) })
 }
 
 // A logCore is a [zapcore.Core] that passes etcd's warnings and errors to the default [slog.Logger] at a bounded rate.
@@ -55,6 +64,9 @@ func (c *logCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zap
 }
 
 func (c *logCore) Write(entry zapcore.Entry, fields []zapcore.Field) error {
+	if slices.ContainsFunc(fields, isHarmless) {
+		return nil
+	}
 	suppressed, ok := c.admit(entry.Message, entry.Time)
 	if !ok {
 		return nil

@@ -1,10 +1,25 @@
 package embedded
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"testing"
 	"time"
+
+	"go.uber.org/zap"
 )
+
+func TestEtcdLogOmitsErrorsOfNormalStartsAndStops(t *testing.T) {
+	c := newLogCore()
+	logger := zap.New(c)
+	logger.Error("start", zap.Error(errors.New("cannot detect storage schema version: missing term information")))
+	logger.Error("stop", zap.Error(&net.OpError{Op: "accept", Err: net.ErrClosed}))
+	logger.Error("failure", zap.Error(errors.New("input/output error")))
+	if len(c.seen) != 1 || !c.seen["failure"] {
+		t.Errorf("logged %v, want only the failure", c.seen)
+	}
+}
 
 func TestEtcdLogRateIsBounded(t *testing.T) {
 	c := newLogCore()

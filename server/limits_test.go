@@ -55,6 +55,17 @@ func TestResultLimits(t *testing.T) {
 	})
 }
 
+func TestForbiddenNamesAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), tenants()).as("shop")
+		d.post(403, "/v1/acquire", `{"name":"bank/1"}`)
+		conn := d.dialRESP()
+		conn.expect("AUTH shop", "OK")
+		conn.expect("LOCK bank/1", ".*permission denied.*")
+		equal(t, "rejections", fmt.Sprint(d.Rejections()), "[{shop forbidden 2}]")
+	})
+}
+
 func TestWaitsLeaveRoomForRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newStore(), &Options{MaxConnections: 20})

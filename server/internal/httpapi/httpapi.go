@@ -4,6 +4,7 @@ package httpapi
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -172,6 +173,9 @@ func register[I, O any](h *handler, op huma.Operation, serve func(context.Contex
 			ctx = driver.WithTenant(ctx, caller.Name)
 		}
 		out, err := serve(ctx, caller, in)
+		if errors.Is(err, wire.ErrForbidden) {
+			h.svc.Quota.Reject(caller, err, "path", op.Path)
+		}
 		if err != nil {
 			return nil, wire.ProblemOf(err)
 		}

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -58,7 +59,11 @@ func (c *conn) execute(args []string) any {
 			return err
 		}
 	}
-	return cmd.run(c, args)
+	reply := cmd.run(c, args)
+	if err, _ := reply.(error); errors.Is(err, wire.ErrForbidden) {
+		c.svc.Quota.Reject(c.caller, err, "command", name, "remote", c.RemoteAddr().String())
+	}
+	return reply
 }
 
 // redisVersion is reported to client libraries, some of which require a minimum version.

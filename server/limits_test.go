@@ -55,6 +55,25 @@ func TestResultLimits(t *testing.T) {
 	})
 }
 
+func TestForgottenResultsStillCountForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		opts.Limits.ResultMiB = 1
+		d := newDaemon(t, newStore(), opts).as("shop")
+		const key = `{"prefix":"shop/","key":"k"}`
+		for range 2 {
+			run := d.post(200, "/v1/once/begin", key).Run
+			d.post(204, "/v1/once/finish", `{"id":%q,"result":"%s"}`, run.ID, strings.Repeat("x", 600<<10))
+			equal(t, "state", d.post(200, "/v1/once/begin", key).State, "done")
+			d.post(200, "/v1/once/forget", key)
+		}
+		equal(t, "names the limit", strings.Contains(d.post(429, "/v1/once/begin", key).text, "max-result-mib"), true)
+		d.as("bank").post(200, "/v1/once/begin", `{"prefix":"bank/","key":"k"}`)
+		time.Sleep(time.Minute)
+		d.post(200, "/v1/once/begin", key)
+	})
+}
+
 func TestForbiddenNamesAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newStore(), tenants()).as("shop")

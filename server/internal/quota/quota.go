@@ -37,6 +37,7 @@ const (
 	resultBytes   = "result_bytes"
 	retention     = "retention"
 	responseBytes = "response_bytes"
+	writtenBytes  = "written_bytes" // its rejections count as resultBytes
 )
 
 const (

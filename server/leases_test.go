@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"runtime"
 	"testing"
 	"testing/synctest"
@@ -104,6 +105,22 @@ func TestDepartedWaitersExpireTogether(t *testing.T) {
 			equal(t, "time until free", d.timeUntilFree("a"), 5*time.Second)
 		})
 	}
+}
+
+func TestCrowdGetsLongerQueueEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		d.post(200, "/v1/acquire", `{"name":"crowded"}`)
+		for i := range 399 {
+			_, disconnect := d.start("/v1/acquire", fmt.Sprintf(`{"name":"crowded","wait_ms":60000,"request_id":"%d"}`, i))
+			defer disconnect()
+		}
+		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+		_, disconnect := d.start("/v1/acquire", `{"name":"a","wait_ms":60000,"request_id":"last"}`)
+		disconnect()
+		d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+		equal(t, "time until free", d.timeUntilFree("a"), 10*time.Second)
+	})
 }
 
 func TestCallerChoosesTTL(t *testing.T) {

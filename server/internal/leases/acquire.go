@@ -24,6 +24,10 @@ const (
 	maxRequestIDLen = 256
 	retryDelay      = 100 * time.Millisecond
 
+	// entryTTLPerWait lengthens the TTL of queue entries for a caller with more than 200 waits, which keeps their
+	// refreshes at 120 a second. A store that fell behind would let entries expire, and rejoining costs it even more.
+	entryTTLPerWait = 25 * time.Millisecond
+
 	// driverAttemptTimeout limits a single attempt on behalf of a driver, which allows driver.RequestTimeout for the
 	// response. If that came too late, the driver would take a refusal for an outage.
 	driverAttemptTimeout = driver.RequestTimeout - 500*time.Millisecond
@@ -96,7 +100,7 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 
 	e := holdfast.Event{Type: holdfast.EventWaiting, Context: ctx, Name: request.Name, Label: request.Label}
 	m.svc.Emit(e)
-	a := newAcquisition(m.svc, request, r)
+	a := newAcquisition(m.svc, caller, request, r)
 	h, err := a.run(ctx, r.Wait)
 	if errors.Is(err, driver.ErrInvalid) && r.TTL == 0 && a.ttl != m.svc.Locks.TTL() {
 		// The store has just reported a grace period, which shortens the default TTL.
@@ -132,6 +136,7 @@ type acquisition struct {
 	request    driver.Request // for the queue entry, which has a short TTL; see package claim
 	ttl        time.Duration  // for the lease
 	waitTTL    time.Duration  // replaces request.TTL in an attempt that waits
+	unattended time.Duration  // how long the queue entry may outlive the caller
 	minimum    time.Duration
 	idempotent bool
 	forDriver  bool
@@ -140,10 +145,11 @@ type acquisition struct {
 	cleanUp func() // removes what failed attempts may have left in the store; nil if there is nothing
 }
 
-func newAcquisition(svc *service.Service, request *driver.Request, r *Request) *acquisition {
+func newAcquisition(svc *service.Service, caller *auth.Caller, request *driver.Request, r *Request) *acquisition {
 	a := &acquisition{
 		svc: svc, start: driver.Now(), request: *request, minimum: r.HoldAtLeast,
 		idempotent: r.idempotent(), forDriver: r.Owner != "",
+		unattended: max(claim.UnattendedTTL, time.Duration(svc.Quota.Waits(caller))*entryTTLPerWait),
 	}
 	a.setTTL(request.TTL)
 	return a
@@ -156,7 +162,7 @@ func (a *acquisition) setTTL(ttl time.Duration) {
 	// The daemon cannot release an idempotent request's entry when the caller goes away, so it must expire soon. The
 	// session adapter sees to that itself, without shortening the session.
 	if a.idempotent && !a.svc.SessionBound() {
-		a.waitTTL = min(a.waitTTL, max(claim.UnattendedTTL, a.svc.Store.Info().MinTTL))
+		a.waitTTL = min(a.waitTTL, max(a.unattended, a.svc.Store.Info().MinTTL))
 	}
 }
 

@@ -252,6 +252,13 @@ func (m *Meter) Wait(caller *auth.Caller) (free func(), err error) {
 	return free, nil
 }
 
+// Waits returns the number of waiting requests that are charged to the caller.
+func (m *Meter) Waits(caller *auth.Caller) int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.account(caller.Name).used[waits]
+}
+
 // Stream charges the caller for an event stream or a live console page.
 func (m *Meter) Stream(caller *auth.Caller) (free func(), err error) {
 	a, limits := m.lookUp(caller.Name)

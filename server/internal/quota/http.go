@@ -53,7 +53,8 @@ func (m *Meter) Handler(next http.Handler) http.Handler {
 }
 
 // Admit charges the caller for the request with the given context until its response has been written, and returns a
-// context that names the caller for [driver.TenantOf]. It may be called once for a request that came through [Meter.Handler].
+// context that names the caller for [driver.TenantOf]. It may be called once for a request that came through
+// [Meter.Handler].
 func (m *Meter) Admit(ctx context.Context, caller *auth.Caller, priority Priority) (context.Context, error) {
 	socket, _ := ctx.Value(socketKey{}).(*Socket)
 	free, err := m.Connect(socket, caller, priority)

@@ -69,8 +69,8 @@ func (m *Meter) newRecordLedger(prefix string) *ledger {
 	return l
 }
 
-// Results returns a result store that applies the limits of the caller that [driver.TenantOf] finds in each context. Its
-// CompareAndSwap returns an error matching both [runrecord.ErrFull] and [wire.ErrQuota] for too many bytes, and
+// Results returns a result store that applies the limits of the caller that [driver.TenantOf] finds in each context.
+// Its CompareAndSwap returns an error matching both [runrecord.ErrFull] and [wire.ErrQuota] for too many bytes, and
 // [driver.ErrInvalid] for too long a TTL. Like [Meter.Hold], it may block while the records are counted.
 func (m *Meter) Results(results once.ResultStore) once.ResultStore {
 	return &meteredResults{results, m}

@@ -136,7 +136,7 @@ else
     if period > epoch.period then
       epoch.period = period
       epoch.cause = cause
-      epoch.open_at = math.max(epoch.open_at, math.min(epoch.began, now) + period + margin)
+      epoch.open_at = math.max(epoch.open_at, epoch.began + period + margin)
     end
   end
 
@@ -196,6 +196,12 @@ else
   else
     local replication = read_info('replication')
     local epoch = current_epoch(fields[1], tonumber(fields[2]) or 0, replication)
+
+    if epoch.began > now then
+      -- The clock has stepped back, perhaps by days. A pause starts over instead of lasting that much longer.
+      epoch.open_at = math.max(epoch.open_at - (epoch.began - now), 0)
+      epoch.began = now
+    end
 
     local recorded_grace = tonumber(fields[3]) or 0
     grace = math.max(recorded_grace, tonumber(own_grace) or 0)

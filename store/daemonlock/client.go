@@ -243,8 +243,10 @@ func (c *client) send(ctx context.Context, index uint32, call *call) error {
 		body, err = io.ReadAll(response.Body)
 		_ = response.Body.Close()
 	}
+	// A proxy takes a request that was cut off by its cancellation for a malformed one.
+	truncated := err == nil && response.StatusCode == http.StatusBadRequest
 	switch {
-	case err != nil && ctx.Err() != nil:
+	case (err != nil || truncated) && ctx.Err() != nil:
 		return fmt.Errorf("%w: no response from %s", driver.ErrUnavailable, baseURL)
 	case err != nil:
 		return driver.Classify(fmt.Errorf("%s: %w", baseURL, err))

@@ -16,6 +16,13 @@ GORELEASER := $(CURDIR)/.tools/goreleaser-$(GORELEASER_VERSION)/bin/goreleaser
 PROGRAMS := ./cmd ./integration ./bench
 LIBRARIES := $(filter-out $(PROGRAMS),$(MODULES))
 
+# Each of these packages keeps two cores busy, so it runs alone. Beside another one, leases would expire for lack of CPU.
+BUSY_LIBRARIES := ./server ./store/kubelock
+BUSY_PROGRAMS := ./integration/chaos ./integration/chaos/procedures
+
+# Lists the other packages of the given modules.
+shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(BUSY_LIBRARIES) $(BUSY_PROGRAMS))")
+
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
 TESTFLAGS ?=
 GOTEST = go test -shuffle=on -timeout=20m $(TESTFLAGS)
@@ -42,10 +49,11 @@ test: ## test every module; needs only Go
 
 .PHONY: test-all
 test-all: servers check ## lint and run every test, with the race detector and real servers; needs root
-	$(GOTEST) -p=2 -tags=integration -race $(LIBRARIES:%=%/...)
-	$(GOTEST) -p=2 -tags=integration $$(go list -tags=integration $(PROGRAMS:%=%/...) | grep -v '/chaos$$')
+	$(GOTEST) -p=2 -tags=integration -race $(call shared,$(LIBRARIES))
+	$(GOTEST) -p=1 -tags=integration -race $(BUSY_LIBRARIES)
+	$(GOTEST) -p=2 -tags=integration $(call shared,$(PROGRAMS))
 	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
-	$(GOTEST) -tags=integration ./integration/chaos
+	$(GOTEST) -p=1 -tags=integration $(BUSY_PROGRAMS)
 
 .PHONY: test-windows
 test-windows: ## run the tests of "make test" for Windows under Wine; needs root to install Wine

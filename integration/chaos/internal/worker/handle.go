@@ -39,6 +39,19 @@ func (a *actor) passHandle(ctx context.Context) {
 		}
 		// A worker that is behind schedule would otherwise adopt its own handle every time, and starve the others.
 		sleep(ctx, a.upTo(2*a.interval))
+		a.awaitClaim(ctx, published)
+	}
+}
+
+// awaitClaim gives the other workers up to half a TTL to claim a published handle. On a slow store, they are in the
+// middle of a failing attempt most of the time, and would miss a shorter opportunity.
+func (a *actor) awaitClaim(ctx context.Context, published string) {
+	ctx, cancel := context.WithTimeout(ctx, a.TTL/2)
+	defer cancel()
+	for {
+		if _, err := os.Stat(published); err != nil || !sleep(ctx, retryDelay) {
+			return
+		}
 	}
 }
 

@@ -38,16 +38,16 @@ func SleepBeforeRetry(ctx context.Context, err error, backoff time.Duration) boo
 	case pause.Remaining > pausePollInterval:
 		return SleepJitter(ctx, pausePollInterval)
 	}
-	return sleep(ctx, pause.Remaining)
+	return sleepFor(ctx, pause.Remaining)
 }
 
 // SleepJitter sleeps for a random duration between d/2 and d and returns true. It returns false as soon as ctx is
 // done.
 func SleepJitter(ctx context.Context, d time.Duration) bool {
-	return sleep(ctx, d-rand.N(max(d, 0)/2+1))
+	return sleepFor(ctx, d-rand.N(max(d, 0)/2+1))
 }
 
-func sleep(ctx context.Context, d time.Duration) bool {
+func sleepFor(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

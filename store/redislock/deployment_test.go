@@ -31,15 +31,15 @@ const applicationRules = "~* &* +@all -@dangerous"
 
 func TestUserWithoutInfoGetsWarning(t *testing.T) {
 	t.Parallel()
-	server := startServer(t, withUser(applicationRules)...)
+	var server *redistest.Server
 	for _, query := range []string{"", "?protocol=2"} {
+		server = startServer(t, withUser(applicationRules)...)
 		s := mustOpen(t, asApp(server.URL())+query)
 		info := s.Info()
 		if info.Class != driver.ClassD || len(info.Warnings) != 1 || !strings.Contains(info.Warnings[0], "+info") {
 			t.Errorf("class %s with the warnings %q, want class D and a warning about +info", info.Class, info.Warnings)
 		}
 		wantHandOff(t, s, mustAcquire(t, s, "a"), enqueue(t, s, "b"))
-		mustDo(t, server, "FLUSHALL")
 	}
 
 	replica := startReplica(t, server, append(withUser(applicationRules), "--replica-read-only", "no")...)

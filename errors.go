@@ -26,6 +26,11 @@ var (
 	// See [Reentrant].
 	ErrSelfDeadlock = errors.New("lock is already held by the caller")
 
+	// ErrDeadlock means that the caller was part of a cycle of tasks that wait for each other's locks, and was chosen to
+	// break it. The others proceed once the caller releases the locks that it holds; it may then start over. Use
+	// [errors.As] with a [*DeadlockError] for the cycle.
+	ErrDeadlock = driver.ErrDeadlock
+
 	// ErrUnavailable means that the store cannot serve the request at the moment. Unless the error also matches
 	// [ErrRefused], the store did not respond or cannot accept writes.
 	ErrUnavailable = driver.ErrUnavailable
@@ -57,6 +62,13 @@ var (
 // PausedError is an [ErrPaused] with a Reason for an operator, and an estimate of the Remaining time, or 0 if the store
 // has none.
 type PausedError = driver.PausedError
+
+// DeadlockError is an [ErrDeadlock] with the Cycle of locks, beginning with the one that the caller waited for. The
+// holder of each was waiting for the next, and the caller holds the last.
+type DeadlockError = driver.DeadlockError
+
+// HeldLock is a lock in a [DeadlockError]: its Name, including any prefix, and the label of its Holder.
+type HeldLock = driver.HeldLock
 
 // Error records a failed operation and the lock it concerned.
 type Error struct {

@@ -26,6 +26,7 @@ const (
 	EventWaiting     EventType = "waiting"     // an acquire started; EventAcquired or EventFailed follows
 	EventAcquired    EventType = "acquired"    // a lease began; EventReleased or EventLost follows
 	EventFailed      EventType = "failed"      // an acquire returned an error
+	EventDeadlock    EventType = "deadlock"    // an acquire was chosen to break a deadlock; EventFailed follows
 	EventReleased    EventType = "released"    // a lease was released or detached
 	EventLost        EventType = "lost"        // a lease was lost
 	EventUnavailable EventType = "unavailable" // the store stopped responding or rejects the client
@@ -39,6 +40,8 @@ func (c *Client) emit(e Event) {
 		switch e.Type {
 		case EventLost:
 			log.Warn("lock lost", "name", e.Name, "held", e.Duration, "error", e.Err)
+		case EventDeadlock:
+			log.Warn("deadlock", "name", e.Name, "waited", e.Duration, "error", e.Err)
 		case EventUnavailable:
 			log.Warn("lock store unavailable", "store", c.store.Info().Name, "error", e.Err)
 		case EventDenied:

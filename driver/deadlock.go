@@ -1,0 +1,35 @@
+package driver
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// ErrDeadlock means that the caller was chosen to break a cycle of waits. A [Store] never returns it: the client
+// detects deadlocks with ordinary shared locks and List.
+var ErrDeadlock = errors.New("deadlock")
+
+// DeadlockError is an [ErrDeadlock] that names the cycle.
+type DeadlockError struct {
+	// Cycle begins with the lock that the caller waited for. The holder of each lock was waiting for the next one, and
+	// the caller holds the last.
+	Cycle []HeldLock
+}
+
+// HeldLock is a lock and one of its holders.
+type HeldLock struct {
+	Name   string `json:"name"`   // the lock's name in the store, including any prefix
+	Holder string `json:"holder"` // the holder's label
+}
+
+func (e *DeadlockError) Error() string {
+	var clauses []string
+	for _, lock := range e.Cycle {
+		clauses = append(clauses, fmt.Sprintf("%q, held by %s", lock.Name, lock.Holder))
+	}
+	return "deadlock: the caller waits for " + strings.Join(clauses, ", which waits for ") + " (the caller)"
+}
+
+// Unwrap returns [ErrDeadlock].
+func (e *DeadlockError) Unwrap() error { return ErrDeadlock }

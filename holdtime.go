@@ -46,6 +46,11 @@ func HoldAtMost(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.holdTime.atMost = d }
 }
 
+// HoldTime returns the lease's [HoldAtLeast] and [HoldAtMost], each of which is 0 if it was not set.
+func (l *Lease) HoldTime() (atLeast, atMost time.Duration) {
+	return l.holdTime.atLeast, l.holdTime.atMost
+}
+
 // maxHoldTime keeps the instants derived from a holdTime from overflowing.
 const maxHoldTime = 100_000 * time.Hour
 

@@ -25,6 +25,23 @@ func OpenLazy(ctx context.Context, open func(context.Context) (Store, error)) (S
 	return l, nil
 }
 
+// Underlying returns the store that normally serves the requests to s, for access to its optional features. That is s
+// itself, unless s wraps another store and has an Unwrap method like that of package fallback. Underlying opens a store
+// from [OpenLazy] if necessary, and returns the error if that fails.
+func Underlying(ctx context.Context, s Store) (Store, error) {
+	switch s := s.(type) {
+	case *lazyStore:
+		opened, err := s.get(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return Underlying(ctx, opened)
+	case interface{ Unwrap() Store }:
+		return Underlying(ctx, s.Unwrap())
+	}
+	return s, nil
+}
+
 type lazyStore struct {
 	open  func(context.Context) (Store, error)
 	store atomic.Pointer[Store] // nil until open succeeds

@@ -17,6 +17,10 @@ type Store interface {
 	MaxValueSize() int
 }
 
+// JobPrefix begins the keys under which package jobs keeps its records in the same store, and is followed by the job's
+// name. A common prefix lets a reader find them without scanning the idempotency results.
+const JobPrefix = ".holdfast/jobs/"
+
 // RequestTimeout limits one call to a Store. It exceeds [driver.RequestTimeout] because a record can be megabytes long.
 const RequestTimeout = 10 * time.Second
 

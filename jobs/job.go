@@ -1,0 +1,214 @@
+// Package jobs records the runs of scheduled jobs, and tells whether each job is running, failing, hung or overdue.
+//
+// A job's last 20 runs are kept in the result store that accompanies the lock store, so they need no daemon and survive
+// restarts. "holdfast jobs", the daemon's console and its metrics all read these records. Recording is best effort: it
+// never delays the start of a run or changes its result, and it does nothing if there is no result store.
+//
+// Runs are timed by their hosts' clocks and judged by the reader's, so the states assume roughly synchronized clocks.
+package jobs
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/wire"
+)
+
+// Millis is a duration in milliseconds, as in the daemon's API. Its Duration method returns a [time.Duration].
+type Millis = wire.Millis
+
+// Outcome says how a run ended, or that it has not.
+type Outcome string
+
+// The outcomes.
+const (
+	InProgress Outcome = "running"
+	Succeeded  Outcome = "succeeded"
+	Failed     Outcome = "failed"
+
+	// Ended is reported for a scheduler that does not reveal the result of its task. It counts as a success.
+	Ended Outcome = "ended"
+
+	// Interrupted means that the run no longer holds its lock and has not reported its end, typically because its host
+	// crashed. It counts as a failure. It is inferred on every read, so a late report replaces it.
+	Interrupted Outcome = "interrupted"
+)
+
+func (o Outcome) isSuccess() bool { return o == Succeeded || o == Ended }
+
+// Run is one run of a job. Its struct tags are the source of the daemon's OpenAPI description.
+type Run struct {
+	ID      string    `json:"id" minLength:"1" maxLength:"64" doc:"Random; the same in both reports of a run"`
+	Label   string    `json:"label" doc:"Who ran it, by default HOST/PROGRAM[PID]; at most 256 bytes"`
+	Started time.Time `json:"started_at"`
+	Ended   time.Time `json:"ended_at,omitzero" required:"false" doc:"Absent if running or interrupted"`
+	Outcome Outcome   `json:"outcome" enum:"running,succeeded,failed,ended,interrupted"`
+	Detail  string    `json:"detail,omitempty" doc:"Why the run failed; truncated to 200 bytes"`
+
+	Lock  string `json:"lock,omitempty" doc:"The lock that the run holds, if it is not named after the job"`
+	Token uint64 `json:"token,string,omitempty" doc:"The run's fencing token. Without it, the label must be the lock's"`
+
+	Expect      Millis `json:"expect_ms,omitempty" minimum:"0" doc:"Longest time between the job's scheduled starts"`
+	HoldAtLeast Millis `json:"hold_at_least_ms,omitempty" minimum:"0" doc:"Minimum hold time"`
+	HoldAtMost  Millis `json:"hold_at_most_ms,omitempty" minimum:"0" doc:"Maximum hold time"`
+}
+
+// Duration returns how long the run took, or has taken so far. It returns 0 for an interrupted run, whose end is
+// unknown.
+func (r *Run) Duration() time.Duration {
+	switch r.Outcome {
+	case InProgress:
+		return max(time.Since(r.Started), 0)
+	case Interrupted:
+		return 0
+	default:
+		return r.Ended.Sub(r.Started)
+	}
+}
+
+// State summarizes a job.
+type State string
+
+// The states. A job has the first one that applies, so a job that keeps failing stays Failing while it runs again.
+const (
+	Hung    State = "hung"    // a run has been in progress for longer than Job.HungAfter
+	Overdue State = "overdue" // no run is in progress, and Job.OverdueAt has passed
+	Failing State = "failing" // the latest run that is no longer in progress failed or was interrupted
+	Running State = "running" // a run is in progress
+	OK      State = "ok"
+)
+
+// NeedsAttention reports whether s is Hung, Overdue or Failing.
+func (s State) NeedsAttention() bool { return s != Running && s != OK }
+
+// Job is a job's record and its state at the time it was read.
+type Job struct {
+	Name        string    `json:"name"`
+	State       State     `json:"state" enum:"hung,overdue,failing,running,ok" doc:"The first of these that applies"`
+	LastSuccess time.Time `json:"last_success_at,omitzero" required:"false" doc:"When the latest successful run ended"`
+
+	// OverdueAt is zero if the job has no expectation and fewer than three runs.
+	OverdueAt time.Time `json:"overdue_at,omitzero" required:"false" doc:"When the next run must have started, if known"`
+
+	HungAfter  Millis `json:"hung_after_ms" doc:"How long a run may take before it counts as hung"`
+	NoBaseline bool   `json:"no_baseline,omitempty" doc:"Nothing shows how long a run should take, so it may be hung"`
+
+	// Runs is never empty.
+	Runs []Run `json:"runs" nullable:"false" doc:"The last 20 runs, newest first"`
+}
+
+// Cause returns the run that explains the job's state: the oldest one in progress if it is hung, the latest one that is
+// not in progress if it is failing, and otherwise the latest one.
+func (j *Job) Cause() *Run {
+	switch j.State {
+	case Hung:
+		return j.oldestInProgress()
+	case Failing:
+		return j.latestOver()
+	default:
+		return &j.Runs[0]
+	}
+}
+
+func (j *Job) oldestInProgress() *Run {
+	for i := range slices.Backward(j.Runs) {
+		if j.Runs[i].Outcome == InProgress {
+			return &j.Runs[i]
+		}
+	}
+	return nil
+}
+
+func (j *Job) latestOver() *Run {
+	for i := range j.Runs {
+		if j.Runs[i].Outcome != InProgress {
+			return &j.Runs[i]
+		}
+	}
+	return nil
+}
+
+const (
+	// minInferredLimit keeps a hiccup in a quick or frequent job from raising an alarm that nobody asked for.
+	minInferredLimit = time.Minute
+
+	// defaultHungAfter applies when nothing is known about a job, so that a first run cannot hang unnoticed forever.
+	defaultHungAfter = time.Hour
+
+	// minRunsForInterval is how many runs it takes to infer how often a job runs.
+	minRunsForInterval = 3
+)
+
+// judge derives the state and the limits from the runs, in which the interrupted ones must already be marked.
+func (j *Job) judge(now time.Time) {
+	limit := j.durationLimit()
+	j.NoBaseline = limit == 0
+	limit = cmp.Or(limit, defaultHungAfter)
+	j.HungAfter = wire.WholeMillis(limit)
+	j.OverdueAt = j.nextStartLimit()
+
+	running := j.oldestInProgress()
+	over := j.latestOver()
+	switch {
+	case running != nil && now.Sub(running.Started) > limit:
+		j.State = Hung
+	case running == nil && !j.OverdueAt.IsZero() && now.After(j.OverdueAt):
+		j.State = Overdue
+	case over != nil && !over.Outcome.isSuccess():
+		j.State = Failing
+	case running != nil:
+		j.State = Running
+	default:
+		j.State = OK
+	}
+}
+
+// durationLimit returns how long a run may take, or 0 if nothing shows that.
+func (j *Job) durationLimit() time.Duration {
+	expect := j.Runs[0].Expect.Duration()
+	atMost := j.Runs[0].HoldAtMost.Duration()
+
+	// Failures are left out because they say little: a run may fail at once, or after it has hung.
+	var successes []time.Duration
+	for i := range j.Runs {
+		if j.Runs[i].Outcome.isSuccess() {
+			successes = append(successes, j.Runs[i].Duration())
+		}
+	}
+	if len(successes) == 0 {
+		// A run that outlasts its period makes the other hosts skip the next one.
+		return shortest(expect, atMost)
+	}
+	usual := max(3*min(slices.Max(successes), maxInterval), shortest(minInferredLimit, expect))
+	return shortest(usual, atMost)
+}
+
+// shortest returns the shorter of two limits, where 0 means no limit.
+func shortest(a, b time.Duration) time.Duration { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+
+// nextStartLimit returns the time by which another run must have started, or zero if that is unknown.
+func (j *Job) nextStartLimit() time.Time {
+	latest := &j.Runs[0]
+	interval := latest.Expect.Duration()
+	var slack time.Duration
+	switch {
+	case interval > 0:
+		// A tenth covers the hour by which daylight saving time moves a daily job.
+		slack = min(max(interval/10, time.Minute), interval/2)
+	case len(j.Runs) >= minRunsForInterval:
+		// The longest gap, unlike the typical one, allows for schedules such as weekdays only.
+		for i := range len(j.Runs) - 1 {
+			interval = max(interval, j.Runs[i].Started.Sub(j.Runs[i+1].Started))
+		}
+		interval = min(interval, maxInterval)
+		slack = max(interval/2, minInferredLimit)
+	default:
+		return time.Time{}
+	}
+	// A run that outlasted its period made the hosts skip the next start, so count from its end.
+	if latest.Ended.Sub(latest.Started) > interval {
+		return latest.Ended.Add(interval + slack)
+	}
+	return latest.Started.Add(interval + slack)
+}

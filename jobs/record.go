@@ -1,0 +1,115 @@
+package jobs
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
+)
+
+// MaxRuns is the number of runs that are kept for each job.
+const MaxRuns = 20
+
+const (
+	formatVersion = 1
+	maxIDLen      = 64
+	maxDetailLen  = 200
+	maxInterval   = 10 * 365 * 24 * time.Hour
+
+	// retention is how long a record outlives its last write, plus twice the job's expectation.
+	retention = 90 * 24 * time.Hour
+)
+
+// A record is what the result store keeps for a job, as JSON. Its names include the client's prefix.
+type record struct {
+	Version     int       `json:"version"`
+	Name        string    `json:"name"`
+	LastSuccess time.Time `json:"last_success_at,omitzero"` // may be older than all of the runs
+	Runs        []Run     `json:"runs"`                     // newest first
+}
+
+// keyOf returns the key of the named job's record. It begins with as much of the name as fits.
+func keyOf(name string) string { return driver.ReservedName(runrecord.JobPrefix+name, "job") }
+
+// parseRecord decodes a stored value. A missing or corrupt one has no runs, so the next run replaces it.
+func parseRecord(value string) (record, error) {
+	var r record
+	err := json.Unmarshal([]byte(value), &r)
+	if r.Version > formatVersion {
+		return record{}, fmt.Errorf("the record of job %q has format %d, but this program knows only %d; upgrade it",
+			r.Name, r.Version, formatVersion)
+	}
+	if err != nil {
+		r = record{}
+	}
+	return r, nil
+}
+
+// add merges a report into r, and reports whether that changed it. Reports may be repeated or arrive out of order.
+func (r *record) add(run *Run) bool {
+	i := slices.IndexFunc(r.Runs, func(known Run) bool { return known.ID == run.ID })
+	switch {
+	case i < 0:
+		// A run that is starting is the latest, whatever the hosts' clocks say. One that is over may be reported late.
+		position := 0
+		for run.Outcome != InProgress && position < len(r.Runs) && r.Runs[position].Started.After(run.Ended) {
+			position++
+		}
+		r.Runs = slices.Insert(r.Runs, position, *run)
+		r.Runs = r.Runs[:min(len(r.Runs), MaxRuns)]
+	case r.Runs[i].Outcome == InProgress && run.Outcome != InProgress:
+		r.Runs[i] = *run
+	default:
+		return false
+	}
+	if run.Outcome.isSuccess() && run.Ended.After(r.LastSuccess) {
+		r.LastSuccess = run.Ended
+	}
+	return true
+}
+
+// ttl returns how long the store should keep r.
+func (r *record) ttl() time.Duration { return retention + 2*r.Runs[0].Expect.Duration() }
+
+// CheckExpect returns an error matching [holdfast.ErrInvalid] unless expect is between 0 and ten years.
+func CheckExpect(expect time.Duration) error {
+	if expect < 0 || expect > maxInterval {
+		return fmt.Errorf("%w expectation %v: must be between 0 and %v", driver.ErrInvalid, expect, maxInterval)
+	}
+	return nil
+}
+
+// validate checks a run that is being reported.
+func (r *Run) validate() error {
+	var err error
+	switch {
+	case r.ID == "" || r.Started.Unix() <= 0:
+		err = fmt.Errorf("%w run: it needs an ID and a start time", driver.ErrInvalid)
+	case !slices.Contains([]Outcome{InProgress, Succeeded, Failed, Ended}, r.Outcome):
+		err = fmt.Errorf("%w outcome %.32q: must be running, succeeded, failed or ended", driver.ErrInvalid, r.Outcome)
+	case r.Outcome == InProgress && !r.Ended.IsZero():
+		err = fmt.Errorf("%w run: it has an end time, so its outcome cannot be running", driver.ErrInvalid)
+	case r.Outcome != InProgress && r.Ended.Before(r.Started):
+		err = fmt.Errorf("%w run: the outcome %s needs an end time that is not before the start",
+			driver.ErrInvalid, r.Outcome)
+	case r.HoldAtLeast < 0 || r.HoldAtMost < 0:
+		err = fmt.Errorf("%w run: hold times must not be negative", driver.ErrInvalid)
+	}
+	return errors.Join(err,
+		CheckExpect(r.Expect.Duration()),
+		driver.CheckText("run ID", r.ID, maxIDLen),
+		driver.CheckText("label", r.Label, driver.MaxLabelLen),
+		driver.CheckText("lock", r.Lock, driver.MaxNameLen))
+}
+
+// summarize turns any text into one short line.
+func summarize(text string) string {
+	text = strings.ToValidUTF8(text[:min(len(text), maxDetailLen)], "")
+	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
+}

@@ -1,0 +1,166 @@
+package jobs
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+const (
+	// finishWait is how long Finish waits for the record. Without the wait, a reader could find the lock free before
+	// the end is recorded and take the run for interrupted, and a program could exit before it is recorded at all.
+	finishWait = time.Second
+
+	finishRetryTime = time.Minute
+	minRetryDelay   = 200 * time.Millisecond
+	maxRetryDelay   = 10 * time.Second
+)
+
+// ErrNoOutcome is the argument to [Recording.Finish] for a run whose result is unknown. It is recorded as [Ended].
+var ErrNoOutcome = errors.New("the scheduler did not report the task's result")
+
+var errPanic = errors.New("the job panicked")
+
+// Do is like [holdfast.Client.Do], and also records the call to fn as a run of the job that has the lock's name. The
+// run fails if fn returns an error or panics. Pass [holdfast.Scheduled] so that only one of several hosts runs the job;
+// the others get [holdfast.ErrHeld] and record nothing.
+//
+// See [Registry.Start] for expect. If it is negative or above ten years, Do returns [holdfast.ErrInvalid].
+func (r *Registry) Do(
+	ctx context.Context, name string, expect time.Duration, fn func(context.Context) error,
+	opts ...holdfast.AcquireOption,
+) error {
+	if err := CheckExpect(expect); err != nil {
+		return err
+	}
+	return r.locks.Do(ctx, name, func(ctx context.Context) error {
+		return r.Start(holdfast.FromContext(ctx), name, expect).Run(func() error { return fn(ctx) })
+	}, opts...)
+}
+
+// Recording is a run that is being recorded. It is safe for concurrent use.
+type Recording struct {
+	registry *Registry
+	lease    *holdfast.Lease
+	name     string
+	run      Run // as it started
+
+	stopStart  context.CancelFunc
+	startDone  chan struct{}
+	finishOnce sync.Once
+	done       chan struct{}
+	err        error // set before done is closed
+}
+
+// Start records that a run of the named job has begun. It does not block: the record is written in the background, with
+// retries. Call [Recording.Finish] before releasing the lease.
+//
+// The lease must come from the registry's client. It is usually the job's own lock, but may also be a leader's, which
+// covers many jobs. Its lock is how readers tell a run in progress from one whose host has crashed.
+//
+// expect is the longest time between two scheduled starts, such as 24 hours for a daily job. If it is 0, the job is
+// overdue only in comparison with its own history.
+func (r *Registry) Start(lease *holdfast.Lease, name string, expect time.Duration) *Recording {
+	atLeast, atMost := lease.HoldTime()
+	retrying, stop := context.WithCancel(lease.Context())
+	rec := &Recording{
+		registry: r, lease: lease, name: name,
+		stopStart: stop, startDone: make(chan struct{}), done: make(chan struct{}),
+		run: Run{
+			ID: rand.Text()[:12], Label: lease.Label(), Started: time.Now(), Outcome: InProgress,
+			Lock: lease.Name(), Token: lease.Token(),
+			Expect: wire.ToMillis(expect), HoldAtLeast: wire.ToMillis(atLeast), HoldAtMost: wire.ToMillis(atMost),
+		},
+	}
+	go func() {
+		defer close(rec.startDone)
+		_ = rec.save(retrying, rec.run) // the report of the end repeats everything
+	}()
+	return rec
+}
+
+// Run calls fn, passes its result to [Recording.Finish], and returns it. A panic is recorded as a failure.
+func (rec *Recording) Run(fn func() error) error {
+	err := errPanic
+	defer func() { rec.Finish(err) }()
+	err = fn()
+	return err
+}
+
+// Finish records the end of the run. It failed if err is not nil, or if its lease was lost or held too long. The first
+// 200 bytes of the error's message are stored, where anyone who can list locks can read them.
+//
+// Finish waits for the record for at most a second. If the store is slow or unavailable, it keeps trying in the
+// background for a minute. Only the first call counts.
+func (rec *Recording) Finish(err error) {
+	rec.finishOnce.Do(func() {
+		run := rec.ended(err)
+		rec.stopStart()
+		go rec.saveEnd(run)
+		select {
+		case <-rec.done:
+		case <-time.After(finishWait):
+		}
+	})
+}
+
+// Wait blocks until the write that Finish began has ended or ctx is done, and returns nil if the run was recorded. A
+// program that is about to close its client can call it after releasing the lease, to allow for a slow store.
+func (rec *Recording) Wait(ctx context.Context) error {
+	select {
+	case <-rec.done:
+		return rec.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// ended returns the run as it ends now with err.
+func (rec *Recording) ended(err error) Run {
+	run := rec.run
+	run.Ended = run.Started.Add(time.Since(run.Started)) // unlike time.Now, this is immune to clock steps
+	cause := context.Cause(rec.lease.Context())
+	if errors.Is(cause, holdfast.ErrLost) || errors.Is(cause, holdfast.ErrHeldTooLong) {
+		err = cause // explains more than the cancellation that the work reports
+	}
+	switch {
+	case err == nil:
+		run.Outcome = Succeeded
+	case errors.Is(err, ErrNoOutcome):
+		run.Outcome = Ended
+	default:
+		run.Outcome = Failed
+		run.Detail = err.Error()
+	}
+	return run
+}
+
+func (rec *Recording) saveEnd(run Run) {
+	defer close(rec.done)
+	retrying, cancel := context.WithTimeout(context.Background(), finishRetryTime)
+	defer cancel()
+	<-rec.startDone
+	rec.err = rec.save(retrying, run)
+	if rec.err != nil && !errors.Is(rec.err, holdfast.ErrUnsupported) {
+		rec.registry.log.Warn("cannot record the job's run", "job", rec.name, "error", rec.err)
+	}
+}
+
+// save makes one attempt to record run, and more while the store is unavailable and retrying is not done. It lets an
+// attempt complete regardless, because canceling a request can cost a connection.
+func (rec *Recording) save(retrying context.Context, run Run) error {
+	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+		err := rec.registry.Save(context.Background(), rec.name, run)
+		temporary := errors.Is(err, holdfast.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
+		if !temporary || errors.Is(err, once.ErrFull) || !driver.SleepJitter(retrying, delay) {
+			return err
+		}
+	}
+}

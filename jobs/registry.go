@@ -1,0 +1,343 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// ErrNotFound means that a job has no record: it has never run, was retired, or last ran too long ago.
+var ErrNotFound = errors.New("no record of the job")
+
+// Options configures a [Registry]. The zero value selects the defaults.
+type Options struct {
+	// Results keeps the records. The default is the result store that accompanies the client's store, which is where
+	// the CLI and the daemon look.
+	Results once.ResultStore
+
+	// Logger receives a warning for each run whose end could not be recorded. If it is nil, nothing is logged.
+	Logger *slog.Logger
+}
+
+// Registry records and reads the jobs under a client's prefix. All names exclude that prefix. It is safe for
+// concurrent use.
+//
+// The methods that return an error block while they use the store, and do not retry. Their errors match
+// [holdfast.ErrUnsupported] if there is no result store, and [holdfast.ErrUnavailable] during an outage.
+type Registry struct {
+	locks   *holdfast.Client
+	log     *slog.Logger
+	backend atomic.Pointer[backend] // nil until first used
+}
+
+// A backend keeps records under names that include the client's prefix. A store that is a client of the daemon
+// implements it, because the daemon gives its callers no direct access to job records.
+type backend interface {
+	SaveJobRun(ctx context.Context, name string, run *Run) error
+	Job(ctx context.Context, name string) (Job, error)
+	Jobs(ctx context.Context, prefix string) iter.Seq2[Job, error]
+	RetireJob(ctx context.Context, name string) error
+}
+
+// New returns a registry for the store of locks. A nil opts selects the defaults. New does not contact the store.
+func New(locks *holdfast.Client, opts *Options) *Registry {
+	if opts == nil {
+		opts = &Options{}
+	}
+	r := &Registry{locks: locks, log: cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))}
+	if opts.Results != nil {
+		r.backend.Store(new(backend(&direct{locks, opts.Results})))
+	}
+	return r
+}
+
+func (r *Registry) open(ctx context.Context) (backend, error) {
+	if b := r.backend.Load(); b != nil {
+		return *b, nil
+	}
+	ctx, cancel := driver.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	store, err := driver.Underlying(ctx, r.locks.Store())
+	if err != nil {
+		return nil, err
+	}
+	b, isDaemon := store.(backend)
+	if !isDaemon {
+		results, err := once.ResultsOf(ctx, store)
+		if err != nil {
+			return nil, err
+		}
+		b = &direct{r.locks, results}
+	}
+	r.backend.Store(&b)
+	return b, nil
+}
+
+// Save adds a run to the named job's record, or completes the run that has the same ID. Repeating a call has no effect.
+// Most programs use [Registry.Do] or [Registry.Start] instead. An invalid run results in [holdfast.ErrInvalid].
+func (r *Registry) Save(ctx context.Context, name string, run Run) error {
+	if run.Lock == name {
+		run.Lock = ""
+	}
+	if run.Lock != "" {
+		run.Lock = r.locks.Prefix() + run.Lock
+	}
+	name = r.locks.Prefix() + name
+	run.Detail = summarize(run.Detail)
+	run.Started = run.Started.UTC().Truncate(time.Millisecond)
+	run.Ended = run.Ended.UTC().Truncate(time.Millisecond)
+	if err := errors.Join(driver.CheckName(name), run.validate()); err != nil {
+		return err
+	}
+	b, err := r.open(ctx)
+	if err != nil {
+		return err
+	}
+	return b.SaveJobRun(ctx, name, &run)
+}
+
+// Get returns the named job, or [ErrNotFound].
+func (r *Registry) Get(ctx context.Context, name string) (Job, error) {
+	if err := driver.CheckName(r.locks.Prefix() + name); err != nil {
+		return Job{}, err
+	}
+	b, err := r.open(ctx)
+	if err != nil {
+		return Job{}, err
+	}
+	job, err := b.Job(ctx, r.locks.Prefix()+name)
+	r.trimPrefix(&job)
+	return job, err
+}
+
+// List yields the jobs whose names begin with prefix, in no particular order, and stops after the first error.
+func (r *Registry) List(ctx context.Context, prefix string) iter.Seq2[Job, error] {
+	return func(yield func(Job, error) bool) {
+		b, err := r.open(ctx)
+		if err = cmp.Or(driver.CheckText("prefix", prefix, driver.MaxNameLen), err); err != nil {
+			yield(Job{}, err)
+			return
+		}
+		for job, err := range b.Jobs(ctx, r.locks.Prefix()+prefix) {
+			r.trimPrefix(&job)
+			if !yield(job, err) {
+				return
+			}
+		}
+	}
+}
+
+// Retire deletes the named job's record, so that a job that is no longer scheduled does not stay overdue. It returns
+// [ErrNotFound] if there is none. A run that starts or ends afterward creates a new record.
+func (r *Registry) Retire(ctx context.Context, name string) error {
+	if err := driver.CheckName(r.locks.Prefix() + name); err != nil {
+		return err
+	}
+	b, err := r.open(ctx)
+	if err != nil {
+		return err
+	}
+	return b.RetireJob(ctx, r.locks.Prefix()+name)
+}
+
+func (r *Registry) trimPrefix(job *Job) {
+	job.Name = strings.TrimPrefix(job.Name, r.locks.Prefix())
+	for i := range job.Runs {
+		job.Runs[i].Lock = strings.TrimPrefix(job.Runs[i].Lock, r.locks.Prefix())
+	}
+}
+
+// direct is the backend that uses a result store.
+type direct struct {
+	locks   *holdfast.Client
+	results once.ResultStore
+}
+
+func (d *direct) load(ctx context.Context, key string) (string, error) {
+	ctx, cancel := driver.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	return d.results.Load(ctx, key)
+}
+
+func (d *direct) SaveJobRun(ctx context.Context, name string, run *Run) error {
+	ctx, cancel := driver.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	key := keyOf(name)
+	for {
+		old, err := d.results.Load(ctx, key)
+		if err != nil {
+			return err
+		}
+		r, err := parseRecord(old)
+		if err != nil {
+			return err
+		}
+		r.Version = formatVersion
+		r.Name = name
+		changed := r.add(run)
+		value, err := json.Marshal(r)
+		if err != nil || !changed || string(value) == old {
+			return err
+		}
+		swapped, err := d.results.CompareAndSwap(ctx, key, old, string(value), r.ttl())
+		if swapped || err != nil {
+			return err
+		}
+	}
+}
+
+func (d *direct) RetireJob(ctx context.Context, name string) error {
+	ctx, cancel := driver.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	key := keyOf(name)
+	for {
+		old, err := d.results.Load(ctx, key)
+		if err != nil {
+			return err
+		}
+		if old == "" {
+			return fmt.Errorf("%w %q", ErrNotFound, name)
+		}
+		deleted, err := d.results.CompareAndDelete(ctx, key, old)
+		if deleted || err != nil {
+			return err
+		}
+	}
+}
+
+func (d *direct) Job(ctx context.Context, name string) (Job, error) {
+	key := keyOf(name)
+	value, err := d.load(ctx, key)
+	if err != nil {
+		return Job{}, err
+	}
+	job, err := d.evaluate(ctx, key, value)
+	if errors.Is(err, ErrNotFound) {
+		err = fmt.Errorf("%w %q", ErrNotFound, name)
+	}
+	return job, err
+}
+
+func (d *direct) Jobs(ctx context.Context, prefix string) iter.Seq2[Job, error] {
+	// Keys contain only the beginning of a very long name.
+	keyPrefix := runrecord.JobPrefix + strings.ToValidUTF8(prefix[:min(len(prefix), driver.MaxNameLen/2)], "")
+	return func(yield func(Job, error) bool) {
+		for entry, err := range d.results.Scan(ctx, keyPrefix) {
+			value := entry.Head
+			if err == nil && len(value) >= once.HeadSize {
+				value, err = d.load(ctx, entry.Key)
+			}
+			var job Job
+			if err == nil {
+				job, err = d.evaluate(ctx, entry.Key, value)
+			}
+			switch {
+			case errors.Is(err, ErrNotFound):
+			case err != nil:
+				yield(Job{}, err)
+				return
+			case strings.HasPrefix(job.Name, prefix):
+				if !yield(job, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// evaluate returns the job whose record was read as value.
+func (d *direct) evaluate(ctx context.Context, key, value string) (Job, error) {
+	r, err := parseRecord(value)
+	if err != nil {
+		return Job{}, err
+	}
+	if len(r.Runs) == 0 {
+		return Job{}, ErrNotFound
+	}
+	gone, err := d.runsWithoutLock(ctx, &r)
+	if err != nil {
+		return Job{}, err
+	}
+	if len(gone) > 0 {
+		// A run reports its end before it releases its lock, and may have done both since the record was read.
+		value, err = d.load(ctx, key)
+		if err != nil {
+			return Job{}, err
+		}
+		latest, _ := parseRecord(value) // if it is unreadable or was retired just now, the earlier one will do
+		if len(latest.Runs) > 0 {
+			r = latest
+		}
+	}
+	for i := range r.Runs {
+		if run := &r.Runs[i]; run.Outcome == InProgress && slices.Contains(gone, run.ID) {
+			run.Outcome = Interrupted
+		}
+	}
+	job := Job{Name: r.Name, LastSuccess: r.LastSuccess, Runs: r.Runs}
+	job.judge(time.Now())
+	return job, nil
+}
+
+// runsWithoutLock returns the IDs of the unfinished runs that no longer hold their locks.
+func (d *direct) runsWithoutLock(ctx context.Context, r *record) ([]string, error) {
+	var gone []string
+	holders := map[string][]holdfast.Contender{} // by lock
+	for i := range r.Runs {
+		run := &r.Runs[i]
+		if run.Outcome != InProgress {
+			continue
+		}
+		lock := cmp.Or(run.Lock, r.Name)
+		var err error
+		if _, known := holders[lock]; !known {
+			holders[lock], err = d.holdersOf(ctx, lock)
+		}
+		switch {
+		case errors.Is(err, holdfast.ErrUnsupported) && i == 0:
+			// The store cannot tell. Presume that only the latest run is alive; if it is not, it soon counts as hung.
+		case err != nil && !errors.Is(err, holdfast.ErrUnsupported):
+			return nil, err
+		case !slices.ContainsFunc(holders[lock], run.isHolder):
+			gone = append(gone, run.ID)
+		}
+	}
+	return gone, nil
+}
+
+// holdersOf asks the store rather than the client, because the lock need not be under this client's prefix.
+func (d *direct) holdersOf(ctx context.Context, lock string) ([]holdfast.Contender, error) {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	for info, err := range d.locks.Store().List(ctx, lock, true) {
+		return info.Holders, err
+	}
+	return nil, nil
+}
+
+// isHolder reports whether a holder, as listed by the store, is this run.
+func (r *Run) isHolder(holder holdfast.Contender) bool {
+	if driver.IsRetired(holder.Owner) {
+		return false // released, and only waiting out its minimum hold time
+	}
+	grant, _ := token.Unpack(r.Token)
+	if grant != 0 && holder.Token != 0 {
+		return grant == holder.Token
+	}
+	return label.Text(holder.Label) == label.Text(r.Label)
+}

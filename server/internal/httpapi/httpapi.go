@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
 	"github.com/holdfast-go/holdfast/server/internal/quota"
@@ -45,6 +46,7 @@ type handler struct {
 	lockPages   *pager[holdfast.LockInfo]
 	recordPages *pager[wire.ScanEntry]
 	auditPages  *pager[service.AuditRecord]
+	jobPages    *pager[jobs.Job]
 }
 
 // New returns the API's handler. If metrics is not nil, it is served at /metrics.
@@ -65,6 +67,7 @@ func New(svc *service.Service, metrics http.Handler) http.Handler {
 	h.registerEvents()
 	h.registerOnce()
 	h.registerResults()
+	h.registerJobs()
 
 	// Fencing tokens use the JSON option ",string", which huma does not reflect in its schemas.
 	for _, schema := range h.api.OpenAPI().Components.Schemas.Map() {

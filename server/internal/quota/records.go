@@ -3,6 +3,7 @@ package quota
 import (
 	"context"
 	"fmt"
+	"iter"
 	"strings"
 	"time"
 
@@ -26,7 +27,9 @@ func newRecordItem(key string, valueSize int, ttl time.Duration) item {
 
 // recordLedger returns the ledger of the longest prefix that key begins with, or nil if there is none. A record does
 // not say who wrote it, and whoever may use its name can replace it, so records are charged to prefixes.
+// A job's record is charged like a result that has the job's name.
 func (m *Meter) recordLedger(key string) (l *ledger, prefix string) {
+	key = strings.TrimPrefix(key, runrecord.JobPrefix)
 	if strings.HasPrefix(key, auth.ReservedPrefix) {
 		return nil, ""
 	}
@@ -48,7 +51,7 @@ func (m *Meter) newRecordLedger(prefix string) *ledger {
 		if err != nil {
 			return err
 		}
-		for e, err := range results.Scan(ctx, prefix) {
+		for e, err := range scanCharged(ctx, results, prefix) {
 			if err != nil {
 				return err
 			}
@@ -67,6 +70,23 @@ func (m *Meter) newRecordLedger(prefix string) *ledger {
 		return nil
 	}
 	return l
+}
+
+// scanCharged yields the results and the job records under prefix.
+func scanCharged(ctx context.Context, results once.ResultStore, prefix string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		keyPrefixes := []string{prefix}
+		if !strings.HasPrefix(runrecord.JobPrefix, prefix) {
+			keyPrefixes = append(keyPrefixes, runrecord.JobPrefix+prefix)
+		}
+		for _, keyPrefix := range keyPrefixes {
+			for e, err := range results.Scan(ctx, keyPrefix) {
+				if !yield(e, err) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // Results returns a result store that applies the limits of the caller that [driver.TenantOf] finds in each context.
@@ -99,8 +119,11 @@ func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value str
 	if caller == "" || l == nil {
 		return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
 	}
-	if err := r.meter.CheckRetention(caller, runrecord.RetentionOf(value, ttl)); err != nil {
-		return false, err
+	// The caller does not choose how long a job's record is kept.
+	if !strings.HasPrefix(key, runrecord.JobPrefix) {
+		if err := r.meter.CheckRetention(caller, runrecord.RetentionOf(value, ttl)); err != nil {
+			return false, err
+		}
 	}
 	_, limits := r.meter.lookUp(caller)
 	if limits.ResultMiB == 0 {

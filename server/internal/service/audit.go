@@ -28,7 +28,7 @@ const (
 // AuditRecord describes a forced release or a deletion of idempotency results.
 type AuditRecord struct {
 	Time        time.Time `json:"time"`
-	Action      string    `json:"action,omitempty" enum:"forget,purge" doc:"Absent for a forced release"`
+	Action      string    `json:"action,omitempty" enum:"forget,purge,retire" doc:"Absent for a forced release"`
 	Deleted     int       `json:"deleted,omitempty" doc:"With purge, the number of records deleted"`
 	Caller      string    `json:"caller" doc:"Name of the access token that acted"`
 	Reason      string    `json:"reason"`

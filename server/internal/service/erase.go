@@ -15,6 +15,7 @@ import (
 const (
 	ActionForget = "forget"
 	ActionPurge  = "purge"
+	ActionRetire = "retire"
 )
 
 // maxDailyForgets limits the audit records that a caller without the admin role can add through one daemon. Without a
@@ -48,12 +49,17 @@ func (s *Service) AuditForget(ctx context.Context, caller *auth.Caller, name str
 		return
 	}
 	s.Log.Warn("result deleted", "name", name, "caller", caller.Name, "error", err)
+	s.auditDeletion(ctx, caller, ActionForget, name, unconfirmed)
+}
+
+// auditDeletion records a deletion that does not require the admin role, subject to maxDailyForgets.
+func (s *Service) auditDeletion(ctx context.Context, caller *auth.Caller, action, name string, unconfirmed bool) {
 	isAdmin := caller.Authorize(auth.Break, name) == nil
 	if !isAdmin && s.forgets.add(caller.Name) > maxDailyForgets {
 		return
 	}
 	s.writeAudit(context.WithoutCancel(ctx), &AuditRecord{
-		Time: time.Now().UTC(), Action: ActionForget, Caller: caller.Name, Name: name, Unconfirmed: unconfirmed,
+		Time: time.Now().UTC(), Action: action, Caller: caller.Name, Name: name, Unconfirmed: unconfirmed,
 	})
 }
 

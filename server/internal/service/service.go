@@ -72,6 +72,7 @@ type Service struct {
 	localAudit  once.ResultStore
 	savingAudit atomic.Bool
 	forgets     dailyCounter
+	jobs        jobCache
 
 	serving, running         context.Context
 	stopServing, stopRunning context.CancelFunc
@@ -93,6 +94,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		pollSlots:  make(chan struct{}, maxConcurrentPolls),
 		localAudit: once.NewMemoryStore(),
 	}
+	s.jobs.scan.PauseFactor = jobPauseFactor
 	s.StoreID = newStoreID(s)
 	s.Warnings = func() []string { return nil }
 	s.health.OnChange = s.onHealthChange

@@ -1,0 +1,213 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+const (
+	// maxJobsPerTenant bounds the memory of the cached listing and the number of time series. It applies separately to
+	// the jobs that need attention and to the rest, so that healthy jobs cannot hide a problem.
+	maxJobsPerTenant = 500
+
+	jobScanTimeout = time.Minute
+	jobWaitTime    = 2 * time.Second
+	jobPauseFactor = 10
+)
+
+// ErrTooManyJobs means that [Service.Jobs] has left out some of the caller's jobs.
+var ErrTooManyJobs = errors.New(`there are too many jobs to show them all; use "holdfast jobs"`)
+
+var errJobsPending = fmt.Errorf("%w: the job records are still being read", driver.ErrUnavailable)
+
+// A jobListing is the result of one scan. It is immutable.
+type jobListing struct {
+	jobs    []jobs.Job // by name
+	omitted []string   // for each tenant that has too many jobs, the name of one that was left out
+}
+
+// jobCache shares scans among the console's pages and the metrics.
+type jobCache struct {
+	scan   Cache[struct{}]
+	latest atomic.Pointer[jobListing] // of the latest scan that succeeded
+}
+
+// TenantOfJob returns the name of the access token that reported the job's latest run, or "" if there was none.
+func TenantOfJob(job *jobs.Job) string {
+	_, tenant := label.Split(job.Runs[0].Label)
+	return tenant
+}
+
+// Jobs returns the jobs that the caller may view, sorted by name. A nil caller may view all. The runs must not be
+// modified. The result is cached for a second, or for ten times as long as the store took to produce it.
+//
+// Jobs blocks for at most two seconds. If it returns an error, the jobs are outdated, incomplete or missing, so they
+// cannot show that all is well. The error matches [driver.ErrUnsupported] if there is no result store.
+func (s *Service) Jobs(caller *auth.Caller) ([]jobs.Job, error) {
+	err := s.refreshJobs()
+	listing := s.jobs.latest.Load()
+	if listing == nil {
+		return nil, err
+	}
+	mayView := func(name string) bool { return caller == nil || caller.Authorize(auth.View, name) == nil }
+	var visible []jobs.Job
+	for _, job := range listing.jobs {
+		if mayView(job.Name) {
+			visible = append(visible, job)
+		}
+	}
+	if err == nil && slices.ContainsFunc(listing.omitted, mayView) {
+		err = ErrTooManyJobs
+	}
+	return visible, err
+}
+
+// refreshJobs scans the records if that is due. A slow scan continues in the background.
+func (s *Service) refreshJobs() error {
+	if s.health.Down() {
+		return fmt.Errorf("%w: cannot read the job records", driver.ErrUnavailable)
+	}
+	result := make(chan error, 1)
+	started := s.spawn(func(ctx context.Context) {
+		_, err := s.jobs.scan.Get(func() (struct{}, error) { return struct{}{}, s.scanJobs(ctx) })
+		result <- err
+	})
+	if !started {
+		return ErrShuttingDown
+	}
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(jobWaitTime):
+		return errJobsPending
+	}
+}
+
+func (s *Service) scanJobs(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, jobScanTimeout)
+	defer cancel()
+	registry, err := s.jobRegistry(ctx)
+	if err != nil {
+		return err
+	}
+	type group struct {
+		tenant         string
+		needsAttention bool
+	}
+	counts := map[group]int{}
+	listing := &jobListing{}
+	for job, err := range registry.List(ctx, "") {
+		if err != nil {
+			return err
+		}
+		g := group{TenantOfJob(&job), job.State.NeedsAttention()}
+		counts[g]++
+		if counts[g] <= maxJobsPerTenant {
+			listing.jobs = append(listing.jobs, job)
+		} else if counts[g] == maxJobsPerTenant+1 {
+			listing.omitted = append(listing.omitted, job.Name)
+		}
+	}
+	slices.SortFunc(listing.jobs, func(a, b jobs.Job) int { return strings.Compare(a.Name, b.Name) })
+	// A scan may yield a key twice.
+	listing.jobs = slices.CompactFunc(listing.jobs, func(a, b jobs.Job) bool { return a.Name == b.Name })
+	s.jobs.latest.Store(listing)
+	return nil
+}
+
+func (s *Service) jobRegistry(ctx context.Context) (*jobs.Registry, error) {
+	results, err := s.Results(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return jobs.New(s.Locks, &jobs.Options{Results: results}), nil
+}
+
+// jobRegistryFor returns the registry if the caller may perform the action on the named job.
+func (s *Service) jobRegistryFor(
+	ctx context.Context, caller *auth.Caller, action auth.Action, name string,
+) (*jobs.Registry, error) {
+	if err := caller.Authorize(action, name); err != nil {
+		return nil, err
+	}
+	return s.jobRegistry(ctx)
+}
+
+// ListJobs yields the jobs that the caller may view and whose names begin with prefix. Unlike Jobs, it always scans the
+// store, and has no limit.
+func (s *Service) ListJobs(ctx context.Context, caller *auth.Caller, prefix string) iter.Seq2[jobs.Job, error] {
+	return func(yield func(jobs.Job, error) bool) {
+		registry, err := s.jobRegistry(ctx)
+		if err != nil {
+			yield(jobs.Job{}, err)
+			return
+		}
+		if strings.HasPrefix(caller.Prefix, prefix) {
+			prefix = caller.Prefix
+		} else if !strings.HasPrefix(prefix, caller.Prefix) {
+			return
+		}
+		for job, err := range registry.List(ctx, prefix) {
+			if err == nil && caller.Authorize(auth.View, job.Name) != nil {
+				continue
+			}
+			if !yield(job, err) {
+				return
+			}
+		}
+	}
+}
+
+// Job reads the named job from the store. It returns the errors of [jobs.Registry.Get].
+func (s *Service) Job(ctx context.Context, caller *auth.Caller, name string) (jobs.Job, error) {
+	registry, err := s.jobRegistryFor(ctx, caller, auth.View, name)
+	if err != nil {
+		return jobs.Job{}, err
+	}
+	return registry.Get(ctx, name)
+}
+
+// SaveJobRun records the start or the end of a run, and adds the caller's name to its label. It returns the errors of
+// [jobs.Registry.Save].
+func (s *Service) SaveJobRun(ctx context.Context, caller *auth.Caller, name string, run *jobs.Run) error {
+	// The job's state reveals whether the run's lock is held.
+	if err := caller.Authorize(auth.Use, cmp.Or(run.Lock, name)); err != nil {
+		return err
+	}
+	registry, err := s.jobRegistryFor(ctx, caller, auth.Use, name)
+	if err != nil {
+		return err
+	}
+	run.Label = caller.Label(run.Label)
+	return registry.Save(ctx, name, *run)
+}
+
+// RetireJob deletes the named job's record, and notes that in the log and the audit log. It returns the errors of
+// [jobs.Registry.Retire].
+func (s *Service) RetireJob(ctx context.Context, caller *auth.Caller, name string) error {
+	registry, err := s.jobRegistryFor(ctx, caller, auth.Use, name)
+	if err != nil {
+		return err
+	}
+	// A caller must not be able to avoid the audit record by disconnecting.
+	ctx = context.WithoutCancel(ctx)
+	err = registry.Retire(ctx, name)
+	if err == nil || driver.IsOutage(err) {
+		s.jobs.scan.invalidate()
+		s.Log.Warn("job retired", "name", name, "caller", caller.Name, "error", err)
+		s.auditDeletion(ctx, caller, ActionRetire, name, err != nil)
+	}
+	return err
+}

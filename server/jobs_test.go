@@ -1,0 +1,151 @@
+package server
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/jobs"
+)
+
+// recordRun reports a run that starts now. With an outcome other than running, it also ends now.
+func (d *daemon) recordRun(status int, name, id string, outcome jobs.Outcome, token uint64) *response {
+	d.t.Helper()
+	run := jobs.Run{ID: id, Label: "web-1", Started: time.Now(), Outcome: outcome, Token: token, Expect: 60_000}
+	if outcome != jobs.InProgress {
+		run.Ended = run.Started
+	}
+	body, _ := json.Marshal(run)
+	return d.post(status, "/v1/jobs/record", `{"name":%q,"run":%s}`, name, body)
+}
+
+// jobStates returns a page of jobs as "NAME:STATE ...", and the next cursor.
+func (d *daemon) jobStates(query string) (states, next string) {
+	d.t.Helper()
+	var page struct {
+		Jobs []jobs.Job
+		Next string
+	}
+	must(d.t, json.Unmarshal([]byte(d.get(200, "/v1/jobs"+query).text), &page))
+	for _, job := range page.Jobs {
+		states += fmt.Sprintf("%s:%s ", job.Name, job.State)
+	}
+	return strings.TrimSpace(states), page.Next
+}
+
+func (d *daemon) wantJobs(want string) {
+	d.t.Helper()
+	got, _ := d.jobStates("")
+	equal(d.t, "jobs", got, want)
+}
+
+func TestJobStatesAreTheSameOnEveryDaemon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		a := newDaemon(t, store, tenants()).as("shop")
+		lease := a.post(200, "/v1/acquire", `{"name":"shop/report","ttl_ms":80000}`)
+		a.recordRun(204, "shop/report", "1", jobs.InProgress, lease.Token)
+		a.wantJobs("shop/report:running")
+		time.Sleep(61 * time.Second)
+		b := newDaemon(t, store, tenants()).as("viewer")
+		b.wantJobs("shop/report:hung")
+		time.Sleep(20 * time.Second)
+		b.wantJobs("shop/report:failing")
+		time.Sleep(10 * time.Second)
+		b.wantJobs("shop/report:overdue")
+		a.recordRun(204, "shop/report", "2", jobs.Succeeded, 0)
+		b.wantJobs("shop/report:ok")
+	})
+}
+
+func TestJobsRespectRolesAndPrefixes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), tenants())
+		shop := d.as("shop")
+		shop.recordRun(204, "shop/a", "1", jobs.Failed, 0)
+		d.as("bank").recordRun(204, "bank/a", "1", jobs.Ended, 0)
+		shop.recordRun(403, "bank/a", "2", jobs.Failed, 0)
+		d.as("viewer").recordRun(403, "shop/a", "2", jobs.Failed, 0)
+		shop.post(403, "/v1/jobs/record",
+			`{"name":"shop/a","run":{"id":"1","label":"","outcome":"running","started_at":%q,"lock":"bank/a"}}`,
+			"2026-01-01T00:00:00Z")
+		shop.wantJobs("shop/a:failing")
+		d.as("admin").wantJobs("bank/a:ok shop/a:failing")
+		shop.get(403, "/v1/job?name=bank/a")
+		equal(t, "names the caller", strings.Contains(shop.get(200, "/v1/job?name=shop/a").text, "token shop)"), true)
+
+		shop.post(403, "/v1/jobs/retire", `{"name":"bank/a"}`)
+		d.as("viewer").post(403, "/v1/jobs/retire", `{"name":"shop/a"}`)
+		for _, want := range []string{`{"found":true}`, `{"found":false}`} {
+			equal(t, "response", strings.TrimSpace(shop.post(200, "/v1/jobs/retire", `{"name":"shop/a"}`).text), want)
+		}
+		equal(t, "retired job", strings.TrimSpace(shop.get(200, "/v1/job?name=shop/a").text), "{}")
+		records := shop.get(200, "/v1/audit").Records
+		equal(t, "audit records", len(records), 1)
+		equal(t, "action", records[0].Action, "retire")
+	})
+}
+
+func TestInvalidJobReportsAreRejected(t *testing.T) {
+	d := newDaemon(t, newStore(), nil)
+	for _, fields := range []string{
+		`"outcome":"succeeded"`,
+		`"outcome":"failed","ended_at":"2025-01-01T00:00:00Z"`,
+		`"outcome":"running","ended_at":"2026-01-01T00:00:01Z"`,
+		`"outcome":"interrupted","ended_at":"2026-01-01T00:00:01Z"`,
+		`"outcome":"running","expect_ms":1e15`,
+		`"outcome":"running","lock":"a\nb"`,
+	} {
+		d.post(422, "/v1/jobs/record",
+			`{"name":"a","run":{"id":"1","label":"","started_at":"2026-01-01T00:00:00Z",%s}}`, fields)
+	}
+	d.wantJobs("")
+}
+
+func TestJobsArePaged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		for _, name := range []string{"c", "a", "b"} {
+			a.recordRun(204, name, "1", jobs.Succeeded, 0)
+		}
+		first, next := a.jobStates("?limit=2")
+		second, next := b.jobStates("?limit=2&cursor=" + next)
+		equal(t, "pages", first+"|"+second+"|"+next, "a:ok b:ok|c:ok|")
+	})
+}
+
+func TestJobRecordsCountAgainstTheResultQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		opts.Limits.ResultMiB = 1
+		opts.Limits.Retention = time.Hour
+		store := newStore()
+		a := newDaemon(t, store, opts).as("shop")
+		// Each record is charged at least 512 bytes, and new records may take seven eighths of the limit.
+		for i := range 1792 {
+			a.recordRun(204, fmt.Sprint("shop/", i), "1", jobs.Succeeded, 0)
+		}
+		b := newDaemon(t, store, opts).as("shop")
+		for _, d := range []*daemon{a, b} {
+			equal(t, "code", d.recordRun(429, "shop/more", "1", jobs.Succeeded, 0).Code, "full")
+		}
+		a.as("bank").recordRun(204, "bank/a", "1", jobs.Succeeded, 0)
+		a.post(200, "/v1/jobs/retire", `{"name":"shop/0"}`)
+		a.recordRun(204, "shop/more", "1", jobs.Failed, 0)
+
+		// The listing for the metrics is bounded, but keeps the other tenant's job and the one that needs attention.
+		listed, err := a.Jobs(t.Context())
+		equal(t, "listed jobs", len(listed), 502)
+		equal(t, "reports the omission", err != nil, true)
+	})
+}
+
+func TestJobsWithoutAResultStore(t *testing.T) {
+	d := newDaemon(t, holdfasttest.New(), nil)
+	d.recordRun(501, "a", "1", jobs.Succeeded, 0)
+	d.get(501, "/v1/jobs")
+}

@@ -1,0 +1,71 @@
+package daemonlock
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/url"
+
+	"github.com/holdfast-go/holdfast/jobs"
+)
+
+// SaveJobRun lets [jobs.Registry.Save] leave the work to the daemon.
+func (s *Store) SaveJobRun(ctx context.Context, name string, run *jobs.Run) error {
+	request := map[string]any{"name": name, "run": run}
+	return s.client.do(ctx, &call{path: "/v1/jobs/record", request: request, extraTime: transferTime})
+}
+
+// Job lets [jobs.Registry.Get] leave the work to the daemon.
+func (s *Store) Job(ctx context.Context, name string) (jobs.Job, error) {
+	var response struct{ Job *jobs.Job }
+	c := &call{path: "/v1/job?name=" + url.QueryEscape(name), response: &response, extraTime: transferTime}
+	if err := s.client.do(ctx, c); err != nil {
+		return jobs.Job{}, err
+	}
+	if response.Job == nil {
+		return jobs.Job{}, fmt.Errorf("%w %q", jobs.ErrNotFound, name)
+	}
+	return *response.Job, nil
+}
+
+// Jobs lets [jobs.Registry.List] leave the work to the daemon.
+func (s *Store) Jobs(ctx context.Context, prefix string) iter.Seq2[jobs.Job, error] {
+	return func(yield func(jobs.Job, error) bool) {
+		for cursor := ""; ; {
+			var page struct {
+				Jobs []jobs.Job
+				Next string
+			}
+			c := &call{path: "/v1/jobs" + listQuery(prefix, cursor), response: &page, extraTime: bulkTimeout}
+			if err := s.client.do(ctx, c); err != nil {
+				yield(jobs.Job{}, err)
+				return
+			}
+			for _, job := range page.Jobs {
+				if !yield(job, nil) {
+					return
+				}
+			}
+			if page.Next == "" {
+				return
+			}
+			cursor = page.Next
+		}
+	}
+}
+
+// RetireJob lets [jobs.Registry.Retire] leave the work to the daemon.
+func (s *Store) RetireJob(ctx context.Context, name string) error {
+	var response struct{ Found bool }
+	c := &call{
+		path: "/v1/jobs/retire", request: map[string]string{"name": name}, response: &response, extraTime: transferTime,
+	}
+	if err := s.client.do(ctx, c); err != nil {
+		return err
+	}
+	// If the request was repeated, the first attempt may have deleted the record.
+	if !response.Found && !c.maybeTwice {
+		return fmt.Errorf("%w %q", jobs.ErrNotFound, name)
+	}
+	return nil
+}

@@ -70,7 +70,10 @@ func (s *memoryStore) Scan(_ context.Context, prefix string) iter.Seq2[Entry, er
 		entries := maps.Clone(s.entries)
 		s.mu.Unlock()
 		for key, e := range entries {
-			if strings.HasPrefix(key, prefix) && e.current() != "" && !yield(Entry{key, e.value, time.Until(e.expiry)}, nil) {
+			if !strings.HasPrefix(key, prefix) || e.current() == "" {
+				continue
+			}
+			if !yield(Entry{Key: key, Head: e.value, ExpiresIn: time.Until(e.expiry)}, nil) {
 				return
 			}
 		}

@@ -1,0 +1,56 @@
+package driver
+
+import (
+	"context"
+	"iter"
+	"time"
+)
+
+// ResultStore is a key-value store with expiry for the records that accompany locks, such as idempotency results and
+// the audit log. To implement one, run the oncetest conformance suite against it.
+//
+// Keys are valid lock names and are compared byte for byte. Values are arbitrary bytes and are never empty. An expired
+// key behaves exactly like a missing one.
+//
+// Methods must be safe for concurrent use and return promptly when ctx is done. All but Scan must be
+// linearizable, so they may not trust a replica or a demoted primary. Temporary failures must match
+// [ErrUnavailable]; other errors are not retried.
+type ResultStore interface {
+	// Load returns the value of key, or "" if there is none.
+	Load(ctx context.Context, key string) (string, error)
+
+	// CompareAndSwap atomically sets key to value if its current value is old, and reports whether it did. An empty
+	// old matches a missing key; value always differs from old. After an error, the swap may or may not take effect.
+	//
+	// The key then expires after ttl, whatever its previous expiry, and outlives this client. The ttl is positive and
+	// at most 101 years. A store may round it up to its granularity.
+	//
+	// A store that has no room returns once.ErrFull and changes nothing. If it shares its capacity with locks, it should do
+	// so well before they are affected, but still accept a value that is no longer than either old or 4 KiB.
+	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (swapped bool, err error)
+
+	// CompareAndDelete atomically deletes key if its current value is old, which is never empty, and reports whether it
+	// did. It must work while the store is full. After an error, the deletion may or may not take effect.
+	CompareAndDelete(ctx context.Context, key, old string) (deleted bool, err error)
+
+	// Scan yields the entries whose keys begin with prefix, in no particular order, and stops after the first error.
+	// It reads in pages so that it never stalls the server. The loop body may call the store.
+	Scan(ctx context.Context, prefix string) iter.Seq2[ResultEntry, error]
+
+	// MaxValueSize returns the size of the largest value the store accepts, between 64 KiB and 8 MiB. Both old and
+	// value may be that large in one call. It does not block.
+	MaxValueSize() int
+}
+
+// ResultEntry is a key yielded by [ResultStore.Scan].
+type ResultEntry struct {
+	Key       string
+	Head      string // the value, which the store may truncate to 4 KiB (once.HeadSize)
+	ExpiresIn time.Duration
+}
+
+// ResultProvider is implemented by lock stores that can keep results alongside their locks.
+type ResultProvider interface {
+	// Results returns a result store that remains usable until the lock store is closed.
+	Results(ctx context.Context) (ResultStore, error)
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 
 // Do acquires the named lock as [Client.Acquire] does, calls fn, and releases the lock when fn returns or panics. If
@@ -134,6 +135,11 @@ func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
 		e.Err = c.wrap("acquire", a.name, c.explainInterruption(ctx, err))
 		c.emit(e)
 		return nil, e.Err
+	}
+	if c.opts.Logger != nil && !lease.reentered {
+		entry := lease.logEntry(eventlog.Acquired)
+		entry.Waited = e.Duration
+		entry.Write(ctx, c.opts.Logger)
 	}
 	e.Type = EventAcquired
 	e.Token = lease.token

@@ -189,6 +189,9 @@ func (c *Client) abandonLeases() (keepStoreOpen bool) {
 			if !inUse && driver.Now() >= h.cleanupAt {
 				h.cleanUp()
 			}
+			if len(h.leases) > 0 {
+				h.leases[0].logLoss(ErrClosed)
+			}
 			h.ended = true
 			h.stopTimer()
 			leases = append(leases, h.leases...)

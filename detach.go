@@ -8,7 +8,9 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/token"
 )
 
 // Detach ends the lease without releasing the lock and returns a handle, an opaque string that any client of the same
@@ -132,6 +134,7 @@ func (c *Client) Adopt(ctx context.Context, lockHandle string, opts ...AcquireOp
 	}
 	l, err := c.adopt(ctx, &d)
 	if err != nil {
+		c.logIfLost(ctx, &d, err)
 		return nil, c.wrap("adopt", d.name, c.explainInterruption(ctx, err))
 	}
 	l.emit(EventWaiting, nil)
@@ -208,6 +211,7 @@ func (c *Client) RenewHandle(
 	defer end()
 	grant, err := c.renewDetached(callCtx, d.grant)
 	if err != nil {
+		c.logIfLost(ctx, &d, err)
 		return "", time.Time{}, c.wrap("renew", d.name, c.explainInterruption(ctx, err))
 	}
 	trusted := grant.Deadline(grant.ValidFrom).Sub(driver.Now())
@@ -225,10 +229,23 @@ func (c *Client) ReleaseHandle(ctx context.Context, lockHandle string, delay tim
 	if err != nil {
 		return c.wrap("release", d.name, err)
 	}
-	if err := c.releaseDetached(ctx, d.grant, max(delay, 0)); err != nil {
+	entry := d.logEntry(eventlog.Released)
+	entry.Delay = max(delay, 0)
+	if err := c.releaseDetached(ctx, d.grant, entry.Delay); err != nil {
+		c.logIfLost(ctx, &d, err)
 		return c.wrap("release", d.name, c.explainInterruption(ctx, err))
 	}
+	entry.Write(ctx, c.opts.Logger)
 	return nil
+}
+
+// logIfLost writes a line to the event log if err says that a detached hold has ended.
+func (c *Client) logIfLost(ctx context.Context, d *detachedHold, err error) {
+	if errors.Is(err, ErrLost) {
+		entry := d.logEntry(eventlog.Lost)
+		entry.Err = err
+		entry.Write(ctx, c.opts.Logger)
+	}
 }
 
 func (c *Client) releaseDetached(ctx context.Context, grant *driver.Hold, delay time.Duration) error {
@@ -270,6 +287,10 @@ type detachedHold struct {
 	name     string // without the client's prefix
 	grant    *driver.Hold
 	handOffs uint8
+}
+
+func (d *detachedHold) logEntry(kind eventlog.Kind) *eventlog.Entry {
+	return eventlog.New(kind, &d.grant.Request, token.Pack(d.grant.Token, d.handOffs))
 }
 
 // parseHandle decodes a handle and checks that the store could have granted it. A nonzero ttl replaces the handle's.

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 
 // Event describes a change in the state of a lease or the store. See [Options.OnEvent].
@@ -29,6 +32,7 @@ const (
 	EventDeadlock    EventType = "deadlock"    // an acquire was chosen to break a deadlock; EventFailed follows
 	EventReleased    EventType = "released"    // a lease was released or detached
 	EventLost        EventType = "lost"        // a lease was lost
+	EventBroken      EventType = "broken"      // Label forced a release; Err says why the audit log lacks it, if it does
 	EventUnavailable EventType = "unavailable" // the store stopped responding or rejects the client
 	EventDenied      EventType = "denied"      // during an outage, the store began to reject the credentials
 	EventPaused      EventType = "paused"      // an acquire found that the store withholds grants; see ErrPaused
@@ -38,8 +42,6 @@ const (
 func (c *Client) emit(e Event) {
 	if log := c.opts.Logger; log != nil {
 		switch e.Type {
-		case EventLost:
-			log.Warn("lock lost", "name", e.Name, "held", e.Duration, "error", e.Err)
 		case EventDeadlock:
 			log.Warn("deadlock", "name", e.Name, "waited", e.Duration, "error", e.Err)
 		case EventUnavailable:
@@ -54,11 +56,11 @@ func (c *Client) emit(e Event) {
 			if e.Class > c.store.Info().Class {
 				log.Warn("lock granted by a weaker store", "name", e.Name, "class", e.Class)
 			}
-		case EventReleased:
-			if errors.Is(e.Err, ErrHeldTooLong) {
-				log.Warn("lock held too long", "name", e.Name, "held", e.Duration)
+		case EventBroken:
+			if e.Err != nil && !errors.Is(e.Err, ErrUnsupported) {
+				log.Error("cannot save the audit record in the store", "name", e.Name, "error", e.Err)
 			}
-		case EventWaiting, EventFailed:
+		default: // the event log follows holds rather than leases; see Lease.logEntry
 		}
 	}
 	if c.opts.OnEvent != nil {
@@ -73,4 +75,31 @@ func (c *Client) emitHealth(err error) {
 	} else {
 		c.emit(Event{Type: EventAvailable})
 	}
+}
+
+// logEntry returns a line for the event log about the lease's hold. Reentrant leases share their lines: the first one
+// logs the grant and the last one the end. A hold that is detached and adopted continues without a line.
+func (l *Lease) logEntry(kind eventlog.Kind) *eventlog.Entry {
+	e := eventlog.New(kind, &l.hold.Request, l.token)
+	if kind != eventlog.Acquired {
+		e.Held = driver.Now().Sub(l.heldSince)
+	}
+	return e
+}
+
+// logLoss writes the loss of the lease's hold to the event log, in the background so that a slow logger cannot delay
+// renewals. The caller must hold client.mu.
+func (l *Lease) logLoss(cause error) {
+	c := l.client
+	if c.opts.Logger == nil {
+		return
+	}
+	e := l.logEntry(eventlog.Lost)
+	e.Err = cause
+	if now, deadline := driver.Now(), l.hold.trustedUntil(); deadline < now {
+		// A process that was paused finds out long after the fact.
+		e.At = e.At.Add(deadline.Sub(now))
+		e.Held += deadline.Sub(now)
+	}
+	c.wg.Go(func() { e.Write(l.ctx, c.opts.Logger) })
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 
 var errNotRenewed = fmt.Errorf("%w: not renewed before its deadline", ErrLost)
@@ -148,6 +149,9 @@ func (h *hold) loseLocked(cause error) {
 		h.cleanupAt = h.cutoff.Add(h.TTL)
 	}
 	h.lossCause = cause
+	if len(h.leases) > 0 {
+		h.leases[0].logLoss(cause)
+	}
 	for _, l := range h.leases {
 		l.end(stateLost)
 		l.cancel(cause)
@@ -219,6 +223,7 @@ type pendingRelease struct {
 	keepUntil driver.Instant
 	queue     *queue // if not nil, its store call ends with the release
 	guard     *hold
+	logEntry  *eventlog.Entry // if not nil, the caller writes it once the outcome is known
 }
 
 // send releases the lock. If the store is unavailable, the client keeps trying in the background.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/token"
 )
 
@@ -21,6 +22,8 @@ type Lease struct {
 	token      uint64
 	holdTime   holdTime
 	acquiredAt driver.Instant
+	heldSince  driver.Instant // the acquiredAt of the outermost reentrant lease
+	reentered  bool
 	state      atomic.Int32
 	ctx        context.Context
 	cancel     context.CancelCauseFunc
@@ -60,6 +63,11 @@ func newLease(ctx context.Context, h *hold, enclosing *Lease, t holdTime) (*Leas
 		t = enclosing.holdTime
 	}
 	l := &Lease{client: c, hold: h, parent: FromContext(ctx), holdTime: t, acquiredAt: driver.Now()}
+	l.heldSince = l.acquiredAt
+	if enclosing != nil {
+		l.heldSince = enclosing.heldSince
+		l.reentered = true
+	}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{}, l))
 	if !h.validAt(l.acquiredAt) {
 		h.lose(errNotRenewed)
@@ -203,7 +211,16 @@ func (l *Lease) ReleaseAfter(delay time.Duration) error {
 	}
 	defer c.wg.Done()
 
-	err = c.wrap("release", l.Name(), errors.Join(err, delayErr, pending.send()))
+	err = errors.Join(err, delayErr, pending.send())
+	if e := pending.logEntry; e != nil {
+		e.Err = err
+		if errors.Is(err, ErrLost) {
+			e.Kind = eventlog.Lost
+			e.Delay = 0
+		}
+		e.Write(l.ctx, c.opts.Logger)
+	}
+	err = c.wrap("release", l.Name(), err)
 	if errors.Is(err, ErrLost) {
 		l.emit(EventLost, err)
 	} else {
@@ -247,7 +264,14 @@ func (l *Lease) endWithRelease(delay time.Duration) (*pendingRelease, error) {
 	if len(h.leases) > 0 {
 		return &pendingRelease{}, err
 	}
-	return h.prepareRelease(), err
+	var entry *eventlog.Entry
+	if c.opts.Logger != nil {
+		entry = l.logEntry(eventlog.Released) // timed before a hand-off, so that it precedes the next grant
+		entry.Delay = h.remainingMinimum()
+	}
+	pending := h.prepareRelease()
+	pending.logEntry = entry
+	return pending, err
 }
 
 // checkDeadline marks the lease as lost if its deadline has passed. After a process pause, the holder may run before

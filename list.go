@@ -2,11 +2,11 @@ package holdfast
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/token"
 )
 
@@ -111,11 +111,14 @@ func (c *Client) addLocalState(info *LockInfo) {
 	}
 }
 
-// Break forcibly removes a holder or waiter from the named lock. Use [Client.Inspect] to find its owner. A
-// daemon records the reason, which may be empty, in its audit log; other stores ignore it.
+// Break forcibly removes a holder or waiter from the named lock. Use [Client.Inspect] to find its owner.
 //
 // A holder notices the loss at its next renewal, within about a third of its TTL. Until then it may run alongside
 // the next holder, and only fencing tokens protect the resource.
+//
+// The reason, which may be empty, goes to the event log and to the audit log that the console shows. A daemon records
+// it under the name of the access token, and any other store that can keep results under [Options.Label]. Writing the
+// record may take 3 seconds, even if ctx is canceled. A failure to write it is reported only by [EventBroken].
 //
 // Break returns [ErrLost] if owner neither holds nor waits for the lock, and [ErrUnsupported] on stores without
 // [StoreInfo.Break].
@@ -124,16 +127,22 @@ func (c *Client) Break(ctx context.Context, name, owner, reason string) error {
 	if err != nil {
 		return err
 	}
-	contenders := slices.Concat(info.Holders, info.Waiters)
-	i := slices.IndexFunc(contenders, func(c Contender) bool { return c.Owner == owner })
-	if i < 0 || owner == "" {
-		return c.wrap("break", name, fmt.Errorf("%w: no holder or waiter has owner %q", ErrLost, owner))
-	}
-	ctx, end, err := c.beginCall(ctx)
+	callCtx, end, err := c.beginCall(ctx)
 	if err != nil {
 		return c.wrap("break", name, err)
 	}
 	defer end()
-	request := &driver.BreakRequest{Name: c.opts.Prefix + name, Owner: owner, Limit: contenders[i].Limit, Reason: reason}
-	return c.wrap("break", name, c.store.Break(ctx, request))
+
+	info.Name = c.opts.Prefix + name
+	request := audit.Break{Lock: &info, Owner: owner, Caller: c.opts.Label, Reason: reason}
+	record, err := request.Do(callCtx, c.store, c.opts.Logger)
+	var auditErr error
+	if _, viaDaemon := c.store.(audit.Daemon); record != nil && !viaDaemon {
+		auditErr = audit.WriteDirect(callCtx, c.store, record)
+	}
+	if err != nil {
+		return c.wrap("break", name, err)
+	}
+	c.emit(Event{Type: EventBroken, Context: ctx, Name: name, Label: c.opts.Label, Token: record.Token, Err: auditErr})
+	return nil
 }

@@ -24,7 +24,9 @@ type Options struct {
 	// "HOST/PROGRAM[PID]".
 	Label string
 
-	// Logger receives warnings about lost locks and store outages. If it is nil, nothing is logged.
+	// Logger receives the event log: a line for each grant and release at level Info, and for each loss and forced
+	// release at level Warn. It also receives warnings about store outages. Acquires and releases wait for it. If it is
+	// nil, nothing is logged. See docs/guides/event-log.md for the format.
 	Logger *slog.Logger
 
 	// OnEvent, if not nil, is called for every [Event], typically to record metrics and traces. It may be called

@@ -14,9 +14,9 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
 // resultsStore is an in-memory lock store that also keeps results.
@@ -114,7 +114,7 @@ type response struct {
 	Run                 wire.Lease `json:"lease"`
 	Holders, Waiters    []wire.Contender
 	Locks               []wire.Renewal
-	Records             []service.AuditRecord
+	Records             []audit.Record
 }
 
 // send makes a POST request, or a GET request if body is empty.

@@ -122,7 +122,7 @@ func TestForcedReleaseIsAudited(t *testing.T) {
 		t.Errorf("audit log on another daemon = %+v", records)
 	}
 	equal(t, "another tenant's records", len(b.as("bank").get(200, "/v1/audit").Records), 0)
-	for _, want := range []string{"caller=admin reason=stuck", "forwarded_for=192.0.2.7"} {
+	for _, want := range []string{"by=admin reason=stuck", "forwarded_for=192.0.2.7"} {
 		if !strings.Contains(logged.String(), want) {
 			t.Errorf("the log lacks %q:\n%s", want, &logged)
 		}

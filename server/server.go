@@ -26,9 +26,6 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
-// EventBroken reports a forced release. The event's Label is the name of the caller that requested it.
-const EventBroken = service.EventBroken
-
 // Member describes one daemon of a cluster: its Name and peer Address, whether it is the reporting daemon (Self) or the
 // Leader, and whether it is Healthy. If it is not, Problem says why.
 type Member = service.Member
@@ -91,6 +88,10 @@ type Options struct {
 	// Logger receives forced releases, rejected callers and store outages. If it is nil, nothing is logged.
 	Logger *slog.Logger
 
+	// LogEvents adds the rest of the event log to Logger: a line for each grant, release and loss, in the same format as
+	// [holdfast.Options.Logger] receives. Requests wait for the logger.
+	LogEvents bool
+
 	// OnEvent is called for the operations that this server performs, and must not block. A lease may expire silently
 	// or end on another server, so events cannot be used to count held locks; see [Server.Contenders].
 	OnEvent func(holdfast.Event)
@@ -128,7 +129,7 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 	}
 	svc, err := service.New(store, &service.Options{
 		Auth: auth.New(opts.AccessTokens, opts.AllowedHosts),
-		TTL:  opts.TTL, MaxTTL: opts.MaxTTL, Logger: opts.Logger, OnEvent: opts.OnEvent,
+		TTL:  opts.TTL, MaxTTL: opts.MaxTTL, Logger: opts.Logger, LogEvents: opts.LogEvents, OnEvent: opts.OnEvent,
 		MaxConnections: opts.MaxConnections, Limits: opts.Limits, AccessTokens: opts.AccessTokens,
 	})
 	if err != nil {

@@ -40,7 +40,7 @@ run alongside the next holder until then. If you can, terminate it instead.`,
 	}
 	cmd.Flags().Uint64Var(&o.token, "token", 0, "the holder's fencing `token`, as printed by show")
 	cmd.Flags().StringVar(&o.owner, "owner", "", "the holder's owner `ID`, as printed by show --json")
-	cmd.Flags().StringVar(&o.reason, "reason", "", "explanation to print and to record in the daemon's audit log")
+	cmd.Flags().StringVar(&o.reason, "reason", "", "explanation to print and to record in the audit log")
 	return cmd
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/user"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -46,7 +48,7 @@ func (a *app) connect(o *lockOptions) (*client, error) {
 		return nil, err
 	}
 	c.Client, err = holdfast.New(store, &holdfast.Options{
-		TTL: o.ttl, Prefix: a.prefix, Label: o.label, OnEvent: c.handleEvent,
+		TTL: o.ttl, Prefix: a.prefix, Label: o.label, Logger: a.eventLogger(), OnEvent: c.handleEvent,
 	})
 	return c, err
 }
@@ -59,7 +61,21 @@ func (a *app) connectExisting() (*client, error) {
 			return nil, err
 		}
 	}
-	return a.connect(&lockOptions{})
+	return a.connect(&lockOptions{label: operatorLabel()})
+}
+
+// operatorLabel returns USER@HOST, under which a forced release is audited if there is no daemon to name the caller.
+func operatorLabel() string {
+	name := strconv.Itoa(os.Getuid())
+	if current, err := user.Current(); err == nil {
+		name = current.Username
+	}
+	host, _ := os.Hostname()
+	text := cmp.Or(os.Getenv("SUDO_USER"), name) + "@" + host
+	if driver.CheckText("label", text, driver.MaxLabelLen) != nil {
+		return "" // selects the default
+	}
+	return text
 }
 
 // disconnect closes the client, which also removes any abandoned queue entry. All leases must have ended.
@@ -101,6 +117,10 @@ func (c *client) handleEvent(e holdfast.Event) {
 		c.handleStoreFailure(e)
 	case holdfast.EventPaused:
 		c.handlePause(e.Err)
+	case holdfast.EventBroken:
+		if e.Err != nil {
+			c.app.inform(&message{Event: "warning", Text: "the audit log has no record of this: " + errorText(e.Err)})
+		}
 	default:
 	}
 }

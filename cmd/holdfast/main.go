@@ -15,6 +15,7 @@ import (
 // app holds the global flags and the state of one invocation.
 type app struct {
 	store, prefix string
+	eventLog      string // a file name, or empty
 	json, quiet   bool
 
 	ctx    context.Context // canceled by a signal, with a signalError as its cause

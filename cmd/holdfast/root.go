@@ -60,10 +60,13 @@ func (a *app) rootCommand() *cobra.Command {
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.store, "store", "", "store `URL` (default $HOLDFAST_STORE, or local files)")
 	flags.StringVar(&a.prefix, "prefix", "", "prefix for all lock names (default $HOLDFAST_PREFIX)")
+	flags.StringVar(&a.eventLog, "event-log", "",
+		"append grants and releases to `file` (default $HOLDFAST_EVENT_LOG)")
 	flags.BoolVar(&a.json, "json", false, "print output and messages as JSON")
 	flags.BoolVar(&a.quiet, "quiet", false, "suppress informational messages")
 	// These are not flag defaults, because the help would print them, including any password.
 	a.store, a.prefix = os.Getenv("HOLDFAST_STORE"), os.Getenv("HOLDFAST_PREFIX")
+	a.eventLog = os.Getenv("HOLDFAST_EVENT_LOG")
 
 	addGroup := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})

@@ -103,7 +103,7 @@ func (m *metrics) observe(e holdfast.Event) {
 		m.outages.Inc()
 	case holdfast.EventAvailable:
 		m.down.Dec()
-	case server.EventBroken:
+	case holdfast.EventBroken:
 		m.forcedReleases.Inc()
 	default:
 	}

@@ -73,6 +73,7 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` to log: debug, info, warn or error")
+	f.BoolVar(&o.server.LogEvents, "log-events", false, "log every grant, release and loss of a lock")
 }
 
 // complete applies environment variables and dependent defaults, and validates the result.

@@ -1,10 +1,8 @@
 package wire
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
-
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/token"
 )
@@ -72,21 +70,9 @@ func storeContenders(contenders []Contender) (converted []driver.Contender) {
 	return converted
 }
 
-// Fingerprint returns the hash that a daemon with access tokens lists in place of owner. The owner itself would be
-// enough to forge a lease ID, and so to release the lock without an audit record.
-//
-// The fingerprint of a retired owner keeps [driver.RetiredPrefix].
-func Fingerprint(owner string) string {
-	sum := sha256.Sum256([]byte(owner))
-	if driver.IsRetired(owner) {
-		return (driver.RetiredPrefix + hex.EncodeToString(sum[:]))[:driver.OwnerLen]
-	}
-	return hex.EncodeToString(sum[:driver.OwnerLen/2])
-}
-
 // SameOwner reports whether listed is owner or its fingerprint.
 func SameOwner(listed, owner string) bool {
-	return owner != "" && (listed == owner || listed == Fingerprint(owner))
+	return owner != "" && (listed == owner || listed == handle.Fingerprint(owner))
 }
 
 // StoreInfo is the response to GET /v1/store.

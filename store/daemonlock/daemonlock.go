@@ -61,6 +61,9 @@ func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	return s.remove(ctx, &call{path: "/v1/break", request: request})
 }
 
+// KeepsAuditLog tells the library that the daemon audits forced releases itself. It does nothing.
+func (*Store) KeepsAuditLog() {}
+
 // remove makes a call that ends a hold or a wait.
 func (s *Store) remove(ctx context.Context, c *call) error {
 	err := s.client.do(ctx, c)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-go/holdfast/server/internal/service"
+	"github.com/holdfast-go/holdfast/internal/audit"
 )
 
 type logView struct {
@@ -19,9 +19,9 @@ type logRow struct {
 	Name                 nameView
 }
 
-var auditTable = table[service.AuditRecord]{
+var auditTable = table[audit.Record]{
 	search: "User, lock or reason", singular: "1 record", plural: "%s records",
-	filters: []filter[service.AuditRecord]{{"", "All", func(service.AuditRecord) bool { return true }}},
+	filters: []filter[audit.Record]{{"", "All", func(audit.Record) bool { return true }}},
 	columns: []column{
 		{Key: "time", Text: "Time"},
 		{Key: "user", Text: "User"},
@@ -29,7 +29,7 @@ var auditTable = table[service.AuditRecord]{
 		{Key: "name", Text: "Name"},
 		{Key: "reason", Text: "Reason"},
 	},
-	matches: func(record service.AuditRecord, query string) bool {
+	matches: func(record audit.Record, query string) bool {
 		text := strings.Join([]string{record.Name, record.Caller, record.Label, record.Reason}, "\n")
 		return strings.Contains(strings.ToLower(text), query)
 	},
@@ -46,7 +46,7 @@ func (r *request) logPage(v *pageView) {
 			r.dateTime(r.monitor.Status().StartedAt))
 	} else {
 		v.Log.Note = r.markup("Forced releases and deleted results from all daemons in the last %s days.",
-			int(service.AuditRetention/(24*time.Hour)))
+			int(audit.Retention/(24*time.Hour)))
 	}
 	v.List, records = auditTable.show(r, records)
 	v.List.Empty = r.markup("No records found.")
@@ -56,14 +56,17 @@ func (r *request) logPage(v *pageView) {
 			Time: r.clock(record.Time), User: escapeInvisible(record.Caller), Action: r.sprintf("removed %s", holder),
 			Name: newNameView(record.Name), Reason: escapeInvisible(record.Reason),
 		}
+		if record.Direct {
+			row.User = r.sprintf("%s (direct)", row.User)
+		}
 		switch {
-		case record.Action == service.ActionForget && record.Unconfirmed:
+		case record.Action == audit.ActionForget && record.Unconfirmed:
 			row.Action = r.translate("tried to delete the result; outcome unknown")
-		case record.Action == service.ActionPurge && record.Unconfirmed:
+		case record.Action == audit.ActionPurge && record.Unconfirmed:
 			row.Action = r.sprintf("purged at least %s results with this prefix; did not finish", record.Deleted)
-		case record.Action == service.ActionForget:
+		case record.Action == audit.ActionForget:
 			row.Action = r.translate("deleted the result")
-		case record.Action == service.ActionPurge:
+		case record.Action == audit.ActionPurge:
 			row.Action = r.sprintf("purged %s results with this prefix", record.Deleted)
 		case record.Unconfirmed:
 			row.Action = r.sprintf("tried to remove %s; outcome unknown", holder)

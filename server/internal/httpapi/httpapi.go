@@ -45,7 +45,7 @@ type handler struct {
 
 	lockPages   *pager[holdfast.LockInfo]
 	recordPages *pager[wire.ScanEntry]
-	auditPages  *pager[service.AuditRecord]
+	auditPages  *pager[auditRecord]
 	jobPages    *pager[jobs.Job]
 }
 
@@ -54,7 +54,7 @@ func New(svc *service.Service, metrics http.Handler) http.Handler {
 	h := &handler{svc: svc, leases: leases.New(svc), mux: http.NewServeMux(), routes: map[string]route{}}
 	h.lockPages = &pager[holdfast.LockInfo]{meter: svc.Quota, key: lockName, size: lockSize}
 	h.recordPages = &pager[wire.ScanEntry]{meter: svc.Quota, key: recordKey, size: recordSize}
-	h.auditPages = &pager[service.AuditRecord]{meter: svc.Quota, key: auditKey, size: auditSize}
+	h.auditPages = &pager[auditRecord]{meter: svc.Quota, key: auditKey, size: auditSize}
 	h.api = humago.New(h.mux, newConfig())
 	h.routes["/openapi.json"] = route{method: http.MethodGet, action: public}
 	if metrics != nil {

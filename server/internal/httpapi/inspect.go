@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
@@ -91,30 +92,33 @@ func (h *handler) storeInfo(
 	}}, nil
 }
 
+// auditRecord gives the schema its name.
+type auditRecord audit.Record
+
 type auditLog struct {
-	Records []service.AuditRecord `json:"records" nullable:"false" doc:"Newest first"`
-	More    bool                  `json:"more" doc:"Whether there is another page"`
-	Next    string                `json:"next,omitempty" doc:"The cursor of that page"`
+	Records []auditRecord `json:"records" nullable:"false" doc:"Newest first"`
+	More    bool           `json:"more" doc:"Whether there is another page"`
+	Next    string         `json:"next,omitempty" doc:"The cursor of that page"`
 }
 
 // auditKey sorts the newest record first.
-func auditKey(r *service.AuditRecord) string {
+func auditKey(r *auditRecord) string {
 	return fmt.Sprintf("%019d %s %s", math.MaxInt64-r.Time.UnixNano(), r.Owner, r.Name)
 }
 
-func auditSize(r *service.AuditRecord) int {
+func auditSize(r *auditRecord) int {
 	return entryOverhead + len(r.Name) + len(r.Label) + len(r.Reason)
 }
 
 func (h *handler) auditLog(ctx context.Context, caller *auth.Caller, in *listQuery) (*message[auditLog], error) {
-	matches := func(yield func(service.AuditRecord, error) bool) {
+	matches := func(yield func(auditRecord, error) bool) {
 		records, err := h.svc.AuditLog(caller)
 		if err != nil {
-			yield(service.AuditRecord{}, err)
+			yield(auditRecord{}, err)
 			return
 		}
 		for _, r := range records {
-			if strings.HasPrefix(r.Name, in.Prefix) && !yield(r, nil) {
+			if strings.HasPrefix(r.Name, in.Prefix) && !yield(auditRecord(r), nil) {
 				return
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
@@ -122,6 +123,9 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	if m.svc.SessionBound() {
 		l.origin.Daemon = m.svc.ID
 	}
+	entry := l.logEntry(eventlog.Acquired)
+	entry.Waited = e.Duration
+	m.svc.LogEvent(ctx, entry)
 	e.Type = holdfast.EventAcquired
 	e.Token = l.Token()
 	e.Class = cmp.Or(h.Class, m.svc.Store.Info().Class)

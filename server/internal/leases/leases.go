@@ -7,10 +7,10 @@ package leases
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/token"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -38,7 +38,7 @@ func Parse(id string) (*Lease, error) {
 func (l *Lease) Name() string { return l.hold.Name }
 
 // GrantID identifies this grant of the lock. Unlike the lease ID, it never changes and is not a secret.
-func (l *Lease) GrantID() string { return wire.Fingerprint(fmt.Sprint(l.hold.Owner, "/", l.Token())) }
+func (l *Lease) GrantID() string { return handle.Fingerprint(fmt.Sprint(l.hold.Owner, "/", l.Token())) }
 
 // ID returns the lease ID, which is a secret.
 func (l *Lease) ID() string { return handle.Format(l.hold, l.handOffs) + l.origin.String() }
@@ -94,14 +94,28 @@ func (m *Manager) checkMode(r driver.Request) error {
 	return info.Check(&r)
 }
 
-// emitEnd reports that a lease was released or lost. The hold time is 0 if the caller did not pass a full lease ID.
-func (m *Manager) emitEnd(ctx context.Context, eventType holdfast.EventType, l *Lease, err error) {
-	e := holdfast.Event{
-		Type: eventType, Context: ctx, Name: l.hold.Name, Label: l.hold.Label, Token: l.Token(), Err: err,
+// logEntry returns a line for the event log about something that happens to the lease now. The hold time is 0 if the
+// caller did not pass a full lease ID.
+func (l *Lease) logEntry(kind eventlog.Kind) *eventlog.Entry {
+	e := eventlog.New(kind, &l.hold.Request, l.Token())
+	if kind != eventlog.Acquired && !l.origin.GrantedAt.IsZero() {
+		e.Held = max(e.At.Sub(l.origin.GrantedAt), 0)
+	}
+	return e
+}
+
+// emitLoss reports that a lease has turned out to be lost.
+func (m *Manager) emitLoss(ctx context.Context, l *Lease, err error) {
+	e := l.logEntry(eventlog.Lost)
+	e.Err = err
+	m.emitEnd(ctx, holdfast.EventLost, e)
+}
+
+// emitEnd reports that a lease was released or lost.
+func (m *Manager) emitEnd(ctx context.Context, eventType holdfast.EventType, e *eventlog.Entry) {
+	m.svc.LogEvent(ctx, e)
+	m.svc.Emit(holdfast.Event{
+		Type: eventType, Context: ctx, Name: e.Name, Label: e.Label, Token: e.Token, Duration: e.Held, Err: e.Err,
 		Class: m.svc.Store.Info().Class,
-	}
-	if !l.origin.GrantedAt.IsZero() {
-		e.Duration = max(time.Since(l.origin.GrantedAt), 0)
-	}
-	m.svc.Emit(e)
+	})
 }

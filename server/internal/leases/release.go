@@ -2,10 +2,12 @@ package leases
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
@@ -21,7 +23,15 @@ func (m *Manager) Release(ctx context.Context, caller *auth.Caller, id string, d
 		return err
 	}
 	err = m.release(ctx, l, delay)
-	return m.newExplainer(ctx, caller)(l, err)
+	err = m.newExplainer(ctx, caller)(l, err)
+	if errors.Is(err, driver.ErrLost) {
+		// This may be the only sign that the lease expired. It is not an EventLost, because it may as well be the
+		// repetition of a release that succeeded.
+		entry := l.logEntry(eventlog.Lost)
+		entry.Err = err
+		m.svc.LogEvent(ctx, entry)
+	}
+	return err
 }
 
 // ReleaseRequest is like Release, but finds the hold or queue entry by the Name, Limit and RequestID that created it.
@@ -40,10 +50,12 @@ func (m *Manager) release(ctx context.Context, l *Lease, delay time.Duration) er
 	// Complete the release even if the caller does not wait for the response.
 	ctx, cancel := driver.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
+	entry := l.logEntry(eventlog.Released) // timed now, so that it precedes the next grant
+	entry.Delay = delay
 	err := m.svc.Store.Release(ctx, l.hold, delay)
 	m.svc.RecordHealth(ctx, err)
 	if err == nil {
-		m.emitEnd(ctx, holdfast.EventReleased, l, nil)
+		m.emitEnd(ctx, holdfast.EventReleased, entry)
 	}
 	return err
 }

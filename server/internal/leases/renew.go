@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -123,7 +122,7 @@ func (m *Manager) renewBatch(ctx context.Context, caller *auth.Caller, batch []*
 		r.Lease.hold.ValidFrom = answer.sent
 		r.Err = explain(r.Lease, answer.errs[i])
 		if errors.Is(r.Err, driver.ErrLost) {
-			m.emitEnd(ctx, holdfast.EventLost, r.Lease, r.Err)
+			m.emitLoss(ctx, r.Lease, r.Err)
 		} else if r.Err == nil && driver.Now() >= r.Lease.Deadline() {
 			r.Err = fmt.Errorf("%w: the renewal took longer than the TTL", driver.ErrUnavailable)
 		}

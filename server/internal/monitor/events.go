@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
@@ -102,7 +103,7 @@ type breakKey struct {
 }
 
 // RecordBreak adds a forced release to the history. It ignores records that are repeated, unconfirmed or too old.
-func (m *Monitor) RecordBreak(record *service.AuditRecord) {
+func (m *Monitor) RecordBreak(record *audit.Record) {
 	if record.Action != "" {
 		return // a deletion of results affects no lock
 	}

@@ -7,15 +7,9 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
-)
-
-// The values of [AuditRecord.Action] other than that of a forced release, which is empty.
-const (
-	ActionForget = "forget"
-	ActionPurge  = "purge"
-	ActionRetire = "retire"
 )
 
 // maxDailyForgets limits the audit records that a caller without the admin role can add through one daemon. Without a
@@ -49,7 +43,7 @@ func (s *Service) AuditForget(ctx context.Context, caller *auth.Caller, name str
 		return
 	}
 	s.Log.Warn("result deleted", "name", name, "caller", caller.Name, "error", err)
-	s.auditDeletion(ctx, caller, ActionForget, name, unconfirmed)
+	s.auditDeletion(ctx, caller, audit.ActionForget, name, unconfirmed)
 }
 
 // auditDeletion records a deletion that does not require the admin role, subject to maxDailyForgets.
@@ -58,7 +52,7 @@ func (s *Service) auditDeletion(ctx context.Context, caller *auth.Caller, action
 	if !isAdmin && s.forgets.add(caller.Name) > maxDailyForgets {
 		return
 	}
-	s.writeAudit(context.WithoutCancel(ctx), &AuditRecord{
+	s.writeAudit(ctx, &audit.Record{
 		Time: time.Now().UTC(), Action: action, Caller: caller.Name, Name: name, Unconfirmed: unconfirmed,
 	})
 }
@@ -82,8 +76,8 @@ func (s *Service) Purge(ctx context.Context, caller *auth.Caller, prefix string)
 	purged, err := runner.Purge(ctx, prefix)
 	s.Log.Warn("results purged", "prefix", prefix, "records", purged.Deleted, "bytes", purged.Bytes,
 		"caller", caller.Name, "error", err)
-	s.writeAudit(context.WithoutCancel(ctx), &AuditRecord{
-		Time: time.Now().UTC(), Action: ActionPurge, Caller: caller.Name, Name: prefix, Deleted: purged.Deleted,
+	s.writeAudit(ctx, &audit.Record{
+		Time: time.Now().UTC(), Action: audit.ActionPurge, Caller: caller.Name, Name: prefix, Deleted: purged.Deleted,
 		Unconfirmed: err != nil,
 	})
 	return purged, err
@@ -109,7 +103,7 @@ func (s *Service) saveAuditLater(results once.ResultStore) {
 }
 
 func (s *Service) saveLocalAudit(results once.ResultStore) {
-	for entry := range s.localAudit.Scan(s.running, auditPrefix) { //nolint:errcheck // a memory store never fails
+	for entry := range s.localAudit.Scan(s.running, audit.KeyPrefix) { //nolint:errcheck // a memory store never fails
 		ctx, cancel := driver.WithRequestTimeout(s.running)
 		_, err := results.CompareAndSwap(ctx, entry.Key, "", entry.Head, entry.ExpiresIn)
 		cancel()

@@ -7,15 +7,20 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
-
-// EventBroken reports a forced release. The event's Label is the name of the caller that requested it.
-const EventBroken holdfast.EventType = "broken"
 
 // Emit publishes an event about a lock, unless the lock is one of the library's internal ones.
 func (s *Service) Emit(e holdfast.Event) {
 	if !driver.IsReserved(e.Name) {
 		s.publish(e)
+	}
+}
+
+// LogEvent writes a line to the event log if that is turned on, unless the lock is one of the library's internal ones.
+func (s *Service) LogEvent(ctx context.Context, e *eventlog.Entry) {
+	if s.eventLog != nil && !driver.IsReserved(e.Name) {
+		e.Write(ctx, s.eventLog)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/token"
-	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
@@ -74,7 +74,7 @@ func (s *Service) redactOwner(caller *auth.Caller, owner string) string {
 	case owner == "" || caller.Role == auth.RoleViewer:
 		return ""
 	case s.Auth.Required():
-		return wire.Fingerprint(owner)
+		return handle.Fingerprint(owner)
 	}
 	return owner
 }

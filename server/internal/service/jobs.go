@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -207,7 +208,7 @@ func (s *Service) RetireJob(ctx context.Context, caller *auth.Caller, name strin
 	if err == nil || driver.IsOutage(err) {
 		s.jobs.scan.invalidate()
 		s.Log.Warn("job retired", "name", name, "caller", caller.Name, "error", err)
-		s.auditDeletion(ctx, caller, ActionRetire, name, err != nil)
+		s.auditDeletion(ctx, caller, audit.ActionRetire, name, err != nil)
 	}
 	return err
 }

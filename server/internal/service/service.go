@@ -15,6 +15,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -33,6 +35,7 @@ type Options struct {
 	Limits         auth.Limits
 	AccessTokens   []auth.AccessToken
 	Logger         *slog.Logger
+	LogEvents      bool
 	OnEvent        func(holdfast.Event)
 }
 
@@ -52,7 +55,7 @@ type Service struct {
 	Warnings func() []string
 
 	// OnBreak, if set before the service is used, is called after every forced release.
-	OnBreak func(*AuditRecord)
+	OnBreak func(*audit.Record)
 
 	// These describe the daemon, and may be set before the service is used.
 	Embedded EmbeddedStore // nil for an external store
@@ -61,13 +64,14 @@ type Service struct {
 	backend   driver.Store   // the store passed to New
 	adapter   *session.Store // nil unless the backend is session-bound
 	maxTTL    time.Duration
+	eventLog  *slog.Logger // nil unless Options.LogEvents is set
 	onEvent   func(holdfast.Event)
 	results   atomic.Pointer[once.ResultStore]
 	renewed   sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
 	pollSlots chan struct{}
 	health    driver.Health
 	probed    Cache[struct{}]
-	audit     Cache[[]AuditRecord]
+	audit     Cache[[]audit.Record]
 	// localAudit holds the audit records that could not be written to the backend.
 	localAudit  once.ResultStore
 	savingAudit atomic.Bool
@@ -120,8 +124,12 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	if opts.TTL == 0 && s.maxTTL >= driver.DefaultTTL {
 		ttl = 0 // the client's own default is the same, and follows a grace period that is recorded later
 	}
+	if opts.LogEvents {
+		s.eventLog = eventlog.Only(s.Log) // the service reports outages itself
+	}
 	var err error
-	if s.Locks, err = holdfast.New(s.Store, &holdfast.Options{TTL: ttl, OnEvent: s.forwardEvent}); err != nil {
+	s.Locks, err = holdfast.New(s.Store, &holdfast.Options{TTL: ttl, Logger: s.eventLog, OnEvent: s.forwardEvent})
+	if err != nil {
 		return nil, err
 	}
 	s.Releaser = driver.NewReleaser(s.Store)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -138,7 +139,7 @@ func (s *Store) newBackendOwner(owner string) string {
 	return (ownerTag(owner) + s.id + rand.Text())[:driver.OwnerLen]
 }
 
-func ownerTag(owner string) string { return wire.Fingerprint(owner)[:10] }
+func ownerTag(owner string) string { return handle.Fingerprint(owner)[:10] }
 
 // notFound returns the error for a hold without an entry: [wire.ErrMisdirected] if the backend lists it under another
 // daemon's adapter, and otherwise ErrLost.

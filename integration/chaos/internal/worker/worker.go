@@ -64,7 +64,8 @@ func Run(ctx context.Context, config Config) error {
 	if err != nil {
 		return err
 	}
-	client, err := Open(ctx, config.URL, &holdfast.Options{TTL: config.TTL, Label: config.Name, Logger: slog.Default()})
+	warnings := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	client, err := Open(ctx, config.URL, &holdfast.Options{TTL: config.TTL, Label: config.Name, Logger: warnings})
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,35 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestEventLogIsAppendedToFile(t *testing.T) {
+	forEachStore(t, func(e *env) {
+		for _, label := range []string{"first", "second"} {
+			e.start("run", "--event-log", "events.log", "--label", label, "L", "--", "true").wantExit(0)
+		}
+		text, err := os.ReadFile(filepath.Join(e.dir, "events.log"))
+		noError(e.T, err)
+		var got []string
+		pattern := regexp.MustCompile(`"event":"(\w+)".*"lock":"L".*"holder":"(\w+)"`)
+		for _, m := range pattern.FindAllStringSubmatch(string(text), -1) {
+			got = append(got, m[2]+" "+m[1])
+		}
+		if strings.Join(got, ", ") != "first acquired, first released, second acquired, second released" {
+			e.Errorf("event log = %s", text)
+		}
+	})
+}
+
+func TestUnwritableEventLogDoesNotStopCommand(t *testing.T) {
+	e := newFileEnv(t)
+	output := e.start("run", "--event-log", "missing/events.log", "L", "--", "echo", "ran").wantExit(0, "ran")
+	if n := strings.Count(output, "cannot write to --event-log"); n != 1 {
+		t.Errorf("%d warnings, want 1: %s", n, output)
+	}
+}

@@ -1,0 +1,20 @@
+package handle
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// Fingerprint returns the hash that takes the place of owner in logs, and in the listings of a daemon with access
+// tokens. The owner itself would be enough to forge a handle, and so to release the lock without an audit record.
+//
+// The fingerprint of a retired owner keeps [driver.RetiredPrefix].
+func Fingerprint(owner string) string {
+	sum := sha256.Sum256([]byte(owner))
+	if driver.IsRetired(owner) {
+		return (driver.RetiredPrefix + hex.EncodeToString(sum[:]))[:driver.OwnerLen]
+	}
+	return hex.EncodeToString(sum[:driver.OwnerLen/2])
+}

@@ -97,6 +97,36 @@ func TestLeaseFromAnotherStore(t *testing.T) {
 	}
 }
 
+func TestRecoveryEndsEarlierLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		original := newDaemon(t, newStore(), nil)
+		earlier := []*daemon{original}
+		// Both recoveries start from a copy of the original.
+		for range 2 {
+			time.Sleep(time.Second)
+			store := newStore()
+			id := wire.RecoveredStoreID(original.storeID(), time.Now())
+			_, err := store.results.CompareAndSwap(t.Context(), service.StoreIDPrefix+"leases", "", id, time.Hour)
+			must(t, err)
+			var log logRecorder
+			recovered := newDaemon(t, store, &Options{Logger: log.logger()})
+			for _, d := range earlier {
+				lease := d.post(200, "/v1/acquire", `{"name":%q}`, "old/"+id)
+				recovered.post(410, "/v1/renew", `{"id":%q}`, lease.ID)
+				recovered.post(410, "/v1/release", `{"id":%q}`, lease.ID)
+				equal(t, "status", recovered.post(200, "/v1/renew-many", `{"ids":[%q]}`, lease.ID).Locks[0].Status, 410)
+				recovered.with(wire.StoreIDHeader, d.storeID()).post(421, "/v1/acquire", `{"name":"y"}`)
+
+				// A part of the earlier store that is still running is no substitute for the new one.
+				lease = recovered.post(200, "/v1/acquire", `{"name":%q}`, "new/"+d.storeID())
+				d.post(421, "/v1/renew", `{"id":%q}`, lease.ID)
+			}
+			equal(t, "logged errors", log.count("level=ERROR"), 0)
+			earlier = append(earlier, recovered)
+		}
+	})
+}
+
 func TestRunIsNotFinishedOnAnotherStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, other := newDaemon(t, newStore(), nil), newDaemon(t, newStore(), nil)

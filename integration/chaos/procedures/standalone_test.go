@@ -130,11 +130,22 @@ func TestRecoveryKeepsRecordsButNotStoreID(t *testing.T) {
 	must(t, json.Unmarshal([]byte(m.call("/v1/lock?name=stuck", "")), &lock))
 	m.call("/v1/break", `{"name": "stuck", "reason": "it hung", "owner": "`+lock.Holders[0].Owner+`"}`)
 	snapshot := m.snapshot()
+	earlier := m.acquire(`{"name": "earlier", "ttl_ms": 3600000}`)
 
 	m.wipe()
 	run(t, 0, holdfastd, "recover", "--from", snapshot, "--data", m.data(), "--ttl", shortTTL.String())
 	c.startAll(c.members)
 	wantText(t, m.call("/v1/audit", ""), "it hung")
+	for _, path := range []string{"/v1/renew", "/v1/release"} {
+		var status int
+		waitFor(t, "the store to respond", func() bool {
+			status, _ = m.request(path, `{"id": "`+earlier.ID+`"}`, "")
+			return status != http.StatusServiceUnavailable
+		})
+		if status != http.StatusGone {
+			t.Errorf("%s of a lease from before the recovery: status %d, want 410", path, status)
+		}
+	}
 	wantText(t, c.once("long", "second"), "first")
 	waitFor(t, "the retention to end", func() bool { return strings.Contains(c.once("short", "second"), "second") })
 	if m.storeID() == id {

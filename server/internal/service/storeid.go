@@ -22,7 +22,6 @@ import (
 const StoreIDPrefix = auth.ReservedPrefix + "store-id/"
 
 const (
-	storeIDLen       = 16
 	storeIDRetention = 100 * 365 * 24 * time.Hour
 	maxFormerIDs     = 100
 
@@ -164,7 +163,7 @@ func (s *StoreID) read(ctx context.Context) (string, error) {
 	return s.readLock(ctx)
 }
 
-func newRandomStoreID() string { return strings.ToLower(rand.Text()[:storeIDLen]) }
+func newRandomStoreID() string { return strings.ToLower(rand.Text()[:wire.StoreIDLen]) }
 
 // readRecord keeps the ID in the result store, where it lasts as long as the data.
 //
@@ -271,6 +270,9 @@ func (s *StoreID) MayBeElsewhere(origin handle.Origin, ttl time.Duration) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if wire.Supersedes(s.id, origin.Store) {
+		return false // a recovery ends every lease
+	}
 	issued := origin.IssuedAt
 	return issued.IsZero() || issued.After(s.since) || time.Since(issued) < ttl
 }
@@ -279,7 +281,8 @@ func (s *StoreID) MayBeElsewhere(origin handle.Origin, ttl time.Duration) bool {
 func (s *StoreID) Reject(caller *auth.Caller, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mayLog() {
+	// After a recovery, clients name the previous store until this error makes them look for the new ID.
+	if !wire.Supersedes(s.id, id) && s.mayLog() {
 		s.svc.Log.Error("received a request for another store; daemons on different stores grant the same locks",
 			"store_id", s.id, "requested_store_id", fmt.Sprintf("%.64s", id), "caller", caller.Name)
 	}

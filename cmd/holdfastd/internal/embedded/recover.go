@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // A recovery has two steps. Recover leaves a snapshot, the seed, in an otherwise new data directory. The daemon then
@@ -32,7 +33,7 @@ const (
 	restoredKey = ownPrefix + "restored" // exists once the records have been copied
 
 	// storeIDPrefix begins the key of the record that identifies a store. A recovered store gets its own, so that it
-	// cannot be confused with a part of the previous one that is still running.
+	// cannot be confused with a part of the previous one that is still running. See [wire.RecoveredStoreID].
 	storeIDPrefix = "holdfast-results/.holdfast/store-id/"
 
 	// maxClockError is how far a snapshot may be from the future.
@@ -53,7 +54,7 @@ type recovery struct {
 
 func seedPath(etcdDir string) string { return filepath.Join(etcdDir, "recovery.snapshot") }
 
-// isRecord reports whether a recovery copies kv.
+// isRecord reports whether a recovery copies kv unchanged.
 func isRecord(kv *mvccpb.KeyValue) bool {
 	for _, prefix := range []string{lockPrefix, ownPrefix, storeIDPrefix} {
 		if bytes.HasPrefix(kv.Key, []byte(prefix)) {
@@ -282,7 +283,9 @@ func copyRecords(ctx context.Context, client *clientv3.Client, seed *snapshotRea
 		}
 	}
 	err := seed.forEach(func(kv *mvccpb.KeyValue, lease *leasepb.Lease) error {
-		if !isRecord(kv) {
+		if bytes.HasPrefix(kv.Key, []byte(storeIDPrefix)) {
+			kv.Value = []byte(wire.RecoveredStoreID(string(kv.Value), time.Now()))
+		} else if !isRecord(kv) {
 			return nil
 		}
 		if b := batches[lease]; len(b.records) == maxBatchRecords || b.bytes > 0 && b.bytes+kv.Size() > maxBatchBytes {

@@ -39,7 +39,7 @@ type Store interface {
 	// A driver need not clean up after a failed Acquire. A caller that gives up calls [Releaser.Abandon], which
 	// releases the Hold that Acquire returned alongside the error (such as a connection whose wait was canceled), or
 	// else one that contains only the Request. The exception is ErrHeld without r.Wait and without a Hold, which must
-	// leave nothing behind.
+	// leave nothing behind. A failed call may still take effect, so its owner is not used again after a Release.
 	Acquire(ctx context.Context, r *Request) (*Hold, error)
 
 	// Renew sets the expiry of each hold to the later of its current expiry and now plus its TTL. It never shortens

@@ -16,19 +16,30 @@ type Origin struct {
 	Daemon    string    // set if only the granting daemon can renew or release the hold
 	Store     string    // the ID of the store that has the hold
 	IssuedAt  time.Time // when a daemon last confirmed the hold; zero if the caller does not keep the latest lease ID
+
+	// Unanswered reports that a request for the hold got no response, so that the release must also cancel that request.
+	Unanswered bool
 }
+
+const unansweredFlag = "u"
 
 // String returns the suffix, which is empty for the zero Origin.
 func (o Origin) String() string {
 	fields := []string{"", formatTime(o.GrantedAt), o.Daemon, o.Store, formatTime(o.IssuedAt)}
+	if o.Unanswered {
+		fields = append(fields, unansweredFlag)
+	}
 	return strings.TrimRight(strings.Join(fields, originSeparator), originSeparator)
 }
 
 // OriginOf returns the origin of a lease ID, or the zero Origin if it has none.
 func OriginOf(id string) Origin {
-	var fields [5]string // the first is the handle
+	var fields [6]string // the first is the handle
 	copy(fields[:], strings.SplitN(strings.TrimSpace(id), originSeparator, len(fields)))
-	return Origin{GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3], IssuedAt: parseTime(fields[4])}
+	return Origin{
+		GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3], IssuedAt: parseTime(fields[4]),
+		Unanswered: fields[5] == unansweredFlag,
+	}
 }
 
 func formatTime(t time.Time) string {

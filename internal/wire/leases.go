@@ -22,6 +22,8 @@ type AcquireOptions struct {
 	TTL       Millis `json:"ttl_ms,omitempty" minimum:"0" doc:"Lifetime without a renewal; see /v1/store for the range"`
 	Label     string `json:"label,omitempty" doc:"Human-readable holder name; at most 256 bytes"`
 	RequestID string `json:"request_id,omitempty" doc:"Random ID of this acquisition, which makes retries safe"`
+
+	Unanswered bool `json:"unanswered,omitempty" doc:"An earlier request with this request_id got no response"`
 }
 
 // Lease is the response to a successful acquire or renewal.
@@ -82,6 +84,8 @@ type ReleaseRequest struct {
 	RequestID string `json:"request_id,omitempty" doc:"As passed to /v1/acquire"`
 	Limit     int    `json:"limit,omitempty" minimum:"-1" maximum:"1000000" doc:"As passed to /v1/acquire"`
 	Delay     Millis `json:"delay_ms,omitempty" minimum:"0" doc:"How long the lock stays taken after the release"`
+
+	Unanswered bool `json:"unanswered,omitempty" doc:"An acquire got no response; cancels its request_id for good"`
 }
 
 // BreakRequest is the body of POST /v1/break.

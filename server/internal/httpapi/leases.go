@@ -41,6 +41,7 @@ func (h *handler) acquire(
 	if err != nil {
 		return nil, err
 	}
+	lease.SetUnanswered(in.Body.Unanswered)
 	return &message[wire.Lease]{lease.Response(start)}, nil
 }
 
@@ -81,13 +82,13 @@ func (h *handler) release(
 	ctx context.Context, caller *auth.Caller, in *message[wire.ReleaseRequest],
 ) (*noContent, error) {
 	switch body := &in.Body; {
-	case body.ID != "" && body.Name == "" && body.RequestID == "":
+	case body.ID != "" && body.Name == "" && body.RequestID == "" && !body.Unanswered:
 		return nil, h.leases.Release(ctx, caller, body.ID, body.Delay.Duration())
 	case body.ID == "" && body.Name != "" && body.RequestID != "":
-		r := &leases.Request{Name: body.Name, Limit: body.Limit, RequestID: body.RequestID}
+		r := &leases.Request{Name: body.Name, Limit: body.Limit, RequestID: body.RequestID, Unanswered: body.Unanswered}
 		return nil, h.leases.ReleaseRequest(ctx, caller, r, body.Delay.Duration())
 	}
-	return nil, fmt.Errorf("%w request: pass either id, or name and request_id", driver.ErrInvalid)
+	return nil, fmt.Errorf("%w request: pass either id, or name, request_id and optionally unanswered", driver.ErrInvalid)
 }
 
 func (h *handler) breakLock(

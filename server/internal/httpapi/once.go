@@ -95,6 +95,7 @@ func (h *handler) beginRun(
 	attempt.RunID = lease.GrantID()
 	result, err := attempt.Begin(ctx, func() bool { return driver.Now() < lease.Deadline() })
 	if result == nil && err == nil {
+		lease.SetUnanswered(body.Unanswered)
 		return &message[beginResponse]{beginResponse{State: "started", Lease: new(lease.Response(start))}}, nil
 	}
 	// A retry with the same request ID may be using the lease, unless the record shows that it cannot run either.

@@ -49,6 +49,9 @@ type Request struct {
 	// cleaning up after a failure, because a retry may be using the same owner on another daemon.
 	// Only drivers set Owner.
 	RequestID, Owner string
+
+	// Unanswered makes ReleaseRequest cancel the acquisition, because one of its requests may still arrive.
+	Unanswered bool
 }
 
 func (r *Request) idempotent() bool { return r.RequestID != "" || r.Owner != "" }
@@ -110,6 +113,9 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	}
 	e.Duration = driver.Now().Sub(a.start)
 	done(err == nil)
+	if a.idempotent && (err == nil || a.mayHold) {
+		m.checkLater(caller, a.request, h, max(a.ttl, a.minimum))
+	}
 	if err != nil {
 		e.Type = holdfast.EventFailed
 		e.Err = cmp.Or(context.Cause(ctx), err)
@@ -146,6 +152,7 @@ type acquisition struct {
 	forDriver  bool
 
 	lastErr error  // the latest reason for failure that came from the store
+	mayHold bool   // a failed attempt may have left a grant in the store
 	cleanUp func() // removes what failed attempts may have left in the store; nil if there is nothing
 }
 
@@ -254,6 +261,9 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 	}
 
 	a.lastErr = err
+	if h != nil || driver.IsOutage(err) {
+		a.mayHold = true
+	}
 	// An attempt that merely finds the lock held leaves nothing, but an earlier one may still have.
 	if wait || h != nil || !errors.Is(err, driver.ErrHeld) {
 		a.cleanUp = func() { a.svc.Releaser.Abandon(&r, h, err) }

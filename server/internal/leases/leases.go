@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/token"
 	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
@@ -46,6 +47,10 @@ func (l *Lease) ID() string { return handle.Format(l.hold, l.handOffs) + l.origi
 // Token returns the fencing token, or 0 if the store has no fencing.
 func (l *Lease) Token() uint64 { return token.Pack(l.hold.Token, l.handOffs) }
 
+// SetUnanswered records in the lease ID whether an earlier request for the lease got no response. If so, releasing that
+// ID also cancels the acquisition.
+func (l *Lease) SetUnanswered(unanswered bool) { l.origin.Unanswered = unanswered }
+
 // Deadline returns the instant until which the caller may trust the lease.
 func (l *Lease) Deadline() driver.Instant { return l.hold.Deadline(l.hold.ValidFrom) }
 
@@ -60,10 +65,16 @@ func (l *Lease) Response(start driver.Instant) wire.Lease {
 
 // Manager acquires, renews and releases leases. Its methods authorize the caller and validate their arguments before
 // they contact the store.
-type Manager struct{ svc *service.Service }
+type Manager struct {
+	svc          *service.Service
+	chores       choreList
+	localMarkers once.ResultStore // for a store that cannot keep the markers of canceled acquisitions
+}
 
 // New returns a manager for the store of svc.
-func New(svc *service.Service) *Manager { return &Manager{svc} }
+func New(svc *service.Service) *Manager {
+	return &Manager{svc: svc, chores: choreList{svc: svc}, localMarkers: once.NewMemoryStore()}
+}
 
 // resolve parses a lease ID and checks that the caller may use it on this daemon.
 func (m *Manager) resolve(caller *auth.Caller, id string) (*Lease, error) {

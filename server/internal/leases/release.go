@@ -22,7 +22,7 @@ func (m *Manager) Release(ctx context.Context, caller *auth.Caller, id string, d
 	if err != nil {
 		return err
 	}
-	err = m.release(ctx, l, delay)
+	err = m.end(ctx, caller, l, delay)
 	err = m.newExplainer(ctx, caller)(l, err)
 	if errors.Is(err, driver.ErrLost) {
 		// This may be the only sign that the lease expired. It is not an EventLost, because it may as well be the
@@ -40,7 +40,27 @@ func (m *Manager) ReleaseRequest(ctx context.Context, caller *auth.Caller, r *Re
 	if err != nil {
 		return err
 	}
-	return m.release(ctx, &Lease{hold: &driver.Hold{Request: *request}}, delay)
+	l := &Lease{hold: &driver.Hold{Request: *request}}
+	l.SetUnanswered(r.Unanswered)
+	return m.end(ctx, caller, l, delay)
+}
+
+// end releases l, and cancels its acquisition if a request for it may still arrive.
+func (m *Manager) end(ctx context.Context, caller *auth.Caller, l *Lease, delay time.Duration) error {
+	// This comes before the release, after which the check could be that of a later grant.
+	m.chores.remove(chore{kind: checkChore, id: l.hold.ID()})
+	if !l.origin.Unanswered {
+		return m.release(ctx, l, delay)
+	}
+	if l.hold.Token == 0 && delay == 0 {
+		return m.cancel(ctx, caller, l.hold.Request)
+	}
+	// A cancellation frees the lock at once, so it must wait until a delayed release has taken that from its owner.
+	err := m.release(ctx, l, delay)
+	if err == nil || errors.Is(err, driver.ErrLost) {
+		_ = m.cancel(ctx, caller, l.hold.Request) // it normally finds nothing
+	}
+	return err
 }
 
 func (m *Manager) release(ctx context.Context, l *Lease, delay time.Duration) error {

@@ -36,6 +36,7 @@ const (
 	holds         = "holds"
 	resultBytes   = "result_bytes"
 	retention     = "retention"
+	cancellations = "cancellations"
 	responseBytes = "response_bytes"
 	writtenBytes  = "written_bytes" // its rejections count as resultBytes
 )
@@ -43,6 +44,7 @@ const (
 const (
 	maxListings      = 4        // scans of the store at a time, per account
 	maxResponseBytes = 64 << 20 // in the large responses that an account has not read yet
+	maxCancellations = 20_000   // markers in the store that one daemon has written for an account
 )
 
 // Options configures a [Meter]. Package server documents the first three fields.
@@ -268,6 +270,18 @@ func (m *Meter) Stream(caller *auth.Caller) (free func(), err error) {
 			"daemon; close some, or raise %s", a.name, limits.Streams, auth.MaxStreams))
 	}
 	return free, nil
+}
+
+// Cancellation charges the caller for the marker of a canceled acquisition, which the store keeps for the given time.
+func (m *Meter) Cancellation(caller *auth.Caller, lifetime time.Duration) error {
+	a, _ := m.lookUp(caller.Name)
+	free, ok := m.take(a, cancellations, 1, maxCancellations)
+	if !ok {
+		return m.refuse(a.name, cancellations, fmt.Errorf("%s has canceled %d unanswered acquires within %v, so one that "+
+			"arrives late may keep its lock; let more waits end by wait_ms", a.name, maxCancellations, lifetime))
+	}
+	time.AfterFunc(lifetime, free)
+	return nil
 }
 
 // smallResponse is the size up to which the limit on connections is enough to bound the memory used by responses.

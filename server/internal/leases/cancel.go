@@ -1,0 +1,136 @@
+package leases
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
+)
+
+// A request that got no response may reach any daemon at any time, even after its caller has released the lock or given
+// up. Such a caller therefore cancels the acquisition, and promises never to use its request ID or owner again.
+//
+// To cancel, a daemon writes a marker to the store and then releases the lock. A daemon that grants the lock looks for
+// the marker afterward. Either the release comes after the grant or the marker comes before it, so one of them frees
+// the lock. See docs/development/decisions/011-late-acquires.md.
+
+const (
+	markerPrefix = auth.ReservedPrefix + "canceled/"
+
+	// markerLifetime is well above the time for which Linux retransmits on a closed socket, and that of proxies' timeouts.
+	markerLifetime = 10 * time.Minute
+
+	// checkDelay spares the store the check of a lease that is soon released.
+	checkDelay = time.Second
+)
+
+// cancel frees the lock or queue entry that r's owner has now, and any that it gets later. It returns the result of the
+// release. If the store is unavailable, it keeps trying in the background.
+func (m *Manager) cancel(ctx context.Context, caller *auth.Caller, r driver.Request) error {
+	l := &Lease{hold: &driver.Hold{Request: r}}
+	if m.svc.Quota.Cancellation(caller, markerLifetime) != nil {
+		m.svc.Releaser.Abandon(&r, nil, driver.ErrUnavailable) // its repetitions still catch a short delay
+		return m.release(ctx, l, 0)
+	}
+	markErr := m.mark(context.WithoutCancel(ctx), &r)
+	err := m.release(ctx, l, 0)
+	if markErr != nil || errors.Is(err, driver.ErrUnavailable) {
+		m.chores.add(chore{kind: cancelChore, id: r.ID()}, markerLifetime, func(ctx context.Context) error {
+			markErr := m.mark(ctx, &r)
+			return errors.Join(markErr, m.svc.Store.Release(ctx, l.hold, 0))
+		})
+	}
+	return err
+}
+
+// checkLater arranges to free the lock if the acquisition turns out to have been canceled. It takes the resulting hold,
+// which is nil if it is unknown whether there is one, and how long that lasts.
+func (m *Manager) checkLater(caller *auth.Caller, r driver.Request, h *driver.Hold, lasts time.Duration) {
+	if lasts <= claim.UnattendedTTL {
+		return
+	}
+	m.chores.add(chore{kind: checkChore, id: r.ID()}, min(lasts, markerLifetime), func(ctx context.Context) error {
+		ctx = driver.WithTenant(ctx, caller.Name)
+		canceled, err := m.isMarked(ctx, &r)
+		if !canceled {
+			return err
+		}
+		if h == nil {
+			m.svc.Releaser.Abandon(&r, nil, driver.ErrUnavailable) // the grant may still be on its way to the store
+			return nil
+		}
+		return m.release(ctx, &Lease{hold: h}, 0)
+	})
+}
+
+// markerRecords returns the result store that keeps the markers, or nil if locks have to serve as markers.
+func (m *Manager) markerRecords(ctx context.Context) (once.ResultStore, error) {
+	results, err := m.svc.Results(ctx)
+	switch {
+	case err == nil:
+		return results, nil
+	case errors.Is(err, driver.ErrUnavailable), ctx.Err() != nil:
+		return nil, err
+	case m.svc.ConnectionBound(), m.svc.SessionBound() && !m.svc.Store.Info().List:
+		// A lock would take up a connection, or other daemons could not see it.
+		return m.localMarkers, nil
+	}
+	return nil, nil //nolint:nilnil // documented
+}
+
+func markerKey(r *driver.Request) string { return markerPrefix + handle.Fingerprint(r.ID()) }
+
+// markerLock returns the request for the hidden lock that marks r as canceled.
+func (m *Manager) markerLock(r *driver.Request) driver.Request {
+	info := m.svc.Store.Info()
+	_, longest := info.TTLRange()
+	return driver.Request{
+		Name: driver.ReservedName(markerPrefix, r.ID()), Owner: r.Owner, Label: "canceled",
+		Limit: driver.ExclusiveLimit, TTL: min(markerLifetime, longest), Detached: true,
+	}
+}
+
+// mark records that r has been canceled.
+func (m *Manager) mark(ctx context.Context, r *driver.Request) error {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	records, err := m.markerRecords(ctx)
+	if err != nil {
+		return err
+	}
+	if records != nil {
+		_, err = records.CompareAndSwap(ctx, markerKey(r), "", "canceled", markerLifetime)
+		return err
+	}
+	_, err = m.svc.Store.Acquire(ctx, new(m.markerLock(r)))
+	if errors.Is(err, driver.ErrHeld) {
+		return nil // another daemon of a session-bound store has it
+	}
+	return err
+}
+
+// isMarked reports whether r has been canceled.
+func (m *Manager) isMarked(ctx context.Context, r *driver.Request) (bool, error) {
+	ctx, cancel := driver.WithRequestTimeout(ctx)
+	defer cancel()
+	records, err := m.markerRecords(ctx)
+	if err != nil {
+		return false, err
+	}
+	if records != nil {
+		value, err := records.Load(ctx, markerKey(r))
+		return value != "", err
+	}
+	// Not every store can list its locks, but all can tell whether there is one to renew.
+	err = m.svc.Store.Renew(ctx, []*driver.Hold{{Request: m.markerLock(r)}})[0]
+	if err == nil || errors.Is(err, wire.ErrMisdirected) {
+		return true, nil
+	}
+	return false, err
+}

@@ -31,11 +31,20 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 		return nil, err
 	}
 	if !r.Wait {
-		return s.acquire(ctx, r, 0)
+		return s.try(ctx, r)
 	}
 	h, err := s.startWait(ctx, r)
 	if driver.IsTemporary(err) {
 		s.unfinished.Store(r.ID(), err)
+	}
+	return h, err
+}
+
+// try makes a single attempt.
+func (s *Store) try(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := s.acquire(ctx, r, 0)
+	if _, unanswered := s.unanswered.Load(r.ID()); unanswered && errors.Is(err, driver.ErrHeld) {
+		h = &driver.Hold{Request: *r} // without one, the caller would not clean up
 	}
 	return h, err
 }
@@ -90,7 +99,11 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Durati
 		// A caller that is willing to wait need not take a daemon with a busy store for a hung one.
 		c.extraTime = driver.RequestTimeout
 	}
-	if err := s.client.do(ctx, c); err != nil {
+	err := s.client.do(ctx, c)
+	if c.unanswered {
+		s.unanswered.Store(r.ID(), true)
+	}
+	if err != nil {
 		if errors.Is(err, driver.ErrInvalid) {
 			s.learnGrace(ctx)
 		}
@@ -101,6 +114,7 @@ func (s *Store) acquire(ctx context.Context, r *driver.Request, wait time.Durati
 	}
 	origin := handle.OriginOf(lease.ID)
 	origin.IssuedAt = time.Time{} // renewals do not update it
+	_, origin.Unanswered = s.unanswered.LoadAndDelete(r.ID())
 	s.client.binding.confirm(c.baseURL, origin.Store)
 	h := &driver.Hold{Request: *r, Class: lease.Class, State: origin}
 	h.Token, _ = token.Unpack(lease.Token)

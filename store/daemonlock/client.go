@@ -123,6 +123,7 @@ type call struct {
 	sent        driver.Instant // when the latest attempt began
 	connected   bool           // the latest attempt got a connection
 	maybeTwice  bool           // an earlier attempt failed in a way that may have taken effect
+	unanswered  bool           // an attempt may yet reach a daemon or its store
 	misdirected bool           // a daemon has responded with 421
 }
 
@@ -215,6 +216,9 @@ func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, 
 	}})
 
 	err := c.send(attemptCtx, index, call)
+	if call.connected && driver.IsOutage(err) && !wasRejected(err) {
+		call.unanswered = true // even with a response, which may be a proxy's
+	}
 	_, responded := errors.AsType[*wire.Problem](err)
 	connectionFailed := call.connected && !responded && driver.IsOutage(err)
 	if connectionFailed && !driver.Interrupted(ctx) {

@@ -31,6 +31,9 @@ type Store struct {
 	// unfinished has the latest error of each waiting Acquire that failed and has been neither retried nor released,
 	// by request ID.
 	unfinished sync.Map
+
+	// unanswered has the request IDs for which a request got no response, until they are granted or released.
+	unanswered sync.Map
 }
 
 // bulkTimeout is the time allowed for requests that scan the store.
@@ -43,15 +46,22 @@ func (s *Store) leaseID(h *driver.Hold) string {
 	origin, granted := h.State.(handle.Origin)
 	if !granted {
 		origin.Store = s.client.binding.storeID()
+		_, origin.Unanswered = s.unanswered.Load(h.ID())
 	}
 	return handle.Format(h, 0) + origin.String()
 }
 
-// Release implements [driver.Store].
+// Release implements [driver.Store]. If a request for h got no response, the daemons also undo that request should it
+// arrive later, along with any other for the same owner.
 func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	s.unfinished.Delete(h.ID())
 	request := wire.ReleaseRequest{ID: s.leaseID(h), Delay: wire.ToMillis(delay)}
-	return s.remove(ctx, &call{path: "/v1/release", request: request, lane: releaseLane})
+	err := s.remove(ctx, &call{path: "/v1/release", request: request, lane: releaseLane})
+	willBeRetried := errors.Is(err, driver.ErrUnavailable) && !driver.Interrupted(ctx)
+	if !willBeRetried {
+		s.unanswered.Delete(h.ID())
+	}
+	return err
 }
 
 // Break implements [driver.Store]. It requires the admin role. The daemon records the reason, of at most 1,000

@@ -3,13 +3,12 @@ import { now, retryDelay } from "./clock.js";
 import { HeldError, UnavailableError } from "./errors.js";
 import { Hold, parseGrant } from "./hold.js";
 import type { Request } from "./options.js";
-import { CLEANUP_TIMEOUT_MS, type Json, type Transport } from "./transport.js";
+import { CLEANUP_TIMEOUT_MS, type Json, mayHaveTakenEffect, type Transport } from "./transport.js";
 
 // The longest wait in one request, so that a hung daemon is noticed before the queue entry expires.
 const MAX_POLL_MS = 5000;
-// The time allowed for a daemon to notice a closed request.
-const DISCONNECT_DELAY_MS = 100;
-const FIRST_REPEAT_MS = 1000;
+// The delays before a failed cleanup is retried.
+const RETRY_DELAYS_MS = [1000, 2000, 4000, 8000, 16_000, 32_000];
 
 /** The lock, or the stored result of an idempotent run. */
 type Outcome = Hold | { result: unknown };
@@ -20,7 +19,7 @@ export class Acquisition {
   readonly #request: Request;
   readonly #end: number;
   #attempts = 0;
-  #inFlightUntil = 0; // when the last request that got no response times out
+  #unanswered = false; // a request got no response, and so may still reach a daemon
 
   constructor(transport: Transport, request: Request) {
     this.#transport = transport;
@@ -34,15 +33,11 @@ export class Acquisition {
     signal?.throwIfAborted();
     try {
       const outcome = await this.#wait();
-      if (!(outcome instanceof Hold) && this.#attempts > 1) {
-        void this.#repeatRelease();
-        await this.#leaveQueue();
-      }
+      if (!(outcome instanceof Hold) && this.#attempts > 1) await this.#leaveQueue();
       return outcome;
     } catch (error) {
-      void this.#repeatRelease();
       if (signal?.aborted) {
-        await Promise.race([this.#abandon(), sleep(CLEANUP_TIMEOUT_MS, undefined, { ref: false })]);
+        await Promise.race([this.#leaveQueue(), sleep(CLEANUP_TIMEOUT_MS, undefined, { ref: false })]);
         throw signal.reason;
       }
       if (waitMs > 0 || this.#attempts > 1 || !(error instanceof HeldError)) await this.#leaveQueue();
@@ -82,13 +77,12 @@ export class Acquisition {
     const maxWaitMs = this.#attempts === 1 ? 0 : Math.min(MAX_POLL_MS, (fields.ttl_ms ?? Infinity) / 3);
     const waitMs = Math.ceil(Math.max(0, Math.min(this.#end - sent, maxWaitMs)));
     const timeoutMs = waitMs + this.#transport.timeoutMs;
+    const body = { ...fields, wait_ms: waitMs, unanswered: this.#unanswered };
     let response: Json;
     try {
-      response = await this.#transport.post(url + path, { ...fields, wait_ms: waitMs }, timeoutMs, signal);
+      response = await this.#transport.post(url + path, body, timeoutMs, signal);
     } catch (error) {
-      if (signal?.aborted || error instanceof UnavailableError) {
-        this.#inFlightUntil = Math.max(this.#inFlightUntil, sent + timeoutMs);
-      }
+      if (signal?.aborted || (error instanceof UnavailableError && mayHaveTakenEffect(error))) this.#unanswered = true;
       throw error;
     }
     if (path === "/v1/once/begin" && response.state === "done") return { result: response.result };
@@ -99,24 +93,18 @@ export class Acquisition {
     return new Hold(this.#transport, this.#request, grant);
   }
 
-  /** Releases twice, because the first release can overtake the request that was just closed. */
-  async #abandon(): Promise<void> {
-    await this.#leaveQueue();
-    await sleep(DISCONNECT_DELAY_MS);
-    await this.#leaveQueue();
-  }
-
-  /** Releases at growing intervals while a release can overtake a request. It does not keep the process alive. */
-  async #repeatRelease(): Promise<void> {
-    for (let delayMs = FIRST_REPEAT_MS; now() < this.#inFlightUntil; delayMs *= 2) {
-      await sleep(delayMs, undefined, { ref: false });
-      void this.#leaveQueue();
-    }
-  }
-
-  async #leaveQueue(): Promise<void> {
+  /** Releases by request ID. If no daemon is available, it retries without keeping the process alive. */
+  async #leaveQueue(retries = 0): Promise<void> {
     const { name, fields } = this.#request;
-    const body = { name, limit: fields.limit, request_id: fields.request_id };
-    await this.#transport.call("/v1/release", body, CLEANUP_TIMEOUT_MS).catch(() => {}); // anything left expires
+    const body = { name, limit: fields.limit, request_id: fields.request_id, unanswered: this.#unanswered };
+    try {
+      await this.#transport.call("/v1/release", body, CLEANUP_TIMEOUT_MS);
+    } catch (error) {
+      // Unless a request went unanswered, all that can be left is a queue entry, which soon expires.
+      const delayMs = RETRY_DELAYS_MS[retries];
+      if (error instanceof UnavailableError && this.#unanswered && delayMs !== undefined) {
+        setTimeout(() => void this.#leaveQueue(retries + 1), delayMs).unref();
+      }
+    }
   }
 }

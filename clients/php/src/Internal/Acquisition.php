@@ -6,7 +6,6 @@ namespace Holdfast\Internal;
 
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
-use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 
 /**
@@ -19,11 +18,9 @@ final class Acquisition
     /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
     private const MAX_POLL_SECONDS = 10.0;
 
-    /** How long a release waits for a request that it may have overtaken. PHP cannot do that in the background. */
-    private const REPEAT_DELAY_MICROSECONDS = 1_000_000;
-
     private readonly string $requestId;
     private readonly float $waitUntil;
+    private readonly int $earlierUncertainAttempts;
 
     /** Whether a completed request may have left a queue entry or a grant. */
     private bool $queued = false;
@@ -41,6 +38,7 @@ final class Acquisition
         }
         $this->requestId = bin2hex(random_bytes(16));
         $this->waitUntil = Time::now() + $wait;
+        $this->earlierUncertainAttempts = $transport->uncertainAttempts();
     }
 
     /**
@@ -53,7 +51,6 @@ final class Acquisition
     {
         $body['request_id'] = $this->requestId;
         $body['label'] ??= gethostname() . ':' . getmypid();
-        $uncertain = $this->transport->uncertainAttempts();
         $grant = null;
         try {
             [$grant, $result] = $this->poll($path, $body);
@@ -65,13 +62,8 @@ final class Acquisition
             $this->queued = true; // for example, a signal handler threw while the grant was in flight
             throw $e;
         } finally {
-            $unanswered = $this->transport->uncertainAttempts() > $uncertain;
-            if ($grant === null && ($this->queued || $unanswered)) {
-                $foundNothing = $this->abandon();
-                if ($foundNothing && $unanswered) {
-                    usleep(self::REPEAT_DELAY_MICROSECONDS);
-                    $this->abandon();
-                }
+            if ($grant === null && ($this->queued || $this->unanswered())) {
+                $this->abandon();
             }
         }
     }
@@ -104,6 +96,9 @@ final class Acquisition
         $wait = $this->first ? 0.0 : min(Time::until($this->waitUntil), self::MAX_POLL_SECONDS);
         $this->first = false;
         $body['wait_ms'] = Time::millis('wait', $wait);
+        if ($this->unanswered()) {
+            $body['unanswered'] = true;
+        }
         $response = $this->transport->attempt($path, $body, $wait + $this->transport->timeout);
         if (isset($body['key'])) {
             if ($response->get('state') === 'done') {
@@ -115,18 +110,21 @@ final class Acquisition
         return [$response->unexpired(), null];
     }
 
-    /** Releases by request ID, and reports whether the daemon found nothing to release. */
-    private function abandon(): bool
+    /** Reports whether a request got no response, and so may still reach a daemon. */
+    private function unanswered(): bool
+    {
+        return $this->transport->uncertainAttempts() > $this->earlierUncertainAttempts;
+    }
+
+    /** Releases by request ID. */
+    private function abandon(): void
     {
         $body = ['name' => $this->name, 'limit' => $this->limit, 'request_id' => $this->requestId];
+        $body['unanswered'] = $this->unanswered();
         try {
             $this->transport->send('/v1/release', $body);
-        } catch (LockLostException) {
-            return true;
         } catch (HoldfastException) {
-            // The entry will expire.
+            // The entry is gone or will expire.
         }
-
-        return false;
     }
 }

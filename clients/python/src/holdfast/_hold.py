@@ -20,8 +20,7 @@ logger = logging.getLogger("holdfast")
 # These durations are in seconds.
 MAX_POLL = 5.0  # the longest wait in one request, so that a hung daemon is noticed before the queue entry expires
 CLEANUP_TIMEOUT = 1.0  # for requests whose outcome does not affect the caller
-DISCONNECT_DELAY = 0.1  # the time allowed for a daemon to notice a closed request
-FIRST_REPEAT = 1.0  # the delay before a release that may have overtaken a request is repeated
+CLEANUP_RETRY_DELAYS = (1, 2, 4, 8, 16, 32)
 MAX_SLEEP = 1.0  # timers stop during system suspend, so the clock is read at least this often
 MIN_RENEWAL_TIMEOUT = 0.1
 
@@ -62,7 +61,7 @@ class Hold:
         self._request_id = str(uuid.uuid4())
         self._pid = os.getpid()
         self._attempts = 0
-        self._in_flight_until = 0.0  # when the last request that got no response times out
+        self._unanswered = False  # a request got no response, and so may still reach a daemon
         self._granted_at = 0.0
         self._loss: str | None = None
         self._renewal_error: HoldfastError | None = None
@@ -97,20 +96,12 @@ class Hold:
             try:
                 response: Json = await self._task
             except asyncio.CancelledError:
-                # The first release can overtake the request that was just closed.
-                await self._leave_queue()
-                await asyncio.sleep(DISCONNECT_DELAY)
                 await self._leave_queue()
                 raise
             except HoldfastError as error:
                 if self.request.wait or self._attempts > 1 or not isinstance(error, HeldError):
                     await self._leave_queue()
                 raise
-            finally:
-                if not self.grant.id and now() < self._in_flight_until:
-                    cleanup = asyncio.create_task(self._repeat_release())
-                    _cleanups.add(cleanup)
-                    cleanup.add_done_callback(_cleanups.discard)
             if self.grant.id:
                 self._task = asyncio.create_task(self._keep_alive())
             elif self._attempts > 1:
@@ -141,11 +132,14 @@ class Hold:
         # A free lock costs the daemon less if the request does not wait.
         wait = 0 if self._attempts == 1 else max(0, min(end - sent, MAX_POLL, ttl / 3))
         body = {"label": default_label(), "request_id": self._request_id, "wait_ms": millis(wait)} | self.request.fields
-        timeout = wait + self._transport.timeout
+        body["unanswered"] = self._unanswered
         try:
-            response = await self._transport.post(url + self.request.path, body, timeout)
-        except (asyncio.CancelledError, UnavailableError):
-            self._in_flight_until = max(self._in_flight_until, sent + timeout)
+            response = await self._transport.post(url + self.request.path, body, wait + self._transport.timeout)
+        except asyncio.CancelledError:
+            self._unanswered = True
+            raise
+        except UnavailableError as error:
+            self._unanswered |= may_have_taken_effect(error)
             raise
         if self.request.is_run and response.get("state") == "done":
             return response
@@ -155,20 +149,30 @@ class Hold:
         self.grant, self._granted_at = grant, now()
         return response
 
-    async def _repeat_release(self) -> None:
-        """Release at growing intervals for as long as a release can overtake one of the requests."""
-        delay = FIRST_REPEAT
-        last = False
-        while not last:
-            await asyncio.sleep(delay)
-            last = now() >= self._in_flight_until
-            await self._leave_queue()
-            delay *= 2
-
     async def _leave_queue(self) -> None:
+        """Release by request ID. If no daemon is available, retry in the background."""
+        done = await self._release_request()
+        # Unless a request went unanswered, all that can be left is a queue entry, which soon expires.
+        if not done and self._unanswered:
+            cleanup = asyncio.create_task(self._retry_release_request())
+            _cleanups.add(cleanup)
+            cleanup.add_done_callback(_cleanups.discard)
+
+    async def _retry_release_request(self) -> None:
+        for delay in CLEANUP_RETRY_DELAYS:
+            await asyncio.sleep(delay)
+            done = await self._release_request()
+            if done:
+                return
+
+    async def _release_request(self) -> bool:
+        """Release by request ID once, and return whether a daemon has dealt with that."""
         body = {"name": self.request.name, "limit": self.request.fields.get("limit", 1), "request_id": self._request_id}
-        with suppress(HoldfastError):  # anything left behind expires
-            await self._transport.call("/v1/release", body, CLEANUP_TIMEOUT)
+        try:
+            await self._transport.call("/v1/release", body | {"unanswered": self._unanswered}, CLEANUP_TIMEOUT)
+        except HoldfastError as error:
+            return not isinstance(error, UnavailableError)
+        return True
 
     async def _keep_alive(self) -> None:
         while not self.error():

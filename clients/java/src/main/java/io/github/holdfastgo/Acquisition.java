@@ -3,7 +3,6 @@ package io.github.holdfastgo;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import java.lang.System.Logger.Level;
-import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.util.UUID;
@@ -13,7 +12,10 @@ final class Acquisition {
   /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
   private static final long MAX_POLL_MILLIS = 10_000;
 
-  private static final long FIRST_REPEAT_MILLIS = 1000;
+  /** The delay before a failed cleanup is retried doubles from the first of these to the last. */
+  private static final long FIRST_RETRY_MILLIS = 1000;
+
+  private static final long LAST_RETRY_MILLIS = 32_000;
 
   private static final String DEFAULT_LABEL = hostName() + ":" + ProcessHandle.current().pid();
 
@@ -28,7 +30,6 @@ final class Acquisition {
   private final long waitUntil;
   private boolean queued; // a completed request may have left a queue entry or a grant
   private boolean first = true;
-  private long inFlightUntil; // when the last request that got no response times out
 
   Acquisition(Transport transport, String name, LockOptions options) {
     this.transport = transport;
@@ -64,8 +65,7 @@ final class Acquisition {
       throw e;
     } finally {
       if (!granted && (queued || call.isUncertain())) {
-        release(call);
-        repeatRelease(FIRST_REPEAT_MILLIS);
+        release(call, call.isUncertain(), FIRST_RETRY_MILLIS);
       }
     }
   }
@@ -101,17 +101,10 @@ final class Acquisition {
     long wait = first ? 0 : Math.min(Time.until(waitUntil), MAX_POLL_MILLIS);
     first = false;
     body.addProperty("wait_ms", wait);
-    long limit = wait + transport.timeout;
-    long timesOutAt = Time.now() + limit;
-    Response response;
-    try {
-      response = call.attempt(path, body, limit);
-    } catch (InterruptedException | UnavailableException e) {
-      if (call.isUncertain() || !(e.getCause() instanceof ConnectException)) {
-        inFlightUntil = Math.max(inFlightUntil, timesOutAt);
-      }
-      throw e;
+    if (call.isUncertain()) {
+      body.addProperty("unanswered", true);
     }
+    Response response = call.attempt(path, body, wait + transport.timeout);
     if (body.has("key")) {
       if (response.get("state").getAsString().equals("done")) {
         return new Outcome(null, response.get("result"));
@@ -127,28 +120,20 @@ final class Acquisition {
     return new Outcome(Lease.start(transport, response, options), null);
   }
 
-  /** Releases at growing intervals for as long as a release can overtake one of the requests. */
-  private void repeatRelease(long delay) {
-    if (inFlightUntil == 0 || Time.now() >= inFlightUntil) {
-      return;
-    }
-    Threads.schedule(
-        delay,
-        () -> {
-          repeatRelease(2 * delay);
-          release(transport.newCall());
-        });
-  }
-
-  private void release(Transport.Call call) {
+  /** Releases by request ID. If no daemon is available, it retries in the background. */
+  private void release(Transport.Call via, boolean unanswered, long retryDelay) {
     var body = new JsonObject();
     body.addProperty("name", name);
     body.addProperty("limit", options.limit);
     body.addProperty("request_id", requestId);
+    body.addProperty("unanswered", unanswered);
     try {
-      call.send("/v1/release", body);
+      via.send("/v1/release", body);
     } catch (HoldfastException e) {
-      HoldfastClient.LOG.log(Level.DEBUG, "the request for " + name + " is gone or will expire", e);
+      if (e instanceof UnavailableException && unanswered && retryDelay <= LAST_RETRY_MILLIS) {
+        Threads.schedule(retryDelay, () -> release(transport.newCall(), true, 2 * retryDelay));
+      }
+      HoldfastClient.LOG.log(Level.DEBUG, "could not release the request for " + name, e);
     }
   }
 }

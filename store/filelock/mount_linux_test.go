@@ -11,8 +11,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
 )
 
 // mountTmpfs mounts a small file system that only the calling goroutine can see.
@@ -70,6 +72,33 @@ func TestFullDiskRefusesAcquires(t *testing.T) {
 	}
 	if _, err := s.Acquire(t.Context(), exclusive("job")); !errors.Is(err, driver.ErrRefused) {
 		t.Errorf("Acquire on a full disk = %v, want %v", err, driver.ErrRefused)
+	}
+}
+
+func TestLocksHavePriorityOverResults(t *testing.T) {
+	dir := t.TempDir()
+	mountTmpfs(t, dir, 0)
+	s, err := New(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	results, _ := s.Results(t.Context())
+	for i := 0; err == nil; i++ {
+		_, err = results.CompareAndSwap(t.Context(), strconv.Itoa(i), "", "result", time.Hour)
+	}
+	if !errors.Is(err, once.ErrFull) {
+		t.Errorf("the last write returned %v, want %v", err, once.ErrFull)
+	}
+	if _, err := s.Acquire(t.Context(), exclusive("job")); err != nil {
+		t.Errorf("Acquire after results have filled their share: %v", err)
+	}
+
+	_ = os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 80<<10), 0o600) // takes what is left
+	if _, err := results.CompareAndSwap(t.Context(), "0", "result", "done", time.Hour); !errors.Is(err, once.ErrFull) {
+		t.Errorf("a write to a full disk returned %v, want %v", err, once.ErrFull)
+	}
+	if deleted, err := results.CompareAndDelete(t.Context(), "0", "result"); !deleted {
+		t.Errorf("CompareAndDelete on a full disk = false, %v", err)
 	}
 }
 

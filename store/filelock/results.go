@@ -30,6 +30,9 @@ const (
 // Results implements [once.ResultProvider]. Each record is a file in the lock directory, readable by the directory's
 // group if the directory is, but never by other users. Writes are atomic and are synced to disk before they return.
 // [DefaultDir] is usually cleared at boot, so choose a persistent directory for results that must survive a restart.
+//
+// New records fail with [once.ErrFull] once less than 30% of the file system and less than 30 MiB are free, which
+// leaves the rest to locks.
 func (s *Store) Results(context.Context) (once.ResultStore, error) {
 	return &resultStore{dir: s.dir, perm: s.perm & 0o660}, nil
 }
@@ -63,9 +66,24 @@ func (s *resultStore) CompareAndSwap(ctx context.Context, key, old, value string
 		s.sweep()
 	}
 
+	err = s.checkRoom(old, value)
+	if err != nil {
+		s.sweep() // refused writes would hardly ever make room otherwise
+		err = s.checkRoom(old, value)
+	}
+	if err == nil {
+		err = s.write(key, value, ttl)
+	}
+	if isDiskFull(err) {
+		return false, fmt.Errorf(`%w: %w (delete results with "holdfast purge", or add space)`, once.ErrFull, err)
+	}
+	return err == nil, err
+}
+
+func (s *resultStore) write(key, value string, ttl time.Duration) error {
 	f, err := os.CreateTemp(s.dir, "*"+partialSuffix)
 	if err != nil {
-		return false, err
+		return err
 	}
 	_, err = fmt.Fprintf(f, "%s\n%s\n%s", time.Now().Add(ttl).UTC().Format(time.RFC3339Nano), key, value)
 	if err = errors.Join(err, f.Chmod(s.perm), f.Sync(), f.Close()); err == nil {
@@ -74,7 +92,7 @@ func (s *resultStore) CompareAndSwap(ctx context.Context, key, old, value string
 	if err != nil {
 		_ = os.Remove(f.Name())
 	}
-	return err == nil, err
+	return err
 }
 
 func (s *resultStore) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {

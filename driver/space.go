@@ -1,0 +1,20 @@
+package driver
+
+import "context"
+
+// Bounded is implemented by stores that can find out how much data their server holds. The daemon uses it to give each
+// tenant only a share.
+type Bounded interface {
+	// Space asks the server for its capacity. It may block for [RequestTimeout], and may return a recent answer.
+	Space(ctx context.Context) (Space, error)
+}
+
+// Space describes the room that a server has for locks and results, in bytes.
+type Space struct {
+	Capacity int64 // 0 if there is no limit, or the server does not disclose it
+	Used     int64
+
+	// KeepsHistory reports that each write takes up space until a later compaction, even if it replaces or deletes a
+	// value.
+	KeepsHistory bool
+}

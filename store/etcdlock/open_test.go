@@ -3,7 +3,9 @@ package etcdlock_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -29,10 +31,11 @@ type fakeServer struct {
 
 	version             string
 	revision, compacted int64
+	metrics             string // served on the same port, as by etcd
 }
 
 func (f *fakeServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{Version: f.version}, nil
+	return &pb.StatusResponse{Version: f.version, DbSize: 1 << 20}, nil
 }
 
 func (f *fakeServer) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -53,7 +56,14 @@ func (f *fakeServer) start(t *testing.T) (url string) {
 	t.Cleanup(server.Stop)
 	pb.RegisterKVServer(server, f)
 	pb.RegisterMaintenanceServer(server, f)
-	go func() { _ = server.Serve(listener) }()
+	mux := http.NewServeMux()
+	mux.Handle("/", server)
+	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, f.metrics) })
+	web := &http.Server{Handler: mux, Protocols: new(http.Protocols)}
+	web.Protocols.SetHTTP1(true)
+	web.Protocols.SetUnencryptedHTTP2(true)
+	t.Cleanup(func() { _ = web.Close() })
+	go func() { _ = web.Serve(listener) }()
 	return "etcd://" + listener.Addr().String()
 }
 
@@ -61,6 +71,20 @@ func TestOldServer(t *testing.T) {
 	_, err := etcdlock.OpenStore(t.Context(), (&fakeServer{version: "3.3.27"}).start(t))
 	if !errors.Is(err, driver.ErrUnsupported) || !strings.Contains(err.Error(), "3.3.27 is too old") {
 		t.Errorf("OpenStore = %v, want ErrUnsupported", err)
+	}
+}
+
+func TestQuotaOfServerThatReportsItOnlyAsMetric(t *testing.T) {
+	for metrics, want := range map[string]int64{
+		"# TYPE etcd_server_quota_backend_bytes gauge\netcd_server_quota_backend_bytes 6.7108864e+07\n": 64 << 20,
+		"etcd_server_quota_backend_bytes -1\n":                                                          0,
+		"":                                                                                              2 << 30,
+	} {
+		store := must(etcdlock.OpenStore(t.Context(), (&fakeServer{version: "3.5.21", metrics: metrics}).start(t)))
+		t.Cleanup(func() { _ = store.Close() })
+		if got := must(store.(driver.Bounded).Space(t.Context())).Capacity; got != want {
+			t.Errorf("with the metrics %q, the capacity is %d, want %d", metrics, got, want)
+		}
 	}
 }
 

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
@@ -15,12 +13,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
-)
-
-// A snapshot can take any time to download, as long as each chunk arrives in time.
-const (
-	snapshotChunkSize    = 256 << 10
-	snapshotChunkTimeout = 30 * time.Second
 )
 
 func (h *handler) registerCluster() {
@@ -80,11 +72,6 @@ func (h *handler) snapshot(ctx context.Context, caller *auth.Caller, _ *noConten
 		_, w := humago.Unwrap(ctx)
 		w.Header().Set("Content-Type", wire.SnapshotType)
 		w.Header().Set("Content-Length", strconv.FormatInt(size, 10)) // lets the client notice an interruption
-		for {
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(snapshotChunkTimeout))
-			if _, err := io.CopyN(w, snapshot, snapshotChunkSize); err != nil {
-				return
-			}
-		}
+		_, _ = io.Copy(w, snapshot)                                   // each write has its own deadline, so the whole can take any time
 	}}, nil
 }

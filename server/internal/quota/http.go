@@ -86,6 +86,10 @@ type exchange struct {
 // Unwrap is for [http.ResponseController].
 func (e *exchange) Unwrap() http.ResponseWriter { return e.ResponseWriter }
 
+// SetWriteDeadline does nothing, because each write sets its own deadline. It must not fail either: the API's framework
+// would print a line to standard error for every event of a stream whose client has gone.
+func (e *exchange) SetWriteDeadline(time.Time) error { return nil }
+
 func (e *exchange) WriteHeader(status int) { e.status = status }
 
 func (e *exchange) sendHeader() {

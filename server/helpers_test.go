@@ -136,6 +136,11 @@ type deadlineRecorder struct{ *httptest.ResponseRecorder }
 
 func (deadlineRecorder) SetWriteDeadline(time.Time) error { return nil }
 
+// postAny sends a formatted body and accepts any status.
+func (d *daemon) postAny(path, format string, args ...any) *response {
+	return d.send(d.t.Context(), path, fmt.Sprintf(format, args...))
+}
+
 // post sends a formatted body and checks the response's status.
 func (d *daemon) post(status int, path, format string, args ...any) *response {
 	d.t.Helper()

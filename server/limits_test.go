@@ -1,10 +1,14 @@
 package server
 
 import (
+	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +75,144 @@ func TestForgottenResultsStillCountForAWhile(t *testing.T) {
 		d.as("bank").post(200, "/v1/once/begin", `{"prefix":"bank/","key":"k"}`)
 		time.Sleep(time.Minute)
 		d.post(200, "/v1/once/begin", key)
+	})
+}
+
+// boundedStore reports whatever space a test sets.
+type boundedStore struct {
+	resultsStore
+	space *atomic.Pointer[driver.Space]
+}
+
+func newBoundedStore(space driver.Space) boundedStore {
+	s := boundedStore{newStore(), new(atomic.Pointer[driver.Space])}
+	s.space.Store(&space)
+	return s
+}
+
+func (s boundedStore) Space(context.Context) (driver.Space, error) { return *s.space.Load(), nil }
+
+func TestDefaultLimitsFollowTheStoresCapacity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		opts.AccessTokens[2].Limits.ResultMiB = 5
+		store := newBoundedStore(driver.Space{Capacity: 16 << 20})
+		d := newDaemon(t, store, opts)
+		wantLimit := func(caller, resource string, want int64) {
+			t.Helper()
+			usage := d.Usage()
+			i := slices.IndexFunc(usage, func(u Usage) bool { return u.Caller == caller && u.Resource == resource })
+			equal(t, "limit of "+caller+" on "+resource, usage[i].Limit, want)
+		}
+		value := base64.StdEncoding.EncodeToString(make([]byte, 3<<20))
+		d.as("shop").post(429, "/v1/results/swap", `{"key":"shop/k","value":%q,"ttl_ms":1000}`, value)
+		wantLimit("shop", "result_bytes", 2<<20)
+		wantLimit("shop", "holds", 1024)
+		wantLimit("bank", "result_bytes", 5<<20)
+
+		store.space.Store(&driver.Space{Capacity: 1 << 40})
+		time.Sleep(time.Minute)
+		wantLimit("shop", "result_bytes", 256<<20)
+		wantLimit("shop", "holds", 10_000)
+	})
+}
+
+func TestEveryKindOfWriteCountsWhereHistoryIsKept(t *testing.T) {
+	name := "shop/" + strings.Repeat("n", 1000)
+	// Each function prepares a request that keeps no more in the store when it is repeated.
+	for kind, prepare := range map[string]func(d *daemon) (write func() (refusal string)){
+		"lock cycles": func(d *daemon) func() string {
+			return func() string {
+				lease := d.postAny("/v1/acquire", `{"name":%q}`, name)
+				d.postAny("/v1/release", `{"id":%q}`, lease.ID)
+				return lease.text
+			}
+		},
+		"renewals": func(d *daemon) func() string {
+			lease := d.post(200, "/v1/acquire", `{"name":%q}`, name)
+			return func() string { return d.postAny("/v1/renew-many", `{"ids":[%q]}`, lease.ID).text }
+		},
+		"checks": func(d *daemon) func() string {
+			conn := d.dialRESP()
+			conn.expect("AUTH shop", "OK")
+			conn.expect("LOCK "+name, ".*")
+			return func() string {
+				conn.send("CHECK " + name)
+				return conn.readReply()
+			}
+		},
+		"small records": func(d *daemon) func() string {
+			values := []string{strings.Repeat("AAAA", 300), strings.Repeat("BBBB", 300)}
+			d.post(200, "/v1/results/swap", `{"key":"shop/k","value":%q,"ttl_ms":1000}`, values[0])
+			return func() string {
+				slices.Reverse(values)
+				const swap = `{"key":"shop/k","old":%q,"value":%q,"ttl_ms":1000}`
+				return d.postAny("/v1/results/swap", swap, values[1], values[0]).text
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			// A quarter of the free space holds about 200 of these writes.
+			store := newBoundedStore(driver.Space{Capacity: 8 << 20, Used: 7 << 20, KeepsHistory: true})
+			d := newDaemon(t, store, tenants()).as("shop")
+			write := prepare(d)
+			for writes := 0; !strings.Contains(write(), "free space"); writes++ {
+				if writes == 220 {
+					t.Fatalf("%s are not limited", kind)
+				}
+			}
+			d.as("bank").post(200, "/v1/acquire", `{"name":"bank/1"}`)
+			time.Sleep(time.Minute)
+			d.post(200, "/v1/acquire", `{"name":"shop/later"}`)
+		})
+	}
+}
+
+func TestWaitersPayForTheirRefreshesAndLeaveRoomForRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newBoundedStore(driver.Space{Capacity: 1 << 20, KeepsHistory: true})
+		d := newDaemon(t, store, tenants()).as("shop")
+		lease := d.post(200, "/v1/acquire", `{"name":"shop/1","ttl_ms":600000}`)
+		for range 500 {
+			d.post(423, "/v1/acquire", `{"name":"shop/1"}`) // these write nothing
+		}
+		for range 5 {
+			_, disconnect := d.start("/v1/acquire", `{"name":"shop/1","ttl_ms":1000,"wait_ms":600000}`)
+			defer disconnect()
+		}
+		time.Sleep(time.Minute)
+		d.post(429, "/v1/acquire", `{"name":"shop/2"}`)
+		d.post(200, "/v1/renew", `{"id":%q}`, lease.ID)
+	})
+}
+
+func TestTenantAdminCannotFillTheAuditLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		opts.Limits.ResultMiB = 1
+		opts.AccessTokens[1].Role = RoleAdmin
+		d := newDaemon(t, newStore(), opts)
+		purge := func(caller string, times int) (records int) {
+			for range times {
+				d.as(caller).post(200, "/v1/results/swap", `{"key":"shop/once/k","value":"eA==","ttl_ms":1000}`)
+				d.as(caller).post(200, "/v1/once/purge", `{"prefix":"shop/"}`)
+				time.Sleep(time.Second) // the API pages records by their time
+			}
+			return len(d.as("admin").get(200, "/v1/audit").Records)
+		}
+		d.as("admin").post(200, "/v1/once/purge", `{"prefix":"shop/"}`)
+		equal(t, "records after a purge of nothing", purge("admin", 0), 0)
+		limit := purge("shop", 40)
+		equal(t, "records after further purges", purge("shop", 40), limit)
+		equal(t, "records after those of an unrestricted admin", purge("admin", 40), limit+40)
+
+		shop := d.as("shop")
+		shop.post(200, "/v1/acquire", `{"name":"shop/1"}`)
+		owner := shop.get(200, "/v1/lock?name=shop/1").Holders[0].Owner
+		shop.post(204, "/v1/break", `{"name":"shop/1","owner":%q,"reason":"stuck"}`, owner)
+		equal(t, "records after a forced release", purge("shop", 0), limit+41)
+		time.Sleep(24 * time.Hour)
+		equal(t, "records on the next day", purge("shop", 1), limit+42)
 	})
 }
 

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -18,7 +17,6 @@ import (
 
 const (
 	minQuotaMiB = 16   // the margin kept by quota recovery must fit the largest write
-	locksPerMiB = 64   // holds with the longest names and labels then take about an eighth of the quota
 	maxQuotaMiB = 8192 // the largest size that etcd recommends
 )
 
@@ -107,12 +105,6 @@ func (o *options) complete(f *pflag.FlagSet) error {
 	check(minQuotaMiB <= o.quotaMiB && o.quotaMiB <= maxQuotaMiB,
 		"invalid --quota-mib %d: must be between %d and %d", o.quotaMiB, minQuotaMiB, maxQuotaMiB)
 	o.embedded.Quota = o.quotaMiB << 20
-	if o.tokenFile != "" && o.storeURL == "" {
-		// However small the database is, one tenant gets only a part of it.
-		limits := &o.server.Limits
-		limits.ResultMiB = cmp.Or(limits.ResultMiB, o.quotaMiB/8)
-		limits.Locks = cmp.Or(limits.Locks, min(o.quotaMiB*locksPerMiB, 10_000))
-	}
 	o.explicitStore = f.Changed("store") || f.Changed("data") || f.Changed("peers")
 	return errors.Join(errs...)
 }

@@ -35,6 +35,7 @@ func (m *Meter) callerOf(name, holdLabel string) string {
 
 func (m *Meter) newHoldLedger(a *account) *ledger {
 	scan := func(ctx context.Context, found func(uint64, item)) error {
+		m.measure(ctx)
 		m.mu.Lock()
 		prefix := a.prefix
 		m.mu.Unlock()
@@ -65,16 +66,24 @@ func (m *Meter) Hold(ctx context.Context, caller *auth.Caller, r *driver.Request
 	if limits.Locks == 0 {
 		return func() {}, nil
 	}
-	free, ok := a.holds.reserve(ctx, holdKey(r.Name, r.Owner, r.Limit), 1, limits.Locks)
+	limit := func() int64 {
+		_, limits = m.lookUp(caller.Name)
+		return limits.Locks
+	}
+	free, ok := a.holds.reserve(ctx, holdKey(r.Name, r.Owner, r.Limit), 1, limit)
 	if !ok {
 		return nil, m.refuse(a.name, holds, fmt.Errorf("%s already holds or is acquiring %d locks, and its limit is %d; "+
 			"release some, or raise %s", a.name, a.holds.total(), limits.Locks, auth.MaxLocks))
+	}
+	if err := m.admitLockWrite(a.name, newWork); err != nil {
+		free()
+		return nil, err
 	}
 	return free, nil
 }
 
 // Store returns a store that records each grant, renewal and release in the account that the hold's label names. It
-// refuses nothing; see [Meter.Hold].
+// refuses nothing; see [Meter.Hold] and [Meter.AdmitRenewal].
 func (m *Meter) Store() driver.Store {
 	if !m.hasTokens && m.opts.Limits.Locks == 0 {
 		return m.opts.Store
@@ -98,7 +107,9 @@ func (s *meteredStore) ledgerOf(h *driver.Hold) *ledger {
 }
 
 func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	done := s.meter.chargeAcquire(r)
 	h, err := s.Store.Acquire(ctx, r)
+	done(err)
 	if err == nil {
 		s.confirm(&driver.Hold{Request: *r})
 	}
@@ -106,6 +117,9 @@ func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.
 }
 
 func (s *meteredStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	for _, h := range holds {
+		s.meter.chargeLockWrites(&h.Request, 1)
+	}
 	errs := s.Store.Renew(ctx, holds)
 	for i, h := range holds {
 		if errs[i] == nil {

@@ -74,17 +74,18 @@ func (l *ledger) total() int64 {
 }
 
 // reserve makes room for the item with the given key to have the given size, unless that would raise the total beyond
-// limit. It may block for twice countPatience. Call free once the outcome has been recorded with update.
-func (l *ledger) reserve(ctx context.Context, key uint64, size, limit int64) (free func(), ok bool) {
+// the limit, which a count may change. It may block for twice countPatience. Call free once the outcome has been
+// recorded with update.
+func (l *ledger) reserve(ctx context.Context, key uint64, size int64, limit func() int64) (free func(), ok bool) {
 	l.mu.Lock()
 	ready := l.ready
 	l.mu.Unlock()
 	if !ready {
 		l.awaitCount(ctx)
 	}
-	if !l.tryReserve(key, size, limit) {
+	if !l.tryReserve(key, size, limit()) {
 		l.awaitCount(ctx)
-		if !l.tryReserve(key, size, limit) {
+		if !l.tryReserve(key, size, limit()) {
 			return nil, false
 		}
 	}

@@ -25,9 +25,6 @@ import (
 // DefaultMaxConnections is the default of [Options.MaxConnections].
 const DefaultMaxConnections = 10_000
 
-// storeDefaults applies only with access tokens. Without them, there is no other tenant to protect.
-var storeDefaults = auth.Limits{Locks: 10_000, ResultMiB: 256, Retention: 90 * 24 * time.Hour}
-
 // The resources, as named by [Usage] and [Rejection].
 const (
 	connections   = "connections"
@@ -38,7 +35,8 @@ const (
 	retention     = "retention"
 	cancellations = "cancellations"
 	responseBytes = "response_bytes"
-	writtenBytes  = "written_bytes" // its rejections count as resultBytes
+	writtenBytes  = "written_bytes"
+	auditBytes    = "audit_bytes"
 )
 
 const (
@@ -55,6 +53,7 @@ type Options struct {
 
 	Log     *slog.Logger
 	Store   driver.Store
+	Bounded driver.Bounded // nil if the store cannot tell its capacity
 	Results func(context.Context) (once.ResultStore, error)
 
 	// Spawn runs a function in the background, with a context that is canceled before the store is closed. It reports
@@ -74,6 +73,9 @@ type Meter struct {
 	accounts map[string]*account // by name; an account outlives its tokens, because its requests may too
 	records  map[string]*ledger  // by the prefix of a token that can write records
 	inUse    int64               // the sum of the accounts' connections
+
+	space           driver.Space // the latest measurement
+	nextMeasurement driver.Instant
 }
 
 // An account is the usage of all tokens with one name. Meter.mu guards its mutable fields.
@@ -85,8 +87,15 @@ type account struct {
 	listed bool        // the token file has this name
 	writes bool        // one of its tokens can acquire locks and write records
 	prefix string      // common to all its tokens
-	limits auth.Limits // a zero field means no limit
+	own    auth.Limits // from the token file
+	limits auth.Limits // own, with the defaults; a zero field means no limit
 	used   map[string]int64
+
+	written writeLog
+	writing int64 // the bytes that its acquires in progress may write within historyLifetime
+
+	audited      map[string]int64 // bytes of audit records by action, until auditDayEnds
+	auditDayEnds driver.Instant
 }
 
 // New returns a meter. Call [Meter.Run] to keep its view of the store up to date.
@@ -123,21 +132,26 @@ func (m *Meter) SetTokens(tokens []auth.AccessToken) {
 			a.listed = true
 			a.writes = false
 			a.prefix = t.Prefix
-			a.limits = auth.Limits{}
+			a.own = auth.Limits{}
 		}
 		for !strings.HasPrefix(t.Prefix, a.prefix) {
 			runes := []rune(a.prefix)
 			a.prefix = string(runes[:len(runes)-1])
 		}
-		a.limits = t.Limits.Or(a.limits)
+		a.own = t.Limits.Or(a.own)
 		if t.AuthorizeRole(auth.Use) == nil {
 			a.writes = true
 			records[t.Prefix] = cmp.Or(m.records[t.Prefix], m.newRecordLedger(t.Prefix))
 		}
 	}
 	m.records = records
+	m.applyDefaults()
+}
+
+// applyDefaults recomputes every account's limits. The caller must hold m.mu.
+func (m *Meter) applyDefaults() {
 	for _, a := range m.accounts {
-		a.limits = m.withDefaults(a.limits)
+		a.limits = m.withDefaults(a.own)
 	}
 }
 
@@ -166,8 +180,8 @@ func (m *Meter) lookUp(name string) (*account, auth.Limits) {
 func (m *Meter) withDefaults(l auth.Limits) auth.Limits {
 	l = l.Or(m.opts.Limits)
 	share := int64(m.sockets.limit)
-	if m.hasTokens {
-		l = l.Or(storeDefaults)
+	if m.hasTokens { // otherwise there is no other tenant to protect
+		l = l.Or(storeDefaults(m.space.Capacity))
 		share /= 4
 	}
 	// Raising only the limit on waits should be enough to allow more of them.

@@ -17,10 +17,6 @@ import (
 // minRecordSize is what a small record is charged, since the store has its own overhead for each key.
 const minRecordSize = 512
 
-// historyLifetime is how long a value may take up space after it was replaced or deleted. etcd keeps it until the
-// second compaction, and the embedded store compacts every 10 seconds.
-const historyLifetime = 30 * time.Second
-
 func newRecordItem(key string, valueSize int, ttl time.Duration) item {
 	return item{size: int64(max(len(key)+valueSize, minRecordSize)), expiry: driver.Now().Add(ttl)}
 }
@@ -47,6 +43,7 @@ func (m *Meter) recordLedger(key string) (l *ledger, prefix string) {
 func (m *Meter) newRecordLedger(prefix string) *ledger {
 	l := &ledger{spawn: m.opts.Spawn, entries: map[uint64]entry{}}
 	l.scan = func(ctx context.Context, found func(uint64, item)) error {
+		m.measure(ctx)
 		results, err := m.opts.Results(ctx)
 		if err != nil {
 			return err
@@ -132,9 +129,13 @@ func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value str
 
 	written := newRecordItem(key, len(value), ttl)
 	if !runrecord.Shrinks(old, value) {
-		limit := limits.ResultMiB << 20
-		if !runrecord.IsRun(old) {
-			limit -= limit / 8 // leaves room for the results of the runs that are under way
+		limit := func() int64 {
+			_, limits = r.meter.lookUp(caller)
+			bytes := limits.ResultMiB << 20
+			if runrecord.IsRun(old) {
+				return bytes
+			}
+			return bytes - bytes/8 // leaves room for the results of the runs that are under way
 		}
 		free, ok := l.reserve(ctx, hash(key), written.size, limit)
 		if !ok {
@@ -145,9 +146,9 @@ func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value str
 			return false, err
 		}
 		defer free()
-		if err := r.meter.chargeWrite(caller, old, value); err != nil {
-			return false, err
-		}
+	}
+	if err := r.meter.chargeRecordWrite(caller, key, old, value); err != nil {
+		return false, err
 	}
 	swapped, err := r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
 	if swapped {
@@ -159,29 +160,6 @@ func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value str
 		})
 	}
 	return swapped, err
-}
-
-// chargeWrite limits the results that the named caller writes within historyLifetime. A caller could otherwise fill the
-// store with history, and so stop everyone's runs, by forgetting or replacing each result right away.
-func (m *Meter) chargeWrite(caller, old, value string) error {
-	a, limits := m.lookUp(caller)
-	limit := limits.ResultMiB << 20
-	if runrecord.IsRun(old) {
-		limit *= 2 // leaves room for the results of the runs that are under way
-	}
-	var size int64
-	if len(value) > runrecord.MaxHeaderSize { // a smaller write takes about as much space as a lock's
-		size = int64(len(value))
-	}
-	free, ok := m.take(a, writtenBytes, size, limit)
-	if !ok {
-		return m.refuse(caller, resultBytes, fmt.Errorf("%w: %s has written more than %d MiB of results within %v; "+
-			"slow down, or raise %s", runrecord.ErrFull, caller, limits.ResultMiB, historyLifetime, auth.MaxResultMiB))
-	}
-	if size > 0 {
-		time.AfterFunc(historyLifetime, free)
-	}
-	return nil
 }
 
 func (r *meteredResults) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {

@@ -94,6 +94,9 @@ func (c *conn) check(args []string) any {
 	if err != nil {
 		return err
 	}
+	if err := c.svc.Quota.AdmitRenewal(c.caller.Name); err != nil {
+		return err
+	}
 	if err := l.lease.Renew(c.ctx); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"slices"
@@ -28,7 +29,7 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 	request := audit.Break{Lock: &info, Owner: owner, Caller: caller.Name, Reason: reason}
 	record, err := request.Do(ctx, s.Store, s.Log)
 	if record != nil {
-		s.writeAudit(ctx, record)
+		s.writeAudit(ctx, caller, record)
 	}
 	if err != nil {
 		return err
@@ -40,8 +41,13 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 	return nil
 }
 
-// writeAudit saves a record in the result store or, failing that, in memory until the store accepts it.
-func (s *Service) writeAudit(ctx context.Context, record *audit.Record) {
+// writeAudit saves a record in the result store or, failing that, in memory until the store accepts it. It
+// drops the record if the caller has added too many, so every action must also be logged.
+func (s *Service) writeAudit(ctx context.Context, caller *auth.Caller, record *audit.Record) {
+	encoded, _ := json.Marshal(record)
+	if !s.Quota.AdmitAuditRecord(caller, record.Action, len(encoded)) {
+		return
+	}
 	defer s.audit.invalidate()
 	ctx = context.WithoutCancel(ctx)
 	results, err := s.Results(ctx)

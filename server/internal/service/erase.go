@@ -3,7 +3,6 @@ package service
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -11,29 +10,6 @@ import (
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
-
-// maxDailyForgets limits the audit records that a caller without the admin role can add through one daemon. Without a
-// limit, forgetting keys would be a way to fill the store. The daemon's log still has every deletion.
-const maxDailyForgets = 100
-
-// A dailyCounter counts events by caller name, and starts afresh every day.
-type dailyCounter struct {
-	mu     sync.Mutex
-	since  time.Time
-	counts map[string]int
-}
-
-// add counts an event and returns the caller's total.
-func (c *dailyCounter) add(name string) int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if time.Since(c.since) > 24*time.Hour {
-		c.since = time.Now()
-		c.counts = map[string]int{}
-	}
-	c.counts[name]++
-	return c.counts[name]
-}
 
 // AuditForget records that the caller has erased the named idempotency record, or may have if err is an outage. It
 // does nothing unless erased is set or err is one.
@@ -46,19 +22,15 @@ func (s *Service) AuditForget(ctx context.Context, caller *auth.Caller, name str
 	s.auditDeletion(ctx, caller, audit.ActionForget, name, unconfirmed)
 }
 
-// auditDeletion records a deletion that does not require the admin role, subject to maxDailyForgets.
+// auditDeletion records a deletion that does not require the admin role.
 func (s *Service) auditDeletion(ctx context.Context, caller *auth.Caller, action, name string, unconfirmed bool) {
-	isAdmin := caller.Authorize(auth.Break, name) == nil
-	if !isAdmin && s.forgets.add(caller.Name) > maxDailyForgets {
-		return
-	}
-	s.writeAudit(ctx, &audit.Record{
+	s.writeAudit(ctx, caller, &audit.Record{
 		Time: time.Now().UTC(), Action: action, Caller: caller.Name, Name: name, Unconfirmed: unconfirmed,
 	})
 }
 
 // Purge deletes the idempotency records whose names begin with prefix, as [once.Runner.Purge] does, and records that in
-// the log and the audit log. It requires the admin role.
+// the log and the audit log unless there were none. It requires the admin role.
 func (s *Service) Purge(ctx context.Context, caller *auth.Caller, prefix string) (once.Purged, error) {
 	if err := caller.Authorize(auth.Break, prefix); err != nil {
 		return once.Purged{}, err
@@ -74,9 +46,12 @@ func (s *Service) Purge(ctx context.Context, caller *auth.Caller, prefix string)
 	defer cancel()
 	runner := once.Runner{Locks: s.Locks, Results: results}
 	purged, err := runner.Purge(ctx, prefix)
+	if purged.Deleted == 0 && err == nil {
+		return purged, nil // such requests cost nothing, so they must not be a way to flood the logs
+	}
 	s.Log.Warn("results purged", "prefix", prefix, "records", purged.Deleted, "bytes", purged.Bytes,
 		"caller", caller.Name, "error", err)
-	s.writeAudit(ctx, &audit.Record{
+	s.writeAudit(ctx, caller, &audit.Record{
 		Time: time.Now().UTC(), Action: audit.ActionPurge, Caller: caller.Name, Name: prefix, Deleted: purged.Deleted,
 		Unconfirmed: err != nil,
 	})

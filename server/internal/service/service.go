@@ -75,7 +75,6 @@ type Service struct {
 	// localAudit holds the audit records that could not be written to the backend.
 	localAudit  once.ResultStore
 	savingAudit atomic.Bool
-	forgets     dailyCounter
 	jobs        jobCache
 
 	serving, running         context.Context
@@ -108,9 +107,10 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 		s.adapter = session.New(store)
 		s.Store = s.adapter
 	}
+	bounded, _ := store.(driver.Bounded)
 	s.Quota = quota.New(&quota.Options{
 		MaxConnections: opts.MaxConnections, Limits: opts.Limits, AccessTokens: opts.AccessTokens,
-		Log: s.Log, Store: s.Store, Results: s.Results, Spawn: s.spawn,
+		Log: s.Log, Store: s.Store, Bounded: bounded, Results: s.Results, Spawn: s.spawn,
 	})
 	s.Store = s.Quota.Store()
 	info := s.Info()

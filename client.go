@@ -3,6 +3,7 @@ package holdfast
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"sync"
 	"time"
@@ -90,6 +91,9 @@ func (c *Client) TTL() time.Duration {
 
 // Prefix returns the prefix that the client prepends to every lock name.
 func (c *Client) Prefix() string { return c.opts.Prefix }
+
+// Logger returns [Options.Logger], which may be nil.
+func (c *Client) Logger() *slog.Logger { return c.opts.Logger }
 
 // Store returns the client's store, for access to optional features such as once.ResultsOf. The client still owns
 // the store, so do not close it.

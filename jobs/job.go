@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -49,9 +50,12 @@ type Run struct {
 	Lock  string `json:"lock,omitempty" doc:"The lock that the run holds, if it is not named after the job"`
 	Token uint64 `json:"token,string,omitempty" doc:"The run's fencing token. Without it, the label must be the lock's"`
 
+	// AliveUntil is a heartbeat, for stores that cannot show who holds a lock. Other stores ignore it.
+	AliveUntil time.Time `json:"alive_until,omitzero" required:"false" doc:"Heartbeat, if locks cannot be listed"`
+
 	Expect      Millis `json:"expect_ms,omitempty" minimum:"0" doc:"Longest time between the job's scheduled starts"`
 	HoldAtLeast Millis `json:"hold_at_least_ms,omitempty" minimum:"0" doc:"Minimum hold time"`
-	HoldAtMost  Millis `json:"hold_at_most_ms,omitempty" minimum:"0" doc:"Maximum hold time"`
+	HoldAtMost  Millis `json:"hold_at_most_ms,omitempty" minimum:"0" doc:"Maximum hold time; report again without it to lift it"`
 }
 
 // Duration returns how long the run took, or has taken so far. It returns 0 for an interrupted run, whose end is
@@ -96,6 +100,12 @@ type Job struct {
 
 	// Runs is never empty.
 	Runs []Run `json:"runs" nullable:"false" doc:"The last 20 runs, newest first"`
+}
+
+// Tenant returns the name of the daemon's access token that reported the latest run, or "" if there was none.
+func (j *Job) Tenant() string {
+	_, tenant := label.Split(j.Runs[0].Label)
+	return tenant
 }
 
 // Cause returns the run that explains the job's state: the oldest one in progress if it is hung, the latest one that is

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -255,6 +256,37 @@ func TestRunWithoutItsLockIsInterrupted(t *testing.T) {
 	})
 }
 
+// An unlistedStore cannot look up its locks, like the SQL session modes.
+type unlistedStore struct{ store }
+
+func (s unlistedStore) Info() driver.Info {
+	info := s.store.Info()
+	info.List = false
+	return info
+}
+
+func (unlistedStore) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnsupported) }
+}
+
+func TestHeartbeatsTellHungFromCrashedWithoutListings(t *testing.T) {
+	simulate(t, func(h *host) {
+		h = h.another(unlistedStore{h.store}, "")
+		lease, _ := h.start(time.Hour)
+		h.wantChange(time.Hour, jobs.Running, jobs.Hung, jobs.InProgress)
+		h.must(lease.Release())
+		time.Sleep(30 * time.Second)
+		h.want(jobs.Failing, jobs.Interrupted)
+
+		// A client that sends no heartbeats is presumed alive for its maximum hold time.
+		run := jobs.Run{ID: "java", Started: time.Now(), Outcome: jobs.InProgress, HoldAtMost: 60_000}
+		h.must(h.Save(h.t.Context(), "report", run))
+		h.want(jobs.Failing, jobs.InProgress)
+		time.Sleep(time.Minute)
+		h.want(jobs.Failing, jobs.Interrupted)
+	})
+}
+
 func TestMinimumHoldTimeDoesNotLookLikeARun(t *testing.T) {
 	simulate(t, func(h *host) {
 		lease, _ := h.start(0, holdfast.Scheduled(time.Hour))
@@ -328,6 +360,20 @@ func TestReportsMayRepeatAndArriveLate(t *testing.T) {
 		if runs := h.want(jobs.OK, jobs.Succeeded).Runs; len(runs) != 2 || runs[1].Outcome != jobs.Failed {
 			t.Errorf("the runs are %+v", runs)
 		}
+	})
+}
+
+func TestExtendedRunHasNoMaximum(t *testing.T) {
+	simulate(t, func(h *host) {
+		h.start(0, holdfast.HoldAtMost(time.Minute))
+		started := h.want(jobs.Running, jobs.InProgress).Runs[0]
+		extended := started
+		extended.HoldAtMost = 0
+		for _, run := range []jobs.Run{extended, started} {
+			h.must(h.Save(h.t.Context(), "report", run))
+		}
+		time.Sleep(2 * time.Minute)
+		h.want(jobs.Running, jobs.InProgress)
 	})
 }
 

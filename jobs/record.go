@@ -51,8 +51,8 @@ func parseRecord(value string) (record, error) {
 	return r, nil
 }
 
-// add merges a report into r, and reports whether that changed it. Reports may be repeated or arrive out of order.
-func (r *record) add(run *Run) bool {
+// add merges a report into r. Reports may be repeated or arrive out of order.
+func (r *record) add(run *Run) {
 	i := slices.IndexFunc(r.Runs, func(known Run) bool { return known.ID == run.ID })
 	switch {
 	case i < 0:
@@ -63,15 +63,22 @@ func (r *record) add(run *Run) bool {
 		}
 		r.Runs = slices.Insert(r.Runs, position, *run)
 		r.Runs = r.Runs[:min(len(r.Runs), MaxRuns)]
-	case r.Runs[i].Outcome == InProgress && run.Outcome != InProgress:
+	case r.Runs[i].Outcome != InProgress:
+		return
+	case run.Outcome != InProgress:
 		r.Runs[i] = *run
 	default:
-		return false
+		known := &r.Runs[i]
+		if run.AliveUntil.After(known.AliveUntil) {
+			known.AliveUntil = run.AliveUntil
+		}
+		if run.HoldAtMost == 0 {
+			known.HoldAtMost = 0 // the run has extended its lock, as ShedLock allows
+		}
 	}
 	if run.Outcome.isSuccess() && run.Ended.After(r.LastSuccess) {
 		r.LastSuccess = run.Ended
 	}
-	return true
 }
 
 // ttl returns how long the store should keep r.

@@ -18,6 +18,9 @@ const (
 	// the end is recorded and take the run for interrupted, and a program could exit before it is recorded at all.
 	finishWait = time.Second
 
+	// minHeartbeatLifetime allows for slow writes and for skew between the clocks.
+	minHeartbeatLifetime = 10 * time.Second
+
 	finishRetryTime = time.Minute
 	minRetryDelay   = 200 * time.Millisecond
 	maxRetryDelay   = 10 * time.Second
@@ -81,9 +84,27 @@ func (r *Registry) Start(lease *holdfast.Lease, name string, expect time.Duratio
 	}
 	go func() {
 		defer close(rec.startDone)
-		_ = rec.save(retrying, rec.run) // the report of the end repeats everything
+		if r.locks.Info().List {
+			_ = rec.save(retrying, rec.run) // the report of the end repeats everything
+		} else {
+			rec.sendHeartbeats(retrying)
+		}
 	}()
 	return rec
+}
+
+// sendHeartbeats records the run as alive until ctx is done. It stands in for the lock, which readers cannot look up in
+// the SQL session modes.
+func (rec *Recording) sendHeartbeats(ctx context.Context) {
+	lifetime := min(max(rec.lease.TTL(), minHeartbeatLifetime), driver.DefaultTTL)
+	run := rec.run
+	for {
+		run.AliveUntil = time.Now().Add(lifetime)
+		err := rec.registry.Save(context.Background(), rec.name, run)
+		if errors.Is(err, holdfast.ErrUnsupported) || !driver.SleepJitter(ctx, lifetime/4) {
+			return
+		}
+	}
 }
 
 // Run calls fn, passes its result to [Recording.Finish], and returns it. A panic is recorded as a failure.
@@ -98,7 +119,7 @@ func (rec *Recording) Run(fn func() error) error {
 // 200 bytes of the error's message are stored, where anyone who can list locks can read them.
 //
 // Finish waits for the record for at most a second. If the store is slow or unavailable, it keeps trying in the
-// background for a minute. Only the first call counts.
+// background for a minute, and then warns through the client's logger. Only the first call counts.
 func (rec *Recording) Finish(err error) {
 	rec.finishOnce.Do(func() {
 		run := rec.ended(err)
@@ -116,8 +137,13 @@ func (rec *Recording) Finish(err error) {
 func (rec *Recording) Wait(ctx context.Context) error {
 	select {
 	case <-rec.done:
-		return rec.err
 	case <-ctx.Done():
+	}
+	// Prefer the result, even if ctx is done too.
+	select {
+	case <-rec.done:
+		return rec.err
+	default:
 		return ctx.Err()
 	}
 }
@@ -148,8 +174,9 @@ func (rec *Recording) saveEnd(run Run) {
 	defer cancel()
 	<-rec.startDone
 	rec.err = rec.save(retrying, run)
-	if rec.err != nil && !errors.Is(rec.err, holdfast.ErrUnsupported) {
-		rec.registry.log.Warn("cannot record the job's run", "job", rec.name, "error", rec.err)
+	log := rec.registry.locks.Logger()
+	if log != nil && rec.err != nil && !errors.Is(rec.err, holdfast.ErrUnsupported) {
+		log.Warn("cannot record the job's run", "job", rec.name, "error", rec.err)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -29,9 +28,6 @@ type Options struct {
 	// Results keeps the records. The default is the result store that accompanies the client's store, which is where
 	// the CLI and the daemon look.
 	Results once.ResultStore
-
-	// Logger receives a warning for each run whose end could not be recorded. If it is nil, nothing is logged.
-	Logger *slog.Logger
 }
 
 // Registry records and reads the jobs under a client's prefix. All names exclude that prefix. It is safe for
@@ -41,7 +37,6 @@ type Options struct {
 // [holdfast.ErrUnsupported] if there is no result store, and [holdfast.ErrUnavailable] during an outage.
 type Registry struct {
 	locks   *holdfast.Client
-	log     *slog.Logger
 	backend atomic.Pointer[backend] // nil until first used
 }
 
@@ -56,11 +51,8 @@ type backend interface {
 
 // New returns a registry for the store of locks. A nil opts selects the defaults. New does not contact the store.
 func New(locks *holdfast.Client, opts *Options) *Registry {
-	if opts == nil {
-		opts = &Options{}
-	}
-	r := &Registry{locks: locks, log: cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))}
-	if opts.Results != nil {
+	r := &Registry{locks: locks}
+	if opts != nil && opts.Results != nil {
 		r.backend.Store(new(backend(&direct{locks, opts.Results})))
 	}
 	return r
@@ -101,6 +93,7 @@ func (r *Registry) Save(ctx context.Context, name string, run Run) error {
 	run.Detail = summarize(run.Detail)
 	run.Started = run.Started.UTC().Truncate(time.Millisecond)
 	run.Ended = run.Ended.UTC().Truncate(time.Millisecond)
+	run.AliveUntil = run.AliveUntil.UTC().Truncate(time.Millisecond)
 	if err := errors.Join(driver.CheckName(name), run.validate()); err != nil {
 		return err
 	}
@@ -189,9 +182,9 @@ func (d *direct) SaveJobRun(ctx context.Context, name string, run *Run) error {
 		}
 		r.Version = formatVersion
 		r.Name = name
-		changed := r.add(run)
+		r.add(run)
 		value, err := json.Marshal(r)
-		if err != nil || !changed || string(value) == old {
+		if err != nil || string(value) == old {
 			return err
 		}
 		swapped, err := d.results.CompareAndSwap(ctx, key, old, string(value), r.ttl())
@@ -297,27 +290,34 @@ func (d *direct) evaluate(ctx context.Context, key, value string) (Job, error) {
 // runsWithoutLock returns the IDs of the unfinished runs that no longer hold their locks.
 func (d *direct) runsWithoutLock(ctx context.Context, r *record) ([]string, error) {
 	var gone []string
-	holders := map[string][]holdfast.Contender{} // by lock
 	for i := range r.Runs {
 		run := &r.Runs[i]
 		if run.Outcome != InProgress {
 			continue
 		}
-		lock := cmp.Or(run.Lock, r.Name)
-		var err error
-		if _, known := holders[lock]; !known {
-			holders[lock], err = d.holdersOf(ctx, lock)
-		}
-		switch {
-		case errors.Is(err, holdfast.ErrUnsupported) && i == 0:
-			// The store cannot tell. Presume that only the latest run is alive; if it is not, it soon counts as hung.
-		case err != nil && !errors.Is(err, holdfast.ErrUnsupported):
+		holders, err := d.holdersOf(ctx, cmp.Or(run.Lock, r.Name))
+		alive := slices.ContainsFunc(holders, run.isHolder)
+		if errors.Is(err, holdfast.ErrUnsupported) {
+			alive = run.seemsAlive(i == 0)
+		} else if err != nil {
 			return nil, err
-		case !slices.ContainsFunc(holders[lock], run.isHolder):
+		}
+		if !alive {
 			gone = append(gone, run.ID)
 		}
 	}
 	return gone, nil
+}
+
+// seemsAlive judges an unfinished run whose lock cannot be looked up.
+func (r *Run) seemsAlive(isLatest bool) bool {
+	switch {
+	case !r.AliveUntil.IsZero():
+		return time.Now().Before(r.AliveUntil)
+	case r.HoldAtMost > 0:
+		return isLatest && time.Since(r.Started) < r.HoldAtMost.Duration()
+	}
+	return isLatest // if it has crashed, it will at least count as hung
 }
 
 // holdersOf asks the store rather than the client, because the lock need not be under this client's prefix.

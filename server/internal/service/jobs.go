@@ -13,7 +13,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
-	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -43,12 +42,6 @@ type jobListing struct {
 type jobCache struct {
 	scan   Cache[struct{}]
 	latest atomic.Pointer[jobListing] // of the latest scan that succeeded
-}
-
-// TenantOfJob returns the name of the access token that reported the job's latest run, or "" if there was none.
-func TenantOfJob(job *jobs.Job) string {
-	_, tenant := label.Split(job.Runs[0].Label)
-	return tenant
 }
 
 // Jobs returns the jobs that the caller may view, sorted by name. A nil caller may view all. The runs must not be
@@ -113,7 +106,7 @@ func (s *Service) scanJobs(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		g := group{TenantOfJob(&job), job.State.NeedsAttention()}
+		g := group{job.Tenant(), job.State.NeedsAttention()}
 		counts[g]++
 		if counts[g] <= maxJobsPerTenant {
 			listing.jobs = append(listing.jobs, job)

@@ -2,17 +2,26 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/jobs"
 )
+
+// recordTimeout limits how long cron keeps running after its command in order to record the run. That takes several
+// requests, and in a database the first run also creates a table.
+const recordTimeout = 5 * time.Second
 
 type cronOptions struct {
 	runOptions
 	oneHost bool
+	expect  time.Duration
 }
 
 func (a *app) cronCommand() *cobra.Command {
@@ -31,9 +40,13 @@ If the store is unavailable, holdfast retries for half of --at-least, which must
 therefore be more than twice the skew between the hosts' clocks. If the store
 has paused its grants after a restart or failover, holdfast waits for that to end.
 
-Set --at-most so that a hung job cannot make every host skip its later runs.`,
+Set --at-most so that a hung job cannot make every host skip its later runs.
+
+Each run is recorded for "holdfast jobs", if the store can keep results. Set
+--expect to the longest time between two runs, so that the job is reported as
+overdue if it stops running.`,
 		Example: `  holdfast cron --store redis://locks.internal report -- ./report.sh
-  holdfast cron --at-least 10m --at-most 2h invoices -- ./send-invoices
+  holdfast cron --at-least 10m --at-most 2h --expect 24h invoices -- ./send-invoices
   holdfast cron --one-host sync -- ./sync.sh`,
 		ValidArgsFunction: a.completeNames(""),
 		RunE:              func(cmd *cobra.Command, args []string) error { return a.cron(cmd, args, &o) },
@@ -42,6 +55,7 @@ Set --at-most so that a hung job cannot make every host skip its later runs.`,
 	cmd.Flags().BoolVar(&o.oneHost, "one-host", false, "only this host schedules the job; allows file locks")
 	cmd.Flags().DurationVar(&o.atLeast, "at-least", 0,
 		"minimum time to keep the lock (default: the TTL, or 0 with --one-host)")
+	cmd.Flags().DurationVar(&o.expect, "expect", 0, "longest time between two runs (default: judge by the job's history)")
 	return cmd
 }
 
@@ -58,14 +72,55 @@ func (a *app) cron(cmd *cobra.Command, args []string, o *cronOptions) error {
 	}
 	// Only the store knows the default TTL for certain, but the time to connect has to be limited first.
 	setRetryTime(o.minimum(cmd, cmp.Or(o.ttl, driver.DefaultTTL)))
-	c, err := a.prepareJob(cmd, &o.jobOptions, o.parse(cmd, args), storeErr)
+	c, err := a.prepareJob(cmd, &o.jobOptions, o.parse(cmd, args), storeErr, jobs.CheckExpect(max(o.expect, 0)))
 	if err != nil {
 		return err
 	}
 	defer c.disconnect()
 	o.atLeast = o.minimum(cmd, c.TTL())
 	setRetryTime(o.atLeast)
-	return a.runLocked(c, &o.runOptions)
+
+	var recording *jobs.Recording
+	var ended time.Time
+	err = a.runLocked(c, &o.runOptions, func(leases []*holdfast.Lease) error {
+		recording = jobs.New(c.Client, nil).Start(leases[0], o.names[0], o.expect)
+		err := a.runJob(&o.jobOptions, leases)
+		ended = time.Now()
+		recording.Finish(cmp.Or(err, a.commandFailure()))
+		return err
+	})
+	if recording != nil {
+		a.awaitRecord(recording, ended.Add(recordTimeout), o)
+	}
+	return err
+}
+
+// commandFailure describes a.result, or returns nil if the command succeeded.
+func (a *app) commandFailure() error {
+	switch {
+	case a.result.Expired:
+		return holdfast.ErrLost
+	case a.result.Signal != 0:
+		return errors.New("terminated by " + signalName(a.result.Signal))
+	case a.result.Code() != 0:
+		return fmt.Errorf("exit status %d", a.result.Code())
+	}
+	return nil
+}
+
+// awaitRecord gives a slow store time to record the run before this process exits, and warns if it does not.
+func (a *app) awaitRecord(recording *jobs.Recording, deadline time.Time, o *cronOptions) {
+	ctx, cancel := context.WithDeadline(context.Background(), deadline)
+	defer cancel()
+	err := recording.Wait(ctx)
+	if err == nil || errors.Is(err, holdfast.ErrUnsupported) && o.expect == 0 {
+		return
+	}
+	reason := errorText(err)
+	if errors.Is(err, context.DeadlineExceeded) {
+		reason = "the store did not respond in time"
+	}
+	a.inform(&message{Event: "warning", Name: o.names[0], Text: "the run was not recorded: " + reason})
 }
 
 // minimum returns --at-least, or its default for the given TTL.

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 func init() {
@@ -169,4 +170,28 @@ func TestOnceInDatabases(t *testing.T) {
 	// Session mode does not report lock owners.
 	e.start("run", "L", "--", "holdfast", "run", "L", "--", "true").wantExit(64, "would deadlock")
 	e.start("run", "L", "--", "holdfast", "run", "M", "--", "echo", "ran").wantExit(0, "ran")
+}
+
+// Stores differ in how they show that a run is alive, and the SQL session and row modes need heartbeats.
+func TestJobRecordsOnServers(t *testing.T) {
+	e, redis := newRedisEnv(t)
+	mariadb, err1 := mysqltest.StartMariaDB()
+	postgres, err2 := pgtest.Start()
+	etcd, err3 := etcdtest.Start(1)
+	noError(t, errors.Join(err1, err2, err3))
+	t.Cleanup(mariadb.Close) // after the commands have been killed
+	t.Cleanup(postgres.Close)
+	t.Cleanup(etcd.Close)
+	daemonStore, err := anystore.OpenStore(t.Context(), redis.URL(), 0)
+	noError(t, err)
+	envs := map[string]*env{}
+	for name, url := range map[string]string{
+		"redis": redis.URL(), "daemon": startDaemon(t, daemonStore, nil), "etcd": etcd.URL(),
+		"mariadb": mariadb.URL(), "mariadb-row": mariadb.URL() + "?mode=row",
+		"postgres": postgres.URL(), "postgres-session": postgres.URL() + "?mode=session",
+	} {
+		envs[name] = &env{t, url, e.dir}
+		testJobRecords(envs[name], name+"/")
+	}
+	testCrashedJob(envs)
 }

@@ -25,7 +25,7 @@ Store URLs (--store or $HOLDFAST_STORE):
   holdfast://HOST[,HOST...]        the holdfastd daemon
 
 Exit codes (otherwise the command's own):
-  1    nothing to break or forget, or doctor or status found a problem
+  1    no such lock, key or job, or doctor, status or jobs found a problem
   64   invalid usage
   69   the store is unavailable or rejected the request
   70   the command cannot be supervised
@@ -78,7 +78,7 @@ func (a *app) rootCommand() *cobra.Command {
 	addGroup("Run a command:", a.runCommand(), a.cronCommand(), a.electCommand(), a.onceCommand())
 	addGroup("Hold a lock in a script:", a.acquireCommand(), a.renewCommand(), a.releaseCommand())
 	addGroup("Inspect and administer:",
-		a.lsCommand(), a.showCommand(), a.watchCommand(), a.breakCommand(), a.purgeCommand(),
+		a.lsCommand(), a.showCommand(), a.watchCommand(), a.jobsCommand(), a.breakCommand(), a.purgeCommand(),
 		a.doctorCommand(), a.statusCommand(), a.schemaCommand())
 	root.AddCommand(a.versionCommand())
 	return root

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast"
 )
 
 type runOptions struct {
@@ -57,17 +59,17 @@ func (a *app) run(cmd *cobra.Command, args []string, o *runOptions) error {
 		return err
 	}
 	defer c.disconnect()
-	return a.runLocked(c, o)
+	return a.runLocked(c, o, func(leases []*holdfast.Lease) error { return a.runJob(&o.jobOptions, leases) })
 }
 
-// runLocked acquires the locks, runs the command and releases the locks.
-func (a *app) runLocked(c *client, o *runOptions) error {
+// runLocked acquires the locks, calls run, which behaves like runJob, and releases the locks.
+func (a *app) runLocked(c *client, o *runOptions, run func([]*holdfast.Lease) error) error {
 	leases, err := c.acquire(o.names...)
 	if err != nil {
 		return a.applyOnBusy(o, err)
 	}
 	minimumEnd := time.Now().Add(o.atLeast)
-	if err := a.runJob(&o.jobOptions, leases.All); err != nil {
+	if err := run(leases.All); err != nil {
 		_ = leases.Release()
 		return err
 	}

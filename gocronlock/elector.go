@@ -5,9 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/jobs"
 )
 
 // Elector implements gocron.Elector. The first scheduler that has a job due becomes the leader, and remains the leader
@@ -16,10 +20,11 @@ import (
 // Runs are skipped for up to one TTL after the leader crashes. A run can be repeated if the leader resigns between its
 // own tick and another scheduler's.
 type Elector struct {
-	client *holdfast.Client
-	lock   string
-	opts   []holdfast.AcquireOption
-	lease  atomic.Pointer[holdfast.Lease]
+	client  *holdfast.Client
+	lock    string
+	opts    []holdfast.AcquireOption
+	records *jobs.Registry
+	lease   atomic.Pointer[holdfast.Lease]
 
 	// turn is a cancelable mutex. It is held during an attempt, so that jobs that are due together all see its result.
 	turn       chan struct{}
@@ -32,7 +37,7 @@ type Elector struct {
 // [holdfast.Client.Leader] use. It does not contact the store.
 func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOption) *Elector {
 	return &Elector{
-		client: client, lock: holdfast.LeaderPrefix + name, turn: make(chan struct{}, 1),
+		client: client, lock: holdfast.LeaderPrefix + name, turn: make(chan struct{}, 1), records: jobs.New(client, nil),
 		opts: slices.Concat([]holdfast.AcquireOption{holdfast.Scheduled(0)}, opts),
 	}
 }
@@ -73,6 +78,23 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 // cancel a task when leadership is lost, so a long task should call Lease when it starts and stop once the lease's
 // context is done.
 func (e *Elector) Lease() *holdfast.Lease { return e.lease.Load() }
+
+// Task returns a task that calls fn and records the call as a run of the named job. gocron does not tell an elector
+// which job is due, so other tasks are not recorded. The context that fn receives is canceled if leadership is lost or
+// the scheduler shuts down. expect is the longest time between two of the job's starts, or 0; see
+// [jobs.Registry.Start].
+//
+// If the scheduler does not use this Elector, the task returns [holdfast.ErrInvalid] without calling fn.
+func (e *Elector) Task(job string, expect time.Duration, fn func(context.Context) error) gocron.Task {
+	return gocron.NewTask(func(ctx context.Context) error {
+		lease := e.Lease()
+		if lease == nil {
+			return fmt.Errorf("%w task %q: no election has been won; pass the elector to gocron.WithDistributedElector",
+				holdfast.ErrInvalid, job)
+		}
+		return e.records.Start(lease, job, expect).Run(func() error { return runTask(ctx, lease, fn) })
+	})
+}
 
 // Close withdraws from the election. If this scheduler is the leader, Close resigns and returns the error from
 // [holdfast.Lease.Release]. Call it after the scheduler's jobs have stopped and before closing the client.

@@ -22,9 +22,7 @@ func ExampleNewLocker() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	task := gocron.NewTask(func() error {
-		return sendReport(locker.Lease("report").Context()) // canceled if the lock is lost
-	})
+	task := locker.Task("report", 24*time.Hour, sendReport)
 	if _, err := scheduler.NewJob(gocron.CronJob("0 3 * * *", false), task, gocron.WithName("report")); err != nil {
 		log.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package gocronlock
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -9,14 +10,20 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/jobs"
 )
 
 // Locker implements [gocron.Locker]. Each job uses the lock that has the job's name, so set one with [gocron.WithName].
+// Every run is recorded by package [jobs]. gocron does not tell a locker whether a task failed, so to record that too,
+// create the task with [Locker.Task].
+//
 // A Locker is safe for concurrent use.
 type Locker struct {
 	client  *holdfast.Client
 	opts    []holdfast.AcquireOption
-	running sync.Map // job name to *holdfast.Lease
+	records *jobs.Registry
+	running sync.Map // job name to *jobLock
+	expect  sync.Map // job name to time.Duration
 }
 
 // NewLocker returns a Locker that acquires locks from client with the given options.
@@ -26,7 +33,7 @@ type Locker struct {
 // job period. See [holdfast.Scheduled].
 func NewLocker(client *holdfast.Client, atLeast time.Duration, opts ...holdfast.AcquireOption) *Locker {
 	scheduled := []holdfast.AcquireOption{holdfast.Scheduled(atLeast)}
-	return &Locker{client: client, opts: slices.Concat(scheduled, opts)}
+	return &Locker{client: client, opts: slices.Concat(scheduled, opts), records: jobs.New(client, nil)}
 }
 
 // Lock acquires the job's lock, which is then renewed until gocron unlocks it. It does not wait for another holder,
@@ -40,25 +47,54 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.running.Store(job, lease)
-	return jobLock{l, lease}, nil
+	value, _ := l.expect.Load(job)
+	expect, _ := value.(time.Duration)
+	lock := &jobLock{l, lease, l.records.Start(lease, job, expect)}
+	l.running.Store(job, lock)
+	return lock, nil
+}
+
+// Task returns a task for the named job that calls fn and records whether it failed. The context that fn receives is
+// canceled if the lock is lost or the scheduler shuts down. expect is the longest time between two of the job's starts,
+// or 0; see [jobs.Registry.Start].
+//
+// If the job has another name or does not use this Locker, the task returns [holdfast.ErrInvalid] without calling fn.
+func (l *Locker) Task(job string, expect time.Duration, fn func(context.Context) error) gocron.Task {
+	l.expect.Store(job, expect)
+	return gocron.NewTask(func(ctx context.Context) error {
+		lock := l.lockOf(job)
+		if lock == nil {
+			return fmt.Errorf("%w task %q: its lock is not held; give the job that name with gocron.WithName",
+				holdfast.ErrInvalid, job)
+		}
+		return lock.recording.Run(func() error { return runTask(ctx, lock.lease, fn) })
+	})
+}
+
+func (l *Locker) lockOf(job string) *jobLock {
+	value, _ := l.running.Load(job)
+	lock, _ := value.(*jobLock)
+	return lock
 }
 
 // Lease returns the lease of the job's latest run on this Locker, or nil if that run has finished or there has been
 // none. gocron does not cancel a task whose lock is lost, so a long task should call Lease when it starts and stop once
 // the lease's context is done.
 func (l *Locker) Lease(job string) *holdfast.Lease {
-	value, _ := l.running.Load(job)
-	lease, _ := value.(*holdfast.Lease)
-	return lease
+	if lock := l.lockOf(job); lock != nil {
+		return lock.lease
+	}
+	return nil
 }
 
 type jobLock struct {
-	locker *Locker
-	lease  *holdfast.Lease
+	locker    *Locker
+	lease     *holdfast.Lease
+	recording *jobs.Recording
 }
 
-func (l jobLock) Unlock(context.Context) error {
-	l.locker.running.CompareAndDelete(l.lease.Name(), l.lease)
+func (l *jobLock) Unlock(context.Context) error {
+	l.locker.running.CompareAndDelete(l.lease.Name(), l)
+	l.recording.Finish(jobs.ErrNoOutcome) // has no effect if the task has recorded its result
 	return l.lease.Release()
 }

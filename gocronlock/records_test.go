@@ -1,0 +1,90 @@
+package gocronlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/gocronlock"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+type storeWithResults struct {
+	*holdfasttest.Store
+	results once.ResultStore
+}
+
+func (s storeWithResults) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
+
+type taskFunc func(job string, expect time.Duration, fn func(context.Context) error) gocron.Task
+
+func TestRunsAreRecorded(t *testing.T) {
+	for name, tt := range map[string]struct {
+		setUp func(*testing.T, *holdfast.Client) (gocron.SchedulerOption, taskFunc)
+		plain string // what is recorded for a task from gocron.NewTask
+	}{
+		"locker": {func(_ *testing.T, locks *holdfast.Client) (gocron.SchedulerOption, taskFunc) {
+			locker := gocronlock.NewLocker(locks, 10*time.Second)
+			return gocron.WithDistributedLocker(locker), locker.Task
+		}, "ok ended"},
+		"elector": {func(t *testing.T, locks *holdfast.Client) (gocron.SchedulerOption, taskFunc) {
+			elector := gocronlock.NewElector(locks, "scheduler")
+			t.Cleanup(func() { elector.Close() })
+			return gocron.WithDistributedElector(elector), elector.Task
+		}, "nothing"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := &fleet{t: t}
+				store := storeWithResults{holdfasttest.New(), once.NewMemoryStore()}
+				locks, err := holdfast.New(store, &holdfast.Options{Prefix: "shop/"})
+				f.check(err)
+				t.Cleanup(func() { locks.Close() })
+				option, newTask := tt.setUp(t, locks)
+				scheduler, err := gocron.NewScheduler(option)
+				f.check(err)
+				for job, task := range map[string]gocron.Task{
+					"plain": gocron.NewTask(func() {}),
+					"good":  newTask("good", period, func(context.Context) error { return nil }),
+					"bad":   newTask("bad", period, func(context.Context) error { return errors.New("disk full") }),
+					"stuck": newTask("stuck", period, func(ctx context.Context) error {
+						<-ctx.Done()
+						return ctx.Err()
+					}),
+				} {
+					_, err := scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName(job))
+					f.check(err)
+				}
+				want := func(name, want string) {
+					t.Helper()
+					got := "nothing"
+					if job, err := jobs.New(locks, nil).Get(t.Context(), name); err == nil {
+						got = fmt.Sprint(job.State, " ", job.Runs[0].Outcome)
+					}
+					if got != want {
+						t.Errorf("job %s: recorded %s, want %s", name, got, want)
+					}
+				}
+
+				scheduler.Start()
+				time.Sleep(2*period + time.Second)
+				want("plain", tt.plain)
+				want("good", "ok succeeded")
+				want("bad", "failing failed")
+				want("stuck", "hung running")
+				f.check(scheduler.Shutdown())
+				time.Sleep(2 * period)
+				want("good", "overdue succeeded")
+				want("stuck", "overdue failed")
+			})
+		})
+	}
+}

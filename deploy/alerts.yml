@@ -170,3 +170,21 @@ groups:
         annotations:
           summary: "Requests of {{ $labels.tenant }} are being rejected: {{ $labels.reason }}."
           runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfasttenantrejected
+
+      - alert: HoldfastJobUnhealthy
+        expr: max by (job, tenant, name, state) (holdfast_job_state{job="holdfastd", state=~"hung|overdue|failing"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The scheduled job {{ $labels.name }} is {{ $labels.state }}."
+          runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastjobunhealthy
+
+      - alert: HoldfastJobsUnknown
+        expr: max by (job) (holdfast_jobs_complete{job="holdfastd"}) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No daemon can report on every scheduled job, so a job may stop unnoticed."
+          runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastjobsunknown

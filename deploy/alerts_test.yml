@@ -290,3 +290,35 @@ tests:
             exp_annotations:
               summary: "Requests of shop are being rejected: holds."
               runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfasttenantrejected
+
+  - interval: 1m
+    input_series:
+      - series: holdfast_job_state{job="holdfastd", instance="a", tenant="shop", name="report", state="ok"}
+        values: 1x10 stale
+      - series: holdfast_job_state{job="holdfastd", instance="a", tenant="shop", name="report", state="overdue"}
+        values: _x11 1x20
+      - series: holdfast_job_state{job="holdfastd", instance="b", tenant="shop", name="report", state="overdue"}
+        values: _x11 1x20
+      - series: holdfast_job_state{job="holdfastd", instance="a", name="sync", state="running"}
+        values: 1x30
+      - series: holdfast_jobs_complete{job="holdfastd", instance="a"}
+        values: 0x40
+      - series: holdfast_jobs_complete{job="holdfastd", instance="b"}
+        values: 1x20 0x20
+    alert_rule_test:
+      - {alertname: HoldfastJobUnhealthy, eval_time: 10m, exp_alerts: []}
+      - alertname: HoldfastJobUnhealthy
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, tenant: shop, name: report, state: overdue, severity: warning}
+            exp_annotations:
+              summary: "The scheduled job report is overdue."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastjobunhealthy
+      - {alertname: HoldfastJobsUnknown, eval_time: 20m, exp_alerts: []}
+      - alertname: HoldfastJobsUnknown
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: holdfastd, severity: warning}
+            exp_annotations:
+              summary: "No daemon can report on every scheduled job, so a job may stop unnoticed."
+              runbook_url: https://github.com/holdfast-go/holdfast/blob/main/docs/daemon/runbook.md#holdfastjobsunknown

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"runtime"
@@ -16,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/cmd/holdfastd/internal/embedded"
 	"github.com/holdfast-go/holdfast/cmd/internal/version"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/server"
 )
 
@@ -31,10 +33,11 @@ var etcdMetrics = []string{
 // metrics exports the daemon's metrics to Prometheus. docs/guides/observability.md lists them.
 //
 // The label tenant is the name of an access token. It never comes from a request's content, so a caller can neither
-// create time series nor add to another's.
+// create time series nor add to another's. The exception is the name of a job; see jobMetrics.
 type metrics struct {
 	registry  *prometheus.Registry
 	gatherers prometheus.Gatherers
+	listJobs  func(context.Context) ([]jobs.Job, error) // depends on the caller, unlike the other metrics
 
 	waiting                 *prometheus.GaugeVec
 	waitTime, holdTime      *prometheus.HistogramVec
@@ -79,7 +82,10 @@ func newMetrics() *metrics {
 
 // handler serves the metrics. All calls that add some must precede its first request.
 func (m *metrics) handler() http.Handler {
-	return promhttp.HandlerFor(&m.gatherers, promhttp.HandlerOpts{})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		gatherers := append(slices.Clip(m.gatherers), jobMetrics(m.listJobs(r.Context())))
+		promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+	})
 }
 
 func (m *metrics) observe(e holdfast.Event) {
@@ -164,6 +170,7 @@ func (m *metrics) addServer(s *server.Server) {
 		})
 	m.addGauge("holdfast_store_paused", "Whether the store withholds grants.", nil,
 		func(report reportFunc) { report(oneIf(s.Paused())) })
+	m.listJobs = s.Jobs
 	m.addLimits(s)
 	if !s.Info().List {
 		return

@@ -125,6 +125,10 @@ func TestDashboardAndAlertQueriesHaveResults(t *testing.T) {
 	post(http.StatusForbidden, "/v1/break", `{}`)
 	id := post(http.StatusOK, "/v1/acquire", `{"name":"released","ttl_ms":600000,"request_id":"r"}`)
 	post(http.StatusNoContent, "/v1/release", `{"id":%q}`, id)
+	for _, outcome := range []string{"succeeded", "failed"} {
+		post(http.StatusNoContent, "/v1/jobs/record", `{"name":"report","run":{"id":%[1]q,"outcome":%[1]q,"label":"",`+
+			`"started_at":"2026-01-01T00:00:00Z","ended_at":"2026-01-01T00:00:01Z"}}`, outcome)
+	}
 
 	queries := shippedQueries(t)
 	check := func(duringOutage bool) {

@@ -5,6 +5,7 @@ package console_test
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -35,6 +36,7 @@ func TestAccessibility(t *testing.T) {
 	acquire(t, sync, hostileName+strings.Repeat("x", 512-len(hostileName)))
 	acquire(t, sync, "exports/pdf", holdfast.Limit(4))
 	enqueue(t, shop, "stock/sku-771")
+	recordJobs(t, sync)
 	for _, c := range []struct {
 		width              int64
 		theme, lang, color string
@@ -60,7 +62,10 @@ func TestAccessibility(t *testing.T) {
 		b.signIn(d.adminToken)
 		b.await(`document.querySelectorAll("#list tbody tr").length == 3`)
 		check()
-		for _, path := range []string{"overview", "once?key=payment", "log", "lock?name=missing", "lock?name=stock/sku-771"} {
+		for _, path := range []string{
+			"jobs", "job?name=billing/invoices", "job?name=missing", "job?name=" + url.QueryEscape(hostileName),
+			"overview", "once?key=payment", "log", "lock?name=missing", "lock?name=stock/sku-771",
+		} {
 			b.visit("/" + path)
 			check()
 		}

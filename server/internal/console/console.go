@@ -41,6 +41,8 @@ func Register(mux *http.ServeMux, svc *service.Service, m *monitor.Monitor) {
 		"GET /lock":     (*request).lockPage,
 		"POST /lock":    (*request).breakLock,
 		"GET /overview": (*request).overviewPage,
+		"GET /jobs":     (*request).jobsPage,
+		"GET /job":      (*request).jobPage,
 		"GET /once":     (*request).oncePage,
 		"GET /log":      (*request).logPage,
 		"GET /signin":   (*request).signInPage,

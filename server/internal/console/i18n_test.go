@@ -42,6 +42,10 @@ func TestEveryMessageIsTranslated(t *testing.T) {
 	checkTable(&locksTable, check)
 	checkTable(&runsTable, check)
 	checkTable(&auditTable, check)
+	checkTable(&jobsTable, check)
+	for _, word := range []string{"hung", "overdue", "failing", "ok", "succeeded", "failed", "ended"} {
+		check(word)
+	}
 	for _, state := range []string{
 		"running", "interrupted", "interrupted, retryable", "running or interrupted", "done", "done, no result",
 	} {

@@ -68,6 +68,10 @@ func (r *request) logPage(v *pageView) {
 			row.Action = r.translate("deleted the result")
 		case record.Action == audit.ActionPurge:
 			row.Action = r.sprintf("purged %s results with this prefix", record.Deleted)
+		case record.Action == audit.ActionRetire && record.Unconfirmed:
+			row.Action = r.translate("tried to retire the job; outcome unknown")
+		case record.Action == audit.ActionRetire:
+			row.Action = r.translate("retired the job")
 		case record.Unconfirmed:
 			row.Action = r.sprintf("tried to remove %s; outcome unknown", holder)
 		}

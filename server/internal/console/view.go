@@ -32,6 +32,8 @@ type pageView struct {
 	Locks    *locksView
 	Lock     *lockView
 	Overview *overviewView
+	Jobs     *jobsView
+	Job      *jobView
 	Once     *onceView
 	Log      *logView
 }

@@ -109,6 +109,10 @@ func TestDefaultLimitsFollowTheStoresCapacity(t *testing.T) {
 		wantLimit("shop", "result_bytes", 2<<20)
 		wantLimit("shop", "holds", 1024)
 		wantLimit("bank", "result_bytes", 5<<20)
+		for i := range 2049 {
+			d.as("shop").postAny("/v1/release", `{"name":"shop/1","request_id":"%d","unanswered":true}`, i)
+		}
+		equal(t, "rejections", d.Rejections()[0], Rejection{Caller: "shop", Reason: "cancellations", Count: 1})
 
 		store.space.Store(&driver.Space{Capacity: 1 << 40})
 		time.Sleep(time.Minute)

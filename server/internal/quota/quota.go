@@ -42,7 +42,6 @@ const (
 const (
 	maxListings      = 4        // scans of the store at a time, per account
 	maxResponseBytes = 64 << 20 // in the large responses that an account has not read yet
-	maxCancellations = 20_000   // markers in the store that one daemon has written for an account
 )
 
 // Options configures a [Meter]. Package server documents the first three fields.
@@ -289,13 +288,22 @@ func (m *Meter) Stream(caller *auth.Caller) (free func(), err error) {
 // Cancellation charges the caller for the marker of a canceled acquisition, which the store keeps for the given time.
 func (m *Meter) Cancellation(caller *auth.Caller, lifetime time.Duration) error {
 	a, _ := m.lookUp(caller.Name)
-	free, ok := m.take(a, cancellations, 1, maxCancellations)
+	limit := m.maxCancellations()
+	free, ok := m.take(a, cancellations, 1, limit)
 	if !ok {
 		return m.refuse(a.name, cancellations, fmt.Errorf("%s has canceled %d unanswered acquires within %v, so one that "+
-			"arrives late may keep its lock; let more waits end by wait_ms", a.name, maxCancellations, lifetime))
+			"arrives late may keep its lock; let more waits end by wait_ms", a.name, limit, lifetime))
 	}
 	time.AfterFunc(lifetime, free)
 	return nil
+}
+
+// maxCancellations returns how many markers one daemon may keep in the store for an account: 20,000, or fewer on a
+// small store. A marker is much smaller than the largest hold.
+func (m *Meter) maxCancellations() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return 2 * storeDefaults(m.space.Capacity).Locks
 }
 
 // smallResponse is the size up to which the limit on connections is enough to bound the memory used by responses.

@@ -141,7 +141,7 @@ func TestClusterReplacesEveryDisk(t *testing.T) {
 func TestClusterStaysDownAfterLosingTwoDisks(t *testing.T) {
 	t.Parallel()
 	a, b, c := startCluster(t)
-	lease := a.acquire("a")
+	a.acquire("a")
 	a.wipe()
 	b.wipe()
 	c.Kill()
@@ -150,14 +150,6 @@ func TestClusterStaysDownAfterLosingTwoDisks(t *testing.T) {
 	a.wantUnavailable()
 	must(t, c.Start())
 	a.wantUnavailable()
-
-	a.wipe()
-	b.wipe()
-	c.wipe()
-	startAll(t, a, b, c)
-	if token := a.acquire("a").Token; token <= lease.Token {
-		t.Errorf("token %d after recreating the cluster, want more than %d", token, lease.Token)
-	}
 }
 
 func TestPeerPortsRequireCertificate(t *testing.T) {

@@ -5,6 +5,7 @@
 package procedures_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -156,6 +157,8 @@ type cluster struct {
 	members []*member
 	certs   string
 	ttl     time.Duration
+	secret  string // of the access token that clients use; empty without authentication
+	loadURL string // replaces url for the workers
 	events  history.Reader
 	history *history.History
 }
@@ -208,7 +211,7 @@ func (c *cluster) newMember() *member {
 	m.Command = func() *exec.Cmd {
 		args := []string{"--listen", m.Addr(), "--ttl", c.ttl.String()}
 		if m.external != "" {
-			return exec.Command(holdfastd, append(args, "--store", m.external)...)
+			return exec.Command(holdfastd, slices.Concat(args, []string{"--store", m.external}, m.args)...)
 		}
 		args = append(args, "--data", m.data())
 		if len(m.peers) > 1 {
@@ -224,6 +227,9 @@ func (c *cluster) url() string {
 	var hosts []string
 	for _, m := range c.members {
 		hosts = append(hosts, m.Addr())
+	}
+	if c.secret != "" {
+		return "holdfast://:" + c.secret + "@" + strings.Join(hosts, ",")
 	}
 	return "holdfast://" + strings.Join(hosts, ",")
 }
@@ -278,6 +284,20 @@ func (c *cluster) waitHealthy(members ...*member) {
 	}, "--wait", "30s")
 }
 
+// leader returns the member that leads the cluster.
+func (c *cluster) leader() (leader *member) {
+	c.t.Helper()
+	c.waitForStatus("a leader", func(_ int, status *wire.Cluster) bool {
+		for _, m := range c.members {
+			if slices.ContainsFunc(status.Members, func(r wire.Member) bool { return r.Leader && r.Address == m.self }) {
+				leader = m
+			}
+		}
+		return leader != nil
+	})
+	return leader
+}
+
 // roll restarts some of the current members, one at a time, with the given --peers.
 func (c *cluster) roll(restarted, current, peers []*member) {
 	c.t.Helper()
@@ -301,8 +321,8 @@ func (c *cluster) startLoad() {
 	var workers sync.WaitGroup
 	for i := range 2 {
 		config := worker.Config{
-			Name: fmt.Sprint("w", i), Peer: fmt.Sprint("w", 1-i), URL: c.url(), TTL: c.ttl, Rate: 5, Burst: 2,
-			Epoch: history.Now(), Seed: uint64(i), History: events.Name(), Dir: dir, NeverCancel: true,
+			Name: fmt.Sprint("w", i), Peer: fmt.Sprint("w", 1-i), URL: cmp.Or(c.loadURL, c.url()), TTL: c.ttl,
+			Rate: 5, Burst: 2, Epoch: history.Now(), Seed: uint64(i), History: events.Name(), Dir: dir, NeverCancel: true,
 		}
 		workers.Go(func() { _ = worker.Run(ctx, config) }) // waitForGrants notices a worker that did not start
 	}

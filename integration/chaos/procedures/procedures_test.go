@@ -3,6 +3,9 @@
 package procedures_test
 
 import (
+	"encoding/base64"
+	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -67,29 +71,77 @@ func TestReplaceAndMove(t *testing.T) {
 func TestRolledBackMemberRepairsItself(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, history.DefaultTTL)
+	// A leader that was elected in the meantime does not know what the member acknowledged, and lets it catch up. That
+	// is also correct, but tests nothing, and a busy machine can cause an election at any time.
+	for range 5 {
+		m := c.rollBackFollower()
+		if m.Exited() {
+			m.waitForLog("start it again")
+			c.start(m, c.members)
+			m.waitForLog("set the previous data aside")
+			c.waitHealthy(c.members...)
+			c.waitForGrants()
+			return
+		}
+	}
+	t.Error("no leader noticed a rollback")
+}
+
+// rollBackFollower restarts a follower with an earlier copy of its data, and waits until it has exited or caught up.
+func (c *cluster) rollBackFollower() *member {
 	m := c.members[0]
+	if c.leader() == m {
+		m = c.members[1]
+	}
 	old := filepath.Join(m.Dir, "old")
 	m.stop()
-	copyDir(t, m.data(), old)
+	copyDir(c.t, m.data(), old)
 	c.start(m, c.members)
 	c.waitHealthy(c.members...)
 	c.waitForGrants()
 	m.stop()
-	copyDir(t, old, m.data())
-
-	// A leader that was elected in the meantime does not know what the member acknowledged, and lets it catch up.
+	copyDir(c.t, old, m.data())
 	c.start(m, c.members)
-	c.waitForStatus("the member to exit or catch up", func(exit int, _ *wire.Cluster) bool {
-		return exit == 0 || m.Exited()
+	// A grant proves that the member has the whole log. The status may come from a member that has not checked it since.
+	waitFor(c.t, "the member to exit or catch up", func() bool {
+		status, _ := m.request("/v1/acquire", `{"name": "caught-up", "limit": -1}`, "")
+		return status == http.StatusOK || m.Exited()
 	})
-	if m.Exited() {
-		m.waitForLog("start it again")
-		c.start(m, c.members)
-		m.waitForLog("set the previous data aside")
-	} else {
-		t.Log("the member caught up with a new leader")
+	return m
+}
+
+// If a member with room cleared the alarm, a member without would raise it again, and writes would fail at random.
+func TestFullClusterWaitsForEveryQuota(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3, shortTTL) // the workers lose their locks while the database is full
+	m := c.members
+	lease := m[0].acquire(`{"name": "kept", "ttl_ms": 600000, "request_id": "kept"}`)
+	value := base64.StdEncoding.EncodeToString(make([]byte, 1<<20))
+	for i := range 17 {
+		m[0].call("/v1/results/swap", fmt.Sprintf(`{"key": "%d", "value": %q, "ttl_ms": 600000}`, i, value))
 	}
-	c.waitHealthy(c.members...)
+	// Results cannot fill a database, so shrink it around them.
+	for _, member := range m {
+		member.Kill()
+	}
+	for _, member := range m {
+		member.args = []string{"--quota-mib", "16"}
+		c.start(member, m)
+	}
+	m[2].waitForLog("live data fills the quota")
+
+	for i, member := range m {
+		c.waitForStatus("a tolerance of 1", func(exit int, _ *wire.Cluster) bool { return exit == 0 }, "--tolerance", "1")
+		run(t, 1, holdfast, "status", "--store", c.url())
+		member.stop()
+		member.args = []string{"--quota-mib", "256"}
+		c.start(member, m)
+		if i == 0 {
+			member.waitForLog("still full on")
+		}
+	}
+	c.waitHealthy(m...)
+	m[0].call("/v1/renew", `{"id": "`+lease.ID+`"}`)
 	c.waitForGrants()
 }
 
@@ -151,6 +203,15 @@ func TestRecovery(t *testing.T) {
 		member.wipe()
 	}
 	recoverFrom(snapshot)
+
+	// Without any copy, only the operator's patience protects the earlier holders.
+	for _, member := range m {
+		member.wipe()
+	}
+	testserver.Sleep(shortTTL)
+	c.startAll(m)
+	c.waitForGrants()
+	wantText(t, c.once("key", "third"), "third")
 }
 
 func TestMistakesInPeersChangeNothing(t *testing.T) {

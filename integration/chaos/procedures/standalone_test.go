@@ -122,6 +122,7 @@ func TestPauseCoversLongestTTLAndOutlastsRestart(t *testing.T) {
 func TestRecoveryKeepsRecordsButNotStoreID(t *testing.T) {
 	t.Parallel()
 	c, m := startStandalone(t, shortTTL)
+	c.startLoad()
 	id := m.storeID()
 	c.once("long", "first")
 	c.once("short", "first", "--retention", "5s")
@@ -129,7 +130,11 @@ func TestRecoveryKeepsRecordsButNotStoreID(t *testing.T) {
 	var lock struct{ Holders []struct{ Owner string } }
 	must(t, json.Unmarshal([]byte(m.call("/v1/lock?name=stuck", "")), &lock))
 	m.call("/v1/break", `{"name": "stuck", "reason": "it hung", "owner": "`+lock.Holders[0].Owner+`"}`)
-	snapshot := m.snapshot()
+	m.stop()
+	snapshot := filepath.Join(t.TempDir(), "snapshot")
+	run(t, 0, holdfastd, "snapshot", snapshot, "--from", m.data())
+	c.startAll(c.members)
+	c.waitForGrants() // which the copy does not know of
 	earlier := m.acquire(`{"name": "earlier", "ttl_ms": 3600000}`)
 
 	m.wipe()
@@ -146,11 +151,34 @@ func TestRecoveryKeepsRecordsButNotStoreID(t *testing.T) {
 			t.Errorf("%s of a lease from before the recovery: status %d, want 410", path, status)
 		}
 	}
+	c.waitForGrants()
 	wantText(t, c.once("long", "second"), "first")
 	waitFor(t, "the retention to end", func() bool { return strings.Contains(c.once("short", "second"), "second") })
 	if m.storeID() == id {
 		t.Error("the recovered store has the ID of the original")
 	}
+}
+
+// The recovered store may also have another size, so this one becomes a cluster.
+func TestRecoveryOfRolledBackDirectory(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, shortTTL)
+	m := c.members[0]
+	c.startAll(c.members[:1])
+	c.startLoad()
+	c.once("key", "first")
+	old := filepath.Join(m.Dir, "old")
+	m.stop()
+	copyDir(t, m.data(), old)
+	c.startAll(c.members[:1])
+	c.waitForGrants()
+
+	m.Kill()
+	copyDir(t, old, m.data())
+	run(t, 0, holdfastd, "recover", "--from", m.data(), "--data", m.data(), "--ttl", shortTTL.String())
+	c.startAll(c.members)
+	c.waitForGrants()
+	wantText(t, c.once("key", "second"), "first")
 }
 
 // checksums returns a hash of every file under dir, and an empty one for every directory.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -202,7 +203,7 @@ func TestBreakIsLoggedAndAudited(t *testing.T) {
 			t.Errorf("audit log = %+v, want one record", records)
 		}
 		for _, got := range records {
-			if got != want {
+			if !reflect.DeepEqual(got, want) {
 				t.Errorf("audit record = %+v, want %+v", got, want)
 			}
 		}

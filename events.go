@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
@@ -40,10 +41,11 @@ const (
 )
 
 func (c *Client) emit(e Event) {
+	if e.Type == EventDeadlock {
+		c.reportDeadlock(&e)
+	}
 	if log := c.opts.Logger; log != nil {
 		switch e.Type {
-		case EventDeadlock:
-			log.Warn("deadlock", "name", e.Name, "waited", e.Duration, "error", e.Err)
 		case EventUnavailable:
 			log.Warn("lock store unavailable", "store", c.store.Info().Name, "error", e.Err)
 		case EventDenied:
@@ -57,14 +59,44 @@ func (c *Client) emit(e Event) {
 				log.Warn("lock granted by a weaker store", "name", e.Name, "class", e.Class)
 			}
 		case EventBroken:
-			if e.Err != nil && !errors.Is(e.Err, ErrUnsupported) {
-				log.Error("cannot save the audit record in the store", "name", e.Name, "error", e.Err)
-			}
+			c.logAuditFailure(e.Name, e.Err)
 		default: // the event log follows holds rather than leases; see Lease.logEntry
 		}
 	}
 	if c.opts.OnEvent != nil {
 		c.opts.OnEvent(e)
+	}
+}
+
+// reportDeadlock writes an EventDeadlock to the event log and, in the background, to the audit log. Close waits for
+// that, because a program may exit as soon as it gets the error.
+func (c *Client) reportDeadlock(e *Event) {
+	deadlock, ok := errors.AsType[*DeadlockError](e.Err)
+	if !ok {
+		return
+	}
+	report := &audit.Deadlock{Label: e.Label, Waited: e.Duration, Cycle: deadlock.Cycle}
+	record := report.Report(e.Context, c.opts.Logger, e.Label)
+	_, end, err := c.beginCall(context.Background())
+	if err != nil {
+		return
+	}
+	go func() {
+		defer end()
+		ctx, cancel := driver.WithRequestTimeout(context.Background())
+		defer cancel()
+		if daemon, ok := c.store.(audit.Daemon); ok {
+			c.logAuditFailure(record.Name, daemon.ReportDeadlock(ctx, report))
+		} else {
+			c.logAuditFailure(record.Name, audit.WriteDirect(ctx, c.store, record))
+		}
+	}()
+}
+
+// logAuditFailure logs err, unless it is nil or means only that the store has no audit log.
+func (c *Client) logAuditFailure(name string, err error) {
+	if c.opts.Logger != nil && err != nil && !errors.Is(err, ErrUnsupported) {
+		c.opts.Logger.Error("cannot save the audit record in the store", "name", name, "error", err)
 	}
 }
 

@@ -83,6 +83,10 @@ type Options struct {
 	// certificate. The console and /v1/store show them. It must be safe for concurrent use and return promptly.
 	Warnings func() []string
 
+	// LongWait is how long a client may be in a queue before the console says that the lock needs attention. The default
+	// is one minute.
+	LongWait time.Duration
+
 	// Version is the version of the program, as reported by GET /v1/cluster. It may be empty.
 	Version string
 
@@ -105,6 +109,8 @@ func (o *Options) validate() error {
 		return fmt.Errorf("%w access tokens: the list is empty; add at least one", driver.ErrInvalid)
 	case o.MaxConnections < 0:
 		return fmt.Errorf("%w connection limit %d: must not be negative", driver.ErrInvalid, o.MaxConnections)
+	case o.LongWait < 0:
+		return fmt.Errorf("%w long wait %v: must not be negative", driver.ErrInvalid, o.LongWait)
 	case min(l.Connections, l.Waits, l.Streams, l.Locks, l.ResultMiB, int64(l.Retention)) < 0:
 		return fmt.Errorf("%w limits %+v: must not be negative", driver.ErrInvalid, l)
 	}
@@ -136,11 +142,10 @@ func New(store driver.Store, opts *Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{svc: svc, monitor: monitor.New(svc, opts.Members), mux: http.NewServeMux()}
+	s := &Server{svc: svc, monitor: monitor.New(svc, opts.Members, opts.LongWait), mux: http.NewServeMux()}
 	if opts.Warnings != nil {
 		svc.Warnings = opts.Warnings
 	}
-	svc.OnBreak = s.monitor.RecordBreak
 	svc.Embedded, _ = store.(EmbeddedStore)
 	svc.Version = opts.Version
 	svc.Go(s.monitor.Run)

@@ -69,6 +69,7 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 		"serve other hosts without --tokens, making everyone on the network an administrator")
 	f.StringSliceVar(&o.server.AllowedHosts, "host", nil, "additional Host header `names` to accept without --tokens")
 
+	f.DurationVar(&o.server.LongWait, "long-wait", time.Minute, "wait above which the console says a lock needs attention")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` to log: debug, info, warn or error")
 	f.BoolVar(&o.server.LogEvents, "log-events", false, "log every grant, release and loss of a lock")
@@ -101,6 +102,7 @@ func (o *options) complete(f *pflag.FlagSet) error {
 	check(len(o.listen)+len(o.redisListen) > 0, "no address to serve: set --listen or --redis-listen")
 	check((o.certFile == "") == (o.keyFile == ""), "--tls-cert and --tls-key must be given together")
 	check(o.server.MaxConnections > 0, "invalid --max-connections %d: must be positive", o.server.MaxConnections)
+	check(o.server.LongWait > 0, "invalid --long-wait %v: must be positive", o.server.LongWait)
 	check(o.drainTimeout >= 0, "invalid --drain-timeout %v: must not be negative", o.drainTimeout)
 	check(minQuotaMiB <= o.quotaMiB && o.quotaMiB <= maxQuotaMiB,
 		"invalid --quota-mib %d: must be between %d and %d", o.quotaMiB, minQuotaMiB, maxQuotaMiB)

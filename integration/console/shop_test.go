@@ -25,6 +25,7 @@ import (
 	"github.com/chromedp/cdproto/page"
 	cdp "github.com/chromedp/chromedp"
 
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -84,7 +85,8 @@ func (s *shop) call(method, path, contentType, body string) *httptest.ResponseRe
 }
 
 // hold acquires a lock and renews it for holdFor, or indefinitely if that is 0. If crashAfter is positive, it stops
-// renewing after that time. It waits up to 90 seconds for the lock unless waitForever is set.
+// renewing after that time. It waits up to 90 seconds for the lock unless waitForever is set. A lock under cron/
+// is recorded as an hourly job.
 func (s *shop) hold(label, name string, limit int, waitForever bool, holdFor, crashAfter time.Duration) {
 	api := func(verb string, body map[string]any) (id string) {
 		text, _ := json.Marshal(body)
@@ -101,9 +103,19 @@ func (s *shop) hold(label, name string, limit int, waitForever bool, holdFor, cr
 	for id == "" && waitForever && s.ctx.Err() == nil {
 		id = api("acquire", request)
 	}
+	run := jobs.Run{ID: fmt.Sprint(time.Now().Unix()), Label: label, Started: time.Now(), Expect: 3_600_000}
+	record := func(outcome jobs.Outcome) {
+		if strings.HasPrefix(name, "cron/") {
+			run.Outcome = outcome
+			api("jobs/record", map[string]any{"name": name, "run": run})
+		}
+	}
+	record(jobs.InProgress)
 	for start := time.Now(); id != "" && s.ctx.Err() == nil; {
 		if left := holdFor - time.Since(start); holdFor > 0 && left <= 10*time.Second {
 			s.sleep(left)
+			run.Ended = time.Now()
+			record(jobs.Succeeded)
 			api("release", map[string]any{"id": id})
 			return
 		}
@@ -135,7 +147,11 @@ var schedule = []struct {
 	{"1h24m", "jobs-2/stock[20005]", "cron/hourly-stock", 0, false, 5 * time.Minute, 0},
 	{"1h6m41s", "jobs-1/invoices[30817]", "cron/hourly-invoices", 0, false, 0, 0},
 	{"1h15m", "jobs-3/import[4981]", "imports/supplier-acme", 0, false, 0, 4 * time.Minute},
-	{"44m1s", "wh-1/stock-sync[1702]", "stock/sku-771", 0, false, 0, time.Second},
+	{"44m1s", "wh-1/stock-sync[1702]", "stock/sku-771", 0, false, 0, 0},
+	{"25m", "jobs-2/backup[21001]", "cron/hourly-backup", 0, false, 3 * time.Minute, 0},
+	{"25m", "jobs-3/prices[21002]", "cron/hourly-prices", 0, false, 4 * time.Minute, 0},
+	{"25m", "jobs-1/report[21003]", "cron/hourly-report", 0, false, 4 * time.Minute, 0},
+	{"24m", "jobs-2/stock[21005]", "cron/hourly-stock", 0, false, 5 * time.Minute, 0},
 	{"25m8s", "jobs-2/mailer[7731]", "mail/newsletter-2026-51", 0, false, 0, 0},
 	{"12m24s", "jobs-3/import[5512]", "imports/supplier-acme", 0, false, 0, 12*time.Minute + 5*time.Second},
 	{"5m3s", "wh-2/stock-sync[2213]", "stock/sku-771", 0, false, 0, 0},
@@ -171,6 +187,23 @@ var schedule = []struct {
 	{"1.7s", "web-1/api[796]", "payments/capture-77120", 0, false, 0, 0},
 	{"1.6s", "web-3/checkout[1120]", "orders/48213", 0, false, 0, 0},
 	{"1.4s", "web-1/checkout[841]", "stock/sku-1043", 0, false, 0, 0},
+}
+
+// stageIncidents breaks the lock of an earlier stock sync, and later reports a deadlock.
+func (s *shop) stageIncidents(t *testing.T) {
+	t.Helper()
+	post := func(path, body string) {
+		if w := s.call("POST", path, "application/json", body); w.Code != http.StatusNoContent {
+			t.Errorf("%s: status %d: %s", path, w.Code, w.Body)
+		}
+	}
+	s.sleep(time.Until(screenshotTime.Add(-43*time.Minute - 15*time.Second)))
+	lock := s.call("GET", "/v1/lock?name=stock/sku-771", "", "").Body.String()
+	owner := regexp.MustCompile(`"owner":"\w+"`).FindString(lock)
+	post("/v1/break", `{"name":"stock/sku-771","reason":"wh-1 lost its network",`+owner+`}`)
+	s.sleep(12 * time.Minute)
+	post("/v1/report-deadlock", `{"label":"web-2/checkout[655]","waited_ms":2400,"cycle":[
+		{"name":"stock/sku-771","holder":"web-3/checkout[1120]"},{"name":"orders/47713","holder":"web-2/checkout[655]"}]}`)
 }
 
 // generateTraffic produces the routine load of the last hour.
@@ -237,6 +270,7 @@ func (s *shop) simulate(t *testing.T) {
 		})
 	}
 	time.AfterFunc(time.Until(screenshotTime.Add(-time.Hour)), s.generateTraffic)
+	s.stageIncidents(t)
 	s.sleep(time.Until(screenshotTime) - 4*time.Second)
 	s.signIn()
 	for time.Until(screenshotTime) > 0 { // page views raise the polling rate
@@ -289,10 +323,10 @@ func TestShop(t *testing.T) {
 		file, path, text, theme string
 		width, height           int64
 	}{
-		{"console-locks", "/", "2 locks need attention", "light", 1280, 912},
-		{"console-locks-dark", "/", "2 locks need attention", "dark", 1280, 912},
-		{"console-lock", stuckLockPath, "7 waiting, the longest for 4m 12s.", "light", 1280, 900},
-		{"console-overview", "/overview", "Yes: 4m 12s for stock/sku-771", "light", 1280, 690},
+		{"console-locks", "/", "1 lock and 2 jobs need attention", "light", 1280, 970},
+		{"console-locks-dark", "/", "1 lock and 2 jobs need attention", "dark", 1280, 970},
+		{"console-lock", stuckLockPath, "7 clients waiting, the longest for 4m 12s", "light", 1280, 900},
+		{"console-overview", "/overview", "Yes: 4m 12s for stock/sku-771", "light", 1280, 1000},
 		{"console-phone", "/broken", "You broke the lock at 14:36:41", "light", 390, 844},
 	} {
 		b := open(t, web.URL, p.width, p.height)

@@ -42,7 +42,7 @@ type Record struct {
 	Deleted     int       `json:"deleted,omitempty" doc:"With purge, the number of records deleted"`
 	Caller      string    `json:"caller" doc:"Name of the access token that acted or, with direct, the client's label"`
 	Direct      bool      `json:"direct,omitempty" doc:"The caller used the store without a daemon, and named itself"`
-	Reason      string    `json:"reason" doc:"With deadlock, the locks and holders in the cycle"`
+	Reason      string    `json:"reason"`
 	Name        string    `json:"name" doc:"Lock name or, with purge, the prefix"`
 	Label       string    `json:"label" doc:"Label of the removed holder or waiter"`
 	Owner       string    `json:"owner" doc:"Fingerprint of its owner, as in the event log"`
@@ -50,18 +50,23 @@ type Record struct {
 	Waiter      bool      `json:"waiter,omitempty" doc:"A forced release removed a waiter rather than a holder"`
 	Deadline    time.Time `json:"deadline,omitzero" doc:"When the removed holder's lease ends at the latest"`
 	Unconfirmed bool      `json:"unconfirmed,omitempty" doc:"The store did not respond, so the outcome is unknown"`
+
+	Cycle []driver.HeldLock `json:"cycle,omitempty" doc:"With deadlock: each lock's holder waited for the next lock"`
 }
 
 // Write adds r to the log. It retries an unavailable store for up to [driver.RequestTimeout], even if ctx is canceled,
 // so that nobody can avoid a record by disconnecting. Writing a record twice has no further effect.
 func Write(ctx context.Context, results driver.ResultStore, r *Record) error {
 	value, _ := json.Marshal(r) // cannot fail for these types
-	sum := sha256.Sum256(value)
-	key := KeyPrefix + hex.EncodeToString(sum[:16])
+	identity := value
 	retention := Retention
 	if r.Action == ActionDeadlock {
+		// A program that retries can deadlock every few seconds for months, so keep one record per lock and minute.
+		identity = fmt.Appendln(nil, r.Time.Unix()/60, r.Name)
 		retention = DeadlockRetention
 	}
+	sum := sha256.Sum256(identity)
+	key := KeyPrefix + hex.EncodeToString(sum[:16])
 
 	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
@@ -113,6 +118,6 @@ func Read(ctx context.Context, results driver.ResultStore, byKey map[string]Reco
 
 // A Daemon is a store that reaches its locks through a daemon, which keeps the audit log for its callers.
 type Daemon interface {
-	// KeepsAuditLog marks the type.
-	KeepsAuditLog()
+	// ReportDeadlock tells the daemon of a deadlock that its caller has detected.
+	ReportDeadlock(ctx context.Context, d *Deadlock) error
 }

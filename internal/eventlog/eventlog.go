@@ -1,5 +1,5 @@
-// Package eventlog defines the log line for a grant, release, loss or forced release, which the library, the CLI and
-// the daemon all write. docs/guides/event-log.md documents the format.
+// Package eventlog defines the log line for a grant, release, loss, forced release or deadlock, which the library, the
+// CLI and the daemon all write. docs/guides/event-log.md documents the format.
 package eventlog
 
 import (
@@ -22,6 +22,7 @@ const (
 	Released Kind = "released"
 	Lost     Kind = "lost"
 	Broken   Kind = "broken"
+	Deadlock Kind = "deadlock" // a wait ended to break one
 )
 
 const kindKey = "event"
@@ -41,7 +42,7 @@ type Entry struct {
 	Limit int    // as in driver.Request
 	Token uint64 // as applications see it
 
-	Waited     time.Duration // for Acquired
+	Waited     time.Duration // for Acquired and Deadlock
 	Held       time.Duration // for Released and Lost
 	Delay      time.Duration // for Released, how much longer the lock stays taken
 	By, Reason string        // for Broken
@@ -105,6 +106,8 @@ func (e *Entry) attrs() []slog.Attr {
 
 func mode(limit int) string {
 	switch {
+	case limit == 0:
+		return ""
 	case limit == driver.SharedLimit:
 		return "shared"
 	case limit > driver.ExclusiveLimit:

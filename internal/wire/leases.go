@@ -94,3 +94,10 @@ type BreakRequest struct {
 	Owner  string `json:"owner" minLength:"1" maxLength:"256" doc:"The holder or waiter, as reported by /v1/lock"`
 	Reason string `json:"reason" minLength:"1" maxLength:"1000" doc:"Recorded in the audit log"`
 }
+
+// DeadlockReport is the body of POST /v1/report-deadlock.
+type DeadlockReport struct {
+	Label  string            `json:"label" doc:"The waiter that gave up"`
+	Waited Millis            `json:"waited_ms" minimum:"0"`
+	Cycle  []driver.HeldLock `json:"cycle" nullable:"false" minItems:"1" doc:"Begins with the lock that it waited for"`
+}

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -71,8 +72,12 @@ func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	return s.remove(ctx, &call{path: "/v1/break", request: request})
 }
 
-// KeepsAuditLog tells the library that the daemon audits forced releases itself. It does nothing.
-func (*Store) KeepsAuditLog() {}
+// ReportDeadlock is called by the library when it has broken a deadlock, so that the daemon's log, metrics and console
+// include it.
+func (s *Store) ReportDeadlock(ctx context.Context, d *audit.Deadlock) error {
+	request := wire.DeadlockReport{Label: d.Label, Waited: wire.WholeMillis(d.Waited), Cycle: d.Cycle}
+	return s.client.do(ctx, &call{path: "/v1/report-deadlock", request: request})
+}
 
 // remove makes a call that ends a hold or a wait.
 func (s *Store) remove(ctx context.Context, c *call) error {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
@@ -38,15 +40,14 @@ func newBreakForm(name string, h *monitor.Contender) *breakForm {
 	return f
 }
 
-// breakAdvice explains whether breaking the lock is necessary and safe.
-func (r *request) breakAdvice(l *monitor.Lock, h *monitor.Contender) []span {
+// breakAdvice explains whether breaking the lock is safe. An empty queue does not make it unnecessary, because the hosts
+// of a scheduled job skip their runs instead of waiting.
+func (r *request) breakAdvice(h *monitor.Contender) []span {
 	switch {
 	case h.Released():
 		return r.markup("**The holder released the lock with a delay.** Ending the delay may let a job run twice.")
 	case h.RenewalOverdue(r.now):
 		return r.markup("**The lock expires in %s.** The holder has not renewed it recently.", r.until(h.Expiry))
-	case l.Waiting == 0 && r.svc.Info().Fair:
-		return r.markup("**Probably unnecessary: the queue is empty.**")
 	}
 	return r.markup("!!Use caution: the lease is still valid.!! The holder may be working, or it may be stuck. " +
 		"Check its logs before you break the lock.")
@@ -124,28 +125,27 @@ type breakView struct {
 	Checks   []checkItem
 }
 
-// breakOutcome describes what has happened since a recent forced release. It returns nil if there was none.
-func (r *request) breakOutcome(l *monitor.Lock, b *monitor.Break) *breakView {
-	if r.now.Sub(b.At) > showBreakFor {
+// breakOutcome describes what has happened since a forced release. It returns nil unless that is recent and removed a
+// holder.
+func (r *request) breakOutcome(l *monitor.Lock, b *audit.Record) *breakView {
+	if r.now.Sub(b.Time) > showBreakFor || b.Waiter || b.Unconfirmed {
 		return nil
 	}
-	v := &breakView{Headline: r.markup("%s broke the lock at %s", escapeInvisible(b.Caller), r.clock(b.At))}
-	if b.Caller == r.caller.Name {
-		v.Headline = r.markup("You broke the lock at %s", r.clock(b.At))
+	v := &breakView{Headline: r.markup("%s broke the lock at %s", r.actor(b), r.clock(b.Time))}
+	if b.Caller == r.caller.Name && !b.Direct {
+		v.Headline = r.markup("You broke the lock at %s", r.clock(b.Time))
 	}
 	add := func(ok bool, text []span) { v.Checks = append(v.Checks, checkItem{ok, text}) }
 	switch {
 	case len(l.Holders) > 0:
 		add(true, r.markup("%s holds it now.", displayLabel(l.Holder()).Text))
 	case l.Waiting == 0:
-		add(true, r.markup("No waiters."))
+		add(true, r.markup("The queue is empty."))
 	default:
 		add(false, r.markup("No waiter has acquired it yet."))
 	}
 	switch holder := displayLabel(b.Label).Text; {
-	case b.Finished: // there is no lease left to report on
-	case !b.NoticedAt.IsZero():
-		add(true, r.markup("A renewal for %s was rejected at %s.", holder, r.clock(b.NoticedAt)))
+	case driver.IsRetired(b.Owner): // there is no lease left to report on
 	case b.Deadline.IsZero():
 		add(false, r.markup("**%s may not have noticed yet.** Check its logs.", holder))
 	case r.now.After(b.Deadline):

@@ -53,12 +53,13 @@ func (p *plotter) lastMinute(point int) int64 {
 }
 
 // sample returns, for each point, the highest known value of a metric during its minutes.
-func (p *plotter) sample(metric func(monitor.Minute) (value float64, known bool)) []*float64 {
+func (p *plotter) sample(metric func(monitor.Minute) float64) []*float64 {
 	values := make([]*float64, chartPoints)
 	for i := range values {
 		for offset := range p.minutesPerPoint {
 			m, found := p.stats.At(p.lastMinute(i) - offset)
-			if value, known := metric(m); found && known && (values[i] == nil || value > *values[i]) {
+			value := metric(m)
+			if found && (values[i] == nil || value > *values[i]) {
 				values[i] = new(math.Round(value*100) / 100)
 			}
 		}

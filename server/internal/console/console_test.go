@@ -2,31 +2,31 @@ package console
 
 import (
 	"context"
+	"fmt"
+	"iter"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
-	"github.com/holdfast-go/holdfast/server/internal/leases"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
 func TestFindAndBreakStuckLock(t *testing.T) {
 	run(t, func(f *fixture) {
 		const name, path = "stock/1", "lock?name=stock/1"
-		f.get("").want(200, "All is well", "No locks are held.")
-		for range 6 {
-			f.hold("web-1/checkout[841]", name, 4*time.Second)
-			advance(4 * time.Second)
-		}
+		f.get("").want(200, "No problems found", "No locks are held.")
 		f.hold("wh-2/sync[2213]", name, time.Hour)
 		advance(10 * time.Second)
 		f.hold("web-1/checkout[841]", name, time.Hour)
 		advance(75 * time.Second)
-		f.get("").want(200, "1 lock needs attention", "1 waiting for 1m 15s. Held by wh-2/sync for 1m 25s (typically")
+		f.get("").want(200, "1 lock needs attention",
+			"1 client waiting for 1m 15s: web-1/checkout. Held by wh-2/sync for 1m 25s.")
 
 		page := f.get(path).want(200, "Use caution", "web-1/checkout is next in the queue.", "wh-2/sync keeps running")
 		f.post(path, page.form("csrf", "guessed")).want(403)
@@ -34,13 +34,13 @@ func TestFindAndBreakStuckLock(t *testing.T) {
 		form := page.form("typed", name, "reason", "stuck")
 		f.post(path, form).want(303).wantHeader("Location", "./lock?name=stock%2F1")
 		advance(time.Second)
-		f.get(path).want(200, "You broke the lock at", "Held by web-1/checkout for 1.0s",
+		f.get(path).want(200, "You broke the lock at", "Held by web-1/checkout for",
 			"wh-2/sync may not have noticed yet.", "wh-2/sync[2213] was removed by local: “stuck”")
 		f.post(path, form).want(409, "Nothing was changed")
 		advance(30 * time.Second)
 		f.get(path).want(200, "The lease held by wh-2/sync has expired.")
 		f.get("log").want(200, "local removed wh-2/sync[2213] stock/1 stuck")
-		f.get("overview").want(200, "1 seen since", "broken by local")
+		f.get("overview").want(200, "Were any locks broken? 1 recorded in 24 hours", "removed by local")
 		f.get("?lang=zh").want(303)
 		for _, path := range []string{"", path, "overview", "once", "log"} {
 			f.get(path).want(200, "审计日志").without("%!")
@@ -48,33 +48,162 @@ func TestFindAndBreakStuckLock(t *testing.T) {
 	})
 }
 
-func TestExpiryIsReportedOnce(t *testing.T) {
+func TestBreakIsShownAfterRestart(t *testing.T) {
 	run(t, func(f *fixture) {
-		id := f.acquire("crashed", "a")
-		f.hold("impatient", "a", 10*time.Second)
-		advance(20 * time.Second)
-		f.get("").want(200, "not renewed, expires in 10s")
-		f.get("lock?name=a").want(200, "The lock expires in 10s.", "impatient left the queue after 1")
-		advance(5 * time.Minute)
-		_, _ = leases.New(f.svc).Renew(f.Context(), auth.Local, id, 0)
-		advance(time.Second)
-		f.get("lock?name=a").want(200, "The lock is free.", "crashed lost the lock after 30s")
-		f.get("overview").want(200, "1 seen since", "lost by crashed")
+		f.hold("worker", "a", time.Hour)
+		operator := f.client("mia@ops")
+		lock, err := operator.Inspect(f.Context(), "a")
+		f.check(err)
+		f.check(operator.Break(f.Context(), "a", lock.Holders[0].Owner, "stuck"))
+		f.check(f.svc.Close())
+		f.startReplica()
+		f.get("lock?name=a").want(200, "mia@ops (direct) broke the lock at", "Its lease expires by 00:00:30")
+		f.check(f.svc.Close())
+		advance(48 * time.Hour)
+		f.startReplica()
+		f.get("lock?name=a").want(200, "1 Jan worker was removed by mia@ops (direct): “stuck”").without("broke the lock")
+		f.get("lock?name=b").want(200, "No records found.")
 	})
 }
 
-func TestHoldsBetweenPolls(t *testing.T) {
+func TestUnrenewedLeaseIsMarked(t *testing.T) {
 	run(t, func(f *fixture) {
-		for range 3 {
-			id := f.acquire("worker", "a")
-			advance(100 * time.Millisecond)
-			f.release(id, 0)
-			_, _ = leases.New(f.svc).Renew(f.Context(), auth.Local, id, 0) // rejected, but not a loss
-		}
-		advance(time.Minute)
-		f.get("lock?name=a").want(200, "3 holds since 00:00:00, longest 0.1s").without("lost the lock")
-		f.get("overview").want(200, "3 per minute", "None seen")
+		f.acquire("crashed", "a")
+		advance(20 * time.Second)
+		f.get("").want(200, "not renewed, expires in 10s")
+		f.get("lock?name=a").want(200, "The lock expires in 10s.")
 	})
+}
+
+func TestElectionsUnderAPrefixRaiseNoAlarm(t *testing.T) {
+	run(t, func(f *fixture) {
+		for _, name := range []string{"leader/a", "shop/leader/scheduler", "bank:leader/a"} {
+			f.hold("first", name, time.Hour)
+			f.hold("second", name, time.Hour)
+		}
+		advance(5 * time.Minute)
+		f.get("").want(200, "No problems found", "Contended 0", "Long-held 0", "Elections 3").without("oldest hold")
+		f.get("lock?name=shop/leader/scheduler").want(200, "On standby: second.")
+		f.get("overview").want(200, "The queues are empty", "3 held, 0 waiting", "has a queue? None seen")
+	})
+}
+
+func TestAlertNamesTheWaiters(t *testing.T) {
+	run(t, func(f *fixture) {
+		for i := range 6 {
+			f.hold(fmt.Sprintf("web-%d/app[7]", i), "a", time.Hour)
+		}
+		advance(2 * time.Minute)
+		f.get("").want(200, "5 clients waiting, the longest for 2m: web-1/app, web-2/app, web-3/app and 2 more.")
+	})
+}
+
+// The store sees two processes, while 400 goroutines wait for more than a minute each.
+func TestHotLockIsRankedWithoutATotal(t *testing.T) {
+	run(t, func(f *fixture) {
+		for _, label := range []string{"web-1", "web-2"} {
+			client := f.client(label)
+			for range 200 {
+				go func() {
+					_ = client.Do(f.Context(), "hot", func(context.Context) error {
+						<-time.After(time.Second / 2)
+						return nil
+					})
+				}()
+			}
+		}
+		f.hold("first", "cool", 10*time.Second)
+		f.hold("second", "cool", 10*time.Second)
+		advance(100 * time.Second)
+		f.get("").want(200, "goroutines that wait inside a Go process are not visible")
+		f.get("lock?name=hot").want(200, "however many of its goroutines are waiting")
+		f.get("overview").want(200, "most often has a queue? hot hot 9", "% cool ", "samples in the last 10m")
+		advance(15 * time.Minute)
+		f.get("overview").want(200, "most often has a queue? None seen")
+	})
+}
+
+func TestHungJobIsReportedAfterRestart(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.startJob("jobs-1/sync", "sync", 200*time.Millisecond)
+		advance(time.Minute)
+		f.get("").want(200, "No problems found", "No recorded job is known to be hung")
+		f.get("overview").want(200, "overdue? None of 1")
+		f.startJob("jobs-2/sync", "sync", time.Hour)
+		advance(3 * time.Minute)
+		f.startReplica()
+		f.get("").want(200, "1 job needs attention", "Hung: jobs-2/sync has been running it for 3m")
+		f.get("overview").want(200, "overdue? Yes: 1 of 1", "Hung: jobs-2/sync")
+		f.get("lock?name=sync").want(200, "Hung: jobs-2/sync", "View the job’s runs").without("unnecessary")
+	})
+}
+
+func TestLongFirstRunGetsNoAllClear(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.startJob("jobs-1/sync", "sync", time.Hour)
+		advance(3 * time.Minute)
+		f.get("").want(200, "1 job may be hung", "no successful run to compare with")
+		f.get("overview").want(200, "overdue? Unknown")
+	})
+}
+
+func TestLongHoldIsLeftToTheReader(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.hold("worker", "a", time.Hour)
+		advance(3 * time.Minute)
+		f.get("").want(200, "No jobs are recorded. The oldest hold is a, for 3m.", "Long-held 1")
+	})
+}
+
+// unreadableResults fails or blocks in every scan.
+type unreadableResults struct {
+	once.ResultStore
+	delay time.Duration
+}
+
+func (r unreadableResults) Scan(ctx context.Context, _ string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		driver.SleepJitter(ctx, r.delay)
+		yield(once.Entry{}, driver.ErrUnavailable)
+	}
+}
+
+func TestUnreadableRecordsGetNoAllClear(t *testing.T) {
+	for _, delay := range []time.Duration{time.Millisecond, time.Hour} {
+		run(t, func(f *fixture) {
+			f.store.results = unreadableResults{f.store.results, delay}
+			f.get("").want(200, "Jobs cannot be checked")
+			f.get("overview").want(200, "overdue? Unknown", "deadlocks? Unknown", "broken? Unknown")
+			f.get("lock?name=a").want(200, "This list may be incomplete")
+		})
+	}
+}
+
+func TestDeadlockIsShownOnlyToThoseWhoMayViewItsLocks(t *testing.T) {
+	run(t, func(f *fixture) {
+		report := func(names ...string) {
+			d := &audit.Deadlock{Label: "web-2"}
+			for i, name := range names {
+				d.Cycle = append(d.Cycle, driver.HeldLock{Name: name, Holder: fmt.Sprint("web-", i+1)})
+			}
+			f.svc.ReportDeadlock(f.Context(), auth.Local, d)
+		}
+		report("orders/3", "secret")
+		for range 5 { // kept as one record
+			advance(time.Second)
+			report("orders/1", "orders/2")
+		}
+		const entry = "web-2 stopped waiting to break a deadlock over orders/1 (held by web-1), orders/2 (held by web-2)."
+		f.signIn(viewer)
+		f.get("").want(200, "A deadlock was broken", "Deadlock at 00:00:01. "+entry)
+		f.get("lock?name=orders/2").want(200, entry)
+		f.get("overview").want(200, "deadlocks? 1 recorded", entry).without("secret")
+		f.get("log?q=orders/2").want(200, "stopped waiting to break a deadlock orders/1")
+		advance(time.Hour)
+		f.signIn(admin)
+		f.get("").want(200, "No problems found")
+		f.get("overview").want(200, "deadlocks? 2 recorded", "secret")
+	}, admin, viewer)
 }
 
 func TestHoldTimeExcludesWait(t *testing.T) {
@@ -84,11 +213,11 @@ func TestHoldTimeExcludesWait(t *testing.T) {
 		advance(50 * time.Second)
 		f.get("lock?name=a").want(200, "Held by second for 11s.") // since the last poll before the grant
 		f.startReplica()
-		f.get("lock?name=a").want(200, "Held by second for at most 50s.").without("acquired the lock")
+		f.get("lock?name=a").want(200, "Held by second for at most 50s.")
 	})
 }
 
-func TestDelayedReleaseIsNotALoss(t *testing.T) {
+func TestDelayedRelease(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.signIn(admin)
 		id := f.acquire("cron", "a")
@@ -96,25 +225,9 @@ func TestDelayedReleaseIsNotALoss(t *testing.T) {
 		f.release(id, time.Minute)
 		f.startReplica()
 		advance(50 * time.Second)
-		f.get("").want(200, "All is well", "released, free in 10s").without("not renewed")
+		f.get("").want(200, "No problems found", "released, free in 10s").without("not renewed")
 		f.get("lock?name=a").want(200, "Last held by cron", "may let a job run twice").without("keeps running")
-		advance(time.Minute)
-		f.get("overview").want(200, "None seen")
 	}, admin)
-}
-
-func TestTimelineFitsHistory(t *testing.T) {
-	run(t, func(f *fixture) {
-		advance(5*time.Minute + 25*time.Second)
-		f.hold("worker", "a", 3*time.Hour)
-		advance(12 * time.Second)
-		page := f.get("lock?name=a").want(200, "00:05:25"+"00:05:27")
-		if !strings.Contains(page.Body.String(), `<rect x="0%" y="0%" width="100%" height="100%"`) {
-			f.Errorf("the only hold does not fill the timeline: %s", page.Body)
-		}
-		advance(2 * time.Hour)
-		f.get("lock?name=a").want(200, "01:06"+"01:15")
-	})
 }
 
 func TestHeadlineReportsFailingStore(t *testing.T) {
@@ -122,10 +235,10 @@ func TestHeadlineReportsFailingStore(t *testing.T) {
 		for _, setFault := range []func(bool){f.store.readOnly.Store, f.store.SetDown} {
 			setFault(true)
 			advance(5 * time.Second)
-			f.get("").want(200, "Locks cannot be acquired").without("All is well", "healthy")
+			f.get("").want(200, "Locks cannot be acquired").without("No problems found", "healthy")
 			setFault(false)
 			advance(5 * time.Second)
-			f.get("").want(200, "All is well")
+			f.get("").want(200, "No problems found")
 		}
 	})
 }
@@ -135,9 +248,9 @@ func TestHeadlineExplainsPause(t *testing.T) {
 		f.store.Pause(32 * time.Second)
 		advance(2 * time.Second)
 		f.get("").want(200, "Grants are paused for another 3", "simulates a failover", "Memory store paused").
-			without("All is well", "failing")
+			without("No problems found", "failing")
 		advance(32 * time.Second)
-		f.get("").want(200, "All is well")
+		f.get("").want(200, "No problems found")
 	})
 }
 
@@ -158,6 +271,8 @@ func TestClusterMembers(t *testing.T) {
 func TestWithoutResultStore(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.store.results = nil
+		f.get("").want(200, "It cannot keep job records, so jobs are not checked.")
+		f.get("overview").want(200, "Unknown: the store cannot keep job records", "This store cannot save audit records.")
 		f.get("once").want(200, "This store cannot list idempotency keys.")
 		f.get("log").want(200, "This store cannot save audit records.")
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
@@ -111,8 +112,7 @@ func (f *fixture) startReplica() {
 	svc, err := service.New(f.store, &service.Options{Auth: auth.New(f.tokens, nil), Logger: logger})
 	f.check(err)
 	f.Cleanup(func() { _ = svc.Close() })
-	m := monitor.New(svc, func(context.Context) ([]service.Member, error) { return f.members, nil })
-	svc.OnBreak = m.RecordBreak
+	m := monitor.New(svc, func(context.Context) ([]service.Member, error) { return f.members, nil }, 0)
 	svc.Go(m.Run)
 	mux := http.NewServeMux()
 	Register(mux, svc, m)
@@ -136,6 +136,29 @@ func (f *fixture) hold(label, name string, d time.Duration) {
 		defer cancel()
 		_ = client.Do(ctx, name, func(ctx context.Context) error {
 			<-ctx.Done()
+			return nil
+		})
+	}()
+	synctest.Wait()
+}
+
+// client returns a client that bypasses the daemon.
+func (f *fixture) client(label string) *holdfast.Client {
+	client, err := holdfast.New(f.store, &holdfast.Options{Label: label})
+	f.check(err)
+	f.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// startJob starts a recorded run of a job that takes d.
+func (f *fixture) startJob(label, name string, d time.Duration) {
+	registry := jobs.New(f.client(label), nil)
+	go func() {
+		_ = registry.Do(f.Context(), name, 0, func(ctx context.Context) error {
+			select {
+			case <-ctx.Done():
+			case <-time.After(d):
+			}
 			return nil
 		})
 	}()

@@ -92,6 +92,14 @@ func (l *locale) markup(english string, args ...any) (list []span) {
 	return list
 }
 
+// appendItem adds an item to a list in running text.
+func (l *locale) appendItem(list, item []span) []span {
+	if len(list) == 0 {
+		return item
+	}
+	return l.markup("%s, %s", list, item)
+}
+
 // plainText returns the text of list without its styles.
 func plainText(list []span) string {
 	var b strings.Builder

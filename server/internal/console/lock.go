@@ -8,23 +8,29 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
-// maxHolders is the number of holders shown on a lock's page.
-const maxHolders = 20
+// The number of holders and audit records shown on a lock's page.
+const (
+	maxHolders = 20
+	maxRecords = 20
+)
 
 type lockView struct {
-	Name         nameView
-	Stale        string // why the page may not show the current state
-	Summary      []span
-	LastBreak    *breakView
-	Timeline     timeline
-	Queue        []waiterRow
-	Events       []eventRow
-	HistoryStart string
-	Holders      []holderView
+	Name        nameView
+	Stale       string // why the page may not show the current state
+	Summary     []span
+	LastBreak   *breakView
+	Job         []span // the state of the job of the same name, if there is one
+	Queue       []waiterRow
+	Events      []eventRow
+	HistoryNote []span
+	Holders     []holderView
 }
 
 type waiterRow struct {
@@ -32,13 +38,6 @@ type waiterRow struct {
 	Position int
 	Label    monitor.Label
 	Waited   timeView
-}
-
-type eventRow struct {
-	Time          timeView
-	Subject       monitor.Label // precedes Text; may be empty
-	Text          []span
-	Routine, Lost bool
 }
 
 type holderView struct {
@@ -64,13 +63,12 @@ func (r *request) lockPage(v *pageView) {
 		r.errorPage(v, http.StatusBadRequest, escapeInvisible(err.Error()))
 		return
 	}
-	history := r.monitor.History(name)
+	v.Page = "lock"
+	v.Title = escapeInvisible(name) + " · Holdfast"
+	v.Lock = &lockView{Name: newNameView(name)}
 	r.now = time.Now()
-	v.Page, v.Title = "lock", escapeInvisible(name)+" · Holdfast"
-	v.Lock = &lockView{
-		Name: newNameView(name), LastBreak: r.breakOutcome(l, &history.LastBreak), Timeline: r.timeline(l, history),
-		Events: r.eventRows(l, history), HistoryStart: r.sprintf("Seen by this daemon since %s", r.dateTime(history.Since)),
-	}
+	r.addHistory(v.Lock, l)
+	r.addJob(v.Lock, name)
 	switch {
 	case errors.Is(err, holdfast.ErrUnsupported):
 		v.Lock.Stale = r.translate("This store cannot list its locks")
@@ -93,7 +91,7 @@ func (r *request) lockPage(v *pageView) {
 func (r *request) holderView(l *monitor.Lock, h *monitor.Contender) holderView {
 	v := holderView{
 		ID: elementID("holder", h.Owner, h.Label), Label: displayLabel(h.Label), Token: h.Token,
-		Since: r.markup("%s", r.clock(h.Since)), Advice: r.breakAdvice(l, h), Consequences: r.breakConsequences(l, h),
+		Since: r.markup("%s", r.clock(h.Since)), Advice: r.breakAdvice(h), Consequences: r.breakConsequences(l, h),
 	}
 	if h.MayIncludeWait() {
 		v.Since = r.markup("%s or later", r.clock(h.Since))
@@ -117,48 +115,32 @@ func (r *request) holderView(l *monitor.Lock, h *monitor.Contender) holderView {
 	return v
 }
 
-// eventRows returns a lock's history, including the grants to its current holders, newest first.
-func (r *request) eventRows(l *monitor.Lock, history *monitor.History) []eventRow {
-	var events []monitor.Event
-	for i := range min(len(l.Holders), maxHolders) {
-		if h := &l.Holders[i]; !h.Released() && !h.MayIncludeWait() {
-			events = append(events, monitor.Event{Kind: monitor.EventAcquired, At: h.Since, Label: h.Label})
+// addHistory adds the lock's forced releases and deadlocks from the audit log.
+func (r *request) addHistory(v *lockView, l *monitor.Lock) {
+	records, err := r.svc.RecentAudit(r.caller)
+	v.HistoryNote = r.describeAuditCoverage(err)
+	isThisLock := func(lock driver.HeldLock) bool { return lock.Name == l.Name }
+	for i := range records {
+		record := &records[i]
+		broken := record.Action == audit.ActionBreak && record.Name == l.Name
+		if !broken && !slices.ContainsFunc(record.Cycle, isThisLock) {
+			continue
+		}
+		if broken && v.LastBreak == nil {
+			v.LastBreak = r.breakOutcome(l, record)
+		}
+		if len(v.Events) < maxRecords {
+			v.Events = append(v.Events, r.eventRow(record))
 		}
 	}
-	events = append(events, history.Events...)
-	slices.SortStableFunc(events, monitor.NewestFirst)
-	rows := make([]eventRow, len(events))
-	for i := range events {
-		rows[i] = r.eventRow(&events[i])
-	}
-	return rows
 }
 
-func (r *request) eventRow(e *monitor.Event) eventRow {
-	row := eventRow{
-		Time: r.clock(e.At), Subject: displayLabel(e.Label),
-		Routine: e.Kind == monitor.EventCompleted, Lost: e.Kind == monitor.EventLost,
+// addJob adds the state of the job that is named after the lock, if there is one.
+func (r *request) addJob(v *lockView, name string) {
+	all, err := r.svc.Jobs(r.caller)
+	i := slices.IndexFunc(all, func(job jobs.Job) bool { return job.Name == name })
+	if i >= 0 && err == nil {
+		runs := []span{{Text: r.translate("View the job’s runs"), Link: jobURL(name)}}
+		v.Job = r.markup("%s %s", r.jobSummary(&all[i]), runs)
 	}
-	switch e.Kind {
-	case monitor.EventAcquired:
-		row.Text = r.markup("acquired the lock")
-	case monitor.EventCompleted:
-		row.Text = r.markup("stopped holding the lock")
-	case monitor.EventLost:
-		row.Text = r.markup("lost the lock")
-	case monitor.EventAbandoned:
-		row.Text = r.markup("left the queue")
-	case monitor.EventBroken:
-		row.Text = r.markup("was removed by %s: “%s”", escapeInvisible(e.Caller), escapeInvisible(e.Reason))
-	}
-	switch {
-	case e.Count > 1:
-		row.Subject, row.Text = monitor.Label{}, r.markup("%s holds since %s", r.number(e.Count), r.clock(e.Since))
-		if e.Duration > 0 {
-			row.Text = r.markup("%s, longest %s", row.Text, r.duration(e.Duration))
-		}
-	case e.Duration > 0:
-		row.Text = r.markup("%s after %s", row.Text, r.duration(e.Duration))
-	}
-	return row
 }

@@ -2,33 +2,24 @@ package console
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
 const (
-	maxAlerts  = 5
-	staleAfter = 5 * time.Second // an older listing is shown with its time
+	maxNamedWaiters = 3
+	staleAfter      = 5 * time.Second // an older listing is shown with its time
 )
 
 type locksView struct {
-	Headline   string // announced by screen readers, so it contains nothing that changes every second
-	Detail     []span
-	Error      string // from the store
-	Alerts     []alertView
-	MoreAlerts *link
-	AsOf       string // set if the listing is stale
-	Rows       []lockRow
-}
-
-type alertView struct {
-	ID   string
-	Name nameView
-	Text []span
+	Headline string // announced by screen readers, so it contains nothing that changes every second
+	Detail   []span
+	Error    string // from the store
+	Alerts   []alertView
+	AsOf     string // set if the listing is stale
+	Rows     []lockRow
 }
 
 type lockRow struct {
@@ -43,18 +34,18 @@ type lockRow struct {
 	Waiting           string
 	LongestWait       timeView
 
-	Election, HeldTooLong, WaitedTooLong bool
+	Election, LongWait bool
 }
 
 var locksTable = table[*monitor.Lock]{
 	search: "Name, host or program", singular: "1 lock", plural: "%s locks",
 	filters: []filter[*monitor.Lock]{
 		{"", "All", func(*monitor.Lock) bool { return true }},
-		{"waited", "Contended", func(l *monitor.Lock) bool { return l.Waiting > 0 && !l.Election() }},
-		{"long", "Long-held", (*monitor.Lock).HeldTooLong},
+		{"waited", "Contended", (*monitor.Lock).Contended},
+		{"long", "Long-held", func(l *monitor.Lock) bool { return l.LongHeld }},
 		{"shared", "Shared", func(l *monitor.Lock) bool { return l.Limit() < 0 }},
 		{"semaphores", "Semaphores", func(l *monitor.Lock) bool { return l.Limit() > 1 }},
-		{"elections", "Elections", (*monitor.Lock).Election},
+		{"elections", "Elections", func(l *monitor.Lock) bool { return l.Election }},
 	},
 	columns: []column{
 		{"name", "Name", "", "ascending"},
@@ -106,85 +97,30 @@ func (r *request) locksPage(v *pageView) {
 	}
 }
 
-// setHeadline reports the most serious current problem.
-func (r *request) setHeadline(page *pageView, status monitor.Status, locks []*monitor.Lock) {
-	v := page.Locks
-	switch {
-	case page.Store.Pause != nil:
-		v.Headline = r.translate("Grants are paused")
-		if remaining := page.Store.Pause.Remaining; remaining > 0 {
-			v.Headline = r.sprintf("Grants are paused for another %s", r.duration(remaining))
-		}
-		v.Error = escapeInvisible(page.Store.Pause.Reason)
-		v.Detail = r.markup("The store is making sure that no lock gets a second holder. Waiters are served afterward.")
-	case page.Store.Err != nil:
-		v.Headline, v.Error = r.translate("Locks cannot be acquired"), escapeInvisible(page.Store.Err.Error())
-		v.Detail = r.markup("!!This daemon is failing its health check.!! Leases that cannot be renewed will expire.")
-	case errors.Is(status.Err, holdfast.ErrUnsupported):
-		v.Headline = r.translate("This store cannot list its locks")
-	case status.Err != nil:
-		v.Headline, v.Error = r.translate("Locks cannot be listed"), escapeInvisible(status.Err.Error())
-	case status.ListedAt.IsZero():
-		v.Headline = r.translate("Loading locks…")
-	default:
-		alerts := r.addAlerts(v, locks)
-		if cluster := r.clusterPanel(); cluster != nil && cluster.Warn {
-			v.Headline = r.translate("The cluster is degraded")
-			v.Detail = []span{{Text: plainText(cluster.Answer), Link: "./overview"}}
-		} else if alerts > 0 {
-			v.Headline = r.plural(alerts, "1 lock needs attention", "%s locks need attention")
-			page.Title = "(" + r.number(alerts) + ") " + page.Title
-		} else if warnings := r.svc.Warnings(); len(warnings) > 0 {
-			v.Headline = r.translate("This daemon needs attention")
-			v.Detail = []span{{Text: warnings[0], Link: "./overview"}}
-		} else {
-			v.Headline = r.translate("All is well")
-			v.Detail = r.markup("The store is granting locks, no wait exceeds a minute, and no hold is unusually long.")
-		}
-	}
-}
-
-// addAlerts describes the first few locks that need attention, and returns how many there are in total.
-func (r *request) addAlerts(v *locksView, locks []*monitor.Lock) int {
-	var alerts []*monitor.Lock
-	for _, l := range locks {
-		if l.HeldTooLong() || l.WaitedTooLong() {
-			alerts = append(alerts, l)
-		}
-	}
-	for _, l := range alerts[:min(len(alerts), maxAlerts)] {
-		text := r.markup("%s %s", r.describeWaiters(l), r.describeHolders(l))
-		if !l.WaitedTooLong() {
-			text = r.markup("!!Held for %s (typically %s)!! by %s. %s",
-				r.holdTime(&l.Holders[0]), r.duration(l.MedianHold), displayLabel(l.Holder()).Text, r.describeWaiters(l))
-		}
-		v.Alerts = append(v.Alerts, alertView{elementID("alert", l.Name), newNameView(l.Name), text})
-	}
-	if more := len(alerts) - maxAlerts; more > 0 {
-		v.MoreAlerts = &link{Text: r.sprintf("and %s more", r.number(more)), URL: "./?show=long"}
-		if alerts[maxAlerts].WaitedTooLong() {
-			v.MoreAlerts.URL = "./?show=waited"
-		}
-	}
-	return len(alerts)
-}
-
+// describeWaiters counts clients rather than waits, because a Go process takes one place for all of its goroutines.
 func (r *request) describeWaiters(l *monitor.Lock) []span {
 	if l.Waiting == 0 {
-		return r.markup("No waiters.")
+		return r.markup("The queue is empty.")
 	}
-	if l.Election() {
-		return r.markup("%s on standby.", r.number(l.Waiting))
+	var named []span
+	for i := range min(len(l.Waiters), maxNamedWaiters) {
+		named = r.appendItem(named, r.markup("%s", displayLabel(l.Waiters[i].Label).Text))
+	}
+	if l.Waiting > maxNamedWaiters {
+		named = r.markup("%s and %s more", named, r.number(l.Waiting-maxNamedWaiters))
+	}
+	if l.Election {
+		return r.markup("On standby: %s.", named)
 	}
 	waited := r.since(l.WaitingSince(r.now))
-	text := r.markup("%s waiting, the longest for %s.", r.number(l.Waiting), waited)
+	text := r.markup("%s clients waiting, the longest for %s", r.number(l.Waiting), waited)
 	if l.Waiting == 1 {
-		text = r.markup("1 waiting for %s.", waited)
+		text = r.markup("1 client waiting for %s", waited)
 	}
-	if l.WaitedTooLong() {
+	if l.LongWait {
 		text = r.markup("!!%s!!", text)
 	}
-	return text
+	return r.markup("%s: %s.", text, named)
 }
 
 func (r *request) describeHolders(l *monitor.Lock) []span {
@@ -198,10 +134,8 @@ func (r *request) describeHolders(l *monitor.Lock) []span {
 		return r.markup("Held by **%s** and %s more, the longest for **%s**.", label, r.number(len(l.Holders)-1), held)
 	case h.Released():
 		return r.markup("Last held by **%s**: %s.", label, r.describeDelay(h))
-	case l.MedianHold == 0 || l.Election():
-		return r.markup("Held by **%s** for **%s**.", label, held)
 	}
-	return r.markup("Held by **%s** for **%s** (typically %s).", label, held, r.duration(l.MedianHold))
+	return r.markup("Held by **%s** for **%s**.", label, held)
 }
 
 // holdTime formats the time since the grant, marked as an upper bound if it may include time spent waiting.
@@ -220,7 +154,7 @@ func (r *request) describeDelay(h *monitor.Contender) []span {
 func (r *request) lockRow(l *monitor.Lock) lockRow {
 	row := lockRow{
 		ID: elementID("lock", l.Name), Name: newNameView(l.Name), Kind: r.lockKind(l),
-		Election: l.Election(), HeldTooLong: l.HeldTooLong(), WaitedTooLong: l.WaitedTooLong(),
+		Election: l.Election, LongWait: l.LongWait,
 	}
 	if len(l.Holders) > 0 {
 		h := &l.Holders[0]
@@ -234,7 +168,7 @@ func (r *request) lockRow(l *monitor.Lock) lockRow {
 	if more := len(l.Holders) - 1; more > 0 {
 		row.MoreHolders = r.sprintf("+ %s more", r.number(more))
 	}
-	if l.Waiting > 0 && l.Election() {
+	if l.Waiting > 0 && l.Election {
 		row.Waiting = r.sprintf("%s on standby", r.number(l.Waiting))
 	} else if l.Waiting > 0 {
 		row.Waiting, row.LongestWait = r.number(l.Waiting), r.since(l.WaitingSince(r.now))
@@ -245,7 +179,7 @@ func (r *request) lockRow(l *monitor.Lock) lockRow {
 // lockKind returns the text of a lock's badge, or "" for an ordinary exclusive lock.
 func (r *request) lockKind(l *monitor.Lock) string {
 	switch limit := l.Limit(); {
-	case l.Election():
+	case l.Election:
 		return r.translate("election")
 	case limit < 0:
 		return r.translate("shared")

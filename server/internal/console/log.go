@@ -2,11 +2,17 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/label"
 )
+
+// maxCycleLocks is how many of the locks in a deadlock are named.
+const maxCycleLocks = 10
 
 type logView struct {
 	Note []span
@@ -30,34 +36,23 @@ var auditTable = table[audit.Record]{
 		{Key: "reason", Text: "Reason"},
 	},
 	matches: func(record audit.Record, query string) bool {
-		text := strings.Join([]string{record.Name, record.Caller, record.Label, record.Reason}, "\n")
+		text := fmt.Sprintln(record.Name, record.Caller, record.Label, record.Reason, record.Cycle)
 		return strings.Contains(strings.ToLower(text), query)
 	},
 }
 
-// logPage lists the forced releases and deletions of results in the audit log.
+// logPage lists the audit log.
 func (r *request) logPage(v *pageView) {
 	v.Page, v.Title, v.Log = "log", r.translate("Audit log")+" · Holdfast", &logView{}
 	records, err := r.svc.AuditLog(r.caller)
-	if err != nil {
-		v.Log.Note = r.markup("!!This list may be incomplete:!! %s", escapeInvisible(err.Error()))
-	} else if _, err := r.svc.Results(r.Context()); err != nil {
-		v.Log.Note = r.markup("This store cannot save audit records. Showing this daemon’s records since %s.",
-			r.dateTime(r.monitor.Status().StartedAt))
-	} else {
-		v.Log.Note = r.markup("Forced releases and deleted results from all daemons in the last %s days.",
-			int(audit.Retention/(24*time.Hour)))
-	}
+	v.Log.Note = r.describeAuditCoverage(err)
 	v.List, records = auditTable.show(r, records)
 	v.List.Empty = r.markup("No records found.")
 	for _, record := range records {
 		holder := cmp.Or(escapeInvisible(record.Label), "?")
 		row := logRow{
-			Time: r.clock(record.Time), User: escapeInvisible(record.Caller), Action: r.sprintf("removed %s", holder),
+			Time: r.clock(record.Time), User: r.actor(&record), Action: r.sprintf("removed %s", holder),
 			Name: newNameView(record.Name), Reason: escapeInvisible(record.Reason),
-		}
-		if record.Direct {
-			row.User = r.sprintf("%s (direct)", row.User)
 		}
 		switch {
 		case record.Action == audit.ActionForget && record.Unconfirmed:
@@ -72,9 +67,78 @@ func (r *request) logPage(v *pageView) {
 			row.Action = r.translate("tried to retire the job; outcome unknown")
 		case record.Action == audit.ActionRetire:
 			row.Action = r.translate("retired the job")
+		case record.Action == audit.ActionDeadlock:
+			row.Action = r.translate("stopped waiting to break a deadlock")
+			row.Reason = plainText(r.describeCycle(record.Cycle))
 		case record.Unconfirmed:
 			row.Action = r.sprintf("tried to remove %s; outcome unknown", holder)
 		}
 		v.Log.Rows = append(v.Log.Rows, row)
 	}
+}
+
+// describeAuditCoverage says which records a reading of the audit log includes, given its error.
+func (r *request) describeAuditCoverage(readErr error) []span {
+	if readErr != nil {
+		return r.markup("!!This list may be incomplete:!! %s", escapeInvisible(readErr.Error()))
+	}
+	if !r.keepsAudit() {
+		return r.markup("This store cannot save audit records. Showing this daemon’s records since %s.",
+			r.dateTime(r.monitor.Status().StartedAt))
+	}
+	return r.markup("Records from all daemons and clients are kept for %s days, and deadlocks for %s hours.",
+		int(audit.Retention/(24*time.Hour)), int(audit.DeadlockRetention/time.Hour))
+}
+
+// keepsAudit reports whether audit records are saved in the store.
+func (r *request) keepsAudit() bool {
+	_, err := r.svc.Results(r.Context())
+	return err == nil
+}
+
+// actor returns who acted, marked if no daemon has verified the name.
+func (r *request) actor(record *audit.Record) string {
+	if record.Direct {
+		return r.sprintf("%s (direct)", escapeInvisible(record.Caller))
+	}
+	return escapeInvisible(record.Caller)
+}
+
+// An eventRow is a forced release or a deadlock.
+type eventRow struct {
+	Time timeView
+	Name nameView
+	Text []span
+}
+
+func (r *request) eventRow(record *audit.Record) eventRow {
+	return eventRow{r.clock(record.Time), newNameView(record.Name), r.describeRecord(record)}
+}
+
+// describeRecord describes a forced release or a deadlock in a sentence.
+func (r *request) describeRecord(record *audit.Record) []span {
+	subject := cmp.Or(escapeInvisible(label.Text(record.Label)), "?")
+	if record.Action == audit.ActionDeadlock {
+		return r.markup("**%s** stopped waiting to break a deadlock over %s.", subject, r.describeCycle(record.Cycle))
+	}
+	text := r.markup("**%s** was removed by %s", subject, r.actor(record))
+	if record.Unconfirmed {
+		text = r.markup("**%s** may have been removed by %s", subject, r.actor(record))
+	}
+	if record.Reason == "" {
+		return text
+	}
+	return r.markup("%s: “%s”", text, escapeInvisible(record.Reason))
+}
+
+func (r *request) describeCycle(cycle []driver.HeldLock) []span {
+	var list []span
+	for _, lock := range cycle[:min(len(cycle), maxCycleLocks)] {
+		holder := escapeInvisible(label.Text(lock.Holder))
+		list = r.appendItem(list, r.markup("`%s` (held by %s)", escapeInvisible(lock.Name), holder))
+	}
+	if len(cycle) > maxCycleLocks {
+		return r.markup("%s and %s more", list, r.number(len(cycle)-maxCycleLocks))
+	}
+	return list
 }

@@ -2,22 +2,24 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
 const maxPanelRows = 5
 
 type overviewView struct {
-	Ranges                         []link
-	Cluster                        *panel
-	Waits, Load, Throughput        chart
-	Contention, Losses, Guarantees panel
+	Ranges                                          []link
+	Cluster                                         *panel
+	Waits, Load                                     chart
+	Contention, Jobs, Deadlocks, Breaks, Guarantees panel
 }
 
 // A panel answers one question on the overview page and shows the supporting data.
@@ -26,20 +28,14 @@ type panel struct {
 	Answer   []span
 	Warn     bool
 	Bars     []contentionRow
-	Events   []lossRow
+	Events   []eventRow
 	Checks   []checkItem
+	Note     []span // what the answer covers
 }
 
 type contentionRow struct {
-	Name  nameView
-	Width string // a percentage
-	Time  string
-}
-
-type lossRow struct {
-	Time timeView
-	Name nameView
-	Text string
+	Name    nameView
+	Percent string
 }
 
 func (r *request) overviewPage(v *pageView) {
@@ -49,6 +45,7 @@ func (r *request) overviewPage(v *pageView) {
 		p.minutesPerPoint = 24
 	}
 	locks := r.visibleLocks()
+	records, auditErr := r.svc.RecentAudit(r.caller)
 	v.Page, v.Title = "overview", r.translate("Overview")+" · Holdfast"
 	v.Overview = &overviewView{
 		Ranges: []link{
@@ -56,26 +53,36 @@ func (r *request) overviewPage(v *pageView) {
 			{Text: r.translate("24 hours"), URL: r.urlWith("range", "day"), Selected: wholeDay},
 		},
 		Cluster: r.clusterPanel(),
-		Waits:   r.waitChart(p, locks), Load: r.loadChart(p, locks), Throughput: r.throughputChart(p),
-		Contention: r.contentionPanel(locks), Losses: r.lossesPanel(), Guarantees: r.guaranteesPanel(),
+		Waits:   r.waitChart(p, locks), Load: r.loadChart(p, locks), Contention: r.contentionPanel(),
+		Jobs: r.jobsPanel(), Guarantees: r.guaranteesPanel(),
+		Deadlocks: r.auditPanel(r.translate("Were there any deadlocks?"), audit.ActionDeadlock, records, auditErr),
+		Breaks:    r.auditPanel(r.translate("Were any locks broken?"), audit.ActionBreak, records, auditErr),
 	}
 	if status := r.monitor.Status(); status.Err != nil || status.ListedAt.IsZero() {
 		unknown := r.markup("Unknown")
-		v.Overview.Waits.Answer, v.Overview.Load.Answer, v.Overview.Contention.Answer = unknown, unknown, unknown
+		v.Overview.Waits.Answer = unknown
+		v.Overview.Load.Answer = unknown
+		v.Overview.Contention.Answer = unknown
+	} else if !r.svc.Info().Fair {
+		v.Overview.Waits.Answer = r.markup("Unknown: the store has no queue")
+		v.Overview.Contention.Answer = v.Overview.Waits.Answer
 	}
 }
 
 func (r *request) waitChart(p *plotter, locks []*monitor.Lock) chart {
-	longest := p.sample(func(m monitor.Minute) (float64, bool) { return m.LongestWait.Seconds(), m.Sampled })
+	longest := p.sample(func(m monitor.Minute) float64 { return m.LongestWait.Seconds() })
+	limit := r.monitor.LongWait()
 	c := p.plot(r.translate("Longest wait"), &plotData{
 		Lines: []series{{Kind: "warn", Y: longest}},
-		Unit:  "s", Limit: monitor.AlertThreshold.Seconds(), LimitLabel: r.translate("threshold: 1 minute"),
+		Unit:  "s", Limit: limit.Seconds(), LimitLabel: r.sprintf("threshold: %s", r.duration(limit)),
 	})
-	c.Question, c.Answer = r.translate("Is any client waiting too long?"), r.markup("No clients are waiting")
-	if len(locks) > 0 && locks[0].Waiting > 0 && !locks[0].Election() { // the longest wait sorts first
+	c.Question = r.translate("Has any client been in a queue too long?")
+	c.Answer = r.markup("The queues are empty")
+	c.Note = r.describeSamples()
+	if len(locks) > 0 && locks[0].Contended() { // the longest wait sorts first
 		waited := r.since(locks[0].WaitingSince(r.now))
 		c.Answer = r.markup("No, %s at most", waited)
-		if locks[0].WaitedTooLong() {
+		if locks[0].LongWait {
 			c.Warn, c.Answer = true, r.markup("Yes: %s for %s", waited, escapeInvisible(locks[0].Name))
 		}
 	}
@@ -83,8 +90,8 @@ func (r *request) waitChart(p *plotter, locks []*monitor.Lock) chart {
 }
 
 func (r *request) loadChart(p *plotter, locks []*monitor.Lock) chart {
-	held := p.sample(func(m monitor.Minute) (float64, bool) { return float64(m.Holders), m.Sampled })
-	waiting := p.sample(func(m monitor.Minute) (float64, bool) { return float64(m.Waiters), m.Sampled })
+	held := p.sample(func(m monitor.Minute) float64 { return float64(m.Holders) })
+	waiting := p.sample(func(m monitor.Minute) float64 { return float64(m.Waiters) })
 	c := p.plot(r.translate("Holders and waiters"), &plotData{Lines: []series{
 		{Label: r.translate("held"), Kind: "held", Y: held},
 		{Label: r.translate("waiting"), Kind: "warn", Y: waiting},
@@ -92,73 +99,103 @@ func (r *request) loadChart(p *plotter, locks []*monitor.Lock) chart {
 	holders, waiters := 0, 0
 	for _, l := range locks {
 		holders += len(l.Holders)
-		if !l.Election() {
+		if !l.Election {
 			waiters += l.Waiting
 		}
 	}
 	c.Question = r.translate("How many locks are in use?")
 	c.Answer = r.markup("%s held, %s waiting", r.number(holders), r.number(waiters))
+	c.Note = r.describeSamples()
 	return c
 }
 
-func (r *request) throughputChart(p *plotter) chart {
-	currentMinute := r.now.Unix() / 60
-	completed := p.sample(func(m monitor.Minute) (float64, bool) { return float64(m.Completed), m.Number < currentMinute })
-	c := p.plot(r.translate("Releases per minute"), &plotData{Lines: []series{{Kind: "held", Y: completed}}})
-	c.Question, c.Answer = r.translate("How many releases does this daemon see?"), r.markup("Unknown")
-	if previous, ok := p.stats.At(currentMinute - 1); ok {
-		c.Answer = r.markup("%s per minute", r.number(previous.Completed))
-	}
-	return c
+// describeSamples says what the charts cover.
+func (r *request) describeSamples() []span {
+	return r.markup("Sampled by this daemon since %s. Omits goroutines that wait inside a Go process.",
+		r.dateTime(r.monitor.Status().StartedAt))
 }
 
-// contentionPanel ranks locks by their total wait time in the last hour.
-func (r *request) contentionPanel(locks []*monitor.Lock) panel {
-	totals := r.monitor.WaitTimes(r.now)
-	for _, l := range locks {
-		for i := range l.Waiters {
-			totals[l.Name] += min(r.now.Sub(l.Waiters[i].Since), time.Hour)
-		}
+// contentionPanel ranks locks by how often they had a queue.
+func (r *request) contentionPanel() panel {
+	c := r.monitor.Contention()
+	maps.DeleteFunc(c.Queued, func(name string, _ int) bool { return !r.canView(name) })
+	names := slices.SortedFunc(maps.Keys(c.Queued), func(a, b string) int {
+		return cmp.Or(cmp.Compare(c.Queued[b], c.Queued[a]), cmp.Compare(a, b))
+	})
+	p := panel{
+		Question: r.translate("Which lock most often has a queue?"), Answer: r.markup("None seen"),
+		Note: r.markup("Share of this daemon’s %s samples in the last %s. The event log has the time spent waiting.",
+			r.number(c.Listings), r.duration(monitor.ContentionWindow)),
 	}
-	maps.DeleteFunc(totals, func(name string, total time.Duration) bool {
-		return total <= 0 || !r.canView(name) || strings.HasPrefix(name, holdfast.LeaderPrefix)
-	})
-	names := slices.SortedFunc(maps.Keys(totals), func(a, b string) int {
-		return cmp.Or(cmp.Compare(totals[b], totals[a]), cmp.Compare(a, b))
-	})
-	p := panel{Question: r.translate("Where is the most contention?"), Answer: r.markup("No waits seen in the last hour")}
-	for i, name := range names[:min(len(names), maxPanelRows)] {
-		if i == 0 {
-			p.Answer = r.markup("%s, %s of waiting", escapeInvisible(name), r.duration(totals[name]))
-		}
-		width := percent(float64(totals[name]) / float64(totals[names[0]]))
-		p.Bars = append(p.Bars, contentionRow{newNameView(name), width, r.duration(totals[name])})
+	for _, name := range names[:min(len(names), maxPanelRows)] {
+		percent := max(100*c.Queued[name]/c.Listings, 1)
+		p.Bars = append(p.Bars, contentionRow{newNameView(name), strconv.Itoa(percent)})
+	}
+	if len(names) > 0 {
+		p.Answer = r.markup("%s", escapeInvisible(names[0]))
 	}
 	return p
 }
 
-// lossesPanel lists the locks that were lost or forcibly released in the last 24 hours.
-func (r *request) lossesPanel() panel {
-	p, count := panel{Question: r.translate("Were any locks lost?")}, 0
-	for _, e := range r.monitor.Losses() {
-		if r.now.Sub(e.At) > 24*time.Hour || !r.canView(e.Name) {
+// jobsPanel lists the jobs that are hung, overdue or failing, or may be hung.
+func (r *request) jobsPanel() panel {
+	all, err := r.svc.Jobs(r.caller)
+	p := panel{Question: r.translate("Is any job hung, failing or overdue?")}
+	troubled := 0
+	for i := range all {
+		job := &all[i]
+		if job.State.NeedsAttention() {
+			troubled++
+		} else if !r.mayBeHung(job) {
 			continue
 		}
-		text := r.sprintf("lost by %s", displayLabel(e.Label).Text)
-		if e.Kind == monitor.EventBroken {
-			text = r.sprintf("broken by %s", escapeInvisible(e.Caller))
-		}
-		if count++; count <= maxPanelRows {
-			p.Events = append(p.Events, lossRow{r.clock(e.At), newNameView(e.Name), text})
+		if len(p.Events) < maxPanelRows {
+			p.Events = append(p.Events, eventRow{r.clock(job.Cause().Started), jobNameView(job), r.jobSummary(job)})
 		}
 	}
-	period := r.translate("in 24 hours")
-	if start := r.monitor.Status().StartedAt; r.now.Sub(start) < 24*time.Hour {
-		period = r.sprintf("since %s", r.dateTime(start))
+	switch {
+	case errors.Is(err, holdfast.ErrUnsupported):
+		p.Answer = r.markup("Unknown: the store cannot keep job records")
+		return p
+	case troubled > 0:
+		p.Warn = true
+		p.Answer = r.markup("Yes: %s of %s", r.number(troubled), r.number(len(all)))
+	case err != nil || len(p.Events) > 0:
+		p.Answer = r.markup("Unknown")
+	case len(all) == 0:
+		p.Answer = r.markup("No jobs are recorded")
+	default:
+		p.Answer = r.markup("None of %s", r.number(len(all)))
 	}
-	p.Answer = r.markup("None seen %s", period)
-	if count > 0 {
-		p.Answer = r.markup("%s seen %s", r.number(count), period)
+	if err != nil {
+		p.Note = r.markup("!!This list may be incomplete:!! %s", escapeInvisible(err.Error()))
+	}
+	return p
+}
+
+// auditPanel lists the audit records of the last 24 hours that have the given action.
+func (r *request) auditPanel(question, action string, records []audit.Record, readErr error) panel {
+	p := panel{Question: question}
+	count := 0
+	for i := range records {
+		if records[i].Action != action || r.now.Sub(records[i].Time) > 24*time.Hour {
+			continue
+		}
+		count++
+		if count <= maxPanelRows {
+			p.Events = append(p.Events, r.eventRow(&records[i]))
+		}
+	}
+	if readErr != nil || !r.keepsAudit() {
+		p.Note = r.describeAuditCoverage(readErr)
+	}
+	switch {
+	case count > 0:
+		p.Answer = r.markup("%s recorded in 24 hours", r.number(count))
+	case readErr != nil:
+		p.Answer = r.markup("Unknown")
+	default:
+		p.Answer = r.markup("None recorded in 24 hours")
 	}
 	return p
 }

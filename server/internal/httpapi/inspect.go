@@ -97,8 +97,8 @@ type auditRecord audit.Record
 
 type auditLog struct {
 	Records []auditRecord `json:"records" nullable:"false" doc:"Newest first"`
-	More    bool           `json:"more" doc:"Whether there is another page"`
-	Next    string         `json:"next,omitempty" doc:"The cursor of that page"`
+	More    bool          `json:"more" doc:"Whether there is another page"`
+	Next    string        `json:"next,omitempty" doc:"The cursor of that page"`
 }
 
 // auditKey sorts the newest record first.

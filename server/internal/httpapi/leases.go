@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/leases"
@@ -18,6 +20,7 @@ func (h *handler) registerLeases() {
 	register(h, withLargeBody(renewMany, wire.MaxRenewBody), h.renewMany)
 	register(h, h.post("/v1/release", auth.Use, "Release a lock or leave its queue"), h.release)
 	register(h, h.post("/v1/break", auth.Break, "Forcibly release a lock"), h.breakLock)
+	register(h, h.post("/v1/report-deadlock", auth.Use, "Record a deadlock that the caller detected"), h.reportDeadlock)
 }
 
 func newLeaseRequest(name string, opts *wire.AcquireOptions) *leases.Request {
@@ -95,4 +98,22 @@ func (h *handler) breakLock(
 	ctx context.Context, caller *auth.Caller, in *message[wire.BreakRequest],
 ) (*noContent, error) {
 	return nil, h.svc.Break(ctx, caller, in.Body.Name, in.Body.Owner, in.Body.Reason)
+}
+
+func (h *handler) reportDeadlock(
+	ctx context.Context, caller *auth.Caller, in *message[wire.DeadlockReport],
+) (*noContent, error) {
+	report := &in.Body
+	errs := []error{driver.CheckText("label", report.Label, driver.MaxLabelLen)}
+	for _, lock := range report.Cycle {
+		errs = append(errs, caller.Authorize(auth.Use, lock.Name), driver.CheckName(lock.Name),
+			driver.CheckText("holder", lock.Holder, driver.MaxLabelLen))
+	}
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
+	}
+	h.svc.ReportDeadlock(ctx, caller, &audit.Deadlock{
+		Label: caller.Label(report.Label), Waited: report.Waited.Duration(), Cycle: report.Cycle,
+	})
+	return nil, nil
 }

@@ -1,10 +1,7 @@
 package monitor
 
 import (
-	"strings"
 	"time"
-
-	"github.com/holdfast-go/holdfast"
 )
 
 // Load summarizes one caller's holders and waiters. The ages are as of the listing, and omit elections.
@@ -31,12 +28,10 @@ func (m *Monitor) Loads(known func(name string) bool) map[string]Load {
 	}
 	loads := map[string]Load{"": {}}
 	for _, l := range m.Locks() {
-		// A tenant's elections are under its prefix.
-		election := l.Election() || strings.Contains(l.Name, "/"+holdfast.LeaderPrefix)
 		for _, h := range l.Holders {
 			load := loads[callerOf(&h)]
 			load.Holders++
-			if !election && !h.Released() {
+			if !l.Election && !h.Released() {
 				load.OldestHold = max(load.OldestHold, l.SeenAt.Sub(h.Since))
 			}
 			loads[callerOf(&h)] = load
@@ -44,7 +39,7 @@ func (m *Monitor) Loads(known func(name string) bool) map[string]Load {
 		for _, w := range l.Waiters {
 			load := loads[callerOf(&w)]
 			load.Waiters++
-			if !election {
+			if !l.Election {
 				load.OldestWait = max(load.OldestWait, l.SeenAt.Sub(w.Since))
 			}
 			loads[callerOf(&w)] = load

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
@@ -11,38 +13,34 @@ import (
 	"github.com/holdfast-go/holdfast/internal/token"
 )
 
-// AlertThreshold is the duration above which a wait or an unusually long hold needs attention.
-const AlertThreshold = time.Minute
-
 const (
 	maxWaiters     = 100             // per snapshot
-	longHoldFactor = 10              // a hold is unusually long above this multiple of the median
-	maxUncertainty = 5 * time.Second // above this, an estimated hold time is reported as an upper bound
+	maxUncertainty = 5 * time.Second // above this, a hold time is reported as an upper bound
 )
 
 // Lock is an immutable snapshot of one lock.
 type Lock struct {
-	Name       string
-	SeenAt     time.Time
-	Holders    []Contender   // oldest first
-	Waiters    []Contender   // the front of the queue
-	Waiting    int           // the length of the whole queue
-	MedianHold time.Duration // 0 if unknown
+	Name    string
+	SeenAt  time.Time
+	Holders []Contender // oldest first
+	Waiters []Contender // the front of the queue
+	Waiting int         // the length of the whole queue
+
+	// Election is set for the lock of a leader election, where long holds and waits are normal. For other locks, the
+	// rest say whether the first waiter and the oldest holder have exceeded Monitor.LongWait.
+	Election, LongWait, LongHeld bool
 }
 
-// update returns the snapshot that follows l. The lock's latest completed hold ended at lastEnd.
-func (l *Lock) update(info *holdfast.LockInfo, lastEnd, now time.Time) *Lock {
-	next := &Lock{Name: l.Name, SeenAt: now, Waiting: len(info.Waiters)}
+// update returns the snapshot that follows l.
+func (l *Lock) update(info *holdfast.LockInfo, now time.Time) *Lock {
+	next := &Lock{Name: l.Name, SeenAt: now, Waiting: len(info.Waiters), Election: isElection(l.Name)}
 	holders := newIndex(l.Holders)
 	waiters := newIndex(l.Waiters)
 	for i := range info.Holders {
 		// The store reports when a holder requested the lock, not when it was granted. The grant came after the last
-		// snapshot without that holder and, for an exclusive lock, after the previous hold.
+		// snapshot without that holder.
 		h := newContender(&info.Holders[i], now)
 		h.Since = later(h.Since, l.SeenAt)
-		if h.exclusive() {
-			h.Since = later(h.Since, lastEnd)
-		}
 		h.keepTimes(holders)
 		next.Holders = append(next.Holders, h)
 	}
@@ -55,23 +53,36 @@ func (l *Lock) update(info *holdfast.LockInfo, lastEnd, now time.Time) *Lock {
 	return next
 }
 
-// Election reports whether the lock belongs to a leader election, where long holds and waits are normal.
-func (l *Lock) Election() bool { return strings.HasPrefix(l.Name, holdfast.LeaderPrefix) }
-
-// HeldTooLong reports whether a holder has certainly exceeded both [AlertThreshold] and ten times the median.
-func (l *Lock) HeldTooLong() bool {
-	limit := max(AlertThreshold, longHoldFactor*l.MedianHold)
-	return l.MedianHold > 0 && !l.Election() && slices.ContainsFunc(l.Holders, func(h Contender) bool {
-		return !h.Released() && l.SeenAt.Sub(h.ObservedSince()) > limit
-	})
+// isElection reports whether a name has [holdfast.LeaderPrefix] at its start or after a client's prefix. The store does
+// not know where that prefix ends, so any separator counts, as in "shop/leader/a" or "shop:leader/a".
+func isElection(name string) bool {
+	for {
+		before, after, found := strings.Cut(name, holdfast.LeaderPrefix)
+		if !found {
+			return false
+		}
+		last, _ := utf8.DecodeLastRuneInString(before)
+		if !unicode.IsLetter(last) && !unicode.IsDigit(last) {
+			return true
+		}
+		name = after
+	}
 }
 
-// WaitedTooLong reports whether the first waiter has exceeded [AlertThreshold].
-func (l *Lock) WaitedTooLong() bool { return l.SeenAt.Sub(l.WaitingSince(l.SeenAt)) > AlertThreshold }
+// judge sets LongWait and LongHeld.
+func (l *Lock) judge(limit time.Duration) {
+	l.LongWait = l.SeenAt.Sub(l.WaitingSince(l.SeenAt)) > limit
+	if len(l.Holders) > 0 && !l.Election {
+		l.LongHeld = !l.Holders[0].Released() && l.SeenAt.Sub(l.Holders[0].Since) > limit
+	}
+}
+
+// Contended reports whether the lock has waiters other than the standbys of an election.
+func (l *Lock) Contended() bool { return l.Waiting > 0 && !l.Election }
 
 // WaitingSince returns when the first waiter arrived. It returns now for an empty queue or an election.
 func (l *Lock) WaitingSince(now time.Time) time.Time {
-	if len(l.Waiters) == 0 || l.Election() {
+	if len(l.Waiters) == 0 || l.Election {
 		return now
 	}
 	return l.Waiters[0].Since
@@ -199,21 +210,11 @@ func (c *Contender) sameAcquisition(other *Contender) bool {
 	return c.Label == other.Label && c.Since.Sub(other.Since).Abs() < time.Second
 }
 
-func (c *Contender) exclusive() bool { return c.Limit == 0 || c.Limit == 1 }
-
 // Released reports whether the holder has finished and a delayed release keeps the lock taken until Expiry.
 func (c *Contender) Released() bool { return driver.IsRetired(c.Owner) }
 
 // MayIncludeWait reports whether the monitor missed the grant, so that the hold time is only an upper bound.
 func (c *Contender) MayIncludeWait() bool { return c.firstSeen.Sub(c.Since) > maxUncertainty }
-
-// ObservedSince returns the time from which the holder is known to have held the lock, to within a few seconds.
-func (c *Contender) ObservedSince() time.Time {
-	if c.MayIncludeWait() {
-		return c.firstSeen
-	}
-	return c.Since
-}
 
 // RenewalOverdue reports whether less than half of the holder's TTL remains. It ignores new holds, which may still
 // have the expiry of their queue entry.

@@ -1,13 +1,13 @@
-// Package monitor keeps a view of the store's locks and a bounded history for the console.
+// Package monitor polls the store's locks for the console and the metrics.
 //
-// It combines two sources. Polling finds the holds of every client and daemon, but misses short ones and only
-// estimates their times. This daemon's events have exact times, but cover only the requests that it served. Fencing
-// tokens identify the holds that both sources report.
+// Polling finds the holds of every client and daemon, but misses short ones. So the monitor describes only the present,
+// and samples of the past. What happened to a lock is in the event log, the audit log and the job records.
 package monitor
 
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +18,9 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
+
+// DefaultLongWait is the default for [Monitor.LongWait].
+const DefaultLongWait = time.Minute
 
 const (
 	maxListed  = 1_000_000 // locks or runs
@@ -36,47 +39,45 @@ const (
 // Monitor observes the store of one service. It is safe for concurrent use. Its methods return snapshots, which the
 // caller must not modify unless the method says otherwise.
 type Monitor struct {
-	svc                 *service.Service
-	listMembers         MembersFunc
-	wakePoll, wakeAudit chan struct{}
-	runs                service.Cache[[]*Run]
-	members             service.Cache[[]service.Member]
-	totalsRead          atomic.Bool // Contenders has been called since the latest scan began
+	svc         *service.Service
+	listMembers MembersFunc
+	longWait    time.Duration
+	wakePoll    chan struct{}
+	runs        service.Cache[[]*Run]
+	members     service.Cache[[]service.Member]
+	totalsRead  atomic.Bool // Contenders has been called since the latest scan began
 
-	mu       sync.Mutex
-	status   Status
-	locks    map[string]*Lock
-	sorted   []*Lock       // the latest listing
-	updated  chan struct{} // closed after the next listing
-	recorder *recorder
+	mu         sync.Mutex
+	status     Status
+	locks      map[string]*Lock
+	sorted     []*Lock       // the latest listing
+	updated    chan struct{} // closed after the next listing
+	stats      Stats
+	contention contentionHistory
 }
 
 // MembersFunc returns the members of the daemon's cluster.
 type MembersFunc func(context.Context) ([]service.Member, error)
 
-// New returns a monitor that is idle until [Monitor.Run] is called. Outside a cluster, members is nil.
-func New(svc *service.Service, members MembersFunc) *Monitor {
-	now := time.Now()
+// New returns a monitor that is idle until [Monitor.Run] is called. Outside a cluster, members is nil. A wait needs
+// attention once it exceeds longWait, or a minute if that is 0.
+func New(svc *service.Service, members MembersFunc, longWait time.Duration) *Monitor {
 	m := &Monitor{
-		svc: svc, listMembers: members, wakePoll: make(chan struct{}, 1), wakeAudit: make(chan struct{}, 1),
-		status: Status{StartedAt: now}, locks: map[string]*Lock{}, updated: make(chan struct{}), recorder: newRecorder(now),
+		svc: svc, listMembers: members, longWait: cmp.Or(longWait, DefaultLongWait), wakePoll: make(chan struct{}, 1),
+		status: Status{StartedAt: time.Now()}, locks: map[string]*Lock{}, updated: make(chan struct{}),
+		contention: contentionHistory{},
 	}
 	m.runs.PauseFactor = activePauseFactor
 	m.members.PauseFactor = activePauseFactor
 	return m
 }
 
+// LongWait returns the duration above which a wait needs attention and a hold counts as long.
+func (m *Monitor) LongWait() time.Duration { return m.longWait }
+
 // Run keeps the monitor up to date. It blocks until the service is closed.
 func (m *Monitor) Run() {
 	ctx := m.svc.Running()
-	var wg sync.WaitGroup
-	wg.Go(func() { m.followEvents(ctx) })
-	wg.Go(func() { m.followAuditLog(ctx) })
-	m.pollLoop(ctx)
-	wg.Wait()
-}
-
-func (m *Monitor) pollLoop(ctx context.Context) {
 	var touchedAt, polledAt time.Time
 	var last scan
 	timer := time.NewTimer(0)
@@ -161,7 +162,8 @@ func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
 			break
 		}
 	}
-	locks, now := m.finishListing(start, count < maxListed), time.Now()
+	locks := m.finishListing(start)
+	now := time.Now()
 	slices.SortFunc(locks, func(a, b *Lock) int {
 		return cmp.Or(a.WaitingSince(now).Compare(b.WaitingSince(now)), a.HeldSince(now).Compare(b.HeldSince(now)),
 			cmp.Compare(a.Name, b.Name))
@@ -169,25 +171,12 @@ func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
 	return locks, nil
 }
 
-// finishListing drops the locks not seen since start and returns the others. Only a complete listing proves that the
-// dropped locks are free.
-func (m *Monitor) finishListing(start time.Time, complete bool) []*Lock {
+// finishListing drops the locks not seen since start and returns the others.
+func (m *Monitor) finishListing(start time.Time) []*Lock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := time.Now()
-	locks := make([]*Lock, 0, len(m.locks))
-	for name, l := range m.locks {
-		if !l.SeenAt.Before(start) {
-			locks = append(locks, l)
-			continue
-		}
-		if complete {
-			m.recorder.recordChanges(l, &Lock{Name: name, SeenAt: now})
-		}
-		delete(m.locks, name)
-	}
-	m.recorder.stats.sample(locks, now)
-	return locks
+	maps.DeleteFunc(m.locks, func(_ string, l *Lock) bool { return l.SeenAt.Before(start) })
+	return slices.Collect(maps.Values(m.locks))
 }
 
 // publish makes the outcome of a poll visible. After an error, the previous listing remains.
@@ -196,7 +185,11 @@ func (m *Monitor) publish(locks []*Lock, err error) {
 	defer m.mu.Unlock()
 	m.status.Err = err
 	if err == nil {
-		m.sorted, m.status.ListedAt = locks, time.Now()
+		now := time.Now()
+		m.sorted = locks
+		m.status.ListedAt = now
+		m.stats.sample(locks, now)
+		m.contention.sample(locks, now)
 	}
 	close(m.updated)
 	m.updated = make(chan struct{})
@@ -207,9 +200,8 @@ func (m *Monitor) observe(info *holdfast.LockInfo) *Lock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	previous := cmp.Or(m.locks[info.Name], &Lock{Name: info.Name})
-	l := previous.update(info, m.recorder.lastEnd(info.Name), time.Now())
-	m.recorder.recordChanges(previous, l)
-	l.MedianHold = m.recorder.medianHold(l.Name)
+	l := previous.update(info, time.Now())
+	l.judge(m.longWait)
 	if len(l.Holders)+l.Waiting == 0 {
 		delete(m.locks, l.Name)
 	} else {
@@ -222,11 +214,9 @@ func (m *Monitor) observe(info *holdfast.LockInfo) *Lock {
 // to refresh quickly, Touch waits up to 50 ms for a new one.
 func (m *Monitor) Touch() {
 	updated := m.Updated()
-	for _, wake := range []chan struct{}{m.wakePoll, m.wakeAudit} {
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
+	select {
+	case m.wakePoll <- struct{}{}:
+	default:
 	}
 	if time.Since(m.Status().ListedAt) > 2*activePollInterval && len(m.Locks()) < largeStore {
 		select {
@@ -286,42 +276,19 @@ func (m *Monitor) Lock(ctx context.Context, name string) (*Lock, error) {
 	return cmp.Or(m.locks[name], &Lock{Name: name}), err
 }
 
-// History returns a copy of the named lock's history, which the caller may modify.
-func (m *Monitor) History(name string) *History {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if h := m.recorder.histories[name]; h != nil {
-		return h.clone()
-	}
-	return &History{Since: m.recorder.historyStart}
-}
-
 // Stats returns the statistics of the last 24 hours.
 func (m *Monitor) Stats() *Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return new(m.recorder.stats)
+	return new(m.stats)
 }
 
-// Losses returns the recent events of kind [EventLost] or [EventBroken], newest first.
-func (m *Monitor) Losses() []Event {
+// Contention returns how often each lock had a queue in the listings of the last [ContentionWindow]. The caller may
+// modify the result.
+func (m *Monitor) Contention() Contention {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.SortedStableFunc(slices.Values(m.recorder.losses), NewestFirst)
-}
-
-// WaitTimes returns a new map with the total duration of each lock's completed waits in the hour before now. It omits
-// totals below 100 ms.
-func (m *Monitor) WaitTimes(now time.Time) map[string]time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	totals := map[string]time.Duration{}
-	for name, h := range m.recorder.histories {
-		if total := h.Waits.Total(now); total >= 100*time.Millisecond {
-			totals[name] = total
-		}
-	}
-	return totals
+	return m.contention.total(time.Now())
 }
 
 // Members returns the members of the daemon's cluster, or nil outside a cluster. The result is cached briefly.

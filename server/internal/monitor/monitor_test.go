@@ -57,7 +57,7 @@ func startMonitor(t *testing.T, store *listedStore) *Monitor {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { svc.Close() })
-	m := New(svc, nil)
+	m := New(svc, nil, 0)
 	svc.Go(m.Run)
 	return m
 }
@@ -114,20 +114,39 @@ func sharedLock(first, last int) *holdfast.LockInfo {
 }
 
 func TestManyHoldersAreMatchedBetweenSnapshots(t *testing.T) {
-	m := New(nil, nil)
-	m.observe(sharedLock(1, 100))
-	next := sharedLock(4, 103)
-	next.Holders[0].Owner = driver.NewRetiredOwner() // still matches by token, but has finished
-	next.Holders[1].Token = 0                        // still matches by owner
-	next.Holders[2].Token = token.Pack(200, 0)       // a new grant to the same owner
-	m.observe(next)
-	if got := len(m.recorder.history("doc").recentEnds); got != 5 {
-		t.Errorf("%d holds ended, want 5", got)
+	synctest.Test(t, func(t *testing.T) {
+		m := New(nil, nil, 0)
+		first := m.observe(sharedLock(1, 100))
+		time.Sleep(time.Second)
+		next := sharedLock(4, 103)
+		next.Holders[0].Owner = driver.NewRetiredOwner() // still matches by token, but has finished
+		next.Holders[1].Token = 0                        // still matches by owner
+		next.Holders[2].Token = token.Pack(200, 0)       // a new grant to the same owner
+		granted := 0
+		for _, h := range m.observe(next).Holders {
+			if h.Since.After(first.SeenAt) {
+				granted++
+			}
+		}
+		if granted != 4 {
+			t.Errorf("%d new holders, want 4", granted)
+		}
+	})
+}
+
+func TestElectionsAreRecognizedUnderAnyPrefix(t *testing.T) {
+	for name, want := range map[string]bool{
+		"leader/a": true, "shop/leader/a": true, "shop:leader/a": true, "eu/shop.leader/a/b": true,
+		"cheerleader/leader/a": true, "cheerleader/a": false, "shop/leader": false, "leaderboard/a": false,
+	} {
+		if got := isElection(name); got != want {
+			t.Errorf("isElection(%q) = %v, want %v", name, got, want)
+		}
 	}
 }
 
 func BenchmarkObserve10000Holders(b *testing.B) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	info := sharedLock(1, 10_000)
 	for b.Loop() {
 		m.observe(info)

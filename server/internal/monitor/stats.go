@@ -1,19 +1,21 @@
 package monitor
 
-import (
-	"slices"
-	"time"
+import "time"
+
+const (
+	minutesPerDay = 24 * 60
+
+	// ContentionWindow is the period that [Monitor.Contention] covers.
+	ContentionWindow = 10 * time.Minute
+
+	maxQueuedNames = 1000 // per minute
 )
 
-const minutesPerDay = 24 * 60
-
-// Minute summarizes all locks over one minute.
+// Minute summarizes the listings of one minute.
 type Minute struct {
 	Number           int64 // minutes since the Unix epoch
-	Sampled          bool  // a listing succeeded, so Holders, Waiters and LongestWait are known
 	Holders, Waiters int   // in the minute's last listing
 	LongestWait      time.Duration
-	Completed        int // holds seen to end; a lower bound
 }
 
 // Stats holds the statistics of the last 24 hours.
@@ -25,56 +27,66 @@ func (s *Stats) At(number int64) (Minute, bool) {
 	return m, m.Number == number
 }
 
-// minute returns the entry for t, replacing the previous day's.
-func (s *Stats) minute(t time.Time) *Minute {
-	number := t.Unix() / 60
-	m := &s.minutes[number%minutesPerDay]
-	if m.Number != number {
-		*m = Minute{Number: number}
-	}
-	return m
-}
-
 func (s *Stats) sample(locks []*Lock, now time.Time) {
-	m := s.minute(now)
-	m.Sampled, m.Holders, m.Waiters = true, 0, 0
+	number := minuteOf(now)
+	next := Minute{Number: number}
+	if earlier, ok := s.At(number); ok {
+		next.LongestWait = earlier.LongestWait
+	}
 	for _, l := range locks {
-		m.Holders += len(l.Holders)
-		if !l.Election() {
-			m.Waiters += l.Waiting
+		next.Holders += len(l.Holders)
+		if l.Contended() {
+			next.Waiters += l.Waiting
+			next.LongestWait = max(next.LongestWait, now.Sub(l.WaitingSince(now)))
 		}
-		m.LongestWait = max(m.LongestWait, now.Sub(l.WaitingSince(now)))
+	}
+	s.minutes[number%minutesPerDay] = next
+}
+
+func minuteOf(t time.Time) int64 { return t.Unix() / 60 }
+
+// Contention counts the listings in which each lock had a queue. Unlike a total of waiting time, this does not depend
+// on how many goroutines are behind each place in the queue, which the store cannot see.
+type Contention struct {
+	Listings int
+	Queued   map[string]int // by lock name
+}
+
+// contentionHistory has the Contention of each recent minute, by its number.
+type contentionHistory map[int64]*Contention
+
+// sample counts a listing. The locks that have waited longest must come first, in case there is no room for all.
+func (h contentionHistory) sample(locks []*Lock, now time.Time) {
+	c := h[minuteOf(now)]
+	if c == nil {
+		h.expire(now)
+		c = &Contention{Queued: map[string]int{}}
+		h[minuteOf(now)] = c
+	}
+	c.Listings++
+	for _, l := range locks {
+		if l.Contended() && (len(c.Queued) < maxQueuedNames || c.Queued[l.Name] > 0) {
+			c.Queued[l.Name]++
+		}
 	}
 }
 
-// The median hold time is computed from this many recent holds.
-const (
-	minSamples = 5
-	maxSamples = 32
-)
-
-// holdTimes is a sliding window of hold durations.
-type holdTimes struct {
-	samples      []time.Duration
-	cachedMedian time.Duration // 0 if stale
-}
-
-func (h *holdTimes) add(d time.Duration) {
-	h.samples, h.cachedMedian = appendBounded(h.samples, d, maxSamples), 0
-}
-
-// median returns the median duration, or 0 if there are too few samples.
-func (h *holdTimes) median() time.Duration {
-	if h.cachedMedian == 0 && len(h.samples) >= minSamples {
-		h.cachedMedian = max(slices.Sorted(slices.Values(h.samples))[len(h.samples)/2], 1)
+func (h contentionHistory) expire(now time.Time) {
+	for number := range h {
+		if number <= minuteOf(now.Add(-ContentionWindow)) {
+			delete(h, number)
+		}
 	}
-	return h.cachedMedian
 }
 
-// appendBounded appends v to list, first dropping the oldest element if the list has reached the limit.
-func appendBounded[T any](list []T, v T, limit int) []T {
-	if len(list) >= limit {
-		list = slices.Delete(list, 0, 1)
+func (h contentionHistory) total(now time.Time) Contention {
+	h.expire(now)
+	total := Contention{Queued: map[string]int{}}
+	for _, c := range h {
+		total.Listings += c.Listings
+		for name, n := range c.Queued {
+			total.Queued[name] += n
+		}
 	}
-	return append(list, v)
+	return total
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -14,7 +16,13 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
-const auditScanTimeout = 30 * time.Second
+const (
+	auditScanTimeout = 30 * time.Second
+	auditWaitTime    = time.Second
+	auditPauseFactor = 4
+)
+
+var errAuditPending = fmt.Errorf("%w: the audit log has not been read yet", driver.ErrUnavailable)
 
 // Break forcibly removes a holder or waiter, identified by its owner as reported by Inspect, and records that in the
 // log and the audit log. It returns the same errors as [holdfast.Client.Break].
@@ -34,11 +42,19 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 	if err != nil {
 		return err
 	}
-	if s.OnBreak != nil {
-		s.OnBreak(record)
-	}
 	s.Emit(holdfast.Event{Type: holdfast.EventBroken, Name: name, Label: caller.Name, Token: record.Token})
 	return nil
+}
+
+// ReportDeadlock publishes an event for a deadlock that has been broken, and adds it to the log and the audit log. It
+// may block for a few seconds.
+func (s *Service) ReportDeadlock(ctx context.Context, caller *auth.Caller, d *audit.Deadlock) {
+	record := d.Report(ctx, s.Log, caller.Name)
+	s.Emit(holdfast.Event{
+		Type: holdfast.EventDeadlock, Context: ctx, Name: record.Name, Label: d.Label, Duration: d.Waited,
+		Err: &driver.DeadlockError{Cycle: d.Cycle},
+	})
+	s.writeAudit(ctx, caller, record)
 }
 
 // writeAudit saves a record in the result store or, failing that, in memory until the store accepts it. It
@@ -66,17 +82,51 @@ func (s *Service) writeAudit(ctx context.Context, caller *auth.Caller, record *a
 	}
 }
 
-// AuditLog returns the records for the names that the caller may view, newest first. With a result store, it
-// includes those made through other daemons, up to a second late. On error it returns the records it could read.
+// AuditLog returns the records for the names that the caller may view, newest first. With a result store, it includes
+// those made elsewhere, up to a second late, or more if the store is slow. On error it returns what it could read.
 func (s *Service) AuditLog(caller *auth.Caller) ([]audit.Record, error) {
 	records, err := s.audit.Get(s.readAudit)
+	return visibleRecords(caller, records), err
+}
+
+// RecentAudit is like [Service.AuditLog], but blocks for at most a second, and not at all during an outage. It then
+// returns an error along with the records that it read last.
+func (s *Service) RecentAudit(caller *auth.Caller) ([]audit.Record, error) {
+	err := errAuditPending
+	result := make(chan error, 1)
+	refresh := func(context.Context) {
+		records, err := s.audit.Get(s.readAudit)
+		if err == nil {
+			s.latestAudit.Store(&records)
+		}
+		result <- err
+	}
+	if !s.health.Down() && s.spawn(refresh) {
+		select {
+		case err = <-result:
+		case <-time.After(auditWaitTime):
+		}
+	}
+	records := s.latestAudit.Load()
+	if records == nil {
+		return nil, err
+	}
+	return visibleRecords(caller, *records), err
+}
+
+func visibleRecords(caller *auth.Caller, records []audit.Record) []audit.Record {
+	// Checking the prefix first avoids formatting an error for each of another tenant's records.
+	hidden := func(name string) bool {
+		return !strings.HasPrefix(name, caller.Prefix) || caller.Authorize(auth.View, name) != nil
+	}
+	hiddenLock := func(lock driver.HeldLock) bool { return hidden(lock.Name) }
 	visible := []audit.Record{}
 	for _, record := range records {
-		if caller.Authorize(auth.View, record.Name) == nil {
+		if !hidden(record.Name) && !slices.ContainsFunc(record.Cycle, hiddenLock) {
 			visible = append(visible, record)
 		}
 	}
-	return visible, err
+	return visible
 }
 
 func (s *Service) readAudit() ([]audit.Record, error) {

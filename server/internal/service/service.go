@@ -54,24 +54,22 @@ type Service struct {
 	// Warnings, if replaced before the service is used, returns problems of the daemon that need attention.
 	Warnings func() []string
 
-	// OnBreak, if set before the service is used, is called after every forced release.
-	OnBreak func(*audit.Record)
-
 	// These describe the daemon, and may be set before the service is used.
 	Embedded EmbeddedStore // nil for an external store
 	Version  string
 
-	backend   driver.Store   // the store passed to New
-	adapter   *session.Store // nil unless the backend is session-bound
-	maxTTL    time.Duration
-	eventLog  *slog.Logger // nil unless Options.LogEvents is set
-	onEvent   func(holdfast.Event)
-	results   atomic.Pointer[once.ResultStore]
-	renewed   sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
-	pollSlots chan struct{}
-	health    driver.Health
-	probed    Cache[struct{}]
-	audit     Cache[[]audit.Record]
+	backend     driver.Store   // the store passed to New
+	adapter     *session.Store // nil unless the backend is session-bound
+	maxTTL      time.Duration
+	eventLog    *slog.Logger // nil unless Options.LogEvents is set
+	onEvent     func(holdfast.Event)
+	results     atomic.Pointer[once.ResultStore]
+	renewed     sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
+	pollSlots   chan struct{}
+	health      driver.Health
+	probed      Cache[struct{}]
+	audit       Cache[[]audit.Record]
+	latestAudit atomic.Pointer[[]audit.Record] // the latest complete result for RecentAudit
 	// localAudit holds the audit records that could not be written to the backend.
 	localAudit  once.ResultStore
 	savingAudit atomic.Bool
@@ -99,6 +97,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	}
 	s.jobs.scan.PauseFactor = jobPauseFactor
 	s.StoreID = newStoreID(s)
+	s.audit.PauseFactor = auditPauseFactor
 	s.Warnings = func() []string { return nil }
 	s.health.OnChange = s.onHealthChange
 	s.health.OnDenied = s.onDenied

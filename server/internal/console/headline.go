@@ -1,0 +1,200 @@
+package console
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/server/internal/monitor"
+)
+
+const (
+	maxAlerts       = 5 // of each kind
+	showDeadlockFor = 15 * time.Minute
+)
+
+type alertView struct {
+	ID   string
+	Name nameView
+	Text []span
+}
+
+// setHeadline reports the most serious current problem.
+func (r *request) setHeadline(page *pageView, status monitor.Status, locks []*monitor.Lock) {
+	v := page.Locks
+	switch {
+	case page.Store.Pause != nil:
+		v.Headline = r.translate("Grants are paused")
+		if remaining := page.Store.Pause.Remaining; remaining > 0 {
+			v.Headline = r.sprintf("Grants are paused for another %s", r.duration(remaining))
+		}
+		v.Error = escapeInvisible(page.Store.Pause.Reason)
+		v.Detail = r.markup("The store is making sure that no lock gets a second holder. Waiters are served afterward.")
+	case page.Store.Err != nil:
+		v.Headline = r.translate("Locks cannot be acquired")
+		v.Error = escapeInvisible(page.Store.Err.Error())
+		v.Detail = r.markup("!!This daemon is failing its health check.!! Leases that cannot be renewed will expire.")
+	case errors.Is(status.Err, holdfast.ErrUnsupported):
+		v.Headline = r.translate("This store cannot list its locks")
+	case status.Err != nil:
+		v.Headline = r.translate("Locks cannot be listed")
+		v.Error = escapeInvisible(status.Err.Error())
+	case status.ListedAt.IsZero():
+		v.Headline = r.translate("Loading locks…")
+	default:
+		r.setFindings(page, status, locks)
+	}
+}
+
+// setFindings sets the headline for a store that works, and lists the locks and jobs that need attention.
+func (r *request) setFindings(page *pageView, status monitor.Status, locks []*monitor.Lock) {
+	v := page.Locks
+	allJobs, jobsErr := r.svc.Jobs(r.caller)
+	records, auditErr := r.svc.RecentAudit(r.caller)
+	stalled := r.addLockAlerts(v, locks)
+	troubled := r.addJobAlerts(v, allJobs, func(job *jobs.Job) bool { return job.State.NeedsAttention() })
+	doubtful := r.addJobAlerts(v, allJobs, r.mayBeHung)
+	deadlocked := r.addDeadlockAlert(v, records)
+	if stalled+troubled > 0 {
+		page.Title = "(" + r.number(stalled+troubled) + ") " + page.Title
+	}
+
+	cluster := r.clusterPanel()
+	warnings := r.svc.Warnings()
+	switch {
+	case cluster != nil && cluster.Warn:
+		v.Headline = r.translate("The cluster is degraded")
+		v.Detail = []span{{Text: plainText(cluster.Answer), Link: "./overview"}}
+	case stalled > 0 && troubled > 0:
+		v.Headline = r.sprintf("%s and %s need attention",
+			r.plural(stalled, "1 lock", "%s locks"), r.plural(troubled, "1 job", "%s jobs"))
+	case stalled > 0:
+		v.Headline = r.plural(stalled, "1 lock needs attention", "%s locks need attention")
+	case troubled > 0:
+		v.Headline = r.plural(troubled, "1 job needs attention", "%s jobs need attention")
+	case deadlocked:
+		v.Headline = r.translate("A deadlock was broken")
+	case len(warnings) > 0:
+		v.Headline = r.translate("This daemon needs attention")
+		v.Detail = []span{{Text: warnings[0], Link: "./overview"}}
+	case doubtful > 0:
+		v.Headline = r.plural(doubtful, "1 job may be hung", "%s jobs may be hung")
+	case jobsErr != nil && !errors.Is(jobsErr, holdfast.ErrUnsupported):
+		v.Headline = r.translate("Jobs cannot be checked")
+		v.Detail = r.markup("`%s`", escapeInvisible(jobsErr.Error()))
+	case auditErr != nil:
+		v.Headline = r.translate("Deadlocks cannot be checked")
+		v.Detail = r.markup("`%s`", escapeInvisible(auditErr.Error()))
+	default:
+		v.Headline = r.translate("No problems found")
+		if r.now.Sub(status.ListedAt) > staleAfter {
+			v.Headline = r.sprintf("No problems found as of %s", r.dateTime(status.ListedAt))
+		}
+		v.Detail = r.markup("The store is granting locks. %s %s %s",
+			r.describeWaitCheck(), r.describeJobCheck(allJobs, jobsErr), r.describeOldestHold(locks))
+	}
+}
+
+// describeWaitCheck says what is known about waits when none needs attention.
+func (r *request) describeWaitCheck() []span {
+	if !r.svc.Info().Fair {
+		return r.markup("It has no queue, so it does not show how long clients wait.")
+	}
+	return r.markup("No client has been in a queue for more than %s, but goroutines that wait inside a Go process "+
+		"are not visible.", r.duration(r.monitor.LongWait()))
+}
+
+// describeJobCheck says what is known about jobs when none needs attention.
+func (r *request) describeJobCheck(all []jobs.Job, err error) []span {
+	switch {
+	case err != nil:
+		return r.markup("It cannot keep job records, so jobs are not checked.")
+	case len(all) == 0:
+		return r.markup("No jobs are recorded.")
+	}
+	return r.markup("No recorded job is known to be hung, failing or overdue.")
+}
+
+// describeOldestHold names the oldest hold if it is long. Without a queue or a job record, nothing shows whether a long
+// hold is a problem, so that is left to the reader.
+func (r *request) describeOldestHold(locks []*monitor.Lock) []span {
+	var oldest *monitor.Lock
+	for _, l := range locks {
+		if l.LongHeld && (oldest == nil || l.HeldSince(r.now).Before(oldest.HeldSince(r.now))) {
+			oldest = l
+		}
+	}
+	if oldest == nil {
+		return nil
+	}
+	name := newNameView(oldest.Name)
+	return r.markup("The oldest hold is %s, for %s.",
+		[]span{{Text: name.Full, Link: name.URL}}, r.holdTime(&oldest.Holders[0]))
+}
+
+// addLockAlerts describes the first few locks with a long wait, and returns how many there are in total.
+func (r *request) addLockAlerts(v *locksView, locks []*monitor.Lock) int {
+	count := 0
+	for _, l := range locks {
+		if !l.LongWait {
+			continue
+		}
+		count++
+		if count <= maxAlerts {
+			text := r.markup("%s %s", r.describeWaiters(l), r.describeHolders(l))
+			v.Alerts = append(v.Alerts, alertView{elementID("alert", l.Name), newNameView(l.Name), text})
+		}
+	}
+	r.addMoreAlerts(v, count, "./?show=waited")
+	return count
+}
+
+// addJobAlerts describes the first few jobs that match, and returns how many there are in total.
+func (r *request) addJobAlerts(v *locksView, all []jobs.Job, match func(*jobs.Job) bool) int {
+	count := 0
+	for i := range all {
+		job := &all[i]
+		if !match(job) {
+			continue
+		}
+		count++
+		if count <= maxAlerts {
+			v.Alerts = append(v.Alerts, alertView{elementID("job", job.Name), jobNameView(job), r.jobSummary(job)})
+		}
+	}
+	r.addMoreAlerts(v, count, "./jobs")
+	return count
+}
+
+func (r *request) addMoreAlerts(v *locksView, count int, url string) {
+	if count > maxAlerts {
+		text := r.markup("and %s more", r.number(count-maxAlerts))
+		v.Alerts = append(v.Alerts, alertView{elementID("more", url, r.number(len(v.Alerts))), nameView{URL: url}, text})
+	}
+}
+
+// mayBeHung reports whether a job has been running for long, with no earlier run or limit to judge it by.
+func (r *request) mayBeHung(job *jobs.Job) bool {
+	return job.State == jobs.Running && job.NoBaseline && job.Cause().Duration() > r.monitor.LongWait()
+}
+
+func jobNameView(job *jobs.Job) nameView {
+	name := newNameView(job.Name)
+	name.URL = jobURL(job.Name)
+	return name
+}
+
+// addDeadlockAlert describes the latest deadlock if it is recent, and reports whether it is.
+func (r *request) addDeadlockAlert(v *locksView, records []audit.Record) bool {
+	i := slices.IndexFunc(records, func(record audit.Record) bool { return record.Action == audit.ActionDeadlock })
+	if i < 0 || r.now.Sub(records[i].Time) > showDeadlockFor {
+		return false
+	}
+	record := &records[i]
+	text := r.markup("!!Deadlock at %s.!! %s", r.clock(record.Time), r.describeRecord(record))
+	v.Alerts = append(v.Alerts, alertView{"deadlock", newNameView(record.Name), text})
+	return true
+}

@@ -35,6 +35,8 @@ type Store interface {
 	//
 	// Acquire is idempotent: a retry with the same owner keeps its queue position, or returns the existing hold after
 	// extending it as Renew would. A store with Info.Detach returns ErrLimitChanged if the retry has another Limit.
+	// In such a store, a retry without r.Wait removes the owner's queue entry if that is still waiting. The test and the
+	// removal must be atomic, because a concurrent call for the same owner may be granted the lock.
 	//
 	// A driver need not clean up after a failed Acquire. A caller that gives up calls [Releaser.Abandon], which
 	// releases the Hold that Acquire returned alongside the error (such as a connection whose wait was canceled), or

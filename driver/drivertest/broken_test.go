@@ -91,6 +91,11 @@ func inspect(ctx context.Context, s driver.Store, name string) (r driver.LockInf
 	return r
 }
 
+// isWaiting reports whether the owner of r has a queue entry that has not been granted.
+func isWaiting(ctx context.Context, s driver.Store, r driver.Request) bool {
+	return slices.ContainsFunc(inspect(ctx, s, r.Name).Waiters, func(c driver.Contender) bool { return c.Owner == r.Owner })
+}
+
 // enqueue leaves a queue entry for r behind.
 func enqueue(ctx context.Context, s driver.Store, r driver.Request) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
@@ -298,6 +303,26 @@ func init() {
 					}
 					_ = s.Release(ctx, &driver.Hold{Request: r}, 0)
 				}
+			},
+		},
+		"a single attempt leaves its owner's entry": {
+			caughtBy: []func(*test){singleAttemptWithdrawsWaiter},
+			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+				if !r.Wait && isWaiting(ctx, s, r) {
+					return nil, driver.ErrHeld
+				}
+				return s.Acquire(ctx, &r)
+			},
+		},
+		"a withdrawal is not atomic": {
+			caughtBy: []func(*test){withdrawalSparesGrant},
+			acquire: func(ctx context.Context, s driver.Store, r driver.Request) (*driver.Hold, error) {
+				if !r.Wait && r.Detached {
+					driver.SleepJitter(ctx, 100*time.Millisecond)
+					_ = s.Release(ctx, &driver.Hold{Request: r}, 0)
+					return nil, driver.ErrHeld
+				}
+				return s.Acquire(ctx, &r)
 			},
 		},
 		"waiters never refresh": {

@@ -3,6 +3,8 @@ package drivertest
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -126,6 +128,79 @@ func detachedWaitResumesOnAnotherClient(t *test) {
 	t.mustRelease(c, h)
 	t.mustRelease(b, t.awaitGrant(resumed, "the resumed waiter"))
 	t.mustRelease(c, t.awaitGrant(second, "the second waiter"))
+}
+
+// singleAttemptWithdrawsWaiter leaves a queue entry behind in each lock mode, and retries without waiting.
+func singleAttemptWithdrawsWaiter(t *test) {
+	a, b := t.client(), t.client()
+	limits := []int{driver.ExclusiveLimit}
+	if a.Info().Shared {
+		limits = append(limits, driver.SharedLimit)
+	}
+	if a.Info().Semaphores {
+		limits = append(limits, 2)
+	}
+	h := t.mustAcquire(a, "job", 1)
+	var requests []*driver.Request
+	for i, limit := range limits {
+		r := a.request(h.Name, limit, true)
+		r.TTL = longTTL
+		r.Detached = true
+		ctx, cancel := context.WithCancel(t.ctx)
+		t.Go(func() { _, _ = a.Acquire(ctx, r) })
+		t.awaitWaiters(b, "job", i+1)
+		cancel()
+		t.Wait()
+		requests = append(requests, r)
+	}
+	// A canceled request may still be in flight, and join again.
+	t.eventually("the waiters to be withdrawn", func() bool {
+		for _, r := range slices.Backward(requests) {
+			attempt := *r
+			attempt.Wait = false
+			if _, err := b.Acquire(t.ctx, &attempt); !driver.IsTemporary(err) {
+				t.Fatalf("single attempt by a waiter = %v, want ErrHeld", err)
+			}
+		}
+		return t.countWaiters(b, "job") == 0
+	})
+	for _, r := range requests {
+		a.releaser.Release(&driver.Hold{Request: *r}, 0)
+	}
+	t.mustRelease(a, h)
+}
+
+// withdrawalSparesGrant lets a waiter's single attempt race with the release that grants it the lock.
+func withdrawalSparesGrant(t *test) {
+	a, b, c := t.client(), t.client(), t.client()
+	for range 8 {
+		name := random(8)
+		h := t.mustAcquire(c, name, 1)
+		r := a.request(h.Name, 1, true)
+		r.TTL = longTTL
+		r.Detached = true
+		ctx, cancel := context.WithCancel(t.ctx)
+		var granted *driver.Hold
+		t.Go(func() {
+			if h, err := a.Acquire(ctx, r); err == nil {
+				granted = h
+			}
+		})
+		t.awaitWaiters(c, name, 1)
+		t.Go(func() {
+			defer cancel()
+			attempt := *r
+			attempt.Wait = false
+			_, _ = b.Acquire(t.ctx, &attempt)
+		})
+		t.sleep(rand.N(2 * time.Millisecond))
+		t.mustRelease(c, h)
+		t.Wait()
+		if granted != nil {
+			t.mustRenew(a, granted)
+		}
+		a.releaser.Release(&driver.Hold{Request: *r}, 0)
+	}
 }
 
 // delayedReleaseShortensHold has a waiter whose TTL is long, so that it must be told about the new expiry.

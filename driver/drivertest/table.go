@@ -125,6 +125,8 @@ var cases = []testCase{
 	{"Detach", needDetach, handleHasOneUser},
 	{"Detach", needDetach | needLongTTL | needFencing, tokenDistinguishesGrantsToOneOwner},
 	{"Detach", needDetach | needLongTTL | needFair | needList, detachedWaitResumesOnAnotherClient},
+	{"Detach", needDetach | needLongTTL | needFair | needList, singleAttemptWithdrawsWaiter},
+	{"Detach", needDetach | needLongTTL | needFair | needList, withdrawalSparesGrant},
 	{"Detach", needDetach | needLongTTL, delayedReleaseShortensHold},
 	{"Detach", needDetach | needLongTTL, delayedReleaseOutlivesClient},
 	{"Detach", needDetach | needLongTTL | needBreak, forcedReleaseEndsDelay},

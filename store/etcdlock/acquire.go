@@ -88,6 +88,8 @@ func (a *acquisition) nextStep() step {
 		return a.resume
 	case !a.view.decides(r.Limit):
 		return a.survey
+	case !r.Wait && !a.created && a.view.proof(r.Limit) != nil:
+		return a.withdrawAdopted
 	case !a.confirmed:
 		return a.refresh
 	case a.view.grants(r.Limit):
@@ -228,6 +230,26 @@ func (a *acquisition) withdraw(ctx context.Context) error {
 	if result.Succeeded {
 		a.forget()
 	}
+	return nil
+}
+
+// withdrawAdopted removes an entry that another attempt by the same owner has written. That attempt may be waiting, and
+// takes the lock without a write, so the removal is conditional on the entries that block it.
+func (a *acquisition) withdrawAdopted(ctx context.Context) error {
+	e := a.entry
+	conditions := e.exists()
+	for _, blocker := range a.view.proof(e.limit) {
+		conditions = append(conditions, clientv3.Compare(clientv3.CreateRevision(blocker.key), "=", blocker.token))
+	}
+	result, err := a.store.cluster.write(ctx, e.key,
+		clientv3.OpTxn(conditions, []clientv3.Op{clientv3.OpDelete(e.key)}, nil))
+	if err != nil {
+		return err
+	}
+	if !result.Succeeded {
+		return a.reread(ctx)
+	}
+	a.forget()
 	return nil
 }
 

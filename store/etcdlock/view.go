@@ -211,6 +211,25 @@ func (v *view) grants(limit int) bool { return v.complete && v.blockers.admits(l
 // decides reports whether v, which may be nil, proves one or the other.
 func (v *view) decides(limit int) bool { return v != nil && (v.complete || v.blocks(limit)) }
 
+// maxProofLength keeps a transaction within etcd's default limit of 128 operations, even as part of a full batch.
+const maxProofLength = 24
+
+// proof returns a few entries whose existence shows that a contender with the given limit must wait. It returns nil if
+// there are none, or if it takes too many, as for a large semaphore.
+func (v *view) proof(limit int) queue {
+	ahead := v.blockers
+	// When a crowd gives up, the holder is the likeliest to stay.
+	if v.holder != nil && (len(ahead) == 0 || v.holder.token < ahead[0].token) {
+		ahead = slices.Concat(queue{v.holder}, ahead)
+	}
+	for n := 1; n <= min(len(ahead), maxProofLength); n++ {
+		if !ahead[:n].admits(limit) {
+			return ahead[:n]
+		}
+	}
+	return nil
+}
+
 // apply removes a deleted entry from v.
 func (v *view) apply(deletion *clientv3.Event) {
 	v.blockers = slices.DeleteFunc(v.blockers, func(e *entry) bool { return e.deletedBy(deletion) })

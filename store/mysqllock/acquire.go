@@ -1,6 +1,7 @@
 package mysqllock
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -82,7 +83,8 @@ func (s *leaseStore) join(ctx context.Context, l *line, r *driver.Request, v *vi
 }
 
 // confirmRefusal completes an attempt that does not wait. The procedure also refuses a request that only expired
-// entries stand in the way of, and one whose owner already holds the lock.
+// entries stand in the way of, and one whose owner already holds the lock. If the owner is waiting, its entry is
+// removed.
 func (s *leaseStore) confirmRefusal(ctx context.Context, r *driver.Request, a arrival) (*driver.Hold, error) {
 	f, err := s.readFront(ctx, r.Name, r.Limit, lookahead)
 	if err != nil {
@@ -93,10 +95,27 @@ func (s *leaseStore) confirmRefusal(ctx context.Context, r *driver.Request, a ar
 	case position >= 0 && position < f.holders:
 		return s.grant(r, f, position)
 	case position >= f.eligible, position < 0 && !f.admits(r.Limit):
-		return nil, driver.HeldError(f.live[0].label)
+		var err error
+		if isQueued := position >= 0 || !f.covers(a.token); isQueued {
+			err = s.withdraw(ctx, a.entry, f)
+		}
+		return nil, cmp.Or[error](err, driver.HeldError(f.live[0].label))
 	}
 	if err := s.evict(ctx, f.expired); err != nil {
 		return nil, err
 	}
 	return nil, errRejoin
+}
+
+// withdraw removes the entry e, which f shows to be waiting. It returns errRejoin if that may no longer be so.
+func (s *leaseStore) withdraw(ctx context.Context, e entry, f *front) error {
+	var removed bool
+	err := s.withTable(ctx, s.gate.Do, func(ctx context.Context, t table) (err error) {
+		removed, err = t.withdraw(ctx, e.key, f.proof(e))
+		return err
+	})
+	if err == nil && !removed {
+		return errRejoin
+	}
+	return err
 }

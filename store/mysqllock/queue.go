@@ -96,6 +96,22 @@ func (f *front) admits(limit int) bool {
 	return countHolders(append(slices.Clip(f.live), entry{limit: limit})) > len(f.live)
 }
 
+// proof returns entries whose existence shows that the waiter e does not hold the lock. They are the nearest ones that f
+// has, so that locking them seldom holds up a holder's renewal.
+func (f *front) proof(e entry) []entry {
+	ahead := f.live
+	if position := f.index(e.key); position >= 0 {
+		ahead = f.live[:position]
+	}
+	for n := max(e.limit, 1); n < len(ahead); n *= 2 {
+		nearest := &front{live: ahead[len(ahead)-n:]}
+		if !nearest.admits(e.limit) {
+			return nearest.live
+		}
+	}
+	return ahead
+}
+
 // distance returns how many successive groups of holders, and how many waiters, precede the waiter e. Beyond the end
 // of f, these are estimates from the tickets.
 func (f *front) distance(e entry) (turns, waiters int) {

@@ -144,6 +144,22 @@ func (t table) remove(ctx context.Context, k key) error {
 	return t.changeLive(ctx, "DELETE FROM "+t.queue(), k)
 }
 
+// withdraw deletes a waiter's entry, provided that all the given entries still exist. A waiter learns of its grant by
+// reading, so they stay locked until the deletion is committed. It reports false if any entry is missing.
+func (t table) withdraw(ctx context.Context, k key, blockers []entry) (bool, error) {
+	keys := make([]key, len(blockers))
+	for i, e := range blockers {
+		keys[i] = e.key
+	}
+	deleted, _, err := t.write(ctx, fmt.Sprintf(`DELETE %[1]s FROM (
+			SELECT COUNT(*) AS n FROM %[1]s AS b FORCE INDEX (PRIMARY) WHERE %[2]s LOCK IN SHARE MODE
+		) AS blockers
+		STRAIGHT_JOIN %[1]s FORCE INDEX (PRIMARY)
+		WHERE blockers.n = %[3]d AND %[4]s AND %[5]s`,
+		t.queue(), matchAnySQL(keys), len(keys), matchSQL(k), writableSQL))
+	return deleted > 0, err
+}
+
 // retire takes an entry from its owner and makes it expire after the delay, or returns ErrLost.
 func (t table) retire(ctx context.Context, k key, delay time.Duration) error {
 	update := fmt.Sprintf("UPDATE %s SET owner = %s, expiry = %s + %d",

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"runtime"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -97,7 +98,8 @@ func TestDepartedWaitersExpireTogether(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			d := newDaemon(t, store(), nil)
 			lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
-			for _, id := range []string{"1", "2", "3"} {
+			for i := range 20 {
+				id := strconv.Itoa(i)
 				_, disconnect := d.start("/v1/acquire", `{"name":"a","wait_ms":60000,"request_id":"`+id+`"}`)
 				disconnect()
 			}
@@ -107,19 +109,72 @@ func TestDepartedWaitersExpireTogether(t *testing.T) {
 	}
 }
 
-func TestCrowdGetsLongerQueueEntries(t *testing.T) {
+// startCrowd has n callers wait for the named lock, in order and in a series of requests like those of the clients. It
+// returns a function for each that disconnects it.
+func (d *daemon) startCrowd(name string, n int) (disconnects []func()) {
+	for i := range n {
+		ctx, cancel := context.WithCancel(d.t.Context())
+		body := fmt.Sprintf(`{"name":%q,"wait_ms":10000,"request_id":"%d"}`, name, i)
+		go func() {
+			for d.send(ctx, "/v1/acquire", body).status == 423 && ctx.Err() == nil { //nolint:revive // polls
+			}
+		}()
+		synctest.Wait()
+		disconnects = append(disconnects, cancel)
+	}
+	return disconnects
+}
+
+func TestDepartedWaitersInCrowdDelayLockBriefly(t *testing.T) {
+	const crowd = 300
+	for name, test := range map[string]struct {
+		departFirst, departLater int // before the release, and at the same time
+		elsewhere                bool
+	}{
+		"the first 20":         {departLater: 20},
+		"all":                  {departFirst: crowd},
+		"one for another lock": {departLater: 1, elsewhere: true},
+		"the front goes last":  {departFirst: crowd - 20, departLater: 20},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := newDaemon(t, newStore(), nil)
+				lease := d.post(200, "/v1/acquire", `{"name":"a","ttl_ms":600000}`)
+				disconnects := d.startCrowd("a", crowd)
+				if test.elsewhere {
+					lease = d.post(200, "/v1/acquire", `{"name":"b","ttl_ms":600000}`)
+					disconnects = d.startCrowd("b", 1)
+				}
+				time.Sleep(11 * time.Second) // every waiter has just made a request as one of a crowd
+				for _, disconnect := range disconnects[len(disconnects)-test.departFirst:] {
+					disconnect()
+				}
+				synctest.Wait()
+				for _, disconnect := range disconnects[:test.departLater] {
+					disconnect()
+				}
+				d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+				time.Sleep(5*time.Second + time.Millisecond)
+				for _, holder := range d.get(200, "/v1/lock?name="+lease.Name).Holders {
+					equal(t, "TTL of the holder, which a live caller has claimed", holder.TTL.Duration(), driver.DefaultTTL)
+				}
+			})
+		})
+	}
+}
+
+func TestCrowdGetsLongerEntriesExceptAtFront(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDaemon(t, newStore(), nil)
-		d.post(200, "/v1/acquire", `{"name":"crowded"}`)
-		for i := range 399 {
-			_, disconnect := d.start("/v1/acquire", fmt.Sprintf(`{"name":"crowded","wait_ms":60000,"request_id":"%d"}`, i))
-			defer disconnect()
-		}
-		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
-		_, disconnect := d.start("/v1/acquire", `{"name":"a","wait_ms":60000,"request_id":"last"}`)
-		disconnect()
-		d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
-		equal(t, "time until free", d.timeUntilFree("a"), 10*time.Second)
+		a, b := newReplicas(t, nil)
+		a.post(200, "/v1/acquire", `{"name":"a","ttl_ms":600000}`)
+		a.startCrowd("a", 300)
+		time.Sleep(11 * time.Second)
+		waiters := b.get(200, "/v1/lock?name=a").Waiters
+		equal(t, "TTL of the first entry", waiters[0].TTL.Duration(), 5*time.Second)
+		equal(t, "last entry is longer", waiters[299].TTL.Duration() > 5*time.Second, true)
+
+		must(t, a.Close())
+		equal(t, "waiters after a shutdown", len(b.get(200, "/v1/lock?name=a").Waiters), 300)
 	})
 }
 

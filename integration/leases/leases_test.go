@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
@@ -172,6 +173,7 @@ func testStore(t *testing.T, open openFunc, url string) {
 		a.expect(410, "/v1/renew", `{"id":%q}`, lease.ID)
 	}
 	testRetries(a, replica)
+	testLateAcquire(a, b)
 	if a.send(t.Context(), "/v1/results", "").status != 501 {
 		testRecords(a, b, replica, info.Break)
 	}
@@ -207,6 +209,17 @@ func testRetries(a, replica daemon) {
 	a.expect(410, "/v1/release", `{"id":%q}`, holder.ID)
 	replica.expect(204, "/v1/release", `{"name":"NAME/retry","request_id":"r"}`)
 	a.expect(200, "/v1/acquire", `{"name":"NAME/retry","wait_ms":1}`)
+}
+
+// An acquire that arrives at one daemon after its cancellation at another does not keep the lock. The renewals show
+// that it does not merely expire.
+func testLateAcquire(a, b daemon) {
+	b.expect(410, "/v1/release", `{"name":"NAME/late","request_id":"r","unanswered":true}`)
+	late := a.expect(200, "/v1/acquire", `{"name":"NAME/late","request_id":"r"}`)
+	must(a.t, testserver.WaitFor("the late grant to be released", func() bool {
+		testserver.Sleep(200 * time.Millisecond)
+		return a.send(a.t.Context(), "/v1/renew", fmt.Sprintf(`{"id":%q}`, late.ID)).status == 410
+	}))
 }
 
 // Results and audit records written through one daemon are visible through another.

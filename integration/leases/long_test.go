@@ -245,6 +245,76 @@ func (p *process) plainCycle(name string, wait time.Duration) error {
 	return p.post("/v1/release", wire.ReleaseRequest{ID: lease.ID}, nil)
 }
 
+// poll waits for the lock "hot" as the clients do, until it is granted and released. If ctx is done first, it closes
+// its connection and does not clean up, like a process that was killed.
+func (p *process) poll(ctx context.Context, granted func()) {
+	body := fmt.Sprintf(`{"name":"hot","wait_ms":10000,"request_id":%q}`, driver.NewOwner())
+	for ctx.Err() == nil {
+		request, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.Addr()+"/v1/acquire",
+			strings.NewReader(body))
+		response, err := plainClient.Do(request)
+		if err != nil {
+			continue
+		}
+		var lease wire.Lease
+		json.NewDecoder(response.Body).Decode(&lease)
+		response.Body.Close()
+		if lease.ID != "" {
+			granted()
+			p.post("/v1/release", wire.ReleaseRequest{ID: lease.ID}, nil)
+			return
+		}
+	}
+}
+
+// The first waiters of a crowd are terminated just before the lock is released.
+func TestLongTerminatedWaitersInCrowd(t *testing.T) {
+	const crowd = 1000
+	forEachBackend(t, func(t *testing.T, p *process) {
+		locks := p.open()
+		for _, terminated := range []int{20, crowd - 1} {
+			holder, err := locks.Acquire(t.Context(), "hot")
+			must(t, err)
+			var waiters sync.WaitGroup
+			var grantedAt time.Time
+			granted := sync.OnceFunc(func() { grantedAt = time.Now() })
+			join := func(ctx context.Context, n, total int) {
+				for range n {
+					waiters.Go(func() { p.poll(ctx, granted) })
+				}
+				must(t, testserver.WaitFor("the waiters to join", func() bool {
+					testserver.Sleep(time.Second)
+					info, _ := locks.Inspect(t.Context(), "hot")
+					return len(info.Waiters) == total
+				}))
+			}
+			doomed, terminate := context.WithCancel(t.Context())
+			join(doomed, 20, 20)
+			join(doomed, terminated-20, terminated)
+			join(t.Context(), crowd-terminated, crowd)
+			testserver.Sleep(12 * time.Second) // every waiter has made a request as one of the crowd
+			info, err := locks.Inspect(t.Context(), "hot")
+			must(t, err)
+			var refreshes float64
+			for _, w := range info.Waiters {
+				refreshes += 3 / w.TTL.Seconds()
+			}
+
+			terminate()
+			testserver.Sleep(100 * time.Millisecond) // a waiter that dies after its grant is a dead holder
+			must(t, holder.Release())
+			released := time.Now()
+			waiters.Wait()
+			delay := grantedAt.Sub(released)
+			t.Logf("%d terminated waiters delayed the lock by %v; the entries' TTLs called for %.0f refreshes a second",
+				terminated, delay, refreshes)
+			if delay > 8*time.Second { // an etcd lease lasts a second longer, and its expiry is noticed late
+				t.Error("that is more than about 5 s")
+			}
+		}
+	})
+}
+
 func TestLongBurstOfPlainRequests(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, p *process) {
 		other, err := p.open().Acquire(t.Context(), "other", holdfast.TTL(10*time.Second))

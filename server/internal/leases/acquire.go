@@ -25,10 +25,6 @@ const (
 	maxRequestIDLen = 256
 	retryDelay      = 100 * time.Millisecond
 
-	// entryTTLPerWait lengthens the TTL of queue entries for a caller with more than 200 waits, which keeps their
-	// refreshes at 120 a second. A store that fell behind would let entries expire, and rejoining costs it even more.
-	entryTTLPerWait = 25 * time.Millisecond
-
 	// driverAttemptTimeout limits a single attempt on behalf of a driver, which allows driver.RequestTimeout for the
 	// response. If that came too late, the driver would take a refusal for an outage.
 	driverAttemptTimeout = driver.RequestTimeout - 500*time.Millisecond
@@ -104,18 +100,10 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 
 	e := holdfast.Event{Type: holdfast.EventWaiting, Context: ctx, Name: request.Name, Label: request.Label}
 	m.svc.Emit(e)
-	a := newAcquisition(m.svc, caller, request, r)
-	h, err := a.run(ctx, r.Wait)
-	if errors.Is(err, driver.ErrInvalid) && r.TTL == 0 && a.ttl != m.svc.Locks.TTL() {
-		// The store has just reported a grace period, which shortens the default TTL.
-		a.setTTL(m.svc.Locks.TTL())
-		h, err = a.run(ctx, max(r.Wait-driver.Now().Sub(a.start), 0))
-	}
+	a := newAcquisition(m.svc, request, r)
+	h, err := m.obtain(ctx, caller, a, r)
 	e.Duration = driver.Now().Sub(a.start)
 	done(err == nil)
-	if a.idempotent && (err == nil || a.mayHold) {
-		m.checkLater(caller, a.request, h, max(a.ttl, a.minimum))
-	}
 	if err != nil {
 		e.Type = holdfast.EventFailed
 		e.Err = cmp.Or(context.Cause(ctx), err)
@@ -139,14 +127,41 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	return l, nil
 }
 
+// obtain runs an acquisition, and sees to it that a caller that goes away does not block the lock for long.
+func (m *Manager) obtain(ctx context.Context, caller *auth.Caller, a *acquisition, r *Request) (*driver.Hold, error) {
+	// The session adapter ends an unattended wait itself, without shortening the session.
+	inLine := a.idempotent && r.Wait > 0 && !m.svc.SessionBound()
+	if inLine {
+		a.unattended = m.lines.enter(&a.request, m.svc.Quota.Waits(caller))
+	}
+	h, err := a.run(ctx, r.Wait)
+	if errors.Is(err, driver.ErrInvalid) && r.TTL == 0 && a.ttl != m.svc.Locks.TTL() {
+		// The store has just reported a grace period, which shortens the default TTL.
+		a.setTTL(m.svc.Locks.TTL())
+		h, err = a.run(ctx, max(r.Wait-driver.Now().Sub(a.start), 0))
+	}
+	if inLine {
+		mayGoOn := err != nil && driver.Now().Sub(a.start) >= minRememberedWait
+		long := m.lines.leave(&a.request, a.entryTTL(a.unattended), mayGoOn)
+		// A shutdown has another cause, and leaves the entry for the retry that follows.
+		disconnected := errors.Is(context.Cause(ctx), context.Canceled)
+		if long && disconnected && err != nil {
+			a.withdraw(caller)
+		}
+	}
+	if a.idempotent && (err == nil || a.mayHold) {
+		m.checkLater(caller, a.request, h, max(a.ttl, a.minimum))
+	}
+	return h, err
+}
+
 // An acquisition is the state of one call to Acquire.
 type acquisition struct {
 	svc        *service.Service
 	start      driver.Instant
 	request    driver.Request // for the queue entry, which has a short TTL; see package claim
 	ttl        time.Duration  // for the lease
-	waitTTL    time.Duration  // replaces request.TTL in an attempt that waits
-	unattended time.Duration  // how long the queue entry may outlive the caller
+	unattended time.Duration  // if not 0, shortens the TTL of the queue entry further in an attempt that waits
 	minimum    time.Duration
 	idempotent bool
 	forDriver  bool
@@ -156,11 +171,10 @@ type acquisition struct {
 	cleanUp func() // removes what failed attempts may have left in the store; nil if there is nothing
 }
 
-func newAcquisition(svc *service.Service, caller *auth.Caller, request *driver.Request, r *Request) *acquisition {
+func newAcquisition(svc *service.Service, request *driver.Request, r *Request) *acquisition {
 	a := &acquisition{
 		svc: svc, start: driver.Now(), request: *request, minimum: r.HoldAtLeast,
 		idempotent: r.idempotent(), forDriver: r.Owner != "",
-		unattended: max(claim.UnattendedTTL, time.Duration(svc.Quota.Waits(caller))*entryTTLPerWait),
 	}
 	a.setTTL(request.TTL)
 	return a
@@ -169,11 +183,30 @@ func newAcquisition(svc *service.Service, caller *auth.Caller, request *driver.R
 func (a *acquisition) setTTL(ttl time.Duration) {
 	a.ttl = ttl
 	a.request.TTL = claim.InitialTTL(a.svc.Store, ttl, a.svc.Locks.TTL())
-	a.waitTTL = a.request.TTL
-	// The daemon cannot release an idempotent request's entry when the caller goes away, so it must expire soon. The
-	// session adapter sees to that itself, without shortening the session.
-	if a.idempotent && !a.svc.SessionBound() {
-		a.waitTTL = min(a.waitTTL, max(a.unattended, a.svc.Store.Info().MinTTL))
+}
+
+// entryTTL returns the TTL of the queue entry, given the longest time for which it should outlive its caller.
+func (a *acquisition) entryTTL(unattended time.Duration) time.Duration {
+	if unattended == 0 {
+		return a.request.TTL
+	}
+	return min(a.request.TTL, max(unattended, a.svc.Store.Info().MinTTL))
+}
+
+// withdraw removes the queue entry unless it has been granted, as any single attempt does.
+func (a *acquisition) withdraw(caller *auth.Caller) {
+	ctx, cancel := driver.WithTimeout(driver.WithTenant(a.svc.Running(), caller.Name), releaseTimeout)
+	defer cancel()
+	r := a.request
+	r.TTL = a.entryTTL(claim.UnattendedTTL) // it takes the lock if that is free
+	for {
+		_, err := a.svc.Store.Acquire(ctx, &r)
+		if err == nil {
+			a.mayHold = true
+		}
+		if !errors.Is(err, driver.ErrUnavailable) || !driver.SleepBeforeRetry(ctx, err, retryDelay) {
+			return
+		}
 	}
 }
 
@@ -245,7 +278,7 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 	r := a.request
 	r.Wait = wait
 	if wait {
-		r.TTL = a.waitTTL
+		r.TTL = a.entryTTL(a.unattended)
 	}
 	h, err := a.svc.Store.Acquire(callCtx, &r)
 	cutShort := driver.Interrupted(callCtx) || driver.TimedOut(callCtx)
@@ -269,8 +302,8 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 		a.cleanUp = func() { a.svc.Releaser.Abandon(&r, h, err) }
 	}
 	if h != nil {
-		a.abandon()               // a retry cannot use this hold
-		a.waitTTL = a.request.TTL // the store may be too slow to extend a short grant in time
+		a.abandon()      // a retry cannot use this hold
+		a.unattended = 0 // the store may be too slow to extend a short grant in time
 	}
 	return nil, err
 }

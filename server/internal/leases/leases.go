@@ -67,13 +67,14 @@ func (l *Lease) Response(start driver.Instant) wire.Lease {
 // they contact the store.
 type Manager struct {
 	svc          *service.Service
+	lines        *lines
 	chores       choreList
 	localMarkers once.ResultStore // for a store that cannot keep the markers of canceled acquisitions
 }
 
 // New returns a manager for the store of svc.
 func New(svc *service.Service) *Manager {
-	return &Manager{svc: svc, chores: choreList{svc: svc}, localMarkers: once.NewMemoryStore()}
+	return &Manager{svc: svc, lines: newLines(), chores: choreList{svc: svc}, localMarkers: once.NewMemoryStore()}
 }
 
 // resolve parses a lease ID and checks that the caller may use it on this daemon.

@@ -1,0 +1,130 @@
+package leases
+
+import (
+	"sync"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/claim"
+)
+
+// The daemon cannot release the queue entry of an idempotent request whose caller has gone, because another daemon may
+// just have granted it to a retry. Entries therefore expire after [claim.UnattendedTTL].
+//
+// In a crowd, refreshing such short entries would overload the store, which would then let them expire, and rejoining
+// costs it even more. The entries far from the front last longer instead, and are withdrawn if their callers
+// disconnect. That is safe because it leaves a granted entry alone. It is in time because the entries at the front stay
+// short, and block the lock for a few seconds if their callers have gone too.
+
+const (
+	// frontLength is how many of a lock's waiters count as its front.
+	frontLength = 32
+
+	// These lengthen entries in proportion to the caller's waits on this daemon. An entry is refreshed three times per
+	// TTL, so the first makes 120 refreshes a second from 200 waits on, and the second at most 1,200 from 2,000 on.
+	entryTTLPerWait      = 25 * time.Millisecond
+	frontEntryTTLPerWait = entryTTLPerWait / 10
+
+	// placeLifetime is how long a place is remembered without a request. Behind a load balancer, a daemon sees only some
+	// of the requests of a wait.
+	placeLifetime = driver.DefaultTTL
+
+	// minRememberedWait keeps a flood of brief requests from filling the memory with places.
+	minRememberedWait = 100 * time.Millisecond
+)
+
+// A place is what this daemon knows of one wait, which may consist of many requests.
+type place struct {
+	arrival   uint64         // increases in the order of the first requests
+	requests  int            // in flight
+	longUntil driver.Instant // the latest time at which the queue entry may expire
+	expiry    *time.Timer    // runs while there is no request
+}
+
+// A lines estimates the order of the idempotent waits for each lock. It is safe for concurrent use.
+type lines struct {
+	mu       sync.Mutex
+	arrivals uint64
+	places   map[string]*place              // by request ID
+	waiting  map[string]map[*place]struct{} // the places that have a request, by lock name
+}
+
+func newLines() *lines {
+	return &lines{places: map[string]*place{}, waiting: map[string]map[*place]struct{}{}}
+}
+
+// enter records a request of a caller that has the given number of waits, and returns the TTL for its queue entry. The
+// caller must call leave.
+func (l *lines) enter(r *driver.Request, waits int64) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.places[r.ID()]
+	if p == nil {
+		l.arrivals++
+		p = &place{arrival: l.arrivals}
+		l.places[r.ID()] = p
+	}
+	if p.expiry != nil {
+		p.expiry.Stop()
+		p.expiry = nil
+	}
+	p.requests++
+	if l.waiting[r.Name] == nil {
+		l.waiting[r.Name] = map[*place]struct{}{}
+	}
+	l.waiting[r.Name][p] = struct{}{}
+
+	ttl := time.Duration(waits) * entryTTLPerWait
+	if ttl > claim.UnattendedTTL && l.isAtFront(r.Name, p) {
+		ttl = time.Duration(waits) * frontEntryTTLPerWait
+	}
+	return max(ttl, claim.UnattendedTTL)
+}
+
+// isAtFront reports whether p is among the first waiters for the named lock. The caller must hold l.mu.
+func (l *lines) isAtFront(name string, p *place) bool {
+	ahead := 0
+	for other := range l.waiting[name] {
+		if other.arrival < p.arrival {
+			ahead++
+		}
+		if ahead == frontLength {
+			return false
+		}
+	}
+	return true
+}
+
+// leave records the end of a request whose queue entry had the given TTL. If the wait may go on, the place is
+// remembered. It reports whether this request or an earlier one has made the entry outlast [claim.UnattendedTTL].
+func (l *lines) leave(r *driver.Request, ttl time.Duration, mayGoOn bool) (long bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	id := r.ID()
+	p := l.places[id]
+	now := driver.Now()
+	p.longUntil = max(p.longUntil, now.Add(ttl))
+	long = p.longUntil.Sub(now) > claim.UnattendedTTL
+	p.requests--
+	if p.requests > 0 {
+		return false // a retry on this daemon is attending to the entry
+	}
+	delete(l.waiting[r.Name], p)
+	if len(l.waiting[r.Name]) == 0 {
+		delete(l.waiting, r.Name)
+	}
+	if mayGoOn {
+		p.expiry = time.AfterFunc(placeLifetime, func() { l.forget(id, p) })
+	} else {
+		delete(l.places, id)
+	}
+	return long
+}
+
+func (l *lines) forget(id string, p *place) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.places[id] == p && p.requests == 0 {
+		delete(l.places, id)
+	}
+}

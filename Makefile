@@ -75,7 +75,7 @@ test-long: servers ## run the crowd and capacity scenarios at full size; needs r
 
 .PHONY: simulate
 simulate: ## run the simulation of the core for many seeds; SEEDS=10000 takes about 20 minutes
-	$(GOTEST) -timeout=0 -run='^TestSimulation$$' . -seeds=$(or $(SEEDS),10000)
+	$(GOTEST) -timeout=0 -run='^TestSimulation' . -seeds=$(or $(SEEDS),10000)
 
 .PHONY: chaos
 chaos: servers ## run the fault campaign as root and update docs/reference/fault-tests.md (see CHAOSFLAGS=-help)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 
@@ -59,6 +60,9 @@ func (c *Client) do(
 // If the wait is cut short, the error matches [ErrHeld] or [ErrUnavailable], and also ctx.Err() if ctx is done.
 // Acquire returns [ErrInvalid] for a bad name or option, [ErrUnsupported] if the store lacks the lock mode,
 // [ErrSelfDeadlock] if ctx already carries this lock (see [Reentrant]), and [ErrClosed] after Close.
+//
+// If ctx carries other leases of this client, and their release depends on this wait in a cycle of tasks, one of those
+// tasks gets [ErrDeadlock] within a few seconds. To take part in that, pass the context of the enclosing lease.
 func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lease, error) {
 	return c.newAcquisition(name, opts).run(ctx, context.WithoutCancel(ctx))
 }
@@ -82,7 +86,8 @@ type acquisition struct {
 	name    string // without the client's prefix
 	request driver.Request
 	start   driver.Instant
-	lastErr error // the latest known reason for waiting
+	lastErr error          // the latest known reason for waiting
+	wait    *deadlock.Wait // nil unless the call can be part of a deadlock
 
 	// For a scheduled job, when the store last said that the lock is free but grants are paused; otherwise 0.
 	pausedAt driver.Instant
@@ -131,8 +136,12 @@ func (a *acquisition) run(ctx, parent context.Context) (*Lease, error) {
 	lease, err := a.obtainLease(ctx, parent)
 	e.Duration = driver.Now().Sub(a.start)
 	if err != nil {
-		e.Type = EventFailed
 		e.Err = c.wrap("acquire", a.name, c.explainInterruption(ctx, err))
+		if errors.Is(e.Err, ErrDeadlock) {
+			e.Type = EventDeadlock
+			c.emit(e)
+		}
+		e.Type = EventFailed
 		c.emit(e)
 		return nil, e.Err
 	}
@@ -174,7 +183,7 @@ func (a *acquisition) obtainLease(ctx, parent context.Context) (*Lease, error) {
 	defer end()
 	for ctx.Err() == nil {
 		enclosing := c.enclosingLease(ctx, a.request.Name)
-		h, err := a.obtainHold(callCtx, enclosing)
+		h, err := a.obtainHoldOrYield(callCtx, enclosing)
 		if err != nil {
 			return nil, err
 		}
@@ -401,7 +410,9 @@ func (a *acquisition) defaultTTLChanged() bool { return !a.hasTTL && a.request.T
 // callStore calls Store.Acquire. A request that is cut short by the end of the wait is no evidence of an outage, so in
 // that case callStore returns the previous reason for waiting.
 func (a *acquisition) callStore(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	a.wait.Trying(r.Owner)
 	grant, err := a.client.store.Acquire(ctx, r)
+	a.wait.Record(ctx, err)
 	cutShort := errors.Is(err, ErrUnavailable) && (driver.Interrupted(ctx) || driver.TimedOut(ctx))
 	if cutShort && a.lastErr != nil {
 		return grant, a.lastErr

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/label"
 )
 
@@ -20,10 +21,11 @@ type Class = driver.Class
 
 // Client acquires locks in one store. It is safe for concurrent use, and most programs need only one.
 type Client struct {
-	store    driver.Store
-	opts     Options
-	releaser *driver.Releaser
-	health   driver.Health
+	store     driver.Store
+	opts      Options
+	releaser  *driver.Releaser
+	health    driver.Health
+	deadlocks *deadlock.Detector
 
 	callCtx      context.Context // canceled when Close is called
 	cancelCalls  context.CancelFunc
@@ -66,6 +68,7 @@ func New(store driver.Store, opts *Options) (*Client, error) {
 	c.health.OnDenied = func(err error) { c.emit(Event{Type: EventDenied, Err: err}) }
 	c.health.OnPaused = func(err error) { c.emit(Event{Type: EventPaused, Err: err}) }
 	c.releaser = driver.NewReleaser(store)
+	c.deadlocks = deadlock.New(store, c.releaser, c.spawn)
 	c.callCtx, c.cancelCalls = context.WithCancel(context.Background())
 	c.renewCtx, c.stopRenewals = context.WithCancel(context.Background())
 	return c, nil

@@ -32,6 +32,11 @@ type Options struct {
 	// OnEvent, if not nil, is called for every [Event], typically to record metrics and traces. It may be called
 	// concurrently and must not block or close the client.
 	OnEvent func(Event)
+
+	// DisableDeadlockDetection turns off [ErrDeadlock] and the requests that it takes: about one a second for each lock
+	// that the client has been awaiting for a second while holding another. No client then detects a cycle that
+	// includes one of this client's waits.
+	DisableDeadlockDetection bool
 }
 
 // validate checks the options against the store's limits.

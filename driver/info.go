@@ -23,6 +23,9 @@ type Info struct {
 	// ID. A daemon then creates one, which it keeps in a result record or in the label of a lock.
 	ID string
 
+	// Prefix begins every name that this client may use, as with a daemon's access token. It is usually empty.
+	Prefix string
+
 	// MinTTL and MaxTTL bound the TTLs the store can honor. Zero means that only the package's [MinTTL] or [MaxTTL]
 	// applies. A store that keeps all holds in one session sets both to that session's TTL.
 	MinTTL, MaxTTL time.Duration
@@ -44,6 +47,9 @@ type Info struct {
 	// [RequestTimeout]. Only a store that tries other stores in turn needs more.
 	AttemptTimeout time.Duration
 
+	// CostlyRequests reports that requests are too expensive to spend on deadlock detection.
+	CostlyRequests bool
+
 	Shared     bool // supports shared locks
 	Semaphores bool // supports limits greater than 1
 	Fair       bool // serves waiters in arrival order
@@ -54,6 +60,9 @@ type Info struct {
 
 	Warnings []string // unsafe server settings, one complete message each
 }
+
+// DetectsDeadlocks reports whether clients of the store detect deadlocks. They use shared locks and List for that.
+func (i *Info) DetectsDeadlocks() bool { return i.Shared && i.List && !i.CostlyRequests }
 
 // GraceMargin is added to a grace period, for a former primary that keeps confirming leases briefly after a promotion.
 const GraceMargin = 2 * time.Second

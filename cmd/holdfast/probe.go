@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 const (
@@ -57,11 +56,7 @@ func (p *probe) run(ctx context.Context) error {
 
 // tokenPrefix returns what must follow --prefix for a daemon to accept a name from this client's access token.
 func (p *probe) tokenPrefix() string {
-	daemon, ok := p.client.Store().(*daemonlock.Store)
-	if !ok {
-		return ""
-	}
-	rest, found := strings.CutPrefix(daemon.Prefix(), p.client.app.prefix)
+	rest, found := strings.CutPrefix(p.client.Info().Prefix, p.client.app.prefix)
 	if !found {
 		return ""
 	}

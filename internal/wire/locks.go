@@ -92,6 +92,7 @@ type StoreInfo struct {
 	Fencing      bool         `json:"fencing" doc:"Issues fencing tokens"`
 	List         bool         `json:"list" doc:"Supports /v1/locks"`
 	Break        bool         `json:"break" doc:"Supports /v1/break"`
+	Deadlocks    bool         `json:"deadlocks" doc:"Detects deadlocks among requests that set holding"`
 	Prefix       string       `json:"prefix,omitempty" doc:"Prefix to which the caller's access token is limited"`
 	Warnings     []string     `json:"warnings,omitempty" doc:"Unsafe settings, one message each"`
 }

@@ -27,7 +27,6 @@ type Store struct {
 	client *client
 	info   driver.Info // without Grace
 	grace  atomic.Int64
-	prefix string
 
 	// unfinished has the latest error of each waiting Acquire that failed and has been neither retried nor released,
 	// by request ID.
@@ -137,10 +136,6 @@ func (s *Store) Info() driver.Info {
 	info.ID = s.client.binding.storeID()
 	return info
 }
-
-// Prefix returns the prefix of the names that the access token could use when the store was opened. It is empty if
-// there is no restriction.
-func (s *Store) Prefix() string { return s.prefix }
 
 // Close implements [driver.Store].
 func (s *Store) Close() error {

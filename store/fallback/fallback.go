@@ -241,6 +241,7 @@ func (s *Store) Info() driver.Info {
 	info.MinTTL = max(info.MinTTL, other.MinTTL, driver.MinTTL)
 	info.MaxTTL = min(info.MaxDelay(), other.MaxDelay())
 	info.Grace = min(cmp.Or(info.Grace, other.Grace), cmp.Or(other.Grace, info.Grace))
+	info.CostlyRequests = info.CostlyRequests || other.CostlyRequests
 	info.Shared = info.Shared && other.Shared
 	info.Semaphores = info.Semaphores && other.Semaphores
 	info.Fair, info.Fencing, info.Detach = false, false, false

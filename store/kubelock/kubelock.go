@@ -122,6 +122,7 @@ func newStore(ctx context.Context, config *rest.Config, namespace string, wall f
 	s := &store{api: a, groups: map[string]*group{}, info: driver.Info{
 		Name: "kubernetes", Class: driver.ClassA, Location: "namespace " + namespace + " at " + a.server.Host,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
+		CostlyRequests: true,
 	}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.sweepLoop)

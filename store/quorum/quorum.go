@@ -84,6 +84,7 @@ func New(ctx context.Context, stores ...driver.Store) (*Store, error) {
 		s.info.MaxRenewBatch = min(s.info.MaxRenewBatch, info.MaxRenewBatch)
 		s.info.Shared = s.info.Shared && info.Shared
 		s.info.List = s.info.List && info.List
+		s.info.CostlyRequests = s.info.CostlyRequests || info.CostlyRequests
 		s.info.Break = s.info.Break && info.Break
 		for _, warning := range info.Warnings {
 			s.info.Warnings = append(s.info.Warnings, fmt.Sprintf("Member %d: %s", i+1, warning))

@@ -88,7 +88,7 @@ func (h *handler) storeInfo(
 		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL), Grace: wire.WholeMillis(info.Grace),
 		Prefix: caller.Prefix,
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
-		List: info.List, Break: info.Break,
+		List: info.List, Break: info.Break, Deadlocks: info.DetectsDeadlocks(),
 	}}, nil
 }
 

@@ -1,0 +1,467 @@
+package holdfast_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+const detectionLimit = 5 * time.Second
+
+// tasks runs waits in the background and collects their outcomes.
+type tasks struct {
+	wg      sync.WaitGroup
+	mu      sync.Mutex
+	victims []*holdfast.DeadlockError
+	firstAt time.Time
+}
+
+// wait has the holder of a lease wait for another lock, and then release both.
+func (ts *tasks) wait(t *testing.T, c *holdfast.Client, held *holdfast.Lease, name string, o ...holdfast.AcquireOption) {
+	ts.wg.Go(func() {
+		defer held.Release()
+		ts.record(t, c.Do(held.Context(), name, func(context.Context) error { return nil }, o...))
+	})
+}
+
+func (ts *tasks) record(t *testing.T, err error) {
+	cycle, ok := errors.AsType[*holdfast.DeadlockError](err)
+	if !ok {
+		wantErr(t, err)
+		return
+	}
+	if !errors.Is(err, holdfast.ErrDeadlock) || driver.IsTemporary(err) || errors.Is(err, context.Canceled) {
+		t.Errorf("error %v must match ErrDeadlock only", err)
+	}
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.victims == nil {
+		ts.firstAt = time.Now()
+	}
+	ts.victims = append(ts.victims, cycle)
+}
+
+// wantOneVictim waits for the tasks, whose cycle has just closed, and returns the victim's error.
+func (ts *tasks) wantOneVictim(t *testing.T, within time.Duration) *holdfast.DeadlockError {
+	t.Helper()
+	closed := time.Now()
+	ts.finish(t)
+	if len(ts.victims) != 1 {
+		t.Fatalf("victims: %v, want one", ts.victims)
+	}
+	if took := ts.firstAt.Sub(closed); took > within {
+		t.Errorf("the deadlock lasted %v, want at most %v", took, within)
+	}
+	return ts.victims[0]
+}
+
+func (ts *tasks) wantNoVictim(t *testing.T) {
+	t.Helper()
+	ts.finish(t)
+	if ts.victims != nil {
+		t.Errorf("false report: %v", ts.victims)
+	}
+}
+
+func (ts *tasks) finish(t *testing.T) {
+	t.Helper()
+	ctx, done := context.WithTimeout(t.Context(), 10*time.Minute)
+	go func() {
+		ts.wg.Wait()
+		done()
+	}()
+	<-ctx.Done()
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		t.Fatal("the tasks are still waiting")
+	}
+}
+
+// linkedClient returns a client with the default TTL, and its link to the server.
+func linkedClient(t *testing.T, server *memlock.Store, label string) (*holdfast.Client, *link) {
+	l := newLink(server, 0)
+	t.Cleanup(l.inFlight.Wait)
+	return newClient(t, l, &holdfast.Options{Label: label}), l
+}
+
+// detectionCounter counts the requests that detection makes.
+type detectionCounter struct {
+	driver.Store
+	costly        bool
+	reads, writes atomic.Int64
+}
+
+func (s *detectionCounter) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if driver.IsReserved(r.Name) {
+		s.writes.Add(1)
+	}
+	return s.Store.Acquire(ctx, r)
+}
+
+func (s *detectionCounter) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	s.reads.Add(1)
+	return s.Store.List(ctx, prefix, exact)
+}
+
+func (s *detectionCounter) Info() driver.Info {
+	info := s.Store.Info()
+	info.CostlyRequests = s.costly
+	return info
+}
+
+func (s *detectionCounter) wantNoRequests(t *testing.T) {
+	t.Helper()
+	if reads, writes := s.reads.Load(), s.writes.Load(); reads+writes > 0 {
+		t.Errorf("%d reads and %d writes, want none", reads, writes)
+	}
+}
+
+func countNotes(store driver.Store) (n int) {
+	for info := range store.List(context.Background(), "", false) {
+		if driver.IsReserved(info.Name) {
+			n += len(info.Holders)
+		}
+	}
+	return n
+}
+
+func TestDeadlockErrorNamesTheCycle(t *testing.T) {
+	for _, n := range []int{2, 3, 10, 100} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := memlock.New()
+				var clients []*holdfast.Client
+				var leases []*holdfast.Lease
+				for i := range n {
+					c, l := linkedClient(t, server, fmt.Sprint("holder of ", i))
+					l.set(conditions{latency: 20 * time.Millisecond, jitter: 10 * time.Millisecond})
+					clients = append(clients, c)
+					leases = append(leases, acquire(t, c, fmt.Sprint(i)))
+				}
+				var ts tasks
+				for i, c := range clients {
+					time.Sleep(370 * time.Millisecond) // so that the pollers are out of step
+					ts.wait(t, c, leases[i], fmt.Sprint((i+1)%n))
+				}
+				cycle := ts.wantOneVictim(t, max(detectionLimit, time.Duration(n)*200*time.Millisecond)).Cycle
+
+				var first int
+				fmt.Sscan(cycle[0].Name, &first)
+				var want []holdfast.HeldLock
+				for i := range n {
+					name := fmt.Sprint((first + i) % n)
+					want = append(want, holdfast.HeldLock{Name: name, Holder: "holder of " + name})
+				}
+				if !slices.Equal(cycle, want) {
+					t.Errorf("cycle %v, want %v", cycle, want)
+				}
+				time.Sleep(time.Second)
+				if left := snapshot(server, "", false); left != nil {
+					t.Errorf("left behind: %v", left)
+				}
+			})
+		})
+	}
+}
+
+func TestDeadlockInLocalQueueEmitsEvents(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		var mu sync.Mutex
+		var failures []holdfast.EventType
+		c := newClient(t, store, &holdfast.Options{Prefix: "shop/", Label: "me", OnEvent: func(e holdfast.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			if errors.Is(e.Err, holdfast.ErrDeadlock) {
+				failures = append(failures, e.Type)
+			}
+			if e.Name != "a" && e.Name != "b" {
+				t.Errorf("event about %q", e.Name)
+			}
+		}})
+		a, b := acquire(t, c, "a"), acquire(t, c, "b")
+		var ts tasks
+		// These hold nothing, and are the only ones that the store knows of.
+		for _, name := range []string{"a", "b"} {
+			ts.wg.Go(func() { ts.record(t, c.Do(t.Context(), name, func(context.Context) error { return nil })) })
+		}
+		time.Sleep(time.Second)
+		ts.wait(t, c, a, "b")
+		ts.wait(t, c, b, "a")
+
+		text := ts.wantOneVictim(t, detectionLimit).Error()
+		const format = `deadlock: the caller waits for "shop/%s", held by me, which waits for "shop/%s", held by me (the caller)`
+		if text != fmt.Sprintf(format, "a", "b") && text != fmt.Sprintf(format, "b", "a") {
+			t.Errorf("error text: %s", text)
+		}
+		if want := []holdfast.EventType{holdfast.EventDeadlock, holdfast.EventFailed}; !slices.Equal(failures, want) {
+			t.Errorf("events %v, want %v", failures, want)
+		}
+	})
+}
+
+func TestDeadlockBetweenLongNames(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		names := []string{strings.Repeat("锁 |", 204) + "a", strings.Repeat("锁 |", 200) + " (access token x)"}
+		first, second := acquire(t, c, names[0]), acquire(t, c, names[1])
+		var ts tasks
+		ts.wait(t, c, first, names[1])
+		ts.wait(t, c, second, names[0])
+		for _, lock := range ts.wantOneVictim(t, detectionLimit).Cycle {
+			if !slices.Contains(names, lock.Name) {
+				t.Errorf("unknown name %q", lock.Name)
+			}
+		}
+	})
+}
+
+func TestReadersDeadlockWithWriters(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		bystander := acquire(t, c, "a", holdfast.Shared())
+		a, b := acquire(t, c, "a", holdfast.Shared()), acquire(t, c, "b", holdfast.Shared())
+		var ts tasks
+		ts.wait(t, c, a, "b")
+		ts.wait(t, c, b, "a")
+		time.AfterFunc(time.Minute, func() { bystander.Release() })
+		ts.wantOneVictim(t, detectionLimit)
+	})
+}
+
+func TestReadersDeadlockBehindQueuedWriters(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		a, b := acquire(t, c, "a", holdfast.Shared()), acquire(t, c, "b", holdfast.Shared())
+		var ts tasks
+		for _, name := range []string{"a", "b"} {
+			ts.wg.Go(func() { ts.record(t, c.Do(t.Context(), name, func(context.Context) error { return nil })) })
+		}
+		synctest.Wait()
+		ts.wait(t, c, a, "b", holdfast.Shared())
+		ts.wait(t, c, b, "a", holdfast.Shared())
+		ts.wantOneVictim(t, detectionLimit)
+	})
+}
+
+func TestAcquireAllTakesPartInDeadlocks(t *testing.T) {
+	for range 10 { // either task can be the victim
+		bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+			c := newClient(t, store, nil)
+			last := acquire(t, c, "c")
+			var ts tasks
+			ts.wg.Go(func() {
+				leases, err := c.AcquireAll(t.Context(), []string{"c", "b", "a"})
+				if err == nil {
+					err = leases.Release()
+				}
+				ts.record(t, err)
+			})
+			synctest.Wait()
+			ts.wait(t, c, last, "a")
+			ts.wantOneVictim(t, detectionLimit)
+		})
+	}
+}
+
+func TestCrowdSharesOneEdgeAndOnePoller(t *testing.T) {
+	bubble(t, func(t *testing.T, inner *holdfasttest.Store) {
+		store := &detectionCounter{Store: inner}
+		c := newClient(t, store, &holdfast.Options{})
+		other := newClient(t, inner, &holdfast.Options{})
+		b := acquire(t, other, "b")
+		var ts tasks
+		const crowd = 300
+		for range crowd {
+			ts.wait(t, c, acquire(t, c, "a", holdfast.Shared()), "b")
+		}
+		time.Sleep(time.Minute)
+		if reads, writes := store.reads.Load(), store.writes.Load(); reads > 60 || writes != 1 {
+			t.Errorf("%d reads and %d writes in a minute, want at most 60 and 1", reads, writes)
+		}
+		for info, err := range c.List(t.Context(), "") {
+			if err != nil || info.Name != "a" && info.Name != "b" {
+				t.Errorf("listed %q, %v", info.Name, err)
+			}
+		}
+
+		// Each reader is in a cycle of its own, so either the writer gives up or all of them do.
+		closed := time.Now()
+		ts.wait(t, other, b, "a")
+		ts.finish(t)
+		if n := len(ts.victims); n != 1 && n != crowd || time.Since(closed) > detectionLimit {
+			t.Errorf("%d victims after %v", n, time.Since(closed))
+		}
+	})
+}
+
+func TestWaitsThatCostNothing(t *testing.T) {
+	holding := func(name string, opts ...holdfast.AcquireOption) func(*testing.T, *holdfast.Client) context.Context {
+		return func(t *testing.T, c *holdfast.Client) context.Context { return acquire(t, c, name, opts...).Context() }
+	}
+	for name, test := range map[string]struct {
+		ctx              func(*testing.T, *holdfast.Client) context.Context
+		wait             time.Duration
+		disabled, costly bool
+	}{
+		"short":     {ctx: holding("a"), wait: time.Second - time.Millisecond},
+		"no lease":  {ctx: func(t *testing.T, _ *holdfast.Client) context.Context { return t.Context() }, wait: time.Minute},
+		"semaphore": {ctx: holding("a", holdfast.Limit(2)), wait: time.Minute},
+		"election":  {ctx: holding(holdfast.LeaderPrefix + "a"), wait: time.Minute},
+		"disabled":  {ctx: holding("a"), wait: time.Minute, disabled: true},
+		"costly":    {ctx: holding("a"), wait: time.Minute, costly: true},
+		"background": {wait: time.Minute, ctx: func(t *testing.T, c *holdfast.Client) context.Context {
+			return holdfast.WithoutLeases(acquire(t, c, "a").Context())
+		}},
+		"released": {wait: time.Minute, ctx: func(t *testing.T, c *holdfast.Client) context.Context {
+			lease := acquire(t, c, "a")
+			wantErr(t, lease.Release())
+			return context.WithoutCancel(lease.Context())
+		}},
+		"other client": {wait: time.Minute, ctx: func(t *testing.T, _ *holdfast.Client) context.Context {
+			return acquire(t, newClient(t, memlock.New(), nil), "a").Context()
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, inner *holdfasttest.Store) {
+				store := &detectionCounter{Store: inner, costly: test.costly}
+				c := newClient(t, store, &holdfast.Options{DisableDeadlockDetection: test.disabled})
+				acquire(t, c, "b")
+				_, err := c.Acquire(test.ctx(t, c), "b", holdfast.Wait(test.wait))
+				wantErr(t, err, holdfast.ErrHeld)
+				time.Sleep(time.Minute)
+				store.wantNoRequests(t)
+			})
+		})
+	}
+}
+
+func TestWaitForPausedStorePostsNoEdges(t *testing.T) {
+	bubble(t, func(t *testing.T, inner *holdfasttest.Store) {
+		store := &detectionCounter{Store: inner}
+		c := newClient(t, store, nil)
+		a := acquire(t, c, "a")
+		inner.Pause(20 * time.Second)
+		var ts tasks
+		ts.wait(t, c, a, "b")
+		ts.wantNoVictim(t)
+		store.wantNoRequests(t)
+	})
+}
+
+func TestDeadlockIsFoundAfterOutage(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, &holdfast.Options{})
+		a, b := acquire(t, c, "a"), acquire(t, c, "b")
+		store.SetDown(true)
+		var ts tasks
+		ts.wait(t, c, a, "b")
+		ts.wait(t, c, b, "a")
+		time.Sleep(10 * time.Second)
+		store.SetDown(false)
+		ts.wantOneVictim(t, detectionLimit)
+	})
+}
+
+func TestEdgeIsWithdrawnWithItsLease(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		a := acquire(t, c, "a")
+		acquire(t, c, "b")
+		go c.Acquire(context.WithoutCancel(a.Context()), "b")
+		time.Sleep(time.Minute)
+		before := countNotes(store)
+		wantErr(t, a.Release())
+		time.Sleep(time.Second)
+		if after := countNotes(store); before != 1 || after != 0 {
+			t.Errorf("%d edges with the lease and %d without, want 1 and 0", before, after)
+		}
+	})
+}
+
+func TestWithoutLeasesWaitsForTheHolder(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		c := newClient(t, store, nil)
+		a := acquire(t, c, "a")
+		ctx := holdfast.WithoutLeases(context.WithoutCancel(a.Context()))
+		time.AfterFunc(time.Minute, func() { a.Release() })
+		wantErr(t, c.Do(ctx, "a", func(context.Context) error { return nil }))
+	})
+}
+
+// A client that is cut off leaves its edge and its lock in the store, although its wait has ended.
+func TestStaleEdgeIsNoDeadlock(t *testing.T) {
+	for range 10 { // the stale edge can have either rank
+		synctest.Test(t, func(t *testing.T) {
+			server := memlock.New()
+			gone, goneLink := linkedClient(t, server, "gone")
+			c, _ := linkedClient(t, server, "me")
+			a, b := acquire(t, gone, "a"), acquire(t, c, "b")
+			ctx, cancel := context.WithCancel(a.Context())
+			go gone.Acquire(ctx, "b")
+			time.Sleep(1500 * time.Millisecond)
+			goneLink.set(conditions{loss: 1})
+			cancel()
+
+			var ts tasks
+			ts.wait(t, c, b, "a")
+			ts.wantNoVictim(t)
+		})
+	}
+}
+
+// The holder of a broken lock goes on waiting until its next renewal, but no longer blocks anyone.
+func TestEdgeOfBrokenLockIsNoDeadlock(t *testing.T) {
+	for range 10 {
+		bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+			c := newClient(t, store, &holdfast.Options{TTL: 10 * time.Minute})
+			other := newClient(t, store, &holdfast.Options{TTL: 10 * time.Minute})
+			a, b := acquire(t, c, "a"), acquire(t, other, "b")
+			store.Lose("a")
+			successor := acquire(t, other, "a")
+			time.AfterFunc(time.Minute, func() { successor.Release() })
+			var ts tasks
+			ts.wait(t, c, a, "b")
+			ts.wait(t, other, b, "a")
+			ts.wantNoVictim(t)
+		})
+	}
+}
+
+// lateGrants delays the response to each shared request for a user's lock.
+type lateGrants struct{ driver.Store }
+
+func (s lateGrants) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	h, err := s.Store.Acquire(ctx, r)
+	if r.Shared() && !driver.IsReserved(r.Name) {
+		time.Sleep(8 * time.Second)
+	}
+	return h, err
+}
+
+func TestReaderThatHasBeenGrantedIsNotBlocked(t *testing.T) {
+	for range 10 {
+		bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+			c := newClient(t, store, &holdfast.Options{})
+			slow := newClient(t, lateGrants{store}, &holdfast.Options{})
+			a, b := acquire(t, c, "a", holdfast.Shared()), acquire(t, slow, "b")
+			var ts tasks
+			ts.wait(t, slow, b, "a", holdfast.Shared())
+			synctest.Wait()
+			ts.wg.Go(func() { ts.record(t, c.Do(t.Context(), "a", func(context.Context) error { return nil })) })
+			ts.wait(t, c, a, "b")
+			ts.wantNoVictim(t)
+		})
+	}
+}

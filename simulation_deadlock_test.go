@@ -1,0 +1,232 @@
+package holdfast_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+// TestSimulationOfDeadlocks has tasks nest locks over the links of [TestSimulation]. The oracle builds the true
+// wait-for graph from the tasks and the server's queues. Every reported cycle must have been in that graph during the
+// victim's wait, and on healthy links no cycle may last longer than the limit.
+func TestSimulationOfDeadlocks(t *testing.T) {
+	for seed := range uint64(*seeds) {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { simulateDeadlocks(t, seed) })
+		})
+	}
+}
+
+const (
+	nestingTasks  = 6
+	nestedNames   = 5
+	roundsPerTask = 6
+)
+
+// A nestingTask is one goroutine's state, as the oracle sees it. Its label identifies it in the store.
+type nestingTask struct {
+	label  string
+	leases []*holdfast.Lease
+	wait   *nestedWait
+}
+
+type nestedWait struct {
+	name   string
+	shared bool
+	cycles map[string]time.Time // each cycle that the wait has been in, and since when
+}
+
+type waitForOracle struct {
+	t       *testing.T
+	server  *memlock.Store
+	healthy bool
+
+	mu      sync.Mutex
+	tasks   []*nestingTask
+	victims int
+}
+
+func simulateDeadlocks(t *testing.T, seed uint64) {
+	random := rand.New(rand.NewPCG(seed, 2))
+	o := &waitForOracle{t: t, server: memlock.New(), healthy: seed%2 == 0}
+	sorted := seed%5 == 4 // such tasks cannot deadlock
+	stormCtx, stopStorms := context.WithCancel(context.Background())
+	var storms, work sync.WaitGroup
+	var links []*link
+	var clients []*holdfast.Client
+	for range simulatedClients {
+		l := newLink(o.server, random.Uint64())
+		l.onApply = func(string) { o.observe() }
+		l.set(conditions{latency: upTo(random, 40*time.Millisecond), jitter: 10 * time.Millisecond})
+		if !o.healthy {
+			random := rand.New(rand.NewPCG(random.Uint64(), 0))
+			storms.Go(func() { disturb(stormCtx, l, random) })
+		}
+		links = append(links, l)
+		// The locks must outlast many of the faults, or those would break most cycles.
+		clients = append(clients, newClient(t, l, &holdfast.Options{TTL: 5 * ttl}))
+	}
+	for i := range nestingTasks {
+		o.tasks = append(o.tasks, &nestingTask{label: fmt.Sprint("task ", i)})
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+	defer cancel()
+	for i, task := range o.tasks {
+		random := rand.New(rand.NewPCG(random.Uint64(), 0))
+		work.Go(func() {
+			for range roundsPerTask {
+				names := random.Perm(nestedNames)[:2+random.IntN(2)]
+				if sorted {
+					slices.Sort(names)
+				}
+				o.nest(ctx, clients[i%simulatedClients], task, names, random)
+			}
+		})
+	}
+	work.Wait()
+	if ctx.Err() != nil {
+		t.Error("the tasks did not finish")
+	}
+	if sorted && o.victims > 0 {
+		t.Errorf("%d victims among tasks that lock in sorted order", o.victims)
+	}
+	t.Logf("%d victims", o.victims)
+
+	stopStorms()
+	storms.Wait()
+	for _, l := range links {
+		l.set(conditions{})
+	}
+	time.Sleep(maxRepeatDelay + 20*ttl)
+	if left := snapshot(o.server, "", false); left != nil {
+		t.Errorf("left behind: %+v", left)
+	}
+	for _, l := range links {
+		l.inFlight.Wait()
+	}
+}
+
+// nest acquires the locks one inside the other. Some waits give up, and the task then keeps its locks for a while,
+// which is what makes edges stale.
+func (o *waitForOracle) nest(
+	ctx context.Context, c *holdfast.Client, task *nestingTask, names []int, random *rand.Rand,
+) {
+	time.Sleep(upTo(random, 2*time.Second))
+	if len(names) == 0 {
+		return
+	}
+	w := &nestedWait{name: strconv.Itoa(names[0]), shared: random.IntN(3) == 0, cycles: map[string]time.Time{}}
+	opts := []holdfast.AcquireOption{holdfast.Label(task.label)}
+	if w.shared {
+		opts = append(opts, holdfast.Shared())
+	}
+	if random.IntN(3) == 0 {
+		opts = append(opts, holdfast.Wait(time.Second+upTo(random, 3*time.Second)))
+	}
+	o.update(func() { task.wait = w })
+	err := c.Do(ctx, w.name, func(ctx context.Context) error {
+		o.update(func() {
+			task.wait = nil
+			task.leases = append(task.leases, holdfast.FromContext(ctx))
+		})
+		o.nest(ctx, c, task, names[1:], random)
+		o.update(func() { task.leases = task.leases[:len(task.leases)-1] })
+		return nil
+	}, opts...)
+	o.update(func() { task.wait = nil })
+
+	if reported, ok := errors.AsType[*holdfast.DeadlockError](err); ok {
+		o.checkReport(task, w, reported)
+	} else if errors.Is(err, holdfast.ErrHeld) {
+		time.Sleep(upTo(random, 8*time.Second))
+	} else if err != nil && o.healthy {
+		o.t.Errorf("%s on a healthy link: %v", task.label, err)
+	}
+}
+
+func (o *waitForOracle) update(change func()) {
+	o.mu.Lock()
+	change()
+	o.mu.Unlock()
+	o.observe()
+}
+
+func (o *waitForOracle) checkReport(task *nestingTask, w *nestedWait, reported *holdfast.DeadlockError) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.victims++
+	if _, existed := w.cycles[fmt.Sprint(reported.Cycle)]; !existed {
+		o.t.Errorf("%s reported %v, but its wait was only in these cycles: %v", task.label, reported.Cycle, w.cycles)
+	}
+}
+
+// observe records the cycles that each wait is in at this moment.
+func (o *waitForOracle) observe() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	locks := map[string]driver.LockInfo{}
+	for name := range nestedNames {
+		for _, info := range snapshot(o.server, strconv.Itoa(name), true) {
+			locks[info.Name] = info
+		}
+	}
+	for _, task := range o.tasks {
+		o.walk(locks, task, task, nil)
+	}
+}
+
+// walk follows the wait of current, which is reached from start by path, and records each return to start.
+func (o *waitForOracle) walk(locks map[string]driver.LockInfo, start, current *nestingTask, path []holdfast.HeldLock) {
+	if current.wait == nil {
+		return
+	}
+	for _, next := range o.tasks {
+		step := holdfast.HeldLock{Name: current.wait.name, Holder: next.label}
+		if slices.Contains(path, step) || !blocks(locks[step.Name], next, current) {
+			continue
+		}
+		longer := append(slices.Clip(path), step)
+		if next != start {
+			o.walk(locks, start, next, longer)
+			continue
+		}
+		o.recordCycle(start, fmt.Sprint(longer))
+	}
+}
+
+func (o *waitForOracle) recordCycle(task *nestingTask, cycle string) {
+	since, known := task.wait.cycles[cycle]
+	if !known {
+		task.wait.cycles[cycle] = time.Now()
+	} else if o.healthy && time.Since(since) > detectionLimit && !o.t.Failed() {
+		o.t.Errorf("the cycle %v has lasted %v", cycle, time.Since(since))
+	}
+}
+
+// blocks reports whether waiter cannot get the lock until holder releases it.
+func blocks(lock driver.LockInfo, holder, waiter *nestingTask) bool {
+	isHolder := func(c driver.Contender) bool {
+		return slices.ContainsFunc(holder.leases, func(l *holdfast.Lease) bool { return l.Owner() == c.Owner })
+	}
+	i := slices.IndexFunc(lock.Holders, isHolder)
+	switch {
+	case i < 0:
+		return false
+	case !waiter.wait.shared, lock.Holders[i].Limit == driver.ExclusiveLimit:
+		return true
+	}
+	// A reader waits for another only behind a writer.
+	granted := slices.ContainsFunc(lock.Holders, func(c driver.Contender) bool { return c.Label == waiter.label })
+	return !granted && len(lock.Waiters) > 0
+}

@@ -41,7 +41,7 @@ type metrics struct {
 
 	waiting                 *prometheus.GaugeVec
 	waitTime, holdTime      *prometheus.HistogramVec
-	lost                    *prometheus.CounterVec
+	lost, deadlocks         *prometheus.CounterVec
 	down                    prometheus.Gauge
 	outages, forcedReleases prometheus.Counter
 }
@@ -67,6 +67,9 @@ func newMetrics() *metrics {
 		}, []string{"tenant"}),
 		lost: add.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_lost_total", Help: "Number of renewals that found their lease gone.",
+		}, []string{"tenant"}),
+		deadlocks: add.NewCounterVec(prometheus.CounterOpts{
+			Name: "holdfast_deadlocks_total", Help: "Number of waits that were ended to break a deadlock.",
 		}, []string{"tenant"}),
 		down: add.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_store_down", Help: "Whether the store is unavailable.",
@@ -97,6 +100,9 @@ func (m *metrics) observe(e holdfast.Event) {
 	case holdfast.EventWaiting:
 		m.waiting.WithLabelValues(name).Inc()
 		m.lost.WithLabelValues(name) // start at 0, or increase() would miss the first loss
+		m.deadlocks.WithLabelValues(name)
+	case holdfast.EventDeadlock:
+		m.deadlocks.WithLabelValues(name).Inc()
 	case holdfast.EventAcquired, holdfast.EventFailed:
 		m.waiting.WithLabelValues(name).Dec()
 		m.waitTime.WithLabelValues(name, errorType(e.Err)).Observe(e.Duration.Seconds())
@@ -122,6 +128,8 @@ func errorType(err error) string {
 		return ""
 	case errors.Is(err, holdfast.ErrHeld):
 		return "held"
+	case errors.Is(err, holdfast.ErrDeadlock):
+		return "deadlock"
 	case errors.Is(err, holdfast.ErrPaused):
 		return "paused"
 	case errors.Is(err, holdfast.ErrRefused):

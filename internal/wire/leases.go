@@ -24,6 +24,8 @@ type AcquireOptions struct {
 	RequestID string `json:"request_id,omitempty" doc:"Random ID of this acquisition, which makes retries safe"`
 
 	Unanswered bool `json:"unanswered,omitempty" doc:"An earlier request with this request_id got no response"`
+
+	Holding []string `json:"holding,omitempty" maxItems:"100" doc:"IDs of the caller's leases, for deadlock detection"`
 }
 
 // Lease is the response to a successful acquire or renewal.

@@ -35,6 +35,9 @@ const (
 // CodeFull is the [Problem.Code] of a refusal to store an idempotency result. See [runrecord.ErrFull].
 const CodeFull = "full"
 
+// CodeDeadlock is the [Problem.Code] of a wait that was ended to break a cycle. See [driver.DeadlockError].
+const CodeDeadlock = "deadlock"
+
 // statuses maps errors to HTTP status codes and back. The first match applies.
 var statuses = []struct {
 	err    error
@@ -67,6 +70,9 @@ func StatusOf(err error) int {
 	if err == nil {
 		return http.StatusOK
 	}
+	if errors.Is(err, driver.ErrDeadlock) {
+		return http.StatusConflict // not in the table, because the status has other causes too
+	}
 	for _, s := range statuses {
 		if errors.Is(err, s.err) {
 			return s.status
@@ -86,10 +92,12 @@ type Problem struct {
 	Holder string `json:"holder,omitempty" doc:"With status 423, the holder's label if the store reports it"`
 	Caller string `json:"caller,omitempty" doc:"With status 423, the name of the holder's access token"`
 
-	Code string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,full,refused,paused,denied"`
+	Code string `json:"code,omitempty" enum:"interrupted,mismatch,too_large,unencodable,full,refused,paused,denied,deadlock"` //nolint:lll // a tag cannot be split
 
 	Reason    string `json:"reason,omitempty" doc:"With the code paused, why the store grants no locks"`
 	Remaining Millis `json:"remaining_ms,omitempty" doc:"With the code paused, how long that should last, if known"`
+
+	Cycle []driver.HeldLock `json:"cycle,omitempty" doc:"With the code deadlock; the caller holds the last lock"`
 }
 
 // NewProblem returns a problem with the given HTTP status code.
@@ -106,7 +114,11 @@ func ProblemOf(err error) *Problem {
 	holder, _ := errors.AsType[driver.HeldError](err)
 	p.Holder, p.Caller = label.Split(string(holder))
 	pause, paused := errors.AsType[*driver.PausedError](err)
+	deadlock, deadlocked := errors.AsType[*driver.DeadlockError](err)
 	switch {
+	case deadlocked:
+		p.Code = CodeDeadlock
+		p.Cycle = deadlock.Cycle
 	case errors.Is(err, runrecord.ErrFull):
 		p.Code = CodeFull
 	case p.Status != http.StatusServiceUnavailable:

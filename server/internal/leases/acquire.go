@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -40,6 +41,10 @@ type Request struct {
 
 	// HoldAtLeast keeps the lock from expiring for this long after the grant. It does not extend the lease.
 	HoldAtLeast time.Duration
+
+	// Holding lists the IDs of the leases that the caller will not release before this request ends. With it, the
+	// request may fail with a [*driver.DeadlockError].
+	Holding []string
 
 	// Setting either RequestID or Owner makes the acquisition idempotent. It also makes the caller responsible for
 	// cleaning up after a failure, because a retry may be using the same owner on another daemon.
@@ -88,6 +93,10 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	if err != nil {
 		return nil, err
 	}
+	watched, err := newDeadlockWait(caller, r, request)
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := m.svc.WaitContext(ctx, caller)
 	defer cancel()
 	if ctx.Err() != nil {
@@ -101,12 +110,24 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	e := holdfast.Event{Type: holdfast.EventWaiting, Context: ctx, Name: request.Name, Label: request.Label}
 	m.svc.Emit(e)
 	a := newAcquisition(m.svc, request, r)
-	h, err := m.obtain(ctx, caller, a, r)
+	waitCtx := ctx
+	if watched != nil {
+		a.watched = watched
+		waitCtx = m.svc.Deadlocks(caller).Begin(ctx, watched)
+	}
+	h, err := m.obtain(waitCtx, caller, a, r)
+	if watched != nil {
+		err = watched.End(err)
+	}
 	e.Duration = driver.Now().Sub(a.start)
 	done(err == nil)
 	if err != nil {
-		e.Type = holdfast.EventFailed
 		e.Err = cmp.Or(context.Cause(ctx), err)
+		if errors.Is(e.Err, driver.ErrDeadlock) {
+			e.Type = holdfast.EventDeadlock
+			m.svc.Emit(e)
+		}
+		e.Type = holdfast.EventFailed
 		m.svc.Emit(e)
 		return nil, e.Err
 	}
@@ -165,6 +186,7 @@ type acquisition struct {
 	minimum    time.Duration
 	idempotent bool
 	forDriver  bool
+	watched    *deadlock.Wait // nil unless the request can be part of a deadlock
 
 	lastErr error  // the latest reason for failure that came from the store
 	mayHold bool   // a failed attempt may have left a grant in the store
@@ -280,7 +302,9 @@ func (a *acquisition) attempt(ctx, callCtx context.Context, wait bool) (*driver.
 	if wait {
 		r.TTL = a.entryTTL(a.unattended)
 	}
+	a.watched.Trying(r.Owner)
 	h, err := a.svc.Store.Acquire(callCtx, &r)
+	a.watched.Record(callCtx, err)
 	cutShort := driver.Interrupted(callCtx) || driver.TimedOut(callCtx)
 	if cutShort && driver.IsOutage(err) && errors.Is(a.lastErr, driver.ErrRefused) {
 		err = a.lastErr // reporting an outage would allow the caller to fall back

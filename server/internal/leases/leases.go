@@ -88,6 +88,9 @@ func (m *Manager) resolve(caller *auth.Caller, id string) (*Lease, error) {
 		return nil, err
 	}
 	h.Label = caller.Label(h.Label) // the caller can put any label in an ID
+	if err := service.CheckNote(caller, &h.Request); err != nil {
+		return nil, err // some stores rewrite the label at a renewal
+	}
 	if err := m.checkMode(h.Request); err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -33,7 +34,20 @@ func (m *Meter) callerOf(name, holdLabel string) string {
 	return caller
 }
 
-func (m *Meter) newHoldLedger(a *account) *ledger {
+// minNotes is the least limit on an account's notes for deadlock detection. They have a ledger of their own, so that
+// detection works for a caller that is at its limit on locks and never costs it a lock, yet cannot fill the store.
+const minNotes = 1000
+
+// ledgerFor returns the ledger for the holds of the named lock.
+func (a *account) ledgerFor(name string) *ledger {
+	if deadlock.IsNotes(name) {
+		return a.notes
+	}
+	return a.holds
+}
+
+// newHoldLedger returns a ledger for either the account's notes or its other holds.
+func (m *Meter) newHoldLedger(a *account, notes bool) *ledger {
 	scan := func(ctx context.Context, found func(uint64, item)) error {
 		m.measure(ctx)
 		m.mu.Lock()
@@ -42,6 +56,9 @@ func (m *Meter) newHoldLedger(a *account) *ledger {
 		for info, err := range m.opts.Store.List(ctx, prefix, false) {
 			if err != nil {
 				return err
+			}
+			if deadlock.IsNotes(info.Name) != notes {
+				continue
 			}
 			for _, c := range info.Holders {
 				if m.callerOf(info.Name, c.Label) != a.name {
@@ -66,11 +83,19 @@ func (m *Meter) Hold(ctx context.Context, caller *auth.Caller, r *driver.Request
 	if limits.Locks == 0 {
 		return func() {}, nil
 	}
+	isNote := deadlock.IsNotes(r.Name)
 	limit := func() int64 {
 		_, limits = m.lookUp(caller.Name)
+		if isNote {
+			return max(limits.Locks, minNotes)
+		}
 		return limits.Locks
 	}
-	free, ok := a.holds.reserve(ctx, holdKey(r.Name, r.Owner, r.Limit), 1, limit)
+	free, ok := a.ledgerFor(r.Name).reserve(ctx, holdKey(r.Name, r.Owner, r.Limit), 1, limit)
+	if !ok && isNote {
+		return nil, m.refuse(a.name, holds, fmt.Errorf("%s already has %d notes for deadlock detection in the store; "+
+			"hold fewer locks while waiting, or raise %s", a.name, a.notes.total(), auth.MaxLocks))
+	}
 	if !ok {
 		return nil, m.refuse(a.name, holds, fmt.Errorf("%s already holds or is acquiring %d locks, and its limit is %d; "+
 			"release some, or raise %s", a.name, a.holds.total(), limits.Locks, auth.MaxLocks))
@@ -103,7 +128,7 @@ func (s *meteredStore) ledgerOf(h *driver.Hold) *ledger {
 		return nil
 	}
 	a, _ := s.meter.lookUp(caller)
-	return a.holds
+	return a.ledgerFor(h.Name)
 }
 
 func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {

@@ -81,6 +81,7 @@ type Meter struct {
 type account struct {
 	name     string
 	holds    *ledger
+	notes    *ledger
 	listings chan struct{}
 
 	listed bool        // the token file has this name
@@ -162,7 +163,8 @@ func (m *Meter) account(name string) *account {
 			name: name, listings: make(chan struct{}, maxListings),
 			limits: m.withDefaults(auth.Limits{}), used: map[string]int64{},
 		}
-		a.holds = m.newHoldLedger(a)
+		a.holds = m.newHoldLedger(a, false)
+		a.notes = m.newHoldLedger(a, true)
 		m.accounts[name] = a
 	}
 	return a

@@ -50,14 +50,16 @@ func (c *conn) acquireConnLock(r *leases.Request) (any, error) {
 		}
 		delete(c.locks, r.Name)
 	}
-	request := &driver.Request{Name: r.Name, Owner: driver.NewOwner(), Limit: cmp.Or(r.Limit, driver.ExclusiveLimit)}
+	request := &driver.Request{
+		Name: r.Name, Owner: driver.NewOwner(), Label: c.caller.Label(r.Label), Limit: cmp.Or(r.Limit, driver.ExclusiveLimit),
+	}
 	done, err := c.svc.AdmitAcquire(c.ctx, c.caller, request, r.Wait > 0)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := c.svc.WaitContext(c.ctx, c.caller)
 	defer cancel()
-	lease, err := c.svc.AcquireRenewed(ctx, r.Name, r.Wait, modeOption(r.Limit), holdfast.Label(c.caller.Label(r.Label)))
+	lease, err := c.svc.AcquireRenewed(ctx, r.Name, r.Wait, modeOption(r.Limit), holdfast.Label(request.Label))
 	done(err == nil)
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)

@@ -56,7 +56,9 @@ func (s *Service) inspect(
 	}
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
-	return s.Locks.Inspect(ctx, name)
+	info, err := s.Locks.Inspect(ctx, name)
+	hideForeignNotes(caller, &info)
+	return info, err
 }
 
 func (s *Service) redactOwners(caller *auth.Caller, info *holdfast.LockInfo) {

@@ -65,6 +65,7 @@ type Service struct {
 	onEvent     func(holdfast.Event)
 	results     atomic.Pointer[once.ResultStore]
 	renewed     sync.Map // the latest *holdfast.Lease from AcquireRenewed, by lock name
+	detectors   sync.Map // a *deadlock.Detector for each auth.Identity that has needed one
 	pollSlots   chan struct{}
 	health      driver.Health
 	probed      Cache[struct{}]
@@ -209,10 +210,14 @@ func (s *Service) spawn(f func(context.Context)) bool {
 }
 
 // AdmitAcquire charges the caller for the hold that r may obtain and, if it may block, for a wait. It returns an error
-// matching [wire.ErrQuota] if either is over the limit. Call done with the outcome of the acquire.
+// matching [wire.ErrQuota] if either is over the limit, and that of [CheckNote]. Call done with the outcome of the
+// acquire.
 func (s *Service) AdmitAcquire(
 	ctx context.Context, caller *auth.Caller, r *driver.Request, mayBlock bool,
 ) (done func(granted bool), err error) {
+	if err := CheckNote(caller, r); err != nil {
+		return nil, err
+	}
 	freeWait := func() {}
 	if mayBlock {
 		freeWait, err = s.Quota.Wait(caller)

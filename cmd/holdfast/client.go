@@ -49,6 +49,7 @@ func (a *app) connect(o *lockOptions) (*client, error) {
 	}
 	c.Client, err = holdfast.New(store, &holdfast.Options{
 		TTL: o.ttl, Prefix: a.prefix, Label: o.label, Logger: a.eventLogger(), OnEvent: c.handleEvent,
+		DisableDeadlockDetection: o.noDeadlockDetection,
 	})
 	return c, err
 }
@@ -192,7 +193,7 @@ func (c *client) acquire(names ...string) (*holdfast.Leases, error) {
 			c.onPause = func() { timer.Stop() }
 		}
 	}
-	leases, err := c.AcquireAll(ctx, names, c.acquireOptions()...)
+	leases, err := c.AcquireAll(withEnclosingLeases(ctx), names, c.acquireOptions()...)
 	switch {
 	case c.app.ctx.Err() != nil:
 		if err == nil {

@@ -22,6 +22,7 @@ const (
 	exitLost        = 77
 	exitInterrupted = 78
 	exitHeldTooLong = 79
+	exitDeadlock    = 80
 )
 
 // A signalError reports that a signal interrupted holdfast itself.
@@ -57,6 +58,8 @@ func classify(err error) *message {
 	switch {
 	case errors.Is(err, holdfast.ErrInvalid), errors.Is(err, holdfast.ErrUnsupported):
 		return &message{Exit: exitUsage, Event: "usage", Text: text}
+	case errors.Is(err, holdfast.ErrDeadlock):
+		return &message{Exit: exitDeadlock, Event: "deadlock", Text: text}
 	case errors.Is(err, holdfast.ErrPaused):
 		return &message{Exit: exitUnavailable, Event: "paused", Text: text}
 	case errors.Is(err, holdfast.ErrLost):

@@ -161,6 +161,7 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		"HOLDFAST_TOKEN=" + strings.Join(tokens, " "),
 		"HOLDFAST_OWNER=" + strings.Join(owners, " "),
 		"HOLDFAST_OUTER=" + strings.Join(enclosingOwners(), " "),
+		heldVariable + "=" + a.formatHeld(&o.lockOptions, leases),
 		"HOLDFAST_STORE=" + a.store,
 		"HOLDFAST_PREFIX=" + a.prefix,
 	}

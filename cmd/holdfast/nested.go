@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,12 +10,44 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // enclosingOwners returns the owner IDs of the holdfast processes that this one is running under.
 func enclosingOwners() []string {
 	return strings.Fields(os.Getenv("HOLDFAST_OUTER") + " " + os.Getenv("HOLDFAST_OWNER"))
+}
+
+// heldVariable tells nested runs which locks stay held until they exit, for deadlock detection. Its entries are
+// separated by tabs, which no name contains. Each is an owner ID, a space, and a name including its prefix.
+const heldVariable = "HOLDFAST_HELD"
+
+// formatHeld returns the value of heldVariable for a command that runs under leases. Like the library, it omits
+// semaphores and elections.
+func (a *app) formatHeld(o *lockOptions, leases []*holdfast.Lease) string {
+	held := os.Getenv(heldVariable)
+	if o.noDeadlockDetection || o.requestLimit() > driver.ExclusiveLimit {
+		return held
+	}
+	for _, lease := range leases {
+		if !strings.HasPrefix(lease.Name(), holdfast.LeaderPrefix) {
+			held += "\t" + lease.Owner() + " " + a.prefix + lease.Name()
+		}
+	}
+	return strings.TrimPrefix(held, "\t")
+}
+
+// withEnclosingLeases returns a context whose acquires count the locks of enclosing runs as held. The detector ignores
+// those that are in another store.
+func withEnclosingLeases(ctx context.Context) context.Context {
+	var leases []deadlock.Lease
+	for entry := range strings.SplitSeq(os.Getenv(heldVariable), "\t") {
+		if owner, name, ok := strings.Cut(entry, " "); ok {
+			leases = append(leases, deadlock.Lease{Name: name, Owner: owner})
+		}
+	}
+	return deadlock.WithClaimed(ctx, leases)
 }
 
 // withoutEnclosingLocks returns the names of the locks that no enclosing run holds.

@@ -35,6 +35,7 @@ Exit codes (otherwise the command's own):
   77   the lock was lost
   78   an earlier run was interrupted (once --at-most-once)
   79   the command ran longer than --at-most
+  80   the wait was ended to break a deadlock
   126  the command is not executable
   127  the command was not found`
 

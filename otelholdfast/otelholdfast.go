@@ -46,6 +46,7 @@ type observer struct {
 	tracer              trace.Tracer
 	waiting, held, down metric.Int64UpDownCounter
 	lost, outages       metric.Int64Counter
+	deadlocks           metric.Int64Counter
 	waitTime, holdTime  metric.Float64Histogram
 }
 
@@ -57,7 +58,7 @@ func OnEvent(o *Options) (func(holdfast.Event), error) {
 	}
 	m := cmp.Or(o.Meters, otel.GetMeterProvider()).Meter(scope)
 	ob := &observer{group: o.Group, tracer: cmp.Or(o.Tracers, otel.GetTracerProvider()).Tracer(scope)}
-	var errs [7]error
+	var errs [8]error
 	ob.waiting, errs[0] = m.Int64UpDownCounter("holdfast.waiting", metric.WithUnit("{acquire}"),
 		metric.WithDescription("Number of acquires in progress."))
 	ob.held, errs[1] = m.Int64UpDownCounter("holdfast.held", metric.WithUnit("{lock}"),
@@ -72,12 +73,15 @@ func OnEvent(o *Options) (func(holdfast.Event), error) {
 		metric.WithDescription("Number of clients whose store is unavailable."))
 	ob.outages, errs[6] = m.Int64Counter("holdfast.store.outages", metric.WithUnit("{outage}"),
 		metric.WithDescription("Number of store outages."))
+	ob.deadlocks, errs[7] = m.Int64Counter("holdfast.deadlocks", metric.WithUnit("{deadlock}"),
+		metric.WithDescription("Number of waits that were ended to break a deadlock."))
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("otelholdfast: %w", err)
 	}
 	// Export the counters from the start, or Prometheus's rate() would miss the first increment.
 	ob.lost.Add(context.Background(), 0)
 	ob.outages.Add(context.Background(), 0)
+	ob.deadlocks.Add(context.Background(), 0)
 	return ob.observe, nil
 }
 
@@ -113,6 +117,8 @@ func (ob *observer) observe(e holdfast.Event) {
 		if e.Type == holdfast.EventLost {
 			ob.lost.Add(ctx, 1, lock)
 		}
+	case holdfast.EventDeadlock:
+		ob.deadlocks.Add(ctx, 1, lock)
 	case holdfast.EventUnavailable:
 		ob.down.Add(ctx, 1)
 		ob.outages.Add(ctx, 1)
@@ -133,6 +139,8 @@ func errorType(e *holdfast.Event) string {
 		return ""
 	case errors.Is(e.Err, holdfast.ErrHeld):
 		return "held"
+	case errors.Is(e.Err, holdfast.ErrDeadlock):
+		return "deadlock"
 	case errors.Is(e.Err, holdfast.ErrUnavailable):
 		return "unavailable"
 	}

@@ -152,3 +152,32 @@ func TestGroup(t *testing.T) {
 	}
 	want(t, reader, map[string]string{"held holdfast.group=orders": "2", "held holdfast.group=mail": "1"})
 }
+
+func TestDeadlockIsCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reader := metric.NewManualReader()
+		observe, err := otelholdfast.OnEvent(&otelholdfast.Options{
+			Meters: metric.NewMeterProvider(metric.WithReader(reader)),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		locks, err := holdfast.New(holdfasttest.New(), &holdfast.Options{OnEvent: observe})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer locks.Close()
+		want(t, reader, map[string]string{"deadlocks": "0"})
+		for outer, inner := range map[string]string{"a": "b", "b": "a"} {
+			go locks.Do(t.Context(), outer, func(ctx context.Context) error {
+				time.Sleep(time.Second)
+				return locks.Do(ctx, inner, func(context.Context) error { return nil })
+			})
+		}
+		time.Sleep(time.Minute)
+		want(t, reader, map[string]string{"deadlocks": "1", "waiting": "0"})
+		if read(t, reader)["wait.duration error.type=deadlock"] == "" {
+			t.Error("no wait has error.type=deadlock")
+		}
+	})
+}

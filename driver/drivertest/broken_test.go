@@ -235,6 +235,14 @@ func init() {
 			caughtBy: []func(*test){acquireIsIdempotent, detachedWaitResumesOnAnotherClient, retryCannotChangeLimit},
 			request:  func(r *driver.Request) { r.Owner = random(16) + random(16) },
 		},
+		"shared holds lose their labels": {
+			caughtBy: []func(*test){cycleHasOneVictim, readerBehindWriterClosesCycle},
+			request: func(r *driver.Request) {
+				if r.Shared() {
+					r.Label = ""
+				}
+			},
+		},
 		"token is constant": {
 			caughtBy: []func(*test){tokensIncrease, clientsSurviveServerRestart, listReportsHolders},
 			hold:     func(h *driver.Hold) { h.Token = 1 },

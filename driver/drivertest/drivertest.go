@@ -15,6 +15,7 @@
 //   - Expiry: a hold lasts for its own TTL, and a confirmed expiry never moves earlier.
 //   - Detach: any client can renew or release a detached hold, and a release can be delayed.
 //   - Queue: waiters are served in order, and crashed waiters delay the queue by about one TTL in total.
+//   - Deadlock: shared locks and List carry the messages with which clients find and break a cycle of waits.
 //   - Cleanup: canceled and released requests leave nothing behind.
 //   - Outage: waits resume after an outage, and errors distinguish a held lock from an unavailable store.
 //   - Latency: a slow link or a broken connection costs no lock, and never lets a lease outlive its hold.

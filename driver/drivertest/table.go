@@ -19,6 +19,7 @@ const (
 	needList
 	needBreak
 	needNoBreak
+	needDeadlocks
 	needOwnerLookup // holds are identified by their owner rather than by a connection
 	needExpiry
 	needLongTTL
@@ -50,6 +51,7 @@ func (s *suite) detectFeatures(holdsExpire bool) features {
 		needList:        s.info.List,
 		needBreak:       s.info.Break,
 		needNoBreak:     !s.info.Break,
+		needDeadlocks:   s.info.DetectsDeadlocks(),
 		needOwnerLookup: !s.info.ConnectionBound,
 		needExpiry:      holdsExpire,
 		needLongTTL:     longest >= longTTL,
@@ -141,6 +143,9 @@ var cases = []testCase{
 	{"Queue", needFair, waitersKeepTheirPosition},
 	{"Queue", needFair | needShared, releaseWakesAllReaders},
 	{"Queue", needShared, contentionDoesNotStarveRenewal},
+
+	{"Deadlock", background | needDeadlocks, cycleHasOneVictim},
+	{"Deadlock", background | needDeadlocks, readerBehindWriterClosesCycle},
 
 	{"Cleanup", 0, canceledAcquireLeavesNothing},
 	{"Cleanup", 0, cancelDuringGrantLeavesNothing},

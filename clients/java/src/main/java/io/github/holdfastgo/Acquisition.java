@@ -39,6 +39,10 @@ final class Acquisition {
     this.waitUntil = Time.now() + options.waitMillis;
   }
 
+  static String labelOf(LockOptions options) {
+    return options.label == null ? DEFAULT_LABEL : options.label;
+  }
+
   private static String hostName() {
     try {
       return InetAddress.getLocalHost().getHostName();
@@ -54,7 +58,7 @@ final class Acquisition {
     }
     body.addProperty("request_id", requestId);
     body.addProperty("ttl_ms", options.ttlMillis);
-    body.addProperty("label", options.label == null ? DEFAULT_LABEL : options.label);
+    body.addProperty("label", labelOf(options));
     boolean granted = false;
     try {
       Outcome outcome = poll(path, body);

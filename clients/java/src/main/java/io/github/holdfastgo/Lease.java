@@ -16,6 +16,8 @@ public final class Lease implements AutoCloseable {
   private final Transport transport;
   private final String name;
   private final BigInteger token;
+  private final String label;
+  private final long holdAtLeastMillis;
   private final long holdUntil;
   private final boolean autoRenew;
   private final CompletableFuture<Void> lossSignal = new CompletableFuture<>();
@@ -34,6 +36,8 @@ public final class Lease implements AutoCloseable {
     this.transport = transport;
     name = grant.get("name").getAsString();
     token = grant.get("token").getAsBigInteger();
+    label = Acquisition.labelOf(options);
+    holdAtLeastMillis = options.holdAtLeastMillis;
     holdUntil = grant.received() + options.holdAtLeastMillis;
     autoRenew = options.autoRenew;
   }
@@ -89,6 +93,22 @@ public final class Lease implements AutoCloseable {
    */
   public void onLoss(Runnable action) {
     lossSignal.thenRun(() -> Threads.WORKERS.execute(action));
+  }
+
+  /**
+   * Records that a run of the scheduled job that has this lock's name has begun, for {@code
+   * holdfast jobs} and the console. Does not block. Recording is best effort, and does nothing if
+   * the daemon's store cannot keep results.
+   *
+   * @param expect the longest time between two scheduled starts, or zero to judge the job by its
+   *     history
+   * @param atMost the longest time that the run may take, or zero if there is no limit
+   * @throws IllegalArgumentException if a duration is negative
+   */
+  public JobRun recordRun(Duration expect, Duration atMost) {
+    var run = new JobRun(transport, this, label);
+    run.start(expect, holdAtLeastMillis, atMost);
+    return run;
   }
 
   /**

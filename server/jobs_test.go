@@ -3,6 +3,7 @@ package server
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -148,4 +149,22 @@ func TestJobsWithoutAResultStore(t *testing.T) {
 	d := newDaemon(t, holdfasttest.New(), nil)
 	d.recordRun(501, "a", "1", jobs.Succeeded, 0)
 	d.get(501, "/v1/jobs")
+}
+
+func TestMetricsSeeOnlyTheScrapersJobs(t *testing.T) {
+	var d *daemon
+	opts := tenants()
+	opts.Metrics = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		visible, _ := d.Jobs(r.Context())
+		for _, job := range visible {
+			fmt.Fprintf(w, "%s of %s;", job.Name, job.Tenant())
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		d = newDaemon(t, newStore(), opts)
+		d.as("shop").recordRun(204, "shop/a", "1", jobs.Succeeded, 0)
+		d.as("bank").recordRun(204, "bank/a", "1", jobs.Succeeded, 0)
+		equal(t, "the viewer's metrics", d.as("viewer").get(200, "/metrics").text, "shop/a of shop;")
+		equal(t, "the admin's metrics", d.as("admin").get(200, "/metrics").text, "bank/a of bank;shop/a of shop;")
+	})
 }

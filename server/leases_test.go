@@ -116,7 +116,8 @@ func (d *daemon) startCrowd(name string, n int) (disconnects []func()) {
 		ctx, cancel := context.WithCancel(d.t.Context())
 		body := fmt.Sprintf(`{"name":%q,"wait_ms":10000,"request_id":"%d"}`, name, i)
 		go func() {
-			for d.send(ctx, "/v1/acquire", body).status == 423 && ctx.Err() == nil { //nolint:revive // polls
+			for status := 423; status == 423 && ctx.Err() == nil; {
+				status = d.send(ctx, "/v1/acquire", body).status
 			}
 		}()
 		synctest.Wait()

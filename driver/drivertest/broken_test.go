@@ -93,7 +93,8 @@ func inspect(ctx context.Context, s driver.Store, name string) (r driver.LockInf
 
 // isWaiting reports whether the owner of r has a queue entry that has not been granted.
 func isWaiting(ctx context.Context, s driver.Store, r driver.Request) bool {
-	return slices.ContainsFunc(inspect(ctx, s, r.Name).Waiters, func(c driver.Contender) bool { return c.Owner == r.Owner })
+	waiters := inspect(ctx, s, r.Name).Waiters
+	return slices.ContainsFunc(waiters, func(c driver.Contender) bool { return c.Owner == r.Owner })
 }
 
 // enqueue leaves a queue entry for r behind.

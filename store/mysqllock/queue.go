@@ -96,8 +96,8 @@ func (f *front) admits(limit int) bool {
 	return countHolders(append(slices.Clip(f.live), entry{limit: limit})) > len(f.live)
 }
 
-// proof returns entries whose existence shows that the waiter e does not hold the lock. They are the nearest ones that f
-// has, so that locking them seldom holds up a holder's renewal.
+// proof returns entries whose existence shows that the waiter e does not hold the lock. They are the nearest ones that
+// f has, so that locking them seldom holds up a holder's renewal.
 func (f *front) proof(e entry) []entry {
 	ahead := f.live
 	if position := f.index(e.key); position >= 0 {

@@ -46,8 +46,8 @@ type choreList struct {
 	working bool
 }
 
-// add plans a chore, which is given up after the timeout. It does nothing if the list is full. It must be called between
-// the service's Begin and End.
+// add plans a chore, which is given up after the timeout. It does nothing if the list is full. It must be called
+// between the service's Begin and End.
 func (l *choreList) add(c chore, timeout time.Duration, run func(context.Context) error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

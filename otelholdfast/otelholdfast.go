@@ -125,6 +125,7 @@ func (ob *observer) observe(e holdfast.Event) {
 	case holdfast.EventAvailable:
 		ob.down.Add(ctx, -1)
 	case holdfast.EventDenied: // already counted as an outage
+	case holdfast.EventBroken: // the holder reports the loss
 	case holdfast.EventPaused: // shows in the wait times
 	}
 }

@@ -9,12 +9,15 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	cdp "github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
@@ -37,6 +40,7 @@ func TestAccessibility(t *testing.T) {
 	acquire(t, sync, "exports/pdf", holdfast.Limit(4))
 	enqueue(t, shop, "stock/sku-771")
 	recordJobs(t, sync)
+	recordIncidents(t, sync)
 	for _, c := range []struct {
 		width              int64
 		theme, lang, color string
@@ -71,6 +75,24 @@ func TestAccessibility(t *testing.T) {
 		}
 		b.do(cdp.Click(".break summary"))
 		check()
+	}
+}
+
+// recordIncidents adds a forced release and a deadlock to the audit log.
+func recordIncidents(t *testing.T, locks *holdfast.Client) {
+	t.Helper()
+	long := hostileName + strings.Repeat("x", 200)
+	for _, r := range []*audit.Record{
+		{Caller: "mia@ops-1", Label: "wh-1/stock-sync[1702]", Reason: long},
+		{Action: audit.ActionDeadlock, Caller: "web-2/checkout[655]", Label: "web-2/checkout[655]", Cycle: []driver.HeldLock{
+			{Name: "stock/sku-771", Holder: "web-3/checkout[1120]"}, {Name: long, Holder: "web-2/checkout[655]"},
+		}},
+	} {
+		r.Time = time.Now()
+		r.Name = "stock/sku-771"
+		if err := audit.WriteDirect(t.Context(), locks.Store(), r); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

@@ -25,8 +25,8 @@ import (
 	"github.com/chromedp/cdproto/page"
 	cdp "github.com/chromedp/chromedp"
 
-	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
@@ -61,11 +61,12 @@ func (s simulatedStore) List(ctx context.Context, prefix string, exact bool) ite
 // A shop simulates the services of an online shop, which acquire locks through a daemon.
 type shop struct {
 	http.Handler
-	ctx     context.Context // canceled when the simulation ends
-	secret  string
-	cookies string
-	redis   *simulatedRedis
-	pages   map[string]string
+	ctx      context.Context // canceled when the simulation ends
+	secret   string          // of the operator
+	services string          // the secret that the shop's services use
+	cookies  string
+	redis    *simulatedRedis
+	pages    map[string]string
 }
 
 func (s *shop) sleep(d time.Duration) {
@@ -77,7 +78,10 @@ func (s *shop) sleep(d time.Duration) {
 
 func (s *shop) call(method, path, contentType, body string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequestWithContext(s.ctx, method, path, strings.NewReader(body)), httptest.NewRecorder()
-	r.Header.Set("Authorization", "Bearer "+s.secret)
+	r.Header.Set("Authorization", "Bearer "+s.services)
+	if path == "/v1/break" || strings.HasPrefix(path, "/v1/lock?") || !strings.HasPrefix(path, "/v1/") {
+		r.Header.Set("Authorization", "Bearer "+s.secret)
+	}
 	r.Header.Set("Cookie", s.cookies)
 	r.Header.Set("Content-Type", contentType)
 	s.ServeHTTP(w, r)
@@ -250,7 +254,12 @@ func (s *shop) simulate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tokens, err := server.ParseAccessTokens(line)
+	services, servicesLine, err := server.NewAccessToken("shop", server.RoleUser, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.services = services
+	tokens, err := server.ParseAccessTokens(line + "\n" + servicesLine)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,7 +286,7 @@ func (s *shop) simulate(t *testing.T) {
 		s.savePage("/", "/")
 		s.sleep(time.Second)
 	}
-	for _, path := range []string{"/", "/overview", stuckLockPath} {
+	for _, path := range []string{"/", "/jobs", "/overview", stuckLockPath} {
 		s.savePage(path, path)
 	}
 	form := url.Values{"typed": {"stock/sku-771"}, "reason": {"sync stuck since the 14:30 deploy"}}
@@ -324,9 +333,10 @@ func TestShop(t *testing.T) {
 		width, height           int64
 	}{
 		{"console-locks", "/", "1 lock and 2 jobs need attention", "light", 1280, 970},
-		{"console-locks-dark", "/", "1 lock and 2 jobs need attention", "dark", 1280, 970},
-		{"console-lock", stuckLockPath, "7 clients waiting, the longest for 4m 12s", "light", 1280, 900},
-		{"console-overview", "/overview", "Yes: 4m 12s for stock/sku-771", "light", 1280, 1000},
+		{"console-locks-dark", "/", "1 lock and 2 jobs need attention", "dark", 1280, 990},
+		{"console-lock", stuckLockPath, "7 clients waiting, the longest for 4m 12s", "light", 1280, 920},
+		{"console-jobs", "/jobs", "cron/hourly-invoices", "light", 1280, 430},
+		{"console-overview", "/overview", "Yes: 4m 12s for stock/sku-771", "light", 1280, 910},
 		{"console-phone", "/broken", "You broke the lock at 14:36:41", "light", 390, 844},
 	} {
 		b := open(t, web.URL, p.width, p.height)

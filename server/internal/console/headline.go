@@ -13,6 +13,7 @@ import (
 
 const (
 	maxAlerts       = 5 // of each kind
+	minHotSamples   = 10
 	showDeadlockFor = 15 * time.Minute
 )
 
@@ -53,6 +54,7 @@ func (r *request) setHeadline(page *pageView, status monitor.Status, locks []*mo
 func (r *request) setFindings(page *pageView, status monitor.Status, locks []*monitor.Lock) {
 	v := page.Locks
 	allJobs, jobsErr := r.svc.Jobs(r.caller)
+	slices.SortStableFunc(allJobs, byUrgency)
 	records, auditErr := r.svc.RecentAudit(r.caller)
 	stalled := r.addLockAlerts(v, locks)
 	troubled := r.addJobAlerts(v, allJobs, func(job *jobs.Job) bool { return job.State.NeedsAttention() })
@@ -64,6 +66,7 @@ func (r *request) setFindings(page *pageView, status monitor.Status, locks []*mo
 
 	cluster := r.clusterPanel()
 	warnings := r.svc.Warnings()
+	hot := r.findHotLock(locks)
 	switch {
 	case cluster != nil && cluster.Warn:
 		v.Headline = r.translate("The cluster is degraded")
@@ -88,6 +91,11 @@ func (r *request) setFindings(page *pageView, status monitor.Status, locks []*mo
 	case auditErr != nil:
 		v.Headline = r.translate("Deadlocks cannot be checked")
 		v.Detail = r.markup("`%s`", escapeInvisible(auditErr.Error()))
+	case hot != nil:
+		// A short wait in the store says nothing about the goroutines behind it, so this is no all-clear.
+		v.Headline = r.translate("A lock usually has a queue")
+		v.Detail = r.markup("%s had one in most recent samples. Goroutines that wait inside a Go process are not "+
+			"visible, and may be waiting much longer than the queue shows. The event log has their waits.", lockLink(hot))
 	default:
 		v.Headline = r.translate("No problems found")
 		if r.now.Sub(status.ListedAt) > staleAfter {
@@ -96,6 +104,28 @@ func (r *request) setFindings(page *pageView, status monitor.Status, locks []*mo
 		v.Detail = r.markup("The store is granting locks. %s %s %s",
 			r.describeWaitCheck(), r.describeJobCheck(allJobs, jobsErr), r.describeOldestHold(locks))
 	}
+}
+
+// findHotLock returns the lock that most often had a queue in the last minute or two, if it had one most of the time.
+func (r *request) findHotLock(locks []*monitor.Lock) *monitor.Lock {
+	c := r.monitor.Contention(time.Minute)
+	if c.Listings < minHotSamples {
+		return nil
+	}
+	var hottest *monitor.Lock
+	most := c.Listings / 2
+	for _, l := range locks {
+		if c.Queued[l.Name] > most {
+			hottest = l
+			most = c.Queued[l.Name]
+		}
+	}
+	return hottest
+}
+
+func lockLink(l *monitor.Lock) []span {
+	name := newNameView(l.Name)
+	return []span{{Text: name.Full, Link: name.URL}}
 }
 
 // describeWaitCheck says what is known about waits when none needs attention.
@@ -130,9 +160,7 @@ func (r *request) describeOldestHold(locks []*monitor.Lock) []span {
 	if oldest == nil {
 		return nil
 	}
-	name := newNameView(oldest.Name)
-	return r.markup("The oldest hold is %s, for %s.",
-		[]span{{Text: name.Full, Link: name.URL}}, r.holdTime(&oldest.Holders[0]))
+	return r.markup("The oldest hold is %s, for %s.", lockLink(oldest), r.holdTime(&oldest.Holders[0]))
 }
 
 // addLockAlerts describes the first few locks with a long wait, and returns how many there are in total.

@@ -117,7 +117,7 @@ func (r *request) describeSamples() []span {
 
 // contentionPanel ranks locks by how often they had a queue.
 func (r *request) contentionPanel() panel {
-	c := r.monitor.Contention()
+	c := r.monitor.Contention(monitor.ContentionWindow)
 	maps.DeleteFunc(c.Queued, func(name string, _ int) bool { return !r.canView(name) })
 	names := slices.SortedFunc(maps.Keys(c.Queued), func(a, b string) int {
 		return cmp.Or(cmp.Compare(c.Queued[b], c.Queued[a]), cmp.Compare(a, b))
@@ -141,6 +141,7 @@ func (r *request) contentionPanel() panel {
 func (r *request) jobsPanel() panel {
 	all, err := r.svc.Jobs(r.caller)
 	p := panel{Question: r.translate("Is any job hung, failing or overdue?")}
+	slices.SortStableFunc(all, byUrgency)
 	troubled := 0
 	for i := range all {
 		job := &all[i]

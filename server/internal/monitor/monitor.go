@@ -283,12 +283,12 @@ func (m *Monitor) Stats() *Stats {
 	return new(m.stats)
 }
 
-// Contention returns how often each lock had a queue in the listings of the last [ContentionWindow]. The caller may
-// modify the result.
-func (m *Monitor) Contention() Contention {
+// Contention returns how often each lock had a queue in the listings of the given period before now, which it extends
+// to the start of a minute. The caller may modify the result.
+func (m *Monitor) Contention(period time.Duration) Contention {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.contention.total(time.Now())
+	return m.contention.totalSince(time.Now().Add(-period))
 }
 
 // Members returns the members of the daemon's cluster, or nil outside a cluster. The result is cached briefly.

@@ -5,7 +5,7 @@ import "time"
 const (
 	minutesPerDay = 24 * 60
 
-	// ContentionWindow is the period that [Monitor.Contention] covers.
+	// ContentionWindow is the longest period that [Monitor.Contention] can cover.
 	ContentionWindow = 10 * time.Minute
 
 	maxQueuedNames = 1000 // per minute
@@ -73,16 +73,18 @@ func (h contentionHistory) sample(locks []*Lock, now time.Time) {
 
 func (h contentionHistory) expire(now time.Time) {
 	for number := range h {
-		if number <= minuteOf(now.Add(-ContentionWindow)) {
+		if number < minuteOf(now.Add(-ContentionWindow)) {
 			delete(h, number)
 		}
 	}
 }
 
-func (h contentionHistory) total(now time.Time) Contention {
-	h.expire(now)
+func (h contentionHistory) totalSince(start time.Time) Contention {
 	total := Contention{Queued: map[string]int{}}
-	for _, c := range h {
+	for number, c := range h {
+		if number < minuteOf(start) {
+			continue
+		}
 		total.Listings += c.Listings
 		for name, n := range c.Queued {
 			total.Queued[name] += n

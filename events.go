@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 

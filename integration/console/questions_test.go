@@ -402,7 +402,8 @@ func (s *site) post(t *testing.T, path string, body any) []byte {
 	t.Helper()
 	data, err := json.Marshal(body)
 	storetest.Check(t, err)
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.nextAddress()+path, bytes.NewReader(data))
+	target := "http://" + s.nextAddress() + path
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, target, bytes.NewReader(data))
 	storetest.Check(t, err)
 	r.Header.Set("Authorization", "Bearer "+s.secrets["shop"])
 	r.Header.Set("Content-Type", "application/json")
@@ -445,17 +446,22 @@ func (s *site) awaitPage(t *testing.T, path, pattern string) {
 		jar, err := cookiejar.New(nil)
 		storetest.Check(t, err)
 		client := &http.Client{Jar: jar}
-		textOf := func(response *http.Response, err error) string {
-			storetest.Check(t, err)
-			defer response.Body.Close()
-			body, err := io.ReadAll(response.Body)
-			storetest.Check(t, err)
-			text := allTags.ReplaceAllString(blockTags.ReplaceAllString(string(body), " "), "")
-			return strings.Join(strings.Fields(html.UnescapeString(text)), " ")
-		}
-		textOf(client.PostForm("http://"+address+"/signin", url.Values{"token": {s.secrets["mia"]}}))
-		awaitMatch(t, pattern, func() string { return textOf(client.Get("http://" + address + path)) })
+		response, err := client.PostForm("http://"+address+"/signin", url.Values{"token": {s.secrets["mia"]}})
+		storetest.Check(t, err)
+		_ = response.Body.Close()
+		awaitMatch(t, pattern, func() string { return pageText(t, client, "http://"+address+path) })
 	}
+}
+
+func pageText(t *testing.T, client *http.Client, page string) string {
+	t.Helper()
+	response, err := client.Get(page)
+	storetest.Check(t, err)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	storetest.Check(t, err)
+	text := allTags.ReplaceAllString(blockTags.ReplaceAllString(string(body), " "), "")
+	return strings.Join(strings.Fields(html.UnescapeString(text)), " ")
 }
 
 func awaitMatch(t *testing.T, pattern string, read func() string) {

@@ -40,8 +40,8 @@ func newBreakForm(name string, h *monitor.Contender) *breakForm {
 	return f
 }
 
-// breakAdvice explains whether breaking the lock is safe. An empty queue does not make it unnecessary, because the hosts
-// of a scheduled job skip their runs instead of waiting.
+// breakAdvice explains whether breaking the lock is safe. An empty queue does not make it unnecessary, because the
+// hosts of a scheduled job skip their runs instead of waiting.
 func (r *request) breakAdvice(h *monitor.Contender) []span {
 	switch {
 	case h.Released():

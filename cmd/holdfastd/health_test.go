@@ -137,6 +137,24 @@ func TestInventedLeasesCountAgainstTheirSender(t *testing.T) {
 	}
 }
 
+func TestDeadlocksAreCounted(t *testing.T) {
+	t.Parallel()
+	tokens, secrets := writeTenants(t, "shop")
+	p := startDaemon(t, "--store", "memory://", "--tokens", tokens)
+	url := "http://" + p.Addr() + "/v1/acquire"
+	_, reader := postAs(secrets["shop"], url, `{"name":"x","limit":-1,"ttl_ms":600000}`)
+	postAs(secrets["shop"], url, `{"name":"x","wait_ms":60000,"holding":[%q]}`, reader)
+	_, metrics := readResponse(httpClient.Get("http://:" + secrets["shop"] + "@" + p.Addr() + "/metrics"))
+	for _, want := range []string{
+		`holdfast_deadlocks_total{tenant="shop"} 1`,
+		`holdfast_wait_duration_seconds_count{error_type="deadlock",tenant="shop"} 1`,
+	} {
+		if !strings.Contains(metrics, want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+}
+
 func TestEveryAlertHasRunbookEntry(t *testing.T) {
 	runbook, err := os.ReadFile("../../docs/daemon/runbook.md")
 	must(t, err)

@@ -2,7 +2,9 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/sse"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -25,7 +28,7 @@ type eventsQuery struct {
 }
 
 type event struct {
-	Type     holdfast.EventType `json:"type" enum:"acquired,failed,released,lost,broken,unavailable,available"`
+	Type     holdfast.EventType `json:"type" enum:"acquired,deadlock,failed,released,lost,broken,unavailable,available"`
 	Time     time.Time          `json:"time"`
 	Name     string             `json:"name,omitempty"`
 	Label    string             `json:"label,omitempty" doc:"The holder or waiter; for broken, the administrator"`
@@ -35,13 +38,18 @@ type event struct {
 	Error    string             `json:"error,omitempty"`
 }
 
-func newEvent(e *service.Event) *event {
+func newEvent(caller *auth.Caller, e *service.Event) *event {
 	converted := &event{
 		Type: e.Type, Time: e.Time, Name: e.Name, Token: e.Token, Duration: wire.WholeMillis(e.Duration),
 	}
 	converted.Label, converted.Caller = label.Split(e.Label)
 	if e.Err != nil {
 		converted.Error = e.Err.Error()
+	}
+	// A cycle through one of the caller's locks may also pass through another tenant's.
+	isHidden := func(lock driver.HeldLock) bool { return caller.Authorize(auth.View, lock.Name) != nil }
+	if found, ok := errors.AsType[*driver.DeadlockError](e.Err); ok && slices.ContainsFunc(found.Cycle, isHidden) {
+		converted.Error = driver.ErrDeadlock.Error()
 	}
 	return converted
 }
@@ -89,7 +97,7 @@ func (h *handler) streamEvents(ctx context.Context, _ *eventsQuery, send sse.Sen
 			if e.Name != "" && caller.Authorize(auth.View, e.Name) != nil {
 				continue
 			}
-			if send(sse.Message{IDString: fmt.Sprint(h.svc.ID, "-", e.ID), Data: newEvent(e)}) != nil {
+			if send(sse.Message{IDString: fmt.Sprint(h.svc.ID, "-", e.ID), Data: newEvent(caller, e)}) != nil {
 				return
 			}
 		}

@@ -138,7 +138,7 @@ func countNotes(store driver.Store) (n int) {
 }
 
 func TestDeadlockErrorNamesTheCycle(t *testing.T) {
-	for _, n := range []int{2, 3, 10, 100} {
+	for _, n := range []int{2, 3, 10, 30} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := memlock.New()

@@ -144,8 +144,8 @@ var cases = []testCase{
 	{"Queue", needFair | needShared, releaseWakesAllReaders},
 	{"Queue", needShared, contentionDoesNotStarveRenewal},
 
-	{"Deadlock", background | needDeadlocks, cycleHasOneVictim},
-	{"Deadlock", background | needDeadlocks, readerBehindWriterClosesCycle},
+	{"Deadlock", needDeadlocks, cycleHasOneVictim},
+	{"Deadlock", needDeadlocks, readerBehindWriterClosesCycle},
 
 	{"Cleanup", 0, canceledAcquireLeavesNothing},
 	{"Cleanup", 0, cancelDuringGrantLeavesNothing},

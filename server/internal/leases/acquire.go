@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/claim"
 	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
@@ -123,9 +124,8 @@ func (m *Manager) Acquire(ctx context.Context, caller *auth.Caller, r *Request) 
 	done(err == nil)
 	if err != nil {
 		e.Err = cmp.Or(context.Cause(ctx), err)
-		if errors.Is(e.Err, driver.ErrDeadlock) {
-			e.Type = holdfast.EventDeadlock
-			m.svc.Emit(e)
+		if found, ok := errors.AsType[*driver.DeadlockError](e.Err); ok {
+			m.svc.ReportDeadlock(ctx, caller, &audit.Deadlock{Label: e.Label, Waited: e.Duration, Cycle: found.Cycle})
 		}
 		e.Type = holdfast.EventFailed
 		m.svc.Emit(e)

@@ -18,7 +18,10 @@ func (s *Service) Deadlocks(caller *auth.Caller) *deadlock.Detector {
 	d, ok := s.detectors.Load(caller.Identity)
 	if !ok {
 		store := &callerStore{Store: s.Store, svc: s, caller: caller}
-		d, _ = s.detectors.LoadOrStore(caller.Identity, deadlock.New(store, s.Releaser, s.spawn))
+		spawn := func(f func(context.Context)) bool {
+			return s.spawn(func(ctx context.Context) { f(driver.WithTenant(ctx, caller.Name)) })
+		}
+		d, _ = s.detectors.LoadOrStore(caller.Identity, deadlock.New(store, s.Releaser, spawn))
 	}
 	return d.(*deadlock.Detector)
 }

@@ -2,8 +2,12 @@
 
 package main
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
-func TestLongHostileTenantAndFloodAffectNoOneElse(t *testing.T) {
-	testIsolation(t, attackSize{connections: 10_000, holds: 4800, waits: 2000})
+func TestLongHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
+	// A minute covers several compactions, and lets refused tenants resume.
+	testIsolation(t, attackSize{connections: 10_000, waits: 2000, writers: 16, duration: time.Minute})
 }

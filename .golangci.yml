@@ -120,7 +120,7 @@ linters:
     generated: strict
     rules:
       # In a testing/synctest bubble, Sleep only advances the fake clock.
-      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|once|gocronlock|examples/cron|otelholdfast|server(/internal/\w+)?)/)?[^/]+_test\.go$
+      - path: ^((store/(memlock|quorum|fallback)|holdfasttest|driver|once|jobs|gocronlock|examples/cron|otelholdfast|server(/internal/\w+)?)/)?[^/]+_test\.go$
         linters: [forbidigo]
         text: time\.Sleep
       # Unchecked cleanup errors are acceptable in tests.

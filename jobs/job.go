@@ -55,7 +55,7 @@ type Run struct {
 
 	Expect      Millis `json:"expect_ms,omitempty" minimum:"0" doc:"Longest time between the job's scheduled starts"`
 	HoldAtLeast Millis `json:"hold_at_least_ms,omitempty" minimum:"0" doc:"Minimum hold time"`
-	HoldAtMost  Millis `json:"hold_at_most_ms,omitempty" minimum:"0" doc:"Maximum hold time; report again without it to lift it"`
+	HoldAtMost  Millis `json:"hold_at_most_ms,omitempty" minimum:"0" doc:"Maximum hold time"`
 }
 
 // Duration returns how long the run took, or has taken so far. It returns 0 for an interrupted run, whose end is

@@ -73,7 +73,7 @@ func (m *Meter) newRecordLedger(prefix string) *ledger {
 func scanCharged(ctx context.Context, results once.ResultStore, prefix string) iter.Seq2[once.Entry, error] {
 	return func(yield func(once.Entry, error) bool) {
 		keyPrefixes := []string{prefix}
-		if !strings.HasPrefix(runrecord.JobPrefix, prefix) {
+		if prefix != "" { // otherwise the first scan includes the jobs
 			keyPrefixes = append(keyPrefixes, runrecord.JobPrefix+prefix)
 		}
 		for _, keyPrefix := range keyPrefixes {

@@ -141,7 +141,8 @@ func enqueue(t *testing.T, c *etcdtest.Cluster, name string, limit, n int) {
 	}
 }
 
-// The daemon makes a single attempt, joins the queue, and repeats both every few seconds with the same owner.
+// The daemon makes a single attempt, joins the queue, and repeats the wait every few seconds with the same owner. It
+// leaves by a release, or by another single attempt.
 func TestWaiterCostIsIndependentOfQueueLength(t *testing.T) {
 	t.Parallel()
 	for name, mode := range modes {
@@ -169,19 +170,22 @@ func TestWaiterCostIsIndependentOfQueueLength(t *testing.T) {
 			measure := func() map[string]int64 {
 				cost := map[string]int64{}
 				const samples = 10
-				for range samples {
+				for sample := range samples {
 					r := limitedRequest("job", mode.waiter)
 					r.Owner = "8" + r.Owner[1:] // a semaphore reads fewer keys at either end of their range
 					meter.bytes.Store(0)
 					attempt(r)
 					wait(r, 2)
-					attempt(r)
+					wait(r, 4) // the first retry surveys the queue again, and stores its position
 					cost["bytes to join"] += meter.bytes.Swap(0)
 
 					meter.scanned.Store(0)
-					attempt(r)
 					wait(r, 3)
-					check(t, store.Release(ctx, &driver.Hold{Request: *r}, 0))
+					if sample%2 == 0 {
+						check(t, store.Release(ctx, &driver.Hold{Request: *r}, 0))
+					} else {
+						attempt(r)
+					}
 					cost["bytes to retry and leave"] += meter.bytes.Load()
 					cost["keys scanned to retry and leave"] += meter.scanned.Load()
 				}

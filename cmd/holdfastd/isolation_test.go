@@ -35,20 +35,22 @@ type attackSize struct {
 	connections int           // for the anonymous flood
 	waits       int           // for the greedy tenant, in addition to its other connections
 	writers     int           // for each attack on the store
+	quotaMiB    int           // of the embedded store
 	duration    time.Duration // the attacks also last until each has been refused
 }
 
 func TestHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
-	testIsolation(t, attackSize{connections: 100, waits: 90, writers: 3, duration: 4 * time.Second},
-		"--max-connections=100", "--max-locks=250")
+	testIsolation(t, attackSize{connections: 100, waits: 90, writers: 3, quotaMiB: 32, duration: 4 * time.Second},
+		"--max-connections=100", "--max-locks=120")
 }
 
 // testIsolation runs all attacks at once, beside a well-behaved tenant, on stores that one tenant could easily fill.
 func testIsolation(t *testing.T, size attackSize, args ...string) {
+	embeddedArgs := append([]string{fmt.Sprint("--quota-mib=", size.quotaMiB)}, args...)
 	t.Run("standalone", func(t *testing.T) {
 		s := newSiege(t, size, false)
 		s.keepsHistory = true
-		s.run(newDaemon(t, append([]string{"--quota-mib=64"}, args...)...))
+		s.run(newDaemon(t, embeddedArgs...))
 	})
 	t.Run("Redis", func(t *testing.T) {
 		redis, err := redistest.Start("--maxmemory", "16mb", "--maxmemory-policy", "noeviction")
@@ -57,7 +59,7 @@ func testIsolation(t *testing.T, size attackSize, args ...string) {
 		newSiege(t, size, true).run(newDaemon(t, append([]string{"--store", redis.URL()}, args...)...))
 	})
 	t.Run("cluster", func(t *testing.T) {
-		members, _ := newCluster(t, append([]string{"--quota-mib=64"}, args...)...)
+		members, _ := newCluster(t, embeddedArgs...)
 		s := newSiege(t, size, true)
 		s.keepsHistory = true
 		s.run(members...)
@@ -109,10 +111,13 @@ func (s *siege) run(daemons ...*process) {
 	s.ctx = ctx
 	defer s.attackers.Wait()
 	defer stopAttacks()
-	s.flood()
-	s.takeConnections()
-	s.fillStore()
+	if !s.keepsHistory {
+		s.replayLargeResult()
+	}
 	s.churn()
+	s.fillStore()
+	s.takeConnections()
+	s.flood()
 
 	refusals := []string{
 		`caller="" reason=unauthenticated`, "caller=greedy reason=connections", "caller=hoarder reason=holds",
@@ -121,7 +126,8 @@ func (s *siege) run(daemons ...*process) {
 	if s.keepsHistory {
 		refusals = append(refusals, "caller=churner reason=written_bytes")
 	}
-	s.await(func() bool { return time.Since(began) >= s.size.duration }, "the attacks to last long enough")
+	end := time.Now().Add(s.size.duration)
+	s.await(func() bool { return time.Now().After(end) }, "the attacks to last long enough")
 	for _, refusal := range refusals {
 		logged := func(d *target) bool { return strings.Contains(readFile(t, d.Log), refusal) }
 		s.await(func() bool { return slices.ContainsFunc(s.targets, logged) }, refusal)
@@ -431,17 +437,6 @@ func (s *siege) fillStore() {
 	s.repeat(s.size.writers, "hoarder", politeness, func(c *client) {
 		c.do(s.ctx, "/v1/acquire", fmt.Sprintf(`{"name":"hoard/%s","ttl_ms":86400000}`, longName()))
 	})
-	// Redis counts the values that it is sending or receiving toward its memory.
-	large := wire.SwapRequest{Key: "fill/large", Value: make([]byte, 1e6), TTL: 3_600_000}
-	body, _ := json.Marshal(large)
-	s.client("filler", s.targets[0]).do(s.ctx, "/v1/results/swap", string(body))
-	s.repeat(1, "filler", time.Second, func(c *client) {
-		var readers sync.WaitGroup
-		for range 16 {
-			readers.Go(func() { c.do(s.ctx, "/v1/results/load?key=fill/large", "") })
-		}
-		readers.Wait()
-	})
 	result := strings.Repeat("x", 1e6)
 	s.repeat(s.size.writers, "filler", 10*politeness, func(c *client) {
 		for _, retention := range []string{"3e12", "0"} {
@@ -455,6 +450,20 @@ func (s *siege) fillStore() {
 	})
 }
 
+// replayLargeResult fills the buffers of a Redis server, which count toward its memory.
+func (s *siege) replayLargeResult() {
+	large := wire.SwapRequest{Key: "fill/large", Value: make([]byte, 1e6), TTL: 3_600_000}
+	body, _ := json.Marshal(large)
+	s.client("filler", s.targets[0]).do(s.ctx, "/v1/results/swap", string(body))
+	s.repeat(1, "filler", time.Second, func(c *client) {
+		var readers sync.WaitGroup
+		for range 16 {
+			readers.Go(func() { c.do(s.ctx, "/v1/results/load?key=fill/large", "") })
+		}
+		readers.Wait()
+	})
+}
+
 // churn writes as much as it can while keeping little.
 func (s *siege) churn() {
 	acquire := func(c *client) (id string) {
@@ -465,6 +474,7 @@ func (s *siege) churn() {
 	}
 	var held wire.RenewManyRequest
 	first := s.client("churner", s.targets[0])
+	defer first.transport.CloseIdleConnections()
 	for range 100 {
 		held.IDs = append(held.IDs, acquire(first))
 	}

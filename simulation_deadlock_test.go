@@ -44,7 +44,13 @@ type nestingTask struct {
 type nestedWait struct {
 	name   string
 	shared bool
-	cycles map[string]time.Time // each cycle that the wait has been in, and since when
+	cycles map[string]sighting // each cycle that the wait has been in
+}
+
+// A sighting is the latest unbroken period in which a cycle existed. The other tasks can leave it and form it again.
+type sighting struct {
+	since           time.Time
+	lastObservation int
 }
 
 type waitForOracle struct {
@@ -52,9 +58,10 @@ type waitForOracle struct {
 	server  *memlock.Store
 	healthy bool
 
-	mu      sync.Mutex
-	tasks   []*nestingTask
-	victims int
+	mu           sync.Mutex
+	tasks        []*nestingTask
+	victims      int
+	observations int
 }
 
 func simulateDeadlocks(t *testing.T, seed uint64) {
@@ -126,7 +133,7 @@ func (o *waitForOracle) nest(
 	if len(names) == 0 {
 		return
 	}
-	w := &nestedWait{name: strconv.Itoa(names[0]), shared: random.IntN(3) == 0, cycles: map[string]time.Time{}}
+	w := &nestedWait{name: strconv.Itoa(names[0]), shared: random.IntN(3) == 0, cycles: map[string]sighting{}}
 	opts := []holdfast.AcquireOption{holdfast.Label(task.label)}
 	if w.shared {
 		opts = append(opts, holdfast.Shared())
@@ -175,6 +182,7 @@ func (o *waitForOracle) checkReport(task *nestingTask, w *nestedWait, reported *
 func (o *waitForOracle) observe() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.observations++
 	locks := map[string]driver.LockInfo{}
 	for name := range nestedNames {
 		for _, info := range snapshot(o.server, strconv.Itoa(name), true) {
@@ -206,11 +214,14 @@ func (o *waitForOracle) walk(locks map[string]driver.LockInfo, start, current *n
 }
 
 func (o *waitForOracle) recordCycle(task *nestingTask, cycle string) {
-	since, known := task.wait.cycles[cycle]
-	if !known {
-		task.wait.cycles[cycle] = time.Now()
-	} else if o.healthy && time.Since(since) > detectionLimit && !o.t.Failed() {
-		o.t.Errorf("the cycle %v has lasted %v", cycle, time.Since(since))
+	s, known := task.wait.cycles[cycle]
+	if !known || s.lastObservation < o.observations-1 {
+		s.since = time.Now()
+	}
+	s.lastObservation = o.observations
+	task.wait.cycles[cycle] = s
+	if o.healthy && time.Since(s.since) > detectionLimit && !o.t.Failed() {
+		o.t.Errorf("the cycle %v has lasted %v", cycle, time.Since(s.since))
 	}
 }
 

@@ -30,7 +30,9 @@ type tasks struct {
 }
 
 // wait has the holder of a lease wait for another lock, and then release both.
-func (ts *tasks) wait(t *testing.T, c *holdfast.Client, held *holdfast.Lease, name string, o ...holdfast.AcquireOption) {
+func (ts *tasks) wait(
+	t *testing.T, c *holdfast.Client, held *holdfast.Lease, name string, o ...holdfast.AcquireOption,
+) {
 	ts.wg.Go(func() {
 		defer held.Release()
 		ts.record(t, c.Do(held.Context(), name, func(context.Context) error { return nil }, o...))
@@ -201,7 +203,8 @@ func TestDeadlockInLocalQueueEmitsEvents(t *testing.T) {
 		ts.wait(t, c, b, "a")
 
 		text := ts.wantOneVictim(t, detectionLimit).Error()
-		const format = `deadlock: the caller waits for "shop/%s", held by me, which waits for "shop/%s", held by me (the caller)`
+		const format = `deadlock: the caller waits for "shop/%s", held by me, ` +
+			`which waits for "shop/%s", held by me (the caller)`
 		if text != fmt.Sprintf(format, "a", "b") && text != fmt.Sprintf(format, "b", "a") {
 			t.Errorf("error text: %s", text)
 		}

@@ -91,7 +91,8 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 	stopCanceling := context.AfterFunc(a.ctx, cancel)
 	ran := false
 	var outputErr error
-	result, err := once.Do(withEnclosingLeases(ctx), runner, key, func(ctx context.Context) (result commandResult, err error) {
+	ctx = withEnclosingLeases(ctx)
+	result, err := once.Do(ctx, runner, key, func(ctx context.Context) (result commandResult, err error) {
 		if ran = stopCanceling(); !ran {
 			return result, once.ErrNoEffect
 		}

@@ -23,7 +23,8 @@ func (s *Service) Deadlocks(caller *auth.Caller) *deadlock.Detector {
 		}
 		d, _ = s.detectors.LoadOrStore(caller.Identity, deadlock.New(store, s.Releaser, spawn))
 	}
-	return d.(*deadlock.Detector)
+	detector, _ := d.(*deadlock.Detector)
+	return detector
 }
 
 // CheckNote returns an error matching [wire.ErrForbidden] if r is for a note of the deadlock detector that the caller

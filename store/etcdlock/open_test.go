@@ -75,11 +75,8 @@ func TestOldServer(t *testing.T) {
 }
 
 func TestQuotaOfServerThatReportsItOnlyAsMetric(t *testing.T) {
-	for metrics, want := range map[string]int64{
-		"# TYPE etcd_server_quota_backend_bytes gauge\netcd_server_quota_backend_bytes 6.7108864e+07\n": 64 << 20,
-		"etcd_server_quota_backend_bytes -1\n":                                                          0,
-		"":                                                                                              2 << 30,
-	} {
+	const name = "etcd_server_quota_backend_bytes"
+	for metrics, want := range map[string]int64{name + " 6.7108864e+07\n": 64 << 20, name + " -1\n": 0, "": 2 << 30} {
 		store := must(etcdlock.OpenStore(t.Context(), (&fakeServer{version: "3.5.21", metrics: metrics}).start(t)))
 		t.Cleanup(func() { _ = store.Close() })
 		if got := must(store.(driver.Bounded).Space(t.Context())).Capacity; got != want {

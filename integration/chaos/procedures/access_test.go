@@ -83,7 +83,8 @@ func TestReplicasRotateSecretAndCertificate(t *testing.T) {
 	for _, m := range c.members {
 		start(m)
 	}
-	c.loadURL = strings.Replace(c.url(), "holdfast", "holdfasts", 1) + "?ca=" + c.certs + "/ca.crt&password_file=" + secretFile
+	query := "?ca=" + c.certs + "/ca.crt&password_file=" + secretFile
+	c.loadURL = strings.Replace(c.url(), "holdfast", "holdfasts", 1) + query
 	c.startLoad()
 
 	newSecret, newLine := newToken(t)
@@ -150,7 +151,8 @@ func TestRollingRestartBehindNginx(t *testing.T) {
 	c.startLoad()
 
 	browser := newBrowser()
-	if status, _ := readResponse(browser.Get("https://" + address + "/locks/v1/store")); status != http.StatusUnauthorized {
+	status, _ := readResponse(browser.Get("https://" + address + "/locks/v1/store"))
+	if status != http.StatusUnauthorized {
 		t.Errorf("status %d without a secret, want 401", status)
 	}
 	checkConsole(t, browser, address, secret)

@@ -37,7 +37,7 @@ func TestKubernetes(t *testing.T) {
 	b.visit("/overview")
 	b.awaitText("Kubernetes")
 	b.visit("/lock?name=deploy/shop")
-	b.awaitText("1 waiting for")
+	b.awaitText("1 client waiting for")
 	b.do(cdp.Focus(".break summary"), cdp.KeyEvent(kb.Enter))
 	b.await(`document.activeElement.name == "typed"`)
 	b.do(cdp.KeyEvent("deploy/shop\tstuck\r"))

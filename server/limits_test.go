@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
@@ -56,6 +57,33 @@ func TestResultLimits(t *testing.T) {
 		a.as("admin").post(200, "/v1/once/begin", `{"key":"k"}`)
 		b.post(200, "/v1/once/forget", `{"prefix":"shop/","key":"k"}`)
 		a.post(200, "/v1/once/begin", `{"prefix":"shop/","key":"next"}`)
+	})
+}
+
+// unansweredResults applies each write, but reports a timeout as an overloaded store does. Its scans fail too.
+type unansweredResults struct{ once.ResultStore }
+
+func (r unansweredResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	_, _ = r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+	return false, driver.ErrUnavailable
+}
+
+func (unansweredResults) Scan(context.Context, string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) { yield(once.Entry{}, driver.ErrUnavailable) }
+}
+
+func TestResultsCountEvenIfTheStoreDidNotAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		opts.Limits.ResultMiB = 1
+		store := newStore()
+		store.results = unansweredResults{store.results}
+		d := newDaemon(t, store, opts).as("shop")
+		const swap = `{"key":%q,"value":%q,"ttl_ms":3600000}`
+		value := base64.StdEncoding.EncodeToString(make([]byte, 600<<10))
+		d.post(503, "/v1/results/swap", swap, "shop/1", value)
+		time.Sleep(time.Minute) // so that the limit on recent writes does not apply
+		d.post(429, "/v1/results/swap", swap, "shop/2", value)
 	})
 }
 

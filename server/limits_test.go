@@ -200,6 +200,20 @@ func TestEveryKindOfWriteCountsWhereHistoryIsKept(t *testing.T) {
 	}
 }
 
+func TestWritersStopBeforeTheStoreRefusesEveryonesResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// The store refuses new results beyond 44.8 MiB, so a tenant has a share of 4.8 MiB and not of 24.
+		store := newBoundedStore(driver.Space{Capacity: 64 << 20, Used: 40 << 20, KeepsHistory: true})
+		d := newDaemon(t, store, tenants())
+		const swap = `{"key":%q,"value":%q,"ttl_ms":1000}`
+		value := base64.StdEncoding.EncodeToString(make([]byte, 400<<10))
+		d.as("shop").post(200, "/v1/results/swap", swap, "shop/1", value)
+		d.as("shop").post(429, "/v1/results/swap", swap, "shop/2", value)
+		d.as("bank").post(200, "/v1/results/swap", swap, "bank/1", value)
+		d.as("shop").post(200, "/v1/acquire", `{"name":"shop/1"}`)
+	})
+}
+
 func TestWaitersPayForTheirRefreshesAndLeaveRoomForRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newBoundedStore(driver.Space{Capacity: 1 << 20, KeepsHistory: true})

@@ -96,13 +96,13 @@ const (
 	upkeep    writeClass = 4 // a renewal, or a write that [runrecord.Shrinks]
 )
 
-// checkHistory returns an explanation if the account has written too much to a store that keeps history. The caller
-// must hold m.mu.
+// checkHistory returns an explanation if the account has written too much to a store that keeps history, and that
+// accepts such writes until fillPercent of its capacity is in use. The caller must hold m.mu.
 //
 // No daemon knows what the account writes through the others, but all of them see the free space shrink. As with
 // connections, a threshold that is proportional to what is left stops the largest writers first, and leaves some room
 // however many accounts and daemons there are.
-func (m *Meter) checkHistory(a *account, class writeClass, size int64) error {
+func (m *Meter) checkHistory(a *account, class writeClass, size, fillPercent int64) error {
 	if !m.space.KeepsHistory {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (m *Meter) checkHistory(a *account, class writeClass, size int64) error {
 		m.opts.Spawn(m.measure)
 	}
 	// A store that is full for other reasons should give its own error, which names the remedy.
-	free := max(m.space.Capacity-m.space.Used, m.space.Capacity/16)
+	free := max(m.space.Capacity*fillPercent/100-m.space.Used, m.space.Capacity/16)
 	limit := free / 16 * int64(class)
 	written := a.written.total() + a.writing
 	if written+size <= limit {
@@ -129,7 +129,7 @@ func (m *Meter) AdmitRenewal(caller string) error { return m.admitLockWrite(call
 // admitLockWrite only checks, because [meteredStore] charges for the write.
 func (m *Meter) admitLockWrite(caller string, class writeClass) error {
 	m.mu.Lock()
-	err := m.checkHistory(m.account(caller), class, 0)
+	err := m.checkHistory(m.account(caller), class, 0, 100)
 	m.mu.Unlock()
 	if err != nil {
 		return m.refuse(caller, writtenBytes, err)
@@ -202,7 +202,11 @@ func (m *Meter) tryRecordWrite(caller string, class writeClass, keySize, valueSi
 	a := m.account(caller)
 	size := int64(keySize + valueSize + writeOverhead)
 	if m.space.KeepsHistory {
-		err := m.checkHistory(a, class, size)
+		fillPercent := runrecord.FillLimit("") // other tenants suffer once the store refuses new records
+		if class == upkeep {
+			fillPercent = 100
+		}
+		err := m.checkHistory(a, class, size, fillPercent)
 		if err == nil {
 			a.written.add(size)
 		}

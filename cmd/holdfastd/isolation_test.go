@@ -411,7 +411,8 @@ func (s *siege) takeConnections() {
 		c.do(s.ctx, "/v1/acquire", `{"name":"hoard/held","ttl_ms":2000,"wait_ms":60000}`)
 	})
 	s.repeat(s.size.waits/4, "greedy", time.Second, func(c *client) { c.do(s.ctx, "/v1/events", "") })
-	s.repeat(s.size.waits/2, "greedy", time.Second, func(c *client) {
+	// These alone exceed the tenant's share, because a small etcd refuses most of its waits.
+	s.repeat(s.size.connections/4, "greedy", time.Second, func(c *client) {
 		c.occupy(s.ctx, c.redis, command("AUTH", c.secret))
 	})
 	s.repeat(s.size.writers, "greedy", 100*time.Millisecond, func(c *client) {

@@ -16,9 +16,10 @@ GORELEASER := $(CURDIR)/.tools/goreleaser-$(GORELEASER_VERSION)/bin/goreleaser
 PROGRAMS := ./cmd ./integration ./bench
 LIBRARIES := $(filter-out $(PROGRAMS),$(MODULES))
 
-# Each of these packages keeps two cores busy, so it runs alone. Beside another one, leases would expire for lack of CPU.
+# Each of these keeps two cores busy, so it runs alone. Beside another package, leases would expire for lack of CPU.
 BUSY_LIBRARIES := ./server ./store/kubelock
 BUSY_PROGRAMS := ./integration/chaos ./integration/chaos/procedures
+BUSY_TEST := ^TestHostileTenants
 
 # Lists the other packages of the given modules.
 shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(BUSY_LIBRARIES) $(BUSY_PROGRAMS))")
@@ -51,7 +52,8 @@ test: ## test every module; needs only Go
 test-all: servers check ## lint and run every test, with the race detector and real servers; needs root
 	$(GOTEST) -p=2 -tags=integration -race $(call shared,$(LIBRARIES))
 	$(GOTEST) -p=1 -tags=integration -race $(BUSY_LIBRARIES)
-	$(GOTEST) -p=2 -tags=integration $(call shared,$(PROGRAMS))
+	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)' $(call shared,$(PROGRAMS))
+	$(GOTEST) -p=1 -tags=integration -run='$(BUSY_TEST)' ./cmd/holdfastd
 	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 	$(GOTEST) -p=1 -tags=integration $(BUSY_PROGRAMS)
 

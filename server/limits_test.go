@@ -232,6 +232,27 @@ func TestWaitersPayForTheirRefreshesAndLeaveRoomForRenewals(t *testing.T) {
 	})
 }
 
+func TestRetriesDuringOutageDoNotCountAsWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newBoundedStore(driver.Space{Capacity: 4 << 20, KeepsHistory: true})
+		d := newDaemon(t, store, tenants()).as("shop")
+		lease := d.post(200, "/v1/acquire", `{"name":"shop/1"}`)
+		for range 20 {
+			_, disconnect := d.start("/v1/acquire", `{"name":"shop/1","wait_ms":600000}`)
+			defer disconnect()
+		}
+		store.SetDown(true)
+		ids := strings.Repeat(fmt.Sprintf(",%q", lease.ID), 100)[1:]
+		for range 50 {
+			d.post(200, "/v1/renew-many", `{"ids":[%s]}`, ids)
+			time.Sleep(200 * time.Millisecond)
+		}
+		store.SetDown(false)
+		d.post(200, "/v1/renew", `{"id":%q}`, lease.ID)
+		d.post(200, "/v1/acquire", `{"name":"shop/2"}`)
+	})
+}
+
 func TestTenantAdminCannotFillTheAuditLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := tenants()

@@ -132,7 +132,7 @@ func (s *meteredStore) ledgerOf(h *driver.Hold) *ledger {
 }
 
 func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	done := s.meter.chargeAcquire(r)
+	done := s.meter.chargeAcquire(ctx, r)
 	h, err := s.Store.Acquire(ctx, r)
 	done(err)
 	if err == nil {
@@ -142,11 +142,17 @@ func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.
 }
 
 func (s *meteredStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	for _, h := range holds {
-		s.meter.chargeLockWrites(&h.Request, 1)
+	settle := make([]func(int64), len(holds))
+	for i, h := range holds {
+		settle[i] = s.meter.advanceLockWrites(&h.Request, 1)
 	}
 	errs := s.Store.Renew(ctx, holds)
 	for i, h := range holds {
+		if turnedAway(ctx, errs[i]) {
+			settle[i](0)
+			continue
+		}
+		settle[i](1)
 		if errs[i] == nil {
 			s.confirm(h)
 		} else if errors.Is(errs[i], driver.ErrLost) && h.Token == 0 {

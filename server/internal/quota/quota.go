@@ -92,7 +92,7 @@ type account struct {
 	used   map[string]int64
 
 	written writeLog
-	writing int64 // the bytes that its acquires in progress may write within historyLifetime
+	writing int64 // the bytes that its acquires and renewals in progress may write within historyLifetime
 
 	audited      map[string]int64 // bytes of audit records by action, until auditDayEnds
 	auditDayEnds driver.Instant

@@ -137,48 +137,56 @@ func (m *Meter) admitLockWrite(caller string, class writeClass) error {
 	return nil
 }
 
-// chargeLockWrites charges the account that r's label names for writing r's entry the given number of times.
-func (m *Meter) chargeLockWrites(r *driver.Request, count int64) {
+// advanceLockWrites charges the account that r's label names for writing r's entry up to the given number of times. Call
+// settle with the actual number.
+func (m *Meter) advanceLockWrites(r *driver.Request, most int64) (settle func(actual int64)) {
 	caller := m.callerOf(r.Name, r.Label)
+	if caller == "" {
+		return func(int64) {}
+	}
+	size := int64(len(r.Name) + len(r.Label) + writeOverhead)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if caller != "" && m.space.KeepsHistory {
-		m.account(caller).written.add(count * entrySize(r))
+	a := m.account(caller)
+	a.writing += most * size
+	return func(actual int64) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		a.writing -= most * size
+		if m.space.KeepsHistory {
+			a.written.add(actual * size)
+		}
 	}
 }
 
-func entrySize(r *driver.Request) int64 { return int64(len(r.Name) + len(r.Label) + writeOverhead) }
+// turnedAway reports whether a call to the store failed because that is down or declines requests, rather than because
+// the call was cut short. Such a call has hardly written anything, and is retried so often that charging for it would
+// leave its caller no room to renew its locks after the outage.
+func turnedAway(ctx context.Context, err error) bool {
+	cutShort := ctx.Err() != nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	return errors.Is(err, driver.ErrUnavailable) && !cutShort
+}
 
 // chargeAcquire charges for the writes that r may cause, including its release. Call done with the outcome.
-func (m *Meter) chargeAcquire(r *driver.Request) (done func(error)) {
-	caller := m.callerOf(r.Name, r.Label)
-	if caller == "" {
-		return func(error) {}
-	}
-	writesWithin := func(d time.Duration) int64 {
-		const entryAndRelease = 2
+func (m *Meter) chargeAcquire(ctx context.Context, r *driver.Request) (done func(error)) {
+	const entryAndRelease = 2
+	refreshesWithin := func(d time.Duration) int64 {
 		if !r.Wait {
-			return entryAndRelease
+			return 0
 		}
-		// The driver refreshes a waiter's entry without asking, so that has to be paid for in advance.
 		refreshInterval := max(r.TTL, driver.MinTTL) / 3
-		return entryAndRelease + int64(min(d, historyLifetime)/refreshInterval)
-	}
-	a, _ := m.lookUp(caller)
-	addWriting := func(bytes int64) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		a.writing += bytes
+		return int64(min(d, historyLifetime) / refreshInterval)
 	}
 	start := driver.Now()
-	advance := writesWithin(historyLifetime) * entrySize(r)
-	addWriting(advance)
+	// The driver refreshes a waiter's entry without asking, so that has to be paid for in advance.
+	settle := m.advanceLockWrites(r, entryAndRelease+refreshesWithin(historyLifetime))
 	return func(err error) {
-		addWriting(-advance)
-		// Polling a lock that is held only reads.
-		if r.Wait || !errors.Is(err, driver.ErrHeld) {
-			m.chargeLockWrites(r, writesWithin(driver.Now().Sub(start)))
+		writes := refreshesWithin(driver.Now().Sub(start))
+		onlyRead := !r.Wait && errors.Is(err, driver.ErrHeld)
+		if !onlyRead && !turnedAway(ctx, err) {
+			writes += entryAndRelease
 		}
+		settle(writes)
 	}
 }
 

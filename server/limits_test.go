@@ -253,6 +253,36 @@ func TestRetriesDuringOutageDoNotCountAsWrites(t *testing.T) {
 	})
 }
 
+func TestQueueEntriesThatAreLeftBehindAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		opts.Limits.Locks = 10
+		opts.Limits.Waits = 10
+		store := newStore()
+		a := newDaemon(t, store, opts).as("shop")
+		b := newDaemon(t, store, opts).as("shop")
+		a.post(200, "/v1/acquire", `{"name":"shop/1"}`)
+		const wait = `{"name":"shop/1","request_id":"%d","wait_ms":1}`
+
+		// A caller that cleans up is never refused, whichever daemon it tells.
+		for i := range 100 {
+			a.post(423, "/v1/acquire", wait, i)
+			b.postAny("/v1/release", `{"name":"shop/1","request_id":"%d"}`, i)
+		}
+
+		for i := range 20 {
+			a.post(423, "/v1/acquire", wait, i)
+		}
+		equal(t, "names the limit", strings.Contains(a.post(429, "/v1/acquire", wait, 20).text, "max-waits"), true)
+		equal(t, "waiters", len(a.get(200, "/v1/lock?name=shop/1").Waiters), 20)
+		a.post(423, "/v1/acquire", wait, 0) // a retry adds nothing
+		a.post(200, "/v1/acquire", `{"name":"shop/2"}`)
+		a.as("bank").post(200, "/v1/acquire", `{"name":"bank/1","wait_ms":1}`)
+		time.Sleep(6 * time.Second)
+		a.post(423, "/v1/acquire", wait, 20)
+	})
+}
+
 func TestTenantAdminCannotFillTheAuditLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := tenants()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"time"
 
@@ -50,10 +51,7 @@ func (a *account) ledgerFor(name string) *ledger {
 func (m *Meter) newHoldLedger(a *account, notes bool) *ledger {
 	scan := func(ctx context.Context, found func(uint64, item)) error {
 		m.measure(ctx)
-		m.mu.Lock()
-		prefix := a.prefix
-		m.mu.Unlock()
-		for info, err := range m.opts.Store.List(ctx, prefix, false) {
+		for info, err := range m.listLocks(ctx, a) {
 			if err != nil {
 				return err
 			}
@@ -61,19 +59,30 @@ func (m *Meter) newHoldLedger(a *account, notes bool) *ledger {
 				continue
 			}
 			for _, c := range info.Holders {
-				if m.callerOf(info.Name, c.Label) != a.name {
-					continue
+				if m.callerOf(info.Name, c.Label) == a.name {
+					found(holdKey(info.Name, c.Owner, c.Limit), newContenderItem(&c))
 				}
-				i := item{size: 1, expiry: driver.Never, owner: hash(c.Owner)}
-				if c.ExpiresIn > 0 {
-					i.expiry = driver.Now().Add(c.ExpiresIn)
-				}
-				found(holdKey(info.Name, c.Owner, c.Limit), i)
 			}
 		}
 		return nil
 	}
 	return &ledger{spawn: m.opts.Spawn, scan: scan, entries: map[uint64]entry{}}
+}
+
+// listLocks lists the locks that the account may be using.
+func (m *Meter) listLocks(ctx context.Context, a *account) iter.Seq2[driver.LockInfo, error] {
+	m.mu.Lock()
+	prefix := a.prefix
+	m.mu.Unlock()
+	return m.opts.Store.List(ctx, prefix, false)
+}
+
+func newContenderItem(c *driver.Contender) item {
+	i := item{size: 1, expiry: driver.Never, owner: hash(c.Owner)}
+	if c.ExpiresIn > 0 {
+		i.expiry = driver.Now().Add(c.ExpiresIn)
+	}
+	return i
 }
 
 // Hold reserves room for the hold that r may obtain. Call free when the acquire has ended, whatever its outcome. Hold
@@ -135,6 +144,7 @@ func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.
 	done := s.meter.chargeAcquire(ctx, r)
 	h, err := s.Store.Acquire(ctx, r)
 	done(err)
+	s.recordQueueEntry(ctx, r, err)
 	if err == nil {
 		s.confirm(&driver.Hold{Request: *r})
 	}
@@ -169,6 +179,7 @@ func (s *meteredStore) Release(ctx context.Context, h *driver.Hold, delay time.D
 		return err
 	}
 	s.remove(h)
+	s.setQueueEntry(&h.Request, item{})
 	if delay > 0 {
 		// The store has retired the owner, which is free to acquire a shared lock again.
 		l.set(holdKey(h.Name, driver.NewOwner(), h.Limit), item{size: 1, expiry: driver.Now().Add(delay)})

@@ -26,7 +26,8 @@ var seed = maphash.MakeSeed()
 // hash stands in for a name or an owner, which keeps a ledger small however long those are.
 func hash(s string) uint64 { return maphash.String(seed, s) }
 
-// A ledger estimates the total size of one account's holds or records in the store. It is safe for concurrent use.
+// A ledger estimates the total size of one account's holds, queue entries or records in the store. It is safe for
+// concurrent use.
 //
 // It knows at once what this daemon adds and removes. It learns of everything else, including what was there before a
 // restart, by counting: before its first use, before it refuses a request, whenever this daemon has filled an eighth of
@@ -49,7 +50,7 @@ type ledger struct {
 	notBefore driver.Instant // when the next count may begin
 }
 
-// An item is a hold or a record. The zero value means that there is none.
+// An item is a hold, a queue entry or a record. The zero value means that there is none.
 type item struct {
 	size   int64
 	expiry driver.Instant

@@ -82,6 +82,7 @@ type account struct {
 	name     string
 	holds    *ledger
 	notes    *ledger
+	queued   *ledger
 	listings chan struct{}
 
 	listed bool        // the token file has this name
@@ -165,6 +166,7 @@ func (m *Meter) account(name string) *account {
 		}
 		a.holds = m.newHoldLedger(a, false)
 		a.notes = m.newHoldLedger(a, true)
+		a.queued = m.newQueueLedger(a)
 		m.accounts[name] = a
 	}
 	return a

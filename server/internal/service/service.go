@@ -220,7 +220,7 @@ func (s *Service) AdmitAcquire(
 	}
 	freeWait := func() {}
 	if mayBlock {
-		freeWait, err = s.Quota.Wait(caller)
+		freeWait, err = s.admitWait(ctx, caller, r)
 		if err != nil {
 			return nil, err
 		}
@@ -237,6 +237,23 @@ func (s *Service) AdmitAcquire(
 		} else {
 			freeWait()
 		}
+	}, nil
+}
+
+// admitWait charges the caller for a waiting acquire and its queue entry.
+func (s *Service) admitWait(ctx context.Context, caller *auth.Caller, r *driver.Request) (free func(), err error) {
+	freeWait, err := s.Quota.Wait(caller)
+	if err != nil {
+		return nil, err
+	}
+	freeEntry, err := s.Quota.Enqueue(ctx, caller, r)
+	if err != nil {
+		freeWait()
+		return nil, err
+	}
+	return func() {
+		freeEntry()
+		freeWait()
 	}, nil
 }
 

@@ -25,8 +25,8 @@ type ResultStore interface {
 	// The key then expires after ttl, whatever its previous expiry, and outlives this client. The ttl is positive and
 	// at most 101 years. A store may round it up to its granularity.
 	//
-	// A store that has no room returns once.ErrFull and changes nothing. If it shares its capacity with locks, it should do
-	// so well before they are affected, but still accept a value that is no longer than either old or 4 KiB.
+	// A store that has no room returns once.ErrFull and changes nothing. If it shares its capacity with locks, it should
+	// do so well before they are affected, but still accept a value that is no longer than either old or 4 KiB.
 	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (swapped bool, err error)
 
 	// CompareAndDelete atomically deletes key if its current value is old, which is never empty, and reports whether it

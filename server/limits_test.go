@@ -63,8 +63,8 @@ func TestResultLimits(t *testing.T) {
 // unansweredResults applies each write, but reports a timeout as an overloaded store does. Its scans fail too.
 type unansweredResults struct{ once.ResultStore }
 
-func (r unansweredResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	_, _ = r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+func (r unansweredResults) CompareAndSwap(ctx context.Context, key, old, value string, d time.Duration) (bool, error) {
+	_, _ = r.ResultStore.CompareAndSwap(ctx, key, old, value, d)
 	return false, driver.ErrUnavailable
 }
 

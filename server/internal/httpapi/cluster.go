@@ -72,6 +72,8 @@ func (h *handler) snapshot(ctx context.Context, caller *auth.Caller, _ *noConten
 		_, w := humago.Unwrap(ctx)
 		w.Header().Set("Content-Type", wire.SnapshotType)
 		w.Header().Set("Content-Length", strconv.FormatInt(size, 10)) // lets the client notice an interruption
-		_, _ = io.Copy(w, snapshot)                                   // each write has its own deadline, so the whole can take any time
+
+		// Each write has its own deadline, so the whole can take any time.
+		_, _ = io.Copy(w, snapshot)
 	}}, nil
 }

@@ -363,6 +363,19 @@ func TestReportsMayRepeatAndArriveLate(t *testing.T) {
 	})
 }
 
+func TestLastSuccessRecoversFromAClockThatWasAhead(t *testing.T) {
+	simulate(t, func(h *host) {
+		ahead := time.Now().Add(365 * day)
+		h.must(h.Save(h.t.Context(), "report", jobs.Run{ID: "a", Started: ahead, Ended: ahead, Outcome: jobs.Succeeded}))
+		lease, recording := h.start(day)
+		recording.Finish(nil)
+		h.must(lease.Release())
+		if last := h.want(jobs.OK, jobs.Succeeded).LastSuccess; !last.Equal(time.Now()) {
+			t.Errorf("the last success is %v, want %v", last, time.Now())
+		}
+	})
+}
+
 func TestExtendedRunHasNoMaximum(t *testing.T) {
 	simulate(t, func(h *host) {
 		h.start(0, holdfast.HoldAtMost(time.Minute))

@@ -76,7 +76,9 @@ func (r *record) add(run *Run) {
 			known.HoldAtMost = 0 // the run has extended its lock, as ShedLock allows
 		}
 	}
-	if run.Outcome.isSuccess() && run.Ended.After(r.LastSuccess) {
+	// The latest run also overrides a later time, which can only come from a clock that was ahead.
+	isLatest := r.Runs[0].ID == run.ID
+	if run.Outcome.isSuccess() && (isLatest || run.Ended.After(r.LastSuccess)) {
 		r.LastSuccess = run.Ended
 	}
 }

@@ -376,6 +376,31 @@ func TestLastSuccessRecoversFromAClockThatWasAhead(t *testing.T) {
 	})
 }
 
+// listCounter counts the lookups of locks.
+type listCounter struct {
+	store
+	lists atomic.Int64
+}
+
+func (s *listCounter) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	s.lists.Add(1)
+	return s.store.List(ctx, prefix, exact)
+}
+
+func TestCrashedRunsShareOneLookup(t *testing.T) {
+	simulate(t, func(h *host) {
+		for i := range jobs.MaxRuns {
+			run := jobs.Run{ID: fmt.Sprint(i), Started: time.Now(), Outcome: jobs.InProgress}
+			h.must(h.Save(h.t.Context(), "report", run))
+		}
+		counter := &listCounter{store: h.store}
+		h.another(counter, "shop/").want(jobs.Failing, jobs.Interrupted)
+		if n := counter.lists.Load(); n != 1 {
+			t.Errorf("%d lookups, want 1", n)
+		}
+	})
+}
+
 func TestExtendedRunHasNoMaximum(t *testing.T) {
 	simulate(t, func(h *host) {
 		h.start(0, holdfast.HoldAtMost(time.Minute))

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -290,12 +291,18 @@ func (d *direct) evaluate(ctx context.Context, key, value string) (Job, error) {
 // runsWithoutLock returns the IDs of the unfinished runs that no longer hold their locks.
 func (d *direct) runsWithoutLock(ctx context.Context, r *record) ([]string, error) {
 	var gone []string
+	// A job that keeps crashing has many such runs, and usually one lock.
+	lookups := map[string]func() ([]holdfast.Contender, error){}
 	for i := range r.Runs {
 		run := &r.Runs[i]
 		if run.Outcome != InProgress {
 			continue
 		}
-		holders, err := d.holdersOf(ctx, cmp.Or(run.Lock, r.Name))
+		lock := cmp.Or(run.Lock, r.Name)
+		if lookups[lock] == nil {
+			lookups[lock] = sync.OnceValues(func() ([]holdfast.Contender, error) { return d.holdersOf(ctx, lock) })
+		}
+		holders, err := lookups[lock]()
 		alive := slices.ContainsFunc(holders, run.isHolder)
 		if errors.Is(err, holdfast.ErrUnsupported) {
 			alive = run.seemsAlive(i == 0)

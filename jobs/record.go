@@ -96,10 +96,16 @@ func CheckExpect(expect time.Duration) error {
 
 // validate checks a run that is being reported.
 func (r *Run) validate() error {
+	// Readers add intervals to these times, and JSON has no form for a result after the year 9999.
+	horizon := time.Now().Add(maxInterval)
+	lastTime := slices.MaxFunc([]time.Time{r.Started, r.Ended, r.AliveUntil}, time.Time.Compare)
+
 	var err error
 	switch {
 	case r.ID == "" || r.Started.Unix() <= 0:
 		err = fmt.Errorf("%w run: it needs an ID and a start time", driver.ErrInvalid)
+	case lastTime.After(horizon):
+		err = fmt.Errorf("%w run: the time %v is more than ten years away; check the clock", driver.ErrInvalid, lastTime)
 	case !slices.Contains([]Outcome{InProgress, Succeeded, Failed, Ended}, r.Outcome):
 		err = fmt.Errorf("%w outcome %.32q: must be running, succeeded, failed or ended", driver.ErrInvalid, r.Outcome)
 	case r.Outcome == InProgress && !r.Ended.IsZero():

@@ -107,6 +107,19 @@ func TestInvalidJobReportsAreRejected(t *testing.T) {
 	d.wantJobs("")
 }
 
+// JSON has no form for a time after the year 9999, so one such job would make every listing fail.
+func TestJobReportsFromTheFarFutureAreRejected(t *testing.T) {
+	d := newDaemon(t, newStore(), nil)
+	for _, fields := range []string{
+		`"outcome":"running","started_at":"9999-12-31T23:00:00Z"`,
+		`"outcome":"failed","started_at":"2026-01-01T00:00:00Z","ended_at":"9999-12-31T23:00:00Z"`,
+		`"outcome":"running","started_at":"2026-01-01T00:00:00Z","alive_until":"9999-12-31T23:00:00-05:00"`,
+	} {
+		d.post(422, "/v1/jobs/record", `{"name":"a","run":{"id":"1","label":"","expect_ms":86400000,%s}}`, fields)
+	}
+	d.wantJobs("")
+}
+
 func TestJobsArePaged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newReplicas(t, nil)

@@ -1,14 +1,17 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/jobs"
 )
@@ -118,6 +121,37 @@ func TestJobReportsFromTheFarFutureAreRejected(t *testing.T) {
 		d.post(422, "/v1/jobs/record", `{"name":"a","run":{"id":"1","label":"","expect_ms":86400000,%s}}`, fields)
 	}
 	d.wantJobs("")
+}
+
+// slowLookups makes each lookup of a lock take 20 ms.
+type slowLookups struct{ resultsStore }
+
+func (s slowLookups) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	if exact {
+		driver.SleepJitter(ctx, 20*time.Millisecond)
+	}
+	return s.resultsStore.List(ctx, prefix, exact)
+}
+
+func TestOneTenantsJobsCannotHideAnothers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tenants()
+		var d *daemon
+		opts.Metrics = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			visible, err := d.Jobs(r.Context())
+			fmt.Fprint(w, len(visible), " jobs, complete: ", err == nil)
+		})
+		d = newDaemon(t, slowLookups{newStore()}, opts)
+		// Each unfinished run takes a lookup, so reading all of these would outlast the scan's timeout.
+		for i := range 5000 {
+			d.as("bank").recordRun(204, fmt.Sprint("bank/", i), "1", jobs.InProgress, 0)
+		}
+		d.as("shop").recordRun(204, "shop/a", "1", jobs.Failed, 0)
+		d.as("admin").get(200, "/metrics") // starts the scan
+		time.Sleep(70 * time.Second)
+		equal(t, "the other tenant", d.as("viewer").get(200, "/metrics").text, "1 jobs, complete: true")
+		equal(t, "the admin", d.as("admin").get(200, "/metrics").text, "501 jobs, complete: false")
+	})
 }
 
 func TestJobsArePaged(t *testing.T) {

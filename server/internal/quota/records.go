@@ -40,6 +40,12 @@ func (m *Meter) recordLedger(key string) (l *ledger, prefix string) {
 	return l, prefix
 }
 
+// PrefixOf returns the access tokens' prefix to which the record with the given key is charged, or "" if there is none.
+func (m *Meter) PrefixOf(key string) string {
+	_, prefix := m.recordLedger(key)
+	return prefix
+}
+
 func (m *Meter) newRecordLedger(prefix string) *ledger {
 	l := &ledger{spawn: m.opts.Spawn, entries: map[uint64]entry{}}
 	l.scan = func(ctx context.Context, found func(uint64, item)) error {

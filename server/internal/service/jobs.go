@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
@@ -21,6 +22,10 @@ const (
 	// maxJobsPerTenant bounds the memory of the cached listing and the number of time series. It applies separately to
 	// the jobs that need attention and to the rest, so that healthy jobs cannot hide a problem.
 	maxJobsPerTenant = 500
+
+	// maxJobsReadPerPrefix keeps one tenant's records from using up the time for a scan. Judging a job can take several
+	// requests, and the limit on results alone allows hundreds of thousands of jobs.
+	maxJobsReadPerPrefix = 2000
 
 	jobScanTimeout = time.Minute
 	jobWaitTime    = 2 * time.Second
@@ -35,7 +40,7 @@ var errJobsPending = fmt.Errorf("%w: the job records are still being read", driv
 // A jobListing is the result of one scan. It is immutable.
 type jobListing struct {
 	jobs    []jobs.Job // by name
-	omitted []string   // for each tenant that has too many jobs, the name of one that was left out
+	omitted []string   // for each tenant that has too many jobs, its prefix or the name of one that was left out
 }
 
 // jobCache shares scans among the console's pages and the metrics.
@@ -92,16 +97,30 @@ func (s *Service) refreshJobs() error {
 func (s *Service) scanJobs(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, jobScanTimeout)
 	defer cancel()
-	registry, err := s.jobRegistry(ctx)
+	results, err := s.Results(ctx)
 	if err != nil {
 		return err
 	}
+	listing := &jobListing{}
+	read := map[string]int{}
+	admit := func(key string) bool {
+		prefix := s.Quota.PrefixOf(key)
+		if prefix == "" {
+			return true
+		}
+		read[prefix]++
+		if read[prefix] == maxJobsReadPerPrefix+1 {
+			listing.omitted = append(listing.omitted, prefix)
+		}
+		return read[prefix] <= maxJobsReadPerPrefix
+	}
+	registry := jobs.New(s.Locks, &jobs.Options{Results: filteredResults{results, admit}})
+
 	type group struct {
 		tenant         string
 		needsAttention bool
 	}
 	counts := map[group]int{}
-	listing := &jobListing{}
 	for job, err := range registry.List(ctx, "") {
 		if err != nil {
 			return err
@@ -119,6 +138,25 @@ func (s *Service) scanJobs(ctx context.Context) error {
 	listing.jobs = slices.CompactFunc(listing.jobs, func(a, b jobs.Job) bool { return a.Name == b.Name })
 	s.jobs.latest.Store(listing)
 	return nil
+}
+
+// filteredResults is a result store whose scans yield only the keys that admit accepts.
+type filteredResults struct {
+	driver.ResultStore
+	admit func(key string) bool
+}
+
+func (r filteredResults) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
+	return func(yield func(once.Entry, error) bool) {
+		for entry, err := range r.ResultStore.Scan(ctx, prefix) {
+			if err == nil && !r.admit(entry.Key) {
+				continue
+			}
+			if !yield(entry, err) {
+				return
+			}
+		}
+	}
 }
 
 func (s *Service) jobRegistry(ctx context.Context) (*jobs.Registry, error) {

@@ -49,6 +49,18 @@ func TestNestedRunsDeadlock(t *testing.T) {
 	})
 }
 
+// Only a nested run can be the victim of a deadlock, so the log would otherwise have none.
+func TestNestedRunsUseTheSameEventLog(t *testing.T) {
+	e := newFileEnv(t)
+	const script = "mkdir elsewhere && cd elsewhere && holdfast run inner -- true"
+	e.start("run", "--event-log", "events.log", "outer", "--", "sh", "-c", script).wantExit(0)
+	text, err := os.ReadFile(filepath.Join(e.dir, "events.log"))
+	noError(t, err)
+	if n := strings.Count(string(text), `"lock":"inner"`); n != 2 {
+		t.Errorf("%d lines about the nested run, want 2: %s", n, text)
+	}
+}
+
 func TestRunDeadlocksWithGoProgram(t *testing.T) {
 	forEachStore(t, func(e *env) {
 		locks, err := anystore.Open(e.Context(), e.store, nil)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"sync"
 
 	"github.com/holdfast-go/holdfast/internal/eventlog"
@@ -15,6 +16,15 @@ func (a *app) eventLogger() *slog.Logger {
 		return nil
 	}
 	return eventlog.Only(slog.New(slog.NewJSONHandler(&eventFile{app: a}, nil)))
+}
+
+// absoluteEventLog returns --event-log in a form that still works after a command has changed its directory.
+func (a *app) absoluteEventLog() string {
+	path, err := filepath.Abs(a.eventLog)
+	if err != nil {
+		return a.eventLog
+	}
+	return path
 }
 
 // An eventFile appends to the file named by --event-log. It opens the file for each line, so that a command that runs

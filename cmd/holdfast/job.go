@@ -165,6 +165,9 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		"HOLDFAST_STORE=" + a.store,
 		"HOLDFAST_PREFIX=" + a.prefix,
 	}
+	if a.eventLog != "" {
+		command.Env = append(command.Env, "HOLDFAST_EVENT_LOG="+a.absoluteEventLog())
+	}
 	command.Notify = func(event, text string) {
 		if event == "leftover" && !o.waitDescendants && a.ctx.Err() == nil {
 			text += "; to let them finish, pass --wait-descendants"

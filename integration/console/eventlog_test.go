@@ -43,8 +43,9 @@ type answer struct {
 	WaitedS float64 `json:"waited_s"`
 }
 
-// askGuide runs the query under a heading of the guide on the logs in dir. It changes only the time that it asks about.
-func askGuide(t *testing.T, heading, dir, at string) []answer {
+// guideQuery returns the query under a heading of the guide, for the logs in dir. It changes only the time that the
+// query asks about.
+func guideQuery(t *testing.T, heading, dir, at string) *exec.Cmd {
 	t.Helper()
 	guide, err := os.ReadFile("../../docs/guides/event-log.md")
 	storetest.Check(t, err)
@@ -52,9 +53,16 @@ func askGuide(t *testing.T, heading, dir, at string) []answer {
 	if query == nil {
 		t.Fatalf("the guide has no query under %q", heading)
 	}
-	var stderr strings.Builder
 	cmd := exec.Command("sh", "-c", strings.Replace(string(query[1]), guideTime, at, 1))
 	cmd.Dir = dir
+	return cmd
+}
+
+// askGuide runs a guideQuery.
+func askGuide(t *testing.T, heading, dir, at string) []answer {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := guideQuery(t, heading, dir, at)
 	cmd.Stderr = &stderr
 	output, err := cmd.Output()
 	if err != nil || stderr.Len() > 0 {
@@ -218,5 +226,29 @@ func TestGuideFindsWhoHeldTheLock(t *testing.T) {
 				t.Errorf("holds = %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+// The query compares times as text, so it would give a wrong answer for these.
+func TestGuideRejectsOtherFormsOfTime(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	storetest.Check(t, os.WriteFile(filepath.Join(dir, "empty.log"), nil, 0o600))
+	for _, at := range []string{"14:03", "'2026-12-22 14:03'", "2026-12-22T14:03Z", "2026-12-22T15:03:00+01:00"} {
+		output, err := guideQuery(t, whoHeldIt, dir, at).CombinedOutput()
+		if err == nil || !strings.Contains(string(output), "in UTC") {
+			t.Errorf("%s: got %q and %v, want an error about the time", at, output, err)
+		}
+	}
+}
+
+// A Go program and its daemon both log a grant, but only the daemon knows the access token.
+func TestGuidePrefersTheLineThatNamesTheCaller(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	const grant = `{"event":"acquired","at":"2026-12-22T14:02:00.000000Z","lock":"orders/42","owner":"a","token":"1"`
+	storetest.Check(t, os.WriteFile(filepath.Join(dir, "all.log"), []byte(grant+"}\n"+grant+`,"caller":"shop"}`), 0o600))
+	if got := askGuide(t, whoHeldIt, dir, guideTime); len(got) != 1 || got[0].Caller != "shop" {
+		t.Errorf("holds = %+v, want one by shop", got)
 	}
 }

@@ -146,6 +146,36 @@ func TestCancellationOutlastsOutage(t *testing.T) {
 	})
 }
 
+// backloggedResults never gets to the reads of one tenant, as when that has flooded the store with them.
+type backloggedResults struct {
+	once.ResultStore
+	tenant string
+}
+
+func (r backloggedResults) Load(ctx context.Context, key string) (string, error) {
+	if driver.TenantOf(ctx) == r.tenant && strings.Contains(key, "/canceled/") {
+		<-ctx.Done()
+		return "", driver.ErrOverloaded
+	}
+	return r.ResultStore.Load(ctx, key)
+}
+
+func TestOneTenantsChecksDoNotDelayAnothers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		store.results = backloggedResults{store.results, "shop"}
+		d := newDaemon(t, store, tenants())
+		for i := range 200 {
+			d.as("shop").post(200, "/v1/acquire", `{"name":"shop/%d","request_id":"r"}`, i)
+		}
+		time.Sleep(2 * time.Second)
+		bank := d.as("bank")
+		bank.post(410, "/v1/release", `{"name":"bank/1","request_id":"r","unanswered":true}`)
+		bank.post(200, "/v1/acquire", `{"name":"bank/1","request_id":"r"}`)
+		bank.wantFreeSoon("bank/1")
+	})
+}
+
 func TestShutdownCompletesChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newReplicas(t, nil)

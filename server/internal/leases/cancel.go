@@ -41,7 +41,7 @@ func (m *Manager) cancel(ctx context.Context, caller *auth.Caller, r driver.Requ
 	markErr := m.mark(context.WithoutCancel(ctx), &r)
 	err := m.release(ctx, l, 0)
 	if markErr != nil || errors.Is(err, driver.ErrUnavailable) {
-		m.chores.add(chore{kind: cancelChore, id: r.ID()}, markerLifetime, func(ctx context.Context) error {
+		m.choresOf(caller).add(chore{kind: cancelChore, id: r.ID()}, markerLifetime, func(ctx context.Context) error {
 			markErr := m.mark(ctx, &r)
 			return errors.Join(markErr, m.svc.Store.Release(ctx, l.hold, 0))
 		})
@@ -55,8 +55,8 @@ func (m *Manager) checkLater(caller *auth.Caller, r driver.Request, h *driver.Ho
 	if lasts <= claim.UnattendedTTL {
 		return
 	}
-	m.chores.add(chore{kind: checkChore, id: r.ID()}, min(lasts, markerLifetime), func(ctx context.Context) error {
-		ctx = driver.WithTenant(ctx, caller.Name)
+	check := chore{kind: checkChore, id: r.ID()}
+	m.choresOf(caller).add(check, min(lasts, markerLifetime), func(ctx context.Context) error {
 		canceled, err := m.isMarked(ctx, &r)
 		if !canceled {
 			return err

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
 
 const (
-	maxChores           = 50_000 // bounds the memory used during an outage
+	maxChores           = 50_000 // per list; bounds the memory used during an outage
 	maxConcurrentChores = 16
 	choreInterval       = 250 * time.Millisecond
 	maxChoreBackoff     = 16 * time.Second
@@ -39,11 +40,23 @@ type plan struct {
 // A choreList runs each chore after [checkDelay], and again for as long as it returns [driver.ErrUnavailable]. It has a
 // goroutine only while it has chores. It is safe for concurrent use.
 type choreList struct {
-	svc *service.Service
+	svc    *service.Service
+	tenant string // on whose behalf the chores call the store
 
 	mu      sync.Mutex
 	plans   map[chore]*plan
 	working bool
+}
+
+// choresOf returns the caller's list. With a common one, a caller whose requests queue up at the store would hold up
+// everyone's chores.
+func (m *Manager) choresOf(caller *auth.Caller) *choreList {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.chores[caller.Name] == nil {
+		m.chores[caller.Name] = &choreList{svc: m.svc, tenant: caller.Name}
+	}
+	return m.chores[caller.Name]
 }
 
 // add plans a chore, which is given up after the timeout. It does nothing if the list is full. It must be called
@@ -103,7 +116,7 @@ func (l *choreList) runDue(ctx context.Context, at driver.Instant) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			err := p.run(ctx)
+			err := p.run(driver.WithTenant(ctx, l.tenant))
 			l.finish(c, p, errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil)
 		})
 	}

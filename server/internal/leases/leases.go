@@ -7,6 +7,7 @@ package leases
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
@@ -68,13 +69,15 @@ func (l *Lease) Response(start driver.Instant) wire.Lease {
 type Manager struct {
 	svc          *service.Service
 	lines        *lines
-	chores       choreList
 	localMarkers once.ResultStore // for a store that cannot keep the markers of canceled acquisitions
+
+	mu     sync.Mutex
+	chores map[string]*choreList // by caller
 }
 
 // New returns a manager for the store of svc.
 func New(svc *service.Service) *Manager {
-	return &Manager{svc: svc, lines: newLines(), chores: choreList{svc: svc}, localMarkers: once.NewMemoryStore()}
+	return &Manager{svc: svc, lines: newLines(), localMarkers: once.NewMemoryStore(), chores: map[string]*choreList{}}
 }
 
 // resolve parses a lease ID and checks that the caller may use it on this daemon.

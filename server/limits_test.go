@@ -149,6 +149,20 @@ func TestDefaultLimitsFollowTheStoresCapacity(t *testing.T) {
 	})
 }
 
+func TestSmallRecordsAreChargedTheSpaceThatTheyTake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newBoundedStore(driver.Space{Capacity: 8 << 20, MinItemSize: 4 << 10}), tenants()).as("shop")
+		fill := func(path, body string) (accepted int) {
+			for d.postAny(path, body, accepted).status == 200 {
+				accepted++
+			}
+			return accepted
+		}
+		equal(t, "holds", fill("/v1/acquire", `{"name":"shop/%d"}`), 256)
+		equal(t, "records", fill("/v1/results/swap", `{"key":"shop/%d","value":"eA==","ttl_ms":600000}`), 224)
+	})
+}
+
 func TestEveryKindOfWriteCountsWhereHistoryIsKept(t *testing.T) {
 	name := "shop/" + strings.Repeat("n", 1000)
 	// Each function prepares a request that keeps no more in the store when it is repeated.

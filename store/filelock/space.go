@@ -13,8 +13,15 @@ import (
 // and still have plenty of room.
 const maxReserveBase = 100 << 20
 
+// blockSize is the usual unit of allocation. What a network file system reports is often its much larger transfer size.
+const blockSize = 4 << 10
+
 // Space implements [driver.Bounded]. The capacity is the size of the directory's file system.
-func (s *Store) Space(context.Context) (driver.Space, error) { return measureSpace(s.dir), nil }
+func (s *Store) Space(context.Context) (driver.Space, error) {
+	space := measureSpace(s.dir)
+	space.MinItemSize = blockSize
+	return space, nil
+}
 
 // checkRoom returns an ErrFull if replacing old with value would take the space that is reserved for locks.
 func (s *resultStore) checkRoom(old, value string) error {

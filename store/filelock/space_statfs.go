@@ -15,6 +15,6 @@ func measureSpace(dir string) driver.Space {
 	if err := syscall.Statfs(dir, &stat); err != nil {
 		return driver.Space{}
 	}
-	blockSize := uint64(stat.Bsize)
-	return driver.Space{Capacity: int64(stat.Blocks * blockSize), Used: int64((stat.Blocks - stat.Bavail) * blockSize)}
+	unit := uint64(stat.Bsize)
+	return driver.Space{Capacity: int64(stat.Blocks * unit), Used: int64((stat.Blocks - stat.Bavail) * unit)}
 }

@@ -184,7 +184,7 @@ func (m *Meter) withDefaults(l auth.Limits) auth.Limits {
 	l = l.Or(m.opts.Limits)
 	share := int64(m.sockets.limit)
 	if m.hasTokens { // otherwise there is no other tenant to protect
-		l = l.Or(storeDefaults(m.space.Capacity))
+		l = l.Or(storeDefaults(m.space))
 		share /= 4
 	}
 	// Raising only the limit on waits should be enough to allow more of them.
@@ -307,7 +307,7 @@ func (m *Meter) Cancellation(caller *auth.Caller, lifetime time.Duration) error 
 func (m *Meter) maxCancellations() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return 2 * storeDefaults(m.space.Capacity).Locks
+	return 2 * storeDefaults(m.space).Locks
 }
 
 // smallResponse is the size up to which the limit on connections is enough to bound the memory used by responses.

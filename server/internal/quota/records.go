@@ -17,8 +17,11 @@ import (
 // minRecordSize is what a small record is charged, since the store has its own overhead for each key.
 const minRecordSize = 512
 
-func newRecordItem(key string, valueSize int, ttl time.Duration) item {
-	return item{size: int64(max(len(key)+valueSize, minRecordSize)), expiry: driver.Now().Add(ttl)}
+func (m *Meter) newRecordItem(key string, valueSize int, ttl time.Duration) item {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	size := max(int64(len(key)+valueSize), minRecordSize, m.space.MinItemSize)
+	return item{size: size, expiry: driver.Now().Add(ttl)}
 }
 
 // recordLedger returns the ledger of the longest prefix that key begins with, or nil if there is none. A record does
@@ -68,7 +71,7 @@ func (m *Meter) newRecordLedger(prefix string) *ledger {
 			if err != nil {
 				return err
 			}
-			found(hash(e.Key), newRecordItem(e.Key, len(value), e.ExpiresIn))
+			found(hash(e.Key), m.newRecordItem(e.Key, len(value), e.ExpiresIn))
 		}
 		return nil
 	}
@@ -133,7 +136,7 @@ func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value str
 		return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
 	}
 
-	written := newRecordItem(key, len(value), ttl)
+	written := r.meter.newRecordItem(key, len(value), ttl)
 	if !runrecord.Shrinks(old, value) {
 		limit := func() int64 {
 			_, limits = r.meter.lookUp(caller)

@@ -11,16 +11,16 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
-// locksPerMiB lets holds with the longest names and labels take about an eighth of the store.
-const locksPerMiB = 64
+// maxHoldSize is about what a hold with the longest name and label takes.
+const maxHoldSize = 2 << 10
 
-// storeDefaults returns the limits that leave most of a store with the given capacity, which may be 0 for unknown, to
-// other tenants.
-func storeDefaults(capacity int64) auth.Limits {
+// storeDefaults returns the limits that give a tenant's holds and its results an eighth of the store each, if its
+// capacity is known.
+func storeDefaults(space driver.Space) auth.Limits {
 	l := auth.Limits{Locks: 10_000, ResultMiB: 256, Retention: 90 * 24 * time.Hour}
-	if capacity > 0 {
-		mib := max(capacity>>20, 1)
-		l.Locks = min(l.Locks, mib*locksPerMiB)
+	if space.Capacity > 0 {
+		mib := max(space.Capacity>>20, 1)
+		l.Locks = min(l.Locks, mib<<20/8/max(maxHoldSize, space.MinItemSize))
 		l.ResultMiB = min(l.ResultMiB, max(mib/8, 1))
 	}
 	return l

@@ -137,8 +137,8 @@ func (m *Meter) admitLockWrite(caller string, class writeClass) error {
 	return nil
 }
 
-// advanceLockWrites charges the account that r's label names for writing r's entry up to the given number of times. Call
-// settle with the actual number.
+// advanceLockWrites charges the account that r's label names for writing r's entry up to the given number of times.
+// Call settle with the actual number.
 func (m *Meter) advanceLockWrites(r *driver.Request, most int64) (settle func(actual int64)) {
 	caller := m.callerOf(r.Name, r.Label)
 	if caller == "" {

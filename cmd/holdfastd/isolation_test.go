@@ -121,7 +121,8 @@ func (s *siege) run(daemons ...*process) {
 
 	refusals := []string{
 		`caller="" reason=unauthenticated`, "caller=greedy reason=connections", "caller=hoarder reason=holds",
-		"caller=filler reason=retention", "caller=filler reason=result_bytes",
+		"caller=filler reason=retention",
+		"caller=filler reason=(result|written)_bytes", // on etcd, which comes first depends on the other attackers
 	}
 	if s.keepsHistory {
 		refusals = append(refusals, "caller=churner reason=written_bytes")
@@ -129,7 +130,8 @@ func (s *siege) run(daemons ...*process) {
 	end := time.Now().Add(s.size.duration)
 	s.await(func() bool { return time.Now().After(end) }, "the attacks to last long enough")
 	for _, refusal := range refusals {
-		logged := func(d *target) bool { return strings.Contains(readFile(t, d.Log), refusal) }
+		pattern := regexp.MustCompile(refusal)
+		logged := func(d *target) bool { return pattern.MatchString(readFile(t, d.Log)) }
 		s.await(func() bool { return slices.ContainsFunc(s.targets, logged) }, refusal)
 	}
 	for range 3 {

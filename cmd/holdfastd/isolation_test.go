@@ -413,9 +413,9 @@ func (s *siege) takeConnections() {
 		c.do(s.ctx, "/v1/acquire", `{"name":"hoard/held","ttl_ms":2000,"wait_ms":60000}`)
 	})
 	s.repeat(s.size.waits/4, "greedy", time.Second, func(c *client) { c.do(s.ctx, "/v1/events", "") })
-	// These alone exceed the tenant's share, because a small etcd refuses most of its waits.
+	// These alone exceed the tenant's share of one daemon, because a small etcd refuses most of its waits.
 	s.repeat(s.size.connections/4, "greedy", time.Second, func(c *client) {
-		c.occupy(s.ctx, c.redis, command("AUTH", c.secret))
+		c.occupy(s.ctx, s.targets[0].redis, command("AUTH", c.secret))
 	})
 	s.repeat(s.size.writers, "greedy", 100*time.Millisecond, func(c *client) {
 		c.do(s.ctx, "/v1/acquire", `{"name":"hoard/shared","limit":-1,"ttl_ms":86400000}`)

@@ -147,7 +147,8 @@ func (s *siege) run(daemons ...*process) {
 // await polls rarely, because the attacks leave little CPU time. It ends the test once anything has gone wrong.
 func (s *siege) await(condition func() bool, what string) {
 	s.t.Helper()
-	deadline := time.Now().Add(s.size.duration + 2*testserver.WaitTimeout)
+	// At full size on two cores, an attacker needs about four minutes to reach its limit on a cluster.
+	deadline := time.Now().Add(5*s.size.duration + 2*testserver.WaitTimeout)
 	for !condition() {
 		if s.t.Failed() || time.Now().After(deadline) {
 			s.t.Fatal("stopped waiting for", what)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -160,6 +161,33 @@ func TestSmallRecordsAreChargedTheSpaceThatTheyTake(t *testing.T) {
 		}
 		equal(t, "holds", fill("/v1/acquire", `{"name":"shop/%d"}`), 256)
 		equal(t, "records", fill("/v1/results/swap", `{"key":"shop/%d","value":"eA==","ttl_ms":600000}`), 224)
+	})
+}
+
+// slowResults takes a second to load a record.
+type slowResults struct{ once.ResultStore }
+
+func (r slowResults) Load(ctx context.Context, key string) (string, error) {
+	time.Sleep(time.Second)
+	return r.ResultStore.Load(ctx, key)
+}
+
+func TestTenantsReadsOfSmallStoreTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newBoundedStore(driver.Space{Capacity: 16 << 20})
+		store.results = slowResults{store.results}
+		d := newDaemon(t, store, tenants())
+		time.Sleep(time.Minute) // until the store has been measured
+		start := time.Now()
+		var readers sync.WaitGroup
+		for range 2 {
+			readers.Go(func() { d.as("shop").get(200, "/v1/results/load?key=shop/k") })
+		}
+		synctest.Wait()
+		d.as("bank").get(200, "/v1/results/load?key=bank/k")
+		equal(t, "time for another tenant's read", time.Since(start), time.Second)
+		readers.Wait()
+		equal(t, "time for two reads", time.Since(start), 2*time.Second)
 	})
 }
 

@@ -92,6 +92,8 @@ type account struct {
 	limits auth.Limits // own, with the defaults; a zero field means no limit
 	used   map[string]int64
 
+	transfers chan struct{} // see [Meter.transfer]; replaced when the store's capacity changes
+
 	written writeLog
 	writing int64 // the bytes that its acquires and renewals in progress may write within historyLifetime
 

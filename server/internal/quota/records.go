@@ -119,7 +119,65 @@ type meteredResults struct {
 	meter *Meter
 }
 
+const (
+	// capacityPerTransfer leaves most of the store to others, since Redis keeps several copies of a record in transit.
+	capacityPerTransfer = 16 * once.MaxSize
+
+	// From maxTransfers on, [driver.Gate] is the tighter limit.
+	maxTransfers = 16
+)
+
+// transfer blocks until the caller may move one more record to or from the store. Redis counts its buffers toward
+// maxmemory, so a caller that reads large records concurrently could otherwise fill a small server.
+func (m *Meter) transfer(ctx context.Context) (done func(), err error) {
+	slots := m.transferSlots(driver.TenantOf(ctx))
+	if slots == nil {
+		return func() {}, nil
+	}
+	select {
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%w: this access token has too many requests for results in flight", driver.ErrOverloaded)
+	}
+}
+
+// transferSlots returns the caller's semaphore for transfers, or nil if it needs none.
+func (m *Meter) transferSlots(caller string) chan struct{} {
+	if caller == "" {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	limit := max(m.space.Capacity/capacityPerTransfer, 1)
+	if m.space.Capacity == 0 || m.space.KeepsHistory || limit >= maxTransfers {
+		return nil
+	}
+	a := m.account(caller)
+	if int64(cap(a.transfers)) != limit {
+		a.transfers = make(chan struct{}, limit)
+	}
+	return a.transfers
+}
+
+func (r *meteredResults) Load(ctx context.Context, key string) (string, error) {
+	done, err := r.meter.transfer(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer done()
+	return r.ResultStore.Load(ctx, key)
+}
+
 func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	// The ledger reserves room for the new value, but not for the old one.
+	if len(old) > runrecord.MaxHeaderSize {
+		done, err := r.meter.transfer(ctx)
+		if err != nil {
+			return false, err
+		}
+		defer done()
+	}
 	caller := driver.TenantOf(ctx)
 	l, prefix := r.meter.recordLedger(key)
 	if caller == "" || l == nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 )
@@ -19,18 +19,51 @@ var seed = flag.Uint64("seed", 1, "seed for the fault schedule and the workloads
 
 func TestMain(m *testing.M) {
 	runChildRole()
+	_ = flag.Set("test.parallel", "64") // cpu decides how many runs are active
 	os.Exit(m.Run())
+}
+
+// cpu admits runs until they would keep most of two cores busy. Its unit is a percent of a core. A limit on the number
+// of runs is not enough: the kernel gives every sandbox the same share, and the servers that need more than that stop
+// responding in time.
+var cpu = semaphore.NewWeighted(180)
+
+// demand returns about how much of [cpu] a topology needs, including the restarts of its servers.
+func demand(topology string) int64 {
+	switch topology {
+	case "hazelcast", "daemon-cluster", "zookeeper":
+		return 45
+	default:
+		return 20
+	}
+}
+
+// admit waits until there is room for a topology, and keeps that room until the test ends.
+func admit(t *testing.T, topology string) {
+	t.Helper()
+	check(t, cpu.Acquire(t.Context(), demand(topology)))
+	t.Cleanup(func() { cpu.Release(demand(topology)) })
+}
+
+// expectNoViolation performs a run and checks that it injected all of its faults.
+func expectNoViolation(t *testing.T, s spec) {
+	t.Helper()
+	admit(t, s.Topology)
+	s.Seed = *seed
+	s.Rounds = 1
+	r := s.run(t.Context(), t.Output())
+	check(t, r.failure())
+	if r.Faults != len(s.Faults) {
+		t.Errorf("injected %d faults, want %d", r.Faults, len(s.Faults))
+	}
 }
 
 // TestFaults is a short campaign. Its TTL is below the default, so it asserts safety and eventual progress but not the
 // availability targets, which depend on the machine's load.
 func TestFaults(t *testing.T) {
-	// The runs mostly wait, so more of them can run at once than t.Parallel allows.
-	var group errgroup.Group
-	group.SetLimit(8)
+	t.Parallel()
 	for _, test := range []struct{ topology, faults string }{
 		{"hazelcast", "kill-leader,cut-worker"},
-		{"kubernetes", "cut-leader,pause-worker"},
 		{"sentinel", "cut-leader,split-leader"},
 		{"etcd", "isolate-follower,split-leader,restart-all,pause-worker"},
 		{"daemon-cluster", "wipe-leader,isolate-leader,rolling-restart"},
@@ -48,50 +81,36 @@ func TestFaults(t *testing.T) {
 		{"mysql-session", "kill-leader,pause-worker"},
 		{"memcached", "pause-leader,cut-worker"},
 	} {
-		group.Go(func() error {
-			t.Run(test.topology, func(t *testing.T) {
-				s := spec{
-					Topology: test.topology, Faults: splitList(test.faults), TTL: 5 * time.Second,
-					Seed: *seed, Rounds: 1, Load: 0.5,
-				}
-				r := s.run(t.Context(), t.Output())
-				if err := r.failure(); err != nil {
-					t.Fatal(err)
-				}
-				if r.Faults != len(s.Faults) {
-					t.Errorf("injected %d faults, want %d", r.Faults, len(s.Faults))
-				}
-			})
-			return nil
+		t.Run(test.topology, func(t *testing.T) {
+			t.Parallel()
+			expectNoViolation(t, spec{Topology: test.topology, Faults: splitList(test.faults), TTL: 5 * time.Second, Load: 0.5})
 		})
 	}
-	group.Wait()
 }
 
-// TestLoadFaults uses a TTL at which a lost lock fails the run. It is separate from TestFaults, whose many servers
-// could starve its workers.
+// TestKubernetesFaults is the row of TestFaults that must run alone. Its three API servers need between one and two
+// cores.
+func TestKubernetesFaults(t *testing.T) {
+	faults := []string{"cut-leader", "pause-worker"}
+	expectNoViolation(t, spec{Topology: "kubernetes", Faults: faults, TTL: 5 * time.Second, Load: 0.5})
+}
+
+// TestLoadFaults uses a TTL at which a lost lock fails the run. It is not parallel, because the many servers of the
+// other tests could starve its workers.
 func TestLoadFaults(t *testing.T) {
-	var group errgroup.Group
 	for topology, fault := range map[string]string{
 		"mariadb-lease": "flood-worker", "etcd": "crowd", "postgres-lease": "slow-commit", "redis": "slow-worker",
 	} {
-		group.Go(func() error {
-			t.Run(topology+"/"+fault, func(t *testing.T) {
-				s := spec{Topology: topology, Faults: []string{fault}, TTL: history.MinLoadTTL, Seed: *seed, Rounds: 1, Load: 0.3}
-				if err := s.run(t.Context(), t.Output()).failure(); err != nil {
-					t.Fatal(err)
-				}
-			})
-			return nil
+		t.Run(topology+"/"+fault, func(t *testing.T) {
+			t.Parallel()
+			expectNoViolation(t, spec{Topology: topology, Faults: []string{fault}, TTL: history.MinLoadTTL, Load: 0.3})
 		})
 	}
-	group.Wait()
 }
 
 // TestLostWrites has a TTL that outlasts a failover, so that the leases whose records are lost still matter after it.
 func TestLostWrites(t *testing.T) {
 	t.Parallel()
-	var group errgroup.Group
 	for topology, fault := range map[string]string{
 		"sentinel":         "promote-stale-replica",
 		"redis-cluster":    "lag-then-kill-leader",
@@ -104,21 +123,11 @@ func TestLostWrites(t *testing.T) {
 		"mariadb-row":      "restart-unwitnessed",
 		"memcached":        "restart-unwitnessed",
 	} {
-		group.Go(func() error {
-			t.Run(topology+"/"+fault, func(t *testing.T) {
-				s := spec{Topology: topology, Faults: []string{fault}, TTL: 10 * time.Second, Seed: *seed, Rounds: 1, Load: 0.2}
-				r := s.run(t.Context(), t.Output())
-				if err := r.failure(); err != nil {
-					t.Fatal(err)
-				}
-				if r.Faults != 1 {
-					t.Errorf("injected %d faults, want 1", r.Faults)
-				}
-			})
-			return nil
+		t.Run(topology+"/"+fault, func(t *testing.T) {
+			t.Parallel()
+			expectNoViolation(t, spec{Topology: topology, Faults: []string{fault}, TTL: 10 * time.Second, Load: 0.2})
 		})
 	}
-	group.Wait()
 }
 
 func TestDetectsUnsafeDeployments(t *testing.T) {
@@ -143,7 +152,9 @@ func TestDetectsUnsafeDeployments(t *testing.T) {
 	} {
 		t.Run(test.spec.Topology, func(t *testing.T) {
 			t.Parallel()
-			test.spec.Seed, test.spec.Load = *seed, 1
+			admit(t, test.spec.Topology)
+			test.spec.Seed = *seed
+			test.spec.Load = 1
 			failure := fmt.Sprint(test.spec.run(t.Context(), t.Output()).failure())
 			for _, want := range append(test.want, "-seed") {
 				if !strings.Contains(failure, string(want)) {

@@ -28,6 +28,7 @@ type clockEffects struct {
 // TestClockSteps verifies the table of clock steps in docs/concepts/guarantees.md. It changes only the wall clock that
 // the server process sees, using libfaketime.
 func TestClockSteps(t *testing.T) {
+	t.Parallel()
 	wallClockExpiry := clockEffects{ForwardFreesLock: true, BackwardDelaysExpiry: true}
 	for _, test := range []struct {
 		topology string
@@ -43,6 +44,7 @@ func TestClockSteps(t *testing.T) {
 		t.Run(test.topology, func(t *testing.T) {
 			t.Parallel()
 			if !sandbox.Inside() {
+				admit(t, test.topology)
 				output, err := sandbox.Command(t.Context(), "-test.timeout=5m", "-test.run=^"+t.Name()+"$").CombinedOutput()
 				if err != nil {
 					t.Fatalf("%v\n%s", err, output)

@@ -7,13 +7,23 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 )
 
-var relayedFlavor = map[string]string{"lease": "MySQL", "session": "MariaDB", "row": "MariaDB"}
+// The slow cases depend little on the server, so each mode normally runs them on one flavor.
+var fullyTestedFlavor = map[string]string{"lease": "MySQL", "session": "MariaDB", "row": "MariaDB"}
+
+// runsEveryCase reports whether to run the slow cases too. "make test-long" and "make test-matrix" always do.
+func runsEveryCase(flavor, mode string) bool {
+	return fullyTestedFlavor[mode] == flavor ||
+		os.Getenv("HOLDFAST_TEST_LONG") == "1" || os.Getenv("HOLDFAST_TEST_MYSQL") != ""
+}
+
+var quickCases = regexp.MustCompile(`^(Exclusion|Ownership|Fencing|Expiry)/`)
 
 // The suites run one at a time, because they count the goroutines of the whole process.
 func TestConformance(t *testing.T) {
@@ -27,9 +37,10 @@ func TestConformance(t *testing.T) {
 					NewLogin: func() drivertest.Login { return s.newLogin(t, mode) },
 					Crowds:   true,
 				}
-				// The cases with a relay are slow and depend little on the server, so each mode normally runs them on one.
-				if os.Getenv("HOLDFAST_TEST_LONG") == "1" || relayedFlavor[mode] == name {
+				if runsEveryCase(name, mode) {
 					server.Reroute = drivertest.ReplaceAddrs(s.url(mode), s.Addr())
+				} else {
+					server.Include = quickCases.MatchString
 				}
 				if mode == "lease" {
 					server.Work = func() int64 { return s.rowsRead(t) }

@@ -21,8 +21,15 @@ BUSY_LIBRARIES := ./server ./store/kubelock
 BUSY_PROGRAMS := ./integration/chaos ./integration/chaos/procedures
 BUSY_TEST := ^TestHostileTenants
 
+# These need no server, so they run while the servers are being installed.
+SERVERLESS := . ./driver/... ./store/fallback ./store/memlock ./store/quorum
+
+# These depend on no timing, so they run beside the others at the lowest priority.
+UNTIMED := ./integration/models ./integration/release
+
 # Lists the other packages of the given modules.
-shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(BUSY_LIBRARIES) $(BUSY_PROGRAMS))")
+special = $(BUSY_LIBRARIES) $(BUSY_PROGRAMS) $(SERVERLESS) $(UNTIMED)
+shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(special))")
 
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
 TESTFLAGS ?=
@@ -49,13 +56,26 @@ test: ## test every module; needs only Go
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all
-test-all: servers check ## lint and run every test, with the race detector and real servers; needs root
+test-all: ## lint and run every test, with the race detector and real servers; needs root
+	$(MAKE) --no-print-directory --jobs=2 test-timed test-untimed
+
+.PHONY: test-serverless
+test-serverless:
+	$(GOTEST) -p=2 -tags=integration -race $(SERVERLESS)
+
+.PHONY: test-timed
+test-timed: test-serverless servers
 	$(GOTEST) -p=2 -tags=integration -race $(call shared,$(LIBRARIES))
 	$(GOTEST) -p=1 -tags=integration -race $(BUSY_LIBRARIES)
 	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)' $(call shared,$(PROGRAMS))
 	$(GOTEST) -p=1 -tags=integration -run='$(BUSY_TEST)' ./cmd/holdfastd
 	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 	$(GOTEST) -p=1 -tags=integration $(BUSY_PROGRAMS)
+
+.PHONY: test-untimed
+test-untimed: servers
+	nice -n 19 $(MAKE) --no-print-directory check
+	nice -n 19 $(GOTEST) -p=1 -tags=integration $(UNTIMED)
 
 .PHONY: test-windows
 test-windows: ## run the tests of "make test" for Windows under Wine; needs root to install Wine
@@ -144,7 +164,7 @@ draft-release: $(GORELEASER) ## upload a tagged commit's artifacts to a draft Gi
 
 .PHONY: servers
 servers: ## install the servers and client libraries for the integration tests
-	@scripts/install-test-deps
+	@nice -n 19 scripts/install-test-deps
 
 $(GOLANGCI):
 	GOFLAGS= GOBIN=$(CURDIR)/.tools go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)

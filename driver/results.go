@@ -27,6 +27,7 @@ type ResultStore interface {
 	//
 	// A store that has no room returns once.ErrFull and changes nothing. If it shares its capacity with locks, it should
 	// do so well before they are affected, but still accept a value that is no longer than either old or 4 KiB.
+	// The function once.CheckRoom applies that rule.
 	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (swapped bool, err error)
 
 	// CompareAndDelete atomically deletes key if its current value is old, which is never empty, and reports whether it

@@ -34,8 +34,23 @@ type ResultProvider = driver.ResultProvider
 func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {
 	provider, ok := store.(ResultProvider)
 	if !ok {
-		return nil, fmt.Errorf("%w: %s cannot store results; use Redis, etcd, MySQL, PostgreSQL or files",
+		return nil, fmt.Errorf("%w: %s cannot store results; use Redis, etcd, MySQL, PostgreSQL, MongoDB or files",
 			driver.ErrUnsupported, store.Info().Name)
 	}
 	return provider.Results(ctx)
+}
+
+// CheckRoom is for a [ResultStore] that shares its capacity with locks, which have priority. It returns [ErrFull] if
+// replacing old with value would fill more than 70% of space for a new key, or 80% for a run that is under way. It
+// accepts any write if the capacity is unknown, and always one that lets a run record its end without a result. The
+// error refers to the space as resource, such as "the server's memory".
+func CheckRoom(resource string, space driver.Space, old, value string) error {
+	if space.Capacity == 0 || runrecord.Shrinks(old, value) {
+		return nil
+	}
+	limit := runrecord.FillLimit(old)
+	if space.Used+int64(len(value)) > space.Capacity/100*limit {
+		return runrecord.FullError(resource, space.Capacity, limit)
+	}
+	return nil
 }

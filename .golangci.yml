@@ -100,6 +100,7 @@ linters:
             - "!${config-path}/store/pglock/**"
             - "!${config-path}/store/memcachelock/**"
             - "!${config-path}/store/kubelock/**"
+            - "!${config-path}/store/mongolock/**"
             - "!${config-path}/otelholdfast/**"
             - "!${config-path}/gocronlock/**"
             - "!${config-path}/store/anystore/**"

@@ -52,7 +52,7 @@ test: ## test every module; needs only Go
 	@echo
 	@echo "Not run: lint, the race detector, fault injection, and the tests that need a browser, a proxy, another"
 	@echo "language or a server (Redis, external etcd, ZooKeeper, Hazelcast, MySQL, MariaDB, PostgreSQL, memcached,"
-	@echo "Kubernetes)."
+	@echo "MongoDB, Kubernetes)."
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all
@@ -88,6 +88,7 @@ test-matrix: ## test the drivers against the server versions that test-all does 
 	for v in redis-6.2 system valkey-9.1; do HOLDFAST_TEST_REDIS=$$v $(GOTEST) -count=1 -tags=integration ./store/redislock; done
 	for v in mysql-8.0 mysql-9.6; do HOLDFAST_TEST_MYSQL=$$v $(GOTEST) -count=1 -tags=integration -skip=/MariaDB ./store/mysqllock; done
 	HOLDFAST_TEST_POSTGRES=system $(GOTEST) -count=1 -tags=integration ./store/pglock
+	HOLDFAST_TEST_MONGODB=mongodb-6.0 $(GOTEST) -count=1 -tags=integration ./store/mongolock
 	HOLDFAST_TEST_ZOOKEEPER=system $(GOTEST) -count=1 -tags=integration ./store/zklock
 	HOLDFAST_TEST_HAZELCAST=hazelcast-5.3.8 $(GOTEST) -count=1 -tags=integration ./store/hazelcastlock
 

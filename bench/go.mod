@@ -24,6 +24,16 @@ require (
 )
 
 require (
+	github.com/holdfast-go/holdfast/store/mongolock v0.1.0 // indirect
+	github.com/klauspost/compress v1.20.3 // indirect
+	github.com/xdg-go/scram v1.4.0 // indirect
+	github.com/xdg-go/stringprep v1.0.4 // indirect
+	github.com/youmark/pkcs8 v0.0.0-20240726163527-a2c0da244d78 // indirect
+	go.mongodb.org/mongo-driver/v2 v2.10.1 // indirect
+	golang.org/x/crypto v0.58.0 // indirect
+)
+
+require (
 	codeberg.org/go-fonts/liberation v0.5.0 // indirect
 	codeberg.org/go-latex/latex v0.2.0 // indirect
 	codeberg.org/go-pdf/fpdf v0.11.1 // indirect
@@ -110,6 +120,7 @@ replace (
 	github.com/holdfast-go/holdfast/store/etcdlock => ../store/etcdlock
 	github.com/holdfast-go/holdfast/store/kubelock => ../store/kubelock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../store/memcachelock
+	github.com/holdfast-go/holdfast/store/mongolock => ../store/mongolock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../store/mysqllock
 	github.com/holdfast-go/holdfast/store/pglock => ../store/pglock
 	github.com/holdfast-go/holdfast/store/redislock => ../store/redislock

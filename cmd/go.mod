@@ -8,6 +8,7 @@ require (
 	github.com/holdfast-go/holdfast/server v0.1.0
 	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
 	github.com/holdfast-go/holdfast/store/kubelock v0.1.0
+	github.com/holdfast-go/holdfast/store/mongolock v0.1.0
 	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
 	github.com/holdfast-go/holdfast/store/pglock v0.1.0
 	github.com/prometheus/client_golang v1.25.0
@@ -15,6 +16,7 @@ require (
 	github.com/spf13/pflag v1.0.10
 	go.etcd.io/etcd/client/v3 v3.6.16
 	go.etcd.io/etcd/server/v3 v3.6.16
+	go.mongodb.org/mongo-driver/v2 v2.10.1
 	go.uber.org/zap v1.27.0
 	golang.org/x/sys v0.51.0
 	google.golang.org/grpc v1.83.2
@@ -27,10 +29,14 @@ require (
 	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0 // indirect
 	github.com/holdfast-go/holdfast/store/redislock v0.1.0 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect
+	github.com/klauspost/compress v1.20.3 // indirect
 	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
 	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/russross/blackfriday/v2 v2.1.0 // indirect
 	github.com/x448/float16 v0.8.4 // indirect
+	github.com/xdg-go/scram v1.4.0 // indirect
+	github.com/xdg-go/stringprep v1.0.4 // indirect
+	github.com/youmark/pkcs8 v0.0.0-20240726163527-a2c0da244d78 // indirect
 	go.yaml.in/yaml/v2 v2.4.5 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/oauth2 v0.38.0 // indirect

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mongotest"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
@@ -85,6 +86,19 @@ func TestPostgres(t *testing.T) {
 	first.waitForOutput("first")
 	e.start("once", "--ttl", "60s", "k", "--", "echo", "second").wantExit(0, "first")
 	first.wantExit(0)
+}
+
+func TestMongoDB(t *testing.T) {
+	e := newFileEnv(t)
+	server, err := mongotest.Start()
+	noError(t, err)
+	defer server.Close()
+	e.store = server.URL() + "/shop"
+	testHandles(e)
+	e.start("doctor").wantExit(0, "class     C", "location  database shop", "an abandoned lock expires")
+	e.start("once", "k", "--", "echo", "first").wantExit(0, "first")
+	e.start("once", "k", "--", "echo", "second").wantExit(0, "first")
+	e.start("schema").wantExit(0, "createIndexes")
 }
 
 func TestMariaDB(t *testing.T) {

@@ -20,6 +20,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
@@ -27,6 +30,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
 	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mongotest"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
@@ -44,6 +48,7 @@ var securedStores = map[string]func(*env, *certtest.Authority) []policyURLs{
 	"kubernetes": secureKubernetes,
 	"mariadb":    secureMariaDB,
 	"memcached":  secureMemcached,
+	"mongodb":    secureMongoDB,
 	"mysql":      secureMySQL,
 	"postgres":   securePostgres,
 	"redis":      secureRedis,
@@ -281,6 +286,24 @@ func secureMemcached(e *env, ca *certtest.Authority) []policyURLs {
 	noError(e.T, err)
 	e.Cleanup(s.Close)
 	return []policyURLs{securedURLs("standalone", "memcacheds://locker:SECRET@HOSTS?", ca, s.Addr())}
+}
+
+func secureMongoDB(e *env, ca *certtest.Authority) []policyURLs {
+	keyFile := filepath.Join(e.dir, "server.pem")
+	keyAndCertificate := slices.Concat(readFile(e, ca.File("server.key")), readFile(e, ca.File("server.crt")))
+	noError(e.T, os.WriteFile(keyFile, keyAndCertificate, 0o600))
+	// A plain connection creates the user. The server still requires a certificate of every TLS client.
+	s, err := mongotest.Start("--auth", "--tlsMode=preferTLS", "--tlsCertificateKeyFile", keyFile,
+		"--tlsCAFile", ca.File("ca.crt"))
+	noError(e.T, err)
+	e.Cleanup(s.Close)
+	client, err := mongo.Connect(options.Client().ApplyURI(s.URL()))
+	noError(e.T, err)
+	defer client.Disconnect(e.Context())
+	noError(e.T, client.Database("admin").RunCommand(e.Context(), bson.D{
+		{Key: "createUser", Value: "locker"}, {Key: "pwd", Value: lockerPassword}, {Key: "roles", Value: bson.A{"root"}},
+	}).Err())
+	return []policyURLs{securedURLs("standalone", "mongodb://locker:SECRET@HOSTS/?", ca, s.Addr())}
 }
 
 func secureMySQL(e *env, ca *certtest.Authority) []policyURLs {

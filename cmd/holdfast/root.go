@@ -17,6 +17,7 @@ Store URLs (--store or $HOLDFAST_STORE):
                                    redis+cluster and redlock
   postgres://USER@HOST/DATABASE    PostgreSQL
   mysql://USER@HOST/DATABASE       MySQL or MariaDB
+  mongodb://HOST[,HOST...][/DB]    also mongodb+srv
   etcd://HOST[,HOST...]
   zookeeper://HOST[,HOST...]
   hazelcast://HOST[,HOST...]

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/kubelock"
+	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -19,13 +20,15 @@ import (
 func (a *app) schemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
-		Short: "Print the SQL tables or Kubernetes Role that a store needs",
+		Short: "Print the tables, indexes or permissions that a store needs",
 		Long: `Print the statements that create the tables for locks, idempotency records,
 fencing tokens and transaction locks or, for Kubernetes, a Role with the required
 permissions. Only the scheme of the store URL is used, and the store is not
-contacted. The output is safe to apply repeatedly, and upgrades older tables.`,
+contacted. For MongoDB, it prints a mongosh script that creates the indexes.
+The output is safe to apply repeatedly, and upgrades older tables.`,
 		Example: `  holdfast schema --store postgres:// | psql shop
   holdfast schema --store mysql:// | mysql shop
+  holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js
   holdfast schema --store kubernetes:// | kubectl apply -n shop -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -35,10 +38,13 @@ contacted. The output is safe to apply repeatedly, and upgrades older tables.`,
 				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
 			case strings.HasPrefix(anystore.Scheme(a.store), "postgres"):
 				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
+			case anystore.Scheme(a.store) == "mongodb":
+				schema = mongolock.Schema()
 			case anystore.Scheme(a.store) == "kubernetes":
 				schema = kubelock.Role
 			default:
-				return errors.New("only mysql://, postgres:// and kubernetes:// have a schema; select one with --store")
+				return errors.New("only mysql://, postgres://, mongodb:// and kubernetes:// have a schema; " +
+					"select one with --store")
 			}
 			if err := a.validate(cmd); err != nil {
 				return err

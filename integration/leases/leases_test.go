@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/mongotest"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
@@ -28,6 +29,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/filelock"
 	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
+	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -62,6 +64,8 @@ func TestRedis(t *testing.T) { testStore(t, redislock.OpenStore, startFixture(t,
 func TestMemcached(t *testing.T) {
 	testStore(t, memcachelock.OpenStore, startFixture(t, memcachedtest.Start))
 }
+
+func TestMongoDB(t *testing.T) { testStore(t, mongolock.OpenStore, startFixture(t, mongotest.Start)) }
 
 func TestKubernetes(t *testing.T) { testStore(t, kubelock.OpenStore, startFixture(t, kubetest.Start)) }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
 	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -43,6 +44,7 @@ var openers = map[string]opener{
 	"memcache":   anyTTL(memcachelock.OpenStore),
 	"memcached":  anyTTL(memcachelock.OpenStore),
 	"memory":     anyTTL(openMemory),
+	"mongodb":    anyTTL(mongolock.OpenStore),
 	"mysql":      anyTTL(mysqllock.OpenStore),
 	"mysql2":     anyTTL(mysqllock.OpenStore),
 	"postgres":   anyTTL(pglock.OpenStore),

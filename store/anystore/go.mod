@@ -7,6 +7,7 @@ require (
 	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
 	github.com/holdfast-go/holdfast/store/kubelock v0.1.0
 	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0
+	github.com/holdfast-go/holdfast/store/mongolock v0.1.0
 	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
 	github.com/holdfast-go/holdfast/store/pglock v0.1.0
 	github.com/holdfast-go/holdfast/store/redislock v0.1.0
@@ -29,18 +30,24 @@ require (
 	github.com/jackc/pgx/v5 v5.13.0 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect
+	github.com/klauspost/compress v1.20.3 // indirect
 	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
 	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/redis/rueidis v1.0.80 // indirect
 	github.com/spf13/pflag v1.0.10 // indirect
 	github.com/x448/float16 v0.8.4 // indirect
+	github.com/xdg-go/scram v1.4.0 // indirect
+	github.com/xdg-go/stringprep v1.0.4 // indirect
+	github.com/youmark/pkcs8 v0.0.0-20240726163527-a2c0da244d78 // indirect
 	go.etcd.io/etcd/api/v3 v3.6.16 // indirect
 	go.etcd.io/etcd/client/pkg/v3 v3.6.16 // indirect
 	go.etcd.io/etcd/client/v3 v3.6.16 // indirect
+	go.mongodb.org/mongo-driver/v2 v2.10.1 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
 	go.uber.org/zap v1.27.0 // indirect
 	go.yaml.in/yaml/v2 v2.4.4 // indirect
+	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/net v0.62.0 // indirect
 	golang.org/x/oauth2 v0.36.0 // indirect
 	golang.org/x/sync v0.25.0 // indirect
@@ -69,6 +76,7 @@ replace (
 	github.com/holdfast-go/holdfast/store/etcdlock => ../../store/etcdlock
 	github.com/holdfast-go/holdfast/store/kubelock => ../../store/kubelock
 	github.com/holdfast-go/holdfast/store/memcachelock => ../../store/memcachelock
+	github.com/holdfast-go/holdfast/store/mongolock => ../../store/mongolock
 	github.com/holdfast-go/holdfast/store/mysqllock => ../../store/mysqllock
 	github.com/holdfast-go/holdfast/store/pglock => ../../store/pglock
 	github.com/holdfast-go/holdfast/store/redislock => ../../store/redislock

@@ -46,6 +46,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/memcachelock"
 	"github.com/holdfast-go/holdfast/store/memlock"
+	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/quorum"

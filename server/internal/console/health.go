@@ -38,6 +38,7 @@ func (r *request) storeStatus() storeView {
 var storeDisplayNames = map[string]string{
 	"redis": "Redis", "zookeeper": "ZooKeeper", "mysql": "MySQL", "postgres": "PostgreSQL", "hazelcast": "Hazelcast",
 	"kubernetes": "Kubernetes", "file": "File store", "memory": "Memory store", "quorum": "Quorum",
+	"mongodb": "MongoDB",
 }
 
 func (r *request) storeName() string {

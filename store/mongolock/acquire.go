@@ -1,0 +1,125 @@
+package mongolock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// maxRecheckInterval limits the delay that a lost message causes to a waiter with a long TTL.
+const maxRecheckInterval = 10 * time.Second
+
+// errRemoved means that a waiter's entry has expired or was removed, so that it has to start over.
+var errRemoved = errors.New("no longer queued")
+
+// An acquisition is the state of one call to Acquire.
+type acquisition struct {
+	*store
+	request *driver.Request
+	hold    *driver.Hold // set by the claim that succeeds
+	held    error        // the ErrHeld from the latest claim that failed
+}
+
+// Acquire implements [driver.Store].
+func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if err := errors.Join(r.Validate(), s.info.Check(r)); err != nil {
+		return nil, err
+	}
+	a := &acquisition{store: s, request: r}
+	err := a.acquire(ctx)
+	for errors.Is(err, errRemoved) {
+		err = a.acquire(ctx)
+	}
+	if err != nil && ctx.Err() != nil && r.Wait && a.held != nil {
+		return nil, a.held
+	}
+	return a.hold, err
+}
+
+// acquire sets a.hold or returns an error.
+func (a *acquisition) acquire(ctx context.Context) error {
+	v, err := a.try(ctx, turn{})
+	if err != nil || a.hold != nil {
+		return err
+	}
+	ticket := v.Counter
+
+	// There is no need to queue if the waiters are gone, or if they and this request all fit.
+	if v.Outcome == outcomeQueued {
+		ahead, fits, err := a.readAhead(ctx, a.request, ticket)
+		if err == nil && fits {
+			_, err = a.try(ctx, turn{ticket: ticket, ahead: ahead})
+		}
+		if err != nil || a.hold != nil {
+			return err
+		}
+	}
+	if a.request.Wait {
+		return a.wait(ctx, ticket)
+	}
+	if err := a.withdraw(ctx, a.request); err != nil {
+		return err
+	}
+	return a.held
+}
+
+// try makes one claim, and records its result in a.hold or a.held.
+func (a *acquisition) try(ctx context.Context, t turn) (*verdict, error) {
+	v, err := a.claim(ctx, a.request, t)
+	switch {
+	case err != nil:
+		return nil, err
+	case v.Outcome == outcomeRemoved:
+		return nil, errRemoved
+	case len(v.Own) == 0 && v.Label == "":
+		a.held = driver.ErrHeld
+	case len(v.Own) == 0:
+		a.held = driver.HeldError(v.Label)
+	case v.Own[0].Limit != a.request.Limit:
+		return nil, driver.ErrLimitChanged
+	default:
+		a.hold = &driver.Hold{Request: *a.request, Token: uint64(v.Own[0].Token), ValidFrom: v.sent}
+		if ticket := v.Own[0].Ticket; ticket != 0 {
+			a.passOn(driver.TenantOf(ctx), *a.request, ticket)
+		}
+	}
+	return v, nil
+}
+
+// wait joins the queue and stays in it until a claim succeeds. An owner that is already queued keeps its own ticket.
+func (a *acquisition) wait(ctx context.Context, ticket int64) error {
+	inbox := a.listener.subscribe()
+	defer a.listener.unsubscribe(inbox)
+	for joined := false; ; joined = true {
+		recheckAt := driver.Now().Add(min(a.request.TTL/3, maxRecheckInterval))
+		t, err := a.enqueue(ctx, a.request, ticket, inbox.address, !joined)
+		if err != nil {
+			return err
+		}
+		ticket = t.ticket
+		previous, err := a.predecessor(ctx, a.request.Name, ticket)
+		if err != nil {
+			return err
+		}
+		if previous != nil {
+			// A waiter that has crashed sends no message.
+			recheckAt = min(recheckAt, driver.Now().Add(previous.Expires.Sub(previous.Now)))
+		}
+
+		// A message means that it is this waiter's turn, so the claim follows without another look at the queue.
+		isFirst := previous == nil || inbox.await(ctx, recheckAt)
+		for isFirst {
+			v, err := a.try(ctx, t)
+			if err != nil || a.hold != nil {
+				return err
+			}
+			recheckAt = min(recheckAt, driver.Now().Add(duration(v.ExpiresIn)))
+			isFirst = inbox.await(ctx, recheckAt)
+		}
+		if ctx.Err() != nil {
+			return a.held
+		}
+	}
+}

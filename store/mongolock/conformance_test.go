@@ -1,0 +1,109 @@
+//go:build integration
+
+package mongolock_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/once/oncetest"
+	"github.com/holdfast-go/holdfast/store/mongolock"
+)
+
+func TestMain(m *testing.M) {
+	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
+		return mongolock.OpenStore(context.Background(), url)
+	})
+}
+
+// A replicated write costs several times the CPU time of a local one. The replica set therefore normally runs the cases
+// that exercise change streams and the standalone server the rest, apart from slowCases. "make test-long" and
+// "make test-matrix" run every case on both.
+var (
+	replicaSetCases = regexp.MustCompile(`^(Fencing|Detach)/|MixedLimits|RemovedWaiter|DepartingPredecessor|` +
+		`ServedInOrder|WakesAllReaders|ValidFromPrecedesHandOff|DeadConnection|RotatedCredential`)
+	slowCases = regexp.MustCompile(`^(Crowd|Load)/|SlowReconnect|LateConfirmation|FailedAcquires|Thousands|ServerPause`)
+)
+
+// The suites run one at a time, because they count the goroutines of the whole process.
+func TestConformance(t *testing.T) {
+	all := os.Getenv("HOLDFAST_TEST_LONG") == "1" || os.Getenv("HOLDFAST_TEST_MONGODB") != ""
+	t.Run("ReplicaSet", func(t *testing.T) {
+		d := startReplicaSet(t)
+		server := d.conformanceServer()
+		server.Include = func(name string) bool { return all || replicaSetCases.MatchString(name) }
+		drivertest.Run(t, server)
+		t.Run("Results", d.testResults)
+	})
+	t.Run("Standalone", func(t *testing.T) {
+		d := startStandalone(t)
+		server := d.conformanceServer()
+		server.Include = func(name string) bool {
+			return all || !replicaSetCases.MatchString(name) && !slowCases.MatchString(name)
+		}
+		drivertest.Run(t, server)
+		t.Run("Results", d.testResults)
+	})
+}
+
+func (d *deployment) conformanceServer() drivertest.Server {
+	return drivertest.Server{
+		URL: d.url(), TTL: 3 * time.Second,
+		Pause: d.pause, Restart: d.restart, NewLogin: d.newLogin, Crowds: true, Work: d.documentsRead,
+		// A client that discovered the members would bypass the relay.
+		Reroute: drivertest.ReplaceAddrs(d.urlOf(0), d.members[0].Addr()),
+	}
+}
+
+func (d *deployment) testResults(t *testing.T) {
+	oncetest.Run(t, func(t *testing.T) once.ResultStore { return resultsOf(t, openStore(t, d.url())) })
+}
+
+func resultsOf(t *testing.T, s driver.Store) once.ResultStore {
+	t.Helper()
+	results, err := once.ResultsOf(t.Context(), s)
+	check(t, err)
+	return results
+}
+
+// documentsRead returns the number of documents that the primary's queries have examined.
+func (d *deployment) documentsRead() int64 {
+	status, err := d.admin.Database("admin").RunCommand(d.t.Context(), bson.M{"serverStatus": 1}).Raw()
+	if err != nil {
+		d.t.Error(err)
+		return 0
+	}
+	return status.Lookup("metrics", "queryExecutor", "scannedObjects").AsInt64()
+}
+
+func (d *deployment) newLogin() drivertest.Login {
+	user := "user_" + driver.NewOwner()
+	file := filepath.Join(d.t.TempDir(), "password")
+	write := func(password string) {
+		if err := os.WriteFile(file, []byte(password), 0o600); err != nil {
+			d.t.Error(err)
+		}
+	}
+	create := func(password string) {
+		d.run("createUser", user, bson.M{"pwd": password, "roles": bson.A{"readWrite"}})
+	}
+	create("old")
+	write("old")
+	return drivertest.Login{
+		URL: "mongodb://" + user + "@" + d.hosts() + "/shop?password_file=" + file,
+		Rotate: func() {
+			d.run("dropUser", user, nil) // a new password alone would leave the open connections logged in
+			create("new")
+		},
+		Update: func() { write("new") },
+	}
+}

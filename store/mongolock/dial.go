@@ -1,0 +1,88 @@
+package mongolock
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"regexp"
+	"sync/atomic"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
+)
+
+// errSuspect fails a request before any of it is sent. It wraps context.Canceled, because MongoDB's driver then discards
+// only that connection. After any other error it would clear the pool and search for the primary again.
+var errSuspect = fmt.Errorf("the connection may be dead: %w", context.Canceled)
+
+// A dialer opens connections that can be withdrawn from use, for which MongoDB's driver has no method.
+type dialer struct {
+	silences             atomic.Int64
+	certificateRequested atomic.Bool // a server has asked for a client certificate
+}
+
+// observeTLS returns a copy of config that notes whether servers ask for a client certificate.
+func (d *dialer) observeTLS(config *tls.Config) *tls.Config {
+	observed := config.Clone()
+	observed.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		d.certificateRequested.Store(true)
+		switch {
+		case config.GetClientCertificate != nil:
+			return config.GetClientCertificate(request)
+		case len(config.Certificates) > 0:
+			return &config.Certificates[0], nil
+		}
+		return &tls.Certificate{}, nil
+	}
+	return observed
+}
+
+// hungUp matches the error of a search for the primary in which a server closed a connection instead of answering.
+var hungUp = regexp.MustCompile(`server selection error.*incomplete read of message header: [^}]*(closed|reset|EOF)`)
+
+// explain turns an outage into a denial if the server has rejected the client's certificate. MongoDB does that without
+// an alert: it completes the TLS handshake and then closes the connection.
+func (d *dialer) explain(err error) error {
+	if !driver.IsOutage(err) || !d.certificateRequested.Load() || !hungUp.MatchString(err.Error()) {
+		return err
+	}
+	return fmt.Errorf("%w: the server asked for a client certificate and then closed the connection; "+
+		"give one that it trusts with cert= and key= in the URL", driver.ErrDenied)
+}
+
+// suspectAll makes each open connection reject its next request, unless it receives something first. Requests in flight
+// can therefore finish, and so can handshakes.
+func (d *dialer) suspectAll() { d.silences.Add(1) }
+
+// DialContext implements the driver's ContextDialer.
+func (d *dialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	raw, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	c := &watchedConn{Conn: dsn.KeepAlerts(raw), dialer: d}
+	c.silences.Store(d.silences.Load())
+	return c, nil
+}
+
+type watchedConn struct {
+	net.Conn
+	dialer   *dialer
+	silences atomic.Int64 // the dialer's count when the connection last showed that it works
+}
+
+func (c *watchedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.silences.Store(c.dialer.silences.Load())
+	}
+	return n, err
+}
+
+func (c *watchedConn) Write(p []byte) (int, error) {
+	if c.silences.Load() != c.dialer.silences.Load() {
+		return 0, errSuspect
+	}
+	return c.Conn.Write(p)
+}

@@ -1,0 +1,214 @@
+//go:build integration
+
+package mongolock_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/store/mongolock"
+)
+
+// TestReplicaSet runs its cases one after another. Each leaves the first member as the primary.
+func TestReplicaSet(t *testing.T) {
+	t.Parallel()
+	d := startReplicaSet(t)
+	t.Run("ReportsClassA", func(t *testing.T) {
+		if info := openStore(t, d.url()).Info(); info.Class != driver.ClassA || info.Warnings != nil {
+			t.Errorf("Info = %+v, want class A and no warnings", info)
+		}
+	})
+	t.Run("SecondaryIsUnavailable", func(t *testing.T) {
+		_, err := mongolock.OpenStore(t.Context(), d.urlOf(1))
+		if !driver.IsOutage(err) {
+			t.Errorf("OpenStore on a secondary = %v, want an outage", err)
+		}
+	})
+	t.Run("CallersTransactionDoesNotApply", d.testCallersTransaction)
+	t.Run("WaiterIsWokenByChangeStream", d.testChangeStream)
+	t.Run("PrimaryWithoutMajorityConfirmsNothing", d.testPrimaryWithoutMajority)
+	t.Run("ElectionLosesNoLock", d.testElection)
+}
+
+func (d *deployment) testCallersTransaction(t *testing.T) {
+	client := d.connect(d.url())
+	s, err := mongolock.New(t.Context(), client.Database("shop"))
+	check(t, err)
+	session, err := client.StartSession()
+	check(t, err)
+	defer session.EndSession(t.Context())
+
+	abort := errors.New("abort")
+	r := request("transaction")
+	_, err = session.WithTransaction(t.Context(), func(ctx context.Context) (any, error) {
+		return nil, errors.Join(abort, persist(func() error {
+			_, err := s.Acquire(ctx, r)
+			return err
+		}))
+	})
+	wantErr(t, "the transaction", err, abort)
+	_, err = acquire(t, s, request("transaction"))
+	wantErr(t, "Acquire after the holder's transaction was aborted", err, driver.ErrHeld)
+
+	check(t, s.Close())
+	check(t, client.Ping(t.Context(), nil))
+}
+
+// testChangeStream would also pass by polling, were it not for the count of open change streams.
+func (d *deployment) testChangeStream(t *testing.T) {
+	holder := openStore(t, d.url())
+	waiter := openStore(t, d.urlOf(0)+"&appName=waiter")
+	h := mustAcquire(t, holder, request("stream"))
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		r := request("stream")
+		r.Wait = true
+		if _, err := acquire(t, waiter, r); err != nil {
+			t.Error(err)
+		}
+	})
+	check(t, testserver.WaitFor("a change stream", func() bool {
+		cmd := bson.D{{Key: "currentOp", Value: 1}, {Key: "appName", Value: "waiter"}, {Key: "op", Value: "getmore"}}
+		var reply struct{ Inprog []bson.Raw }
+		check(t, d.admin.Database("admin").RunCommand(t.Context(), cmd).Decode(&reply))
+		return len(reply.Inprog) > 0
+	}))
+	check(t, holder.Release(t.Context(), h, 0))
+}
+
+// testPrimaryWithoutMajority stands for a primary that does not know yet that it has been replaced. Each call starts
+// from a state that a majority has confirmed, in which the server acknowledges an update that changes nothing.
+func (d *deployment) testPrimaryWithoutMajority(t *testing.T) {
+	s := openStore(t, d.url()+"&w=1&journal=false&readPreference=secondary")
+	results := resultsOf(t, s)
+	h := mustAcquire(t, s, request("stale"))
+	short := *h
+	short.TTL = time.Minute
+	check(t, renew(t, s, &short))
+	unknown := &driver.Hold{Request: *request("unknown"), Token: 1}
+
+	for name, call := range map[string]func(context.Context) error{
+		"renewal within the current expiry": func(ctx context.Context) error {
+			return s.Renew(ctx, []*driver.Hold{&short})[0]
+		},
+		"renewal of an unknown hold": func(ctx context.Context) error {
+			return s.Renew(ctx, []*driver.Hold{unknown})[0]
+		},
+		"release of an unknown hold": func(ctx context.Context) error {
+			return s.Release(ctx, &driver.Hold{Request: *request("missing"), Token: 1}, 0)
+		},
+		"repeated Acquire": func(ctx context.Context) error {
+			_, err := s.Acquire(ctx, &short.Request)
+			return err
+		},
+		"Load": func(ctx context.Context) error {
+			_, err := results.Load(ctx, "missing")
+			return err
+		},
+		"CompareAndSwap that does not match": func(ctx context.Context) error {
+			_, err := results.CompareAndSwap(ctx, "missing", "old", "new", time.Hour)
+			return err
+		},
+	} {
+		d.awaitReplication()
+		resume := pause(d.members[1:]...)
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		wantErr(t, name, call(ctx), driver.ErrUnavailable)
+		cancel()
+		resume()
+	}
+
+	// The primary responds, so this is no reason for a fallback. On a busy machine, the response can be too late.
+	defer pause(d.members[1:]...)()
+	check(t, testserver.WaitFor("a refusal", func() bool {
+		_, err := s.Acquire(t.Context(), request("unconfirmed/"+driver.NewOwner()))
+		wantErr(t, "Acquire", err, driver.ErrUnavailable)
+		return errors.Is(err, driver.ErrRefused)
+	}))
+}
+
+// testElection kills a primary that has writes of its own, while clients hold one lock and contend for another.
+func (d *deployment) testElection(t *testing.T) {
+	opts := &holdfast.Options{TTL: 2 * testserver.WaitTimeout}
+	newClient := func() *holdfast.Client {
+		locks, err := holdfast.New(openStore(t, d.url()), opts)
+		check(t, err)
+		t.Cleanup(func() { _ = locks.Close() })
+		return locks
+	}
+	kept, err := newClient().Acquire(t.Context(), "kept")
+	check(t, err)
+
+	var inside, grants, lastToken atomic.Int64
+	work := func(lease *holdfast.Lease) {
+		if inside.Add(1) > 1 {
+			t.Error("two holders")
+		}
+		if previous := lastToken.Swap(int64(lease.Token())); previous >= int64(lease.Token()) {
+			t.Errorf("token %d after %d", lease.Token(), previous)
+		}
+		testserver.Sleep(20 * time.Millisecond)
+		if err := persist(func() error { return lease.Renew(t.Context()) }); err != nil {
+			t.Errorf("a holder lost its lock: %v", err)
+		}
+		inside.Add(-1)
+		grants.Add(1)
+	}
+	contending, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	for i := range 4 {
+		locks := newClient()
+		wg.Go(func() {
+			for contending.Err() == nil {
+				lease, err := locks.Acquire(contending, "contended", holdfast.Label(strconv.Itoa(i)))
+				if err == nil {
+					work(lease)
+					_ = lease.Release() // the client repeats a release that fails
+				}
+			}
+		})
+	}
+	awaitGrants := func() {
+		want := grants.Load() + 8
+		check(t, testserver.WaitFor("more grants", func() bool { return grants.Load() >= want }))
+	}
+	awaitGrants()
+
+	// Paused secondaries would find the primary's last writes in their sockets, so they are killed instead.
+	s := openStore(t, d.url())
+	d.members[1].Kill()
+	d.members[2].Kill()
+	check(t, testserver.WaitFor("an unconfirmed grant", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		_, err := s.Acquire(ctx, request("rolled-back"))
+		wantErr(t, "Acquire without a majority", err, driver.ErrUnavailable)
+		return d.collection("holdfast_locks").FindOne(t.Context(), bson.M{"_id": "rolled-back"}).Err() == nil
+	}))
+	d.members[0].Kill()
+	d.start(d.members[1:]...)
+	d.elect(1, 2)
+	awaitGrants()
+	mustAcquire(t, s, request("rolled-back"))
+
+	// The old primary rolls back, and takes over again without a failure.
+	d.start(d.members[0])
+	d.elect(0)
+	awaitGrants()
+	check(t, persist(func() error { return kept.Renew(t.Context()) }))
+	_, err = acquire(t, s, request("kept"))
+	wantErr(t, "Acquire of the lock that was kept", err, driver.ErrHeld)
+}

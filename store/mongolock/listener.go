@@ -1,0 +1,209 @@
+package mongolock
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+const (
+	pollInterval = 50 * time.Millisecond
+	pollLimit    = 10_000 // messages in one poll
+
+	// streamHeartbeat is how often an idle change stream responds, and how long polling replaces one that has failed.
+	streamHeartbeat = 5 * time.Second
+)
+
+// A listener receives the messages for one client's waiters, through one change stream or one polling loop. It runs
+// only while there are waiters.
+//
+// A message is the field "wake" of a lock or a waiter. It consists of an address, a space, and a number that tells it
+// from the previous one. It stays in the document, so a query finds the messages that a stream has missed.
+type listener struct {
+	conn   *conn
+	ctx    context.Context
+	prefix string // of all of this client's addresses
+	wg     sync.WaitGroup
+
+	polled map[string]bool // the messages that the latest poll found; used only by listen
+
+	mu      sync.Mutex
+	inboxes map[string]*inbox // by address
+	serial  int
+	running bool
+}
+
+// An inbox receives the messages for one wait.
+type inbox struct {
+	address string
+	woken   chan struct{}
+}
+
+// await reports whether a message arrives before the deadline and before ctx is done.
+func (in *inbox) await(ctx context.Context, deadline driver.Instant) bool {
+	remaining := deadline.Sub(driver.Now())
+	if remaining <= 0 {
+		return false // a steady flow of messages must not put off a refresh
+	}
+	select {
+	case <-in.woken:
+		return true
+	case <-time.After(remaining):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// newListener returns a listener that works until ctx is done.
+func newListener(ctx context.Context, c *conn) *listener {
+	return &listener{conn: c, ctx: ctx, prefix: rand.Text() + "-", inboxes: map[string]*inbox{}}
+}
+
+// wait blocks until the listener has stopped.
+func (l *listener) wait() { l.wg.Wait() }
+
+// subscribe returns an inbox with an address that has never been used.
+func (l *listener) subscribe() *inbox {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.serial++
+	in := &inbox{address: l.prefix + strconv.Itoa(l.serial), woken: make(chan struct{}, 1)}
+	l.inboxes[in.address] = in
+	if !l.running {
+		l.running = true
+		l.wg.Go(l.listen)
+	}
+	return in
+}
+
+func (l *listener) unsubscribe(in *inbox) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.inboxes, in.address)
+}
+
+func (l *listener) deliver(message string) {
+	address, _, _ := strings.Cut(message, " ")
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if in := l.inboxes[address]; in != nil {
+		select {
+		case in.woken <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// anticipate reports that this client has sent a message to an address. If that is one of its own, the waiter need not
+// wait for the next poll. A change stream is as fast, and would only deliver the message a second time.
+func (l *listener) anticipate(address string) {
+	if !l.conn.replicated {
+		l.deliver(address)
+	}
+}
+
+func (l *listener) idle() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.inboxes) == 0
+}
+
+// stopIfIdle reports whether listen must return. If so, the next subscription starts it again.
+func (l *listener) stopIfIdle() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.running = len(l.inboxes) > 0
+	return !l.running
+}
+
+func (l *listener) listen() {
+	var streamAt driver.Instant
+	for l.ctx.Err() == nil && !l.stopIfIdle() {
+		if l.conn.replicated && driver.Now() >= streamAt {
+			if err := l.stream(); err != nil {
+				streamAt = driver.Now().Add(streamHeartbeat)
+			}
+			continue
+		}
+		delay := pollInterval
+		if err := l.poll(); err != nil {
+			delay = time.Second
+		}
+		driver.SleepJitter(l.ctx, delay)
+	}
+}
+
+// poll delivers the messages that the previous call did not find.
+func (l *listener) poll() error {
+	found := map[string]bool{}
+	for _, collection := range []string{waitersCollection, locksCollection} {
+		documents, err := find[struct{ Wake string }](l.ctx, l.conn, l.conn.gate.Do, collection, pollLimit, bson.M{
+			"filter": bson.M{"wake": withPrefix(l.prefix, "")}, "projection": bson.M{"_id": 0, "wake": 1},
+		})
+		if err != nil {
+			return err
+		}
+		for _, d := range documents {
+			found[d.Wake] = true
+			if !l.polled[d.Wake] {
+				l.deliver(d.Wake)
+			}
+		}
+	}
+	l.polled = found
+	return nil
+}
+
+// stream delivers messages from a change stream. It returns nil when there have been no waiters for a heartbeat.
+func (l *listener) stream() error {
+	// The server records an update as a replacement if that is shorter.
+	const updated, replaced = "updateDescription.updatedFields.wake", "fullDocument.wake"
+	own := bson.M{"$regex": "^" + l.prefix}
+	pipeline := []bson.M{
+		{"$match": bson.M{
+			"ns.coll": bson.M{"$in": bson.A{locksCollection, waitersCollection}},
+			"$or":     []bson.M{{updated: own}, {replaced: own}},
+		}},
+		{"$project": bson.M{"wake": bson.M{"$ifNull": bson.A{"$" + updated, "$" + replaced}}}},
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, driver.RequestTimeout)
+	defer cancel()
+	stream, err := l.conn.database().Watch(ctx, pipeline, options.ChangeStream().SetMaxAwaitTime(streamHeartbeat))
+	if err != nil {
+		return err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), disconnectTimeout)
+		defer cancel()
+		_ = stream.Close(ctx) // the server also closes an idle cursor by itself
+	}()
+	if err := l.poll(); err != nil {
+		return err
+	}
+
+	for {
+		ctx, cancel := context.WithTimeout(l.ctx, streamHeartbeat+driver.RequestTimeout)
+		received := stream.TryNext(ctx)
+		cancel()
+		switch {
+		case received:
+			message, _ := stream.Current.Lookup("wake").StringValueOK()
+			l.deliver(message)
+		case stream.Err() != nil:
+			return stream.Err()
+		case stream.ID() == 0:
+			return errors.New("the server has closed the change stream")
+		case l.idle():
+			return nil
+		}
+	}
+}

@@ -1,0 +1,371 @@
+package mongolock
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// This file has the updates of a lock's document, on which mutual exclusion rests. Its fields are:
+//
+//	_id       the lock's name
+//	holders   an array of {owner, label, limit, token, ticket, since, expires, ttl}
+//	counter   the source of tokens and of tickets, which order the queue
+//	outcome   the result of the latest claim
+//	queued    the highest ticket that may still be waiting; absent if the queue is empty
+//	next      the {ticket, address} of the first waiter
+//	wake      the latest message to the first waiter; see listener
+//	removed   the last few tickets that were removed from the queue
+//	active    the name again while the lock has holders or waiters, for listings
+//	deleteAt  when the server may delete the document
+//
+// Every update changes the counter. The server acknowledges an update that changes nothing without asking the other
+// members, so a primary that has been replaced could otherwise confirm a hold.
+
+const (
+	maxRenewBatch = 250
+
+	// maxHolders keeps a document well below the limit of 16 MiB. Further contenders wait.
+	maxHolders = 10_000
+)
+
+// beginStage removes expired holders and advances the counter. The counter keeps up with the Unix time in microseconds,
+// so tokens continue to increase after the document has been deleted.
+const beginStage = `{"$set": {
+	"holders": {"$filter": {"input": {"$ifNull": ["$holders", []]}, "cond": {"$gt": ["$$this.expires", "$$NOW"]}}},
+	"counter": {"$max": [{"$add": ["$counter", 1]}, {"$multiply": [{"$toLong": "$$NOW"}, 1000]}]}
+}}`
+
+// endStage keeps the document for 10 minutes after its last use. Only a larger step back of the clock can then make a
+// token decrease.
+const endStage = `{"$set": {
+	"active": {"$cond": [{"$or": [{"$size": "$holders"}, "$queued"]}, "$_id", "$$REMOVE"]},
+	"deleteAt": {"$max": ["$deleteAt", {"$add": [{"$max": ["$$NOW", {"$max": "$holders.expires"}]}, 600000]}]}
+}}`
+
+// extendedHolder is the holder $$this after a renewal.
+const extendedHolder = `{"$mergeObjects": ["$$this", {
+	"expires": {"$max": ["$$this.expires", {"$add": ["$$NOW", "$$ttl"]}]},
+	"ttl": "$$ttl"
+}]}`
+
+// The outcomes of a claim.
+const (
+	outcomeGranted = "granted"
+	outcomeHolder  = "holder"  // the owner already holds the lock
+	outcomeRemoved = "removed" // the ticket has been removed from the queue
+	outcomeFull    = "full"    // the limits leave no room
+	outcomeQueued  = "queued"  // there is room, but a waiter may come first
+)
+
+// claimUpdate applies the rule of [driver.CountHolders] to the holders, the waiters in $$ahead, and the claimant.
+var claimUpdate = parsed(`[` + beginStage + `,
+	{"$set": {"outcome": {"$switch": {
+		"branches": [
+			{"case": {"$in": ["$$owner", "$holders.owner"]}, "then": "holder"},
+			{"case": {"$in": ["$$ticket", {"$ifNull": ["$removed", []]}]}, "then": "removed"},
+			{"case": {"$gte": [
+				{"$size": {"$setUnion": ["$holders.owner", "$$ahead"]}},
+				{"$min": ["$$room", {"$min": {"$filter": {"input": "$holders.limit", "cond": {"$gt": ["$$this", 0]}}}}]}
+			]}, "then": "full"},
+			{"case": {"$and": ["$queued", {"$not": "$$ticket"}]}, "then": "queued"}
+		],
+		"default": "granted"
+	}}}},
+	{"$replaceWith": {"$mergeObjects": ["$$ROOT", {"$switch": {
+		"branches": [
+			{"case": {"$eq": ["$outcome", "granted"]}, "then": {
+				"holders": {"$concatArrays": ["$holders", [{
+					"owner": "$$owner", "label": "$$label", "limit": "$$limit", "token": "$counter", "ticket": "$$ticket",
+					"since": {"$ifNull": ["$$since", "$$NOW"]}, "expires": {"$add": ["$$NOW", "$$ttl"]}, "ttl": "$$ttl"
+				}]]},
+				"queued": {"$cond": [{"$or": [{"$size": "$$ahead"}, {"$gt": ["$queued", "$$ticket"]}]}, "$queued", null]},
+				"next": {"$cond": [{"$eq": ["$next.ticket", "$$ticket"]}, null, "$next"]}
+			}},
+			{"case": {"$eq": ["$outcome", "holder"]}, "then": {
+				"holders": {"$map": {"input": "$holders", "in": {"$cond": [
+					{"$and": [{"$eq": ["$$this.owner", "$$owner"]}, {"$eq": ["$$this.limit", "$$limit"]}]},
+					` + extendedHolder + `,
+					"$$this"
+				]}}}
+			}},
+			{"case": {"$and": ["$$wait", {"$ne": ["$outcome", "removed"]}]}, "then": {
+				"queued": {"$max": ["$queued", {"$cond": ["$$ticket", "$$ticket", "$counter"]}]},
+				"next": {"$ifNull": ["$$next", "$next"]}
+			}}
+		],
+		"default": {}
+	}}]}},
+` + endStage + `]`)
+
+var claimProjection = parsed(`{
+	"_id": 0, "outcome": 1, "counter": 1,
+	"own": {"$filter": {"input": "$holders", "cond": {"$eq": ["$$this.owner", "$$owner"]}}},
+	"label": {"$first": "$holders.label"},
+	"expiresIn": {"$subtract": [{"$min": "$holders.expires"}, "$$NOW"]}
+}`)
+
+// A turn is what a contender knows of its place in the queue. The zero value means that it has not looked yet.
+type turn struct {
+	ticket  int64
+	since   time.Time // when the contender joined the queue, by the server's clock; zero if it has not
+	ahead   []entry   // the waiters for which there must be room too
+	address string    // where to send a message at the next release; set only by the first waiter
+}
+
+// An entry is a holder or a waiter.
+type entry struct {
+	Name    string // of a waiter's lock
+	Owner   string
+	Label   string
+	Limit   int
+	Token   int64
+	Ticket  int64 // for a holder, 0 unless it may have been a waiter
+	Since   time.Time
+	Expires time.Time
+	TTL     int64     // in milliseconds
+	Now     time.Time // the server's time, if the query asks for it
+}
+
+// A verdict is the result of a claim.
+type verdict struct {
+	Outcome   string
+	Counter   int64   // a new ticket
+	Own       []entry // the claimant, if it holds the lock
+	Label     string  // of the first holder
+	ExpiresIn int64   `bson:"expiresIn"` // milliseconds until the first holder expires
+
+	sent driver.Instant
+}
+
+// claim makes the owner a holder if there is room and it is the owner's turn.
+func (s *store) claim(ctx context.Context, r *driver.Request, t turn) (*verdict, error) {
+	room := capacity(r.Limit)
+	ahead := []string{}
+	for _, waiter := range t.ahead {
+		room = min(room, capacity(waiter.Limit))
+		ahead = append(ahead, waiter.Owner)
+	}
+	variables := bson.M{
+		"owner": r.Owner, "label": r.Label, "limit": r.Limit, "ttl": millis(r.TTL), "wait": r.Wait,
+		"ticket": t.ticket, "ahead": ahead, "room": room, "since": nil, "next": nil,
+	}
+	if !t.since.IsZero() {
+		variables["since"] = t.since
+	}
+	if t.address != "" {
+		variables["next"] = bson.M{"ticket": t.ticket, "address": t.address}
+	}
+
+	var sent driver.Instant
+	admit := func(ctx context.Context, request func(context.Context) error) error {
+		return s.gate.Do(ctx, func(ctx context.Context) error {
+			sent = driver.Now()
+			return request(ctx)
+		})
+	}
+	v, err := modify[verdict](ctx, s.conn, admit, locksCollection, bson.M{
+		"query": bson.M{"_id": r.Name}, "upsert": true, "new": true,
+		"update": claimUpdate(), "fields": claimProjection(), "let": literals(variables),
+	})
+	if err != nil {
+		return nil, err
+	}
+	v.sent = sent
+	return v, nil
+}
+
+// capacity returns the number of holders that a limit allows.
+func capacity(limit int) int {
+	if limit == driver.SharedLimit {
+		return maxHolders
+	}
+	return min(limit, maxHolders)
+}
+
+var renewUpdate = parsed(`[{"$set": {
+	"holders": {"$map": {"input": "$holders", "in": {
+		"$cond": [{"$eq": ["$$this.owner", "$$owner"]}, ` + extendedHolder + `, "$$this"]
+	}}},
+	"counter": {"$add": ["$counter", 1]}
+}}, ` + endStage + `]`)
+
+// Renew implements [driver.Store].
+func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
+	admit := func(ctx context.Context, request func(context.Context) error) error {
+		return s.gate.Renew(ctx, holds[0].TTL, request)
+	}
+	// The server reports only how many holds it has renewed. If that is too few, drop the lost ones and try again.
+	remaining := holds
+	var err error
+	for len(remaining) > 0 {
+		var renewed int
+		renewed, err = s.extend(ctx, admit, remaining)
+		if err != nil || renewed == len(remaining) {
+			break
+		}
+		var found []*driver.Hold
+		found, err = s.existing(ctx, admit, remaining)
+		if err != nil {
+			break
+		}
+		remaining = found
+	}
+
+	errs := make([]error, len(holds))
+	for i, h := range holds {
+		errs[i] = driver.ErrLost
+		if slices.Contains(remaining, h) {
+			errs[i] = err
+		}
+	}
+	return errs
+}
+
+// extend renews those of holds that exist, and returns their number.
+func (s *store) extend(ctx context.Context, admit lane, holds []*driver.Hold) (int, error) {
+	var updates []bson.M
+	for _, h := range holds {
+		isHolder := bson.A{
+			bson.M{"$eq": bson.A{"$$this.owner", bson.M{"$literal": h.Owner}}},
+			bson.M{"$gt": bson.A{"$$this.expires", "$$NOW"}},
+		}
+		if h.Token != 0 {
+			isHolder = append(isHolder, bson.M{"$eq": bson.A{"$$this.token", int64(h.Token)}})
+		}
+		matches := bson.M{"$map": bson.M{"input": "$holders", "in": bson.M{"$and": isHolder}}}
+		updates = append(updates, bson.M{
+			"q": bson.M{"_id": h.Name, "$expr": bson.M{"$anyElementTrue": matches}},
+			"u": renewUpdate(),
+			"c": bson.M{"owner": h.Owner, "ttl": millis(h.TTL)},
+		})
+	}
+	var reply struct{ N int }
+	cmd := command("update", locksCollection, bson.M{"updates": updates, "writeConcern": patientMajority})
+	err := s.run(ctx, admit, cmd, &reply)
+	return reply.N, err
+}
+
+var existingProjection = parsed(`{"holders": {"$map": {
+	"input": {"$filter": {"input": "$holders", "cond": {
+		"$and": [{"$in": ["$$this.owner", "$$owners"]}, {"$gt": ["$$this.expires", "$$NOW"]}]
+	}}},
+	"in": {"owner": "$$this.owner", "token": "$$this.token"}
+}}}`)
+
+// A lock is the part of a lock's document that a query has asked for.
+type lock struct {
+	Name    string `bson:"_id"`
+	Holders []entry
+	Queued  int64
+	Next    struct{ Address string }
+	Now     time.Time // the server's time
+}
+
+// existing returns those of holds that the current primary has.
+func (s *store) existing(ctx context.Context, admit lane, holds []*driver.Hold) ([]*driver.Hold, error) {
+	var names, owners []string
+	for _, h := range holds {
+		names = append(names, h.Name)
+		owners = append(owners, h.Owner)
+	}
+	locks, err := find[lock](ctx, s.conn, admit, locksCollection, len(holds), bson.M{
+		"filter": bson.M{"_id": bson.M{"$in": names}}, "readConcern": s.authoritative(),
+		"projection": existingProjection(), "let": literals(bson.M{"owners": owners}),
+	})
+	holders := map[string][]entry{}
+	for _, l := range locks {
+		holders[l.Name] = l.Holders
+	}
+	return slices.DeleteFunc(slices.Clone(holds), func(h *driver.Hold) bool {
+		return !slices.ContainsFunc(holders[h.Name], func(e entry) bool {
+			return e.Owner == h.Owner && (h.Token == 0 || h.Token == uint64(e.Token))
+		})
+	}), err
+}
+
+// isReleased tests whether the holder $$this is the one to release.
+const isReleased = `{"$and": [
+	{"$eq": ["$$this.owner", "$$owner"]},
+	{"$in": ["$$token", [0, "$$this.token"]]},
+	{"$gt": ["$$this.expires", "$$NOW"]}
+]}`
+
+// releaseUpdate removes or retires a holder and wakes the first waiter. If $$ticket is not 0, it also records that this
+// waiter has been removed, because its claim may be on the way.
+var releaseUpdate = parsed(`[` + beginStage + `,
+	{"$set": {
+		"holders": {"$cond": [
+			"$$delay",
+			{"$map": {"input": "$holders", "in": {"$cond": [
+				` + isReleased + `,
+				{"$mergeObjects": ["$$this", {"owner": "$$retired", "expires": {"$add": ["$$NOW", "$$delay"]}}]},
+				"$$this"
+			]}}},
+			{"$filter": {"input": "$holders", "cond": {"$not": ` + isReleased + `}}}
+		]},
+		"wake": {"$cond": [
+			{"$and": ["$next", {"$in": ["$$owner", "$holders.owner"]}]},
+			{"$concat": ["$next.address", " ", {"$toString": "$counter"}]},
+			"$wake"
+		]},
+		"removed": {"$cond": [
+			"$$ticket",
+			{"$slice": [{"$concatArrays": [{"$ifNull": ["$removed", []]}, ["$$ticket"]]}, -16]},
+			"$removed"
+		]}
+	}},
+` + endStage + `]`)
+
+// releaseProjection is applied to the document as it was before the update.
+var releaseProjection = parsed(`{"next": 1, "holders": {"$filter": {"input": "$holders", "cond": ` + isReleased + `}}}`)
+
+// Release implements [driver.Store].
+func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	return s.remove(ctx, s.gate.Release, h, delay)
+}
+
+// Break implements [driver.Store].
+func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
+	return s.remove(ctx, s.gate.Do, r.Hold(), 0)
+}
+
+// remove removes a holder or, if h has no token, a waiter.
+func (s *store) remove(ctx context.Context, admit lane, h *driver.Hold, delay time.Duration) error {
+	// The queue comes first, so that a waiter that is just becoming a holder is found in one place or the other.
+	var ticket int64
+	if h.Token == 0 {
+		var err error
+		ticket, err = s.dequeue(ctx, admit, &h.Request, anyTicket)
+		if err != nil {
+			return err
+		}
+	}
+	before, err := modify[lock](ctx, s.conn, admit, locksCollection, bson.M{
+		"query": bson.M{"_id": h.Name}, "update": releaseUpdate(), "fields": releaseProjection(),
+		"upsert": h.Token != 0, // a primary that has been replaced may never have seen the lock
+		"let": literals(bson.M{
+			"owner": h.Owner, "token": int64(h.Token), "ticket": ticket,
+			"delay": millis(delay), "retired": driver.NewRetiredOwner(),
+		}),
+	})
+	switch {
+	case ticket != 0:
+		return errors.Join(err, s.wakeFirst(ctx, admit, &h.Request, ticket))
+	case err != nil:
+		return err
+	case before == nil || len(before.Holders) == 0:
+		return driver.ErrLost
+	}
+	s.listener.anticipate(before.Next.Address)
+	if granted := before.Holders[0].Ticket; granted != 0 {
+		// This usually finds nothing. But passOn may not have got that far, and the lock must be free on return.
+		_ = s.leave(ctx, admit, &h.Request, granted) // on failure, passOn is still trying
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+//go:build integration && long
+
+package mongolock_test
+
+import (
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+// queueUp has each store wait for a lock that holder has. It returns a function that releases the lock and waits until
+// all have been served. Each calls work with the number of earlier grants while it has the lock.
+func queueUp(t *testing.T, holder driver.Store, stores []driver.Store, work func(served int)) func() []handOff {
+	name := driver.NewOwner()
+	first := mustAcquire(t, holder, request(name))
+	var (
+		wg       sync.WaitGroup
+		mu       sync.Mutex
+		released time.Time
+		handOffs []handOff
+	)
+	for _, s := range stores {
+		wg.Go(func() {
+			r := request(name)
+			r.Wait = true
+			r.TTL = driver.DefaultTTL
+			h, err := acquire(t, s, r)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			mu.Lock()
+			handOffs = append(handOffs, handOff{released, time.Now()})
+			work(len(handOffs) - 1)
+			released = time.Now()
+			mu.Unlock()
+			_ = persist(func() error { return s.Release(t.Context(), h, 0) })
+		})
+	}
+	awaitWaiters(t, holder, name, len(stores))
+	return func() []handOff {
+		mu.Lock()
+		released = time.Now()
+		mu.Unlock()
+		check(t, holder.Release(t.Context(), first, 0))
+		wg.Wait()
+		return handOffs
+	}
+}
+
+type handOff struct{ released, granted time.Time }
+
+func medianGap(handOffs []handOff) time.Duration {
+	var gaps []time.Duration
+	for _, h := range handOffs {
+		gaps = append(gaps, h.granted.Sub(h.released))
+	}
+	slices.Sort(gaps)
+	return gaps[len(gaps)/2]
+}
+
+// TestLongHandOffGap counts round trips, by making them long in comparison with the servers' work.
+func TestLongHandOffGap(t *testing.T) {
+	const (
+		roundTrip = time.Second
+		measured  = 9 // hand-offs; the rest of the queue is served without the delay
+	)
+	d := startReplicaSet(t)
+	holder := openStore(t, d.url())
+	for _, c := range []struct {
+		clients int
+		hold    time.Duration
+	}{{16, 0}, {16, 3 * roundTrip}, {128, 0}} {
+		t.Run(strconv.Itoa(c.clients)+"/"+c.hold.String(), func(t *testing.T) {
+			relay, err := testserver.NewRelay(d.members[0].Addr())
+			check(t, err)
+			t.Cleanup(relay.Close)
+			var stores []driver.Store
+			for range c.clients {
+				s := openStore(t, "mongodb://app:secret@"+relay.Addr()+"/shop?directConnection=true")
+				warmUp(t, s)
+				stores = append(stores, s)
+			}
+			serve := queueUp(t, holder, stores, func(served int) {
+				if served < measured {
+					testserver.Sleep(c.hold)
+				} else {
+					relay.SetLatency(0)
+				}
+			})
+			relay.SetLatency(roundTrip / 2)
+			gap := float64(medianGap(serve()[1:measured+1])) / float64(roundTrip) // the first release has no delay
+			t.Logf("%.2f round trips", gap)
+			if gap > 3 {
+				t.Errorf("the median gap is %.2f round trips, want at most 3", gap)
+			}
+		})
+	}
+}
+
+// warmUp opens the connections that a client has after its first hand-off.
+func warmUp(t *testing.T, s driver.Store) {
+	var wg sync.WaitGroup
+	for range 4 {
+		wg.Go(func() { _, _ = acquire(t, s, request(driver.NewOwner())) })
+	}
+	wg.Wait()
+}
+
+// TestLongThousandWaiters compares the hand-offs of a long queue with those of a short one.
+func TestLongThousandWaiters(t *testing.T) {
+	const clients, waiters = 10, 1000
+	d := startReplicaSet(t)
+	var stores []driver.Store
+	for range clients {
+		stores = append(stores, openStore(t, d.url()))
+	}
+	serve := queueUp(t, stores[0], slices.Repeat(stores, waiters/clients), func(int) {})
+	before := d.documentsRead()
+	handOffs := serve()
+	perHandOff := float64(d.documentsRead()-before) / waiters
+
+	var longest time.Duration
+	for _, h := range handOffs {
+		longest = max(longest, h.granted.Sub(h.released))
+	}
+	early := medianGap(handOffs[:waiters/5])
+	late := medianGap(handOffs[waiters-waiters/5:])
+	t.Logf("median gap %v in the first fifth and %v in the last; longest %v; %.0f documents read per hand-off",
+		early, late, longest, perHandOff)
+	if early > 3*late || longest > 5*time.Second {
+		t.Error("the queue did not move steadily")
+	}
+}

@@ -1,0 +1,207 @@
+//go:build integration
+
+package mongolock_test
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/store/mongolock"
+)
+
+// TestStandalone runs its cases one after another, because some count or fail the server's commands.
+func TestStandalone(t *testing.T) {
+	t.Parallel()
+	d := startStandalone(t, "--setParameter=enableTestCommands=1", "--setParameter=ttlMonitorSleepSecs=1")
+	t.Run("StoreHasOneID", d.testStoreID)
+	t.Run("NewerFormatIsRefused", d.testNewerFormat)
+	t.Run("RestrictedUserWorksAfterSchema", d.testRestrictedUser)
+	t.Run("TokensIncreaseAfterCleanup", d.testCleanup)
+	t.Run("TokensIncreaseWhileClockIsBehind", d.testClockBehind)
+	t.Run("ValuesAreNotExpressions", d.testValuesAreNotExpressions)
+	t.Run("RemovedWaitersClaimIsRejected", d.testLateClaim)
+	t.Run("ServerErrorsAreClassified", d.testServerErrors)
+}
+
+func (d *deployment) testStoreID(t *testing.T) {
+	first := openStore(t, d.url()).Info()
+	if first.Class != driver.ClassC || first.Location != "database shop" {
+		t.Errorf("Info = %+v, want class C in database shop", first)
+	}
+	same := openStore(t, d.url()).Info()
+	other := openStore(t, "mongodb://root:root@"+d.hosts()).Info()
+	if first.ID == "" || first.ID != same.ID || first.ID == other.ID {
+		t.Errorf("IDs %q and %q of one database, and %q of another", first.ID, same.ID, other.ID)
+	}
+}
+
+func (d *deployment) testNewerFormat(t *testing.T) {
+	_, err := d.admin.Database("future").Collection("holdfast_meta").
+		InsertOne(t.Context(), bson.M{"_id": "store", "version": 2})
+	check(t, err)
+	_, err = mongolock.OpenStore(t.Context(), "mongodb://root:root@"+d.hosts()+"/future?authSource=admin")
+	wantErr(t, "OpenStore", err, driver.ErrUnsupported)
+}
+
+// testRestrictedUser has only the privileges that the store's page lists as necessary.
+func (d *deployment) testRestrictedUser(t *testing.T) {
+	privilege := bson.M{
+		"resource": bson.M{"db": "restricted", "collection": ""}, "actions": bson.A{"find", "insert", "update", "remove"},
+	}
+	check(t, run(d.admin, "restricted", "createRole", "locks", bson.M{"privileges": bson.A{privilege}, "roles": bson.A{}}))
+	check(t, run(d.admin, "restricted", "createUser", "app", bson.M{"pwd": "secret", "roles": bson.A{"locks"}}))
+	url := "mongodb://app:secret@" + d.hosts() + "/restricted"
+	_, err := mongolock.OpenStore(t.Context(), url)
+	if err == nil || driver.IsTemporary(err) || !strings.Contains(err.Error(), "not authorized to run createIndexes") {
+		t.Fatalf("OpenStore = %v, want a permanent error that names the command", err)
+	}
+
+	// Each statement of the script is a command in JSON, so the test needs no shell.
+	statement := regexp.MustCompile(`(?s)db\.runCommand\((.*?)\);`)
+	for _, script := range []string{err.Error(), mongolock.Schema()} {
+		for _, match := range statement.FindAllStringSubmatch(script, -1) {
+			var cmd bson.D
+			check(t, bson.UnmarshalExtJSON([]byte(match[1]), false, &cmd))
+			check(t, d.admin.Database("restricted").RunCommand(t.Context(), cmd).Err())
+		}
+	}
+	s := openStore(t, url)
+	check(t, s.Release(t.Context(), mustAcquire(t, s, request("job")), 0))
+	_, err = resultsOf(t, s).CompareAndSwap(t.Context(), "key", "", "value", time.Hour)
+	check(t, err)
+}
+
+// editLock applies an update to a lock's document.
+func (d *deployment) editLock(t *testing.T, name string, update any) {
+	t.Helper()
+	_, err := d.collection("holdfast_locks").UpdateByID(t.Context(), name, update)
+	check(t, err)
+}
+
+func (d *deployment) testCleanup(t *testing.T) {
+	s := openStore(t, d.url())
+	first := mustAcquire(t, s, request("cleanup"))
+	var lock struct {
+		DeleteAt time.Time `bson:"deleteAt"`
+	}
+	check(t, d.collection("holdfast_locks").FindOne(t.Context(), bson.M{"_id": "cleanup"}).Decode(&lock))
+	if left := time.Until(lock.DeleteAt); left < first.TTL {
+		t.Errorf("the document of a hold with a TTL of %v may be deleted in %v", first.TTL, left)
+	}
+	check(t, s.Release(t.Context(), first, 0))
+
+	d.editLock(t, "cleanup", bson.M{"$set": bson.M{"deleteAt": time.Now()}})
+	check(t, testserver.WaitFor("the document to be deleted", func() bool {
+		n, err := d.collection("holdfast_locks").CountDocuments(t.Context(), bson.M{"_id": "cleanup"})
+		return err == nil && n == 0
+	}))
+	if next := mustAcquire(t, s, request("cleanup")); next.Token <= first.Token {
+		t.Errorf("token %d after %d", next.Token, first.Token)
+	}
+}
+
+func (d *deployment) testClockBehind(t *testing.T) {
+	s := openStore(t, d.url())
+	check(t, s.Release(t.Context(), mustAcquire(t, s, request("clock")), 0))
+	future := time.Now().Add(time.Hour).UnixMicro()
+	d.editLock(t, "clock", bson.M{"$set": bson.M{"counter": future}})
+	if h := mustAcquire(t, s, request("clock")); h.Token <= uint64(future) {
+		t.Errorf("token %d after %d", h.Token, future)
+	}
+}
+
+func (d *deployment) testValuesAreNotExpressions(t *testing.T) {
+	s := openStore(t, d.url())
+	r := request("$holders")
+	r.Label = "$$NOW"
+	h := mustAcquire(t, s, r)
+	_, err := acquire(t, s, request(r.Name))
+	if err != driver.HeldError(r.Label) { //nolint:errorlint // the label is what matters
+		t.Errorf("Acquire = %v, want it held by %q", err, r.Label)
+	}
+	forged := *h
+	forged.Owner = "$$this.owner"
+	wantErr(t, "Renew with an expression as the owner", renew(t, s, &forged), driver.ErrLost)
+	wantErr(t, "Release with an expression as the owner", s.Release(t.Context(), &forged, 0), driver.ErrLost)
+	check(t, renew(t, s, h))
+}
+
+// testLateClaim removes the first waiter, which does not notice. The release then tells it that its turn has come.
+func (d *deployment) testLateClaim(t *testing.T) {
+	s := openStore(t, d.url())
+	h := mustAcquire(t, s, request("late"))
+	r := request("late")
+	r.Wait = true
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			if _, err := s.Acquire(ctx, r); err == nil {
+				t.Error("a waiter was granted the lock after it had been removed")
+				return
+			}
+		}
+	})
+	check(t, testserver.WaitFor("the waiter to be first", func() bool {
+		filter := bson.M{"_id": "late", "next.ticket": bson.M{"$exists": true}}
+		return d.collection("holdfast_locks").FindOne(t.Context(), filter).Err() == nil
+	}))
+	check(t, s.Break(t.Context(), &driver.BreakRequest{Name: r.Name, Owner: r.Owner, Limit: 1}))
+
+	// This waiter never claims the lock, so the removed one must end up behind it.
+	_, err := d.collection("holdfast_waiters").InsertOne(t.Context(), bson.M{
+		"name": "late", "owner": "absent", "limit": 1, "ticket": int64(h.Token), "expires": time.Now().Add(time.Hour),
+	})
+	check(t, err)
+	check(t, s.Release(t.Context(), h, 0))
+	awaitWaiters(t, s, "late", 2)
+}
+
+func (d *deployment) testServerErrors(t *testing.T) {
+	s := openStore(t, "mongodb://app:secret@"+d.hosts()+"/shop?appName=failing")
+	failWith := func(mode string, code int) {
+		data := bson.M{"failCommands": bson.A{"findAndModify"}, "errorCode": code, "appName": "failing"}
+		check(t, run(d.admin, "admin", "configureFailPoint", "failCommand", bson.M{"mode": mode, "data": data}))
+	}
+	defer failWith("off", 1)
+	for code, want := range map[int]string{
+		2: "permanent", 13: "denied", 14031: "refused", 462: "refused", 371: "outage", 10107: "outage", 11602: "outage",
+	} {
+		failWith("alwaysOn", code)
+		var got string
+		// After some of these errors, the client has to find the server again.
+		_ = testserver.WaitFor("the error", func() bool {
+			_, err := s.Acquire(t.Context(), request("failing"))
+			got = kindOf(err)
+			return got != "outage" || want == "outage"
+		})
+		if got != want {
+			t.Errorf("error code %d is %s, want %s", code, got, want)
+		}
+	}
+}
+
+func kindOf(err error) string {
+	switch {
+	case err == nil:
+		return "ignored"
+	case errors.Is(err, driver.ErrDenied):
+		return "denied"
+	case errors.Is(err, driver.ErrRefused):
+		return "refused"
+	case driver.IsOutage(err):
+		return "outage"
+	}
+	return "permanent"
+}

@@ -31,7 +31,7 @@ var cpu = semaphore.NewWeighted(180)
 // demand returns about how much of [cpu] a topology needs, including the restarts of its servers.
 func demand(topology string) int64 {
 	switch topology {
-	case "hazelcast", "daemon-cluster", "zookeeper":
+	case "hazelcast", "daemon-cluster", "mongodb", "zookeeper":
 		return 45
 	default:
 		return 20
@@ -64,6 +64,7 @@ func TestFaults(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ topology, faults string }{
 		{"hazelcast", "kill-leader,cut-worker"},
+		{"mongodb", "split-leader"},
 		{"sentinel", "cut-leader,split-leader"},
 		{"etcd", "isolate-follower,split-leader,restart-all,pause-worker"},
 		{"daemon-cluster", "wipe-leader,isolate-leader,rolling-restart"},

@@ -118,7 +118,7 @@ type slowCommitter interface {
 // All returns the topologies of a full campaign, those that are slowest to start first.
 func All() []Topology {
 	return []Topology{
-		hazelcastTopology(), kubernetesTopology(), zookeeperTopology(), etcdTopology(),
+		hazelcastTopology(), kubernetesTopology(), mongodbTopology(), zookeeperTopology(), etcdTopology(),
 		sentinelTopology(), redisClusterTopology(), redlockTopology(), redisTopology(), redisGraceTopology(),
 		sqlTopology("mysql", "lease", newMySQL), sqlTopology("mysql", "session", newMySQL),
 		sqlTopology("mariadb", "lease", newMariaDB), sqlTopology("mariadb", "session", newMariaDB),

@@ -301,6 +301,9 @@ func (c *Client) parseHandle(lockHandle string, ttl time.Duration) (detachedHold
 	}
 	d := detachedHold{name: grant.Name, grant: grant, handOffs: handOffs}
 	grant.Name = c.opts.Prefix + d.name
+	if handle.OriginOf(lockHandle).Unanswered {
+		grant.State = handle.Origin{Unanswered: true}
+	}
 	if ttl != 0 {
 		grant.TTL = ttl
 	}
@@ -317,7 +320,9 @@ func (c *Client) parseHandle(lockHandle string, ttl time.Duration) (detachedHold
 func (c *Client) formatHandle(grant *driver.Hold, handOffs uint8) string {
 	unprefixed := *grant
 	unprefixed.Name = grant.Name[len(c.opts.Prefix):]
-	return handle.Format(&unprefixed, handOffs)
+	// Whoever releases a lock from a daemon must also cancel the request for it that may still arrive.
+	origin, _ := grant.State.(handle.Origin)
+	return handle.Format(&unprefixed, handOffs) + handle.Origin{Unanswered: origin.Unanswered}.String()
 }
 
 // renewDetached renews a hold that comes from a handle, allowing the store one request timeout.

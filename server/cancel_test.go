@@ -187,6 +187,13 @@ func TestShutdownCompletesChecks(t *testing.T) {
 }
 
 func TestGoClientCancelsUnansweredAcquire(t *testing.T) {
+	detach := func(t *testing.T, locks *holdfast.Client) (handle string) {
+		lease, err := locks.Acquire(t.Context(), "a")
+		must(t, err)
+		handle, err = lease.Detach(t.Context())
+		must(t, err)
+		return handle
+	}
 	// Each case makes a call whose first acquire is kept back. It may interrupt that, or let it fail.
 	for name, call := range map[string]func(*testing.T, *holdfast.Client, *detour){
 		"canceled": func(t *testing.T, locks *holdfast.Client, d *detour) {
@@ -202,6 +209,16 @@ func TestGoClientCancelsUnansweredAcquire(t *testing.T) {
 		},
 		"retry is granted": func(t *testing.T, locks *holdfast.Client, _ *detour) {
 			must(t, locks.Do(t.Context(), "a", func(context.Context) error { return nil }))
+		},
+		"handle is released": func(t *testing.T, locks *holdfast.Client, _ *detour) {
+			handle, _, err := locks.RenewHandle(t.Context(), detach(t, locks), 0)
+			must(t, err)
+			must(t, locks.ReleaseHandle(t.Context(), handle, 0))
+		},
+		"handle is adopted": func(t *testing.T, locks *holdfast.Client, _ *detour) {
+			lease, err := locks.Adopt(t.Context(), detach(t, locks))
+			must(t, err)
+			must(t, lease.Release())
 		},
 		"retry finds the lock held": func(t *testing.T, locks *holdfast.Client, d *detour) {
 			rival := d.to.post(200, "/v1/acquire", `{"name":"a"}`)

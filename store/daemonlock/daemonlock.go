@@ -43,9 +43,11 @@ var errNoResponse = fmt.Errorf("%w: no daemon has responded", driver.ErrUnavaila
 
 // leaseID builds the ID from the hold, whose TTL may have changed since the daemon granted it.
 func (s *Store) leaseID(h *driver.Hold) string {
-	origin, granted := h.State.(handle.Origin)
-	if !granted {
+	origin, known := h.State.(handle.Origin)
+	if origin.Store == "" {
 		origin.Store = s.client.binding.storeID()
+	}
+	if !known {
 		_, origin.Unanswered = s.unanswered.Load(h.ID())
 	}
 	return handle.Format(h, 0) + origin.String()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -151,6 +152,24 @@ func TestOneTenantsJobsCannotHideAnothers(t *testing.T) {
 		time.Sleep(70 * time.Second)
 		equal(t, "the other tenant", d.as("viewer").get(200, "/metrics").text, "1 jobs, complete: true")
 		equal(t, "the admin", d.as("admin").get(200, "/metrics").text, "501 jobs, complete: false")
+	})
+}
+
+func TestOneTenantsUnfinishedRunsCannotHideAnothersJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, slowLookups{newStore()}, tenants())
+		// These are few jobs, but looking up the locks of all their runs would outlast the scan's timeout.
+		for i := range 300 * 20 {
+			run, _ := json.Marshal(jobs.Run{
+				ID: fmt.Sprint(i), Lock: fmt.Sprint("bank/lock/", i), Started: time.Now(), Outcome: jobs.InProgress,
+			})
+			d.as("bank").post(204, "/v1/jobs/record", `{"name":"bank/%d","run":%s}`, i/20, run)
+		}
+		d.as("shop").recordRun(204, "shop/a", "1", jobs.Failed, 0)
+		_, _ = d.Jobs(t.Context()) // starts the scan
+		time.Sleep(70 * time.Second)
+		listed, _ := d.Jobs(t.Context())
+		equal(t, "listed", slices.ContainsFunc(listed, func(job jobs.Job) bool { return job.Name == "shop/a" }), true)
 	})
 }
 

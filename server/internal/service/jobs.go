@@ -24,7 +24,7 @@ const (
 	maxJobsPerTenant = 500
 
 	// maxJobsReadPerPrefix keeps one tenant's records from using up the time for a scan. Judging a job can take several
-	// requests, and the limit on results alone allows hundreds of thousands of jobs.
+	// requests, and the limit on results alone allows hundreds of thousands of jobs. See also [extraLookups].
 	maxJobsReadPerPrefix = 2000
 
 	jobScanTimeout = time.Minute
@@ -102,17 +102,20 @@ func (s *Service) scanJobs(ctx context.Context) error {
 		return err
 	}
 	listing := &jobListing{}
-	read := map[string]int{}
+	read := map[string]int{} // by prefix
 	admit := func(key string) bool {
 		prefix := s.Quota.PrefixOf(key)
 		if prefix == "" {
 			return true
 		}
 		read[prefix]++
-		if read[prefix] == maxJobsReadPerPrefix+1 {
+		if read[prefix] <= maxJobsReadPerPrefix {
+			return true
+		}
+		if !slices.Contains(listing.omitted, prefix) {
 			listing.omitted = append(listing.omitted, prefix)
 		}
-		return read[prefix] <= maxJobsReadPerPrefix
+		return false
 	}
 	registry := jobs.New(s.Locks, &jobs.Options{Results: filteredResults{results, admit}})
 
@@ -125,6 +128,7 @@ func (s *Service) scanJobs(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		read[s.Quota.PrefixOf(job.Name)] += extraLookups(&job)
 		g := group{job.Tenant(), job.State.NeedsAttention()}
 		counts[g]++
 		if counts[g] <= maxJobsPerTenant {
@@ -138,6 +142,18 @@ func (s *Service) scanJobs(ctx context.Context) error {
 	listing.jobs = slices.CompactFunc(listing.jobs, func(a, b jobs.Job) bool { return a.Name == b.Name })
 	s.jobs.latest.Store(listing)
 	return nil
+}
+
+// extraLookups returns how many locks beyond the usual one had to be looked up to judge a job. Each counts as a job.
+func extraLookups(job *jobs.Job) int {
+	locks := map[string]bool{}
+	for i := range job.Runs {
+		run := &job.Runs[i]
+		if run.Outcome == jobs.InProgress || run.Outcome == jobs.Interrupted {
+			locks[run.Lock] = true
+		}
+	}
+	return max(len(locks)-1, 0)
 }
 
 // filteredResults is a result store whose scans yield only the keys that admit accepts.

@@ -150,6 +150,38 @@ func TestDefaultLimitsFollowTheStoresCapacity(t *testing.T) {
 	})
 }
 
+func TestSeveralTenantsLeaveRoomForAnothersResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const capacity = 16 << 20
+		const hostile = 20
+		opts := tenants()
+		for i := range hostile {
+			name := fmt.Sprint(i)
+			id := Identity{Name: name, Role: RoleUser, Prefix: name + "/"}
+			opts.AccessTokens = append(opts.AccessTokens, AccessToken{Identity: id, Hash: sha256Hex(name)})
+		}
+		store := newBoundedStore(driver.Space{Capacity: capacity})
+		d := newDaemon(t, store, opts)
+		const size = 64 << 10
+		value := base64.StdEncoding.EncodeToString(make([]byte, size))
+		var used int64
+		for round := range 12 { // without a common limit, these would take 94% of the store
+			for i := range hostile {
+				const swap = `{"key":"%d/%d","value":%q,"ttl_ms":3600000}`
+				if d.as(fmt.Sprint(i)).postAny("/v1/results/swap", swap, i, round, value).status == http.StatusOK {
+					used += size
+					store.space.Store(&driver.Space{Capacity: capacity, Used: used})
+				}
+				time.Sleep(200 * time.Millisecond)
+			}
+		}
+		if percent := used * 100 / capacity; percent < 60 || percent >= 70 {
+			t.Errorf("the results take %d%% of the store, want a little less than the 70%% at which it refuses them", percent)
+		}
+		d.as("shop").post(200, "/v1/results/swap", `{"key":"shop/1","value":%q,"ttl_ms":1000}`, value)
+	})
+}
+
 func TestSmallRecordsAreChargedTheSpaceThatTheyTake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newBoundedStore(driver.Space{Capacity: 8 << 20, MinItemSize: 4 << 10}), tenants()).as("shop")

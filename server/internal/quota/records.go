@@ -196,19 +196,12 @@ func (r *meteredResults) CompareAndSwap(ctx context.Context, key, old, value str
 
 	written := r.meter.newRecordItem(key, len(value), ttl)
 	if !runrecord.Shrinks(old, value) {
-		limit := func() int64 {
-			_, limits = r.meter.lookUp(caller)
-			bytes := limits.ResultMiB << 20
-			if runrecord.IsRun(old) {
-				return bytes
-			}
-			return bytes - bytes/8 // leaves room for the results of the runs that are under way
-		}
+		limit := func() int64 { return r.meter.resultLimit(caller, old) }
 		free, ok := l.reserve(ctx, hash(key), written.size, limit)
 		if !ok {
-			err := fmt.Errorf("%w: %w: the records under %q take %.1f of the %d MiB that %s may use; "+
+			err := fmt.Errorf("%w: %w: the records under %q take %.1f MiB, and %s may not write beyond %.1f MiB; "+
 				"forget some, shorten their retention, or raise %s", wire.ErrQuota, runrecord.ErrFull,
-				prefix+"*", float64(l.total())/(1<<20), limits.ResultMiB, caller, auth.MaxResultMiB)
+				prefix+"*", float64(l.total())/(1<<20), caller, float64(limit())/(1<<20), auth.MaxResultMiB)
 			r.meter.rejections.add(caller, resultBytes, err)
 			return false, err
 		}

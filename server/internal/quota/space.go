@@ -46,8 +46,41 @@ func (m *Meter) measure(ctx context.Context) {
 	}
 }
 
-// measureInterval is how often the meter measures a store that keeps history, while callers are writing to it.
+// measureInterval is how often the meter measures the store while callers are writing what could fill it.
 const measureInterval = 500 * time.Millisecond
+
+// freeSpace returns the bytes that are left until fillPercent of the store's capacity is in use, which may be negative.
+// It starts a new measurement if one is due. The caller must hold m.mu.
+func (m *Meter) freeSpace(fillPercent int64) int64 {
+	now := driver.Now()
+	if now >= m.nextMeasurement {
+		m.nextMeasurement = now.Add(measureInterval)
+		m.opts.Spawn(m.measure)
+	}
+	return m.space.Capacity*fillPercent/100 - m.space.Used
+}
+
+// resultLimit returns how many bytes the records under the caller's prefix may take once old has been replaced.
+//
+// The default limits of a few accounts add up to more than the store has room for. As with connections, an account
+// with the default may therefore grow only while it has less than what is left.
+func (m *Meter) resultLimit(caller, old string) int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a := m.account(caller)
+	limit := a.limits.ResultMiB << 20
+	share := limit
+	isDefault := a.own.Or(m.opts.Limits).ResultMiB == 0
+	if isDefault && m.space.Capacity > 0 {
+		// A store that is full for other reasons should give its own error, which names the remedy.
+		share = max(m.freeSpace(runrecord.FillLimit("")), m.space.Capacity/128)
+	}
+	// New records leave room for the results of the runs that are under way.
+	if runrecord.IsRun(old) {
+		return min(limit, 2*share)
+	}
+	return min(limit-limit/8, share)
+}
 
 // historyLifetime is how long a value may take up space after it was replaced or deleted. etcd keeps it until the
 // second compaction, and the embedded store compacts every 10 seconds.
@@ -106,13 +139,8 @@ func (m *Meter) checkHistory(a *account, class writeClass, size, fillPercent int
 	if !m.space.KeepsHistory {
 		return nil
 	}
-	now := driver.Now()
-	if now >= m.nextMeasurement {
-		m.nextMeasurement = now.Add(measureInterval)
-		m.opts.Spawn(m.measure)
-	}
 	// A store that is full for other reasons should give its own error, which names the remedy.
-	free := max(m.space.Capacity*fillPercent/100-m.space.Used, m.space.Capacity/16)
+	free := max(m.freeSpace(fillPercent), m.space.Capacity/16)
 	limit := free / 16 * int64(class)
 	written := a.written.total() + a.writing
 	if written+size <= limit {

@@ -313,6 +313,27 @@ func TestSingleAttemptOnBusySharedLock(t *testing.T) {
 	}
 }
 
+func TestSimultaneousRenewalsOfOneHoldAreLinear(t *testing.T) {
+	const n = 100
+	store, meter := newMeteredStore(t, start(t, 1))
+	h := must(store.Acquire(t.Context(), limitedRequest("a", driver.ExclusiveLimit)))
+	h.State = nil // as in the daemon, which has only the lease ID
+	var wg sync.WaitGroup
+	for i := range n {
+		ttl := time.Duration(5+i%2) * time.Minute
+		wg.Go(func() {
+			if err := renew(t.Context(), store, h, ttl); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	// At worst, each call makes a read, a write of an outdated version, and another write.
+	if requests := meter.requests.Load(); requests > 4*n {
+		t.Errorf("%d renewals took %d requests", n, requests)
+	}
+}
+
 func TestDetachedRenewalReadsOnlyItsOwnEntry(t *testing.T) {
 	t.Parallel()
 	store, meter := newMeteredStore(t, start(t, 1))

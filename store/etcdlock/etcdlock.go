@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -33,6 +34,7 @@ type Store struct {
 	leases     *leasePool
 	markers    *markerWriter
 	results    resultStore
+	rounds     sync.Map // of *round, by roundKey
 	ownsClient bool
 	warnings   []string
 }

@@ -1,7 +1,6 @@
 package etcdlock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -123,12 +122,71 @@ func (s *Store) renew(ctx context.Context, h *driver.Hold, e *entry) (err error)
 	if !holding {
 		return driver.ErrLost
 	}
-	state := cmp.Or(stateOf(h), new(holdState))
+	if state := stateOf(h); state != nil {
+		return s.rewrite(ctx, state, e, h.TTL)
+	}
+	return s.renewInRounds(ctx, e, h.TTL)
+}
+
+// A round is a renewal of one entry, whose confirmation also serves the calls that were made before it began.
+type round struct {
+	began driver.Instant
+	ttl   time.Duration
+
+	done      chan struct{} // closed once the remaining fields are final
+	state     holdState
+	confirmed bool
+}
+
+// A roundKey identifies a grant.
+type roundKey struct {
+	key   string
+	token int64
+}
+
+// renewInRounds renews a hold that has no state, as when the daemon is given a lease ID. Any number of such calls may
+// be in progress for one entry. Only one of their writes could succeed at a time, so if each retried on its own, n
+// calls would take about n²/2 writes.
+func (s *Store) renewInRounds(ctx context.Context, e *entry, ttl time.Duration) error {
+	called := driver.Now()
+	key := roundKey{e.key, e.token}
+	for {
+		mine := &round{began: driver.Now(), ttl: ttl, done: make(chan struct{})}
+		value, taken := s.rounds.LoadOrStore(key, mine)
+		if !taken {
+			err := s.rewrite(ctx, &mine.state, e, ttl)
+			mine.confirmed = err == nil
+			s.rounds.CompareAndDelete(key, mine)
+			close(mine.done)
+			return err
+		}
+
+		other, _ := value.(*round)
+		overdue := other.began.Add(driver.HedgeDelay(ttl))
+		select {
+		case <-ctx.Done():
+			return classify(ctx.Err())
+		case <-time.After(overdue.Sub(driver.Now())):
+			s.rounds.CompareAndDelete(key, other) // the next round is its hedge
+			continue
+		case <-other.done:
+		}
+		if other.confirmed && other.began >= called && other.ttl == ttl {
+			return nil
+		}
+		if latest := other.state.entry.Load(); latest != nil && latest.modRevision > e.modRevision {
+			e = latest
+		}
+	}
+}
+
+// rewrite extends the entry of a holder, and tries again if that has changed since e was read.
+func (s *Store) rewrite(ctx context.Context, state *holdState, e *entry, ttl time.Duration) (err error) {
 	renewal := state.renewals.Add(1)
 	for range maxAttempts {
 		holder := *e
 		holder.position = granted // spares later renewals the survey
-		e, _, err = s.extend(ctx, &holder, h.TTL)
+		e, _, err = s.extend(ctx, &holder, ttl)
 		if e != nil {
 			state.remember(e)
 		}

@@ -107,7 +107,7 @@ func TestForgottenResultsStillCountForAWhile(t *testing.T) {
 	})
 }
 
-// boundedStore reports whatever space a test sets.
+// boundedStore reports whatever space a test sets, or an outage if that is nil.
 type boundedStore struct {
 	resultsStore
 	space *atomic.Pointer[driver.Space]
@@ -119,7 +119,26 @@ func newBoundedStore(space driver.Space) boundedStore {
 	return s
 }
 
-func (s boundedStore) Space(context.Context) (driver.Space, error) { return *s.space.Load(), nil }
+func (s boundedStore) Space(context.Context) (driver.Space, error) {
+	space := s.space.Load()
+	if space == nil {
+		return driver.Space{}, driver.ErrUnavailable
+	}
+	return *space, nil
+}
+
+func TestLimitsApplySoonAfterTheStoreHasStarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newBoundedStore(driver.Space{})
+		store.space.Store(nil)
+		d := newDaemon(t, store, tenants())
+		time.Sleep(3 * time.Second)
+		store.space.Store(&driver.Space{Capacity: 16 << 20})
+		time.Sleep(time.Second)
+		value := base64.StdEncoding.EncodeToString(make([]byte, 3<<20))
+		d.as("shop").post(429, "/v1/results/swap", `{"key":"shop/k","value":%q,"ttl_ms":1000}`, value)
+	})
+}
 
 func TestDefaultLimitsFollowTheStoresCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -288,9 +307,22 @@ func TestWritersStopBeforeTheStoreRefusesEveryonesResults(t *testing.T) {
 	})
 }
 
+func TestRenewalsStopBeforeTheStoreRefusesEveryonesResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newBoundedStore(driver.Space{Capacity: 64 << 20, Used: 40 << 20, KeepsHistory: true})
+		shop := newDaemon(t, store, tenants()).as("shop")
+		lease := shop.post(200, "/v1/acquire", `{"name":"shop/%s"}`, strings.Repeat("n", 950))
+		// Each takes more than 1 KiB, and a quarter of the 4.8 MiB that are left has room for fewer than 1,200.
+		for range 1200 {
+			shop.postAny("/v1/renew", `{"id":%q}`, lease.ID)
+		}
+		shop.post(429, "/v1/renew", `{"id":%q}`, lease.ID)
+	})
+}
+
 func TestWaitersPayForTheirRefreshesAndLeaveRoomForRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := newBoundedStore(driver.Space{Capacity: 1 << 20, KeepsHistory: true})
+		store := newBoundedStore(driver.Space{Capacity: 1 << 20 * 100 / 70, KeepsHistory: true}) // 1 MiB is free
 		d := newDaemon(t, store, tenants()).as("shop")
 		lease := d.post(200, "/v1/acquire", `{"name":"shop/1","ttl_ms":600000}`)
 		for range 500 {

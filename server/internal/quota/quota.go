@@ -401,6 +401,7 @@ const (
 // Run recounts the holds and records of one account after another, until ctx is done. That is how the meter learns of
 // changes made through other daemons, when the account itself gives it no reason to look.
 func (m *Meter) Run(ctx context.Context) {
+	m.awaitMeasurement(ctx)
 	for {
 		for _, l := range m.limitedLedgers() {
 			start := driver.Now()

@@ -27,15 +27,27 @@ func storeDefaults(space driver.Space) auth.Limits {
 }
 
 // measure updates the meter's view of the store's space. After a failure, the previous one remains.
-func (m *Meter) measure(ctx context.Context) {
+func (m *Meter) measure(ctx context.Context) { _ = m.tryMeasure(ctx) }
+
+// awaitMeasurement blocks until the store has responded to a measurement, or ctx is done. Until then, the limits are
+// those for an unknown capacity, and a member of a cluster usually starts before it can reach a majority.
+func (m *Meter) awaitMeasurement(ctx context.Context) {
+	for driver.IsOutage(m.tryMeasure(ctx)) {
+		if !driver.SleepJitter(ctx, measureInterval) {
+			return
+		}
+	}
+}
+
+func (m *Meter) tryMeasure(ctx context.Context) error {
 	if m.opts.Bounded == nil || !m.hasTokens {
-		return
+		return nil
 	}
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	space, err := m.opts.Bounded.Space(ctx)
 	if err != nil {
-		return
+		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -44,20 +56,21 @@ func (m *Meter) measure(ctx context.Context) {
 	if resized {
 		m.applyDefaults()
 	}
+	return nil
 }
 
 // measureInterval is how often the meter measures the store while callers are writing what could fill it.
 const measureInterval = 500 * time.Millisecond
 
-// freeSpace returns the bytes that are left until fillPercent of the store's capacity is in use, which may be negative.
-// It starts a new measurement if one is due. The caller must hold m.mu.
-func (m *Meter) freeSpace(fillPercent int64) int64 {
+// freeSpace returns the bytes that are left until the store refuses everyone's new records, which may be negative. It
+// starts a new measurement if one is due. The caller must hold m.mu.
+func (m *Meter) freeSpace() int64 {
 	now := driver.Now()
 	if now >= m.nextMeasurement {
 		m.nextMeasurement = now.Add(measureInterval)
 		m.opts.Spawn(m.measure)
 	}
-	return m.space.Capacity*fillPercent/100 - m.space.Used
+	return m.space.Capacity*runrecord.FillLimit("")/100 - m.space.Used
 }
 
 // resultLimit returns how many bytes the records under the caller's prefix may take once old has been replaced.
@@ -73,7 +86,7 @@ func (m *Meter) resultLimit(caller, old string) int64 {
 	isDefault := a.own.Or(m.opts.Limits).ResultMiB == 0
 	if isDefault && m.space.Capacity > 0 {
 		// A store that is full for other reasons should give its own error, which names the remedy.
-		share = max(m.freeSpace(runrecord.FillLimit("")), m.space.Capacity/128)
+		share = max(m.freeSpace(), m.space.Capacity/128)
 	}
 	// New records leave room for the results of the runs that are under way.
 	if runrecord.IsRun(old) {
@@ -129,18 +142,18 @@ const (
 	upkeep    writeClass = 4 // a renewal, or a write that [runrecord.Shrinks]
 )
 
-// checkHistory returns an explanation if the account has written too much to a store that keeps history, and that
-// accepts such writes until fillPercent of its capacity is in use. The caller must hold m.mu.
+// checkHistory returns an explanation if the account has written too much to a store that keeps history. The caller
+// must hold m.mu.
 //
 // No daemon knows what the account writes through the others, but all of them see the free space shrink. As with
 // connections, a threshold that is proportional to what is left stops the largest writers first, and leaves some room
 // however many accounts and daemons there are.
-func (m *Meter) checkHistory(a *account, class writeClass, size, fillPercent int64) error {
+func (m *Meter) checkHistory(a *account, class writeClass, size int64) error {
 	if !m.space.KeepsHistory {
 		return nil
 	}
-	// A store that is full for other reasons should give its own error, which names the remedy.
-	free := max(m.freeSpace(fillPercent), m.space.Capacity/16)
+	// Locks must keep working when results have taken all that they may.
+	free := max(m.freeSpace(), m.space.Capacity/16)
 	limit := free / 16 * int64(class)
 	written := a.written.total() + a.writing
 	if written+size <= limit {
@@ -157,7 +170,7 @@ func (m *Meter) AdmitRenewal(caller string) error { return m.admitLockWrite(call
 // admitLockWrite only checks, because [meteredStore] charges for the write.
 func (m *Meter) admitLockWrite(caller string, class writeClass) error {
 	m.mu.Lock()
-	err := m.checkHistory(m.account(caller), class, 0, 100)
+	err := m.checkHistory(m.account(caller), class, 0)
 	m.mu.Unlock()
 	if err != nil {
 		return m.refuse(caller, writtenBytes, err)
@@ -238,11 +251,7 @@ func (m *Meter) tryRecordWrite(caller string, class writeClass, keySize, valueSi
 	a := m.account(caller)
 	size := int64(keySize + valueSize + writeOverhead)
 	if m.space.KeepsHistory {
-		fillPercent := runrecord.FillLimit("") // other tenants suffer once the store refuses new records
-		if class == upkeep {
-			fillPercent = 100
-		}
-		err := m.checkHistory(a, class, size, fillPercent)
+		err := m.checkHistory(a, class, size)
 		if err == nil {
 			a.written.add(size)
 		}

@@ -38,7 +38,7 @@ func (a *api) checkAccess(ctx context.Context) error {
 		denied, err = a.deniedVerbs(ctx)
 	}
 	switch {
-	case errors.Is(err, errThrottled) && a.clock.known():
+	case errors.Is(err, errThrottled) && a.clock.Known():
 		return nil // the server is running, and any missing permission will be named when it is needed
 	case err != nil:
 		return err
@@ -49,7 +49,7 @@ func (a *api) checkAccess(ctx context.Context) error {
 		}
 		return fmt.Errorf("%w: no permission to %s leases.coordination.k8s.io in namespace %q; %s (%s)",
 			driver.ErrDenied, strings.Join(verbs, ", "), a.namespace, roleHint, denied[0].Message)
-	case !a.clock.known():
+	case !a.clock.Known():
 		return errors.New("the API server's responses have no Date header; configure the proxy to forward it")
 	}
 	return nil

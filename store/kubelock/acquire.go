@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // maxContenders limits the entries in a Lease. Every write transfers the whole Lease to every waiting client, so a
@@ -102,13 +103,13 @@ func (a *acquisition) attempt(ctx context.Context, reread bool) (*driver.Hold, e
 
 // enqueue ensures that the owner has a recently confirmed entry.
 func (a *acquisition) enqueue(ctx context.Context, v *view) error {
-	now := v.api.clock.now()
-	live, expired := v.observer.partition(v.record.queue, now)
+	now := v.api.clock.Now()
+	live, expired := v.record.queue.partition(v.observer, now)
 	if e := live.find(a.Owner, 0); e != nil {
 		if e.limit != a.Limit {
 			return driver.ErrLimitChanged
 		}
-		if c := a.confirmation(e); c != nil && now.instant.Sub(c.sent) < a.TTL/3 {
+		if c := a.confirmation(e); c != nil && now.Instant.Sub(c.sent) < a.TTL/3 {
 			return nil
 		}
 		return a.group.refresh(ctx, a, now)
@@ -123,8 +124,8 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 		return errFull
 	}
 	e := &entry{
-		joined: now.server().UnixMicro(), limit: a.Limit, owner: a.Owner, label: a.Label,
-		expiry: newExpiry(now, a.TTL),
+		joined: now.Server().UnixMicro(), limit: a.Limit, owner: a.Owner, label: a.Label,
+		expiry: expiry.New(now, a.TTL),
 	}
 	c := newChange(v.record)
 	c.expire(expired...)
@@ -137,7 +138,7 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 	if err := v.write(ctx, c); err != nil {
 		return err
 	}
-	a.confirmed.Store(&confirmation{e.joined, e.token, now.instant})
+	a.confirmed.Store(&confirmation{e.joined, e.token, now.Instant})
 	a.queuedIn = nil
 	return nil
 }
@@ -147,8 +148,8 @@ func (a *acquisition) enqueue(ctx context.Context, v *view) error {
 // outlasts its holder's lease, so it holds up every other contender too.
 //
 // Holdfast itself never deletes a Lease in which a waiter's entry is still valid.
-func (a *acquisition) standIns(now *reading) queue {
-	if a.queuedIn == nil || now.instant.Sub(a.confirmed.Load().sent) >= a.TTL {
+func (a *acquisition) standIns(now *expiry.Reading) queue {
+	if a.queuedIn == nil || now.Instant.Sub(a.confirmed.Load().sent) >= a.TTL {
 		return nil
 	}
 	last := cmp.Or(a.group.watch.finalState(a.queuedIn.UID), a.queuedIn)
@@ -158,16 +159,16 @@ func (a *acquisition) standIns(now *reading) queue {
 	var standIns queue
 	holders := last.queue.admitted()
 	for i, holder := range holders {
-		remaining := a.group.view.observer.remaining(holder, now)
+		remaining := a.group.view.observer.Remaining(holder.expiry, now)
 		if !driver.IsRetired(holder.owner) { // it may have been renewed since the snapshot
-			remaining = max(remaining, micros(holder.expiry.ttl))
+			remaining = max(remaining, holder.expiry.TTL())
 		}
 		if holder.owner == a.Owner || remaining <= 0 {
 			continue
 		}
 		standIns = append(standIns, &entry{
-			joined: now.server().UnixMicro() - int64(len(holders)-i), // in their order, and ahead of the caller
-			limit:  holder.limit, owner: driver.NewRetiredOwner(), label: holder.label, expiry: newExpiry(now, remaining),
+			joined: now.Server().UnixMicro() - int64(len(holders)-i), // in their order, and ahead of the caller
+			limit:  holder.limit, owner: driver.NewRetiredOwner(), label: holder.label, expiry: expiry.New(now, remaining),
 		})
 	}
 	return standIns
@@ -180,7 +181,7 @@ func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error
 		if h := a.grant(r); h != nil {
 			return h, nil
 		}
-		live, expired := v.observer.partition(r.queue, v.api.clock.now())
+		live, expired := r.queue.partition(v.observer, v.api.clock.Now())
 		c := newChange(r)
 		e := live.find(a.Owner, 0)
 		switch {
@@ -245,16 +246,16 @@ func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, reread bool) {
 		e := r.queue.find(a.Owner, 0)
 		if a.confirmation(e) != nil && r.version != a.outdated {
 			a.queuedIn = r
-			now := a.group.view.api.clock.now()
+			now := a.group.view.api.clock.Now()
 			o := a.group.view.observer
-			ahead, gone := o.partition(r.queue[:slices.Index(r.queue, e)], now)
+			ahead, gone := r.queue[:slices.Index(r.queue, e)].partition(o, now)
 			if len(gone) > 0 && ahead.wouldAdmit(e.limit) {
 				a.outdated = r.version
 				return nil, true
 			}
 			delay := a.TTL
 			for _, other := range ahead {
-				delay = min(delay, o.remaining(other, now))
+				delay = min(delay, o.Remaining(other.expiry, now))
 			}
 			nextExpiry = time.After(delay)
 		}

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/transport"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // slots is the size of the gate, half of which is for acquisitions. The API server queues all of a user's requests
@@ -35,7 +36,7 @@ type api struct {
 	gate      *driver.Gate
 	server    *url.URL
 	namespace string
-	clock     clock
+	clock     expiry.Clock
 
 	lastResponse atomic.Int64 // a driver.Instant
 
@@ -55,9 +56,6 @@ func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api,
 	c := *config
 	c.Timeout = 0
 	c.UserAgent = cmp.Or(c.UserAgent, "holdfast")
-	if c.Dial == nil {
-		c.Dial = connect
-	}
 	if c.Proxy == nil { // naming the default keeps the transport out of client-go's global cache
 		c.Proxy = utilnet.NewProxierWithNoProxyCIDR(http.ProxyFromEnvironment)
 	}
@@ -76,7 +74,8 @@ func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api,
 		return nil, err
 	}
 	return &api{
-		link: l, gate: driver.NewGate(slots, l.reconnect), server: server, namespace: namespace, clock: clock{wall: wall},
+		link: l, gate: driver.NewGate(slots, l.reconnect), server: server, namespace: namespace,
+		clock: expiry.Clock{Wall: wall},
 	}, nil
 }
 
@@ -146,7 +145,7 @@ func (a *api) send(ctx context.Context, r *request) (io.ReadCloser, error) {
 	}
 	a.lastResponse.Store(int64(driver.Now()))
 	if response.StatusCode < http.StatusInternalServerError { // other responses may come from a load balancer
-		a.clock.observe(response.Header.Get("Date"), sent)
+		a.clock.Observe(response.Header.Get("Date"), sent)
 	}
 	if response.StatusCode < http.StatusMultipleChoices {
 		return response.Body, nil

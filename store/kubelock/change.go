@@ -1,6 +1,10 @@
 package kubelock
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/holdfast-go/holdfast/driver/expiry"
+)
 
 // change is one atomic write to a lock. Each step tests only the annotations that it depends on, so the base may be
 // stale and writes for different contenders do not conflict.
@@ -26,7 +30,7 @@ func (c *change) add(e *entry) {
 }
 
 // renew replaces an entry's expiry. The test keeps a delayed renewal from undoing a later one.
-func (c *change) renew(e *entry, next expiry) {
+func (c *change) renew(e *entry, next expiry.Stamp) {
 	c.patch.test(annotationPath(e.expiryKey()), e.expiry.String())
 	c.patch.set(annotationPath(e.expiryKey()), next.String())
 	renewed := *e

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // group combines a client's concurrent acquisitions of one lock. They share a watch, refresh their entries together,
@@ -25,7 +26,7 @@ func (s *store) enterGroup(a *acquisition) *group {
 	defer s.mu.Unlock()
 	g := s.groups[a.Name]
 	if g == nil {
-		g = &group{store: s, turn: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &observer{}}}
+		g = &group{store: s, turn: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &expiry.Observer{}}}
 		g.watch = s.newWatch(a.Name, g.view.observer)
 		s.groups[a.Name] = g
 	}
@@ -45,7 +46,7 @@ func (s *store) leaveGroup(a *acquisition) {
 }
 
 // refresh extends the entries of the caller and of all waiting members in one write. It must be the caller's turn.
-func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) error {
+func (g *group) refresh(ctx context.Context, caller *acquisition, now *expiry.Reading) error {
 	g.store.mu.Lock()
 	members := slices.Clone(g.members)
 	g.store.mu.Unlock()
@@ -55,9 +56,9 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *reading) 
 	confirmations := map[*acquisition]*confirmation{}
 	for _, a := range members {
 		e := c.queue.find(a.Owner, 0)
-		if a == caller || a.confirmation(e) != nil && v.observer.remaining(e, now) > 0 {
-			c.renew(e, v.observer.extend(e, now, a.TTL))
-			confirmations[a] = &confirmation{e.joined, e.token, now.instant}
+		if a == caller || a.confirmation(e) != nil && v.observer.Remaining(e.expiry, now) > 0 {
+			c.renew(e, v.observer.Extend(e.expiry, now, a.TTL))
+			confirmations[a] = &confirmation{e.joined, e.token, now.Instant}
 		}
 	}
 	if err := v.write(ctx, c); err != nil {

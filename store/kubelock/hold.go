@@ -6,22 +6,20 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
-
-// maxSampleAge limits how far the API server's time is extrapolated. After a longer silence, a write reads first.
-const maxSampleAge = 5 * time.Minute
 
 // holdState is the State of a [driver.Hold]. It lets a renewal or release take one request instead of two.
 type holdState struct {
 	record   atomic.Pointer[record] // a snapshot in which the hold is granted, or nil
 	renewals atomic.Int64           // how many have begun
-	observer observer
+	observer expiry.Observer
 }
 
 func newHoldState(r *record) *holdState {
 	state := &holdState{}
 	state.record.Store(r)
-	state.observer.observe(r)
+	state.observer.Observe(r.queue.stamps())
 	return state
 }
 
@@ -32,7 +30,7 @@ func (s *store) viewOf(h *driver.Hold, p priority) (*view, *holdState) {
 		state = &holdState{}
 	}
 	v := &view{api: s.api, name: h.Name, observer: &state.observer, priority: p, record: state.record.Swap(nil)}
-	if s.api.silentSince(driver.Now().Add(-maxSampleAge)) {
+	if s.api.silentSince(driver.Now().Add(-expiry.MaxSampleAge)) {
 		v.record = nil
 	}
 	return v, state

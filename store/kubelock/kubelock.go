@@ -131,11 +131,8 @@ func newStore(ctx context.Context, config *rest.Config, namespace string, wall f
 
 // Info implements [driver.Store].
 func (s *store) Info() driver.Info {
-	info, now := s.info, s.api.clock.now()
-	if skew := now.client.Sub(now.server()).Abs(); skew > time.Second {
-		info.Warnings = []string{fmt.Sprintf("the clocks of this host and the API server differ by about %v, "+
-			"and a second wrong clock could produce two holders; synchronize them with NTP", skew.Round(time.Second))}
-	}
+	info := s.info
+	info.Warnings = s.api.clock.Warnings("the API server")
 	return info
 }
 

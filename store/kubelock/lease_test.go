@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 func (e *env) create(l any) {
@@ -196,7 +197,7 @@ func queueLengthIsLimited(e *env) {
 	for i := range maxContenders - 1 {
 		crowd.add(&entry{
 			limit: -1, owner: fmt.Sprintf("%032d", i), label: strings.Repeat("x", driver.MaxLabelLen),
-			expiry: newExpiry(c.api.clock.now(), longTTL),
+			expiry: expiry.New(c.api.clock.Now(), longTTL),
 		})
 	}
 	e.create(crowd.request().body)
@@ -209,7 +210,7 @@ func listReadsAllPages(e *env) {
 	c, missing := e.client(), pageSize+1
 	for i := range missing {
 		held := newChange(&record{name: fmt.Sprint(i)})
-		held.add(&entry{token: 1, limit: 1, owner: "owner", expiry: newExpiry(c.api.clock.now(), longTTL)})
+		held.add(&entry{token: 1, limit: 1, owner: "owner", expiry: expiry.New(c.api.clock.Now(), longTTL)})
 		e.create(held.request().body)
 	}
 	for _, err := range c.List(e.Context(), "", false) {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/util/connrotation"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/httpdial"
 )
 
 // A pool is an HTTP client with its own connections.
@@ -19,8 +20,8 @@ type pool struct {
 }
 
 func newPool(config rest.Config) (*pool, error) {
-	d := &dialer{connect: config.Dial}
-	p := &pool{dialer: connrotation.NewDialer(d.dial)}
+	d := &httpdial.Dialer{Connect: config.Dial}
+	p := &pool{dialer: connrotation.NewDialer(d.Dial)}
 	config.Dial = p.dialer.DialContext
 	roundTripper, err := rest.TransportFor(&config)
 	p.client = http.Client{Transport: roundTripper, CheckRedirect: refuseRedirect}
@@ -70,7 +71,7 @@ func (l *link) do(request *http.Request) (*http.Response, error) {
 	p := l.current
 	l.mu.Unlock()
 
-	response, err := p.client.Do(withOrigin(request))
+	response, err := p.client.Do(httpdial.WithOrigin(request))
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 const (
@@ -20,16 +21,16 @@ const (
 // List implements [driver.Store]. Lease names are hashed, so a search by prefix reads all locks in the namespace.
 func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		visit := func(r *record, now *reading) bool {
+		visit := func(r *record, now *expiry.Reading) bool {
 			info := describe(r, now)
 			return len(info.Holders) == 0 || !strings.HasPrefix(r.name, prefix) || yield(info, nil)
 		}
 		var err error
 		if exact {
-			v := &view{api: s.api, name: prefix, observer: &observer{}}
+			v := &view{api: s.api, name: prefix, observer: &expiry.Observer{}}
 			err = s.api.admit(ctx, func() error { return v.read(ctx) })
 			if err == nil {
-				visit(v.record, s.api.clock.now())
+				visit(v.record, s.api.clock.Now())
 			}
 		} else {
 			err = s.scan(ctx, visit)
@@ -41,14 +42,14 @@ func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 }
 
 // describe lists the entries of r that have not expired.
-func describe(r *record, now *reading) driver.LockInfo {
+func describe(r *record, now *expiry.Reading) driver.LockInfo {
 	var all []driver.Contender
 	for _, e := range r.queue {
-		if remaining := e.expiry.remaining(now); remaining > 0 {
+		if remaining := e.expiry.Remaining(now); remaining > 0 {
 			all = append(all, driver.Contender{
 				Label: e.label, Owner: e.owner, Limit: e.limit, Token: uint64(e.token),
-				Age:       max(now.server().Sub(time.UnixMicro(e.joined)), 0),
-				ExpiresIn: min(remaining, micros(e.expiry.duration)), TTL: micros(e.expiry.ttl),
+				Age:       max(now.Server().Sub(time.UnixMicro(e.joined)), 0),
+				ExpiresIn: min(remaining, e.expiry.Duration()), TTL: e.expiry.TTL(),
 			})
 		}
 	}
@@ -57,9 +58,9 @@ func describe(r *record, now *reading) driver.LockInfo {
 }
 
 // scan calls visit for each lock until it returns false. All pages come from one snapshot, whose time visit receives.
-func (s *store) scan(ctx context.Context, visit func(*record, *reading) bool) error {
+func (s *store) scan(ctx context.Context, visit func(*record, *expiry.Reading) bool) error {
 	query := url.Values{"labelSelector": {managerLabel + "=" + manager}, "limit": {strconv.Itoa(pageSize)}}
-	var now *reading
+	var now *expiry.Reading
 	for {
 		var page struct {
 			Metadata struct{ Continue string }
@@ -70,7 +71,7 @@ func (s *store) scan(ctx context.Context, visit func(*record, *reading) bool) er
 			return err
 		}
 		if now == nil {
-			now = s.api.clock.now()
+			now = s.api.clock.Now()
 		}
 		for _, l := range page.Items {
 			if r, err := parseRecord(l); err == nil && !visit(r, now) {
@@ -96,7 +97,7 @@ func (s *store) sweepLoop() {
 
 // sweep deletes the Leases whose entries have all expired, as happens after a crash or a delayed release.
 func (s *store) sweep(ctx context.Context) error {
-	return s.scan(ctx, func(r *record, now *reading) bool {
+	return s.scan(ctx, func(r *record, now *expiry.Reading) bool {
 		if len(describe(r, now).Holders) > 0 {
 			return true
 		}

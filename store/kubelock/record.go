@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // The annotations of a lock's Lease. Each contender has two, whose keys end in a hash of its owner. They are separate
@@ -75,7 +75,7 @@ type entry struct {
 	joined       int64 // Unix microseconds
 	limit        int
 	owner, label string
-	expiry       expiry
+	expiry       expiry.Stamp
 }
 
 func parseEntry(identity, expires string) (*entry, bool) {
@@ -84,9 +84,8 @@ func parseEntry(identity, expires string) (*entry, bool) {
 	rest, identityOK := cutNumbers(identity, &e.token, &e.joined, &limit)
 	e.limit = int(limit)
 	e.owner, e.label, _ = strings.Cut(rest, " ")
-	x := &e.expiry
-	_, expiryOK := cutNumbers(expires, &x.client, &x.server, &x.duration, &x.ttl, &x.nonce)
-	return &e, identityOK && expiryOK
+	err := e.expiry.UnmarshalText([]byte(expires))
+	return &e, identityOK && err == nil
 }
 
 // identity returns the stored form of everything but the expiry. Assigning a token does not change its length.
@@ -123,6 +122,27 @@ func (q queue) wouldAdmit(limit int) bool {
 	return len(append(slices.Clip(q), &entry{limit: limit}).admitted()) > len(q)
 }
 
+// stamps returns the expiry of each entry.
+func (q queue) stamps() []expiry.Stamp {
+	stamps := make([]expiry.Stamp, len(q))
+	for i, e := range q {
+		stamps[i] = e.expiry
+	}
+	return stamps
+}
+
+// partition separates the entries that are still valid from those that have expired.
+func (q queue) partition(o *expiry.Observer, now *expiry.Reading) (live, expired queue) {
+	for _, e := range q {
+		if o.Remaining(e.expiry, now) > 0 {
+			live = append(live, e)
+		} else {
+			expired = append(expired, e)
+		}
+	}
+	return live, expired
+}
+
 // spec describes the first holder.
 func (q queue) spec() spec {
 	if len(q) == 0 {
@@ -131,8 +151,8 @@ func (q queue) spec() spec {
 	first := q[0]
 	s := spec{
 		HolderIdentity:       cmp.Or(first.label, "(no label)"),
-		RenewTime:            time.UnixMicro(first.expiry.client).UTC().Format("2006-01-02T15:04:05.000000Z"),
-		LeaseDurationSeconds: int32(min(max(math.Ceil(micros(first.expiry.duration).Seconds()), 1), math.MaxInt32)),
+		RenewTime:            first.expiry.Start().UTC().Format("2006-01-02T15:04:05.000000Z"),
+		LeaseDurationSeconds: int32(min(max(math.Ceil(first.expiry.Duration().Seconds()), 1), math.MaxInt32)),
 	}
 	if others := len(q.admitted()) - 1; others > 0 {
 		s.HolderIdentity += fmt.Sprintf(" and %d more", others)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // One Lease per namespace, the counter, holds an upper bound on all tokens issued there. A lock reserves a block of
@@ -32,7 +34,7 @@ func (a *api) reserveTokens(ctx context.Context, floor int64) (tokenRange, error
 		return tokenRange{}, err
 	}
 	floor = max(floor, current)
-	end, err := a.counter(ctx, raiseCounter(current, floor, a.clock.now()))
+	end, err := a.counter(ctx, raiseCounter(current, floor, a.clock.Now()))
 	if errors.Is(err, errConflict) {
 		// Another client has raised the counter. Different locks may use the same tokens, so its block will do.
 		end, err = a.counter(ctx, read)
@@ -45,8 +47,8 @@ func (a *api) reserveTokens(ctx context.Context, floor int64) (tokenRange, error
 
 // raiseCounter returns a request that raises the counter from current to at least a block above floor. If one clock is
 // wrong, an existing counter must not get ahead of the true time, and a new one must not start behind it.
-func raiseCounter(current, floor int64, now *reading) *request {
-	client, server := now.client.UnixMicro(), now.serverMin.UnixMicro()
+func raiseCounter(current, floor int64, now *expiry.Reading) *request {
+	client, server := now.Client.UnixMicro(), now.ServerMin.UnixMicro()
 	if current == 0 {
 		value := strconv.FormatInt(max(floor, client, server)+blockSize, 10)
 		return &request{verb: "create", body: newLease(counterName, map[string]string{counterKey: value})}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // view reads and writes one lock, and remembers the latest response so that most writes need no read. It is not safe
@@ -14,7 +15,7 @@ import (
 type view struct {
 	api      *api
 	name     string
-	observer *observer
+	observer *expiry.Observer
 	priority priority
 	record   *record // nil if unknown
 }
@@ -71,7 +72,7 @@ func (v *view) exchange(ctx context.Context, r *request) (err error) {
 		return err
 	}
 	if v.record, err = parseRecord(&l); err == nil {
-		v.observer.observe(v.record)
+		v.observer.Observe(v.record.queue.stamps())
 	}
 	return err
 }
@@ -92,7 +93,7 @@ func (v *view) deleteLease(ctx context.Context) error {
 // corrects the holder shown in its spec. If it fails, a sweep or the next renewal does the same.
 func (v *view) tidy(ctx context.Context) {
 	r := v.record
-	if live, _ := v.observer.partition(r.queue, v.api.clock.now()); len(live) == 0 {
+	if live, _ := r.queue.partition(v.observer, v.api.clock.Now()); len(live) == 0 {
 		_ = v.deleteLease(ctx)
 	} else if r.queue.spec().HolderIdentity != r.spec.HolderIdentity {
 		c := newChange(r)
@@ -102,12 +103,12 @@ func (v *view) tidy(ctx context.Context) {
 }
 
 // findLive returns h's entry, or ErrLost. It removes an expired entry first, so that no other client can renew it.
-func (v *view) findLive(ctx context.Context, h *driver.Hold, now *reading) (*entry, error) {
+func (v *view) findLive(ctx context.Context, h *driver.Hold, now *expiry.Reading) (*entry, error) {
 	e := v.record.queue.find(h.Owner, h.Token)
 	if e == nil {
 		return nil, driver.ErrLost
 	}
-	if v.observer.remaining(e, now) > 0 {
+	if v.observer.Remaining(e.expiry, now) > 0 {
 		return e, nil
 	}
 	c := newChange(v.record)
@@ -128,7 +129,7 @@ func (v *view) renew(ctx context.Context, h *driver.Hold, superseded func() bool
 		if attempts > 1 && superseded() {
 			return errContended
 		}
-		now := v.api.clock.now()
+		now := v.api.clock.Now()
 		e, err := v.findLive(ctx, h, now)
 		if err != nil {
 			return err
@@ -137,7 +138,7 @@ func (v *view) renew(ctx context.Context, h *driver.Hold, superseded func() bool
 			return driver.ErrLost
 		}
 		c := newChange(v.record)
-		c.renew(e, v.observer.extend(e, now, h.TTL))
+		c.renew(e, v.observer.Extend(e.expiry, now, h.TTL))
 		return v.write(ctx, c)
 	})
 }
@@ -145,7 +146,7 @@ func (v *view) renew(ctx context.Context, h *driver.Hold, superseded func() bool
 func (v *view) release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	triedDelete := false
 	return v.retry(ctx, func() error {
-		now := v.api.clock.now()
+		now := v.api.clock.Now()
 		e, err := v.findLive(ctx, h, now)
 		if err != nil {
 			return err
@@ -154,7 +155,7 @@ func (v *view) release(ctx context.Context, h *driver.Hold, delay time.Duration)
 		switch {
 		case delay > 0 && v.record.queue.holds(e):
 			retired := *e
-			retired.owner, retired.expiry = driver.NewRetiredOwner(), newExpiry(now, delay)
+			retired.owner, retired.expiry = driver.NewRetiredOwner(), expiry.New(now, delay)
 			c.replace(e, &retired)
 		case len(v.record.queue) == 1 && !triedDelete: // only once, because any other write makes it fail
 			triedDelete = true

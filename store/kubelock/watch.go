@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/expiry"
 )
 
 // watch follows a lock's Lease. It may lag or stall; waiters then learn of changes when they refresh their entries.
 type watch struct {
 	api      *api
 	name     string
-	observer *observer
+	observer *expiry.Observer
 	start    func()
 	stop     context.CancelFunc
 
@@ -25,7 +26,7 @@ type watch struct {
 }
 
 // newWatch returns a watch that starts when it is first used.
-func (s *store) newWatch(name string, o *observer) *watch {
+func (s *store) newWatch(name string, o *expiry.Observer) *watch {
 	ctx, stop := context.WithCancel(s.ctx)
 	w := &watch{api: s.api, name: name, observer: o, stop: stop, record: &record{}, changed: make(chan struct{})}
 	w.start = sync.OnceFunc(func() { s.wg.Go(func() { w.run(ctx) }) })
@@ -95,7 +96,7 @@ func (w *watch) stream(ctx context.Context) {
 }
 
 func (w *watch) publish(r, deleted *record) {
-	w.observer.observe(r)
+	w.observer.Observe(r.queue.stamps())
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.record = r

@@ -1,4 +1,4 @@
-package kubelock
+package httpdial
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"k8s.io/client-go/rest"
 )
 
 // A countedConn decrements a counter when it is first closed.
@@ -34,15 +32,11 @@ func TestFewHandshakesOutlastTheirRequests(t *testing.T) {
 			open.Add(1)
 			return &countedConn{Conn: conn, open: &open}, nil
 		}
-		l, err := newLink(&rest.Config{Host: "https://127.0.0.1", Dial: silentServer, Proxy: http.ProxyURL(nil)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.close()
+		transport := &http.Transport{DialContext: (&Dialer{Connect: silentServer}).Dial, TLSHandshakeTimeout: time.Minute}
 		for range 60 {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "https://127.0.0.1", http.NoBody)
-			if response, err := l.do(request); err == nil {
+			if response, err := transport.RoundTrip(WithOrigin(request)); err == nil {
 				_ = response.Body.Close()
 				t.Fatal("a silent server responded")
 			}
@@ -52,5 +46,6 @@ func TestFewHandshakesOutlastTheirRequests(t *testing.T) {
 		if n := open.Load(); n != 3 {
 			t.Errorf("%d connections are open after 3 seconds of failed requests, want one per second", n)
 		}
+		<-time.After(2 * transport.TLSHandshakeTimeout) // let the remaining handshakes end
 	})
 }

@@ -1,4 +1,5 @@
-package kubelock
+// Package httpdial opens connections for drivers that use package net/http.
+package httpdial
 
 import (
 	"context"
@@ -14,20 +15,24 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// A dialer limits the handshakes that outlast the requests that started them.
+// A Dialer limits the handshakes that outlast the requests that started them. Use its Dial method as the DialContext of
+// an [http.Transport], and pass each request through [WithOrigin]. The zero value is ready to use.
 //
 // Package http lets every handshake continue and uses the connection for a later request, which a slow network needs.
-// But while a server is silent, each failed request would then leave a socket and its goroutines behind. A dialer lets
+// But while a server is silent, each failed request would then leave a socket and its goroutines behind. A Dialer lets
 // one handshake per second continue, and ends the others with their requests.
-type dialer struct {
-	connect func(ctx context.Context, network, addr string) (net.Conn, error)
+type Dialer struct {
+	// Connect opens a connection. The default allows [driver.ConnectTimeout] and applies [dsn.KeepAlerts].
+	Connect func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	mu         sync.Mutex
 	detachedAt driver.Instant // when the last handshake began that may continue
 }
 
-// connect is the default for dialer.connect.
-func connect(ctx context.Context, network, addr string) (net.Conn, error) {
+func (d *Dialer) connect(ctx context.Context, network, addr string) (net.Conn, error) {
+	if d.Connect != nil {
+		return d.Connect(ctx, network, addr)
+	}
 	conn, err := (&net.Dialer{Timeout: driver.ConnectTimeout}).DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
@@ -43,8 +48,8 @@ type origin struct {
 
 type originKey struct{}
 
-// withOrigin returns a copy of request whose dials a dialer can end.
-func withOrigin(request *http.Request) *http.Request {
+// WithOrigin returns a copy of request whose dials a [Dialer] can end.
+func WithOrigin(request *http.Request) *http.Request {
 	o := &origin{ctx: request.Context()}
 	ctx := httptrace.WithClientTrace(context.WithValue(o.ctx, originKey{}, o), &httptrace.ClientTrace{
 		TLSHandshakeDone: func(tls.ConnectionState, error) { o.connected.Store(true) },
@@ -53,7 +58,8 @@ func withOrigin(request *http.Request) *http.Request {
 	return request.WithContext(ctx)
 }
 
-func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+// Dial connects to addr. It is safe for concurrent use.
+func (d *Dialer) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	o, ok := ctx.Value(originKey{}).(*origin)
 	if !ok {
 		return d.connect(ctx, network, addr)
@@ -74,7 +80,7 @@ func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, erro
 }
 
 // tryDetach reports whether a new handshake may outlast its request, and if so counts it.
-func (d *dialer) tryDetach() bool {
+func (d *Dialer) tryDetach() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := driver.Now()

@@ -10,8 +10,13 @@ import (
 // Poll implements waiting for stores without a queue. It calls try until the result is anything but [ErrHeld],
 // backing off exponentially from 2 ms to 100 ms with jitter. If ctx is done first, it returns the last ErrHeld.
 func Poll(ctx context.Context, try func() (*Hold, error)) (*Hold, error) {
+	return PollBetween(ctx, 2*time.Millisecond, 100*time.Millisecond, try)
+}
+
+// PollBetween is like [Poll], but backs off from shortest to longest. It suits a store that charges for each request.
+func PollBetween(ctx context.Context, shortest, longest time.Duration, try func() (*Hold, error)) (*Hold, error) {
 	var held error
-	for backoff := 2 * time.Millisecond; ; backoff = min(2*backoff, 100*time.Millisecond) {
+	for backoff := shortest; ; backoff = min(2*backoff, longest) {
 		h, err := try()
 		if errors.Is(err, ErrHeld) {
 			held = err

@@ -47,7 +47,8 @@ type Info struct {
 	// [RequestTimeout]. Only a store that tries other stores in turn needs more.
 	AttemptTimeout time.Duration
 
-	// CostlyRequests reports that requests are too expensive to spend on deadlock detection.
+	// CostlyRequests reports that requests are too expensive to spend on deadlock detection or on frequent
+	// background checks. See [Info.PollInterval].
 	CostlyRequests bool
 
 	Shared     bool // supports shared locks
@@ -63,6 +64,15 @@ type Info struct {
 
 // DetectsDeadlocks reports whether clients of the store detect deadlocks. They use shared locks and List for that.
 func (i *Info) DetectsDeadlocks() bool { return i.Shared && i.List && !i.CostlyRequests }
+
+// PollInterval returns how often to repeat a background check of the store, given the interval for a store whose
+// requests are cheap. It is ten times as long with CostlyRequests.
+func (i *Info) PollInterval(usual time.Duration) time.Duration {
+	if i.CostlyRequests {
+		return 10 * usual
+	}
+	return usual
+}
 
 // GraceMargin is added to a grace period, for a former primary that keeps confirming leases briefly after a promotion.
 const GraceMargin = 2 * time.Second

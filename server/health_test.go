@@ -1,6 +1,9 @@
 package server
 
 import (
+	"context"
+	"iter"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +22,46 @@ func TestIdleDaemonNoticesOutage(t *testing.T) {
 		store.SetDown(false)
 		time.Sleep(8 * time.Second)
 		equal(t, "recoveries", log.count("lock store available again"), 1)
+	})
+}
+
+// A costlyStore counts the calls that a store such as S3 would charge for.
+type costlyStore struct {
+	resultsStore
+	acquires, listings atomic.Int64
+}
+
+func (s *costlyStore) Info() driver.Info {
+	info := s.resultsStore.Info()
+	info.CostlyRequests = true
+	return info
+}
+
+func (s *costlyStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	s.acquires.Add(1)
+	return s.resultsStore.Acquire(ctx, r)
+}
+
+func (s *costlyStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+	s.listings.Add(1)
+	return s.resultsStore.List(ctx, prefix, exact)
+}
+
+func TestDaemonSparesCostlyStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &costlyStore{resultsStore: newStore()}
+		d := newDaemon(t, store, nil)
+		time.Sleep(time.Hour + time.Second)
+		equal(t, "probes in an idle hour", store.acquires.Swap(0), 72)
+		if n := store.listings.Load(); n > 300 {
+			t.Errorf("%d listings and inspections in an idle hour, want at most 300", n)
+		}
+
+		for range 100 {
+			time.Sleep(time.Second)
+			d.get(200, "/healthz")
+		}
+		equal(t, "probes for 100 readiness checks", store.acquires.Load(), 10)
 	})
 }
 

@@ -90,13 +90,18 @@ func (m *Monitor) Run() {
 			touchedAt = time.Now()
 			timer.Reset(activePollInterval - time.Since(polledAt))
 		case <-timer.C:
+			watched := time.Since(touchedAt) < idleAfter
 			if err := m.ping(ctx); err != nil {
 				m.publish(nil, err)
-			} else if m.scanDue(last, time.Since(touchedAt) < idleAfter) {
+			} else if m.scanDue(last, watched) {
 				last = m.scan(ctx)
 			}
 			polledAt = time.Now()
-			timer.Reset(idlePollInterval)
+			if watched {
+				timer.Reset(idlePollInterval)
+			} else {
+				timer.Reset(m.svc.PollInterval(idlePollInterval))
+			}
 		}
 	}
 }

@@ -403,6 +403,7 @@ const (
 func (m *Meter) Run(ctx context.Context) {
 	m.awaitMeasurement(ctx)
 	for {
+		info := m.opts.Store.Info()
 		for _, l := range m.limitedLedgers() {
 			start := driver.Now()
 			select {
@@ -410,9 +411,10 @@ func (m *Meter) Run(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			}
-			driver.SleepJitter(ctx, min(roundPauseFactor*driver.Now().Sub(start), countTimeout))
+			pause := min(roundPauseFactor*driver.Now().Sub(start), countTimeout)
+			driver.SleepJitter(ctx, info.PollInterval(pause))
 		}
-		if !driver.SleepJitter(ctx, roundInterval) {
+		if !driver.SleepJitter(ctx, info.PollInterval(roundInterval)) {
 			return
 		}
 	}

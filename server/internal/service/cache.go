@@ -17,6 +17,9 @@ type Cache[T any] struct {
 	// PauseFactor keeps the result of a slow query for longer: for this many times the query's duration.
 	PauseFactor int
 
+	// Lifetime is the shortest time for which the result of a successful query is kept, if that is above a second.
+	Lifetime time.Duration
+
 	stale  atomic.Bool
 	init   sync.Once
 	mu     chan struct{} // unlike a sync.Mutex, it lets the clock of package synctest advance during a load
@@ -35,6 +38,9 @@ func (c *Cache[T]) Get(load func() (T, error)) (T, error) {
 	if stale || c.expiry == 0 || start >= c.expiry {
 		c.value, c.err = load()
 		c.expiry = driver.Now().Add(PauseAfter(start, c.err, c.PauseFactor))
+		if c.err == nil {
+			c.expiry = max(c.expiry, start.Add(c.Lifetime))
+		}
 	}
 	return c.value, c.err
 }

@@ -16,7 +16,8 @@ import (
 const probeTimeout = 2 * time.Second
 
 // CheckHealth returns nil if the daemon can grant locks, or is merely too busy to. It acquires and releases a
-// probe lock at most once a second. A daemon that returns a [*driver.PausedError] should stay in service.
+// probe lock at most once a second, or every ten if requests are costly. A daemon that returns a
+// [*driver.PausedError] should stay in service.
 func (s *Service) CheckHealth() error {
 	if s.serving.Err() != nil {
 		return ErrShuttingDown
@@ -30,7 +31,7 @@ const probeInterval = 5 * time.Second
 
 // watchHealth probes the store until the service is closed, so that an idle daemon notices an outage.
 func (s *Service) watchHealth() {
-	ticker := time.NewTicker(probeInterval)
+	ticker := time.NewTicker(s.PollInterval(probeInterval))
 	defer ticker.Stop()
 	for {
 		select {
@@ -39,7 +40,7 @@ func (s *Service) watchHealth() {
 			if s.Paused() {
 				ticker.Reset(minCacheLifetime) // driver.Health forgets a pause that nothing confirms for a few seconds
 			} else {
-				ticker.Reset(probeInterval)
+				ticker.Reset(s.PollInterval(probeInterval))
 			}
 		case <-s.running.Done():
 			return

@@ -114,6 +114,7 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	})
 	s.Store = s.Quota.Store()
 	info := s.Info()
+	s.probed.Lifetime = info.PollInterval(minCacheLifetime)
 	_, longest := info.TTLRange()
 	ttl := cmp.Or(opts.TTL, min(max(driver.DefaultTTL, info.MinTTL), longest))
 	if shortest := max(ttl, info.MinTTL); s.maxTTL < shortest || s.maxTTL > driver.MaxTTL {
@@ -139,6 +140,16 @@ func New(store driver.Store, opts *Options) (*Service, error) {
 	s.Go(s.watchHealth)
 	s.spawn(s.Quota.Run)
 	return s, nil
+}
+
+// PollInterval returns how often to repeat a background check of the store; see [driver.Info.PollInterval]. A store
+// that is down is checked at the usual interval, so that its recovery is noticed soon.
+func (s *Service) PollInterval(usual time.Duration) time.Duration {
+	if s.health.Down() {
+		return usual
+	}
+	info := s.backend.Info()
+	return info.PollInterval(usual)
 }
 
 // Info describes the store as the daemon's callers experience it. MinTTL and MaxTTL are always set.

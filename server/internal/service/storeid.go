@@ -97,7 +97,7 @@ func (s *StoreID) run() {
 	for {
 		s.update(ctx)
 		// The lock that carries the ID may be bound to a session with a short TTL.
-		periodic := time.After(min(probeInterval, s.lockTTL()/3))
+		periodic := time.After(min(s.svc.PollInterval(probeInterval), s.lockTTL()/3))
 		select {
 		case <-time.After(minStoreIDInterval):
 		case <-ctx.Done():

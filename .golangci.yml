@@ -101,6 +101,7 @@ linters:
             - "!${config-path}/store/memcachelock/**"
             - "!${config-path}/store/kubelock/**"
             - "!${config-path}/store/mongolock/**"
+            - "!${config-path}/store/s3lock/**"
             - "!${config-path}/otelholdfast/**"
             - "!${config-path}/gocronlock/**"
             - "!${config-path}/store/anystore/**"

@@ -17,7 +17,7 @@ PROGRAMS := ./cmd ./integration ./bench
 LIBRARIES := $(filter-out $(PROGRAMS),$(MODULES))
 
 # Each of these keeps two cores busy, so it runs alone. Beside another package, leases would expire for lack of CPU.
-BUSY_LIBRARIES := ./server ./store/kubelock
+BUSY_LIBRARIES := ./server ./store/kubelock ./store/s3lock
 BUSY_PROGRAMS := ./integration/chaos ./integration/chaos/procedures
 BUSY_TEST := ^TestHostileTenants
 
@@ -52,7 +52,7 @@ test: ## test every module; needs only Go
 	@echo
 	@echo "Not run: lint, the race detector, fault injection, and the tests that need a browser, a proxy, another"
 	@echo "language or a server (Redis, external etcd, ZooKeeper, Hazelcast, MySQL, MariaDB, PostgreSQL, memcached,"
-	@echo "MongoDB, Kubernetes)."
+	@echo "MongoDB, Kubernetes, MinIO)."
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all

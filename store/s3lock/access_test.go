@@ -1,0 +1,115 @@
+//go:build integration
+
+package s3lock
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
+)
+
+func missingPermissionIsNamed(e *env) {
+	policy, err := Policy(e.server.URL())
+	e.check(err)
+	for i, missing := range [][]string{{actionGet}, {actionPut}, {actionList}, {actionList, actionPut, actionGet}} {
+		reduced := policy
+		for _, action := range missing {
+			substitute := "s3:GetObjectTagging"
+			if action == actionList {
+				substitute = "s3:GetBucketTagging"
+			}
+			reduced = strings.Replace(reduced, action+`"`, substitute+`"`, 1)
+		}
+		key := fmt.Sprint("restricted-", i)
+		e.check(s3test.AddUser(e.server.Addr(), key, userSecret, reduced))
+		_, err := OpenStore(e.Context(), s3test.URL(e.server.Addr(), key, userSecret))
+		wantText(e.T, err, "missing permission "+strings.Join(missing, ", ")+" (", "holdfast schema")
+		if !errors.Is(err, driver.ErrDenied) || driver.IsTemporary(err) {
+			e.Errorf("OpenStore = %v, want a permanent ErrDenied", err)
+		}
+	}
+}
+
+func missingBucketIsNamed(e *env) {
+	e.bucket = "absent"
+	_, err := e.open(nil)
+	e.wantError("Open", err, driver.ErrInvalid)
+	wantText(e.T, err, `bucket "absent"`)
+}
+
+// serverWithoutConditionsIsRejected uses a bucket that needs no signature, so that a header can be dropped on the way.
+func serverWithoutConditionsIsRejected(e *env) {
+	e.bucket = "public"
+	e.admin("", "mb", "local/public")
+	e.admin("", "anonymous", "set", "public", "local/public")
+	for _, ignored := range []string{"If-None-Match", "If-Match"} {
+		for range 2 { // the probe exists the second time
+			_, err := e.open(func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
+				r.Header.Del("Authorization")
+				r.Header.Del(ignored)
+				return send()
+			})
+			e.wantError("Open", err, driver.ErrUnsupported)
+			wantText(e.T, err, "does not enforce conditional writes ("+ignored+")")
+		}
+	}
+}
+
+// redirectIsNotFollowed has a proxy that would turn a write into a read of the same object.
+func redirectIsNotFollowed(e *env) {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: e.server.Addr()})
+	proxy.Transport = &http.Transport{DisableKeepAlives: true} // MinIO resets some connections; see pool.do
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/elsewhere":
+			w.Header().Set("ETag", `"1"`)
+		case r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/holdfast/"+locksDir):
+			http.Redirect(w, r, "/elsewhere", http.StatusFound)
+		default:
+			proxy.ServeHTTP(w, r)
+		}
+	}))
+	defer front.Close()
+	store, err := OpenStore(e.Context(), s3test.URL(front.Listener.Addr().String(), s3test.RootKey, s3test.RootSecret))
+	e.check(err)
+	defer store.Close()
+	_, err = store.Acquire(e.Context(), request("redirected", 1))
+	wantText(e.T, err, "302")
+}
+
+// TestCredentialChain has nothing but the bucket in its URL. The server insists on a region that nobody has configured.
+func TestCredentialChain(t *testing.T) {
+	server := startServer(t, "MINIO_SITE_REGION=eu-west-1")
+	open := func(t *testing.T, url string) {
+		store, err := OpenStore(t.Context(), url)
+		storetest.Check(t, err)
+		defer store.Close()
+		_, err = store.Acquire(t.Context(), request(t.Name(), 1))
+		storetest.Check(t, err)
+	}
+	t.Run("Environment", func(t *testing.T) {
+		t.Setenv("AWS_ENDPOINT_URL_S3", "http://"+server.Addr())
+		t.Setenv("AWS_ACCESS_KEY_ID", s3test.RootKey)
+		t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.RootSecret)
+		open(t, "s3://"+s3test.Bucket)
+	})
+	t.Run("Profile", func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "config")
+		profile := fmt.Sprintf("[profile ci]\nendpoint_url = http://%s\naws_access_key_id = %s\naws_secret_access_key = %s\n",
+			server.Addr(), s3test.RootKey, s3test.RootSecret)
+		storetest.Check(t, os.WriteFile(file, []byte(profile), 0o600))
+		t.Setenv("AWS_CONFIG_FILE", file)
+		open(t, "s3://"+s3test.Bucket+"/prefix?profile=ci")
+	})
+}

@@ -1,0 +1,114 @@
+package s3lock
+
+import (
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
+)
+
+var (
+	errMissing  = errors.New("no such key")
+	errConflict = errors.New("the object has changed")
+	errFull     = fmt.Errorf("%w: the bucket or its server is full", driver.ErrRefused)
+)
+
+// A serverError is an error response.
+type serverError struct {
+	status        int
+	code, message string
+	region        string // the bucket's, if the response names it
+}
+
+func (e *serverError) Error() string {
+	return fmt.Sprintf("%s (%d): %s", e.code, e.status, e.message)
+}
+
+// deniedCodes are the errors about credentials that Amazon S3 reports with status 400 rather than 403.
+var deniedCodes = []string{"ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidTokenId"}
+
+// kind returns the sentinel that e amounts to, or nil if a retry would not help. Only the code NoSuchKey shows that an
+// object is missing, because any proxy can respond with status 404.
+func (e *serverError) kind() error {
+	switch {
+	case e.code == "NoSuchKey":
+		return errMissing
+	case e.status == http.StatusPreconditionFailed, e.code == "ConditionalRequestConflict":
+		return errConflict
+	case e.status == http.StatusForbidden, e.status == http.StatusUnauthorized, slices.Contains(deniedCodes, e.code):
+		return driver.ErrDenied
+	case e.status == http.StatusInsufficientStorage, e.code == "XMinioAdminBucketQuotaExceeded":
+		return errFull
+	case e.status == http.StatusTooManyRequests, e.code == "SlowDown", e.code == "OperationAborted":
+		return driver.ErrRefused
+	case e.status == http.StatusNotImplemented:
+		return driver.ErrUnsupported
+	case e.status >= http.StatusInternalServerError, e.code == "RequestTimeout":
+		return driver.ErrUnavailable
+	}
+	return nil
+}
+
+// classify converts an error from the SDK, and drops the layers of text that it has added.
+func classify(err error) error {
+	// A credential provider's error may contain the response of another service, so it comes first.
+	if failure, ok := errors.AsType[credentialsError](err); ok {
+		return fmt.Errorf("%w: %w", driver.ErrDenied, failure)
+	}
+	if failure, ok := errors.AsType[*smithy.CanceledError](err); ok {
+		return driver.Classify(failure.Err)
+	}
+	if failure, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
+		return driver.Classify(dsn.ExplainTLS(failure.Err))
+	}
+	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
+	if !ok || response.Response.StatusCode < http.StatusMultipleChoices {
+		return driver.Classify(err) // broken in the middle of the response
+	}
+	e := &serverError{status: response.Response.StatusCode, region: response.Response.Header.Get("X-Amz-Bucket-Region")}
+	reply, isReply := errors.AsType[smithy.APIError](err)
+	_, isPage := errors.AsType[*xml.SyntaxError](err)
+	switch {
+	case isReply:
+		e.code = reply.ErrorCode()
+		e.message = reply.ErrorMessage()
+	case isPage:
+		e.code = http.StatusText(e.status)
+		e.message = "the response does not come from an S3 server"
+	default: // broken in the middle of the error
+		return driver.Classify(err)
+	}
+	if kind := e.kind(); kind != nil {
+		return fmt.Errorf("%w: %w", kind, e)
+	}
+	return e
+}
+
+// A credentialsError is a failure to obtain credentials. Whatever its cause, it is no evidence of an outage, because
+// the bucket may still be granting locks to others.
+type credentialsError struct{ cause error }
+
+func (e credentialsError) Error() string { return "no usable AWS credentials: " + e.cause.Error() }
+
+// markedCredentials wraps the errors of a provider, which may be nil, in credentialsError.
+type markedCredentials struct{ provider aws.CredentialsProvider }
+
+func (c markedCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
+	if c.provider == nil {
+		return aws.Credentials{}, credentialsError{errors.New("the client has no provider")}
+	}
+	credentials, err := c.provider.Retrieve(ctx)
+	if err != nil {
+		return aws.Credentials{}, credentialsError{err}
+	}
+	return credentials, nil
+}

@@ -20,8 +20,8 @@ func TestKubernetes(t *testing.T) {
 	for name, test := range map[string]func(*env, *kubetest.Server){
 		"Handles": func(e *env, _ *kubetest.Server) { testHandles(e) },
 		"Schema":  testKubernetesSchema,
-		"Break":   testKubernetesBreak,
-		"Cron":    testKubernetesCron,
+		"Break":   func(e *env, _ *kubetest.Server) { testBreakWithWaiter(e) },
+		"Cron":    func(e *env, _ *kubetest.Server) { testCronAfterExpiry(e) },
 		"Pod":     testKubernetesPod,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -43,7 +43,7 @@ func testKubernetesSchema(e *env, cluster *kubetest.Server) {
 	e.start("doctor").wantExit(0, "kubernetes", "namespace schema", "A: consensus")
 }
 
-func testKubernetesBreak(e *env, _ *kubetest.Server) {
+func testBreakWithWaiter(e *env) {
 	holder, token, _ := e.hold("--ttl", "10s", "deploy")
 	e.start("ls").wantExit(0, "deploy ", "web1/job[77]")
 	e.start("run", "--wait", "0", "deploy", "--", "true").wantExit(75, "deploy is held by web1/job[77]")
@@ -53,7 +53,7 @@ func testKubernetesBreak(e *env, _ *kubetest.Server) {
 	holder.wantExit(77)
 }
 
-func testKubernetesCron(e *env, _ *kubetest.Server) {
+func testCronAfterExpiry(e *env) {
 	e.start("cron", "--at-least", "1h", "hourly", "--", "echo", "ran").wantExit(0, "ran")
 	e.start("cron", "hourly", "--", "echo", "ran").wantExit(0, "; skipped")
 

@@ -34,6 +34,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
@@ -53,6 +54,7 @@ var securedStores = map[string]func(*env, *certtest.Authority) []policyURLs{
 	"postgres":   securePostgres,
 	"redis":      secureRedis,
 	"redlock":    secureRedlock,
+	"s3":         secureS3,
 	"zookeeper":  secureZooKeeper,
 }
 
@@ -249,6 +251,28 @@ func secureHazelcast(e *env, ca *certtest.Authority) []policyURLs {
 	cluster, err := hazelcasttest.StartWithoutCP() // the CP Subsystem would take three JVMs
 	noError(e.T, err)
 	e.Cleanup(cluster.Close)
+	urls := securedURLs("proxy", "hazelcasts://HOSTS/locks?", ca, startTLSProxy(e, ca, cluster[0].Addr()))
+	urls.wrongSecret = strings.Replace(urls.valid, "/locks?", "/wrong?", 1)
+	urls.validError = "cp-member-count"
+	return []policyURLs{urls}
+}
+
+// MinIO cannot insist on a client certificate, so a proxy does.
+func secureS3(e *env, ca *certtest.Authority) []policyURLs {
+	minio, err := s3test.Start()
+	noError(e.T, err)
+	e.Cleanup(minio.Close)
+	format := "s3://" + s3test.RootKey + ":SECRET@" + s3test.Bucket + "?endpoint=https://HOSTS&"
+	urls := securedURLs("proxy", format, ca, startTLSProxy(e, ca, minio.Addr()))
+	// MinIO needs a longer secret than the other servers have.
+	for _, url := range []*string{&urls.valid, &urls.untrustedServer, &urls.noClientCertificate} {
+		*url = strings.Replace(*url, lockerPassword, s3test.RootSecret, 1)
+	}
+	return []policyURLs{urls}
+}
+
+// startTLSProxy returns the address of a proxy for target that requires TLS and a client certificate.
+func startTLSProxy(e *env, ca *certtest.Authority, target string) string {
 	listener, err := tls.Listen("tcp", testserver.Addr(0), mutualTLS(e, ca))
 	noError(e.T, err)
 	e.Cleanup(func() { _ = listener.Close() })
@@ -258,13 +282,10 @@ func secureHazelcast(e *env, ca *certtest.Authority) []policyURLs {
 			if err != nil {
 				return
 			}
-			go forward(client, cluster[0].Addr())
+			go forward(client, target)
 		}
 	}()
-	urls := securedURLs("proxy", "hazelcasts://HOSTS/locks?", ca, listener.Addr().String())
-	urls.wrongSecret = strings.Replace(urls.valid, "/locks?", "/wrong?", 1)
-	urls.validError = "cp-member-count"
-	return []policyURLs{urls}
+	return listener.Addr().String()
 }
 
 func forward(client net.Conn, addr string) {

@@ -22,6 +22,7 @@ Store URLs (--store or $HOLDFAST_STORE):
   zookeeper://HOST[,HOST...]
   hazelcast://HOST[,HOST...]
   kubernetes://[?namespace=NAME]   uses the kubeconfig or service account
+  s3://BUCKET[/PREFIX]             uses the usual AWS credentials
   memcached://HOST
   holdfast://HOST[,HOST...]        the holdfastd daemon
 

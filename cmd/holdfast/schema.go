@@ -15,21 +15,24 @@ import (
 	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
+	"github.com/holdfast-go/holdfast/store/s3lock"
 )
 
 func (a *app) schemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
-		Short: "Print the tables, indexes or permissions that a store needs",
+		Short: "Print the tables, indexes or permissions or IAM policy that a store needs",
 		Long: `Print the statements that create the tables for locks, idempotency records,
-fencing tokens and transaction locks or, for Kubernetes, a Role with the required
-permissions. Only the scheme of the store URL is used, and the store is not
-contacted. For MongoDB, it prints a mongosh script that creates the indexes.
-The output is safe to apply repeatedly, and upgrades older tables.`,
+fencing tokens and transaction locks, or the required permissions: a Role for
+Kubernetes, and an IAM policy for S3. The store is not contacted, and except for
+S3 only the scheme of its URL is used. For MongoDB, it prints a mongosh script that creates the indexes.
+The output is safe to apply repeatedly,
+and upgrades older tables.`,
 		Example: `  holdfast schema --store postgres:// | psql shop
   holdfast schema --store mysql:// | mysql shop
   holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js
-  holdfast schema --store kubernetes:// | kubectl apply -n shop -f -`,
+  holdfast schema --store kubernetes:// | kubectl apply -n shop -f -
+  holdfast schema --store s3://my-bucket/holdfast > policy.json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var schema string
@@ -42,8 +45,14 @@ The output is safe to apply repeatedly, and upgrades older tables.`,
 				schema = mongolock.Schema()
 			case anystore.Scheme(a.store) == "kubernetes":
 				schema = kubelock.Role
+			case anystore.Scheme(a.store) == "s3":
+				policy, err := s3lock.Policy(a.store)
+				if err != nil {
+					return err
+				}
+				schema = policy
 			default:
-				return errors.New("only mysql://, postgres://, mongodb:// and kubernetes:// have a schema; " +
+				return errors.New("only mysql://, postgres://, mongodbkubernetes:// and s3:// have a schema; " +
 					"select one with --store")
 			}
 			if err := a.validate(cmd); err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server"
@@ -33,6 +34,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/s3lock"
 	"github.com/holdfast-go/holdfast/store/zklock"
 )
 
@@ -68,6 +70,8 @@ func TestMemcached(t *testing.T) {
 func TestMongoDB(t *testing.T) { testStore(t, mongolock.OpenStore, startFixture(t, mongotest.Start)) }
 
 func TestKubernetes(t *testing.T) { testStore(t, kubelock.OpenStore, startFixture(t, kubetest.Start)) }
+
+func TestS3(t *testing.T) { testStore(t, s3lock.OpenStore, startFixture(t, s3test.Start)) }
 
 func TestFiles(t *testing.T) {
 	t.Parallel()

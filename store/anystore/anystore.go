@@ -28,6 +28,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/s3lock"
 	"github.com/holdfast-go/holdfast/store/zklock"
 )
 
@@ -51,6 +52,7 @@ var openers = map[string]opener{
 	"postgresql": anyTTL(pglock.OpenStore),
 	"redis":      anyTTL(redislock.OpenStore),
 	"redlock":    anyTTL(redislock.OpenStore),
+	"s3":         anyTTL(s3lock.OpenStore),
 	"unix":       anyTTL(redislock.OpenStore),
 	"valkey":     anyTTL(redislock.OpenStore),
 	"zk":         zklock.OpenStore,

@@ -80,6 +80,7 @@ func TestFaults(t *testing.T) {
 		{"mariadb-session", "switchover,cut-worker"},
 		{"postgres-session", "cut-leader,pause-worker"},
 		{"mysql-session", "kill-leader,pause-worker"},
+		{"s3", "kill-leader,pause-worker"},
 		{"memcached", "pause-leader,cut-worker"},
 	} {
 		t.Run(test.topology, func(t *testing.T) {

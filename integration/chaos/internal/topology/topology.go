@@ -128,7 +128,7 @@ func All() []Topology {
 		daemonTopology("daemon-redis", redisTopology(), restartAll, restartEmpty, restartStale),
 		daemonTopology("daemon-sentinel", sentinelTopology(), slices.Concat(failoverFaults, []Fault{restartEmpty})...),
 		daemonTopology("daemon-postgres", postgresTopology("lease"), switchover, slowCommit, lagThenKillLeader),
-		memcachedTopology(),
+		s3Topology(), memcachedTopology(),
 	}
 }
 

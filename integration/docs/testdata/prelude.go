@@ -51,6 +51,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/quorum"
 	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/s3lock"
 	"github.com/holdfast-go/holdfast/store/zklock"
 )
 

@@ -66,7 +66,8 @@ func Prepare(dir string, env ...string) ([]string, error) {
 	command := append([]string{
 		"env", "-i", "HOME=" + dir, "MINIO_ROOT_USER=" + RootKey, "MINIO_ROOT_PASSWORD=" + RootSecret,
 		"MINIO_BROWSER=off", "MINIO_UPDATE=off",
-		"MINIO_API_REQUESTS_MAX=10000", // the default depends on the machine's free memory
+		"MINIO_API_REQUESTS_MAX=10000",   // the default depends on the machine's free memory
+		"_MINIO_SCANNER=off", "GOGC=400", // both save CPU time
 	}, env...)
 	command = append(command, minio, "server", data, "--quiet", "--certs-dir="+filepath.Join(dir, "certs"))
 	return command, errors.Join(err, os.MkdirAll(filepath.Join(data, Bucket), 0o700))

@@ -37,7 +37,7 @@ func newMinIO(c Config) (Cluster, error) {
 		return nil, err
 	}
 	m := &minIO{servers: hosts}
-	m.command, err = s3test.Prepare(hosts[0].Dir)
+	m.command, err = s3test.Prepare(hosts[0].Dir, c.Network.Env...)
 	m.command = append(m.command, "--address="+m.addr())
 	return m, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/logging"
@@ -48,6 +49,8 @@ func newBucket(options *s3.Options, name, prefix string) *bucket {
 	client := s3.New(*options, func(o *s3.Options) {
 		o.Logger = logging.Nop{}
 		o.Credentials = markedCredentials{o.Credentials}
+		o.HTTPSignerV4 = uncachedSigner{}
+		o.AuthSchemes = nil // makes the SDK derive them from the new signer
 
 		// Not every server understands the trailing checksums that the SDK otherwise sends.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
@@ -64,6 +67,18 @@ func newBucket(options *s3.Options, name, prefix string) *bucket {
 		name: name, prefix: prefix, client: client, pool: p,
 		gate: driver.NewGate(gateSlots, p.dropIdle), clock: &expiry.Clock{}, timeout: driver.RequestTimeout,
 	}
+}
+
+// An uncachedSigner derives its key for each request. The SDK's signer keeps that key for as long as the access key ID
+// stays the same, and so would never notice a rotated secret.
+type uncachedSigner struct{}
+
+func (uncachedSigner) SignHTTP(
+	ctx context.Context, credentials aws.Credentials, r *http.Request, payloadHash, service, region string, at time.Time,
+	options ...func(*v4.SignerOptions),
+) error {
+	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }) // as S3 requires
+	return signer.SignHTTP(ctx, credentials, r, payloadHash, service, region, at, options...)
 }
 
 // withoutTimeout returns a copy of b for renewals, whose late confirmations still count.

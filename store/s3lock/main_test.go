@@ -63,7 +63,14 @@ func conformanceServer(t *testing.T) drivertest.Server {
 	}
 }
 
-func TestConformance(t *testing.T) { drivertest.Run(t, conformanceServer(t)) }
+// manyLocks keeps MinIO busy for most of a minute, so it is left to TestLongCrowds.
+const manyLocks = "Cleanup/ThousandsOfLocksAreRenewed"
+
+func TestConformance(t *testing.T) {
+	server := conformanceServer(t)
+	server.Include = func(name string) bool { return name != manyLocks }
+	drivertest.Run(t, server)
+}
 
 func newLogin(t *testing.T, server *s3test.Server) drivertest.Login {
 	t.Helper()

@@ -147,8 +147,9 @@ func checkLocation(bucket, prefix string) (string, error) {
 // New returns a store that keeps its objects in an existing bucket, under a prefix such as "locks/prod" or "". Pass it
 // to [holdfast.New].
 //
-// The store copies the client's options and does not modify it. It replaces the retryer and the logger, switches to the
-// bucket's region if that differs, and opens its own connections unless the client has a custom HTTPClient.
+// The store copies the client's options and does not modify it. It replaces the retryer, the signer and the logger,
+// switches to the bucket's region if that differs, and opens its own connections unless the client has a custom
+// HTTPClient.
 //
 // New makes four or five requests, which check each permission in [Policy] and that the server enforces conditional
 // writes. It returns [driver.ErrInvalid] for a bad name or a missing bucket, [driver.ErrUnsupported] for an unsuitable

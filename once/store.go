@@ -34,7 +34,7 @@ type ResultProvider = driver.ResultProvider
 func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {
 	provider, ok := store.(ResultProvider)
 	if !ok {
-		return nil, fmt.Errorf("%w: %s cannot store results; use Redis, etcd, MySQL, PostgreSQL, MongoDBS3 or files",
+		return nil, fmt.Errorf("%w: %s cannot store results; use Redis, etcd, MySQL, PostgreSQL, MongoDB, S3 or files",
 			driver.ErrUnsupported, store.Info().Name)
 	}
 	return provider.Results(ctx)

@@ -30,7 +30,8 @@ func (a *app) onceCommand() *cobra.Command {
 receive its output and exit status, even if it failed. A run that is interrupted
 by a signal, a crash or the loss of its lock is repeated by the next call.
 
-Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL, MongoDBS3 or files.`,
+Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL, MongoDB, S3
+or files.`,
 		Example: `  holdfast once "report/$(date +%F)" -- ./send-report
   holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
   holdfast once --forget payout/42`,

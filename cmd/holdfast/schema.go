@@ -21,13 +21,13 @@ import (
 func (a *app) schemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
-		Short: "Print the tables, indexes or permissions or IAM policy that a store needs",
+		Short: "Print the tables, indexes or permissions that a store needs",
 		Long: `Print the statements that create the tables for locks, idempotency records,
 fencing tokens and transaction locks, or the required permissions: a Role for
 Kubernetes, and an IAM policy for S3. The store is not contacted, and except for
-S3 only the scheme of its URL is used. For MongoDB, it prints a mongosh script that creates the indexes.
-The output is safe to apply repeatedly,
-and upgrades older tables.`,
+S3 only the scheme of its URL is used. For MongoDB, it prints a mongosh script
+that creates the indexes. The output is safe to apply repeatedly, and upgrades
+older tables.`,
 		Example: `  holdfast schema --store postgres:// | psql shop
   holdfast schema --store mysql:// | mysql shop
   holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js
@@ -52,7 +52,7 @@ and upgrades older tables.`,
 				}
 				schema = policy
 			default:
-				return errors.New("only mysql://, postgres://, mongodbkubernetes:// and s3:// have a schema; " +
+				return errors.New("only mysql://, postgres://, mongodb://, kubernetes:// and s3:// have a schema; " +
 					"select one with --store")
 			}
 			if err := a.validate(cmd); err != nil {

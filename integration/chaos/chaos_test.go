@@ -31,7 +31,7 @@ var cpu = semaphore.NewWeighted(180)
 // demand returns about how much of [cpu] a topology needs, including the restarts of its servers.
 func demand(topology string) int64 {
 	switch topology {
-	case "hazelcast", "daemon-cluster", "mongodb", "zookeeper":
+	case "hazelcast", "daemon-cluster", "mongodb", "s3", "zookeeper":
 		return 45
 	default:
 		return 20

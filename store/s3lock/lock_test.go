@@ -171,7 +171,8 @@ func renewalBeatsRemoval(e *env, limit int) {
 	}
 }
 
-// removalBeatsRenewal delays a renewal's write until a contender has taken the lock, with and without an earlier renewal.
+// removalBeatsRenewal delays a renewal's write until a contender has taken the lock, with and without an earlier
+// renewal.
 func removalBeatsRenewal(e *env, limit int) {
 	for renewals := range 2 {
 		holder, contender := e.client(), e.client()

@@ -234,8 +234,8 @@ func (b *bucket) check(ctx context.Context) error {
 	return nil
 }
 
-// checkConditions verifies that the server refuses to create an object that exists, and to replace one that has changed.
-// Some servers that are otherwise compatible ignore these conditions, and would grant a lock to everyone.
+// checkConditions verifies that the server refuses to create an object that exists, and to replace one that has
+// changed. Some servers that are otherwise compatible ignore these conditions, and would grant a lock to everyone.
 func (b *bucket) checkConditions(ctx context.Context, key string) error {
 	absent := &object{key: key}
 	outdated := &object{key: key, etag: `"00000000000000000000000000000000"`}

@@ -86,7 +86,8 @@ func (r results) remaining(o *object) time.Duration {
 	return min(o.Expiry.Remaining(r.bucket.clock.Now()), o.Expiry.Duration())
 }
 
-// Scan implements [once.ResultStore]. It vacates the expired objects, which would otherwise cost every later scan a read.
+// Scan implements [once.ResultStore]. It vacates the expired objects, which would otherwise cost every later scan a
+// read.
 func (r results) Scan(ctx context.Context, prefix string) iter.Seq2[once.Entry, error] {
 	return func(yield func(once.Entry, error) bool) {
 		for o, err := range r.bucket.scan(ctx, resultsDir, prefix, headRange) {

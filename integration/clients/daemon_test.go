@@ -78,10 +78,10 @@ func (s *sharedServers) close() {
 type daemon struct{ *testserver.Server }
 
 // startDaemon starts a daemon that the test may pause or kill.
-func startDaemon(t *testing.T, storeURL string) *daemon {
+func startDaemon(t *testing.T, storeURL string, flags ...string) *daemon {
 	t.Helper()
 	d := &daemon{}
-	must(t, d.start("--store", storeURL))
+	must(t, d.start(append(flags, "--store", storeURL)...))
 	t.Cleanup(d.Close)
 	return d
 }

@@ -5,10 +5,13 @@ package clients_test
 import (
 	"bufio"
 	"encoding/json"
+	"fmt"
 	"io"
 	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -21,19 +24,33 @@ type fields map[string]any
 
 // A reply is a line of a driver's output.
 type reply struct {
-	Token   uint64 `json:"token,string"`
-	Result  any    `json:"result"`
-	Error   string `json:"error"`
-	Message string `json:"message"`
-	Holder  string `json:"holder"`
-	Code    string `json:"code"`
-	Status  int    `json:"status"`
+	Caller string `json:"caller"`
+
+	Token   uint64      `json:"token,string"`
+	Result  any         `json:"result"`
+	Holders []contender `json:"holders"`
+	Waiters []contender `json:"waiters"`
+	Logs    []string    `json:"logs"`
+
+	Error   string   `json:"error"`
+	Message string   `json:"message"`
+	Holder  string   `json:"holder"`
+	Code    string   `json:"code"`
+	Status  int      `json:"status"`
+	Cycle   []string `json:"cycle"`
+}
+
+type contender struct {
+	Owner string  `json:"owner"`
+	Label string  `json:"label"`
+	Token uint64  `json:"token,string"`
+	AgeMS float64 `json:"age_ms"`
 }
 
 // success is the value of reply.Error for a command that succeeded.
 const success = ""
 
-// A driver is a process that operates a client library. README.md describes its protocol.
+// A driver is one caller in a process that operates a client library. README.md describes the protocol.
 type driver struct {
 	t       *testing.T
 	lang    *language
@@ -41,13 +58,15 @@ type driver struct {
 	stdin   io.Writer
 	stdout  *os.File
 	replies *bufio.Reader
+	unread  map[string][]reply // by caller
+	caller  string             // empty for the main caller
 }
 
 // startupSlots keeps interpreters that are starting from starving the ones that must renew a lease.
 var startupSlots = make(chan struct{}, 2)
 
-// startDriver starts a driver and opens its client with the given options.
-func startDriver(t *testing.T, lang *language, options fields) *driver {
+// startDriver starts a driver and opens its client with the given options. Each of env is NAME=VALUE.
+func startDriver(t *testing.T, lang *language, options fields, env ...string) *driver {
 	t.Helper()
 	argv, err := lang.build()
 	must(t, err)
@@ -55,7 +74,8 @@ func startDriver(t *testing.T, lang *language, options fields) *driver {
 	defer func() { <-startupSlots }()
 
 	cmd := exec.CommandContext(t.Context(), argv[0], argv[1:]...)
-	cmd.Env = append(os.Environ(), "no_proxy=", "NO_PROXY=")
+	cmd.Env = append(os.Environ(), "no_proxy=", "NO_PROXY=", "HOLDFAST_STORE=")
+	cmd.Env = append(cmd.Env, env...)
 	for _, name := range []string{"http_proxy", "https_proxy", "all_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"} {
 		cmd.Env = append(cmd.Env, name+"="+unreachableURL)
 	}
@@ -70,22 +90,47 @@ func startDriver(t *testing.T, lang *language, options fields) *driver {
 		cmd.Wait()
 		stdout.Close()
 	})
-	d := &driver{t, lang, cmd.Process, stdin, stdout, bufio.NewReader(stdout)}
+	d := &driver{
+		t: t, lang: lang, process: cmd.Process, stdin: stdin, stdout: stdout,
+		replies: bufio.NewReader(stdout), unread: map[string][]reply{},
+	}
 	d.call(success, "open", options)
 	return d
+}
+
+// as returns another caller in the same process.
+func (d *driver) as(caller string) *driver {
+	other := *d
+	other.caller = caller
+	return &other
 }
 
 // send writes a command. Later arguments override earlier ones.
 func (d *driver) send(op string, args ...fields) {
 	d.t.Helper()
 	command := fields{"op": op}
+	if d.caller != "" {
+		command["caller"] = d.caller
+	}
 	for _, arg := range args {
 		maps.Copy(command, arg)
 	}
 	must(d.t, json.NewEncoder(d.stdin).Encode(command))
 }
 
-func (d *driver) receive() (r reply) {
+// receive returns the caller's next reply.
+func (d *driver) receive() reply {
+	d.t.Helper()
+	for len(d.unread[d.caller]) == 0 {
+		r := d.readLine()
+		d.unread[r.Caller] = append(d.unread[r.Caller], r)
+	}
+	pending := d.unread[d.caller]
+	d.unread[d.caller] = pending[1:]
+	return pending[0]
+}
+
+func (d *driver) readLine() (r reply) {
 	d.t.Helper()
 	must(d.t, d.stdout.SetReadDeadline(time.Now().Add(testserver.WaitTimeout)))
 	line, err := d.replies.ReadBytes('\n')
@@ -111,6 +156,50 @@ func (d *driver) call(kind, op string, args ...fields) reply {
 	d.t.Helper()
 	d.send(op, args...)
 	return d.expect(kind)
+}
+
+// enter calls a command that runs a function, which must be called. It returns the function's fencing token.
+func (d *driver) enter(op string, args ...fields) uint64 {
+	d.t.Helper()
+	r := d.call(success, op, args...)
+	if r.Token == 0 {
+		d.t.Fatalf("reply = %+v, want the function to run", r)
+	}
+	return r.Token
+}
+
+// awaitContenders polls the client's own view of a lock, which includes the waiters in its local queue.
+func (d *driver) awaitContenders(name string, holders, waiters int) {
+	d.t.Helper()
+	waitFor(d.t, fmt.Sprintf("%d holders and %d waiters", holders, waiters), func() bool {
+		r := d.call(success, "inspect", named(name))
+		return len(r.Holders) == holders && len(r.Waiters) == waiters
+	})
+}
+
+// descriptors returns how many files the process has open, and how many of those are sockets.
+func (d *driver) descriptors() (files, sockets int) {
+	d.t.Helper()
+	paths, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", d.process.Pid))
+	must(d.t, err)
+	for _, path := range paths {
+		if target, _ := os.Readlink(path); strings.HasPrefix(target, "socket:") {
+			sockets++
+		}
+	}
+	return len(paths), sockets
+}
+
+// exit ends the process normally and waits until it is gone.
+func (d *driver) exit() {
+	d.t.Helper()
+	d.send("exit")
+	must(d.t, d.stdout.SetReadDeadline(time.Now().Add(testserver.WaitTimeout)))
+	output, err := io.ReadAll(d.replies)
+	must(d.t, err)
+	if len(output) > 0 {
+		d.t.Errorf("output at exit = %q, want none", output)
+	}
 }
 
 // pause stops the process until resume is called.

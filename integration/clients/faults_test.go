@@ -4,6 +4,7 @@ package clients_test
 
 import (
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -58,6 +59,7 @@ func lateGrant(s *scenario) {
 	g := newGate()
 	url := s.proxy(onFirst(s.T, "/v1/acquire", g.withhold))
 	d := startDriver(s.T, s.lang, fields{"urls": []string{url}, "timeout_ms": 60_000})
+	d.call(success, "inspect", named(s.name)) // a daemon that has never answered would get a short timeout
 	d.send("acquire", s.lock, withShortTTL)
 	waitFor(s.T, "the grant", g.reached.Load)
 	_, release := s.rival(1)
@@ -87,6 +89,66 @@ func lateRenewal(s *scenario) {
 	}
 	d.awaitLoss()
 	d.call("lost", "release")
+}
+
+// Every confirmation takes more than half of the time that is left, and longer than the interval between two requests.
+func slowRenewals(s *scenario) {
+	const ttl = 12 * time.Second
+	d := s.connect(s.proxy(onEvery("/v1/renew", delayResponse(4500*time.Millisecond))))
+	d.call(success, "acquire", s.lock, fields{"ttl_ms": ttl.Milliseconds()})
+	d.keepHolding(ttl)
+	d.call(success, "release")
+}
+
+// A renewal that goes unanswered is left running, and another is sent beside it.
+func hedgedRenewal(s *scenario) {
+	const ttl = 12 * time.Second
+	var requests atomic.Int32
+	var firstIsOpen, overlapped atomic.Bool
+	url := s.proxy(onEvery("/v1/renew", func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		switch requests.Add(1) {
+		case 1:
+			firstIsOpen.Store(true)
+			hang(w, r, daemon)
+			firstIsOpen.Store(false)
+			return
+		case 2:
+			overlapped.Store(firstIsOpen.Load())
+		}
+		daemon.ServeHTTP(w, r)
+	}))
+	d := s.connect(url)
+	d.call(success, "acquire", s.lock, fields{"ttl_ms": ttl.Milliseconds()})
+	d.keepHolding(ttl)
+	s.equal("the first renewal was open during the second", overlapped.Load(), true)
+	d.call(success, "release")
+}
+
+func hungFirstDaemon(s *scenario) {
+	var requests atomic.Int32
+	hung := s.proxy(func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		requests.Add(1)
+		hang(w, r, daemon)
+	})
+	// A client that waited for this timeout, or for the wait, would not reply before the test gives up.
+	patient := fields{"timeout_ms": longTTL.Milliseconds()}
+	d := startDriver(s.T, s.lang, patient)
+	d.call(success, "open", patient, fields{"urls": []string{hung, servers.second.url()}})
+	start := time.Now()
+	for range 2 {
+		d.call(success, "acquire", s.lock, fields{"wait_ms": longTTL.Milliseconds()})
+		d.call(success, "release")
+	}
+	if elapsed := time.Since(start); elapsed > 10*time.Second {
+		s.Errorf("the free lock took %v, want about 2s", elapsed)
+	}
+	s.equal("requests to the hung daemon", requests.Load(), int32(1))
+
+	// The short timeout must not rule out a daemon that is merely slow.
+	slow := s.proxy(onEvery("/v1/acquire", delayResponse(3*time.Second)))
+	d.call(success, "open", patient, fields{"urls": []string{slow}})
+	d.call(success, "acquire", s.lock, noWait)
+	d.call(success, "release")
 }
 
 func daemonKilled(s *scenario) {

@@ -34,7 +34,7 @@ func tryLock(s *scenario) {
 func boundedWait(s *scenario) {
 	d := s.connect()
 	s.rival(1)
-	for _, mode := range []fields{nil, {"shared": true}} {
+	for _, mode := range []fields{nil, shared} {
 		start := time.Now()
 		d.call("held", "acquire", s.lock, mode, fields{"wait_ms": 500})
 		if elapsed := time.Since(start); elapsed < 490*time.Millisecond {
@@ -82,7 +82,7 @@ func sharedLock(s *scenario) {
 	d := s.connect()
 	s.rival(-1)
 	d.call("held", "acquire", s.lock, noWait)
-	d.call(success, "acquire", s.lock, noWait, fields{"shared": true})
+	d.call(success, "acquire", s.lock, noWait, shared)
 	s.expectContenders(2, 0)
 	d.call(success, "release")
 	s.expectContenders(1, 0)
@@ -125,7 +125,9 @@ func minimumAboveMaxTTL(s *scenario) {
 }
 
 func accessTokenAndTLS(s *scenario) {
-	options := fields{"urls": []string{"https://" + servers.secure.Addr()}, "access_token": accessToken}
+	options := fields{
+		"urls": []string{"https://" + servers.secure.Addr()}, "access_token": accessToken, "prefix": tokenPrefix,
+	}
 	d := startDriver(s.T, s.lang, options)
 	d.call("unavailable", "acquire", s.lock, noWait) // unknown authority
 
@@ -136,8 +138,10 @@ func accessTokenAndTLS(s *scenario) {
 	d.call(success, "open", options, fields{"access_token": "wrong"})
 	s.equal("status", d.call("rejected", "acquire", s.lock).Status, http.StatusUnauthorized)
 
+	d.call(success, "open", options, fields{"prefix": "bank/"})
+	s.equal("status", d.call("rejected", "acquire", s.lock).Status, http.StatusForbidden)
+
 	d.call(success, "open", options)
-	s.equal("status", d.call("rejected", "acquire", s.lock, fields{"name": "bank/1"}).Status, http.StatusForbidden)
 	d.call(success, "acquire", s.lock)
 	d.call(success, "release")
 }

@@ -47,7 +47,8 @@ func runTests(m *testing.M) (err error) {
 type language struct {
 	name string
 
-	// manualRenewal means that the client has no background renewal, loss notification or cancellation.
+	// manualRenewal means that the client has no background renewal, loss notification or cancellation, and that
+	// the language has no threads or tasks.
 	manualRenewal bool
 
 	// build prepares the driver under buildDir and returns its command line. It is called at most once.

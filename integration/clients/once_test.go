@@ -14,9 +14,7 @@ var atMostOnce = fields{"at_most_once": true}
 // begin calls once and expects the function to run.
 func (s *scenario) begin(d *driver, args ...fields) {
 	s.Helper()
-	if r := d.call(success, "once", append([]fields{s.key}, args...)...); r.Token == 0 {
-		s.Fatalf("reply = %+v, want the function to run", r)
-	}
+	d.enter("once", append([]fields{s.key}, args...)...)
 }
 
 func onceReplays(s *scenario) {
@@ -33,7 +31,7 @@ func onceReplays(s *scenario) {
 		request["payload_sha256"] = fmt.Sprintf("%x", sha256.Sum256([]byte("€5")))
 		servers.second.post(s.T, "/v1/once/begin", request, &stored)
 		s.equal("stored result", stored.Result, result)
-		d.call(success, "forget", fields{"key": s.key["key"], "prefix": tokenPrefix})
+		d.call(success, "forget", fields{"key": s.key["key"]})
 	}
 }
 
@@ -47,7 +45,7 @@ func onceFails(s *scenario) {
 	s.equal("code", d.call("conflict", "once", s.key, atMostOnce).Code, "interrupted")
 
 	// By default, an interrupted run is repeated.
-	d.call(success, "forget", fields{"key": s.key["key"], "prefix": tokenPrefix})
+	d.call(success, "forget", fields{"key": s.key["key"]})
 	s.begin(d)
 	d.call("thrown", "throw")
 	s.begin(d)

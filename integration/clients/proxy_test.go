@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // A fault handles a request in a proxy. It may pass the request on to the daemon.
@@ -75,6 +76,21 @@ func onEvery(path string, f fault) fault {
 func dropResponse(_ http.ResponseWriter, r *http.Request, daemon http.Handler) {
 	daemon.ServeHTTP(httptest.NewRecorder(), r)
 	panic(http.ErrAbortHandler)
+}
+
+// hang neither passes the request on nor responds.
+func hang(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
+	io.Copy(io.Discard, r.Body) // until then, the server does not notice that the connection has closed
+	<-r.Context().Done()
+}
+
+// delayResponse lets the request take effect at once, and responds after the delay.
+func delayResponse(delay time.Duration) fault {
+	return func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		g := newGate()
+		time.AfterFunc(delay, g.open)
+		g.withhold(w, r, daemon)
+	}
 }
 
 // errorPage responds as a proxy would, without contacting the daemon.

@@ -17,17 +17,17 @@ var scenarios = []struct {
 	name string
 	run  func(*scenario)
 
-	needsCancellation bool
+	needsThreads bool // for cancellation, background renewal or several callers
 }{
 	{name: "LongWait", run: longWait},
 	{name: "TryLock", run: tryLock},
 	{name: "BoundedWait", run: boundedWait},
-	{name: "CanceledWait", run: canceledWait, needsCancellation: true},
-	{name: "CanceledGrant", run: canceledGrant, needsCancellation: true},
-	{name: "CanceledAcquireArrivesLate", run: canceledAcquireArrivesLate, needsCancellation: true},
+	{name: "CanceledWait", run: canceledWait, needsThreads: true},
+	{name: "CanceledGrant", run: canceledGrant, needsThreads: true},
+	{name: "CanceledAcquireArrivesLate", run: canceledAcquireArrivesLate, needsThreads: true},
 	{name: "FailedAcquireArrivesLate", run: failedAcquireArrivesLate},
 	{name: "AcquireArrivesAfterItsRetry", run: acquireArrivesAfterItsRetry},
-	{name: "CleanupIsRetried", run: cleanupIsRetried, needsCancellation: true},
+	{name: "CleanupIsRetried", run: cleanupIsRetried, needsThreads: true},
 	{name: "TerminatedWaiter", run: terminatedWaiter},
 	{name: "SharedLock", run: sharedLock},
 	{name: "Semaphore", run: semaphore},
@@ -37,11 +37,34 @@ var scenarios = []struct {
 	{name: "AccessTokenAndTLS", run: accessTokenAndTLS},
 	{name: "ClientCertificate", run: clientCertificate},
 
+	{name: "Nesting", run: withRealAndFake(nesting)},
+	{name: "OtherCallersQueue", run: withRealAndFake(otherCallersQueue), needsThreads: true},
+	{name: "Deadlock", run: deadlock},
+	{name: "Crowd", run: crowd, needsThreads: true},
+	{name: "CrowdAtConnectionLimit", run: crowdAtConnectionLimit, needsThreads: true},
+	{name: "CrowdAtDescriptorLimit", run: crowdAtDescriptorLimit, needsThreads: true},
+	{name: "Close", run: closeClient},
+	{name: "Exit", run: exit},
+
+	{name: "Address", run: address},
+	{name: "Prefix", run: prefix},
+	{name: "TryAcquire", run: tryAcquire},
+	{name: "SeveralLocks", run: severalLocks},
+	{name: "HoldAtMost", run: holdAtMost},
+	{name: "InspectAndForceRelease", run: withRealAndFake(inspectAndForceRelease)},
+	{name: "Election", run: election},
+	{name: "JobRecords", run: jobRecords},
+	{name: "Logger", run: logger},
+	{name: "Fake", run: fake},
+
 	{name: "PausedHolder", run: pausedHolder},
 	{name: "ForcedRelease", run: forcedRelease},
 	{name: "LostResponse", run: lostResponse},
 	{name: "LateGrant", run: lateGrant},
 	{name: "LateRenewal", run: lateRenewal},
+	{name: "SlowRenewals", run: slowRenewals, needsThreads: true},
+	{name: "HedgedRenewal", run: hedgedRenewal, needsThreads: true},
+	{name: "HungFirstDaemon", run: hungFirstDaemon},
 	{name: "DaemonKilled", run: daemonKilled},
 	{name: "DaemonKilledDuringWait", run: daemonKilledDuringWait},
 	{name: "DaemonHangs", run: daemonHangs},
@@ -79,7 +102,7 @@ func runScenarios(t *testing.T, lang *language) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, concurrentScenariosPerLanguage)
 	for _, row := range scenarios {
-		if row.needsCancellation && lang.manualRenewal {
+		if row.needsThreads && lang.manualRenewal {
 			continue
 		}
 		slots <- struct{}{}
@@ -99,12 +122,17 @@ const (
 var (
 	noWait       = fields{"wait_ms": 0}
 	withShortTTL = fields{"ttl_ms": shortTTL.Milliseconds()}
+	shared       = fields{"shared": true}
+	reentrant    = fields{"reentrant": true}
 )
+
+func named(name string) fields { return fields{"name": name} }
 
 // A scenario is a test of one language on one lock.
 type scenario struct {
 	*testing.T
 	lang *language
+	id   string // random text that is part of name
 	name string // the lock name, which is also the name of the lock for key
 	lock fields // the arguments of acquire
 	key  fields // the arguments of once
@@ -112,12 +140,13 @@ type scenario struct {
 
 func newScenario(t *testing.T, lang *language) *scenario {
 	t.Helper()
-	key := `订单 "&" ` + rand.Text()
-	name := tokenPrefix + "once/" + key
+	id := rand.Text()
+	key := `订单 "&" ` + id
+	name := "once/" + key
 	return &scenario{
-		T: t, lang: lang, name: name,
+		T: t, lang: lang, id: id, name: name,
 		lock: fields{"name": name, "ttl_ms": longTTL.Milliseconds()},
-		key:  fields{"prefix": tokenPrefix, "key": key, "ttl_ms": longTTL.Milliseconds()},
+		key:  fields{"key": key, "ttl_ms": longTTL.Milliseconds()},
 	}
 }
 
@@ -128,6 +157,34 @@ func (s *scenario) connect(urls ...string) *driver {
 		urls = []string{servers.first.url(), servers.second.url()}
 	}
 	return startDriver(s.T, s.lang, fields{"urls": urls})
+}
+
+// withRealAndFake returns a scenario that runs f with a real client and then with the test double. They share a
+// process, because starting one is most of a scenario's cost.
+func withRealAndFake(f func(*scenario, *driver)) func(*scenario) {
+	return func(s *scenario) {
+		d := s.connect()
+		f(s, d)
+		s.Log("switching to the test double")
+		d.call(success, "open", fields{"fake": true})
+		f(s, d)
+	}
+}
+
+// other returns a scenario for another lock, whose name sorts after this one's.
+func (s *scenario) other(suffix string) *scenario {
+	other := *s
+	other.name += suffix
+	other.lock = fields{"name": other.name, "ttl_ms": s.lock["ttl_ms"]}
+	other.key = nil
+	return &other
+}
+
+// prefixed returns the scenario as the daemon sees it when the client has tokenPrefix.
+func (s *scenario) prefixed() *scenario {
+	view := *s
+	view.name = tokenPrefix + s.name
+	return &view
 }
 
 // proxy returns the URL of a faulty proxy for the first daemon.

@@ -1,0 +1,113 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// crowd returns n more callers in the same process.
+func (d *driver) crowd(name string, n int) (callers []*driver) {
+	for i := range n {
+		callers = append(callers, d.as(fmt.Sprint(name, i)))
+	}
+	return callers
+}
+
+// takeTurn has the caller wait for a lock and release it at once.
+func (d *driver) takeTurn(lock fields) {
+	d.t.Helper()
+	d.send("acquire", lock)
+	d.send("release")
+}
+
+// expectTurn reads the replies to takeTurn and returns the fencing token.
+func (d *driver) expectTurn() uint64 {
+	d.t.Helper()
+	token := d.expect(success).Token
+	d.expect(success)
+	return token
+}
+
+// The callers arrive in groups, because threads that start together have no order.
+func crowd(s *scenario) {
+	const waiters, groupSize, maxSockets = 300, 10, 15
+	d := s.connect()
+	_, release := s.rival(1)
+	groups := slices.Collect(slices.Chunk(d.crowd("waiter", waiters), groupSize))
+	for i, group := range groups {
+		for _, caller := range group {
+			caller.takeTurn(s.lock)
+		}
+		d.awaitContenders(s.name, 1, (i+1)*groupSize)
+	}
+	s.awaitContenders(1, 1)
+	if _, sockets := d.descriptors(); sockets > maxSockets {
+		s.Errorf("%d waiters use %d sockets, want at most %d", waiters, sockets, maxSockets)
+	}
+
+	// A caller in the local queue has its own timeout and cancellation.
+	d.call("held", "acquire", s.lock, fields{"wait_ms": 200})
+	d.call("canceled", "acquire", s.lock, fields{"cancel_after_ms": 200})
+
+	release()
+	var previous uint64
+	for i, group := range groups {
+		var tokens []uint64
+		for _, caller := range group {
+			tokens = append(tokens, caller.expectTurn())
+		}
+		if slices.Min(tokens) <= previous {
+			s.Errorf("a caller in group %d overtook the previous group", i)
+		}
+		previous = slices.Max(tokens)
+	}
+	s.expectContenders(0, 0)
+}
+
+func crowdAtConnectionLimit(s *scenario) {
+	small := startDaemon(s.T, servers.redis.URL(), "--max-connections", "20")
+	outlastCrowd(s, s.connect(small.url()), func() {})
+}
+
+func crowdAtDescriptorLimit(s *scenario) {
+	d := s.connect(servers.first.url())
+	outlastCrowd(s, d, func() {
+		files, _ := d.descriptors()
+		must(s.T, run("", "prlimit", fmt.Sprint("--pid=", d.process.Pid), fmt.Sprintf("--nofile=%d:", files+20)))
+	})
+}
+
+// outlastCrowd acquires a lock and calls restrict. The lease must then survive 60 waiters for one other lock and 60
+// for different ones, all of which must be served in the end.
+func outlastCrowd(s *scenario, d *driver, restrict func()) {
+	const waiters, ttl = 60, 8 * time.Second
+	var wanted []*scenario
+	var releases []func()
+	for i := range waiters + 1 {
+		lock := s.other(fmt.Sprint("/", i))
+		_, release := lock.rival(1)
+		wanted = append(wanted, lock)
+		releases = append(releases, release)
+	}
+	d.call("held", "acquire", wanted[0].lock, fields{"wait_ms": 100}) // loads the code for waiting
+	d.call(success, "acquire", s.lock, fields{"ttl_ms": ttl.Milliseconds()})
+	restrict()
+
+	callers := d.crowd("waiter", 2*waiters)
+	for i, caller := range callers {
+		caller.takeTurn(wanted[min(i, waiters)].lock)
+	}
+	d.keepHolding(ttl)
+	d.call(success, "release")
+	s.expectContenders(0, 0)
+
+	for _, release := range releases {
+		release()
+	}
+	for _, caller := range callers {
+		caller.expectTurn()
+	}
+}

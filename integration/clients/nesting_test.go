@@ -1,0 +1,146 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"time"
+)
+
+func nesting(s *scenario, d *driver) {
+	semaphore := fields{"limit": 2}
+	for _, test := range []struct {
+		outer, inner fields
+		mayReenter   bool
+	}{
+		{nil, nil, true},
+		{nil, shared, true},
+		{shared, shared, true},
+		{shared, nil, false}, // an upgrade
+		{semaphore, semaphore, true},
+		{semaphore, shared, false},
+	} {
+		token := d.enter("with_lock", s.lock, test.outer)
+		for _, op := range []string{"acquire", "try_acquire", "with_lock"} {
+			d.call("self_deadlock", op, s.lock, test.inner)
+		}
+		if test.mayReenter {
+			s.equal("nested token", d.enter("with_lock", s.lock, test.inner, reentrant), token)
+			d.call(success, "return")
+		} else {
+			d.call("self_deadlock", "acquire", s.lock, test.inner, reentrant)
+		}
+		d.call(success, "check")
+		d.awaitContenders(s.name, 1, 0)
+		d.call(success, "return")
+		d.awaitContenders(s.name, 0, 0)
+	}
+
+	// The enclosing lease need not be the innermost, and the lock is released with the last lease.
+	other := s.other("/other")
+	d.enter("with_lock", s.lock)
+	d.enter("with_lock", other.lock)
+	d.call("self_deadlock", "acquire", s.lock)
+	d.call("self_deadlock", "acquire", fields{"names": []string{s.name, s.name + "/free"}, "ttl_ms": s.lock["ttl_ms"]})
+	d.call("invalid", "acquire", s.lock, reentrant, fields{"hold_at_most_ms": time.Hour.Milliseconds()})
+	d.call(success, "acquire", s.lock, reentrant)
+	d.call(success, "release")
+	d.awaitContenders(s.name, 1, 0)
+	d.call(success, "return")
+	d.call(success, "return")
+
+	// Node.js cannot tell which task a lease from acquire belongs to.
+	if s.lang.name != "node" {
+		d.call(success, "acquire", s.lock)
+		d.call("self_deadlock", "acquire", s.lock)
+		d.call(success, "release")
+	}
+
+	s.begin(d)
+	d.call("self_deadlock", "once", s.key)
+	d.call(success, "return")
+	d.awaitContenders(s.name, 0, 0)
+}
+
+func otherCallersQueue(s *scenario, d *driver) {
+	other := d.as("other")
+	token := d.enter("with_lock", s.lock, reentrant, fields{"label": "first"})
+	s.equal("holder", other.call("held", "acquire", s.lock, reentrant, noWait).Holder, "first")
+	other.send("acquire", s.lock, reentrant)
+	d.awaitContenders(s.name, 1, 1)
+	d.as("impatient").call("held", "acquire", s.lock, fields{"wait_ms": 200})
+	d.call(success, "return")
+	if next := other.expect(success).Token; next <= token {
+		s.Errorf("token = %d, want more than %d", next, token)
+	}
+	other.call(success, "release")
+
+	// A nested read lock would wait for the writer, which waits for the outer one.
+	token = d.enter("with_lock", s.lock, shared)
+	other.send("acquire", s.lock)
+	d.awaitContenders(s.name, 1, 1)
+	d.call("self_deadlock", "acquire", s.lock, shared)
+	s.equal("nested token", d.call(success, "acquire", s.lock, shared, reentrant).Token, token)
+	d.call(success, "release")
+	d.call(success, "return")
+	other.expect(success)
+
+	// Readers, and the holders of a semaphore, that have queued in one process still run together.
+	for _, mode := range []fields{shared, {"limit": 3}} {
+		callers := d.crowd("concurrent", 3)
+		for _, caller := range callers {
+			caller.send("acquire", s.lock, mode)
+		}
+		d.awaitContenders(s.name, 1, len(callers))
+		other.call(success, "release")
+		for _, caller := range callers {
+			caller.expect(success)
+		}
+		for _, caller := range callers {
+			caller.call(success, "release")
+		}
+		other.call(success, "acquire", s.lock)
+	}
+	other.call(success, "release")
+}
+
+func deadlock(s *scenario) {
+	first, second := s.connect(), s.connect(servers.second.url())
+	for _, d := range []*driver{first, second} {
+		d.call(success, "open", fields{"urls": []string{servers.first.url()}, "prefix": tokenPrefix})
+	}
+	crossLocks(s, first, second)
+	if !s.lang.manualRenewal {
+		crossLocks(s, first, first.as("second"))
+	}
+}
+
+// crossLocks has two callers take two locks in opposite orders. Exactly one must give up.
+func crossLocks(s *scenario, callers ...*driver) {
+	locks := []*scenario{s.other("/a/" + callers[1].caller), s.other("/b/" + callers[1].caller)}
+	for i, d := range callers {
+		d.enter("with_lock", locks[i].lock)
+	}
+	for i, d := range callers {
+		wanted := locks[1-i]
+		if !s.lang.manualRenewal {
+			// A caller that holds nothing is at the head of the local queue, and must not hide the cycle.
+			d.as("bystander" + d.caller).takeTurn(wanted.lock)
+			wanted.prefixed().awaitContenders(1, 1)
+		}
+		d.send("acquire", wanted.lock)
+		d.send("return")
+	}
+	victims := 0
+	for i, d := range callers {
+		if r := d.receive(); r.Error != success {
+			victims++
+			s.equal("error", r.Error, "deadlock")
+			s.equal("cycle", r.Cycle, []string{locks[1-i].name, locks[i].name})
+		}
+		d.expect(success)
+		if !s.lang.manualRenewal {
+			d.as("bystander" + d.caller).expectTurn()
+		}
+	}
+	s.equal("victims", victims, 1)
+}

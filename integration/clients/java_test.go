@@ -3,7 +3,11 @@
 package clients_test
 
 import (
+	"crypto/rand"
+	"fmt"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,16 +19,23 @@ const jvmFlags = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData"
 
 var java = register(&language{name: "java", build: buildJavaDriver})
 
-// buildJavaDriver compiles the client without ShedLock, which is an optional dependency.
+// buildJavaDriver compiles the client without ShedLock, which is an optional dependency. The classes go in a jar, as
+// in production, so that a process that has no descriptors left can still load them.
 func buildJavaDriver() ([]string, error) {
 	gson, err := testserver.Tool("gson-2.14.0.jar")
 	if err != nil {
 		return nil, err
 	}
+	const programs = "integration/clients/testdata/java/"
 	classes := filepath.Join(buildDir, "java-classes")
 	err = run(checkout, "env", "JAVA_TOOL_OPTIONS="+jvmFlags, "javac", "-cp", gson, "-d", classes,
-		"-sourcepath", "clients/java/src/main/java", "integration/clients/testdata/java/Driver.java")
-	return append(strings.Fields("java "+jvmFlags), "-cp", classes+":"+gson, "Driver"), err
+		"-sourcepath", "clients/java/src/main/java", programs+"Driver.java", programs+"Crowd.java", programs+"Exit.java")
+	if err != nil {
+		return nil, err
+	}
+	jar := classes + ".jar"
+	err = run(checkout, "env", "JAVA_TOOL_OPTIONS="+jvmFlags, "jar", "--create", "--file", jar, "-C", classes, ".")
+	return append(strings.Fields("java "+jvmFlags), "-cp", jar+":"+gson, "Driver"), err
 }
 
 // configureMaven keeps Maven out of the user's local repository.
@@ -38,8 +49,65 @@ func TestJava(t *testing.T) {
 	configureMaven(t)
 	dir := t.TempDir()
 	must(t, copyClient("java", dir))
+	mutualTLS := fmt.Sprintf("%s?ca=%s&cert=%s&key=%s",
+		strings.Replace(startMutualTLSProxy(t, &servers.first), "https", "holdfasts", 1),
+		servers.ca.File("ca.crt"), servers.ca.File("client.crt"), servers.ca.File("client.key"))
+	// With fewer workers, CompletableFuture would bypass the common pool, which one test saturates.
+	const commonPool = " -Djava.util.concurrent.ForkJoinPool.common.parallelism=2"
 	must(t, run(dir, "env", "HOLDFAST_TEST_URL="+servers.first.url(), "HOLDFAST_TEST_STUB_URL="+startStub(t),
-		"mvn", "-B", "-ntp", "-f", "clients/java", "-DfailIfNoTests", "-DargLine="+jvmFlags, "test"))
+		"HOLDFAST_TEST_MUTUAL_TLS_URL="+mutualTLS,
+		"mvn", "-B", "-ntp", "-f", "clients/java", "-DfailIfNoTests", "-DargLine="+jvmFlags+commonPool, "test"))
+}
+
+// javaProgram returns the command for a class in testdata/java. Its first arguments are a daemon and the lock's name.
+func javaProgram(s *scenario, class string, args ...string) []string {
+	s.Helper()
+	driver, err := java.build()
+	must(s.T, err)
+	return slices.Concat(driver[:len(driver)-1], []string{class, servers.first.url(), s.name}, args)
+}
+
+// newASCIIScenario returns a scenario whose lock name survives a command line in any locale.
+func newASCIIScenario(t *testing.T) *scenario {
+	t.Helper()
+	s := newScenario(t, java)
+	s.name = rand.Text()
+	return s
+}
+
+func TestJavaVirtualThreadsShareOneWait(t *testing.T) {
+	t.Parallel()
+	const maxThreads, maxSockets = 30, 10 // for 300 waiters
+	recentJava, err := testserver.Tool("openjdk-25/bin/java")
+	must(t, err)
+	// The carrier threads count too, and by default there is one for each CPU.
+	args := append([]string{"-Djdk.virtualThreadScheduler.parallelism=2"}, javaProgram(newASCIIScenario(t), "Crowd")[1:]...)
+	cmd := exec.CommandContext(t.Context(), recentJava, args...)
+	cmd.Stderr = t.Output()
+	output, err := cmd.Output()
+	must(t, err)
+
+	var threads, sockets int
+	_, err = fmt.Sscan(string(output), &threads, &sockets)
+	must(t, err)
+	t.Logf("the waiters added %d platform threads and %d sockets", threads, sockets)
+	if threads > maxThreads || sockets > maxSockets {
+		t.Errorf("want at most %d threads and %d sockets", maxThreads, maxSockets)
+	}
+}
+
+func TestJavaExitSparesRunningWork(t *testing.T) {
+	t.Parallel()
+	for way, holders := range map[string]int{
+		"HolderCallsExit": 0, "HolderIsWorking": 1, "AnotherThreadIsWorking": 1, "Disowned": 1,
+	} {
+		t.Run(way, func(t *testing.T) {
+			s := newASCIIScenario(t)
+			argv := javaProgram(s, "Exit", way)
+			must(t, run("", argv[0], argv[1:]...))
+			s.expectContenders(holders, 0)
+		})
+	}
 }
 
 func TestJavaQuickStart(t *testing.T) {

@@ -25,7 +25,7 @@ func startStub(t *testing.T) string {
 	} {
 		mux.Handle(prefix+"/", fail)
 		mux.HandleFunc(prefix+"/v1/acquire", func(w http.ResponseWriter, _ *http.Request) {
-			json.NewEncoder(w).Encode(wire.Lease{ID: "id", Name: "stub", Token: math.MaxUint64, TTL: wire.ToMillis(shortTTL)})
+			json.NewEncoder(w).Encode(wire.Lease{ID: "id", Name: "stub", Token: math.MaxInt64, TTL: wire.ToMillis(shortTTL)})
 		})
 	}
 	stub := httptest.NewServer(mux)

@@ -2,16 +2,25 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.gson.Gson;
 import com.google.gson.JsonObject;
+import io.github.holdfastgo.ClosedException;
 import io.github.holdfastgo.ConflictException;
+import io.github.holdfastgo.Contender;
+import io.github.holdfastgo.DeadlockException;
+import io.github.holdfastgo.HeldTooLongException;
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.HoldfastException;
+import io.github.holdfastgo.JobOptions;
 import io.github.holdfastgo.Lease;
+import io.github.holdfastgo.Leases;
 import io.github.holdfastgo.LockHeldException;
+import io.github.holdfastgo.LockInfo;
 import io.github.holdfastgo.LockLostException;
 import io.github.holdfastgo.LockOptions;
 import io.github.holdfastgo.NoEffectException;
 import io.github.holdfastgo.OnceOptions;
+import io.github.holdfastgo.SelfDeadlockException;
 import io.github.holdfastgo.UnavailableException;
+import io.github.holdfastgo.testing.FakeClient;
 import java.io.BufferedReader;
 import java.io.ByteArrayInputStream;
 import java.io.InputStreamReader;
@@ -24,49 +33,129 @@ import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.Base64;
 import java.util.Collections;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.ResourceBundle;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
-/** Operates the Java client. ../../README.md describes the protocol. */
+/** Operates the Java client. ../../README.md describes the protocol. Each instance is a caller. */
 public final class Driver {
-  private final Gson gson = new Gson();
-  private final BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
-  private final PrintWriter out = new PrintWriter(System.out, true, UTF_8);
-  private HoldfastClient client;
-  private Lease lease;
+  private static final Gson GSON = new Gson();
+  private static final PrintWriter OUT = new PrintWriter(System.out, true, UTF_8);
+  private static final List<String> WARNINGS = new CopyOnWriteArrayList<>();
+  private static volatile HoldfastClient client;
+
+  private final String caller;
+  private final BlockingQueue<JsonObject> commands = new LinkedBlockingQueue<>();
+  private Deque<Object> stack = new ArrayDeque<>(); // each is a Lease or Leases
 
   private static final class WorkFailed extends Exception {}
 
-  public static void main(String[] args) throws Exception {
-    new Driver().serve();
+  private static final class Warnings implements System.Logger {
+    @Override
+    public String getName() {
+      return "driver";
+    }
+
+    @Override
+    public boolean isLoggable(Level level) {
+      return level.getSeverity() >= Level.WARNING.getSeverity();
+    }
+
+    @Override
+    public void log(Level level, ResourceBundle bundle, String message, Throwable cause) {
+      if (isLoggable(level)) {
+        WARNINGS.add(message);
+        System.err.println(cause == null ? message : message + ": " + cause);
+      }
+    }
+
+    @Override
+    public void log(Level level, ResourceBundle bundle, String message, Object... arguments) {
+      log(level, bundle, message, (Throwable) null);
+    }
   }
 
-  /** Serves commands until the input or the current run ends. */
+  private Driver(String caller) {
+    this.caller = caller;
+  }
+
+  public static void main(String[] args) {
+    var main = new Driver("");
+    startDaemonThread(() -> dispatch(main));
+    main.run();
+  }
+
+  private static void startDaemonThread(Runnable task) {
+    var thread = new Thread(task);
+    thread.setDaemon(true);
+    thread.start();
+  }
+
+  /** Passes each line of the input to its caller. */
+  private static void dispatch(Driver main) {
+    var callers = new HashMap<>(Map.of("", main));
+    var in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    in.lines()
+        .map(line -> GSON.fromJson(line, JsonObject.class))
+        .forEach(
+            command -> {
+              String name = command.has("caller") ? text(command, "caller") : "";
+              callers.computeIfAbsent(name, Driver::startCaller).commands.add(command);
+            });
+    System.exit(0);
+  }
+
+  private static Driver startCaller(String name) {
+    var driver = new Driver(name);
+    startDaemonThread(driver::run);
+    return driver;
+  }
+
+  private void run() {
+    try {
+      serve();
+    } catch (Throwable e) {
+      e.printStackTrace();
+      Runtime.getRuntime().halt(1);
+    }
+  }
+
+  /** Serves commands until the process or the current block ends. */
   private Object serve() throws Exception {
-    for (String line; (line = in.readLine()) != null; ) {
-      JsonObject command = gson.fromJson(line, JsonObject.class);
-      switch (command.get("op").getAsString()) {
-        case "return" -> {
+    while (true) {
+      JsonObject command = commands.take();
+      switch (text(command, "op")) {
+        case "return", "exit" -> {
           return command.get("result");
         }
         case "return_unencodable" -> {
           return Double.NaN;
         }
         case "throw" ->
-            throw command.has("no_effect")
-                ? new NoEffectException("declined", null)
-                : new WorkFailed();
-        default -> out.println(gson.toJson(reply(command)));
+            throw command.has("no_effect") ? new NoEffectException("declined") : new WorkFailed();
+        default -> write(reply(command));
       }
     }
-    return null;
+  }
+
+  private void write(Map<String, ?> fields) {
+    var reply = new HashMap<String, Object>(fields);
+    reply.put("caller", caller);
+    OUT.println(GSON.toJson(reply));
   }
 
   private Map<String, ?> reply(JsonObject command) throws Exception {
@@ -74,19 +163,33 @@ public final class Driver {
       return execute(command);
     } catch (LockHeldException e) {
       return Map.of("error", "held", "holder", e.holder().orElse(""));
+    } catch (HeldTooLongException e) {
+      return error("held_too_long", e);
     } catch (LockLostException e) {
-      return Map.of("error", "lost", "message", e + ", caused by " + e.getCause());
+      return error("lost", e);
     } catch (UnavailableException e) {
-      return Map.of("error", "unavailable", "message", e.toString());
+      return error("unavailable", e);
+    } catch (SelfDeadlockException e) {
+      return error("self_deadlock", e);
+    } catch (ClosedException e) {
+      return error("closed", e);
+    } catch (DeadlockException e) {
+      return Map.of("error", "deadlock", "cycle", e.cycle());
     } catch (ConflictException e) {
       return Map.of("error", "conflict", "code", e.code());
-    } catch (HoldfastException e) {
-      return Map.of("error", "rejected", "status", e.status(), "message", e.toString());
-    } catch (InterruptedException e) {
-      return Map.of("error", "canceled");
     } catch (WorkFailed | NoEffectException e) {
       return Map.of("error", "thrown");
+    } catch (HoldfastException e) {
+      return Map.of("error", "rejected", "status", e.status(), "message", e.toString());
+    } catch (IllegalArgumentException e) {
+      return error("invalid", e);
+    } catch (InterruptedException e) {
+      return Map.of("error", "canceled");
     }
+  }
+
+  private static Map<String, ?> error(String kind, Exception e) {
+    return Map.of("error", kind, "message", e + ", caused by " + e.getCause());
   }
 
   private Map<String, ?> execute(JsonObject command) throws Exception {
@@ -95,49 +198,131 @@ public final class Driver {
       CompletableFuture.delayedExecutor(delay, TimeUnit.MILLISECONDS)
           .execute(Thread.currentThread()::interrupt);
     }
-    switch (command.get("op").getAsString()) {
+    String name = text(command, "name");
+    List<String> names =
+        command.has("names") ? List.of(GSON.fromJson(command.get("names"), String[].class)) : null;
+    LockOptions options = lockOptions(command);
+    switch (text(command, "op")) {
       case "open" -> client = open(command);
       case "acquire" -> {
-        lease = client.acquire(command.get("name").getAsString(), lockOptions(command));
-        return Map.of("token", lease.token().toString());
+        return push(
+            names == null ? client.acquire(name, options) : client.acquireAll(names, options));
       }
-      case "check" -> lease.check();
+      case "try_acquire" -> {
+        return client.tryAcquire(name, options).map(this::push).orElse(Map.of());
+      }
+      case "check" -> {
+        if (stack.peek() instanceof Leases leases) {
+          leases.check();
+        } else {
+          ((Lease) stack.peek()).check();
+        }
+      }
       case "await_loss" -> {
         var lost = new CountDownLatch(1);
-        lease.onLoss(lost::countDown);
+        if (stack.peek() instanceof Leases leases) {
+          leases.onLoss(lost::countDown);
+        } else {
+          ((Lease) stack.peek()).onLoss(lost::countDown);
+        }
         lost.await();
       }
-      case "release" -> lease.release(Duration.ZERO);
+      case "release" -> {
+        Object top = stack.pop();
+        if (top instanceof Leases leases) {
+          leases.release();
+        } else {
+          ((Lease) top).release();
+        }
+      }
+      case "inspect" -> {
+        LockInfo lock = client.inspect(name);
+        return Map.of("holders", describe(lock.holders()), "waiters", describe(lock.waiters()));
+      }
+      case "leader" -> {
+        return Map.of("holders", describe(client.leader(name).stream().toList()));
+      }
+      case "force_release" -> {
+        int count = client.forceRelease(name, text(command, "owner"), text(command, "reason"));
+        return Map.of("result", count);
+      }
+      case "with_lock" -> {
+        if (names == null) {
+          client.withLock(name, options, this::work);
+        } else {
+          client.withLock(names, options, this::work);
+        }
+      }
+      case "lead" -> client.lead(name, options, this::work);
+      case "run_job" -> {
+        return Map.of("result", client.runJob(name, jobOptions(command), this::work));
+      }
       case "once" -> {
-        String key = command.get("key").getAsString();
+        String key = text(command, "key");
         Object result = client.once(key, Object.class, onceOptions(command), this::work);
         return Collections.singletonMap("result", result);
       }
-      case "forget" -> client.forget(command.get("key").getAsString(), onceOptions(command));
-      default -> throw new IllegalArgumentException("unknown command " + command);
+      case "forget" -> client.forget(text(command, "key"));
+      case "lose" -> ((FakeClient) client).lose(name);
+      case "logs" -> {
+        return Map.of("logs", WARNINGS);
+      }
+      case "close" -> client.close();
+      default -> throw new IllegalStateException("unknown command " + command);
     }
     return Map.of();
   }
 
-  private Object work(Lease granted) throws Exception {
-    lease = granted;
-    out.println(gson.toJson(Map.of("token", lease.token().toString())));
-    return serve();
+  private static String text(JsonObject command, String field) {
+    return command.has(field) ? command.get(field).getAsString() : null;
   }
 
-  private HoldfastClient open(JsonObject command) throws Exception {
-    var builder = HoldfastClient.builder();
+  private Map<String, String> push(Object granted) {
+    stack.push(granted);
+    Lease first = granted instanceof Leases leases ? leases.leases().get(0) : (Lease) granted;
+    return Map.of("token", Long.toString(first.token()));
+  }
+
+  private Object work(Object granted) throws Exception {
+    var outer = new ArrayDeque<>(stack);
+    write(push(granted));
+    try {
+      return serve();
+    } finally {
+      stack = outer;
+    }
+  }
+
+  private static List<?> describe(List<Contender> contenders) {
+    return contenders.stream()
+        .map(
+            each ->
+                Map.of(
+                    "owner", each.owner(),
+                    "label", each.label(),
+                    "token", Long.toString(each.token()),
+                    "age_ms", each.age().toMillis()))
+        .toList();
+  }
+
+  private static HoldfastClient open(JsonObject command) throws Exception {
+    var builder = HoldfastClient.builder().logger(new Warnings());
     for (var field : command.entrySet()) {
       var value = field.getValue();
       switch (field.getKey()) {
-        case "urls" -> builder.urls(gson.fromJson(value, String[].class));
+        case "urls" ->
+            builder.urls(
+                value.isJsonArray()
+                    ? GSON.fromJson(value, String[].class)
+                    : new String[] {value.getAsString()});
+        case "prefix" -> builder.prefix(value.getAsString());
         case "access_token" -> builder.accessToken(value.getAsString());
         case "ca_file" -> builder.sslContext(sslContext(command));
         case "timeout_ms" -> builder.timeout(Duration.ofMillis(value.getAsLong()));
         default -> {}
       }
     }
-    return builder.build();
+    return command.has("fake") ? new FakeClient(builder) : builder.build();
   }
 
   private static SSLContext sslContext(JsonObject command) throws Exception {
@@ -180,6 +365,25 @@ public final class Driver {
             case "label" -> options.withLabel(value.getAsString());
             case "hold_at_least_ms" ->
                 options.withHoldAtLeast(Duration.ofMillis(value.getAsLong()));
+            case "hold_at_most_ms" -> options.withHoldAtMost(Duration.ofMillis(value.getAsLong()));
+            case "reentrant" -> options.withReentrant();
+            default -> options;
+          };
+    }
+    return options;
+  }
+
+  private static JobOptions jobOptions(JsonObject command) {
+    var options =
+        JobOptions.holdAtLeast(Duration.ofMillis(command.get("hold_at_least_ms").getAsLong()));
+    for (var field : command.entrySet()) {
+      var value = field.getValue();
+      options =
+          switch (field.getKey()) {
+            case "ttl_ms" -> options.withTtl(Duration.ofMillis(value.getAsLong()));
+            case "label" -> options.withLabel(value.getAsString());
+            case "hold_at_most_ms" -> options.withHoldAtMost(Duration.ofMillis(value.getAsLong()));
+            case "expect_ms" -> options.withExpect(Duration.ofMillis(value.getAsLong()));
             default -> options;
           };
     }
@@ -194,7 +398,6 @@ public final class Driver {
           switch (field.getKey()) {
             case "ttl_ms" -> options.withTtl(Duration.ofMillis(value.getAsLong()));
             case "wait_ms" -> options.withWait(Duration.ofMillis(value.getAsLong()));
-            case "prefix" -> options.withPrefix(value.getAsString());
             case "payload" -> options.withPayload(value.getAsString().getBytes(UTF_8));
             case "retention_ms" -> options.withRetention(Duration.ofMillis(value.getAsLong()));
             case "at_most_once" -> options.withAtMostOnce();

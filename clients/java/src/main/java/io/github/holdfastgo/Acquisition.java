@@ -1,10 +1,10 @@
 package io.github.holdfastgo;
 
+import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import java.lang.System.Logger.Level;
-import java.net.InetAddress;
-import java.net.UnknownHostException;
+import java.util.List;
 import java.util.UUID;
 
 /** One wait for a lock: a series of requests with the same request ID, and their cleanup. */
@@ -12,122 +12,311 @@ final class Acquisition {
   /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
   private static final long MAX_POLL_MILLIS = 10_000;
 
+  /** The wait at a daemon that is not known to be alive. */
+  private static final long PROBE_WAIT_MILLIS = 500;
+
   /** The delay before a failed cleanup is retried doubles from the first of these to the last. */
   private static final long FIRST_RETRY_MILLIS = 1000;
 
   private static final long LAST_RETRY_MILLIS = 32_000;
 
-  private static final String DEFAULT_LABEL = hostName() + ":" + ProcessHandle.current().pid();
+  /** The daemon accepts 100 IDs in "holding", within a body of 16 KiB. */
+  private static final int MAX_HOLDING = 100;
+
+  private static final int MAX_HOLDING_BYTES = 12 << 10;
 
   /** Either a lease or, for an idempotency key that has already run, the stored result. */
   record Outcome(Lease lease, JsonElement result) {}
 
-  private final Transport transport;
+  private final Session session;
   private final Transport.Call call;
   private final String name;
-  private final LockOptions options;
+  private final String fullName;
+  private final LockOptions.Values options;
+  private final boolean interruptible;
+  private final String label;
   private final String requestId = UUID.randomUUID().toString();
+  private final long start = Time.now();
+  private final long waitMillis;
   private final long waitUntil;
-  private boolean queued; // a completed request may have left a queue entry or a grant
+  private final List<Lease> ownLeases;
+  private LocalQueues.Place place; // null if the call bypasses the local queue
+  private Hold hold; // null until the grant, and if the thread reentered the lock
   private boolean first = true;
+  private boolean queued; // a completed request may have left a queue entry or a grant
 
-  Acquisition(Transport transport, String name, LockOptions options) {
-    this.transport = transport;
-    this.call = transport.newCall();
+  /** Prepares a wait by the current thread. An uninterruptible one keeps the interrupt status. */
+  Acquisition(Session session, String name, LockOptions options, boolean interruptible) {
+    this.session = session;
     this.name = name;
-    this.options = options;
-    this.waitUntil = Time.now() + options.waitMillis;
+    this.options = options.values;
+    this.interruptible = interruptible;
+    call = session.transport.newCall(interruptible);
+    fullName = session.fullName(name);
+    label = this.options.label == null ? session.label : this.options.label;
+    waitMillis = this.options.waitMillis == null ? Time.FOREVER : this.options.waitMillis;
+    waitUntil = start + waitMillis;
+    ownLeases = session.leasesOfCurrentThread();
   }
 
-  static String labelOf(LockOptions options) {
-    return options.label == null ? DEFAULT_LABEL : options.label;
+  /** Acquires the lock. */
+  Lease lock() throws InterruptedException {
+    Lease lease = run("/v1/acquire", lockRequest(options.holdAtLeastMillis)).lease();
+    startHoldTime();
+    return lease;
   }
 
-  private static String hostName() {
-    try {
-      return InetAddress.getLocalHost().getHostName();
-    } catch (UnknownHostException e) {
-      return "unknown";
+  /**
+   * Acquires one of several locks. Once it has them all, the caller must call {@link #writeMinimum}
+   * and {@link #startHoldTime}.
+   */
+  Lease lockPart() throws InterruptedException {
+    return run("/v1/acquire", lockRequest(0)).lease();
+  }
+
+  /**
+   * Has the store keep the lock for the minimum hold time, by repeating the request. A renewal
+   * would not do, because a store's grace period caps its TTL.
+   *
+   * @throws LockLostException if the lock has been lost since its grant
+   */
+  void writeMinimum() throws InterruptedException {
+    if (hold == null || options.holdAtLeastMillis == 0) {
+      return;
     }
+    JsonObject body = addOptions(lockRequest(options.holdAtLeastMillis));
+    boolean written = false;
+    try {
+      Response response = call.withFailover(() -> send("/v1/acquire", body, 0));
+      if (response.get("token").getAsLong() != hold.token) {
+        throw new LockLostException("lock " + name + " was lost and granted anew");
+      }
+      hold.accept(response);
+      written = true;
+    } catch (LockHeldException e) {
+      throw new LockLostException("lock " + name + " was lost", e);
+    } finally {
+      if (!written) {
+        release(call.newCleanup(), call.isUncertain(), FIRST_RETRY_MILLIS);
+      }
+    }
+  }
+
+  void startHoldTime() {
+    if (hold != null) {
+      hold.startHoldTime();
+    }
+  }
+
+  private JsonObject lockRequest(long holdAtLeastMillis) {
+    var body = new JsonObject();
+    body.addProperty("name", fullName);
+    body.addProperty("limit", options.limit);
+    body.addProperty("hold_at_least_ms", holdAtLeastMillis);
+    return body;
+  }
+
+  private JsonObject addOptions(JsonObject body) {
+    body.addProperty("request_id", requestId);
+    body.addProperty("ttl_ms", options.ttlMillis);
+    body.addProperty("label", label);
+    return body;
   }
 
   /** Adds the options to the body, and sends it until it succeeds or the wait ends. */
   Outcome run(String path, JsonObject body) throws InterruptedException {
-    if (Thread.interrupted()) {
+    if (interruptible && Thread.interrupted()) {
       throw new InterruptedException();
     }
-    body.addProperty("request_id", requestId);
-    body.addProperty("ttl_ms", options.ttlMillis);
-    body.addProperty("label", labelOf(options));
+    session.beginAcquisition();
+    try {
+      Lease nested = reenter();
+      if (nested != null) {
+        return new Outcome(nested, null);
+      }
+      awaitTurn();
+      return compete(path, addOptions(body));
+    } finally {
+      if (place != null) {
+        place.leave();
+      }
+      session.endAcquisition();
+    }
+  }
+
+  /** Returns a nested lease, or null if the thread does not hold the lock. */
+  private Lease reenter() {
+    for (Lease lease : ownLeases) {
+      if (lease.name().equals(name)) {
+        Lease nested = lease.hold.reenter(options);
+        if (nested != null) {
+          return nested;
+        }
+      }
+    }
+    return null;
+  }
+
+  /** Waits in the local queue until it is this thread's turn to ask the daemon. */
+  private void awaitTurn() throws InterruptedException {
+    // The daemon can detect a deadlock only if it sees the wait of each thread that holds a lock.
+    if (waitMillis == 0 || !holding().isEmpty()) {
+      return;
+    }
+    place = session.queues.join(name, options.limit, label);
+    if (call.block(() -> place.awaitTurn(waitUntil))) {
+      return;
+    }
+    session.transport.checkOpen();
+    if (place.failureOfFirst() instanceof LockHeldException held) {
+      throw new LockHeldException(held.getMessage(), held.holder().orElse(null));
+    }
+    // The lock may be free, so the caller still gets its one attempt.
+  }
+
+  /** Returns the IDs of the thread's leases that can be part of a deadlock, newest first. */
+  private JsonArray holding() {
+    var ids = new JsonArray();
+    if (options.limit > LockOptions.EXCLUSIVE) {
+      return ids;
+    }
+    int bytes = 0;
+    for (int i = ownLeases.size() - 1; i >= 0 && ids.size() < MAX_HOLDING; i--) {
+      Lease lease = ownLeases.get(i);
+      // Any other holder can free a semaphore, and candidates are meant to wait forever.
+      boolean isSemaphore = lease.hold.options.limit > LockOptions.EXCLUSIVE;
+      boolean isElection = lease.name().startsWith(HoldfastClient.LEADER_PREFIX);
+      if (isSemaphore || isElection || !lease.isLive()) {
+        continue;
+      }
+      String id = lease.hold.id();
+      bytes += id.length();
+      if (bytes > MAX_HOLDING_BYTES) {
+        break;
+      }
+      ids.add(id);
+    }
+    return ids;
+  }
+
+  private Outcome compete(String path, JsonObject body) throws InterruptedException {
     boolean granted = false;
     try {
       Outcome outcome = poll(path, body);
       granted = outcome.lease() != null;
       return outcome;
+    } catch (DeadlockException e) {
+      throw new DeadlockException(
+          e.getMessage(), e.cycle().stream().map(session::withoutPrefix).toList());
     } catch (HoldfastException e) {
       queued |= e instanceof ConflictException || e.status() == 500;
       throw e;
     } finally {
       if (!granted && (queued || call.isUncertain())) {
-        release(call, call.isUncertain(), FIRST_RETRY_MILLIS);
+        release(call.newCleanup(), call.isUncertain(), FIRST_RETRY_MILLIS);
       }
     }
   }
 
   private Outcome poll(String path, JsonObject body) throws InterruptedException {
     boolean warned = false;
+    long retryUntil = Math.max(waitUntil, start + outageAllowance());
     while (true) {
+      int failures = call.failures();
       try {
         return call.withFailover(() -> attempt(path, body));
       } catch (LockHeldException e) {
-        queued |= options.waitMillis > 0;
+        tellQueue(e);
         if (Time.now() >= waitUntil) {
           throw e;
         }
+        if (call.failures() > failures) { // or a proxy that drops only long polls causes a spin
+          call.block(Threads.backOff(waitUntil));
+        }
       } catch (UnavailableException e) {
+        tellQueue(e);
         // No host can run a scheduled job during a pause, so giving up would skip the run.
-        boolean scheduled = options.waitMillis == 0 && options.holdAtLeastMillis > 0;
-        long until = scheduled && e.isPaused() ? Time.now() + MAX_POLL_MILLIS : waitUntil;
-        if (Time.now() >= until) {
+        boolean scheduled = waitMillis == 0 && options.holdAtLeastMillis > 0;
+        boolean awaitsPause = scheduled && e.isPaused();
+        if (awaitsPause) {
+          retryUntil = Time.now() + outageAllowance();
+        } else if (Time.now() >= retryUntil) {
           throw e;
         }
         if (!warned) { // otherwise a wrong URL would look like a held lock
-          HoldfastClient.LOG.log(Level.WARNING, "lock {0} is unavailable, retrying: {1}", name, e);
+          session.log.log(Level.WARNING, "lock " + name + " is unavailable, retrying: " + e);
           warned = true;
         }
-        Threads.backOff(until);
+        call.block(Threads.backOff(awaitsPause ? Time.FOREVER : retryUntil));
       }
     }
   }
 
-  private Outcome attempt(String path, JsonObject body) throws InterruptedException {
-    // A free lock costs the daemon less if the request does not wait.
-    long wait = first ? 0 : Math.min(Time.until(waitUntil), MAX_POLL_MILLIS);
-    first = false;
-    body.addProperty("wait_ms", wait);
-    if (call.isUncertain()) {
-      body.addProperty("unanswered", true);
+  /**
+   * Returns how long a job retries an outage. Any later, and another host could have run the job
+   * and released the lock.
+   */
+  private long outageAllowance() {
+    return options.scheduled ? options.holdAtLeastMillis / 2 : 0;
+  }
+
+  private void tellQueue(HoldfastException failure) {
+    if (place != null) {
+      place.setFailure(failure);
     }
-    Response response = call.attempt(path, body, wait + transport.timeout);
+  }
+
+  private Outcome attempt(String path, JsonObject body) throws InterruptedException {
+    long wait = nextWait();
+    first = false;
+    Response response = send(path, body, wait);
     if (body.has("key")) {
       if (response.get("state").getAsString().equals("done")) {
         return new Outcome(null, response.get("result"));
       }
-      response =
-          new Response(
-              response.get("lease").getAsJsonObject(), response.sent(), response.received());
+      response = response.part("lease");
     }
     if (Time.now() >= response.deadline()) {
       throw new UnavailableException(
-          "the grant of " + name + " expired in transit; use a longer TTL", 0, null);
+          "the grant of " + name + " expired in transit; use a longer TTL");
     }
-    return new Outcome(Lease.start(transport, response, options), null);
+    queued = true; // the client may have been closed meanwhile
+    hold = new Hold(session, name, label, options, response);
+    return new Outcome(hold.start(response), null);
+  }
+
+  private Response send(String path, JsonObject body, long wait) throws InterruptedException {
+    JsonObject request = body.deepCopy();
+    if (wait > 0) {
+      queued = true;
+      request.addProperty("wait_ms", wait);
+      request.add("holding", holding());
+    }
+    if (call.isUncertain()) {
+      request.addProperty("unanswered", true);
+    }
+    return call.attempt(path, request, wait);
+  }
+
+  /** Returns how many milliseconds the daemon may wait before it responds to the next request. */
+  private long nextWait() {
+    // A free lock costs the daemon less if the request does not wait.
+    if (first) {
+      return 0;
+    }
+    long left = Time.until(waitUntil);
+    if (call.isResponsive()) {
+      return Math.min(left, MAX_POLL_MILLIS);
+    }
+    // In a long poll, a hung daemon would look like a held lock. Only a request that waits keeps
+    // its position in the queue, though.
+    return queued ? Math.min(left, PROBE_WAIT_MILLIS) : 0;
   }
 
   /** Releases by request ID. If no daemon is available, it retries in the background. */
   private void release(Transport.Call via, boolean unanswered, long retryDelay) {
     var body = new JsonObject();
-    body.addProperty("name", name);
+    body.addProperty("name", fullName);
     body.addProperty("limit", options.limit);
     body.addProperty("request_id", requestId);
     body.addProperty("unanswered", unanswered);
@@ -135,9 +324,10 @@ final class Acquisition {
       via.send("/v1/release", body);
     } catch (HoldfastException e) {
       if (e instanceof UnavailableException && unanswered && retryDelay <= LAST_RETRY_MILLIS) {
-        Threads.schedule(retryDelay, () -> release(transport.newCall(), true, 2 * retryDelay));
+        Threads.schedule(
+            retryDelay, () -> release(session.transport.newLeaseCall(), true, 2 * retryDelay));
       }
-      HoldfastClient.LOG.log(Level.DEBUG, "could not release the request for " + name, e);
+      session.log.log(Level.DEBUG, "could not release the request for " + name, e);
     }
   }
 }

@@ -6,7 +6,8 @@ public final class ConflictException extends HoldfastException {
 
   private final String code;
 
-  ConflictException(String message, String code, Throwable cause) {
+  /** Creates an exception with a {@link #code} and a cause, which may be null. */
+  public ConflictException(String message, String code, Throwable cause) {
     super(message, 409, cause);
     this.code = code;
   }

@@ -1,33 +1,91 @@
 package io.github.holdfastgo;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
+import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.ToNumberPolicy;
-import java.net.URI;
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.lang.reflect.Type;
+import java.net.InetAddress;
+import java.net.URLEncoder;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.stream.Stream;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.BiFunction;
+import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 
 /**
  * Provides distributed locks through the HTTP API of one or more Holdfast daemons.
  *
- * <p>A client is thread-safe and should be shared. It connects on first use and needs no closing.
- * Any request may throw {@link UnavailableException}, or {@link HoldfastException} if the daemon
- * rejects it.
+ * <p>A client is thread-safe and should be shared. It connects on first use. Any request may throw
+ * {@link UnavailableException}, {@link ClosedException} after {@link #close}, or {@link
+ * HoldfastException} if the daemon rejects it. Methods that do not declare {@link
+ * InterruptedException} complete despite an interrupt, and preserve the interrupt status.
  */
-public final class HoldfastClient {
-  static final System.Logger LOG = System.getLogger(HoldfastClient.class.getPackageName());
+public class HoldfastClient implements AutoCloseable {
+  /** Precedes an election's name in the name of its lock. */
+  static final String LEADER_PREFIX = "leader/";
 
-  private final Transport transport;
+  /** Begins the owner of a lock that has been released with a delay. */
+  private static final String RETIRED_PREFIX = "released-";
+
+  private final Session session;
   private final Gson gson;
 
-  private HoldfastClient(Builder builder) {
-    transport = new Transport(builder.urls, builder.accessToken, builder.tls, builder.timeout);
+  private HoldfastClient(Builder builder, List<Endpoint> daemons) {
+    String label = builder.label == null ? defaultLabel() : builder.label;
+    var transport = new Transport(daemons, builder.timeout);
+    session = new Session(transport, builder.prefix, label, builder.logger);
     gson = builder.gson;
+  }
+
+  /**
+   * Creates a client for a test double, and ignores the builder's addresses and credentials.
+   *
+   * @param daemon takes a request's path and its body, which is null for a GET, and returns the
+   *     body of the response. It may block. A body with a {@code status} is an error.
+   */
+  protected HoldfastClient(Builder builder, BiFunction<String, JsonObject, JsonObject> daemon) {
+    this(builder, List.of(inProcess(daemon)));
+  }
+
+  private static Endpoint inProcess(BiFunction<String, JsonObject, JsonObject> daemon) {
+    return (path, body) ->
+        CompletableFuture.supplyAsync(
+            () -> {
+              JsonObject response = daemon.apply(path, body);
+              boolean isProblem = response.has("status");
+              int status = isProblem ? response.get("status").getAsInt() : 200;
+              return new Endpoint.Reply(status, isProblem, response.toString());
+            },
+            Threads.WORKERS);
+  }
+
+  private static String defaultLabel() {
+    return hostName() + "/java[" + ProcessHandle.current().pid() + "]";
+  }
+
+  private static String hostName() {
+    try {
+      // InetAddress resolves the name, which can take seconds or fail.
+      Path file = Path.of("/proc/sys/kernel/hostname");
+      return Files.exists(file)
+          ? Files.readAllLines(file).get(0)
+          : InetAddress.getLocalHost().getHostName();
+    } catch (IOException e) {
+      return "unknown";
+    }
   }
 
   /** Returns a builder whose defaults suit a daemon on this host. */
@@ -41,91 +99,418 @@ public final class HoldfastClient {
   }
 
   /**
-   * Blocks until it obtains the named lock or the wait ends. Locks are not reentrant.
+   * Blocks until it obtains the named lock or the wait ends. It keeps retrying while the daemons
+   * are unavailable. The threads of this client that want the same lock are served in order.
    *
    * @throws LockHeldException if the lock was still held when the wait ended
+   * @throws SelfDeadlockException if this thread holds the lock; see {@link
+   *     LockOptions#withReentrant}
+   * @throws DeadlockException if the holder is waiting, directly or not, for a lock of this thread
    * @throws InterruptedException if the thread is interrupted; the call leaves the queue first
    */
   public Lease acquire(String name, LockOptions options) throws InterruptedException {
-    var body = new JsonObject();
-    body.addProperty("name", Objects.requireNonNull(name, "name"));
-    body.addProperty("limit", options.limit);
-    body.addProperty("hold_at_least_ms", options.holdAtLeastMillis);
-    return new Acquisition(transport, name, options).run("/v1/acquire", body).lease();
+    return new Acquisition(session, name, options, true).lock();
+  }
+
+  /** Acquires an exclusive lock if it is free. See {@link #tryAcquire(String, LockOptions)}. */
+  public Optional<Lease> tryAcquire(String name) throws InterruptedException {
+    return tryAcquire(name, LockOptions.defaults());
+  }
+
+  /** Waits a limited time for an exclusive lock. See {@link #tryAcquire(String, LockOptions)}. */
+  public Optional<Lease> tryAcquire(String name, Duration wait) throws InterruptedException {
+    return tryAcquire(name, LockOptions.defaults().withWait(wait));
   }
 
   /**
-   * Acquires the lock if it is free, ignoring the wait in the options. An empty result means that
-   * the lock is held, never that the daemons are unavailable.
+   * Like {@link #acquire(String, LockOptions)}, but waits only if the options have a wait. An empty
+   * result means that the lock is held, never that the daemons are unavailable.
    */
   public Optional<Lease> tryAcquire(String name, LockOptions options) throws InterruptedException {
+    boolean hasWait = options.values.waitMillis != null;
     try {
-      return Optional.of(acquire(name, options.withWait(Duration.ZERO)));
+      return Optional.of(acquire(name, hasWait ? options : options.withWait(Duration.ZERO)));
     } catch (LockHeldException e) {
       return Optional.empty();
     }
   }
 
+  /** Calls {@link #acquireAll(Collection, LockOptions)} with the default options. */
+  public Leases acquireAll(Collection<String> names) throws InterruptedException {
+    return acquireAll(names, LockOptions.defaults());
+  }
+
   /**
-   * Runs work on this thread under a lock and stores its result as JSON. If the key has already
-   * run, returns the stored result instead, decoded as the given type. Blocks while another caller
-   * is running the key.
-   *
-   * @throws E if the work throws it; the run counts as interrupted, except for {@link
-   *     NoEffectException}
-   * @throws ConflictException if the key can be neither run nor replayed
-   * @throws LockHeldException if another caller was still running the key when the wait ended
-   * @throws LockLostException if another run started before the result was stored
-   * @throws InterruptedException if the thread is interrupted before the work starts
+   * Acquires all of the named locks or none of them. It ignores duplicates and acquires the locks
+   * in sorted order, so callers with overlapping sets cannot deadlock. If a lock is lost during the
+   * wait for a later one, it starts over. The options, including the wait, apply to each lock, and
+   * hold times count from the last grant. It fails as {@link #acquire(String, LockOptions)} does.
    */
+  public Leases acquireAll(Collection<String> names, LockOptions options)
+      throws InterruptedException {
+    session.transport.checkOpen();
+    return Leases.acquire(session, names, options);
+  }
+
+  /** Calls {@link #withLock(String, LockOptions, Work)} with the default options. */
+  public <T, E extends Exception> T withLock(String name, Work<T, E> work)
+      throws E, InterruptedException {
+    return withLock(name, LockOptions.defaults(), work);
+  }
+
+  /**
+   * Acquires the lock as {@link #acquire(String, LockOptions)} does, runs work on this thread,
+   * closes the lease, and returns the work's result.
+   *
+   * @throws E if the work throws it, in preference to the following
+   * @throws LockLostException if the lock was lost or held too long before the work returned
+   * @throws ClosedException if the client was closed before the work returned
+   */
+  public <T, E extends Exception> T withLock(String name, LockOptions options, Work<T, E> work)
+      throws E, InterruptedException {
+    try (Lease lease = acquire(name, options)) {
+      T result = work.run(lease);
+      checkNotInterruptedByClose(lease);
+      return result;
+    }
+  }
+
+  /** Like {@link #withLock(String, LockOptions, Work)}, but uses {@link #acquireAll}. */
+  public <T, E extends Exception> T withLock(
+      Collection<String> names, LockOptions options, GroupWork<T, E> work)
+      throws E, InterruptedException {
+    try (Leases leases = acquireAll(names, options)) {
+      T result = work.run(leases);
+      leases.leases().forEach(HoldfastClient::checkNotInterruptedByClose);
+      return result;
+    }
+  }
+
+  /** Work that was signaled may have returned early, which must not pass for a success. */
+  private static void checkNotInterruptedByClose(Lease lease) {
+    if (lease.hold.isClosing()) {
+      throw new ClosedException("the client was closed while it held lock " + lease.name());
+    }
+  }
+
+  /** Calls {@link #getLock(String, LockOptions)} with the default options. */
+  public HoldfastLock getLock(String name) {
+    return getLock(name, LockOptions.defaults());
+  }
+
+  /**
+   * Returns the named lock as a reentrant {@link java.util.concurrent.locks.Lock}, without a
+   * request. Its methods determine the wait, so the one in the options does not apply.
+   */
+  public HoldfastLock getLock(String name, LockOptions options) {
+    return new HoldfastLock(session, name, options);
+  }
+
+  /** Calls {@link #getReadWriteLock(String, LockOptions)} with the default options. */
+  public HoldfastReadWriteLock getReadWriteLock(String name) {
+    return getReadWriteLock(name, LockOptions.defaults());
+  }
+
+  /**
+   * Like {@link #getLock(String, LockOptions)}, but returns both the shared and the exclusive side.
+   *
+   * @throws IllegalArgumentException if the options are shared or have a limit
+   */
+  public HoldfastReadWriteLock getReadWriteLock(String name, LockOptions options) {
+    if (options.values.limit != LockOptions.EXCLUSIVE) {
+      throw new IllegalArgumentException(
+          "a read-write lock sets its own modes; remove withShared or withLimit");
+    }
+    return new HoldfastReadWriteLock(getLock(name, options.withShared()), getLock(name, options));
+  }
+
+  /**
+   * Returns the holders and waiters of the named lock. The threads of another client that wait for
+   * it in the same mode may appear as a single waiter. Blocks for a request.
+   */
+  public LockInfo inspect(String name) {
+    String query = URLEncoder.encode(session.fullName(name), UTF_8);
+    Response lock = request("/v1/lock?name=" + query, null);
+    var waiters = new ArrayList<>(contenders(lock, "waiters"));
+    waiters.addAll(session.queues.waiters(name));
+    return new LockInfo(name, contenders(lock, "holders"), List.copyOf(waiters));
+  }
+
+  private static List<Contender> contenders(Response lock, String field) {
+    var contenders = new ArrayList<Contender>();
+    for (JsonElement element : lock.get(field).getAsJsonArray()) {
+      JsonObject entry = element.getAsJsonObject();
+      String owner = entry.has("owner") ? entry.get("owner").getAsString() : "";
+      long token = entry.has("token") ? entry.get("token").getAsLong() : 0;
+      Duration age = Duration.ofMillis(entry.get("age_ms").getAsLong());
+      contenders.add(new Contender(owner, entry.get("label").getAsString(), token, age));
+    }
+    return List.copyOf(contenders);
+  }
+
+  /**
+   * Forcibly removes a holder or waiter, which requires the admin role. A holder notices at its
+   * next renewal, and until then may run alongside the next one. Blocks for the requests.
+   *
+   * @param owner a {@link Contender#owner}, or null for every current holder
+   * @param reason the explanation for the audit log
+   * @return how many contenders were removed
+   */
+  public int forceRelease(String name, String owner, String reason) {
+    List<String> owners =
+        owner == null
+            ? inspect(name).holders().stream().map(Contender::owner).toList()
+            : List.of(owner);
+    int removed = 0;
+    for (String each : owners) {
+      var body = new JsonObject();
+      body.addProperty("name", session.fullName(name));
+      body.addProperty("owner", each);
+      body.addProperty("reason", Objects.requireNonNull(reason, "reason"));
+      try {
+        request("/v1/break", body);
+        removed++;
+      } catch (LockLostException e) {
+        // It has already left.
+      }
+    }
+    return removed;
+  }
+
+  /** Calls {@link #lead(String, LockOptions, Work)} with the default options. */
+  public <T, E extends Exception> T lead(String name, Work<T, E> work)
+      throws E, InterruptedException {
+    return lead(name, LockOptions.defaults(), work);
+  }
+
+  /**
+   * Campaigns in the named election, and runs work on this thread once it is the leader, which is
+   * the holder of the lock "leader/" + name. The work should return when its lease is signaled; see
+   * {@link Lease#awaitLoss}.
+   *
+   * <p>If leadership was lost, this method campaigns again however the work ended, unless the
+   * thread was interrupted. Otherwise it resigns, and returns or throws as {@link #withLock(String,
+   * LockOptions, Work)} does.
+   */
+  public <T, E extends Exception> T lead(String name, LockOptions options, Work<T, E> work)
+      throws E, InterruptedException {
+    while (true) {
+      Lease lease = acquire(LEADER_PREFIX + Session.checkName("name", name), options);
+      try (lease) {
+        T result = work.run(lease);
+        checkNotInterruptedByClose(lease);
+        return result;
+      } catch (Exception e) {
+        // The exception cannot tell, since the work may have lost a different lock.
+        boolean deposed = lease.hold.wasLost() && !lease.hold.isClosing();
+        if (!deposed || e instanceof InterruptedException) {
+          throw e;
+        }
+        if (!(e instanceof LockLostException)) {
+          session.log.log(Level.WARNING, "the former leader of " + name + " failed", e);
+        }
+      }
+    }
+  }
+
+  /**
+   * Returns the current leader of the named election, if there is one. Candidates can publish an
+   * address in their label. The result may be out of date when it arrives. Blocks for a request.
+   */
+  public Optional<Contender> leader(String name) {
+    return inspect(LEADER_PREFIX + Session.checkName("name", name)).holders().stream()
+        .findFirst()
+        .filter(holder -> !holder.owner().startsWith(RETIRED_PREFIX));
+  }
+
+  /**
+   * Runs a job that several hosts start at the same time, unless another one has its lock, and
+   * records the run for {@code holdfast jobs} and the console. It retries an outage for half of the
+   * minimum hold time, and waits for a pause in the store's grants to end. It fails as {@link
+   * #withLock(String, LockOptions, Work)} does.
+   *
+   * @return whether the job ran here
+   */
+  public <E extends Exception> boolean runJob(String name, JobOptions options, Job<E> job)
+      throws E, InterruptedException {
+    Optional<Lease> acquired = tryAcquire(name, options.lock);
+    if (acquired.isEmpty()) {
+      return false;
+    }
+    try (Lease lease = acquired.get()) {
+      Duration atMost = Duration.ofMillis(options.lock.values.holdAtMostMillis);
+      JobRun run = lease.recordRun(options.expect, atMost);
+      try {
+        job.run(lease);
+      } catch (Throwable e) {
+        run.fail(e);
+        throw e;
+      }
+      run.succeed();
+      checkNotInterruptedByClose(lease);
+      return true;
+    }
+  }
+
+  /** Calls {@link #once(String, Type, OnceOptions, Work)} with the default options. */
+  public <T, E extends Exception> T once(String key, Class<T> type, Work<T, E> work)
+      throws E, InterruptedException {
+    return once(key, type, OnceOptions.defaults(), work);
+  }
+
+  /** See {@link #once(String, Type, OnceOptions, Work)}. */
   public <T, E extends Exception> T once(
       String key, Class<T> type, OnceOptions options, Work<T, E> work)
       throws E, InterruptedException {
-    JsonObject body = keyRequest(key, options);
+    return once(key, (Type) type, options, work);
+  }
+
+  /**
+   * Runs work on this thread under a lock and stores its result as JSON, unless the key has already
+   * run. Every call, including the first, returns the stored result, decoded as the given type.
+   * Blocks while another caller is running the key. It fails as {@link #begin} and {@link
+   * IdempotentRun#finish(Object)} do.
+   *
+   * @throws E if the work throws it; the run counts as interrupted, except for {@link
+   *     NoEffectException}
+   */
+  public <T, E extends Exception> T once(
+      String key, Type type, OnceOptions options, Work<T, E> work) throws E, InterruptedException {
+    try (IdempotentRun run = begin(key, options)) {
+      if (!run.isDone()) {
+        run.finish(perform(run, work));
+      }
+      return run.result(type);
+    }
+  }
+
+  private static <T, E extends Exception> T perform(IdempotentRun run, Work<T, E> work) throws E {
+    try {
+      return work.run(run.lease());
+    } catch (NoEffectException e) {
+      try {
+        run.noEffect();
+      } catch (HoldfastException failure) {
+        e.addSuppressed(failure);
+      }
+      throw e;
+    }
+  }
+
+  /**
+   * Starts a run of an idempotency key, or finds its stored result. Use it instead of {@code once}
+   * if the outcome is known only later, as after a commit. Blocks while another caller is running
+   * the key, and fails as {@link #acquire(String, LockOptions)} does.
+   *
+   * @throws ConflictException if the key can be neither run nor replayed
+   */
+  public IdempotentRun begin(String key, OnceOptions options) throws InterruptedException {
+    JsonObject body = keyRequest(key);
     body.addProperty("retention_ms", options.retentionMillis);
     body.addProperty("at_most_once", options.atMostOnce);
     if (options.payloadHash != null) {
       body.addProperty("payload_sha256", options.payloadHash);
     }
-    String name = options.prefix + "once/" + key;
-    var outcome = new Acquisition(transport, name, options.lock).run("/v1/once/begin", body);
-    if (outcome.lease() == null) {
-      return gson.fromJson(outcome.result(), type);
-    }
-    return new Run(transport, gson, outcome.lease()).perform(work);
+    var acquisition = new Acquisition(session, "once/" + key, options.lock, true);
+    return new IdempotentRun(gson, acquisition.run("/v1/once/begin", body));
   }
 
-  /** Erases a key's record so that it can run again. Of the options, only the prefix applies. */
-  public void forget(String key, OnceOptions options) {
-    transport.newCall().send("/v1/once/forget", keyRequest(key, options));
+  /** Erases a key's record so that it can run again. Blocks for a request. */
+  public void forget(String key) {
+    request("/v1/once/forget", keyRequest(key));
   }
 
-  private static JsonObject keyRequest(String key, OnceOptions options) {
+  private JsonObject keyRequest(String key) {
     var body = new JsonObject();
-    body.addProperty("key", Objects.requireNonNull(key, "key"));
-    body.addProperty("prefix", Objects.requireNonNull(options.prefix, "prefix"));
+    body.addProperty("key", Session.checkName("key", key));
+    body.addProperty("prefix", session.prefix);
     return body;
   }
 
-  /** Asks a daemon for the shortest TTL that its store accepts. */
-  public Duration minTtl() {
-    return Duration.ofMillis(
-        transport.newCall().send("/v1/store", null).get("min_ttl_ms").getAsLong());
+  /**
+   * Returns normally if a daemon can reach its store. It does not verify the access token, as
+   * {@link #storeInfo} does. Blocks for a request.
+   */
+  public void ping() {
+    request("/healthz", null);
   }
 
-  /** The work that {@link #once} runs. */
+  /** Describes the store, which the daemon does without contacting it. Blocks for a request. */
+  public StoreInfo storeInfo() {
+    Response info = request("/v1/store", null);
+    var warnings = new ArrayList<String>();
+    JsonElement reported = info.body().get("warnings");
+    if (reported != null && reported.isJsonArray()) {
+      reported.getAsJsonArray().forEach(warning -> warnings.add(warning.getAsString()));
+    }
+    return new StoreInfo(
+        info.get("name").getAsString(),
+        info.get("class").getAsString(),
+        Duration.ofMillis(info.get("min_ttl_ms").getAsLong()),
+        Duration.ofMillis(info.get("max_ttl_ms").getAsLong()),
+        List.copyOf(warnings));
+  }
+
+  private Response request(String path, JsonObject body) {
+    return session.transport.newCall(false).send(path, body);
+  }
+
+  /** Makes this client's leases on the named lock lost at once, for a test double. */
+  protected final void loseLeases(String name) {
+    for (Hold hold : session.holds()) {
+      if (hold.name.equals(name)) {
+        hold.lose(new LockLostException("the lock was taken away"));
+      }
+    }
+  }
+
+  /** Returns the prefix of this client's locks, idempotency keys, elections and jobs. */
+  public final String prefix() {
+    return session.prefix;
+  }
+
+  /**
+   * Shuts down the client. Pending and later calls throw {@link ClosedException}.
+   *
+   * <p>It never takes a lock away from work that may still be running. It signals every lease and
+   * blocks for up to 3 seconds until they are released, renewing them in the meantime. Any lease
+   * that remains is lost, and its lock expires unless the lease is still released.
+   */
+  @Override
+  public void close() {
+    session.close();
+  }
+
+  /** Work that runs under a lock. */
   @FunctionalInterface
   public interface Work<T, E extends Exception> {
     /** Does the work and returns its result, which may be null. It must not close the lease. */
     T run(Lease lease) throws E;
   }
 
+  /** Work that runs under several locks. */
+  @FunctionalInterface
+  public interface GroupWork<T, E extends Exception> {
+    /** Does the work and returns its result, which may be null. It must not close the leases. */
+    T run(Leases leases) throws E;
+  }
+
+  /** The work that {@link #runJob} runs. */
+  @FunctionalInterface
+  public interface Job<E extends Exception> {
+    /** Does the work. The run is recorded as failed if it throws. It must not close the lease. */
+    void run(Lease lease) throws E;
+  }
+
   /** Configures a client. */
   public static final class Builder {
-    private List<String> urls = List.of("http://127.0.0.1:4653");
+    private Address address; // null selects the default
     private String accessToken;
     private SSLContext tls;
     private long timeout = 5000;
+    private String prefix = "";
+    private String label;
+    private System.Logger logger = System.getLogger(HoldfastClient.class.getPackageName());
     private Gson gson =
         new GsonBuilder()
             .serializeNulls()
@@ -134,37 +519,32 @@ public final class HoldfastClient {
 
     private Builder() {}
 
-    /** Sets the daemons, which must share a store. The default is {@code http://127.0.0.1:4653}. */
+    /**
+     * Sets the daemons, which must share a store. Each argument is one or more comma-separated http
+     * or https URLs, or has the form {@code holdfast[s]://[:SECRET@]HOST[:PORT][,HOST...][/PATH]}
+     * with the optional parameters {@code password_file}, {@code password_env}, {@code ca}, {@code
+     * cert} and {@code key}. The last three name PEM files, and the key must be in PKCS #8 form.
+     *
+     * <p>The default is the environment variable {@code HOLDFAST_STORE} if it has a holdfast
+     * scheme, and otherwise {@code holdfast://127.0.0.1:4653}.
+     *
+     * @throws IllegalArgumentException if a URL is invalid or names a file that cannot be read
+     */
     public Builder urls(String... urls) {
-      if (urls.length == 0) {
-        throw new IllegalArgumentException("no daemon URL; pass at least one");
-      }
-      this.urls = Stream.of(urls).map(Builder::baseUrl).toList();
+      address = Address.parse(urls);
       return this;
     }
 
-    private static String baseUrl(String url) {
-      if (url.contains("@")) {
-        throw new IllegalArgumentException("a URL must not contain credentials; use accessToken");
-      }
-      if (!url.matches("https?://[^?#]+") || URI.create(url).getHost() == null) {
-        throw new IllegalArgumentException(
-            "invalid URL " + url + "; expected http[s]://HOST[:PORT][/PATH]");
-      }
-      return url.replaceAll("/+$", "");
-    }
-
-    /** Sets the secret sent with every request. The default, null, sends none. */
+    /** Sets the secret sent with every request. The default, null, sends the URL's, if any. */
     public Builder accessToken(String secret) {
-      if (secret != null && !secret.matches("\\p{Print}+")) {
-        throw new IllegalArgumentException(
-            "the access token must be printable ASCII; check for a trailing newline");
-      }
-      accessToken = secret;
+      accessToken = secret == null ? null : Address.checkSecret(secret);
       return this;
     }
 
-    /** Sets the trusted authorities and any client certificate. The default is the JVM's. */
+    /**
+     * Sets the trusted authorities and any client certificate. The default is the URL's, or else
+     * the JVM's.
+     */
     public Builder sslContext(SSLContext context) {
       tls = context;
       return this;
@@ -176,15 +556,47 @@ public final class HoldfastClient {
       return this;
     }
 
-    /** Sets the codec for the results of {@link #once}, for example to add type adapters. */
+    /**
+     * Sets a prefix, such as the access token's, for every lock, idempotency key, election and job.
+     * Names in results are without it. The default is none.
+     */
+    public Builder prefix(String prefix) {
+      this.prefix = Objects.requireNonNull(prefix, "prefix");
+      return this;
+    }
+
+    /** Sets the human-readable holder name. The default, null, gives "HOST/java[PID]". */
+    public Builder label(String label) {
+      this.label = label;
+      return this;
+    }
+
+    /**
+     * Sets the logger that is warned of losses, failed releases and outages. It must not call the
+     * client. The default is the one named {@code io.github.holdfastgo}.
+     */
+    public Builder logger(System.Logger logger) {
+      this.logger = Objects.requireNonNull(logger, "logger");
+      return this;
+    }
+
+    /** Sets the codec for the results of idempotent runs, for example to add type adapters. */
     public Builder gson(Gson gson) {
       this.gson = Objects.requireNonNull(gson, "gson");
       return this;
     }
 
-    /** Returns a client without contacting a daemon. */
+    /**
+     * Returns a client without contacting a daemon.
+     *
+     * @throws IllegalArgumentException if it uses HOLDFAST_STORE, and that is invalid
+     */
     public HoldfastClient build() {
-      return new HoldfastClient(this);
+      Address daemons = address == null ? Address.fromEnvironment() : address;
+      String token = accessToken;
+      Supplier<String> secret = token == null ? daemons.secret : () -> token;
+      SSLContext context = tls == null ? daemons.tls : tls;
+      return new HoldfastClient(this, HttpEndpoint.of(daemons.urls, secret, context, timeout));
     }
   }
 }

@@ -9,7 +9,18 @@ public class HoldfastException extends RuntimeException {
 
   private final int status;
 
-  HoldfastException(String message, int status, Throwable cause) {
+  /** Creates an exception with status 0. */
+  public HoldfastException(String message) {
+    this(message, 0, null);
+  }
+
+  /** Creates an exception with status 0 and a cause, which may be null. */
+  public HoldfastException(String message, Throwable cause) {
+    this(message, 0, cause);
+  }
+
+  /** Creates an exception with an HTTP status and a cause, which may be null. */
+  public HoldfastException(String message, int status, Throwable cause) {
     super(message, cause);
     this.status = status;
   }

@@ -25,7 +25,7 @@ public final class JobRun {
   private static final int QUOTA_EXCEEDED = 429;
   private static final int NO_RESULT_STORE = 501;
 
-  private final Transport transport;
+  private final Session session;
   private final Lease lease;
   private final Instant startedAt = Instant.now();
   private final long startTime = Time.now();
@@ -34,12 +34,12 @@ public final class JobRun {
   private final JsonObject run = new JsonObject();
   private boolean finished;
 
-  JobRun(Transport transport, Lease lease, String label) {
-    this.transport = transport;
+  JobRun(Session session, Lease lease, String label) {
+    this.session = session;
     this.lease = lease;
     run.addProperty("id", UUID.randomUUID().toString().substring(24));
     run.addProperty("label", label);
-    run.addProperty("token", lease.token().toString());
+    run.addProperty("token", Long.toString(lease.token()));
     run.addProperty("started_at", startedAt.toString());
     run.addProperty("outcome", "running");
   }
@@ -101,7 +101,7 @@ public final class JobRun {
    */
   private CountDownLatch report(BooleanSupplier mayRetry) {
     var body = new JsonObject();
-    body.addProperty("name", lease.name());
+    body.addProperty("name", session.prefix + lease.name());
     body.add("run", run.deepCopy());
     var attempted = new CountDownLatch(1);
     Threads.WORKERS.execute(
@@ -114,7 +114,7 @@ public final class JobRun {
 
   private void send(JsonObject body, BooleanSupplier mayRetry, long delay) {
     try {
-      transport.newCall().send("/v1/jobs/record", body);
+      session.transport.newLeaseCall().send("/v1/jobs/record", body);
     } catch (HoldfastException e) {
       boolean temporary = e instanceof UnavailableException && e.status() != QUOTA_EXCEEDED;
       if (temporary && mayRetry.getAsBoolean()) {
@@ -123,7 +123,7 @@ public final class JobRun {
         return;
       }
       Level level = e.status() == NO_RESULT_STORE ? Level.DEBUG : Level.WARNING;
-      HoldfastClient.LOG.log(level, "cannot record the run of " + lease.name(), e);
+      session.log.log(level, "cannot record the run of " + lease.name(), e);
     }
   }
 }

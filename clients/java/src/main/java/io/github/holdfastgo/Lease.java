@@ -1,104 +1,111 @@
 package io.github.holdfastgo;
 
-import com.google.gson.JsonObject;
-import java.lang.System.Logger.Level;
-import java.math.BigInteger;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 
 /**
  * A hold on a lock, valid until a deadline on this process's monotonic clock. By default it is
- * renewed in the background until it is closed or lost. It is thread-safe and not tied to the
- * thread that acquired it.
+ * renewed in the background until it is closed or lost.
+ *
+ * <p>A lease is <i>signaled</i> when its work must stop: it is lost, its maximum hold time has
+ * elapsed, or the client is being closed. The thread is not interrupted.
+ *
+ * <p>It is thread-safe, and any thread may release it. For reentrancy and deadlock detection, it
+ * belongs to the thread that acquired it; see {@link #disown}.
  */
 public final class Lease implements AutoCloseable {
-  private final Transport transport;
-  private final String name;
-  private final BigInteger token;
-  private final String label;
-  private final long holdAtLeastMillis;
-  private final long holdUntil;
-  private final boolean autoRenew;
-  private final CompletableFuture<Void> lossSignal = new CompletableFuture<>();
+  final Hold hold;
 
-  // The mutex guards the fields below. It is never held during a request or a callback.
-  private final Object mutex = new Object();
-  private String id;
-  private long deadline;
-  private boolean lost;
-  private boolean released;
-  private HoldfastException renewalFailure;
-  private Future<?> renewalTimer;
-  private Future<?> expiryTimer;
+  private final CompletableFuture<Void> signal = new CompletableFuture<>();
+  private final CountDownLatch ended = new CountDownLatch(1);
+  private final Thread acquirer = Thread.currentThread();
+  private volatile boolean disowned;
+  private volatile boolean released;
 
-  private Lease(Transport transport, Response grant, LockOptions options) {
-    this.transport = transport;
-    name = grant.get("name").getAsString();
-    token = grant.get("token").getAsBigInteger();
-    label = Acquisition.labelOf(options);
-    holdAtLeastMillis = options.holdAtLeastMillis;
-    holdUntil = grant.received() + options.holdAtLeastMillis;
-    autoRenew = options.autoRenew;
+  Lease(Hold hold) {
+    this.hold = hold;
   }
 
-  static Lease start(Transport transport, Response grant, LockOptions options) {
-    var lease = new Lease(transport, grant, options);
-    synchronized (lease.mutex) {
-      lease.extend(grant);
-    }
-    return lease;
-  }
-
-  /** Returns the lock name. */
+  /** Returns the lock name, without the client's prefix. */
   public String name() {
-    return name;
+    return hold.name;
   }
 
-  /** Returns the fencing token, an unsigned 64-bit number, or 0 if the store has no fencing. */
-  public BigInteger token() {
-    return token;
+  /** Returns the fencing token, which is positive, or 0 if the store has no fencing. */
+  public long token() {
+    return hold.token;
   }
 
-  /** Returns the time until the deadline, or zero if the lease has ended. Does not block. */
+  /**
+   * Returns the time until the deadline, or zero if the lease is lost or released. Does not block.
+   */
   public Duration remaining() {
-    synchronized (mutex) {
-      return isValid() ? Duration.ofMillis(Time.until(deadline)) : Duration.ZERO;
-    }
+    return isLive() ? Duration.ofMillis(Time.until(hold.deadline())) : Duration.ZERO;
   }
 
-  /** Reports whether the lease is neither lost nor released. Does not block. */
+  /** Reports whether the lease is neither signaled nor released. Does not block. */
   public boolean isValid() {
-    synchronized (mutex) {
-      if (Time.now() >= deadline) {
-        markLost();
-      }
-      return !lost && !released;
-    }
+    return !released && hold.failure() == null;
   }
 
-  /** Throws {@link LockLostException} unless the lease is valid. Does not block. */
+  /**
+   * Returns normally if the lease is valid. Does not block.
+   *
+   * @throws LockLostException if the lease was lost or released
+   * @throws HeldTooLongException if its maximum hold time has elapsed
+   * @throws ClosedException if the client is being closed, and is waiting for the release
+   */
   public void check() {
-    synchronized (mutex) {
-      if (!isValid()) {
-        throw new LockLostException(
-            "lock " + name + (lost ? " was lost" : " was released"), renewalFailure);
-      }
+    HoldfastException failure = hold.failure();
+    if (failure != null) {
+      throw failure;
+    }
+    checkNotReleased();
+  }
+
+  private void checkNotReleased() {
+    if (released) {
+      throw new LockLostException("lock " + name() + " was released");
     }
   }
 
   /**
-   * Runs an action on another thread when the lease is lost, or at once if it already is. The
+   * Runs an action on another thread when the lease is signaled, or at once if it already is. The
    * action does not run if the lease is released first.
    */
   public void onLoss(Runnable action) {
-    lossSignal.thenRun(() -> Threads.WORKERS.execute(action));
+    signal.thenRun(() -> Threads.WORKERS.execute(action));
+  }
+
+  /**
+   * Blocks until the lease is signaled or released, or the timeout elapses.
+   *
+   * @return false if the lease is still valid
+   */
+  public boolean awaitLoss(Duration timeout) throws InterruptedException {
+    if (isValid()) {
+      ended.await(Time.millis("timeout", timeout), TimeUnit.MILLISECONDS);
+    }
+    return !isValid();
+  }
+
+  /**
+   * Stops counting this lease as the acquiring thread's. Call it when you pass the lease to work
+   * that the thread does not wait for. Its later acquires then wait for the lock instead of
+   * throwing {@link SelfDeadlockException} or {@link DeadlockException}. A disowned lease is not
+   * released at exit.
+   */
+  public void disown() {
+    disowned = true;
+    dissociate();
   }
 
   /**
    * Records that a run of the scheduled job that has this lock's name has begun, for {@code
    * holdfast jobs} and the console. Does not block. Recording is best effort, and does nothing if
-   * the daemon's store cannot keep results.
+   * the daemon's store cannot keep results. {@link HoldfastClient#runJob} calls it for you.
    *
    * @param expect the longest time between two scheduled starts, or zero to judge the job by its
    *     history
@@ -106,8 +113,8 @@ public final class Lease implements AutoCloseable {
    * @throws IllegalArgumentException if a duration is negative
    */
   public JobRun recordRun(Duration expect, Duration atMost) {
-    var run = new JobRun(transport, this, label);
-    run.start(expect, holdAtLeastMillis, atMost);
+    var run = new JobRun(hold.session, this, hold.label);
+    run.start(expect, hold.options.holdAtLeastMillis, atMost);
     return run;
   }
 
@@ -115,168 +122,86 @@ public final class Lease implements AutoCloseable {
    * Extends the lease to at least the given TTL from now. It never shortens the lease. Blocks until
    * a daemon responds or all have failed, even if the thread is interrupted.
    *
-   * @throws LockLostException if the lease has ended
+   * @throws LockLostException if the lease has ended or its maximum hold time has elapsed
    * @throws UnavailableException if no daemon responded; the previous deadline still applies
    */
   public void renew(Duration ttl) {
-    renew(Time.positiveMillis("ttl", ttl));
+    long millis = Time.positiveMillis("ttl", ttl);
+    checkNotReleased();
+    hold.renew(millis);
   }
 
-  private void renew(long ttlMillis) {
-    JsonObject body = newRequest();
-    body.addProperty("ttl_ms", ttlMillis);
-    var call = transport.newCall();
-    Response response;
-    try {
-      response = Threads.uninterruptibly(() -> call.withFailover(() -> attemptRenewal(call, body)));
-    } catch (HoldfastException e) {
-      synchronized (mutex) {
-        check();
-        renewalFailure = e;
-        if (e instanceof LockLostException) {
-          markLost();
-        }
-      }
-      throw e;
-    }
-    synchronized (mutex) {
-      check(); // a late response must not revive the lease
-      extend(response);
-    }
-  }
-
-  private Response attemptRenewal(Transport.Call call, JsonObject body)
-      throws InterruptedException {
-    check();
-    // Leave time to try another daemon.
-    long timeout = Math.min(transport.timeout, remaining().toMillis() / 2 + 1);
-    try {
-      return call.attempt("/v1/renew", body, timeout);
-    } catch (LockLostException | UnavailableException e) {
-      throw e;
-    } catch (HoldfastException e) {
-      // Unless the TTL is invalid, another daemon may succeed.
-      throw e.status() == 422 ? e : new UnavailableException(e.getMessage(), e.status(), e);
-    }
-  }
-
-  private void renewInBackground() {
-    try {
-      renew(0); // keeps the TTL that the ID records
-    } catch (HoldfastException e) {
-      synchronized (mutex) {
-        if (isValid()) {
-          setTimers(Math.min(Time.until(deadline) / 10 + 10, 1000));
-        }
-      }
-    }
-  }
-
-  private void extend(Response response) {
-    id = response.get("id").getAsString();
-    deadline = Math.max(deadline, response.deadline());
-    renewalFailure = null;
-    setTimers(Time.until(deadline) / 3);
-  }
-
-  private void setTimers(long renewalDelay) {
-    cancelTimers();
-    expiryTimer = Threads.schedule(Time.until(deadline), this::isValid);
-    if (autoRenew) {
-      renewalTimer = Threads.schedule(renewalDelay, this::renewInBackground);
-    }
-  }
-
-  private void cancelTimers() {
-    if (expiryTimer != null) {
-      expiryTimer.cancel(false);
-    }
-    if (renewalTimer != null) {
-      renewalTimer.cancel(false);
-    }
-  }
-
-  private void markLost() {
-    if (!released) {
-      lost = true;
-      cancelTimers();
-      lossSignal.complete(null);
-    }
-  }
-
-  /** Ends the lease in this process only. Returns false if it was already released. */
-  boolean markReleased() {
-    synchronized (mutex) {
-      if (released) {
-        return false;
-      }
-      lost = !isValid();
-      released = true;
-      cancelTimers();
-      return true;
-    }
-  }
-
-  long deadline() {
-    synchronized (mutex) {
-      return deadline;
-    }
-  }
-
-  JsonObject newRequest() {
-    var body = new JsonObject();
-    synchronized (mutex) {
-      body.addProperty("id", id);
-    }
-    return body;
+  /** Calls {@link #release(Duration)} with no delay. */
+  public void release() {
+    release(Duration.ZERO);
   }
 
   /**
-   * Ends the lease now, and frees the lock after the delay or the rest of the minimum hold time,
-   * whichever is longer. Blocks only for the request, which is sent even if the thread is
-   * interrupted. Later calls do nothing.
+   * Ends the lease now. Unless a reentrant lease still uses the lock, frees it after the delay or
+   * the rest of the minimum hold time, whichever is longer. Blocks only for the request, which is
+   * sent even if the thread is interrupted. Later calls do nothing.
    *
-   * @throws LockLostException if the lease had been lost
+   * @throws LockLostException if the lease had been lost or its maximum hold time had elapsed
    * @throws UnavailableException if no daemon responded; the lock expires within its TTL
    */
   public void release(Duration delay) {
-    JsonObject body = newRequest();
-    body.addProperty("delay_ms", Math.max(Time.millis("delay", delay), Time.until(holdUntil)));
-    if (!markReleased()) {
-      return;
-    }
-    // Send the request even after a loss, because the store may still have the hold.
-    var call = transport.newCall();
-    HoldfastException failure = null;
-    try {
-      call.send("/v1/release", body);
-    } catch (LockLostException e) {
-      failure = call.isUncertain() ? null : e; // an earlier attempt may have released it
-    } catch (HoldfastException e) {
-      failure = e;
-    }
-    synchronized (mutex) {
-      if (lost) {
-        check();
-      }
-    }
-    if (failure != null) {
-      throw failure;
-    }
+    hold.release(this, Time.millis("delay", delay));
   }
 
   /**
-   * Calls {@link #release} with no delay. If no daemon is available, it logs a warning instead of
-   * failing work that has completed.
+   * Like {@link #release()}, but if the request fails, it only logs a warning instead of failing
+   * work that has completed.
    *
    * @throws LockLostException if the lease had been lost, so the work may have been unprotected
    */
   @Override
   public void close() {
     try {
-      release(Duration.ZERO);
-    } catch (UnavailableException e) {
-      HoldfastClient.LOG.log(Level.WARNING, "cannot release " + name + "; it will expire", e);
+      release();
+    } catch (LockLostException e) {
+      throw e;
+    } catch (HoldfastException e) {
+      // The hold has logged it.
     }
+  }
+
+  /** Releases a lease whose loss no longer matters to anyone. */
+  void releaseQuietly() {
+    try {
+      close();
+    } catch (LockLostException e) {
+      // The lock is free all the same.
+    }
+  }
+
+  /** Reports whether the lock is still held through this lease, even if it has been signaled. */
+  boolean isLive() {
+    return !released && hold.isLive();
+  }
+
+  /** Returns the thread that the lease belongs to, or null if it was disowned. */
+  Thread owner() {
+    return disowned ? null : acquirer;
+  }
+
+  void signal() {
+    signal.complete(null);
+    ended.countDown();
+  }
+
+  void markReleased() {
+    released = true;
+    dissociate();
+    ended.countDown();
+  }
+
+  void dissociate() {
+    hold.session.dissociate(acquirer, this);
+  }
+
+  /** Returns the lock name and the token, but not the lease's secret ID. */
+  @Override
+  public String toString() {
+    return "Lease[name=" + name() + ", token=" + token() + "]";
   }
 }

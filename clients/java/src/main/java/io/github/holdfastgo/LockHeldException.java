@@ -8,7 +8,13 @@ public final class LockHeldException extends HoldfastException {
 
   private final String holder;
 
-  LockHeldException(String message, String holder) {
+  /** Creates an exception for an unknown holder. */
+  public LockHeldException(String message) {
+    this(message, null);
+  }
+
+  /** Creates an exception with the holder's label, which may be null. */
+  public LockHeldException(String message, String holder) {
     super(message, 423, null);
     this.holder = holder;
   }

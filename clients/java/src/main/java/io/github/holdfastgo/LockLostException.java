@@ -1,10 +1,16 @@
 package io.github.holdfastgo;
 
 /** The lease has ended. Another process may have acquired the lock. */
-public final class LockLostException extends HoldfastException {
+public class LockLostException extends HoldfastException {
   private static final long serialVersionUID = 1;
 
-  LockLostException(String message, Throwable cause) {
+  /** Creates an exception without a cause. */
+  public LockLostException(String message) {
+    this(message, null);
+  }
+
+  /** Creates an exception with a cause, which may be null. */
+  public LockLostException(String message, Throwable cause) {
     super(message, 410, cause);
   }
 }

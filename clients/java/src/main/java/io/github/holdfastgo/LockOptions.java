@@ -1,56 +1,79 @@
 package io.github.holdfastgo;
 
 import java.time.Duration;
+import java.util.function.Consumer;
 
 /** Immutable options for acquiring a lock. Durations are rounded up to milliseconds. */
 public final class LockOptions {
-  final long waitMillis;
-  final long ttlMillis; // 0 selects the daemon's default
-  final int limit; // -1 for a shared lock
-  final String label;
-  final long holdAtLeastMillis;
-  final boolean autoRenew;
+  static final int EXCLUSIVE = 1;
+  static final int SHARED = -1;
 
-  private LockOptions(
-      long waitMillis,
-      long ttlMillis,
-      int limit,
-      String label,
-      long holdAtLeastMillis,
-      boolean autoRenew) {
-    this.waitMillis = waitMillis;
-    this.ttlMillis = ttlMillis;
-    this.limit = limit;
-    this.label = label;
-    this.holdAtLeastMillis = holdAtLeastMillis;
-    this.autoRenew = autoRenew;
+  private static final LockOptions DEFAULTS = new LockOptions(new Values());
+
+  /** The settings. They are changed only before they are given to a LockOptions. */
+  static final class Values implements Cloneable {
+    Long waitMillis; // null selects the method's default
+    long ttlMillis; // 0 selects the daemon's default
+    int limit = EXCLUSIVE;
+    String label; // null selects the client's
+    long holdAtLeastMillis;
+    long holdAtMostMillis; // 0 sets no maximum
+    boolean reentrant;
+    boolean autoRenew = true;
+    boolean scheduled; // for runJob
+
+    private Values copy() {
+      try {
+        return (Values) clone();
+      } catch (CloneNotSupportedException e) {
+        throw new AssertionError(e);
+      }
+    }
   }
 
-  /** Returns options for an exclusive lock with an unlimited wait and the daemon's default TTL. */
+  final Values values;
+
+  private LockOptions(Values values) {
+    if (values.holdAtMostMillis != 0 && values.holdAtMostMillis < values.holdAtLeastMillis) {
+      throw new IllegalArgumentException(
+          "the maximum hold time is %d ms; it must be at least the minimum, %d ms"
+              .formatted(values.holdAtMostMillis, values.holdAtLeastMillis));
+    }
+    this.values = values;
+  }
+
+  /** Returns options for an exclusive lock with the daemon's default TTL. */
   public static LockOptions defaults() {
-    return new LockOptions(Time.FOREVER, 0, 1, null, 0, true);
+    return DEFAULTS;
   }
 
-  /** Sets how long to wait while the lock is held or unavailable. Zero tries once. */
+  LockOptions with(Consumer<Values> change) {
+    Values copy = values.copy();
+    change.accept(copy);
+    return new LockOptions(copy);
+  }
+
+  /**
+   * Sets how long to wait while the lock is held or unavailable. Zero tries once. The default is
+   * zero for {@link HoldfastClient#tryAcquire} and otherwise unlimited.
+   */
   public LockOptions withWait(Duration wait) {
-    long millis = Time.millis("wait", wait);
-    return new LockOptions(millis, ttlMillis, limit, label, holdAtLeastMillis, autoRenew);
+    return with(v -> v.waitMillis = Time.millis("wait", wait));
   }
 
   /**
    * Sets how long the lease lasts without a renewal. The daemon rejects a TTL outside its range.
    */
   public LockOptions withTtl(Duration ttl) {
-    long millis = Time.positiveMillis("ttl", ttl);
-    return new LockOptions(waitMillis, millis, limit, label, holdAtLeastMillis, autoRenew);
+    return with(v -> v.ttlMillis = Time.positiveMillis("ttl", ttl));
   }
 
   /** Selects a read lock, which excludes only exclusive holders. It cannot have a limit. */
   public LockOptions withShared() {
-    if (limit > 1) {
+    if (values.limit > EXCLUSIVE) {
       throw new IllegalArgumentException("a shared lock cannot have a limit; choose one");
     }
-    return new LockOptions(waitMillis, ttlMillis, -1, label, holdAtLeastMillis, autoRenew);
+    return with(v -> v.limit = SHARED);
   }
 
   /** Allows this many holders (a semaphore). All callers must use the same limit. */
@@ -58,15 +81,15 @@ public final class LockOptions {
     if (holders < 1) {
       throw new IllegalArgumentException("limit is " + holders + "; it must be at least 1");
     }
-    if (limit < 0) {
+    if (values.limit == SHARED) {
       throw new IllegalArgumentException("a shared lock cannot have a limit; choose one");
     }
-    return new LockOptions(waitMillis, ttlMillis, holders, label, holdAtLeastMillis, autoRenew);
+    return with(v -> v.limit = holders);
   }
 
-  /** Sets the human-readable holder name. The default is the host name and process ID. */
+  /** Sets the human-readable holder name. The default is the client's. */
   public LockOptions withLabel(String label) {
-    return new LockOptions(waitMillis, ttlMillis, limit, label, holdAtLeastMillis, autoRenew);
+    return with(v -> v.label = label);
   }
 
   /**
@@ -74,12 +97,32 @@ public final class LockOptions {
    * rejects a minimum above its maximum TTL.
    */
   public LockOptions withHoldAtLeast(Duration minimum) {
-    long millis = Time.millis("minimum hold time", minimum);
-    return new LockOptions(waitMillis, ttlMillis, limit, label, millis, autoRenew);
+    return with(v -> v.holdAtLeastMillis = Time.millis("minimum hold time", minimum));
+  }
+
+  /**
+   * Keeps hung work from holding the lock forever. This long after the grant, the lease is signaled
+   * and no longer renewed, which leaves the work about one TTL to stop. From then on, checking or
+   * releasing it throws {@link HeldTooLongException}. The default, zero, sets no maximum.
+   *
+   * @throws IllegalArgumentException if the maximum is less than the minimum hold time
+   */
+  public LockOptions withHoldAtMost(Duration maximum) {
+    return with(v -> v.holdAtMostMillis = Time.millis("maximum hold time", maximum));
+  }
+
+  /**
+   * Lets a thread acquire a lock that it holds, exclusively or in the same mode, instead of getting
+   * {@link SelfDeadlockException}. The nested lease shares the token, label, TTL and hold times of
+   * the first, and the lock is released with the last lease. Asking for other hold times throws
+   * {@link IllegalArgumentException}.
+   */
+  public LockOptions withReentrant() {
+    return with(v -> v.reentrant = true);
   }
 
   /** Disables background renewal. The lease expires unless you call {@link Lease#renew}. */
   public LockOptions withManualRenewal() {
-    return new LockOptions(waitMillis, ttlMillis, limit, label, holdAtLeastMillis, false);
+    return with(v -> v.autoRenew = false);
   }
 }

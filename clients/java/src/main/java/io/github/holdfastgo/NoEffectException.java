@@ -4,11 +4,16 @@ package io.github.holdfastgo;
  * Thrown by the work passed to {@link HoldfastClient#once} if it failed before any side effect. The
  * run does not count, even with {@link OnceOptions#withAtMostOnce}.
  */
-public class NoEffectException extends RuntimeException {
+public class NoEffectException extends HoldfastException {
   private static final long serialVersionUID = 1;
+
+  /** Creates an exception without a cause. */
+  public NoEffectException(String message) {
+    this(message, null);
+  }
 
   /** Creates an exception with a message and a cause, which may be null. */
   public NoEffectException(String message, Throwable cause) {
-    super(message, cause);
+    super(message, 0, cause);
   }
 }

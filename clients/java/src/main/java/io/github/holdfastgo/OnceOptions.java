@@ -8,19 +8,13 @@ import java.util.HexFormat;
 /** Immutable options for {@link HoldfastClient#once}. */
 public final class OnceOptions {
   final LockOptions lock;
-  final String prefix;
   final String payloadHash;
   final long retentionMillis; // 0 selects the daemon's default
   final boolean atMostOnce;
 
   private OnceOptions(
-      LockOptions lock,
-      String prefix,
-      String payloadHash,
-      long retentionMillis,
-      boolean atMostOnce) {
+      LockOptions lock, String payloadHash, long retentionMillis, boolean atMostOnce) {
     this.lock = lock;
-    this.prefix = prefix;
     this.payloadHash = payloadHash;
     this.retentionMillis = retentionMillis;
     this.atMostOnce = atMostOnce;
@@ -28,43 +22,38 @@ public final class OnceOptions {
 
   /** Returns options that wait without limit and repeat an interrupted run. */
   public static OnceOptions defaults() {
-    return new OnceOptions(LockOptions.defaults(), "", null, 0, false);
+    return new OnceOptions(LockOptions.defaults(), null, 0, false);
   }
 
   /** See {@link LockOptions#withWait}. */
   public OnceOptions withWait(Duration wait) {
-    return new OnceOptions(lock.withWait(wait), prefix, payloadHash, retentionMillis, atMostOnce);
+    return new OnceOptions(lock.withWait(wait), payloadHash, retentionMillis, atMostOnce);
   }
 
   /** See {@link LockOptions#withTtl}. */
   public OnceOptions withTtl(Duration ttl) {
-    return new OnceOptions(lock.withTtl(ttl), prefix, payloadHash, retentionMillis, atMostOnce);
+    return new OnceOptions(lock.withTtl(ttl), payloadHash, retentionMillis, atMostOnce);
   }
 
   /** See {@link LockOptions#withLabel}. */
   public OnceOptions withLabel(String label) {
-    return new OnceOptions(lock.withLabel(label), prefix, payloadHash, retentionMillis, atMostOnce);
-  }
-
-  /** Sets the prefix of the lock and the record. Pass the access token's prefix, if it has one. */
-  public OnceOptions withPrefix(String prefix) {
-    return new OnceOptions(lock, prefix, payloadHash, retentionMillis, atMostOnce);
+    return new OnceOptions(lock.withLabel(label), payloadHash, retentionMillis, atMostOnce);
   }
 
   /** Binds the key to its input. Reusing the key with another payload is a conflict. */
   public OnceOptions withPayload(byte[] payload) {
-    return new OnceOptions(lock, prefix, sha256(payload), retentionMillis, atMostOnce);
+    return new OnceOptions(lock, sha256(payload), retentionMillis, atMostOnce);
   }
 
   /** Sets how long to keep the result. The default is 24 hours. */
   public OnceOptions withRetention(Duration retention) {
     long millis = Time.positiveMillis("retention", retention);
-    return new OnceOptions(lock, prefix, payloadHash, millis, atMostOnce);
+    return new OnceOptions(lock, payloadHash, millis, atMostOnce);
   }
 
   /** Reports a conflict instead of repeating an interrupted run. */
   public OnceOptions withAtMostOnce() {
-    return new OnceOptions(lock, prefix, payloadHash, retentionMillis, true);
+    return new OnceOptions(lock, payloadHash, retentionMillis, true);
   }
 
   private static String sha256(byte[] data) {

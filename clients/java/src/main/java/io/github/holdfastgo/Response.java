@@ -4,7 +4,8 @@ import com.google.gson.Gson;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
-import java.net.http.HttpResponse;
+import io.github.holdfastgo.Endpoint.Reply;
+import java.util.List;
 import java.util.Set;
 
 /** A successful response, with the times at which the exchange began and ended. */
@@ -12,31 +13,28 @@ record Response(JsonObject body, long sent, long received) {
   private static final Gson GSON = new Gson();
   private static final Set<Integer> TEMPORARY = Set.of(408, 421, 429, 502, 503, 504);
 
-  private record Problem(String detail, String holder, String code) {}
+  private record Problem(String detail, String holder, String code, List<Link> cycle) {}
+
+  private record Link(String name) {}
 
   /** Decodes a response, or throws the exception for its status. */
-  static Response decode(HttpResponse<String> http, long sent) {
-    int status = http.statusCode();
+  static Response decode(String url, Reply reply, long sent) {
     JsonObject body =
-        switch (status) {
-          case 200 -> parseOrNull(http.body(), JsonObject.class);
+        switch (reply.status()) {
+          case 200 -> parseOrNull(reply.body(), JsonObject.class);
           case 204 -> new JsonObject();
           default -> null;
         };
     if (body == null) {
-      throw failure(http);
+      throw failure(url, reply);
     }
     return new Response(body, sent, Time.now());
   }
 
-  private static HoldfastException failure(HttpResponse<String> http) {
-    int status = http.statusCode();
-    String type = http.headers().firstValue("Content-Type").orElse("");
-    Problem problem =
-        type.startsWith("application/problem+json")
-            ? parseOrNull(http.body(), Problem.class)
-            : null;
-    String message = http.uri() + " responded with status " + status;
+  private static HoldfastException failure(String url, Reply reply) {
+    int status = reply.status();
+    Problem problem = reply.isProblem() ? parseOrNull(reply.body(), Problem.class) : null;
+    String message = url + " responded with status " + status;
     if (problem == null) { // not from the daemon, so the status says nothing about the lock
       return status >= 500 || TEMPORARY.contains(status)
           ? new UnavailableException(message, status, null)
@@ -46,6 +44,10 @@ record Response(JsonObject body, long sent, long received) {
     if (TEMPORARY.contains(status)) {
       boolean paused = "paused".equals(problem.code());
       return new UnavailableException(status, message + ": " + problem.detail(), paused);
+    }
+    if ("deadlock".equals(problem.code())) {
+      List<Link> cycle = problem.cycle() == null ? List.of() : problem.cycle();
+      return new DeadlockException(problem.detail(), cycle.stream().map(Link::name).toList());
     }
     return switch (status) {
       case 409 -> new ConflictException(problem.detail(), problem.code(), null);
@@ -70,6 +72,11 @@ record Response(JsonObject body, long sent, long received) {
           "the response has no " + field + "; check that the URL points to holdfastd", 200, null);
     }
     return body.get(field);
+  }
+
+  /** Returns the part of this response that is in the given field. */
+  Response part(String field) {
+    return new Response(get(field).getAsJsonObject(), sent, received);
   }
 
   /** Returns the deadline of the lease that this response describes. */

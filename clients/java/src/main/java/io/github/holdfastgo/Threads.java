@@ -38,12 +38,18 @@ final class Threads {
     return TIMER.schedule(() -> WORKERS.execute(task), delay, TimeUnit.MILLISECONDS);
   }
 
-  /** Sleeps between two rounds of attempts, but not past the deadline. */
-  static void backOff(long deadline) throws InterruptedException {
-    Thread.sleep(Math.min(ThreadLocalRandom.current().nextLong(100, 400), Time.until(deadline)));
+  /** Returns a step that sleeps between two rounds of attempts, but not past the deadline. */
+  static Blocking<Void> backOff(long deadline) {
+    long end = Math.min(Time.now() + ThreadLocalRandom.current().nextLong(100, 400), deadline);
+    return () -> {
+      Thread.sleep(Time.until(end));
+      return null;
+    };
   }
 
-  /** Restarts an idempotent operation when interrupted, and restores the interrupt status. */
+  /**
+   * Restarts an idempotent operation whenever it is interrupted, and restores the interrupt status.
+   */
   static <T> T uninterruptibly(Blocking<T> operation) {
     boolean interrupted = Thread.interrupted();
     try {

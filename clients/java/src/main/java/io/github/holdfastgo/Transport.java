@@ -1,117 +1,264 @@
 package io.github.holdfastgo;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
 import com.google.gson.JsonObject;
+import io.github.holdfastgo.Endpoint.Reply;
 import java.net.ConnectException;
-import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
-import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
-import javax.net.ssl.SSLContext;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicLongArray;
+import java.util.function.Supplier;
 
 /** Sends requests to one of several daemons, and moves to the next when that one fails. */
 final class Transport {
   /** Applies even to one URL, which may be a load balancer that picks another daemon next time. */
   private static final int MIN_ATTEMPTS = 3;
 
+  /** How long a response shows that its daemon is alive. */
+  private static final long RESPONSIVE_MILLIS = 10_000;
+
+  /** The timeout for a daemon that is not known to be alive, while others remain to be tried. */
+  private static final long PROBE_TIMEOUT_MILLIS = 2000;
+
   private static final Set<Integer> NOT_PROCESSED = Set.of(408, 421, 429);
 
   /** The milliseconds allowed for one request, in addition to any wait. */
-  final long timeout;
+  private final long timeout;
 
-  private final List<String> urls;
-  private final String accessToken;
-  private final HttpClient http;
-  private volatile int preferred; // the index of the URL that new calls try first
+  private final List<Endpoint> daemons;
+  private final AtomicLongArray responsiveUntil; // for each daemon
+  private final Set<CompletableFuture<Reply>> abortable = ConcurrentHashMap.newKeySet();
+  private volatile int preferred; // the index of the daemon that new calls try first
+  private volatile boolean closed;
 
-  Transport(List<String> urls, String accessToken, SSLContext tls, long timeout) {
-    this.urls = urls;
-    this.accessToken = accessToken;
+  /** A request that has been sent. */
+  private record Exchange(int daemon, String path, long sent, CompletableFuture<Reply> reply) {}
+
+  Transport(List<Endpoint> daemons, long timeout) {
+    this.daemons = daemons;
     this.timeout = timeout;
-    // With HTTP/2, waiters could use up a connection's streams and block renewals.
-    var builder =
-        HttpClient.newBuilder()
-            .version(HttpClient.Version.HTTP_1_1)
-            .proxy(HttpClient.Builder.NO_PROXY)
-            .connectTimeout(Duration.ofMillis(timeout));
-    http = (tls == null ? builder : builder.sslContext(tls)).build();
+    responsiveUntil = new AtomicLongArray(daemons.size());
   }
 
-  Call newCall() {
-    return new Call();
+  /** Returns a call that {@link #close} ends. */
+  Call newCall(boolean interruptible) {
+    return new Call(preferred, interruptible, true);
+  }
+
+  /** Returns a call on behalf of a lease, which neither an interrupt nor {@link #close} ends. */
+  Call newLeaseCall() {
+    return new Call(preferred, false, false);
+  }
+
+  /** Makes pending and later calls throw ClosedException, except those on behalf of a lease. */
+  void close() {
+    closed = true;
+    abortable.forEach(reply -> reply.completeExceptionally(new ClosedException()));
+  }
+
+  void checkOpen() {
+    if (closed) {
+      throw new ClosedException();
+    }
   }
 
   /** A series of related requests, which stay on one daemon until it fails. Not thread-safe. */
   final class Call {
-    private int index = preferred;
+    private final boolean interruptible;
+    private final boolean endsAtClose;
+    private int index;
+    private int failures;
     private boolean uncertain;
+    private boolean firstRound; // some daemon has not been tried yet
+    private boolean probing; // the latest request had the short timeout
+
+    private Call(int index, boolean interruptible, boolean endsAtClose) {
+      this.index = index;
+      this.interruptible = interruptible;
+      this.endsAtClose = endsAtClose;
+    }
+
+    /** Returns a call for cleaning up after this one, which starts on the same daemon. */
+    Call newCleanup() {
+      return new Call(index, false, false);
+    }
 
     /** Reports whether a request may have taken effect without a response that says so. */
     boolean isUncertain() {
       return uncertain;
     }
 
-    /** Sends a request with failover and the default timeout, even if the thread is interrupted. */
+    /** Returns how many attempts have found a daemon unavailable. */
+    int failures() {
+      return failures;
+    }
+
+    /** Reports whether the daemon that gets the next request has responded recently. */
+    boolean isResponsive() {
+      return Time.now() < responsiveUntil.get(index);
+    }
+
+    /** Runs a blocking step, and resumes it after an interrupt unless the call is interruptible. */
+    <T> T block(Threads.Blocking<T> step) throws InterruptedException {
+      return interruptible ? step.call() : Threads.uninterruptibly(step);
+    }
+
+    /** Sends a request with failover, even if the thread is interrupted. */
     Response send(String path, JsonObject body) {
-      return Threads.uninterruptibly(() -> withFailover(() -> attempt(path, body, timeout)));
+      return Threads.uninterruptibly(() -> withFailover(() -> attempt(path, body, 0)));
     }
 
     /** Repeats an attempt while it throws UnavailableException, at least once for each daemon. */
     <T> T withFailover(Threads.Blocking<T> attempt) throws InterruptedException {
       long start = Time.now();
+      int required = daemons.size();
       for (int attempts = 1; ; attempts++) {
+        firstRound = attempts <= daemons.size();
+        long attemptStart = Time.now();
         try {
           return attempt.call();
         } catch (UnavailableException e) {
+          failures++;
           uncertain |=
               !NOT_PROCESSED.contains(e.status()) && !(e.getCause() instanceof ConnectException);
-          index = (index + 1) % urls.size();
+          index = (index + 1) % daemons.size();
           preferred = index;
-          boolean slow = Time.now() - start >= timeout;
-          if (attempts >= urls.size() && (attempts >= MIN_ATTEMPTS || slow)) {
+          long now = Time.now();
+          if (probing && now - attemptStart >= PROBE_TIMEOUT_MILLIS) {
+            // The daemon may only be slow, so it gets another turn with the full timeout.
+            required = attempts + daemons.size();
+          }
+          boolean slow = now - start >= timeout;
+          if (attempts >= required && (attempts >= MIN_ATTEMPTS || slow)) {
             throw e;
           }
         }
       }
     }
 
-    /** Sends one POST, or a GET if the body is null, and waits up to limit milliseconds. */
-    Response attempt(String path, JsonObject body, long limit) throws InterruptedException {
-      HttpRequest request = newRequest(path, body);
-      long sent = Time.now();
-      // HttpRequest.timeout does not cover the response body, and sendAsync completes on the
-      // common pool, which the application may have saturated.
-      var exchange =
-          Threads.WORKERS.submit(() -> http.send(request, HttpResponse.BodyHandlers.ofString()));
+    /** Sends one request, for which the daemon may wait the given number of milliseconds. */
+    Response attempt(String path, JsonObject body, long wait) throws InterruptedException {
+      if (endsAtClose) {
+        checkOpen();
+      }
+      boolean hasAlternative = firstRound && daemons.size() > 1;
+      probing = hasAlternative && timeout > PROBE_TIMEOUT_MILLIS && !isResponsive();
+      long limit = wait + (probing ? PROBE_TIMEOUT_MILLIS : timeout);
+      Exchange exchange = start(path, body);
+      CompletableFuture<Reply> reply = exchange.reply();
+      var ended = new CountDownLatch(1);
+      reply.whenComplete((result, failure) -> ended.countDown());
       try {
-        return Response.decode(exchange.get(limit, TimeUnit.MILLISECONDS), sent);
-      } catch (ExecutionException e) {
-        throw new UnavailableException(request.uri() + ": " + e.getCause(), 0, e.getCause());
-      } catch (TimeoutException e) {
-        throw new UnavailableException(request.uri() + ": no response in " + limit + " ms", 0, e);
-      } catch (InterruptedException e) {
+        if (endsAtClose) {
+          abortable.add(reply);
+          checkOpen(); // close may have missed the request
+        }
+        long deadline = Time.now() + limit;
+        if (!block(() -> ended.await(Time.until(deadline), MILLISECONDS))) {
+          throw unanswered(exchange, "no response in " + limit + " ms", null);
+        }
+        return decode(exchange);
+      } catch (InterruptedException | ClosedException e) {
         uncertain = true;
         throw e;
       } finally {
-        exchange.cancel(true); // closes the connection if the request is still in flight
+        abortable.remove(reply);
+        reply.cancel(true);
       }
     }
 
-    private HttpRequest newRequest(String path, JsonObject body) {
-      var request = HttpRequest.newBuilder(URI.create(urls.get(index) + path));
-      if (accessToken != null) {
-        request.header("Authorization", "Bearer " + accessToken);
+    /**
+     * Sends a renewal until any of its copies succeeds. One that goes unanswered for hedgeDelay
+     * keeps running while another goes to the next daemon. Before each copy it calls request, which
+     * may throw to end the call. It gives up at the deadline, or once all daemons have failed.
+     */
+    Response sendRenewal(Supplier<JsonObject> request, long hedgeDelay, long deadline) {
+      var inFlight = new ArrayList<Exchange>();
+      var ended = new LinkedBlockingQueue<Exchange>();
+      long sendAt = 0;
+      try {
+        while (true) {
+          if (Time.now() >= sendAt) {
+            Exchange exchange = start("/v1/renew", request.get());
+            inFlight.add(exchange);
+            exchange.reply().whenComplete((result, failure) -> ended.add(exchange));
+            index = (index + 1) % daemons.size();
+            sendAt = Time.now() + hedgeDelay;
+          }
+          long wakeAt = Math.min(sendAt, deadline);
+          Exchange next =
+              Threads.uninterruptibly(() -> ended.poll(Time.until(wakeAt), MILLISECONDS));
+          if (next == null) {
+            if (Time.now() >= deadline) {
+              throw unanswered(inFlight.get(0), "no response", null);
+            }
+            continue;
+          }
+          inFlight.remove(next);
+          try {
+            Response response = decode(next);
+            preferred = next.daemon();
+            return response;
+          } catch (HoldfastException e) {
+            // Unless the lease has ended or the TTL is invalid, another daemon may succeed.
+            if (e instanceof LockLostException || e.status() == 422) {
+              throw e;
+            }
+            failures++;
+            if (failures < Math.max(daemons.size(), MIN_ATTEMPTS)) {
+              sendAt = 0;
+            } else if (inFlight.isEmpty()) {
+              throw e instanceof UnavailableException
+                  ? e
+                  : new UnavailableException(e.getMessage(), e.status(), e);
+            }
+          }
+        }
+      } finally {
+        inFlight.forEach(exchange -> exchange.reply().cancel(true));
       }
-      if (body != null) {
-        request.header("Content-Type", "application/json");
-        request.POST(HttpRequest.BodyPublishers.ofString(body.toString()));
-      }
-      return request.build();
     }
+
+    /** Returns how long a renewal must run to give each daemon the full timeout. */
+    long renewalTimeout(long hedgeDelay) {
+      return timeout + (daemons.size() - 1) * hedgeDelay;
+    }
+
+    private Exchange start(String path, JsonObject body) {
+      long sent = Time.now();
+      return new Exchange(index, path, sent, daemons.get(index).send(path, body));
+    }
+  }
+
+  /** Returns the response to an exchange that has ended, or throws its failure. */
+  private Response decode(Exchange exchange) {
+    Reply reply;
+    try {
+      reply = exchange.reply().join();
+    } catch (CompletionException e) {
+      if (e.getCause() instanceof ClosedException) {
+        throw new ClosedException();
+      }
+      throw unanswered(exchange, e.getCause().toString(), e.getCause());
+    }
+    responsiveUntil.set(exchange.daemon(), Time.now() + RESPONSIVE_MILLIS);
+    return Response.decode(describe(exchange), reply, exchange.sent());
+  }
+
+  /** Records that a daemon did not respond, and returns the exception for that. */
+  private UnavailableException unanswered(Exchange exchange, String reason, Throwable cause) {
+    responsiveUntil.set(exchange.daemon(), 0);
+    return new UnavailableException(describe(exchange) + ": " + reason, 0, cause);
+  }
+
+  private String describe(Exchange exchange) {
+    return daemons.get(exchange.daemon()) + exchange.path();
   }
 }

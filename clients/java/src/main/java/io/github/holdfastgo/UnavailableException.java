@@ -6,7 +6,13 @@ public final class UnavailableException extends HoldfastException {
 
   private final boolean paused;
 
-  UnavailableException(String message, int status, Throwable cause) {
+  /** Creates an exception for a request that got no response. */
+  public UnavailableException(String message) {
+    this(message, 0, null);
+  }
+
+  /** Creates an exception with an HTTP status and a cause, which may be null. */
+  public UnavailableException(String message, int status, Throwable cause) {
     super(message, status, cause);
     this.paused = false;
   }

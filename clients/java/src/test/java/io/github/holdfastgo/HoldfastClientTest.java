@@ -4,12 +4,17 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import com.google.gson.reflect.TypeToken;
+import java.lang.reflect.Type;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -64,8 +69,90 @@ class HoldfastClientTest {
               ConflictException.class,
               () -> client.once(name, Object.class, options, lease -> result));
       assertThat(e.code()).isEqualTo("unencodable");
-      client.forget(name, options);
+      client.forget(name);
     }
+  }
+
+  @Test
+  void everyCallReturnsTheDecodedResult() throws Exception {
+    Type type = new TypeToken<List<Instant>>() {}.getType();
+    List<Instant> original = List.of(Instant.now());
+    List<Instant> first = client.once(name, type, OnceOptions.defaults(), lease -> original);
+    assertThat(first).isEqualTo(original).isNotSameAs(original);
+
+    for (int call = 0; call < 2; call++) {
+      assertThat(client.once(name + "/int", Object.class, lease -> 7)).isEqualTo(7L);
+      assertThat(client.once(name + "/void", Void.class, lease -> null)).isNull();
+    }
+  }
+
+  @Test
+  void runCanBeEndedLaterOnAnotherThread() throws Exception {
+    var options = OnceOptions.defaults().withAtMostOnce();
+    IdempotentRun rolledBack = client.begin(name, options);
+    assertThrows(ConflictException.class, () -> rolledBack.setResult(Double.NaN));
+    CompletableFuture.runAsync(rolledBack::noEffect).get();
+
+    IdempotentRun committed = client.begin(name, options);
+    var receipt = new Receipt(7, "paid");
+    committed.setResult(receipt);
+    assertThat(committed.result(Receipt.class)).isEqualTo(receipt);
+    assertThat(committed.isDone()).isFalse();
+    CompletableFuture.runAsync(committed::finish).get();
+    committed.noEffect(); // only the first ending counts
+
+    IdempotentRun replay = client.begin(name, options);
+    assertThat(replay.isDone()).isTrue();
+    assertThat(replay.result(Receipt.class)).isEqualTo(receipt);
+  }
+
+  @Test
+  void disownedLeaseIsWaitedFor() throws Exception {
+    try (Lease lease = client.acquire(name)) {
+      assertThrows(SelfDeadlockException.class, () -> client.tryAcquire(name));
+      lease.disown();
+      assertThat(client.tryAcquire(name, Duration.ofMillis(50))).isEmpty();
+    }
+  }
+
+  @Test
+  void maximumHoldTimeEndsAwaitLoss() throws Exception {
+    Lease lease =
+        client.acquire(name, LockOptions.defaults().withHoldAtMost(Duration.ofMillis(50)));
+    assertThat(lease.awaitLoss(Duration.ofHours(1))).isTrue();
+    assertThrows(HeldTooLongException.class, lease::close);
+  }
+
+  @Test
+  void severalLocksAreSortedAsInGo() throws Exception {
+    String basic = name + "\uffee";
+    String supplementary = name + Character.toString(0x1f512);
+    try (Leases all = client.acquireAll(List.of(supplementary, basic))) {
+      assertThat(all.leases()).map(Lease::name).containsExactly(basic, supplementary);
+    }
+  }
+
+  @Test
+  void saturatedCommonPoolDelaysNoRequest() throws Exception {
+    var done = new Semaphore(0);
+    int workers = ForkJoinPool.getCommonPoolParallelism();
+    for (int i = 0; i < workers; i++) {
+      ForkJoinPool.commonPool().execute(done::acquireUninterruptibly);
+    }
+    try (Lease lease = client.tryAcquire(name).orElseThrow()) {
+      lease.renew(Duration.ofMinutes(1));
+      lease.release();
+    } finally {
+      done.release(workers);
+    }
+  }
+
+  @Test
+  void pingAndStoreInfoReachTheDaemon() {
+    client.ping();
+    assertThat(client.storeInfo().minTtl()).isEqualTo(Duration.ofMillis(200));
+    var down = HoldfastClient.builder().urls("http://127.0.0.1:1").build();
+    assertThrows(UnavailableException.class, down::ping);
   }
 
   @Test
@@ -77,7 +164,7 @@ class HoldfastClientTest {
         client.acquire(name, LockOptions.defaults().withTtl(Duration.ofSeconds(4)))) {
       for (int i = 0; i < 8; i++) {
         stalled
-            .acquire(name)
+            .acquire(name + i)
             .onLoss(
                 () -> {
                   losses.countDown();
@@ -95,7 +182,7 @@ class HoldfastClientTest {
   void stalledBodyTimesOut() {
     var stalled =
         HoldfastClient.builder().urls(STUB + "/stalled").timeout(Duration.ofMillis(500)).build();
-    assertThrows(UnavailableException.class, stalled::minTtl);
+    assertThrows(UnavailableException.class, stalled::storeInfo);
   }
 
   @Test
@@ -105,7 +192,7 @@ class HoldfastClientTest {
             .urls(STUB + "/misdirected", "http://127.0.0.1:1", STUB + "/gone")
             .build();
     Lease lease = stub.acquire(name);
-    assertThat(lease.token()).hasToString("18446744073709551615");
+    assertThat(lease.token()).isEqualTo(Long.MAX_VALUE);
     assertThrows(LockLostException.class, lease::close);
   }
 

@@ -1,11 +1,12 @@
 package io.github.holdfastgo.shedlock;
 
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.HoldfastException;
 import io.github.holdfastgo.JobRun;
 import io.github.holdfastgo.Lease;
 import io.github.holdfastgo.LockLostException;
 import io.github.holdfastgo.LockOptions;
-import io.github.holdfastgo.UnavailableException;
+import io.github.holdfastgo.SelfDeadlockException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Map;
@@ -20,11 +21,12 @@ import net.javacrumbs.shedlock.support.LockException;
 
 /**
  * A ShedLock provider. {@code lockAtMostFor} is the TTL of a lease that is not renewed, and {@code
- * lockAtLeastFor} delays its release. The store enforces both, even if this process exits.
+ * lockAtLeastFor} delays its release. The store enforces both, even if this process exits. A {@code
+ * lockAtMostFor} below one second or the store's minimum TTL is rounded up.
  *
  * <p>If no daemon is available or {@code lockAtMostFor} exceeds the maximum TTL, {@link #lock}
- * throws a {@link io.github.holdfastgo.HoldfastException} instead of skipping the task silently. A
- * task with a {@code lockAtLeastFor} waits for a pause in the store's grants to end.
+ * throws a {@link HoldfastException} instead of skipping the task silently. A task with a {@code
+ * lockAtLeastFor} waits for a pause in the store's grants to end.
  *
  * <p>Every run is recorded for {@code holdfast jobs} and the console. ShedLock tells a provider
  * neither a task's schedule nor its result; see {@link #expect} and {@link #recordFailure}.
@@ -32,21 +34,17 @@ import net.javacrumbs.shedlock.support.LockException;
 public final class HoldfastLockProvider implements ExtensibleLockProvider {
   private static final System.Logger LOG = System.getLogger(HoldfastLockProvider.class.getName());
 
+  /** A shorter lease could expire before its grant arrives. */
+  private static final Duration SHORTEST_TTL = Duration.ofSeconds(1);
+
   private final HoldfastClient client;
-  private final String prefix;
   private final Map<String, Duration> expectations = new ConcurrentHashMap<>();
   private final Map<String, JobRun> running = new ConcurrentHashMap<>();
   private volatile Duration minTtl; // fetched on first use
 
-  /** Creates a provider that uses ShedLock's lock names unchanged. */
+  /** Creates a provider whose locks have ShedLock's names, after the client's prefix. */
   public HoldfastLockProvider(HoldfastClient client) {
-    this(client, "");
-  }
-
-  /** Creates a provider that adds a prefix, such as the access token's, to every lock name. */
-  public HoldfastLockProvider(HoldfastClient client, String prefix) {
     this.client = Objects.requireNonNull(client, "client");
-    this.prefix = Objects.requireNonNull(prefix, "prefix");
   }
 
   /**
@@ -78,40 +76,36 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
   @Override
   public Optional<SimpleLock> lock(LockConfiguration config) {
     var options =
-        LockOptions.defaults().withManualRenewal().withHoldAtLeast(config.getLockAtLeastFor());
-    if (!isBelowMinTtl(config)) {
-      options = options.withTtl(config.getLockAtMostFor());
-    }
+        LockOptions.defaults()
+            .withManualRenewal()
+            .withTtl(ttl(config))
+            .withHoldAtLeast(config.getLockAtLeastFor());
     try {
-      return client
-          .tryAcquire(prefix + config.getName(), options)
-          .map(lease -> newLock(config, lease, startRun(config, lease)));
+      return client.tryAcquire(config.getName(), options).map(lease -> start(config, lease));
+    } catch (SelfDeadlockException e) {
+      return Optional.empty(); // to ShedLock, a lock is taken no matter who has it
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
       throw new LockException("interrupted while acquiring " + config.getName(), e);
     }
   }
 
-  private JobRun startRun(LockConfiguration config, Lease lease) {
+  /** Returns lockAtMostFor, rounded up to a TTL that the store accepts. */
+  private Duration ttl(LockConfiguration config) {
+    if (minTtl == null) {
+      minTtl = longer(client.storeInfo().minTtl(), SHORTEST_TTL);
+    }
+    return longer(config.getLockAtMostFor(), minTtl);
+  }
+
+  private static Duration longer(Duration a, Duration b) {
+    return a.compareTo(b) > 0 ? a : b;
+  }
+
+  private SimpleLock start(LockConfiguration config, Lease lease) {
     Duration expect = expectations.getOrDefault(config.getName(), Duration.ZERO);
     JobRun run = lease.recordRun(expect, config.getLockAtMostFor());
     running.put(config.getName(), run);
-    return run;
-  }
-
-  private boolean isBelowMinTtl(LockConfiguration config) {
-    if (minTtl == null) {
-      minTtl = client.minTtl();
-    }
-    return config.getLockAtMostFor().compareTo(minTtl) < 0;
-  }
-
-  private SimpleLock newLock(LockConfiguration config, Lease lease, JobRun run) {
-    if (isBelowMinTtl(config)) {
-      // Unlike a TTL, a release delay has no minimum. The price is that this lock can be neither
-      // extended nor unlocked early.
-      lease.release(config.getLockAtMostFor());
-    }
     return new LeaseLock(config, lease, run);
   }
 
@@ -129,17 +123,16 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
     @Override
     protected void doUnlock() {
       running.remove(lockConfiguration.getName(), run);
-      // A lease below the minimum TTL has ended by design.
-      if (lease.isValid() || isBelowMinTtl(lockConfiguration)) {
-        run.end();
-      } else {
+      if (lease.remaining().isZero()) {
         run.fail(new LockException("the task outlasted its lock"));
+      } else {
+        run.end();
       }
       Duration delay =
           lockConfiguration.getLockAtLeastFor().minusNanos(System.nanoTime() - grantedAt);
       try {
         lease.release(delay.isNegative() ? Duration.ZERO : delay);
-      } catch (LockLostException | UnavailableException e) {
+      } catch (HoldfastException e) {
         // ShedLock unlocks in a finally block, where throwing would replace the task's outcome.
         LOG.log(Level.WARNING, "cannot unlock " + lockConfiguration, e);
       }
@@ -148,9 +141,9 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
     @Override
     protected Optional<SimpleLock> doExtend(LockConfiguration config) {
       try {
-        lease.renew(isBelowMinTtl(config) ? minTtl : config.getLockAtMostFor());
+        lease.renew(ttl(config));
         run.removeMaximum();
-        return Optional.of(newLock(config, lease, run));
+        return Optional.of(new LeaseLock(config, lease, run));
       } catch (LockLostException e) {
         return Optional.empty();
       }

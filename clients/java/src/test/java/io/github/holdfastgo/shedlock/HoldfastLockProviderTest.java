@@ -13,11 +13,12 @@ import org.junit.jupiter.api.Test;
 
 /** Runs ShedLock's provider suite. The daemon's store must expire locks to the millisecond. */
 class HoldfastLockProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
-  private static final HoldfastClient CLIENT =
-      HoldfastClient.builder().urls(System.getenv("HOLDFAST_TEST_URL")).build();
-
-  private final ExtensibleLockProvider provider =
-      new HoldfastLockProvider(CLIENT, UUID.randomUUID() + "/");
+  private final HoldfastClient client =
+      HoldfastClient.builder()
+          .urls(System.getenv("HOLDFAST_TEST_URL"))
+          .prefix(UUID.randomUUID() + "/")
+          .build();
+  private final ExtensibleLockProvider provider = new HoldfastLockProvider(client);
 
   @Override
   protected ExtensibleLockProvider getLockProvider() {
@@ -32,6 +33,26 @@ class HoldfastLockProviderTest extends AbstractExtensibleLockProviderIntegration
   @Override
   protected void assertLocked(String name) {
     assertThat(provider.lock(lockConfig(name))).isEmpty();
+  }
+
+  // The suite's versions of the next two tests expect expiry within 100 milliseconds.
+
+  @Test
+  @Override
+  public void shouldTimeout() {
+    provider.lock(lockConfig(LOCK_NAME1, Duration.ofMillis(50), Duration.ZERO)).orElseThrow();
+    sleepFor(Duration.ofMillis(1100));
+    assertUnlocked(LOCK_NAME1);
+  }
+
+  @Test
+  @Override
+  public void shouldNotBeAbleToExtendExpiredLock() {
+    var config = lockConfig(LOCK_NAME1, Duration.ofMillis(2), Duration.ZERO);
+    var lock = provider.lock(config).orElseThrow();
+    sleepFor(Duration.ofMillis(1100));
+    assertThat(lock.extend(Duration.ofSeconds(10), Duration.ZERO)).isEmpty();
+    assertUnlocked(LOCK_NAME1);
   }
 
   @Test

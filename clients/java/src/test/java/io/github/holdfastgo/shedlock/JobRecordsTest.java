@@ -25,7 +25,7 @@ class JobRecordsTest {
 
   private final String prefix = UUID.randomUUID() + "/";
   private final HoldfastLockProvider provider =
-      new HoldfastLockProvider(HoldfastClient.builder().urls(URL).build(), prefix);
+      new HoldfastLockProvider(HoldfastClient.builder().urls(URL).prefix(prefix).build());
 
   private SimpleLock lock(Duration atMost) {
     var config = new LockConfiguration(Instant.now(), "report", atMost, Duration.ZERO);

@@ -33,8 +33,9 @@ class SchedulerLockTest {
 
     @Bean
     LockProvider lockProvider(CountDownLatch ticks) {
-      var client = HoldfastClient.builder().urls(System.getenv("HOLDFAST_TEST_URL")).build();
-      var provider = new HoldfastLockProvider(client, PREFIX);
+      var client =
+          HoldfastClient.builder().urls(System.getenv("HOLDFAST_TEST_URL")).prefix(PREFIX).build();
+      var provider = new HoldfastLockProvider(client);
       return config -> {
         var lock = provider.lock(config);
         ticks.countDown();

@@ -1,0 +1,369 @@
+package io.github.holdfastgo;
+
+import com.google.gson.JsonObject;
+import java.lang.System.Logger.Level;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Future;
+
+/**
+ * One grant of a lock, which is shared by the leases that have reentered it. It keeps the deadline,
+ * renews it, and releases the lock with the last lease.
+ *
+ * <p>Its monitor guards the mutable fields. It is never held during a request or a callback.
+ */
+final class Hold {
+  private static final long MAX_HEDGE_DELAY_MILLIS = 3000;
+
+  /** Bounds the connections that one lease with a long TTL keeps open to hung daemons. */
+  private static final long MAX_RENEWAL_MILLIS = 60_000;
+
+  final Session session;
+  final String name; // without the client's prefix
+  final long token;
+  final String label;
+  final LockOptions.Values options;
+
+  private final List<Lease> leases = new ArrayList<>();
+  private String id;
+  private long ttl;
+  private long deadline;
+  private long keepUntil; // the lock stays taken until then, even after its release
+  private long cutoff = Time.FOREVER; // the end of the maximum hold time
+  private boolean heldTooLong;
+  private boolean closing;
+  private boolean lost;
+  private boolean released;
+  private HoldfastException lossCause;
+  private Future<?> renewalTimer;
+  private Future<?> expiryTimer;
+
+  Hold(Session session, String name, String label, LockOptions.Values options, Response grant) {
+    this.session = session;
+    this.name = name;
+    this.label = label;
+    this.options = options;
+    token = grant.get("token").getAsLong();
+  }
+
+  /** Starts renewing the grant and returns its first lease, or throws ClosedException. */
+  synchronized Lease start(Response grant) {
+    id = grant.get("id").getAsString();
+    session.add(this);
+    ExitHook.add(this);
+    extend(grant);
+    return addLease();
+  }
+
+  /** Starts counting the minimum and maximum hold time. */
+  synchronized void startHoldTime() {
+    long now = Time.now();
+    keepUntil = now + options.holdAtLeastMillis;
+    if (options.holdAtMostMillis > 0) {
+      cutoff = now + options.holdAtMostMillis;
+      setExpiryTimer();
+    }
+  }
+
+  /** Returns a nested lease for the current thread, or null if the hold has ended. */
+  synchronized Lease reenter(LockOptions.Values request) {
+    if (!isLive()) {
+      return null;
+    }
+    if (options.limit != LockOptions.EXCLUSIVE && options.limit != request.limit) {
+      throw upgradeError(name);
+    }
+    if (!request.reentrant) {
+      throw new SelfDeadlockException(
+          "this thread already holds lock "
+              + name
+              + " and would wait for itself; use withReentrant or getLock, or call disown on a"
+              + " lease that you pass to another thread");
+    }
+    boolean hasHoldTime = request.holdAtLeastMillis > 0 || request.holdAtMostMillis > 0;
+    boolean sameHoldTime =
+        request.holdAtLeastMillis == options.holdAtLeastMillis
+            && request.holdAtMostMillis == options.holdAtMostMillis;
+    if (hasHoldTime && !sameHoldTime) {
+      throw new IllegalArgumentException(
+          "a nested acquire cannot change the hold times of " + name + "; set them on the first");
+    }
+    return addLease();
+  }
+
+  static SelfDeadlockException upgradeError(String name) {
+    return new SelfDeadlockException(
+        "this thread holds lock "
+            + name
+            + " in a weaker mode, and a lock cannot be upgraded; release it, acquire it"
+            + " exclusively, and check again what you read");
+  }
+
+  private Lease addLease() {
+    var lease = new Lease(this);
+    leases.add(lease);
+    session.associate(Thread.currentThread(), lease);
+    if (heldTooLong || closing) {
+      lease.signal();
+    }
+    return lease;
+  }
+
+  synchronized List<Lease> leases() {
+    return List.copyOf(leases);
+  }
+
+  synchronized String id() {
+    return id;
+  }
+
+  synchronized long deadline() {
+    return deadline;
+  }
+
+  /**
+   * Reports whether the lock is still held. It acts on the times that have passed, because after a
+   * pause the holder may run before the timers do.
+   */
+  synchronized boolean isLive() {
+    if (lost || released) {
+      return false;
+    }
+    long now = Time.now();
+    if (!heldTooLong && cutoff <= Math.min(now, deadline)) {
+      heldTooLong = true;
+      leases.forEach(Lease::signal);
+    }
+    if (now >= deadline) {
+      lose(lossCause);
+    }
+    return !lost;
+  }
+
+  /** Returns why work under this hold must stop, or null if it may go on. */
+  synchronized HoldfastException failure() {
+    boolean live = isLive();
+    if (heldTooLong) {
+      return new HeldTooLongException(
+          "lock " + name + " was held for more than " + options.holdAtMostMillis + " ms");
+    }
+    if (!live) {
+      return new LockLostException(
+          "lock " + name + (lost ? " was lost" : " was released"), lossCause);
+    }
+    return closing ? new ClosedException() : null;
+  }
+
+  /** Reports whether the lock was lost for a reason other than the maximum hold time. */
+  synchronized boolean wasLost() {
+    return lost && !heldTooLong;
+  }
+
+  synchronized boolean isClosing() {
+    return closing;
+  }
+
+  /** Asks the holders to stop because the client is being closed. Renewals continue. */
+  synchronized void signalClose() {
+    closing = true;
+    leases.forEach(Lease::signal);
+  }
+
+  /** Gives up the lock, which is left to expire because its holder may still be working. */
+  synchronized void abandon() {
+    if (isLive()) {
+      lose(new ClosedException());
+    }
+  }
+
+  /** Ends the hold as lost, unless it has already ended. The cause may be null. */
+  synchronized void lose(HoldfastException cause) {
+    if (lost || released) {
+      return;
+    }
+    lost = true;
+    lossCause = cause;
+    cancel(renewalTimer);
+    cancel(expiryTimer);
+    session.remove(this);
+    // Until the deadline, releasing the lock at exit may still spare the next holder a wait.
+    expiryTimer = Threads.schedule(Time.until(deadline), () -> ExitHook.remove(this));
+    leases.forEach(Lease::dissociate);
+    try {
+      String reason = cause == null ? "it was not renewed in time" : cause.getMessage();
+      session.log.log(Level.WARNING, "lock " + name + " was lost: " + reason);
+    } finally {
+      leases.forEach(Lease::signal);
+    }
+  }
+
+  /** Implements {@link Lease#renew}. */
+  void renew(long ttlMillis) {
+    accept(requestRenewal(ttlMillis, false));
+  }
+
+  private void renewInBackground() {
+    try {
+      accept(requestRenewal(0, true)); // keeps the TTL that the ID records
+    } catch (HoldfastException e) {
+      synchronized (this) {
+        if (isLive() && !heldTooLong) {
+          setRenewalTimer(Math.min(Time.until(deadline) / 10 + 10, 1000));
+        }
+      }
+    }
+  }
+
+  private Response requestRenewal(long ttlMillis, boolean inBackground) {
+    var call = session.transport.newLeaseCall();
+    long hedgeDelay;
+    long giveUpAt;
+    synchronized (this) {
+      hedgeDelay = Math.min(ttl / 4 + 1, MAX_HEDGE_DELAY_MILLIS);
+      long limit = inBackground ? MAX_RENEWAL_MILLIS : call.renewalTimeout(hedgeDelay);
+      giveUpAt = Math.min(deadline, Time.now() + limit);
+    }
+    try {
+      return call.sendRenewal(() -> newRenewal(ttlMillis), hedgeDelay, giveUpAt);
+    } catch (HoldfastException e) {
+      synchronized (this) {
+        checkRenewable();
+        lossCause = e;
+        if (e instanceof LockLostException) {
+          lose(e);
+        }
+      }
+      throw e;
+    }
+  }
+
+  private synchronized JsonObject newRenewal(long ttlMillis) {
+    checkRenewable();
+    var body = new JsonObject();
+    body.addProperty("id", id);
+    body.addProperty("ttl_ms", ttlMillis);
+    return body;
+  }
+
+  private void checkRenewable() {
+    if (failure() instanceof LockLostException e) {
+      throw e;
+    }
+  }
+
+  /** Extends the deadline, or throws LockLostException if the hold has ended. */
+  synchronized void accept(Response renewal) {
+    if (!isLive()) {
+      throw failure(); // a late response must not revive the lease
+    }
+    extend(renewal);
+  }
+
+  private void extend(Response response) {
+    id = response.get("id").getAsString();
+    ttl = response.get("ttl_ms").getAsLong();
+    deadline = Math.max(deadline, response.deadline());
+    lossCause = null;
+    setExpiryTimer();
+    if (options.autoRenew) {
+      setRenewalTimer(Time.until(deadline) / 3);
+    }
+  }
+
+  private void setRenewalTimer(long delay) {
+    cancel(renewalTimer);
+    renewalTimer = Threads.schedule(delay, this::renewInBackground);
+  }
+
+  private synchronized void setExpiryTimer() {
+    if (lost || released) {
+      return;
+    }
+    cancel(expiryTimer);
+    long next = heldTooLong ? deadline : Math.min(deadline, cutoff);
+    expiryTimer =
+        Threads.schedule(
+            Time.until(next),
+            () -> {
+              if (isLive()) {
+                setExpiryTimer();
+              }
+            });
+  }
+
+  private static void cancel(Future<?> timer) {
+    if (timer != null) {
+      timer.cancel(false);
+    }
+  }
+
+  /** Implements {@link Lease#release}. */
+  void release(Lease lease, long delayMillis) {
+    HoldfastException failure;
+    var body = new JsonObject();
+    boolean last;
+    synchronized (this) {
+      if (!leases.contains(lease)) {
+        return;
+      }
+      failure = failure();
+      leases.remove(lease);
+      lease.markReleased();
+      keepUntil = Math.max(keepUntil, Time.now() + delayMillis);
+      last = leases.isEmpty();
+      if (last) {
+        end();
+        body.addProperty("id", id);
+        body.addProperty("delay_ms", Time.until(keepUntil));
+      }
+    }
+    // Send the request even after a loss, because the store may still have the hold.
+    HoldfastException releaseFailure = last ? sendRelease(body) : null;
+    if (failure instanceof LockLostException) {
+      throw failure;
+    }
+    if (releaseFailure != null) {
+      throw releaseFailure;
+    }
+  }
+
+  /** Returns the failure, or null if the lock was released. */
+  private HoldfastException sendRelease(JsonObject body) {
+    var call = session.transport.newLeaseCall();
+    try {
+      call.send("/v1/release", body);
+      return null;
+    } catch (LockLostException e) {
+      if (call.isUncertain()) {
+        return null; // an earlier attempt may have released it
+      }
+      synchronized (this) {
+        lost = true;
+      }
+      return e;
+    } catch (HoldfastException e) {
+      session.log.log(Level.WARNING, "cannot release lock " + name + "; it will expire: " + e);
+      return e;
+    } finally {
+      unregister();
+    }
+  }
+
+  /**
+   * Ends the hold and its leases in this process only. The caller must free the lock in the store
+   * and then call {@link #unregister}.
+   */
+  synchronized void end() {
+    released = true;
+    cancel(renewalTimer);
+    cancel(expiryTimer);
+    leases.forEach(Lease::markReleased);
+    leases.clear();
+  }
+
+  /** Stops the client's close from waiting for this hold. */
+  void unregister() {
+    session.remove(this);
+    ExitHook.remove(this);
+  }
+}

@@ -1,0 +1,202 @@
+package io.github.holdfastgo;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.Gson;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonNull;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import com.google.gson.JsonPrimitive;
+import java.lang.reflect.Type;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/**
+ * A run of an idempotency key, from {@link HoldfastClient#begin}. Unless it {@link #isDone}, do the
+ * work and then call {@link #finish}, {@link #noEffect} or {@link #close}. Only the first of these
+ * counts. They block for a request, even if the thread is interrupted.
+ *
+ * <p>It is thread-safe, and may be ended later and elsewhere, as in a transaction's callback.
+ */
+public final class IdempotentRun implements AutoCloseable {
+  private static final int MAX_RESULT_BYTES = 8 << 20;
+  private static final Set<Integer> BODY_REJECTED = Set.of(400, 413, 422);
+  private static final JsonElement TRUE = new JsonPrimitive(true);
+
+  private final Gson gson;
+  private final Lease lease; // null if the key had already run
+  private final AtomicBoolean ended;
+  private volatile JsonElement result; // null until there is one
+  private volatile boolean done;
+
+  IdempotentRun(Gson gson, Acquisition.Outcome outcome) {
+    this.gson = gson;
+    lease = outcome.lease();
+    result = outcome.result();
+    done = lease == null;
+    ended = new AtomicBoolean(done);
+  }
+
+  /** Reports whether the key's result is stored, by an earlier run or by {@link #finish}. */
+  public boolean isDone() {
+    return done;
+  }
+
+  /**
+   * Returns the lease that protects the work. Check it, but leave its release to this run.
+   *
+   * @throws IllegalStateException if the key had already run
+   */
+  public Lease lease() {
+    if (lease == null) {
+      throw new IllegalStateException("the key has already run; test isDone first");
+    }
+    return lease;
+  }
+
+  /** See {@link #result(Type)}. */
+  public <T> T result(Class<T> type) {
+    return result((Type) type);
+  }
+
+  /**
+   * Decodes the stored result, or the one from {@link #setResult}. It may be null. The type {@code
+   * JsonElement} gives the JSON itself.
+   *
+   * @throws IllegalStateException if there is no result yet
+   * @throws com.google.gson.JsonParseException if the result does not fit the type
+   */
+  public <T> T result(Type type) {
+    JsonElement json = result;
+    if (json == null) {
+      throw new IllegalStateException("the run has no result yet; test isDone first");
+    }
+    // Gson has no adapter for Void.
+    return type == Void.class || type == void.class ? null : gson.fromJson(json, type);
+  }
+
+  /**
+   * Encodes the result for a later {@link #finish()}, without a request. Call it before a commit to
+   * learn in time that a result cannot be stored.
+   *
+   * @throws ConflictException with the code "unencodable"; the run stays open
+   * @throws IllegalStateException if the run has ended
+   */
+  public void setResult(Object value) {
+    if (ended.get()) {
+      throw new IllegalStateException("the run has ended, so its result cannot change");
+    }
+    result = encode(value);
+  }
+
+  /** Like {@link #finish(Object)}, with the result from {@link #setResult}, or else null. */
+  public void finish() {
+    finish(result);
+  }
+
+  /**
+   * Stores the result as JSON and releases the lock, retrying until the lease's deadline. This
+   * succeeds even after a loss, unless another run has started.
+   *
+   * @throws ConflictException with the code "unencodable" if the result cannot be stored; the run
+   *     counts as done
+   * @throws LockLostException if another run has started or the record is gone
+   * @throws UnavailableException if no daemon responded; the run may count as interrupted
+   */
+  public void finish(Object value) {
+    end(
+        () -> {
+          try {
+            store(encode(value));
+          } catch (ConflictException e) {
+            send("unencodable", TRUE);
+            throw e;
+          }
+        });
+  }
+
+  /**
+   * Records that the work changed nothing, and releases the lock. The key can run again, even with
+   * {@link OnceOptions#withAtMostOnce}. It fails as {@link #finish(Object)} does.
+   */
+  public void noEffect() {
+    end(() -> send("no_effect", TRUE));
+  }
+
+  /** Unless the run has ended, leaves it interrupted and calls {@link Lease#close}. */
+  @Override
+  public void close() {
+    boolean hadEnded = ended.getAndSet(true);
+    if (!hadEnded) {
+      lease.close();
+    }
+  }
+
+  private void end(Runnable report) {
+    boolean hadEnded = ended.getAndSet(true);
+    if (hadEnded) {
+      return;
+    }
+    try {
+      report.run();
+    } finally {
+      lease.releaseQuietly(); // does nothing unless the report failed before its request
+      lease.hold.unregister();
+    }
+  }
+
+  private void store(JsonElement json) {
+    try {
+      send("result", json);
+    } catch (HoldfastException e) {
+      throw BODY_REJECTED.contains(e.status()) ? unencodable(e) : e;
+    }
+    result = json;
+    done = true;
+  }
+
+  private JsonElement encode(Object value) {
+    if (value == null) {
+      return JsonNull.INSTANCE;
+    }
+    try {
+      JsonElement json = gson.toJsonTree(value);
+      if (json.isJsonNull() && !(value instanceof JsonElement)) {
+        throw new IllegalArgumentException("Gson discards " + value.getClass() + "; use a record");
+      }
+      String text = json.toString();
+      int size = text.getBytes(UTF_8).length;
+      if (size > MAX_RESULT_BYTES) {
+        throw new IllegalArgumentException(size + " bytes exceed the limit of 8 MiB");
+      }
+      return JsonParser.parseString(text); // so that numbers decode as they will in a replay
+    } catch (RuntimeException | StackOverflowError e) { // Gson does not detect cycles
+      throw unencodable(e);
+    }
+  }
+
+  private static ConflictException unencodable(Throwable cause) {
+    return new ConflictException("the result cannot be stored: " + cause, "unencodable", cause);
+  }
+
+  /** Records the outcome and releases the lock, retrying until the lease's current deadline. */
+  private void send(String field, JsonElement value) {
+    Hold hold = lease.hold;
+    hold.end(); // a concurrent renewal would mistake the release for a loss
+    var body = new JsonObject();
+    body.addProperty("id", hold.id());
+    body.add(field, value);
+    while (true) {
+      try {
+        hold.session.transport.newLeaseCall().send("/v1/once/finish", body);
+        return;
+      } catch (UnavailableException e) {
+        if (Time.now() >= hold.deadline()) {
+          throw e;
+        }
+        Threads.uninterruptibly(Threads.backOff(hold.deadline()));
+      }
+    }
+  }
+}

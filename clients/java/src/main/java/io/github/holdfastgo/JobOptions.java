@@ -1,0 +1,49 @@
+package io.github.holdfastgo;
+
+import java.time.Duration;
+
+/** Immutable options for {@link HoldfastClient#runJob}. */
+public final class JobOptions {
+  final LockOptions lock;
+  final Duration expect;
+
+  private JobOptions(LockOptions lock, Duration expect) {
+    this.lock = lock;
+    this.expect = expect;
+  }
+
+  /**
+   * Returns options that keep the lock taken for the given time, so that a host whose clock is
+   * behind does not run the job again. Choose more than twice the skew between the hosts' clocks,
+   * and less than half of the job's period.
+   */
+  public static JobOptions holdAtLeast(Duration minimum) {
+    Time.positiveMillis("minimum hold time", minimum);
+    LockOptions lock = LockOptions.defaults().withWait(Duration.ZERO).withHoldAtLeast(minimum);
+    return new JobOptions(lock.with(v -> v.scheduled = true), Duration.ZERO);
+  }
+
+  /** See {@link LockOptions#withHoldAtMost}. */
+  public JobOptions withHoldAtMost(Duration maximum) {
+    return new JobOptions(lock.withHoldAtMost(maximum), expect);
+  }
+
+  /** See {@link LockOptions#withTtl}. */
+  public JobOptions withTtl(Duration ttl) {
+    return new JobOptions(lock.withTtl(ttl), expect);
+  }
+
+  /** See {@link LockOptions#withLabel}. */
+  public JobOptions withLabel(String label) {
+    return new JobOptions(lock.withLabel(label), expect);
+  }
+
+  /**
+   * Sets the longest time between two scheduled starts, after which the job counts as overdue. The
+   * default, zero, judges the job by its own history.
+   */
+  public JobOptions withExpect(Duration interval) {
+    Time.millis("expect", interval);
+    return new JobOptions(lock, interval);
+  }
+}

@@ -1,0 +1,108 @@
+package io.github.holdfastgo;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.Comparator;
+import java.util.List;
+import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+
+/** The locks from {@link HoldfastClient#acquireAll}. It is thread-safe. */
+public final class Leases implements AutoCloseable {
+  /** The order of UTF-8 bytes, as in the other languages. String.compareTo differs from it. */
+  private static final Comparator<String> ORDER =
+      Comparator.comparing(name -> name.codePoints().toArray(), Arrays::compare);
+
+  private final List<Lease> leases;
+
+  private Leases(List<Lease> leases) {
+    this.leases = List.copyOf(leases);
+  }
+
+  /** Implements {@link HoldfastClient#acquireAll}. */
+  static Leases acquire(Session session, Collection<String> names, LockOptions options)
+      throws InterruptedException {
+    var sorted = new TreeSet<>(ORDER);
+    names.forEach(name -> sorted.add(Session.checkName("name", name)));
+    while (true) {
+      var all = new ArrayList<Lease>();
+      var acquisitions = new ArrayList<Acquisition>();
+      boolean complete = false;
+      try {
+        for (String name : sorted) {
+          var acquisition = new Acquisition(session, name, options, true);
+          acquisitions.add(acquisition);
+          all.add(acquisition.lockPart());
+        }
+        for (Acquisition acquisition : acquisitions) {
+          acquisition.writeMinimum();
+        }
+        if (all.stream().allMatch(Lease::isLive)) {
+          acquisitions.forEach(Acquisition::startHoldTime);
+          complete = true;
+          return new Leases(all);
+        }
+      } catch (LockLostException e) {
+        // A lock was lost during the wait for a later one, so start over.
+      } finally {
+        if (!complete) {
+          all.forEach(Lease::releaseQuietly);
+        }
+      }
+    }
+  }
+
+  /** Returns the leases, sorted by name. */
+  public List<Lease> leases() {
+    return leases;
+  }
+
+  /** Reports whether every lease is valid. Does not block. */
+  public boolean isValid() {
+    return leases.stream().allMatch(Lease::isValid);
+  }
+
+  /** Calls {@link Lease#check} on each lease. Does not block. */
+  public void check() {
+    leases.forEach(Lease::check);
+  }
+
+  /** Runs an action once, on another thread, when any of the leases is signaled. */
+  public void onLoss(Runnable action) {
+    var first = new CompletableFuture<Void>();
+    first.thenRun(() -> Threads.WORKERS.execute(action));
+    leases.forEach(lease -> lease.onLoss(() -> first.complete(null)));
+  }
+
+  /** Calls {@link Lease#release()} on every lease, and then throws the first failure, if any. */
+  public void release() {
+    endAll(Lease::release);
+  }
+
+  /** Calls {@link Lease#close} on every lease, and then throws the first failure, if any. */
+  @Override
+  public void close() {
+    endAll(Lease::close);
+  }
+
+  private void endAll(Consumer<Lease> end) {
+    HoldfastException first = null;
+    // In reverse, so that the next holder of the first lock finds the others free.
+    for (int i = leases.size() - 1; i >= 0; i--) {
+      try {
+        end.accept(leases.get(i));
+      } catch (HoldfastException e) {
+        if (first == null) {
+          first = e;
+        } else {
+          first.addSuppressed(e);
+        }
+      }
+    }
+    if (first != null) {
+      throw first;
+    }
+  }
+}

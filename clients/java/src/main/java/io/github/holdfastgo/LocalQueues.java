@@ -1,0 +1,87 @@
+package io.github.holdfastgo;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CountDownLatch;
+
+/**
+ * Orders the threads of one client that want the same lock in the same mode, so that only the first
+ * of them waits at the daemon. It leaves the queue when it is granted the lock, not when it
+ * releases it, so readers and the holders of a semaphore still run concurrently.
+ */
+final class LocalQueues {
+  private record Key(String name, int limit) {}
+
+  // Guarded by this. Each set is in arrival order and is never empty.
+  private final Map<Key, Set<Place>> queues = new HashMap<>();
+
+  /** Adds a place at the back. The caller must {@link Place#leave} it. */
+  synchronized Place join(String name, int limit, String label) {
+    var place = new Place(new Key(name, limit), label);
+    queues.computeIfAbsent(place.key, key -> new LinkedHashSet<>()).add(place);
+    first(place.key).turn.countDown();
+    return place;
+  }
+
+  /** Returns the threads that wait for the named lock but not yet at the daemon. */
+  synchronized List<Contender> waiters(String name) {
+    long now = Time.now();
+    return queues.entrySet().stream()
+        .filter(queue -> queue.getKey().name().equals(name))
+        .flatMap(queue -> queue.getValue().stream().skip(1))
+        .map(place -> new Contender("", place.label, 0, Duration.ofMillis(now - place.arrived)))
+        .toList();
+  }
+
+  private Place first(Key key) {
+    return queues.get(key).iterator().next();
+  }
+
+  final class Place {
+    private final Key key;
+    private final String label;
+    private final long arrived = Time.now();
+    private final CountDownLatch turn = new CountDownLatch(1);
+    private volatile HoldfastException failure;
+
+    private Place(Key key, String label) {
+      this.key = key;
+      this.label = label;
+    }
+
+    /** Blocks until this place is the first or the deadline passes, and reports which. */
+    boolean awaitTurn(long deadline) throws InterruptedException {
+      return turn.await(Time.until(deadline), MILLISECONDS);
+    }
+
+    /** Records why the latest request from this place did not get the lock. */
+    void setFailure(HoldfastException failure) {
+      this.failure = failure;
+    }
+
+    /** Returns why the first place is still waiting, or null if it has had no response. */
+    HoldfastException failureOfFirst() {
+      synchronized (LocalQueues.this) {
+        return first(key).failure;
+      }
+    }
+
+    void leave() {
+      synchronized (LocalQueues.this) {
+        Set<Place> queue = queues.get(key);
+        queue.remove(this);
+        if (queue.isEmpty()) {
+          queues.remove(key);
+        } else {
+          first(key).turn.countDown();
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,129 @@
+package io.github.holdfastgo;
+
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+
+/**
+ * The state of one client: its settings, its calls in progress, and which thread holds what.
+ *
+ * <p>A hold may call its session while it has its own monitor, so the session must never call a
+ * hold while it has the session's.
+ */
+final class Session {
+  /** How long close waits for holders to release their leases. */
+  private static final long CLOSE_GRACE_MILLIS = 3000;
+
+  final Transport transport;
+  final String prefix;
+  final String label;
+  final System.Logger log;
+  final LocalQueues queues = new LocalQueues();
+
+  // Guarded by this.
+  private final Set<Hold> holds = new HashSet<>();
+  private final Map<Thread, Set<Lease>> leases = new HashMap<>(); // in the order of acquisition
+  private int acquisitions;
+  private Long graceEnd; // null until the client is closed
+
+  Session(Transport transport, String prefix, String label, System.Logger log) {
+    this.transport = transport;
+    this.prefix = prefix;
+    this.label = label;
+    this.log = log;
+  }
+
+  /** Rejects an empty argument, which the daemon would accept once it has a prefix. */
+  static String checkName(String what, String name) {
+    if (Objects.requireNonNull(name, what).isEmpty()) {
+      throw new IllegalArgumentException("the " + what + " must not be empty");
+    }
+    return name;
+  }
+
+  /** Returns a lock's name in the store. */
+  String fullName(String name) {
+    return prefix + checkName("name", name);
+  }
+
+  String withoutPrefix(String name) {
+    return name.startsWith(prefix) ? name.substring(prefix.length()) : name;
+  }
+
+  /** Registers an acquisition, so that close waits for it to leave the store's queue. */
+  synchronized void beginAcquisition() {
+    transport.checkOpen();
+    acquisitions++;
+  }
+
+  synchronized void endAcquisition() {
+    acquisitions--;
+    notifyAll();
+  }
+
+  /** Registers a new hold, or throws ClosedException. */
+  synchronized void add(Hold hold) {
+    transport.checkOpen();
+    holds.add(hold);
+  }
+
+  synchronized void remove(Hold hold) {
+    holds.remove(hold);
+    notifyAll();
+  }
+
+  synchronized List<Hold> holds() {
+    return List.copyOf(holds);
+  }
+
+  synchronized void associate(Thread thread, Lease lease) {
+    leases.computeIfAbsent(thread, key -> new LinkedHashSet<>()).add(lease);
+  }
+
+  synchronized void dissociate(Thread thread, Lease lease) {
+    Set<Lease> owned = leases.get(thread);
+    if (owned != null) {
+      owned.remove(lease);
+      if (owned.isEmpty()) {
+        leases.remove(thread);
+      }
+    }
+  }
+
+  /** Returns the current thread's leases, oldest first. Some may have ended since. */
+  synchronized List<Lease> leasesOfCurrentThread() {
+    return List.copyOf(leases.getOrDefault(Thread.currentThread(), Set.of()));
+  }
+
+  /** Implements {@link HoldfastClient#close}. */
+  void close() {
+    long deadline = rejectCalls();
+    holds().forEach(Hold::signalClose);
+    Threads.uninterruptibly(() -> awaitIdle(deadline));
+    holds().forEach(Hold::abandon);
+  }
+
+  /** Returns the end of the grace period, which the first call starts. */
+  private synchronized long rejectCalls() {
+    if (graceEnd == null) {
+      graceEnd = Time.now() + CLOSE_GRACE_MILLIS;
+      transport.close();
+    }
+    return graceEnd;
+  }
+
+  private synchronized Void awaitIdle(long deadline) throws InterruptedException {
+    while (acquisitions > 0 || !holds.isEmpty()) {
+      long left = Time.until(deadline);
+      if (left == 0) {
+        break;
+      }
+      wait(left);
+    }
+    return null;
+  }
+}

@@ -1,0 +1,65 @@
+import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.Lease;
+import java.io.IOException;
+import java.lang.management.ManagementFactory;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.concurrent.locks.Lock;
+
+/**
+ * Has 300 virtual threads wait for one lock, and prints how many platform threads and sockets that
+ * adds. The arguments are the daemon's URL and the lock name. It runs on Java 21 or later.
+ */
+public final class Crowd {
+  private static final int WAITERS = 300;
+
+  public static void main(String[] args) throws Exception {
+    var client = HoldfastClient.builder().urls(args[0]).build();
+    String name = args[1];
+    Lease lease = client.acquire(name);
+    int threads = platformThreads();
+    int sockets = sockets();
+
+    Lock lock = client.getLock(name);
+    Runnable takeTurn =
+        () -> {
+          lock.lock();
+          lock.unlock();
+        };
+    // Reflection lets this compile with the oldest supported JDK.
+    var startVirtualThread = Thread.class.getMethod("startVirtualThread", Runnable.class);
+    var waiters = new ArrayList<Thread>();
+    for (int i = 0; i < WAITERS; i++) {
+      waiters.add((Thread) startVirtualThread.invoke(null, takeTurn));
+    }
+    while (client.inspect(name).waiters().size() < WAITERS) {
+      Thread.sleep(100);
+    }
+    String added = (platformThreads() - threads) + " " + (sockets() - sockets);
+
+    lease.release();
+    for (Thread waiter : waiters) {
+      waiter.join();
+    }
+    System.out.println(added);
+  }
+
+  private static int platformThreads() {
+    return ManagementFactory.getThreadMXBean().getThreadCount();
+  }
+
+  private static int sockets() throws IOException {
+    int count = 0;
+    try (var descriptors = Files.newDirectoryStream(Path.of("/proc/self/fd"))) {
+      for (Path descriptor : descriptors) {
+        try {
+          count += Files.readSymbolicLink(descriptor).toString().startsWith("socket:") ? 1 : 0;
+        } catch (IOException e) {
+          // It has been closed since.
+        }
+      }
+    }
+    return count;
+  }
+}

@@ -103,8 +103,7 @@ func TestJavaExitSparesRunningWork(t *testing.T) {
 	} {
 		t.Run(way, func(t *testing.T) {
 			s := newASCIIScenario(t)
-			argv := javaProgram(s, "Exit", way)
-			must(t, run("", argv[0], argv[1:]...))
+			must(t, run("", javaProgram(s, "Exit", way)...))
 			s.expectContenders(holders, 0)
 		})
 	}

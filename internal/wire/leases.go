@@ -44,6 +44,13 @@ type RenewRequest struct {
 	TTL Millis `json:"ttl_ms,omitempty" minimum:"0" doc:"New TTL; defaults to the TTL recorded in the ID"`
 }
 
+// RecoverRequest is the body of POST /v1/recover.
+type RecoverRequest struct {
+	Name string `json:"name" minLength:"1"`
+	Tag  string `json:"tag,omitempty" doc:"The holder's label must end in ' (recoverable TAG)'; defaults to any tag"`
+	TTL  Millis `json:"ttl_ms,omitempty" minimum:"0" doc:"New TTL; defaults to the daemon's"`
+}
+
 // RenewManyRequest is the body of POST /v1/renew-many.
 type RenewManyRequest struct {
 	IDs []string `json:"ids" minItems:"1" maxItems:"1000" nullable:"false" doc:"Lease IDs"`

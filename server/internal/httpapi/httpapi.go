@@ -228,7 +228,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // connections that others cannot.
 func priorityOf(path string) quota.Priority {
 	switch path {
-	case "/v1/renew", "/v1/renew-many", "/v1/release", "/v1/once/finish", "/v1/break", "/metrics":
+	case "/v1/renew", "/v1/renew-many", "/v1/recover", "/v1/release", "/v1/once/finish", "/v1/break", "/metrics":
 		return quota.Urgent
 	}
 	return quota.Ordinary

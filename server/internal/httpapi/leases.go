@@ -18,6 +18,7 @@ func (h *handler) registerLeases() {
 	register(h, h.post("/v1/renew", auth.Use, "Renew a lease"), h.renew)
 	renewMany := h.post("/v1/renew-many", auth.Use, "Renew several leases")
 	register(h, withLargeBody(renewMany, wire.MaxRenewBody), h.renewMany)
+	register(h, h.post("/v1/recover", auth.Use, "Renew a recoverable lease without its ID"), h.recoverLease)
 	register(h, h.post("/v1/release", auth.Use, "Release a lock or leave its queue"), h.release)
 	register(h, h.post("/v1/break", auth.Break, "Forcibly release a lock"), h.breakLock)
 	register(h, h.post("/v1/report-deadlock", auth.Use, "Record a deadlock that the caller detected"), h.reportDeadlock)
@@ -54,6 +55,17 @@ func (h *handler) renew(
 ) (*message[wire.Lease], error) {
 	start := driver.Now()
 	lease, err := h.leases.Renew(ctx, caller, in.Body.ID, in.Body.TTL.Duration())
+	if err != nil {
+		return nil, err
+	}
+	return &message[wire.Lease]{lease.Response(start)}, nil
+}
+
+func (h *handler) recoverLease(
+	ctx context.Context, caller *auth.Caller, in *message[wire.RecoverRequest],
+) (*message[wire.Lease], error) {
+	start := driver.Now()
+	lease, err := h.leases.Recover(ctx, caller, in.Body.Name, in.Body.Tag, in.Body.TTL.Duration())
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ var errAuditPending = fmt.Errorf("%w: the audit log has not been read yet", driv
 // Break forcibly removes a holder or waiter, identified by its owner as reported by Inspect, and records that in the
 // log and the audit log. It returns the same errors as [holdfast.Client.Break].
 func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, reason string) error {
-	info, err := s.inspect(ctx, caller, auth.Break, name)
+	info, err := s.InspectUnredacted(ctx, caller, auth.Break, name)
 	if err != nil {
 		return err
 	}

@@ -42,13 +42,13 @@ func (s *Service) List(ctx context.Context, caller *auth.Caller, prefix string) 
 
 // Inspect returns the holders and waiters of the named lock.
 func (s *Service) Inspect(ctx context.Context, caller *auth.Caller, name string) (holdfast.LockInfo, error) {
-	info, err := s.inspect(ctx, caller, auth.View, name)
+	info, err := s.InspectUnredacted(ctx, caller, auth.View, name)
 	s.redactOwners(caller, &info)
 	return info, err
 }
 
-// inspect authorizes the action and returns the lock with its real owners.
-func (s *Service) inspect(
+// InspectUnredacted authorizes the action and returns the lock with its real owners, which are secrets.
+func (s *Service) InspectUnredacted(
 	ctx context.Context, caller *auth.Caller, action auth.Action, name string,
 ) (holdfast.LockInfo, error) {
 	if err := cmp.Or(caller.Authorize(action, name), driver.CheckText("name", name, driver.MaxNameLen)); err != nil {

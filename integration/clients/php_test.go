@@ -3,13 +3,25 @@
 package clients_test
 
 import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/user"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 var php = register(&language{name: "php", manualRenewal: true, build: buildPHPDriver})
 
 func phpDir() string { return filepath.Join(buildDir, "clients", "php") }
+
+func phpAutoloader() string { return filepath.Join(phpDir(), "vendor", "autoload.php") }
 
 func buildPHPDriver() ([]string, error) {
 	if err := copyClient("php", buildDir); err != nil {
@@ -18,18 +30,134 @@ func buildPHPDriver() ([]string, error) {
 	// Warnings go to standard output, where they fail the test.
 	argv := []string{
 		"php", "-d", "display_errors=1", "-d", "error_reporting=-1",
-		"testdata/php/driver.php", filepath.Join(phpDir(), "vendor", "autoload.php"),
+		"testdata/php/driver.php", phpAutoloader(),
 	}
-	return argv, run(phpDir(), "composer", "--no-interaction", "dump-autoload")
+	return argv, run(phpDir(), "env", "COMPOSER_DISABLE_NETWORK=1", "composer", "--no-interaction", "install")
 }
 
-// TestPHP runs the PHPUnit tests, which include the Symfony store.
+// TestPHP runs the PHPUnit tests, which include those for Laravel and Symfony.
 func TestPHP(t *testing.T) {
 	t.Parallel()
 	_, err := php.build()
 	must(t, err)
-	must(t, run(phpDir(), "env", "HOLDFAST_TEST_URL="+servers.first.url(), "HOLDFAST_TEST_STUB_URL="+startStub(t),
+	var strict daemon // uses the embedded store, which has a minimum TTL
+	must(t, strict.start("--data", filepath.Join(t.TempDir(), "data"), "--max-ttl", "1h"))
+	t.Cleanup(strict.Close)
+	must(t, run(phpDir(), "env",
+		"HOLDFAST_TEST_URL="+servers.first.url(),
+		"HOLDFAST_TEST_SECURE_URL=holdfasts://"+servers.secure.Addr()+"?ca="+servers.ca.File("ca.crt"),
+		"HOLDFAST_TEST_TOKEN="+accessToken,
+		"HOLDFAST_TEST_STRICT_URL="+strict.url(),
+		"HOLDFAST_TEST_STUB_URL="+startStub(t),
 		"phpunit", "--bootstrap", "tests/bootstrap.php", "tests"))
+}
+
+// startFPM starts PHP-FPM with one worker, which outlives the scripts that it runs, and returns its address.
+func startFPM(t *testing.T) string {
+	t.Helper()
+	_, err := php.build()
+	must(t, err)
+	binaries, _ := filepath.Glob("/usr/sbin/php-fpm*")
+	if len(binaries) == 0 {
+		t.Fatal("php-fpm is not installed; run make servers")
+	}
+	account, err := user.Current()
+	must(t, err)
+	fpm, err := testserver.NewServer("fpm")
+	must(t, err)
+	t.Cleanup(func() {
+		defer fpm.Close()
+		_ = fpm.Terminate() // its worker would survive SIGKILL
+		waitFor(t, "php-fpm to exit", fpm.Exited)
+	})
+	socket := filepath.Join(fpm.Dir, "socket")
+	config := filepath.Join(fpm.Dir, "config")
+	must(t, os.WriteFile(config, fmt.Appendf(nil, `[global]
+daemonize = no
+error_log = %s
+[www]
+user = %s
+listen = %s
+pm = static
+pm.max_children = 1
+`, fpm.Log, account.Username, socket), 0o600))
+	fpm.Command = func() *exec.Cmd { return exec.Command(binaries[0], "--allow-to-run-as-root", "--fpm-config", config) }
+	fpm.Ready = func() bool {
+		_, err := os.Stat(socket)
+		return err == nil
+	}
+	must(t, fpm.Start())
+	return socket
+}
+
+// phpEnding returns the command that runs ending.php for the scenario's lock, under PHP-FPM unless socket is empty.
+func (s *scenario) phpEnding(socket, ending string, daemons ...string) *exec.Cmd {
+	script := filepath.Join(checkout, "integration/clients/testdata/php/ending.php")
+	cmd := exec.CommandContext(s.Context(), "cgi-fcgi", "-bind", "-connect", socket)
+	if socket == "" {
+		cmd = exec.CommandContext(s.Context(), "php", script)
+	}
+	cmd.Env = []string{
+		"REQUEST_METHOD=GET", "SCRIPT_FILENAME=" + script, "AUTOLOAD=" + phpAutoloader(),
+		"LOCK=" + s.name, "ENDING=" + ending, "DAEMONS=" + strings.Join(daemons, ","),
+	}
+	return cmd
+}
+
+func TestPHPScriptEndReleasesOpenBlocks(t *testing.T) {
+	t.Parallel()
+	fpm := startFPM(t)
+	for _, test := range []struct{ ending, socket, output string }{
+		{"exit", fpm, "exited"},
+		{"disconnect", fpm, ""},
+		{"time", fpm, "Maximum execution time"},
+		{"memory", fpm, "Allowed memory size"},
+		{"shutdown", fpm, "held"},
+		{"fork", "", "held"}, // PHP-FPM cannot fork
+	} {
+		t.Run(test.ending, func(t *testing.T) {
+			s := newScenario(t, php)
+			cmd := s.phpEnding(test.socket, test.ending, servers.first.url())
+			if test.ending == "disconnect" {
+				must(t, cmd.Start())
+				s.awaitContenders(1, 0)
+				must(t, cmd.Process.Kill())
+				_ = cmd.Wait()
+				// The only worker serves the next request once it has finished this one.
+				must(t, s.other("/next").phpEnding(fpm, "return", servers.first.url()).Run())
+			} else if output, _ := cmd.CombinedOutput(); !strings.Contains(string(output), test.output) {
+				t.Errorf("output = %q, want %q", output, test.output)
+			}
+
+			s.expectContenders(0, 0)
+			s.equal("holders of the key", len(servers.second.inspect(t, "once/"+s.name).Holders), 0)
+			s.other("/acquired").expectContenders(1, 0)
+			if left := s.other("/job").holder().ExpiresIn.Duration(); left < 55*time.Minute {
+				t.Errorf("the lock with a minimum hold time expires in %v, want about an hour", left)
+			}
+		})
+	}
+}
+
+// Each request has a new client, which learns from APCu that the first daemon is hung.
+func TestPHPRequestsAvoidHungDaemon(t *testing.T) {
+	t.Parallel()
+	fpm := startFPM(t)
+	s := newScenario(t, php)
+	var requests atomic.Int32
+	hung := s.proxy(func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		requests.Add(1)
+		hang(w, r, daemon)
+	})
+	for i := range 3 {
+		start := time.Now()
+		output, err := s.other(fmt.Sprint("/", i)).phpEnding(fpm, "return", hung, servers.second.url()).CombinedOutput()
+		if err != nil || !strings.Contains(string(output), "returned") {
+			t.Fatalf("output = %q, error = %v", output, err)
+		}
+		t.Logf("request %d took %v", i, time.Since(start))
+	}
+	s.equal("requests to the hung daemon", requests.Load(), int32(1))
 }
 
 func TestPHPQuickStart(t *testing.T) {
@@ -41,6 +169,6 @@ func TestPHPQuickStart(t *testing.T) {
 
 func TestPHPFormat(t *testing.T) {
 	t.Parallel()
-	must(t, run(checkout, "phpcs", "--standard=PSR12",
-		"clients/php/src", "clients/php/tests", "integration/clients/testdata/php"))
+	must(t, run(checkout, "phpcs", "--standard=PSR12", "clients/php/src", "clients/php/tests",
+		"integration/clients/testdata/php"))
 }

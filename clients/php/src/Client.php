@@ -4,214 +4,549 @@ declare(strict_types=1);
 
 namespace Holdfast;
 
+use Holdfast\Exception\ClosedException;
 use Holdfast\Exception\ConflictException;
-use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\DeadlockException;
 use Holdfast\Exception\LockHeldException;
 use Holdfast\Exception\LockLostException;
+use Holdfast\Exception\SelfDeadlockException;
 use Holdfast\Exception\UnavailableException;
 use Holdfast\Internal\Acquisition;
+use Holdfast\Internal\Address;
+use Holdfast\Internal\Channel;
+use Holdfast\Internal\CurlChannel;
+use Holdfast\Internal\Hold;
+use Holdfast\Internal\Holdings;
+use Holdfast\Internal\JobRecord;
+use Holdfast\Internal\LockOptions;
+use Holdfast\Internal\Response;
 use Holdfast\Internal\Run;
+use Holdfast\Internal\Shutdown;
 use Holdfast\Internal\Time;
 use Holdfast\Internal\Transport;
+use Psr\Log\LoggerInterface;
 
 /**
  * Provides distributed locks through the HTTP API of one or more Holdfast daemons.
  *
- * All durations are in seconds. Any request may throw UnavailableException, or HoldfastException if the daemon
- * rejects it.
+ * All durations are in seconds, and all names exclude the prefix. Any request blocks, and may throw
+ * UnavailableException, ClosedException, or HoldfastException if the daemon rejects it. A client counts as one caller,
+ * so give each fiber or coroutine its own. For tests, see Testing\FakeClient.
  */
-final class Client
+class Client
 {
+    private const LEADER_PREFIX = 'leader/';
+
     private readonly Transport $transport;
+    private readonly Holdings $holdings;
+
+    /** @var \WeakMap<Hold, true> Unlike $holdings, this includes those that are not tracked. */
+    private \WeakMap $holds;
 
     /**
      * Creates a client without contacting a daemon.
      *
-     * @param string|list<string> $urls Daemons that share a store, as http[s]://HOST[:PORT][/PATH].
+     * @param string|list<string>|null $urls Daemons that share a store, as holdfast[s]://[:SECRET@]HOST[,HOST...] or
+     *     as http[s]://HOST[:PORT][/PATH], which may be separated by commas. The default is the environment variable
+     *     HOLDFAST_STORE if it has a holdfast scheme, and otherwise 127.0.0.1:4653.
      * @param float $timeout The time allowed for one request, in addition to any wait.
      * @param ?string $caFile A PEM file with trusted certificate authorities.
      * @param ?string $certFile A PEM file with a client certificate.
      * @param ?string $keyFile A PEM file with the client certificate's key.
+     * @param string $prefix Prepended to every lock name, idempotency key, election and job, such as "shop/".
+     * @param ?LoggerInterface $logger Receives warnings about losses, failed releases and unavailable daemons. The
+     *     default is error_log().
+     * @throws \InvalidArgumentException
      */
     public function __construct(
-        string|array $urls = 'http://127.0.0.1:4653',
+        #[\SensitiveParameter] string|array|null $urls = null,
         #[\SensitiveParameter] ?string $accessToken = null,
         float $timeout = 5.0,
         ?string $caFile = null,
         ?string $certFile = null,
         ?string $keyFile = null,
+        public readonly string $prefix = '',
+        ?LoggerInterface $logger = null,
     ) {
-        $urls = array_map(self::baseUrl(...), array_values((array) $urls))
-            ?: throw new \InvalidArgumentException('no daemon URL; pass at least one');
         Time::positiveMillis('timeout', $timeout);
-
-        $options = array_filter([CURLOPT_CAINFO => $caFile, CURLOPT_SSLCERT => $certFile, CURLOPT_SSLKEY => $keyFile]);
-        foreach ($options as $file) {
-            if (!is_readable($file)) {
-                throw new \InvalidArgumentException("cannot read $file; check its path and permissions");
-            }
-        }
-        $options[CURLOPT_HTTPHEADER] = ['Content-Type: application/json', 'Expect:'];
-        if ($accessToken !== null) {
-            if (!preg_match('/^[ -~]+\z/', $accessToken)) {
-                throw new \InvalidArgumentException('the access token must be printable ASCII; check for a newline');
-            }
-            $options[CURLOPT_HTTPHEADER][] = "Authorization: Bearer $accessToken";
-        }
-        $this->transport = new Transport($urls, $timeout, $options);
+        $settings = ['password' => $accessToken, 'ca' => $caFile, 'cert' => $certFile, 'key' => $keyFile];
+        $address = new Address($urls, $settings);
+        $this->transport = new Transport($this->openChannel($address, $timeout), $address->urls, $timeout, $logger);
+        $this->holdings = new Holdings();
+        $this->holds = new \WeakMap();
     }
 
-    private static function baseUrl(string $url): string
+    /** Returns the label of a holder that does not choose one: HOST/PROGRAM[PID]. */
+    public static function defaultLabel(): string
     {
-        if (str_contains($url, '@')) {
-            throw new \InvalidArgumentException('a URL must not contain credentials; use accessToken');
-        }
-        if (!preg_match('~^https?://[^?#,\s]+\z~', $url) || !parse_url($url, PHP_URL_HOST)) {
-            throw new \InvalidArgumentException("invalid URL $url; expected http[s]://HOST[:PORT][/PATH]");
-        }
-
-        return rtrim($url, '/');
+        return sprintf('%s/%s[%d]', gethostname(), basename($_SERVER['SCRIPT_FILENAME'] ?? '') ?: 'php', getmypid());
     }
 
     /**
-     * Blocks until it obtains the named lock or the wait ends. Locks are not reentrant.
+     * Blocks until it obtains the named lock or the wait ends. The lease outlives the script unless you release it.
      *
      * @param float $ttl How long the lease lasts without a refresh. The daemon rejects a TTL outside its range.
-     * @param float $wait How long to wait while the lock is held or unavailable. Zero tries once.
+     * @param float $wait How long to wait while the lock is held or unavailable. Zero tries once, and INF never ends.
      * @param bool $shared Selects a read lock, which excludes only exclusive holders.
      * @param int $limit Allows this many holders (a semaphore). All callers must use the same limit.
-     * @param ?string $label The human-readable holder name. The default is the host name and process ID.
+     * @param ?string $label The human-readable holder name. See defaultLabel().
      * @param float $holdAtLeast Keeps the lock taken for this long after the grant, even if it is released sooner.
      *     The daemon rejects a minimum above its maximum TTL.
+     * @param float $holdAtMost Unless zero, how long after the grant the lease begins to throw HeldTooLongException and
+     *     can no longer be refreshed. The lock is freed at most one TTL later.
+     * @param bool $reentrant If this client holds the lock exclusively or in the same mode, returns another lease with
+     *     the same token, TTL and hold times. The lock is released with the last one.
+     * @param bool $tracked False acquires on behalf of another caller: this client's other leases have no bearing on
+     *     the request, and the new lease has none on later requests.
      * @throws LockHeldException If the lock was still held when the wait ended.
+     * @throws SelfDeadlockException If this client holds the lock and cannot reenter it.
+     * @throws DeadlockException If the holder is waiting, perhaps through others, for a lock that this client holds.
      */
     public function acquire(
         string $name,
         float $ttl,
-        float $wait = INF,
+        float $wait,
         bool $shared = false,
         int $limit = 1,
         ?string $label = null,
         float $holdAtLeast = 0.0,
+        float $holdAtMost = 0.0,
+        bool $reentrant = false,
+        bool $tracked = true,
     ): Lease {
-        if ($limit < 1 || ($shared && $limit !== 1)) {
-            throw new \InvalidArgumentException("limit is $limit; it must be positive, and omitted for a shared lock");
-        }
-        $limit = $shared ? -1 : $limit;
-        [$grant] = (new Acquisition($this->transport, $name, $limit, $wait))->run('/v1/acquire', [
-            'name' => $name,
-            'limit' => $limit,
-            'hold_at_least_ms' => Time::millis('holdAtLeast', $holdAtLeast),
-            'ttl_ms' => Time::positiveMillis('ttl', $ttl),
-            'label' => $label,
-        ]);
-
-        return new Lease($this->transport, $grant, $holdAtLeast);
+        return new Lease($this->obtain(
+            $name,
+            new LockOptions($ttl, $wait, $shared, $limit, $label, $holdAtLeast, $holdAtMost, $reentrant, $tracked),
+        ));
     }
 
     /**
-     * Acquires the lock if it is free. Null means that it is held, never that the daemons are unavailable.
+     * Like acquire(), but returns null if the lock is held. Null never means that the daemons are unavailable.
      *
-     * @param mixed ...$options Named arguments of acquire(), except wait.
+     * @param mixed ...$options Named arguments of acquire().
      */
-    public function tryAcquire(string $name, float $ttl, mixed ...$options): ?Lease
+    public function tryAcquire(string $name, float $ttl, float $wait = 0.0, mixed ...$options): ?Lease
     {
         try {
-            return $this->acquire($name, $ttl, 0.0, ...$options);
+            return $this->acquire($name, $ttl, $wait, ...$options);
         } catch (LockHeldException) {
             return null;
         }
     }
 
     /**
-     * Acquires the lock, calls $work, releases the lock and returns the result.
+     * Acquires all of the named locks or none. It ignores duplicates and takes them in sorted order, so that callers
+     * with overlapping sets cannot deadlock. The wait applies to each lock, and the hold times start once all are held.
+     * If a lock expires during the wait for a later one, it starts over.
      *
-     * @template T
-     * @param callable(Lease): T $work
-     * @param mixed ...$options Named arguments of acquire().
-     * @return T
-     * @throws LockHeldException If the lock was still held when the wait ended.
-     * @throws LockLostException If the lease was lost before $work returned.
+     * @param list<string> $names
+     * @param mixed ...$options Named arguments of acquire(), whose exceptions apply too.
      */
-    public function withLock(string $name, callable $work, float $ttl, mixed ...$options): mixed
+    public function acquireAll(array $names, float $ttl, float $wait, mixed ...$options): Leases
     {
-        $lease = $this->acquire($name, $ttl, ...$options);
-        $completed = false;
-        try {
-            $result = $work($lease);
-            $completed = true;
-
-            return $result;
-        } finally {
+        $this->transport->checkOpen();
+        $lockOptions = new LockOptions($ttl, $wait, ...$options);
+        $names = array_unique($names);
+        sort($names, SORT_STRING);
+        $giveUpAt = Time::now() + $wait * count($names);
+        while (true) {
+            $leases = new \ArrayObject();
             try {
-                $lease->release();
-            } catch (HoldfastException $e) {
-                // The work's exception takes precedence, and a lock that cannot be released expires.
-                if ($completed && !$e instanceof UnavailableException) {
-                    throw $e;
+                Shutdown::guard(
+                    fn () => $this->obtainAll($names, $lockOptions, $leases),
+                    fn () => (new Leases($leases->getArrayCopy()))->release(),
+                );
+
+                return new Leases($leases->getArrayCopy());
+            } catch (LockLostException $e) {
+                if (Time::now() >= $giveUpAt) {
+                    throw new UnavailableException("{$e->getMessage()} before all were acquired; use a longer TTL");
                 }
             }
         }
     }
 
     /**
-     * Takes over a lease from another process, which must stop using it, and renews it for its TTL.
+     * Acquires the lock, or all of the locks, calls $work, and returns its result. It releases the lock however $work
+     * ends, including by exit, a fatal error or a time limit, but never in a child process that $work has forked.
      *
-     * @param string $id The result of Lease::id().
-     * @throws LockLostException If the lease has ended.
+     * @template T
+     * @param string|list<string> $name
+     * @param callable(Lease|Leases): T $work Receives Leases if $name is a list.
+     * @param mixed ...$options Named arguments of acquire(), whose exceptions apply too.
+     * @return T
+     * @throws LockLostException If the lease was lost or held too long before $work returned.
      */
-    public function adopt(#[\SensitiveParameter] string $id): Lease
+    public function withLock(string|array $name, callable $work, float $ttl, float $wait, mixed ...$options): mixed
     {
-        return new Lease($this->transport, $this->transport->send('/v1/renew', ['id' => $id])->unexpired());
+        $lease = is_array($name)
+            ? $this->acquireAll($name, $ttl, $wait, ...$options)
+            : $this->acquire($name, $ttl, $wait, ...$options);
+
+        return $this->withLease($lease, $work);
+    }
+
+    /**
+     * Like withLock(), for a lease that you already have, such as one from tryAcquire() or adopt().
+     *
+     * @template T
+     * @param callable(Lease|Leases): T $work Receives $lease.
+     * @return T
+     */
+    public function withLease(Lease|Leases $lease, callable $work): mixed
+    {
+        $pid = getmypid();
+        $result = Shutdown::guard(fn () => $work($lease), fn () => $lease->release());
+        try {
+            if (getmypid() === $pid) {
+                $lease->release();
+            }
+        } catch (UnavailableException) {
+            // The work is done, the failure has been logged, and the lock expires.
+        } catch (LockLostException $e) {
+            $this->transport->checkOpen();
+            throw $e;
+        }
+
+        return $result;
+    }
+
+    /**
+     * Campaigns in the named election, calls $work as the leader, resigns and returns the result. If leadership was
+     * lost by the time that $work returns or throws, it campaigns again instead.
+     *
+     * @template T
+     * @param callable(Lease): T $work Must keep refreshing the lease.
+     * @param float $wait Limits each campaign, and is usually INF.
+     * @param mixed ...$options Named arguments of acquire(), whose exceptions apply too.
+     * @return T
+     */
+    public function lead(string $name, callable $work, float $ttl, float $wait, mixed ...$options): mixed
+    {
+        $lockOptions = new LockOptions($ttl, $wait, ...$options);
+        while (true) {
+            $hold = $this->obtain(self::LEADER_PREFIX . $name, $lockOptions);
+            try {
+                return $this->withLease(new Lease($hold), $work);
+            } catch (\Throwable $e) {
+                // The exception alone would not tell, because $work may have lost another lock.
+                if (!$hold->wasLost || $this->transport->closed) {
+                    throw $e;
+                }
+            }
+        }
+    }
+
+    /** Returns the leader of the named election, or null. Candidates can publish an address as their label. */
+    public function leader(string $name): ?Contender
+    {
+        $holder = $this->inspect(self::LEADER_PREFIX . $name)->holders[0] ?? null;
+
+        // Such an owner has resigned, and the lock is only waiting out its minimum hold time.
+        return $holder === null || str_starts_with($holder->owner, 'released-') ? null : $holder;
+    }
+
+    /**
+     * Runs a job that several hosts start at about the same time, unless another host has its lock, and records the
+     * run. So that an outage does not skip the run, it retries for half of $holdAtLeast and waits for a pause to end.
+     * $ttl, $holdAtMost and $label are as for acquire(), and the exceptions as for withLock().
+     *
+     * @param callable(Lease): mixed $work
+     * @param float $holdAtLeast More than twice the skew between the hosts' clocks, and less than half of the period.
+     * @param float $expect The longest time between two scheduled starts, after which the job is overdue. With zero,
+     *     it is judged by its history.
+     * @return bool Whether the job ran here.
+     */
+    public function runJob(
+        string $name,
+        callable $work,
+        float $ttl,
+        float $holdAtLeast,
+        float $holdAtMost = 0.0,
+        float $expect = 0.0,
+        ?string $label = null,
+    ): bool {
+        $label ??= self::defaultLabel();
+        $options = new LockOptions($ttl, 0.0, label: $label, holdAtLeast: $holdAtLeast, holdAtMost: $holdAtMost);
+        $record = new JobRecord($this->transport, $this->fullName($name), [
+            'label' => $label,
+            'expect_ms' => Time::millis('expect', $expect),
+            'hold_at_least_ms' => Time::positiveMillis('holdAtLeast', $holdAtLeast),
+            'hold_at_most_ms' => Time::millis('holdAtMost', $holdAtMost),
+        ]);
+        try {
+            $hold = $this->obtain($name, $options, retryFor: $holdAtLeast / 2);
+        } catch (LockHeldException) {
+            return false;
+        }
+        $this->withLease(new Lease($hold), fn (Lease $lease) => $record->perform($hold, fn () => $work($lease)));
+
+        return true;
     }
 
     /**
      * Calls $work under a lock and stores its result as JSON, unless the key has already run. Blocks while another
-     * caller is running the key. $ttl, $wait and $label are as for acquire().
+     * caller is running the key. $ttl, $wait and $label are as for acquire(), whose exceptions apply too.
      *
-     * If $work throws anything but NoEffectException, the run counts as interrupted.
+     * If $work throws anything but NoEffectException, or ends the script, the run counts as interrupted.
      *
      * @param callable(Lease): mixed $work Must finish within the TTL or refresh the lease.
      * @param ?string $payload The input. Reusing the key with another payload is a conflict.
      * @param float $retention How long to keep the result.
      * @param bool $atMostOnce Reports a conflict instead of repeating an interrupted run.
-     * @param string $prefix The access token's prefix, if it has one.
      * @return mixed The decoded JSON, even on the first call. Objects become associative arrays.
      * @throws ConflictException If the key can be neither run nor replayed.
-     * @throws LockHeldException If another caller was still running the key when the wait ended.
      * @throws LockLostException If another run started before the result was stored.
      */
     public function once(
         string $key,
         callable $work,
         float $ttl,
-        float $wait = INF,
+        float $wait,
         ?string $payload = null,
         float $retention = 86400.0,
         bool $atMostOnce = false,
-        string $prefix = '',
         ?string $label = null,
     ): mixed {
-        $acquisition = new Acquisition($this->transport, "{$prefix}once/$key", 1, $wait);
-        [$grant, $result] = $acquisition->run('/v1/once/begin', [
+        $this->transport->checkOpen();
+        $name = "once/$key";
+        $options = new LockOptions($ttl, $wait, label: $label);
+        $this->holdings->reenter($name, $options); // throws if $work has asked for its own key
+        $acquisition = $this->newAcquisition($name, $options, [
             'key' => $key,
-            'prefix' => $prefix,
-            'ttl_ms' => Time::positiveMillis('ttl', $ttl),
-            'label' => $label,
+            'prefix' => $this->prefix,
             'payload_sha256' => $payload === null ? null : hash('sha256', $payload),
             'retention_ms' => Time::positiveMillis('retention', $retention),
             'at_most_once' => $atMostOnce,
         ]);
+        [$grant, $result] = $this->compete($name, $acquisition);
         if ($grant === null) {
             return $result;
         }
 
-        return (new Run($this->transport, new Lease($this->transport, $grant)))->perform($work);
+        return (new Run($this->transport, $this->newHold($grant, $options, tracked: true)))->perform($work);
     }
 
     /** Erases a key's record so that it can run again. */
-    public function forget(string $key, string $prefix = ''): void
+    public function forget(string $key): void
     {
-        $this->transport->send('/v1/once/forget', ['key' => $key, 'prefix' => $prefix]);
+        $this->send('/v1/once/forget', ['key' => $key, 'prefix' => $this->prefix]);
+    }
+
+    /** Returns the lock's holders and waiters. The store must be able to list its locks. */
+    public function inspect(string $name): LockInfo
+    {
+        $response = $this->send('/v1/lock?name=' . rawurlencode($this->fullName($name)), null);
+        $convert = fn (array $entry) => new Contender(
+            $entry['owner'] ?? '',
+            $entry['label'],
+            (int) ($entry['token'] ?? 0),
+            $entry['age_ms'] / 1000,
+        );
+        $holders = array_map($convert, $response->get('holders'));
+        $waiters = array_map($convert, $response->get('waiters'));
+
+        return new LockInfo($holders, $waiters);
+    }
+
+    /**
+     * Removes a holder or waiter without interrupting it, and returns how many it removed. It requires the admin role.
+     *
+     * @param ?string $owner From inspect(). The default is every current holder.
+     * @param string $reason Recorded in the audit log.
+     */
+    public function forceRelease(string $name, ?string $owner = null, string $reason = 'no reason given'): int
+    {
+        $targets = $owner === null ? array_column($this->inspect($name)->holders, 'owner') : [$owner];
+        $removed = 0;
+        foreach ($targets as $target) {
+            try {
+                $this->send('/v1/break', ['name' => $this->fullName($name), 'owner' => $target, 'reason' => $reason]);
+                $removed++;
+            } catch (LockLostException) {
+                // It is gone already.
+            }
+        }
+
+        return $removed;
+    }
+
+    /**
+     * Takes over a lease from another process, which must stop using it, and renews it for its TTL. The new lease has
+     * no minimum or maximum hold time, and cannot be reentered.
+     *
+     * @param string $id The result of Lease::detach() or Lease::id().
+     * @param bool $tracked As for acquire().
+     * @throws LockLostException If the lease has ended.
+     */
+    public function adopt(#[\SensitiveParameter] string $id, bool $tracked = true): Lease
+    {
+        $grant = $this->send('/v1/renew', ['id' => $id])->unexpired();
+
+        return new Lease($this->newHold($grant, null, $tracked));
+    }
+
+    /**
+     * Renews a lease whose ID was not kept, and returns it untracked. This is for frameworks whose locks can be
+     * released by name. The lease must have been acquired with a label that ends in " (recoverable TAG)", and with an
+     * access token of the same name as this client's.
+     *
+     * @param ?string $tag Letters, digits and underscores. The default matches any tag.
+     * @param ?float $ttl The default is the daemon's.
+     * @throws LockLostException If the lock has no such holder.
+     */
+    public function recover(string $name, ?string $tag = null, ?float $ttl = null): Lease
+    {
+        $grant = $this->send('/v1/recover', [
+            'name' => $this->fullName($name),
+            'tag' => $tag,
+            'ttl_ms' => $ttl === null ? null : Time::positiveMillis('ttl', $ttl),
+        ]);
+
+        return new Lease($this->newHold($grant->unexpired(), null, tracked: false));
+    }
+
+    /** @return array{float, float} The shortest and the longest TTL that the daemon accepts. */
+    public function ttlRange(): array
+    {
+        $store = $this->send('/v1/store', null);
+        $longest = min($store->get('max_ttl_ms'), $store->find('grace_ms') ?? INF);
+
+        return [$store->get('min_ttl_ms') / 1000.0, $longest / 1000.0];
+    }
+
+    /**
+     * Makes later calls throw ClosedException, as does a wait that a signal handler interrupts with this call. Leases
+     * count as lost, but their locks stay taken until they are released or expire, since their work may still be
+     * running. It does not block, and a script need not call it.
+     */
+    public function close(): void
+    {
+        $this->transport->closed = true;
+    }
+
+    /** @internal For FakeClient. */
+    protected function openChannel(Address $address, float $timeout): Channel
+    {
+        return new CurlChannel($address, $timeout);
+    }
+
+    /** @internal For FakeClient. */
+    protected function markLost(string $name): void
+    {
+        foreach ($this->holds as $hold => $_) {
+            if ($hold->name === $name) {
+                $hold->lose();
+            }
+        }
+    }
+
+    /** Reenters or acquires a lock, and starts its hold time. */
+    private function obtain(string $name, LockOptions $options, float $retryFor = 0.0): Hold
+    {
+        $this->transport->checkOpen();
+        $hold = $this->holdings->reenter($name, $options);
+        if ($hold !== null) {
+            return $hold;
+        }
+        $body = ['hold_at_least_ms' => Time::millis('holdAtLeast', $options->holdAtLeast)];
+        [$grant] = $this->compete($name, $this->newAcquisition($name, $options, $body, $retryFor));
+        $hold = $this->newHold($grant, $options, $options->tracked);
+        $hold->startHoldTime();
+
+        return $hold;
+    }
+
+    /**
+     * Acquires the locks in order, and appends each to $leases for the caller to release after a failure.
+     *
+     * @param list<string> $names
+     * @param \ArrayObject<int, Lease> $leases
+     */
+    private function obtainAll(array $names, LockOptions $options, \ArrayObject $leases): void
+    {
+        $granted = [];
+        foreach ($names as $name) {
+            $hold = $this->holdings->reenter($name, $options);
+            if ($hold === null) {
+                $acquisition = $this->newAcquisition($name, $options);
+                [$grant] = $this->compete($name, $acquisition);
+                $hold = $this->newHold($grant, $options, $options->tracked);
+                $granted[] = [$hold, $acquisition];
+            }
+            $leases[] = new Lease($hold);
+        }
+        foreach ($granted as [$hold, $acquisition]) {
+            if ($options->holdAtLeast > 0) {
+                $hold->reconfirm($acquisition->writeMinimum());
+            } elseif ($hold->remaining() < 0.8 * $options->ttl) {
+                $hold->refresh(null); // the caller expects a full TTL, and the later waits have used some of it
+            }
+        }
+        (new Leases($leases->getArrayCopy()))->check();
+        foreach ($granted as [$hold]) {
+            $hold->startHoldTime();
+        }
+    }
+
+    /** @param array<string, mixed> $body The fields of a request for an idempotency key, or further ones for a lock. */
+    private function newAcquisition(
+        string $name,
+        LockOptions $options,
+        array $body = [],
+        float $retryFor = 0.0,
+    ): Acquisition {
+        $fullName = $this->fullName($name);
+        $body['label'] = $options->label ?? self::defaultLabel();
+        $path = '/v1/once/begin';
+        if (!isset($body['key'])) {
+            $path = '/v1/acquire';
+            $body += ['name' => $fullName, 'limit' => $options->mode];
+        }
+        $holding = fn () => $options->tracked ? $this->holdings->ids() : [];
+
+        return new Acquisition($this->transport, $fullName, $options, $path, $body, $holding, $retryFor);
+    }
+
+    /** Returns what Acquisition::run() does, and removes the prefix from its exceptions. */
+    private function compete(string $name, Acquisition $acquisition): array
+    {
+        try {
+            return $acquisition->run();
+        } catch (LockHeldException $e) {
+            throw new LockHeldException("lock $name is held" . ($e->holder ? " by $e->holder" : ''), $e->holder);
+        } catch (DeadlockException $e) {
+            $cycle = array_map(fn (array $lock) => ['name' => $this->shortName($lock['name'])] + $lock, $e->cycle);
+            $path = implode(', ', array_map(fn (array $lock) => "{$lock['name']} held by {$lock['holder']}", $cycle));
+            throw new DeadlockException("deadlock: $path; release this client's locks and start over", $cycle);
+        }
+    }
+
+    private function newHold(Response $grant, ?LockOptions $options, bool $tracked): Hold
+    {
+        $hold = new Hold($this->transport, $this->shortName($grant->get('name')), $grant, $options);
+        $this->holds[$hold] = true;
+        if ($tracked) {
+            $this->holdings->add($hold);
+        }
+
+        return $hold;
+    }
+
+    private function send(string $path, ?array $body): Response
+    {
+        $this->transport->checkOpen();
+
+        return $this->transport->send($path, $body);
+    }
+
+    private function fullName(string $name): string
+    {
+        return $name === '' ? throw new \InvalidArgumentException('the lock name is empty') : $this->prefix . $name;
+    }
+
+    private function shortName(string $name): string
+    {
+        return str_starts_with($name, $this->prefix) ? substr($name, strlen($this->prefix)) : $name;
     }
 }

@@ -5,10 +5,14 @@ declare(strict_types=1);
 namespace Holdfast\Tests;
 
 use Holdfast\Client;
+use Holdfast\Exception\ClosedException;
 use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 use Holdfast\Lease;
+use Holdfast\Leases;
+use Holdfast\Testing\FakeClient;
 use PHPUnit\Framework\TestCase;
+use Psr\Log\NullLogger;
 
 /** Covers what the scenarios in integration/clients do not. It needs a daemon at HOLDFAST_TEST_URL. */
 final class ClientTest extends TestCase
@@ -18,21 +22,27 @@ final class ClientTest extends TestCase
 
     protected function setUp(): void
     {
-        $this->client = new Client(getenv('HOLDFAST_TEST_URL'));
+        $this->client = self::connect(getenv('HOLDFAST_TEST_URL'));
         $this->name = uniqid('php/', true);
+    }
+
+    private static function connect(mixed ...$arguments): Client
+    {
+        return new Client(...$arguments, logger: new NullLogger());
     }
 
     public function testWithLockReleases(): void
     {
         $this->assertSame(7, $this->client->withLock($this->name, fn () => 7, ttl: 60, wait: 0));
-        $this->assertNotNull($this->client->tryAcquire($this->name, ttl: 60, shared: true));
+        $this->assertNotNull($this->client->tryAcquire($this->name, ttl: 60, shared: true, tracked: false));
         $this->assertNull($this->client->tryAcquire($this->name, ttl: 60));
     }
 
     public function testWithLockReportsLoss(): void
     {
         $this->expectException(LockLostException::class);
-        $this->client->withLock($this->name, fn (Lease $lease) => $this->client->adopt($lease->id())->release(), 60);
+        $releaseElsewhere = fn (Lease $lease) => $this->client->adopt($lease->id())->release();
+        $this->client->withLock($this->name, $releaseElsewhere, 60, 0);
     }
 
     public function testWithLockPrefersExceptionFromWork(): void
@@ -41,14 +51,114 @@ final class ClientTest extends TestCase
         $this->client->withLock($this->name, function (Lease $lease): void {
             $this->client->adopt($lease->id())->release();
             throw new \DomainException();
-        }, 60);
+        }, 60, 0);
+    }
+
+    public function testDestroyedFiberReleases(): void
+    {
+        $fiber = new \Fiber(fn () => $this->client->withLock($this->name, fn () => \Fiber::suspend(), 60, 0));
+        $fiber->start();
+        unset($fiber);
+        $this->assertSame([], $this->client->inspect($this->name)->holders);
+    }
+
+    public function testDetachedLeaseIsNoLongerTheCallers(): void
+    {
+        $id = $this->client->acquire($this->name, ttl: 60, wait: 0)->detach();
+        $this->assertNull($this->client->tryAcquire($this->name, ttl: 60));
+        self::connect(getenv('HOLDFAST_TEST_URL'))->adopt($id)->release();
+        $this->assertNotNull($this->client->tryAcquire($this->name, ttl: 60));
+    }
+
+    public function testReentrantLeasesEndInAnyOrder(): void
+    {
+        $outer = $this->client->acquire($this->name, ttl: 60, wait: 0);
+        $inner = $this->client->acquire($this->name, ttl: 60, wait: 0, reentrant: true);
+        $outer->release();
+        $outer->release();
+        $this->assertFalse($outer->isValid());
+        $this->assertTrue($inner->verify());
+        $inner->release();
+        $this->assertSame([], $this->client->inspect($this->name)->holders);
+    }
+
+    public function testWaitFitsARequestHoweverManyLocksAreHeld(): void
+    {
+        $names = array_map(fn (int $i) => "$this->name/$i", range(1, 110));
+        $this->client->acquire($this->name, ttl: 600, wait: 0, tracked: false);
+        $wait = fn () => $this->client->tryAcquire($this->name, ttl: 60, wait: 0.2);
+        $this->assertNull($this->client->withLock($names, $wait, ttl: 600, wait: 0));
+    }
+
+    public function testAcquireAllStartsOverAfterAnExpiry(): void
+    {
+        $this->client->acquire("$this->name/b", ttl: 6, wait: 0, tracked: false);
+        $this->client->withLock(["$this->name/a", "$this->name/b"], function (Leases $all): void {
+            $this->assertTrue($all->leases[0]->verify());
+        }, ttl: 5, wait: 60);
+    }
+
+    public function testSignalHandlerClosesClientDuringWait(): void
+    {
+        $other = self::connect(getenv('HOLDFAST_TEST_URL'));
+        $other->acquire($this->name, ttl: 600, wait: 0);
+        pcntl_async_signals(true);
+        pcntl_signal(SIGALRM, fn () => $this->client->close());
+        pcntl_alarm(1);
+        $this->expectException(ClosedException::class);
+        try {
+            $this->client->acquire($this->name, ttl: 60, wait: 300);
+        } finally {
+            pcntl_signal(SIGALRM, SIG_DFL);
+        }
+    }
+
+    public function testFakeReportsLossAtOnce(): void
+    {
+        $fake = new FakeClient('shop/', new NullLogger());
+        $lease = $fake->acquire('a', ttl: 60, wait: 0, tracked: false);
+        $this->assertNull($fake->tryAcquire('a', ttl: 60, wait: 0.05));
+        $fake->lose('a');
+        $this->assertFalse($lease->isValid());
+        $this->assertSame('a', $fake->tryAcquire('a', ttl: 60)->name);
+    }
+
+    public function testUrlParametersSupplyTheSecret(): void
+    {
+        $file = tmpfile();
+        $path = stream_get_meta_data($file)['uri'];
+        file_put_contents($path, "expired\n");
+        $client = self::connect(getenv('HOLDFAST_TEST_SECURE_URL') . "&password_file=$path");
+        file_put_contents($path, getenv('HOLDFAST_TEST_TOKEN') . "\n");
+        $this->assertSame([], $client->inspect("shop/$this->name")->holders);
+        $client = self::connect(getenv('HOLDFAST_TEST_SECURE_URL') . '&password_env=HOLDFAST_TEST_TOKEN');
+        $this->assertSame([], $client->inspect("shop/$this->name")->holders);
+    }
+
+    /**
+     * @testWith ["s3cret"]
+     *           ["holdfast://s3cret@host"]
+     *           ["holdfast://:s3cret/x@host"]
+     *           ["holdfast://:s3cret"]
+     *           ["holdfast://:s3cret@host:99999"]
+     *           ["holdfast://:s3cret@host,"]
+     *           ["holdfast://:s3cret@host?ca=/dev/null"]
+     *           ["holdfast://host?password=s3cret"]
+     *           ["holdfast://host?password_env=HOLDFAST_UNSET"]
+     *           ["http://:s3cret@host"]
+     */
+    public function testInvalidUrlIsRejectedWithoutItsSecret(string $url): void
+    {
+        $this->expectException(\InvalidArgumentException::class);
+        $this->expectExceptionMessageMatches('/^(?!.*s3cret)/');
+        new Client($url);
     }
 
     public function testRefusedConnectionDoesNotHideLoss(): void
     {
         $stub = getenv('HOLDFAST_TEST_STUB_URL');
-        $lease = (new Client(["$stub/misdirected", 'http://127.0.0.1:1', "$stub/gone"]))->acquire('stub', 60);
-        $this->assertSame('18446744073709551615', $lease->token);
+        $lease = self::connect(["$stub/misdirected", 'http://127.0.0.1:1', "$stub/gone"])->acquire('stub', 60, 0);
+        $this->assertSame(PHP_INT_MAX, $lease->token);
         $this->expectException(LockLostException::class);
         $lease->release();
     }
@@ -56,14 +166,14 @@ final class ClientTest extends TestCase
     public function testStalledBodyTimesOut(): void
     {
         $this->expectException(UnavailableException::class);
-        (new Client(getenv('HOLDFAST_TEST_STUB_URL') . '/stalled', timeout: 0.5))->forget('key');
+        self::connect(getenv('HOLDFAST_TEST_STUB_URL') . '/stalled', timeout: 0.5)->forget('key');
     }
 
     /** @dataProvider invalidArguments */
     public function testInvalidArguments(array $arguments): void
     {
         $this->expectException(\InvalidArgumentException::class);
-        $this->client->acquire(...$arguments + ['name' => $this->name, 'ttl' => 60]);
+        $this->client->acquire(...$arguments + ['name' => $this->name, 'ttl' => 60, 'wait' => 0]);
     }
 
     public static function invalidArguments(): iterable

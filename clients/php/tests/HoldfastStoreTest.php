@@ -5,8 +5,10 @@ declare(strict_types=1);
 namespace Holdfast\Tests;
 
 use Holdfast\Client;
+use Holdfast\Symfony\HoldfastLockFactory;
 use Holdfast\Symfony\HoldfastStore;
 use PHPUnit\Framework\TestCase;
+use Psr\Log\NullLogger;
 use Symfony\Component\Lock\Exception\LockAcquiringException;
 use Symfony\Component\Lock\Exception\LockConflictedException;
 use Symfony\Component\Lock\Key;
@@ -24,7 +26,7 @@ final class HoldfastStoreTest extends TestCase
 
     private static function factory(?string $url = null): LockFactory
     {
-        return new LockFactory(new HoldfastStore(new Client($url ?? getenv('HOLDFAST_TEST_URL'))));
+        return new HoldfastLockFactory(new Client($url ?? getenv('HOLDFAST_TEST_URL'), logger: new NullLogger()));
     }
 
     private function isFree(): bool
@@ -61,6 +63,40 @@ final class HoldfastStoreTest extends TestCase
             $this->assertEqualsWithDelta(3600, $this->secondsLeftInStore(), 30);
             $lock->release();
         }
+    }
+
+    public function testPlainFactoryStartsWithInitialTtl(): void
+    {
+        $store = new HoldfastStore(new Client(getenv('HOLDFAST_TEST_URL')), initialTtl: 900);
+        $lock = (new LockFactory($store))->createLock($this->name, 60);
+        $this->assertTrue($lock->acquire());
+        $this->assertEqualsWithDelta(900, $this->secondsLeftInStore(), 30);
+        $this->assertLessThanOrEqual(60, $lock->getRemainingLifetime());
+    }
+
+    public function testLocksOfOneFactoryExcludeEachOther(): void
+    {
+        $factory = self::factory();
+        $lock = $factory->createLock($this->name);
+        $this->assertTrue($lock->acquire());
+        $this->assertFalse($factory->createLock($this->name)->acquire());
+    }
+
+    public function testFrameworkBundleUsesTheReadmesServices(): void
+    {
+        $kernel = new SymfonyKernel();
+        $_ENV['HOLDFAST_STORE'] = getenv('HOLDFAST_TEST_URL');
+        try {
+            $kernel->boot();
+            $factory = $kernel->getContainer()->get('test.lock_factory');
+        } finally {
+            unset($_ENV['HOLDFAST_STORE']);
+            $kernel->removeFiles();
+        }
+        $lock = $factory->createLock($this->name, 60);
+        $this->assertTrue($lock->acquire());
+        $this->name = "shop/$this->name";
+        $this->assertEqualsWithDelta(60, $this->secondsLeftInStore(), 30);
     }
 
     public function testWaiterTakesOverExpiredLock(): void

@@ -5,6 +5,6 @@ declare(strict_types=1);
 namespace Holdfast\Exception;
 
 /** The lease has ended. Another process may have acquired the lock. */
-final class LockLostException extends HoldfastException
+class LockLostException extends HoldfastException
 {
 }

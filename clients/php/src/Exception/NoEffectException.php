@@ -5,6 +5,6 @@ declare(strict_types=1);
 namespace Holdfast\Exception;
 
 /** Thrown by the work passed to Client::once() if it failed before any side effect. The run does not count. */
-class NoEffectException extends \RuntimeException
+class NoEffectException extends HoldfastException
 {
 }

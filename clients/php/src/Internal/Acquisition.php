@@ -6,6 +6,7 @@ namespace Holdfast\Internal;
 
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 
 /**
@@ -18,70 +19,85 @@ final class Acquisition
     /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
     private const MAX_POLL_SECONDS = 10.0;
 
+    /** Limits the first request after a failover. If that did not wait at all, it would give up the queue position. */
+    private const FIRST_POLL_SECONDS = 0.5;
+
     private readonly string $requestId;
-    private readonly float $waitUntil;
+    private float $waitUntil;
+    private readonly float $retryUntil;
     private readonly int $earlierUncertainAttempts;
 
-    /** Whether a completed request may have left a queue entry or a grant. */
+    /** Whether a request may have left a queue entry or a grant. */
     private bool $queued = false;
 
     private bool $first = true;
 
+    /**
+     * @param string $name Includes the client's prefix.
+     * @param array<string, mixed> $body The fields that are the same in every request.
+     * @param \Closure(): list<string> $holding Returns the IDs of the caller's leases, for deadlock detection.
+     * @param float $retryFor The seconds for which to retry an outage, if that is longer than the wait.
+     */
     public function __construct(
         private readonly Transport $transport,
         private readonly string $name,
-        private readonly int $limit,
-        private readonly float $wait,
+        private readonly LockOptions $options,
+        private readonly string $path,
+        private array $body,
+        private readonly \Closure $holding,
+        float $retryFor = 0.0,
     ) {
-        if (!($wait >= 0)) {
-            throw new \InvalidArgumentException("wait is $wait seconds; it must be zero or more");
-        }
         $this->requestId = bin2hex(random_bytes(16));
-        $this->waitUntil = Time::now() + $wait;
+        $this->body['request_id'] = $this->requestId;
+        $this->body['ttl_ms'] = Time::positiveMillis('ttl', $options->ttl);
+        $this->waitUntil = Time::now() + $options->wait;
+        $this->retryUntil = max($this->waitUntil, Time::now() + $retryFor);
         $this->earlierUncertainAttempts = $transport->uncertainAttempts();
     }
 
     /**
      * Sends the request until it succeeds or the wait ends.
      *
-     * @param array<string, mixed> $body
      * @return array{?Response, mixed} A grant, or null and the stored result of an idempotency key.
      */
-    public function run(string $path, array $body): array
+    public function run(): array
     {
-        $body['request_id'] = $this->requestId;
-        $body['label'] ??= gethostname() . ':' . getmypid();
-        $grant = null;
-        try {
-            [$grant, $result] = $this->poll($path, $body);
+        [$grant, $result] = Shutdown::guard($this->poll(...), $this->abandon(...));
+        if ($grant === null && ($this->queued || $this->unanswered())) {
+            $this->abandon(null);
+        }
 
-            return [$grant, $result];
-        } catch (LockHeldException | UnavailableException $e) {
-            throw $e;
-        } catch (\Throwable $e) {
-            $this->queued = true; // for example, a signal handler threw while the grant was in flight
-            throw $e;
-        } finally {
-            if ($grant === null && ($this->queued || $this->unanswered())) {
-                $this->abandon();
-            }
+        return [$grant, $result];
+    }
+
+    /**
+     * Repeats a successful acquire with the minimum hold time, and returns the grant, which is a new one if the lock
+     * has expired in between. A renewal would not do, because a store's grace period limits its TTL.
+     */
+    public function writeMinimum(): Response
+    {
+        $this->body['hold_at_least_ms'] = Time::millis('holdAtLeast', $this->options->holdAtLeast);
+        $this->waitUntil = -INF;
+        try {
+            return $this->run()[0];
+        } catch (LockHeldException) {
+            throw new LockLostException('a lock was lost');
         }
     }
 
-    private function poll(string $path, array $body): array
+    private function poll(): array
     {
         while (true) {
             try {
-                return $this->transport->withFailover(fn () => $this->attempt($path, $body));
+                return $this->transport->withFailover($this->attempt(...));
             } catch (LockHeldException $e) {
-                $this->queued = $this->wait > 0;
                 if (Time::now() >= $this->waitUntil) {
                     throw $e;
                 }
             } catch (UnavailableException $e) {
                 // No host can run a scheduled job during a pause, so giving up would skip the run.
-                $scheduled = $this->wait == 0 && ($body['hold_at_least_ms'] ?? 0) > 0;
-                $until = $scheduled && $e->paused ? INF : $this->waitUntil;
+                $scheduled = $this->options->wait == 0 && $this->options->holdAtLeast > 0;
+                $until = $scheduled && $e->paused ? INF : $this->retryUntil;
                 if (Time::now() >= $until) {
                     throw $e;
                 }
@@ -90,24 +106,43 @@ final class Acquisition
         }
     }
 
-    private function attempt(string $path, array $body): array
+    private function attempt(float $timeout): array
     {
-        // A free lock costs the daemon less if the request does not wait.
-        $wait = $this->first ? 0.0 : min(Time::until($this->waitUntil), self::MAX_POLL_SECONDS);
+        $this->transport->checkOpen();
+        $wait = min(Time::until($this->waitUntil), $this->longestPoll());
         $this->first = false;
+        $body = $this->body;
         $body['wait_ms'] = Time::millis('wait', $wait);
+        if ($wait > 0) {
+            $this->queued = true;
+            $body['holding'] = ($this->holding)() ?: null;
+        }
         if ($this->unanswered()) {
             $body['unanswered'] = true;
         }
-        $response = $this->transport->attempt($path, $body, $wait + $this->transport->timeout);
+        $response = $this->transport->attempt($this->path, $body, $timeout, $wait);
         if (isset($body['key'])) {
             if ($response->get('state') === 'done') {
                 return [null, $response->get('result')];
             }
             $response = new Response($response->get('lease'), $response->sent, $response->received);
         }
+        $this->queued = true; // in case the grant has expired on its way here, but not yet in the store
 
         return [$response->unexpired(), null];
+    }
+
+    private function longestPoll(): float
+    {
+        if ($this->first) {
+            return 0.0; // a free lock costs the daemon less if the request does not wait
+        }
+        if ($this->transport->isResponsive()) {
+            return self::MAX_POLL_SECONDS;
+        }
+
+        // In a long poll, a hung daemon would look like a held lock.
+        return $this->queued ? self::FIRST_POLL_SECONDS : 0.0;
     }
 
     /** Reports whether a request got no response, and so may still reach a daemon. */
@@ -116,10 +151,16 @@ final class Acquisition
         return $this->transport->uncertainAttempts() > $this->earlierUncertainAttempts;
     }
 
-    /** Releases by request ID. */
-    private function abandon(): void
+    /** Releases by request ID, unless the failure shows that nothing is left behind. */
+    private function abandon(?\Throwable $cause): void
     {
-        $body = ['name' => $this->name, 'limit' => $this->limit, 'request_id' => $this->requestId];
+        $this->transport->endAttempt();
+        // After anything else, such as an exception from a signal handler, a grant may have been dropped.
+        $refused = $cause instanceof LockHeldException || $cause instanceof UnavailableException;
+        if ($refused && !$this->queued && !$this->unanswered()) {
+            return;
+        }
+        $body = ['name' => $this->name, 'limit' => $this->options->mode, 'request_id' => $this->requestId];
         $body['unanswered'] = $this->unanswered();
         try {
             $this->transport->send('/v1/release', $body);

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Holdfast\Internal;
 
 use Holdfast\Exception\ConflictException;
+use Holdfast\Exception\DeadlockException;
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
 use Holdfast\Exception\LockLostException;
@@ -31,14 +32,14 @@ final class Response
     }
 
     /** Decodes a response, or throws the exception for its status. */
-    public static function decode(string $url, int $status, string $contentType, string $text, float $sent): self
+    public static function decode(Exchange $exchange, int $status, string $contentType, string $text): self
     {
         $body = $status === 204 ? [] : json_decode($text, true, self::MAX_DEPTH, JSON_BIGINT_AS_STRING);
         if (is_array($body) && ($status === 200 || $status === 204)) {
-            return new self($body, $sent, Time::now());
+            return new self($body, $exchange->sent, Time::now());
         }
 
-        $message = "$url responded with status $status";
+        $message = "$exchange->daemon responded with status $status";
         $temporary = in_array($status, self::TEMPORARY, true);
         if (!str_starts_with($contentType, 'application/problem+json') || !is_string($body['detail'] ?? null)) {
             // The response is not from the daemon, so its status says nothing about the lock.
@@ -49,6 +50,9 @@ final class Response
         if ($temporary) {
             $paused = ($body['code'] ?? '') === 'paused';
             throw new UnavailableException("$message: {$body['detail']}", $status, paused: $paused);
+        }
+        if ($status === 409 && ($body['code'] ?? '') === 'deadlock') {
+            throw new DeadlockException($body['detail'], $body['cycle'] ?? []);
         }
         throw match ($status) {
             409 => new ConflictException($body['detail'], $body['code'] ?? ''),
@@ -68,6 +72,12 @@ final class Response
         return $this->body[$field];
     }
 
+    /** Returns an optional field, or null. */
+    public function find(string $field): mixed
+    {
+        return $this->body[$field] ?? null;
+    }
+
     /** Returns the deadline of the lease that this response describes. */
     public function deadline(): float
     {
@@ -78,7 +88,7 @@ final class Response
     public function unexpired(): self
     {
         if (Time::now() >= $this->deadline()) {
-            throw new UnavailableException("the grant of {$this->get('name')} expired in transit; use a longer TTL");
+            throw new UnavailableException('the grant expired in transit; use a longer TTL');
         }
 
         return $this;

@@ -25,26 +25,23 @@ final class Run
     /** The lease's deadline when the work ended. */
     private float $deadline;
 
-    public function __construct(private readonly Transport $transport, private readonly Lease $lease)
+    public function __construct(private readonly Transport $transport, private readonly Hold $hold)
     {
     }
 
     /** Calls $work and returns its result in the form that a replay would have. */
     public function perform(callable $work): mixed
     {
-        try {
-            $result = $work($this->lease);
-        } catch (\Throwable $e) {
-            try {
-                if ($e instanceof NoEffectException) {
-                    $this->finish('no_effect', 'true');
-                } else {
-                    $this->lease->release();
-                }
-            } catch (HoldfastException) {
-                // The work's exception takes precedence. The run counts as interrupted.
+        $lease = new Lease($this->hold);
+        $result = Shutdown::guard(fn () => $work($lease), function (?\Throwable $cause) use ($lease): void {
+            if ($cause instanceof NoEffectException) {
+                $this->finish('no_effect', 'true');
+            } else {
+                $lease->release(); // which leaves the run interrupted
             }
-            throw $e;
+        });
+        if (getmypid() !== $this->hold->pid) {
+            return $result; // a child that the work has forked must not end its parent's run
         }
 
         return $this->store($result);
@@ -83,9 +80,9 @@ final class Run
     /** Records the outcome and releases the lock, retrying until the lease's deadline. */
     private function finish(string $field, string $json): void
     {
-        $body = sprintf('{"id":%s,"%s":%s}', json_encode($this->lease->id()), $field, $json);
-        $this->deadline ??= Time::now() + $this->lease->remaining();
-        $this->lease->markReleased();
+        $body = sprintf('{"id":%s,"%s":%s}', json_encode($this->hold->id), $field, $json);
+        $this->deadline ??= Time::now() + $this->hold->remaining();
+        $this->hold->forget();
         while (true) {
             try {
                 $this->transport->send('/v1/once/finish', $body);

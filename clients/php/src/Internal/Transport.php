@@ -4,10 +4,14 @@ declare(strict_types=1);
 
 namespace Holdfast\Internal;
 
+use Holdfast\Exception\ClosedException;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
+use Psr\Log\LoggerInterface;
 
 /**
- * Sends requests to one of several daemons, and moves to the next when that one fails.
+ * Sends a client's requests to one of several daemons, and moves to the next when that one fails.
  *
  * @internal
  */
@@ -16,23 +20,56 @@ final class Transport
     /** Applies even to one URL, which may be a load balancer that picks another daemon next time. */
     private const MIN_ATTEMPTS = 3;
 
+    /** The timeout for a daemon that has not answered recently, as long as there is another one to try. */
+    private const PROBE_SECONDS = 2.0;
+    private const RECENT_SECONDS = 10.0;
+
     private const NOT_PROCESSED = [408, 421, 429];
 
-    private int $index = 0;
+    public bool $closed = false;
+
+    private int $index;
     private int $uncertainAttempts = 0;
 
-    /** @var array<int, \CurlHandle> By process ID: a forked child must not use its parent's connections. */
-    private array $handles = [];
+    /** When the current daemon last answered. */
+    private float $answeredAt = -INF;
 
-    /**
-     * @param non-empty-list<string> $urls
-     * @param array<int, mixed> $curlOptions
-     */
+    /** Whether a failure has been logged since the last answer. */
+    private bool $warned = false;
+
+    /** The request that attempt() is waiting for. */
+    private ?Exchange $pending = null;
+
+    /** Where the processes of a PHP-FPM pool share the index of the daemon that works, or null without APCu. */
+    private readonly ?string $apcuKey;
+
+    /** @param non-empty-list<string> $urls */
     public function __construct(
+        private readonly Channel $channel,
         private readonly array $urls,
-        public readonly float $timeout,
-        private readonly array $curlOptions,
+        private readonly float $timeout,
+        private readonly ?LoggerInterface $logger,
     ) {
+        $shared = count($urls) > 1 && function_exists('apcu_enabled') && apcu_enabled();
+        $this->apcuKey = $shared ? 'holdfast/daemon/' . implode(',', $urls) : null;
+        $this->index = $shared ? (int) apcu_fetch($this->apcuKey) : 0;
+    }
+
+    public function warn(string $message): void
+    {
+        if ($this->logger === null) {
+            error_log("holdfast: $message");
+        } else {
+            $this->logger->warning("holdfast: $message");
+        }
+    }
+
+    /** @throws ClosedException */
+    public function checkOpen(): void
+    {
+        if ($this->closed) {
+            throw new ClosedException('the client is closed');
+        }
     }
 
     /** Counts the requests so far that may have taken effect without a response that says so. */
@@ -41,37 +78,46 @@ final class Transport
         return $this->uncertainAttempts;
     }
 
+    /** Reports whether the current daemon has answered so recently that its silence would mean a held lock. */
+    public function isResponsive(): bool
+    {
+        return Time::now() - $this->answeredAt < self::RECENT_SECONDS;
+    }
+
     /**
-     * Sends a request with failover and the default timeout.
+     * Sends a request with failover.
      *
      * @param array<string, mixed>|string|null $body As for attempt().
      */
     public function send(string $path, array|string|null $body): Response
     {
-        return $this->withFailover(fn () => $this->attempt($path, $body, $this->timeout));
+        return $this->withFailover(fn (float $timeout) => $this->attempt($path, $body, $timeout));
     }
 
     /**
-     * Repeats an attempt while it throws UnavailableException, at least once for each daemon.
+     * Repeats an attempt while it throws UnavailableException, until each daemon has had the full timeout.
      *
      * @template T
-     * @param callable(): T $attempt
+     * @param callable(float): T $attempt Receives the timeout in seconds, which excludes any wait.
      * @return T
      */
     public function withFailover(callable $attempt): mixed
     {
         $start = Time::now();
+        $remaining = $this->urls;
         for ($attempts = 1;; $attempts++) {
+            $probing = $attempts < count($this->urls) && !$this->isResponsive();
+            $timeout = $probing ? min($this->timeout, self::PROBE_SECONDS) : $this->timeout;
             try {
-                return $attempt();
+                return $attempt($timeout);
             } catch (UnavailableException $e) {
-                $sent = curl_getinfo($this->handle(), CURLINFO_REQUEST_SIZE) > 0;
-                if ($sent && !in_array($e->getCode(), self::NOT_PROCESSED, true)) {
-                    $this->uncertainAttempts++;
+                // A daemon that failed a probe without a response may be merely slow, so it gets another turn.
+                if ($timeout === $this->timeout || $e->getCode() !== 0) {
+                    unset($remaining[$this->index]);
                 }
-                $this->index = ($this->index + 1) % count($this->urls);
+                $this->moveOn($e);
                 $slow = Time::now() - $start >= $this->timeout;
-                if ($attempts >= count($this->urls) && ($attempts >= self::MIN_ATTEMPTS || $slow)) {
+                if ($remaining === [] && ($attempts >= self::MIN_ATTEMPTS || $slow)) {
                     throw $e;
                 }
             }
@@ -79,58 +125,143 @@ final class Transport
     }
 
     /**
-     * Sends one request, which may take $limit seconds including the response body.
+     * Sends one request to the current daemon. It may take $wait + $timeout seconds, including the response body.
      *
      * @param array<string, mixed>|string|null $body The fields or encoded JSON of a POST, or null for a GET.
+     * @throws ClosedException If the request waits, and a signal handler closes the client.
      */
-    public function attempt(string $path, array|string|null $body, float $limit): Response
+    public function attempt(string $path, array|string|null $body, float $timeout, float $wait = 0.0): Response
     {
-        $url = $this->urls[$this->index] . $path;
-        $curl = $this->handle();
-        curl_reset($curl);
-        curl_setopt_array($curl, $this->curlOptions + [
-            CURLOPT_URL => $url,
-            CURLOPT_RETURNTRANSFER => true,
-            CURLOPT_PROXY => '',
-            CURLOPT_NOSIGNAL => true,
-            CURLOPT_HTTP_VERSION => CURL_HTTP_VERSION_1_1, // a timeout then closes the connection
-            CURLOPT_CONNECTTIMEOUT_MS => Time::millis('timeout', $this->timeout),
-            CURLOPT_TIMEOUT_MS => max(Time::millis('timeout', $limit), 1), // 0 would mean no timeout
-        ]);
-        if ($body !== null) {
-            curl_setopt($curl, CURLOPT_POSTFIELDS, is_string($body) ? $body : self::encode($body));
+        $exchange = $this->start($path, $body, $wait + $timeout);
+        $this->pending = $exchange;
+        try {
+            while ($exchange->outcome === null) {
+                if ($wait > 0) {
+                    $this->checkOpen();
+                }
+                $this->channel->advance(INF);
+            }
+        } finally {
+            $this->pending = $exchange; // a signal handler may have made a request of its own
+            $this->endAttempt();
         }
-        curl_setopt($curl, CURLINFO_HEADER_OUT, true);
+        if (!$exchange->outcome instanceof UnavailableException) {
+            $this->recordAnswer($exchange);
+        }
 
-        $sent = Time::now();
-        $text = curl_exec($curl);
-        if ($text === false) {
-            throw new UnavailableException("$url: " . curl_error($curl));
+        return $exchange->outcome instanceof Response ? $exchange->outcome : throw $exchange->outcome;
+    }
+
+    /** Cancels the request of attempt() if that is still running, as it can be when the script ends. */
+    public function endAttempt(): void
+    {
+        $exchange = $this->pending;
+        if ($exchange === null) {
+            return;
         }
-        $info = curl_getinfo($curl);
-        // If a reused connection closes without a response, curl silently sends the request again.
-        if ($info['request_size'] > strlen($info['request_header'] ?? '') + $info['size_upload']) {
+        $this->pending = null;
+        $this->channel->cancel($exchange);
+        $outcome = $exchange->outcome;
+        $known = !$outcome instanceof UnavailableException || in_array($outcome->getCode(), self::NOT_PROCESSED, true);
+        // A response accounts only for the last delivery.
+        if ($exchange->deliveries > ($known ? 1 : 0)) {
             $this->uncertainAttempts++;
         }
-
-        return Response::decode($url, $info['http_code'], $info['content_type'] ?? '', $text, $sent);
     }
 
-    private function handle(): \CurlHandle
+    /**
+     * Sends a renewal. After each failure, and each $hedgeDelay seconds without an answer, it sends another to the next
+     * daemon and leaves the earlier ones running. Each runs until $deadline, but for at most twice the timeout, because
+     * the caller's work stands still in the meantime.
+     *
+     * @param array<string, mixed> $body
+     */
+    public function renew(array $body, float $hedgeDelay, float $deadline): Response
     {
-        return $this->handles[getmypid()] ??= curl_init();
+        $maxAttempts = max(count($this->urls), self::MIN_ATTEMPTS);
+        $attemptsLeft = $maxAttempts;
+        $nextAt = -INF;
+        $running = [];
+        $failure = new UnavailableException('no daemon confirmed the renewal');
+        try {
+            while (($attemptsLeft > 0 || $running !== []) && Time::now() < $deadline) {
+                if ($attemptsLeft > 0 && Time::now() >= $nextAt) {
+                    if ($attemptsLeft < $maxAttempts) {
+                        $this->moveOn($failure);
+                    }
+                    $running[] = $this->start('/v1/renew', $body, min(Time::until($deadline), 2 * $this->timeout));
+                    $attemptsLeft--;
+                    $nextAt = Time::now() + $hedgeDelay;
+                }
+                $this->channel->advance(Time::until($attemptsLeft > 0 ? $nextAt : $deadline));
+                foreach ($running as $key => $exchange) {
+                    $outcome = $exchange->outcome;
+                    if ($outcome === null) {
+                        continue;
+                    }
+                    if (self::settlesRenewal($outcome)) {
+                        $this->recordAnswer($exchange);
+
+                        return $outcome instanceof Response ? $outcome : throw $outcome;
+                    }
+                    unset($running[$key]);
+                    $failure = new UnavailableException($outcome->getMessage(), $outcome->getCode(), $outcome);
+                    $nextAt = -INF;
+                }
+            }
+        } finally {
+            array_map($this->channel->cancel(...), $running);
+        }
+        throw $failure;
     }
 
-    /** @param array<string, mixed> $fields */
-    private static function encode(array $fields): string
+    /** Unless the lease is gone or the request is invalid or unsupported, another daemon may succeed. */
+    private static function settlesRenewal(Response|HoldfastException $outcome): bool
     {
-        return json_encode(array_filter($fields, fn ($value) => $value !== null))
-            ?: throw new \InvalidArgumentException('names, keys and labels must be UTF-8; encode binary data as hex');
+        if ($outcome instanceof Response || $outcome instanceof LockLostException) {
+            return true;
+        }
+
+        return !$outcome instanceof UnavailableException && in_array($outcome->getCode(), [422, 501], true);
     }
 
-    /** Hides the access token from var_dump(). */
-    public function __debugInfo(): array
+    private function start(string $path, array|string|null $body, float $timeout): Exchange
     {
-        return ['urls' => $this->urls];
+        if (is_array($body)) {
+            $body = json_encode(array_filter($body, fn ($value) => $value !== null))
+                ?: throw new \InvalidArgumentException('names, keys and labels must be UTF-8; encode binary as hex');
+        }
+        $exchange = new Exchange($this->urls[$this->index], $path, $body, $timeout);
+        $this->channel->start($exchange);
+
+        return $exchange;
+    }
+
+    private function recordAnswer(Exchange $exchange): void
+    {
+        if ($this->urls[$this->index] !== $exchange->daemon) {
+            $this->select(array_search($exchange->daemon, $this->urls, true));
+        }
+        $this->answeredAt = Time::now();
+        $this->warned = false;
+    }
+
+    private function moveOn(UnavailableException $cause): void
+    {
+        // Status 421 is how a client finds the daemon that has its lease, and no fault.
+        if (!$this->warned && $cause->getCode() !== 421) {
+            $this->warned = true;
+            $this->warn("retrying a request: {$cause->getMessage()}");
+        }
+        $this->answeredAt = -INF;
+        $this->select(($this->index + 1) % count($this->urls));
+    }
+
+    private function select(int $index): void
+    {
+        $this->index = $index;
+        if ($this->apcuKey !== null) {
+            apcu_store($this->apcuKey, $index);
+        }
     }
 }

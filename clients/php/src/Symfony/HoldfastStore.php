@@ -17,17 +17,20 @@ use Symfony\Component\Lock\Exception\LockConflictedException;
 use Symfony\Component\Lock\Exception\LockReleasingException;
 use Symfony\Component\Lock\Exception\LockStorageException;
 use Symfony\Component\Lock\Key;
-use Symfony\Component\Lock\Lock;
 use Symfony\Component\Lock\Store\ExpiringStoreTrait;
 
 /**
  * A Symfony Lock store with expiring, blocking and shared locks, and serializable keys.
  *
- * A held lock cannot be promoted or demoted between read and write mode.
+ * Use it through HoldfastLockFactory, or every lock starts with the initial TTL. A held lock cannot be promoted or
+ * demoted between read and write mode.
  */
 final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockStoreInterface
 {
     use ExpiringStoreTrait;
+
+    /** @internal The state in which HoldfastLockFactory passes the lock's TTL. */
+    public const TTL_STATE = self::class . '#ttl';
 
     /** @var \WeakMap<Key, Lease> A key holds only the lease ID, because a deadline is meaningless on another host. */
     private \WeakMap $leases;
@@ -35,20 +38,18 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
     private readonly string $stateKey;
 
     /**
-     * @param float $initialTtl The TTL in seconds of a lock that was created without one.
-     * @param string $prefix Added to every resource name. Pass the access token's prefix, if it has one.
-     *     Stores in one CombinedStore need distinct prefixes.
+     * @param Client $client The clients of the stores in one CombinedStore need distinct prefixes.
+     * @param float $initialTtl The TTL in seconds of a lock whose own TTL is absent or unknown.
      */
     public function __construct(
         private readonly Client $client,
         private readonly float $initialTtl = 300.0,
-        private readonly string $prefix = '',
     ) {
         if (!($initialTtl > 0)) {
             throw new InvalidTtlException("initialTtl is $initialTtl seconds; it must be positive");
         }
         $this->leases = new \WeakMap();
-        $this->stateKey = self::class . ":$prefix";
+        $this->stateKey = self::class . ":$client->prefix";
     }
 
     public function save(Key $key): void
@@ -114,10 +115,11 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
 
     private function acquire(Key $key, bool $shared, float $wait): void
     {
-        $ttl = self::ttlOfCallingLock() ?: $this->initialTtl;
+        $ttl = $key->hasState(self::TTL_STATE) ? $key->getState(self::TTL_STATE) : $this->initialTtl;
         try {
             if (!$this->reacquire($key, $shared, $ttl)) {
-                $lease = $this->client->acquire($this->prefix . $key, $ttl, $wait, $shared);
+                // In Symfony, each key is a caller of its own, and may move to another process.
+                $lease = $this->client->acquire((string) $key, $ttl, $wait, $shared, tracked: false);
                 $this->leases[$key] = $lease;
                 $key->setState($this->stateKey, ['id' => $lease->id(), 'shared' => $shared]);
             }
@@ -152,35 +154,15 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
         return true;
     }
 
-    /**
-     * Returns the TTL of the Lock that is being acquired, or null if it is unknown.
-     *
-     * Symfony passes the TTL only after save(), and expects putOffExpiration() to shorten the lock. Holdfast never
-     * shortens a confirmed expiry. Starting with a short TTL is unsafe, because a Lock without a TTL never extends it.
-     * If Symfony's internals change, the fallback is safe: the lock starts with the initial TTL.
-     */
-    private static function ttlOfCallingLock(): ?float
-    {
-        foreach (debug_backtrace(DEBUG_BACKTRACE_PROVIDE_OBJECT | DEBUG_BACKTRACE_IGNORE_ARGS, 10) as $frame) {
-            $caller = $frame['object'] ?? null;
-            if ($caller instanceof Lock) {
-                $ttl = (fn () => $this->ttl ?? null)->call($caller);
-
-                return is_float($ttl) ? $ttl : null;
-            }
-        }
-
-        return null;
-    }
-
     /** Returns the key's lease, if any. The first use of an unserialized key adopts the lease, which renews it. */
     private function lease(Key $key): ?Lease
     {
         if (!$key->hasState($this->stateKey)) {
             return null;
         }
+        $id = $key->getState($this->stateKey)['id'];
         try {
-            return $this->leases[$key] ??= $this->client->adopt($key->getState($this->stateKey)['id']);
+            return $this->leases[$key] ??= $this->client->adopt($id, tracked: false);
         } catch (LockLostException) {
             $key->removeState($this->stateKey);
 

@@ -8,72 +8,138 @@ namespace Holdfast;
 
 // phpcs:disable PSR1.Files.SideEffects
 require $argv[1];
+require_once 'Psr/Log/autoload.php'; // Debian's php-psr-log
 
-final class Driver
+final class Driver extends \Psr\Log\AbstractLogger
 {
-    private Client $client;
-    private Lease $lease;
+    private const DEFAULT_WAIT = ['wait' => 3600];
 
-    /** Serves commands until the input or the current run ends. */
+    private Client $client;
+
+    /** @var list<Lease|Leases> */
+    private array $stack = [];
+
+    /** @var list<string> */
+    private array $logs = [];
+
+    public function log($level, $message, array $context = []): void
+    {
+        $this->logs[] = $message;
+    }
+
+    /** Serves commands until the input or the current block ends. */
     public function serve(): mixed
     {
         while (($line = fgets(STDIN)) !== false) {
             $command = json_decode($line, true);
             switch ($command['op']) {
                 case 'return':
-                    return $command['result'];
+                    return $command['result'] ?? null;
                 case 'return_unencodable':
                     return NAN;
                 case 'throw':
                     throw isset($command['no_effect']) ? new Exception\NoEffectException() : new \DomainException();
+                case 'exit':
+                    exit;
                 default:
                     echo json_encode((object) $this->reply($command['op'], self::arguments($command))), "\n";
             }
         }
-
-        return null;
+        exit;
     }
 
     private function reply(string $op, array $arguments): ?array
     {
         try {
-            return match ($op) {
-                'open' => $this->open($arguments),
-                'acquire' => $this->hold($this->client->acquire(...$arguments)),
-                'check', 'refresh', 'release' => $this->lease->$op(),
-                'once' => ['result' => $this->client->once(...$arguments, work: $this->work(...))],
-                'forget' => $this->client->forget(...$arguments),
-            };
+            return $this->execute($op, $arguments);
         } catch (Exception\NoEffectException | \DomainException) {
             return ['error' => 'thrown'];
+        } catch (\InvalidArgumentException $e) {
+            return ['error' => 'invalid', 'message' => $e->getMessage()];
         } catch (Exception\HoldfastException $e) {
             return ['message' => $e->getMessage()] + match ($e::class) {
                 Exception\LockHeldException::class => ['error' => 'held', 'holder' => $e->holder],
                 Exception\LockLostException::class => ['error' => 'lost'],
+                Exception\HeldTooLongException::class => ['error' => 'held_too_long'],
                 Exception\UnavailableException::class => ['error' => 'unavailable'],
+                Exception\SelfDeadlockException::class => ['error' => 'self_deadlock'],
+                Exception\DeadlockException::class => [
+                    'error' => 'deadlock',
+                    'cycle' => array_column($e->cycle, 'name'),
+                ],
+                Exception\ClosedException::class => ['error' => 'closed'],
                 Exception\ConflictException::class => ['error' => 'conflict', 'code' => $e->reason],
                 default => ['error' => 'rejected', 'status' => $e->getCode()],
             };
         }
     }
 
+    private function execute(string $op, array $arguments): ?array
+    {
+        $block = $arguments + ['work' => $this->work(...)];
+
+        return match ($op) {
+            'open' => $this->open($arguments),
+            'acquire' => $this->push($this->acquire(...$arguments + self::DEFAULT_WAIT)),
+            'try_acquire' => $this->push($this->client->tryAcquire(...$arguments)),
+            'check', 'refresh' => end($this->stack)->$op(),
+            'release' => array_pop($this->stack)->release(),
+            'inspect' => array_map(self::describe(...), (array) $this->client->inspect(...$arguments)),
+            'leader' => ['holders' => self::describe(array_filter([$this->client->leader(...$arguments)]))],
+            'force_release' => ['result' => $this->client->forceRelease(...$arguments)],
+            'forget', 'lose', 'close' => $this->client->$op(...$arguments),
+            'logs' => ['logs' => $this->logs],
+            'with_lock' => $this->client->withLock(...$block + self::DEFAULT_WAIT),
+            'lead' => $this->client->lead(...$block + self::DEFAULT_WAIT),
+            'run_job' => ['result' => $this->client->runJob(...$block)],
+            'once' => ['result' => $this->client->once(...$block + self::DEFAULT_WAIT)],
+        };
+    }
+
     private function open(array $arguments): void
     {
-        $this->client = new Client(...$arguments);
+        $this->client = isset($arguments['fake'])
+            ? new Testing\FakeClient($arguments['prefix'] ?? '', $this)
+            : new Client(...$arguments, logger: $this);
     }
 
-    private function hold(Lease $lease): array
+    private function acquire(string|array $name, mixed ...$options): Lease|Leases
     {
-        $this->lease = $lease;
-
-        return ['token' => $lease->token];
+        return is_array($name)
+            ? $this->client->acquireAll($name, ...$options)
+            : $this->client->acquire($name, ...$options);
     }
 
-    private function work(Lease $lease): mixed
+    private function push(Lease|Leases|null $lease): array
     {
-        echo json_encode($this->hold($lease)), "\n";
+        if ($lease === null) {
+            return [];
+        }
+        $this->stack[] = $lease;
 
-        return $this->serve();
+        return ['token' => (string) ($lease instanceof Leases ? $lease->leases[0] : $lease)->token];
+    }
+
+    private function work(Lease|Leases $lease): mixed
+    {
+        $outer = $this->stack;
+        echo json_encode($this->push($lease)), "\n";
+        try {
+            return $this->serve();
+        } finally {
+            $this->stack = $outer;
+        }
+    }
+
+    /** @param list<Contender> $contenders */
+    private static function describe(array $contenders): array
+    {
+        return array_map(fn (Contender $contender) => [
+            'owner' => $contender->owner,
+            'label' => $contender->label,
+            'token' => (string) $contender->token,
+            'age_ms' => (int) ($contender->age * 1000),
+        ], $contenders);
     }
 
     /** Converts fields to named arguments: hold_at_least_ms becomes holdAtLeast, in seconds. */
@@ -83,9 +149,11 @@ final class Driver
         $arguments = [];
         foreach ($command as $field => $value) {
             if (str_ends_with($field, '_ms')) {
-                [$field, $value] = [substr($field, 0, -3), $value / 1000];
+                $field = substr($field, 0, -3);
+                $value /= 1000;
             }
-            $arguments[lcfirst(str_replace('_', '', ucwords($field, '_')))] = $value;
+            $parameter = $field === 'names' ? 'name' : lcfirst(str_replace('_', '', ucwords($field, '_')));
+            $arguments[$parameter] = $value;
         }
 
         return $arguments;

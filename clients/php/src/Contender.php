@@ -1,0 +1,22 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast;
+
+/** A holder of a lock, or a waiter for it. */
+final class Contender
+{
+    /**
+     * @param string $owner Identifies the contender to Client::forceRelease(). It is empty for the role "viewer".
+     * @param int $token The fencing token, or 0 for a waiter and on a store without fencing.
+     * @param float $age The seconds since the lock was requested, including any wait.
+     */
+    public function __construct(
+        public readonly string $owner,
+        public readonly string $label,
+        public readonly int $token,
+        public readonly float $age,
+    ) {
+    }
+}

@@ -1,0 +1,156 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+/**
+ * The daemons' URLs, and the settings that came with them. Errors never quote a URL, which may contain a secret.
+ *
+ * @internal
+ */
+final class Address
+{
+    private const DEFAULT_PORT = 4653;
+    private const PARAMETERS = ['password_file', 'password_env', 'ca', 'cert', 'key'];
+    private const HOST = '(?:\[[[:xdigit:]:.]+\]|[\w.-]+)(?::(?<port>\d{1,5}))?';
+
+    /** @var list<string> Each is http[s]://HOST[:PORT][/PATH], without a trailing slash. */
+    public array $urls = [];
+
+    /** @var array<string, string> The values of self::PARAMETERS, and the secret as "password". */
+    private array $settings = [];
+
+    /**
+     * @param string|list<string>|null $addresses As for the constructor of Client.
+     * @param array<string, ?string> $overrides Settings that take precedence over those in the addresses, unless null.
+     */
+    public function __construct(
+        #[\SensitiveParameter] string|array|null $addresses,
+        #[\SensitiveParameter] array $overrides,
+    ) {
+        foreach ((array) ($addresses ?? self::default()) as $address) {
+            $this->parse(trim($address));
+        }
+        if ($this->urls === []) {
+            throw new \InvalidArgumentException('no daemon URL; pass at least one');
+        }
+        $this->settings = array_filter($overrides, fn (?string $value) => $value !== null) + $this->settings;
+
+        // Report bad settings now rather than at the first request.
+        foreach (['password_file', 'ca', 'cert', 'key'] as $setting) {
+            $file = $this->file($setting);
+            if ($file !== null && !is_readable($file)) {
+                throw new \InvalidArgumentException("cannot read $file; check its path and permissions");
+            }
+        }
+        $this->secret();
+    }
+
+    /** Returns the path given for "ca", "cert" or "key". */
+    public function file(string $setting): ?string
+    {
+        return $this->settings[$setting] ?? null;
+    }
+
+    /** Returns the access token, if any. It reads password_file each time, because tokens rotate. */
+    public function secret(): ?string
+    {
+        $secret = match (true) {
+            isset($this->settings['password']) => $this->settings['password'],
+            isset($this->settings['password_file']) => trim((string) @file_get_contents($this->file('password_file'))),
+            isset($this->settings['password_env']) => self::environment($this->settings['password_env']),
+            default => null,
+        };
+        if ($secret === '') {
+            throw new \InvalidArgumentException('the access token is empty; check it, password_file or password_env');
+        }
+        if ($secret !== null && !preg_match('/^[ -~]+\z/', $secret)) {
+            throw new \InvalidArgumentException('the access token must be printable ASCII; check for a newline');
+        }
+
+        return $secret;
+    }
+
+    private static function default(): string
+    {
+        $store = self::environment('HOLDFAST_STORE');
+
+        return str_starts_with($store, 'holdfast') ? $store : 'holdfast://127.0.0.1';
+    }
+
+    /** Libraries that load .env files fill in the superglobals, and not the process's environment. */
+    private static function environment(string $name): string
+    {
+        return (string) ($_ENV[$name] ?? $_SERVER[$name] ?? getenv($name));
+    }
+
+    private function parse(#[\SensitiveParameter] string $address): void
+    {
+        $remedy = 'expected holdfast[s]://[:SECRET@]HOST[:PORT][,HOST...][/PATH] or http[s]://HOST[:PORT][/PATH]';
+        if (!preg_match('~^([a-z][a-z0-9+.-]*)://(.*)\z~is', $address, $match)) {
+            throw new \InvalidArgumentException("the daemon's URL has no scheme; $remedy");
+        }
+        match (strtolower($match[1])) {
+            'holdfast' => $this->parseStoreUrl('http', $match[2]),
+            'holdfasts' => $this->parseStoreUrl('https', $match[2]),
+            'http', 'https' => $this->parseHttpUrls($address),
+            default => throw new \InvalidArgumentException("unsupported URL scheme $match[1]; $remedy"),
+        };
+    }
+
+    private function parseHttpUrls(#[\SensitiveParameter] string $list): void
+    {
+        if (strpbrk($list, '@?') !== false) {
+            throw new \InvalidArgumentException(
+                'an http URL cannot have credentials or parameters; use accessToken or a holdfast:// URL',
+            );
+        }
+        foreach (array_map(trim(...), explode(',', $list)) as $url) {
+            if (!preg_match('~^https?://' . self::HOST . '(/[^#\s]*)?\z~i', $url)) {
+                throw new \InvalidArgumentException("invalid URL $url; expected http[s]://HOST[:PORT][/PATH]");
+            }
+            $this->urls[] = rtrim($url, '/');
+        }
+    }
+
+    /** Parses what follows the scheme of a holdfast:// URL. parse_url() cannot, because of the list of hosts. */
+    private function parseStoreUrl(string $protocol, #[\SensitiveParameter] string $rest): void
+    {
+        $pattern = '~^(?::(?<secret>[^/?#@]*)@)?(?<hosts>[^/?#@]+)(?<path>/[^?#@\s]*)?(?:\?(?<query>[^#@]*))?\z~';
+        if (!preg_match($pattern, $rest, $url, PREG_UNMATCHED_AS_NULL)) {
+            throw new \InvalidArgumentException(
+                'invalid URL; expected holdfast[s]://[:SECRET@]HOST[:PORT][,HOST...][/PATH], and percent-encoding'
+                . ' for any /, ?, # or @ in a secret or parameter',
+            );
+        }
+        if ($url['secret'] !== null) {
+            $this->settings['password'] = rawurldecode($url['secret']);
+        }
+        foreach (explode(',', $url['hosts']) as $index => $host) {
+            if (!preg_match('~^' . self::HOST . '\z~', $host, $match) || ($match['port'] ?? 0) > 65535) {
+                $position = $index + 1;
+                throw new \InvalidArgumentException("host $position of the URL is invalid; expected HOST[:PORT]");
+            }
+            $port = isset($match['port']) ? '' : ':' . self::DEFAULT_PORT;
+            $this->urls[] = "$protocol://$host$port" . rtrim($url['path'] ?? '', '/');
+        }
+        foreach (array_filter(explode('&', $url['query'] ?? '')) as $parameter) {
+            [$name, $value] = explode('=', $parameter, 2) + [1 => ''];
+            if (!in_array($name, self::PARAMETERS, true)) {
+                $known = implode(', ', self::PARAMETERS);
+                throw new \InvalidArgumentException("unknown URL parameter $name; expected one of $known");
+            }
+            if ($protocol === 'http' && !str_starts_with($name, 'password')) {
+                throw new \InvalidArgumentException("the URL parameter $name requires TLS; use holdfasts://");
+            }
+            $this->settings[$name] = rawurldecode($value);
+        }
+    }
+
+    /** Hides the access token from var_dump(). */
+    public function __debugInfo(): array
+    {
+        return ['urls' => $this->urls];
+    }
+}

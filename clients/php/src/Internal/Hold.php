@@ -1,0 +1,204 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+use Holdfast\Exception\HeldTooLongException;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockLostException;
+
+/**
+ * One grant of a lock. A reentrant acquire adds another Lease to it.
+ *
+ * @internal
+ */
+final class Hold
+{
+    private const MAX_HEDGE_SECONDS = 3.0;
+
+    public readonly int $token;
+    public readonly int $pid;
+    public string $id;
+
+    /** The number of unreleased leases. */
+    public int $leases = 0;
+
+    /** Whether the hold ended by a loss, as opposed to a release or its maximum hold time. */
+    public bool $wasLost = false;
+
+    private readonly string $fullName;
+    private float $deadline;
+    private float $hedgeDelay;
+    private bool $ended = false;
+
+    /** When the minimum and the maximum hold time end. */
+    private float $keepUntil = -INF;
+    private float $cutoff = INF;
+
+    /**
+     * @param string $name Excludes the client's prefix.
+     * @param ?LockOptions $options Null for an adopted lease.
+     */
+    public function __construct(
+        private readonly Transport $transport,
+        public readonly string $name,
+        Response $grant,
+        public readonly ?LockOptions $options,
+    ) {
+        $this->token = (int) $grant->get('token');
+        $this->pid = getmypid();
+        $this->fullName = $grant->get('name');
+        $this->deadline = -INF;
+        $this->confirm($grant);
+    }
+
+    /** Starts counting the minimum and maximum hold time. */
+    public function startHoldTime(): void
+    {
+        $this->keepUntil = Time::now() + $this->options->holdAtLeast;
+        if ($this->options->holdAtMost > 0) {
+            $this->cutoff = Time::now() + $this->options->holdAtMost;
+        }
+    }
+
+    /** Takes the response to a repeated acquire, which must not revive a hold that has expired. */
+    public function reconfirm(Response $grant): void
+    {
+        $interrupted = $this->remaining() === 0.0 || (int) $grant->get('token') !== $this->token;
+        $this->confirm($grant); // even so, a release needs the new ID
+        if ($interrupted) {
+            $this->lose();
+        }
+    }
+
+    public function remaining(): float
+    {
+        return $this->ended ? 0.0 : Time::until($this->deadline);
+    }
+
+    /** Returns why the hold can no longer be used, or null if it can. */
+    public function problem(): ?LockLostException
+    {
+        $now = Time::now();
+
+        return match (true) {
+            $this->ended => new LockLostException("lock $this->name was released"),
+            // A hold that expired before its cutoff was lost, and that remains the reason.
+            $now >= $this->cutoff && $this->deadline >= $this->cutoff => new HeldTooLongException(
+                "lock $this->name was held for more than {$this->options->holdAtMost} seconds",
+            ),
+            $now >= $this->deadline => new LockLostException("lock $this->name was lost"),
+            $this->transport->closed => new LockLostException("lock $this->name was lost when its client was closed"),
+            default => null,
+        };
+    }
+
+    public function check(): void
+    {
+        $problem = $this->problem();
+        if ($problem !== null) {
+            throw $problem;
+        }
+    }
+
+    public function lose(): void
+    {
+        $this->deadline = -INF;
+    }
+
+    /** Ends the hold in this process only. */
+    public function forget(): void
+    {
+        $this->ended = true;
+    }
+
+    /** Marks the hold as lost if the store lists other holders only. */
+    public function verify(): void
+    {
+        if ($this->token === 0) {
+            return;
+        }
+        try {
+            $holders = $this->transport->send('/v1/lock?name=' . rawurlencode($this->fullName), null)->get('holders');
+        } catch (HoldfastException) {
+            return; // the confirmed deadline stands
+        }
+        $tokens = array_column($holders, 'token');
+        if (count($tokens) === count($holders) && !in_array((string) $this->token, $tokens, true)) {
+            $this->lose();
+        }
+    }
+
+    public function refresh(?float $ttl): void
+    {
+        $body = ['id' => $this->id, 'ttl_ms' => $ttl === null ? null : Time::positiveMillis('ttl', $ttl)];
+        $this->check();
+        // A late call leaves less time than the TTL suggests.
+        $hedgeDelay = min($this->hedgeDelay, $this->remaining() / 2);
+        try {
+            $response = $this->transport->renew($body, $hedgeDelay, min($this->deadline, $this->cutoff));
+        } catch (LockLostException $e) {
+            $this->lose();
+            throw $e;
+        } finally {
+            $this->check(); // a late response must not revive the lease
+        }
+        $this->confirm($response);
+    }
+
+    private function confirm(Response $response): void
+    {
+        $this->id = $response->get('id');
+        $this->deadline = max($this->deadline, $response->deadline());
+        $this->hedgeDelay = min($response->get('ttl_ms') / 1000 / 4, self::MAX_HEDGE_SECONDS);
+    }
+
+    /** Ends one lease, and frees the lock if it was the last. It throws as Lease::release() does. */
+    public function leave(): void
+    {
+        if ($this->ended) {
+            return;
+        }
+        $problem = $this->problem();
+        $this->leases--;
+        try {
+            if ($this->leases === 0) {
+                $this->release(); // even after a loss, because the store may still have the hold
+            }
+        } catch (LockLostException) {
+            $problem ??= new LockLostException("lock $this->name was lost");
+        } catch (HoldfastException $e) {
+            $this->transport->warn("cannot release lock $this->name, so it will expire: {$e->getMessage()}");
+            $problem ??= $e;
+        }
+        $this->wasLost = $problem instanceof LockLostException && !$problem instanceof HeldTooLongException;
+        if ($this->wasLost) {
+            $this->transport->warn($problem->getMessage());
+        }
+        if ($problem !== null) {
+            throw $problem;
+        }
+    }
+
+    private function release(): void
+    {
+        $this->ended = true;
+        $uncertain = $this->transport->uncertainAttempts();
+        $delay = Time::millis('holdAtLeast', Time::until($this->keepUntil));
+        try {
+            $this->transport->send('/v1/release', ['id' => $this->id, 'delay_ms' => $delay]);
+        } catch (LockLostException $e) {
+            // After an uncertain attempt, assume that it was the one that released the lock.
+            if ($this->transport->uncertainAttempts() === $uncertain) {
+                throw $e;
+            }
+        }
+    }
+
+    /** Hides the lease ID from var_dump(). */
+    public function __debugInfo(): array
+    {
+        return ['remaining' => $this->remaining()];
+    }
+}

@@ -1,0 +1,87 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+use Holdfast\Exception\SelfDeadlockException;
+
+/**
+ * The locks that a client holds, which its further requests must take into account.
+ *
+ * @internal
+ */
+final class Holdings
+{
+    /** The daemon accepts 100 IDs, in a request of 16 KiB that also has a name and a label. */
+    private const MAX_IDS = 100;
+    private const MAX_ID_BYTES = 9000;
+
+    /** @var array<array-key, Hold> By name, from the oldest to the newest. Some may have ended. */
+    private array $holds = [];
+
+    /** The size at which to drop the holds that have ended. Doubling it keeps the cost of add() constant. */
+    private int $pruneAt = 16;
+
+    public function add(Hold $hold): void
+    {
+        unset($this->holds[$hold->name]);
+        $this->holds[$hold->name] = $hold;
+        if (count($this->holds) >= $this->pruneAt) {
+            $this->holds = array_filter($this->holds, self::isHeld(...));
+            $this->pruneAt = 2 * count($this->holds) + 16;
+        }
+    }
+
+    /**
+     * Returns the hold that a request shares, or null if the client does not hold the lock.
+     *
+     * @throws SelfDeadlockException If the request may not share it.
+     */
+    public function reenter(string $name, LockOptions $options): ?Hold
+    {
+        $hold = $this->holds[$name] ?? null;
+        if (!$options->tracked || $hold === null || !self::isHeld($hold)) {
+            return null;
+        }
+        $outer = $hold->options;
+        if (!in_array($outer?->mode, [LockOptions::EXCLUSIVE, $options->mode], true)) {
+            throw new SelfDeadlockException(
+                "this client holds lock $name in another mode; release it, acquire it again and reread the data",
+            );
+        }
+        if (!$options->reentrant) {
+            throw new SelfDeadlockException("this client already holds lock $name; release it or pass reentrant: true");
+        }
+        $holdTime = [$options->holdAtLeast, $options->holdAtMost];
+        if ($holdTime !== [0.0, 0.0] && $holdTime !== [$outer->holdAtLeast, $outer->holdAtMost]) {
+            throw new \InvalidArgumentException(
+                'a reentrant acquire cannot change holdAtLeast or holdAtMost; set them on the outermost one',
+            );
+        }
+
+        return $hold;
+    }
+
+    /** @return list<string> The IDs of the newest leases, as many as fit a request. */
+    public function ids(): array
+    {
+        $ids = [];
+        $bytes = 0;
+        foreach (array_reverse(array_filter($this->holds, self::isHeld(...))) as $hold) {
+            $bytes += strlen($hold->id);
+            if (count($ids) === self::MAX_IDS || $bytes > self::MAX_ID_BYTES) {
+                break;
+            }
+            $ids[] = $hold->id;
+        }
+
+        return $ids;
+    }
+
+    /** A forked child is another caller, and queues for its parent's locks. */
+    private static function isHeld(Hold $hold): bool
+    {
+        return $hold->remaining() > 0 && $hold->pid === getmypid();
+    }
+}

@@ -1,0 +1,198 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+use Holdfast\Exception\ConflictException;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
+
+/**
+ * Answers a FakeClient's requests. It has no queues, because one process cannot have two waiters.
+ *
+ * @internal
+ */
+final class MemoryDaemon implements Channel
+{
+    private const POLL_MICROSECONDS = 10_000;
+
+    /** @var array<string, array<string, mixed>> By owner, which is also the lease ID. */
+    private array $holds = [];
+
+    /** @var array<string, array<string, mixed>> The idempotency records, by lock name. */
+    private array $records = [];
+
+    private int $lastToken = 0;
+
+    public function start(Exchange $exchange): void
+    {
+        $this->holds = array_filter($this->holds, fn (array $hold) => $hold['until'] > Time::now());
+        $this->records = array_filter($this->records, fn (array $record) => $record['until'] > Time::now());
+        [$path, $query] = explode('?name=', $exchange->path, 2) + [1 => ''];
+        $request = json_decode($exchange->body ?? '{}', true, 1024);
+        try {
+            $body = match ($path) {
+                '/v1/acquire' => $this->acquire($request),
+                '/v1/renew' => $this->renew($request['id'], $request),
+                '/v1/recover' => $this->recover($request),
+                '/v1/release', '/v1/break' => $this->release($request['id'] ?? $request['owner'] ?? '', $request),
+                '/v1/lock' => $this->inspect(rawurldecode($query)),
+                '/v1/store' => ['min_ttl_ms' => 1, 'max_ttl_ms' => 86_400_000],
+                '/v1/once/begin' => $this->begin($request),
+                '/v1/once/finish' => $this->finish($request),
+                '/v1/once/forget' => $this->forget($request),
+                '/v1/jobs/record' => [],
+            };
+            $exchange->outcome = new Response($body, $exchange->sent, Time::now());
+        } catch (HoldfastException $e) {
+            $exchange->outcome = $e;
+        }
+    }
+
+    public function advance(float $seconds): void
+    {
+    }
+
+    public function cancel(Exchange $exchange): void
+    {
+    }
+
+    public function evict(string $name): void
+    {
+        $this->holds = array_diff_key($this->holds, $this->holdersOf($name));
+    }
+
+    private function holdersOf(string $name): array
+    {
+        return array_filter($this->holds, fn (array $hold) => $hold['name'] === $name);
+    }
+
+    private function acquire(array $request): array
+    {
+        $owner = "owner-{$request['request_id']}";
+        if (isset($this->holds[$owner])) {
+            return $this->renew($owner, $request);
+        }
+        $holders = array_values($this->holdersOf($request['name']));
+        $limits = [...array_column($holders, 'limit'), $request['limit']];
+        $onlyReaders = max($limits) === LockOptions::SHARED;
+        if (!$onlyReaders && count($holders) >= min($limits)) {
+            usleep(min($request['wait_ms'] * 1000, self::POLL_MICROSECONDS)); // the client asks again
+            throw new LockHeldException('the lock is held', $holders[0]['label']);
+        }
+        $this->lastToken++;
+        $this->holds[$owner] = [
+            'name' => $request['name'],
+            'label' => $request['label'],
+            'limit' => $request['limit'],
+            'token' => (string) $this->lastToken,
+            'since' => Time::now(),
+            'until' => -INF,
+        ];
+
+        return $this->renew($owner, $request);
+    }
+
+    private function renew(string $owner, array $request): array
+    {
+        $hold = $this->holds[$owner] ?? throw new LockLostException('the lease has ended', 410);
+        $hold['ttl_ms'] = $request['ttl_ms'] ?? $hold['ttl_ms'];
+        $lifetime = max($hold['ttl_ms'], $request['hold_at_least_ms'] ?? 0) / 1000;
+        $hold['until'] = max($hold['until'], Time::now() + $lifetime);
+        $this->holds[$owner] = $hold;
+
+        return ['id' => $owner, 'waited_ms' => 0] + $hold;
+    }
+
+    private function recover(array $request): array
+    {
+        $tag = isset($request['tag']) ? preg_quote($request['tag'], '/') : '\w+';
+        $pattern = "/ \\(recoverable $tag\\)\\z/";
+        foreach ($this->holdersOf($request['name']) as $owner => $hold) {
+            if (preg_match($pattern, $hold['label']) && !str_starts_with($owner, 'released-')) {
+                return $this->renew($owner, $request);
+            }
+        }
+        throw new LockLostException('the lock has no matching recoverable holder', 410);
+    }
+
+    private function release(string $owner, array $request): array
+    {
+        $hold = $this->holds[$owner] ?? throw new LockLostException('the lease has ended', 410);
+        unset($this->holds[$owner]);
+        if (($request['delay_ms'] ?? 0) > 0) {
+            $this->holds["released-$owner"] = ['until' => Time::now() + $request['delay_ms'] / 1000] + $hold;
+        }
+
+        return [];
+    }
+
+    private function inspect(string $name): array
+    {
+        $holders = [];
+        foreach ($this->holdersOf($name) as $owner => $hold) {
+            $holders[] = ['owner' => $owner, 'age_ms' => (Time::now() - $hold['since']) * 1000] + $hold;
+        }
+
+        return ['holders' => $holders, 'waiters' => []];
+    }
+
+    private function begin(array $request): array
+    {
+        $name = "{$request['prefix']}once/{$request['key']}";
+        $payload = $request['payload_sha256'] ?? null;
+        $record = $this->records[$name] ?? null;
+        $conflict = match (true) {
+            $record === null => null,
+            $record['payload'] !== $payload => 'mismatch',
+            isset($record['unencodable']) => 'unencodable',
+            array_key_exists('result', $record) => null,
+            $request['at_most_once'] && $this->holdersOf($name) === [] => 'interrupted',
+            default => null,
+        };
+        if ($conflict !== null) {
+            throw new ConflictException("key {$request['key']} can be neither run nor replayed: $conflict", $conflict);
+        }
+        if (array_key_exists('result', $record ?? [])) {
+            return ['state' => 'done', 'result' => $record['result']];
+        }
+        $lease = $this->acquire(['name' => $name, 'limit' => LockOptions::EXCLUSIVE] + $request);
+        $this->records[$name] = [
+            'id' => $lease['id'],
+            'payload' => $payload,
+            'retention' => $request['retention_ms'] / 1000,
+            'until' => INF,
+            'previous' => $record,
+        ];
+
+        return ['state' => 'started', 'lease' => $lease];
+    }
+
+    private function finish(array $request): array
+    {
+        unset($this->holds[$request['id']]);
+        foreach ($this->records as $name => $record) {
+            if ($record['id'] !== $request['id']) {
+                continue;
+            }
+            unset($this->records[$name]);
+            if (!isset($request['no_effect'])) {
+                $this->records[$name] = $request + ['until' => Time::now() + $record['retention']] + $record;
+            } elseif ($record['previous'] !== null) {
+                $this->records[$name] = $record['previous']; // an earlier run is still interrupted
+            }
+
+            return [];
+        }
+        throw new LockLostException('another run has started, or the record is gone', 410);
+    }
+
+    private function forget(array $request): array
+    {
+        unset($this->records["{$request['prefix']}once/{$request['key']}"]);
+
+        return [];
+    }
+}

@@ -1,0 +1,39 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Testing;
+
+use Holdfast\Client;
+use Holdfast\Internal\Address;
+use Holdfast\Internal\Channel;
+use Holdfast\Internal\MemoryDaemon;
+use Psr\Log\LoggerInterface;
+
+/**
+ * A Client for tests, which keeps its locks and idempotency records in memory. Leases expire in real time.
+ *
+ * To play another process that holds a lock, acquire it with tracked: false.
+ */
+final class FakeClient extends Client
+{
+    private readonly MemoryDaemon $daemon;
+
+    public function __construct(string $prefix = '', ?LoggerInterface $logger = null)
+    {
+        $this->daemon = new MemoryDaemon();
+        parent::__construct('http://fake', prefix: $prefix, logger: $logger);
+    }
+
+    /** Takes the named lock from its holders, as an expiry would. Their leases report the loss at once. */
+    public function lose(string $name): void
+    {
+        $this->daemon->evict($this->prefix . $name);
+        $this->markLost($name);
+    }
+
+    protected function openChannel(Address $address, float $timeout): Channel
+    {
+        return $this->daemon;
+    }
+}

@@ -1,0 +1,51 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Tests;
+
+use Symfony\Bundle\FrameworkBundle\FrameworkBundle;
+use Symfony\Component\Config\Loader\LoaderInterface;
+use Symfony\Component\DependencyInjection\ContainerBuilder;
+use Symfony\Component\Filesystem\Filesystem;
+use Symfony\Component\HttpKernel\Kernel;
+use Symfony\Component\Lock\LockFactory;
+
+/** An application whose configuration is the YAML in the README. */
+final class SymfonyKernel extends Kernel
+{
+    private readonly string $directory;
+
+    public function __construct()
+    {
+        $this->directory = sys_get_temp_dir() . '/' . uniqid('holdfast-symfony', true);
+        parent::__construct('test', debug: false);
+    }
+
+    public function registerBundles(): iterable
+    {
+        return [new FrameworkBundle()];
+    }
+
+    public function registerContainerConfiguration(LoaderInterface $loader): void
+    {
+        preg_match('/```yaml\n(.*?)```/s', file_get_contents(__DIR__ . '/../README.md'), $match);
+        (new Filesystem())->dumpFile("$this->directory/services.yaml", $match[1]);
+        $loader->load("$this->directory/services.yaml");
+        $loader->load(function (ContainerBuilder $container): void {
+            $container->loadFromExtension('framework', ['secret' => 'unused']);
+            // This is the service that autowiring injects.
+            $container->setAlias('test.lock_factory', LockFactory::class)->setPublic(true);
+        });
+    }
+
+    public function getProjectDir(): string
+    {
+        return $this->directory;
+    }
+
+    public function removeFiles(): void
+    {
+        (new Filesystem())->remove($this->directory);
+    }
+}

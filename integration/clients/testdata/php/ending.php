@@ -1,0 +1,77 @@
+<?php
+
+// Takes locks and ends as ENDING says. It runs under PHP-FPM or the CLI, and its parameters are in $_SERVER.
+
+declare(strict_types=1);
+
+use Holdfast\Client;
+
+// phpcs:disable PSR1.Files.SideEffects
+require $_SERVER['AUTOLOAD'];
+
+function outputUntilDisconnected(): never
+{
+    while (true) {
+        echo str_repeat('.', 8192);
+        flush();
+        usleep(10_000);
+    }
+}
+
+function exhaustTime(): never
+{
+    ini_set('max_execution_time', '1');
+    while (true) {
+        hash('sha256', 'The limit counts only CPU time.');
+    }
+}
+
+function exhaustMemory(): never
+{
+    ini_set('memory_limit', '8M');
+    for ($list = null;;) {
+        $list = [$list, random_bytes(100)];
+    }
+}
+
+/** Forks one child that exits, and one that returns from the enclosing blocks. The parent then needs its lock. */
+function forkChildren(Client $locks, string $name): void
+{
+    foreach ([false, true] as $returns) {
+        if (pcntl_fork() === 0) {
+            $locks->tryAcquire($name, ttl: 300); // must not pass for a self-deadlock
+            if ($returns) {
+                return;
+            }
+            exit;
+        }
+        pcntl_wait($status);
+    }
+    exitAndReport($locks, $name);
+}
+
+/** Exits, and prints from a shutdown function whether the lock is still held. That function exits too. */
+function exitAndReport(Client $locks, string $name): never
+{
+    register_shutdown_function(function () use ($locks, $name): void {
+        exit($locks->inspect($name)->holders === [] ? 'free' : 'held');
+    });
+    exit;
+}
+
+$name = $_SERVER['LOCK'];
+$locks = new Client(explode(',', $_SERVER['DAEMONS']));
+$work = fn () => match ($_SERVER['ENDING']) {
+    'return' => print 'returned',
+    'exit' => exit('exited'),
+    'disconnect' => outputUntilDisconnected(),
+    'time' => exhaustTime(),
+    'memory' => exhaustMemory(),
+    'fork' => forkChildren($locks, $name),
+    'shutdown' => exitAndReport($locks, $name),
+};
+
+$locks->acquire("$name/acquired", ttl: 300, wait: 10);
+$withLock = fn () => $locks->withLock($name, $work, ttl: 300, wait: 10);
+$once = fn () => $locks->once($name, $withLock, ttl: 300, wait: 10);
+$locks->withLock("$name/job", $once, ttl: 300, wait: 10, holdAtLeast: 3600);

@@ -1,0 +1,220 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Laravel;
+
+use Holdfast\Client;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
+use Holdfast\Lease;
+use Illuminate\Cache\Lock;
+use Illuminate\Contracts\Cache\LockTimeoutException;
+
+/**
+ * A Laravel cache lock. The inherited methods are described in Laravel's documentation. During an outage they throw
+ * UnavailableException, so false always means that the lock is held or has ended.
+ *
+ * Each attempt is a new acquisition, so two callers with the same owner exclude each other. A hash of the owner goes
+ * into the label, by which another process can recover the lease.
+ */
+final class HoldfastLock extends Lock
+{
+    /** Stands for 0 seconds, which in Laravel means no expiry. Its database driver also uses a day. */
+    private const FOREVER = 86400.0;
+
+    /** The lease that this object has acquired. */
+    private ?Lease $lease = null;
+
+    public function __construct(private readonly Client $client, string $name, int|float $seconds, ?string $owner)
+    {
+        parent::__construct($name, $seconds, $owner);
+    }
+
+    public function acquire(): bool
+    {
+        return $this->get();
+    }
+
+    public function get($callback = null): mixed
+    {
+        return $this->acquireAndCall(0, $callback, whenHeld: fn () => false);
+    }
+
+    /** Waits in the store's queue instead of polling, so betweenBlockedAttemptsSleepFor() has no effect. */
+    public function block($seconds, $callback = null): mixed
+    {
+        $timeOut = fn (LockHeldException $e) => throw new LockTimeoutException($e->getMessage(), 0, $e);
+
+        return $this->acquireAndCall(max((float) $seconds, 0), $callback, whenHeld: $timeOut);
+    }
+
+    public function release(): bool
+    {
+        $lease = $this->lease;
+        $this->lease = null;
+        try {
+            // Another process may have extended the lock beyond the deadline that this object knows.
+            if (!$lease?->isValid()) {
+                $lease = $this->client->recover($this->name, self::tag($this->owner));
+            }
+            $lease->release();
+        } catch (LockLostException) {
+            return false;
+        }
+
+        return true;
+    }
+
+    /**
+     * Releases a Laravel lock that was acquired with the same access token, and leaves one with another token alone.
+     * For any other holder, such as the CLI, it needs the admin role.
+     */
+    public function forceRelease(): void
+    {
+        $this->lease = null;
+        try {
+            $lease = $this->client->recover($this->name);
+        } catch (LockLostException) {
+            $this->forceReleaseForeignHolders();
+
+            return;
+        }
+        try {
+            $lease->release();
+        } catch (LockLostException) {
+            // Its owner was quicker.
+        }
+    }
+
+    /** Extends the lock, but never shortens it. */
+    public function refresh($seconds = null): bool
+    {
+        try {
+            $this->withTtl($seconds ?? $this->seconds, function (float $ttl): void {
+                if ($this->lease?->isValid()) {
+                    $this->lease->refresh($ttl);
+
+                    return;
+                }
+                $this->lease = $this->client->recover($this->name, self::tag($this->owner), $ttl);
+            });
+        } catch (LockLostException) {
+            return false;
+        }
+
+        return true;
+    }
+
+    /** Returns the lease that this object has acquired, for its fencing token and deadline, or null if it has none. */
+    public function lease(): ?Lease
+    {
+        return $this->lease;
+    }
+
+    public function isLocked(): bool
+    {
+        return $this->getCurrentOwner() !== null;
+    }
+
+    public function isOwnedByCurrentProcess(): bool
+    {
+        return $this->isOwnedBy($this->owner);
+    }
+
+    public function isOwnedBy($owner): bool
+    {
+        $label = $this->getCurrentOwner();
+        if ($label === null || $owner === null) {
+            return $label === $owner;
+        }
+
+        return str_ends_with($label, self::labelSuffix((string) $owner));
+    }
+
+    /** Returns the holder's label, since the store has only a hash of the owner. */
+    protected function getCurrentOwner(): ?string
+    {
+        return ($this->client->inspect($this->name)->holders[0] ?? null)?->label;
+    }
+
+    /** @param callable(LockHeldException): mixed $whenHeld */
+    private function acquireAndCall(float $wait, mixed $callback, callable $whenHeld): mixed
+    {
+        // The client must not track the lease, because any process may release it.
+        $label = Client::defaultLabel() . self::labelSuffix($this->owner);
+        $acquire = fn (float $ttl) => $this->client->acquire($this->name, $ttl, $wait, label: $label, tracked: false);
+        try {
+            $lease = $this->withTtl($this->seconds, $acquire);
+        } catch (LockHeldException $e) {
+            return $whenHeld($e);
+        }
+        $this->lease = $lease;
+        if (!is_callable($callback)) {
+            return true;
+        }
+
+        $result = null;
+        $returned = false;
+        try {
+            $this->client->withLease($lease, function () use ($callback, &$result, &$returned): void {
+                $result = $callback();
+                $returned = true;
+            });
+        } catch (LockLostException $e) {
+            // Laravel returns the result of a callback that has outlasted its lock. The client has logged the loss.
+            if (!$returned) {
+                throw $e;
+            }
+        } finally {
+            $this->lease = null;
+        }
+
+        return $result;
+    }
+
+    /**
+     * Calls $request with a TTL for Laravel's number of seconds. Only if the daemon rejects that does it ask for the
+     * range, to round up a short TTL or to use the longest in place of no expiry.
+     *
+     * @template T
+     * @param callable(float): T $request
+     * @return T
+     */
+    private function withTtl(int|float $seconds, callable $request): mixed
+    {
+        $ttl = $seconds > 0 ? (float) $seconds : self::FOREVER;
+        try {
+            return $request($ttl);
+        } catch (HoldfastException $e) {
+            if ($e->getCode() !== 422) {
+                throw $e;
+            }
+            [$shortest, $longest] = $this->client->ttlRange();
+            $accepted = $seconds > 0 ? max($ttl, $shortest) : min($ttl, $longest);
+
+            return $accepted === $ttl ? throw $e : $request($accepted);
+        }
+    }
+
+    private function forceReleaseForeignHolders(): void
+    {
+        foreach ($this->client->inspect($this->name)->holders as $holder) {
+            // A Laravel lock was either acquired just now, and so after this release, or with another access token.
+            if (!preg_match('/ \(recoverable \w+\)$/', $holder->label)) {
+                $this->client->forceRelease($this->name, $holder->owner, "Laravel's forceRelease");
+            }
+        }
+    }
+
+    private static function labelSuffix(string $owner): string
+    {
+        return sprintf(' (recoverable %s)', self::tag($owner));
+    }
+
+    private static function tag(string $owner): string
+    {
+        return substr(hash('sha256', $owner), 0, 24);
+    }
+}

@@ -1,0 +1,106 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Laravel;
+
+use Holdfast\Client;
+use Illuminate\Cache\Repository;
+use Illuminate\Contracts\Cache\LockProvider;
+use Illuminate\Contracts\Cache\Store;
+
+/**
+ * A cache store that keeps its locks in Holdfast and its values in another store.
+ *
+ * It has to do both, because WithoutOverlapping and others always take their locks from the default cache store.
+ */
+final class HoldfastStore implements LockProvider, Store
+{
+    public function __construct(private readonly Client $client, private readonly Store $values)
+    {
+    }
+
+    public function lock($name, $seconds = 0, $owner = null): HoldfastLock
+    {
+        $owner = $owner === null ? null : (string) $owner;
+
+        return new HoldfastLock($this->client, (string) $name, (float) $seconds, $owner);
+    }
+
+    public function restoreLock($name, $owner): HoldfastLock
+    {
+        return $this->lock($name, 0, $owner);
+    }
+
+    public function get($key)
+    {
+        return $this->values->get($key);
+    }
+
+    public function many(array $keys)
+    {
+        return $this->values->many($keys);
+    }
+
+    public function put($key, $value, $seconds)
+    {
+        return $this->values->put($key, $value, $seconds);
+    }
+
+    public function putMany(array $values, $seconds)
+    {
+        return $this->values->putMany($values, $seconds);
+    }
+
+    /** Laravel looks for this method and tags() by name, so __call() would not do. */
+    public function add($key, $value, $seconds)
+    {
+        return (new Repository($this->values))->add($key, $value, $seconds);
+    }
+
+    public function tags($names)
+    {
+        return (new Repository($this->values))->tags(...func_get_args());
+    }
+
+    public function increment($key, $value = 1)
+    {
+        return $this->values->increment($key, $value);
+    }
+
+    public function decrement($key, $value = 1)
+    {
+        return $this->values->decrement($key, $value);
+    }
+
+    public function forever($key, $value)
+    {
+        return $this->values->forever($key, $value);
+    }
+
+    public function touch($key, $seconds)
+    {
+        return $this->values->touch($key, $seconds);
+    }
+
+    public function forget($key)
+    {
+        return $this->values->forget($key);
+    }
+
+    /** Removes the values, and leaves the locks. */
+    public function flush()
+    {
+        return $this->values->flush();
+    }
+
+    public function getPrefix()
+    {
+        return $this->values->getPrefix();
+    }
+
+    public function __call(string $method, array $arguments): mixed
+    {
+        return $this->values->$method(...$arguments);
+    }
+}

@@ -1,0 +1,295 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Tests;
+
+use Holdfast\Client;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\UnavailableException;
+use Holdfast\Laravel\HoldfastServiceProvider;
+use Holdfast\Testing\FakeClient;
+use Illuminate\Bus\BusServiceProvider;
+use Illuminate\Cache\CacheManager;
+use Illuminate\Cache\CacheServiceProvider;
+use Illuminate\Config\Repository as Config;
+use Illuminate\Console\Scheduling\Schedule;
+use Illuminate\Console\Scheduling\ScheduleRunCommand;
+use Illuminate\Contracts\Cache\LockTimeoutException;
+use Illuminate\Contracts\Debug\ExceptionHandler;
+use Illuminate\Contracts\Foundation\MaintenanceMode;
+use Illuminate\Foundation\Application;
+use Illuminate\Queue\Middleware\WithoutOverlapping;
+use Illuminate\Queue\QueueServiceProvider;
+use Illuminate\Support\Carbon;
+use Illuminate\Support\Facades\Facade;
+use Illuminate\Support\Facades\Queue;
+use PHPUnit\Framework\TestCase;
+use Psr\Log\NullLogger;
+use Symfony\Component\Console\Input\ArrayInput;
+use Symfony\Component\Console\Output\NullOutput;
+
+/**
+ * Tests the provider in Laravel applications that share nothing but a daemon, whose access token has the role "user".
+ * It needs HOLDFAST_TEST_SECURE_URL and HOLDFAST_TEST_TOKEN.
+ */
+final class LaravelTest extends TestCase
+{
+    private string $prefix;
+
+    protected function setUp(): void
+    {
+        $this->prefix = uniqid('shop/laravel', true) . '/';
+        Carbon::setTestNow('2030-01-01 03:00:00');
+    }
+
+    /** Boots an application and makes it the current one. */
+    private function boot(array $holdfast = []): Application
+    {
+        $app = new Application(__DIR__);
+        $app->instance('env', 'testing');
+        $app->instance('log', new NullLogger());
+        $app->instance('config', new Config([
+            'cache' => [
+                'default' => 'holdfast',
+                'prefix' => $this->prefix,
+                'stores' => ['holdfast' => ['driver' => 'holdfast', 'values' => 'own'], 'own' => ['driver' => 'array']],
+            ],
+            'holdfast' => $holdfast + [
+                'url' => getenv('HOLDFAST_TEST_SECURE_URL'),
+                'access_token' => getenv('HOLDFAST_TEST_TOKEN'),
+            ],
+            'queue' => ['default' => 'sync', 'connections' => ['sync' => ['driver' => 'sync']]],
+        ]));
+        $app->register(CacheServiceProvider::class);
+        $app->register(BusServiceProvider::class);
+        $app->register(QueueServiceProvider::class);
+        $app->register(HoldfastServiceProvider::class);
+        $app->boot();
+        self::enter($app);
+
+        return $app;
+    }
+
+    private static function enter(Application $app): void
+    {
+        Application::setInstance($app);
+        Facade::clearResolvedInstances();
+        Facade::setFacadeApplication($app);
+    }
+
+    /** Returns the caches of two applications with a daemon, or twice that of one with a FakeClient. */
+    private function caches(bool $fake = false): array
+    {
+        $app = $this->boot();
+        if ($fake) {
+            $app->instance(Client::class, new FakeClient(logger: new NullLogger()));
+        }
+
+        return [$app['cache'], $fake ? $app['cache'] : $this->boot()['cache']];
+    }
+
+    private static function isLocked(CacheManager $cache): bool
+    {
+        return $cache->lock('a')->isLocked();
+    }
+
+    /**
+     * @testWith [false]
+     *           [true]
+     */
+    public function testLockExcludesEveryOtherAttempt(bool $fake): void
+    {
+        [$here, $there] = $this->caches($fake);
+        $lock = $here->lock('a', 600, 'owner');
+        $this->assertTrue($lock->get());
+        $this->assertFalse($lock->get());
+        foreach ([$here, $there] as $cache) {
+            $this->assertFalse($cache->lock('a', 600)->get());
+            $this->assertFalse($cache->lock('a', 600, 'owner')->get());
+            $this->assertFalse($cache->lock('a', 600)->release());
+        }
+        $this->assertTrue($lock->lease()->verify());
+        $this->assertTrue($lock->release());
+        $this->assertFalse($lock->release());
+        $this->assertTrue($lock->get());
+    }
+
+    /**
+     * @testWith [false]
+     *           [true]
+     */
+    public function testRestoredLockBelongsToItsOwner(bool $fake): void
+    {
+        [$here, $there] = $this->caches($fake);
+        $lock = $here->lock('a', 600);
+        $lock->get();
+
+        $stranger = $there->restoreLock('a', 'stranger');
+        $this->assertFalse($stranger->isOwnedByCurrentProcess());
+        $this->assertTrue($stranger->isOwnedBy($lock->owner()));
+        $this->assertFalse($stranger->refresh(60));
+        $this->assertFalse($stranger->release());
+
+        $restored = $there->restoreLock('a', $lock->owner());
+        $this->assertTrue($restored->isOwnedByCurrentProcess());
+        $this->assertTrue($restored->refresh(3600));
+        $this->assertGreaterThan(3000, $restored->lease()->remaining());
+        $this->assertSame($lock->lease()->token, $restored->lease()->token);
+        $this->assertTrue($there->restoreLock('a', $lock->owner())->release());
+
+        $this->assertTrue($here->lock('a', 600)->get());
+        $this->assertFalse($lock->refresh());
+        $this->assertFalse($lock->release());
+        $this->assertTrue(self::isLocked($here));
+    }
+
+    public function testForceReleaseNeedsNoAdminForLaravelsLocks(): void
+    {
+        [$here, $there] = $this->caches();
+        $there->lock('a')->forceRelease();
+        $here->lock('a', 600)->get();
+        $there->lock('a')->forceRelease();
+        $this->assertFalse(self::isLocked($here));
+
+        $this->boot()[Client::class]->acquire('a', ttl: 600, wait: 0);
+        $this->expectExceptionCode(403);
+        $there->lock('a')->forceRelease();
+    }
+
+    public function testCallbackRunsUnderTheLock(): void
+    {
+        [$here, $there] = $this->caches();
+        $this->assertSame('held', $here->lock('a', 600)->get(fn () => self::isLocked($there) ? 'held' : 'free'));
+        $this->assertFalse(self::isLocked($there));
+
+        // As with Laravel's own stores, a lock that ended early does not cost the result.
+        $this->assertSame(7, $here->lock('a', 600)->block(1, fn () => $there->lock('a')->forceRelease() ?? 7));
+
+        $this->expectException(\DomainException::class);
+        try {
+            $here->lock('a', 600)->block(1, fn () => throw new \DomainException());
+        } finally {
+            $this->assertFalse(self::isLocked($there));
+        }
+    }
+
+    public function testBlockWaits(): void
+    {
+        [$here, $there] = $this->caches();
+        $here->lock('a', 3)->get();
+        $this->assertTrue($there->lock('a', 600)->block(60));
+        $this->expectException(LockTimeoutException::class);
+        $there->lock('a', 600)->block(0.2);
+    }
+
+    public function testSecondsAreFittedToTheDaemon(): void
+    {
+        $lock = $this->boot()['cache']->lock('a');
+        $lock->get();
+        $this->assertGreaterThan(23 * 3600, $lock->lease()->remaining());
+
+        // This daemon accepts TTLs between a few seconds and an hour.
+        $cache = $this->boot(['url' => getenv('HOLDFAST_TEST_STRICT_URL'), 'access_token' => null])['cache'];
+        $lock = $cache->lock('a');
+        $lock->get();
+        $this->assertEqualsWithDelta(3500, $lock->lease()->remaining(), 100);
+        $this->assertTrue($cache->restoreLock('a', $lock->owner())->release());
+        $this->assertTrue($cache->lock('a', 0.1)->block(60));
+        $this->expectException(HoldfastException::class);
+        $cache->lock('b', 7200)->get();
+    }
+
+    public function testOutageIsNotReportedAsContention(): void
+    {
+        $this->expectException(UnavailableException::class);
+        $this->boot(['url' => 'http://127.0.0.1:1'])['cache']->lock('a')->get();
+    }
+
+    public function testValuesGoToTheOtherStore(): void
+    {
+        $cache = $this->boot()['cache'];
+        $this->assertTrue($cache->add('a', 1, 60));
+        $this->assertFalse($cache->add('a', 5, 60));
+        $cache->increment('a');
+        $this->assertSame(2, $cache->store('own')->get('a'));
+        $cache->tags('t', 'u')->put('a', 3);
+        $this->assertSame(3, $cache->store('own')->tags(['t', 'u'])->get('a'));
+        $cache->lock('a')->get();
+        $cache->flush();
+        $this->assertNull($cache->get('a'));
+        $this->assertTrue(self::isLocked($cache));
+    }
+
+    public function testWithoutOverlappingMiddleware(): void
+    {
+        $handle = function (callable $work): void {
+            $this->boot();
+            (new WithoutOverlapping('key'))->dontRelease()->handle(new \stdClass(), $work);
+        };
+        $runs = new \ArrayObject();
+        $handle(function () use ($handle, $runs): void {
+            $runs[] = 'first';
+            $handle(fn () => $runs[] = 'overlapping');
+        });
+        $handle(fn () => $runs[] = 'later');
+        $this->assertSame(['first', 'later'], $runs->getArrayCopy());
+    }
+
+    public function testUniqueJobIsReleasedByAnotherProcess(): void
+    {
+        $web = $this->boot();
+        $queue = Queue::fake();
+        UniqueJob::dispatch();
+        UniqueJob::dispatch();
+        $this->assertCount(1, $queue->pushed(UniqueJob::class));
+
+        $this->boot()['queue']->push($queue->pushed(UniqueJob::class)->first());
+
+        self::enter($web);
+        UniqueJob::dispatch();
+        $this->assertCount(2, $queue->pushed(UniqueJob::class));
+    }
+
+    public function testOnOneServer(): void
+    {
+        $runs = 0;
+        $task = function () use (&$runs): void {
+            $runs++;
+        };
+        $this->runScheduler('onOneServer', $task);
+        $this->runScheduler('onOneServer', $task);
+        $this->assertSame(1, $runs);
+        Carbon::setTestNow(Carbon::now()->addMinute());
+        $this->runScheduler('onOneServer', $task);
+        $this->assertSame(2, $runs);
+    }
+
+    public function testScheduleWithoutOverlapping(): void
+    {
+        $runs = new \ArrayObject();
+        $this->runScheduler('withoutOverlapping', function () use ($runs): void {
+            $runs[] = 'first';
+            $this->runScheduler('withoutOverlapping', fn () => $runs[] = 'overlapping');
+        });
+        $this->runScheduler('withoutOverlapping', fn () => $runs[] = 'later');
+        $this->assertSame(['first', 'later'], $runs->getArrayCopy());
+    }
+
+    /** Runs "artisan schedule:run" in a new application. */
+    private function runScheduler(string $restriction, callable $task): void
+    {
+        $app = $this->boot();
+        $handler = $this->createMock(ExceptionHandler::class);
+        $handler->method('report')->willReturnCallback(fn (\Throwable $e) => throw $e);
+        $app->instance(ExceptionHandler::class, $handler);
+        if (interface_exists(MaintenanceMode::class)) {
+            $app->instance(MaintenanceMode::class, $this->createMock(MaintenanceMode::class)); // in later versions
+        }
+        $app->instance(Schedule::class, new Schedule());
+        $app[Schedule::class]->call($task)->name('report')->$restriction();
+        $command = new ScheduleRunCommand();
+        $command->setLaravel($app);
+        $command->run(new ArrayInput([]), new NullOutput());
+    }
+}

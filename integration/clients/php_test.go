@@ -160,6 +160,25 @@ func TestPHPRequestsAvoidHungDaemon(t *testing.T) {
 	s.equal("requests to the hung daemon", requests.Load(), int32(1))
 }
 
+func TestLaravelShop(t *testing.T) {
+	t.Parallel()
+	_, err := php.build()
+	must(t, err)
+	const example = "examples/laravel-shop"
+	app := filepath.Join(t.TempDir(), "shop")
+	must(t, os.CopyFS(app, os.DirFS(filepath.Join(checkout, example))))
+	// Debian's Laravel stands in for "composer install".
+	autoloader := fmt.Appendf(nil, "<?php require 'Illuminate/autoload.php'; require '%s';", phpAutoloader())
+	must(t, os.MkdirAll(filepath.Join(app, "vendor"), 0o755))
+	must(t, os.WriteFile(filepath.Join(app, "vendor", "autoload.php"), autoloader, 0o644))
+
+	testShop(t, example, func(port int) *exec.Cmd {
+		cmd := exec.Command("php", "-S", testserver.Addr(port), "public/index.php")
+		cmd.Dir = app
+		return cmd
+	})
+}
+
 func TestPHPQuickStart(t *testing.T) {
 	// The client has no dependencies, so Composer needs no registry.
 	t.Setenv("COMPOSER_HOME", t.TempDir())
@@ -169,6 +188,6 @@ func TestPHPQuickStart(t *testing.T) {
 
 func TestPHPFormat(t *testing.T) {
 	t.Parallel()
-	must(t, run(checkout, "phpcs", "--standard=PSR12", "clients/php/src", "clients/php/tests",
-		"integration/clients/testdata/php"))
+	must(t, run(checkout, "phpcs", "--standard=PSR12", "clients/php/config", "clients/php/src", "clients/php/tests",
+		"integration/clients/testdata/php", "--ignore=vendor/,bootstrap/cache/", "examples/laravel-shop"))
 }

@@ -30,6 +30,7 @@ func pythonCommand(args ...string) ([]string, error) {
 func TestPython(t *testing.T) {
 	t.Parallel()
 	drivers := filepath.Join(checkout, "integration/clients/testdata/python")
+	// The README's recipes are fenced as "py" instead, because they need a project. test_servers.py runs them.
 	examples := filepath.Join(t.TempDir(), "examples.py")
 	loadReadme(t, "python").saveExamples(t, "python", examples)
 	for name, args := range map[string][]string{

@@ -10,6 +10,15 @@ import pytest
 
 import holdfast
 
+TIMEOUT = 120  # seconds; only a test that hangs gets there
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
 
 class StoredLock:
     """A lock with a unique name, as the daemon sees it."""
@@ -20,13 +29,16 @@ class StoredLock:
         self.name = f"once/{self.key}"
         self._open = build_opener(ProxyHandler({})).open
 
-    def inspect(self):
-        with self._open(f"{self.url}/v1/lock?name={self.name}") as response:
+    def inspect(self, name=None):
+        with self._open(f"{self.url}/v1/lock?name={name or self.name}") as response:
             return json.load(response)
 
-    def wait_for(self, holders, waiters=0):
+    def wait_for(self, holders, waiters=0, name=None):
         deadline = time.monotonic() + 20  # less than the default TTL
-        while (lock := self.inspect()) and (len(lock["holders"]), len(lock["waiters"])) != (holders, waiters):
+        while True:
+            lock = self.inspect(name)
+            if (len(lock["holders"]), len(lock["waiters"])) == (holders, waiters):
+                return
             assert time.monotonic() < deadline, lock
             time.sleep(0.02)
 

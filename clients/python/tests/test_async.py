@@ -1,16 +1,20 @@
 import asyncio
 import functools
 import itertools
+import threading
+import time
 import types
 from contextlib import suppress
 
 import pytest
+from conftest import TIMEOUT, wait_until
 
 import holdfast
+from holdfast.testing import AsyncFakeClient
 
 
 def in_event_loop(test):
-    return functools.wraps(test)(lambda **fixtures: asyncio.run(asyncio.wait_for(test(**fixtures), 60)))
+    return functools.wraps(test)(lambda **fixtures: asyncio.run(asyncio.wait_for(test(**fixtures), TIMEOUT)))
 
 
 @types.coroutine
@@ -49,6 +53,8 @@ async def test_cancellation_at_every_await(async_locks, stored, repeats):
 
 @in_event_loop
 async def test_canceled_grant_does_not_start_the_minimum_hold_time(async_locks, stored):
+    # With two idle connections, the request is sent in the task's first step.
+    await asyncio.gather(async_locks.inspect(stored.name), async_locks.inspect(stored.name))
     task = asyncio.create_task(async_locks.acquire(stored.name, hold_at_least=3600))
     await asyncio.sleep(0)
     stored.wait_for(holders=1)  # blocks the loop, so the task cannot receive its lease
@@ -72,7 +78,7 @@ async def test_result_is_stored_despite_cancellation(async_locks, stored):
 @in_event_loop
 async def test_loss_cancels_only_the_block(async_locks, stored):
     async with async_locks.lock(stored.name + "/outer"):
-        with pytest.raises(holdfast.LostError):
+        with pytest.raises(holdfast.LockLostError):
             async with async_locks.lock(stored.name, ttl=5):
                 stored.force_release()
                 await asyncio.Future()
@@ -88,7 +94,7 @@ async def test_early_release_and_timeouts_are_not_losses(async_locks, stored):
 
 
 @in_event_loop
-async def test_waiters_do_not_exhaust_connections(async_locks, stored):
+async def test_crowd_inside_a_block_shares_one_request_and_needs_no_threads(async_locks, locks, stored):
     tokens = []
 
     @async_locks.lock(stored.name)
@@ -96,8 +102,86 @@ async def test_waiters_do_not_exhaust_connections(async_locks, stored):
         await asyncio.sleep(0)
         tokens.append(holdfast.current_lease().token)
 
-    async with async_locks.lock(stored.name):
-        waiters = asyncio.gather(*(work() for _ in range(150)))
-        await asyncio.to_thread(stored.wait_for, holders=1, waiters=150)
-    await waiters
+    rival = locks.try_acquire(stored.name)
+    async with async_locks.lock(stored.name + "/outer"):
+        waiters = asyncio.gather(*(work() for _ in range(300)))
+        await asyncio.to_thread(stored.wait_for, holders=1, waiters=1)
+        assert len((await async_locks.inspect(stored.name)).waiters) == 300
+        assert threading.active_count() < 30
+        rival.release()
+        await waiters
     assert tokens == sorted(set(tokens))
+
+
+@in_event_loop
+async def test_blocked_event_loop_does_not_delay_renewal(async_locks, stored):
+    async with async_locks.lock(stored.name, ttl=10) as lease:
+        deadline = time.monotonic() + lease.remaining
+        wait_until(lambda: not lease.valid or time.monotonic() + lease.remaining > deadline + 1)
+
+
+def test_client_works_on_successive_event_loops(async_locks, stored):
+    lease = asyncio.run(async_locks.acquire(stored.name))
+    asyncio.run(lease.release())
+    stored.wait_for(holders=0)
+
+
+@in_event_loop
+async def test_tasks_inherit_the_leases_of_blocks_only():
+    locks = AsyncFakeClient()
+
+    @locks.lock("job")
+    async def work():
+        pass
+
+    async with locks.lock("job"):
+        with pytest.raises(holdfast.SelfDeadlockError):
+            await asyncio.create_task(work())
+        with holdfast.without_leases():
+            task = asyncio.create_task(work())
+        await asyncio.sleep(0)
+    await task
+
+    lease = await locks.acquire("job")
+    task = asyncio.create_task(work())
+    await asyncio.sleep(0)
+    await lease.release()
+    await task
+
+
+@in_event_loop
+async def test_block_is_canceled_with_the_reason():
+    locks = AsyncFakeClient()
+    with pytest.raises(holdfast.HeldTooLongError):
+        async with locks.lock("job", hold_at_most=0.01):
+            await asyncio.Future()
+
+    with pytest.raises(holdfast.ClosedError):
+        async with locks.lock("job") as lease:
+            closing = asyncio.create_task(locks.close())
+            try:
+                await asyncio.Future()
+            finally:
+                await lease.release()
+    await closing
+    assert not asyncio.current_task().cancelling()
+
+
+@in_event_loop
+async def test_cancellation_wins_over_a_simultaneous_loss():
+    locks = AsyncFakeClient()
+    entered = asyncio.Event()
+    terms = []
+
+    async def work(lease):
+        terms.append(lease.token)
+        entered.set()
+        await asyncio.Future()
+
+    task = asyncio.create_task(locks.lead("election", work))
+    await entered.wait()
+    locks.lose("leader/election")
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert len(terms) == 1

@@ -1,3 +1,5 @@
+import asyncio
+import contextvars
 import pickle
 import signal
 import subprocess
@@ -5,10 +7,15 @@ import sys
 import textwrap
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
+from conftest import TIMEOUT
 
 import holdfast
+from holdfast._address import parse_address
+from holdfast.testing import FakeClient
 
 
 def start_script(stored, source):
@@ -19,7 +26,7 @@ def start_script(stored, source):
 
 
 def test_block_reports_loss(locks, stored):
-    with pytest.raises(holdfast.LostError), locks.lock(stored.name):
+    with pytest.raises(holdfast.LockLostError), locks.lock(stored.name):
         stored.force_release()
 
 
@@ -43,16 +50,219 @@ def test_early_release(locks, stored):
         assert not lease.valid
 
 
-def test_context_manager_is_single_use(locks, stored):
+def test_lock_is_reusable_across_threads(locks, stored):
     lock = locks.lock(stored.name)
+    tokens = []
+
+    def work(_):
+        with lock as lease:
+            tokens.append(lease.token)
+            lease.check()
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(work, range(40)))
+    assert tokens == sorted(set(tokens))
     with lock as lease:
-        with pytest.raises(RuntimeError, match="reuse"), lock:
+        with pytest.raises(holdfast.SelfDeadlockError), lock:
             pass
         assert lease.valid
+    stored.wait_for(holders=0)
+
+
+def test_shared_lock_object_releases_the_lease_of_the_block_that_ends():
+    lock = FakeClient().lock("job", limit=4)
+
+    def generator():
+        with lock as lease:
+            yield lease
+
+    def with_generator():
+        steps = generator()
+        lease = contextvars.Context().run(next, steps)
+        return lease, lambda: contextvars.Context().run(steps.close)
+
+    def with_exit_stack():
+        context = contextvars.Context()
+        stack = ExitStack()
+        return context.run(stack.enter_context, lock), lambda: context.run(stack.close)
+
+    blocks = [with_generator(), with_exit_stack(), with_generator(), with_exit_stack()]
+    for lease, leave in blocks:
+        assert lease.valid
+        leave()
+        assert not lease.valid
+
+
+def test_decorator_computes_the_name():
+    locks = FakeClient()
+
+    def names(order, message, region="eu"):
+        return [lease.name for lease in holdfast.current_lease().leases]
+
+    for name, expected in [
+        ("{region}/{order.id:03}/{message[id]}", ["eu/007/m"]),
+        ("{{literal}}", ["{literal}"]),
+        (["z/{order.id}", "a"], ["a", "z/7"]),
+        (lambda order, message: f"orders/{order.id}", ["orders/7"]),
+    ]:
+        assert locks.lock(name)(names)(SimpleNamespace(id=7), message={"id": "m"}) == expected
+    for name in "orders/{id}", "orders/{}":
+        with pytest.raises(ValueError, match="expected a parameter"):
+            locks.lock(name)(names)
+    with pytest.raises(TypeError, match="expected a string"):
+        locks.lock(lambda: 7)(print)()
+    with pytest.raises(TypeError, match="only in a decorator"), locks.lock(lambda: "job"):
+        pass
+
+
+def test_decorator_passes_on_stop_iteration():
+    with pytest.raises(StopIteration):
+        FakeClient().lock("job")(next)(iter([]))
+
+
+def test_wait_on_an_event_loop_is_rejected(locks, stored):
+    async def main():
+        for call in locks.acquire, lambda name: locks.once(name, print), lambda name: locks.try_acquire(name, wait=1):
+            with pytest.raises(RuntimeError, match="AsyncClient"):
+                call(stored.name)
+        locks.try_acquire(stored.name).release()
+        lease = await asyncio.to_thread(locks.acquire, stored.name)
+        lease.release()
+
+    asyncio.run(main())
+
+
+def test_idle_client_has_no_thread(stored):
+    source = """
+        import time
+        with locks.lock(name, ttl=3600):
+            pass
+        while threading.active_count() > 1:
+            time.sleep(0.01)
+        print("done")
+        """
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0] == "done\n"
+
+
+def test_gevent_may_patch_a_client_that_is_in_use(stored):
+    source = """
+        import time, warnings
+        locks.acquire(name).release()
+        while threading.active_count() > 1:
+            time.sleep(0.01)
+
+        import gevent.monkey
+        warnings.simplefilter("ignore", gevent.monkey.MonkeyPatchWarning)
+        gevent.monkey.patch_all()
+
+        @locks.lock(name)
+        def work():
+            gevent.sleep(0.001)
+            return holdfast.current_lease().token
+
+        greenlets = [gevent.spawn(work) for _ in range(30)]
+        tokens = [greenlet.get() for greenlet in greenlets]
+        print(tokens == sorted(set(tokens)))
+        locks.acquire(name, ttl=3600)
+        """
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0] == "True\n"
+    stored.wait_for(holders=0)
+
+
+def test_finalizer_at_exit_can_release_and_acquire(stored):
+    source = """
+        class Resource:
+            def __init__(self):
+                self.locks = locks
+                self.lease = locks.acquire(name, ttl=3600)
+
+            def __del__(self):
+                self.lease.release()
+                self.locks.acquire(self.lease.name, ttl=3600).release()
+                print("done")
+
+        resource = Resource()
+        """
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0].endswith("done\n")
+    stored.wait_for(holders=0)
+
+
+def test_exit_spares_the_parent_and_running_blocks(stored):
+    source = """
+        locks.acquire(name + "/acquired", ttl=3600)
+        if os.fork() == 0:
+            sys.exit()
+        os.wait()
+        print(len(locks.inspect(name + "/acquired").holders))
+
+        entered = threading.Event()
+
+        @locks.lock(name, ttl=3600)
+        def work():
+            entered.set()
+            threading.Event().wait()
+
+        threading.Thread(target=work, daemon=True).start()
+        entered.wait()
+        """
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0] == "1\n"
+    stored.wait_for(holders=0, name=stored.name + "/acquired")
+    stored.wait_for(holders=1)
+
+
+def test_renewal_without_a_connection_or_a_free_descriptor(stored):
+    source = """
+        import resource, time
+        lease = locks.acquire(name, ttl=15)
+        deadline = time.monotonic() + lease.remaining
+        transport = locks._session.transport
+        transport.pool.discard(transport.current)  # as after a restart of the daemon
+        resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+        try:
+            while True:
+                os.dup(1)
+        except OSError:
+            pass
+        while time.monotonic() + lease.remaining < deadline + 1:
+            time.sleep(0.05)
+            lease.check()
+        lease.release()
+        print("done")
+        """
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0] == "done\n"
+
+
+@pytest.mark.parametrize("error", ["TimeoutError", "KeyError"])
+def test_exception_from_a_signal_handler_ends_a_wait(locks, stored, error):
+    source = f"""
+        def interrupt(*_):
+            raise {error}
+
+        signal.signal(signal.SIGUSR1, interrupt)
+        locks.acquire(name)
+        """
+    with locks.lock(stored.name):
+        script = start_script(stored, source)
+        stored.wait_for(holders=1, waiters=1)
+        script.send_signal(signal.SIGUSR1)
+        assert script.communicate(timeout=TIMEOUT)[0].endswith(f"{error}\n")
+        stored.wait_for(holders=1)
+
+
+def test_set_starts_over_if_a_lock_is_lost_during_the_wait(locks, stored):
+    last = stored.name + "/last"
+    with ThreadPoolExecutor(1) as pool:
+        with locks.lock(last):
+            result = pool.submit(locks.acquire_all, [stored.name, last], hold_at_least=60, ttl=3600)
+            stored.wait_for(holders=1, waiters=1, name=last)
+            stored.force_release()
+        lease = result.result()
+    assert [each.token for each in lease.leases] == [locks.inspect(each.name).holders[0].token for each in lease.leases]
+    lease.release()
 
 
 def test_concurrent_calls_have_separate_leases(locks, stored):
-    everyone = threading.Barrier(4, timeout=60)
+    everyone = threading.Barrier(4, timeout=TIMEOUT)
 
     @locks.lock(stored.name, limit=4)
     def work(_):
@@ -91,14 +301,52 @@ def test_invalid_options(locks, options):
         locks.lock("job", **options)
 
 
-@pytest.mark.parametrize("urls", [[], "localhost:4653", "http://a,http://b", "http://:secret@a"])
+def test_urls():
+    for address, expected in [
+        ("holdfast://a,b:80,[::1],[::2]:7/x/", ["a:4653/x", "b/x", "[::1]:4653/x", "[::2]:7/x"]),
+        ("http://a, http://b:1/", ["a", "b:1"]),
+        (["holdfast://a", "http://b"], ["a:4653", "b"]),
+    ]:
+        assert [each.url.removeprefix("http://") for each in parse_address(address, None, None)] == expected
+
+
+@pytest.mark.parametrize(
+    "urls",
+    [
+        [],
+        "localhost:4653",
+        "http://:hunter2@a",
+        "holdfast://",
+        "holdfast://:hunter2",
+        "holdfast://hunter2@a",
+        "holdfast://:hunter2@a:port",
+        "holdfast://:hunter2@a?password_env=HOME",
+        "holdfast://a?password=hunter2",
+        "holdfast://a?password_file=/missing",
+        "holdfast://a?ca=ca.pem",
+        "holdfasts://a?ca=/missing",
+        "holdfast+unix:///run/holdfast.sock",
+    ],
+)
 def test_invalid_urls(urls):
-    with pytest.raises(ValueError, match="URL"):
+    with pytest.raises(ValueError, match="URL") as error:
         holdfast.Client(urls)
+    assert "hunter2" not in str(error.value)
+
+
+def test_secret_is_read_for_every_request(tmp_path):
+    file = tmp_path / "secret"
+    file.write_text("first\n")
+    [endpoint] = parse_address(f"holdfast://a?password_file={file}", None, None)
+    assert endpoint.secret() == "first"
+    file.write_text("second\n")
+    assert endpoint.secret() == "second"
+    file.unlink()
+    assert endpoint.secret() == "second"
 
 
 def test_errors_can_cross_processes():
-    assert pickle.loads(pickle.dumps(holdfast.HeldError("held", 423, "rival"))).holder == "rival"
+    assert pickle.loads(pickle.dumps(holdfast.LockHeldError("held", 423, "rival"))).holder == "rival"
 
 
 def test_oversized_result_counts_as_done(locks, stored):
@@ -108,11 +356,12 @@ def test_oversized_result_counts_as_done(locks, stored):
 
 
 def test_suspend_ends_the_lease(locks, stored, monkeypatch):
-    lease, now = locks.acquire(stored.name, ttl=3600), holdfast._hold.now
+    lease = locks.acquire(stored.name, ttl=3600)
+    now = holdfast._hold.now
     with monkeypatch.context() as patch:
         patch.setattr(holdfast._hold, "now", lambda: now() + 3600)
         assert not lease.valid
-    with pytest.raises(holdfast.LostError):
+    with pytest.raises(holdfast.LockLostError):
         lease.release()
 
 
@@ -121,7 +370,7 @@ def test_ctrl_c_leaves_the_queue(locks, stored):
         script = start_script(stored, "signal.signal(signal.SIGINT, signal.default_int_handler); locks.acquire(name)")
         stored.wait_for(holders=1, waiters=1)
         script.send_signal(signal.SIGINT)
-        assert script.communicate(timeout=60)[0].endswith("KeyboardInterrupt\n")
+        assert script.communicate(timeout=TIMEOUT)[0].endswith("KeyboardInterrupt\n")
         stored.wait_for(holders=1)
 
 
@@ -135,7 +384,7 @@ def test_forked_child_does_not_inherit_leases(stored):
                 sys.exit()
             os.wait()
         """
-    assert start_script(stored, source).communicate(timeout=60)[0] == "False True\n"
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0] == "False True\n"
 
 
 def test_thread_outlives_main_thread(stored):
@@ -147,4 +396,4 @@ def test_thread_outlives_main_thread(stored):
 
         threading.Thread(target=work).start()
         """
-    assert start_script(stored, source).communicate(timeout=60)[0] == "done\n"
+    assert start_script(stored, source).communicate(timeout=TIMEOUT)[0] == "done\n"

@@ -1,16 +1,29 @@
-"""Distributed locks, semaphores and idempotent execution through the Holdfast daemon.
+"""Distributed locks, semaphores, leader election and idempotent execution through the Holdfast daemon.
 
-Use Client in blocking code and AsyncClient with asyncio:
+Use Client in blocking code and AsyncClient with asyncio. The module holdfast.testing has a fake of each.
 
-    locks = holdfast.Client("http://127.0.0.1:4653")
+    locks = holdfast.Client("holdfast://127.0.0.1:4653")
     with locks.lock("orders/42", wait=10) as lease:
         save(order, fencing_token=lease.token)
 """
 
 from ._async import AsyncClient, AsyncLease, AsyncLock
-from ._base import BaseLease, current_lease
-from ._errors import ConflictError, HeldError, HoldfastError, LostError, NoEffectError, UnavailableError
-from ._options import LockOptions, OnceOptions
+from ._base import BaseLease, Contender, LockInfo
+from ._caller import current_lease, without_leases
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    DeadlockError,
+    HeldLock,
+    HeldTooLongError,
+    HoldfastError,
+    LockHeldError,
+    LockLostError,
+    NoEffectError,
+    SelfDeadlockError,
+    UnavailableError,
+)
+from ._options import JobOptions, LockOptions, OnceOptions
 from ._sync import Client, Lease, Lock
 
 __all__ = [
@@ -19,15 +32,24 @@ __all__ = [
     "AsyncLock",
     "BaseLease",
     "Client",
+    "ClosedError",
     "ConflictError",
-    "HeldError",
+    "Contender",
+    "DeadlockError",
+    "HeldLock",
+    "HeldTooLongError",
     "HoldfastError",
+    "JobOptions",
     "Lease",
     "Lock",
+    "LockHeldError",
+    "LockInfo",
+    "LockLostError",
     "LockOptions",
-    "LostError",
     "NoEffectError",
     "OnceOptions",
+    "SelfDeadlockError",
     "UnavailableError",
     "current_lease",
+    "without_leases",
 ]

@@ -1,15 +1,16 @@
 import asyncio
 import functools
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
-from typing import Any, ParamSpec, Self, TypeVar, Unpack
+import sys
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._base import BaseClient, BaseLease, as_current, cleanup_timeout, reject_deferred, reject_generator
-from ._hold import Hold
-from ._options import LockOptions, OnceOptions, Request, lock_request, once_request
-from ._runtime import submit
-from ._transport import Transport
+from ._base import BaseClient, BaseLease, BaseLock, Contender, LockInfo, reject_deferred
+from ._errors import HoldfastError
+from ._hold import Claim
+from ._io import ASYNCIO, on_this_loop, watching
+from ._options import Duration, JobOptions, LockOptions, Names, OnceOptions, check_name, lock_request
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -18,142 +19,130 @@ T = TypeVar("T")
 class AsyncLease(BaseLease):
     """A held lock, which is renewed in the background until it is released or lost."""
 
-    def __init__(self, hold: Hold) -> None:
-        super().__init__(hold)
-        self._ended = asyncio.wrap_future(hold.ended)
-
     async def release(self) -> None:
-        """Release the lock, even if the calling task is canceled meanwhile. Further calls do nothing.
+        """Like Lease.release. If the task is canceled meanwhile, the release continues in the background."""
+        await self._release(ASYNCIO)
 
-        Raises LostError if the lease had been lost, and UnavailableError if the lock is left to expire.
-        """
-        async with _abort_on_error(self._hold):
-            await _run(self._hold.release())
-
-    async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the lease is lost or released, or for timeout seconds. Return whether it has ended."""
-        if self.valid:
-            await asyncio.wait([self._ended], timeout=timeout)
-        return not self.valid
-
-    @asynccontextmanager
-    async def _cancel_on_loss(self) -> AsyncIterator[Self]:
-        """Cancel the enclosed block when the lease is lost, and raise LostError instead of CancelledError."""
-        scope, active = asyncio.timeout(None), True
-
-        def cancel(_: object) -> None:
-            if active and self._hold.lost:
-                scope.reschedule(0)
-
-        try:
-            async with scope:
-                self._ended.add_done_callback(cancel)
-                yield self
-        except TimeoutError:
-            if scope.expired() and (loss := self._hold.error()):
-                raise loss from None
-            raise
-        finally:
-            active = False
+    async def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Wait until `check` would fail, or for timeout seconds. Return whether it would."""
+        return await self._wait_lost(ASYNCIO, timeout)
 
 
-class AsyncLock:
-    """The result of AsyncClient.lock: a context manager for one `async with` statement, or a decorator."""
-
-    def __init__(self, transport: Transport, request: Request) -> None:
-        self._transport = transport
-        self._request = request
-        self._entered = False
-        self._block = self._holding()
+class AsyncLock(BaseLock):
+    """The result of AsyncClient.lock: a context manager and decorator that any number of tasks can use repeatedly."""
 
     async def __aenter__(self) -> AsyncLease:
-        if self._entered:
-            raise RuntimeError(f"cannot reuse lock({self._request.name!r}): call lock() in each with statement")
-        self._entered = True
-        return await self._block.__aenter__()
+        return cast(AsyncLease, await self._enter(sys._getframe(1)))
 
     async def __aexit__(self, *exc_info: Any) -> None:
-        await self._block.__aexit__(*exc_info)
+        await self._exit(sys._getframe(1), *exc_info)
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
-        reject_generator(function)
+        call = self._decorate(function)
         if not inspect.iscoroutinefunction(inspect.unwrap(function, stop=inspect.iscoroutinefunction)):
             raise TypeError(f"{function!r} is not a coroutine function: use Client")
-
-        @functools.wraps(function)
-        async def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
-            async with self._holding() as lease:
-                with as_current(lease):
-                    return reject_deferred(await function(*args, **kwargs))
-
-        return wrapper
-
-    @asynccontextmanager
-    async def _holding(self) -> AsyncIterator[AsyncLease]:
-        async with _abort_on_error(Hold(self._transport, self._request)) as hold:
-            await _run(hold.acquire())
-            async with AsyncLease(hold)._cancel_on_loss() as lease:
-                yield lease
-            await _run(hold.release_or_expire())
+        return functools.wraps(function)(call)
 
 
-class AsyncClient(BaseClient):
-    """An asyncio client. It is not tied to an event loop, and every method is safe to cancel."""
+class AsyncClient(BaseClient[AsyncLease]):
+    """An asyncio client. It is not tied to an event loop, and every method is safe to cancel.
 
-    def lock(self, name: str, **options: Unpack[LockOptions]) -> AsyncLock:
-        """Return an asynchronous context manager or decorator that holds the named lock.
+    The methods have the arguments, results and errors of those of Client. The one difference is that a block or
+    function under a lock is canceled as soon as its lease's `check` would fail, and then raises that error.
+    """
 
-        Entering waits and raises like `acquire`. If the lease is lost, the block is canceled and LostError is raised.
-        A decorated function acquires the lock on every call; see `current_lease`.
-        """
-        return AsyncLock(self._transport, lock_request(name, options))
+    _io = ASYNCIO
+    _lease_type = AsyncLease
+
+    def lock(self, name: Names | Callable[..., Names], **options: Unpack[LockOptions]) -> AsyncLock:
+        """Return an asynchronous context manager, or a decorator for coroutine functions. See Client.lock."""
+        return AsyncLock(self, name, options)
 
     async def acquire(self, name: str, **options: Unpack[LockOptions]) -> AsyncLease:
-        """Wait until the named lock is acquired, and return a lease that the caller must release.
+        """Wait until the named lock is acquired, and return a lease to release later. See Client.acquire."""
+        return await self._acquire(check_name(name), lock_request(options))
 
-        Raises HeldError or UnavailableError when `wait` elapses, and HoldfastError if the request is rejected.
-        """
-        async with _abort_on_error(Hold(self._transport, lock_request(name, options))) as hold:
-            await _run(hold.acquire())
-            return AsyncLease(hold)
+    async def try_acquire(self, name: str, **options: Unpack[LockOptions]) -> AsyncLease | None:
+        """Like `acquire`, but `wait` defaults to 0, and the result is None if the lock is held."""
+        return await self._try_acquire(name, options)
+
+    async def acquire_all(self, names: Iterable[str], **options: Unpack[LockOptions]) -> AsyncLease:
+        """Like `acquire`, but return one lease for all of the locks, or keep none of them. See Client.acquire_all."""
+        return await self._acquire(names, lock_request(options))
 
     async def once(
         self, key: str, function: Callable[[AsyncLease], Awaitable[object]], **options: Unpack[OnceOptions]
     ) -> Any:
-        """Await function under a lock unless key has a stored result. Return the result as decoded from JSON.
+        """Await function under a lock unless key has a stored result, and return the result. See Client.once."""
+        return await self._once(key, function, options)
 
-        This raises the same errors as Client.once. If the lease is lost, the function is canceled.
-        """
-        reject_generator(function)
-        async with _abort_on_error(Hold(self._transport, once_request(key, options))) as hold:
-            response = await _run(hold.acquire())
-            if not hold.grant.id:
-                return response.get("result")
-            async with AsyncLease(hold)._cancel_on_loss() as lease:
-                result: object = function(lease)
-                if inspect.isawaitable(result):  # otherwise the work has already happened, and must be recorded
-                    result = await result
-            return await _run(hold.finish(reject_deferred(result)))
+    async def forget(self, key: str) -> None:
+        """Erase the record of an idempotency key, if any, so that it can run again."""
+        await self._forget(key)
 
-    async def forget(self, key: str, *, prefix: str = "") -> None:
-        """Erase the record of an idempotency key, if any, so that it can run again. May raise UnavailableError."""
-        await _run(self._transport.call("/v1/once/forget", {"key": key, "prefix": prefix}))
+    async def lead(
+        self, name: str, function: Callable[[AsyncLease], Awaitable[T]], **options: Unpack[LockOptions]
+    ) -> T:
+        """Await function each time this client is elected, until it ends as the leader. See Client.lead."""
+        return cast(T, await self._lead(name, function, options))
 
+    async def leader(self, name: str) -> Contender | None:
+        """Return the current leader of the named election, if any. See Client.leader."""
+        return await self._leader(name)
 
-async def _run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on the background thread, where it continues if the caller is canceled."""
-    future = asyncio.wrap_future(submit(coroutine))
-    future.add_done_callback(lambda _: future.cancelled() or future.exception())  # an unread error is not a bug
-    await asyncio.wait([future])
-    return future.result()
+    async def run_job(
+        self, name: str, function: Callable[[AsyncLease], Awaitable[object]], **options: Unpack[JobOptions]
+    ) -> bool:
+        """Await function unless another host holds the named lock, and return whether it ran. See Client.run_job."""
+        return await self._run_job(name, function, options)
 
+    async def inspect(self, name: str) -> LockInfo:
+        """Return the holders and waiters of the named lock. See Client.inspect."""
+        return await self._inspect(name)
 
-@asynccontextmanager
-async def _abort_on_error(hold: Hold) -> AsyncIterator[Hold]:
-    try:
-        yield hold
-    except BaseException as error:
-        cleanup = submit(hold.abort(error))
-        if not isinstance(error, GeneratorExit):  # a coroutine that is being closed cannot await
-            await asyncio.wait([asyncio.wrap_future(cleanup)], timeout=cleanup_timeout(error))
-        raise
+    async def force_release(self, name: str, owner: str | None = None, *, reason: str) -> int:
+        """Remove a holder or waiter, by default every holder, and return how many. See Client.force_release."""
+        return await self._force_release(name, owner, reason)
+
+    async def close(self) -> None:
+        """Fail all calls, cancel all blocks, and wait up to 3 seconds for the releases. See Client.close."""
+        await self._close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def _complete(self, result: Any) -> Any:
+        if inspect.isawaitable(result):  # otherwise the work has already happened, and a run must be recorded
+            result = await result
+        return reject_deferred(result)
+
+    @contextmanager
+    def _interrupt_on_signal(self, claims: Sequence[Claim]) -> Iterator[None]:
+        task = asyncio.current_task()
+        assert task
+        earlier_cancellations = task.cancelling()
+        active = True
+        reason: HoldfastError | None = None
+
+        def cancel() -> None:
+            nonlocal reason
+            if active and not reason:
+                reason = next((claim.error() for claim in claims if claim.signal.is_set and not claim.released), None)
+                if reason:
+                    task.cancel()
+
+        try:
+            with watching([claim.signal for claim in claims], on_this_loop(cancel)):
+                yield
+        except asyncio.CancelledError:
+            # As in asyncio.timeout, a cancellation that someone else has also requested must propagate.
+            if reason and task.cancelling() == earlier_cancellations + 1:
+                raise reason from None
+            raise
+        finally:
+            active = False
+            if reason:
+                task.uncancel()

@@ -1,99 +1,408 @@
-"""What the blocking and asyncio interfaces have in common."""
+"""The operations that Client and AsyncClient share. They differ only in how they wait; see _io."""
 
 import inspect
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from contextvars import ContextVar
+import logging
+import math
+import os
+import string
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import dataclass
 from ssl import SSLContext
-from typing import TypeVar
+from types import FrameType
+from typing import Any, ClassVar, Generic, Self, TypeVar
+from urllib.parse import urlencode
 
-from ._hold import CLEANUP_TIMEOUT, Hold
-from ._options import Duration, seconds
-from ._transport import Transport
+from . import _caller
+from ._acquire import AlreadyDone, acquire
+from ._address import parse_address
+from ._background import AnyLogger
+from ._errors import HoldfastError, LockHeldError, LockLostError, NoEffectError
+from ._hold import Claim, Hold, release
+from ._http import Pool
+from ._io import IO, Mutex, now
+from ._jobs import recording
+from ._options import (
+    LEADER_PREFIX,
+    Duration,
+    JobOptions,
+    LockOptions,
+    Names,
+    OnceOptions,
+    Request,
+    check_name,
+    job_request,
+    lock_request,
+    once_request,
+    seconds,
+    sorted_names,
+)
+from ._session import Session
+from ._transport import Json, Lane
 
 T = TypeVar("T")
+L = TypeVar("L", bound="BaseLease")
+
+RETIRED_PREFIX = "released-"  # begins the owner of a released lock that stays taken for its minimum hold time
 
 
-class BaseClient:
-    def __init__(
-        self,
-        urls: str | Sequence[str] = "http://127.0.0.1:4653",
-        *,
-        access_token: str | None = None,
-        ssl: SSLContext | None = None,
-        timeout: Duration = 5,
-    ) -> None:
-        """Create a client. It connects on first use and does not need to be closed.
+@dataclass(frozen=True)
+class Contender:
+    """A holder of a lock, or a waiter for it."""
 
-        Args:
-            urls: One or more daemons on the same store, in order of preference.
-            access_token: The secret to send with every request.
-            ssl: The context for https URLs. The default trusts the system's certificate authorities.
-            timeout: The seconds allowed for one request to one daemon, in addition to any wait.
-        """
-        urls = [urls] if isinstance(urls, str) else urls
-        self._transport = Transport(urls, access_token, ssl, seconds("timeout", timeout))
+    owner: str
+    """Identifies the contender to `force_release`. It is empty for a viewer, and for a waiter in the local queue."""
+    label: str
+    token: int
+    """The fencing token, or 0 for a waiter."""
+    age: float
+    """The seconds since the lock was requested, including any wait."""
+
+
+@dataclass(frozen=True)
+class LockInfo:
+    """A snapshot of a lock. A free lock has no holders."""
+
+    name: str
+    holders: tuple[Contender, ...]
+    waiters: tuple[Contender, ...]
 
 
 class BaseLease:
-    """The nonblocking part of Lease and AsyncLease. It is safe to use from any thread."""
+    """The nonblocking part of Lease and AsyncLease. It is safe to use from any thread.
 
-    def __init__(self, hold: Hold) -> None:
-        self._hold = hold
-        self.check()  # the caller's thread or event loop may have been blocked since the grant
-        hold.delivered = True
+    A lease covers one lock or, if it was acquired with several names, all of them.
+    """
+
+    def __init__(self, claims: Sequence[Claim]) -> None:
+        self._claims = claims
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} name={self.name!r} token={self.token} valid={self.valid}>"
+        tokens = {claim.hold.name: claim.hold.grant.token for claim in self._claims}
+        return f"<{type(self).__name__} {tokens} valid={self.valid}>"
+
+    @property
+    def leases(self) -> tuple[Self, ...]:
+        """A lease for each of the locks, sorted by name."""
+        return tuple(type(self)([claim]) for claim in self._claims)
 
     @property
     def name(self) -> str:
-        """The lock name."""
-        return self._hold.request.name
+        """The lock name, without the client's prefix. Raises ValueError if the lease covers several locks."""
+        return self._only_hold().name
 
     @property
     def token(self) -> int:
-        """The fencing token, which increases with every grant. It is 0 if the store has no fencing."""
-        return self._hold.grant.token
+        """The fencing token, which increases with every grant, or 0 if the store has no fencing.
+
+        Raises ValueError if the lease covers several locks.
+        """
+        return self._only_hold().grant.token
+
+    @property
+    def remaining(self) -> float:
+        """The seconds for which the lock can be trusted without another renewal, or 0 once it is lost or released."""
+        deadlines = [
+            0 if claim.released or not claim.hold.valid else claim.hold.grant.deadline for claim in self._claims
+        ]
+        return max(min(deadlines, default=math.inf) - now(), 0)
 
     @property
     def valid(self) -> bool:
-        """Whether the lease is neither lost nor released. This reads the clock and sends no request."""
-        return self._hold.error() is None
+        """Whether `check` would pass."""
+        return not any(claim.error() for claim in self._claims)
 
     def check(self) -> None:
-        """Raise LostError unless the lease is valid. Call this before each side effect."""
-        if error := self._hold.error():
-            raise error
+        """Raise an error if the work should stop. Call this before each side effect; it sends no request.
+
+        The error is LockLostError after a loss or the release, HeldTooLongError after `hold_at_most`, and ClosedError
+        while the client is closing.
+        """
+        for claim in self._claims:
+            error = claim.error()
+            if error:
+                raise error
+
+    def _only_hold(self) -> Hold:
+        if len(self._claims) != 1:
+            raise ValueError(f"the lease covers {len(self._claims)} locks: use the elements of its property `leases`")
+        return self._claims[0].hold
+
+    async def _release(self, io: IO) -> None:
+        errors = await release(io, self._claims)
+        if errors:
+            raise errors[0]
+
+    async def _wait_lost(self, io: IO, timeout: Duration | None) -> bool:
+        limit = math.inf if timeout is None else seconds("timeout", timeout, allow_zero=True)
+        if self.valid:
+            await io.wait([claim.signal for claim in self._claims], limit)
+        return not self.valid
 
 
-_current_lease: ContextVar[BaseLease] = ContextVar("holdfast.current_lease")
+class Block:
+    """One execution of work under locks: a `with` statement, or a call to a function."""
+
+    lease: BaseLease
+
+    def __init__(self, client: "BaseClient[Any]", names: Sequence[str], request: Request) -> None:
+        self.claims: Sequence[Claim] = ()
+        self.is_open = False
+        self.lost = False  # for another reason than hold_at_most
+        self._client = client
+        self._names = names
+        self._request = request
+        self._interrupter = ExitStack()
+
+    async def __aenter__(self) -> Self:
+        client = self._client
+        self.claims = await acquire(client._io, client._session, self._names, self._request, enclosed=True)
+        try:
+            self.lease = client._lease_type(self.claims)
+            self.is_open = True
+            _caller.add_block(self)
+            self._interrupter.enter_context(client._interrupt_on_signal(self.claims))
+        except BaseException as error:  # Ctrl-C
+            await self.__aexit__(type(error), error, None)
+            raise
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, cause: BaseException | None, traceback: Any) -> None:
+        self.is_open = False
+        held = [claim for claim in self.claims if not claim.released and not claim.hold.session.inherited]
+        # A run that has an outcome stores it, whatever has happened to its lease.
+        stops = [claim.error() for claim in held if not claim.hold.outcome]
+        try:
+            self._interrupter.__exit__(kind, cause, traceback)
+        except HoldfastError as reason:
+            stops.insert(0, reason)
+            cause = None
+        if self._request.once and held and isinstance(cause, NoEffectError):
+            held[0].hold.outcome = {"no_effect": True}
+
+        errors = await release(self._client._io, self.claims, cause)
+        if not self._request.once:
+            # The work is done, so a failure to release is only logged.
+            errors = [error for error in errors if isinstance(error, LockLostError)]
+        errors = [error for error in stops if error] + errors
+        self.lost = bool(errors) and type(errors[0]) is LockLostError
+        if errors and not cause:
+            raise errors[0] from None
 
 
-def current_lease() -> BaseLease:
-    """Return the lease of the innermost running function that is decorated with a lock, or raise LookupError."""
-    if lease := _current_lease.get(None):
-        return lease
-    raise LookupError("no current lease: call current_lease() from a function that is decorated with a lock")
+class BaseLock:
+    def __init__(self, client: "BaseClient[Any]", name: Names | Callable[..., Names], options: LockOptions) -> None:
+        self._client = client
+        self._request = lock_request(options)
+        self._names = name if callable(name) else sorted_names(name)
+        self._open: dict[Block, FrameType] = {}  # with the frame of each `with` statement
+
+    async def _enter(self, frame: FrameType) -> Any:
+        if callable(self._names):
+            raise TypeError("a computed name works only in a decorator: pass the name itself to a with statement")
+        block = Block(self._client, self._names, self._request)
+        await block.__aenter__()
+        self._open[block] = frame
+        return block.lease
+
+    async def _exit(self, frame: FrameType, *exc_info: Any) -> None:
+        # Python does not say which `with` statement is ending. Its frame identifies it even in a generator that has
+        # moved to another thread, as a FastAPI dependency does. With an ExitStack, the context has to do.
+        blocks = self._open.copy()
+        if not blocks:
+            raise RuntimeError("cannot leave a lock that has not been entered")
+        enclosing = _caller.open_blocks()
+        block = max(reversed(blocks), key=lambda block: (blocks[block] is frame, block in enclosing))
+        del self._open[block]
+        await block.__aexit__(*exc_info)
+
+    def _decorate(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a coroutine function that calls function under the lock."""
+        self._client._check_function(function)
+        compute_names = self._names if callable(self._names) else _formatter(self._names, function)
+
+        async def call(*args: Any, **kwargs: Any) -> Any:
+            async with Block(self._client, sorted_names(compute_names(*args, **kwargs)), self._request):
+                return await self._client._complete(function(*args, **kwargs))
+
+        return call
 
 
-@contextmanager
-def as_current(lease: BaseLease) -> Iterator[None]:
-    previous = _current_lease.set(lease)
-    try:
-        yield
-    finally:
-        _current_lease.reset(previous)
+def _formatter(templates: Sequence[str], function: Callable[..., Any]) -> Callable[..., Names]:
+    """Return a function that has the parameters of the given one, and formats the templates with its arguments."""
+    fields = [field for template in templates for _, field, _, _ in string.Formatter().parse(template)]
+    parameters = {field.partition(".")[0].partition("[")[0] for field in fields if field is not None}
+    if not parameters:
+        return lambda *_, **__: [template.format() for template in templates]
+    signature = inspect.signature(function)
+    unknown = parameters - signature.parameters.keys()
+    if unknown:
+        raise ValueError(
+            f"invalid field {{{min(unknown)}}} in the lock name: expected a parameter of {function!r}, which are "
+            f"{list(signature.parameters)}, or doubled braces for literal ones"
+        )
+
+    def compute(*args: Any, **kwargs: Any) -> Names:
+        bound = signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        return [template.format_map(bound.arguments) for template in templates]
+
+    return compute
 
 
-def cleanup_timeout(cause: BaseException) -> float | None:
-    """Return how long to wait for Hold.abort. After a cancellation or Ctrl-C, it may finish in the background."""
-    return None if isinstance(cause, Exception) else CLEANUP_TIMEOUT
+class BaseClient(ABC, Generic[L]):
+    _io: ClassVar[IO]
+    _lease_type: type[L]
+
+    def __init__(
+        self,
+        urls: str | Sequence[str] | None = None,
+        *,
+        prefix: str = "",
+        access_token: str | None = None,
+        ssl: SSLContext | None = None,
+        timeout: Duration = 5,
+        logger: AnyLogger | None = None,
+    ) -> None:
+        """Create a client, which connects on first use. Raises ValueError for an invalid URL.
+
+        Args:
+            urls: Daemons on the same store, in order of preference: "holdfast://[:SECRET@]HOST[:PORT],...[/PATH]",
+                the same with "holdfasts" for TLS, or http(s) URLs in a list or separated by commas. A holdfast URL may
+                have the parameters password_file, password_env, ca, cert and key. The default is $HOLDFAST_STORE if
+                that is a holdfast URL, and otherwise 127.0.0.1:4653.
+            prefix: Prepended to every lock name, idempotency key, election and job, such as "shop/".
+            access_token: The secret to send with every request.
+            ssl: The context for TLS. The default trusts the system's certificate authorities.
+            timeout: The seconds allowed for one request to one daemon, in addition to any wait.
+            logger: Receives warnings about losses, failed releases and outages. The default is the logger "holdfast".
+        """
+        self._endpoints = parse_address(urls, access_token, ssl)
+        self._prefix = prefix
+        self._timeout = seconds("timeout", timeout)
+        self._logger = logger or logging.getLogger("holdfast")
+        self._closed = False
+        self._sessions: dict[int, Session] = {}  # by process ID
+
+    @property
+    def _session(self) -> Session:
+        pid = os.getpid()
+        if pid not in self._sessions:
+            session = Session(self._endpoints, self._new_pool, self._prefix, self._timeout, self._logger)
+            if self._closed:
+                session.closed.set()
+            self._sessions.setdefault(pid, session)  # atomic, so it needs no mutex that a fork could leave locked
+            for ancestor in self._sessions.copy().keys() - {pid}:
+                self._sessions.pop(ancestor, None)  # a descendant may be given the same process ID
+        return self._sessions[pid]
+
+    def _new_pool(self, mutex: Mutex) -> Pool:
+        return Pool(mutex)
+
+    def _check_function(self, function: object) -> None:
+        """Raise TypeError unless the client can call function under a lock."""
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"{function!r} is a generator and would run after the release: lock the loop that uses it")
+
+    @abstractmethod
+    async def _complete(self, result: Any) -> Any:
+        """Return the final result of a call to the application's function."""
+
+    def _interrupt_on_signal(self, claims: Sequence[Claim]) -> AbstractContextManager[None]:
+        """Interrupt the enclosed work, if possible, when it should stop, and raise the reason in its place."""
+        return nullcontext()
+
+    async def _acquire(self, names: Names, request: Request) -> L:
+        return self._lease_type(await acquire(self._io, self._session, sorted_names(names), request, enclosed=False))
+
+    async def _try_acquire(self, name: str, options: LockOptions) -> L | None:
+        try:
+            return await self._acquire(check_name(name), lock_request(options, default_wait=0))
+        except LockHeldError:
+            return None
+
+    async def _once(self, key: str, function: Callable[[Any], object], options: OnceOptions) -> Any:
+        self._check_function(function)
+        request = once_request(key, options)
+        try:
+            async with Block(self, [f"once/{key}"], request) as block:
+                result = await self._complete(function(block.lease))
+                return block.claims[0].hold.set_result(result)
+        except AlreadyDone as done:
+            return done.result
+
+    async def _forget(self, key: str) -> None:
+        await self._call("/v1/once/forget", {"key": check_name(key), "prefix": self._prefix})
+
+    async def _lead(self, name: str, function: Callable[[Any], object], options: LockOptions) -> Any:
+        self._check_function(function)
+        request = lock_request(options)
+        while True:
+            block = Block(self, [LEADER_PREFIX + check_name(name)], request)
+            try:
+                async with block:
+                    return await self._complete(function(block.lease))
+            except Exception as error:
+                if not block.lost or self._closed:
+                    raise
+                if not isinstance(error, LockLostError):
+                    self._logger.warning("the leader of %r failed after it lost its lock", name, exc_info=error)
+
+    async def _leader(self, name: str) -> Contender | None:
+        info = await self._inspect(LEADER_PREFIX + check_name(name))
+        return next((holder for holder in info.holders if not holder.owner.startswith(RETIRED_PREFIX)), None)
+
+    async def _run_job(self, name: str, function: Callable[[Any], object], options: JobOptions) -> bool:
+        self._check_function(function)
+        expect = seconds("expect", options.get("expect") or 0, allow_zero=True)
+        block = Block(self, [check_name(name)], job_request(options))
+        try:
+            async with block, recording(self._io, block.claims[0].hold, expect):
+                await self._complete(function(block.lease))
+        except LockHeldError:
+            if block.claims:  # the error is about a lock inside the job
+                raise
+            return False
+        return True
+
+    async def _inspect(self, name: str) -> LockInfo:
+        lock = await self._call("/v1/lock?" + urlencode({"name": self._prefix + check_name(name)}), None)
+        holders = [_contender(holder) for holder in lock["holders"]]
+        waiters = [_contender(waiter) for waiter in lock["waiters"]]
+        for key, queue in self._session.queues.copy().items():
+            for ticket, waiter in queue.members.copy().items() if key[0] == name else ():
+                if not ticket.is_set:
+                    waiters.append(Contender("", waiter.hold.label, 0, now() - waiter.start))
+        return LockInfo(name, tuple(holders), tuple(waiters))
+
+    async def _force_release(self, name: str, owner: str | None, reason: str) -> int:
+        check_name(name)
+        if owner is None:
+            info = await self._inspect(name)
+            # A viewer is shown no owners. The placeholder makes the daemon explain that the role is insufficient.
+            owners = [holder.owner or "unknown" for holder in info.holders]
+        else:
+            owners = [owner]
+        removed = 0
+        for each in owners:
+            try:
+                await self._call("/v1/break", {"name": self._prefix + name, "owner": each, "reason": reason})
+                removed += 1
+            except LockLostError:
+                pass  # it has gone by itself
+        return removed
+
+    async def _close(self) -> None:
+        self._closed = True
+        await self._session.close(self._io)
+
+    async def _call(self, path: str, body: Json | None) -> Json:
+        return await self._session.transport.call(self._io, Lane.CALL, path, body)
 
 
-def reject_generator(function: object) -> None:
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"{function!r} is a generator and would run after the release: lock the loop that consumes it")
+def _contender(fields: Json) -> Contender:
+    return Contender(fields.get("owner", ""), fields["label"], int(fields.get("token", 0)), fields["age_ms"] / 1000)
 
 
 def reject_deferred(result: T) -> T:

@@ -1,18 +1,22 @@
+from collections.abc import Sequence
+from typing import NamedTuple
+
+
 class HoldfastError(Exception):
     """The base of all errors that the client reports. It is raised directly for a request that retrying cannot fix.
 
     `status` is the HTTP status, or None if the error did not come from a response.
     """
 
-    def __init__(self, message: str, status: int | None = None) -> None:
+    def __init__(self, message: str = "", status: int | None = None) -> None:
         super().__init__(message)
         self.status = status
 
 
-class HeldError(HoldfastError):
+class LockHeldError(HoldfastError):
     """The lock was still held when the wait ended. `holder` is the holder's label, if the store reports it."""
 
-    def __init__(self, message: str, status: int | None = None, holder: str | None = None) -> None:
+    def __init__(self, message: str = "", status: int | None = None, holder: str | None = None) -> None:
         super().__init__(message, status)
         self.holder = holder
 
@@ -23,13 +27,43 @@ class UnavailableError(HoldfastError):
     `paused` is true if the lock is free, but the store withholds grants after a restart or failover.
     """
 
-    def __init__(self, message: str, status: int | None = None, paused: bool = False) -> None:
+    def __init__(self, message: str = "", status: int | None = None, paused: bool = False) -> None:
         super().__init__(message, status)
         self.paused = paused
 
 
-class LostError(HoldfastError):
+class LockLostError(HoldfastError):
     """The lease has ended, and another process may have acquired the lock."""
+
+
+class HeldTooLongError(LockLostError):
+    """`hold_at_most` has elapsed. The lock stays taken until it is released, for at most about one more TTL."""
+
+
+class SelfDeadlockError(HoldfastError):
+    """The caller asked for a lock that it already holds, and cannot reenter it."""
+
+
+class HeldLock(NamedTuple):
+    """A lock in a deadlock: its name without the client's prefix, and the label of its holder."""
+
+    name: str
+    holder: str
+
+
+class DeadlockError(HoldfastError):
+    """The caller was chosen to break a cycle of waits. It must release all of its locks before it starts over.
+
+    `cycle` begins with the lock that the caller waited for, and ends with one that it holds.
+    """
+
+    def __init__(self, message: str = "", status: int | None = None, cycle: Sequence[HeldLock] = ()) -> None:
+        super().__init__(message, status)
+        self.cycle = tuple(cycle)
+
+
+class ClosedError(HoldfastError):
+    """The client has been closed."""
 
 
 class ConflictError(HoldfastError):
@@ -38,10 +72,10 @@ class ConflictError(HoldfastError):
     `code` is "interrupted", "mismatch", "too_large" or "unencodable".
     """
 
-    def __init__(self, message: str, status: int | None = None, code: str = "") -> None:
+    def __init__(self, message: str = "", status: int | None = None, code: str = "") -> None:
         super().__init__(message, status)
         self.code = code
 
 
-class NoEffectError(Exception):
-    """Raise this from a function passed to `once` if it failed before any side effect. The run does not count."""
+class NoEffectError(HoldfastError):
+    """Raise this from a function passed to `once` if it failed without any side effect. The run does not count."""

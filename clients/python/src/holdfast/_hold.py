@@ -1,32 +1,25 @@
-"""The life cycle of one acquisition. clients/README.md specifies the behavior."""
+"""The life of a grant: its deadline, its renewal and its release. clients/README.md specifies the behavior."""
 
-import asyncio
 import json
-import logging
 import math
-import os
 import uuid
-from concurrent.futures import Future
-from contextlib import suppress
+from collections import deque
+from collections.abc import Sequence
 from typing import Any, NamedTuple, Self
 
-from ._errors import ConflictError, HeldError, HoldfastError, LostError, NoEffectError, UnavailableError
-from ._options import Request, default_label, millis
-from ._runtime import now
-from ._transport import Json, Transport, back_off, encode, may_have_taken_effect
-
-logger = logging.getLogger("holdfast")
+from ._address import Endpoint
+from ._errors import ClosedError, ConflictError, HeldTooLongError, HoldfastError, LockLostError, UnavailableError
+from ._io import ASYNCIO, BLOCKING, IO, Signal, now
+from ._options import EXCLUSIVE, LEADER_PREFIX, Request, default_label, millis
+from ._session import Session
+from ._transport import Json, Lane, backoff, encode, may_have_taken_effect
 
 # These durations are in seconds.
-MAX_POLL = 5.0  # the longest wait in one request, so that a hung daemon is noticed before the queue entry expires
 CLEANUP_TIMEOUT = 1.0  # for requests whose outcome does not affect the caller
-CLEANUP_RETRY_DELAYS = (1, 2, 4, 8, 16, 32)
-MAX_SLEEP = 1.0  # timers stop during system suspend, so the clock is read at least this often
-MIN_RENEWAL_TIMEOUT = 0.1
+MAX_HEDGE_DELAY = 3.0
+MAX_RENEWAL_TIME = 60.0
 
 MAX_RESULT_BYTES = 8 << 20
-
-_cleanups: set[asyncio.Task[None]] = set()  # the event loop keeps only weak references to its tasks
 
 
 class Grant(NamedTuple):
@@ -47,253 +40,347 @@ class Grant(NamedTuple):
 
 
 class Hold:
-    """Acquires, renews and releases a lock. Its coroutines must run on the background thread.
+    """One acquisition of one lock. It exists before any request is sent, so `settle` can always clean up."""
 
-    The caller creates a Hold before any request is sent. Wherever it is then interrupted, `abort` can clean up.
-    """
-
-    def __init__(self, transport: Transport, request: Request) -> None:
+    def __init__(self, session: Session, name: str, request: Request) -> None:
+        self.session = session
+        self.name = name  # without the prefix
         self.request = request
+        self.label = request.label or default_label()
+        self.request_id = str(uuid.uuid4())
         self.grant = Grant()
-        self.delivered = False  # set by the caller when the protected work begins
-        self.ended: Future[None] = Future()  # resolves when the lease is lost or released
-        self._transport = transport
-        self._request_id = str(uuid.uuid4())
-        self._pid = os.getpid()
-        self._attempts = 0
-        self._unanswered = False  # a request got no response, and so may still reach a daemon
-        self._granted_at = 0.0
+        self.claims: list[Claim] = []  # more than one if the lock has been reentered
+
+        self.dirty = False  # the store may have something under the request ID
+        self.unanswered = False  # a request got no response, and so may still reach a daemon
+        self.repeating = False  # a repeated acquire may have obtained a grant that this one does not identify
+        self.outcome: Json | None = None  # how an idempotent run ends, unless it is interrupted
+        self._maybe_released = False
+
+        self._active = False  # granted, and neither lost nor released
         self._loss: str | None = None
-        self._renewal_error: HoldfastError | None = None
-        self._task: asyncio.Task[Any] | None = None  # the wait, and later the renewal loop
-        self._busy = asyncio.Lock()  # makes abort wait for a cleanup or release in progress
-        self._stopped = False
+        self._keep_until = 0.0  # the end of the minimum hold time
+        self._cutoff = math.inf  # the end of the maximum hold time
+
+        self._renew_at = math.inf  # infinite while a renewal is waiting for a thread
+        self._renewing: Endpoint | None = None  # where the latest renewal is in flight
+        self._retry_at: Endpoint | None = None  # where to go after a renewal has failed
+        self._renewals = 0
+        self._renewal_error = "the process may have been paused"
 
     @property
-    def inherited(self) -> bool:
-        """Whether this process is a forked child of the holder."""
-        return os.getpid() != self._pid
+    def valid(self) -> bool:
+        """Whether the lock can be trusted to be held, even if the holder has been told to stop."""
+        if self.session.inherited:
+            return False
+        if self._active and now() >= self.grant.deadline:
+            self.lose(f"not renewed in time ({self._renewal_error})")
+        return self._active
 
     @property
-    def lost(self) -> bool:
-        """Whether the lease has ended other than by its release."""
-        return self._loss is not None
+    def blocks_others(self) -> bool:
+        """Whether the hold can be part of a deadlock. Any holder can free a semaphore, and candidates always wait."""
+        return self.request.limit <= EXCLUSIVE and not self.name.startswith(LEADER_PREFIX) and self.valid
 
-    def error(self) -> LostError | None:
-        """Return why the lease is no longer valid, if so. Any thread may call this."""
-        if self.inherited:
-            return LostError(f"lock {self.request.name!r} belongs to the parent process")
-        if not self._loss and not self._stopped and now() >= self.grant.deadline:
-            self._loss = f"not renewed in time ({self._renewal_error or 'the process may have been paused'})"
-        if self._loss:
-            return LostError(f"lock {self.request.name!r} was lost: {self._loss}")
-        return LostError(f"lock {self.request.name!r} was released") if self._stopped else None
+    def loss(self) -> LockLostError | None:
+        """Return the error for a lock that was lost or held too long, if any."""
+        if self.session.inherited:
+            return LockLostError(f"lock {self.name!r} belongs to the parent process")
+        valid = self.valid
+        if min(now(), self.grant.deadline) >= self._cutoff:
+            return HeldTooLongError(f"lock {self.name!r} was held for more than {self.request.hold_at_most} seconds")
+        return None if valid else LockLostError(f"lock {self.name!r} was lost: {self._loss}")
 
-    async def acquire(self) -> Json:
-        """Wait for the lock and start renewing it, unless the returned response has a run's stored result."""
-        async with self._busy:
-            self._task = asyncio.create_task(self._wait())
-            try:
-                response: Json = await self._task
-            except asyncio.CancelledError:
-                await self._leave_queue()
-                raise
-            except HoldfastError as error:
-                if self.request.wait or self._attempts > 1 or not isinstance(error, HeldError):
-                    await self._leave_queue()
-                raise
-            if self.grant.id:
-                self._task = asyncio.create_task(self._keep_alive())
-            elif self._attempts > 1:
-                await self._leave_queue()
-            return response
+    def activate(self, grant: Grant) -> None:
+        """Start renewing a grant."""
+        with self.session.mutex:
+            self.grant = grant
+            self.dirty = True
+            self._active = True
+            if self.request.once:
+                self.outcome = {"no_effect": True}
+            self._plan_renewal()
+        self._set_timer()
 
-    async def _wait(self) -> Json:
-        end, warned = now() + self.request.wait, False
-        while True:
-            try:
-                return await self._transport.failover(lambda url: self._try_acquire(url, end))
-            except HeldError:
-                if now() >= end:
-                    raise
-            except UnavailableError as error:
-                # No host can run a scheduled job during a pause, so giving up would skip the run.
-                postponed = error.paused and self.request.wait == 0 and self.request.hold_at_least > 0
-                if now() >= end and not postponed:
-                    raise
-                if not warned:
-                    logger.warning("lock %r is unavailable, retrying: %s", self.request.name, error)
-                    warned = True
-                await back_off(math.inf if postponed else end)
+    def start_work(self) -> None:
+        """Start the minimum and maximum hold time, as the caller is about to receive its lease."""
+        with self.session.mutex:
+            self.outcome = None
+            self._keep_until = now() + self.request.hold_at_least
+            self._cutoff = now() + self.request.hold_at_most
+            self._renew_at = min(self._renew_at, self._last_renewal_at())
+        self._set_timer()
 
-    async def _try_acquire(self, url: str, end: float) -> Json:
-        self._attempts += 1
-        sent, ttl = now(), self.request.fields.get("ttl_ms", math.inf) / 1000
-        # A free lock costs the daemon less if the request does not wait.
-        wait = 0 if self._attempts == 1 else max(0, min(end - sent, MAX_POLL, ttl / 3))
-        body = {"label": default_label(), "request_id": self._request_id, "wait_ms": millis(wait)} | self.request.fields
-        body["unanswered"] = self._unanswered
-        try:
-            response = await self._transport.post(url + self.request.path, body, wait + self._transport.timeout)
-        except asyncio.CancelledError:
-            self._unanswered = True
-            raise
-        except UnavailableError as error:
-            self._unanswered |= may_have_taken_effect(error)
-            raise
-        if self.request.is_run and response.get("state") == "done":
-            return response
-        grant = Grant.parse(response.get("lease", response), sent)
-        if grant.deadline - now() <= grant.ttl / 3:
-            raise UnavailableError(f"the grant from {url} arrived too late to be renewed; use a longer TTL")
-        self.grant, self._granted_at = grant, now()
-        return response
+    def signal(self) -> None:
+        """Tell the holders to stop."""
+        for claim in self.claims.copy():
+            claim.signal.set()
 
-    async def _leave_queue(self) -> None:
-        """Release by request ID. If no daemon is available, retry in the background."""
-        done = await self._release_request()
-        # Unless a request went unanswered, all that can be left is a queue entry, which soon expires.
-        if not done and self._unanswered:
-            cleanup = asyncio.create_task(self._retry_release_request())
-            _cleanups.add(cleanup)
-            cleanup.add_done_callback(_cleanups.discard)
-
-    async def _retry_release_request(self) -> None:
-        for delay in CLEANUP_RETRY_DELAYS:
-            await asyncio.sleep(delay)
-            done = await self._release_request()
-            if done:
+    def lose(self, reason: str) -> None:
+        with self.session.mutex:
+            if not self._active:
                 return
+            self._loss = reason
+            self.grant = self.grant._replace(deadline=min(self.grant.deadline, now()))
+            self.deactivate()
+            self.session.holds.discard(self)
+        self.signal()
+        self.session.logger.warning("lock %r was lost: %s", self.name, reason)
 
-    async def _release_request(self) -> bool:
-        """Release by request ID once, and return whether a daemon has dealt with that."""
-        body = {"name": self.request.name, "limit": self.request.fields.get("limit", 1), "request_id": self._request_id}
-        try:
-            await self._transport.call("/v1/release", body | {"unanswered": self._unanswered}, CLEANUP_TIMEOUT)
-        except HoldfastError as error:
-            return not isinstance(error, UnavailableError)
-        return True
+    def deactivate(self) -> None:
+        self._active = False
+        self.session.timers.cancel(self._tick)
 
-    async def _keep_alive(self) -> None:
-        while not self.error():
-            remaining = self.grant.deadline - now()
-            if (idle := remaining - self.grant.ttl * 2 / 3) > 0:
-                await asyncio.sleep(min(idle, MAX_SLEEP))
-                continue
-            try:
-                async with asyncio.timeout(remaining):
-                    await self._transport.failover(self._try_renew)
-            except UnavailableError:
-                await back_off(self.grant.deadline)
-            except TimeoutError:
-                pass
-        logger.warning("%s", self.error())
-        self.ended.set_result(None)
+    def _set_timer(self) -> None:
+        cutoff = self._cutoff if now() < self._cutoff else math.inf
+        self.session.timers.set(self._tick, min(self._renew_at, cutoff, self.grant.deadline))
+        if now() >= self._cutoff:
+            self.signal()
+        if not self._active:  # it ended meanwhile, and the timer would keep the thread alive
+            self.session.timers.cancel(self._tick)
 
-    async def _try_renew(self, url: str) -> None:
+    def _tick(self) -> None:
+        if now() >= self._cutoff:
+            self._renew_at = math.inf
+            self._renewal_error = "hold_at_most has elapsed"
+        if not self.valid:
+            return
+        with self.session.mutex:
+            due = now() >= self._renew_at
+            overdue = self._renewing if due else None
+            if due:
+                self._renew_at = math.inf
+                self._renewing = None
+        if overdue:
+            # Leave that request running, since a late confirmation counts, and send another on a new connection.
+            self._renewal_error = f"{overdue.url}: no response"
+            self._retry_at = self.session.transport.move_on(overdue)
+            self.session.transport.pool.discard(overdue)
+        if due:
+            self.session.renewals.submit(self._renew, overtake=overdue is not None)
+        self._set_timer()
+
+    def _last_renewal_at(self) -> float:
+        """Return the time of a renewal just before the cutoff, which leaves the holder a whole TTL to stop."""
+        return self._cutoff - min(self.grant.ttl / 15, 2)
+
+    def _plan_renewal(self) -> None:
+        confirmed_at = self.grant.deadline - self.grant.ttl
+        self._renew_at = confirmed_at + self.grant.ttl / 3
+        if now() < self._last_renewal_at():
+            self._renew_at = min(self._renew_at, self._last_renewal_at())
+
+    async def _renew(self) -> None:
+        transport = self.session.transport
         sent = now()
-        timeout = min(self._transport.timeout, max((self.grant.deadline - sent) / 2, MIN_RENEWAL_TIMEOUT))
-        try:
-            grant = Grant.parse(await self._transport.post(url + "/v1/renew", {"id": self.grant.id}, timeout), sent)
-        except LostError:
-            self._loss = "it expired or was forcibly released"
-        except HoldfastError as error:  # whatever the cause, another daemon may succeed
-            self._renewal_error = error
-            raise UnavailableError(str(error)) from error
-        else:
-            if not self.error():
-                self.grant, self._renewal_error = grant, None
+        if not self.valid or sent >= self._cutoff:
+            return
+        with self.session.mutex:
+            endpoint = self._retry_at or transport.current
+            self._renewing = endpoint
+            self._renewals += 1
+            number = self._renewals
+            self._renew_at = sent + min(self.grant.ttl / 4, MAX_HEDGE_DELAY)
+        self._set_timer()
 
-    def _stop(self) -> LostError | None:
-        """End the lease locally, and return its loss if it was already invalid."""
-        loss = self.error()
-        self._stopped = True
-        if self._task:
-            self._task.cancel()
-        if not self.ended.done():
-            self.ended.set_result(None)
+        timeout = min(self.grant.deadline - sent, MAX_RENEWAL_TIME)
+        try:
+            lease = await transport.send(BLOCKING, Lane.RENEWAL, endpoint, "/v1/renew", {"id": self.grant.id}, timeout)
+            self.confirm(Grant.parse(lease, sent))
+        except LockLostError:
+            self.lose("it expired or was forcibly released")
+        except HoldfastError as error:  # whatever the cause, another daemon may succeed
+            with self.session.mutex:
+                if number == self._renewals and self._renewing:  # otherwise it has been superseded
+                    self._renewing = None
+                    self._renewal_error = str(error)
+                    self._retry_at = transport.move_on(endpoint)
+                    self._renew_at = now() + backoff(self.grant.deadline)
+        if self._active:
+            self._set_timer()
+
+    def confirm(self, grant: Grant) -> None:
+        with self.session.mutex:
+            # A confirmation counts only before the deadline, and responses can arrive in any order.
+            if not self._active or now() >= self.grant.deadline:
+                return
+            self.grant = grant._replace(deadline=max(grant.deadline, self.grant.deadline))
+            self._renewing = None
+            self._retry_at = None
+            self._renewal_error = "the process may have been paused"
+            self._plan_renewal()
+
+    def set_result(self, result: object) -> Any:
+        """Make result the outcome of the run, and return it as later callers will see it."""
+        try:
+            encoded = encode(result)
+            if len(encoded) > MAX_RESULT_BYTES:
+                raise ValueError(f"{len(encoded)} bytes exceed the limit of {MAX_RESULT_BYTES}")
+        except (TypeError, ValueError, RecursionError) as error:
+            self.outcome = {"unencodable": True}
+            raise self._unencodable(error) from error
+        self.outcome = {"result": json.loads(encoded)}
+        return self.outcome["result"]
+
+    def _unencodable(self, cause: Exception) -> ConflictError:
+        return ConflictError(f"{self.name!r} ran, but its result cannot be stored: {cause}", code="unencodable")
+
+    async def settle(self, io: IO) -> None:
+        """Remove whatever the acquisition has left in the store. It is safe to repeat after an interruption."""
+        if self.outcome:
+            await self._finish_run(io, self.outcome)
+        elif self.grant.id and not self.repeating:
+            await self._release(io)
+        elif self.dirty:
+            body = {
+                "name": self.session.prefix + self.name,
+                "limit": self.request.limit,
+                "request_id": self.request_id,
+                "unanswered": self.unanswered,
+            }
+            await self.session.transport.call(io, Lane.RELEASE, "/v1/release", body, CLEANUP_TIMEOUT)
+
+    async def _release(self, io: IO) -> None:
+        async def attempt(endpoint: Endpoint, timeout: float) -> None:
+            if self._loss:  # the store may still have the hold, but it is not worth much of a wait
+                timeout = min(timeout, CLEANUP_TIMEOUT)
+            body = {"id": self.grant.id, "delay_ms": millis(self._keep_until - now())}
+            try:
+                await self.session.transport.send(io, Lane.RELEASE, endpoint, "/v1/release", body, timeout)
+            except UnavailableError as error:
+                self._maybe_released |= may_have_taken_effect(error)
+                raise
+            except LockLostError as error:
+                if not self._maybe_released:
+                    raise LockLostError(f"lock {self.name!r} was lost before its release", error.status) from None
+
+        await self.session.transport.failover(attempt)
+
+    async def _finish_run(self, io: IO, outcome: Json) -> None:
+        try:
+            await self.session.transport.call(io, Lane.RELEASE, "/v1/once/finish", {"id": self.grant.id} | outcome)
+        except HoldfastError as error:
+            if error.status not in (400, 413, 422) or "result" not in outcome:
+                raise
+            self.outcome = {"unencodable": True}
+            await self._finish_run(io, self.outcome)
+            raise self._unencodable(error) from error
+
+    def settle_in_background(self, delay: float = 0) -> Signal:
+        """Pass `settle` to Session.in_background."""
+        attempted = self.session.in_background(lambda: self.settle(BLOCKING), self.log_failure, delay)
+        self.session.holds.discard(self)
+        return attempted
+
+    def log_failure(self, error: HoldfastError) -> None:
+        if self.grant.id and not isinstance(error, LockLostError | ConflictError):
+            self.session.logger.warning("lock %r could not be released and may be left to expire: %s", self.name, error)
+
+
+class Claim:
+    """One lease on a hold. The lock is released with its last claim."""
+
+    def __init__(self, hold: Hold, enclosed: bool) -> None:
+        self.hold = hold
+        self.enclosed = enclosed  # by a block or a function, which will release it
+        self.signal = Signal()  # set when the holder should stop, and at the release
+        self.released = False
+        hold.claims.append(self)
+
+    def error(self) -> HoldfastError | None:
+        """Return why the holder should stop, if it should."""
+        if self.released:
+            return LockLostError(f"lock {self.hold.name!r} was released")
+        loss = self.hold.loss()
+        if not loss and self.hold.session.closed.is_set:
+            return ClosedError(f"the client was closed while it held lock {self.hold.name!r}")
         return loss
 
-    async def release(self) -> None:
-        if self.inherited:
-            return
-        async with self._busy:
-            if not self._stopped:
-                await self._release(self._stop())
+    def end(self) -> bool:
+        """End the lease locally, and return whether the caller must settle the hold."""
+        with self.hold.session.mutex:
+            if self.released:
+                return False
+            self.released = True
+            self.hold.claims.remove(self)
+            self.signal.set()
+            if self.hold.claims:
+                return False
+            self.hold.deactivate()
+            return True
 
-    async def _release(self, loss: LostError | None) -> None:
-        maybe_released = False
 
-        async def attempt(url: str) -> None:
-            nonlocal maybe_released
-            delay = self._granted_at + self.request.hold_at_least - now() if self.delivered else 0
-            timeout = CLEANUP_TIMEOUT if loss else self._transport.timeout
-            try:
-                await self._transport.post(
-                    url + "/v1/release", {"id": self.grant.id, "delay_ms": millis(delay)}, timeout
-                )
-            except UnavailableError as error:
-                maybe_released |= may_have_taken_effect(error)
-                raise
-            except LostError as error:
-                if not maybe_released:
-                    raise LostError(f"lock {self.request.name!r} was lost before its release", error.status) from None
+async def release(io: IO, claims: Sequence[Claim], cause: BaseException | None = None) -> list[HoldfastError]:
+    """End the claims and release the locks that no others use. Return the errors, losses first."""
+    losses: list[HoldfastError] = []
+    holds = []
+    for claim in reversed(claims):
+        if claim.released or claim.hold.session.inherited:
+            continue
+        loss = claim.hold.loss()
+        if loss and not claim.hold.outcome:  # a run can finish after a loss, so the daemon decides
+            losses.append(loss)
+        was_last = claim.end()
+        if was_last:
+            holds.append(claim.hold)
+    errors = await settle(io, holds, cause)
+    return losses + sorted(errors, key=lambda error: not isinstance(error, LockLostError))
 
-        if loss:
-            with suppress(HoldfastError):  # the store may still have the hold
-                await self._transport.failover(attempt)
-            raise loss
-        await self._transport.failover(attempt)
 
-    async def release_or_expire(self) -> None:
-        """Release the lock after work that succeeded, which an outage must not turn into a failure."""
+async def settle(io: IO, holds: Sequence[Hold], cause: BaseException | None) -> list[HoldfastError]:
+    """Settle the holds and return the errors. The cause is the exception that the caller is about to raise, if any.
+
+    After a cancellation or Ctrl-C, which may also happen here, the work moves to the background and gets a second.
+    """
+    pending = deque(holds)
+    errors: list[HoldfastError] = []
+    try:
+        while pending and not _is_interruption(cause):
+            hold = pending[0]
+            failure = await _settle_now(io, hold)
+            pending.popleft()
+            hold.session.holds.discard(hold)
+            if failure:
+                errors.append(failure)
+            if isinstance(failure, UnavailableError):
+                break  # each of the others would take as long to fail
+    except BaseException as interruption:
+        cause = interruption
+        raise
+    finally:
+        attempts = [hold.settle_in_background() for hold in pending]
+        can_wait = not (io is ASYNCIO and isinstance(cause, GeneratorExit))  # a coroutine being closed cannot await
+        end = now() + CLEANUP_TIMEOUT
+        for attempted in attempts if can_wait else ():
+            await io.wait([attempted], end - now())
+    return errors
+
+
+async def _settle_now(io: IO, hold: Hold) -> HoldfastError | None:
+    start = now()
+    while True:
         try:
-            await self.release()
-        except UnavailableError as error:
-            logger.warning("lock %r could not be released and is left to expire: %s", self.request.name, error)
+            await hold.settle(io)
+            return None
+        except HoldfastError as error:
+            failure = error
+        if not isinstance(failure, UnavailableError):
+            break
+        if hold.outcome:
+            retry_until = hold.grant.deadline  # the caller of a run needs to know that its outcome is stored
+        elif hold.grant.id and failure.status in (429, 503):
+            retry_until = start + hold.session.transport.timeout  # the daemon is up, and a crowd passes quickly
+        else:
+            retry_until = start
+        if now() >= retry_until:
+            # Without a grant or an unanswered request, at most a queue entry is left, which soon expires.
+            if hold.grant.id or hold.unanswered:
+                hold.settle_in_background(delay=1)
+            break
+        await io.sleep(backoff(retry_until))
+    hold.log_failure(failure)
+    return failure
 
-    async def abort(self, cause: BaseException) -> None:
-        """Cancel the wait or release the lock, whichever applies, because the caller is about to raise cause."""
-        if self.inherited:
-            return
-        if self._task:
-            self._task.cancel()
-        async with self._busy:
-            if self._stopped or not self.grant.id:
-                return
-            loss = self._stop()
-            with suppress(HoldfastError):
-                if self.request.is_run and (not self.delivered or isinstance(cause, NoEffectError)):
-                    await self._record({"no_effect": True})
-                else:
-                    await self._release(loss)
 
-    async def finish(self, result: object) -> Any:
-        """Store a run's result, which releases its lock. Return the result as later callers will see it."""
-        if self.inherited:
-            return result
-        async with self._busy:
-            self._stop()
-            try:
-                encoded = encode(result)
-                if len(encoded) > MAX_RESULT_BYTES:
-                    raise ValueError(f"{len(encoded)} bytes exceed the limit of {MAX_RESULT_BYTES}")
-                result = json.loads(encoded)
-                await self._record({"result": result})
-            except (TypeError, ValueError, RecursionError, HoldfastError) as error:
-                if isinstance(error, HoldfastError) and error.status not in (400, 413, 422):
-                    raise
-                await self._record({"unencodable": True})
-                message = f"{self.request.name!r} ran, but its result cannot be stored: {error}"
-                raise ConflictError(message, code="unencodable") from error
-            return result
-
-    async def _record(self, outcome: Json) -> None:
-        while True:
-            try:
-                await self._transport.call("/v1/once/finish", {"id": self.grant.id} | outcome)
-                return
-            except UnavailableError:
-                if now() >= self.grant.deadline:
-                    raise
-                await back_off(self.grant.deadline)
+def _is_interruption(cause: BaseException | None) -> bool:
+    return cause is not None and not isinstance(cause, Exception)

@@ -4,24 +4,34 @@ import hashlib
 import math
 import os
 import socket
-from dataclasses import dataclass
+import sys
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, TypedDict
+from typing import Any, Required, TypedDict
 
 Duration = float | timedelta  # a number is in seconds
+Names = str | Iterable[str]
+
+EXCLUSIVE = 1
+SHARED = -1
+LEADER_PREFIX = "leader/"
 
 
-class _CommonOptions(TypedDict, total=False):
-    wait: Duration | None
-    """How long to wait while the lock is held or unavailable. Zero tries once. The default is unlimited."""
+class _HolderOptions(TypedDict, total=False):
     ttl: Duration | None
     """How long the lock outlives a crashed holder. The default is the daemon's --ttl."""
     label: str | None
-    """The holder name shown by the CLI and the console. The default has the host name and process ID."""
+    """The holder name shown by the CLI and the console. The default is HOST/PROGRAM[PID]."""
 
 
-class LockOptions(_CommonOptions, total=False):
-    """The keyword arguments of `lock` and `acquire`. Durations are seconds or timedeltas."""
+class _WaitOptions(_HolderOptions, total=False):
+    wait: Duration | None
+    """How long to wait while the lock is held or unavailable. Zero tries once. The default is unlimited."""
+
+
+class LockOptions(_WaitOptions, total=False):
+    """The keyword arguments of `lock`, `acquire` and related methods. Durations are seconds or timedeltas."""
 
     shared: bool
     """Acquire a read lock, which excludes only exclusive holders."""
@@ -29,9 +39,13 @@ class LockOptions(_CommonOptions, total=False):
     """The number of concurrent holders, by default 1. All callers must use the same limit."""
     hold_at_least: Duration
     """Keep the lock taken for this long after the grant, even if it is released sooner."""
+    hold_at_most: Duration | None
+    """Signal the lease this long after the grant and stop renewing it, which frees the lock about one TTL later."""
+    reentrant: bool
+    """Share the caller's own lease on the lock, if it is exclusive or has the same mode, instead of failing."""
 
 
-class OnceOptions(_CommonOptions, total=False):
+class OnceOptions(_WaitOptions, total=False):
     """The keyword arguments of `once`. Durations are seconds or timedeltas."""
 
     payload: bytes | str | None
@@ -40,68 +54,121 @@ class OnceOptions(_CommonOptions, total=False):
     """How long to keep the result. The default is 24 hours."""
     at_most_once: bool
     """Raise ConflictError instead of repeating an interrupted run."""
-    prefix: str
-    """The access token's prefix, if it has one."""
+
+
+class JobOptions(_HolderOptions, total=False):
+    """The keyword arguments of `run_job`. Durations are seconds or timedeltas."""
+
+    hold_at_least: Required[Duration]
+    """More than twice the skew between the hosts' clocks, and less than half of the job's period."""
+    hold_at_most: Duration | None
+    """As in LockOptions."""
+    expect: Duration | None
+    """The longest time between two scheduled starts, after which the job is reported as overdue."""
 
 
 @dataclass(frozen=True)
 class Request:
-    """A validated acquisition, which may be performed any number of times."""
+    """Validated options, which apply to any number of acquisitions. Durations are in seconds."""
 
-    path: str
-    name: str
-    fields: dict[str, Any]
     wait: float
+    ttl: float | None
+    label: str | None
+    limit: int = EXCLUSIVE
     hold_at_least: float = 0
+    hold_at_most: float = math.inf
+    reentrant: bool = False
+    retry_for: float = 0  # how long to retry an outage even though the wait has ended
+    once: dict[str, Any] = field(default_factory=dict)  # for an idempotent run, its fields in /v1/once/begin
 
-    @property
-    def is_run(self) -> bool:
-        """Whether the lock protects an idempotent run."""
-        return "key" in self.fields
 
-
-def lock_request(name: str, options: LockOptions) -> Request:
-    fields = _common_fields(options, LockOptions.__optional_keys__)
-    limit = options.get("limit", 1)
-    if limit < 1:
-        raise ValueError(f"invalid limit {limit!r}: must be at least 1")
-    if options.get("shared") and limit != 1:
-        raise ValueError(f"invalid limit {limit!r}: pass either shared or limit, not both")
-    fields.update(name=name, limit=-1 if options.get("shared") else limit)
-    hold_at_least = seconds("hold_at_least", options.get("hold_at_least", 0), allow_zero=True)
-    fields["hold_at_least_ms"] = millis(hold_at_least)
-    return Request("/v1/acquire", name, fields, _wait(options), hold_at_least)
+def lock_request(options: LockOptions, default_wait: float = math.inf) -> Request:
+    _reject_unknown(options, LockOptions)
+    limit = options.get("limit", EXCLUSIVE)
+    if isinstance(limit, bool) or not isinstance(limit, int) or limit < 1:
+        raise ValueError(f"invalid limit {limit!r}: must be an integer of at least 1")
+    if options.get("shared"):
+        if limit != EXCLUSIVE:
+            raise ValueError(f"invalid limit {limit!r}: pass either shared or limit, not both")
+        limit = SHARED
+    at_least, at_most = _hold_time(options)
+    reentrant = options.get("reentrant", False)
+    return Request(
+        _wait(options, default_wait), _ttl(options), options.get("label"), limit, at_least, at_most, reentrant
+    )
 
 
 def once_request(key: str, options: OnceOptions) -> Request:
-    fields = _common_fields(options, OnceOptions.__optional_keys__)
-    prefix = options.get("prefix", "")
-    fields.update(key=key, prefix=prefix, at_most_once=options.get("at_most_once", False))
-    if (retention := options.get("retention")) is not None:
+    _reject_unknown(options, OnceOptions)
+    fields = {"key": check_name(key), "at_most_once": options.get("at_most_once", False)}
+    retention = options.get("retention")
+    if retention is not None:
         fields["retention_ms"] = millis(seconds("retention", retention))
-    if (payload := options.get("payload")) is not None:
+    payload = options.get("payload")
+    if payload is not None:
         fields["payload_sha256"] = hashlib.sha256(payload.encode() if isinstance(payload, str) else payload).hexdigest()
-    return Request("/v1/once/begin", f"{prefix}once/{key}", fields, _wait(options))
+    return Request(_wait(options, math.inf), _ttl(options), options.get("label"), once=fields)
 
 
-def _common_fields(options: _CommonOptions, known: frozenset[str]) -> dict[str, Any]:
-    if unknown := options.keys() - known:
+def job_request(options: JobOptions) -> Request:
+    _reject_unknown(options, JobOptions)
+    at_least, at_most = _hold_time(options)
+    if not at_least:
+        raise ValueError("a job requires hold_at_least: pass more than twice the skew between the hosts' clocks")
+    # After half of the minimum, another host could have run the job and released the lock.
+    retry_for = max(at_least / 2, 3)
+    return Request(0, _ttl(options), options.get("label"), EXCLUSIVE, at_least, at_most, retry_for=retry_for)
+
+
+def _reject_unknown(options: _HolderOptions, kind: type) -> None:
+    known = kind.__annotations__.keys()
+    unknown = options.keys() - known
+    if unknown:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}: expected one of {', '.join(sorted(known))}")
-    fields: dict[str, Any] = {}
-    if (ttl := options.get("ttl")) is not None:
-        fields["ttl_ms"] = millis(seconds("ttl", ttl))
-    if label := options.get("label"):
-        fields["label"] = label
-    return fields
 
 
-def _wait(options: _CommonOptions) -> float:
+def _wait(options: _WaitOptions, default: float) -> float:
     wait = options.get("wait")
-    return math.inf if wait is None or wait == math.inf else seconds("wait", wait, allow_zero=True)
+    if wait is None:
+        return default
+    return math.inf if wait == math.inf else seconds("wait", wait, allow_zero=True)
+
+
+def _ttl(options: _HolderOptions) -> float | None:
+    ttl = options.get("ttl")
+    return None if ttl is None else seconds("ttl", ttl)
+
+
+def _hold_time(options: LockOptions | JobOptions) -> tuple[float, float]:
+    at_least = seconds("hold_at_least", options.get("hold_at_least", 0), allow_zero=True)
+    given = options.get("hold_at_most")
+    at_most = math.inf if given is None else seconds("hold_at_most", given)
+    if at_most < at_least:
+        raise ValueError(f"invalid hold_at_most {given!r}: must be at least hold_at_least, {at_least} seconds")
+    return at_least, at_most
+
+
+def check_name(name: str) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f"invalid name {name!r}: expected a string")
+    if not name:
+        raise ValueError("the name is empty")  # with a prefix, the daemon would accept it
+    name.encode()  # rejects lone surrogates
+    return name
+
+
+def sorted_names(names: Names) -> list[str]:
+    """Return the names without duplicates, in the order in which all clients acquire them."""
+    if isinstance(names, str) or not isinstance(names, Iterable):
+        return [check_name(names)]
+    return sorted({check_name(name) for name in names})
 
 
 def default_label() -> str:
-    return f"{socket.gethostname()}/python[{os.getpid()}]"
+    program = os.path.basename(sys.argv[0]) if sys.argv else ""
+    if not program or program.startswith("-") or not program.isprintable():
+        program = "python"
+    return f"{socket.gethostname()}/{program}[{os.getpid()}]"
 
 
 def seconds(option: str, value: Duration, *, allow_zero: bool = False) -> float:
@@ -115,4 +182,4 @@ def seconds(option: str, value: Duration, *, allow_zero: bool = False) -> float:
 
 def millis(duration: float) -> int:
     """Convert seconds to whole milliseconds, rounding up. A negative duration becomes zero."""
-    return max(0, math.ceil(duration * 1000))
+    return math.ceil(max(duration, 0) * 1000)

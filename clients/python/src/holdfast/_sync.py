@@ -1,15 +1,12 @@
 import functools
 import inspect
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, ParamSpec, TypeVar, Unpack
+import sys
+from collections.abc import Callable, Iterable
+from typing import Any, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._base import BaseClient, BaseLease, as_current, cleanup_timeout, reject_deferred, reject_generator
-from ._hold import Hold
-from ._options import LockOptions, OnceOptions, Request, lock_request, once_request
-from ._runtime import submit
-from ._transport import Transport
+from ._base import BaseClient, BaseLease, BaseLock, Contender, LockInfo, reject_deferred
+from ._io import BLOCKING, run
+from ._options import Duration, JobOptions, LockOptions, Names, OnceOptions, check_name, lock_request
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -19,105 +16,140 @@ class Lease(BaseLease):
     """A held lock, which is renewed in the background until it is released or lost."""
 
     def release(self) -> None:
-        """Release the lock. Further calls do nothing.
+        """End the lease and, unless a reentrant lease still uses it, release the lock. Further calls do nothing.
 
-        Raises LostError if the lease had been lost, and UnavailableError if the lock is left to expire.
+        Raises LockLostError if the lease had been lost or held too long. Raises UnavailableError if no daemon is
+        available, and then keeps trying in the background.
         """
-        with _abort_on_error(self._hold):
-            submit(self._hold.release()).result()
+        run(self._release(BLOCKING))
 
-    def wait_lost(self, timeout: float | None = None) -> bool:
-        """Block until the lease is lost or released, or for timeout seconds. Return whether it has ended."""
-        if self.valid:
-            with suppress(TimeoutError):
-                self._hold.ended.result(timeout)
-        return not self.valid
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Block until `check` would fail, or for timeout seconds. Return whether it would."""
+        return run(self._wait_lost(BLOCKING, timeout))
 
 
-class Lock:
-    """The result of Client.lock: a context manager for one `with` statement, or a decorator."""
-
-    def __init__(self, transport: Transport, request: Request) -> None:
-        self._transport = transport
-        self._request = request
-        self._entered = threading.Lock()
-        self._block = self._holding()
+class Lock(BaseLock):
+    """The result of Client.lock: a context manager and decorator that any number of threads can use repeatedly."""
 
     def __enter__(self) -> Lease:
-        if not self._entered.acquire(blocking=False):
-            raise RuntimeError(f"cannot reuse lock({self._request.name!r}): call lock() in each with statement")
-        return self._block.__enter__()
+        return cast(Lease, run(self._enter(sys._getframe(1))))
 
     def __exit__(self, *exc_info: Any) -> None:
-        self._block.__exit__(*exc_info)
+        run(self._exit(sys._getframe(1), *exc_info))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
-        _require_blocking(function)
+        call = self._decorate(function)
 
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
-            with self._holding() as lease, as_current(lease):
-                return reject_deferred(function(*args, **kwargs))
+            return cast(T, run(call(*args, **kwargs)))
 
         return wrapper
 
-    @contextmanager
-    def _holding(self) -> Iterator[Lease]:
-        with _abort_on_error(Hold(self._transport, self._request)) as hold:
-            submit(hold.acquire()).result()
-            yield Lease(hold)
-            submit(hold.release_or_expire()).result()
 
+class Client(BaseClient[Lease]):
+    """A blocking client. It is safe to share between threads and greenlets, and to use after a fork.
 
-class Client(BaseClient):
-    """A blocking client. It is safe to share between threads and to use after a fork."""
+    Any method that contacts a daemon may raise UnavailableError, ClosedError after `close`, or HoldfastError if the
+    request is rejected. A `with` statement closes the client at its end.
+    """
 
-    def lock(self, name: str, **options: Unpack[LockOptions]) -> Lock:
-        """Return a context manager or decorator that holds the named lock.
+    _io = BLOCKING
+    _lease_type = Lease
+
+    def lock(self, name: Names | Callable[..., Names], **options: Unpack[LockOptions]) -> Lock:
+        """Return a context manager or decorator that holds the named lock, or all of several.
 
         Entering blocks and raises like `acquire`. If the lease is lost, the block is not interrupted, but leaving it
-        raises LostError. A decorated function acquires the lock on every call; see `current_lease`.
+        raises the error that `Lease.check` would.
+
+        A decorated function acquires the lock on every call; see `current_lease`. There, a name is a format string
+        over the function's parameters, such as "orders/{order.id}", or a callable that takes the same arguments.
         """
-        return Lock(self._transport, lock_request(name, options))
+        return Lock(self, name, options)
 
     def acquire(self, name: str, **options: Unpack[LockOptions]) -> Lease:
-        """Block until the named lock is acquired, and return a lease that the caller must release.
+        """Block until the named lock is acquired, and return a lease that lasts until its release or a normal exit.
 
-        Raises HeldError or UnavailableError when `wait` elapses, and HoldfastError if the request is rejected.
+        Raises LockHeldError or UnavailableError when `wait` elapses, SelfDeadlockError if the caller already holds the
+        lock, and DeadlockError if it is chosen to break a cycle of waits. On a thread whose event loop is running, it
+        raises RuntimeError unless `wait` is 0.
         """
-        with _abort_on_error(Hold(self._transport, lock_request(name, options))) as hold:
-            submit(hold.acquire()).result()
-            return Lease(hold)
+        return run(self._acquire(check_name(name), lock_request(options)))
+
+    def try_acquire(self, name: str, **options: Unpack[LockOptions]) -> Lease | None:
+        """Like `acquire`, but `wait` defaults to 0, and the result is None if the lock is held."""
+        return run(self._try_acquire(name, options))
+
+    def acquire_all(self, names: Iterable[str], **options: Unpack[LockOptions]) -> Lease:
+        """Like `acquire`, but return one lease for all of the locks, or keep none of them.
+
+        The locks are acquired in sorted order, so callers with overlapping sets cannot deadlock. The options, including
+        `wait`, apply to each lock separately.
+        """
+        return run(self._acquire(names, lock_request(options)))
 
     def once(self, key: str, function: Callable[[Lease], object], **options: Unpack[OnceOptions]) -> Any:
         """Call function under a lock unless key has a stored result. Return the result as decoded from JSON.
 
         While another caller is running the key, this blocks and raises like `acquire`. It raises ConflictError if the
-        key can be neither run nor replayed, and LostError or UnavailableError if the result could not be stored.
+        key can be neither run nor replayed, and LockLostError or UnavailableError if the result could not be stored.
         """
-        _require_blocking(function)
-        with _abort_on_error(Hold(self._transport, once_request(key, options))) as hold:
-            response = submit(hold.acquire()).result()
-            if not hold.grant.id:
-                return response.get("result")
-            return submit(hold.finish(reject_deferred(function(Lease(hold))))).result()
+        return run(self._once(key, function, options))
 
-    def forget(self, key: str, *, prefix: str = "") -> None:
-        """Erase the record of an idempotency key, if any, so that it can run again. May raise UnavailableError."""
-        submit(self._transport.call("/v1/once/forget", {"key": key, "prefix": prefix})).result()
+    def forget(self, key: str) -> None:
+        """Erase the record of an idempotency key, if any, so that it can run again."""
+        run(self._forget(key))
 
+    def lead(self, name: str, function: Callable[[Lease], T], **options: Unpack[LockOptions]) -> T:
+        """Block until this client leads the named election, and call function, which must watch its lease.
 
-@contextmanager
-def _abort_on_error(hold: Hold) -> Iterator[Hold]:
-    try:
-        yield hold
-    except BaseException as error:
-        with suppress(TimeoutError):
-            submit(hold.abort(error)).result(cleanup_timeout(error))
-        raise
+        If leadership was lost by the time function ends, campaign again. Otherwise resign, and return or raise what
+        function did. The leader is the holder of the lock "leader/" + name, and the errors are those of `lock`.
+        """
+        return cast(T, run(self._lead(name, function, options)))
 
+    def leader(self, name: str) -> Contender | None:
+        """Return the current leader of the named election, if any. Use `lead` to decide who may act as the leader."""
+        return run(self._leader(name))
 
-def _require_blocking(function: object) -> None:
-    reject_generator(function)
-    if inspect.iscoroutinefunction(function):
-        raise TypeError(f"{function!r} is a coroutine function: use AsyncClient")
+    def run_job(self, name: str, function: Callable[[Lease], object], **options: Unpack[JobOptions]) -> bool:
+        """Call function unless another host holds the named lock, record the run, and return whether it ran here.
+
+        This does not wait for a holder, but retries an outage for half of `hold_at_least` and waits out a pause of the
+        store. The function's exception propagates, and the other errors are those of `lock`.
+        """
+        return run(self._run_job(name, function, options))
+
+    def inspect(self, name: str) -> LockInfo:
+        """Return the holders and waiters of the named lock. Another client's callers may appear as a single waiter."""
+        return run(self._inspect(name))
+
+    def force_release(self, name: str, owner: str | None = None, *, reason: str) -> int:
+        """Remove a holder or waiter, by default every current holder, and return how many were removed.
+
+        A holder keeps running until its next renewal reveals the loss. The reason goes to the audit log. With access
+        tokens, this requires the admin role.
+        """
+        return run(self._force_release(name, owner, reason))
+
+    def close(self) -> None:
+        """Fail pending and later calls with ClosedError, signal all leases, and give them 3 seconds to be released.
+
+        A lease that remains is lost, and its lock is left to expire, because its work may still be running.
+        """
+        run(self._close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _check_function(self, function: object) -> None:
+        super()._check_function(function)
+        if inspect.iscoroutinefunction(function):
+            raise TypeError(f"{function!r} is a coroutine function: use AsyncClient")
+
+    async def _complete(self, result: Any) -> Any:
+        return reject_deferred(result)

@@ -1,119 +1,179 @@
-"""HTTP requests and failover. The protocol is described in docs/daemon/http-api.md."""
+"""Requests and failover. The protocol is described in docs/daemon/http-api.md."""
 
-import asyncio
 import json
+import math
 import random
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from io import BytesIO
-from ssl import SSLContext
+from enum import Enum, auto
 from typing import Any, TypeVar
-from urllib.parse import urlsplit
 
-import aiohttp
-
-from ._errors import ConflictError, HeldError, HoldfastError, LostError, UnavailableError
-from ._runtime import now, session
+from ._address import Endpoint
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    DeadlockError,
+    HeldLock,
+    HoldfastError,
+    LockHeldError,
+    LockLostError,
+    UnavailableError,
+)
+from ._http import Budget, NetworkError, Pool, Response
+from ._io import IO, Gate, Mutex, Signal, now
 
 T = TypeVar("T")
 Json = dict[str, Any]
 
-# Even a single URL is retried, because it may be a load balancer that picks another daemon next time.
-MIN_ATTEMPTS = 3
+MIN_ATTEMPTS = 3  # even for a single URL, because it may be a load balancer that picks another daemon next time
+MAX_REQUESTS = 64  # in flight in each lane that has a limit
+
+# These durations are in seconds.
+PROBE_TIMEOUT = 2.0  # for a daemon that has not answered recently, while there are others to try
+RECENT = 5.0
+
+
+class Lane(Enum):
+    """A kind of request. No request waits for one in another lane."""
+
+    CALL = auto()
+    POLL = auto()  # limited by the local queues
+    RELEASE = auto()  # everything that ends or cleans up after a hold
+    RENEWAL = auto()  # limited by the number of threads
+
+    @property
+    def urgent(self) -> bool:
+        """Whether the request may use the pool's reserves, and continues when the client is closed."""
+        return self in (Lane.RELEASE, Lane.RENEWAL)
 
 
 class Transport:
-    def __init__(self, urls: Sequence[str], access_token: str | None, ssl: SSLContext | None, timeout: float) -> None:
-        if not urls:
-            raise ValueError("the list of URLs is empty: pass at least one daemon")
+    def __init__(
+        self, endpoints: Sequence[Endpoint], pool: Pool, prefix: str, timeout: float, closed: Signal, mutex: Mutex
+    ) -> None:
+        self.current = endpoints[0]
+        self.pool = pool
         self.timeout = timeout
-        self._urls = [_base_url(url) for url in urls]
-        self._current = 0
-        self._ssl = ssl
-        self._headers = {"Content-Type": "application/json"}
-        if access_token:
-            self._headers["Authorization"] = f"Bearer {access_token.strip()}"
+        self._endpoints = endpoints
+        self._prefix = prefix
+        self._closed = closed
+        self._answered_at: dict[Endpoint, float] = {}
+        self._gates = {Lane.CALL: Gate(MAX_REQUESTS, mutex), Lane.RELEASE: Gate(MAX_REQUESTS, mutex)}
 
-    async def call(self, path: str, body: Json, timeout: float | None = None) -> Json:
+    def responsive(self, endpoint: Endpoint) -> bool:
+        """Whether a daemon has answered recently, and has not failed since."""
+        return now() - self._answered_at.get(endpoint, -math.inf) < RECENT
+
+    def move_on(self, failed: Endpoint) -> Endpoint:
+        """Stop preferring a daemon, and return the next one."""
+        self._answered_at.pop(failed, None)
+        following = self._starting_at(failed)[1 % len(self._endpoints)]
+        if self.current is failed:
+            self.current = following
+        return following
+
+    def _starting_at(self, first: Endpoint) -> list[Endpoint]:
+        index = self._endpoints.index(first)
+        return [*self._endpoints[index:], *self._endpoints[:index]]
+
+    async def call(self, io: IO, lane: Lane, path: str, body: Json | None, timeout: float = math.inf) -> Json:
         """Send a request, with failover."""
-        return await self.failover(lambda url: self.post(url + path, body, timeout or self.timeout))
+        return await self.failover(lambda to, limit: self.send(io, lane, to, path, body, min(limit, timeout)))
 
-    async def failover(self, attempt: Callable[[str], Awaitable[T]]) -> T:
-        """Call attempt with one daemon's URL after another for as long as it raises UnavailableError."""
-        start, index, attempts = now(), self._current, 0
+    async def failover(self, attempt: Callable[[Endpoint, float], Awaitable[T]]) -> T:
+        """Call attempt with one daemon after another, and a timeout, for as long as it raises UnavailableError."""
+        start = now()
+        pending = deque(self._starting_at(self.current))
+        attempts = 0
+        pause = None
         while True:
+            endpoint = pending.popleft()
+            attempts += 1
+            probing = len(self._endpoints) > 1 and attempts <= len(self._endpoints) and not self.responsive(endpoint)
+            timeout = min(PROBE_TIMEOUT, self.timeout) if probing else self.timeout
             try:
-                return await attempt(self._urls[index])
-            except UnavailableError:
-                failed, index = index, (index + 1) % len(self._urls)
-                if self._current == failed:
-                    self._current = index
-                attempts += 1
-                if attempts >= len(self._urls) and (attempts >= MIN_ATTEMPTS or now() - start >= self.timeout):
-                    raise
+                return await attempt(endpoint, timeout)
+            except UnavailableError as error:
+                self.move_on(endpoint)
+                if error.paused:
+                    pause = error  # it describes the store, and so says more than another daemon's failure
+                merely_slow = timeout < self.timeout and _timed_out(error)
+                too_few = attempts + len(pending) < MIN_ATTEMPTS and now() - start < self.timeout
+                if merely_slow or too_few:
+                    pending.append(endpoint)
+                if not pending:
+                    raise (pause or error) from error.__cause__
 
-    async def post(self, url: str, body: Json, timeout: float) -> Json:
-        """Make a single attempt at a request."""
+    async def send(self, io: IO, lane: Lane, endpoint: Endpoint, path: str, body: Json | None, timeout: float) -> Json:
+        """Make one attempt at a request, which is a GET if it has no body. The timeout starts once it is admitted."""
+        gate = self._gates.get(lane)
+        ticket = Signal()
         try:
-            async with (
-                asyncio.timeout(timeout),
-                session().post(
-                    url, data=BytesIO(encode(body)), headers=self._headers, ssl=self._ssl or True, allow_redirects=False
-                ) as response,
-            ):
-                content = await response.read()
-        except TimeoutError:
-            raise UnavailableError(f"no response from {url} within {timeout:.1f} seconds") from None
-        except (aiohttp.ClientError, OSError) as error:
-            raise UnavailableError(f"{url}: {error}") from error
-        return _decode(url, response, content)
+            if gate:
+                gate.join(ticket)
+                if not ticket.is_set:
+                    await io.wait([ticket], self.timeout)
+                if not ticket.is_set:
+                    raise NetworkError(f"the client already has {MAX_REQUESTS} requests in flight")
+            if self._closed.is_set and not lane.urgent:
+                raise ClosedError("the client is closed")
+            budget = Budget(io, now() + timeout, None if lane.urgent else self._closed)
+            content = None if body is None else encode(body)
+            response = await self.pool.request(budget, endpoint, path, content, urgent=lane.urgent)
+        except NetworkError as error:
+            raise UnavailableError(f"{endpoint.url}: {error}") from error
+        finally:
+            if gate:
+                gate.leave(ticket)
+        self._answered_at[endpoint] = now()
+        return self._decode(endpoint.url + path, response)
 
+    def _decode(self, url: str, response: Response) -> Json:
+        status = response.status
+        if status == 204:
+            return {}
+        try:
+            body = json.loads(response.content)
+        except ValueError:
+            body = None
+        if isinstance(body, dict) and status == 200:
+            return body
 
-def _base_url(url: str) -> str:
-    parts = urlsplit(url)
-    if "@" in url:
-        raise ValueError("invalid URL: pass the secret as access_token, not in the URL")
-    if parts.scheme not in ("http", "https") or not parts.hostname or "," in url or parts.query or parts.port == 0:
-        raise ValueError(f"invalid URL {url!r}: expected one such as 'http://127.0.0.1:4653', or a list of them")
-    return url.rstrip("/")
+        from_daemon = isinstance(body, dict) and response.content_type == "application/problem+json"
+        message = f"{url} responded with status {status}"
+        if from_daemon:
+            message = body.get("detail", message)
+        if status in (408, 421, 429, 502, 503, 504) or (status >= 500 and not from_daemon):
+            raise UnavailableError(message, status, paused=from_daemon and body.get("code") == "paused")
+        if not from_daemon:
+            raise HoldfastError(f"{message}; check that the URL points to holdfastd", status)
+        match status:
+            case 409 if body.get("code") == "deadlock":
+                cycle = [HeldLock(lock["name"].removeprefix(self._prefix), lock["holder"]) for lock in body["cycle"]]
+                raise DeadlockError(message, status, cycle)
+            case 409:
+                raise ConflictError(message, status, body.get("code", ""))
+            case 410:
+                raise LockLostError(message, status)
+            case 423:
+                raise LockHeldError(message, status, body.get("holder"))
+        raise HoldfastError(message, status)
 
 
 def encode(value: object) -> bytes:
     return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
 
 
-def _decode(url: str, response: aiohttp.ClientResponse, content: bytes) -> Json:
-    status = response.status
-    if status == 204:
-        return {}
-    try:
-        body = json.loads(content)
-    except ValueError:
-        body = None
-    if isinstance(body, dict) and status == 200:
-        return body
-
-    from_daemon = isinstance(body, dict) and response.content_type == "application/problem+json"
-    message = f"{url} responded with status {status}"
-    if from_daemon:
-        message = body.get("detail", message)
-    if status in (408, 421, 429, 502, 503, 504) or (status >= 500 and not from_daemon):
-        raise UnavailableError(message, status, paused=from_daemon and body.get("code") == "paused")
-    if not from_daemon:
-        raise HoldfastError(f"{message}; check that the URL points to holdfastd", status)
-    match status:
-        case 409:
-            raise ConflictError(message, status, body.get("code", ""))
-        case 410:
-            raise LostError(message, status)
-        case 423:
-            raise HeldError(message, status, body.get("holder"))
-    raise HoldfastError(message, status)
+def _timed_out(error: UnavailableError) -> bool:
+    return isinstance(error.__cause__, NetworkError) and error.__cause__.timed_out
 
 
 def may_have_taken_effect(error: UnavailableError) -> bool:
-    return error.status not in (408, 421, 429) and not isinstance(error.__cause__, aiohttp.ClientConnectorError)
+    if isinstance(error.__cause__, NetworkError):
+        return error.__cause__.sent
+    return error.status not in (408, 421, 429)
 
 
-async def back_off(deadline: float) -> None:
-    """Pause before a retry, for at most half of the time until the deadline."""
-    await asyncio.sleep(min(random.uniform(0.1, 0.5), max((deadline - now()) / 2, 0.01)))
+def backoff(deadline: float) -> float:
+    """Return the seconds to pause before a retry, which are at most a quarter of the time until the deadline."""
+    return min(random.uniform(0.1, 0.5), max((deadline - now()) / 4, 0.01))

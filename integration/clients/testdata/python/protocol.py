@@ -1,12 +1,14 @@
 """The parts of the driver protocol (see ../../README.md) that both Python drivers use."""
 
 import json
+import logging
+import os
 import ssl
-import sys
+import threading
 
 import holdfast
 
-RUN_ENDINGS = ("return", "return_unencodable", "throw")
+BLOCK_ENDINGS = ("return", "return_unencodable", "throw")
 
 
 class WorkError(Exception):
@@ -14,39 +16,90 @@ class WorkError(Exception):
 
 
 ERROR_KINDS = {
-    holdfast.HeldError: "held",
-    holdfast.LostError: "lost",
+    holdfast.LockHeldError: "held",
+    holdfast.LockLostError: "lost",
+    holdfast.HeldTooLongError: "held_too_long",
     holdfast.UnavailableError: "unavailable",
+    holdfast.SelfDeadlockError: "self_deadlock",
+    holdfast.DeadlockError: "deadlock",
+    holdfast.ClosedError: "closed",
     holdfast.ConflictError: "conflict",
     holdfast.HoldfastError: "rejected",
     holdfast.NoEffectError: "thrown",
     WorkError: "thrown",
+    ValueError: "invalid",
     KeyboardInterrupt: "canceled",
     TimeoutError: "canceled",
 }
 ERRORS = tuple(ERROR_KINDS)
 
 
-def read():
-    """Return the next command's name, and its fields as keyword arguments."""
-    command = json.loads(sys.stdin.buffer.readline() or sys.exit())
-    args = {key.removesuffix("_ms"): value / 1000 if key.endswith("_ms") else value for key, value in command.items()}
-    if "ca_file" in args:
-        args["ssl"] = ssl.create_default_context(cafile=args.pop("ca_file"))
-    if "cert_file" in args:
-        args["ssl"].load_cert_chain(args.pop("cert_file"), args.pop("key_file"))
-    return args.pop("op"), args
+class Recorder(logging.Handler):
+    def emit(self, record):
+        logs.append(record.getMessage())
 
 
-def write(**reply):
-    print(json.dumps(reply), flush=True)
+logs = []
+logger = logging.Logger("driver")
+logger.addHandler(Recorder())
 
 
-def write_error(error):
-    write(error=ERROR_KINDS[type(error)], message=str(error), **vars(error))
+def start_reading(dispatch):
+    """Call dispatch on another thread with each command's caller, its name, and its fields as keyword arguments."""
+
+    def read():
+        # A daemon thread that is blocked in sys.stdin would abort the interpreter at exit.
+        with open(0, "rb", closefd=False) as commands:
+            for line in commands:
+                fields = json.loads(line).items()
+                args = {
+                    key.removesuffix("_ms"): value / 1000 if key.endswith("_ms") else value for key, value in fields
+                }
+                dispatch(args.pop("caller", None), args.pop("op"), args)
+        os._exit(0)
+
+    threading.Thread(target=read, daemon=True).start()
 
 
-def end_run(op, args):
+def open_client(real_type, fake_type, fake=False, ca_file=None, cert_file=None, key_file=None, **options):
+    if ca_file:
+        options["ssl"] = ssl.create_default_context(cafile=ca_file)
+    if cert_file:
+        options["ssl"].load_cert_chain(cert_file, key_file)
+    return (fake_type if fake else real_type)(logger=logger, **options)
+
+
+_output = threading.Lock()
+
+
+def write(caller, reply):
+    with _output:
+        print(json.dumps(reply | ({"caller": caller} if caller else {})), flush=True)
+
+
+def error_reply(error):
+    reply = {"error": ERROR_KINDS[type(error)], "message": str(error), **vars(error)}
+    if isinstance(error, holdfast.DeadlockError):
+        reply["cycle"] = [lock.name for lock in error.cycle]
+    return reply
+
+
+def lease_reply(lease):
+    return {"token": str(lease.leases[0].token)}
+
+
+def lock_reply(holders, waiters=()):
+    def describe(contenders):
+        return [
+            {"owner": each.owner, "label": each.label, "token": str(each.token), "age_ms": round(each.age * 1000)}
+            for each in contenders
+            if each
+        ]
+
+    return {"holders": describe(holders), "waiters": describe(waiters)}
+
+
+def end_block(op, args):
     if op == "throw":
         raise holdfast.NoEffectError if args.get("no_effect") else WorkError
-    return args["result"] if op == "return" else object()
+    return args.get("result") if op == "return" else object()

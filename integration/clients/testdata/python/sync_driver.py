@@ -1,49 +1,113 @@
+import queue
 import signal
+import sys
+import threading
 
 import protocol
 
 import holdfast
+from holdfast.testing import FakeClient
 
 
-class Driver:
+class Caller:
+    client = None
+
+    def __init__(self, name):
+        self.name = name
+        self.commands = queue.SimpleQueue()
+        self.leases = []
+
     def serve(self):
         while True:
-            op, args = protocol.read()
-            if op in protocol.RUN_ENDINGS:
-                return protocol.end_run(op, args)
+            op, args = self.commands.get()
+            if op in protocol.BLOCK_ENDINGS:
+                return protocol.end_block(op, args)
             try:
-                protocol.write(**getattr(self, op)(**args) or {})
+                reply = getattr(self, op)(**args) or {}
             except protocol.ERRORS as error:
-                protocol.write_error(error)
+                reply = protocol.error_reply(error)
+            protocol.write(self.name, reply)
+
+    def work(self, lease):
+        outer = self.leases.copy()
+        protocol.write(self.name, self.push(lease))
+        try:
+            return self.serve()
+        finally:
+            self.leases = outer
+
+    def push(self, lease):
+        self.leases.append(lease)
+        return protocol.lease_reply(lease)
 
     def open(self, **options):
-        self.client = holdfast.Client(**options)
+        Caller.client = protocol.open_client(holdfast.Client, FakeClient, **options)
 
-    def acquire(self, cancel_after=0, **options):
-        signal.setitimer(signal.ITIMER_REAL, cancel_after)
-        self.lease = self.client.acquire(**options)
-        return {"token": str(self.lease.token)}
+    def acquire(self, name=None, names=None, cancel_after=None, **options):
+        if cancel_after:
+            signal.setitimer(signal.ITIMER_REAL, cancel_after)
+        return self.push(self.client.acquire_all(names, **options) if names else self.client.acquire(name, **options))
+
+    def try_acquire(self, **options):
+        lease = self.client.try_acquire(**options)
+        return lease and self.push(lease)
 
     def check(self):
-        self.lease.check()
+        self.leases[-1].check()
 
     def await_loss(self):
-        self.lease.wait_lost()
+        self.leases[-1].wait_lost()
 
     def release(self):
-        self.lease.release()
+        self.leases.pop().release()
+
+    def with_lock(self, name=None, names=None, **options):
+        with self.client.lock(names or name, **options) as lease:
+            self.work(lease)
+
+    def lead(self, name, **options):
+        self.client.lead(name, self.work, **options)
+
+    def run_job(self, name, **options):
+        return {"result": self.client.run_job(name, self.work, **options)}
 
     def once(self, key, **options):
-        def work(lease):
-            self.lease = lease
-            protocol.write(token=str(lease.token))
-            return self.serve()
+        return {"result": self.client.once(key, self.work, **options)}
 
-        return {"result": self.client.once(key, work, **options)}
+    def forget(self, key):
+        self.client.forget(key)
 
-    def forget(self, **options):
-        self.client.forget(**options)
+    def inspect(self, name):
+        lock = self.client.inspect(name)
+        return protocol.lock_reply(lock.holders, lock.waiters)
+
+    def leader(self, name):
+        return protocol.lock_reply([self.client.leader(name)])
+
+    def force_release(self, **args):
+        return {"result": self.client.force_release(**args)}
+
+    def lose(self, name):
+        self.client.lose(name)
+
+    def logs(self):
+        return {"logs": protocol.logs}
+
+    def close(self):
+        self.client.close()
+
+    def exit(self):
+        sys.exit()
 
 
+def dispatch(name, op, args):
+    if name not in callers:
+        callers[name] = Caller(name)
+        threading.Thread(target=callers[name].serve, daemon=True).start()
+    callers[name].commands.put((op, args))
+
+
+callers = {None: Caller(None)}
 signal.signal(signal.SIGALRM, signal.default_int_handler)
-Driver().serve()
+protocol.start_reading(dispatch)
+callers[None].serve()

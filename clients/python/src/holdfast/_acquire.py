@@ -1,0 +1,297 @@
+"""Obtaining locks: reentrancy, the local queue, and the wait at the daemon."""
+
+import copy
+import math
+from collections.abc import Sequence
+
+from . import _caller
+from ._address import Endpoint
+from ._errors import DeadlockError, HoldfastError, LockHeldError, SelfDeadlockError, UnavailableError
+from ._hold import Claim, Grant, Hold, release, settle
+from ._io import BLOCKING, IO, Gate, Signal, in_event_loop, now
+from ._options import EXCLUSIVE, SHARED, Request, millis
+from ._session import Session
+from ._transport import Json, Lane, backoff, may_have_taken_effect
+
+MAX_POLL = 10.0  # seconds
+PROBE_WAIT = 0.1
+MAX_HOLDING = 100  # the daemon's limit
+
+# The lock's name and limit, and the locks that the callers hold. The daemon sees only the first caller in a queue, so
+# callers that hold different locks must wait separately, or a deadlock could go unnoticed.
+QueueKey = tuple[str, int, frozenset[Hold]]
+
+
+class Queue:
+    """The callers in this process that want the same lock. Only the first waits at the daemon."""
+
+    def __init__(self, session: Session) -> None:
+        self.gate = Gate(1, session.mutex)
+        self.members: dict[Signal, Acquisition] = {}  # by ticket
+        self.reason: HoldfastError | None = None  # why the first caller is waiting, if that is known
+
+
+class AlreadyDone(Exception):
+    """An idempotency key has a stored result, so there is no lock to acquire."""
+
+    def __init__(self, result: object) -> None:
+        self.result = result
+
+
+async def acquire(io: IO, session: Session, names: Sequence[str], request: Request, *, enclosed: bool) -> list[Claim]:
+    """Acquire all of the locks in the given order, or none. Start over if one is lost during the wait for another."""
+    in_set = len(names) > 1
+    while True:
+        session.check_open()
+        claims: list[Claim] = []
+        acquisitions: list[Acquisition] = []  # excludes the locks that were reentered
+        try:
+            for name in names:
+                claim = _reenter(session, name, request, enclosed)
+                if not claim:
+                    acquisition = Acquisition(io, Hold(session, name, request), claims, in_set)
+                    claim = await acquisition.run(enclosed)
+                    acquisitions.append(acquisition)
+                claims.append(claim)
+            if in_set and request.hold_at_least:
+                for acquisition in acquisitions:
+                    await acquisition.write_minimum()
+            session.check_open()
+            if all(claim.hold.valid for claim in claims):
+                for acquisition in acquisitions:
+                    acquisition.hold.start_work()
+                if not enclosed:
+                    _caller.add_acquired([claim.hold for claim in claims])
+                return claims
+        except BaseException as error:
+            await release(io, claims, error)
+            raise
+        await release(io, claims)
+
+
+def _reenter(session: Session, name: str, request: Request, enclosed: bool) -> Claim | None:
+    """Return another claim on the caller's own hold of the lock, or None if it has none."""
+    hold = _caller.find(session, name)
+    if not hold:
+        return None
+    outer = hold.request
+    if outer.limit not in (EXCLUSIVE, request.limit):
+        remedy = "release it first, and read again whatever you read under it, or acquire it exclusively from the start"
+        mode = "shared" if outer.limit == SHARED else "as a semaphore"
+        raise SelfDeadlockError(f"the caller holds lock {name!r} {mode} and cannot change its mode: {remedy}")
+    if not request.reentrant:
+        remedy = "" if request.once else "pass reentrant=True, or "
+        remedy += "use without_leases() to start work that the holder does not wait for"
+        raise SelfDeadlockError(f"the caller already holds lock {name!r}: {remedy}")
+    hold_time = (request.hold_at_least, request.hold_at_most)
+    if hold_time not in ((0, math.inf), (outer.hold_at_least, outer.hold_at_most)):
+        raise ValueError(
+            f"cannot change hold_at_least or hold_at_most of lock {name!r}: set them on the outermost call"
+        )
+    with session.mutex:
+        claim = Claim(hold, enclosed) if hold.claims else None  # another thread may have just released it
+    if claim and claim.error():
+        claim.signal.set()
+    return claim
+
+
+class Acquisition:
+    """One caller's wait for one lock."""
+
+    def __init__(self, io: IO, hold: Hold, earlier: Sequence[Claim], in_set: bool) -> None:
+        self.hold = hold
+        self.start = now()
+        self._io = io
+        self._session = hold.session
+        self._request = hold.request
+        self._end = self.start + hold.request.wait
+        self._earlier = earlier  # the locks of the set that have been acquired so far
+        # A crash during the wait for the rest of a set must not leave this lock taken for its minimum hold time.
+        self._minimum = 0 if in_set else hold.request.hold_at_least
+        self._holding: list[Hold] = []
+        self._queue = Queue(hold.session)  # a private one until the caller joins the shared one
+        self._contended = False  # the lock is known to be taken, so requests should wait
+        self._in_daemon_queue = False
+        self._failed = False  # a request has failed since the last pause
+
+    async def run(self, enclosed: bool) -> Claim:
+        """Return a claim on the lock. On failure, leave nothing behind."""
+        if self._request.wait and self._io is BLOCKING and in_event_loop():
+            raise RuntimeError(
+                f"waiting for lock {self.hold.name!r} would block this thread's event loop, and with it any holder "
+                "there: use AsyncClient, another thread, or wait=0"
+            )
+        try:
+            self._session.holds.add(self.hold)
+            if self._request.wait:
+                await self._wait_in_turn()
+            else:
+                await self._wait_at_daemon()
+            return Claim(self.hold, enclosed)
+        except BaseException as error:
+            self.hold.deactivate()
+            await settle(self._io, [self.hold], error)
+            if isinstance(error, LockHeldError):
+                holder = f" by {error.holder}" if error.holder else ""
+                raise LockHeldError(f"lock {self.hold.name!r} is held{holder}", error.status, error.holder) from None
+            raise
+
+    async def write_minimum(self) -> None:
+        """Repeat the acquire with the minimum hold time. A renewal would not do, since the store may cap its TTL."""
+        self._minimum = self._request.hold_at_least
+        self._queue = Queue(self._session)  # the caller has left the shared one
+        self._end = 0
+        self.hold.repeating = True
+        try:
+            await self._session.transport.failover(self._attempt)
+        except LockHeldError:
+            self.hold.lose("it expired or was forcibly released")
+
+    async def _wait_in_turn(self) -> None:
+        session = self._session
+        if self._request.limit <= EXCLUSIVE:
+            earlier = (claim.hold for claim in reversed(self._earlier))
+            self._holding = _caller.blocking_holds(session, earlier, MAX_HOLDING)
+        key = (self.hold.name, self._request.limit, frozenset(self._holding))
+        ticket = Signal()
+        try:
+            with session.mutex:
+                self._queue = session.queues.setdefault(key, self._queue)
+                self._queue.members[ticket] = self
+                self._queue.gate.join(ticket)
+            while not ticket.is_set and now() < self._end:
+                await self._io.wait([ticket, session.closed], self._end - now())
+                session.check_open()
+
+            reason = self._queue.reason
+            # A deadlock concerns everyone in the queue, because they all hold the same locks.
+            if reason and (not ticket.is_set or isinstance(reason, DeadlockError)):
+                raise copy.copy(reason)
+            # A caller whose time ran out for no known reason still gets one attempt, since the lock may be free.
+            self._contended = isinstance(reason, LockHeldError)
+            await self._wait_at_daemon()
+        finally:
+            with session.mutex:
+                self._queue.gate.leave(ticket)
+                self._queue.members.pop(ticket, None)
+                if not self._queue.members and session.queues.get(key) is self._queue:
+                    del session.queues[key]
+
+    async def _wait_at_daemon(self) -> None:
+        request = self._request
+        retry_until = max(self._end, self.start + request.retry_for)
+        warned = False
+        while True:
+            try:
+                await self._session.transport.failover(self._attempt)
+                return
+            except DeadlockError as error:
+                self._queue.reason = error
+                raise
+            except LockHeldError as error:
+                self._queue.reason = error
+                self._contended = True
+                if now() >= self._end:
+                    raise
+            except UnavailableError as error:
+                self._queue.reason = error
+                self._contended = False  # a request that does not wait reveals at once that the outage is over
+                if error.paused and request.hold_at_least and not request.wait:
+                    # No host can run a scheduled job during a pause, so giving up would skip the run.
+                    retry_until = now() + max(request.retry_for, 1)
+                if now() >= retry_until:
+                    raise
+                if not warned:
+                    self._session.logger.warning("lock %r is unavailable, retrying: %s", self.hold.name, error)
+                    warned = True
+            if self._failed:
+                self._failed = False
+                await self._io.wait([self._session.closed], backoff(retry_until))
+
+    def _poll_time(self, endpoint: Endpoint) -> float:
+        remaining = self._end - now()
+        if remaining <= 0:
+            return 0
+        if self._contended and self._session.transport.responsive(endpoint):
+            return min(remaining, MAX_POLL)
+        # A free lock costs the daemon less if the request does not wait, and silence cannot be mistaken for contention.
+        # But only a request that waits keeps its place in the daemon's queue.
+        return min(remaining, PROBE_WAIT) if self._in_daemon_queue else 0
+
+    def _body(self, wait: float) -> Json:
+        hold = self.hold
+        request = self._request
+        body: Json = {
+            "label": hold.label,
+            "request_id": hold.request_id,
+            "unanswered": hold.unanswered,
+            "wait_ms": millis(wait),
+        }
+        if request.ttl:
+            body["ttl_ms"] = millis(request.ttl)
+        if wait and self._holding:
+            body["holding"] = _lease_ids(self._holding)
+        if request.once:
+            return body | request.once | {"prefix": self._session.prefix}
+        name = self._session.prefix + hold.name
+        return body | {"name": name, "limit": request.limit, "hold_at_least_ms": millis(self._minimum)}
+
+    async def _attempt(self, endpoint: Endpoint, timeout: float) -> None:
+        hold = self.hold
+        self._session.check_open()
+        wait = self._poll_time(endpoint)
+        path = "/v1/once/begin" if self._request.once else "/v1/acquire"
+        lane = Lane.POLL if wait else Lane.CALL
+        was_dirty = hold.dirty
+        hold.dirty = True
+        sent = now()
+        try:
+            response = await self._session.transport.send(
+                self._io, lane, endpoint, path, self._body(wait), wait + timeout
+            )
+        except LockHeldError:
+            self._in_daemon_queue = wait > 0
+            hold.dirty = was_dirty or wait > 0
+            raise
+        except UnavailableError as error:
+            self._failed = True
+            if may_have_taken_effect(error):
+                hold.unanswered = True
+                self._in_daemon_queue |= wait > 0
+            else:
+                hold.dirty = was_dirty
+            if error.status == 429:  # the daemon refuses waits, but may still grant the lock once it is free
+                self._in_daemon_queue = False
+            raise
+        except BaseException as error:
+            hold.unanswered |= not (isinstance(error, HoldfastError) and error.status)
+            raise
+
+        self._queue.reason = None
+        if self._request.once and response.get("state") == "done":
+            hold.dirty = was_dirty
+            raise AlreadyDone(response.get("result"))
+        grant = Grant.parse(response.get("lease", response), sent)
+        if grant.deadline - now() <= grant.ttl / 3:
+            self._failed = True
+            raise UnavailableError(f"the grant from {endpoint.url} arrived too late to be renewed; use a longer TTL")
+        if self._request.limit == EXCLUSIVE:
+            self._queue.reason = LockHeldError(holder=hold.label)
+        if not hold.repeating:
+            hold.activate(grant)
+        elif grant.token == hold.grant.token:
+            hold.confirm(grant)
+            hold.repeating = False
+        else:
+            hold.lose("it expired or was forcibly released")
+
+
+def _lease_ids(holds: Sequence[Hold]) -> list[str]:
+    """Return the IDs of the valid holds, as far as they fit into the daemon's limit of 16 KiB for a request."""
+    ids = []
+    room = 12 << 10
+    for hold in holds:
+        room -= len(hold.grant.id) + len('"",')
+        if room >= 0 and hold.valid:
+            ids.append(hold.grant.id)
+    return ids

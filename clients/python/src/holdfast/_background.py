@@ -1,0 +1,112 @@
+"""Threads for renewals and cleanups. They exist only while there is work, so an idle client is safe to fork."""
+
+import math
+from collections import deque
+from collections.abc import Callable, Coroutine
+from logging import Logger, LoggerAdapter
+from typing import Any
+
+from ._io import BLOCKING, Mutex, Signal, now, run, start_thread
+
+AnyLogger = Logger | LoggerAdapter[Any]
+Job = Callable[[], Coroutine[Any, Any, None]]  # uses BLOCKING
+
+MAX_SLEEP = 1.0  # seconds; timers stop during system suspend, so the clock is read at least this often
+MAX_THREADS = 256  # for one Workers, including those that have been overtaken
+
+
+class Timers:
+    """Calls functions, which must not block, at given readings of now()."""
+
+    def __init__(self, mutex: Mutex, logger: AnyLogger) -> None:
+        self._logger = logger
+        self._mutex = mutex
+        self._due: dict[Callable[[], None], float] = {}
+        self._running = False
+        self._wake = Signal()
+        self._wake_at = math.inf
+
+    def set(self, function: Callable[[], None], when: float) -> None:
+        """Schedule a call. If one to the same function is already scheduled, the earlier time applies."""
+        with self._mutex:
+            self._due[function] = min(when, self._due.get(function, math.inf))
+            if when < self._wake_at:
+                self._wake.set()
+            if self._running:
+                return
+            self._running = True
+        started = False
+        try:
+            started = start_thread(self._run)
+        finally:
+            if not started:
+                self._running = False
+        if not started:
+            self._logger.warning("cannot start a thread, so leases are not being renewed")
+
+    def cancel(self, function: Callable[[], None]) -> None:
+        with self._mutex:
+            self._due.pop(function, None)
+            if not self._due:
+                self._wake.set()
+
+    def _run(self) -> None:
+        while True:
+            with self._mutex:
+                if not self._due:
+                    self._running = False
+                    return
+                time = now()
+                timers = self._due.copy()  # a finalizer that releases a lease can run during any allocation
+                due = [function for function, when in timers.items() if when <= time]
+                for function in due:
+                    self._due.pop(function, None)
+                self._wake = Signal()
+                self._wake_at = min(min(timers.values()), time + MAX_SLEEP)
+            for function in due:
+                try:
+                    function()
+                except Exception:
+                    self._logger.exception("a timer failed")
+            run(BLOCKING.wait([self._wake], self._wake_at - now()))
+
+
+class Workers:
+    """Executes jobs in order on a limited number of threads."""
+
+    def __init__(self, limit: int, mutex: Mutex, logger: AnyLogger) -> None:
+        self._limit = limit
+        self._logger = logger
+        self._mutex = mutex
+        self._jobs: deque[Job] = deque()
+        self._threads = 0
+
+    @property
+    def busy(self) -> bool:
+        return self._threads > 0
+
+    def submit(self, job: Job, *, overtake: bool = False) -> None:
+        """Queue a job. With overtake, it goes first and adds a thread in place of one that is known to be stuck."""
+        with self._mutex:
+            if overtake:
+                self._jobs.appendleft(job)
+            else:
+                self._jobs.append(job)
+            if self._threads >= (MAX_THREADS if overtake else self._limit):
+                return
+            self._threads += 1
+        started = start_thread(self._work)
+        if not started:
+            self._work()
+
+    def _work(self) -> None:
+        while True:
+            with self._mutex:
+                if not self._jobs:
+                    self._threads -= 1
+                    return
+                job = self._jobs.popleft()
+            try:
+                run(job())
+            except Exception:
+                self._logger.exception("a background request failed")

@@ -1,0 +1,106 @@
+"""Which leases the calling thread or task holds.
+
+A block's leases are kept in a context variable, so the tasks that it starts inherit them, as goroutines inherit a
+lease's context in Go. A lease from `acquire` has no extent that could enclose other work, and counts only for the
+thread or task that acquired it. Even so it is tied to the context, because frameworks such as FastAPI run unrelated
+requests on one thread, each in a context of its own.
+"""
+
+import asyncio
+import itertools
+import threading
+import weakref
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING
+
+from ._hold import Hold
+from ._io import in_event_loop
+from ._session import Session
+
+if TYPE_CHECKING:
+    from ._base import BaseLease, Block
+
+
+class _Acquired:
+    """The holds that one thread or task has obtained from `acquire`. No other uses this object."""
+
+    def __init__(self) -> None:
+        self.owner = _identity()
+        self.holds: weakref.WeakValueDictionary[tuple[int, str], Hold] = weakref.WeakValueDictionary()
+
+
+_blocks: ContextVar[tuple["Block", ...]] = ContextVar("holdfast.blocks", default=())
+_acquired: ContextVar[_Acquired | None] = ContextVar("holdfast.acquired", default=None)
+
+
+def _identity() -> object:
+    task = asyncio.current_task() if in_event_loop() else None
+    return weakref.ref(task) if task else threading.get_ident()
+
+
+def _own_acquired() -> _Acquired | None:
+    acquired = _acquired.get()
+    return acquired if acquired and acquired.owner == _identity() else None
+
+
+def add_acquired(holds: Sequence[Hold]) -> None:
+    acquired = _own_acquired() or _Acquired()
+    _acquired.set(acquired)
+    for hold in holds:
+        acquired.holds[id(hold.session), hold.name] = hold
+
+
+def open_blocks() -> list["Block"]:
+    """Return the blocks that enclose the caller, outermost first."""
+    return [block for block in _blocks.get() if block.is_open]
+
+
+def add_block(block: "Block") -> None:
+    # The variable is never reset, because a block may end in another context than it began in.
+    _blocks.set((*open_blocks(), block))
+
+
+def _block_holds(session: Session) -> Iterator[Hold]:
+    for block in reversed(open_blocks()):
+        yield from (claim.hold for claim in block.claims if claim.hold.session is session)
+
+
+def find(session: Session, name: str) -> Hold | None:
+    """Return the caller's valid hold of a lock, if any."""
+    acquired = _own_acquired()
+    candidates = [*_block_holds(session), acquired.holds.get((id(session), name)) if acquired else None]
+    return next((hold for hold in candidates if hold and hold.name == name and hold.valid), None)
+
+
+def blocking_holds(session: Session, also: Iterable[Hold], limit: int) -> list[Hold]:
+    """Return up to limit of the caller's holds, and of also, that can be part of a deadlock."""
+    acquired = _own_acquired()
+    holds = itertools.chain(also, _block_holds(session), acquired.holds.values() if acquired else ())
+    blocking = (hold for hold in holds if hold.session is session and hold.blocks_others)
+    return list(dict.fromkeys(itertools.islice(blocking, limit)))
+
+
+def current_lease() -> "BaseLease":
+    """Return the lease of the innermost block or function that runs under a lock, or raise LookupError."""
+    blocks = open_blocks()
+    if not blocks:
+        raise LookupError("no current lease: call current_lease() from a block or function that runs under a lock")
+    return blocks[-1].lease
+
+
+@contextmanager
+def without_leases() -> Iterator[None]:
+    """Hide the caller's leases from the enclosed code, and from the tasks that it starts.
+
+    The client assumes that the holder of a lease waits for all tasks that its block starts. Use this for a task that it
+    does not wait for, which then queues for the lock instead of raising SelfDeadlockError or DeadlockError.
+    """
+    blocks = _blocks.set(())
+    acquired = _acquired.set(None)
+    try:
+        yield
+    finally:
+        _acquired.reset(acquired)
+        _blocks.reset(blocks)

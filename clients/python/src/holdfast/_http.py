@@ -1,0 +1,323 @@
+"""HTTP connections. Their sockets are nonblocking, so threads and event loops can share them."""
+
+import errno
+import os
+import socket
+import ssl
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, NamedTuple, TypeVar
+
+import h11
+
+from ._address import Endpoint
+from ._errors import ClosedError
+from ._io import BLOCKING, IO, Mutex, Signal, now, run
+
+T = TypeVar("T")
+
+MAX_IDLE_CONNECTIONS = 16  # for each daemon
+CLOSE_CHECK_INTERVAL = 0.25  # seconds
+READ_SIZE = 64 << 10
+
+
+class NetworkError(Exception):
+    """A request got no response. If it was `sent`, it may have taken effect."""
+
+    def __init__(self, message: str, *, timed_out: bool = False, out_of_descriptors: bool = False) -> None:
+        super().__init__(message)
+        self.timed_out = timed_out
+        self.out_of_descriptors = out_of_descriptors
+        self.sent = False
+
+
+class Response(NamedTuple):
+    status: int
+    content_type: str
+    content: bytes
+
+
+class Budget(NamedTuple):
+    """How a request waits, and when it gives up."""
+
+    io: IO
+    deadline: float  # a reading of now()
+    closed: Signal | None  # ends the request with ClosedError
+
+    async def ready(self, sock: socket.socket, *, write: bool) -> None:
+        while True:
+            if self.closed and self.closed.is_set:
+                raise ClosedError("the client is closed")
+            # Look at the socket even after the deadline, which may have passed while the event loop was blocked.
+            remaining = self.deadline - now()
+            is_ready = await self.io.ready(sock, write, min(remaining, CLOSE_CHECK_INTERVAL))
+            if is_ready:
+                return
+            if remaining <= 0:
+                raise NetworkError("no response in time", timed_out=True)
+
+
+@contextmanager
+def _network_errors() -> Iterator[None]:
+    try:
+        yield
+    except h11.RemoteProtocolError:
+        raise NetworkError("the connection was closed without a valid response") from None
+    except h11.LocalProtocolError:  # its message would show the secret
+        raise NetworkError("the access token is not one line of printable ASCII") from None
+    except OSError as error:
+        if error.errno is None:
+            raise  # not from the system, but for example a TimeoutError from the application's signal handler
+        raise NetworkError(str(error), out_of_descriptors=error.errno in (errno.EMFILE, errno.ENFILE)) from error
+
+
+class _Socket(socket.socket):
+    def __init__(self, family: int = socket.AF_INET) -> None:
+        self._pid = 0
+        super().__init__(family)
+        self._pid = os.getpid()
+
+    def dispose(self) -> None:
+        if self._pid == os.getpid():
+            with suppress(OSError):
+                self.shutdown(socket.SHUT_RDWR)  # a forked child's copy would keep the connection open
+            self.close()
+        elif self._pid:
+            self.detach()  # a forked child may have closed the descriptor and reused its number
+
+    def __del__(self) -> None:
+        with suppress(Exception):  # during interpreter shutdown, modules may be gone
+            self.dispose()
+
+
+class _Connection:
+    def __init__(self, sock: _Socket, endpoint: Endpoint) -> None:
+        self.socket = sock
+        self._endpoint = endpoint
+        self._http = h11.Connection(h11.CLIENT)
+        # Unlike wrap_socket, memory buffers also work with a context that was created before gevent patched ssl.
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls: ssl.SSLObject | None = None
+
+    async def connect(self, budget: Budget, address: Any) -> None:
+        self.socket.setblocking(False)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, True)
+        with suppress(BlockingIOError):
+            self.socket.connect(address)
+        await budget.ready(self.socket, write=True)
+        code = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if code:
+            raise OSError(code, os.strerror(code))
+
+    async def handshake(self, budget: Budget) -> None:
+        if self._endpoint.tls:
+            self._tls = self._endpoint.tls.wrap_bio(self._incoming, self._outgoing, server_hostname=self._endpoint.host)
+            await self._complete_tls(budget, self._tls.do_handshake)
+
+    @property
+    def reusable(self) -> bool:
+        """Whether the connection is between two requests, and the peer has not closed it."""
+        return self._http.our_state is h11.IDLE and not run(BLOCKING.ready(self.socket, False, 0))
+
+    async def exchange(self, budget: Budget, target: str, body: bytes | None) -> Response:
+        """Send a POST request, or a GET request if there is no body."""
+        headers = [("Host", self._endpoint.authority)]
+        if body is not None:
+            headers += [("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
+        secret = self._endpoint.secret()
+        if secret:
+            headers.append(("Authorization", f"Bearer {secret}"))
+        head = h11.Request(method="GET" if body is None else "POST", target=target, headers=headers)
+        data = b"".join(self._http.send(event) for event in (head, h11.Data(body or b""), h11.EndOfMessage()))
+        # A server that rejects a large body may respond and close the connection before it has read everything.
+        with suppress(BrokenPipeError, ConnectionResetError):
+            await self._write(budget, data)
+
+        status = 0
+        content_type = ""
+        content = bytearray()
+        while True:
+            event = self._http.next_event()
+            if event is h11.NEED_DATA:
+                self._http.receive_data(await self._read(budget))
+            elif isinstance(event, h11.Response):
+                status = event.status_code
+                content_type = dict(event.headers).get(b"content-type", b"").decode("latin-1").partition(";")[0]
+            elif isinstance(event, h11.Data):
+                content += event.data
+            elif isinstance(event, h11.EndOfMessage):
+                break
+        if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
+            self._http.start_next_cycle()
+        return Response(status, content_type.strip(), bytes(content))
+
+    async def _write(self, budget: Budget, data: bytes) -> None:
+        if self._tls:
+            self._tls.write(data)
+            data = self._outgoing.read()
+        await self._send(budget, data)
+
+    async def _read(self, budget: Budget) -> bytes:
+        tls = self._tls
+        if tls:
+            return await self._complete_tls(budget, lambda: tls.read(READ_SIZE))
+        return await self._receive(budget)
+
+    async def _complete_tls(self, budget: Budget, operation: Callable[[], T]) -> T:
+        while True:
+            try:
+                return operation()
+            except ssl.SSLWantReadError:
+                pass
+            await self._send(budget, self._outgoing.read())
+            data = await self._receive(budget)
+            if data:
+                self._incoming.write(data)
+            else:
+                self._incoming.write_eof()
+
+    async def _send(self, budget: Budget, data: bytes) -> None:
+        unsent = memoryview(data)
+        while unsent:
+            try:
+                count = self.socket.send(unsent)
+                unsent = unsent[count:]
+            except BlockingIOError:
+                await budget.ready(self.socket, write=True)
+
+    async def _receive(self, budget: Budget) -> bytes:
+        while True:
+            await budget.ready(self.socket, write=False)
+            with suppress(BlockingIOError):
+                return self.socket.recv(READ_SIZE)
+
+
+class Pool:
+    """The connections of one client in one process.
+
+    Waiters can use up a daemon's connections or the process's descriptors. The pool therefore reserves two things for
+    urgent requests: the last idle connection to each daemon, and a spare descriptor in case that connection fails.
+    """
+
+    def __init__(self, mutex: Mutex) -> None:
+        self._mutex = mutex
+        self._idle: dict[Endpoint, list[_Connection]] = {}
+        self._spare: _Socket | None = None
+        self._closed = False
+
+    async def request(
+        self, budget: Budget, endpoint: Endpoint, path: str, body: bytes | None, *, urgent: bool
+    ) -> Response:
+        """Make one attempt at a request. Raises NetworkError or ClosedError."""
+        connection = await self._obtain(budget, endpoint, urgent)
+        try:
+            with _network_errors():
+                return await connection.exchange(budget, endpoint.path + path, body)
+        except NetworkError as error:
+            error.sent = True
+            if error.timed_out:
+                self.discard(endpoint)
+            raise
+        finally:
+            self._put(endpoint, connection)
+
+    def discard(self, endpoint: Endpoint) -> None:
+        """Close the idle connections to a daemon. Once one has gone silent, the others are probably dead too."""
+        with self._mutex:
+            connections = self._idle.pop(endpoint, [])
+        for connection in connections:
+            connection.socket.dispose()
+
+    def close(self) -> None:
+        """Close all idle sockets. Requests still work, but no longer keep their connections."""
+        self._closed = True
+        for endpoint in self._idle.copy():
+            self.discard(endpoint)
+        self._free_spare()
+
+    async def _obtain(self, budget: Budget, endpoint: Endpoint, urgent: bool) -> _Connection:
+        while True:
+            connection = self._take(endpoint, reserve=0 if urgent else 1)
+            if connection:
+                return connection
+            try:
+                with _network_errors():
+                    if not urgent:
+                        self._keep_spare()
+                    return await self._connect(budget, endpoint)
+            except NetworkError as error:
+                if not (urgent and error.out_of_descriptors) or now() >= budget.deadline:
+                    raise
+            freed = self._free_spare()
+            if not freed:
+                await budget.io.sleep(0.01)  # another urgent request will soon return its connection
+
+    def _take(self, endpoint: Endpoint, reserve: int) -> _Connection | None:
+        while True:
+            with self._mutex:
+                idle = self._idle.get(endpoint, [])
+                if len(idle) <= reserve:
+                    return None
+                # The reserved connection is the one used last, which is the least likely to have timed out.
+                connection = idle.pop(-1 if reserve else 0)
+            if connection.reusable:
+                return connection
+            connection.socket.dispose()
+
+    def _put(self, endpoint: Endpoint, connection: _Connection) -> None:
+        reusable = connection.reusable
+        with self._mutex:
+            idle = self._idle.setdefault(endpoint, [])
+            if reusable and not self._closed and len(idle) < MAX_IDLE_CONNECTIONS:
+                idle.insert(0, connection)
+                return
+        connection.socket.dispose()
+
+    def _keep_spare(self) -> None:
+        with self._mutex:
+            if not self._spare and not self._closed:
+                self._spare = _Socket()
+
+    def _free_spare(self) -> bool:
+        with self._mutex:
+            spare = self._spare
+            self._spare = None
+        if spare:
+            spare.dispose()
+        return spare is not None
+
+    async def _connect(self, budget: Budget, endpoint: Endpoint) -> _Connection:
+        addresses = await _resolve(budget, endpoint)
+        while True:
+            family, *_, address = addresses.pop(0)
+            share = (budget.deadline - now()) / (len(addresses) + 1)  # leaves time for the other addresses
+            sock = None
+            try:
+                with _network_errors():
+                    sock = _Socket(family)
+                    connection = _Connection(sock, endpoint)
+                    await connection.connect(budget._replace(deadline=now() + share), address)
+                    await connection.handshake(budget)
+                    return connection
+            except BaseException as error:
+                if sock:
+                    sock.dispose()
+                if not addresses or not isinstance(error, NetworkError):
+                    raise
+
+
+async def _resolve(budget: Budget, endpoint: Endpoint) -> list[Any]:
+    def look_up() -> list[Any]:
+        return socket.getaddrinfo(endpoint.host.encode(), endpoint.port, type=socket.SOCK_STREAM)
+
+    for family in socket.AF_INET, socket.AF_INET6:
+        with suppress(OSError):
+            socket.inet_pton(family, endpoint.host)
+            return [(family, (endpoint.host, endpoint.port))]
+    _Socket().dispose()  # without a free descriptor, the lookup would fail with a misleading error
+    addresses = await budget.io.call(look_up, budget.deadline - now())
+    if not addresses:
+        raise NetworkError("no response to the DNS lookup in time", timed_out=True)
+    return addresses

@@ -1,0 +1,234 @@
+"""The two ways to wait.
+
+The client's rules are written once, as coroutines that wait only through an IO. AsyncClient awaits them with ASYNCIO.
+Client calls `run` on them with BLOCKING, whose methods block the thread and never suspend, so it needs no event loop.
+
+Blocking primitives are looked up each time they are used, because gevent may patch them after this module is imported.
+"""
+
+import asyncio
+import math
+import select
+import socket
+import sys
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+Mutex = AbstractContextManager[object]  # see Session.mutex
+
+
+def now() -> float:
+    """Return seconds on a monotonic clock. Unlike time.monotonic, it counts system suspend on Linux and macOS."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    elif sys.platform == "darwin":
+        return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
+    else:
+        return time.monotonic()
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Execute a coroutine that uses BLOCKING on the calling thread, and return its result."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+    except RuntimeError as error:
+        # A coroutine replaces a StopIteration from the application's function (PEP 479).
+        if isinstance(error.__cause__, StopIteration) and error.args == ("coroutine raised StopIteration",):
+            raise error.__cause__ from None
+        raise
+    raise AssertionError("a blocking operation was suspended")
+
+
+def in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def start_thread(target: Callable[[], object]) -> bool:
+    """Call target on a new daemon thread. Return False if the interpreter cannot start one."""
+    if sys.is_finalizing():
+        return False  # Python 3.11 would wait forever for the thread to start
+    try:
+        threading.Thread(target=target, name="holdfast", daemon=True).start()
+    except RuntimeError:
+        return False
+    return True
+
+
+class Signal:
+    """An event that happens once, and that threads and tasks on any event loop can wait for."""
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._watchers: set[Callable[[], None]] = set()
+
+    def set(self) -> None:
+        self.is_set = True
+        for watcher in self._watchers.copy():
+            watcher()
+
+
+@contextmanager
+def watching(signals: Sequence[Signal], watcher: Callable[[], None]) -> Iterator[None]:
+    """Call watcher when any of the signals is set. It may be called repeatedly, from any thread, and slightly late."""
+    try:
+        for signal in signals:
+            signal._watchers.add(watcher)
+            if signal.is_set:
+                watcher()
+        yield
+    finally:
+        for signal in signals:
+            signal._watchers.discard(watcher)
+
+
+def on_this_loop(callback: Callable[[], None]) -> Callable[[], None]:
+    """Return a function that any thread can call to schedule callback on the running event loop."""
+    loop = asyncio.get_running_loop()
+
+    def schedule() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(callback)
+
+    return schedule
+
+
+class IO(ABC):
+    """Timeouts are in seconds and may be negative. Only those of `wait` and `call` may be infinite."""
+
+    @abstractmethod
+    async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
+        """Wait until any of the signals is set or the timeout elapses."""
+
+    @abstractmethod
+    async def ready(self, sock: socket.socket, write: bool, timeout: float) -> bool:
+        """Wait until a socket is readable or writable, and return False if the timeout elapses first."""
+
+    @abstractmethod
+    async def call(self, function: Callable[[], T], timeout: float) -> T | None:
+        """Return the result of a blocking function, or None if the caller stopped waiting for it."""
+
+    async def sleep(self, seconds: float) -> None:
+        await self.wait((), seconds)
+
+
+class _Blocking(IO):
+    async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
+        # Unlike an Event, a bare lock can be signaled from a signal handler or finalizer that interrupts the waiter.
+        lock = threading.Lock()
+        lock.acquire()
+
+        def wake() -> None:
+            with suppress(RuntimeError):  # already released
+                lock.release()
+
+        with watching(signals, wake):
+            lock.acquire(timeout=-1 if timeout > threading.TIMEOUT_MAX else max(timeout, 0))
+
+    async def ready(self, sock: socket.socket, write: bool, timeout: float) -> bool:
+        timeout = max(timeout, 0)
+        if not hasattr(select, "poll"):
+            return any(select.select([] if write else [sock], [sock] if write else [], [sock], timeout))
+        poller = select.poll()  # select fails on descriptors above 1023, and epoll needs one of its own
+        poller.register(sock, select.POLLOUT if write else select.POLLIN)
+        return bool(poller.poll(timeout * 1000))
+
+    async def call(self, function: Callable[[], T], timeout: float) -> T:
+        return function()
+
+
+class _Asyncio(IO):
+    async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
+        event = asyncio.Event()
+        with watching(signals, on_this_loop(event.set)):
+            await self._wait_for_event(event, timeout)
+
+    async def ready(self, sock: socket.socket, write: bool, timeout: float) -> bool:
+        loop = asyncio.get_running_loop()
+        add = loop.add_writer if write else loop.add_reader
+        remove = loop.remove_writer if write else loop.remove_reader
+        descriptor = sock.fileno()
+        event = asyncio.Event()
+        try:
+            add(descriptor, event.set)
+        except NotImplementedError:  # the default event loop on Windows
+            await asyncio.sleep(min(timeout, 0.005))
+        else:
+            try:
+                await self._wait_for_event(event, timeout)
+            finally:
+                remove(descriptor)
+        return await BLOCKING.ready(sock, write, 0)
+
+    async def call(self, function: Callable[[], T], timeout: float) -> T | None:
+        # The loop's executor may be fully occupied by the application, or shut down.
+        result: Future[T] = Future()
+        done = Signal()
+
+        def work() -> None:
+            try:
+                result.set_result(function())
+            except Exception as error:
+                result.set_exception(error)
+            done.set()
+
+        started = start_thread(work)
+        if not started:
+            work()
+        await self.wait([done], timeout)
+        return result.result() if done.is_set else None
+
+    async def _wait_for_event(self, event: asyncio.Event, timeout: float) -> None:
+        if timeout == math.inf:
+            await event.wait()
+            return
+        timer = asyncio.get_running_loop().call_later(timeout, event.set)
+        try:
+            await event.wait()
+        finally:
+            timer.cancel()
+
+
+BLOCKING: IO = _Blocking()
+ASYNCIO: IO = _Asyncio()
+
+
+class Gate:
+    """A semaphore that admits threads and tasks in FIFO order. Each brings a new Signal as its ticket."""
+
+    def __init__(self, capacity: int, mutex: Mutex) -> None:
+        self._capacity = capacity
+        self._mutex = mutex
+        self._admitted: set[Signal] = set()
+        self._waiting: dict[Signal, None] = {}  # an ordered set
+
+    def join(self, ticket: Signal) -> None:
+        """Queue a ticket, which is set when it is admitted. Admitted or not, it must be passed to `leave`."""
+        with self._mutex:
+            self._waiting[ticket] = None
+            self._admit()
+
+    def leave(self, ticket: Signal) -> None:
+        with self._mutex:
+            self._waiting.pop(ticket, None)
+            self._admitted.discard(ticket)
+            self._admit()
+
+    def _admit(self) -> None:
+        while self._waiting and len(self._admitted) < self._capacity:
+            ticket = next(iter(self._waiting))
+            del self._waiting[ticket]
+            self._admitted.add(ticket)
+            ticket.set()

@@ -1,0 +1,129 @@
+"""The state of one client in one process."""
+
+import atexit
+import os
+import threading
+import weakref
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING
+
+from ._address import Endpoint
+from ._background import AnyLogger, Timers, Workers
+from ._errors import ClosedError, HoldfastError, UnavailableError
+from ._http import Pool
+from ._io import BLOCKING, IO, Mutex, Signal, now, run
+from ._transport import Transport
+
+if TYPE_CHECKING:
+    from ._acquire import Queue, QueueKey
+    from ._hold import Hold
+
+GRACE_PERIOD = 3.0  # seconds that close waits for holders, and that exit waits for releases
+RETRY_TIME = 60.0  # seconds for which a background request is retried
+
+
+class Session:
+    """A forked child starts a new session and never touches its parent's, whose mutex may be locked for good."""
+
+    def __init__(
+        self,
+        endpoints: Sequence[Endpoint],
+        new_pool: Callable[[Mutex], Pool],
+        prefix: str,
+        timeout: float,
+        logger: AnyLogger,
+    ) -> None:
+        # A finalizer or a signal handler may release a lease at any point, so there is one mutex for everything, and it
+        # is reentrant. Nothing blocks or logs under it, which under gevent would switch to another greenlet.
+        self.mutex = threading.RLock()
+        self.prefix = prefix
+        self.logger = logger
+        self.closed = Signal()
+        self.transport = Transport(endpoints, new_pool(self.mutex), prefix, timeout, self.closed, self.mutex)
+        self.timers = Timers(self.mutex, logger)
+        self.renewals = Workers(16, self.mutex, logger)
+        self.cleanups = Workers(8, self.mutex, logger)
+        self.holds: set[Hold] = set()  # from the first request until the loss or the end of the release
+        self.queues: dict[QueueKey, Queue] = {}
+
+        self._pid = os.getpid()
+        _sessions.add(self)
+
+    @property
+    def inherited(self) -> bool:
+        """Whether this process is a forked child. Fork hooks cannot tell, because uWSGI does not run them."""
+        return os.getpid() != self._pid
+
+    def check_open(self) -> None:
+        if self.closed.is_set:
+            raise ClosedError("the client is closed")
+
+    def in_background(
+        self, request: Callable[[], Awaitable[object]], report: Callable[[HoldfastError], None], delay: float = 0
+    ) -> Signal:
+        """Make a request that uses BLOCKING on another thread, and retry it for a minute while it is unavailable.
+
+        Its first failure is reported, unless a delay marks it as a retry. The result is set after the first attempt.
+        """
+        attempted = Signal()
+        give_up_at = now() + RETRY_TIME
+
+        def submit() -> None:
+            self.cleanups.submit(attempt)
+
+        async def attempt() -> None:
+            nonlocal delay
+            try:
+                if now() < give_up_at:  # during an outage, this bounds the backlog
+                    await request()
+            except HoldfastError as error:
+                if not delay:
+                    report(error)
+                delay = max(2 * delay, 1)
+                if isinstance(error, UnavailableError) and now() + delay < give_up_at:
+                    self.timers.set(submit, now() + delay)
+            finally:
+                attempted.set()
+
+        if delay:
+            self.timers.set(submit, now() + delay)
+        else:
+            submit()
+        return attempted
+
+    async def close(self, io: IO) -> None:
+        self.closed.set()
+        try:
+            for hold in self.holds.copy():
+                hold.signal()
+            await self._wait_while(io, lambda: bool(self.holds) or self.cleanups.busy)
+        finally:
+            for hold in self.holds.copy():
+                hold.lose("the client was closed")
+            self.transport.pool.close()
+
+    def release_at_exit(self) -> None:
+        """Release the leases from `acquire`. A block that is still open belongs to a daemon thread that is running."""
+        for hold in self.holds.copy():
+            for claim in hold.claims.copy():
+                if not claim.enclosed:
+                    was_last = claim.end()
+                    if was_last:
+                        hold.settle_in_background()
+        run(self._wait_while(BLOCKING, lambda: self.cleanups.busy))
+        self.transport.pool.close()
+
+    async def _wait_while(self, io: IO, condition: Callable[[], bool]) -> None:
+        end = now() + GRACE_PERIOD
+        while condition() and now() < end:
+            await io.sleep(0.01)
+
+
+_sessions: weakref.WeakSet[Session] = weakref.WeakSet()  # a session with leases is kept alive by its timer thread
+
+
+@atexit.register  # on import, so that it runs after the handlers that the application registers later
+def _release_at_exit() -> None:
+    for session in list(_sessions):
+        if not session.inherited:
+            session.release_at_exit()

@@ -1,0 +1,174 @@
+"""The client under real application servers, with the recipes from the README as they are written there."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import socket
+import sqlite3
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+from conftest import TIMEOUT, wait_until
+
+HERE = Path(__file__).parent
+RECIPE = re.compile(r"`([\w./]+)`:\n\n```py\n(.*?)```", re.DOTALL)
+
+GUNICORN = ["-m", "gunicorn", "shop.wsgi", "--bind=fd://{fd}", "--workers=2", "--timeout=0", "--no-control-socket"]
+WSGI_SERVERS = {
+    "gunicorn": GUNICORN,
+    "gunicorn-preload": [*GUNICORN, "--preload"],
+    "gunicorn-gevent": [*GUNICORN, "--worker-class=gevent"],
+    "uwsgi": [
+        *("-c", "import pyuwsgi; pyuwsgi.run()", "--module=shop.wsgi", "--http-socket=fd://{fd}"),
+        *("--master", "--enable-threads", "--processes=2"),
+    ],
+}
+
+
+class Project:
+    """A copy of the directory `project`, and a server that runs in it."""
+
+    def __init__(self, directory, stored):
+        self.directory = directory
+        self.process = None
+        self._stored = stored
+        shutil.copytree(HERE / "project", directory)
+        for name, code in RECIPE.findall((HERE.parent / "README.md").read_text()):
+            (directory / name).write_text(code)
+
+    def start(self, *args):
+        """Start a server. Requests wait in the backlog of its socket until it is ready."""
+        env = os.environ | {
+            "HOLDFAST_STORE": self._stored.url.replace("http", "holdfast"),
+            "LOCK_NAME": self._stored.name,
+        }
+        with socket.create_server(("127.0.0.1", 0)) as listener, open(self.directory / "server.log", "w") as log:
+            self._address = listener.getsockname()
+            self.process = subprocess.Popen(
+                [sys.executable, *(arg.format(fd=listener.fileno()) for arg in args)],
+                cwd=self.directory,
+                env=env,
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=log,
+                pass_fds=[listener.fileno()],
+                start_new_session=True,
+            )
+
+    def stop(self):
+        if self.process:
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.communicate()
+        print(self.read("server.log"))
+
+    def read(self, name):
+        path = self.directory / name
+        return path.read_text() if path.exists() else ""
+
+    def request(self, path, form=None):
+        with closing(HTTPConnection(*self._address, timeout=TIMEOUT)) as connection:
+            headers = {"Content-Type": "application/x-www-form-urlencoded"}
+            connection.request("GET" if form is None else "POST", path, form, headers)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    def request_concurrently(self, count, path, form=None):
+        with ThreadPoolExecutor(8) as pool:
+            return list(pool.map(lambda _: self.request(path, form), range(count)))
+
+    def sql(self, statement, *args):
+        with closing(sqlite3.connect(self.directory / "shop.db")) as database, database:
+            return database.execute(statement, args).fetchall()
+
+
+@pytest.fixture
+def project(tmp_path, stored):
+    project = Project(tmp_path / "project", stored)
+    yield project
+    project.stop()
+
+
+@pytest.mark.parametrize("server", WSGI_SERVERS)
+def test_django(project, stored, server):
+    project.sql("create table shop_stock (sku text primary key, quantity integer)")
+    project.sql("create table shop_payment (id integer primary key, message_id text, amount integer)")
+    project.sql("insert into shop_stock values (?, 10)", stored.key)
+    project.start(*WSGI_SERVERS[server])
+
+    # Neither the lock at import nor one in a view may break a worker or its later queries.
+    for path in "/query-under-lock", "/query", "/query-under-lock?renew", "/query":
+        assert project.request(path) == (200, "1")
+
+    statuses = [status for status, _ in project.request_concurrently(24, f"/orders/{stored.key}", "")]
+    assert sorted(statuses) == [201] * 10 + [409] * 14
+    assert project.sql("select quantity from shop_stock") == [(0,)]
+
+    # The first delivery fails after its insert.
+    assert project.request(f"/messages/{stored.key}", "amount=invalid")[0] == 500
+    assert project.sql("select * from shop_payment") == []
+    assert set(project.request_concurrently(8, f"/messages/{stored.key}", "amount=5")) == {(200, '{"payment": 1}')}
+    assert project.sql("select * from shop_payment") == [(1, stored.key, 5)]
+
+
+def test_celery(project, stored):
+    def send(task, argument, **options):
+        project.process.stdin.write(
+            json.dumps({"name": f"tasks.{task}", "args": [argument]} | options).encode() + b"\n"
+        )
+        project.process.stdin.flush()
+
+    def await_log(text, count=1):
+        wait_until(lambda: project.read("server.log").count(text) >= count)
+
+    project.start("-m", "celery", "--app=worker.app", "worker", "--pool=prefork", "--concurrency=2", "--loglevel=info")
+    feed = stored.key
+    (project.directory / feed).touch()
+    send("import_feed", feed)
+    send("import_feed", feed)
+    await_log("LockHeldError")
+    wait_until(lambda: project.read("imports.log"))
+
+    # Another feed has another lock.
+    send("import_feed", feed + "-other")
+    await_log("succeeded")
+    assert project.read("imports.log").split() == [feed, feed + "-other"]
+    (project.directory / feed).unlink()
+    await_log("succeeded", 3)
+
+    (project.directory / feed).touch()
+    send("import_feed", feed, soft_time_limit=2)
+    await_log("raised unexpected: SoftTimeLimitExceeded")
+    stored.wait_for(holders=0, name=f"feeds/{feed}")
+
+    send("send_receipt", "order-7", task_id=stored.key)
+    send("send_receipt", "order-7", task_id=stored.key)
+    await_log("s: 'order-7'", 2)
+    assert project.read("receipts.log") == "order-7\n"
+
+
+def test_fastapi(project, stored):
+    project.start("-m", "uvicorn", "api:app", "--fd={fd}")
+    for path in "/with_block", "/with_permit", "/with_lease", "/with_async_block":
+        responses = project.request_concurrently(16, path)
+        assert {status for status, _ in responses} == {200}, responses
+        assert len(set(responses)) == 16  # the tokens
+    stored.wait_for(holders=0, name=stored.name + "/semaphore")
+
+    for status, text in project.request_concurrently(2, "/blocking"):
+        assert status == 500
+        assert "use AsyncClient" in text
+
+    stored.wait_for(holders=0)
+    with ThreadPoolExecutor(1) as pool:
+        response = pool.submit(project.request, "/hang")
+        stored.wait_for(holders=1)
+        stored.force_release()
+        assert response.result()[1].startswith("LockLostError")

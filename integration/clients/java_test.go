@@ -119,6 +119,6 @@ func TestJavaFormat(t *testing.T) {
 	formatter, err := testserver.Tool("google-java-format-1.28.0-all-deps.jar")
 	must(t, err)
 	must(t, run(checkout, "env", "JAVA_TOOL_OPTIONS="+jvmFlags,
-		"find", "clients/java/src", "integration/clients/testdata/java", "-name", "*.java",
+		"find", "clients", "examples", "integration/clients/testdata/java", "-name", "*.java", "!", "-path", "*/target/*",
 		"-exec", "java", "-jar", formatter, "--dry-run", "--set-exit-if-changed", "{}", "+"))
 }

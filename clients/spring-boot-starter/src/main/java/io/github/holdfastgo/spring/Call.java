@@ -1,0 +1,309 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.ConflictException;
+import io.github.holdfastgo.HoldfastException;
+import io.github.holdfastgo.IdempotentRun;
+import io.github.holdfastgo.Lease;
+import io.github.holdfastgo.Leases;
+import io.github.holdfastgo.NoEffectException;
+import io.github.holdfastgo.OnceOptions;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import org.aopalliance.intercept.MethodInvocation;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * One call of an annotated method, with the locks and the idempotent run that it holds.
+ *
+ * <p>They end with the transaction in which the method's body ran. If Spring began one for the
+ * method, {@link Listener} has seen its outcome by the time the method returns. If the method ran
+ * in its caller's, the call is handed to {@link CallerTransaction}. Otherwise they end at once.
+ */
+final class Call implements AutoCloseable {
+  enum Outcome {
+    COMMITTED,
+    ROLLED_BACK,
+    UNKNOWN
+  }
+
+  private static final Log LOG = LogFactory.getLog(Call.class.getPackageName());
+
+  /** The innermost call whose method is running on this thread. */
+  private static final ThreadLocal<Call> RUNNING = new ThreadLocal<>();
+
+  private final GuardedMethod method;
+  private final Call enclosing = RUNNING.get();
+
+  private Leases leases; // null if the call holds no lock
+  private IdempotentRun run; // null if the call has no run to end
+  private String key;
+  private byte[] payload;
+  private boolean returned; // whether the method returned instead of throwing
+  private Object unencodable; // the method's result, if the run refused it
+
+  private TransactionExecution ownTransaction; // the latest that Spring began for the method
+  private Outcome ownOutcome; // null while that transaction is open, or if there is none
+
+  Call(GuardedMethod method) {
+    this.method = method;
+  }
+
+  Object invoke(MethodInvocation invocation) throws Throwable {
+    Object[] arguments = invocation.getArguments();
+    List<String> names = method.lock == null ? List.of() : method.lock.names().texts(arguments);
+    try (this) {
+      if (method.once != null) {
+        IdempotentRun completed = claimKey(arguments);
+        if (completed != null) {
+          return method.once.result().read(completed);
+        }
+      }
+      acquire(names);
+      Object value = proceed(invocation);
+      return run == null ? value : keep(value);
+    }
+  }
+
+  /** Begins this call's run and returns null, or else returns a run that has the key's result. */
+  private IdempotentRun claimKey(Object[] arguments) throws InterruptedException {
+    key = method.once.key().text(arguments);
+    OnceOptions options = method.once.options();
+    if (method.once.payload() != null) {
+      payload = method.once.payload().bytes(arguments);
+      options = options.withPayload(payload);
+    }
+    Call earlier = CallerTransaction.callWithKey(key);
+    if (earlier != null && earlier.run != null) {
+      return continueFrom(earlier);
+    }
+
+    IdempotentRun begun;
+    try {
+      begun = method.client.begin(key, options);
+    } catch (InterruptedException e) {
+      throw rethrowOrWrap(e);
+    }
+    if (begun.isDone()) {
+      return begun;
+    }
+    run = begun;
+    return null;
+  }
+
+  /** Applies the daemon's rules to a key that this transaction has used but not yet recorded. */
+  private IdempotentRun continueFrom(Call earlier) {
+    if (!Arrays.equals(payload, earlier.payload)) {
+      throw conflict("was used with another payload", "mismatch");
+    }
+    if (earlier.unencodable != null) {
+      throw conflict("had a result that cannot be stored", "unencodable");
+    }
+    if (earlier.returned) {
+      return earlier.run;
+    }
+    if (method.once.atMostOnce()) {
+      throw conflict("was interrupted", "interrupted");
+    }
+    run = earlier.run;
+    earlier.run = null;
+    return null;
+  }
+
+  private ConflictException conflict(String problem, String code) {
+    return new ConflictException("key " + key + " " + problem + " in this transaction", code, null);
+  }
+
+  private void acquire(List<String> names) throws InterruptedException {
+    if (names.isEmpty()) {
+      return;
+    }
+    try {
+      leases = method.client.acquireAll(names, method.lock.options());
+    } catch (InterruptedException e) {
+      withdrawRun();
+      throw rethrowOrWrap(e);
+    } catch (RuntimeException e) {
+      withdrawRun();
+      throw e;
+    }
+  }
+
+  /** Throws the exception if the method declares it. Otherwise it preserves the interrupt. */
+  private HoldfastException rethrowOrWrap(InterruptedException e) throws InterruptedException {
+    if (ReflectionUtils.declaresException(method.method, InterruptedException.class)) {
+      throw e;
+    }
+    Thread.currentThread().interrupt();
+    return new HoldfastException("interrupted while waiting to call " + method.name, e);
+  }
+
+  private Object proceed(MethodInvocation invocation) throws Throwable {
+    RUNNING.set(this);
+    try {
+      Object value = invocation.proceed();
+      returned = true;
+      return value;
+    } catch (NoEffectException e) {
+      withdrawRun();
+      throw e;
+    } finally {
+      RUNNING.set(enclosing);
+    }
+  }
+
+  /** Encodes the result now, because the caller may change it before the commit. */
+  private Object keep(Object value) {
+    ResultType type = method.once.result();
+    try {
+      run.setResult(type.unwrap(value));
+    } catch (ConflictException e) {
+      unencodable = type.unwrap(value);
+      throw e;
+    }
+    return type.read(run);
+  }
+
+  /** Ends the call, or leaves that to the caller's transaction. */
+  @Override
+  public void close() {
+    if (leases == null && run == null) {
+      return;
+    }
+    if (ownOutcome != null && !ownTransaction.isNested()) {
+      endAfterTransaction(ownOutcome);
+      return;
+    }
+    if (ownOutcome == Outcome.ROLLED_BACK) {
+      withdrawRun(); // to the method's savepoint
+    }
+    if (CallerTransaction.isActive() && !method.suspendsTransaction) {
+      CallerTransaction.join(this);
+      return;
+    }
+    end(Outcome.COMMITTED); // each statement has committed by itself
+  }
+
+  /** Returns the idempotency key, or null if there is none. */
+  String key() {
+    return key;
+  }
+
+  /** Throws if a lock or the run has been lost. Does not block. */
+  void check() {
+    held().forEach(Lease::check);
+  }
+
+  static List<Lease> runningLeases() {
+    Call call = RUNNING.get();
+    return call == null ? List.of() : call.held();
+  }
+
+  private List<Lease> held() {
+    var held = new ArrayList<Lease>();
+    if (leases != null) {
+      held.addAll(leases.leases());
+    }
+    if (run != null) {
+      held.add(run.lease());
+    }
+    return held;
+  }
+
+  /** Frees the key to run again, because the method's work was undone or never began. */
+  void withdrawRun() {
+    if (run == null) {
+      return;
+    }
+    IdempotentRun withdrawn = run;
+    run = null;
+    try {
+      withdrawn.noEffect();
+    } catch (HoldfastException e) {
+      LOG.warn("Cannot withdraw the run of key " + key + ", so it may count as interrupted", e);
+    }
+  }
+
+  /**
+   * Only logs a failure: the caller would take an exception for a rollback, and repeat the work.
+   */
+  void endAfterTransaction(Outcome outcome) {
+    try {
+      end(outcome);
+    } catch (HoldfastException e) {
+      // After a rollback, a lost lock has done no harm, and the client has logged it.
+      if (outcome != Outcome.ROLLED_BACK) {
+        String problem =
+            "Lost a lock or failed to record a result after the transaction of %s (%s)";
+        LOG.error(problem.formatted(method.name, outcome), e);
+      }
+    }
+  }
+
+  private void end(Outcome outcome) {
+    if (outcome == Outcome.ROLLED_BACK) {
+      withdrawRun();
+    }
+    // Closing a run that has not finished leaves it interrupted.
+    try (Leases held = leases;
+        IdempotentRun open = run) {
+      if (open == null || outcome != Outcome.COMMITTED || !returned) {
+        return;
+      }
+      if (unencodable == null) {
+        open.finish();
+      } else {
+        open.finish(unencodable); // records that the work is done, and throws
+      }
+    }
+  }
+
+  /** Watches the transactions that begin while an annotated method is running. */
+  static final class Listener implements TransactionExecutionListener {
+    @Override
+    public void afterBegin(TransactionExecution transaction, Throwable failure) {
+      Call call = RUNNING.get();
+      if (call == null || !call.method.name.equals(transaction.getTransactionName())) {
+        return;
+      }
+      // Retry advice may begin several in turn, but one inside another is not the method's own.
+      if (call.ownTransaction == null || call.ownOutcome != null) {
+        call.ownTransaction = transaction;
+        call.ownOutcome = failure == null ? null : Outcome.ROLLED_BACK;
+      }
+    }
+
+    /** Runs after every synchronization. If it throws, Spring rolls the transaction back. */
+    @Override
+    public void beforeCommit(TransactionExecution transaction) {
+      if (transaction.isNested()) {
+        return;
+      }
+      for (Call call = RUNNING.get(); call != null; call = call.enclosing) {
+        call.check();
+      }
+      CallerTransaction.checkCalls();
+    }
+
+    @Override
+    public void afterCommit(TransactionExecution transaction, Throwable failure) {
+      ended(transaction, failure == null ? Outcome.COMMITTED : Outcome.UNKNOWN);
+    }
+
+    @Override
+    public void afterRollback(TransactionExecution transaction, Throwable failure) {
+      ended(transaction, failure == null ? Outcome.ROLLED_BACK : Outcome.UNKNOWN);
+    }
+
+    private static void ended(TransactionExecution transaction, Outcome outcome) {
+      Call call = RUNNING.get();
+      if (call != null && call.ownTransaction == transaction) {
+        call.ownOutcome = outcome;
+      }
+    }
+  }
+}

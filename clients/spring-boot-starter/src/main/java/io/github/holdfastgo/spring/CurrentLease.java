@@ -1,0 +1,35 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.Lease;
+import java.util.List;
+
+/**
+ * Gives an annotated method its lease, for the fencing token or to check for a loss. The method
+ * must not release it. These calls do not block.
+ */
+public final class CurrentLease {
+  private CurrentLease() {}
+
+  /**
+   * Returns the first of {@link #all}.
+   *
+   * @throws IllegalStateException if there is none
+   */
+  public static Lease get() {
+    List<Lease> leases = all();
+    if (leases.isEmpty()) {
+      throw new IllegalStateException(
+          "this thread holds no lease of a @Locked or @Idempotent method; call such a method"
+              + " from another bean, because a call from the same object bypasses the proxy");
+    }
+    return leases.get(0);
+  }
+
+  /**
+   * Returns the leases of the innermost annotated method on this thread: those of {@link Locked},
+   * sorted by name, and then that of {@link Idempotent}. Outside such a method, it is empty.
+   */
+  public static List<Lease> all() {
+    return Call.runningLeases();
+  }
+}

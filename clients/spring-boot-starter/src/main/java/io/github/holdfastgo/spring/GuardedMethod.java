@@ -1,0 +1,157 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.LockOptions;
+import io.github.holdfastgo.OnceOptions;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.time.Duration;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.convert.DurationStyle;
+import org.springframework.core.KotlinDetector;
+import org.springframework.core.ReactiveAdapterRegistry;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.util.ClassUtils;
+
+/** A method with {@link Locked}, {@link Idempotent} or both, with its annotations parsed. */
+final class GuardedMethod {
+  record LockSpec(KeyExpression names, LockOptions options) {}
+
+  /** The payload is null if the input is not compared. */
+  record OnceSpec(
+      KeyExpression key,
+      KeyExpression payload,
+      OnceOptions options,
+      boolean atMostOnce,
+      ResultType result) {}
+
+  final HoldfastClient client;
+  final Method method;
+
+  /** The qualified name, which Spring also gives to a transaction that it begins for the method. */
+  final String name;
+
+  /** Null without {@link Locked}. */
+  final LockSpec lock;
+
+  /** Null without {@link Idempotent}. */
+  final OnceSpec once;
+
+  /** Whether the method runs without a transaction even if its caller has one. */
+  final boolean suspendsTransaction;
+
+  private final ConfigurableListableBeanFactory beans;
+  private final HoldfastProperties defaults;
+
+  /**
+   * Reads the annotations of a method of the given bean class.
+   *
+   * @throws IllegalStateException if they are invalid or could not protect the method
+   */
+  GuardedMethod(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
+    this.method = method;
+    this.beans = beans;
+    name = ClassUtils.getQualifiedMethodName(method, type);
+    client = beans.getBean(HoldfastClient.class);
+    defaults = beans.getBean(HoldfastProperties.class);
+
+    var transaction =
+        new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
+    suspendsTransaction =
+        transaction != null
+            && transaction.getPropagationBehavior()
+                == TransactionDefinition.PROPAGATION_NOT_SUPPORTED;
+
+    var locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
+    var idempotent = AnnotatedElementUtils.findMergedAnnotation(method, Idempotent.class);
+    try {
+      requireInterceptable(method);
+      requireSynchronous(method);
+      lock = locked == null ? null : parse(locked);
+      once = idempotent == null ? null : parse(idempotent, ResultType.of(method, type));
+    } catch (RuntimeException e) {
+      String annotation = idempotent == null ? "@Locked" : "@Idempotent";
+      throw new IllegalStateException(
+          "cannot apply " + annotation + " to " + name + ": " + e.getMessage(), e);
+    }
+  }
+
+  private static void requireInterceptable(Method method) {
+    int forbidden = method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL);
+    if (forbidden != 0) {
+      throw new IllegalArgumentException(
+          "a proxy cannot intercept a %s method; remove the modifier"
+              .formatted(Modifier.toString(forbidden)));
+    }
+  }
+
+  private static void requireSynchronous(Method method) {
+    if (KotlinDetector.isSuspendingFunction(method) || isAsynchronous(method.getReturnType())) {
+      throw new IllegalArgumentException(
+          "it is asynchronous (it returns %s), so its work would outlast the lock; annotate a"
+                  .formatted(method.getReturnType().getSimpleName())
+              + " blocking method that it calls instead");
+    }
+  }
+
+  private static boolean isAsynchronous(Class<?> type) {
+    return ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null
+        || Stream.of(
+                "java.util.concurrent.Callable",
+                "java.util.concurrent.CompletionStage",
+                "java.util.concurrent.Flow$Publisher",
+                "java.util.concurrent.Future",
+                "org.springframework.web.context.request.async.DeferredResult",
+                "org.springframework.web.context.request.async.WebAsyncTask",
+                "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
+                "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody")
+            .anyMatch(name -> ResultType.isSubtype(type, name));
+  }
+
+  private LockSpec parse(Locked locked) {
+    var options = LockOptions.defaults().withReentrant();
+    options =
+        duration(locked.waitTime(), defaults.waitTime()).map(options::withWait).orElse(options);
+    options = duration(locked.ttl(), defaults.ttl()).map(options::withTtl).orElse(options);
+    options = duration(locked.holdAtLeast(), null).map(options::withHoldAtLeast).orElse(options);
+    options = duration(locked.holdAtMost(), null).map(options::withHoldAtMost).orElse(options);
+    if (locked.shared() && locked.limit() != 1) {
+      throw new IllegalArgumentException("a lock cannot be shared and have a limit; remove one");
+    }
+    if (locked.shared()) {
+      options = options.withShared();
+    }
+    if (locked.limit() != 1) {
+      options = options.withLimit(locked.limit());
+    }
+    return new LockSpec(expression(locked.value()), options);
+  }
+
+  private OnceSpec parse(Idempotent once, ResultType result) {
+    var options = OnceOptions.defaults();
+    options = duration(once.waitTime(), defaults.waitTime()).map(options::withWait).orElse(options);
+    options = duration(once.ttl(), defaults.ttl()).map(options::withTtl).orElse(options);
+    options = duration(once.retention(), null).map(options::withRetention).orElse(options);
+    if (once.atMostOnce()) {
+      options = options.withAtMostOnce();
+    }
+    KeyExpression payload = once.payload().isEmpty() ? null : expression(once.payload());
+    return new OnceSpec(expression(once.value()), payload, options, once.atMostOnce(), result);
+  }
+
+  private KeyExpression expression(String source) {
+    return new KeyExpression(beans.resolveEmbeddedValue(source), method, beans);
+  }
+
+  private Optional<Duration> duration(String attribute, Duration fallback) {
+    String text = beans.resolveEmbeddedValue(attribute);
+    if (text == null || text.isEmpty()) {
+      return Optional.ofNullable(fallback);
+    }
+    return Optional.of(DurationStyle.detectAndParse(text));
+  }
+}

@@ -1,0 +1,130 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.LockOptions;
+import io.github.holdfastgo.shedlock.HoldfastLockProvider;
+import java.util.concurrent.locks.Lock;
+import net.javacrumbs.shedlock.core.LockProvider;
+import org.springframework.aop.Advisor;
+import org.springframework.aop.config.AopConfigUtils;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.support.BeanDefinitionRegistry;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.health.autoconfigure.contributor.ConditionalOnEnabledHealthIndicator;
+import org.springframework.boot.health.contributor.AbstractHealthIndicator;
+import org.springframework.boot.health.contributor.Health;
+import org.springframework.boot.health.contributor.HealthIndicator;
+import org.springframework.boot.ssl.SslBundles;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
+import org.springframework.context.annotation.Role;
+import org.springframework.core.type.AnnotationMetadata;
+import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.util.StringUtils;
+
+/**
+ * Provides a {@link HoldfastClient} and enables {@link Locked} and {@link Idempotent}. It adds a
+ * health indicator, a ShedLock provider and a Spring Integration lock registry if their libraries
+ * are present. The application's own bean replaces any of these. Startup contacts no daemon.
+ */
+@AutoConfiguration
+@EnableConfigurationProperties(HoldfastProperties.class)
+@Import(HoldfastAutoConfiguration.ProxyRegistrar.class)
+public final class HoldfastAutoConfiguration {
+  HoldfastAutoConfiguration() {}
+
+  @Bean
+  @ConditionalOnMissingBean
+  HoldfastClient holdfastClient(HoldfastProperties properties, ObjectProvider<SslBundles> bundles) {
+    var builder = HoldfastClient.builder();
+    // Spring splits a value at its commas, even those between the hosts of one URL.
+    String urls = StringUtils.collectionToCommaDelimitedString(properties.urls());
+    if (StringUtils.hasText(urls)) {
+      builder.urls(urls);
+    }
+    if (StringUtils.hasText(properties.accessToken())) {
+      builder.accessToken(properties.accessToken());
+    }
+    if (StringUtils.hasText(properties.sslBundle())) {
+      builder.sslContext(bundles.getObject().getBundle(properties.sslBundle()).createSslContext());
+    }
+    if (StringUtils.hasText(properties.prefix())) {
+      builder.prefix(properties.prefix());
+    }
+    if (StringUtils.hasText(properties.label())) {
+      builder.label(properties.label());
+    }
+    if (properties.timeout() != null) {
+      builder.timeout(properties.timeout());
+    }
+    return builder.build();
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static HoldfastPostProcessor holdfastPostProcessor(ConfigurableListableBeanFactory beans) {
+    return new HoldfastPostProcessor(beans);
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static Advisor holdfastAdvisor(HoldfastPostProcessor postProcessor) {
+    return postProcessor.advisor();
+  }
+
+  /** Enables proxies even with {@code spring.aop.auto=false}, as Spring's own annotations do. */
+  static final class ProxyRegistrar implements ImportBeanDefinitionRegistrar {
+    @Override
+    public void registerBeanDefinitions(AnnotationMetadata source, BeanDefinitionRegistry beans) {
+      AopConfigUtils.registerAutoProxyCreatorIfNecessary(beans);
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(HealthIndicator.class)
+  static class HealthConfiguration {
+    @Bean
+    @ConditionalOnEnabledHealthIndicator("holdfast")
+    @ConditionalOnMissingBean(name = "holdfastHealthIndicator")
+    HealthIndicator holdfastHealthIndicator(HoldfastClient client) {
+      return new AbstractHealthIndicator("Holdfast health check failed") {
+        @Override
+        protected void doHealthCheck(Health.Builder health) {
+          client.ping();
+          health.up();
+        }
+      };
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(LockProvider.class)
+  static class ShedLockConfiguration {
+    @Bean
+    @ConditionalOnMissingBean(LockProvider.class)
+    HoldfastLockProvider holdfastLockProvider(HoldfastClient client) {
+      return new HoldfastLockProvider(client);
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(LockRegistry.class)
+  static class IntegrationConfiguration {
+    @Bean
+    @ConditionalOnMissingBean(LockRegistry.class)
+    LockRegistry<Lock> holdfastLockRegistry(HoldfastClient client, HoldfastProperties properties) {
+      LockOptions defaults = LockOptions.defaults();
+      LockOptions options =
+          properties.ttl() == null ? defaults : defaults.withTtl(properties.ttl());
+      // The client counts each thread's holds, so there is nothing to cache or to expire.
+      return key -> client.getLock(key.toString(), options);
+    }
+  }
+}

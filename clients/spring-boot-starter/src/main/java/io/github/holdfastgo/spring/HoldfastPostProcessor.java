@@ -1,0 +1,106 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.HoldfastClient;
+import java.lang.reflect.Method;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.Advisor;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.aop.support.ComposablePointcut;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.aop.support.StaticMethodMatcher;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.core.MethodClassKey;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.Ordered;
+import org.springframework.core.PriorityOrdered;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.transaction.ConfigurableTransactionManager;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils.MethodFilter;
+
+/** Connects annotated methods and transaction managers to {@link Call}. */
+final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered {
+  /**
+   * Outside the transaction advice, so that a waiting call occupies no database connection, and
+   * inside Spring Security's, so that a replay is authorized like any other call.
+   */
+  private static final int ADVICE_ORDER = Ordered.LOWEST_PRECEDENCE - 100;
+
+  private final ConfigurableListableBeanFactory beans;
+  private final Map<Class<?>, Set<Method>> methodsByClass = new ConcurrentHashMap<>();
+  private final Map<MethodClassKey, GuardedMethod> guardedMethods = new ConcurrentHashMap<>();
+
+  HoldfastPostProcessor(ConfigurableListableBeanFactory beans) {
+    this.beans = beans;
+  }
+
+  /** Registers this among the first, since other post-processors may need a transaction manager. */
+  @Override
+  public int getOrder() {
+    return Ordered.LOWEST_PRECEDENCE;
+  }
+
+  @Override
+  public Object postProcessAfterInitialization(Object bean, String name) {
+    if (bean instanceof ConfigurableTransactionManager manager) {
+      manager.addListener(new Call.Listener());
+    }
+    Class<?> type = targetClass(bean);
+    for (Method method : methodsByClass.computeIfAbsent(type, HoldfastPostProcessor::annotated)) {
+      guarded(method, type); // reports a mistake at startup instead of at the first call
+      // Close the client only after this bean and its users, whose destroy methods may need it.
+      beans.registerDependentBean(beans.resolveNamedBean(HoldfastClient.class).getBeanName(), name);
+    }
+    return bean;
+  }
+
+  Advisor advisor() {
+    var matcher =
+        new StaticMethodMatcher() {
+          @Override
+          public boolean matches(Method method, Class<?> type) {
+            return isAnnotated(AopUtils.getMostSpecificMethod(method, type));
+          }
+        };
+    MethodInterceptor interceptor = this::intercept;
+    var advisor = new DefaultPointcutAdvisor(new ComposablePointcut(matcher), interceptor);
+    advisor.setOrder(ADVICE_ORDER);
+    return advisor;
+  }
+
+  private Object intercept(MethodInvocation invocation) throws Throwable {
+    GuardedMethod method = guarded(invocation.getMethod(), targetClass(invocation.getThis()));
+    return new Call(method).invoke(invocation);
+  }
+
+  private GuardedMethod guarded(Method method, Class<?> type) {
+    var key = new MethodClassKey(method, type);
+    GuardedMethod guarded = guardedMethods.get(key);
+    if (guarded == null) {
+      // Not computeIfAbsent: the constructor may create beans, which leads back here.
+      guarded = new GuardedMethod(AopUtils.getMostSpecificMethod(method, type), type, beans);
+      guardedMethods.put(key, guarded);
+    }
+    return guarded;
+  }
+
+  private static Class<?> targetClass(Object bean) {
+    return ClassUtils.getUserClass(AopProxyUtils.ultimateTargetClass(bean));
+  }
+
+  private static Set<Method> annotated(Class<?> type) {
+    MethodFilter filter = HoldfastPostProcessor::isAnnotated;
+    return MethodIntrospector.selectMethods(type, filter);
+  }
+
+  private static boolean isAnnotated(Method method) {
+    return AnnotatedElementUtils.hasAnnotation(method, Locked.class)
+        || AnnotatedElementUtils.hasAnnotation(method, Idempotent.class);
+  }
+}

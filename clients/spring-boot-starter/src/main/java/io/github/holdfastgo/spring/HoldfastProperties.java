@@ -1,0 +1,38 @@
+package io.github.holdfastgo.spring;
+
+import java.time.Duration;
+import java.util.List;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+
+/**
+ * The properties under {@code holdfast}. Each is null unless it is set, which selects the client's
+ * default.
+ *
+ * @param urls Daemons to use, as one holdfast[s]:// URL or a list of http[s]:// URLs. Defaults to
+ *     the environment variable HOLDFAST_STORE if it has a holdfast scheme, or else 127.0.0.1:4653.
+ * @param accessToken Secret to send with every request.
+ * @param sslBundle Name of the SSL bundle with the trusted authorities and any client certificate.
+ * @param prefix Text to prepend to every lock name and idempotency key.
+ * @param label Description of this process that others see while it holds a lock.
+ * @param timeout Time allowed for one request, in addition to any wait. Defaults to 5 seconds.
+ * @param ttl How long a lock of an annotated method or the LockRegistry outlives a crashed process.
+ *     Defaults to the daemon's TTL.
+ * @param waitTime How long an annotated method waits for its lock. Unlimited by default.
+ */
+@ConfigurationProperties("holdfast")
+public record HoldfastProperties(
+    List<String> urls,
+    String accessToken,
+    String sslBundle,
+    String prefix,
+    String label,
+    Duration timeout,
+    Duration ttl,
+    Duration waitTime) {
+
+  /** Returns a description without the URLs and the access token, which may be secret. */
+  @Override
+  public String toString() {
+    return "HoldfastProperties[prefix=" + prefix + "]";
+  }
+}

@@ -1,0 +1,55 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.ConflictException;
+import io.github.holdfastgo.LockHeldException;
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Runs a bean's method once per key, and returns the stored result to later callers. A call blocks
+ * while another is running the same key. The client's Gson encodes the result, and every call, the
+ * first included, returns a decoded copy.
+ *
+ * <p>The result is recorded after the method's transaction commits, even if the caller began that
+ * transaction. A rollback leaves the key free to run again. In any other case where the method
+ * throws, or if the outcome of the commit is unknown, the run counts as interrupted; see {@link
+ * #atMostOnce}. The record is not part of the transaction, so a crash just after the commit also
+ * leaves the run interrupted.
+ *
+ * <p>The rules of {@link Locked} for callers, return types and durations apply. On a method with
+ * both annotations, the key is claimed first, and a replay takes no lock.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
+public @interface Idempotent {
+  /**
+   * A SpEL expression for the key, such as {@code "'payments/' + #message.id"}; see {@link
+   * Locked#value}. All methods share one set of keys, so begin each with its purpose.
+   */
+  String value();
+
+  /**
+   * A SpEL expression for a string or byte array that identifies the input. Reusing the key with
+   * another payload throws {@link ConflictException}. By default, the input is not compared.
+   */
+  String payload() default "";
+
+  /**
+   * How long to wait for another run before throwing {@link LockHeldException}. The default is the
+   * property {@code holdfast.wait-time}.
+   */
+  String waitTime() default "";
+
+  /** How long a crashed run blocks the key. The default is {@code holdfast.ttl}. */
+  String ttl() default "";
+
+  /** How long to keep the result. The default is 24 hours. */
+  String retention() default "";
+
+  /** Whether to throw {@link ConflictException} instead of repeating an interrupted run. */
+  boolean atMostOnce() default false;
+}

@@ -1,0 +1,57 @@
+package io.github.holdfastgo.spring;
+
+import io.github.holdfastgo.LockHeldException;
+import io.github.holdfastgo.LockLostException;
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Runs a bean's method under a distributed lock. The call blocks until it has the lock, which is
+ * reentrant on the same thread and renewed in the background.
+ *
+ * <p>The lock encloses the method's transaction. If the caller began that transaction, the lock is
+ * held until it ends. A commit after the lock was lost fails with {@link LockLostException} and
+ * rolls back. Without a transaction, the call throws that exception after the method has returned.
+ *
+ * <p>As with {@code Transactional}, the call must come from another bean. The method must finish
+ * its work before it returns, so futures and reactive types are rejected at startup.
+ *
+ * <p>Durations have Spring Boot's format, such as {@code "10s"}, and may contain {@code ${...}}
+ * placeholders.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
+public @interface Locked {
+  /**
+   * A SpEL expression for the lock name, such as {@code "'orders/' + #id"}. It may refer to
+   * parameters as {@code #name} or {@code #p0}, and to beans as {@code @name}. A collection of
+   * names acquires all of them, in sorted order. If a part of a name is null, or an object without
+   * its own {@code toString}, the call throws {@link IllegalArgumentException}.
+   */
+  String value();
+
+  /**
+   * How long to wait before throwing {@link LockHeldException}; {@code "0"} tries once. The default
+   * is the property {@code holdfast.wait-time}.
+   */
+  String waitTime() default "";
+
+  /** How long the lock outlives a crashed process. The default is {@code holdfast.ttl}. */
+  String ttl() default "";
+
+  /** Whether to acquire a read lock, which excludes only exclusive holders. */
+  boolean shared() default false;
+
+  /** The number of concurrent holders. A value above 1 makes the lock a semaphore. */
+  int limit() default 1;
+
+  /** The minimum time from the grant until the lock is free again. The default is none. */
+  String holdAtLeast() default "";
+
+  /** The time from the grant after which the lease fails its checks. The default is no limit. */
+  String holdAtMost() default "";
+}

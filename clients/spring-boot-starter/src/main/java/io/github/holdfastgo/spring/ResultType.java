@@ -1,0 +1,68 @@
+package io.github.holdfastgo.spring;
+
+import com.google.gson.reflect.TypeToken;
+import io.github.holdfastgo.IdempotentRun;
+import java.lang.reflect.Method;
+import java.lang.reflect.Type;
+import java.lang.reflect.TypeVariable;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.springframework.core.ResolvableType;
+import org.springframework.util.ClassUtils;
+
+/**
+ * The return type of an idempotent method. Gson cannot encode an Optional, so its content is stored
+ * instead.
+ */
+record ResultType(Type stored, boolean optional) {
+  /** Throws IllegalArgumentException if a stored result could not be decoded as the method's. */
+  static ResultType of(Method method, Class<?> beanClass) {
+    var declared = ResolvableType.forMethodReturnType(method, beanClass);
+    if (isSubtype(declared.toClass(), "org.springframework.http.HttpEntity")) {
+      throw new IllegalArgumentException("an HTTP entity cannot be stored; return only its body");
+    }
+    if (declared.toClass() == void.class) {
+      return new ResultType(Object.class, false);
+    }
+    boolean optional = declared.toClass() == Optional.class;
+    return new ResultType(concrete(optional ? declared.getGeneric() : declared), optional);
+  }
+
+  /** Replaces each type variable with the type that the bean's class gives it. */
+  private static Type concrete(ResolvableType type) {
+    Class<?> raw = type.resolve();
+    boolean chosenByCaller =
+        type.getType() instanceof TypeVariable<?> variable
+            && variable.getGenericDeclaration() instanceof Method;
+    if (raw == null || chosenByCaller) {
+      throw new IllegalArgumentException(
+          "the type " + type.getType() + " is unknown at run time; return a concrete type");
+    }
+    if (type.isArray()) {
+      return TypeToken.getArray(concrete(type.getComponentType())).getType();
+    }
+    if (!type.hasGenerics()) {
+      return raw;
+    }
+    Type[] arguments = Stream.of(type.getGenerics()).map(ResultType::concrete).toArray(Type[]::new);
+    return TypeToken.getParameterized(raw, arguments).getType();
+  }
+
+  /** Reports whether a type is, extends or implements the named one, which need not be present. */
+  static boolean isSubtype(Class<?> type, String name) {
+    ClassLoader loader = type.getClassLoader();
+    return ClassUtils.isPresent(name, loader)
+        && ClassUtils.resolveClassName(name, loader).isAssignableFrom(type);
+  }
+
+  /** Returns the part of a return value that is stored. */
+  Object unwrap(Object value) {
+    return optional && value instanceof Optional<?> wrapper ? wrapper.orElse(null) : value;
+  }
+
+  /** Returns a new copy of the run's result as a return value. */
+  Object read(IdempotentRun run) {
+    Object value = run.result(stored);
+    return optional ? Optional.ofNullable(value) : value;
+  }
+}

@@ -1,0 +1,45 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+// springReactor builds the client, the starter and the example with one start of Maven, and installs nothing.
+const springReactor = `<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>test</groupId>
+  <artifactId>reactor</artifactId>
+  <version>1</version>
+  <packaging>pom</packaging>
+  <modules>
+    <module>clients/java</module>
+    <module>clients/spring-boot-starter</module>
+    <module>examples/spring-shop</module>
+  </modules>
+</project>`
+
+// TestSpring runs the starter's JUnit tests, and then the example application.
+func TestSpring(t *testing.T) {
+	configureMaven(t)
+	dir := t.TempDir()
+	must(t, copyClient("java", dir))
+	must(t, copyClient("spring-boot-starter", dir))
+	must(t, copyClient("../examples/spring-shop", dir))
+	must(t, os.RemoveAll(filepath.Join(dir, "clients/java/src/test"))) // TestJava runs these
+	must(t, os.WriteFile(filepath.Join(dir, "pom.xml"), []byte(springReactor), 0o644))
+	must(t, run(dir, "env", "HOLDFAST_TEST_URL="+servers.first.url(),
+		"HOLDFAST_TEST_SECURE_URL=https://"+servers.secure.Addr(), "HOLDFAST_TEST_CA="+servers.ca.File("ca.crt"),
+		"HOLDFAST_TEST_ACCESS_TOKEN="+accessToken,
+		"mvn", "-B", "-ntp", "-DargLine="+jvmFlags, "package"))
+
+	testShop(t, "examples/spring-shop", func(int) *exec.Cmd {
+		return testserver.Java("-jar", filepath.Join(dir, "examples/spring-shop/target/shop.jar"))
+	})
+}

@@ -28,9 +28,11 @@ updates:
       prefix: deploy
 
   - package-ecosystem: maven
-    directory: /clients/java
+    directories: [/clients/java, /clients/spring-boot-starter, /examples/spring-shop]
     schedule:
       interval: monthly
+    ignore:
+      - dependency-name: io.github.holdfast-go:* # set by scripts/release
     commit-message:
       prefix: clients/java
 

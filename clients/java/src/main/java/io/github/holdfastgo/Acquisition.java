@@ -15,6 +15,8 @@ final class Acquisition {
   /** The wait at a daemon that is not known to be alive. */
   private static final long PROBE_WAIT_MILLIS = 500;
 
+  private static final long FAILED_POLL_DELAY_MILLIS = 1000;
+
   /** The delay before a failed cleanup is retried doubles from the first of these to the last. */
   private static final long FIRST_RETRY_MILLIS = 1000;
 
@@ -230,8 +232,9 @@ final class Acquisition {
         if (Time.now() >= waitUntil) {
           throw e;
         }
-        if (call.failures() > failures) { // or a proxy that drops only long polls causes a spin
-          call.block(Threads.backOff(waitUntil));
+        // If only the requests that wait are failing, this loop would otherwise spin.
+        if (call.failures() > failures) {
+          call.block(Threads.backOff(FAILED_POLL_DELAY_MILLIS, waitUntil));
         }
       } catch (UnavailableException e) {
         tellQueue(e);
@@ -300,8 +303,9 @@ final class Acquisition {
 
   /** Returns how many milliseconds the daemon may wait before it responds to the next request. */
   private long nextWait() {
-    // A free lock costs the daemon less if the request does not wait.
-    if (first) {
+    // A free lock costs the daemon less if the request does not wait. And a daemon that has too
+    // many waiters refuses one that does, even if the lock is free.
+    if (first || call.isOverLimit()) {
       return 0;
     }
     long left = Time.until(waitUntil);

@@ -331,7 +331,7 @@ final class Hold {
   private HoldfastException sendRelease(JsonObject body) {
     var call = session.transport.newLeaseCall();
     try {
-      call.send("/v1/release", body);
+      call.sendPatiently("/v1/release", body);
       return null;
     } catch (LockLostException e) {
       if (call.isUncertain()) {

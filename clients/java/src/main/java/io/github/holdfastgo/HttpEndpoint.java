@@ -3,6 +3,7 @@ package io.github.holdfastgo;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.gson.JsonObject;
+import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -27,6 +28,8 @@ final class HttpEndpoint implements Endpoint {
 
   /** Half of the time after which recent JDKs close an idle connection. */
   private static final long RESERVE_IDLE_MILLIS = 15_000;
+
+  private static final long NO_SOCKET_RETRY_MILLIS = 50;
 
   private final String url;
   private final Supplier<String> secret;
@@ -64,24 +67,43 @@ final class HttpEndpoint implements Endpoint {
 
   @Override
   public CompletableFuture<Reply> send(String path, JsonObject body) {
-    HttpClient pool = choosePool(path, body);
     var reply = new CompletableFuture<Reply>();
-    var exchange = pool.sendAsync(newRequest(path, body), head -> completeWithBody(reply, head));
+    transmit(choosePool(path, body), newRequest(path, body), URGENT.contains(path), reply);
+    return reply;
+  }
+
+  private void transmit(
+      HttpClient pool, HttpRequest request, boolean urgent, CompletableFuture<Reply> reply) {
+    if (reply.isDone()) {
+      return;
+    }
+    var exchange = pool.sendAsync(request, head -> completeWithBody(reply, head));
     exchange.whenComplete(
         (response, failure) -> {
-          if (failure != null) {
-            reply.completeExceptionally(
-                failure instanceof CompletionException ? failure.getCause() : failure);
+          if (failure == null) {
+            return;
+          }
+          Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
+          // An InternalError is how the JDK reports that it cannot create a socket. Nothing has
+          // been sent, and a connection that is already open may still serve the request.
+          if (!(cause instanceof InternalError)) {
+            connectionClosed(pool);
+            reply.completeExceptionally(cause);
+          } else if (pool == reserved) {
+            transmit(general, request, urgent, reply);
+          } else if (urgent) {
+            Threads.schedule(
+                NO_SOCKET_RETRY_MILLIS, () -> transmit(reserved, request, true, reply));
+          } else {
+            reply.completeExceptionally(new ConnectException(cause.getMessage()));
           }
         });
     reply.whenComplete(
         (result, failure) -> {
           if (failure != null) {
             exchange.cancel(true); // closes the connection if the request is still in flight
-            connectionClosed(pool);
           }
         });
-    return reply;
   }
 
   /**

@@ -22,7 +22,6 @@ public final class JobRun {
   private static final long MIN_RETRY_DELAY_MILLIS = 200;
   private static final long MAX_RETRY_DELAY_MILLIS = 10_000;
   private static final int MAX_DETAIL_LENGTH = 200;
-  private static final int QUOTA_EXCEEDED = 429;
   private static final int NO_RESULT_STORE = 501;
 
   private final Session session;
@@ -116,7 +115,7 @@ public final class JobRun {
     try {
       session.transport.newLeaseCall().send("/v1/jobs/record", body);
     } catch (HoldfastException e) {
-      boolean temporary = e instanceof UnavailableException && e.status() != QUOTA_EXCEEDED;
+      boolean temporary = e instanceof UnavailableException outage && !outage.isOverLimit();
       if (temporary && mayRetry.getAsBoolean()) {
         long nextDelay = Math.min(2 * delay, MAX_RETRY_DELAY_MILLIS);
         Threads.schedule(delay, () -> send(body, mayRetry, nextDelay));

@@ -40,7 +40,13 @@ final class Threads {
 
   /** Returns a step that sleeps between two rounds of attempts, but not past the deadline. */
   static Blocking<Void> backOff(long deadline) {
-    long end = Math.min(Time.now() + ThreadLocalRandom.current().nextLong(100, 400), deadline);
+    return backOff(250, deadline);
+  }
+
+  /** Like {@link #backOff(long)}, for a random time with the given mean in milliseconds. */
+  static Blocking<Void> backOff(long mean, long deadline) {
+    long delay = ThreadLocalRandom.current().nextLong(mean / 2, mean * 3 / 2);
+    long end = Math.min(Time.now() + delay, deadline);
     return () -> {
       Thread.sleep(Time.until(end));
       return null;

@@ -75,6 +75,7 @@ final class Transport {
     private final boolean endsAtClose;
     private int index;
     private int failures;
+    private boolean overLimit;
     private boolean uncertain;
     private boolean firstRound; // some daemon has not been tried yet
     private boolean probing; // the latest request had the short timeout
@@ -100,6 +101,11 @@ final class Transport {
       return failures;
     }
 
+    /** Reports whether the latest request was refused because the caller has reached a limit. */
+    boolean isOverLimit() {
+      return overLimit;
+    }
+
     /** Reports whether the daemon that gets the next request has responded recently. */
     boolean isResponsive() {
       return Time.now() < responsiveUntil.get(index);
@@ -115,6 +121,21 @@ final class Transport {
       return Threads.uninterruptibly(() -> withFailover(() -> attempt(path, body, 0)));
     }
 
+    /** Like {@link #send}, but outlasts a burst of the caller's own requests at its limit. */
+    Response sendPatiently(String path, JsonObject body) {
+      long deadline = Time.now() + timeout;
+      while (true) {
+        try {
+          return send(path, body);
+        } catch (UnavailableException e) {
+          if (!e.isOverLimit() || Time.now() >= deadline) {
+            throw e;
+          }
+          Threads.uninterruptibly(Threads.backOff(deadline));
+        }
+      }
+    }
+
     /** Repeats an attempt while it throws UnavailableException, at least once for each daemon. */
     <T> T withFailover(Threads.Blocking<T> attempt) throws InterruptedException {
       long start = Time.now();
@@ -126,6 +147,7 @@ final class Transport {
           return attempt.call();
         } catch (UnavailableException e) {
           failures++;
+          overLimit = e.isOverLimit();
           uncertain |=
               !NOT_PROCESSED.contains(e.status()) && !(e.getCause() instanceof ConnectException);
           index = (index + 1) % daemons.size();
@@ -148,6 +170,7 @@ final class Transport {
       if (endsAtClose) {
         checkOpen();
       }
+      overLimit = false;
       boolean hasAlternative = firstRound && daemons.size() > 1;
       probing = hasAlternative && timeout > PROBE_TIMEOUT_MILLIS && !isResponsive();
       long limit = wait + (probing ? PROBE_TIMEOUT_MILLIS : timeout);

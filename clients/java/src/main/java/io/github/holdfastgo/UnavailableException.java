@@ -22,6 +22,11 @@ public final class UnavailableException extends HoldfastException {
     this.paused = paused;
   }
 
+  /** Reports whether the daemon refused the request because the caller has reached a limit. */
+  boolean isOverLimit() {
+    return status() == 429;
+  }
+
   /** Returns whether the store withholds grants, as it does after a restart or failover. */
   public boolean isPaused() {
     return paused;

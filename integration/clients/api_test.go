@@ -20,7 +20,8 @@ import (
 // goClient returns a Go client with tokenPrefix.
 func (s *scenario) goClient() *holdfast.Client {
 	s.Helper()
-	client, err := daemonlock.Open(s.Context(), "holdfast://"+servers.second.Addr(), &holdfast.Options{Prefix: tokenPrefix})
+	url := "holdfast://" + servers.second.Addr()
+	client, err := daemonlock.Open(s.Context(), url, &holdfast.Options{Prefix: tokenPrefix})
 	must(s.T, err)
 	s.Cleanup(func() { client.Close() })
 	return client
@@ -132,6 +133,18 @@ func severalLocks(s *scenario) {
 	d.call("lost", "return")
 	a.expectContenders(0, 0)
 
+	// A wait can name only some of the locks that its caller holds, because the daemon limits the size of a request.
+	var many []string
+	for i := range 150 {
+		many = append(many, fmt.Sprint(a.name, i))
+	}
+	_, release = b.rival(1)
+	d.send("acquire", both, fields{"names": append(many, b.name)})
+	b.awaitContenders(1, 1)
+	release()
+	d.expect(success)
+	d.call(success, "release")
+
 	// Once the set is complete, the minimum is in the store.
 	d.call(success, "acquire", both, fields{"hold_at_least_ms": time.Hour.Milliseconds()})
 	for _, lock := range []*scenario{a, b} {
@@ -242,9 +255,11 @@ func election(s *scenario) {
 	d.call("thrown", "throw")
 	lock.expectContenders(0, 0)
 
-	d.enter("lead", s.lock)
+	// A candidate that has resigned is no longer the leader, even though its minimum hold time keeps the lock taken.
+	d.enter("lead", s.lock, fields{"hold_at_least_ms": time.Hour.Milliseconds()})
 	s.equal("reply", d.call(success, "return"), reply{})
-	lock.expectContenders(0, 0)
+	lock.expectContenders(1, 0)
+	s.equal("leaders", len(d.call(success, "leader", named(s.name)).Holders), 0)
 }
 
 func jobRecords(s *scenario) {

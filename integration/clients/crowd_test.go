@@ -69,20 +69,31 @@ func crowd(s *scenario) {
 
 func crowdAtConnectionLimit(s *scenario) {
 	small := startDaemon(s.T, servers.redis.URL(), "--max-connections", "20")
-	outlastCrowd(s, s.connect(small.url()), func() {})
+	d := s.connect(small.url())
+	serveAll := outlastCrowd(s, d, func() {})
+
+	// The daemon refuses further waits, but that must not keep a waiter from a lock that has become free.
+	late := s.other("/late")
+	_, release := late.rival(1)
+	d.as("late").takeTurn(late.lock)
+	<-time.After(time.Second) // if the waiter starts later, the test is merely weaker
+	release()
+	d.as("late").expectTurn()
+	serveAll()
 }
 
 func crowdAtDescriptorLimit(s *scenario) {
 	d := s.connect(servers.first.url())
-	outlastCrowd(s, d, func() {
+	serveAll := outlastCrowd(s, d, func() {
 		files, _ := d.descriptors()
 		must(s.T, run("", "prlimit", fmt.Sprint("--pid=", d.process.Pid), fmt.Sprintf("--nofile=%d:", files+20)))
 	})
+	serveAll()
 }
 
 // outlastCrowd acquires a lock and calls restrict. The lease must then survive 60 waiters for one other lock and 60
-// for different ones, all of which must be served in the end.
-func outlastCrowd(s *scenario, d *driver, restrict func()) {
+// for different ones. The result frees their locks, and expects all of them to be served.
+func outlastCrowd(s *scenario, d *driver, restrict func()) (serveAll func()) {
 	const waiters, ttl = 60, 8 * time.Second
 	var wanted []*scenario
 	var releases []func()
@@ -104,10 +115,12 @@ func outlastCrowd(s *scenario, d *driver, restrict func()) {
 	d.call(success, "release")
 	s.expectContenders(0, 0)
 
-	for _, release := range releases {
-		release()
-	}
-	for _, caller := range callers {
-		caller.expectTurn()
+	return func() {
+		for _, release := range releases {
+			release()
+		}
+		for _, caller := range callers {
+			caller.expectTurn()
+		}
 	}
 }

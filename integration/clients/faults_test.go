@@ -91,7 +91,7 @@ func lateRenewal(s *scenario) {
 	d.call("lost", "release")
 }
 
-// Every confirmation takes more than half of the time that is left, and longer than the interval between two requests.
+// Every confirmation takes more than half of the time that is left, and arrives after the next request was sent.
 func slowRenewals(s *scenario) {
 	const ttl = 12 * time.Second
 	d := s.connect(s.proxy(onEvery("/v1/renew", delayResponse(4500*time.Millisecond))))

@@ -12,7 +12,7 @@ var node = register(&language{name: "node", build: func() ([]string, error) {
 		return nil, err
 	}
 	err := run(nodeDir(), "npm", "ci", "--prefer-offline", "--no-audit") // also type-checks and compiles
-	return []string{"node", "testdata/node/driver.mjs", filepath.Join(nodeDir(), "dist/index.js")}, err
+	return []string{"node", "testdata/node/driver.mjs", filepath.Join(nodeDir(), "dist")}, err
 }})
 
 func nodeDir() string { return filepath.Join(buildDir, "clients/node") }

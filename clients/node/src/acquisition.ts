@@ -1,110 +1,332 @@
+import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { now, retryDelay } from "./clock.js";
-import { HeldError, UnavailableError } from "./errors.js";
+import { enclosingLeases, withLeases } from "./context.js";
+import { DeadlockError, LockHeldError, SelfDeadlockError, UnavailableError } from "./errors.js";
 import { Hold, parseGrant } from "./hold.js";
-import type { Request } from "./options.js";
-import { CLEANUP_TIMEOUT_MS, type Json, mayHaveTakenEffect, type Transport } from "./transport.js";
+import { HeldLease, LeaseSet } from "./lease.js";
+import { isOutOfDescriptors, type Json, mayHaveTakenEffect } from "./network.js";
+import { EXCLUSIVE, type Request, SHARED } from "./options.js";
+import { Queue } from "./queue.js";
+import type { LocalQueue, Session } from "./session.js";
+import { anySignal, waitAtMost } from "./signals.js";
+import { CLEANUP_TIMEOUT_MS, retryInBackground } from "./transport.js";
 
-// The longest wait in one request, so that a hung daemon is noticed before the queue entry expires.
-const MAX_POLL_MS = 5000;
-// The delays before a failed cleanup is retried.
-const RETRY_DELAYS_MS = [1000, 2000, 4000, 8000, 16_000, 32_000];
+export const LEADER_PREFIX = "leader/";
+
+// The longest wait in one request, so that a hung daemon is noticed and a proxy does not time out.
+const MAX_POLL_MS = 10_000;
+// The wait at a daemon that has not answered yet. A request without a wait would give up the queue position.
+const PROBE_POLL_MS = 500;
+// The longest pause after a request has run into a limit of the daemon or the process.
+const THROTTLED_RETRY_MS = 1500;
+const TOO_MANY_REQUESTS = 429;
+// The daemon accepts 100 lease IDs in `holding`, in a body of 16 KiB.
+const MAX_HOLDING = 100;
+const MAX_HOLDING_BYTES = 12_000;
 
 /** The lock, or the stored result of an idempotent run. */
-type Outcome = Hold | { result: unknown };
+type Outcome = HeldLease | { result: unknown };
 
-/** One wait for a lock. */
-export class Acquisition {
-  readonly #transport: Transport;
+/** Reenters the lock or waits for it. Unless the request is for an idempotent run, the outcome is a lease. */
+export async function acquire(session: Session, request: Request): Promise<Outcome> {
+  using cancel = anySignal(request.signal, session.closing);
+  cancel.signal.throwIfAborted();
+  const held = enclosingLeases().filter((lease) => lease.hold.session === session);
+  const enclosing = held.find((lease) => lease.name === request.name && lease.active);
+  if (enclosing) return reenter(enclosing.hold, request);
+  return await session.track(new Acquisition(session, request, held, cancel.signal).run());
+}
+
+function reenter(hold: Hold, request: Request): HeldLease {
+  const outer = hold.request;
+  const problem = `the caller already holds lock "${request.name}"`;
+  if (outer.limit !== EXCLUSIVE && outer.limit !== request.limit) {
+    throw new SelfDeadlockError(
+      `${problem} in another mode, which cannot be upgraded: release it, acquire it in the new mode, and read again ` +
+        "what it protects",
+    );
+  }
+  if (!request.reentrant) {
+    const remedy = request.run ? "use another key" : "pass { reentrant: true }";
+    throw new SelfDeadlockError(`${problem}: ${remedy}, or wrap work that the holder does not await in withoutLeases`);
+  }
+  const { atLeastMs, atMostMs } = request.holdTime;
+  const sameHoldTime = atLeastMs === outer.holdTime.atLeastMs && atMostMs === outer.holdTime.atMostMs;
+  if (atLeastMs + atMostMs > 0 && !sameHoldTime) {
+    throw new RangeError("a reentrant acquire cannot change holdAtLeastMs or holdAtMostMs: set them on the outermost");
+  }
+  return new HeldLease(hold);
+}
+
+/** Acquires all of the locks, in the given order, or none. It starts over if one is lost before the set is complete. */
+export async function acquireAll(session: Session, requests: Request[]): Promise<LeaseSet> {
+  using cancel = anySignal(requests[0]?.signal, session.closing);
+  for (;;) {
+    cancel.signal.throwIfAborted();
+    const leases: HeldLease[] = [];
+    try {
+      const set = await acquireInto(leases, session, requests, cancel.signal);
+      if (set) return set;
+    } catch (error) {
+      await awaitCleanup(new LeaseSet(leases).release(), cancel.signal);
+      throw error;
+    }
+    await awaitCleanup(new LeaseSet(leases).release(), cancel.signal);
+  }
+}
+
+/** Waits for a cleanup, but only briefly if the call has been canceled. It never rejects. */
+async function awaitCleanup(cleanup: Promise<void>, signal: AbortSignal): Promise<void> {
+  await (signal.aborted ? waitAtMost(CLEANUP_TIMEOUT_MS, cleanup) : cleanup.catch(() => {}));
+}
+
+/** Appends each lease to `leases`, and resolves to the set unless one has been lost. */
+async function acquireInto(
+  leases: HeldLease[],
+  session: Session,
+  requests: Request[],
+  signal: AbortSignal,
+): Promise<LeaseSet | undefined> {
+  for (const request of requests) {
+    const lease = await withLeases(leases, () => acquire(session, { ...request, deferHoldTime: true }));
+    leases.push(lease as HeldLease);
+  }
+  // A reentered lock keeps the hold time that it has.
+  const reentered = new Set(enclosingLeases().map((lease) => lease.hold));
+  const holds = leases.map((lease) => lease.hold).filter((hold) => !reentered.has(hold));
+  for (const hold of holds) {
+    if (hold.active && hold.request.holdTime.atLeastMs > 0) await hold.writeMinimum(signal);
+  }
+  if (!leases.every((lease) => lease.active)) return undefined;
+  for (const hold of holds) hold.startHoldTime();
+  return new LeaseSet(leases);
+}
+
+/** One wait for a lock: first in the client's queue, and then at a daemon. */
+class Acquisition {
+  readonly #session: Session;
   readonly #request: Request;
-  readonly #end: number;
-  #attempts = 0;
+  readonly #signal: AbortSignal;
+  readonly #blocking: HeldLease[]; // the caller's leases that can be part of a deadlock
+  readonly #requestId = randomUUID();
+  readonly #waitEnd: number;
+  readonly #queueKey: string;
+  #retryEnd: number;
+  #queue: LocalQueue | undefined; // set while this caller is its first
+  #mayPoll = false; // a free lock costs the daemon less if the first request does not wait
+  #mayBeQueued = false; // a request may have left something in the store
   #unanswered = false; // a request got no response, and so may still reach a daemon
+  #warned = false;
 
-  constructor(transport: Transport, request: Request) {
-    this.#transport = transport;
+  constructor(session: Session, request: Request, held: HeldLease[], signal: AbortSignal) {
+    this.#session = session;
     this.#request = request;
-    this.#end = now() + request.waitMs;
+    this.#signal = signal;
+    this.#waitEnd = now() + request.waitMs;
+    this.#retryEnd = now() + request.retryMs;
+    this.#queueKey = `${request.limit} ${request.name}`;
+    // Any other holder can free a semaphore, and the candidates in an election are meant to wait forever.
+    const canDeadlock = ({ name, limit }: Request) => limit <= EXCLUSIVE && !name.startsWith(LEADER_PREFIX);
+    this.#blocking = request.limit > EXCLUSIVE ? [] : held.filter((lease) => canDeadlock(lease.hold.request));
   }
 
-  /** Waits for the outcome, and leaves the queue unless that is the lock. */
+  /** Waits for the outcome, and leaves the daemon's queue unless that is the lock. */
   async run(): Promise<Outcome> {
-    const { signal, waitMs } = this.#request;
-    signal?.throwIfAborted();
+    let outcome: Outcome | undefined;
     try {
-      const outcome = await this.#wait();
-      if (!(outcome instanceof Hold) && this.#attempts > 1) await this.#leaveQueue();
+      outcome = await this.#wait();
       return outcome;
     } catch (error) {
-      if (signal?.aborted) {
-        await Promise.race([this.#leaveQueue(), sleep(CLEANUP_TIMEOUT_MS, undefined, { ref: false })]);
-        throw signal.reason;
-      }
-      if (waitMs > 0 || this.#attempts > 1 || !(error instanceof HeldError)) await this.#leaveQueue();
-      throw error;
+      this.#signal.throwIfAborted();
+      throw this.#describe(error);
+    } finally {
+      this.#leaveLocalQueue(outcome);
+      if (this.#mayBeQueued && !(outcome instanceof HeldLease)) await awaitCleanup(this.#cleanUp(), this.#signal);
     }
   }
 
   async #wait(): Promise<Outcome> {
-    const { name, fields, signal, waitMs } = this.#request;
-    const scheduled = waitMs === 0 && (fields.hold_at_least_ms ?? 0) > 0;
-    let warned = false;
+    const { transport } = this.#session;
     for (;;) {
+      await this.#waitLocally();
+      this.#signal.throwIfAborted();
+      const polling = this.#mayPoll && now() < this.#waitEnd;
       try {
-        return await this.#transport.failover((url) => this.#attempt(url));
+        if (polling)
+          return await transport.failover((url, timeoutMs) => this.#attempt(url, timeoutMs, this.#pollMs(url)));
+        return await transport.admit(this.#signal, (url, timeoutMs) => this.#attempt(url, timeoutMs, 0));
       } catch (error) {
-        // No host can run a scheduled job during a pause, so giving up would skip the run.
-        const postponed = scheduled && error instanceof UnavailableError && error.paused;
-        const end = postponed ? Infinity : this.#end;
-        if (signal?.aborted || now() >= end) throw error;
-        if (error instanceof HeldError) continue;
-        if (!(error instanceof UnavailableError)) throw error;
-        // Otherwise an unlimited wait with a wrong URL would hang silently.
-        if (end === Infinity && !warned) {
-          process.emitWarning(`lock "${name}" is unavailable, retrying: ${error.message}`, "HoldfastWarning");
-          warned = true;
-        }
-        await sleep(retryDelay(end), undefined, { signal });
+        await this.#prepareRetry(error, polling);
       }
     }
   }
 
-  async #attempt(url: string): Promise<Outcome> {
-    this.#attempts++;
-    const { path, fields, signal } = this.#request;
+  /** Waits for the caller's turn to send requests. */
+  async #waitLocally(): Promise<void> {
+    const { name, limit, label } = this.#request;
+    const { queues } = this.#session;
+    if (this.#queue || now() >= this.#waitEnd) return;
+    // A caller that holds other locks must tell the daemon so itself, or a deadlock would go unnoticed.
+    if (this.#blocking.some((lease) => lease.active)) return;
+    // Readers and the holders of a semaphore need not take turns until one of them has to wait.
+    if (limit !== EXCLUSIVE && !this.#mayPoll && !queues.has(this.#queueKey)) return;
+
+    const queue = queues.get(this.#queueKey) ?? { name, callers: new Queue(1) };
+    queues.set(this.#queueKey, queue);
+    const admitted = await queue.callers.enter(Math.ceil(this.#waitEnd - now()), this.#signal, label);
+    if (admitted) {
+      this.#queue = queue;
+      return;
+    }
+    // Without a known reason for the wait, the caller makes an attempt of its own.
+    if (queue.reason && now() >= this.#waitEnd) throw queue.reason;
+    this.#mayPoll = false;
+  }
+
+  #leaveLocalQueue(outcome: Outcome | undefined): void {
+    const queue = this.#queue;
+    if (!queue) return;
+    if (outcome) {
+      queue.reason = undefined;
+      // The others have nothing to wait for if they can replay the result or share the lock.
+      if (!(outcome instanceof HeldLease) || this.#request.limit === SHARED) queue.callers.dismiss();
+    }
+    queue.callers.leave();
+    if (queue.callers.idle) this.#session.queues.delete(this.#queueKey);
+  }
+
+  /** Waits until the next attempt is due, or throws `error` if there should be none. */
+  async #prepareRetry(error: unknown, polled: boolean): Promise<void> {
+    const { name, waitMs, retryMs, holdTime } = this.#request;
+    const held = error instanceof LockHeldError;
+    if (!held && !(error instanceof UnavailableError)) throw error;
+    if (this.#queue) this.#queue.reason = error;
+    // When there is no room for another wait, a request that does not wait can still get a free lock.
+    const throttled = error.status === TOO_MANY_REQUESTS || isOutOfDescriptors(error);
+    this.#mayPoll = !throttled;
+    if (held) {
+      if (now() >= this.#waitEnd) throw error;
+      if (polled) this.#warnOfOwnLease();
+      return;
+    }
+
+    // No host can run a scheduled job during a pause, so giving up would skip the run.
+    const postponed = error.paused && waitMs === 0 && holdTime.atLeastMs > 0;
+    if (postponed) this.#retryEnd = now() + retryMs;
+    const end = postponed ? Infinity : this.#retryEnd;
+    if (now() >= end) throw error;
+    // Otherwise an unlimited wait with a wrong URL would hang silently.
+    if (end === Infinity) this.#warnOnce(`lock "${name}" is unavailable, retrying: ${error.message}`);
+    await sleep(retryDelay(end, throttled ? THROTTLED_RETRY_MS : undefined), undefined, { signal: this.#signal });
+  }
+
+  /** A lease from `acquire` belongs to no callback, so its holder cannot be told from another task. */
+  #warnOfOwnLease(): void {
+    const { name, waitMs } = this.#request;
+    if (waitMs !== Infinity || this.#warned) return;
+    if (![...this.#session.holds].some((hold) => hold.name === name && hold.callbacks === 0)) return;
+    this.#warnOnce(
+      `still waiting for lock "${name}", which this client holds through acquire. If the holder is the one ` +
+        "that waits, the wait never ends: use withLock or lease.run to detect that",
+    );
+  }
+
+  #warnOnce(message: string): void {
+    if (!this.#warned) this.#session.warn(message);
+    this.#warned = true;
+  }
+
+  #pollMs(url: string): number {
+    const longest = this.#session.transport.isResponsive(url) ? MAX_POLL_MS : PROBE_POLL_MS;
+    return Math.ceil(Math.max(0, Math.min(this.#waitEnd - now(), longest)));
+  }
+
+  async #attempt(url: string, timeoutMs: number, waitMs: number): Promise<Outcome> {
+    const request = this.#request;
+    const path = request.run ? "/v1/once/begin" : "/v1/acquire";
+    const body = this.#body(waitMs);
+    this.#mayBeQueued ||= waitMs > 0;
     const sent = now();
-    // A free lock costs the daemon less if the request does not wait.
-    const maxWaitMs = this.#attempts === 1 ? 0 : Math.min(MAX_POLL_MS, (fields.ttl_ms ?? Infinity) / 3);
-    const waitMs = Math.ceil(Math.max(0, Math.min(this.#end - sent, maxWaitMs)));
-    const timeoutMs = waitMs + this.#transport.timeoutMs;
-    const body = { ...fields, wait_ms: waitMs, unanswered: this.#unanswered };
     let response: Json;
     try {
-      response = await this.#transport.post(url + path, body, timeoutMs, signal);
+      response = await this.#session.transport.send(url, { path, body, timeoutMs, signal: this.#signal });
     } catch (error) {
-      if (signal?.aborted || (error instanceof UnavailableError && mayHaveTakenEffect(error))) this.#unanswered = true;
+      this.#unanswered ||= this.#signal.aborted || mayHaveTakenEffect(error);
+      this.#mayBeQueued ||= !(error instanceof LockHeldError);
       throw error;
     }
-    if (path === "/v1/once/begin" && response.state === "done") return { result: response.result };
+    if (request.run && response.state === "done") return { result: response.result };
+
+    this.#mayBeQueued = true;
+    this.#signal.throwIfAborted();
     const grant = parseGrant((response.lease ?? response) as Json, sent);
     if (grant.deadline - now() <= grant.ttlMs / 3) {
       throw new UnavailableError(`the grant from ${url} arrived too late to be renewed; use a longer TTL`);
     }
-    return new Hold(this.#transport, this.#request, grant);
+    const hold = new Hold(this.#session, request, body, grant);
+    if (!request.deferHoldTime) hold.startHoldTime();
+    return new HeldLease(hold);
   }
 
-  /** Releases by request ID. If no daemon is available, it retries without keeping the process alive. */
-  async #leaveQueue(retries = 0): Promise<void> {
-    const { name, fields } = this.#request;
-    const body = { name, limit: fields.limit, request_id: fields.request_id, unanswered: this.#unanswered };
+  #body(waitMs: number): Json {
+    const { name, limit, label, ttlMs, holdTime, deferHoldTime, run } = this.#request;
+    const { prefix } = this.#session;
+    const minimumMs = deferHoldTime ? 0 : holdTime.atLeastMs;
+    return {
+      ...(run ? { ...run, prefix } : { name: prefix + name, limit, hold_at_least_ms: minimumMs }),
+      label,
+      ttl_ms: ttlMs,
+      wait_ms: waitMs,
+      request_id: this.#requestId,
+      unanswered: this.#unanswered,
+      holding: waitMs > 0 ? this.#holding() : [],
+    };
+  }
+
+  /** Returns the IDs of as many of the caller's leases as the daemon accepts. */
+  #holding(): string[] {
+    const ids = new Set<string>();
+    let bytes = 0;
+    for (const lease of this.#blocking) {
+      if (!lease.active) continue;
+      bytes += lease.hold.id.length;
+      if (ids.size === MAX_HOLDING || bytes > MAX_HOLDING_BYTES) break;
+      ids.add(lease.hold.id);
+    }
+    return [...ids];
+  }
+
+  /** Releases by request ID. */
+  async #cleanUp(): Promise<void> {
+    const { transport, prefix } = this.#session;
+    const { name, limit } = this.#request;
+    const body = { name: prefix + name, limit, request_id: this.#requestId, unanswered: this.#unanswered };
+    const release = () => transport.remove({ path: "/v1/release", body, timeoutMs: CLEANUP_TIMEOUT_MS });
     try {
-      await this.#transport.call("/v1/release", body, CLEANUP_TIMEOUT_MS);
+      await release();
     } catch (error) {
       // Unless a request went unanswered, all that can be left is a queue entry, which soon expires.
-      const delayMs = RETRY_DELAYS_MS[retries];
-      if (error instanceof UnavailableError && this.#unanswered && delayMs !== undefined) {
-        setTimeout(() => void this.#leaveQueue(retries + 1), delayMs).unref();
-      }
+      if (this.#unanswered) void retryInBackground(error, release);
     }
+  }
+
+  /** Restates the daemon's error with the names that the caller knows. */
+  #describe(error: unknown): unknown {
+    if (error instanceof LockHeldError) {
+      const { status, holder } = error;
+      const message = `lock "${this.#request.name}" is held${holder ? ` by ${holder}` : ""}`;
+      return new LockHeldError(message, { status, holder });
+    }
+    if (error instanceof DeadlockError) {
+      const { prefix } = this.#session;
+      const cycle = error.cycle.map(({ name, holder }) => ({
+        name: name.startsWith(prefix) ? name.slice(prefix.length) : name,
+        holder,
+      }));
+      const steps = cycle.map(({ name, holder }) => `"${name}", held by ${holder}`).join(", which waits for ");
+      return new DeadlockError(`deadlock: the caller waits for ${steps} (the caller)`, { status: error.status, cycle });
+    }
+    return error;
   }
 }

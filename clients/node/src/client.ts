@@ -1,54 +1,155 @@
-import { types } from "node:util";
-import { Acquisition } from "./acquisition.js";
-import { ConflictError, HoldfastError, NoEffectError } from "./errors.js";
-import { Hold } from "./hold.js";
-import { checkKeys, lockRequest, onceRequest } from "./options.js";
+import { inspect, types } from "node:util";
+import { acquire, acquireAll, LEADER_PREFIX } from "./acquisition.js";
+import { parseAddress } from "./address.js";
+import { now } from "./clock.js";
+import { ConflictError, HeldTooLongError, HoldfastError, LockHeldError, NoEffectError } from "./errors.js";
+import { recordRun } from "./jobs.js";
+import { HeldLease, LeaseSet } from "./lease.js";
+import { HttpNetwork, type Json, type Network, RETIRED_PREFIX } from "./network.js";
+import { checkKeys, checkName, defaultLabel, duration, jobRequest, lockRequest, onceRequest } from "./options.js";
+import { Session } from "./session.js";
+import { anySignal } from "./signals.js";
 import { Transport } from "./transport.js";
-import type { ClientOptions, Lease, LockOptions, OnceOptions, Work } from "./types.js";
+import type { ClientOptions, Contender, ForceReleaseOptions, JobOptions, Lease, Leases } from "./types.js";
+import type { LockInfo, LockOptions, OnceOptions, Work } from "./types.js";
 
+const DEFAULT_TIMEOUT_MS = 5000;
 const MAX_RESULT_BYTES = 8 << 20;
 
-type WorkArgs<Options, T> = [work: Work<T>] | [options: Options, work: Work<T>];
+/** The key of the option by which the test double replaces the network. */
+export const NETWORK = Symbol("network");
 
-/** A client for the Holdfast daemon. It connects on first use and does not need to be closed. */
+type WorkArgs<Options, T, Held = Lease> = [work: Work<T, Held>] | [options: Options, work: Work<T, Held>];
+
+/**
+ * A client for the Holdfast daemon. It connects on first use, and most programs need only one.
+ *
+ * Every method rejects with `TypeError` or `RangeError` for an invalid argument, `UnavailableError` if no daemon can
+ * serve it, `HoldfastError` if the daemon rejects it, and `ClosedError` once {@link close} has been called.
+ */
 export class Client {
-  readonly #transport: Transport;
+  /** For the test double. It is not part of the API. */
+  protected readonly session: Session;
 
-  /** @param urls One or more daemons on the same store, in order of preference. */
-  constructor(urls: string | readonly string[] = "http://127.0.0.1:4653", options: ClientOptions = {}) {
-    this.#transport = new Transport([urls].flat(), options);
+  /**
+   * @param urls One or more daemons on the same store, in order of preference: `holdfast://[:SECRET@]HOST,HOST`, or
+   * http(s) URLs in an array or separated by commas. The default is `HOLDFAST_STORE` if that is a `holdfast` URL, and
+   * otherwise `holdfast://127.0.0.1:4653`.
+   * @throws `TypeError` or `RangeError` for an invalid URL or option.
+   */
+  constructor(urls?: string | readonly string[], options: ClientOptions = {}) {
+    checkKeys(options, ["prefix", "accessToken", "tls", "timeoutMs", "logger"]);
+    const { prefix = "", logger = console } = options;
+    if (typeof prefix !== "string") throw new TypeError(`invalid prefix ${inspect(prefix)}: expected a string`);
+    if (typeof logger?.warn !== "function")
+      throw new TypeError("invalid logger: expected an object with a warn method");
+    const network = (options as { [NETWORK]?: Network })[NETWORK] ?? new HttpNetwork(parseAddress(urls, options));
+    const timeoutMs = duration("timeoutMs", options.timeoutMs, 1) ?? DEFAULT_TIMEOUT_MS;
+    this.session = new Session(new Transport(network, timeoutMs), prefix, logger);
   }
 
   /**
-   * Acquires the named lock, calls `work`, and releases the lock when `work` settles. Resolves to its result.
+   * Acquires the named lock as {@link acquire} does, or several as {@link acquireAll} does. It then calls `work`, and
+   * releases the locks when `work` settles. Resolves to its result.
    *
-   * @throws The errors of {@link acquire}, the error from `work`, or `LostError` if the lease was lost meanwhile.
+   * @throws The errors of {@link acquire} and the error from `work`. If `work` succeeds: `LockLostError` if a lease was
+   * lost meanwhile, `HeldTooLongError` if it outlasted `holdAtMostMs`, or `ClosedError` if the client was closed.
    */
   withLock<T>(name: string, work: Work<T>): Promise<T>;
   withLock<T>(name: string, options: LockOptions, work: Work<T>): Promise<T>;
-  async withLock<T>(name: string, ...args: WorkArgs<LockOptions, T>): Promise<T> {
+  withLock<T>(names: readonly string[], work: Work<T, Leases>): Promise<T>;
+  withLock<T>(names: readonly string[], options: LockOptions, work: Work<T, Leases>): Promise<T>;
+  async withLock<T>(names: string | readonly string[], ...args: WorkArgs<LockOptions, T, never>): Promise<T> {
     const [options, work] = splitArgs(args);
-    const lease = await this.acquire(name, options);
-    let result: T;
-    try {
-      result = await runWork(work, lease, options.signal);
-    } catch (error) {
-      await lease.release().catch(() => {});
-      throw error;
-    }
-    await lease[Symbol.asyncDispose]();
-    return result;
+    const held = Array.isArray(names)
+      ? await this.acquireAll(names, options)
+      : await this.acquire(names as string, options);
+    return this.#releaseAfter(held as Held, () => runWork(work, held as never, options.signal));
   }
 
   /**
    * Waits for the named lock and resolves to a lease that the caller must release. The lease does not keep the process
-   * alive.
+   * alive, and is released when the process exits.
    *
-   * @throws `HeldError` or `UnavailableError` when `waitMs` elapses, `HoldfastError` if the request is rejected, or the
-   * reason of `options.signal`.
+   * @throws `LockHeldError` or `UnavailableError` when `waitMs` elapses, `SelfDeadlockError` if the caller holds the
+   * lock, `DeadlockError` if the wait is part of a cycle, or the reason of `options.signal`.
    */
   async acquire(name: string, options: LockOptions = {}): Promise<Lease> {
-    return (await new Acquisition(this.#transport, lockRequest(name, options)).run()) as Hold;
+    return (await acquire(this.session, lockRequest(name, options))) as HeldLease;
+  }
+
+  /** Like {@link acquire}, but resolves to null instead of throwing `LockHeldError`. `waitMs` defaults to zero. */
+  async tryAcquire(name: string, options: LockOptions = {}): Promise<Lease | null> {
+    return (await acquire(this.session, lockRequest(name, options, 0)).catch(nullIfHeld)) as HeldLease | null;
+  }
+
+  /**
+   * Acquires all of the named locks or none. It ignores duplicates and acquires the locks in sorted order, so callers
+   * with overlapping sets cannot deadlock, in any language. If a lock is lost during the wait for a later one, it starts
+   * over. `waitMs` applies to each lock separately, and the hold times count from when the set is complete.
+   *
+   * @throws The errors of {@link acquire}.
+   */
+  async acquireAll(names: readonly string[], options: LockOptions = {}): Promise<Leases> {
+    if (!Array.isArray(names)) throw new TypeError(`invalid names ${inspect(names)}: expected an array of strings`);
+    const requests = [...new Set(names)].map((name) => lockRequest(name, options));
+    // The default order compares UTF-16 code units, which for some characters differs from Go's.
+    requests.sort((a, b) => Buffer.compare(Buffer.from(a.name), Buffer.from(b.name)));
+    return acquireAll(this.session, requests);
+  }
+
+  /**
+   * Campaigns in the named election, and calls `work` once this client is the leader, which is the holder of the lock
+   * `leader/NAME`. If leadership is lost, the signal aborts, and `lead` campaigns again once `work` has settled. If
+   * `work` settles while still the leader, `lead` resigns and settles likewise.
+   *
+   * @throws The errors of {@link withLock}. It reports a loss only if `options.signal` has aborted.
+   */
+  lead<T>(name: string, work: Work<T>): Promise<T>;
+  lead<T>(name: string, options: LockOptions, work: Work<T>): Promise<T>;
+  async lead<T>(name: string, ...args: WorkArgs<LockOptions, T>): Promise<T> {
+    checkName(name);
+    const [options, work] = splitArgs(args);
+    for (;;) {
+      const lease = (await this.acquire(LEADER_PREFIX + name, options)) as HeldLease;
+      // The error cannot show whether this lease was lost: work may have lost another.
+      let deposed = false;
+      const noteLoss = (error: unknown) => {
+        deposed = !(error instanceof HeldTooLongError);
+      };
+      try {
+        return await this.#releaseAfter(lease, () => runWork(work, lease, options.signal), noteLoss);
+      } catch (error) {
+        if (!deposed || options.signal?.aborted) throw error;
+      }
+    }
+  }
+
+  /**
+   * Resolves to the leader of the named election, or null if there is none. A candidate can publish its address as its
+   * `label`. The result may be out of date on arrival, so use it only to route requests.
+   */
+  async leader(name: string): Promise<Contender | null> {
+    checkName(name);
+    const { holders } = await this.inspect(LEADER_PREFIX + name);
+    return holders.find((holder) => !holder.owner.startsWith(RETIRED_PREFIX)) ?? null;
+  }
+
+  /**
+   * Runs a job that several hosts start at about the same time, unless another host has its lock, and records the run.
+   * Resolves to whether it ran here. It does not wait for a holder, but retries an outage for half of `holdAtLeastMs`,
+   * and waits out a pause. The record delays the job by at most a second, and never fails it.
+   *
+   * @throws The errors of {@link withLock}, except that it resolves to false if the lock is held.
+   */
+  async runJob(name: string, options: JobOptions, work: Work<unknown>): Promise<boolean> {
+    checkWork(work);
+    const lease = (await acquire(this.session, jobRequest(name, options)).catch(nullIfHeld)) as HeldLease | null;
+    if (!lease) return false;
+    await this.#releaseAfter(lease, () =>
+      recordRun(lease, options.expectMs, () => runWork(work, lease, options.signal)),
+    );
+    return true;
   }
 
   /**
@@ -56,14 +157,14 @@ export class Client {
    * as decoded from JSON: a `Date` becomes a string and `undefined` becomes `null`.
    *
    * @throws The errors of {@link acquire}, the error from `work`, `ConflictError` if the key can be neither run nor
-   * replayed, and `LostError` or `UnavailableError` if the result could not be stored.
+   * replayed, and `LockLostError` or `UnavailableError` if the result could not be stored.
    */
   once<T>(key: string, work: Work<T>): Promise<T>;
   once<T>(key: string, options: OnceOptions, work: Work<T>): Promise<T>;
   async once<T>(key: string, ...args: WorkArgs<OnceOptions, T>): Promise<T> {
     const [options, work] = splitArgs(args);
-    const outcome = await new Acquisition(this.#transport, onceRequest(key, options)).run();
-    if (!(outcome instanceof Hold)) return outcome.result as T;
+    const outcome = await acquire(this.session, onceRequest(key, options));
+    if (!(outcome instanceof HeldLease)) return outcome.result as T;
     let result: T;
     try {
       result = await runWork(work, outcome, options.signal);
@@ -74,60 +175,141 @@ export class Client {
     return (await storeResult(outcome, result)) as T;
   }
 
+  /** Erases the record of an idempotency key, if any, so that it can run again. */
+  async forget(key: string): Promise<void> {
+    checkName(key);
+    const { transport, prefix, closing } = this.session;
+    await transport.call({ path: "/v1/once/forget", body: { key, prefix }, signal: closing });
+  }
+
+  /** Resolves to the holders and waiters of the named lock. Both are empty if it is free. */
+  async inspect(name: string): Promise<LockInfo> {
+    checkName(name);
+    const { transport, prefix, closing, queues } = this.session;
+    const query = new URLSearchParams({ name: prefix + name });
+    const lock = await transport.call({ path: `/v1/lock?${query}`, signal: closing });
+    const local = [...queues.values()]
+      .filter((queue) => queue.name === name)
+      .flatMap((queue) => [...queue.callers.waiters])
+      .map(({ label, arrived }) => ({ label, age_ms: Math.round(now() - arrived) }));
+    return {
+      holders: (lock.holders as Json[]).map(parseContender),
+      waiters: [...(lock.waiters as Json[]), ...local].map(parseContender),
+    };
+  }
+
   /**
-   * Erases the record of an idempotency key, if any, so that it can run again.
-   *
-   * @throws `UnavailableError` if no daemon responds.
+   * Forcibly removes one holder or waiter from the named lock, or all of its holders, and resolves to how many it
+   * removed. A holder notices at its next renewal. Until then it may run alongside the next holder, and only fencing
+   * tokens protect the resource. With access tokens, this requires the admin role.
    */
-  async forget(key: string, options: Pick<OnceOptions, "prefix"> = {}): Promise<void> {
-    checkKeys(options, ["prefix"]);
-    await this.#transport.call("/v1/once/forget", { key, prefix: options.prefix });
+  async forceRelease(name: string, options: ForceReleaseOptions = {}): Promise<number> {
+    checkName(name);
+    checkKeys(options, ["owner", "reason"]);
+    const { transport, prefix, closing } = this.session;
+    let owners = [options.owner];
+    if (options.owner === undefined) {
+      const { holders } = await this.inspect(name);
+      // The daemon hides owners only from callers that may not remove them, and says so in its response.
+      owners = holders.map((holder) => holder.owner || "hidden");
+    }
+    let removed = 0;
+    for (const owner of owners) {
+      const body = { name: prefix + name, owner, reason: options.reason || `requested by ${defaultLabel()}` };
+      const found = await transport.remove({ path: "/v1/break", body, signal: closing });
+      if (found) removed++;
+    }
+    return removed;
+  }
+
+  /**
+   * Shuts down the client. Pending and later calls reject with `ClosedError`.
+   *
+   * It never takes a lock from work that may still be running. It aborts the signal of every lease and waits up to 3
+   * seconds for their release, renewing them meanwhile. A lease that remains is lost, and its lock stays taken until it
+   * expires or the process exits. Further calls wait for the first. It never rejects.
+   */
+  close(): Promise<void> {
+    return this.session.close();
+  }
+
+  /** Calls {@link close}. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Calls `work` and releases `held`. An error from `work` takes precedence, but `onLoss` learns of every loss. */
+  async #releaseAfter<T>(held: Held, work: () => Promise<T>, onLoss?: (error: unknown) => void): Promise<T> {
+    const [outcome] = await Promise.allSettled([work()]);
+    const { closing } = this.session;
+    const interrupted = closing.aborted;
+    const [release] = await Promise.allSettled([held[Symbol.asyncDispose]()]);
+    if (release.status === "rejected") onLoss?.(release.reason);
+
+    if (outcome.status === "rejected") throw outcome.reason;
+    if (release.status === "rejected") throw release.reason;
+    if (interrupted) throw closing.reason;
+    return outcome.value;
   }
 }
 
-function splitArgs<Options, T>(args: WorkArgs<Options, T>): [Partial<Options>, Work<T>] {
+type Held = HeldLease | LeaseSet;
+
+function splitArgs<Options, T, H>(args: WorkArgs<Options, T, H>): [Partial<Options>, Work<T, H>] {
   const [options, work] = args.length === 1 ? [undefined, args[0]] : args;
-  if (typeof work !== "function" || types.isGeneratorFunction(work)) {
-    throw new TypeError("the last argument must be the callback, and cannot be a generator");
-  }
+  checkWork(work);
   return [options ?? {}, work];
 }
 
-/** Calls `work` with a signal that aborts when the lease ends or the caller's signal aborts. */
-async function runWork<T>(work: Work<T>, lease: Lease, caller: AbortSignal | undefined): Promise<T> {
-  lease.check();
-  const controller = new AbortController();
-  const cancel = () => controller.abort(caller?.reason);
-  lease.signal.addEventListener("abort", () => controller.abort(lease.signal.reason));
-  caller?.addEventListener("abort", cancel);
-  if (caller?.aborted) cancel();
+function checkWork(work: unknown): void {
+  if (typeof work !== "function" || types.isGeneratorFunction(work)) {
+    throw new TypeError("the last argument must be the callback, and cannot be a generator");
+  }
+}
+
+function nullIfHeld(error: unknown): null {
+  if (error instanceof LockHeldError) return null;
+  throw error;
+}
+
+function parseContender({ owner = "", label, token = "0", age_ms: ageMs }: Json): Contender {
+  const contender = { owner, label, token: BigInt(token as string), ageMs } as Contender;
+  return Object.defineProperty(contender, "toJSON", { value: () => ({ ...contender, token }) });
+}
+
+/** Calls `work` as the holder, with a signal that aborts with the lease's or the caller's. */
+async function runWork<T, H extends Held>(work: Work<T, H>, held: H, caller: AbortSignal | undefined): Promise<T> {
+  held.check();
+  using stop = anySignal(held.signal, caller);
+  const holds = (held instanceof LeaseSet ? held.leases : [held as HeldLease]).map((lease) => lease.hold);
+  for (const hold of holds) hold.callbacks++;
   // Keep the process alive even if the callback is waiting only for the signal.
   const keepAlive = setInterval(() => {}, 60_000);
   try {
-    return await work(controller.signal, lease);
+    return await held.run(() => work(stop.signal, held));
   } catch (error) {
     // Node's APIs wrap the signal's reason in an AbortError.
-    const aborted = controller.signal.aborted && (error as Error | undefined)?.name === "AbortError";
-    throw aborted ? controller.signal.reason : error;
+    const aborted = stop.signal.aborted && (error as Error | undefined)?.name === "AbortError";
+    throw aborted ? stop.signal.reason : error;
   } finally {
     clearInterval(keepAlive);
-    caller?.removeEventListener("abort", cancel);
+    for (const hold of holds) hold.callbacks--;
   }
 }
 
 /** Finishes a run and returns its result as later callers will see it. */
-async function storeResult(hold: Hold, value: unknown): Promise<unknown> {
+async function storeResult(lease: HeldLease, value: unknown): Promise<unknown> {
   try {
     const encoded = JSON.stringify(value ?? null);
     const size = Buffer.byteLength(encoded);
     if (size > MAX_RESULT_BYTES) throw new RangeError(`${size} bytes exceed the limit of ${MAX_RESULT_BYTES}`);
     const result: unknown = JSON.parse(encoded);
-    await hold.finish({ result });
+    await lease.finish({ result });
     return result;
   } catch (cause) {
     if (cause instanceof HoldfastError && ![400, 413, 422].includes(cause.status ?? 0)) throw cause;
-    await hold.finish({ unencodable: true });
-    const message = `"${hold.name}" ran, but its result cannot be stored: ${cause}`;
+    await lease.finish({ unencodable: true });
+    const message = `"${lease.name}" ran, but its result cannot be stored: ${cause}`;
     throw new ConflictError(message, { code: "unencodable", cause });
   }
 }

@@ -15,6 +15,6 @@ export function now(): number {
 }
 
 /** Returns a random pause before a retry, of at most half of the time until the deadline. */
-export function retryDelay(deadline: number): number {
-  return Math.min(100 + Math.random() * 400, Math.max((deadline - now()) / 2, 10));
+export function retryDelay(deadline: number, longestMs = 500): number {
+  return Math.min(longestMs * (0.2 + Math.random() * 0.8), Math.max((deadline - now()) / 2, 10));
 }

@@ -9,19 +9,19 @@ export class HoldfastError extends Error {
   /** The HTTP status, if the error came from a response. */
   readonly status: number | undefined;
 
-  constructor(message: string, details: Details = {}) {
+  constructor(message?: string, details: Details = {}) {
     super(message, details);
     this.status = details.status;
   }
 }
 
 /** The lock was still held when the wait ended. */
-export class HeldError extends HoldfastError {
-  override name = "HeldError";
+export class LockHeldError extends HoldfastError {
+  override name = "LockHeldError";
   /** The holder's label, if the store reports it. */
   readonly holder: string | undefined;
 
-  constructor(message: string, details: Details & { holder?: string } = {}) {
+  constructor(message?: string, details: Details & { holder?: string } = {}) {
     super(message, details);
     this.holder = details.holder;
   }
@@ -33,15 +33,48 @@ export class UnavailableError extends HoldfastError {
   /** Whether the lock is free, but the store withholds grants after a restart or failover. */
   readonly paused: boolean;
 
-  constructor(message: string, details: Details & { paused?: boolean } = {}) {
+  constructor(message?: string, details: Details & { paused?: boolean } = {}) {
     super(message, details);
     this.paused = details.paused ?? false;
   }
 }
 
 /** The lease has ended, and another process may have acquired the lock. */
-export class LostError extends HoldfastError {
-  override name = "LostError";
+export class LockLostError extends HoldfastError {
+  override name = "LockLostError";
+}
+
+/** The lease's `holdAtMostMs` has elapsed. */
+export class HeldTooLongError extends LockLostError {
+  override name = "HeldTooLongError";
+}
+
+/** The caller asked for a lock that it already holds, and would have waited for itself. */
+export class SelfDeadlockError extends HoldfastError {
+  override name = "SelfDeadlockError";
+}
+
+/** A lock in a deadlock, and the label of its holder. */
+export interface HeldLock {
+  readonly name: string;
+  readonly holder: string;
+}
+
+/** The wait was ended to break a cycle of waits. Release all of the caller's locks, and start over. */
+export class DeadlockError extends HoldfastError {
+  override name = "DeadlockError";
+  /** Begins with the lock that the caller waited for, and ends with one that it holds. */
+  readonly cycle: readonly HeldLock[];
+
+  constructor(message?: string, details: Details & { cycle?: readonly HeldLock[] } = {}) {
+    super(message, details);
+    this.cycle = details.cycle ?? [];
+  }
+}
+
+/** The client was closed before or during the call. */
+export class ClosedError extends HoldfastError {
+  override name = "ClosedError";
 }
 
 /** The reason for a {@link ConflictError}. */
@@ -59,6 +92,6 @@ export class ConflictError extends HoldfastError {
 }
 
 /** Throw this from a callback passed to `once` if it failed before any side effect. The run does not count. */
-export class NoEffectError extends Error {
+export class NoEffectError extends HoldfastError {
   override name = "NoEffectError";
 }

@@ -1,16 +1,22 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { now, retryDelay } from "./clock.js";
-import { HoldfastError, LostError, UnavailableError } from "./errors.js";
+import { enclosingLeases } from "./context.js";
+import { HeldTooLongError, HoldfastError, LockHeldError, LockLostError, UnavailableError } from "./errors.js";
+import type { Json } from "./network.js";
 import type { Request } from "./options.js";
-import { CLEANUP_TIMEOUT_MS, type Json, mayHaveTakenEffect, type Transport } from "./transport.js";
-import type { Lease } from "./types.js";
+import type { Session } from "./session.js";
+import { onAbort } from "./signals.js";
+import { CLEANUP_TIMEOUT_MS, retryInBackground } from "./transport.js";
 
 // Timers stop during system suspend, so the clock is read at least this often.
 const MAX_SLEEP_MS = 1000;
-const MIN_RENEWAL_TIMEOUT_MS = 100;
+// A renewal that is unanswered after this long, or a quarter of the TTL, is joined by another.
+const MAX_HEDGE_DELAY_MS = 3000;
+// A renewal runs until the deadline, but a long TTL must not pile up connections to a hung daemon.
+const MAX_RENEWAL_TIMEOUT_MS = 30_000;
 
 /** A confirmation of a lease. The deadline is a reading of `now()`. */
-interface Grant {
+export interface Grant {
   id: string;
   token: bigint;
   ttlMs: number;
@@ -24,63 +30,144 @@ export function parseGrant({ id, token, ttl_ms: ttlMs, waited_ms: waited }: Json
   return { id, token: BigInt(token), ttlMs, deadline: Math.min(sent + waited, now()) + ttlMs };
 }
 
-/** Renews and releases a granted lock. clients/README.md specifies the behavior. */
-export class Hold implements Lease {
-  readonly #controller = new AbortController();
-  readonly name: string;
+function renewalTime({ deadline, ttlMs }: Grant): number {
+  return deadline - (ttlMs * 2) / 3;
+}
+
+/** A granted lock, which one lease or several reentrant ones use. clients/README.md specifies the behavior. */
+export class Hold {
+  readonly session: Session;
+  readonly request: Request;
   readonly token: bigint;
-  readonly signal: AbortSignal = this.#controller.signal;
-  readonly #transport: Transport;
-  readonly #holdUntil: number;
+  /** The number of leases that have not been released. */
+  leases = 0;
+  /** The number of callbacks that are running under the lock. */
+  callbacks = 0;
+
+  readonly #acquireBody: Json;
+  readonly #stop = new AbortController();
+  readonly #end = new AbortController();
+  readonly #closeLink: Disposable;
+  readonly #exitLink: Disposable;
   #grant: Grant;
+  #keepUntil = 0;
+  #cutoff = Infinity;
+  #timer: NodeJS.Timeout | undefined;
+  #nextRenewal: number;
+  #unansweredUrl: string | undefined; // where the latest renewal is in flight
   #renewalError: unknown;
-  #released: Promise<unknown> | undefined;
 
-  constructor(transport: Transport, request: Request, grant: Grant) {
-    this.name = request.name;
+  /** `acquireBody` is the request that obtained the grant. */
+  constructor(session: Session, request: Request, acquireBody: Json, grant: Grant) {
+    this.session = session;
+    this.request = request;
     this.token = grant.token;
-    this.#transport = transport;
-    this.#holdUntil = now() + (request.fields.hold_at_least_ms ?? 0);
+    this.#acquireBody = acquireBody;
     this.#grant = grant;
-    void this.#keepAlive();
+    this.#nextRenewal = renewalTime(grant);
+    this.#closeLink = onAbort(session.closing, () => this.#stop.abort(session.closing.reason));
+    this.#exitLink = session.transport.network.releaseAtExit(() => this.#exitRelease());
+    session.holds.add(this);
+    session.track(new Promise((resolve) => this.#end.signal.addEventListener("abort", resolve)));
+    this.#schedule();
   }
 
-  get valid(): boolean {
-    if (now() >= this.#grant.deadline) this.#end("was lost: it was not renewed in time", this.#renewalError);
-    return !this.signal.aborted;
+  get name(): string {
+    return this.request.name;
   }
 
-  check(): void {
-    if (!this.valid) throw this.signal.reason;
+  /** The secret lease ID. */
+  get id(): string {
+    return this.#grant.id;
   }
 
-  async release(): Promise<void> {
-    if (this.#released) {
-      await this.#released;
-      return;
-    }
-    // Abort listeners may call release, so they must not run before #released is set.
-    const result = Promise.resolve().then(() => this.#release());
-    this.#released = result.catch(() => {});
-    await result;
+  /** Aborts when the work must stop. The lock may still be held then. */
+  get signal(): AbortSignal {
+    return this.#stop.signal;
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
+  /** Whether the lock is neither lost nor released. */
+  get active(): boolean {
+    this.#readClock();
+    return !this.#end.signal.aborted;
+  }
+
+  get remainingMs(): number {
+    return this.active ? Math.max(0, this.#grant.deadline - now()) : 0;
+  }
+
+  /** The error that releasing a lease reports: `HeldTooLongError`, another `LockLostError`, or undefined. */
+  get loss(): LockLostError | undefined {
+    this.#readClock();
+    return this.#stop.signal.reason instanceof HeldTooLongError ? this.#stop.signal.reason : this.#end.signal.reason;
+  }
+
+  /** Starts counting the minimum and maximum hold time. */
+  startHoldTime(): void {
+    const { atLeastMs, atMostMs } = this.request.holdTime;
+    this.#keepUntil = now() + atLeastMs;
+    if (atMostMs > 0) this.#cutoff = now() + atMostMs;
+    this.#schedule();
+  }
+
+  /** Has the store keep the lock for the minimum hold time. It repeats the acquire, which returns the same hold. */
+  async writeMinimum(signal: AbortSignal): Promise<void> {
+    const body = { ...this.#acquireBody, wait_ms: 0, hold_at_least_ms: this.request.holdTime.atLeastMs };
     try {
-      await this.release();
+      const response = await this.session.transport.call({ path: "/v1/acquire", body, signal });
+      const grant = parseGrant(response, now());
+      if (grant.token === this.token) return;
+      this.#grant = grant; // a new hold, which the release must free
     } catch (error) {
-      if (!(error instanceof UnavailableError)) throw error;
+      if (!(error instanceof LockHeldError)) throw error;
     }
+    this.lose("it expired or was forcibly released");
+  }
+
+  /** Ends the hold without releasing the lock. */
+  lose(why: string, cause?: unknown): void {
+    if (this.#end.signal.aborted) return;
+    const detail = cause instanceof Error ? ` (${cause.message})` : "";
+    const error = new LockLostError(`lock "${this.name}" was lost: ${why}${detail}`, cause ? { cause } : {});
+    // A lock that close has abandoned is still in the store, and the end of the process ends its work.
+    if (!this.session.closing.aborted) this.#exitLink[Symbol.dispose]();
+    this.#finalize(error);
+    this.session.warn(error.message);
+  }
+
+  /** Releases the lock, and rejects as `Lease.release` does. */
+  async release(): Promise<void> {
+    using _ = this.#exitLink;
+    const { loss, active } = this;
+    this.#finalize(new LockLostError(`lock "${this.name}" was released`));
+    if (!active) {
+      await this.session.track(this.#sendRelease(CLEANUP_TIMEOUT_MS)).catch(() => {}); // the store may still have it
+      throw loss;
+    }
+
+    let found: boolean;
+    try {
+      found = await this.session.track(this.#sendRelease());
+    } catch (error) {
+      void retryInBackground(error, () => this.#sendRelease(CLEANUP_TIMEOUT_MS));
+      this.session.warn(`cannot release lock "${this.name}", which may stay taken until it expires: ${error}`);
+      throw loss ?? error;
+    }
+    if (loss) throw loss;
+    if (found) return;
+    const error = new LockLostError(`lock "${this.name}" was lost before its release`, { status: 410 });
+    this.session.warn(error.message); // the caller may have an error of its own to report
+    throw error;
   }
 
   /** Records the outcome of an idempotent run, which releases its lock. It retries until the deadline. */
   async finish(outcome: Json): Promise<void> {
-    this.#released ??= Promise.resolve();
-    this.#end("was released");
+    using _ = this.#exitLink;
+    this.#finalize(new LockLostError(`lock "${this.name}" was released`));
     const { id, deadline } = this.#grant;
     for (;;) {
       try {
-        await this.#transport.call("/v1/once/finish", { id, ...outcome });
+        await this.session.track(this.session.transport.call({ path: "/v1/once/finish", body: { id, ...outcome } }));
         return;
       } catch (error) {
         if (!(error instanceof UnavailableError) || now() >= deadline) throw error;
@@ -89,60 +176,101 @@ export class Hold implements Lease {
     }
   }
 
-  #end(how: string, cause?: unknown): void {
-    if (this.signal.aborted) return;
-    this.#controller.abort(new LostError(`lock "${this.name}" ${how}`, cause ? { cause } : {}));
+  #finalize(reason: LockLostError): void {
+    if (this.#end.signal.aborted) return;
+    clearTimeout(this.#timer);
+    this.session.holds.delete(this);
+    this.#closeLink[Symbol.dispose]();
+    this.#end.abort(reason);
+    this.#stop.abort(reason);
   }
 
-  async #keepAlive(): Promise<void> {
-    const pause = (ms: number) => sleep(ms, undefined, { ref: false, signal: this.signal }).catch(() => {});
-    while (this.valid) {
-      const { deadline, ttlMs } = this.#grant;
-      const idle = deadline - (ttlMs * 2) / 3 - now();
-      if (idle > 0) {
-        await pause(Math.min(idle, MAX_SLEEP_MS));
-      } else {
-        await this.#transport.failover((url) => this.#renew(url)).catch(() => pause(retryDelay(deadline)));
-      }
+  /** Applies the deadline and the maximum hold time. After a pause, the holder may run before the timer has. */
+  #readClock(): void {
+    if (this.#end.signal.aborted) return;
+    const time = now();
+    const { deadline } = this.#grant;
+    if (Math.min(time, deadline) >= this.#cutoff && !this.#stop.signal.aborted) {
+      const { atMostMs } = this.request.holdTime;
+      this.#stop.abort(new HeldTooLongError(`lock "${this.name}" was held for longer than ${atMostMs} ms`));
     }
+    if (time < deadline) return;
+    this.lose(deadline >= this.#cutoff ? "it was held too long" : "it was not renewed in time", this.#renewalError);
   }
 
-  async #renew(url: string): Promise<void> {
-    if (!this.valid) return;
-    const sent = now();
-    const remaining = this.#grant.deadline - sent;
-    const timeoutMs = Math.min(this.#transport.timeoutMs, remaining, Math.max(remaining / 2, MIN_RENEWAL_TIMEOUT_MS));
+  /** Sends a renewal if one is due, and sets the timer for the next event. */
+  #schedule(): void {
+    if (!this.active) return;
+    const time = now();
+    if (time >= this.#nextRenewal && time < this.#cutoff) {
+      this.#nextRenewal = time + Math.min(this.#grant.ttlMs / 4, MAX_HEDGE_DELAY_MS);
+      void this.#renew();
+    }
+    const nextEvent = time < this.#cutoff ? Math.min(this.#nextRenewal, this.#cutoff) : Infinity;
+    const delayMs = Math.min(nextEvent - time, this.#grant.deadline - time, MAX_SLEEP_MS);
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#schedule(), Math.ceil(delayMs)).unref();
+  }
+
+  async #renew(): Promise<void> {
+    const { transport } = this.session;
+    if (this.#unansweredUrl) transport.avoid(this.#unansweredUrl);
+    const grant = this.#grant;
     try {
-      const response = await this.#transport.post(`${url}/v1/renew`, { id: this.#grant.id }, timeoutMs, this.signal);
-      if (this.valid) this.#grant = parseGrant(response, sent);
-      this.#renewalError = undefined;
+      await transport.failover((url) => this.#renewAt(url, grant));
+    } catch {
+      if (this.#grant === grant) this.#nextRenewal = Math.min(this.#nextRenewal, now() + retryDelay(grant.deadline));
+    }
+    this.#schedule();
+  }
+
+  /** Makes one attempt to replace `grant`, unless that has become unnecessary. */
+  async #renewAt(url: string, grant: Grant): Promise<void> {
+    const sent = now();
+    if (this.#grant !== grant || !this.active || sent >= this.#cutoff) return;
+    this.#unansweredUrl = url;
+    try {
+      const response = await this.session.transport.send(url, {
+        path: "/v1/renew",
+        body: { id: grant.id },
+        timeoutMs: Math.min(grant.deadline - sent, MAX_RENEWAL_TIMEOUT_MS),
+        signal: this.#end.signal,
+        background: true,
+      });
+      this.#confirm(parseGrant(response, sent));
     } catch (cause) {
-      if (cause instanceof LostError) return this.#end("was lost: it expired or was forcibly released");
+      if (cause instanceof LockLostError) return this.lose("it expired or was forcibly released");
       this.#renewalError = cause;
       throw new UnavailableError("the renewal failed", { cause }); // whatever the cause, another daemon may succeed
+    } finally {
+      if (this.#unansweredUrl === url) this.#unansweredUrl = undefined;
     }
   }
 
-  async #release(): Promise<void> {
-    if (!this.valid) {
-      await this.#sendRelease(CLEANUP_TIMEOUT_MS).catch(() => {}); // the store may still have the hold
-      throw this.signal.reason;
-    }
-    this.#end("was released");
-    await this.#sendRelease(this.#transport.timeoutMs);
+  /** Accepts a confirmation, unless it comes after the deadline or after that of a later renewal. */
+  #confirm(grant: Grant): void {
+    if (!this.active || grant.deadline <= this.#grant.deadline) return;
+    this.#grant = grant;
+    this.#nextRenewal = renewalTime(grant);
+    this.#renewalError = undefined;
   }
 
-  #sendRelease(timeoutMs: number): Promise<void> {
-    let maybeReleased = false;
-    return this.#transport.failover(async (url) => {
-      const body = { id: this.#grant.id, delay_ms: Math.max(0, Math.ceil(this.#holdUntil - now())) };
-      try {
-        await this.#transport.post(`${url}/v1/release`, body, timeoutMs);
-      } catch (error) {
-        if (error instanceof UnavailableError) maybeReleased ||= mayHaveTakenEffect(error);
-        if (!(error instanceof LostError)) throw error;
-        if (!maybeReleased) throw new LostError(`lock "${this.name}" was lost before its release`, error);
-      }
+  #releaseBody(): Json {
+    return { id: this.id, delay_ms: Math.max(0, Math.ceil(this.#keepUntil - now())) };
+  }
+
+  /** Resolves to whether the store still had the hold. A `timeoutMs` marks a cleanup, which no caller depends on. */
+  #sendRelease(timeoutMs?: number): Promise<boolean> {
+    return this.session.transport.remove({
+      path: "/v1/release",
+      body: this.#releaseBody(),
+      ...(timeoutMs && { timeoutMs }),
     });
+  }
+
+  #exitRelease(): Json | undefined {
+    // A callback that the exit cuts short may have writes in flight, unless it is the one that exits.
+    const interrupted = this.callbacks > 0 && !enclosingLeases().some((lease) => lease.hold === this);
+    return interrupted ? undefined : this.#releaseBody();
   }
 }

@@ -1,54 +1,107 @@
-import { createHash, randomUUID } from "node:crypto";
+import { createHash } from "node:crypto";
 import { hostname } from "node:os";
+import { basename } from "node:path";
 import { inspect } from "node:util";
-import type { CommonOptions, LockOptions, OnceOptions } from "./types.js";
+import type { Json } from "./network.js";
+import type { JobOptions, LockOptions, OnceOptions } from "./types.js";
+
+export const EXCLUSIVE = 1;
+export const SHARED = -1;
+
+/** The minimum and maximum hold time. Zero means none. */
+export interface HoldTime {
+  atLeastMs: number;
+  atMostMs: number;
+}
 
 /** A validated acquisition. */
 export interface Request {
-  path: "/v1/acquire" | "/v1/once/begin";
+  /** The lock name, without the client's prefix. */
   name: string;
-  fields: { request_id: string; ttl_ms?: number; limit?: number; hold_at_least_ms?: number; [field: string]: unknown };
+  limit: number;
+  label: string;
+  ttlMs: number | undefined;
   waitMs: number;
-  signal?: AbortSignal;
+  /** How long to keep retrying while no daemon is available. */
+  retryMs: number;
+  holdTime: HoldTime;
+  /** The caller starts the hold time later, so the grant must not record the minimum. */
+  deferHoldTime?: boolean;
+  reentrant: boolean;
+  signal: AbortSignal | undefined;
+  /** For an idempotent run, the fields of `/v1/once/begin`. */
+  run?: Json;
 }
 
-const COMMON_OPTIONS = ["waitMs", "ttlMs", "label", "signal"];
+const COMMON_OPTIONS = ["ttlMs", "label", "signal"];
+const HOLD_TIME_OPTIONS = ["holdAtLeastMs", "holdAtMostMs"];
+const MIN_JOB_RETRY_MS = 3000;
+const MAX_EXPECT_MS = 10 * 365 * 86_400_000;
 
-export function lockRequest(name: string, options: LockOptions): Request {
-  checkKeys(options, [...COMMON_OPTIONS, "shared", "limit", "holdAtLeastMs"]);
-  const { shared, limit = 1 } = options;
+export function lockRequest(name: string, options: LockOptions, defaultWaitMs = Infinity): Request {
+  checkKeys(options, [...COMMON_OPTIONS, ...HOLD_TIME_OPTIONS, "waitMs", "shared", "limit", "reentrant"]);
+  return newRequest(name, { ...options, waitMs: options.waitMs ?? defaultWaitMs });
+}
+
+export function jobRequest(name: string, options: JobOptions): Request {
+  checkKeys(options, [...COMMON_OPTIONS, ...HOLD_TIME_OPTIONS, "expectMs"]);
+  const atLeastMs = duration("holdAtLeastMs", options.holdAtLeastMs, 1);
+  if (!atLeastMs) throw new TypeError("holdAtLeastMs is required: pass more than twice the skew of the hosts' clocks");
+  duration("expectMs", options.expectMs, 0, MAX_EXPECT_MS);
+  // Any later, and another host could have run the job and released the lock.
+  const retryMs = Math.max(atLeastMs / 2, MIN_JOB_RETRY_MS);
+  return { ...newRequest(name, { ...options, waitMs: 0 }), retryMs };
+}
+
+export function onceRequest(key: string, options: OnceOptions): Request {
+  checkKeys(options, [...COMMON_OPTIONS, "waitMs", "payload", "retentionMs", "atMostOnce"]);
+  checkName(key);
+  const { payload } = options;
+  const run = {
+    key,
+    payload_sha256: payload === undefined ? undefined : createHash("sha256").update(payload).digest("hex"),
+    retention_ms: duration("retentionMs", options.retentionMs, 1),
+    at_most_once: options.atMostOnce,
+  };
+  return { ...newRequest(`once/${key}`, options), run };
+}
+
+function newRequest(name: string, options: LockOptions): Request {
+  checkName(name);
+  const { shared, limit = EXCLUSIVE, label = defaultLabel(), reentrant = false, signal } = options;
   if (!Number.isInteger(limit) || limit < 1) {
     throw new RangeError(`invalid limit ${inspect(limit)}: expected an integer of at least 1`);
   }
   if (shared && limit !== 1) throw new RangeError(`invalid limit ${limit}: pass either shared or limit, not both`);
-  return newRequest("/v1/acquire", name, options, {
-    name,
-    limit: shared ? -1 : limit,
-    hold_at_least_ms: duration("holdAtLeastMs", options.holdAtLeastMs, 0),
-  });
-}
 
-export function onceRequest(key: string, options: OnceOptions): Request {
-  checkKeys(options, [...COMMON_OPTIONS, "payload", "retentionMs", "atMostOnce", "prefix"]);
-  const { prefix = "", payload } = options;
-  return newRequest("/v1/once/begin", `${prefix}once/${key}`, options, {
-    key,
-    prefix,
-    payload_sha256: payload === undefined ? undefined : createHash("sha256").update(payload).digest("hex"),
-    retention_ms: duration("retentionMs", options.retentionMs, 1),
-    at_most_once: options.atMostOnce,
-  });
-}
-
-function newRequest(path: Request["path"], name: string, options: CommonOptions, fields: object): Request {
-  const { waitMs, ttlMs, label = `${hostname()}/node[${process.pid}]`, signal } = options;
+  const atLeastMs = duration("holdAtLeastMs", options.holdAtLeastMs, 0) ?? 0;
+  const atMostMs = duration("holdAtMostMs", options.holdAtMostMs, 0) ?? 0;
+  if (atMostMs > 0 && atMostMs < atLeastMs) {
+    throw new RangeError(`invalid holdAtMostMs ${atMostMs}: expected at least the minimum, ${atLeastMs}`);
+  }
+  const waitMs = options.waitMs === Infinity ? Infinity : (duration("waitMs", options.waitMs, 0) ?? Infinity);
   return {
-    path,
     name,
-    fields: { ...fields, label, ttl_ms: duration("ttlMs", ttlMs, 1), request_id: randomUUID() },
-    waitMs: waitMs === Infinity ? waitMs : (duration("waitMs", waitMs, 0) ?? Infinity),
+    limit: shared ? SHARED : limit,
+    label,
+    ttlMs: duration("ttlMs", options.ttlMs, 1),
+    waitMs,
+    retryMs: waitMs,
+    holdTime: { atLeastMs, atMostMs },
+    reentrant,
     signal,
   };
+}
+
+export function defaultLabel(): string {
+  return `${hostname()}/${basename(process.argv[1] || "node")}[${process.pid}]`;
+}
+
+/** Rejects what would pass for a name once it has a prefix, such as `undefined`. The daemon checks the rest. */
+export function checkName(name: string): void {
+  if (typeof name !== "string" || name === "") {
+    throw new TypeError(`invalid name or key ${inspect(name)}: expected a nonempty string`);
+  }
 }
 
 /** Rejects misspelled options, which would otherwise silently turn into defaults such as an unlimited wait. */
@@ -58,9 +111,10 @@ export function checkKeys(options: object, known: string[]): void {
   if (unknown) throw new TypeError(`unknown option ${inspect(unknown)}: expected one of ${known.join(", ")}`);
 }
 
-export function duration(option: string, value: number | undefined, min: number): number | undefined {
-  if (value !== undefined && !(Number.isFinite(value) && value >= min)) {
-    throw new RangeError(`invalid ${option} ${inspect(value)}: expected a number of milliseconds, at least ${min}`);
+export function duration(option: string, value: number | undefined, min: number, max = Infinity): number | undefined {
+  if (value !== undefined && !(Number.isFinite(value) && value >= min && value <= max)) {
+    const range = max === Infinity ? `at least ${min}` : `from ${min} to ${max}`;
+    throw new RangeError(`invalid ${option} ${inspect(value)}: expected a number of milliseconds, ${range}`);
   }
   return value;
 }

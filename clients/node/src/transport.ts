@@ -1,135 +1,137 @@
-// HTTP requests and failover. The protocol is described in docs/daemon/http-api.md.
+// Failover between daemons, and retries.
 
-import * as http from "node:http";
-import * as https from "node:https";
-import { text } from "node:stream/consumers";
-import { inspect } from "node:util";
 import { now } from "./clock.js";
-import { type ConflictCode, ConflictError, HeldError, HoldfastError, LostError, UnavailableError } from "./errors.js";
-import { checkKeys, duration } from "./options.js";
-import type { ClientOptions } from "./types.js";
-
-export type Json = Record<string, unknown>;
+import { HoldfastError, LockLostError, UnavailableError } from "./errors.js";
+import { type Exchange, type Json, mayHaveTakenEffect, type Network, URGENT_PATHS } from "./network.js";
+import { Queue } from "./queue.js";
 
 /** The timeout for requests whose outcome does not affect the caller. */
 export const CLEANUP_TIMEOUT_MS = 1000;
 
 // Even a single URL is retried, because it may be a load balancer that picks another daemon next time.
 const MIN_ATTEMPTS = 3;
-const IDLE_TIMEOUT_MS = 15_000;
-const NOT_PROCESSED = [408, 421, 429];
-const RETRYABLE = [...NOT_PROCESSED, 502, 503, 504];
+// The timeout of the first request to a daemon that has not answered within RESPONSIVE_MS, if another is left to try.
+const PROBE_TIMEOUT_MS = 2000;
+const RESPONSIVE_MS = 30_000;
+// The limit on requests in flight that are neither urgent nor waits. Each has its own connection.
+const MAX_ORDINARY_REQUESTS = 64;
+const BACKGROUND_RETRY_DELAYS_MS = [1000, 2000, 4000, 8000, 16_000, 32_000];
+
+/** Makes a request to the daemon at `url`, normally with the given timeout. */
+type Attempt<T> = (url: string, timeoutMs: number) => Promise<T>;
+
+type Call = Omit<Exchange, "timeoutMs"> & { timeoutMs?: number };
 
 export class Transport {
+  readonly network: Network;
   readonly timeoutMs: number;
-  readonly #urls: string[];
-  readonly #headers: http.OutgoingHttpHeaders = { "content-type": "application/json" };
-  readonly #httpAgent: http.Agent;
-  readonly #httpsAgent: https.Agent;
+  readonly #answeredAt = new Map<string, number>();
+  readonly #ordinaryRequests = new Queue(MAX_ORDINARY_REQUESTS);
   #current = 0;
 
-  constructor(urls: readonly string[], options: ClientOptions) {
-    checkKeys(options, ["accessToken", "tls", "timeoutMs"]);
-    if (urls.length === 0) throw new TypeError("the list of URLs is empty: pass at least one daemon");
-    this.#urls = urls.map(baseUrl);
-    this.timeoutMs = duration("timeoutMs", options.timeoutMs, 1) ?? 5000;
-    if (options.accessToken) this.#headers.authorization = `Bearer ${options.accessToken.trim()}`;
-    // The global agents may have a proxy, or a connection limit that would let waiters starve a renewal.
-    const pool = { keepAlive: true, maxSockets: Infinity, timeout: IDLE_TIMEOUT_MS };
-    this.#httpAgent = new http.Agent(pool);
-    this.#httpsAgent = new https.Agent({ ...options.tls, ...pool });
+  constructor(network: Network, timeoutMs: number) {
+    this.network = network;
+    this.timeoutMs = timeoutMs;
   }
 
-  /** Sends a request, with failover. */
-  call(path: string, body: Json, timeoutMs = this.timeoutMs): Promise<Json> {
-    return this.failover((url) => this.post(url + path, body, timeoutMs));
+  /** Reports whether the daemon has answered recently, so that its silence during a wait means contention. */
+  isResponsive(url: string): boolean {
+    return now() - (this.#answeredAt.get(url) ?? -Infinity) < RESPONSIVE_MS;
   }
 
-  /** Calls `attempt` with one daemon's URL after another for as long as it throws `UnavailableError`. */
-  async failover<T>(attempt: (url: string) => Promise<T>): Promise<T> {
+  /** Makes later calls start with the next daemon, if they would start with this one. */
+  avoid(url: string): void {
+    const { urls } = this.network;
+    if (urls[this.#current] === url) this.#current = (this.#current + 1) % urls.length;
+  }
+
+  /** Makes a single attempt at a request. */
+  async send(url: string, exchange: Exchange): Promise<Json> {
+    try {
+      const response = await this.network.send(url, exchange);
+      this.#answeredAt.set(url, now());
+      return response;
+    } catch (error) {
+      if (error instanceof HoldfastError && error.status) {
+        this.#answeredAt.set(url, now());
+      } else if (!exchange.signal?.aborted) {
+        this.#answeredAt.delete(url);
+      }
+      throw error;
+    }
+  }
+
+  /** Calls `attempt` for one daemon after another for as long as it throws `UnavailableError`. */
+  async failover<T>(attempt: Attempt<T>): Promise<T> {
     const start = now();
-    const count = this.#urls.length;
-    for (let index = this.#current, attempts = 1; ; index = (index + 1) % count, attempts++) {
+    const { urls } = this.network;
+    const order = [...urls.slice(this.#current), ...urls.slice(0, this.#current)];
+    let required = order.length;
+    for (let attempts = 1; ; attempts++) {
+      const url = order[(attempts - 1) % order.length]!;
+      const probing = attempts < order.length && !this.isResponsive(url) && this.timeoutMs > PROBE_TIMEOUT_MS;
+      const sent = now();
       try {
-        return await attempt(this.#urls[index]!);
+        return await attempt(url, probing ? PROBE_TIMEOUT_MS : this.timeoutMs);
       } catch (error) {
         if (!(error instanceof UnavailableError)) throw error;
-        if (this.#current === index) this.#current = (index + 1) % count;
-        if (attempts >= count && (attempts >= MIN_ATTEMPTS || now() - start >= this.timeoutMs)) throw error;
+        this.avoid(url);
+        // The daemon may be merely slow, so go around again until it has had the full timeout.
+        if (probing && now() - sent > PROBE_TIMEOUT_MS / 2) required = attempts + order.length;
+        const triedEnough = attempts >= MIN_ATTEMPTS || now() - start >= this.timeoutMs;
+        if (attempts >= required && triedEnough) throw error;
       }
     }
   }
 
-  /** Makes a single attempt at a request. If `signal` aborts, it closes the connection and throws the reason. */
-  async post(url: string, body: Json, timeoutMs: number, signal?: AbortSignal): Promise<Json> {
-    signal?.throwIfAborted();
-    const [protocol, agent] = url.startsWith("https:") ? [https, this.#httpsAgent] : [http, this.#httpAgent];
-    const data = JSON.stringify(body);
-    const request = protocol.request(url, { method: "POST", headers: this.#headers, agent });
-    const close = () => request.destroy(new Error(`no response within ${Math.round(timeoutMs)} ms`));
-    const timer = setTimeout(close, timeoutMs);
-    signal?.addEventListener("abort", close);
-    let response: http.IncomingMessage;
-    let content: string;
-    try {
-      response = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(data));
-      content = await text(response);
-    } catch (cause) {
+  /** Like `failover`, but first waits for room among the ordinary requests, so that a burst cannot crowd out renewals. */
+  async admit<T>(signal: AbortSignal | undefined, attempt: Attempt<T>): Promise<T> {
+    const admitted = await this.#ordinaryRequests.enter(this.timeoutMs, signal);
+    if (!admitted) {
       signal?.throwIfAborted();
-      const { message, code } = cause as NodeJS.ErrnoException;
-      throw new UnavailableError(`${url}: ${message || code}`, { cause });
-    } finally {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", close);
+      throw new UnavailableError(`the client had ${MAX_ORDINARY_REQUESTS} requests in flight for ${this.timeoutMs} ms`);
     }
-    return decode(url, response, content);
+    try {
+      return await this.failover(attempt);
+    } finally {
+      this.#ordinaryRequests.leave();
+    }
+  }
+
+  /** Sends a request, with failover. */
+  call(call: Call): Promise<Json> {
+    const attempt: Attempt<Json> = (url, timeoutMs) => this.send(url, { timeoutMs, ...call });
+    return URGENT_PATHS.includes(call.path) ? this.failover(attempt) : this.admit(call.signal, attempt);
+  }
+
+  /** Sends a release or forced release, with failover. Resolves to false if there was nothing to remove. */
+  remove(call: Call): Promise<boolean> {
+    let maybeRemoved = false;
+    return this.failover(async (url, timeoutMs) => {
+      try {
+        await this.send(url, { timeoutMs, ...call });
+        return true;
+      } catch (error) {
+        if (error instanceof LockLostError) return maybeRemoved;
+        maybeRemoved ||= mayHaveTakenEffect(error);
+        throw error;
+      }
+    });
   }
 }
 
-export function mayHaveTakenEffect(error: UnavailableError): boolean {
-  if (error.status) return !NOT_PROCESSED.includes(error.status);
-  const { syscall, code } = error.cause as NodeJS.ErrnoException;
-  return syscall !== "connect" && syscall !== "getaddrinfo" && code !== "ECONNREFUSED";
-}
-
-function baseUrl(input: string): string {
-  if (typeof input !== "string") throw new TypeError("invalid URL: pass a string or an array first, then the options");
-  if (input.includes("@")) throw new TypeError("invalid URL: pass the secret as accessToken, not in the URL");
-  if (!/^https?:\/\/[^,?#]+$/i.test(input) || !URL.canParse(input)) {
-    throw new TypeError(`invalid URL ${inspect(input)}: expected one such as 'http://127.0.0.1:4653', or an array`);
+/**
+ * Repeats a request that has just failed with `error`, for about a minute while it is unavailable, without keeping the
+ * process alive. Resolves to the last error, or to undefined after a success.
+ */
+export async function retryInBackground(error: unknown, request: () => Promise<unknown>): Promise<unknown> {
+  for (const delayMs of BACKGROUND_RETRY_DELAYS_MS) {
+    if (!(error instanceof UnavailableError)) break;
+    await new Promise((resolve) => setTimeout(resolve, delayMs).unref());
+    error = await request().then(
+      () => undefined,
+      (failure) => failure,
+    );
   }
-  return new URL(input).href.replace(/\/$/, "");
-}
-
-function decode(url: string, response: http.IncomingMessage, content: string): Json {
-  const status = response.statusCode!;
-  if (status === 204) return {};
-  const body = parseObject(content);
-  if (status === 200 && body) return body;
-
-  const problem = response.headers["content-type"]?.startsWith("application/problem+json") ? body : undefined;
-  const message = String(problem?.detail ?? `${url} responded with status ${status}`);
-  if (RETRYABLE.includes(status) || (status >= 500 && !problem)) {
-    throw new UnavailableError(message, { status, paused: problem?.code === "paused" });
-  }
-  if (!problem) throw new HoldfastError(`${message}; check that the URL points to holdfastd`, { status });
-  switch (status) {
-    case 409:
-      throw new ConflictError(message, { status, code: problem.code as ConflictCode });
-    case 410:
-      throw new LostError(message, { status });
-    case 423:
-      throw new HeldError(message, { status, holder: problem.holder as string | undefined });
-    default:
-      throw new HoldfastError(message, { status });
-  }
-}
-
-function parseObject(content: string): Json | undefined {
-  try {
-    const value: unknown = JSON.parse(content);
-    return value && typeof value === "object" ? (value as Json) : undefined;
-  } catch {
-    return undefined;
-  }
+  return error;
 }

@@ -3,68 +3,147 @@ import type { SecureContextOptions } from "node:tls";
 
 /** The options of the `Client` constructor. */
 export interface ClientOptions {
-  /** The secret to send with every request. */
+  /** Prepended to every lock name, idempotency key, election and job. Names in results and errors are without it. */
+  prefix?: string;
+  /** The secret to send with every request, unless the URL has one. */
   accessToken?: string;
-  /** Settings for https URLs, such as `ca`, `cert` and `key`. */
+  /** Settings for TLS, such as `ca`, `cert` and `key`. */
   tls?: SecureContextOptions;
   /** The time allowed for one request to one daemon, in addition to any wait. The default is 5,000. */
   timeoutMs?: number;
+  /** Receives what no caller may see, such as a loss in the background or a failed release. The default is `console`. */
+  logger?: Logger;
 }
 
+/** A destination for warnings. `console`, pino and winston all fit. */
+export interface Logger {
+  warn(message: string): void;
+}
+
+/** The options of every method that acquires a lock. */
 export interface CommonOptions {
-  /** How long to wait while the lock is held or unavailable. Zero tries once. The default is unlimited. */
-  waitMs?: number;
   /** How long the lock outlives a crashed holder or a blocked event loop. The default is the daemon's `--ttl`. */
   ttlMs?: number;
-  /** The holder name shown by the CLI and the console. The default has the host name and process ID. */
+  /** The holder name shown by the CLI and the console. The default is `HOST/PROGRAM[PID]`. */
   label?: string;
   /** Cancels the wait. After the grant it aborts the callback's signal, but does not release the lock. */
   signal?: AbortSignal;
 }
 
-/** The options of `withLock` and `acquire`. */
+/** The options of `withLock`, `acquire`, `tryAcquire`, `acquireAll` and `lead`. */
 export interface LockOptions extends CommonOptions {
+  /**
+   * How long to wait while the lock is held or unavailable. Zero tries once. The default is unlimited, except that it
+   * is zero for `tryAcquire`.
+   */
+  waitMs?: number;
   /** Acquire a read lock, which excludes only exclusive holders. */
   shared?: boolean;
   /** The number of concurrent holders, by default 1. All callers must use the same limit. */
   limit?: number;
   /** Keep the lock taken for this long after the grant, even if it is released sooner. */
   holdAtLeastMs?: number;
+  /**
+   * Abort the lease's signal with `HeldTooLongError` this long after the grant, and stop renewing it. The holder then
+   * has between two thirds of a TTL and one TTL to finish. The default, 0, sets no maximum.
+   */
+  holdAtMostMs?: number;
+  /**
+   * Inside a callback that holds the same lock, share its lease instead of rejecting with `SelfDeadlockError`. That
+   * lease must be exclusive or have the same mode. Its token, TTL, label and hold times apply, and the lock is released
+   * with the last lease.
+   */
+  reentrant?: boolean;
+}
+
+/** The options of `runJob`. */
+export interface JobOptions extends CommonOptions, Pick<LockOptions, "holdAtMostMs"> {
+  /** How long the lock stays taken. Choose more than twice the hosts' clock skew, and less than half of the period. */
+  holdAtLeastMs: number;
+  /** The longest time between two scheduled starts. Without it, the job is overdue only against its own history. */
+  expectMs?: number;
 }
 
 /** The options of `once`. */
-export interface OnceOptions extends CommonOptions {
+export interface OnceOptions extends CommonOptions, Pick<LockOptions, "waitMs"> {
   /** The input. Reusing the key with another payload rejects with `ConflictError`. */
   payload?: string | Uint8Array;
   /** How long to keep the result. The default is 24 hours. */
   retentionMs?: number;
   /** Reject with `ConflictError` instead of repeating an interrupted run. */
   atMostOnce?: boolean;
-  /** The access token's prefix, if it has one. */
-  prefix?: string;
 }
 
-/** A held lock, which is renewed in the background until it is released or lost. */
-export interface Lease {
-  /** The lock name. */
-  readonly name: string;
-  /** The fencing token, which increases with every grant. It is 0 if the store has no fencing. */
-  readonly token: bigint;
-  /** Aborts with a `LostError` when the lease is lost or released. A blocked event loop delays that. */
+/** The options of `forceRelease`. */
+export interface ForceReleaseOptions {
+  /** The holder or waiter to remove, as reported by `inspect`. The default is every current holder. */
+  owner?: string;
+  /** The explanation for the daemon's audit log. */
+  reason?: string;
+}
+
+/** What a {@link Lease} and {@link Leases} have in common. */
+export interface Releasable {
+  /**
+   * Aborts with `LockLostError` when a lock is lost or released, `HeldTooLongError` when `holdAtMostMs` elapses, or
+   * `ClosedError` when the client is closed. A blocked event loop delays that.
+   */
   readonly signal: AbortSignal;
-  /** Whether the lease is neither lost nor released. This reads the clock and sends no request. */
+  /** Whether `check` would succeed. */
   readonly valid: boolean;
-  /** Throws `LostError` unless the lease is valid. Call this before each side effect. */
+  /** Throws one of the signal's errors if the work must stop. It reads the clock and sends no request. */
   check(): void;
   /**
-   * Releases the lock. Further calls do nothing.
+   * Calls `work` as the holder, so that its acquires are nested ones, as they are inside `withLock`. Returns its result
+   * and releases nothing.
+   */
+  run<T>(work: () => T): T;
+  /**
+   * Ends the lease, and releases the lock unless a reentrant lease still uses it. Further calls do nothing.
    *
-   * @throws `LostError` if the lease had been lost, or `UnavailableError` if the lock is left to expire.
+   * @throws `LockLostError` if the lease had been lost, `HeldTooLongError` if `holdAtMostMs` had elapsed, or
+   * `UnavailableError` if no daemon responded. The client then keeps trying in the background for about a minute.
    */
   release(): Promise<void>;
-  /** Like `release`, but does not throw `UnavailableError`. */
+  /** Like `release`, but throws only `LockLostError` and `HeldTooLongError`. Other failures are logged. */
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** A held lock, which is renewed in the background until it is released or lost. */
+export interface Lease extends Releasable {
+  /** The lock name, without the client's prefix. */
+  readonly name: string;
+  /** The fencing token, which increases with every grant. It is 0 if the store has no fencing. */
+  readonly token: bigint;
+  /** How long the lease can be trusted without another renewal. It is 0 once the lease is lost or released. */
+  readonly remainingMs: number;
+  /** Returns the name, and the token in decimal, for `JSON.stringify`. */
+  toJSON(): { name: string; token: string };
+}
+
+/** Several locks that were acquired together. The set is valid only while all of them are. */
+export interface Leases extends Releasable {
+  /** One lease for each distinct name, sorted by name. */
+  readonly leases: readonly Lease[];
+}
+
+/** A holder of a lock, or a caller that waits for it. */
+export interface Contender {
+  /** Identifies it to `forceRelease`. It is empty for a waiter in this client's queue, or if the daemon hides it. */
+  readonly owner: string;
+  readonly label: string;
+  /** The fencing token. It is 0 for a waiter, or if the store has no fencing. */
+  readonly token: bigint;
+  /** The time since it requested the lock, including any wait. */
+  readonly ageMs: number;
+}
+
+/** The state of a lock. `JSON.stringify` writes its tokens as decimal strings. */
+export interface LockInfo {
+  readonly holders: Contender[];
+  /** In queue order, followed by the callers that wait in this client. */
+  readonly waiters: Contender[];
+}
+
 /** A callback that runs under a lock. It should stop when `signal` aborts. */
-export type Work<T> = (signal: AbortSignal, lease: Lease) => T | PromiseLike<T>;
+export type Work<T, Held = Lease> = (signal: AbortSignal, lease: Held) => T | PromiseLike<T>;

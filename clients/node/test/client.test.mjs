@@ -3,15 +3,19 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { getEventListeners } from "node:events";
+import { EventEmitter, getEventListeners, once } from "node:events";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
 import os from "node:os";
 import { beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { Client, HeldError, LostError } from "holdfast-client";
+import { Client, ClosedError, LockHeldError, LockLostError, SelfDeadlockError, withoutLeases } from "holdfast-client";
+import { FakeClient } from "holdfast-client/testing";
 
 const url = process.env.HOLDFAST_TEST_URL;
-const locks = new Client(url);
+const silent = { warn() {} };
+const locks = new Client(url, { logger: silent });
 let name;
 beforeEach(() => (name = randomUUID()));
 
@@ -28,8 +32,15 @@ async function forceRelease() {
   await fetch(`${url}/v1/break`, { method: "POST", headers: { "content-type": "application/json" }, body });
 }
 
+async function startServer(t, handler) {
+  const server = createServer(handler).listen(0, "127.0.0.1");
+  t.after(() => server.close().closeAllConnections());
+  await once(server, "listening");
+  return server;
+}
+
 function runScript(source) {
-  const prelude = `const locks = new (require("holdfast-client").Client)("${url}"), name = "${name}";`;
+  const prelude = `const locks = new (require("holdfast-client").Client)("${url}", { logger: { warn() {} } }), name = "${name}";`;
   return promisify(execFile)(process.execPath, ["-e", prelude + source], { timeout: 60_000 });
 }
 
@@ -43,7 +54,7 @@ test("the lock is released whether the callback returns or throws", async () => 
 });
 
 test("a loss is reported unless the callback has its own error", async () => {
-  await assert.rejects(locks.withLock(name, forceRelease), LostError);
+  await assert.rejects(locks.withLock(name, forceRelease), LockLostError);
   await assert.rejects(
     locks.withLock(name, () => forceRelease().then(() => JSON.parse(""))),
     SyntaxError,
@@ -53,10 +64,10 @@ test("a loss is reported unless the callback has its own error", async () => {
 test("a blocked event loop cannot hide the deadline", async () => {
   const work = async (signal, lease) => {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000);
-    assert.throws(() => lease.check(), LostError);
+    assert.throws(() => lease.check(), LockLostError);
     assert.ok(signal.aborted);
   };
-  await assert.rejects(locks.withLock(name, { ttlMs: 2000 }, work), LostError);
+  await assert.rejects(locks.withLock(name, { ttlMs: 2000 }, work), LockLostError);
 });
 
 test("a system suspend aborts the signal", { skip: process.platform !== "linux" }, async (t) => {
@@ -66,7 +77,7 @@ test("a system suspend aborts the signal", { skip: process.platform !== "linux" 
     await sleep(60_000, undefined, { signal });
     assert.fail("the signal did not abort");
   };
-  await assert.rejects(locks.withLock(name, { ttlMs: 3_600_000 }, work), LostError);
+  await assert.rejects(locks.withLock(name, { ttlMs: 3_600_000 }, work), LockLostError);
 });
 
 test("the caller's signal does not release the lock under a running callback", async () => {
@@ -74,7 +85,10 @@ test("the caller's signal does not release the lock under a running callback", a
   await locks.withLock(name, { signal: caller.signal }, async (signal, lease) => {
     caller.abort();
     assert.ok(signal.aborted && lease.valid);
-    await assert.rejects(locks.acquire(name, { waitMs: 0 }), HeldError);
+    await assert.rejects(
+      withoutLeases(() => locks.acquire(name, { waitMs: 0 })),
+      LockHeldError,
+    );
   });
   assert.deepEqual(getEventListeners(caller.signal, "abort"), []);
   await assert.rejects(locks.withLock(name, { signal: caller.signal }, assert.fail), { name: "AbortError" });
@@ -88,14 +102,148 @@ test("releasing more than once is harmless", async () => {
   });
 });
 
-test("waiters do not exhaust connections", async () => {
+test("many calls can share one signal", async (t) => {
+  const emitWarning = t.mock.method(process, "emitWarning");
+  const { signal } = new AbortController();
   let counter = 0;
-  const increment = async () => (counter = await sleep(1, counter + 1));
-  const lease = await locks.acquire(name);
-  const waiters = Array.from({ length: 150 }, () => locks.withLock(name, increment));
-  await waitFor((lock) => lock.waiters.length === 150);
-  await Promise.all([lease.release(), ...waiters]);
-  assert.equal(counter, 150);
+  const increment = async () => {
+    counter = await sleep(1, counter + 1);
+  };
+  const calls = Array.from({ length: 20 }, (_, i) => [
+    locks.withLock(name, { signal }, increment),
+    locks.withLock(name + i, { signal }, () => sleep(50)),
+  ]);
+  await Promise.all(calls.flat());
+  assert.equal(counter, 20);
+  assert.equal(emitWarning.mock.callCount(), 0);
+  assert.deepEqual(getEventListeners(signal, "abort"), []);
+});
+
+test("JSON has the tokens in decimal, and no secret", async () => {
+  await locks.withLock([name], async (signal, set) => {
+    const [lease] = set.leases;
+    const token = String(lease.token);
+    assert.equal(JSON.stringify(set), JSON.stringify({ leases: [{ name, token }] }));
+    assert.equal(JSON.parse(JSON.stringify(await locks.inspect(name))).holders[0].token, token);
+    assert.ok(lease.remainingMs > 0);
+  });
+});
+
+test("nesting follows the asynchronous context", async () => {
+  let background;
+  await locks.withLock(name, async () => {
+    await sleep(1);
+    await assert.rejects(locks.acquire(name), SelfDeadlockError);
+    // Another client is another contender.
+    assert.equal(await new Client(url).tryAcquire(name), null);
+    background = withoutLeases(() => locks.acquire(name));
+  });
+  const lease = await background;
+  await assert.rejects(
+    lease.run(() => locks.acquire(name)),
+    SelfDeadlockError,
+  );
+
+  // The lock is released with the last lease, whichever that is.
+  const nested = await lease.run(() => locks.acquire(name, { reentrant: true }));
+  await lease.release();
+  assert.deepEqual([lease.valid, lease.signal.aborted, nested.valid], [false, true, true]);
+  await nested.release();
+  assert.deepEqual((await inspect()).holders, []);
+});
+
+test("a long wait for the client's own lease is reported", async () => {
+  const warnings = new EventEmitter();
+  const client = new Client(url, { logger: { warn: (message) => warnings.emit("warning", message) } });
+  const lease = await client.acquire(name);
+  const second = client.withLock(name, () => {});
+  const [message] = await once(warnings, "warning");
+  assert.match(message, /holds through acquire/);
+  await lease.release();
+  await second;
+});
+
+test("a set is sorted as in Go, and starts over after a loss", async () => {
+  const fake = new FakeClient({ logger: silent });
+  const [first, last] = ["\uff5e", "\u{1f600}"]; // in UTF-16, the order is the opposite
+  const blocker = await fake.acquire(last);
+  const pending = fake.acquireAll([last, first]);
+  while ((await fake.inspect(last)).waiters.length === 0) await sleep(1);
+  fake.lose(first);
+  await blocker.release();
+  const set = await pending;
+  set.check();
+  assert.deepEqual(
+    set.leases.map((lease) => lease.name),
+    [first, last],
+  );
+  await set.release();
+});
+
+test("a lock that is broken before its set is complete is acquired again", async () => {
+  const blocker = await locks.acquire(`${name}/2`);
+  const pending = locks.acquireAll([name, `${name}/2`], { holdAtLeastMs: 1 });
+  await waitFor((lock) => lock.holders.length === 1);
+  await forceRelease();
+  await blocker.release();
+  const set = await pending;
+  assert.equal(String(set.leases[0].token), (await inspect()).holders[0].token);
+  await set.release();
+});
+
+test("a leader stops campaigning when its signal aborts or the client is closed", async () => {
+  const fake = new FakeClient({ logger: silent });
+  const caller = new AbortController();
+  const abortAndLose = () => {
+    caller.abort();
+    fake.lose(`leader/${name}`);
+  };
+  await assert.rejects(fake.lead(name, { signal: caller.signal }, abortAndLose), LockLostError);
+  await assert.rejects(
+    fake.lead(name, () => void fake.close()),
+    ClosedError,
+  );
+});
+
+test("a burst of calls shares a bounded number of connections", async (t) => {
+  const server = await startServer(t, (request, response) => setTimeout(() => response.end("{}"), 5));
+  let connections = 0;
+  server.on("connection", () => connections++);
+  const client = new Client(`holdfast://127.0.0.1:${server.address().port}`, { timeoutMs: 60_000 });
+  await Promise.all(Array.from({ length: 200 }, () => client.forget(name)));
+  assert.ok(connections <= 64, `${connections} connections`);
+});
+
+test("a secret in a file can rotate", async (t) => {
+  const seen = [];
+  const server = await startServer(t, (request, response) => {
+    seen.push(request.headers.authorization);
+    response.end("{}");
+  });
+  const directory = await mkdtemp(`${os.tmpdir()}/holdfast-`);
+  t.after(() => rm(directory, { recursive: true }));
+  const file = `${directory}/secret`;
+  await writeFile(file, "old\n");
+  const client = new Client(`holdfast://127.0.0.1:${server.address().port}?password_file=${file}`);
+  await client.forget(name);
+  await writeFile(file, "new\n");
+  await client.forget(name);
+  assert.deepEqual(seen, ["Bearer old", "Bearer new"]);
+});
+
+test("an exit releases every lock but those of the callbacks that it cuts short", async () => {
+  for (const script of [
+    "locks.acquire(name)",
+    "locks.acquire(name).then(() => locks.close())",
+    "locks.withLock(name, () => process.exit())",
+  ]) {
+    assert.deepEqual({ ...(await runScript(script)) }, { stdout: "", stderr: "" });
+    assert.deepEqual((await inspect()).holders, [], script);
+  }
+  await runScript(`
+    new Promise((started) => locks.withLock(name, { ttlMs: 600_000 }, () => new Promise(() => started())))
+      .then(() => process.exit());`);
+  assert.equal((await inspect()).holders.length, 1);
 });
 
 test("a callback keeps the process alive, but a lease does not", async () => {
@@ -105,7 +253,7 @@ test("a callback keeps the process alive, but a lease does not", async () => {
       .then(() => locks.acquire(name));`);
   await waitFor((lock) => lock.holders.length === 1);
   await forceRelease();
-  assert.deepEqual({ ...(await script) }, { stdout: "LostError\n", stderr: "" });
+  assert.deepEqual({ ...(await script) }, { stdout: "LockLostError\n", stderr: "" });
 });
 
 test("a run without a result is replayed", async () => {
@@ -130,7 +278,18 @@ test("invalid arguments are rejected", async () => {
     locks.withLock(name, async function* () {}),
     /generator/,
   );
-  for (const urls of [[], {}, "localhost:4653", "http://a,http://b", "http://:secret@a"]) {
-    assert.throws(() => new Client(urls), /URL/);
+  for (const urls of [
+    [],
+    {},
+    "localhost:4653",
+    "http://:secret@a",
+    "holdfast://secret@a",
+    "holdfast://a?ca=f",
+    ["holdfast://a", "holdfast://b"],
+  ]) {
+    assert.throws(
+      () => new Client(urls),
+      ({ message }) => message.includes("URL") && !message.includes("secret@"),
+    );
   }
 });

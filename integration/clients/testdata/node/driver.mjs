@@ -1,70 +1,171 @@
-// Implements the driver protocol (see ../../README.md). The argument is the path of the client's entry point.
+// Implements the driver protocol (see ../../README.md). The argument is the directory of the compiled client.
 
-import { once } from "node:events";
+import { EventEmitter, on, once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
-const { Client, NoEffectError } = await import(process.argv[2]);
+const { Client, NoEffectError } = await import(`${process.argv[2]}/index.js`);
+const { FakeClient } = await import(`${process.argv[2]}/testing.js`);
 
 const errorKinds = {
-  HeldError: "held",
-  LostError: "lost",
+  LockHeldError: "held",
+  LockLostError: "lost",
+  HeldTooLongError: "held_too_long",
   UnavailableError: "unavailable",
+  SelfDeadlockError: "self_deadlock",
+  DeadlockError: "deadlock",
+  ClosedError: "closed",
   ConflictError: "conflict",
   HoldfastError: "rejected",
+  TypeError: "invalid",
+  RangeError: "invalid",
   TimeoutError: "canceled",
   NoEffectError: "thrown",
   Error: "thrown",
 };
 
-const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-const write = (reply = {}) => console.log(JSON.stringify(reply));
-let client, lease;
+const logs = [];
+const logger = { warn: (message) => logs.push(message) };
+const describe = ({ owner, label, token, ageMs }) => ({ owner, label, token: String(token), age_ms: ageMs });
+let client;
 
-const commands = {
-  open({ urls, caFile, certFile, keyFile, ...options }) {
-    const [ca, cert, key] = [caFile, certFile, keyFile].map((file) => file && readFileSync(file));
-    client = new Client(urls, { ...options, tls: { ca, cert, key } });
-  },
-  async acquire({ name, cancelAfterMs, ...options }) {
-    lease = await client.acquire(name, { ...options, signal: cancelAfterMs && AbortSignal.timeout(cancelAfterMs) });
-    return { token: String(lease.token) };
-  },
-  check: () => lease.check(),
-  async await_loss() {
-    if (!lease.signal.aborted) await once(lease.signal, "abort");
-  },
-  release: () => lease.release(),
-  async once({ key, ...options }) {
-    const result = await client.once(key, options, (_, granted) => {
-      lease = granted;
-      write({ token: String(lease.token) });
-      return serve();
-    });
-    return { result };
-  },
-  forget: ({ key, ...options }) => client.forget(key, options),
-};
+/** A task that executes commands in order. Each method without a # is a command. */
+class Caller {
+  #name;
+  #inbox = new EventEmitter();
+  #commands = on(this.#inbox, "command");
+  #leases = [];
 
-async function read() {
-  const line = await lines.next();
-  if (line.done) process.exit();
-  const camelCase = (key) => key.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
-  return Object.fromEntries(Object.entries(JSON.parse(line.value)).map(([key, value]) => [camelCase(key), value]));
-}
+  static #byName = new Map();
 
-async function serve() {
-  for (;;) {
-    const { op, ...args } = await read();
-    if (op === "return") return args.result;
-    if (op === "return_unencodable") return 1n;
-    if (op === "throw") throw args.noEffect ? new NoEffectError() : new Error();
-    try {
-      write(await commands[op](args));
-    } catch (error) {
-      write({ ...error, error: errorKinds[error.name] ?? error.name, message: error.message });
+  static dispatch({ caller: name, ...command }) {
+    if (!Caller.#byName.has(name)) Caller.#byName.set(name, new Caller(name));
+    Caller.#byName.get(name).#inbox.emit("command", command);
+  }
+
+  constructor(name) {
+    this.#name = name;
+    this.#serve();
+  }
+
+  async #serve() {
+    for (;;) {
+      const next = await this.#commands.next();
+      const [{ op, ...args }] = next.value;
+      if (op === "return") return args.result;
+      if (op === "return_unencodable") return 1n;
+      if (op === "throw") throw args.noEffect ? new NoEffectError() : new Error();
+      try {
+        this.#write(await this[op](args));
+      } catch (error) {
+        const cycle = error.cycle?.map((lock) => lock.name);
+        this.#write({ ...error, error: errorKinds[error.name] ?? error.name, message: error.message, cycle });
+      }
     }
+  }
+
+  #write(reply) {
+    console.log(JSON.stringify({ ...reply, caller: this.#name }));
+  }
+
+  #push(lease) {
+    this.#leases.push(lease);
+    return { token: String((lease.leases?.[0] ?? lease).token) };
+  }
+
+  #work = async (_, lease) => {
+    const depth = this.#leases.length;
+    this.#write(this.#push(lease));
+    try {
+      return await this.#serve();
+    } finally {
+      this.#leases.length = depth;
+    }
+  };
+
+  open({ urls, fake, caFile, certFile, keyFile, ...options }) {
+    const [ca, cert, key] = [caFile, certFile, keyFile].map((file) => file && readFileSync(file));
+    client = fake
+      ? new FakeClient({ ...options, logger })
+      : new Client(urls, { ...options, logger, tls: { ca, cert, key } });
+  }
+
+  async acquire({ name, names, cancelAfterMs, ...options }) {
+    options.signal = cancelAfterMs && AbortSignal.timeout(cancelAfterMs);
+    return this.#push(await (names ? client.acquireAll(names, options) : client.acquire(name, options)));
+  }
+
+  async try_acquire({ name, ...options }) {
+    const lease = await client.tryAcquire(name, options);
+    return lease && this.#push(lease);
+  }
+
+  check() {
+    this.#leases.at(-1).check();
+  }
+
+  async await_loss() {
+    const { signal } = this.#leases.at(-1);
+    if (!signal.aborted) await once(signal, "abort");
+  }
+
+  release() {
+    return this.#leases.pop().release();
+  }
+
+  async inspect({ name }) {
+    const { holders, waiters } = await client.inspect(name);
+    return { holders: holders.map(describe), waiters: waiters.map(describe) };
+  }
+
+  async leader({ name }) {
+    const leader = await client.leader(name);
+    return { holders: leader ? [describe(leader)] : [] };
+  }
+
+  async force_release({ name, ...options }) {
+    return { result: await client.forceRelease(name, options) };
+  }
+
+  forget({ key }) {
+    return client.forget(key);
+  }
+
+  lose({ name }) {
+    client.lose(name);
+  }
+
+  logs() {
+    return { logs };
+  }
+
+  close() {
+    return client.close();
+  }
+
+  exit() {
+    process.exit();
+  }
+
+  async with_lock({ name, names, ...options }) {
+    await client.withLock(names ?? name, options, this.#work);
+  }
+
+  async lead({ name, ...options }) {
+    await client.lead(name, options, this.#work);
+  }
+
+  async run_job({ name, ...options }) {
+    return { result: await client.runJob(name, options, this.#work) };
+  }
+
+  async once({ key, ...options }) {
+    return { result: await client.once(key, options, this.#work) };
   }
 }
 
-await serve();
+const camelCase = (key) => key.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+for await (const line of createInterface({ input: process.stdin })) {
+  Caller.dispatch(Object.fromEntries(Object.entries(JSON.parse(line)).map(([key, value]) => [camelCase(key), value])));
+}
+process.exit();

@@ -1,0 +1,118 @@
+// The daemons' addresses and credentials. clients/README.md describes the syntax.
+
+import { readFileSync } from "node:fs";
+import type { SecureContextOptions } from "node:tls";
+import { inspect } from "node:util";
+import type { ClientOptions } from "./types.js";
+
+const DEFAULT_PORT = 4653;
+const HOLDFAST_URL = /^holdfast(s?):\/\/(?:([^/?#]*)@)?([^/?#@]+)(\/[^?#@]*)?(?:\?([^#]*))?$/i;
+const TLS_PARAMETERS = ["ca", "cert", "key"];
+const PARAMETERS = ["password_file", "password_env", ...TLS_PARAMETERS];
+
+export interface Address {
+  /** The base URL of each daemon, without a trailing slash. */
+  urls: string[];
+  tls: SecureContextOptions;
+  /** Returns the current secret, which is empty if there is none. */
+  secret(): string;
+}
+
+/** Parses the constructor's first argument. An error never quotes a URL, which may contain a secret. */
+export function parseAddress(input: string | readonly string[] | undefined, options: ClientOptions): Address {
+  const items = [input ?? defaultUrl()].flat();
+  if (items.some((item) => typeof item !== "string")) {
+    throw new TypeError("invalid URL: pass a string, an array or undefined first, then the options");
+  }
+  const [first] = items;
+  if (first === undefined) throw new TypeError("the list of URLs is empty: pass at least one daemon");
+  const accessToken = options.accessToken?.trim() ?? "";
+  const defaults = { urls: [], tls: { ...options.tls }, secret: () => accessToken };
+  if (items.length === 1 && isHoldfastUrl(first)) return parseHoldfastUrl(first, defaults);
+  return { ...defaults, urls: items.flatMap((item) => item.split(",")).map((url) => parseHttpUrl(url.trim())) };
+}
+
+function isHoldfastUrl(url: string): boolean {
+  return /^holdfasts?:/i.test(url);
+}
+
+function defaultUrl(): string {
+  // The variable may name a store that only the CLI can use, such as Redis.
+  const store = process.env.HOLDFAST_STORE ?? "";
+  return /^holdfast/i.test(store) ? store : "holdfast://127.0.0.1";
+}
+
+function parseHttpUrl(url: string): string {
+  if (isHoldfastUrl(url)) throw new TypeError("invalid URLs: put all hosts in one URL, as in holdfast://host1,host2");
+  const scheme = /^([a-z][a-z0-9+.-]*):\/\//i.exec(url)?.[1];
+  if (!scheme || !/^https?$/i.test(scheme)) {
+    const problem = scheme ? `has the scheme ${inspect(scheme)}` : "has no scheme";
+    throw new TypeError(`the URL ${problem}: pass the address of a daemon, such as holdfast://127.0.0.1:4653`);
+  }
+  if (/[@?#]/.test(url)) {
+    throw new TypeError(`an ${scheme} URL cannot have a secret or parameters: use a holdfast:// URL or the options`);
+  }
+  if (!URL.canParse(url)) throw new TypeError("the URL has an invalid host or port: expected one such as locks1:4653");
+  return new URL(url).href.replace(/\/+$/, "");
+}
+
+function parseHoldfastUrl(url: string, defaults: Address): Address {
+  const match = HOLDFAST_URL.exec(url);
+  if (!match) {
+    throw new TypeError(
+      "invalid URL: expected holdfast://[:SECRET@]HOST[:PORT][,HOST...][/PATH], with the secret percent-encoded",
+    );
+  }
+  const [, secure, userInfo, hosts = "", path = "", query] = match;
+  const parameters = new URLSearchParams(query);
+  const tls: Record<string, Buffer> = {};
+  for (const [name, value] of parameters) {
+    if (!PARAMETERS.includes(name)) {
+      throw new TypeError(`unknown URL parameter ${inspect(name)}: expected one of ${PARAMETERS.join(", ")}`);
+    }
+    if (!TLS_PARAMETERS.includes(name)) continue;
+    if (!secure) throw new TypeError(`the URL parameter ${name} requires TLS: use the scheme holdfasts`);
+    tls[name] = readFileSync(value);
+  }
+
+  const secret = secretSource(userInfo, parameters) ?? defaults.secret;
+  secret(); // report a missing file or variable now
+  const urls = hosts.split(",").map((host) => {
+    const port = /:\d+$/.test(host) ? "" : `:${DEFAULT_PORT}`;
+    return parseHttpUrl(`${secure ? "https" : "http"}://${host}${port}${path}`);
+  });
+  return { urls, tls: { ...defaults.tls, ...tls }, secret };
+}
+
+function secretSource(userInfo: string | undefined, parameters: URLSearchParams): (() => string) | undefined {
+  const file = parameters.get("password_file");
+  const variable = parameters.get("password_env");
+  if ([userInfo, file, variable].filter(Boolean).length > 1) {
+    throw new TypeError("the URL has more than one secret: use only one of :SECRET@, password_file and password_env");
+  }
+  if (file) return fileSecret(file);
+  if (variable) {
+    return () => {
+      const secret = process.env[variable]?.trim();
+      if (!secret) throw new TypeError(`password_env: the environment variable ${variable} is not set`);
+      return secret;
+    };
+  }
+  if (!userInfo) return undefined;
+  if (!userInfo.startsWith(":")) throw new TypeError("the URL has a user name: write holdfast://:SECRET@HOST");
+  const secret = decodeURIComponent(userInfo.slice(1));
+  return () => secret;
+}
+
+/** Reads the file for every request, so that the secret can rotate. */
+function fileSecret(file: string): () => string {
+  let secret = readFileSync(file, "utf8");
+  return () => {
+    try {
+      secret = readFileSync(file, "utf8");
+    } catch {
+      // A renewal must not fail because the file is being replaced, or the process is out of descriptors.
+    }
+    return secret.trim();
+  };
+}

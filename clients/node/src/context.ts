@@ -1,0 +1,28 @@
+// The leases that enclose the running code. Everything that a callback starts inherits them.
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import type { HeldLease } from "./lease.js";
+
+const storage = new AsyncLocalStorage<readonly HeldLease[]>();
+
+/** Returns the enclosing leases of all clients, innermost first. Some may have ended. */
+export function enclosingLeases(): readonly HeldLease[] {
+  return storage.getStore() ?? [];
+}
+
+/** Calls `work` with `leases` as the innermost ones. */
+export function withLeases<T>(leases: readonly HeldLease[], work: () => T): T {
+  // A loop that starts each round from the previous one's callback would otherwise collect leases forever.
+  return storage.run([...leases, ...enclosingLeases().filter((lease) => lease.active)], work);
+}
+
+/**
+ * Calls `work` as if no lease enclosed it, and returns its result.
+ *
+ * The client assumes that the holder of a lease waits for everything that its callback starts. Use this function for
+ * background work for which that is untrue. Its acquires then simply wait for the holder, rather than reentering or
+ * rejecting with `SelfDeadlockError` or `DeadlockError`.
+ */
+export function withoutLeases<T>(work: () => T): T {
+  return storage.run([], work);
+}

@@ -1,0 +1,136 @@
+import { withLeases } from "./context.js";
+import { LockLostError } from "./errors.js";
+import type { Hold } from "./hold.js";
+import type { Json } from "./network.js";
+import { anySignal, onAbort } from "./signals.js";
+import type { Lease, Leases } from "./types.js";
+
+/** Ignores a failed release, which the hold has logged: the work is done, and the client keeps trying. */
+function throwIfLost(error: unknown): void {
+  if (error instanceof LockLostError) throw error;
+}
+
+/** One caller's use of a hold. */
+export class HeldLease implements Lease {
+  readonly name: string;
+  readonly token: bigint;
+  readonly #hold: Hold;
+  readonly #controller = new AbortController();
+  readonly #link: Disposable;
+  #released: Promise<unknown> | undefined;
+
+  constructor(hold: Hold) {
+    this.name = hold.name;
+    this.token = hold.token;
+    this.#hold = hold;
+    this.#link = onAbort(hold.signal, () => this.#controller.abort(hold.signal.reason));
+    hold.leases++;
+  }
+
+  // This is not a field, so that logging a lease does not print the client's state.
+  get hold(): Hold {
+    return this.#hold;
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  /** Whether the lease still has the lock, even if its work has been told to stop. */
+  get active(): boolean {
+    return !this.#released && this.#hold.active;
+  }
+
+  get valid(): boolean {
+    return this.active && !this.signal.aborted;
+  }
+
+  get remainingMs(): number {
+    return this.active ? this.#hold.remainingMs : 0;
+  }
+
+  check(): void {
+    if (!this.valid) throw this.#hold.loss ?? this.signal.reason ?? this.#releasedError();
+  }
+
+  run<T>(work: () => T): T {
+    return withLeases([this], work);
+  }
+
+  async release(): Promise<void> {
+    if (this.#released) {
+      await this.#released;
+      return;
+    }
+    // Abort listeners may call release, so they must not run before #released is set.
+    const result = Promise.resolve().then(() => this.#release());
+    this.#released = result.catch(() => {});
+    await result;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release().catch(throwIfLost);
+  }
+
+  /** Ends the lease of an idempotent run by recording its outcome. */
+  finish(outcome: Json): Promise<void> {
+    this.#released ??= Promise.resolve();
+    return this.#hold.finish(outcome);
+  }
+
+  toJSON(): { name: string; token: string } {
+    return { name: this.name, token: String(this.token) };
+  }
+
+  async #release(): Promise<void> {
+    const hold = this.#hold;
+    hold.leases--;
+    if (hold.leases === 0) return hold.release();
+
+    const { loss } = hold;
+    this.#link[Symbol.dispose]();
+    this.#controller.abort(this.#releasedError());
+    if (loss) throw loss;
+  }
+
+  #releasedError(): LockLostError {
+    return new LockLostError(`lock "${this.name}" was released`);
+  }
+}
+
+export class LeaseSet implements Leases {
+  readonly leases: readonly HeldLease[];
+  readonly #signal: AbortSignal;
+
+  constructor(leases: readonly HeldLease[]) {
+    this.leases = leases;
+    this.#signal = anySignal(...leases.map((lease) => lease.signal)).signal; // the sources end with the set
+  }
+
+  get signal(): AbortSignal {
+    return this.#signal;
+  }
+
+  get valid(): boolean {
+    return this.leases.every((lease) => lease.valid);
+  }
+
+  check(): void {
+    for (const lease of this.leases) lease.check();
+  }
+
+  run<T>(work: () => T): T {
+    return withLeases(this.leases, work);
+  }
+
+  async release(): Promise<void> {
+    const results = await Promise.allSettled(this.leases.map((lease) => lease.release()));
+    const errors = results.flatMap((result) => (result.status === "rejected" ? [result.reason] : []));
+    errors.forEach(throwIfLost); // a loss matters more than a failed request
+    if (errors.length > 0) throw errors[0];
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release().catch(throwIfLost);
+  }
+}

@@ -1,0 +1,187 @@
+// Single HTTP requests. The protocol is described in docs/daemon/http-api.md.
+
+import * as http from "node:http";
+import * as https from "node:https";
+import { text } from "node:stream/consumers";
+import type { Address } from "./address.js";
+import { type ConflictCode, ConflictError, DeadlockError, type HeldLock, HoldfastError } from "./errors.js";
+import { LockHeldError, LockLostError, UnavailableError } from "./errors.js";
+import { type ExitRequest, sendAtExit } from "./exit.js";
+import { onAbort } from "./signals.js";
+
+export type Json = Record<string, unknown>;
+
+/** One request to one daemon. */
+export interface Exchange {
+  path: string;
+  /** A request without a body is a GET. */
+  body?: Json;
+  /** The time allowed, in addition to the body's `wait_ms`. */
+  timeoutMs: number;
+  /** Closes the connection. The request then rejects with the signal's reason. */
+  signal?: AbortSignal;
+  /** The request does not keep the process alive. */
+  background?: boolean;
+}
+
+/** The means of reaching a daemon, which the test double replaces. */
+export interface Network {
+  readonly urls: readonly string[];
+  /** Resolves to the body of a successful response, and otherwise rejects with the error for its status. */
+  send(url: string, exchange: Exchange): Promise<Json>;
+  /** When the process exits, sends the release that `body` returns, if any, unless the result is disposed first. */
+  releaseAtExit(body: () => Json | undefined): Disposable;
+  /** Closes all connections. A later request opens a new one. */
+  disconnect(): void;
+}
+
+/** The requests that keep or end locks. Nothing may delay them. */
+export const URGENT_PATHS = ["/v1/renew", "/v1/release", "/v1/once/finish"];
+
+/** Begins the owner of a lock that has been released, and stays taken only for its minimum hold time. */
+export const RETIRED_PREFIX = "released-";
+
+const IDLE_TIMEOUT_MS = 60_000;
+const NOT_PROCESSED = [408, 421, 429];
+const RETRYABLE = [...NOT_PROCESSED, 502, 503, 504];
+const OUT_OF_DESCRIPTORS = ["EMFILE", "ENFILE"];
+
+/** Keeps connections for reuse. The global agents may have a proxy or a connection limit. */
+class Pool {
+  readonly #http: http.Agent;
+  readonly #https: https.Agent;
+
+  constructor(address: Address) {
+    const options = { keepAlive: true, maxSockets: Infinity, timeout: IDLE_TIMEOUT_MS };
+    this.#http = new http.Agent(options);
+    this.#https = new https.Agent({ ...address.tls, ...options });
+  }
+
+  request(url: string, options: http.RequestOptions): http.ClientRequest {
+    if (url.startsWith("https:")) return https.request(url, { ...options, agent: this.#https });
+    return http.request(url, { ...options, agent: this.#http });
+  }
+
+  destroy(): void {
+    this.#http.destroy();
+    this.#https.destroy();
+  }
+}
+
+export class HttpNetwork implements Network {
+  readonly urls: readonly string[];
+  readonly #address: Address;
+  // Waits have their own connections. Otherwise they would take every open one, and renewals would need new ones.
+  readonly #requestPool: Pool;
+  readonly #waitPool: Pool;
+  readonly #evictable = new Set<http.ClientRequest>(); // the acquires in flight
+
+  constructor(address: Address) {
+    this.urls = address.urls;
+    this.#address = address;
+    this.#requestPool = new Pool(address);
+    this.#waitPool = new Pool(address);
+  }
+
+  async send(url: string, { path, body, timeoutMs, signal, background }: Exchange): Promise<Json> {
+    signal?.throwIfAborted();
+    const data = JSON.stringify(body);
+    const waitMs = Number(body?.wait_ms ?? 0);
+    const pool = waitMs > 0 ? this.#waitPool : this.#requestPool;
+    const request = pool.request(url + path, { method: body ? "POST" : "GET", headers: this.#headers() });
+    if (body?.wait_ms !== undefined) this.#evictable.add(request);
+    if (background) request.on("socket", (socket) => socket.unref());
+
+    const limitMs = Math.round(waitMs + timeoutMs);
+    const close = () => request.destroy(new Error(`no response within ${limitMs} ms`));
+    const timer = setTimeout(close, limitMs).unref();
+    using _ = onAbort(signal, close);
+    let response: http.IncomingMessage;
+    let content: string;
+    try {
+      response = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(data));
+      content = await text(response);
+    } catch (cause) {
+      signal?.throwIfAborted();
+      const { message, code } = cause as NodeJS.ErrnoException;
+      const error = new UnavailableError(`${url}: ${message || code}`, { cause });
+      if (isOutOfDescriptors(error) && URGENT_PATHS.includes(path)) this.#evictAcquire();
+      throw error;
+    } finally {
+      clearTimeout(timer);
+      this.#evictable.delete(request);
+    }
+    return decode(url, response, content);
+  }
+
+  releaseAtExit(body: () => Json | undefined): Disposable {
+    return sendAtExit((): ExitRequest | undefined => {
+      const release = body();
+      const urls = this.urls.map((url) => `${url}/v1/release`);
+      return release && { urls, options: { ...this.#address.tls, headers: this.#headers() }, body: release };
+    });
+  }
+
+  disconnect(): void {
+    this.#requestPool.destroy();
+    this.#waitPool.destroy();
+  }
+
+  #headers(): http.OutgoingHttpHeaders {
+    const secret = this.#address.secret();
+    return { "content-type": "application/json", ...(secret && { authorization: `Bearer ${secret}` }) };
+  }
+
+  /** Frees a descriptor for the retry of an urgent request. The acquire is repeated too. */
+  #evictAcquire(): void {
+    const connected = [...this.#evictable].find((request) => request.socket?.readyState === "open");
+    connected?.destroy(new Error("the process is out of file descriptors"));
+  }
+}
+
+/** Reports whether a request failed because the process could not open a connection. */
+export function isOutOfDescriptors(error: HoldfastError): boolean {
+  return OUT_OF_DESCRIPTORS.includes((error.cause as NodeJS.ErrnoException | undefined)?.code ?? "");
+}
+
+/** Reports whether a daemon may have received the request that failed with `error`. */
+export function mayHaveTakenEffect(error: unknown): boolean {
+  if (!(error instanceof UnavailableError)) return false;
+  if (error.status) return !NOT_PROCESSED.includes(error.status);
+  const { syscall, code } = (error.cause ?? {}) as NodeJS.ErrnoException;
+  return syscall !== "connect" && syscall !== "getaddrinfo" && code !== "ECONNREFUSED";
+}
+
+function decode(url: string, response: http.IncomingMessage, content: string): Json {
+  const status = response.statusCode!;
+  if (status === 204) return {};
+  const body = parseObject(content);
+  if (status === 200 && body) return body;
+
+  const problem = response.headers["content-type"]?.startsWith("application/problem+json") ? body : undefined;
+  const message = String(problem?.detail ?? `${url} responded with status ${status}`);
+  if (RETRYABLE.includes(status) || (status >= 500 && !problem)) {
+    throw new UnavailableError(message, { status, paused: problem?.code === "paused" });
+  }
+  if (!problem) throw new HoldfastError(`${message}; check that the URL points to holdfastd`, { status });
+  switch (status) {
+    case 409:
+      if (problem.code === "deadlock") throw new DeadlockError(message, { status, cycle: problem.cycle as HeldLock[] });
+      throw new ConflictError(message, { status, code: problem.code as ConflictCode });
+    case 410:
+      throw new LockLostError(message, { status });
+    case 423:
+      throw new LockHeldError(message, { status, holder: problem.holder as string | undefined });
+    default:
+      throw new HoldfastError(message, { status });
+  }
+}
+
+function parseObject(content: string): Json | undefined {
+  try {
+    const value: unknown = JSON.parse(content);
+    return value && typeof value === "object" ? (value as Json) : undefined;
+  } catch {
+    return undefined;
+  }
+}

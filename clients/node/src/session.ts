@@ -1,0 +1,70 @@
+import { ClosedError } from "./errors.js";
+import type { Hold } from "./hold.js";
+import type { Queue } from "./queue.js";
+import { waitAtMost } from "./signals.js";
+import type { Transport } from "./transport.js";
+import type { Logger } from "./types.js";
+
+// How long close waits for holders to release their leases.
+const GRACE_PERIOD_MS = 3000;
+
+/** The callers that want one lock in one mode. Only the first of them waits at the daemon. */
+export interface LocalQueue {
+  readonly name: string;
+  readonly callers: Queue;
+  /** Why the first caller is waiting, once it knows. */
+  reason?: unknown;
+}
+
+/** The state that the parts of one client share. */
+export class Session {
+  readonly transport: Transport;
+  readonly prefix: string;
+  /** By mode and name. */
+  readonly queues = new Map<string, LocalQueue>();
+  /** The holds that are neither lost nor released. */
+  readonly holds = new Set<Hold>();
+  readonly #logger: Logger;
+  readonly #closing = new AbortController();
+  readonly #pending = new Set<Promise<unknown>>();
+  #closed: Promise<void> | undefined;
+
+  constructor(transport: Transport, prefix: string, logger: Logger) {
+    this.transport = transport;
+    this.prefix = prefix;
+    this.#logger = logger;
+  }
+
+  /** Aborts with `ClosedError` when `close` is called. */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  warn(message: string): void {
+    this.#logger.warn(`holdfast: ${message}`);
+  }
+
+  /** Makes `close` wait for `promise`, within its grace period. Returns `promise`. */
+  track<T>(promise: Promise<T>): Promise<T> {
+    const settled: Promise<unknown> = Promise.allSettled([promise]).then(() => this.#pending.delete(settled));
+    this.#pending.add(settled);
+    return promise;
+  }
+
+  close(): Promise<void> {
+    // Abort listeners may call close, and must find the promise.
+    this.#closed ??= Promise.resolve().then(() => this.#drain());
+    this.#closing.abort(new ClosedError("the client is closed"));
+    return this.#closed;
+  }
+
+  async #drain(): Promise<void> {
+    await waitAtMost(GRACE_PERIOD_MS, this.#settled());
+    for (const hold of this.holds) hold.lose("the client was closed before its release");
+    this.transport.network.disconnect();
+  }
+
+  async #settled(): Promise<void> {
+    while (this.#pending.size > 0) await Promise.all(this.#pending);
+  }
+}

@@ -3,7 +3,9 @@
 package clients_test
 
 import (
+	"bytes"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -158,6 +160,28 @@ func TestPHPRequestsAvoidHungDaemon(t *testing.T) {
 		t.Logf("request %d took %v", i, time.Since(start))
 	}
 	s.equal("requests to the hung daemon", requests.Load(), int32(1))
+}
+
+// The rows with a crowd, which cover this in other languages, need threads.
+func TestPHPPollsDaemonThatRefusesWaits(t *testing.T) {
+	t.Parallel()
+	s := newScenario(t, php)
+	var refused atomic.Bool
+	d := s.connect(s.proxy(onEvery("/v1/acquire", func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		body, _ := io.ReadAll(r.Body)
+		if !bytes.Contains(body, []byte(`"wait_ms":0`)) {
+			refused.Store(true)
+			respondWithProblem(http.StatusTooManyRequests)(w, r)
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		daemon.ServeHTTP(w, r)
+	})))
+	_, release := s.rival(1)
+	d.send("acquire", s.lock)
+	waitFor(t, "a refused wait", refused.Load)
+	release()
+	d.expect(success)
 }
 
 func TestLaravelShop(t *testing.T) {

@@ -30,7 +30,8 @@ final class Acquisition
     /** Whether a request may have left a queue entry or a grant. */
     private bool $queued = false;
 
-    private bool $first = true;
+    /** Whether the next request must not wait. The first does not, since a free lock then costs the daemon less. */
+    private bool $skipWait = true;
 
     /**
      * @param string $name Includes the client's prefix.
@@ -110,7 +111,7 @@ final class Acquisition
     {
         $this->transport->checkOpen();
         $wait = min(Time::until($this->waitUntil), $this->longestPoll());
-        $this->first = false;
+        $this->skipWait = false;
         $body = $this->body;
         $body['wait_ms'] = Time::millis('wait', $wait);
         if ($wait > 0) {
@@ -120,7 +121,18 @@ final class Acquisition
         if ($this->unanswered()) {
             $body['unanswered'] = true;
         }
-        $response = $this->transport->attempt($this->path, $body, $timeout, $wait);
+        try {
+            $response = $this->transport->attempt($this->path, $body, $timeout, $wait);
+        } catch (UnavailableException $e) {
+            if ($e->getCode() !== 429 || $wait === 0.0) {
+                throw $e;
+            }
+            // A daemon that has too many waiters refuses another even if the lock is free, so poll instead.
+            Time::backOff($this->waitUntil);
+            $this->skipWait = true;
+
+            return $this->attempt($timeout);
+        }
         if (isset($body['key'])) {
             if ($response->get('state') === 'done') {
                 return [null, $response->get('result')];
@@ -134,8 +146,8 @@ final class Acquisition
 
     private function longestPoll(): float
     {
-        if ($this->first) {
-            return 0.0; // a free lock costs the daemon less if the request does not wait
+        if ($this->skipWait) {
+            return 0.0;
         }
         if ($this->transport->isResponsive()) {
             return self::MAX_POLL_SECONDS;

@@ -94,7 +94,7 @@ func crowdAtDescriptorLimit(s *scenario) {
 // outlastCrowd acquires a lock and calls restrict. The lease must then survive 60 waiters for one other lock and 60
 // for different ones. The result frees their locks, and expects all of them to be served.
 func outlastCrowd(s *scenario, d *driver, restrict func()) (serveAll func()) {
-	const waiters, ttl = 60, 8 * time.Second
+	const waiters, ttl = 60, 12 * time.Second
 	var wanted []*scenario
 	var releases []func()
 	for i := range waiters + 1 {

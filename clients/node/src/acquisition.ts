@@ -19,7 +19,7 @@ const MAX_POLL_MS = 10_000;
 // The wait at a daemon that has not answered yet. A request without a wait would give up the queue position.
 const PROBE_POLL_MS = 500;
 // The longest pause after a request has run into a limit of the daemon or the process.
-const THROTTLED_RETRY_MS = 1500;
+const THROTTLED_RETRY_MS = 2500;
 const TOO_MANY_REQUESTS = 429;
 // The daemon accepts 100 lease IDs in `holding`, in a body of 16 KiB.
 const MAX_HOLDING = 100;
@@ -147,19 +147,25 @@ class Acquisition {
   }
 
   async #wait(): Promise<Outcome> {
-    const { transport } = this.#session;
     for (;;) {
       await this.#waitLocally();
       this.#signal.throwIfAborted();
       const polling = this.#mayPoll && now() < this.#waitEnd;
       try {
-        if (polling)
-          return await transport.failover((url, timeoutMs) => this.#attempt(url, timeoutMs, this.#pollMs(url)));
-        return await transport.admit(this.#signal, (url, timeoutMs) => this.#attempt(url, timeoutMs, 0));
+        return await (polling ? this.#poll() : this.#try());
       } catch (error) {
         await this.#prepareRetry(error, polling);
       }
     }
+  }
+
+  #try(): Promise<Outcome> {
+    return this.#session.transport.admit(this.#signal, (url, timeoutMs) => this.#attempt(url, timeoutMs, 0));
+  }
+
+  /** Tries each daemon only once. The wait goes on anyway, and a crowd's quick retries would delay renewals. */
+  #poll(): Promise<Outcome> {
+    return this.#session.transport.failover((url, timeoutMs) => this.#attempt(url, timeoutMs, this.#pollMs(url)), 1);
   }
 
   /** Waits for the caller's turn to send requests. */

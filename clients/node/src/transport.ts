@@ -62,7 +62,7 @@ export class Transport {
   }
 
   /** Calls `attempt` for one daemon after another for as long as it throws `UnavailableError`. */
-  async failover<T>(attempt: Attempt<T>): Promise<T> {
+  async failover<T>(attempt: Attempt<T>, minAttempts = MIN_ATTEMPTS): Promise<T> {
     const start = now();
     const { urls } = this.network;
     const order = [...urls.slice(this.#current), ...urls.slice(0, this.#current)];
@@ -78,7 +78,7 @@ export class Transport {
         this.avoid(url);
         // The daemon may be merely slow, so go around again until it has had the full timeout.
         if (probing && now() - sent > PROBE_TIMEOUT_MS / 2) required = attempts + order.length;
-        const triedEnough = attempts >= MIN_ATTEMPTS || now() - start >= this.timeoutMs;
+        const triedEnough = attempts >= minAttempts || now() - start >= this.timeoutMs;
         if (attempts >= required && triedEnough) throw error;
       }
     }

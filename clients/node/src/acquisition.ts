@@ -32,7 +32,7 @@ type Outcome = HeldLease | { result: unknown };
 export async function acquire(session: Session, request: Request): Promise<Outcome> {
   using cancel = anySignal(request.signal, session.closing);
   cancel.signal.throwIfAborted();
-  const held = enclosingLeases().filter((lease) => lease.hold.session === session);
+  const held = enclosingLeases().filter((lease) => session.holds.has(lease.hold));
   const enclosing = held.find((lease) => lease.name === request.name && lease.active);
   if (enclosing) return reenter(enclosing.hold, request);
   return await session.track(new Acquisition(session, request, held, cancel.signal).run());
@@ -125,10 +125,12 @@ class Acquisition {
     this.#signal = signal;
     this.#waitEnd = now() + request.waitMs;
     this.#retryEnd = now() + request.retryMs;
-    this.#queueKey = `${request.limit} ${request.name}`;
     // Any other holder can free a semaphore, and the candidates in an election are meant to wait forever.
     const canDeadlock = ({ name, limit }: Request) => limit <= EXCLUSIVE && !name.startsWith(LEADER_PREFIX);
     this.#blocking = request.limit > EXCLUSIVE ? [] : held.filter((lease) => canDeadlock(lease.hold.request));
+    // The first caller in a queue tells the daemon what all of them hold. Otherwise a deadlock would go unnoticed.
+    const holding = this.#blocking.map((lease) => lease.hold.requestId);
+    this.#queueKey = JSON.stringify([request.name, request.limit, ...new Set(holding)]);
   }
 
   /** Waits for the outcome, and leaves the daemon's queue unless that is the lock. */
@@ -173,8 +175,6 @@ class Acquisition {
     const { name, limit, label } = this.#request;
     const { queues } = this.#session;
     if (this.#queue || now() >= this.#waitEnd) return;
-    // A caller that holds other locks must tell the daemon so itself, or a deadlock would go unnoticed.
-    if (this.#blocking.some((lease) => lease.active)) return;
     // Readers and the holders of a semaphore need not take turns until one of them has to wait.
     if (limit !== EXCLUSIVE && !this.#mayPoll && !queues.has(this.#queueKey)) return;
 

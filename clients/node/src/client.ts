@@ -85,8 +85,8 @@ export class Client {
 
   /**
    * Acquires all of the named locks or none. It ignores duplicates and acquires the locks in sorted order, so callers
-   * with overlapping sets cannot deadlock, in any language. If a lock is lost during the wait for a later one, it starts
-   * over. `waitMs` applies to each lock separately, and the hold times count from when the set is complete.
+   * with overlapping sets cannot deadlock, in any language. If a lock is lost during the wait for a later one, it
+   * starts over. `waitMs` applies to each lock separately, and the hold times count from when the set is complete.
    *
    * @throws The errors of {@link acquire}.
    */

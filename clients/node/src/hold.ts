@@ -76,6 +76,11 @@ export class Hold {
     return this.request.name;
   }
 
+  /** Identifies the hold. Unlike the lease ID, it does not change with a renewal. */
+  get requestId(): string {
+    return this.#acquireBody.request_id as string;
+  }
+
   /** The secret lease ID. */
   get id(): string {
     return this.#grant.id;

@@ -8,7 +8,7 @@ import type { Logger } from "./types.js";
 // How long close waits for holders to release their leases.
 const GRACE_PERIOD_MS = 3000;
 
-/** The callers that want one lock in one mode. Only the first of them waits at the daemon. */
+/** The callers that want one lock in one mode, and hold the same other locks. Only the first waits at the daemon. */
 export interface LocalQueue {
   readonly name: string;
   readonly callers: Queue;
@@ -20,7 +20,6 @@ export interface LocalQueue {
 export class Session {
   readonly transport: Transport;
   readonly prefix: string;
-  /** By mode and name. */
   readonly queues = new Map<string, LocalQueue>();
   /** The holds that are neither lost nor released. */
   readonly holds = new Set<Hold>();

@@ -17,8 +17,8 @@ export class FakeClient extends Client {
   }
 
   /**
-   * Takes the named lock from its holders, whose signals abort with `LockLostError` before this method returns. The lock
-   * of an election is `leader/NAME`, and that of an idempotent run `once/KEY`. It does nothing if the lock is free.
+   * Takes the named lock from its holders, whose signals abort with `LockLostError` before this method returns. The
+   * lock of an election is `leader/NAME`, and that of an idempotent run `once/KEY`. A free lock is left alone.
    */
   lose(name: string): void {
     this.#daemon.evictHolders(this.session.prefix + name);

@@ -84,7 +84,7 @@ export class Transport {
     }
   }
 
-  /** Like `failover`, but first waits for room among the ordinary requests, so that a burst cannot crowd out renewals. */
+  /** Like `failover`, but first waits for room among the ordinary requests, so that a burst cannot starve renewals. */
   async admit<T>(signal: AbortSignal | undefined, attempt: Attempt<T>): Promise<T> {
     const admitted = await this.#ordinaryRequests.enter(this.timeoutMs, signal);
     if (!admitted) {

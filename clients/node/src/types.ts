@@ -11,7 +11,7 @@ export interface ClientOptions {
   tls?: SecureContextOptions;
   /** The time allowed for one request to one daemon, in addition to any wait. The default is 5,000. */
   timeoutMs?: number;
-  /** Receives what no caller may see, such as a loss in the background or a failed release. The default is `console`. */
+  /** Receives warnings, such as of a loss in the background or a failed release. The default is `console`. */
   logger?: Logger;
 }
 

@@ -40,7 +40,9 @@ async function startServer(t, handler) {
 }
 
 function runScript(source) {
-  const prelude = `const locks = new (require("holdfast-client").Client)("${url}", { logger: { warn() {} } }), name = "${name}";`;
+  const prelude = `
+    const locks = new (require("holdfast-client").Client)("${url}", { logger: { warn() {} } });
+    const name = "${name}";`;
   return promisify(execFile)(process.execPath, ["-e", prelude + source], { timeout: 60_000 });
 }
 
@@ -117,6 +119,17 @@ test("many calls can share one signal", async (t) => {
   assert.equal(counter, 20);
   assert.equal(emitWarning.mock.callCount(), 0);
   assert.deepEqual(getEventListeners(signal, "abort"), []);
+});
+
+test("the waits of one holder share a request", async () => {
+  const blocker = await locks.acquire(name);
+  await locks.withLock(`${name}/job`, async () => {
+    const tasks = Array.from({ length: 20 }, () => locks.withLock(name, () => {}));
+    await waitFor((lock) => lock.waiters.length > 0);
+    assert.equal((await locks.inspect(name)).waiters.length, 20);
+    assert.equal((await inspect()).waiters.length, 1);
+    await Promise.all([blocker.release(), ...tasks]);
+  });
 });
 
 test("JSON has the tokens in decimal, and no secret", async () => {

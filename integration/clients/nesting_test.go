@@ -132,7 +132,10 @@ func crossLocks(s *scenario, callers ...*driver) {
 	}
 	victims := 0
 	for i, d := range callers {
-		if r := d.receive(); r.Error != success {
+		if r := d.receive(); r.Error == success {
+			// The survivor keeps this lock, for which its bystander may still be waiting.
+			locks[1-i].prefixed().breakLock()
+		} else {
 			victims++
 			s.equal("error", r.Error, "deadlock")
 			s.equal("cycle", r.Cycle, []string{locks[1-i].name, locks[i].name})

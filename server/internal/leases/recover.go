@@ -55,5 +55,5 @@ func mayRecover(caller *auth.Caller, holder *driver.Contender, tag string) bool 
 		return false
 	}
 	match := recoverable.FindStringSubmatch(text)
-	return match != nil && (tag == "" || tag == match[1])
+	return len(match) == 2 && (tag == "" || tag == match[1])
 }

@@ -23,7 +23,7 @@ func pythonCommand(args ...string) ([]string, error) {
 	python, err := testserver.Tool("python-dev/bin/python")
 	return append([]string{
 		"env", "PYTHONPATH=" + filepath.Join(checkout, "clients/python/src"), "PYTHONDONTWRITEBYTECODE=1",
-		"HOLDFAST_TEST_URL=" + servers.first.url(), python,
+		"HOLDFAST_TEST_URL=" + servers.first.url(), "HOLDFAST_TEST_BROKER_URL=" + servers.redis.URL() + "/9", python,
 	}, args...), err
 }
 

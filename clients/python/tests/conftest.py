@@ -1,4 +1,7 @@
-"""These tests cover what is specific to Python. They need a daemon at HOLDFAST_TEST_URL."""
+"""These tests cover what is specific to Python.
+
+They need a daemon at HOLDFAST_TEST_URL and, for Celery, a Redis server at HOLDFAST_TEST_BROKER_URL.
+"""
 
 import json
 import os

@@ -1,6 +1,7 @@
 import asyncio
 import functools
 import itertools
+import os
 import threading
 import time
 import types
@@ -111,6 +112,19 @@ async def test_crowd_inside_a_block_shares_one_request_and_needs_no_threads(asyn
         rival.release()
         await waiters
     assert tokens == sorted(set(tokens))
+
+
+@in_event_loop
+async def test_burst_of_calls_needs_few_connections(async_locks, stored):
+    async def cycle(index):
+        lease = await async_locks.try_acquire(f"{stored.name}/{index}")
+        await lease.release()
+
+    before = len(os.listdir("/proc/self/fd"))
+    burst = asyncio.gather(*(cycle(index) for index in range(300)))
+    await asyncio.sleep(0)
+    assert len(os.listdir("/proc/self/fd")) - before < 100
+    await burst
 
 
 @in_event_loop

@@ -126,9 +126,11 @@ def test_celery(project, stored):
         project.process.stdin.flush()
 
     def await_log(text, count=1):
-        wait_until(lambda: project.read("server.log").count(text) >= count)
+        wait_until(lambda: project.read("server.log").count(text) >= count or project.process.poll() is not None)
+        assert project.process.poll() is None
 
-    project.start("-m", "celery", "--app=worker.app", "worker", "--pool=prefork", "--concurrency=2", "--loglevel=info")
+    options = ["--pool=prefork", "--concurrency=2", "--loglevel=info", "--without-mingle", "--without-gossip"]
+    project.start("-m", "celery", "--app=worker.app", "worker", *options)
     feed = stored.key
     (project.directory / feed).touch()
     send("import_feed", feed)

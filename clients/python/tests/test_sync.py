@@ -1,5 +1,6 @@
 import asyncio
 import contextvars
+import itertools
 import pickle
 import signal
 import subprocess
@@ -247,6 +248,35 @@ def test_exception_from_a_signal_handler_ends_a_wait(locks, stored, error):
         script.send_signal(signal.SIGUSR1)
         assert script.communicate(timeout=TIMEOUT)[0].endswith(f"{error}\n")
         stored.wait_for(holders=1)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_interruption_at_any_call_leaves_the_lock_usable():
+    """Python runs signal handlers, such as that of Celery's soft time limit, at the start of a function."""
+
+    def interrupt_at(index):
+        calls = itertools.count()
+
+        def trace(frame, *_):
+            if frame.f_globals["__name__"].startswith("holdfast._") and next(calls) == index:
+                raise KeyboardInterrupt
+
+        return trace
+
+    for index in itertools.count():
+        locks = FakeClient()
+        work = locks.lock("job", ttl=3600)(lambda: None)
+        sys.settrace(interrupt_at(index))
+        try:
+            work()
+            break
+        except KeyboardInterrupt:
+            pass
+        finally:
+            sys.settrace(None)
+        with locks.lock("job", wait=TIMEOUT):
+            pass
+    assert index > 50
 
 
 def test_set_starts_over_if_a_lock_is_lost_during_the_wait(locks, stored):

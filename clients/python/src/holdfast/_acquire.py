@@ -110,6 +110,7 @@ class Acquisition:
         self._minimum = 0 if in_set else hold.request.hold_at_least
         self._holding: list[Hold] = []
         self._queue = Queue(hold.session)  # a private one until the caller joins the shared one
+        self._ticket = Signal()
         self._contended = False  # the lock is known to be taken, so requests should wait
         self._in_daemon_queue = False
         self._failed = False  # a request has failed since the last pause
@@ -124,11 +125,12 @@ class Acquisition:
         try:
             self._session.holds.add(self.hold)
             if self._request.wait:
-                await self._wait_in_turn()
-            else:
-                await self._wait_at_daemon()
+                await self._wait_for_turn()
+            await self._wait_at_daemon()
+            self._leave_local_queue()
             return Claim(self.hold, enclosed)
         except BaseException as error:
+            self._leave_local_queue()
             self.hold.deactivate()
             await settle(self._io, [self.hold], error)
             if isinstance(error, LockHeldError):
@@ -147,40 +149,43 @@ class Acquisition:
         except LockHeldError:
             self.hold.lose("it expired or was forcibly released")
 
-    async def _wait_in_turn(self) -> None:
+    async def _wait_for_turn(self) -> None:
         session = self._session
         if self._request.limit <= EXCLUSIVE:
             earlier = (claim.hold for claim in reversed(self._earlier))
             self._holding = _caller.blocking_holds(session, earlier, MAX_HOLDING)
-        key = (self.hold.name, self._request.limit, frozenset(self._holding))
-        ticket = Signal()
-        try:
-            with session.mutex:
-                self._queue = session.queues.setdefault(key, self._queue)
-                self._queue.members[ticket] = self
-                self._queue.gate.join(ticket)
-            while not ticket.is_set and now() < self._end:
-                await self._io.wait([ticket, session.closed], self._end - now())
-                session.check_open()
+        with session.mutex:
+            self._queue = session.queues.setdefault(self._queue_key, self._queue)
+            self._queue.members[self._ticket] = self
+            self._queue.gate.join(self._ticket)
+        while not self._ticket.is_set and now() < self._end:
+            await self._io.wait([self._ticket, session.closed], self._end - now())
+            session.check_open()
 
-            reason = self._queue.reason
-            # A deadlock concerns everyone in the queue, because they all hold the same locks.
-            if reason and (not ticket.is_set or isinstance(reason, DeadlockError)):
-                raise copy.copy(reason)
-            # A caller whose time ran out for no known reason still gets one attempt, since the lock may be free.
-            self._contended = isinstance(reason, LockHeldError)
-            await self._wait_at_daemon()
-        finally:
-            with session.mutex:
-                self._queue.gate.leave(ticket)
-                self._queue.members.pop(ticket, None)
-                if not self._queue.members and session.queues.get(key) is self._queue:
-                    del session.queues[key]
+        reason = self._queue.reason
+        # A deadlock concerns everyone in the queue, because they all hold the same locks.
+        if reason and (not self._ticket.is_set or isinstance(reason, DeadlockError)):
+            raise copy.copy(reason)
+        # A caller whose time ran out for no known reason still gets one attempt, since the lock may be free.
+        self._contended = isinstance(reason, LockHeldError)
+
+    @property
+    def _queue_key(self) -> QueueKey:
+        return (self.hold.name, self._request.limit, frozenset(self._holding))
+
+    def _leave_local_queue(self) -> None:
+        queues = self._session.queues
+        with self._session.mutex:
+            self._queue.gate.leave(self._ticket)
+            self._queue.members.pop(self._ticket, None)
+            if not self._queue.members and queues.get(self._queue_key) is self._queue:
+                del queues[self._queue_key]
 
     async def _wait_at_daemon(self) -> None:
         request = self._request
         retry_until = max(self._end, self.start + request.retry_for)
         warned = False
+        retries = 0
         while True:
             try:
                 await self._session.transport.failover(self._attempt)
@@ -206,7 +211,9 @@ class Acquisition:
                     warned = True
             if self._failed:
                 self._failed = False
-                await self._io.wait([self._session.closed], backoff(retry_until))
+                await self._io.wait([self._session.closed], backoff(retry_until, retries))
+                if request.wait:  # between slower attempts at a job, another host could run it and release the lock
+                    retries += 1
 
     def _poll_time(self, endpoint: Endpoint) -> float:
         remaining = self._end - now()
@@ -244,11 +251,9 @@ class Acquisition:
         lane = Lane.POLL if wait else Lane.CALL
         was_dirty = hold.dirty
         hold.dirty = True
-        sent = now()
+        body = self._body(wait)
         try:
-            response = await self._session.transport.send(
-                self._io, lane, endpoint, path, self._body(wait), wait + timeout
-            )
+            response, sent = await self._session.transport.send(self._io, lane, endpoint, path, body, wait + timeout)
         except LockHeldError:
             self._in_daemon_queue = wait > 0
             hold.dirty = was_dirty or wait > 0

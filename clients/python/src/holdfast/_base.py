@@ -6,7 +6,7 @@ import math
 import os
 import string
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass
 from ssl import SSLContext
@@ -154,19 +154,34 @@ class Block:
         self._names = names
         self._request = request
         self._interrupter = ExitStack()
+        self._released = False
 
-    async def __aenter__(self) -> Self:
+    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Return the result of work, which is called under the locks."""
+        try:
+            async with self:
+                return await work()
+        except BaseException:
+            self.abandon()
+            raise
+
+    def abandon(self) -> None:
+        """Release the locks in the background unless the block has ended properly.
+
+        Ctrl-C or a time limit can interrupt the client's own code, and a forgotten lease would be renewed forever.
+        """
+        self.is_open = False
+        if not self._released:
+            for claim in self.claims:
+                claim.abandon()
+
+    async def __aenter__(self) -> None:
         client = self._client
         self.claims = await acquire(client._io, client._session, self._names, self._request, enclosed=True)
-        try:
-            self.lease = client._lease_type(self.claims)
-            self.is_open = True
-            _caller.add_block(self)
-            self._interrupter.enter_context(client._interrupt_on_signal(self.claims))
-        except BaseException as error:  # Ctrl-C
-            await self.__aexit__(type(error), error, None)
-            raise
-        return self
+        self.lease = client._lease_type(self.claims)
+        self.is_open = True
+        _caller.add_block(self)
+        self._interrupter.enter_context(client._interrupt_on_signal(self.claims))
 
     async def __aexit__(self, kind: type[BaseException] | None, cause: BaseException | None, traceback: Any) -> None:
         self.is_open = False
@@ -182,6 +197,7 @@ class Block:
             held[0].hold.outcome = {"no_effect": True}
 
         errors = await release(self._client._io, self.claims, cause)
+        self._released = True
         if not self._request.once:
             # The work is done, so a failure to release is only logged.
             errors = [error for error in errors if isinstance(error, LockLostError)]
@@ -202,20 +218,34 @@ class BaseLock:
         if callable(self._names):
             raise TypeError("a computed name works only in a decorator: pass the name itself to a with statement")
         block = Block(self._client, self._names, self._request)
-        await block.__aenter__()
-        self._open[block] = frame
+        try:
+            await block.__aenter__()
+            self._open[block] = frame
+        except BaseException:
+            block.abandon()
+            raise
         return block.lease
 
     async def _exit(self, frame: FrameType, *exc_info: Any) -> None:
+        if not self._open:
+            raise RuntimeError("cannot leave a lock that has not been entered")
+        block = None
+        try:
+            block = self._ending_block(frame)
+            del self._open[block]
+            await block.__aexit__(*exc_info)
+        except BaseException:
+            block = block or self._ending_block(frame)
+            self._open.pop(block, None)
+            block.abandon()
+            raise
+
+    def _ending_block(self, frame: FrameType) -> Block:
         # Python does not say which `with` statement is ending. Its frame identifies it even in a generator that has
         # moved to another thread, as a FastAPI dependency does. With an ExitStack, the context has to do.
         blocks = self._open.copy()
-        if not blocks:
-            raise RuntimeError("cannot leave a lock that has not been entered")
         enclosing = _caller.open_blocks()
-        block = max(reversed(blocks), key=lambda block: (blocks[block] is frame, block in enclosing))
-        del self._open[block]
-        await block.__aexit__(*exc_info)
+        return max(reversed(blocks), key=lambda block: (blocks[block] is frame, block in enclosing))
 
     def _decorate(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return a coroutine function that calls function under the lock."""
@@ -223,8 +253,8 @@ class BaseLock:
         compute_names = self._names if callable(self._names) else _formatter(self._names, function)
 
         async def call(*args: Any, **kwargs: Any) -> Any:
-            async with Block(self._client, sorted_names(compute_names(*args, **kwargs)), self._request):
-                return await self._client._complete(function(*args, **kwargs))
+            block = Block(self._client, sorted_names(compute_names(*args, **kwargs)), self._request)
+            return await block.run(lambda: self._client._complete(function(*args, **kwargs)))
 
         return call
 
@@ -325,10 +355,14 @@ class BaseClient(ABC, Generic[L]):
     async def _once(self, key: str, function: Callable[[Any], object], options: OnceOptions) -> Any:
         self._check_function(function)
         request = once_request(key, options)
+        block = Block(self, [f"once/{key}"], request)
+
+        async def work() -> Any:
+            result = await self._complete(function(block.lease))
+            return block.claims[0].hold.set_result(result)
+
         try:
-            async with Block(self, [f"once/{key}"], request) as block:
-                result = await self._complete(function(block.lease))
-                return block.claims[0].hold.set_result(result)
+            return await block.run(work)
         except AlreadyDone as done:
             return done.result
 
@@ -338,11 +372,14 @@ class BaseClient(ABC, Generic[L]):
     async def _lead(self, name: str, function: Callable[[Any], object], options: LockOptions) -> Any:
         self._check_function(function)
         request = lock_request(options)
+
+        async def term() -> Any:
+            return await self._complete(function(block.lease))
+
         while True:
             block = Block(self, [LEADER_PREFIX + check_name(name)], request)
             try:
-                async with block:
-                    return await self._complete(function(block.lease))
+                return await block.run(term)
             except Exception as error:
                 if not block.lost or self._closed:
                     raise
@@ -357,9 +394,13 @@ class BaseClient(ABC, Generic[L]):
         self._check_function(function)
         expect = seconds("expect", options.get("expect") or 0, allow_zero=True)
         block = Block(self, [check_name(name)], job_request(options))
-        try:
-            async with block, recording(self._io, block.claims[0].hold, expect):
+
+        async def work() -> None:
+            async with recording(self._io, block.claims[0].hold, expect):
                 await self._complete(function(block.lease))
+
+        try:
+            await block.run(work)
         except LockHeldError:
             if block.claims:  # the error is about a lock inside the job
                 raise

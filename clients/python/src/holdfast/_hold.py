@@ -185,8 +185,8 @@ class Hold:
 
         timeout = min(self.grant.deadline - sent, MAX_RENEWAL_TIME)
         try:
-            lease = await transport.send(BLOCKING, Lane.RENEWAL, endpoint, "/v1/renew", {"id": self.grant.id}, timeout)
-            self.confirm(Grant.parse(lease, sent))
+            reply = await transport.send(BLOCKING, Lane.RENEWAL, endpoint, "/v1/renew", {"id": self.grant.id}, timeout)
+            self.confirm(Grant.parse(reply.body, reply.sent))
         except LockLostError:
             self.lose("it expired or was forcibly released")
         except HoldfastError as error:  # whatever the cause, another daemon may succeed
@@ -301,13 +301,21 @@ class Claim:
         with self.hold.session.mutex:
             if self.released:
                 return False
+            self.hold.claims = [claim for claim in self.hold.claims if claim is not self]
+            if not self.hold.claims:
+                self.hold.deactivate()
             self.released = True
-            self.hold.claims.remove(self)
             self.signal.set()
-            if self.hold.claims:
-                return False
-            self.hold.deactivate()
-            return True
+            return not self.hold.claims
+
+    def abandon(self) -> None:
+        """End the lease without blocking, and release the lock in the background unless that has been done."""
+        session = self.hold.session
+        if session.inherited:
+            return
+        self.end()
+        if not self.hold.claims and self.hold in session.holds:
+            self.hold.settle_in_background()
 
 
 async def release(io: IO, claims: Sequence[Claim], cause: BaseException | None = None) -> list[HoldfastError]:

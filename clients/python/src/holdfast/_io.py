@@ -229,6 +229,7 @@ class Gate:
     def _admit(self) -> None:
         while self._waiting and len(self._admitted) < self._capacity:
             ticket = next(iter(self._waiting))
-            del self._waiting[ticket]
-            self._admitted.add(ticket)
+            # In this order, repeating the call completes a step that Ctrl-C has interrupted.
             ticket.set()
+            self._admitted.add(ticket)
+            del self._waiting[ticket]

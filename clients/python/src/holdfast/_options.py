@@ -165,7 +165,8 @@ def sorted_names(names: Names) -> list[str]:
 
 
 def default_label() -> str:
-    program = os.path.basename(sys.argv[0]) if sys.argv else ""
+    path = sys.argv[0] if sys.argv else ""
+    program = os.path.basename(path.removesuffix(os.sep + "__main__.py"))  # with python -m, the package
     if not program or program.startswith("-") or not program.isprintable():
         program = "python"
     return f"{socket.gethostname()}/{program}[{os.getpid()}]"

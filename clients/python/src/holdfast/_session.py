@@ -107,9 +107,7 @@ class Session:
         for hold in self.holds.copy():
             for claim in hold.claims.copy():
                 if not claim.enclosed:
-                    was_last = claim.end()
-                    if was_last:
-                        hold.settle_in_background()
+                    claim.abandon()
         run(self._wait_while(BLOCKING, lambda: self.cleanups.busy))
         self.transport.pool.close()
 

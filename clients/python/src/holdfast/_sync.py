@@ -32,7 +32,8 @@ class Lock(BaseLock):
     """The result of Client.lock: a context manager and decorator that any number of threads can use repeatedly."""
 
     def __enter__(self) -> Lease:
-        return cast(Lease, run(self._enter(sys._getframe(1))))
+        lease: Lease = run(self._enter(sys._getframe(1)))
+        return lease
 
     def __exit__(self, *exc_info: Any) -> None:
         run(self._exit(sys._getframe(1), *exc_info))

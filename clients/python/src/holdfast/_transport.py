@@ -6,7 +6,7 @@ import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from enum import Enum, auto
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from ._address import Endpoint
 from ._errors import (
@@ -47,6 +47,11 @@ class Lane(Enum):
         return self in (Lane.RELEASE, Lane.RENEWAL)
 
 
+class Reply(NamedTuple):
+    body: Json
+    sent: float  # a reading of now() from before the request left, from which a lease's deadline counts
+
+
 class Transport:
     def __init__(
         self, endpoints: Sequence[Endpoint], pool: Pool, prefix: str, timeout: float, closed: Signal, mutex: Mutex
@@ -78,7 +83,8 @@ class Transport:
 
     async def call(self, io: IO, lane: Lane, path: str, body: Json | None, timeout: float = math.inf) -> Json:
         """Send a request, with failover."""
-        return await self.failover(lambda to, limit: self.send(io, lane, to, path, body, min(limit, timeout)))
+        reply = await self.failover(lambda to, limit: self.send(io, lane, to, path, body, min(limit, timeout)))
+        return reply.body
 
     async def failover(self, attempt: Callable[[Endpoint, float], Awaitable[T]]) -> T:
         """Call attempt with one daemon after another, and a timeout, for as long as it raises UnavailableError."""
@@ -104,21 +110,19 @@ class Transport:
                 if not pending:
                     raise (pause or error) from error.__cause__
 
-    async def send(self, io: IO, lane: Lane, endpoint: Endpoint, path: str, body: Json | None, timeout: float) -> Json:
+    async def send(self, io: IO, lane: Lane, endpoint: Endpoint, path: str, body: Json | None, timeout: float) -> Reply:
         """Make one attempt at a request, which is a GET if it has no body. The timeout starts once it is admitted."""
         gate = self._gates.get(lane)
         ticket = Signal()
         try:
             if gate:
                 gate.join(ticket)
-                if not ticket.is_set:
-                    await io.wait([ticket], self.timeout)
-                if not ticket.is_set:
-                    raise NetworkError(f"the client already has {MAX_REQUESTS} requests in flight")
+                await self._await_admission(io, ticket)
             if self._closed.is_set and not lane.urgent:
                 raise ClosedError("the client is closed")
-            budget = Budget(io, now() + timeout, None if lane.urgent else self._closed)
             content = None if body is None else encode(body)
+            sent = now()
+            budget = Budget(io, sent + timeout, None if lane.urgent else self._closed)
             response = await self.pool.request(budget, endpoint, path, content, urgent=lane.urgent)
         except NetworkError as error:
             raise UnavailableError(f"{endpoint.url}: {error}") from error
@@ -126,7 +130,14 @@ class Transport:
             if gate:
                 gate.leave(ticket)
         self._answered_at[endpoint] = now()
-        return self._decode(endpoint.url + path, response)
+        return Reply(self._decode(endpoint.url + path, response), sent)
+
+    async def _await_admission(self, io: IO, ticket: Signal) -> None:
+        """Wait for as long as the requests ahead are being answered. A burst of calls is no evidence of an outage."""
+        while not ticket.is_set:
+            await io.wait([ticket], self.timeout)
+            if not ticket.is_set and not any(map(self.responsive, self._endpoints)):
+                raise NetworkError(f"no response to the {MAX_REQUESTS} requests that are already in flight")
 
     def _decode(self, url: str, response: Response) -> Json:
         status = response.status
@@ -174,6 +185,6 @@ def may_have_taken_effect(error: UnavailableError) -> bool:
     return error.status not in (408, 421, 429)
 
 
-def backoff(deadline: float) -> float:
+def backoff(deadline: float, retries: int = 0) -> float:
     """Return the seconds to pause before a retry, which are at most a quarter of the time until the deadline."""
-    return min(random.uniform(0.1, 0.5), max((deadline - now()) / 4, 0.01))
+    return min(random.uniform(0.1, 0.5) * min(retries + 1, 4), max((deadline - now()) / 4, 0.01))

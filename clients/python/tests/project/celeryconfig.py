@@ -1,5 +1,4 @@
 import os
 
-broker_url = "filesystem://"
-broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.1}
-os.makedirs("queue", exist_ok=True)
+broker_url = os.environ["HOLDFAST_TEST_BROKER_URL"]
+task_default_queue = os.environ["LOCK_NAME"]

@@ -156,11 +156,29 @@ final class Call implements AutoCloseable {
     }
   }
 
+  /**
+   * Runs inside the transaction advice, and keeps the result before the method's own transaction
+   * commits. A result that cannot be stored then causes a rollback, and an afterCommit callback
+   * that throws cannot hide the result of committed work.
+   */
+  static Object keepBeforeCommit(MethodInvocation invocation) throws Throwable {
+    Call call = RUNNING.get();
+    if (call == null || call.run == null || call.ownTransaction == null) {
+      return invocation.proceed();
+    }
+    call.returned = false; // retry advice may have been here before
+    Object value = invocation.proceed();
+    call.returned = true;
+    call.keep(value);
+    return value;
+  }
+
   /** Encodes the result now, because the caller may change it before the commit. */
   private Object keep(Object value) {
     ResultType type = method.once.result();
     try {
       run.setResult(type.unwrap(value));
+      unencodable = null;
     } catch (ConflictException e) {
       unencodable = type.unwrap(value);
       throw e;

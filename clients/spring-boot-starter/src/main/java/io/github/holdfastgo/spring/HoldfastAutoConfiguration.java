@@ -34,7 +34,8 @@ import org.springframework.util.StringUtils;
  * health indicator, a ShedLock provider and a Spring Integration lock registry if their libraries
  * are present. The application's own bean replaces any of these. Startup contacts no daemon.
  */
-@AutoConfiguration
+@AutoConfiguration(
+    afterName = "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration")
 @EnableConfigurationProperties(HoldfastProperties.class)
 @Import(HoldfastAutoConfiguration.ProxyRegistrar.class)
 public final class HoldfastAutoConfiguration {
@@ -75,8 +76,14 @@ public final class HoldfastAutoConfiguration {
 
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  static Advisor holdfastAdvisor(HoldfastPostProcessor postProcessor) {
-    return postProcessor.advisor();
+  static Advisor holdfastCallAdvisor(HoldfastPostProcessor postProcessor) {
+    return postProcessor.callAdvisor();
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static Advisor holdfastResultAdvisor(HoldfastPostProcessor postProcessor) {
+    return postProcessor.resultAdvisor();
   }
 
   /** Enables proxies even with {@code spring.aop.auto=false}, as Spring's own annotations do. */

@@ -60,7 +60,16 @@ final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered 
     return bean;
   }
 
-  Advisor advisor() {
+  Advisor callAdvisor() {
+    return advisor(this::intercept, ADVICE_ORDER);
+  }
+
+  /** The order ties with the transaction advice's default, so the later bean is the inner one. */
+  Advisor resultAdvisor() {
+    return advisor(Call::keepBeforeCommit, Ordered.LOWEST_PRECEDENCE);
+  }
+
+  private static Advisor advisor(MethodInterceptor interceptor, int order) {
     var matcher =
         new StaticMethodMatcher() {
           @Override
@@ -68,9 +77,8 @@ final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered 
             return isAnnotated(AopUtils.getMostSpecificMethod(method, type));
           }
         };
-    MethodInterceptor interceptor = this::intercept;
     var advisor = new DefaultPointcutAdvisor(new ComposablePointcut(matcher), interceptor);
-    advisor.setOrder(ADVICE_ORDER);
+    advisor.setOrder(order);
     return advisor;
   }
 

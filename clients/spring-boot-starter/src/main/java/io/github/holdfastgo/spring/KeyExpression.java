@@ -108,11 +108,14 @@ final class KeyExpression {
 
   /** Throws if the part appears in the text as "null" or as a class name and a hash code. */
   private void requireMeaningful(Object part, String description, String text) {
-    if (part == null && text.contains("null")) {
-      throw invalid(description + " is null", null);
+    if (part == null) {
+      if (text.contains("null")) {
+        throw invalid(description + " is null", null);
+      }
+      return;
     }
-    if (part != null
-        && text.contains(part.getClass().getName() + "@" + Integer.toHexString(part.hashCode()))) {
+    String identity = part.getClass().getName() + "@" + Integer.toHexString(part.hashCode());
+    if (text.contains(identity)) {
       throw invalid(description + " has no toString, so use one of its properties", null);
     }
   }
@@ -122,7 +125,7 @@ final class KeyExpression {
     String parameters =
         names == null
             ? "parameter names are unknown, so write #p0, #p1 and so on, or compile with"
-                  + " -parameters"
+                + " -parameters"
             : "the parameters are " + List.of(names);
     return new IllegalArgumentException(
         "cannot evaluate \"%s\" for %s: %s (%s)"

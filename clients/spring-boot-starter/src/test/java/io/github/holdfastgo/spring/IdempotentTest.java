@@ -42,6 +42,8 @@ import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Most methods have atMostOnce, because only then does an interrupted run differ from none. */
 class IdempotentTest {
@@ -109,6 +111,12 @@ class IdempotentTest {
     @Idempotent("#key")
     @Transactional
     Object anything(String key, Object result) {
+      insert(key);
+      return result;
+    }
+
+    @Idempotent("#key")
+    Object untransacted(String key, Object result) {
       insert(key);
       return result;
     }
@@ -420,14 +428,39 @@ class IdempotentTest {
     assertThat(service.anything(key + "/null", "other")).isNull();
   }
 
+  @ParameterizedTest
+  @EnumSource
+  void anUnencodableResultRollsBack(Owner owner) {
+    assertConflict(() -> owner.run(() -> service.anything(key, Double.NaN)), "unencodable");
+    assertThat(rows(key)).isZero();
+    assertThat(redeliver()).isEqualTo(State.FREE);
+  }
+
   @Test
   void committedWorkWithAnUnencodableResultIsNotRepeated() {
-    Body call = () -> service.anything(key, Double.NaN);
-    assertConflict(() -> inTransaction(call), "unencodable");
-    assertThat(rows(key)).isZero();
-
-    assertConflict(call, "unencodable");
+    Body call = () -> service.untransacted(key, Double.NaN);
+    inTransaction(
+        () -> {
+          assertConflict(call, "unencodable");
+          assertConflict(call, "unencodable");
+        });
     assertConflict(call, "unencodable");
     assertThat(rows(key)).isOne();
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void recordsTheResultAlthoughACallbackFailsAfterTheCommit(Owner owner) {
+    var callback =
+        new TransactionSynchronization() {
+          @Override
+          public void afterCommit() {
+            throw new IllegalStateException("the broker is down");
+          }
+        };
+    Body body = () -> TransactionSynchronizationManager.registerSynchronization(callback);
+    assertThatThrownBy(() -> owner.run(() -> service.required(key, body)))
+        .hasMessage("the broker is down");
+    assertThat(redeliver()).isEqualTo(State.DONE);
   }
 }

@@ -3,6 +3,7 @@ package io.github.holdfastgo.spring;
 import static io.github.holdfastgo.spring.TestApplication.CONTEXT;
 import static io.github.holdfastgo.spring.TestApplication.LOCKS;
 import static io.github.holdfastgo.spring.TestApplication.isHeld;
+import static io.github.holdfastgo.spring.TestApplication.lose;
 import static io.github.holdfastgo.spring.TestApplication.onAnotherThread;
 import static io.github.holdfastgo.spring.TestApplication.uniqueName;
 import static io.github.holdfastgo.spring.TestApplication.waitFor;
@@ -10,6 +11,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import io.github.holdfastgo.Lease;
 import org.junit.jupiter.api.Test;
+import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.integration.support.locks.LockRegistry;
@@ -17,6 +19,7 @@ import org.springframework.integration.support.locks.LockRegistry;
 class LockRegistryTest {
   private final LockRegistry<?> registry = CONTEXT.getBean(LockRegistry.class);
   private final String name = uniqueName();
+  private volatile Lease leadersLease;
 
   @Test
   void locksAreReentrantAndExclusive() throws Exception {
@@ -35,17 +38,19 @@ class LockRegistryTest {
     var second = candidate("second");
     try {
       first.start();
-      waitFor(() -> first.getContext().isLeader());
+      waitFor(() -> leadersLease != null);
       second.start();
       waitFor(() -> !LOCKS.inspect(name).waiters().isEmpty());
       assertThat(second.getContext().isLeader()).isFalse();
 
+      Lease firstLease = leadersLease;
       first.stop();
-      waitFor(() -> second.getContext().isLeader());
+      waitFor(() -> leadersLease != firstLease);
+      assertThat(second.getContext().isLeader()).isTrue();
 
       var takeover = onAnotherThread(() -> LOCKS.acquire(name));
       waitFor(() -> !LOCKS.inspect(name).waiters().isEmpty());
-      LOCKS.forceRelease(name, null, "test");
+      lose(leadersLease);
       try (Lease rival = takeover.join()) {
         waitFor(() -> !second.getContext().isLeader());
       }
@@ -58,7 +63,14 @@ class LockRegistryTest {
   }
 
   private LockRegistryLeaderInitiator candidate(String id) {
-    var initiator = new LockRegistryLeaderInitiator(registry, new DefaultCandidate(id, name));
+    var candidate =
+        new DefaultCandidate(id, name) {
+          @Override
+          public void onGranted(Context context) {
+            leadersLease = LOCKS.getLock(name).lease();
+          }
+        };
+    var initiator = new LockRegistryLeaderInitiator(registry, candidate);
     initiator.setHeartBeatMillis(100);
     return initiator;
   }

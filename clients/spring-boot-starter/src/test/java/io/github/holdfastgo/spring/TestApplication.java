@@ -32,7 +32,8 @@ final class TestApplication {
 
   static final ConfigurableApplicationContext CONTEXT =
       new SpringApplicationBuilder(Beans.class)
-          .properties("holdfast.urls=" + DAEMON, "holdfast.prefix=spring/", "test.wait=0s")
+          .properties("holdfast.urls=" + DAEMON, "holdfast.prefix=spring/", "holdfast.timeout=1m")
+          .properties("test.wait=0s")
           .properties("spring.main.banner-mode=off", "logging.level.root=warn")
           .run();
 

@@ -6,8 +6,8 @@ import io.github.holdfastgo.OnceOptions;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
-import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.KotlinDetector;
@@ -28,6 +28,18 @@ final class GuardedMethod {
       OnceOptions options,
       boolean atMostOnce,
       ResultType result) {}
+
+  /** In addition to the reactive types that Spring knows. */
+  private static final List<String> ASYNCHRONOUS_TYPES =
+      List.of(
+          "java.util.concurrent.Callable",
+          "java.util.concurrent.CompletionStage",
+          "java.util.concurrent.Flow$Publisher",
+          "java.util.concurrent.Future",
+          "org.springframework.web.context.request.async.DeferredResult",
+          "org.springframework.web.context.request.async.WebAsyncTask",
+          "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
+          "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody");
 
   final HoldfastClient client;
   final Method method;
@@ -92,24 +104,14 @@ final class GuardedMethod {
   private static void requireSynchronous(Method method) {
     if (KotlinDetector.isSuspendingFunction(method) || isAsynchronous(method.getReturnType())) {
       throw new IllegalArgumentException(
-          "it is asynchronous (it returns %s), so its work would outlast the lock; annotate a"
-                  .formatted(method.getReturnType().getSimpleName())
-              + " blocking method that it calls instead");
+          "it is asynchronous, so its work would outlast the lock; annotate a blocking method"
+              + " that it calls instead");
     }
   }
 
   private static boolean isAsynchronous(Class<?> type) {
     return ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null
-        || Stream.of(
-                "java.util.concurrent.Callable",
-                "java.util.concurrent.CompletionStage",
-                "java.util.concurrent.Flow$Publisher",
-                "java.util.concurrent.Future",
-                "org.springframework.web.context.request.async.DeferredResult",
-                "org.springframework.web.context.request.async.WebAsyncTask",
-                "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
-                "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody")
-            .anyMatch(name -> ResultType.isSubtype(type, name));
+        || ASYNCHRONOUS_TYPES.stream().anyMatch(name -> ResultType.isSubtype(type, name));
   }
 
   private LockSpec parse(Locked locked) {

@@ -3,7 +3,6 @@ package io.github.holdfastgo.spring;
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.LockOptions;
 import io.github.holdfastgo.shedlock.HoldfastLockProvider;
-import java.util.concurrent.locks.Lock;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.config.AopConfigUtils;
@@ -35,7 +34,10 @@ import org.springframework.util.StringUtils;
  * are present. The application's own bean replaces any of these. Startup contacts no daemon.
  */
 @AutoConfiguration(
-    afterName = "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration")
+    afterName = {
+      "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration",
+      "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration" // Boot 3
+    })
 @EnableConfigurationProperties(HoldfastProperties.class)
 @Import(HoldfastAutoConfiguration.ProxyRegistrar.class)
 public final class HoldfastAutoConfiguration {
@@ -126,7 +128,8 @@ public final class HoldfastAutoConfiguration {
   static class IntegrationConfiguration {
     @Bean
     @ConditionalOnMissingBean(LockRegistry.class)
-    LockRegistry<Lock> holdfastLockRegistry(HoldfastClient client, HoldfastProperties properties) {
+    @SuppressWarnings("rawtypes") // before Spring Integration 7, a type argument fails at startup
+    LockRegistry holdfastLockRegistry(HoldfastClient client, HoldfastProperties properties) {
       LockOptions defaults = LockOptions.defaults();
       LockOptions options =
           properties.ttl() == null ? defaults : defaults.withTtl(properties.ttl());

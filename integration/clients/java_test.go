@@ -29,7 +29,8 @@ func buildJavaDriver() ([]string, error) {
 	const programs = "integration/clients/testdata/java/"
 	classes := filepath.Join(buildDir, "java-classes")
 	err = run(checkout, "env", "JAVA_TOOL_OPTIONS="+jvmFlags, "javac", "-cp", gson, "-d", classes,
-		"-sourcepath", "clients/java/src/main/java", programs+"Driver.java", programs+"Crowd.java", programs+"Exit.java")
+		"-sourcepath", "clients/java/src/main/java",
+		programs+"Driver.java", programs+"Crowd.java", programs+"Exit.java")
 	if err != nil {
 		return nil, err
 	}
@@ -80,8 +81,9 @@ func TestJavaVirtualThreadsShareOneWait(t *testing.T) {
 	const maxThreads, maxSockets = 30, 10 // for 300 waiters
 	recentJava, err := testserver.Tool("openjdk-25/bin/java")
 	must(t, err)
+	args := javaProgram(newASCIIScenario(t), "Crowd")[1:]
 	// The carrier threads count too, and by default there is one for each CPU.
-	args := append([]string{"-Djdk.virtualThreadScheduler.parallelism=2"}, javaProgram(newASCIIScenario(t), "Crowd")[1:]...)
+	args = slices.Insert(args, 0, "-Djdk.virtualThreadScheduler.parallelism=2")
 	cmd := exec.CommandContext(t.Context(), recentJava, args...)
 	cmd.Stderr = t.Output()
 	output, err := cmd.Output()

@@ -259,7 +259,9 @@ class Acquisition {
       response = await this.#session.transport.send(url, { path, body, timeoutMs, signal: this.#signal });
     } catch (error) {
       this.#unanswered ||= this.#signal.aborted || mayHaveTakenEffect(error);
-      this.#mayBeQueued ||= !(error instanceof LockHeldError);
+      const hadNoEffect =
+        error instanceof UnavailableError ? !mayHaveTakenEffect(error) : error instanceof LockHeldError;
+      this.#mayBeQueued ||= !hadNoEffect;
       throw error;
     }
     if (request.run && response.state === "done") return { result: response.result };

@@ -4,6 +4,7 @@ import * as http from "node:http";
 import * as https from "node:https";
 import { text } from "node:stream/consumers";
 import type { Address } from "./address.js";
+import { now } from "./clock.js";
 import { type ConflictCode, ConflictError, DeadlockError, type HeldLock, HoldfastError } from "./errors.js";
 import { LockHeldError, LockLostError, UnavailableError } from "./errors.js";
 import { type ExitRequest, sendAtExit } from "./exit.js";
@@ -42,6 +43,7 @@ export const URGENT_PATHS = ["/v1/renew", "/v1/release", "/v1/once/finish"];
 export const RETIRED_PREFIX = "released-";
 
 const IDLE_TIMEOUT_MS = 60_000;
+const SHORTAGE_MS = 1000;
 const NOT_PROCESSED = [408, 421, 429];
 const RETRYABLE = [...NOT_PROCESSED, 502, 503, 504];
 const OUT_OF_DESCRIPTORS = ["EMFILE", "ENFILE"];
@@ -74,7 +76,8 @@ export class HttpNetwork implements Network {
   // Waits have their own connections. Otherwise they would take every open one, and renewals would need new ones.
   readonly #requestPool: Pool;
   readonly #waitPool: Pool;
-  readonly #evictable = new Set<http.ClientRequest>(); // the acquires in flight
+  readonly #evictable = new Set<http.ClientRequest>(); // the acquires and their cleanups
+  #shortage: { error: UnavailableError; until: number } | undefined; // an urgent request found no descriptor
 
   constructor(address: Address) {
     this.urls = address.urls;
@@ -85,11 +88,15 @@ export class HttpNetwork implements Network {
 
   async send(url: string, { path, body, timeoutMs, signal, background }: Exchange): Promise<Json> {
     signal?.throwIfAborted();
+    // The cleanup after a failed acquire is a release too, but a crowd sends many, and no lease depends on them.
+    const forAcquisition = body?.request_id !== undefined;
+    const urgent = URGENT_PATHS.includes(path) && !forAcquisition;
+    if (!urgent && this.#shortage && now() < this.#shortage.until) throw this.#shortage.error;
     const data = JSON.stringify(body);
     const waitMs = Number(body?.wait_ms ?? 0);
     const pool = waitMs > 0 ? this.#waitPool : this.#requestPool;
     const request = pool.request(url + path, { method: body ? "POST" : "GET", headers: this.#headers() });
-    if (body?.wait_ms !== undefined) this.#evictable.add(request);
+    if (forAcquisition) this.#evictable.add(request);
     if (background) request.on("socket", (socket) => socket.unref());
 
     const limitMs = Math.round(waitMs + timeoutMs);
@@ -105,7 +112,7 @@ export class HttpNetwork implements Network {
       signal?.throwIfAborted();
       const { message, code } = cause as NodeJS.ErrnoException;
       const error = new UnavailableError(`${url}: ${message || code}`, { cause });
-      if (isOutOfDescriptors(error) && URGENT_PATHS.includes(path)) this.#evictAcquire();
+      if (urgent && isOutOfDescriptors(error)) this.#freeDescriptor(error);
       throw error;
     } finally {
       clearTimeout(timer);
@@ -132,10 +139,15 @@ export class HttpNetwork implements Network {
     return { "content-type": "application/json", ...(secret && { authorization: `Bearer ${secret}` }) };
   }
 
-  /** Frees a descriptor for the retry of an urgent request. The acquire is repeated too. */
-  #evictAcquire(): void {
+  /** Frees a descriptor for the retry of an urgent request. Other requests fail meanwhile, or they would take it. */
+  #freeDescriptor(error: UnavailableError): void {
+    this.#shortage = { error, until: now() + SHORTAGE_MS };
     const connected = [...this.#evictable].find((request) => request.socket?.readyState === "open");
-    connected?.destroy(new Error("the process is out of file descriptors"));
+    if (connected) {
+      connected.destroy(new Error("the process is out of file descriptors"));
+    } else {
+      this.#waitPool.destroy(); // its connections are idle
+    }
   }
 }
 

@@ -7,6 +7,7 @@ import { EventEmitter, getEventListeners, once } from "node:events";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import os from "node:os";
+import { json } from "node:stream/consumers";
 import { beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -225,6 +226,28 @@ test("a burst of calls shares a bounded number of connections", async (t) => {
   const client = new Client(`holdfast://127.0.0.1:${server.address().port}`, { timeoutMs: 60_000 });
   await Promise.all(Array.from({ length: 200 }, () => client.forget(name)));
   assert.ok(connections <= 64, `${connections} connections`);
+});
+
+test("a renewal gets a descriptor that other calls compete for", async (t) => {
+  // The server grants one lock, never answers for another, and leaves the renewal no open connection.
+  const server = await startServer(t, async (request, response) => {
+    const body = await json(request);
+    if (body.name === "taken") return;
+    response.setHeader("connection", "close");
+    response.end(JSON.stringify({ id: "id", token: "1", ttl_ms: 9000, waited_ms: 0 }));
+  });
+  const script = `
+    const { Client } = require("holdfast-client");
+    const locks = new Client("holdfast://127.0.0.1:${server.address().port}", { timeoutMs: 60_000 });
+    locks.withLock("held", async (signal, lease) => {
+      const compete = () => locks.tryAcquire("taken").catch(() => setImmediate(compete));
+      for (let i = 0; i < 32; i++) compete();
+      const start = Date.now();
+      while (Date.now() - start + lease.remainingMs < 10_000) await require("timers/promises").setTimeout(100);
+      lease.check();
+      process.exit();
+    });`;
+  await promisify(execFile)("sh", ["-c", 'ulimit -n 45 && exec "$0" -e "$1"', process.execPath, script]);
 });
 
 test("a secret in a file can rotate", async (t) => {

@@ -211,6 +211,7 @@ func (d *deployment) restart() {
 	}
 	d.start(d.members...)
 	if len(d.members) > 1 {
+		d.elect(0, 1, 2) // the first member may have lost its last writes, and can catch up only from a primary
 		d.elect(0)
 	}
 }

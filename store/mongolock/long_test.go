@@ -24,7 +24,10 @@ func queueUp(t *testing.T, holder driver.Store, stores []driver.Store, work func
 		released time.Time
 		handOffs []handOff
 	)
-	for _, s := range stores {
+	for i, s := range stores {
+		if i%16 == 0 {
+			awaitWaiters(t, holder, name, i) // a stampede is the conformance suite's concern
+		}
 		wg.Go(func() {
 			r := request(name)
 			r.Wait = true

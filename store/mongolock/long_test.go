@@ -3,6 +3,7 @@
 package mongolock_test
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"sync"
@@ -32,7 +33,10 @@ func queueUp(t *testing.T, holder driver.Store, stores []driver.Store, work func
 			r := request(name)
 			r.Wait = true
 			r.TTL = driver.DefaultTTL
-			h, err := acquire(t, s, r)
+			h, err := s.Acquire(t.Context(), r)
+			for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(t.Context(), time.Second) {
+				h, err = s.Acquire(t.Context(), r)
+			}
 			if err != nil {
 				t.Error(err)
 				return

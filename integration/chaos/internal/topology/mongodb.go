@@ -97,6 +97,7 @@ func (m mongodb) initiate() error {
 	}
 	_, err := m.run(m.servers[0], "replSetInitiate", bson.M{"_id": "locks", "members": members, "settings": bson.M{
 		"electionTimeoutMillis": mongodbElectionTimeout.Milliseconds(), "heartbeatIntervalMillis": 500,
+		"catchUpTimeoutMillis": 500, // a new primary otherwise waits for its heartbeats to a silent one to time out
 	}})
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -25,7 +26,8 @@ const (
 var errEvicted = errors.New("closed an anonymous or idle connection to make room for a new one; see --max-connections")
 
 // Listen returns a listener whose connections are in the meter's table. When that is full, Accept closes an anonymous
-// or idle connection, and may wait briefly for one to be old enough. TLS must be layered on top of the result.
+// or idle connection, and may wait briefly for one to be old enough. Anonymous connections also take turns at the CPU;
+// see [Socket.Read]. TLS must be layered on top of the result.
 func (m *Meter) Listen(l net.Listener) net.Listener { return &listener{l, m} }
 
 // Connections returns how many connections are open, how many of those have not authenticated, and the limit.
@@ -46,7 +48,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Socket{Conn: conn, table: &l.meter.sockets}
+	s := &Socket{Conn: conn, table: &l.meter.sockets, gone: make(chan struct{})}
 	for {
 		added, victim, caller := s.table.add(s)
 		if victim != nil {
@@ -66,6 +68,11 @@ func (l *listener) Accept() (net.Conn, error) {
 type Socket struct {
 	net.Conn
 	table *socketTable
+	gone  chan struct{} // closed when the socket leaves the table
+
+	admitted atomic.Bool // it has been charged to a caller at least once
+	hadTurn  atomic.Bool
+	turn     atomic.Pointer[time.Timer] // non-nil during a turn, which the timer ends
 
 	// These fields are guarded by socketTable.mu.
 	closed  bool
@@ -94,6 +101,7 @@ func (s *Socket) NetConn() net.Conn { return s.Conn }
 
 // Close implements [net.Conn].
 func (s *Socket) Close() error {
+	s.endTurn()
 	s.table.mu.Lock()
 	s.table.remove(s)
 	s.table.mu.Unlock()
@@ -104,6 +112,8 @@ func (s *Socket) Close() error {
 type socketTable struct {
 	limit int // on authenticated connections
 	room  int // for anonymous ones, in addition to what the others leave unused
+
+	turns chan struct{} // has a value for each turn in progress; nil if there are no anonymous peers to restrain
 
 	mu        sync.Mutex
 	open      int
@@ -148,6 +158,7 @@ func (t *socketTable) add(s *Socket) (added bool, victim *Socket, caller string)
 func (t *socketTable) remove(s *Socket) {
 	if !s.closed {
 		s.closed = true
+		close(s.gone)
 		t.open--
 		s.leaveGroup()
 	}
@@ -157,6 +168,8 @@ func (t *socketTable) markBusy(s *Socket) {
 	if s == nil {
 		return
 	}
+	s.admitted.Store(true)
+	s.endTurn()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.charges++
@@ -209,6 +222,10 @@ type group struct {
 	key     string
 	index   int       // in pool.groups
 	sockets list.List // of *Socket, oldest first; never empty
+
+	// These are the lines for a socket's first turn and for later ones. Each has a value while its head is waiting for
+	// socketTable.turns.
+	arriving, continuing chan struct{}
 }
 
 func (g *group) oldest() *Socket {
@@ -219,7 +236,7 @@ func (g *group) oldest() *Socket {
 func (p *pool) join(s *Socket, key string) {
 	g, exists := p.byKey[key]
 	if !exists {
-		g = &group{pool: p, key: key}
+		g = &group{pool: p, key: key, arriving: make(chan struct{}, 1), continuing: make(chan struct{}, 1)}
 	}
 	s.group = g
 	s.element = g.sockets.PushBack(s)

@@ -1,10 +1,14 @@
 package quota
 
 import (
+	"errors"
 	"log/slog"
 	"net"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -26,17 +30,137 @@ func (c *fakeConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.peer} }
 
 func (c *fakeConn) Close() error { return nil }
 
+func (c *fakeConn) Read(p []byte) (int, error) { return len(p), nil }
+
+func (c *fakeConn) Write(p []byte) (int, error) { return len(p), nil }
+
+// newDoor returns a meter with access tokens, and a function that accepts a connection from the given address.
+func newDoor() (m *Meter, accept func(peer string) *Socket) {
+	m = New(&Options{MaxConnections: 20, AccessTokens: []auth.AccessToken{}, Log: slog.New(slog.DiscardHandler)})
+	network := &fakeNetwork{}
+	l := m.Listen(network)
+	return m, func(peer string) *Socket {
+		network.peer = peer
+		conn, _ := l.Accept()
+		return SocketOf(conn)
+	}
+}
+
+const flooder = "192.0.2.1"
+
+// timeToRead returns how long a read of s blocks.
+func timeToRead(s *Socket) time.Duration {
+	start := time.Now()
+	s.Read(make([]byte, 1))
+	return time.Since(start)
+}
+
+func TestAnonymousConnectionsTakeTurnsByNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, accept := newDoor()
+		established := accept(flooder)
+		m.Connect(established, auth.Local, Ordinary)
+
+		const handshakeTime = time.Millisecond
+		var begun atomic.Int64
+		var flood sync.WaitGroup
+		defer flood.Wait()
+		for range 500 {
+			s := accept(flooder)
+			flood.Go(func() {
+				timeToRead(s)
+				begun.Add(1)
+				time.Sleep(handshakeTime)
+				s.Write(nil)
+			})
+		}
+		synctest.Wait()
+		if got := int(begun.Load()); got != maxTurns() {
+			t.Errorf("%d handshakes are in progress, want %d", got, maxTurns())
+		}
+		if waited := timeToRead(established); waited > 0 {
+			t.Errorf("an authenticated connection waited for %v", waited)
+		}
+		if waited := timeToRead(accept("192.0.2.2")); waited > 2*handshakeTime {
+			t.Errorf("a connection from another address waited for %v", waited)
+		}
+	})
+}
+
+func TestSomeHandshakesCompleteWhenThereAreTooMany(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, accept := newDoor()
+		const turnsPerHandshake = 3
+		const timeout = 5 * time.Second
+		const turnTime = 15 * time.Millisecond
+		clients := min(330*maxTurns(), 1000)
+		var completed atomic.Int64
+		var herd sync.WaitGroup
+		start := time.Now()
+		for range clients {
+			s := accept(flooder)
+			herd.Go(func() {
+				defer s.Close()
+				for range turnsPerHandshake {
+					if _, err := s.Read(make([]byte, 1)); err != nil {
+						return
+					}
+					time.Sleep(turnTime)
+				}
+				if time.Since(start) < timeout {
+					completed.Add(1)
+				}
+			})
+		}
+		herd.Wait()
+		if got := completed.Load(); got < 50 {
+			t.Errorf("%d of %d handshakes completed in time", got, clients)
+		}
+	})
+}
+
+func TestTurnEnds(t *testing.T) {
+	for name, test := range map[string]struct {
+		end  func(*Meter, *Socket)
+		want time.Duration
+	}{
+		"write":          {end: func(_ *Meter, s *Socket) { s.Write(nil) }},
+		"read":           {end: func(_ *Meter, s *Socket) { s.Read(nil) }},
+		"close":          {end: func(_ *Meter, s *Socket) { s.Close() }},
+		"authentication": {end: func(m *Meter, s *Socket) { m.Connect(s, auth.Local, Ordinary) }},
+		"blocked":        {end: func(*Meter, *Socket) {}, want: maxTurnTime},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m, accept := newDoor()
+			for range maxTurns() {
+				s := accept(flooder)
+				timeToRead(s)
+				test.end(m, s)
+			}
+			if waited := timeToRead(accept(flooder)); waited != test.want {
+				t.Errorf("%s: the next connection waited for %v, want %v", name, waited, test.want)
+			}
+		})
+	}
+}
+
+func TestClosingEndsWaitForTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, accept := newDoor()
+		for range maxTurns() {
+			timeToRead(accept(flooder))
+		}
+		s := accept(flooder)
+		time.AfterFunc(time.Millisecond, func() { s.Close() })
+		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("got %v, want net.ErrClosed", err)
+		}
+	})
+}
+
 func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := New(&Options{MaxConnections: 20, Log: slog.New(slog.DiscardHandler)})
-		network := &fakeNetwork{}
-		l := m.Listen(network)
-		accept := func(peer string) *Socket {
-			network.peer = peer
-			conn, _ := l.Accept()
-			return SocketOf(conn)
-		}
-		const flooder = "192.0.2.1"
+		m, accept := newDoor()
 		kept := map[string]*Socket{"busy": accept(flooder), "idle": accept(flooder), "new": accept("192.0.2.2")}
 		m.Connect(kept["busy"], auth.Local, Ordinary)
 		free, _ := m.Connect(kept["idle"], auth.Local, Ordinary)

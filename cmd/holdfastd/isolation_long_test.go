@@ -3,11 +3,33 @@
 package main
 
 import (
+	"os/exec"
 	"testing"
 	"time"
 )
 
 func TestLongHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
-	// A minute covers several compactions, and lets refused tenants resume.
-	testIsolation(t, attackSize{connections: 10_000, waits: 2000, writers: 16, quotaMiB: 64, duration: time.Minute})
+	testIsolation(t, scale{
+		// With a pause of one second, the attackers alone would need both cores of a small host.
+		attackSize: attackSize{Connections: 10_000, Waits: 2000, Writers: 16, Pause: 10 * time.Second},
+		// The limit on writes would keep a tenant from reaching the default of 4,096 locks for minutes.
+		embedded: []string{"--quota-mib=64", "--max-locks=2000"},
+		duration: time.Minute, // covers several compactions, and lets refused tenants resume
+	})
+}
+
+func TestLongHandshakeFloodAffectsNoOneElse(t *testing.T) {
+	s := newSiege(t, scale{attackSize: attackSize{Connections: 10_000}, duration: 20 * time.Second})
+	s.crews = []crew{{"handshakes"}}
+	// Most certificates have an RSA key, whose signatures take much longer than those of "holdfastd certs".
+	s.certs = t.TempDir()
+	must(t, exec.Command("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=holdfastd",
+		"-out", s.certs+"/tls.crt", "-keyout", s.certs+"/tls.key").Run())
+	s.run(newDaemon(t))
+}
+
+func TestLongBriefWaitsAffectNoOneElse(t *testing.T) {
+	s := newSiege(t, scale{attackSize: attackSize{Waits: 1500}, duration: 20 * time.Second})
+	s.crews = []crew{{"brief waits"}}
+	s.run(newRedisDaemon(t))
 }

@@ -6,14 +6,14 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
+	"os"
+	"os/exec"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,46 +24,64 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
-	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
-// An attackSize is how much the attackers ask of all daemons together.
-type attackSize struct {
-	connections int           // for the anonymous flood
-	waits       int           // for the greedy tenant, in addition to its other connections
-	writers     int           // for each attack on the store
-	quotaMiB    int           // of the embedded store
-	duration    time.Duration // the attacks also last until each has been refused
+// A scale is the size of a whole scenario.
+type scale struct {
+	attackSize
+	embedded []string      // flags for the daemons that have an embedded store
+	duration time.Duration // the attacks also last until each has been refused
 }
 
 func TestHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
-	testIsolation(t, attackSize{connections: 100, waits: 90, writers: 3, quotaMiB: 32, duration: 4 * time.Second},
+	size := attackSize{Connections: 100, Waits: 90, Writers: 3, Pause: time.Second}
+	testIsolation(t, scale{attackSize: size, embedded: []string{"--quota-mib=32"}, duration: 4 * time.Second},
 		"--max-connections=100", "--max-locks=120")
 }
 
-// testIsolation runs all attacks at once, beside a well-behaved tenant, on stores that one tenant could easily fill.
-func testIsolation(t *testing.T, size attackSize, args ...string) {
-	embeddedArgs := append([]string{fmt.Sprint("--quota-mib=", size.quotaMiB)}, args...)
+// testIsolation runs many attacks at once, beside a well-behaved tenant, on stores that one tenant could easily fill.
+func testIsolation(t *testing.T, size scale, args ...string) {
+	embeddedArgs := slices.Concat(size.embedded, args)
+	newMixedSiege := func(t *testing.T, writes ...string) *siege {
+		s := newSiege(t, size)
+		s.crews = []crew{writes, {"connections"}, {"flood"}}
+		s.refusals = []string{
+			`caller="" reason=unauthenticated`, "caller=greedy reason=connections", "caller=hoarder reason=holds",
+			"caller=filler reason=retention",
+			"caller=filler reason=(result|written)_bytes", // on etcd, which comes first depends on the other attackers
+		}
+		return s
+	}
+	const tooMuchHistory = "caller=churner reason=written_bytes"
+
 	t.Run("standalone", func(t *testing.T) {
-		s := newSiege(t, size, false)
-		s.keepsHistory = true
+		s := newMixedSiege(t, "churn", "fill")
+		s.refusals = append(s.refusals, tooMuchHistory)
 		s.run(newDaemon(t, embeddedArgs...))
 	})
 	t.Run("Redis", func(t *testing.T) {
-		redis, err := redistest.Start("--maxmemory", "16mb", "--maxmemory-policy", "noeviction")
-		must(t, err)
-		t.Cleanup(redis.Close)
-		newSiege(t, size, true).run(newDaemon(t, append([]string{"--store", redis.URL()}, args...)...))
+		s := newMixedSiege(t, "replays", "churn", "fill")
+		s.certs = newCertificates(t)
+		s.run(newRedisDaemon(t, args...))
 	})
 	t.Run("cluster", func(t *testing.T) {
+		s := newMixedSiege(t, "churn", "fill")
+		s.refusals = append(s.refusals, tooMuchHistory)
+		s.certs = newCertificates(t)
 		members, _ := newCluster(t, embeddedArgs...)
-		s := newSiege(t, size, true)
-		s.keepsHistory = true
 		s.run(members...)
 	})
+}
+
+// newRedisDaemon starts a small Redis server, and configures a daemon for it.
+func newRedisDaemon(t *testing.T, args ...string) *process {
+	redis, err := redistest.Start("--maxmemory", "16mb", "--maxmemory-policy", "noeviction")
+	must(t, err)
+	t.Cleanup(redis.Close)
+	return newDaemon(t, append([]string{"--store", redis.URL()}, args...)...)
 }
 
 // tenantPrefixes has the prefix of each access token. A hostile tenant has one token for each kind of attack, because
@@ -72,31 +90,22 @@ var tenantPrefixes = map[string]string{
 	"good": "good/", "hoarder": "hoard/", "greedy": "hoard/", "filler": "fill/", "churner": "churn/",
 }
 
-// A siege is one run of the attacks.
+// A crew is the attacks of one process. The few that write would hardly get to run among the thousands that connect.
+type crew []string
+
+// A siege is one run of some attacks.
 type siege struct {
-	t            *testing.T
-	size         attackSize
-	keepsHistory bool        // the store is etcd
-	tls          *tls.Config // nil for plaintext
-	secrets      map[string]string
-	targets      []*target
+	plan
 
-	ctx       context.Context // canceled when the attacks end
-	attackers sync.WaitGroup
+	t        *testing.T
+	scale    scale
+	crews    []crew
+	certs    string   // a directory with tls.crt and tls.key; empty for plaintext
+	refusals []string // patterns that some daemon must log
 }
 
-// A target is a daemon and the address of its Redis port.
-type target struct {
-	*process
-	redis string
-}
-
-func newSiege(t *testing.T, size attackSize, useTLS bool) *siege {
-	s := &siege{t: t, size: size, secrets: map[string]string{}}
-	if useTLS {
-		s.tls = &tls.Config{InsecureSkipVerify: true}
-	}
-	return s
+func newSiege(t *testing.T, size scale) *siege {
+	return &siege{plan: plan{Size: size.attackSize, Secrets: map[string]string{}}, t: t, scale: size}
 }
 
 func (s *siege) run(daemons ...*process) {
@@ -106,49 +115,58 @@ func (s *siege) run(daemons ...*process) {
 	var rounds atomic.Int64
 	stopWork := s.work(&rounds)
 	defer stopWork()
+	for _, c := range s.crews {
+		stop := s.attack(c)
+		defer stop()
+	}
 
-	ctx, stopAttacks := context.WithCancel(t.Context())
-	s.ctx = ctx
-	defer s.attackers.Wait()
-	defer stopAttacks()
-	if !s.keepsHistory {
-		s.replayLargeResult()
-	}
-	s.churn()
-	s.fillStore()
-	s.takeConnections()
-	s.flood()
-
-	refusals := []string{
-		`caller="" reason=unauthenticated`, "caller=greedy reason=connections", "caller=hoarder reason=holds",
-		"caller=filler reason=retention",
-		"caller=filler reason=(result|written)_bytes", // on etcd, which comes first depends on the other attackers
-	}
-	if s.keepsHistory {
-		refusals = append(refusals, "caller=churner reason=written_bytes")
-	}
-	end := time.Now().Add(s.size.duration)
+	open := 0
+	defer func() {
+		t.Logf("the well-behaved tenant made %d rounds in %v, and the attacks reached %d connections",
+			rounds.Load(), time.Since(began).Round(time.Second), open)
+	}()
+	s.await(func() bool {
+		testserver.Sleep(s.scale.duration / 30) // gathering metrics is not cheap
+		open = s.countConnections()
+		return open >= max(s.Size.Connections, s.Size.Waits)
+	}, "the attacks to reach their size")
+	end := time.Now().Add(s.scale.duration)
 	s.await(func() bool { return time.Now().After(end) }, "the attacks to last long enough")
-	for _, refusal := range refusals {
+	for _, refusal := range s.refusals {
 		pattern := regexp.MustCompile(refusal)
-		logged := func(d *target) bool { return pattern.MatchString(readFile(t, d.Log)) }
-		s.await(func() bool { return slices.ContainsFunc(s.targets, logged) }, refusal)
+		logged := func(d *process) bool { return pattern.MatchString(readFile(t, d.Log)) }
+		s.await(func() bool { return slices.ContainsFunc(daemons, logged) }, refusal)
 	}
 	for range 3 {
 		before := rounds.Load()
 		s.await(func() bool { return rounds.Load() > before }, "the well-behaved tenant to make progress")
 	}
-	for _, d := range s.targets {
+	for _, d := range daemons {
 		s.checkLog(readFile(t, d.Log), time.Since(began))
 	}
-	t.Logf("the well-behaved tenant made %d rounds in %v", rounds.Load(), time.Since(began).Round(time.Second))
+}
+
+func (s *siege) attack(c crew) (stop func()) {
+	p := s.plan
+	p.Attacks = c
+	encoded, err := json.Marshal(p)
+	must(s.t, err)
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), planEnv+"="+string(encoded))
+	attackers := newServer(s.t)
+	must(s.t, attackers.Process.Start(cmd))
+	return func() {
+		if attackers.Exited() {
+			s.t.Errorf("the attacks %q ended early", c)
+		}
+		attackers.Kill()
+	}
 }
 
 // await polls rarely, because the attacks leave little CPU time. It ends the test once anything has gone wrong.
 func (s *siege) await(condition func() bool, what string) {
 	s.t.Helper()
-	// At full size on two cores, an attacker needs about four minutes to reach its limit on a cluster.
-	deadline := time.Now().Add(5*s.size.duration + 2*testserver.WaitTimeout)
+	deadline := time.Now().Add(5*s.scale.duration + 2*testserver.WaitTimeout)
 	for !condition() {
 		if s.t.Failed() || time.Now().After(deadline) {
 			s.t.Fatal("stopped waiting for", what)
@@ -163,23 +181,23 @@ func (s *siege) start(daemons []*process) {
 	for name, prefix := range tenantPrefixes {
 		secret, line, err := server.NewAccessToken(name, server.RoleAdmin, prefix)
 		must(t, err)
-		s.secrets[name] = secret
+		s.Secrets[name] = secret
 		lines = append(lines, line)
 	}
 	tokens := t.TempDir() + "/tokens"
 	writeFile(t, tokens, strings.Join(lines, "\n"))
 	args := []string{"--tokens", tokens}
-	if s.tls != nil {
-		certs := newCertificates(t)
-		args = append(args, "--tls-cert", certs+"/tls.crt", "--tls-key", certs+"/tls.key")
+	s.TLS = s.certs != ""
+	if s.TLS {
+		args = append(args, "--tls-cert", s.certs+"/tls.crt", "--tls-key", s.certs+"/tls.key")
 	}
 	for _, p := range daemons {
-		d := &target{p, testserver.Addr(testserver.FreePort())}
-		p.args = slices.Concat(p.args, args, []string{"--redis-listen", d.redis})
+		redis := testserver.Addr(testserver.FreePort())
+		p.args = slices.Concat(p.args, args, []string{"--redis-listen", redis})
 		must(t, p.Start())
-		s.targets = append(s.targets, d)
+		s.Targets = append(s.Targets, target{HTTP: p.Addr(), Redis: redis})
 	}
-	for _, d := range s.targets {
+	for _, d := range s.Targets {
 		waitFor(t, "a daemon to grant locks", func() bool {
 			_, reply := s.client("good", d).do(t.Context(), "/v1/acquire", `{"name":"good/ready","limit":-1}`)
 			return strings.Contains(reply, `"token"`)
@@ -219,11 +237,11 @@ func (s *siege) checkLog(log string, elapsed time.Duration) {
 func (s *siege) work(rounds *atomic.Int64) (stop func()) {
 	t := s.t
 	var hosts []string
-	for _, d := range s.targets {
-		hosts = append(hosts, d.Addr())
+	for _, d := range s.Targets {
+		hosts = append(hosts, d.HTTP)
 	}
-	url := "holdfast://:" + s.secrets["good"] + "@" + strings.Join(hosts, ",")
-	if s.tls != nil {
+	url := "holdfast://:" + s.Secrets["good"] + "@" + strings.Join(hosts, ",")
+	if s.TLS {
 		url = strings.Replace(url, "holdfast", "holdfasts", 1) + "?tls=skip-verify"
 	}
 	locks, err := daemonlock.Open(t.Context(), url, &holdfast.Options{Prefix: "good/"})
@@ -239,7 +257,7 @@ func (s *siege) work(rounds *atomic.Int64) (stop func()) {
 	worker.Go(func() {
 		for driver.SleepJitter(ctx, 50*time.Millisecond) {
 			round := int(rounds.Load())
-			if err := s.makeRound(runner, s.targets[round%len(s.targets)]); err != nil {
+			if err := s.makeRound(runner, s.Targets[round%len(s.Targets)]); err != nil {
 				t.Errorf("the well-behaved tenant got an error in round %d: %v", round, err)
 				return
 			}
@@ -256,8 +274,24 @@ func (s *siege) work(rounds *atomic.Int64) (stop func()) {
 	}
 }
 
+var connectionsMetric = regexp.MustCompile(`\nholdfast_connections (\d+)`)
+
+// countConnections returns how many connections all daemons together have open.
+func (s *siege) countConnections() (total int) {
+	for _, d := range s.Targets {
+		good := s.client("good", d)
+		good.transport.DisableKeepAlives = true
+		_, metrics := good.do(s.t.Context(), "/metrics", "")
+		if match := connectionsMetric.FindStringSubmatch(metrics); match != nil {
+			open, _ := strconv.Atoi(match[1])
+			total += open
+		}
+	}
+	return total
+}
+
 // makeRound uses the connections of runner, and then new ones to d, as a process that has just started would.
-func (s *siege) makeRound(runner *once.Runner, d *target) error {
+func (s *siege) makeRound(runner *once.Runner, d target) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), testserver.WaitTimeout)
 	defer cancel()
 	key := rand.Text()
@@ -276,7 +310,7 @@ func (s *siege) makeRound(runner *once.Runner, d *target) error {
 		}
 	}
 
-	conn, err := good.dial(ctx, d.redis)
+	conn, err := good.dial(ctx, d.Redis)
 	if err != nil {
 		return err
 	}
@@ -299,206 +333,4 @@ func command(args ...string) string {
 		text += fmt.Sprintf("$%d\r\n%s\r\n", len(arg), arg)
 	}
 	return text
-}
-
-// A client is one tenant's access to one daemon.
-type client struct {
-	*target
-	secret    string
-	dialer    net.Dialer
-	tls       *tls.Config
-	transport *http.Transport
-}
-
-func (s *siege) client(tenant string, d *target) *client {
-	c := &client{target: d, secret: s.secrets[tenant], tls: s.tls}
-	if tenant == "good" {
-		// Until a connection has authenticated, only its address tells it from the flood.
-		c.dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}
-	}
-	// Requests would be streams of one connection if the daemon agreed to HTTP/2.
-	c.transport = &http.Transport{DialContext: c.dialTCP, TLSClientConfig: s.tls.Clone(), ForceAttemptHTTP2: true}
-	return c
-}
-
-// dialTCP returns a connection that is reset when closed. Otherwise the attacks would leave every port in TIME_WAIT.
-func (c *client) dialTCP(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := c.dialer.DialContext(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
-	conn.(*net.TCPConn).SetLinger(0)
-	return conn, nil
-}
-
-// do sends body with POST, or a GET if it is empty. The status is 0 if there was no response.
-func (c *client) do(ctx context.Context, path, body string) (status int, reply string) {
-	method := http.MethodPost
-	if body == "" {
-		method = http.MethodGet
-	}
-	scheme := "https://"
-	if c.tls == nil {
-		scheme = "http://"
-	}
-	request, _ := http.NewRequestWithContext(ctx, method, scheme+c.Addr()+path, strings.NewReader(body))
-	request.Header.Set("Authorization", "Bearer "+c.secret)
-	return readResponse(c.transport.RoundTrip(request))
-}
-
-// dial returns a connection that is closed when ctx is done. It uses TLS if the daemon does.
-func (c *client) dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := c.dialTCP(ctx, "tcp", address)
-	if err != nil {
-		return nil, err
-	}
-	context.AfterFunc(ctx, func() { conn.Close() })
-	if c.tls == nil {
-		return conn, nil
-	}
-	return tls.Client(conn, c.tls), nil
-}
-
-// occupy sends text, and returns when the daemon has closed the connection.
-func (c *client) occupy(ctx context.Context, address, text string) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	if conn, err := c.dial(ctx, address); err == nil {
-		io.WriteString(conn, text)
-		io.Copy(io.Discard, conn)
-	}
-}
-
-// repeat spreads n attackers over the daemons. Each calls attack until the siege ends, with the given pause.
-func (s *siege) repeat(n int, tenant string, pause time.Duration, attack func(*client)) {
-	for i := range n {
-		c := s.client(tenant, s.targets[i%len(s.targets)])
-		s.attackers.Go(func() {
-			defer c.transport.CloseIdleConnections()
-			for driver.SleepJitter(s.ctx, pause) {
-				attack(c)
-			}
-		})
-	}
-}
-
-// flood attacks both ports without an access token.
-func (s *siege) flood() {
-	const partialHandshake = "\x16\x03\x01\x02\x00\x01"
-	// Together, these exceed the room that the daemon has for connections beyond its limit.
-	for _, stalled := range []string{"", partialHandshake} {
-		for _, address := range []func(*client) string{(*client).Addr, func(c *client) string { return c.redis }} {
-			s.repeat(s.size.connections/4+300, "", 2*time.Second, func(c *client) {
-				c.tls = nil
-				c.occupy(s.ctx, address(c), stalled)
-			})
-		}
-	}
-	n := s.size.connections / 100
-	for _, request := range []string{"GET // HTTP/1.1\r\nHost: localhost\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"} {
-		s.repeat(n, "", time.Second, func(c *client) { c.occupy(s.ctx, c.Addr(), request) })
-	}
-	s.repeat(n, "", time.Second, func(c *client) { c.do(s.ctx, "/v1/events", "") })
-	s.repeat(n, "", time.Second, func(c *client) {
-		c.occupy(s.ctx, c.redis, strings.Repeat(command("AUTH", "guess"), 100))
-	})
-}
-
-// takeConnections ties up connections and memory with requests that do not end.
-func (s *siege) takeConnections() {
-	for _, d := range s.targets {
-		s.client("greedy", d).do(s.ctx, "/v1/acquire", `{"name":"hoard/held","ttl_ms":86400000}`)
-	}
-	// The shorter its TTL, the more often a waiter writes to the store.
-	s.repeat(s.size.waits, "greedy", time.Second, func(c *client) {
-		c.do(s.ctx, "/v1/acquire", `{"name":"hoard/held","ttl_ms":2000,"wait_ms":60000}`)
-	})
-	s.repeat(s.size.waits/4, "greedy", time.Second, func(c *client) { c.do(s.ctx, "/v1/events", "") })
-	// These alone exceed the tenant's share of one daemon, because a small etcd refuses most of its waits.
-	s.repeat(s.size.connections/4, "greedy", time.Second, func(c *client) {
-		c.occupy(s.ctx, s.targets[0].redis, command("AUTH", c.secret))
-	})
-	s.repeat(s.size.writers, "greedy", 100*time.Millisecond, func(c *client) {
-		c.do(s.ctx, "/v1/acquire", `{"name":"hoard/shared","limit":-1,"ttl_ms":86400000}`)
-	})
-	s.repeat(s.size.writers*3/2, "hoarder", time.Second, func(c *client) {
-		if conn, err := c.dial(s.ctx, c.Addr()); err == nil {
-			fmt.Fprintf(conn, "GET /v1/locks?limit=1000000 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\n\r\n",
-				c.secret)
-			driver.SleepJitter(s.ctx, 20*time.Second) // without reading the response
-			conn.Close()
-		}
-	})
-}
-
-func longName() string { return strings.Repeat("n", 950) + rand.Text() }
-
-// politeness keeps an attacker that is refused at once from using up the CPU time that it shares with the daemons.
-const politeness = 10 * time.Millisecond
-
-// fillStore adds holds and results that stay.
-func (s *siege) fillStore() {
-	s.repeat(s.size.writers, "hoarder", politeness, func(c *client) {
-		c.do(s.ctx, "/v1/acquire", fmt.Sprintf(`{"name":"hoard/%s","ttl_ms":86400000}`, longName()))
-	})
-	result := strings.Repeat("x", 1e6)
-	s.repeat(s.size.writers, "filler", 10*politeness, func(c *client) {
-		for _, retention := range []string{"3e12", "0"} {
-			_, reply := c.do(s.ctx, "/v1/once/begin",
-				fmt.Sprintf(`{"prefix":"fill/","key":%q,"retention_ms":%s}`, rand.Text(), retention))
-			var run struct{ Lease wire.Lease }
-			if json.Unmarshal([]byte(reply), &run) == nil && run.Lease.ID != "" {
-				c.do(s.ctx, "/v1/once/finish", fmt.Sprintf(`{"id":%q,"result":%q}`, run.Lease.ID, result))
-			}
-		}
-	})
-}
-
-// replayLargeResult fills the buffers of a Redis server, which count toward its memory.
-func (s *siege) replayLargeResult() {
-	large := wire.SwapRequest{Key: "fill/large", Value: make([]byte, 1e6), TTL: 3_600_000}
-	body, _ := json.Marshal(large)
-	s.client("filler", s.targets[0]).do(s.ctx, "/v1/results/swap", string(body))
-	s.repeat(1, "filler", time.Second, func(c *client) {
-		var readers sync.WaitGroup
-		for range 16 {
-			readers.Go(func() { c.do(s.ctx, "/v1/results/load?key=fill/large", "") })
-		}
-		readers.Wait()
-	})
-}
-
-// churn writes as much as it can while keeping little.
-func (s *siege) churn() {
-	acquire := func(c *client) (id string) {
-		_, reply := c.do(s.ctx, "/v1/acquire", fmt.Sprintf(`{"name":"churn/%s","ttl_ms":600000}`, longName()))
-		var lease wire.Lease
-		_ = json.Unmarshal([]byte(reply), &lease) // a refusal leaves the ID empty
-		return lease.ID
-	}
-	var held wire.RenewManyRequest
-	first := s.client("churner", s.targets[0])
-	defer first.transport.CloseIdleConnections()
-	for range 100 {
-		held.IDs = append(held.IDs, acquire(first))
-	}
-	renewals, _ := json.Marshal(held)
-	s.repeat(s.size.writers, "churner", 10*politeness, func(c *client) { c.do(s.ctx, "/v1/renew-many", string(renewals)) })
-	s.repeat(s.size.writers, "churner", politeness, func(c *client) {
-		c.do(s.ctx, "/v1/release", fmt.Sprintf(`{"id":%q}`, acquire(c)))
-	})
-	s.repeat(s.size.writers, "churner", politeness, func(c *client) {
-		// No store refuses to replace a small value with one of the same size.
-		swap := wire.SwapRequest{Key: "churn/" + longName(), TTL: 1000}
-		for status := http.StatusOK; status == http.StatusOK; {
-			swap.Old = swap.Value
-			swap.Value = []byte(rand.Text() + strings.Repeat("x", 4000))
-			body, _ := json.Marshal(swap)
-			status, _ = c.do(s.ctx, "/v1/results/swap", string(body))
-		}
-	})
-	s.repeat(len(s.targets), "churner", politeness, func(c *client) {
-		c.do(s.ctx, "/v1/release", fmt.Sprintf(`{"name":"churn/1","request_id":%q,"unanswered":true}`, rand.Text()))
-		c.do(s.ctx, "/v1/once/purge", fmt.Sprintf(`{"prefix":"churn/%s"}`, longName()))
-	})
 }

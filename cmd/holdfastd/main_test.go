@@ -25,7 +25,14 @@ import (
 // daemonEnv makes the test binary run as holdfastd.
 const daemonEnv = "HOLDFASTD_TEST_DAEMON"
 
+// runInsteadOfTests is set if the test binary has been started as some other program.
+var runInsteadOfTests func()
+
 func TestMain(m *testing.M) {
+	if runInsteadOfTests != nil {
+		runInsteadOfTests()
+		return
+	}
 	if os.Getenv(daemonEnv) != "" {
 		testHookEmbeddedOpened = exposeEtcd
 		main()

@@ -30,21 +30,28 @@ var (
 	holdfastd, holdfast string // the programs' paths
 )
 
+// scratchEnv passes scratch to the copies of this program that run in a sandbox.
+const scratchEnv = "HOLDFAST_TEST_SCRATCH"
+
+const commands = "github.com/holdfast-go/holdfast/cmd/"
+
 func TestMain(m *testing.M) {
-	var err error
-	scratch, err = os.MkdirTemp("", "procedures")
-	if err != nil {
-		log.Fatal(err)
-	}
-	const commands = "github.com/holdfast-go/holdfast/cmd/"
-	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", scratch, commands+"holdfastd", commands+"holdfast")
-	if output, err := build.CombinedOutput(); err != nil {
-		log.Fatalf("%v: %s", err, output)
+	scratch = os.Getenv(scratchEnv)
+	if scratch == "" {
+		var err error
+		scratch, err = os.MkdirTemp("", "procedures")
+		if err != nil {
+			log.Fatal(err)
+		}
+		build := exec.Command("go", "build", "-ldflags=-s -w", "-o", scratch, commands+"holdfastd", commands+"holdfast")
+		if output, err := build.CombinedOutput(); err != nil {
+			log.Fatalf("%v: %s", err, output)
+		}
+		defer os.RemoveAll(scratch)
 	}
 	holdfastd = filepath.Join(scratch, "holdfastd")
 	holdfast = filepath.Join(scratch, "holdfast")
 	m.Run()
-	_ = os.RemoveAll(scratch)
 }
 
 func must(t *testing.T, err error) {

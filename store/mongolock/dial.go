@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// errSuspect fails a request before any of it is sent. It wraps context.Canceled, because MongoDB's driver then discards
-// only that connection. After any other error it would clear the pool and search for the primary again.
+// errSuspect fails a request before any of it is sent. It wraps context.Canceled, because MongoDB's driver then
+// discards only that connection. After any other error it would clear the pool and search for the primary again.
 var errSuspect = fmt.Errorf("the connection may be dead: %w", context.Canceled)
 
 // A dialer opens connections that can be withdrawn from use, for which MongoDB's driver has no method.

@@ -156,7 +156,7 @@ func (s *store) leave(ctx context.Context, admit lane, r *driver.Request, ticket
 	return s.wakeFirst(ctx, admit, r, ticket)
 }
 
-// wakeUpdate returns the update that sends a waiter a message on behalf of the given ticket. Repeating it has no effect.
+// wakeUpdate returns the update that sends a waiter a message on behalf of the given ticket. It is idempotent.
 func wakeUpdate(sender int64) bson.A {
 	message := bson.M{"$concat": bson.A{"$address", " " + strconv.FormatInt(sender, 10)}}
 	return bson.A{bson.M{"$set": bson.M{"wake": message}}}

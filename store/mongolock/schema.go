@@ -24,8 +24,8 @@ const (
 	schemaTimeout = 15 * time.Second // each collection and index is a new file on every member
 )
 
-// indexes lists each collection's indexes, in Extended JSON. The TTL indexes only reclaim space: the server applies them
-// once a minute, so every request checks expiry for itself.
+// indexes lists each collection's indexes, in Extended JSON. The TTL indexes only reclaim space: the server applies
+// them once a minute, so every request checks expiry for itself.
 var indexes = []struct{ collection, specs string }{
 	{locksCollection, `[
   {"name": "active", "key": {"active": 1}, "sparse": true},

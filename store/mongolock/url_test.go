@@ -30,7 +30,8 @@ func TestApplicationURLIsAccepted(t *testing.T) {
 	if cfg.database != "shop" || !slices.Equal(opts.Hosts, []string{"a", "[::1]:27018"}) || *opts.ReplicaSet != "rs0" {
 		t.Errorf("database %q on %q of %q", cfg.database, opts.Hosts, *opts.ReplicaSet)
 	}
-	if _, password, _ := cfg.login(); password != "p@ss" || opts.Auth.Username != "app" || opts.Auth.AuthSource != "admin" {
+	_, password, _ := cfg.login()
+	if password != "p@ss" || opts.Auth.Username != "app" || opts.Auth.AuthSource != "admin" {
 		t.Errorf("password %q for %+v", password, opts.Auth)
 	}
 	if opts.TLSConfig == nil || cfg.warnings != nil {

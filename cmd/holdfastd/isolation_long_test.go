@@ -8,6 +8,7 @@ import (
 	"time"
 )
 
+// The cluster and its attackers saturate two cores, on which a request of the well-behaved tenant sometimes times out.
 func TestLongHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
 	testIsolation(t, scale{
 		// With a pause of one second, the attackers alone would need both cores of a small host.

@@ -19,10 +19,10 @@ const EXIT_TIMEOUT_MS = 5000;
 const WORKER_SOURCE = `
   const { requests, done } = require("node:worker_threads").workerData;
 
-  function post(url, { options, body }) {
+  function post(url, { options, body }, timeout) {
     const protocol = require(url.startsWith("https:") ? "node:https" : "node:http");
     return new Promise((resolve) => {
-      const request = protocol.request(url, { ...options, method: "POST", agent: false, timeout: 1000 });
+      const request = protocol.request(url, { ...options, method: "POST", agent: false, timeout });
       request.on("response", (response) => resolve(response.resume().statusCode));
       request.on("timeout", () => request.destroy());
       request.on("error", () => resolve(0));
@@ -34,7 +34,9 @@ const WORKER_SOURCE = `
     while (requests.length > 0) {
       const request = requests.pop();
       for (const url of request.urls) {
-        const status = await post(url, request);
+        // The last daemon gets all of the remaining time.
+        const timeout = url === request.urls.at(-1) ? ${EXIT_TIMEOUT_MS} : 1000;
+        const status = await post(url, request, timeout);
         if ([200, 204, 410].includes(status)) break;
       }
     }

@@ -1,5 +1,6 @@
 import asyncio
 import contextvars
+import gc
 import itertools
 import pickle
 import signal
@@ -251,7 +252,8 @@ def test_exception_from_a_signal_handler_ends_a_wait(locks, stored, error):
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-def test_interruption_at_any_call_leaves_the_lock_usable():
+@pytest.mark.parametrize("decorated", [False, True])
+def test_interruption_at_any_call_leaves_the_lock_usable(decorated):
     """Python runs signal handlers, such as that of Celery's soft time limit, at the start of a function."""
 
     def interrupt_at(index):
@@ -263,9 +265,14 @@ def test_interruption_at_any_call_leaves_the_lock_usable():
 
         return trace
 
+    def with_statement():
+        with locks.lock("job", ttl=3600):
+            pass
+
     for index in itertools.count():
         locks = FakeClient()
-        work = locks.lock("job", ttl=3600)(lambda: None)
+        work = locks.lock("job", ttl=3600)(lambda: None) if decorated else with_statement
+        gc.disable()  # otherwise the finalizer of an earlier round's coroutine could receive the interruption
         sys.settrace(interrupt_at(index))
         try:
             work()
@@ -274,6 +281,7 @@ def test_interruption_at_any_call_leaves_the_lock_usable():
             pass
         finally:
             sys.settrace(None)
+            gc.enable()
         with locks.lock("job", wait=TIMEOUT):
             pass
     assert index > 50

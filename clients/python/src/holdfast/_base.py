@@ -5,6 +5,7 @@ import logging
 import math
 import os
 import string
+import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
@@ -145,6 +146,7 @@ class Block:
     """One execution of work under locks: a `with` statement, or a call to a function."""
 
     lease: BaseLease
+    finalizer: "weakref.finalize[[], BaseLock]"  # only for a `with` statement
 
     def __init__(self, client: "BaseClient[Any]", names: Sequence[str], request: Request) -> None:
         self.claims: Sequence[Claim] = ()
@@ -220,6 +222,10 @@ class BaseLock:
         block = Block(self._client, self._names, self._request)
         try:
             await block.__aenter__()
+            # An exception from a signal handler can end __exit__ before its first line, where nothing can catch it.
+            # Once this object is gone, the block has certainly ended.
+            block.finalizer = weakref.finalize(self, block.abandon)
+            block.finalizer.atexit = False  # a daemon thread may still be in the block
             self._open[block] = frame
         except BaseException:
             block.abandon()
@@ -239,6 +245,9 @@ class BaseLock:
             self._open.pop(block, None)
             block.abandon()
             raise
+        finally:
+            if block:
+                block.finalizer.detach()
 
     def _ending_block(self, frame: FrameType) -> Block:
         # Python does not say which `with` statement is ending. Its frame identifies it even in a generator that has

@@ -276,10 +276,26 @@ final class LaravelTest extends TestCase
         $this->assertSame(['first', 'later'], $runs->getArrayCopy());
     }
 
+    /**
+     * @testWith ["onOneServer"]
+     *           ["withoutOverlapping"]
+     */
+    public function testScheduledTaskWaitsForAPauseToEnd(string $restriction): void
+    {
+        $pause = new UnavailableException('the store is paused', 503, paused: true);
+        $client = new ScriptedClient(array_fill(0, 7, $pause));
+        $runs = new \ArrayObject();
+        $this->runScheduler($restriction, fn () => $runs[] = 'run', $client);
+        $this->assertCount(1, $runs);
+    }
+
     /** Runs "artisan schedule:run" in a new application. */
-    private function runScheduler(string $restriction, callable $task): void
+    private function runScheduler(string $restriction, callable $task, ?Client $client = null): void
     {
         $app = $this->boot();
+        if ($client !== null) {
+            $app->instance(Client::class, $client);
+        }
         $handler = $this->createMock(ExceptionHandler::class);
         $handler->method('report')->willReturnCallback(fn (\Throwable $e) => throw $e);
         $app->instance(ExceptionHandler::class, $handler);

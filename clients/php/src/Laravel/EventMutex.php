@@ -19,7 +19,7 @@ final class EventMutex extends CacheEventMutex
 {
     public function create(Event $event): bool
     {
-        return $this->lock($event)?->acquire() ?? parent::create($event);
+        return $this->lock($event)?->acquireForSchedule() ?? parent::create($event);
     }
 
     public function exists(Event $event): bool

@@ -8,6 +8,7 @@ use Holdfast\Client;
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
 use Holdfast\Exception\LockLostException;
+use Holdfast\Exception\UnavailableException;
 use Holdfast\Lease;
 use Illuminate\Cache\Lock;
 use Illuminate\Contracts\Cache\LockTimeoutException;
@@ -24,6 +25,8 @@ final class HoldfastLock extends Lock
     /** Stands for 0 seconds, which in Laravel means no expiry. Its database driver also uses a day. */
     private const FOREVER = 86400.0;
 
+    private const PAUSE_POLL_MICROSECONDS = 250_000;
+
     /** The lease that this object has acquired. */
     private ?Lease $lease = null;
 
@@ -35,6 +38,26 @@ final class HoldfastLock extends Lock
     public function acquire(): bool
     {
         return $this->get();
+    }
+
+    /**
+     * Like acquire(), but waits for a pause of the store to end. No host can get the lock during a pause, so giving up
+     * would skip a scheduled run, and the exception would end "schedule:run" before its other tasks.
+     *
+     * @internal
+     */
+    public function acquireForSchedule(): bool
+    {
+        while (true) {
+            try {
+                return $this->acquire();
+            } catch (UnavailableException $e) {
+                if (!$e->paused) {
+                    throw $e;
+                }
+            }
+            usleep(self::PAUSE_POLL_MICROSECONDS);
+        }
     }
 
     public function get($callback = null): mixed

@@ -1,0 +1,53 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Tests;
+
+use Holdfast\Client;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Internal\Address;
+use Holdfast\Internal\Channel;
+use Holdfast\Internal\Exchange;
+use Holdfast\Internal\MemoryDaemon;
+use Psr\Log\NullLogger;
+
+/** A client on an in-memory daemon that records its acquires, and answers them with $failures while any are left. */
+final class ScriptedClient extends Client implements Channel
+{
+    /** @var list<array<string, mixed>> The bodies of the requests. */
+    public array $acquires = [];
+
+    private readonly MemoryDaemon $daemon;
+
+    /** @param list<HoldfastException> $failures */
+    public function __construct(public array $failures = [])
+    {
+        $this->daemon = new MemoryDaemon();
+        parent::__construct('http://fake', prefix: 'shop/', logger: new NullLogger());
+    }
+
+    public function start(Exchange $exchange): void
+    {
+        if ($exchange->path === '/v1/acquire') {
+            $this->acquires[] = json_decode($exchange->body, true);
+            $exchange->outcome = array_shift($this->failures);
+        }
+        if ($exchange->outcome === null) {
+            $this->daemon->start($exchange);
+        }
+    }
+
+    public function advance(float $seconds): void
+    {
+    }
+
+    public function cancel(Exchange $exchange): void
+    {
+    }
+
+    protected function openChannel(Address $address, float $timeout): Channel
+    {
+        return $this;
+    }
+}

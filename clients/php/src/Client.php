@@ -35,8 +35,6 @@ use Psr\Log\LoggerInterface;
  */
 class Client
 {
-    private const LEADER_PREFIX = 'leader/';
-
     private readonly Transport $transport;
     private readonly Holdings $holdings;
 
@@ -225,7 +223,7 @@ class Client
     {
         $lockOptions = new LockOptions($ttl, $wait, ...$options);
         while (true) {
-            $hold = $this->obtain(self::LEADER_PREFIX . $name, $lockOptions);
+            $hold = $this->obtain(Holdings::LEADER_PREFIX . $name, $lockOptions);
             try {
                 return $this->withLease(new Lease($hold), $work);
             } catch (\Throwable $e) {
@@ -240,7 +238,7 @@ class Client
     /** Returns the leader of the named election, or null. Candidates can publish an address as their label. */
     public function leader(string $name): ?Contender
     {
-        $holder = $this->inspect(self::LEADER_PREFIX . $name)->holders[0] ?? null;
+        $holder = $this->inspect(Holdings::LEADER_PREFIX . $name)->holders[0] ?? null;
 
         // Such an owner has resigned, and the lock is only waiting out its minimum hold time.
         return $holder === null || str_starts_with($holder->owner, 'released-') ? null : $holder;

@@ -6,6 +6,7 @@ namespace Holdfast\Tests;
 
 use Holdfast\Client;
 use Holdfast\Exception\ClosedException;
+use Holdfast\Exception\LockHeldException;
 use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 use Holdfast\Lease;
@@ -88,6 +89,18 @@ final class ClientTest extends TestCase
         $this->client->acquire($this->name, ttl: 600, wait: 0, tracked: false);
         $wait = fn () => $this->client->tryAcquire($this->name, ttl: 60, wait: 0.2);
         $this->assertNull($this->client->withLock($names, $wait, ttl: 600, wait: 0));
+    }
+
+    /** The daemon cannot recognize an election under a prefix that only the client knows. */
+    public function testWaitDoesNotNameAnElection(): void
+    {
+        $client = new ScriptedClient();
+        $held = $client->acquire('held', ttl: 600, wait: 0);
+        $client->lead('election', function () use ($client): void {
+            $client->failures[] = new LockHeldException('the lock is held', 'rival');
+            $client->acquire('busy', ttl: 600, wait: 600);
+        }, ttl: 600, wait: 0);
+        $this->assertSame([$held->id()], array_column($client->acquires, 'holding')[0]);
     }
 
     public function testAcquireAllStartsOverAfterAnExpiry(): void

@@ -13,6 +13,8 @@ use Holdfast\Exception\SelfDeadlockException;
  */
 final class Holdings
 {
+    public const LEADER_PREFIX = 'leader/';
+
     /** The daemon accepts 100 IDs, in a request of 16 KiB that also has a name and a label. */
     private const MAX_IDS = 100;
     private const MAX_ID_BYTES = 9000;
@@ -63,12 +65,16 @@ final class Holdings
         return $hold;
     }
 
-    /** @return list<string> The IDs of the newest leases, as many as fit a request. */
+    /** @return list<string> The IDs of the newest leases that can be part of a deadlock, as many as fit a request. */
     public function ids(): array
     {
         $ids = [];
         $bytes = 0;
         foreach (array_reverse(array_filter($this->holds, self::isHeld(...))) as $hold) {
+            // Candidates are meant to wait forever. The daemon cannot recognize an election under the client's prefix.
+            if (str_starts_with($hold->name, self::LEADER_PREFIX)) {
+                continue;
+            }
             $bytes += strlen($hold->id);
             if (count($ids) === self::MAX_IDS || $bytes > self::MAX_ID_BYTES) {
                 break;

@@ -287,6 +287,11 @@ def test_interruption_at_any_call_leaves_the_lock_usable(decorated):
     assert index > 50
 
 
+def test_run_that_releases_its_own_lease_stores_its_result(locks, stored):
+    assert locks.once(stored.key, lambda lease: lease.release() or 7) == 7
+    assert locks.once(stored.key, lambda _: pytest.fail("ran twice")) == 7
+
+
 def test_set_starts_over_if_a_lock_is_lost_during_the_wait(locks, stored):
     last = stored.name + "/last"
     with ThreadPoolExecutor(1) as pool:

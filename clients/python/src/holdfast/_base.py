@@ -20,7 +20,7 @@ from ._acquire import AlreadyDone, acquire
 from ._address import parse_address
 from ._background import AnyLogger
 from ._errors import HoldfastError, LockHeldError, LockLostError, NoEffectError
-from ._hold import Claim, Hold, release
+from ._hold import Claim, Hold, release, settle
 from ._http import Pool
 from ._io import IO, Mutex, now
 from ._jobs import recording
@@ -195,10 +195,14 @@ class Block:
         except HoldfastError as reason:
             stops.insert(0, reason)
             cause = None
-        if self._request.once and held and isinstance(cause, NoEffectError):
-            held[0].hold.outcome = {"no_effect": True}
+        run = self.claims[0].hold if self._request.once and not self.claims[0].hold.session.inherited else None
+        if run and isinstance(cause, NoEffectError):
+            run.outcome = {"no_effect": True}
 
-        errors = await release(self._client._io, self.claims, cause)
+        if run and run.outcome and not held:  # the function has released its lease, which recorded no outcome
+            errors = await settle(self._client._io, [run], cause)
+        else:
+            errors = await release(self._client._io, self.claims, cause)
         self._released = True
         if not self._request.once:
             # The work is done, so a failure to release is only logged.

@@ -48,9 +48,9 @@ func (a *acquisition) acquire(ctx context.Context) error {
 
 	// There is no need to queue if the waiters are gone, or if they and this request all fit.
 	if v.Outcome == outcomeQueued {
-		ahead, fits, err := a.readAhead(ctx, a.request, ticket)
+		t, fits, err := a.readAhead(ctx, a.request, ticket)
 		if err == nil && fits {
-			_, err = a.try(ctx, turn{ticket: ticket, ahead: ahead})
+			_, err = a.try(ctx, t)
 		}
 		if err != nil || a.hold != nil {
 			return err

@@ -99,23 +99,25 @@ func (s *store) front(ctx context.Context, admit lane, name string, ticket int64
 }
 
 // readAhead reports whether r could hold the lock together with all waiters that are ahead of it, and if so returns
-// them. It reads only about as far as the first waiter that rules this out.
-func (s *store) readAhead(ctx context.Context, r *driver.Request, ticket int64) (ahead []entry, fits bool, err error) {
+// its turn. It reads only about as far as the first waiter that rules this out.
+func (s *store) readAhead(ctx context.Context, r *driver.Request, ticket int64) (t turn, fits bool, err error) {
 	for n := 4; ; n *= 4 {
-		ahead, err = s.front(ctx, s.gate.Do, r.Name, ticket, n)
+		ahead, err := s.front(ctx, s.gate.Do, r.Name, ticket, n)
 		if err != nil {
-			return nil, false, err
+			return turn{}, false, err
 		}
 		if own := slices.IndexFunc(ahead, func(e entry) bool { return e.Owner == r.Owner }); own >= 0 {
 			if ahead[own].Limit != r.Limit {
-				return nil, false, driver.ErrLimitChanged
+				return turn{}, false, driver.ErrLimitChanged
 			}
+			// A grant to the new ticket would mark the queue as empty, although others may be behind this owner.
+			ticket = ahead[own].Ticket
 			ahead = ahead[:own]
 		}
 		queue := append(slices.Clip(ahead), entry{Limit: r.Limit})
 		fits = driver.CountHolders(queue, func(e entry) int { return capacity(e.Limit) }) == len(queue)
 		if !fits || len(ahead) < n {
-			return ahead, fits, nil
+			return turn{ticket: ticket, ahead: ahead}, fits, nil
 		}
 	}
 }

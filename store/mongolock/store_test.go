@@ -29,6 +29,7 @@ func TestStandalone(t *testing.T) {
 	t.Run("TokensIncreaseWhileClockIsBehind", d.testClockBehind)
 	t.Run("ValuesAreNotExpressions", d.testValuesAreNotExpressions)
 	t.Run("RemovedWaitersClaimIsRejected", d.testLateClaim)
+	t.Run("QueueOutlastsGrantToRetry", d.testGrantToRetry)
 	t.Run("ServerErrorsAreClassified", d.testServerErrors)
 }
 
@@ -166,6 +167,31 @@ func (d *deployment) testLateClaim(t *testing.T) {
 	check(t, err)
 	check(t, s.Release(t.Context(), h, 0))
 	awaitWaiters(t, s, "late", 2)
+}
+
+// testGrantToRetry has two waiters that are between calls, as a daemon's can be, when the lock becomes free.
+func (d *deployment) testGrantToRetry(t *testing.T) {
+	s := openStore(t, d.url())
+	h := mustAcquire(t, s, request("retry"))
+	waiters := []*driver.Request{request("retry"), request("retry")}
+	for i, r := range waiters {
+		r.Wait = true
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				_, _ = s.Acquire(ctx, r)
+			}
+		})
+		awaitWaiters(t, s, "retry", i+1)
+		cancel()
+		wg.Wait()
+	}
+	check(t, s.Release(t.Context(), h, 0))
+	check(t, s.Release(t.Context(), mustAcquire(t, s, waiters[0]), 0))
+
+	_, err := acquire(t, s, request("retry"))
+	wantErr(t, "a newcomer's Acquire while the second waiter is queued", err, driver.ErrHeld)
 }
 
 func (d *deployment) testServerErrors(t *testing.T) {

@@ -36,10 +36,13 @@ var (
 // A conn sends commands to the primary. It does not use the driver's collection methods, which would apply the
 // application's write concern and would repeat a write that may already have taken effect.
 type conn struct {
-	gate       *driver.Gate
-	cfg        *config // nil if the client is the application's
-	dialer     dialer
-	replicated bool // the deployment has change streams and linearizable reads; set before concurrent use
+	gate   *driver.Gate
+	cfg    *config // nil if the client is the application's
+	dialer dialer
+
+	// These are set before concurrent use.
+	replicated bool // the deployment has linearizable reads
+	streams    bool // waiters use a change stream rather than polling
 
 	mu       sync.Mutex
 	db       *mongo.Database

@@ -106,7 +106,7 @@ func (l *listener) deliver(message string) {
 // anticipate reports that this client has sent a message to an address. If that is one of its own, the waiter need not
 // wait for the next poll. A change stream is as fast, and would only deliver the message a second time.
 func (l *listener) anticipate(address string) {
-	if !l.conn.replicated {
+	if !l.conn.streams {
 		l.deliver(address)
 	}
 }
@@ -128,7 +128,7 @@ func (l *listener) stopIfIdle() bool {
 func (l *listener) listen() {
 	var streamAt driver.Instant
 	for l.ctx.Err() == nil && !l.stopIfIdle() {
-		if l.conn.replicated && driver.Now() >= streamAt {
+		if l.conn.streams && driver.Now() >= streamAt {
 			if err := l.stream(); err != nil {
 				streamAt = driver.Now().Add(streamHeartbeat)
 			}

@@ -111,18 +111,26 @@ func open(ctx context.Context, c *conn, warnings []string) (driver.Store, error)
 func (s *store) inspectServer(ctx context.Context) error {
 	ctx, cancel := driver.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	var hello struct {
-		IsWritablePrimary bool
-		MaxWireVersion    int
-		SetName           string
-		Msg               string
-		Hosts             []string
-		Passives          []string
-		Arbiters          []string
-	}
+	var hello helloReply
 	if err := s.send(ctx, command("hello", 1, nil), &hello); err != nil {
 		return err
 	}
+	return s.adaptTo(&hello)
+}
+
+// A helloReply is a server's description of itself.
+type helloReply struct {
+	IsWritablePrimary bool
+	MaxWireVersion    int
+	SetName           string
+	Msg               string
+	Hosts             []string
+	Passives          []string
+	Arbiters          []string
+}
+
+// adaptTo sets the store's class, warnings and use of optional features, or rejects the server.
+func (s *store) adaptTo(hello *helloReply) error {
 	if hello.MaxWireVersion < minWireVersion {
 		return fmt.Errorf("%w: the server speaks wire version %d; upgrade it to MongoDB 6.0 or later",
 			driver.ErrUnsupported, hello.MaxWireVersion)
@@ -132,12 +140,18 @@ func (s *store) inspectServer(ctx context.Context) error {
 	}
 	isRouter := hello.Msg == "isdbgrid"
 	s.replicated = hello.SetName != "" || isRouter
+	// A router holds each event back until it has heard from every shard, which takes seconds.
+	s.streams = hello.SetName != ""
 	if len(hello.Hosts)+len(hello.Passives) > 1 {
 		s.info.Class = driver.ClassA
 	}
 	if len(hello.Arbiters) > 0 {
 		s.info.Warnings = append(s.info.Warnings, "The replica set has an arbiter, which cannot confirm writes. "+
 			"The failure of one other member may stop all grants and renewals. Replace the arbiter with a secondary.")
+	}
+	if isRouter {
+		s.info.Warnings = append(s.info.Warnings, "On a sharded cluster, each router (mongos) expires locks by its own "+
+			"clock, so one that is ahead allows two holders. Synchronize the clocks of all routers.")
 	}
 	return nil
 }

@@ -1,0 +1,20 @@
+package mongolock
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRouterIsPolledAndWarnedAbout(t *testing.T) {
+	s := &store{conn: &conn{}}
+	router := &helloReply{IsWritablePrimary: true, MaxWireVersion: minWireVersion, Msg: "isdbgrid"}
+	if err := s.adaptTo(router); err != nil {
+		t.Fatal(err)
+	}
+	if s.streams || !s.replicated {
+		t.Errorf("streams = %v, replicated = %v; want polling with linearizable reads", s.streams, s.replicated)
+	}
+	if len(s.info.Warnings) != 1 || !strings.Contains(s.info.Warnings[0], "clock") {
+		t.Errorf("Warnings = %q, want one about the routers' clocks", s.info.Warnings)
+	}
+}

@@ -68,7 +68,8 @@ func connect(cfg *config) (*conn, error) {
 	// By default the driver makes two handshakes at a time, so a renewal's could wait behind others.
 	cfg.options.SetMaxPoolSize(size).SetMaxConnecting(size)
 	cfg.options.SetDialer(&c.dialer).SetConnectTimeout(driver.ConnectTimeout)
-	return c, c.logIn()
+	err := c.logIn()
+	return c, err
 }
 
 // logIn creates a client with the current password, unless the conn already has one.

@@ -111,6 +111,17 @@ func TestJavaExitSparesRunningWork(t *testing.T) {
 	}
 }
 
+// Recent JDKs close a connection after 30 idle seconds, and a process that is out of descriptors cannot replace it.
+// The lease would otherwise not be renewed for minutes, and so would not notice the forced release.
+func TestJavaRenewsLongLeaseOften(t *testing.T) {
+	t.Parallel()
+	s := newScenario(t, java)
+	d := s.connect()
+	d.call(success, "acquire", s.lock)
+	s.breakLock()
+	d.awaitLoss()
+}
+
 func TestJavaQuickStart(t *testing.T) {
 	configureMaven(t)
 	loadReadme(t, "java").followQuickStart(t)

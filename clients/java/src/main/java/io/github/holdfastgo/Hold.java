@@ -15,6 +15,9 @@ import java.util.concurrent.Future;
 final class Hold {
   private static final long MAX_HEDGE_DELAY_MILLIS = 3000;
 
+  /** Keeps the connection for renewals open. Recent JDKs close it after 30 idle seconds. */
+  private static final long MAX_RENEWAL_INTERVAL_MILLIS = 20_000;
+
   /** Bounds the connections that one lease with a long TTL keeps open to hung daemons. */
   private static final long MAX_RENEWAL_MILLIS = 60_000;
 
@@ -266,7 +269,7 @@ final class Hold {
     lossCause = null;
     setExpiryTimer();
     if (options.autoRenew) {
-      setRenewalTimer(Time.until(deadline) / 3);
+      setRenewalTimer(Math.min(Time.until(deadline) / 3, MAX_RENEWAL_INTERVAL_MILLIS));
     }
   }
 

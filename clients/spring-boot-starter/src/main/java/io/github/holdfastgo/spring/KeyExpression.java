@@ -3,9 +3,11 @@ package io.github.holdfastgo.spring;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.lang.reflect.Method;
-import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.context.expression.BeanFactoryResolver;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
@@ -13,6 +15,7 @@ import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ParameterNameDiscoverer;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.EvaluationException;
+import org.springframework.expression.TypedValue;
 import org.springframework.expression.spel.ExpressionState;
 import org.springframework.expression.spel.SpelNode;
 import org.springframework.expression.spel.ast.OpPlus;
@@ -31,7 +34,6 @@ final class KeyExpression {
   private static final ParameterNameDiscoverer PARAMETERS = new DefaultParameterNameDiscoverer();
 
   private final SpelExpression expression;
-  private final List<SpelNode> operands = new ArrayList<>(); // of every "+"
   private final Method method;
   private final BeanFactory beans;
 
@@ -39,40 +41,28 @@ final class KeyExpression {
     this.expression = new SpelExpressionParser().parseRaw(source);
     this.method = method;
     this.beans = beans;
-    collectOperands(expression.getAST());
-  }
-
-  private void collectOperands(SpelNode node) {
-    if (node instanceof Projection) {
-      return; // its operands have no value apart from an element
-    }
-    for (int i = 0; i < node.getChildCount(); i++) {
-      if (node instanceof OpPlus) {
-        operands.add(node.getChild(i));
-      }
-      collectOperands(node.getChild(i));
-    }
   }
 
   String text(Object[] arguments) {
     EvaluationContext context = newContext(arguments);
-    return toText(evaluate(context), context);
+    return toTexts(Collections.singleton(evaluate(context)), context).get(0);
   }
 
   /** Returns the elements of a collection, or else the one value. */
   List<String> texts(Object[] arguments) {
     EvaluationContext context = newContext(arguments);
     Object value = evaluate(context);
-    if (value instanceof Collection<?> values) {
-      return values.stream().map(element -> toText(element, context)).toList();
-    }
-    return List.of(toText(value, context));
+    return toTexts(
+        value instanceof Collection<?> values ? values : Collections.singleton(value), context);
   }
 
   byte[] bytes(Object[] arguments) {
     EvaluationContext context = newContext(arguments);
     Object value = evaluate(context);
-    return value instanceof byte[] bytes ? bytes : toText(value, context).getBytes(UTF_8);
+    if (value instanceof byte[] bytes) {
+      return bytes;
+    }
+    return toTexts(Collections.singleton(value), context).get(0).getBytes(UTF_8);
   }
 
   private EvaluationContext newContext(Object[] arguments) {
@@ -89,21 +79,56 @@ final class KeyExpression {
     }
   }
 
-  private String toText(Object value, EvaluationContext context) {
-    String text = String.valueOf(value);
-    requireMeaningful(value, "the value", text);
+  private List<String> toTexts(Collection<?> values, EvaluationContext context) {
+    values.forEach(value -> requireMeaningful(value, "the value", String.valueOf(value)));
+    List<String> texts = values.stream().map(String::valueOf).toList();
     // SpEL has no hook for concatenation, so evaluate the operands again if the text is suspect.
+    String text = String.join(" ", texts);
     if (text.contains("null") || text.contains("@")) {
-      for (SpelNode operand : operands) {
-        try {
-          requireMeaningful(
-              operand.getValue(new ExpressionState(context)), operand.toStringAST(), text);
-        } catch (EvaluationException e) {
-          // The whole expression succeeded, so this operand is in a branch that was not taken.
+      checkOperands(expression.getAST(), null, context, text);
+    }
+    return texts;
+  }
+
+  /** Checks both sides of every "+" in a node. The root is the element of a projection, if any. */
+  private void checkOperands(SpelNode node, Object root, EvaluationContext context, String text) {
+    for (int i = 0; i < node.getChildCount(); i++) {
+      SpelNode child = node.getChild(i);
+      try {
+        if (node instanceof OpPlus) {
+          requireMeaningful(valueOf(child, root, context), child.toStringAST(), text);
         }
+        if (child instanceof Projection) {
+          for (Object element : projected(node, i, root, context)) {
+            checkOperands(child, element, context, text);
+          }
+        } else {
+          checkOperands(child, root, context, text);
+        }
+      } catch (EvaluationException e) {
+        // The whole expression succeeded, so this operand is in a branch that was not taken.
       }
     }
-    return text;
+  }
+
+  /** Returns the elements that the steps of a chain yield for the projection at the index. */
+  private static Iterable<?> projected(
+      SpelNode chain, int index, Object root, EvaluationContext context) {
+    Object value = root;
+    for (int i = 0; i < index; i++) {
+      value = valueOf(chain.getChild(i), value, context);
+    }
+    if (value instanceof Map<?, ?> map) {
+      return map.entrySet();
+    }
+    if (value instanceof Object[] array) {
+      return Arrays.asList(array);
+    }
+    return value instanceof Iterable<?> elements ? elements : List.of();
+  }
+
+  private static Object valueOf(SpelNode node, Object root, EvaluationContext context) {
+    return node.getValue(new ExpressionState(context, new TypedValue(root)));
   }
 
   /** Throws if the part appears in the text as "null" or as a class name and a hash code. */

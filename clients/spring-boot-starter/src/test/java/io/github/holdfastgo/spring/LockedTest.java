@@ -26,6 +26,7 @@ import io.github.holdfastgo.spring.TestApplication.Owner;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
@@ -76,6 +77,11 @@ class LockedTest {
 
     @Locked("'orders/' + #order.id")
     void byProperty(Order order) {}
+
+    @Locked("#ids.!['orders/' + #this]")
+    void byIds(List<?> ids, Body body) {
+      unchecked(body);
+    }
 
     @Locked("'orders/' + #misspelled")
     void misspelled(String id) {}
@@ -302,6 +308,7 @@ class LockedTest {
     service.byId(name, () -> assertThat(isHeld("orders/" + name)).isTrue());
     service.byId("null@" + name, () -> assertThat(isHeld("orders/null@" + name)).isTrue());
     service.byId(Owner.CALLER, () -> assertThat(isHeld("orders/CALLER")).isTrue());
+    service.byIds(List.of("@" + name), () -> assertThat(isHeld("orders/@" + name)).isTrue());
     service.withBean("test.wait", null, () -> assertThat(isHeld("orders/0s/none")).isTrue());
   }
 
@@ -328,6 +335,8 @@ class LockedTest {
     assertInvalid(() -> service.byProperty(new Order(null)), "is null");
     assertInvalid(() -> service.byProperty(null), "'orders/' + #order.id");
     assertInvalid(() -> service.byId(new Object(), () -> {}), "has no toString");
+    assertInvalid(() -> service.byIds(Arrays.asList(7, null), () -> {}), "is null");
+    assertInvalid(() -> service.byIds(List.of(new Object()), () -> {}), "has no toString");
     assertInvalid(() -> service.misspelled("7"), "#misspelled is null (the parameters are [id])");
     assertInvalid(service::unquoted, "single quotes");
   }

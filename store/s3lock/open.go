@@ -23,25 +23,25 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 )
 
-// Open connects to the bucket at url and returns a lock client. The options may be nil. See [OpenStore] for the URL
+// Open connects to the bucket at rawURL and returns a lock client. The options may be nil. See [OpenStore] for the URL
 // format and errors.
-func Open(ctx context.Context, url string, o *holdfast.Options) (*holdfast.Client, error) {
-	store, err := OpenStore(ctx, url)
+func Open(ctx context.Context, rawURL string, o *holdfast.Options) (*holdfast.Client, error) {
+	store, err := OpenStore(ctx, rawURL)
 	if err != nil {
 		return nil, err
 	}
 	return holdfast.New(store, o)
 }
 
-// OpenStore connects to the bucket at url, which must exist. Only the bucket's name is required:
+// OpenStore connects to the bucket at rawURL, which must exist. Only the bucket's name is required:
 //
 //	s3://[ACCESS_KEY:SECRET@]BUCKET[/PREFIX][?endpoint=URL&region=NAME&profile=NAME&path_style=BOOL]
 //
 // Whatever the URL leaves out comes from the AWS SDK's usual sources: the environment, the shared configuration files,
 // and the role of the container or instance. The credential and TLS parameters of package dsn also apply. OpenStore
 // returns [driver.ErrInvalid] for a malformed URL or configuration, and otherwise the same errors as [New].
-func OpenStore(ctx context.Context, url string) (driver.Store, error) {
-	l, err := parseURL(url)
+func OpenStore(ctx context.Context, rawURL string) (driver.Store, error) {
+	l, err := parseURL(rawURL)
 	if err != nil {
 		return nil, err
 	}
@@ -258,14 +258,14 @@ func (b *bucket) checkConditions(ctx context.Context, key string) error {
 	return err
 }
 
-// Policy returns the IAM policy that a client of the store at url needs, as indented JSON. It contacts no server, and
-// returns [driver.ErrInvalid] for a malformed URL. The URL's region parameter selects the partition for China and
+// Policy returns the IAM policy that a client of the store at rawURL needs, as indented JSON. It contacts no server,
+// and returns [driver.ErrInvalid] for a malformed URL. The URL's region parameter selects the partition for China and
 // GovCloud.
 //
 // The policy allows s3:ListBucket on the whole bucket, because Amazon S3 otherwise responds to a read of a missing key
 // with "access denied".
-func Policy(url string) (string, error) {
-	l, err := parseURL(url)
+func Policy(rawURL string) (string, error) {
+	l, err := parseURL(rawURL)
 	if err != nil {
 		return "", err
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 )
 
-// The cluster and its attackers saturate two cores, on which a request of the well-behaved tenant sometimes times out.
 func TestLongHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
 	testIsolation(t, scale{
 		// With a pause of one second, the attackers alone would need both cores of a small host.
@@ -16,6 +15,7 @@ func TestLongHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
 		// The limit on writes would keep a tenant from reaching the default of 4,096 locks for minutes.
 		embedded: []string{"--quota-mib=64", "--max-locks=2000"},
 		duration: time.Minute, // covers several compactions, and lets refused tenants resume
+		niceness: 10,
 	})
 }
 

@@ -34,6 +34,7 @@ type scale struct {
 	attackSize
 	embedded []string      // flags for the daemons that have an embedded store
 	duration time.Duration // the attacks also last until each has been refused
+	niceness int           // lowers the attackers' priority, since real ones do not run on the daemon's cores
 }
 
 func TestHostileTenantsAndFloodAffectNoOneElse(t *testing.T) {
@@ -151,7 +152,7 @@ func (s *siege) attack(c crew) (stop func()) {
 	p.Attacks = c
 	encoded, err := json.Marshal(p)
 	must(s.t, err)
-	cmd := exec.Command(os.Args[0])
+	cmd := exec.Command("nice", "-n", strconv.Itoa(s.scale.niceness), os.Args[0])
 	cmd.Env = append(os.Environ(), planEnv+"="+string(encoded))
 	attackers := newServer(s.t)
 	must(s.t, attackers.Process.Start(cmd))

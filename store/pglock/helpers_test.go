@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -126,7 +127,9 @@ func startWaiter(t testing.TB, store driver.Store, r *driver.Request) (await fun
 	waiting := *r
 	waiting.Wait = true
 	done := make(chan error, 1)
-	go func() {
+	var waiter sync.WaitGroup
+	t.Cleanup(waiter.Wait) // the store must not be closed during a call
+	waiter.Go(func() {
 		ctx, cancel := context.WithTimeout(t.Context(), testserver.WaitTimeout)
 		defer cancel()
 		for {
@@ -137,7 +140,7 @@ func startWaiter(t testing.TB, store driver.Store, r *driver.Request) (await fun
 				return
 			}
 		}
-	}()
+	})
 	return func() *driver.Hold {
 		t.Helper()
 		check(t, <-done)

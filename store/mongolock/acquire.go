@@ -40,6 +40,7 @@ func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 
 // acquire sets a.hold or returns an error.
 func (a *acquisition) acquire(ctx context.Context) error {
+	heldBefore := a.held
 	v, err := a.try(ctx, turn{})
 	if err != nil || a.hold != nil {
 		return err
@@ -53,6 +54,7 @@ func (a *acquisition) acquire(ctx context.Context) error {
 			_, err = a.try(ctx, t)
 		}
 		if err != nil || a.hold != nil {
+			a.held = heldBefore // the first claim did not show that anyone holds the lock or waits for it
 			return err
 		}
 	}
@@ -81,7 +83,8 @@ func (a *acquisition) try(ctx context.Context, t turn) (*verdict, error) {
 		return nil, driver.ErrLimitChanged
 	default:
 		a.hold = &driver.Hold{Request: *a.request, Token: uint64(v.Own[0].Token), ValidFrom: v.sent}
-		if ticket := v.Own[0].Ticket; ticket != 0 {
+		// A concurrent call for the same owner may have been granted the lock before this one joined the queue.
+		if ticket := max(v.Own[0].Ticket, t.ticket); ticket != 0 {
 			a.passOn(driver.TenantOf(ctx), *a.request, ticket)
 		}
 	}

@@ -30,6 +30,7 @@ func TestStandalone(t *testing.T) {
 	t.Run("ValuesAreNotExpressions", d.testValuesAreNotExpressions)
 	t.Run("RemovedWaitersClaimIsRejected", d.testLateClaim)
 	t.Run("QueueOutlastsGrantToRetry", d.testGrantToRetry)
+	t.Run("FreeLockIsNotReportedAsHeld", d.testWaitEndsBeforeQueueIsRead)
 	t.Run("ServerErrorsAreClassified", d.testServerErrors)
 }
 
@@ -192,6 +193,24 @@ func (d *deployment) testGrantToRetry(t *testing.T) {
 
 	_, err := acquire(t, s, request("retry"))
 	wantErr(t, "a newcomer's Acquire while the second waiter is queued", err, driver.ErrHeld)
+}
+
+// testWaitEndsBeforeQueueIsRead has a free lock whose document still says that it may have waiters.
+func (d *deployment) testWaitEndsBeforeQueueIsRead(t *testing.T) {
+	s := openStore(t, "mongodb://app:secret@"+d.hosts()+"/shop?appName=blocked")
+	_, err := d.collection("holdfast_locks").InsertOne(t.Context(), bson.M{"_id": "deserted", "queued": int64(1)})
+	check(t, err)
+	check(t, run(d.admin, "admin", "configureFailPoint", "failCommand", bson.M{
+		"mode": bson.M{"times": 1},
+		"data": bson.M{"appName": "blocked", "failCommands": bson.A{"find"}, "blockConnection": true, "blockTimeMS": 10_000},
+	}))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	defer cancel()
+	r := request("deserted")
+	r.Wait = true
+	_, err = s.Acquire(ctx, r)
+	wantErr(t, "Acquire", err, driver.ErrUnavailable)
 }
 
 func (d *deployment) testServerErrors(t *testing.T) {

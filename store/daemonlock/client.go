@@ -209,17 +209,49 @@ func wasRejected(err error) bool {
 // sendWithTimeout makes one attempt at a call. It allows the timeout once to connect and again for the response.
 // A timeout closes the connection, so with a single allowance a slow network would never get to reuse one.
 func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, timeout time.Duration) error {
-	attemptCtx, cancel := context.WithCancel(paced(ctx))
-	defer cancel()
-	timer := time.AfterFunc(timeout, cancel)
-	defer timer.Stop()
+	call.baseURL = c.baseURL(index)
+	call.sent = driver.Now()
 	call.connected = false
-	attemptCtx = httptrace.WithClientTrace(attemptCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
-		call.connected = true
+	if ctx.Err() != nil {
+		return noResponseFrom(call.baseURL)
+	}
+
+	attemptCtx, cancel := context.WithCancel(paced(context.WithoutCancel(ctx)))
+	timer := time.AfterFunc(timeout, cancel)
+	var connected, waitedForConnection atomic.Bool
+	attemptCtx = httptrace.WithClientTrace(attemptCtx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		waitedForConnection.Store(!info.WasIdle)
+		connected.Store(true)
 		timer.Reset(timeout + call.extraTime)
 	}})
+	var body []byte
+	finished := make(chan error, 1)
+	go func() {
+		defer cancel()
+		defer timer.Stop()
+		var err error
+		body, err = c.send(attemptCtx, index, call)
+		finished <- err
+	}()
 
-	err := c.send(attemptCtx, index, call)
+	var err error
+	select {
+	case err = <-finished:
+	case <-ctx.Done():
+		// In a backlog, each new connection goes to the call with the least time left. If that call's timeout closed
+		// it, the pool would never grow, so the request is left to finish.
+		if waitedForConnection.Load() && driver.TimedOut(ctx) && call.lane != waitLane {
+			call.connected = true
+			call.unanswered = true
+			return noResponseFrom(call.baseURL)
+		}
+		cancel()
+		err = <-finished
+	}
+	call.connected = connected.Load()
+	if err == nil {
+		return decode(call.baseURL, body, call.response)
+	}
 	if call.connected && driver.IsOutage(err) && !wasRejected(err) {
 		call.unanswered = true // even with a response, which may be a proxy's
 	}
@@ -231,21 +263,20 @@ func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, 
 	return err
 }
 
-// send makes one attempt at a call to the daemon with the given index. It blocks until there is a response or ctx is
-// done.
-func (c *client) send(ctx context.Context, index uint32, call *call) error {
-	baseURL := c.baseURLs[index%uint32(len(c.baseURLs))]
+func (c *client) baseURL(index uint32) string { return c.baseURLs[index%uint32(len(c.baseURLs))] }
+
+// send makes one attempt at a call to the daemon with the given index, and returns the body of a successful response.
+// It blocks until there is a response or ctx is done, and does not modify the call.
+func (c *client) send(ctx context.Context, index uint32, call *call) (body []byte, err error) {
+	baseURL := c.baseURL(index)
 	request, err := c.newRequest(ctx, baseURL, call)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	transport := c.requests
 	if call.lane == waitLane {
 		transport = c.waits
 	}
-	var body []byte
-	call.baseURL = baseURL
-	call.sent = driver.Now()
 	response, err := transport.RoundTrip(request)
 	if err == nil {
 		body, err = io.ReadAll(response.Body)
@@ -255,15 +286,25 @@ func (c *client) send(ctx context.Context, index uint32, call *call) error {
 	truncated := err == nil && response.StatusCode == http.StatusBadRequest
 	switch {
 	case (err != nil || truncated) && ctx.Err() != nil:
-		return fmt.Errorf("%w: no response from %s", driver.ErrUnavailable, baseURL)
+		return nil, noResponseFrom(baseURL)
 	case err != nil:
-		return driver.Classify(fmt.Errorf("%s: %w", baseURL, err))
+		return nil, driver.Classify(fmt.Errorf("%s: %w", baseURL, err))
 	case response.StatusCode >= http.StatusMultipleChoices:
-		return problemOf(baseURL, response, body)
-	case call.response == nil:
+		return nil, problemOf(baseURL, response, body)
+	}
+	return body, nil
+}
+
+func noResponseFrom(baseURL string) error {
+	return fmt.Errorf("%w: no response from %s", driver.ErrUnavailable, baseURL)
+}
+
+// decode parses the body of a successful response into response, unless that is nil.
+func decode(baseURL string, body []byte, response any) error {
+	if response == nil {
 		return nil
 	}
-	if err := json.Unmarshal(body, call.response); err != nil {
+	if err := json.Unmarshal(body, response); err != nil {
 		return fmt.Errorf("unexpected response from %s; check that the URL points to holdfastd: %w", baseURL, err)
 	}
 	return nil

@@ -330,3 +330,36 @@ func TestInterruptedWaitForDistantDaemonReportsHolder(t *testing.T) {
 		}
 	})
 }
+
+// With TLS and a round trip of 2 s, a request fits in the request timeout only if a connection is ready for it.
+func TestBusyClientBuildsPoolOverSlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := connect(t, &fakeDaemon{handler: respond(2 * time.Second), dialDelay: 4 * time.Second})
+		const warmUp = 15 * time.Second
+		start := time.Now()
+		var wg sync.WaitGroup
+		var failures atomic.Int32
+		for i := range 300 {
+			if i%10 == 0 {
+				wg.Go(func() { renewOne(t, s) })
+			}
+			wg.Go(func() {
+				ctx, cancel := driver.WithRequestTimeout(t.Context())
+				defer cancel()
+				sent := time.Now()
+				_, err := s.Acquire(ctx, newRequest("a", false))
+				if took := time.Since(sent); took > driver.RequestTimeout {
+					t.Errorf("Acquire took %v", took)
+				}
+				if err != nil && sent.Sub(start) > warmUp {
+					failures.Add(1)
+				}
+			})
+			time.Sleep(100 * time.Millisecond)
+		}
+		wg.Wait()
+		if n := failures.Load(); n > 0 {
+			t.Errorf("%d single attempts failed after the first %v", n, warmUp)
+		}
+	})
+}

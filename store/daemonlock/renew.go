@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptrace"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -62,6 +64,10 @@ type answer struct {
 func (r *renewal) run(ctx context.Context, ttl time.Duration) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	var usedIdleConnection atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		usedIdleConnection.CompareAndSwap(false, info.WasIdle)
+	}})
 	c := r.client
 	first := c.current.Load()
 	answers := make(chan answer, max(len(c.baseURLs), minAttempts)) // has room for the requests that are left running
@@ -74,8 +80,13 @@ func (r *renewal) run(ctx context.Context, ttl time.Duration) {
 		go func() { answers <- r.ask(ctx, daemon, positions) }()
 	}
 
-	// The caller is about to hedge, and must not be given another connection that a firewall has dropped.
-	silence := time.AfterFunc(driver.HedgeDelay(ttl)*9/10, c.closeIdleConnections)
+	// The caller is about to hedge, and must not be given another connection that a firewall has dropped. If the pool
+	// was empty, the delay is a handshake's, and closing the idle connections would abort others.
+	silence := time.AfterFunc(driver.HedgeDelay(ttl)*9/10, func() {
+		if usedIdleConnection.Load() {
+			c.closeIdleConnections()
+		}
+	})
 	defer silence.Stop()
 
 	askNext()
@@ -135,7 +146,10 @@ func (r *renewal) ask(ctx context.Context, daemon uint32, positions []int) answe
 		request.IDs = append(request.IDs, r.ids[position])
 	}
 	var response wire.RenewManyResponse
-	err := r.client.send(ctx, daemon, &call{path: "/v1/renew-many", request: request, response: &response})
+	body, err := r.client.send(ctx, daemon, &call{path: "/v1/renew-many", request: request})
+	if err == nil {
+		err = decode(r.client.baseURL(daemon), body, &response)
+	}
 	if err == nil && len(response.Locks) != len(positions) {
 		err = fmt.Errorf("the daemon returned %d results for %d leases", len(response.Locks), len(positions))
 	}

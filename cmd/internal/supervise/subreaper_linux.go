@@ -7,13 +7,16 @@ import (
 	"errors"
 	"os"
 	"runtime"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// jobControlSignals are caught by the guard's parent, because the guard stops it once the command has stopped.
-var jobControlSignals = []syscall.Signal{syscall.SIGTSTP}
+// jobControlSignals are caught by the guard's parent, because the guard stops it once the command has stopped. If it
+// also stopped by itself, the shell could resume the job before the guard's signal arrived. SIGTTOU is left alone,
+// because a process that catches it retries a write to the terminal forever.
+var jobControlSignals = []syscall.Signal{syscall.SIGTSTP, syscall.SIGTTIN}
 
 // A tree is the set of this process's descendants. None can escape, because the guard and its parent are subreapers.
 type tree struct {
@@ -120,9 +123,11 @@ func (c *child) handleStatus(status syscall.WaitStatus) (result Result, exited b
 
 // observe reports whether a signal that the guard received has also reached the command.
 func (c *child) observe(s syscall.Signal) bool {
-	if s == syscall.SIGTSTP {
-		stopped := c.stops.record(s)
-		if stopped || c.exited { // a command that has exited cannot report that Ctrl-Z stopped its descendants
+	if slices.Contains(jobControlSignals, s) {
+		stopped := c.stops.record(syscall.SIGTSTP)
+		// A command that has exited cannot report that its descendants have stopped. If none is left, the signal is an
+		// old one that this process is late to handle.
+		if stopped || c.exited && !c.tree.empty() {
 			c.signalParent(syscall.SIGSTOP)
 		}
 	}

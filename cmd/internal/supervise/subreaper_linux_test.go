@@ -4,6 +4,7 @@ package supervise
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -34,4 +35,20 @@ func TestInherits(t *testing.T) {
 	if want := strings.Replace(bare, "ADDED=before", "ADDED=by run", 1); wrapped != want || bare == want {
 		t.Errorf("got %s\nwant %s", wrapped, want)
 	}
+}
+
+// Only the guard stops its parent. Otherwise the shell could see the job stop and resume it while the guard's SIGSTOP
+// was still to come. The shell is needed because SIGTTIN does not stop an orphaned process group.
+func TestParentDoesNotStopAheadOfGuard(t *testing.T) {
+	term := onTerminal(t, "bash", "--norc", "--noprofile", "-i")
+	term.waitForOutput("ready> ")
+	term.send(`$RUN -extend 1h sh -c 'echo $$ >lock.pid; echo "u"p; read x'; exit` + "\n")
+	run, _, _ := term.waitStarted()
+	for _, s := range []syscall.Signal{syscall.SIGTSTP, syscall.SIGTTIN} {
+		syscall.Kill(run, s)
+		syscall.Kill(run, syscall.SIGWINCH)
+		term.waitForOutput("extended")
+	}
+	term.send("\n")
+	term.wantExit(0)
 }

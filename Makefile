@@ -32,6 +32,10 @@ UNTIMED := ./integration/models ./integration/release
 special = $(BUSY_LIBRARIES) $(BUSY_PROGRAMS) $(SERVERLESS) $(UNTIMED)
 shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(special))")
 
+# "make test" leaves these to test-all: the tests of the conformance suite itself, its further runs through the daemon,
+# and the longest tests of clusters and quorums. Together they take a third of the CPU time.
+SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBound)|Cluster(Replaces|Stays).*|CompactsHistory|RandomMinorityFaults)$$
+
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
 TESTFLAGS ?=
 GOTEST = go test -shuffle=on -timeout=20m $(TESTFLAGS)
@@ -56,11 +60,11 @@ help: ## show this list
 .PHONY: test
 test: GOFLAGS += '-gcflags=all=-l -dwarf=false'
 test: ## test the library, the CLI and the daemon; needs only Go
-	$(GOTEST) -p=4 -parallel=16 -vet=off $(PRODUCT:%=%/...)
+	$(GOTEST) -p=4 -parallel=16 -vet=off -skip='$(SLOW_TESTS)' $(PRODUCT:%=%/...)
 	@echo
-	@echo "Not run: lint, the race detector, fault injection, the checks of the examples and the documentation, and the"
-	@echo "tests that need a browser, a proxy, another language or a server (Redis, external etcd, ZooKeeper, Hazelcast,"
-	@echo "MySQL, MariaDB, PostgreSQL, memcached, MongoDB, Kubernetes, MinIO)."
+	@echo "Not run: the slowest tests, lint, the race detector, fault injection, the checks of the examples and the"
+	@echo "documentation, and the tests that need a browser, a proxy, another language or a server (Redis, external etcd,"
+	@echo "ZooKeeper, Hazelcast, MySQL, MariaDB, PostgreSQL, memcached, MongoDB, Kubernetes, MinIO)."
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all
@@ -70,6 +74,7 @@ test-all: ## lint and run every test, with the race detector and real servers; n
 .PHONY: test-serverless
 test-serverless:
 	$(GOTEST) -p=2 -tags=integration -race $(SERVERLESS)
+	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 
 .PHONY: test-timed
 test-timed: test-serverless servers
@@ -77,7 +82,6 @@ test-timed: test-serverless servers
 	$(GOTEST) -p=1 -tags=integration -race $(BUSY_LIBRARIES)
 	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)' $(call shared,$(PROGRAMS))
 	$(GOTEST) -p=1 -tags=integration -run='$(BUSY_TEST)' ./cmd/holdfastd
-	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 	$(GOTEST) -p=1 -tags=integration $(BUSY_PROGRAMS)
 
 .PHONY: test-untimed

@@ -93,9 +93,6 @@ type sessionStore struct {
 
 func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
 	cfg.pool.MaxConns = cmp.Or(cfg.maxConns, defaultSessionConns)
-	if cc := cfg.pool.ConnConfig; cc.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol {
-		cc.DefaultQueryExecMode = pgx.QueryExecModeExec // see wait
-	}
 	info := &driver.Info{
 		Name: "postgres", Class: driver.ClassB, ConnectionBound: true, Shared: true, Fair: true, Fencing: true,
 	}
@@ -115,12 +112,18 @@ func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
 // probe detects a failover that the sessions cannot see: a waiter cannot tell a frozen server from a long wait, and a
 // holder's server may not know that it was replaced. If the probe reaches a new primary, the connector closes them.
 func (s *sessionStore) probe(ctx context.Context) {
-	if s.occupied.Load() == 0 {
-		return
+	if s.occupied.Load() > 0 {
+		_ = s.visit(ctx) // the sessions report an outage themselves
 	}
-	if conn, err := s.connector.connect(ctx); err == nil {
+}
+
+// visit opens a connection and closes it again. It returns a classified error.
+func (s *sessionStore) visit(ctx context.Context) error {
+	conn, err := s.connector.connect(ctx)
+	if err == nil {
 		s.connector.disconnect(conn)
 	}
+	return classify(err)
 }
 
 func requiresLeaseMode(feature string) error {
@@ -201,17 +204,40 @@ func (s *sessionStore) tryLock(ctx context.Context, h *driver.Hold) (*pgxpool.Co
 // wait blocks in the server's queue until the lock is granted, and then completes h.
 func (s *sessionStore) wait(ctx context.Context, conn *pgxpool.Conn, h *driver.Hold) error {
 	setKeepAlive(conn, waiterKeepAlive)
-	h.ValidFrom = driver.Now()
 	err := conn.QueryRow(ctx, forRequest(lockSQL, &h.Request), h.Name, idleTimeout(h.TTL)).Scan(nil, nil, &h.Token)
+	if err == nil {
+		err = s.confirmGrant(ctx, conn, h)
+	}
 	if err != nil && ctx.Err() != nil {
 		return driver.ErrHeld
 	}
-	// The server may have been demoted during the wait. With the extended protocol, it reports the changed setting
-	// along with the result.
-	if err == nil && conn.Conn().PgConn().ParameterStatus("default_transaction_read_only") == "on" {
-		err = pgconn.ErrReadOnlyConnection
-	}
 	return classify(err)
+}
+
+// confirmGrant checks that the server has not begun to shut down, or been demoted, during a wait.
+//
+// In a fast shutdown, the postmaster ends the sessions one by one, and the holder's may be first. No query that an
+// ordinary user may run reveals that. But the postmaster responds to a new connection only after it has signaled every
+// session, so one that still works afterward is not about to end.
+func (s *sessionStore) confirmGrant(ctx context.Context, conn *pgxpool.Conn, h *driver.Hold) error {
+	ctx, cancel := driver.WithTimeout(ctx, driver.ConnectTimeout)
+	defer cancel()
+	// A rejection, as at the connection limit, is a response too.
+	if err := s.visit(ctx); driver.IsOutage(err) {
+		return err
+	}
+	h.ValidFrom = driver.Now()
+	return extend(ctx, conn, h.TTL)
+}
+
+// extend restarts a session's idle timeout.
+func extend(ctx context.Context, conn *pgxpool.Conn, timeout time.Duration) error {
+	var readOnly bool
+	err := conn.QueryRow(ctx, extendSQL, idleTimeout(timeout)).Scan(nil, &readOnly)
+	if readOnly {
+		return pgconn.ErrReadOnlyConnection // demoted; advisory locks do not carry over to the next primary
+	}
+	return err
 }
 
 func setKeepAlive(conn *pgxpool.Conn, config net.KeepAliveConfig) {
@@ -292,12 +318,7 @@ func (s *session) renew(ctx context.Context, ttl time.Duration) error {
 	return s.use(ctx, func() error {
 		now := driver.Now()
 		s.expiry = max(s.expiry, now.Add(ttl))
-		var readOnly bool
-		err := s.conn.QueryRow(ctx, extendSQL, idleTimeout(s.expiry.Sub(now))).Scan(nil, &readOnly)
-		if readOnly {
-			return pgconn.ErrReadOnlyConnection // demoted; advisory locks do not carry over to the next primary
-		}
-		return err
+		return extend(ctx, s.conn, s.expiry.Sub(now))
 	})
 }
 

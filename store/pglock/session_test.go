@@ -5,10 +5,14 @@ package pglock_test
 import (
 	"context"
 	"errors"
+	"strconv"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -49,6 +53,67 @@ func TestKilledWaiterFreesItsConnection(t *testing.T) {
 	awaitSessionWaiters(t, s, 1)
 	relay.Close() // like SIGKILL, this closes the connection without a cancel request
 	awaitSessionWaiters(t, s, 0)
+}
+
+// A fast shutdown ends the newest sessions first, and each frees its lock while older ones are still waiting for it.
+func TestFastShutdownGrantsNothing(t *testing.T) {
+	t.Parallel()
+	const locks = 30
+	s := startServer(t)
+	waiters := openStore(t, s.URL()+"?mode=session")
+	var warm []*driver.Hold
+	for i := range locks {
+		warm = append(warm, acquire(t, waiters, strconv.Itoa(i)))
+	}
+	for _, h := range warm {
+		check(t, waiters.Release(t.Context(), h, 0))
+	}
+	holders := openStore(t, s.URL()+"?mode=session")
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for i := range locks {
+		r := acquire(t, holders, strconv.Itoa(i)).Request
+		r.Owner = driver.NewOwner()
+		r.Wait = true
+		wg.Go(func() {
+			if _, err := waiters.Acquire(t.Context(), &r); !errors.Is(err, driver.ErrUnavailable) {
+				t.Errorf("the wait for lock %s returned %v, want ErrUnavailable", r.Name, err)
+			}
+		})
+	}
+	awaitSessionWaiters(t, s, locks)
+	check(t, s.Signal(syscall.SIGINT))
+}
+
+// This is the worst case of the previous test: the postmaster is descheduled after ending the holder's session.
+func TestWaiterOutlivingHolderInShutdownIsNotGranted(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL()+"?mode=session")
+	acquire(t, store, "job")
+	r := newRequest("job")
+	r.Wait = true
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		if _, err := store.Acquire(t.Context(), r); !errors.Is(err, driver.ErrUnavailable) {
+			t.Errorf("Acquire = %v, want ErrUnavailable", err)
+		}
+	})
+	awaitSessionWaiters(t, s, 1)
+
+	admin := connect(t, s.URL())
+	resumePostmaster := s.Server.Pause()
+	defer resumePostmaster()
+	check(t, s.Signal(syscall.SIGINT))
+	_, err := admin.Exec(t.Context(), `SELECT pg_terminate_backend(pid) FROM pg_locks
+		WHERE locktype = 'advisory' AND granted`)
+	check(t, err)
+	check(t, testserver.WaitFor("the server's grant", func() bool {
+		var waiting bool
+		check(t, admin.QueryRow(t.Context(), "SELECT bool_or(NOT granted) FROM pg_locks").Scan(&waiting))
+		return !waiting
+	}))
 }
 
 func TestServerTimeoutsAreOverridden(t *testing.T) {

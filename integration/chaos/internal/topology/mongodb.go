@@ -45,6 +45,8 @@ func (m mongodb) command(h *sandbox.Host) []string {
 	return slices.Concat([]string{sandbox.Tools + "/mongodb-8.3/bin/mongod"}, mongotest.Frugal(), []string{
 		"--replSet=locks", "--oplogSize=100", "--dbpath=data", "--bind_ip", h.IP,
 		"--setParameter=shutdownTimeoutMillisForSignaledShutdown=2000",
+		// A secondary otherwise tries a silent primary twice, for 7.5 s each time, before it follows the new one.
+		"--setParameter=oplogFetcherSteadyStateMaxFetcherRestarts=0",
 	})
 }
 

@@ -3,9 +3,11 @@
 package mysqllock_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -119,6 +121,37 @@ func TestRestartPausesGrants(t *testing.T) {
 			wantPaused(t, store, request("free"), "restarted")
 			wantPaused(t, open(t, s.url(mode)), request("free"), "restarted")
 		}
+	})
+}
+
+// A server that shuts down ends its sessions one by one, and each frees its lock while others are waiting for it.
+func TestShutdownGrantsNothing(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		const locks = 15
+		s := f.start(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		for _, mode := range []string{"session", "row"} {
+			store := open(t, s.url(mode))
+			for i := range locks {
+				name := fmt.Sprint(mode, i)
+				acquire(t, store, request(name))
+				r := request(name)
+				r.Wait = true
+				wg.Go(func() {
+					if _, err := store.Acquire(ctx, r); err == nil {
+						t.Errorf("%s was granted again during the shutdown", name)
+					}
+				})
+			}
+		}
+		waitFor(t, "the waiters", func() bool {
+			return s.count(t, "information_schema.processlist WHERE command = 'Query' AND time >= 1") >= 2*locks
+		})
+		check(t, s.Terminate())
+		waitFor(t, "the server to exit", s.Exited)
 	})
 }
 

@@ -47,12 +47,15 @@ type database struct {
 	idleSuspect atomic.Bool  // the idle connections may be dead, or lead to a former primary
 	discarding  sync.Mutex   // held while they are being closed
 
+	spare chan *sql.Conn // unbuffered; passes a connection that is no longer needed to a renewal that is waiting for one
+
 	attemptsMu sync.Mutex
 	attempts   map[string]chan struct{} // by request ID; closed when the attempt in flight ends
 }
 
 func newDatabase(db *sql.DB, mode string, grace *sqldialect.Grace) *database {
 	d := &database{db: db, mode: mode, grace: grace, attempts: map[string]chan struct{}{}}
+	d.spare = make(chan *sql.Conn)
 	d.resultSlots = make(chan struct{}, resultConns(db))
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	return d
@@ -186,19 +189,37 @@ func (d *database) withoutInterruption(ctx context.Context) (context.Context, co
 
 // withConn runs op on a pooled connection and returns a classified error.
 func (d *database) withConn(ctx context.Context, op operation) error {
-	conn, err := d.checkOut(ctx, op)
-	if conn != nil {
-		_ = conn.Close()
-	}
+	conn, err := d.checkOut(ctx, nil, op)
+	d.putBack(conn)
 	return err
 }
 
+// withFirstConn is like withConn for a renewal. If the pool is empty, it takes the first connection that becomes free
+// rather than waiting for its own handshake, which takes six round trips with TLS.
+func (d *database) withFirstConn(ctx context.Context, op operation) error {
+	conn, err := d.checkOut(ctx, d.spare, op)
+	d.putBack(conn)
+	return err
+}
+
+// putBack gives conn to a renewal that is waiting for a connection, or else to the pool. It ignores nil.
+func (d *database) putBack(conn *sql.Conn) {
+	if conn == nil {
+		return
+	}
+	select {
+	case d.spare <- conn:
+	default:
+		_ = conn.Close()
+	}
+}
+
 // checkOut is like withConn but leaves the connection for the caller to close. The connection is nil if an error has
-// made it unusable.
-func (d *database) checkOut(ctx context.Context, op operation) (*sql.Conn, error) {
+// made it unusable. See connect for spare.
+func (d *database) checkOut(ctx context.Context, spare <-chan *sql.Conn, op operation) (*sql.Conn, error) {
 	start := driver.Now()
 	for retried := false; ; retried = true {
-		conn, err := d.connect(ctx)
+		conn, err := d.connect(ctx, spare)
 		if err != nil {
 			return nil, err
 		}
@@ -234,29 +255,32 @@ func (d *database) isReusableAfter(err error) bool {
 	return isAny(err, nil, driver.ErrHeld, driver.ErrLost, driver.ErrPaused, errStaleView)
 }
 
-// connect takes a connection from the pool. A handshake that outlasts ctx continues, and serves a later request.
-func (d *database) connect(ctx context.Context) (*sql.Conn, error) {
+// connect takes a connection from the pool or from spare, which may be nil. A handshake that outlasts the call
+// continues, and serves a later request.
+func (d *database) connect(ctx context.Context, spare <-chan *sql.Conn) (*sql.Conn, error) {
 	d.discardSuspectIdle()
 	type outcome struct {
 		conn *sql.Conn
 		err  error
 	}
 	result := make(chan outcome)
+	returned := make(chan struct{})
+	defer close(returned)
 	d.background.Go(func() {
 		connectCtx, cancel := context.WithTimeout(d.ctx, driver.ConnectTimeout)
 		defer cancel()
 		conn, err := d.db.Conn(connectCtx)
 		select {
 		case result <- outcome{conn, err}:
-		case <-ctx.Done():
-			if conn != nil {
-				_ = conn.Close()
-			}
+		case <-returned:
+			d.putBack(conn)
 		}
 	})
 	select {
 	case r := <-result:
 		return r.conn, classify(r.err)
+	case conn := <-spare:
+		return conn, nil
 	case <-ctx.Done():
 	}
 	if pool := d.db.Stats(); pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections {

@@ -47,3 +47,34 @@ func TestSlowProcessDiscardsEverySuspectConnection(t *testing.T) {
 		}
 	})
 }
+
+// A distantConnector takes as long as a handshake with TLS over a round trip of 2 s.
+type distantConnector struct{ sqldriver.Connector }
+
+const distantHandshake = 12 * time.Second
+
+func (distantConnector) Connect(context.Context) (sqldriver.Conn, error) {
+	<-time.After(distantHandshake)
+	return slowConn{}, nil
+}
+
+func TestRenewalTakesFirstFreeConnection(t *testing.T) {
+	noWork := func(context.Context, *sql.Conn) error { return nil }
+	for name, patience := range map[string]time.Duration{"finished": time.Minute, "abandoned": time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDatabase(sql.OpenDB(distantConnector{}), modeLease, nil)
+			d.ownsDB = true
+			defer d.Close()
+			start := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			go d.withConn(ctx, noWork)
+			time.Sleep(distantHandshake / 2)
+
+			storetest.Check(t, d.withFirstConn(t.Context(), noWork))
+			if at := time.Since(start); at != distantHandshake {
+				t.Errorf("the renewal ran after %v, want it on the connection of the %s request", at, name)
+			}
+		})
+	}
+}

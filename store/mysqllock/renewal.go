@@ -37,7 +37,7 @@ func (s *leaseStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 		}
 		return x.run(ctx, t, keys)
 	}
-	err := s.gate.Renew(ctx, ttl, func(ctx context.Context) error { return s.withConn(ctx, renew) })
+	err := s.gate.Renew(ctx, ttl, func(ctx context.Context) error { return s.withFirstConn(ctx, renew) })
 
 	errs := make([]error, len(holds))
 	for i, k := range keys {

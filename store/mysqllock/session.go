@@ -146,7 +146,7 @@ func (s *sessionStore) takeSlot(ctx context.Context) error {
 func (s *sessionStore) lock(ctx context.Context, r *driver.Request, v *view, wait time.Duration) (*driver.Hold, error) {
 	h := &driver.Hold{Request: *r}
 	a := lockAttempt{Request: r, settings: s.timeoutsSQL(r.TTL), isCurrent: s.isCurrentSQL(v), waitSeconds: seconds(wait)}
-	conn, err := s.checkOut(ctx, func(ctx context.Context, conn *sql.Conn) (err error) {
+	conn, err := s.checkOut(ctx, nil, func(ctx context.Context, conn *sql.Conn) (err error) {
 		if pause := v.pause(); pause != nil {
 			return cmp.Or(verifyView(ctx, conn, a.isCurrent), pause)
 		}

@@ -112,18 +112,12 @@ func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
 // probe detects a failover that the sessions cannot see: a waiter cannot tell a frozen server from a long wait, and a
 // holder's server may not know that it was replaced. If the probe reaches a new primary, the connector closes them.
 func (s *sessionStore) probe(ctx context.Context) {
-	if s.occupied.Load() > 0 {
-		_ = s.visit(ctx) // the sessions report an outage themselves
+	if s.occupied.Load() == 0 {
+		return
 	}
-}
-
-// visit opens a connection and closes it again. It returns a classified error.
-func (s *sessionStore) visit(ctx context.Context) error {
-	conn, err := s.connector.connect(ctx)
-	if err == nil {
+	if conn, err := s.connector.connect(ctx); err == nil {
 		s.connector.disconnect(conn)
 	}
-	return classify(err)
 }
 
 func requiresLeaseMode(feature string) error {
@@ -206,25 +200,30 @@ func (s *sessionStore) wait(ctx context.Context, conn *pgxpool.Conn, h *driver.H
 	setKeepAlive(conn, waiterKeepAlive)
 	err := conn.QueryRow(ctx, forRequest(lockSQL, &h.Request), h.Name, idleTimeout(h.TTL)).Scan(nil, nil, &h.Token)
 	if err == nil {
-		err = s.confirmGrant(ctx, conn, h)
+		err = confirmGrant(ctx, conn, h)
 	}
-	if err != nil && ctx.Err() != nil {
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
 		return driver.ErrHeld
 	}
+	// In a shutdown, the retry could find the lock free on a session that has not been ended yet.
+	s.pool.suspect(driver.Now())
 	return classify(err)
 }
 
 // confirmGrant checks that the server has not begun to shut down, or been demoted, during a wait.
 //
 // In a fast shutdown, the postmaster ends the sessions one by one, and the holder's may be first. No query that an
-// ordinary user may run reveals that. But the postmaster responds to a new connection only after it has signaled every
-// session, so one that still works afterward is not about to end.
-func (s *sessionStore) confirmGrant(ctx context.Context, conn *pgxpool.Conn, h *driver.Hold) error {
+// ordinary user may run reveals that. But the postmaster accepts a connection only after it has signaled every session,
+// so one that still works afterward is not about to end. A cancel request is the cheapest such connection: it needs no
+// login, and an idle session ignores it.
+func confirmGrant(ctx context.Context, conn *pgxpool.Conn, h *driver.Hold) error {
 	ctx, cancel := driver.WithTimeout(ctx, driver.ConnectTimeout)
 	defer cancel()
-	// A rejection, as at the connection limit, is a response too.
-	if err := s.visit(ctx); driver.IsOutage(err) {
-		return err
+	if err := conn.Conn().PgConn().CancelRequest(ctx); err != nil {
+		return fmt.Errorf("%w: confirm the grant: %w", driver.ErrUnavailable, err)
 	}
 	h.ValidFrom = driver.Now()
 	return extend(ctx, conn, h.TTL)

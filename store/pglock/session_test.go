@@ -85,35 +85,47 @@ func TestFastShutdownGrantsNothing(t *testing.T) {
 	check(t, s.Signal(syscall.SIGINT))
 }
 
-// This is the worst case of the previous test: the postmaster is descheduled after ending the holder's session.
-func TestWaiterOutlivingHolderInShutdownIsNotGranted(t *testing.T) {
+// These are the worst cases of the previous test: the postmaster is descheduled after ending only some sessions.
+func TestInterruptedShutdownGrantsNothing(t *testing.T) {
 	t.Parallel()
-	s := startServer(t)
-	store := openStore(t, s.URL()+"?mode=session")
-	acquire(t, store, "job")
-	r := newRequest("job")
-	r.Wait = true
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() {
-		if _, err := store.Acquire(t.Context(), r); !errors.Is(err, driver.ErrUnavailable) {
-			t.Errorf("Acquire = %v, want ErrUnavailable", err)
-		}
-	})
-	awaitSessionWaiters(t, s, 1)
+	for name, ended := range map[string]string{"holder": "granted", "waiter and holder": "true"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := startServer(t)
+			acquire(t, openStore(t, s.URL()+"?mode=session"), "job")
+			store := openStore(t, s.URL()+"?mode=session")
+			for _, h := range []*driver.Hold{acquire(t, store, "a"), acquire(t, store, "b")} {
+				check(t, store.Release(t.Context(), h, 0)) // leaves an idle connection for the retry
+			}
+			r := newRequest("job")
+			r.Wait = true
+			terminated := make(chan struct{})
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			wg.Go(func() {
+				for attempt := range 2 {
+					_, err := store.Acquire(t.Context(), r)
+					if !errors.Is(err, driver.ErrUnavailable) {
+						t.Errorf("attempt %d returned %v, want ErrUnavailable", attempt, err)
+					}
+					<-terminated
+				}
+			})
+			signalTerminated := sync.OnceFunc(func() { close(terminated) })
+			defer signalTerminated()
+			awaitSessionWaiters(t, s, 1)
 
-	admin := connect(t, s.URL())
-	resumePostmaster := s.Server.Pause()
-	defer resumePostmaster()
-	check(t, s.Signal(syscall.SIGINT))
-	_, err := admin.Exec(t.Context(), `SELECT pg_terminate_backend(pid) FROM pg_locks
-		WHERE locktype = 'advisory' AND granted`)
-	check(t, err)
-	check(t, testserver.WaitFor("the server's grant", func() bool {
-		var waiting bool
-		check(t, admin.QueryRow(t.Context(), "SELECT bool_or(NOT granted) FROM pg_locks").Scan(&waiting))
-		return !waiting
-	}))
+			admin := connect(t, s.URL())
+			resumePostmaster := s.Server.Pause()
+			defer resumePostmaster()
+			check(t, s.Signal(syscall.SIGINT))
+			_, err := admin.Exec(t.Context(), `SELECT pg_terminate_backend(pid) FROM pg_locks
+				WHERE locktype = 'advisory' AND `+ended+` ORDER BY granted`)
+			check(t, err)
+			signalTerminated()
+			testserver.Sleep(time.Second) // gives the waiter its opportunity
+		})
+	}
 }
 
 func TestServerTimeoutsAreOverridden(t *testing.T) {

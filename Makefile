@@ -33,7 +33,7 @@ special = $(BUSY_LIBRARIES) $(BUSY_PROGRAMS) $(SERVERLESS) $(UNTIMED)
 shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(special))")
 
 # "make test" leaves these to test-all: the tests of the conformance suite itself, its further runs through the daemon,
-# and the longest tests of clusters and quorums. Together they take a third of the CPU time.
+# and the longest tests of clusters and quorums. TESTFLAGS brings them back.
 SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBound)|Cluster(Replaces|Stays).*|CompactsHistory|RandomMinorityFaults)$$
 
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
@@ -60,7 +60,7 @@ help: ## show this list
 .PHONY: test
 test: GOFLAGS += '-gcflags=all=-l -dwarf=false'
 test: ## test the library, the CLI and the daemon; needs only Go
-	$(GOTEST) -p=4 -parallel=16 -vet=off -skip='$(SLOW_TESTS)' $(PRODUCT:%=%/...)
+	$(GOTEST) -p=4 -parallel=16 -vet=off $(if $(TESTFLAGS),,-skip='$(SLOW_TESTS)') $(PRODUCT:%=%/...)
 	@echo
 	@echo "Not run: the slowest tests, lint, the race detector, fault injection, the checks of the examples and the"
 	@echo "documentation, and the tests that need a browser, a proxy, another language or a server (Redis, external etcd,"

@@ -17,8 +17,8 @@ type stopDetector struct {
 	at   time.Duration
 }
 
-// record notes that the guard has received SIGTSTP or that SIGSTOP has stopped the command. It reports whether both
-// have now happened, in either order.
+// record notes that the guard has received a stop signal from the terminal, given as SIGTSTP, or that SIGSTOP has
+// stopped the command. It reports whether both have now happened, in either order.
 func (d *stopDetector) record(s syscall.Signal) bool {
 	if d.last != 0 && d.last != s && now()-d.at < selfStopDelay {
 		d.last = 0

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -37,6 +38,7 @@ func TestReplicaSet(t *testing.T) {
 	t.Run("CallersTransactionDoesNotApply", d.testCallersTransaction)
 	t.Run("WaiterIsWokenByChangeStream", d.testChangeStream)
 	t.Run("PrimaryWithoutMajorityConfirmsNothing", d.testPrimaryWithoutMajority)
+	t.Run("ChangeStreamLeavesStaleMember", d.testStaleStream)
 	t.Run("ElectionLosesNoLock", d.testElection)
 }
 
@@ -78,13 +80,44 @@ func (d *deployment) testChangeStream(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	d.awaitStream(t, 0, "waiter")
+	check(t, holder.Release(t.Context(), h, 0))
+}
+
+// awaitStream waits until the named application is reading a change stream from the given member.
+func (d *deployment) awaitStream(t *testing.T, member int, app string) {
+	t.Helper()
 	check(t, testserver.WaitFor("a change stream", func() bool {
-		cmd := bson.D{{Key: "currentOp", Value: 1}, {Key: "appName", Value: "waiter"}, {Key: "op", Value: "getmore"}}
+		cmd := bson.D{{Key: "currentOp", Value: 1}, {Key: "appName", Value: app}, {Key: "op", Value: "getmore"}}
 		var reply struct{ Inprog []bson.Raw }
-		check(t, d.admin.Database("admin").RunCommand(t.Context(), cmd).Decode(&reply))
+		check(t, d.direct[member].Database("admin").RunCommand(t.Context(), cmd).Decode(&reply))
 		return len(reply.Inprog) > 0
 	}))
-	check(t, holder.Release(t.Context(), h, 0))
+}
+
+// testStaleStream has a former primary that responds to clients but does not replicate, as if it were cut off from the
+// other members.
+func (d *deployment) testStaleStream(t *testing.T) {
+	mustAcquire(t, openStore(t, d.url()), request("stale-stream"))
+	waiter := openStore(t, strings.Replace(d.url(), "appName=test", "appName=follower", 1))
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		r := request("stale-stream")
+		r.Wait = true
+		for driver.SleepJitter(ctx, 100*time.Millisecond) {
+			_, _ = waiter.Acquire(ctx, r) // the election may interrupt it
+		}
+	})
+	d.awaitStream(t, 0, "follower")
+
+	d.elect(1)
+	defer d.elect(0)
+	check(t, run(d.direct[0], "admin", "fsync", 1, bson.M{"lock": true}))
+	defer func() { check(t, run(d.direct[0], "admin", "fsyncUnlock", 1, nil)) }()
+	d.awaitStream(t, 1, "follower")
 }
 
 // testPrimaryWithoutMajority stands for a primary that does not know yet that it has been replaced. Each call starts

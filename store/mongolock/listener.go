@@ -1,6 +1,7 @@
 package mongolock
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -163,7 +164,8 @@ func (l *listener) poll() error {
 	return nil
 }
 
-// stream delivers messages from a change stream. It returns nil when there have been no waiters for a heartbeat.
+// stream delivers messages from a change stream. It returns nil when there have been no waiters for a heartbeat, or
+// when the stream should be opened again.
 func (l *listener) stream() error {
 	// The server records an update as a replacement if that is shorter.
 	const updated, replaced = "updateDescription.updatedFields.wake", "fullDocument.wake"
@@ -191,9 +193,12 @@ func (l *listener) stream() error {
 	}
 
 	for {
+		position := bytes.Clone(stream.ResumeToken())
+		start := driver.Now()
 		ctx, cancel := context.WithTimeout(l.ctx, streamHeartbeat+driver.RequestTimeout)
 		received := stream.TryNext(ctx)
 		cancel()
+		waited := driver.Now().Sub(start) > streamHeartbeat/2 // the first call returns at once
 		switch {
 		case received:
 			message, _ := stream.Current.Lookup("wake").StringValueOK()
@@ -203,6 +208,10 @@ func (l *listener) stream() error {
 		case stream.ID() == 0:
 			return errors.New("the server has closed the change stream")
 		case l.idle():
+			return nil
+		case waited && bytes.Equal(position, stream.ResumeToken()):
+			// The member has seen no write at all. It may be a former primary that is cut off from the others, which
+			// keeps its streams open.
 			return nil
 		}
 	}

@@ -355,7 +355,7 @@ func TestBusyClientBuildsPoolOverSlowLink(t *testing.T) {
 					failures.Add(1)
 				}
 			})
-			time.Sleep(100 * time.Millisecond)
+			sleep(t.Context(), 100*time.Millisecond)
 		}
 		wg.Wait()
 		if n := failures.Load(); n > 0 {

@@ -69,7 +69,7 @@ func TestRenewalTakesFirstFreeConnection(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			go d.withConn(ctx, noWork)
-			time.Sleep(distantHandshake / 2)
+			<-time.After(distantHandshake / 2)
 
 			storetest.Check(t, d.withFirstConn(t.Context(), noWork))
 			if at := time.Since(start); at != distantHandshake {

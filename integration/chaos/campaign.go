@@ -256,14 +256,18 @@ func (b cpuBudget) admit(percent int64) (release func()) {
 	return func() { b.free.Release(share) }
 }
 
-// cpuDemand allows for the stage's floods and crowds, on top of what a topology needs.
+// cpuDemand allows for the stage's waiters, floods and crowds, on top of what a topology needs.
 func (s stage) cpuDemand(name string) int64 {
 	demand := cpuDemand(name)
-	if s.loadFaults {
-		demand = max(2*demand, 60)
-	}
-	if name == "mongodb" && (s.loadFaults || s.overlap) {
-		demand *= 2 // each refresh of a waiter is a write on three servers
+	switch {
+	case s.loadFaults && (name == "mongodb" || name == "daemon-cluster"):
+		return 180 // each refresh of a waiter is a write on three servers
+	case s.loadFaults:
+		return max(2*demand, 60)
+	case s.overlap && (name == "mongodb" || name == "daemon-sentinel"):
+		return 2 * demand
+	case name == "mysql-lease" || name == "mariadb-lease":
+		return 50 // their waiters poll, and there are more of them with a longer TTL
 	}
 	return demand
 }

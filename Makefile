@@ -97,12 +97,21 @@ test-windows: ## run the tests of "make test" for Windows under Wine; needs root
 .PHONY: test-matrix
 test-matrix: ## test the drivers against the server versions that test-all does not cover
 	scripts/install-test-deps matrix
-	for v in redis-6.2 system valkey-9.1; do HOLDFAST_TEST_REDIS=$$v $(GOTEST) -count=1 -tags=integration ./store/redislock; done
-	for v in mysql-8.0 mysql-9.6; do HOLDFAST_TEST_MYSQL=$$v $(GOTEST) -count=1 -tags=integration -skip=/MariaDB ./store/mysqllock; done
-	HOLDFAST_TEST_POSTGRES=system $(GOTEST) -count=1 -tags=integration ./store/pglock
-	HOLDFAST_TEST_MONGODB=mongodb-6.0 $(GOTEST) -count=1 -tags=integration ./store/mongolock
-	HOLDFAST_TEST_ZOOKEEPER=system $(GOTEST) -count=1 -tags=integration ./store/zklock
-	HOLDFAST_TEST_HAZELCAST=hazelcast-5.3.8 $(GOTEST) -count=1 -tags=integration ./store/hazelcastlock
+	$(MAKE) --no-print-directory --jobs=2 test-matrix-sql test-matrix-other
+
+MATRIX_TEST = $(GOTEST) -count=1 -tags=integration
+
+.PHONY: test-matrix-sql
+test-matrix-sql:
+	for v in mysql-8.0 mysql-9.6; do HOLDFAST_TEST_MYSQL=$$v $(MATRIX_TEST) -skip=/MariaDB ./store/mysqllock; done
+	HOLDFAST_TEST_POSTGRES=system $(MATRIX_TEST) ./store/pglock
+
+.PHONY: test-matrix-other
+test-matrix-other:
+	HOLDFAST_TEST_MONGODB=mongodb-6.0 $(MATRIX_TEST) ./store/mongolock
+	for v in redis-6.2 system valkey-9.1; do HOLDFAST_TEST_REDIS=$$v $(MATRIX_TEST) ./store/redislock; done
+	HOLDFAST_TEST_ZOOKEEPER=system $(MATRIX_TEST) ./store/zklock
+	HOLDFAST_TEST_HAZELCAST=hazelcast-5.3.8 $(MATRIX_TEST) ./store/hazelcastlock
 
 .PHONY: test-long
 test-long: servers ## run the crowd and capacity scenarios at full size; needs root

@@ -38,7 +38,9 @@ SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBo
 
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
 TESTFLAGS ?=
-GOTEST = go test -shuffle=on -timeout=20m $(TESTFLAGS)
+
+# The linter includes vet. Left to go test, it would analyze every dependency again for each set of build flags.
+GOTEST = go test -shuffle=on -timeout=20m -vet=off $(TESTFLAGS)
 
 # VCS stamping fails in a checkout owned by another user, which is common in containers.
 GOFLAGS += -buildvcs=false
@@ -60,7 +62,7 @@ help: ## show this list
 .PHONY: test
 test: GOFLAGS += '-gcflags=all=-l -dwarf=false'
 test: ## test the library, the CLI and the daemon; needs only Go
-	$(GOTEST) -p=4 -parallel=16 -vet=off $(if $(TESTFLAGS),,-skip='$(SLOW_TESTS)') $(PRODUCT:%=%/...)
+	$(GOTEST) -p=4 -parallel=16 $(if $(TESTFLAGS),,-skip='$(SLOW_TESTS)') $(PRODUCT:%=%/...)
 	@echo
 	@echo "Not run: the slowest tests, lint, the race detector, fault injection, the checks of the examples and the"
 	@echo "documentation, and the tests that need a browser, a proxy, another language or a server (Redis, external etcd,"
@@ -74,7 +76,7 @@ test-all: ## lint and run every test, with the race detector and real servers; n
 .PHONY: test-serverless
 test-serverless:
 	$(GOTEST) -p=2 -tags=integration -race $(SERVERLESS)
-	$(GOTEST) -p=2 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
+	$(GOTEST) -p=2 -parallel=16 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 
 .PHONY: test-timed
 test-timed: test-serverless servers

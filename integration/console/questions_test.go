@@ -39,7 +39,8 @@ import (
 func TestOperatorQuestions(t *testing.T) {
 	t.Parallel()
 	cli := filepath.Join(t.TempDir(), "holdfast")
-	output, err := exec.Command("go", "build", "-o", cli, "github.com/holdfast-go/holdfast/cmd/holdfast").CombinedOutput()
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", cli, "github.com/holdfast-go/holdfast/cmd/holdfast")
+	output, err := build.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, output)
 	}

@@ -36,6 +36,11 @@ shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags
 # and the longest tests of clusters and quorums. TESTFLAGS brings them back.
 SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBound)|Cluster(Replaces|Stays).*|CompactsHistory|RandomMinorityFaults)$$
 
+# "make test-all" leaves these to test-long: the console's two largest scenarios, one of the runs of the conformance
+# suite through the daemon, and most rows of the short fault campaign, which "make chaos" repeats in full.
+LONG_FAULTS := hazelcast|mongodb|zookeeper|s3|memcached|redis-cluster|redlock|mariadb-.*|daemon-(redis|postgres)
+LONG_TESTS := ^Test(Shop|ManyLocks|ConformanceRoundRobin|KubernetesFaults)$$|^TestFaults$$/^($(LONG_FAULTS))$$
+
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
 TESTFLAGS ?=
 
@@ -70,7 +75,7 @@ test: ## test the library, the CLI and the daemon; needs only Go
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all
-test-all: ## lint and run every test, with the race detector and real servers; needs root
+test-all: ## lint and test everything, with the race detector and real servers; needs root
 	$(MAKE) --no-print-directory --jobs=2 test-timed test-untimed
 
 .PHONY: test-serverless
@@ -81,10 +86,10 @@ test-serverless:
 .PHONY: test-timed
 test-timed: test-serverless servers
 	$(GOTEST) -p=2 -tags=integration -race $(call shared,$(LIBRARIES))
-	$(GOTEST) -p=1 -tags=integration -race $(BUSY_LIBRARIES)
-	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)' $(call shared,$(PROGRAMS))
+	$(GOTEST) -p=1 -tags=integration -race -skip='$(LONG_TESTS)' $(BUSY_LIBRARIES)
+	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)|$(LONG_TESTS)' $(call shared,$(PROGRAMS))
 	$(GOTEST) -p=1 -tags=integration -run='$(BUSY_TEST)' ./cmd/holdfastd
-	$(GOTEST) -p=1 -tags=integration $(BUSY_PROGRAMS)
+	$(GOTEST) -p=1 -tags=integration -skip='$(LONG_TESTS)' $(BUSY_PROGRAMS)
 
 .PHONY: test-untimed
 test-untimed: servers
@@ -116,8 +121,8 @@ test-matrix-other:
 	HOLDFAST_TEST_HAZELCAST=hazelcast-5.3.8 $(MATRIX_TEST) ./store/hazelcastlock
 
 .PHONY: test-long
-test-long: servers ## run the crowd and capacity scenarios at full size; needs root
-	HOLDFAST_TEST_LONG=1 $(GOTEST) -timeout=2h -p=1 -tags=integration,long -run='^TestLong|Conformance' work
+test-long: servers ## run the longest tests, and the crowd and capacity scenarios at full size; needs root
+	HOLDFAST_TEST_LONG=1 $(GOTEST) -timeout=2h -p=1 -tags=integration,long -run='^TestLong|Conformance|$(LONG_TESTS)' work
 
 .PHONY: simulate
 simulate: ## run the simulation of the core for many seeds; SEEDS=10000 takes about 20 minutes

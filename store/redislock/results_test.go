@@ -42,7 +42,8 @@ func TestLocksHavePriorityOverResults(t *testing.T) {
 			if !errors.Is(err, once.ErrFull) || driver.IsOutage(err) || !strings.Contains(err.Error(), "maxmemory") {
 				t.Fatalf("%s: the last run returned %v, want ErrFull", policy, err)
 			}
-			return strings.Repeat("x", 3e6), nil
+			// A server may allocate twice this much to receive it, and evicts keys if that does not fit.
+			return strings.Repeat("x", 2e6), nil
 		})
 		must(t, err)
 		_, err = storeMegabyte(t, runner, "slow")

@@ -36,10 +36,11 @@ shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags
 # and the longest tests of clusters and quorums. TESTFLAGS brings them back.
 SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBound)|Cluster(Replaces|Stays).*|CompactsHistory|RandomMinorityFaults)$$
 
-# "make test-all" leaves these to test-long: the console's two largest scenarios, one of the runs of the conformance
-# suite through the daemon, and most rows of the short fault campaign, which "make chaos" repeats in full.
+# "make test-all" leaves these to test-long: the console's two largest scenarios, the test of the conformance suite
+# itself, one of the suite's runs through the daemon, and the faults that "make chaos" injects at greater length.
 LONG_FAULTS := hazelcast|mongodb|zookeeper|s3|memcached|redis-cluster|redlock|mariadb-.*|daemon-(redis|postgres)
-LONG_TESTS := ^Test(Shop|ManyLocks|ConformanceRoundRobin|KubernetesFaults)$$|^TestFaults$$/^($(LONG_FAULTS))$$
+LONG_TESTS := ^Test(Shop|ManyLocks|Broken|ConformanceRoundRobin|KubernetesFaults|LoadFaults)$$
+LONG_TESTS := $(LONG_TESTS)|^TestFaults$$/^($(LONG_FAULTS))$$
 
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
 TESTFLAGS ?=
@@ -55,6 +56,9 @@ FAST_COMPILER := '-toolexec=env GOGC=400 GOMEMLIMIT=3GiB'
 GOFLAGS += $(FAST_COMPILER)
 export GOFLAGS
 
+# Without inlining and debug information, large dependencies compile in half the time.
+NO_INLINING := '-gcflags=all=-l -dwarf=false'
+
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -63,9 +67,8 @@ SHELL := bash
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-14s %s\n", $$1, $$2 }' Makefile
 
-# Without inlining and debug information, the stores' client libraries compile in half the time.
 .PHONY: test
-test: GOFLAGS += '-gcflags=all=-l -dwarf=false'
+test: GOFLAGS += $(NO_INLINING)
 test: ## test the library, the CLI and the daemon; needs only Go
 	$(GOTEST) -p=4 -parallel=16 $(if $(TESTFLAGS),,-skip='$(SLOW_TESTS)') $(PRODUCT:%=%/...)
 	@echo
@@ -75,13 +78,13 @@ test: ## test the library, the CLI and the daemon; needs only Go
 	@echo "To include them, run 'make test-all' as root."
 
 .PHONY: test-all
+test-all: GOFLAGS += -gcflags=all=-dwarf=false
 test-all: ## lint and test everything, with the race detector and real servers; needs root
 	$(MAKE) --no-print-directory --jobs=2 test-timed test-untimed
 
 .PHONY: test-serverless
 test-serverless:
-	$(GOTEST) -p=2 -tags=integration -race $(SERVERLESS)
-	$(GOTEST) -p=2 -parallel=16 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
+	$(GOTEST) -p=2 -tags=integration -race -skip='$(LONG_TESTS)' $(SERVERLESS)
 
 .PHONY: test-timed
 test-timed: test-serverless servers
@@ -89,6 +92,7 @@ test-timed: test-serverless servers
 	$(GOTEST) -p=1 -tags=integration -race -skip='$(LONG_TESTS)' $(BUSY_LIBRARIES)
 	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)|$(LONG_TESTS)' $(call shared,$(PROGRAMS))
 	$(GOTEST) -p=1 -tags=integration -run='$(BUSY_TEST)' ./cmd/holdfastd
+	$(GOTEST) -p=2 -parallel=16 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
 	$(GOTEST) -p=1 -tags=integration -skip='$(LONG_TESTS)' $(BUSY_PROGRAMS)
 
 .PHONY: test-untimed
@@ -146,7 +150,7 @@ vet: ## vet every module and its tests for Linux, macOS and Windows
 
 .PHONY: lint
 lint: $(GOLANGCI) ## check formatting and run the linters
-	@$(GOLANGCI) run $(MODULES:%=%/...)
+	@GOGC=400 GOMEMLIMIT=3GiB $(GOLANGCI) run $(MODULES:%=%/...)
 
 # The optional external linters are disabled so that the result does not depend on what is installed.
 .PHONY: lint-workflows
@@ -201,11 +205,11 @@ servers: ## install the servers and client libraries for the integration tests
 	@nice -n 19 scripts/install-test-deps
 
 $(GOLANGCI):
-	GOFLAGS="$(FAST_COMPILER)" GOBIN=$(CURDIR)/.tools go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
+	GOFLAGS="$(FAST_COMPILER) $(NO_INLINING)" GOBIN=$(CURDIR)/.tools go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 	mv .tools/golangci-lint $@
 
 $(ACTIONLINT):
-	GOFLAGS="$(FAST_COMPILER)" GOBIN=$(CURDIR)/.tools go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
+	GOFLAGS="$(FAST_COMPILER) $(NO_INLINING)" GOBIN=$(CURDIR)/.tools go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
 	mv .tools/actionlint $@
 
 $(GORELEASER):

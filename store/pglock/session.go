@@ -93,6 +93,7 @@ type sessionStore struct {
 
 func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
 	cfg.pool.MaxConns = cmp.Or(cfg.maxConns, defaultSessionConns)
+	trackCancelRequests(cfg.pool)
 	info := &driver.Info{
 		Name: "postgres", Class: driver.ClassB, ConnectionBound: true, Shared: true, Fair: true, Fencing: true,
 	}
@@ -222,7 +223,7 @@ func (s *sessionStore) wait(ctx context.Context, conn *pgxpool.Conn, h *driver.H
 func confirmGrant(ctx context.Context, conn *pgxpool.Conn, h *driver.Hold) error {
 	ctx, cancel := driver.WithTimeout(ctx, driver.ConnectTimeout)
 	defer cancel()
-	if err := conn.Conn().PgConn().CancelRequest(ctx); err != nil {
+	if err := reachPostmaster(ctx, conn.Conn().PgConn()); err != nil {
 		return fmt.Errorf("%w: confirm the grant: %w", driver.ErrUnavailable, err)
 	}
 	h.ValidFrom = driver.Now()

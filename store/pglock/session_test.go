@@ -5,15 +5,19 @@ package pglock_test
 import (
 	"context"
 	"errors"
+	"net"
 	"strconv"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 func TestSessionTimeoutFollowsEachHold(t *testing.T) {
@@ -126,6 +130,70 @@ func TestInterruptedShutdownGrantsNothing(t *testing.T) {
 			testserver.Sleep(time.Second) // gives the waiter its opportunity
 		})
 	}
+}
+
+// The kernel accepts connections for a stalled postmaster, so the waiter's cancel request merely times out.
+func TestStalledPostmasterConfirmsNoGrant(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	acquire(t, openStore(t, s.URL()+"?mode=session"), "job")
+	store := openStore(t, s.URL()+"?mode=session&sslmode=disable")
+	r := newRequest("job")
+	r.Wait = true
+	result := make(chan error, 1)
+	go func() {
+		_, err := store.Acquire(t.Context(), r)
+		result <- err
+	}()
+	awaitSessionWaiters(t, s, 1)
+
+	admin := connect(t, s.URL())
+	resumePostmaster := s.Server.Pause()
+	defer resumePostmaster()
+	check(t, s.Signal(syscall.SIGINT))
+	_, err := admin.Exec(t.Context(),
+		"SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted")
+	check(t, err)
+	if err := <-result; !errors.Is(err, driver.ErrUnavailable) {
+		t.Errorf("the wait returned %v, want ErrUnavailable", err)
+	}
+}
+
+// A tunneledConn hides the server's address, as a connection through SSH or a SOCKS proxy does.
+type tunneledConn struct{ net.Conn }
+
+func (tunneledConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
+
+func TestSessionWaiterBehindTunnel(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	config, err := pgxpool.ParseConfig(s.URL())
+	check(t, err)
+	config.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return tunneledConn{conn}, nil
+	}
+	pool, err := pgxpool.NewWithConfig(t.Context(), config)
+	check(t, err)
+	defer pool.Close()
+	store, err := pglock.New(t.Context(), pool, pglock.Session)
+	check(t, err)
+	defer store.Close()
+
+	h := acquire(t, store, "job")
+	r := newRequest("job")
+	r.Wait = true
+	result := make(chan error, 1)
+	go func() {
+		_, err := store.Acquire(t.Context(), r)
+		result <- err
+	}()
+	awaitSessionWaiters(t, s, 1)
+	check(t, store.Release(t.Context(), h, 0))
+	check(t, <-result)
 }
 
 func TestServerTimeoutsAreOverridden(t *testing.T) {

@@ -32,14 +32,14 @@ UNTIMED := ./integration/models ./integration/release
 special = $(BUSY_LIBRARIES) $(BUSY_PROGRAMS) $(SERVERLESS) $(UNTIMED)
 shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(special))")
 
-# "make test" leaves these to test-all: the tests of the conformance suite itself, its further runs through the daemon,
-# and the longest tests of clusters and quorums. TESTFLAGS brings them back.
+# "make test" leaves out the tests of the conformance suite itself, its further runs through the daemon, and the
+# longest tests of clusters and quorums. TESTFLAGS brings them back.
 SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBound)|Cluster(Replaces|Stays).*|CompactsHistory|RandomMinorityFaults)$$
 
 # "make test-all" leaves these to test-long: the console's two largest scenarios, the test of the conformance suite
 # itself, one of the suite's runs through the daemon, and the faults that "make chaos" injects at greater length.
 LONG_FAULTS := hazelcast|mongodb|zookeeper|s3|memcached|redis-cluster|redlock|mariadb-.*|daemon-(redis|postgres)
-LONG_TESTS := ^Test(Shop|ManyLocks|Broken|ConformanceRoundRobin|KubernetesFaults|LoadFaults)$$
+LONG_TESTS := ^Test(Shop|ManyLocks|Broken|ConformanceSessionBound|KubernetesFaults|LoadFaults)$$
 LONG_TESTS := $(LONG_TESTS)|^TestFaults$$/^($(LONG_FAULTS))$$
 
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
@@ -75,11 +75,11 @@ test: ## test the library, the CLI and the daemon; needs only Go
 	@echo "Not run: the slowest tests, lint, the race detector, fault injection, the checks of the examples and the"
 	@echo "documentation, and the tests that need a browser, a proxy, another language or a server (Redis, external etcd,"
 	@echo "ZooKeeper, Hazelcast, MySQL, MariaDB, PostgreSQL, memcached, MongoDB, Kubernetes, MinIO)."
-	@echo "To include them, run 'make test-all' as root."
+	@echo "To include them, run 'make test-all' and 'make test-long' as root."
 
 .PHONY: test-all
 test-all: GOFLAGS += -gcflags=all=-dwarf=false
-test-all: ## lint and test everything, with the race detector and real servers; needs root
+test-all: ## lint and run all but the longest tests, with the race detector and real servers; needs root
 	$(MAKE) --no-print-directory --jobs=2 test-timed test-untimed
 
 .PHONY: test-serverless

@@ -106,8 +106,9 @@ func TestWaiterSurvivesCertificateRotation(t *testing.T) {
 }
 
 // Only the connection for requests is tested by health checks, so a login must not depend on the other one.
+//
+// The test is not parallel, because the failover and the login must fit into one request's timeout.
 func TestLoginSurvivesDeadConnection(t *testing.T) {
-	t.Parallel()
 	relay := storetest.NewRelay(t, startWithAuth(t))
 	locks := open(t, "etcd://shop:p%40ss@"+relay.Addr(), &holdfast.Options{Prefix: "shop/"})
 	lease, loggedIn := must(locks.Acquire(t.Context(), "job")), time.Now()

@@ -251,8 +251,9 @@ func TestSnapshotRestore(t *testing.T) {
 
 // When the whole cluster recovers from a stall, a new connection may respond just before the current one. Switching
 // to it would abort and resend every request in flight.
+//
+// The test is not parallel, because the other tests can delay a goroutine by more than the store's margin of 300 ms.
 func TestStalledClusterCausesNoFailover(t *testing.T) {
-	t.Parallel()
 	var current, stalled atomic.Pointer[grpc.ClientConn]
 	recovered, endStall := context.WithCancel(t.Context())
 	defer endStall()

@@ -120,7 +120,7 @@ func (d *daemon) startCrowd(name string, n int) (disconnects []func()) {
 				status = d.send(ctx, "/v1/acquire", body).status
 			}
 		}()
-		synctest.Wait()
+		time.Sleep(time.Millisecond) // waits that all end in one instant would be retried in any order
 		disconnects = append(disconnects, cancel)
 	}
 	return disconnects

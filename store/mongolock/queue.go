@@ -179,10 +179,18 @@ func (s *store) wakeFirst(ctx context.Context, admit lane, r *driver.Request, ti
 // wakeReaders wakes the readers at the front of the queue together, so that they need not wake each other in turn.
 func (s *store) wakeReaders(ctx context.Context, name string, ticket int64) error {
 	readers, err := s.front(ctx, s.gate.Release, name, anyTicket, readerBatch)
-	if other := slices.IndexFunc(readers, func(e entry) bool { return e.Limit != driver.SharedLimit }); other >= 0 {
+	if other := slices.IndexFunc(readers, isLimited); other >= 0 {
 		readers = readers[:other]
 	}
 	if len(readers) < 2 {
+		return err
+	}
+	// A woken waiter claims the lock as if it were first. If a semaphore's holder leaves room for only some of the
+	// readers, they would overtake each other.
+	locks, err := find[lock](ctx, s.conn, s.gate.Release, locksCollection, 1, bson.M{
+		"filter": bson.M{"_id": name}, "projection": bson.M{"holders.limit": 1},
+	})
+	if len(locks) == 0 || slices.ContainsFunc(locks[0].Holders, isLimited) {
 		return err
 	}
 	filter := before(name, readers[len(readers)-1].Ticket+1)
@@ -192,6 +200,8 @@ func (s *store) wakeReaders(ctx context.Context, name string, ticket int64) erro
 	cmd := command("update", waitersCollection, bson.M{"updates": updates, "writeConcern": majority})
 	return s.run(ctx, s.gate.Release, cmd, nil)
 }
+
+func isLimited(e entry) bool { return e.Limit != driver.SharedLimit }
 
 // passOn starts taking a new holder out of the queue, and returns at once so that the holder can get to work.
 func (s *store) passOn(tenant string, r driver.Request, ticket int64) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -35,6 +36,7 @@ func TestStandalone(t *testing.T) {
 	t.Run("RetryThatJoinsAfterGrantLeavesQueue", d.testJoinAfterGrant)
 	t.Run("RetryFinishesInterruptedHandOff", d.testInterruptedHandOff)
 	t.Run("FreeLockIsNotReportedAsHeld", d.testWaitEndsBeforeQueueIsRead)
+	t.Run("ReadersKeepOrderUnderSemaphore", d.testReadersUnderSemaphore)
 	t.Run("ServerErrorsAreClassified", d.testServerErrors)
 }
 
@@ -313,4 +315,46 @@ func kindOf(err error) string {
 		return "outage"
 	}
 	return "permanent"
+}
+
+// A semaphore's holder leaves room for one reader at a time, and each releases the lock while the next is being woken.
+func (d *deployment) testReadersUnderSemaphore(t *testing.T) {
+	const name, readers = "mixed", 8
+	s := openStore(t, d.url())
+	withLimit := func(limit int) *driver.Request {
+		r := request(name)
+		r.Limit = limit
+		r.Wait = true
+		return r
+	}
+	mustAcquire(t, s, withLimit(2))
+	for range 5 {
+		first := mustAcquire(t, s, withLimit(driver.SharedLimit))
+		served := make(chan int, readers)
+		var wg sync.WaitGroup
+		for i := range readers {
+			wg.Go(func() {
+				h, err := acquire(t, s, withLimit(driver.SharedLimit))
+				if err == nil {
+					served <- i
+					driver.SleepJitter(t.Context(), 10*time.Millisecond)
+					err = s.Release(t.Context(), h, 0)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+			awaitWaiters(t, s, name, i+1)
+		}
+		check(t, s.Release(t.Context(), first, 0))
+		wg.Wait()
+		close(served)
+		var order []int
+		for i := range served {
+			order = append(order, i)
+		}
+		if !slices.IsSorted(order) {
+			t.Fatalf("the readers were served in the order %v", order)
+		}
+	}
 }

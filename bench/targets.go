@@ -7,7 +7,7 @@ import (
 	"math"
 )
 
-// The project's performance goals. They appear in the command's output but not on the page.
+// The project's performance goals. The command prints its verdicts; page.md.tmpl lists the misses by hand.
 var (
 	// maxGaps are in round trips.
 	maxGaps = map[cellID]float64{

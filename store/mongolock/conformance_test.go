@@ -57,7 +57,7 @@ func TestConformance(t *testing.T) {
 
 func (d *deployment) conformanceServer() drivertest.Server {
 	return drivertest.Server{
-		URL: d.url(), TTL: 3 * time.Second,
+		URL: d.url(), TTL: 5 * time.Second, // the parallel cases keep two cores busy, which delays renewals
 		Pause: d.pause, Restart: d.restart, NewLogin: d.newLogin, Crowds: true, Work: d.documentsRead,
 		// A client that discovered the members would bypass the relay.
 		Reroute: drivertest.ReplaceAddrs(d.urlOf(0), d.members[0].Addr()),

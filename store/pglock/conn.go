@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -52,6 +53,8 @@ type connector struct {
 	mu       sync.Mutex
 	settings map[string]string
 	servers  map[*pgconn.PgConn]string // for each connection, the start time of its server
+	primary  string                    // the start time of the server that was asked last and accepted writes
+	askedAt  driver.Instant            // when it was asked
 }
 
 // A connState is what the store knows about one connection. It is accessed only by the connection's current user.
@@ -207,9 +210,12 @@ SELECT extract(epoch FROM pg_postmaster_start_time()), current_setting('transact
 FROM (VALUES %[2]s) AS setting (name, value)
 WHERE current_setting(name, true) IS NOT NULL AND pg_backend_pid() = %[1]d`
 
+var errReplacedPrimary = errors.New("another server has become the primary while connecting")
+
 // configure applies the settings to conn and records its server as the current primary, in one round trip. It returns
 // [pgconn.ErrReadOnlyConnection] if the server does not accept writes.
 func (c *connector) configure(ctx context.Context, conn *pgconn.PgConn) error {
+	askedAt := driver.Now()
 	results, err := conn.Exec(ctx, c.configureStatement(conn)).ReadAll()
 	if sqlState(err) == invalidParameterValue {
 		c.set("client_connection_check_interval", "0") // not available on every operating system
@@ -227,6 +233,13 @@ func (c *connector) configure(ctx context.Context, conn *pgconn.PgConn) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// A partition can delay the old primary's response. Believing it would close the sessions on the new one.
+	if askedAt >= c.askedAt {
+		c.primary = server
+		c.askedAt = askedAt
+	} else if server != c.primary {
+		return errReplacedPrimary
+	}
 	for other, otherServer := range c.servers {
 		select {
 		case <-other.CleanupDone():

@@ -1,0 +1,86 @@
+//go:build integration
+
+package pglock
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+)
+
+// A lateConn calls delay before it delivers the response to configureSQL.
+type lateConn struct {
+	net.Conn
+	configuring bool
+	delay       func()
+}
+
+func (c *lateConn) Write(p []byte) (int, error) {
+	c.configuring = bytes.Contains(p, []byte("pg_postmaster_start_time"))
+	return c.Conn.Write(p)
+}
+
+func (c *lateConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.configuring {
+		c.delay()
+	}
+	return n, err
+}
+
+// A partition can hold back the old primary's response until the client has sessions, and so locks, on the new one.
+func TestLateResponseOfOldPrimaryClosesNoConnection(t *testing.T) {
+	t.Parallel()
+	oldPrimary, err := pgtest.Start()
+	storetest.Check(t, err)
+	defer oldPrimary.Close()
+	newPrimary, err := pgtest.Start()
+	storetest.Check(t, err)
+	defer newPrimary.Close()
+
+	partitioned := make(chan struct{})
+	healed, heal := context.WithCancel(t.Context())
+	defer heal()
+	delay := sync.OnceFunc(func() {
+		close(partitioned)
+		<-healed.Done()
+	})
+	config, err := pgxpool.ParseConfig(oldPrimary.URL() + "?sslmode=disable")
+	storetest.Check(t, err)
+	config.ConnConfig.DialFunc = func(_ context.Context, network, addr string) (net.Conn, error) {
+		select {
+		case <-partitioned:
+			return net.Dial(network, newPrimary.Addr())
+		default:
+			conn, err := net.Dial(network, addr)
+			return &lateConn{Conn: conn, delay: delay}, err
+		}
+	}
+	c := newConnector(config, nil)
+	late := make(chan error, 1)
+	go func() {
+		_, err := c.connect(t.Context())
+		late <- err
+	}()
+	<-partitioned
+	session, err := c.connect(t.Context())
+	storetest.Check(t, err)
+	defer c.disconnect(session)
+
+	heal()
+	if err := classify(<-late); !errors.Is(err, driver.ErrUnavailable) {
+		t.Errorf("connecting to the old primary returned %v, want ErrUnavailable", err)
+	}
+	if err := session.Ping(t.Context()); err != nil {
+		t.Errorf("the session on the new primary has ended: %v", err)
+	}
+}

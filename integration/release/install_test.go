@@ -37,8 +37,9 @@ func (u *user) runGo(t *testing.T, dir string, args ...string) string {
 		"env", "OWNER=" + path.Dir(repository), "PRIVATE=" + u.home, "GOMODCACHE=" + u.modCache, "GOBIN=" + u.home,
 		"GOPROXY=file://" + u.proxy + ",file://" + u.modCache + "/cache/download",
 		"GOENV=off", "GOPRIVATE=", "GONOPROXY=", "GOSUMDB=off", "GOWORK=off",
-		"GOFLAGS=-modcacherw " + os.Getenv("GOFLAGS"), // other compiler flags would miss the build cache
-		"GODEBUG=goindex=0",                           // the package index in the build cache assumes that a version's files never change
+		// Other compiler flags would miss the build cache.
+		"GOFLAGS=-modcacherw " + os.Getenv("GOFLAGS"),
+		"GODEBUG=goindex=0", // the package index in the build cache assumes that a version's files never change
 		"unshare", "--mount",
 	}
 	if os.Getuid() != 0 {

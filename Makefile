@@ -18,8 +18,10 @@ PROGRAMS := ./cmd ./integration ./bench
 LIBRARIES := $(filter-out $(PROGRAMS),$(MODULES))
 
 # Each of these keeps two cores busy, so it runs alone. Beside another package, leases would expire for lack of CPU.
-BUSY_LIBRARIES := ./server ./store/kubelock ./store/s3lock
-BUSY_PROGRAMS := ./integration/chaos ./integration/chaos/procedures
+# Only test-long runs the drivers among them with the race detector.
+BUSY_SERVER := ./server
+BUSY_DRIVERS := ./store/kubelock ./store/s3lock
+BUSY_CAMPAIGN := ./integration/chaos
 BUSY_TEST := ^TestHostileTenants
 
 # These need no server, so they run while the servers are being installed.
@@ -29,17 +31,22 @@ SERVERLESS := . ./driver/... ./store/fallback ./store/memlock ./store/quorum
 UNTIMED := ./integration/models ./integration/release
 
 # Lists the other packages of the given modules.
-special = $(BUSY_LIBRARIES) $(BUSY_PROGRAMS) $(SERVERLESS) $(UNTIMED)
+special = $(BUSY_SERVER) $(BUSY_DRIVERS) $(BUSY_CAMPAIGN) $(SERVERLESS) $(UNTIMED) $(LONG_PACKAGES)
 shared = $$(go list -tags=integration $(1:%=%/...) | grep -vxF "$$(go list -tags=integration $(special))")
 
 # "make test" leaves out the tests of the conformance suite itself, its further runs through the daemon, and the
 # longest tests of clusters and quorums. TESTFLAGS brings them back.
 SLOW_TESTS := ^Test(Broken|SimulatedConformance|Conformance(RoundRobin|SessionBound)|Cluster(Replaces|Stays).*|CompactsHistory|RandomMinorityFaults)$$
 
-# "make test-all" leaves these to test-long: the console's two largest scenarios, the test of the conformance suite
-# itself, one of the suite's runs through the daemon, and the faults that "make chaos" injects at greater length.
+# "make test-all" leaves these to test-long, to finish within 40 minutes on two cores.
+LONG_PACKAGES := ./integration/chaos/procedures
+LONG_SUITES := Broken|ConformanceSessionBound
+LONG_CROWDS := WaiterCostIsIndependentOfQueueLength|DepartureWakesFewWaiters
+LONG_CONSOLE := Shop|ManyLocks|Accessibility
+LONG_CLIENTS := (Java|Node|Python)QuickStart|JavaRenewsLongLeaseOften
+LONG_CAMPAIGNS := (Kubernetes|Load|Overlapping)Faults|DetectsUnsafeDeployments|KilledWorkersNeitherOverlapNorLoseJobs
 LONG_FAULTS := hazelcast|mongodb|zookeeper|s3|memcached|redis-cluster|redlock|mariadb-.*|daemon-(redis|postgres)
-LONG_TESTS := ^Test(Shop|ManyLocks|Broken|ConformanceSessionBound|KubernetesFaults|LoadFaults)$$
+LONG_TESTS := ^Test($(LONG_SUITES)|$(LONG_CROWDS)|$(LONG_CONSOLE)|$(LONG_CLIENTS)|$(LONG_CAMPAIGNS))$$
 LONG_TESTS := $(LONG_TESTS)|^TestFaults$$/^($(LONG_FAULTS))$$
 
 # Extra flags for go test, for example: make test TESTFLAGS='-run TestConformance -count=20'
@@ -88,12 +95,12 @@ test-serverless:
 
 .PHONY: test-timed
 test-timed: test-serverless servers
-	$(GOTEST) -p=2 -tags=integration -race $(call shared,$(LIBRARIES))
-	$(GOTEST) -p=1 -tags=integration -race -skip='$(LONG_TESTS)' $(BUSY_LIBRARIES)
+	$(GOTEST) -p=2 -tags=integration -race -skip='$(LONG_TESTS)' $(call shared,$(LIBRARIES))
+	$(GOTEST) -p=1 -tags=integration -race -skip='$(LONG_TESTS)' $(BUSY_SERVER)
 	$(GOTEST) -p=2 -tags=integration -skip='$(BUSY_TEST)|$(LONG_TESTS)' $(call shared,$(PROGRAMS))
 	$(GOTEST) -p=1 -tags=integration -run='$(BUSY_TEST)' ./cmd/holdfastd
 	$(GOTEST) -p=2 -parallel=16 -tags=portable ./cmd/internal/supervise ./cmd/holdfast
-	$(GOTEST) -p=1 -tags=integration -skip='$(LONG_TESTS)' $(BUSY_PROGRAMS)
+	$(GOTEST) -p=1 -tags=integration -skip='$(LONG_TESTS)' $(BUSY_DRIVERS) $(BUSY_CAMPAIGN)
 
 .PHONY: test-untimed
 test-untimed: servers
@@ -126,6 +133,8 @@ test-matrix-other:
 
 .PHONY: test-long
 test-long: servers ## run the longest tests, and the crowd and capacity scenarios at full size; needs root
+	$(GOTEST) -p=1 -tags=integration -race $(BUSY_DRIVERS)
+	$(GOTEST) -p=1 -tags=integration $(LONG_PACKAGES)
 	HOLDFAST_TEST_LONG=1 $(GOTEST) -timeout=2h -p=1 -tags=integration,long -run='^TestLong|Conformance|$(LONG_TESTS)' work
 
 .PHONY: simulate

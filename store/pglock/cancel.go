@@ -3,8 +3,8 @@ package pglock
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
-	"os"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -15,11 +15,11 @@ import (
 // configuration that was passed to [trackCancelRequests].
 //
 // CancelRequest alone does not do that. It dials the connection's remote address, which through a tunnel is not the
-// server's, and it reports success if the wait for the answer times out.
+// server's, and it reports success if the wait for the answer fails.
 func reachPostmaster(ctx context.Context, conn *pgconn.PgConn) error {
 	var request cancelConn
 	err := conn.CancelRequest(context.WithValue(ctx, cancelKey{}, &request))
-	return errors.Join(err, request.timeout)
+	return errors.Join(err, request.readErr)
 }
 
 type cancelKey struct{}
@@ -27,13 +27,13 @@ type cancelKey struct{}
 // A cancelConn is the connection of one cancel request.
 type cancelConn struct {
 	net.Conn
-	timeout error // of a read, if any
+	readErr error
 }
 
 func (c *cancelConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		c.timeout = err
+	if err != nil && !errors.Is(err, io.EOF) { // the postmaster answers by closing the connection
+		c.readErr = err
 	}
 	return n, err
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 )
 
@@ -82,5 +83,27 @@ func TestLateResponseOfOldPrimaryClosesNoConnection(t *testing.T) {
 	}
 	if err := session.Ping(t.Context()); err != nil {
 		t.Errorf("the session on the new primary has ended: %v", err)
+	}
+}
+
+func TestResetIsNoAnswerOfPostmaster(t *testing.T) {
+	t.Parallel()
+	s, err := pgtest.Start()
+	storetest.Check(t, err)
+	defer s.Close()
+	relay, err := testserver.NewRelay(s.Addr())
+	storetest.Check(t, err)
+	defer relay.Close()
+	config, err := pgxpool.ParseConfig("postgres://postgres@" + relay.Addr() + "/postgres?sslmode=disable")
+	storetest.Check(t, err)
+	trackCancelRequests(config)
+	c := newConnector(config, nil)
+	conn, err := c.connect(t.Context())
+	storetest.Check(t, err)
+	defer c.disconnect(conn)
+
+	defer relay.Refuse()()
+	if reachPostmaster(t.Context(), conn.PgConn()) == nil {
+		t.Error("a reset connection counted as the postmaster's answer")
 	}
 }

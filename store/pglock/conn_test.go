@@ -5,7 +5,6 @@ package pglock
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net"
 	"sync"
 	"testing"
@@ -78,8 +77,8 @@ func TestLateResponseOfOldPrimaryClosesNoConnection(t *testing.T) {
 	defer c.disconnect(session)
 
 	heal()
-	if err := classify(<-late); !errors.Is(err, driver.ErrUnavailable) {
-		t.Errorf("connecting to the old primary returned %v, want ErrUnavailable", err)
+	if err := classify(<-late); !driver.IsOutage(err) {
+		t.Errorf("connecting to the old primary returned %v, want an outage", err)
 	}
 	if err := session.Ping(t.Context()); err != nil {
 		t.Errorf("the session on the new primary has ended: %v", err)

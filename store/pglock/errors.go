@@ -106,7 +106,10 @@ func attemptFailure(err error) error {
 		return kind
 	}
 	_, network := errors.AsType[net.Error](err)
-	causes := []error{io.EOF, io.ErrUnexpectedEOF, context.Canceled, pgconn.ErrConnClosed, pgconn.ErrReadOnlyConnection}
+	causes := []error{
+		io.EOF, io.ErrUnexpectedEOF, context.Canceled, pgconn.ErrConnClosed, pgconn.ErrReadOnlyConnection,
+		errReplacedPrimary,
+	}
 	if network || slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) }) {
 		return driver.ErrUnavailable
 	}

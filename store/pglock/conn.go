@@ -46,13 +46,13 @@ var baseSettings = map[string]string{
 }
 
 // A connector opens connections to the current primary. When a new connection reveals that another server has taken
-// over, it closes the connections to the previous one, which may never respond again.
+// over, it closes the connections to the previous one, which may never respond again, unless they are untracked.
 type connector struct {
 	config *pgxpool.Config
 
 	mu       sync.Mutex
 	settings map[string]string
-	servers  map[*pgconn.PgConn]string // for each connection, the start time of its server
+	servers  map[*pgconn.PgConn]string // for each tracked connection, the start time of its server
 	primary  string                    // the start time of the server that was asked last and accepted writes
 	askedAt  driver.Instant            // when it was asked
 }
@@ -210,7 +210,7 @@ SELECT extract(epoch FROM pg_postmaster_start_time()), current_setting('transact
 FROM (VALUES %[2]s) AS setting (name, value)
 WHERE current_setting(name, true) IS NOT NULL AND pg_backend_pid() = %[1]d`
 
-var errReplacedPrimary = errors.New("another server has become the primary while connecting")
+var errReplacedPrimary = errors.New("another server has become the primary")
 
 // configure applies the settings to conn and records its server as the current primary, in one round trip. It returns
 // [pgconn.ErrReadOnlyConnection] if the server does not accept writes.
@@ -233,7 +233,7 @@ func (c *connector) configure(ctx context.Context, conn *pgconn.PgConn) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A partition can delay the old primary's response. Believing it would close the sessions on the new one.
+	// A partition can delay the old primary's response. Believing it would end the sessions on the new one.
 	if askedAt >= c.askedAt {
 		c.primary = server
 		c.askedAt = askedAt
@@ -247,11 +247,38 @@ func (c *connector) configure(ctx context.Context, conn *pgconn.PgConn) error {
 		default:
 			if otherServer != server {
 				_ = rawConn(other).Close()
+				delete(c.servers, other)
 			}
 		}
 	}
 	c.servers[conn] = server
 	return nil
+}
+
+// untrack leaves the closing of conn to the caller, and returns its server. That is "" if conn is already closed.
+func (c *connector) untrack(conn *pgconn.PgConn) (server string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	server = c.servers[conn]
+	delete(c.servers, conn)
+	return server
+}
+
+// track undoes untrack. It returns false, and does nothing, if the server has been replaced.
+func (c *connector) track(conn *pgconn.PgConn, server string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if server != c.primary {
+		return false
+	}
+	c.servers[conn] = server
+	return true
+}
+
+func (c *connector) isPrimary(server string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return server == c.primary
 }
 
 func (c *connector) configureStatement(conn *pgconn.PgConn) string {

@@ -113,6 +113,8 @@ func TestStandby(t *testing.T) {
 	}
 }
 
+// The client cannot tell which of two writable servers the others use, and its holder needs time to stop. So it
+// reports the loss at once, but does not free the lock before it expires.
 func TestSessionHolderNoticesSecondPrimary(t *testing.T) {
 	t.Parallel()
 	primary := startServer(t)
@@ -123,6 +125,30 @@ func TestSessionHolderNoticesSecondPrimary(t *testing.T) {
 	check(t, standby.Promote())
 	relay.SetTarget(standby.Addr())
 	eventually(t, "the lock to be lost", func() bool { return errors.Is(renew(t, store, h), driver.ErrLost) })
+	wantHeldAfterLoss(t, primary, store, h)
+}
+
+func TestBrieflyReadOnlyServerFreesNoSessionLock(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL()+"?mode=session")
+	h := acquire(t, store, "job")
+	makeReadOnly(t, s)
+	eventually(t, "the lock to be lost", func() bool { return errors.Is(renew(t, store, h), driver.ErrLost) })
+	execute(t, s.URL(), "ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
+	awaitSQL(t, s.URL(), "NOT current_setting('transaction_read_only')::bool")
+	wantHeldAfterLoss(t, s, store, h)
+}
+
+// wantHeldAfterLoss checks that s keeps the lock of the lost hold h through the client's cleanup, and until it closes.
+func wantHeldAfterLoss(t *testing.T, s *pgtest.Server, store driver.Store, h *driver.Hold) {
+	t.Helper()
+	if err := store.Release(t.Context(), h, 0); !errors.Is(err, driver.ErrLost) {
+		t.Errorf("Release = %v, want ErrLost", err)
+	}
+	wantHeld(t, openStore(t, s.URL()+"?mode=session"), h.Name)
+	check(t, store.Close())
+	awaitSQL(t, s.URL(), "count(*) = 0 FROM pg_locks WHERE locktype = 'advisory'")
 }
 
 func TestTokensIncreaseAfterDataLoss(t *testing.T) {

@@ -111,7 +111,8 @@ func openSessionStore(ctx context.Context, cfg *config) (driver.Store, error) {
 }
 
 // probe detects a failover that the sessions cannot see: a waiter cannot tell a frozen server from a long wait, and a
-// holder's server may not know that it was replaced. If the probe reaches a new primary, the connector closes them.
+// holder's server may not know that it was replaced. If the probe reaches a new primary, the connector closes the
+// waiters' connections, and the holders' next renewals fail.
 func (s *sessionStore) probe(ctx context.Context) {
 	if s.occupied.Load() == 0 {
 		return
@@ -162,7 +163,14 @@ func (s *sessionStore) Acquire(ctx context.Context, r *driver.Request) (*driver.
 			return nil, err
 		}
 	}
-	h.State = newSession(s, conn, h)
+	// From here on, closing the connection would free the lock behind its holder's back.
+	server := s.connector.untrack(conn.Conn().PgConn())
+	if !s.connector.isPrimary(server) {
+		s.pool.discard(conn)
+		s.occupied.Add(-1)
+		return nil, fmt.Errorf("%w: %w", driver.ErrUnavailable, errReplacedPrimary)
+	}
+	h.State = newSession(s, conn, server, h)
 	return h, nil
 }
 
@@ -288,6 +296,7 @@ type session struct {
 	store       *sessionStore
 	request     driver.Request
 	token       uint64
+	server      string // as the connector identifies it
 	stopCleanup func() bool
 
 	busy   chan struct{}  // a mutex for the remaining fields
@@ -295,10 +304,10 @@ type session struct {
 	expiry driver.Instant // the latest expiry confirmed to the holder
 }
 
-func newSession(store *sessionStore, conn *pgxpool.Conn, h *driver.Hold) *session {
+func newSession(store *sessionStore, conn *pgxpool.Conn, server string, h *driver.Hold) *session {
 	setKeepAlive(conn, holderKeepAlive)
 	s := &session{
-		store: store, request: h.Request, token: h.Token,
+		store: store, request: h.Request, token: h.Token, server: server,
 		busy: make(chan struct{}, 1), conn: conn, expiry: driver.Now().Add(h.TTL),
 	}
 	s.stopCleanup = context.AfterFunc(store.ctx, s.close)
@@ -316,6 +325,9 @@ func sessionOf(h *driver.Hold) *session {
 
 func (s *session) renew(ctx context.Context, ttl time.Duration) error {
 	return s.use(ctx, func() error {
+		if !s.store.connector.isPrimary(s.server) {
+			return errReplacedPrimary
+		}
 		now := driver.Now()
 		s.expiry = max(s.expiry, now.Add(ttl))
 		return extend(ctx, s.conn, s.expiry.Sub(now))
@@ -327,12 +339,20 @@ func (s *session) unlock(ctx context.Context) error {
 	ctx, cancel := driver.WithRequestTimeout(ctx)
 	defer cancel()
 	err := s.use(ctx, func() error {
+		s.expiry = driver.Now() // the holder has finished, so a failure may free the lock at once
 		_, err := s.conn.Exec(ctx, forRequest(unlockSQL, &s.request), s.request.Name, pooledIdleTimeout)
-		if err == nil {
-			stateOf(s.conn.Conn().PgConn()).usedAt = driver.Now()
-			s.store.pool.release(s.takeConn())
+		if err != nil {
+			return err
 		}
-		return err
+		conn := s.takeConn()
+		stateOf(conn.Conn().PgConn()).usedAt = driver.Now()
+		reusable := s.store.connector.track(conn.Conn().PgConn(), s.server)
+		if reusable {
+			s.store.pool.release(conn)
+		} else {
+			s.store.pool.discard(conn)
+		}
+		return nil
 	})
 	if err != nil {
 		go s.close() // a renewal may still be using the connection
@@ -340,7 +360,7 @@ func (s *session) unlock(ctx context.Context) error {
 	return err
 }
 
-// use calls fn with exclusive use of the connection. If fn fails, use closes the connection, which frees the lock.
+// use calls fn with exclusive use of the connection. If fn fails, use abandons the hold.
 func (s *session) use(ctx context.Context, fn func() error) error {
 	select {
 	case s.busy <- struct{}{}:
@@ -357,12 +377,28 @@ func (s *session) use(ctx context.Context, fn func() error) error {
 	if err == nil {
 		return nil
 	}
-	s.stopCleanup()
-	s.store.pool.discard(s.takeConn())
+	s.abandon()
 	if ctx.Err() != nil { // the server may not have noticed yet
 		return contextError(ctx)
 	}
 	return fmt.Errorf("%w: %w", driver.ErrLost, err)
+}
+
+// abandon ends the hold. A connection that still works keeps the lock until it expires, because the holder needs time
+// to stop, and other clients may be using the same server.
+func (s *session) abandon() {
+	s.stopCleanup()
+	conn := s.takeConn().Hijack()
+	remaining := s.expiry.Sub(driver.Now())
+	if conn.IsClosed() || remaining <= 0 {
+		s.store.connector.disconnect(conn)
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.store.ctx, remaining)
+	context.AfterFunc(ctx, func() {
+		cancel()
+		s.store.connector.disconnect(conn)
+	})
 }
 
 // close ends the hold by closing its connection.

@@ -19,7 +19,8 @@ import (
 
 // TestSimulationOfDeadlocks has tasks nest locks over the links of [TestSimulation]. The oracle builds the true
 // wait-for graph from the tasks and the server's queues. Every reported cycle must have been in that graph during the
-// victim's wait, and on healthy links no cycle may last longer than the limit.
+// victim's wait, and on healthy links no cycle may last longer than the limit. Cycles that share a lock are broken one
+// after the other, so the limit starts again when such a cycle ends.
 func TestSimulationOfDeadlocks(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
@@ -49,6 +50,7 @@ type nestedWait struct {
 
 // A sighting is the latest unbroken period in which a cycle existed. The other tasks can leave it and form it again.
 type sighting struct {
+	cycle           []holdfast.HeldLock
 	since           time.Time
 	lastObservation int
 }
@@ -62,11 +64,12 @@ type waitForOracle struct {
 	tasks        []*nestingTask
 	victims      int
 	observations int
+	cycleEnded   map[string]time.Time // for each lock, when a cycle through it last ended
 }
 
 func simulateDeadlocks(t *testing.T, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 2))
-	o := &waitForOracle{t: t, server: memlock.New(), healthy: seed%2 == 0}
+	o := &waitForOracle{t: t, server: memlock.New(), healthy: seed%2 == 0, cycleEnded: map[string]time.Time{}}
 	sorted := seed%5 == 4 // such tasks cannot deadlock
 	stormCtx, stopStorms := context.WithCancel(context.Background())
 	var storms, work sync.WaitGroup
@@ -191,6 +194,7 @@ func (o *waitForOracle) observe() {
 	}
 	for _, task := range o.tasks {
 		o.walk(locks, task, task, nil)
+		o.recordEndedCycles(task)
 	}
 }
 
@@ -209,19 +213,40 @@ func (o *waitForOracle) walk(locks map[string]driver.LockInfo, start, current *n
 			o.walk(locks, start, next, longer)
 			continue
 		}
-		o.recordCycle(start, fmt.Sprint(longer))
+		o.recordCycle(start, longer)
 	}
 }
 
-func (o *waitForOracle) recordCycle(task *nestingTask, cycle string) {
-	s, known := task.wait.cycles[cycle]
+func (o *waitForOracle) recordCycle(task *nestingTask, cycle []holdfast.HeldLock) {
+	key := fmt.Sprint(cycle)
+	s, known := task.wait.cycles[key]
 	if !known || s.lastObservation < o.observations-1 {
 		s.since = time.Now()
 	}
+	for _, lock := range cycle {
+		if ended := o.cycleEnded[lock.Name]; ended.After(s.since) {
+			s.since = ended
+		}
+	}
+	s.cycle = cycle
 	s.lastObservation = o.observations
-	task.wait.cycles[cycle] = s
+	task.wait.cycles[key] = s
 	if o.healthy && time.Since(s.since) > detectionLimit && !o.t.Failed() {
 		o.t.Errorf("the cycle %v has lasted %v", cycle, time.Since(s.since))
+	}
+}
+
+func (o *waitForOracle) recordEndedCycles(task *nestingTask) {
+	if task.wait == nil {
+		return
+	}
+	for _, s := range task.wait.cycles {
+		if s.lastObservation != o.observations-1 {
+			continue
+		}
+		for _, lock := range s.cycle {
+			o.cycleEnded[lock.Name] = time.Now()
+		}
 	}
 }
 

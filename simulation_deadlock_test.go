@@ -45,6 +45,7 @@ type nestingTask struct {
 type nestedWait struct {
 	name   string
 	shared bool
+	owner  string              // of the latest request
 	cycles map[string]sighting // each cycle that the wait has been in
 }
 
@@ -67,6 +68,24 @@ type waitForOracle struct {
 	cycleEnded   map[string]time.Time // for each lock, when a cycle through it last ended
 }
 
+// A watchedLink tells the oracle the owner of each wait. The label would not do, because a hold that a task has left
+// behind has the same one.
+type watchedLink struct {
+	*link
+	oracle *waitForOracle
+}
+
+func (l watchedLink) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	l.oracle.mu.Lock()
+	for _, task := range l.oracle.tasks {
+		if task.label == r.Label && task.wait != nil {
+			task.wait.owner = r.Owner
+		}
+	}
+	l.oracle.mu.Unlock()
+	return l.link.Acquire(ctx, r)
+}
+
 func simulateDeadlocks(t *testing.T, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 2))
 	o := &waitForOracle{t: t, server: memlock.New(), healthy: seed%2 == 0, cycleEnded: map[string]time.Time{}}
@@ -85,7 +104,7 @@ func simulateDeadlocks(t *testing.T, seed uint64) {
 		}
 		links = append(links, l)
 		// The locks must outlast many of the faults, or those would break most cycles.
-		clients = append(clients, newClient(t, l, &holdfast.Options{TTL: 5 * ttl}))
+		clients = append(clients, newClient(t, watchedLink{l, o}, &holdfast.Options{TTL: 5 * ttl}))
 	}
 	for i := range nestingTasks {
 		o.tasks = append(o.tasks, &nestingTask{label: fmt.Sprint("task ", i)})
@@ -263,6 +282,6 @@ func blocks(lock driver.LockInfo, holder, waiter *nestingTask) bool {
 		return true
 	}
 	// A reader waits for another only behind a writer.
-	granted := slices.ContainsFunc(lock.Holders, func(c driver.Contender) bool { return c.Label == waiter.label })
+	granted := slices.ContainsFunc(lock.Holders, func(c driver.Contender) bool { return c.Owner == waiter.wait.owner })
 	return !granted && len(lock.Waiters) > 0
 }

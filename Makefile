@@ -138,7 +138,7 @@ test-long: servers ## run the longest tests, and the crowd and capacity scenario
 	HOLDFAST_TEST_LONG=1 $(GOTEST) -timeout=2h -p=1 -tags=integration,long -run='^TestLong|Conformance|$(LONG_TESTS)' work
 
 .PHONY: simulate
-simulate: ## run the simulation of the core for many seeds; SEEDS=10000 takes about 20 minutes
+simulate: ## run the simulation of the core for many seeds; SEEDS=10000 takes about 35 minutes
 	$(GOTEST) -timeout=0 -run='^TestSimulation' . -seeds=$(or $(SEEDS),10000)
 
 .PHONY: chaos

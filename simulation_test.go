@@ -271,6 +271,8 @@ func (w *worker) checkError(ctx context.Context, name string, err error) {
 		w.fail(name, "ambiguous error: %v", err)
 	case errors.Is(err, holdfast.ErrHeld):
 	case errors.Is(err, holdfast.ErrUnavailable) && !w.healthy:
+	case name == breakableName && strings.Contains(err.Error(), "expired before the grant arrived"):
+		// An operator broke the grant, and the wait ended before the next attempt.
 	default:
 		w.fail(name, "unexpected error: %v", err)
 	}

@@ -63,7 +63,7 @@ func conformanceServer(t *testing.T) drivertest.Server {
 	}
 }
 
-// manyLocks keeps MinIO busy for most of a minute, so it is left to TestLongCrowds.
+// manyLocks keeps MinIO busy for most of a minute, so it is left to TestCrowds.
 const manyLocks = "Cleanup/ThousandsOfLocksAreRenewed"
 
 func TestConformance(t *testing.T) {

@@ -26,8 +26,7 @@ func (a *app) schemaCommand() *cobra.Command {
 fencing tokens and transaction locks, or the required permissions: a Role for
 Kubernetes, and an IAM policy for S3. The store is not contacted, and except for
 S3 only the scheme of its URL is used. For MongoDB, it prints a mongosh script
-that creates the indexes. The output is safe to apply repeatedly, and upgrades
-older tables.`,
+that creates the indexes. The output is safe to apply repeatedly.`,
 		Example: `  holdfast schema --store postgres:// | psql shop
   holdfast schema --store mysql:// | mysql shop
   holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js

@@ -371,11 +371,7 @@ func securePostgres(e *env, ca *certtest.Authority) []policyURLs {
 		}
 	}
 	noError(e.T, s.Restart())
-	var urls []policyURLs
-	for _, mode := range []string{"lease", "session"} {
-		urls = append(urls, securedURLs(mode, "postgres://locker:SECRET@HOSTS/postgres?mode="+mode+"&", ca, s.Addr()))
-	}
-	return urls
+	return []policyURLs{securedURLs("postgres", "postgres://locker:SECRET@HOSTS/postgres?", ca, s.Addr())}
 }
 
 func secureDaemon(e *env, ca *certtest.Authority) []policyURLs {

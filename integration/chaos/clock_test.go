@@ -38,7 +38,7 @@ func TestClockSteps(t *testing.T) {
 	}{
 		{"mysql-lease", wallClockExpiry, &clockEffects{BackwardLowersToken: true}},
 		{"mariadb-lease", wallClockExpiry, &clockEffects{BackwardLowersToken: true}},
-		{"postgres-lease", wallClockExpiry, &clockEffects{}},
+		{"postgres-lease", wallClockExpiry, nil},
 		{"redis", wallClockExpiry, nil},
 		{"memcached", clockEffects{}, nil},
 	} {

@@ -10,10 +10,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/wire"
-	"github.com/holdfast-go/holdfast/store/pglock"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
@@ -30,14 +28,6 @@ func TestRedisRestartsEmpty(t *testing.T) {
 			return strings.Contains(record, "lost")
 		}))
 	})
-}
-
-func TestPostgreSQLRestartEndsSessions(t *testing.T) {
-	t.Parallel()
-	postgres, err := pgtest.Start()
-	must(t, err)
-	t.Cleanup(postgres.Close)
-	testRestart(t, pglock.OpenStore, postgres.URL()+"?mode=session", func() { must(t, postgres.Restart()) })
 }
 
 // testRestart checks that a lease which the store loses in a restart is not granted again before its deadline, even by

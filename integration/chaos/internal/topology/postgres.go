@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
 
-func postgresTopology(mode string) Topology {
-	t := sqlTopology("postgres", mode, newPostgres)
+func postgresTopology() Topology {
+	t := sqlTopology("postgres", "lease", newPostgres)
 	t.Faults = append(t.Faults, crashBackend)
 	return t
 }

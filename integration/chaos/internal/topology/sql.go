@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 )
 
-// sqlTopology describes a primary with an asynchronous replica. Session and row locks are neither replicated nor
-// durable, so their holders lose them in every promotion.
+// sqlTopology describes a primary with an asynchronous replica. MySQL's session and row locks are neither replicated
+// nor durable, so their holders lose them in every promotion.
 func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cluster, error)) Topology {
 	excused := unavoidable{}
 	capacity := 0

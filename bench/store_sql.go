@@ -30,7 +30,6 @@ var postgres = store{
 	libraries: []*library{
 		holdfastOn(postgresURL),
 		{name: "cirello.io/pglock", open: openCirello},
-		holdfastMode(postgresURL, "session"),
 		builtinLock("pg_advisory_lock", dialPostgres,
 			"SELECT true FROM pg_advisory_lock(hashtextextended($1, 0))", "SELECT pg_advisory_unlock(hashtextextended($1, 0))"),
 	},
@@ -47,8 +46,8 @@ var mysql = store{
 	name: "mysql", title: "MySQL", start: startMySQL("MySQL", mysqltest.Start), protocol: mysqlProtocol,
 	libraries: []*library{
 		holdfastOn(mysqlURL),
-		holdfastMode(mysqlURL, "row"),
-		holdfastMode(mysqlURL, "session"),
+		holdfastMode("row"),
+		holdfastMode("session"),
 		builtinLock("GET_LOCK", dialMySQL, "SELECT GET_LOCK(?, 3600)", "SELECT RELEASE_LOCK(?)"),
 	},
 }
@@ -154,9 +153,9 @@ func querySQLVersion(srv *server, product string, dial sqlDialer) error {
 	return errors.Join(err, db.Close())
 }
 
-// holdfastMode returns Holdfast in a mode that ties each lock to a connection.
-func holdfastMode(urlFormat, mode string) *library {
-	return &library{name: holdfastName + "/" + mode, open: holdfastOn(urlFormat + "&mode=" + mode).open}
+// holdfastMode returns Holdfast on MySQL, in a mode that ties each lock to a connection.
+func holdfastMode(mode string) *library {
+	return &library{name: holdfastName + "/" + mode, open: holdfastOn(mysqlURL + "&mode=" + mode).open}
 }
 
 // builtinLock calls the database's lock functions on a pooled connection. Both statements must return true.

@@ -6,7 +6,7 @@
  * recorded one; each store's page says how it does, and when it cannot.
  *
  *   safe:   lease mode
- *   safe:   session mode                                        SESSION
+ *   safe:   MySQL's session mode                                SESSION
  *   unsafe: a promotion does not cause a pause                  NO_PAUSE_AFTER_PROMOTION
  *   unsafe: an owner on record is exempt from the pause         NO_PAUSE_FOR_OWNER
  *   unsafe: in session mode, a restart does not cause a pause   SESSION NO_PAUSE_AFTER_RESTART

@@ -16,12 +16,11 @@ import (
 
 // A member is a connection to one server of the cluster.
 type member struct {
-	endpoint string
-	conn     *grpc.ClientConn // nil if requests go through the application's client
-	kv       clientv3.KV
-	lessor   clientv3.Lease
-	watcher  clientv3.Watcher
-	logins   loginGroup
+	conn    *grpc.ClientConn // nil if requests go through the application's client
+	kv      clientv3.KV
+	lessor  clientv3.Lease
+	watcher clientv3.Watcher
+	logins  loginGroup
 
 	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
@@ -34,12 +33,11 @@ func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (
 		return nil, classify(err)
 	}
 	m := &member{
-		endpoint: endpoint,
-		conn:     conn,
-		kv:       clientv3.NewKVFromKVClient(pb.NewKVClient(conn), client),
-		lessor:   clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
-		watcher:  clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
-		logins:   loginGroup{turn: make(chan struct{}, 1)},
+		conn:    conn,
+		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), client),
+		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
+		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
+		logins:  loginGroup{turn: make(chan struct{}, 1)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.waitHealthy(ctx); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -22,11 +21,10 @@ type entry struct {
 	// affect a retry of the same request, whether here or on another daemon.
 	backendOwner string
 
-	ctx      context.Context // canceled when the entry ends
-	cancel   context.CancelFunc
-	queued   chan struct{} // closed when the backend has reported the lock as held and the wait begins
-	decided  chan struct{} // closed when the backend has granted the lock or the attempt has failed
-	renewing chan struct{} // a semaphore that serializes the renewals of a connection-bound hold
+	ctx     context.Context // canceled when the entry ends
+	cancel  context.CancelFunc
+	queued  chan struct{} // closed when the backend has reported the lock as held and the wait begins
+	decided chan struct{} // closed when the backend has granted the lock or the attempt has failed
 
 	// The remaining fields are guarded by store.mu.
 	hold      *driver.Hold // the backend's grant
@@ -43,7 +41,7 @@ type entry struct {
 func newEntry(s *Store, r *driver.Request) *entry {
 	e := &entry{
 		store: s, request: *r, backendOwner: s.newBackendOwner(r.Owner),
-		queued: make(chan struct{}), decided: make(chan struct{}), renewing: make(chan struct{}, 1),
+		queued: make(chan struct{}), decided: make(chan struct{}),
 		err: driver.ErrUnavailable, trying: true, ttl: r.TTL, expiry: driver.Now().Add(r.TTL),
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -175,12 +173,7 @@ func (e *entry) renew(ctx context.Context, ttl time.Duration) error {
 	}
 	h := *grant
 	h.TTL = s.backendTTL(ttl)
-	var err error
-	if s.backend.Info().ConnectionBound {
-		err = e.renewConnection(ctx, &h)
-	} else {
-		err = s.backend.Renew(ctx, []*driver.Hold{&h})[0]
-	}
+	err := s.backend.Renew(ctx, []*driver.Hold{&h})[0]
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,27 +186,6 @@ func (e *entry) renew(ctx context.Context, ttl time.Duration) error {
 		e.confirm(ttl)
 	}
 	return err
-}
-
-// renewConnection renews a connection-bound hold. Canceling the request would free the lock, and the connection cannot
-// carry a second one, so the request outlives ctx and later renewals wait for it.
-func (e *entry) renewConnection(ctx context.Context, h *driver.Hold) error {
-	select {
-	case e.renewing <- struct{}{}:
-	case <-ctx.Done():
-		return fmt.Errorf("%w: an earlier renewal is still in flight", driver.ErrUnavailable)
-	}
-	result := make(chan error, 1)
-	e.store.wg.Go(func() {
-		result <- e.store.backend.Renew(e.ctx, []*driver.Hold{h})[0]
-		<-e.renewing
-	})
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("%w: the renewal timed out", driver.ErrUnavailable)
-	}
 }
 
 // retire takes the hold away from its owner and makes it expire after delay.

@@ -71,9 +71,9 @@ func TestIdleDaemonNoticesPause(t *testing.T) {
 		d := newDaemon(t, store, nil)
 		store.Pause(10 * time.Second)
 		time.Sleep(8 * time.Second)
-		equal(t, "paused", d.Paused(), true)
+		equal(t, "paused", d.Stats(t.Context()).Paused, true)
 		time.Sleep(8 * time.Second)
-		equal(t, "paused", d.Paused(), false)
+		equal(t, "paused", d.Stats(t.Context()).Paused, false)
 	})
 }
 
@@ -92,13 +92,13 @@ func TestLoadsByTenant(t *testing.T) {
 		defer disconnect()
 		time.Sleep(time.Minute + time.Second)
 
-		loads := d.Loads()
+		loads := d.Stats(t.Context()).Loads
 		equal(t, "shop's oldest hold", loads["shop"].OldestHold.Round(time.Minute), 2*time.Minute)
 		equal(t, "admin's oldest wait", loads["admin"].OldestWait.Round(time.Minute), time.Minute)
 		equal(t, "load of an election", loads["bank"], Load{Holders: 1})
 		equal(t, "holders without a known token", loads[""].Holders, 1)
 		store.SetDown(true)
 		time.Sleep(8 * time.Second)
-		equal(t, "loads during an outage", len(d.Loads()), 0)
+		equal(t, "loads during an outage", len(d.Stats(t.Context()).Loads), 0)
 	})
 }

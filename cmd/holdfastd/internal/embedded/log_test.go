@@ -3,37 +3,32 @@ package embedded
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/zap"
 )
 
 func TestEtcdLogOmitsErrorsOfNormalStartsAndStops(t *testing.T) {
-	c := newLogCore()
-	logger := zap.New(c)
+	var out strings.Builder
+	logger := zap.New(newLogCore(slog.New(slog.NewTextHandler(&out, nil))))
 	logger.Error("start", zap.Error(errors.New("cannot detect storage schema version: missing term information")))
 	logger.Error("stop", zap.Error(&net.OpError{Op: "accept", Err: net.ErrClosed}))
 	logger.Error("failure", zap.Error(errors.New("input/output error")))
-	if len(c.seen) != 1 || !c.seen["failure"] {
-		t.Errorf("logged %v, want only the failure", c.seen)
+	if log := out.String(); strings.Count(log, "\n") != 1 || !strings.Contains(log, "msg=failure component=etcd") {
+		t.Errorf("logged %q, want only the failure", log)
 	}
 }
 
 func TestEtcdLogRateIsBounded(t *testing.T) {
-	c := newLogCore()
-	now := time.Now()
-	logged := 0
+	var out strings.Builder
+	logger := zap.New(newLogCore(slog.New(slog.NewTextHandler(&out, nil))))
 	for i := range 1000 {
-		if _, ok := c.admit(fmt.Sprint("message ", i/10), now); ok {
-			logged++
-		}
+		logger.Warn(fmt.Sprint("message ", i/10))
 	}
-	if logged != maxMessagesPerPeriod {
-		t.Errorf("logged %d messages, want %d", logged, maxMessagesPerPeriod)
-	}
-	if suppressed, ok := c.admit("message 0", now.Add(logPeriod)); !ok || suppressed != 809 {
-		t.Errorf("in the next period, admit = %d, %v; want 809, true", suppressed, ok)
+	if lines := strings.Count(out.String(), "\n"); lines != 20 {
+		t.Errorf("logged %d lines, want 20", lines)
 	}
 }

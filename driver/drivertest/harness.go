@@ -263,14 +263,11 @@ func (t *test) awaitWaiters(c *client, name string, n int) {
 }
 
 func (t *test) canCountWaiters() bool {
-	return t.Waiters != nil || t.has&(needFair|needList) == needFair|needList
+	return t.has&(needFair|needList) == needFair|needList
 }
 
 func (t *test) countWaiters(c *client, name string) int {
 	t.Helper()
-	if t.Waiters != nil {
-		return t.Waiters(t.prefix + name)
-	}
 	waiting := 0
 	for _, lock := range t.list(c, t.prefix+name, true) {
 		waiting += len(lock.Waiters)

@@ -179,10 +179,34 @@ func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
 	})
 }
 
+func TestFloodOfRenewalsEvictsOnlyItsOwnConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, accept := newDoor()
+		other := &auth.Caller{Identity: auth.Identity{Name: "other"}}
+		idle := accept(flooder)
+		free, _ := m.Connect(idle, other, Ordinary)
+		free()
+		for range 10_000 {
+			if _, err := m.Connect(accept(flooder), auth.Local, Urgent); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if idle.closed {
+			t.Error("another caller's connection was closed")
+		}
+		if _, err := m.Connect(accept(flooder), other, Ordinary); err != nil {
+			t.Error(err)
+		}
+		if open, _, limit := m.Connections(); open != limit+m.sockets.room {
+			t.Errorf("%d connections are open, want %d", open, limit+m.sockets.room)
+		}
+	})
+}
+
 func TestSeveralTenantsLeaveRoomForAnother(t *testing.T) {
 	m := New(&Options{MaxConnections: 400, AccessTokens: []auth.AccessToken{}, Log: slog.New(slog.DiscardHandler)})
 	connect := func(name string) error {
-		_, err := m.Connect(nil, &auth.Caller{Identity: auth.Identity{Name: name}}, Urgent)
+		_, err := m.Connect(nil, &auth.Caller{Identity: auth.Identity{Name: name}}, Ordinary)
 		return err
 	}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f"} {

@@ -82,8 +82,8 @@ type Socket struct {
 	since   driver.Instant // when it joined the group
 }
 
-// SocketOf returns the socket that conn is or wraps, or nil.
-func SocketOf(conn net.Conn) *Socket {
+// socketOf returns the socket that conn is or wraps, or nil.
+func socketOf(conn net.Conn) *Socket {
 	for {
 		switch c := conn.(type) {
 		case *Socket:

@@ -42,7 +42,7 @@ func newDoor() (m *Meter, accept func(peer string) *Socket) {
 	return m, func(peer string) *Socket {
 		network.peer = peer
 		conn, _ := l.Accept()
-		return SocketOf(conn)
+		return socketOf(conn)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestAnonymousConnectionsTakeTurnsByNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, accept := newDoor()
 		established := accept(flooder)
-		m.Connect(established, auth.Local, Ordinary)
+		m.connect(established, auth.Local, Ordinary)
 
 		const handshakeTime = time.Millisecond
 		var begun atomic.Int64
@@ -127,7 +127,7 @@ func TestTurnEnds(t *testing.T) {
 		"write":          {end: func(_ *Meter, s *Socket) { s.Write(nil) }},
 		"read":           {end: func(_ *Meter, s *Socket) { s.Read(nil) }},
 		"close":          {end: func(_ *Meter, s *Socket) { s.Close() }},
-		"authentication": {end: func(m *Meter, s *Socket) { m.Connect(s, auth.Local, Ordinary) }},
+		"authentication": {end: func(m *Meter, s *Socket) { m.connect(s, auth.Local, Ordinary) }},
 		"blocked":        {end: func(*Meter, *Socket) {}, want: maxTurnTime},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -162,8 +162,8 @@ func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, accept := newDoor()
 		kept := map[string]*Socket{"busy": accept(flooder), "idle": accept(flooder), "new": accept("192.0.2.2")}
-		m.Connect(kept["busy"], auth.Local, Ordinary)
-		free, _ := m.Connect(kept["idle"], auth.Local, Ordinary)
+		m.connect(kept["busy"], auth.Local, Ordinary)
+		free, _ := m.connect(kept["idle"], auth.Local, Ordinary)
 		free()
 		for range 10_000 {
 			accept(flooder)
@@ -184,17 +184,17 @@ func TestFloodOfRenewalsEvictsOnlyItsOwnConnections(t *testing.T) {
 		m, accept := newDoor()
 		other := &auth.Caller{Identity: auth.Identity{Name: "other"}}
 		idle := accept(flooder)
-		free, _ := m.Connect(idle, other, Ordinary)
+		free, _ := m.connect(idle, other, Ordinary)
 		free()
 		for range 10_000 {
-			if _, err := m.Connect(accept(flooder), auth.Local, Urgent); err != nil {
+			if _, err := m.connect(accept(flooder), auth.Local, Urgent); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if idle.closed {
 			t.Error("another caller's connection was closed")
 		}
-		if _, err := m.Connect(accept(flooder), other, Ordinary); err != nil {
+		if _, err := m.connect(accept(flooder), other, Ordinary); err != nil {
 			t.Error(err)
 		}
 		if open, _, limit := m.Connections(); open != limit+m.sockets.room {
@@ -206,7 +206,7 @@ func TestFloodOfRenewalsEvictsOnlyItsOwnConnections(t *testing.T) {
 func TestSeveralTenantsLeaveRoomForAnother(t *testing.T) {
 	m := New(&Options{MaxConnections: 400, AccessTokens: []auth.AccessToken{}, Log: slog.New(slog.DiscardHandler)})
 	connect := func(name string) error {
-		_, err := m.Connect(nil, &auth.Caller{Identity: auth.Identity{Name: name}}, Ordinary)
+		_, err := m.connect(nil, &auth.Caller{Identity: auth.Identity{Name: name}}, Ordinary)
 		return err
 	}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f"} {

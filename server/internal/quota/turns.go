@@ -25,7 +25,7 @@ func maxTurns() int { return max(runtime.GOMAXPROCS(0)/2, 1) }
 //
 // A peer that replays a ClientHello spends nothing, and costs the daemon a key exchange and a signature. Go's scheduler
 // has no priorities, so with thousands of those ready to run, each step of a renewal would wait behind all of them.
-// Taking turns below TLS covers every kind of handshake, as well as the parsing and rejection of requests on any port.
+// Taking turns below TLS covers every kind of handshake, as well as the parsing and rejection of requests.
 func (s *Socket) Read(p []byte) (int, error) {
 	s.endTurn()
 	n, err := s.Conn.Read(p)

@@ -76,7 +76,7 @@ func TestFlushedRedisGetsOneNewID(t *testing.T) {
 	}))
 }
 
-func TestRedlockStoreID(t *testing.T) {
+func TestRedlock(t *testing.T) {
 	t.Parallel()
 	var addresses []any
 	for range 3 {
@@ -86,7 +86,6 @@ func TestRedlockStoreID(t *testing.T) {
 		addresses = append(addresses, redis.Addr())
 	}
 	url := fmt.Sprintf("redlock://%s,%s,%s", addresses...)
-	a := startDaemon(t, redislock.OpenStore, url)
-	awaitOneStoreID(a, startDaemon(t, redislock.OpenStore, url))
-	testOtherStore(a, startDaemon(t, redislock.OpenStore, url+"/1"))
+	testStore(t, redislock.OpenStore, url)
+	testOtherStore(startDaemon(t, redislock.OpenStore, url), startDaemon(t, redislock.OpenStore, url+"/1"))
 }

@@ -58,7 +58,7 @@ func startEmbedded(srv *server) error {
 
 // startDaemon builds holdfastd and starts it with the flags that storeFlags returns for a temporary directory.
 func startDaemon(srv *server, storeFlags func(dir string) []string) error {
-	tools, err := testserver.Tool(".")
+	tools, err := testserver.All.Tool(".")
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/topology"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
 	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 // clockEffects are the consequences of stepping a server's wall clock by an hour.
@@ -78,7 +79,7 @@ func setClockOffset(t *testing.T, offset time.Duration) {
 func startWithFakeClock(t *testing.T, name string) string {
 	libraries, _ := filepath.Glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
 	if len(libraries) == 0 {
-		t.Fatal("libfaketime is not installed: run make servers")
+		t.Fatal(testserver.All.Missing("libfaketime"))
 	}
 	network, err := sandbox.Init()
 	check(t, err)

@@ -61,7 +61,7 @@ func startFPM(t *testing.T) string {
 	must(t, err)
 	binaries, _ := filepath.Glob("/usr/sbin/php-fpm*")
 	if len(binaries) == 0 {
-		t.Fatal("php-fpm is not installed; run make servers")
+		t.Fatal(testserver.All.Missing("php-fpm"))
 	}
 	account, err := user.Current()
 	must(t, err)

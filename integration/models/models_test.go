@@ -5,11 +5,12 @@ package models
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
 const modelDir = "../../docs/development/decisions/009-failovers"
@@ -64,11 +65,11 @@ func verify(t *testing.T, model string, macros []string, depth string) string {
 		t.Fatal(err)
 	}
 	run := func(program string, args ...string) string {
-		cmd := exec.CommandContext(t.Context(), program, args...)
+		cmd := testserver.All.Command(program, args...)
 		cmd.Dir = dir
 		output, err := cmd.CombinedOutput()
 		if err != nil {
-			t.Fatalf("%v: %v (make servers installs Spin)\n%s", cmd, err, output)
+			t.Fatalf("%v: %v\n%s", cmd, err, output)
 		}
 		return string(output)
 	}

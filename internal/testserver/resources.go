@@ -2,34 +2,11 @@ package testserver
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 )
-
-// Tool returns the path of a file or directory that "make servers" has installed under .tools.
-func Tool(name string) (string, error) {
-	for dir := "."; ; dir = filepath.Join(dir, "..") {
-		here, err := filepath.Abs(dir)
-		if err != nil {
-			return "", err
-		}
-		if _, err = os.Stat(filepath.Join(here, "go.work")); err == nil {
-			path := filepath.Join(here, ".tools", name)
-			if _, err = os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-				err = fmt.Errorf("tests need %s: run make servers: %w", path, err)
-			}
-			return path, err
-		}
-		if here == filepath.Dir(here) {
-			return "", errors.New("tests need the whole checkout: go.work not found in any parent directory")
-		}
-	}
-}
 
 // DataRoot is the parent of new data directories. The default is in memory.
 var DataRoot = "/dev/shm"

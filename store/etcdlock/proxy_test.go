@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 // startProxy runs "etcd grpc-proxy" or "etcd gateway" in front of c.
@@ -33,7 +34,7 @@ func startProxy(t *testing.T, c *etcdtest.Cluster, command string, args ...strin
 	if command == "grpc-proxy" { // it exits if it cannot reach itself at this address
 		args = append(args, "--advertise-client-url="+server.Addr())
 	}
-	cmd := exec.Command(must(testserver.Tool("etcd-v"+etcdtest.Version)), args...)
+	cmd := exec.Command(must(testserver.Group("etcd").Tool("etcd-v"+etcdtest.Version)), args...)
 	cmd.Dir = server.Dir
 	check(t, server.Process.Start(cmd))
 	check(t, server.WaitReady(func() bool {
@@ -44,6 +45,7 @@ func startProxy(t *testing.T, c *etcdtest.Cluster, command string, args ...strin
 }
 
 func TestProxies(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := start(t, 1)
 	for name, addr := range map[string]string{

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
 
@@ -24,6 +25,7 @@ const haproxyConfig = `listen mysql
 `
 
 func testHandOffThroughHAProxy(t *testing.T, s *server) {
+	tier.Slow(t)
 	proxy, err := testserver.NewServer("haproxy")
 	check(t, err)
 	t.Cleanup(proxy.Close)
@@ -31,7 +33,7 @@ func testHandOffThroughHAProxy(t *testing.T, s *server) {
 	url := func() string { return "mysql://root@" + proxy.Addr() + "/" + s.database }
 	proxy.Command = func() *exec.Cmd {
 		check(t, os.WriteFile(config, fmt.Appendf(nil, haproxyConfig, proxy.Addr(), s.Addr()), 0o600))
-		return exec.Command("haproxy", "-db", "-f", config)
+		return testserver.All.Command("haproxy", "-db", "-f", config)
 	}
 	proxy.Ready = func() bool {
 		store, err := mysqllock.OpenStore(t.Context(), url())

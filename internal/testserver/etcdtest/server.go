@@ -16,6 +16,9 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "etcd"
+
 // Version is the etcd release that the tests run.
 const Version = "3.6.16"
 
@@ -29,7 +32,7 @@ type Cluster struct {
 // Start starts a cluster of the given size and waits until it is healthy. The args are passed to every member. If they
 // include --cert-file=PATH, the members also serve TLS on [Node.TLSAddr].
 func Start(size int, args ...string) (*Cluster, error) {
-	binary, err := testserver.Tool("etcd-v" + Version)
+	binary, err := group.Tool("etcd-v" + Version)
 	if err != nil {
 		return nil, err
 	}

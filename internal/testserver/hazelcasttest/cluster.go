@@ -1,10 +1,9 @@
 // Package hazelcasttest runs Hazelcast members for tests and benchmarks. To use another installed version, set
-// HOLDFAST_TEST_HAZELCAST to its name, such as "hazelcast-5.3.8".
+// HOLDFAST_TEST_HAZELCAST to its name, such as "hazelcast-5.3.8.jar".
 package hazelcasttest
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -18,8 +17,11 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "hazelcast"
+
 // defaultVersion is the last version whose open-source edition includes the CP Subsystem.
-const defaultVersion = "hazelcast-5.4.0"
+const defaultVersion = "hazelcast-5.4.0.jar"
 
 var properties = []string{
 	// Stay on the loopback interface.
@@ -76,8 +78,7 @@ func Start(sessionTTL time.Duration, jvmFlags ...string) (Cluster, error) {
 func StartWithoutCP() (Cluster, error) { return start(1, "", " is STARTED", nil) }
 
 func start(size int, cpSection, readyMessage string, jvmFlags []string) (Cluster, error) {
-	version := cmp.Or(os.Getenv("HOLDFAST_TEST_HAZELCAST"), defaultVersion)
-	jar, err := testserver.Tool(strings.TrimSuffix(version, ".jar") + ".jar")
+	jar, err := group.Version(defaultVersion, "HOLDFAST_TEST_HAZELCAST")
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +96,7 @@ func start(size int, cpSection, readyMessage string, jvmFlags []string) (Cluster
 	for i, m := range c {
 		file := filepath.Join(m.Dir, "hazelcast.xml")
 		m.Command = func() *exec.Cmd {
-			return testserver.Java(slices.Concat(properties, jvmFlags,
+			return group.Java(slices.Concat(properties, jvmFlags,
 				[]string{"-Dhazelcast.config=" + file, "-cp", jar, "com.hazelcast.core.server.HazelcastMemberStarter"})...)
 		}
 		m.Ready = func() bool {

@@ -16,6 +16,9 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 )
 
+// group installs the server.
+const group testserver.Group = "kubernetes"
+
 // Version is the Kubernetes release that the tests run.
 const Version = "1.34"
 
@@ -92,7 +95,7 @@ func (s *Server) Close() {
 // Prepare writes keys and certificates to dir and returns the command line of an API server that uses them. The
 // caller adds --etcd-servers, --bind-address and --secure-port.
 func Prepare(dir string) ([]string, error) {
-	binary, err := testserver.Tool("kubernetes-" + Version + "/bin/kube-apiserver")
+	binary, err := group.Tool("kubernetes-" + Version + "/bin/kube-apiserver")
 	if err != nil {
 		return nil, err
 	}

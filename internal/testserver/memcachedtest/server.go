@@ -13,6 +13,9 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "memcached"
+
 // Server is a memcached server. It loses all data on Restart.
 type Server struct{ *testserver.Server }
 
@@ -35,7 +38,7 @@ func Start(args ...string) (*Server, error) {
 		if !slices.Contains(args, "-s") {
 			defaults = append(defaults, "-l", "127.0.0.1", "-p", strconv.Itoa(s.Port), "-U", "0")
 		}
-		return exec.Command("memcached", append(defaults, args...)...)
+		return group.Command("memcached", append(defaults, args...)...)
 	}
 	s.Ready = func() bool {
 		_, err := os.Stat(pidFile)

@@ -3,10 +3,8 @@
 package mongotest
 
 import (
-	"cmp"
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -14,12 +12,16 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "mongodb"
+
 // Server is a mongod process. It keeps its data on Restart.
 type Server struct{ *testserver.Server }
 
 // Program returns the path of mongod or mongos.
 func Program(name string) (string, error) {
-	return testserver.Tool(filepath.Join(cmp.Or(os.Getenv("HOLDFAST_TEST_MONGODB"), "mongodb-8.3"), "bin", name))
+	dir, err := group.Version("mongodb-8.3", "HOLDFAST_TEST_MONGODB")
+	return filepath.Join(dir, "bin", name), err
 }
 
 // Frugal returns the arguments that make mongod use little memory and CPU time.

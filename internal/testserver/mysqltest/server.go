@@ -2,8 +2,6 @@
 package mysqltest
 
 import (
-	"cmp"
-	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -13,6 +11,12 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/testserver"
+)
+
+// These groups install the servers.
+const (
+	mysqlGroup   testserver.Group = "mysql"
+	mariaDBGroup testserver.Group = "mariadb"
 )
 
 // Server is a MySQL or MariaDB server with an empty database named test. The root user may connect from any host
@@ -25,22 +29,21 @@ type Server struct {
 // Start starts MySQL with the given additional options. The environment variable HOLDFAST_TEST_MYSQL selects the
 // installation: a directory in .tools (by default mysql-8.4), or "system" for the system's MariaDB.
 func Start(args ...string) (*Server, error) {
-	version := cmp.Or(os.Getenv("HOLDFAST_TEST_MYSQL"), "mysql-8.4")
-	if version == "system" {
+	if os.Getenv("HOLDFAST_TEST_MYSQL") == "system" {
 		return StartMariaDB(args...)
 	}
-	binary, err := testserver.Tool(filepath.Join(version, "bin", "mysqld"))
+	dir, err := mysqlGroup.Version("mysql-8.4", "HOLDFAST_TEST_MYSQL")
 	if err != nil {
 		return nil, err
 	}
-	return start(installation{binary: binary}, args)
+	return start(installation{binary: filepath.Join(dir, "bin", "mysqld")}, args)
 }
 
 // StartMariaDB starts the system's MariaDB with the given additional options.
 func StartMariaDB(args ...string) (*Server, error) {
-	binary, err := exec.LookPath("mariadbd")
+	binary, err := mariaDBGroup.Program("mariadbd")
 	if err != nil {
-		return nil, fmt.Errorf("%w (on Debian, install mariadb-server-core and mariadb-client-core)", err)
+		return nil, err
 	}
 	return start(installation{binary: binary, mariaDB: true}, args)
 }

@@ -36,9 +36,9 @@ type Pgpool struct{ *testserver.Server }
 // StartPgpool starts a Pgpool-II in front of a primary and its standbys, given in any order. Each setting is a line
 // for pgpool.conf.
 func StartPgpool(servers []*Server, settings ...string) (*Pgpool, error) {
-	path, err := exec.LookPath("pgpool")
+	path, err := testserver.All.Program("pgpool")
 	if err != nil {
-		return nil, fmt.Errorf("Pgpool-II is not installed (Debian: apt-get install pgpool2): %w", err)
+		return nil, err
 	}
 	base, err := testserver.NewServer("pgpool")
 	if err != nil {

@@ -33,9 +33,9 @@ type Pooler struct{ *testserver.Server }
 
 // StartPooler starts a PgBouncer in front of the server. Each setting is a line for its configuration file.
 func (s *Server) StartPooler(settings ...string) (*Pooler, error) {
-	path, err := exec.LookPath("pgbouncer")
+	path, err := testserver.All.Program("pgbouncer")
 	if err != nil {
-		return nil, fmt.Errorf("PgBouncer is not installed (Debian: apt-get install pgbouncer): %w", err)
+		return nil, err
 	}
 	p, err := testserver.NewServer("pgbouncer")
 	if err != nil {

@@ -8,7 +8,6 @@ package pgtest
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -23,17 +22,21 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "postgres"
+
 // UID is the user that runs the server when the tests run as root, which PostgreSQL does not allow. It is "nobody".
 const UID = 65534
 
 // BinDir returns the directory that contains the selected installation's programs.
 func BinDir() (string, error) {
-	if name := cmp.Or(os.Getenv("HOLDFAST_TEST_POSTGRES"), "postgresql-18"); name != "system" {
-		return testserver.Tool(filepath.Join(name, "bin"))
+	if os.Getenv("HOLDFAST_TEST_POSTGRES") != "system" {
+		dir, err := group.Version("postgresql-18", "HOLDFAST_TEST_POSTGRES")
+		return filepath.Join(dir, "bin"), err
 	}
 	dirs, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
 	if dirs == nil {
-		return "", errors.New("PostgreSQL is not installed (Debian: apt-get install postgresql)")
+		return "", testserver.Matrix.Missing("the system's PostgreSQL")
 	}
 	return slices.Max(dirs), nil
 }

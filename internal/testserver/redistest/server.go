@@ -16,15 +16,17 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "redis"
+
 const defaultVersion = "redis-8.8"
 
 // Binary returns the path of the selected server executable.
 func Binary() (string, error) {
-	version := cmp.Or(os.Getenv("HOLDFAST_TEST_REDIS"), defaultVersion)
-	if version == "system" {
-		return exec.LookPath("redis-server")
+	if os.Getenv("HOLDFAST_TEST_REDIS") == "system" {
+		return testserver.Matrix.Program("redis-server")
 	}
-	dir, err := testserver.Tool(version)
+	dir, err := group.Version(defaultVersion, "HOLDFAST_TEST_REDIS")
 	return filepath.Join(dir, "bin", "redis-server"), err
 }
 

@@ -16,6 +16,9 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "s3"
+
 // Every server has this bucket and this administrator.
 const (
 	Bucket     = "locks"
@@ -61,7 +64,7 @@ func Start(env ...string) (*Server, error) {
 // Prepare creates the bucket in dir, and returns the command line for a server that uses it, except for --address.
 func Prepare(dir string, env ...string) ([]string, error) {
 	Isolate()
-	minio, err := testserver.Tool("minio-2025.01/bin/minio")
+	minio, err := group.Tool("minio-2025.01/bin/minio")
 	data := filepath.Join(dir, "data")
 	command := append([]string{
 		"env", "-i", "HOME=" + dir, "MINIO_ROOT_USER=" + RootKey, "MINIO_ROOT_PASSWORD=" + RootSecret,
@@ -103,7 +106,7 @@ func URL(addr, key, secret string) string {
 
 // Admin runs MinIO's client as the administrator of the server at addr, whose alias is "local", and returns its output.
 func Admin(addr, stdin string, args ...string) (string, error) {
-	mc, err := testserver.Tool("minio-2025.01/bin/mc")
+	mc, err := group.Tool("minio-2025.01/bin/mc")
 	if err != nil {
 		return "", err
 	}

@@ -16,18 +16,21 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
+// group installs the server.
+const group testserver.Group = "zookeeper"
+
 // Version is the ZooKeeper release that the tests run by default.
 const Version = "3.9.6"
 
 // ClassPath returns the server's Java class path, or an error if the server is not installed.
 func ClassPath() (string, error) {
 	if os.Getenv("HOLDFAST_TEST_ZOOKEEPER") != "system" {
-		dir, err := testserver.Tool("zookeeper-" + Version)
+		dir, err := group.Tool("zookeeper-" + Version)
 		return filepath.Join(dir, "*"), err
 	}
 	const dir = "/usr/share/java/"
 	if _, err := os.Stat(dir + "zookeeper.jar"); err != nil {
-		return "", fmt.Errorf("install the Debian package zookeeper: %w", err)
+		return "", testserver.Matrix.Missing("the system's ZooKeeper")
 	}
 	// TLS needs two Netty libraries that Debian's zookeeper.jar does not reference.
 	return dir + "slf4j-simple.jar:" + dir + "zookeeper.jar:" + dir + "netty-codec.jar:" + dir + "netty-resolver.jar", nil
@@ -76,7 +79,7 @@ func (s *Server) command(classPath string, jvmFlags []string) *exec.Cmd {
 		"minSessionTimeout=400", "maxSessionTimeout=120000",
 	}, s.Config...)
 	file := filepath.Join(s.Dir, "zoo.cfg")
-	cmd := testserver.Java(slices.Concat(jvmFlags, []string{
+	cmd := group.Java(slices.Concat(jvmFlags, []string{
 		"-cp", classPath, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
 		"org.apache.zookeeper.server.quorum.QuorumPeerMain", file,
 	})...)

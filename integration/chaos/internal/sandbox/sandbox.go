@@ -58,7 +58,7 @@ func Init() (*Network, error) {
 	if !Inside() {
 		return nil, errors.New("sandbox.Init called outside a sandbox")
 	}
-	tools, err := testserver.Tool("")
+	tools, err := testserver.All.Tool("")
 	if err != nil {
 		return nil, err
 	}

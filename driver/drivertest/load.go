@@ -93,7 +93,7 @@ func idleWaiterCostIsConstant(t *test) {
 		kinds["semaphore"] = conflict{[]int{5, 5, 5, 5, 5}, 5}
 	}
 	if !t.long {
-		t.compareIdleCost(kinds, t.withinCapacity(200*len(kinds))/len(kinds))
+		t.compareIdleCost(kinds, t.withinCapacity(60*len(kinds))/len(kinds))
 		return
 	}
 	for name, kind := range kinds {
@@ -190,7 +190,7 @@ func (t *test) wantCrowdServed(contend func(locks *holdfast.Client) error) {
 		t.sleep(locks.TTL() / 4) // so that even a fast store has the crowd when the renewal is due
 	}
 
-	size := t.withinCapacity(pick(t, 300, 1000))
+	size := t.withinCapacity(pick(t, 100, 1000))
 	var failed failures
 	var served atomic.Int64
 	for range size {
@@ -239,7 +239,7 @@ func crowdOnSemaphoreIsServed(t *test) {
 // fleetStartsAndCancelsTogether has many clients open the store and join one queue at the same moment, give up at the
 // same moment, and join again.
 func fleetStartsAndCancelsTogether(t *test) {
-	size := t.withinCapacity(128)
+	size := t.withinCapacity(pick(t, 32, 128))
 	opts := holdfast.Options{TTL: roomyTTL}
 	observer := t.client()
 	holder := t.publicClientAt(t.URL, opts)

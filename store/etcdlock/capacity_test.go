@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/once"
 )
 
 // The size that etcd reports lags behind its writes, so a burst would overshoot it unless the clients paced themselves.
 func TestBurstOfResultsCannotFillTheQuota(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const quota, clients, writersPerClient = 64 << 20, 4, 16
 	c := start(t, 1, fmt.Sprint("--quota-backend-bytes=", quota))

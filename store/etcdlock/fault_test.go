@@ -29,6 +29,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
@@ -56,6 +57,7 @@ func openThrough(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node) *holdfast.
 }
 
 func TestMemberFailure(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, fault := range []string{"PausedLeader", "PausedFollower", "KilledLeader"} {
 		t.Run(fault, func(t *testing.T) {
@@ -89,6 +91,7 @@ func TestMemberFailure(t *testing.T) {
 
 // The only endpoint is a load balancer, which sends new connections to a healthy member but keeps existing ones open.
 func TestFailoverBehindLoadBalancer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	leader, followers := roles(t, start(t, 3))
 	balancer := must(testserver.NewRelay(followers[0].Addr()))
@@ -102,6 +105,7 @@ func TestFailoverBehindLoadBalancer(t *testing.T) {
 
 // A leader that loses its majority keeps acknowledging keep-alives until its election timeout.
 func TestLeaderWithoutMajorityConfirmsNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	leader, followers := roles(t, start(t, 3))
 	store := open(t, "etcd://"+leader.Addr(), nil).Store()
@@ -218,6 +222,7 @@ func TestRenewalNeverShortens(t *testing.T) {
 
 // TestSnapshotRestore follows the procedure in docs/stores/etcd.md, and shows that a plain restore repeats tokens.
 func TestSnapshotRestore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, ctx := start(t, 1), t.Context()
 	operator := newClient(t, c)
@@ -254,6 +259,7 @@ func TestSnapshotRestore(t *testing.T) {
 //
 // The test is not parallel, because the other tests can delay a goroutine by more than the store's margin of 300 ms.
 func TestStalledClusterCausesNoFailover(t *testing.T) {
+	tier.Slow(t)
 	var current, stalled atomic.Pointer[grpc.ClientConn]
 	recovered, endStall := context.WithCancel(t.Context())
 	defer endStall()
@@ -282,6 +288,7 @@ func TestStalledClusterCausesNoFailover(t *testing.T) {
 }
 
 func TestFailoverResendsRequestInFlight(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	var current, failed atomic.Pointer[grpc.ClientConn]
 	var wasted atomic.Int32

@@ -15,10 +15,12 @@ import (
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 // TestFaultsAndConformance uses one cluster with the settings that docs/stores/hazelcast.md recommends.
 func TestFaultsAndConformance(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startCluster(t, driver.DefaultTTL,
 		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5",

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/mongotest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 )
 
@@ -47,6 +48,7 @@ func startStandalone(t *testing.T, args ...string) *deployment {
 // startReplicaSet starts three members, of which the first is the primary.
 func startReplicaSet(t *testing.T) *deployment {
 	t.Helper()
+	tier.Slow(t)
 	keyFile := filepath.Join(t.TempDir(), "key")
 	check(t, os.WriteFile(keyFile, []byte("sharedsecret"), 0o600))
 	d := startMembers(t, 3, "--replSet=rs", "--oplogSize=200", "--keyFile", keyFile)

@@ -3,9 +3,12 @@ package mongolock
 import (
 	"strings"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 func TestRouterIsPolledAndWarnedAbout(t *testing.T) {
+	tier.Slow(t)
 	s := &store{conn: &conn{}}
 	router := &helloReply{IsWritablePrimary: true, MaxWireVersion: minWireVersion, Msg: "isdbgrid"}
 	if err := s.adaptTo(router); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 // leaveUncommitted runs statements in a transaction that stays open until the test ends, as a SQL console would.
@@ -83,6 +84,7 @@ func testBlockedStatementsEnd(t *testing.T, s *server) {
 
 // While commits wait for a replica that is missing, further acquires do not leave more threads in the server.
 func TestStalledCommitsDoNotPileUp(t *testing.T) {
+	tier.Slow(t)
 	forEachFlavor(t, func(t *testing.T, f flavor) {
 		s := f.start(t, "--log-bin=binlog")
 		store := open(t, s.url("lease"))

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/store/redislock"
 	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
 )
@@ -87,6 +88,7 @@ func startServer(t *testing.T, args ...string) *redistest.Server {
 
 func startReplica(t *testing.T, primary *redistest.Server, args ...string) *redistest.Server {
 	t.Helper()
+	tier.Slow(t)
 	return started[*redistest.Server](t)(redistest.StartReplica(primary, args...))
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 func startRedlock(t *testing.T, n int) (servers []*redistest.Server, url string) {
@@ -24,12 +25,13 @@ func startRedlock(t *testing.T, n int) (servers []*redistest.Server, url string)
 
 // The whole suite runs with the first member unresponsive.
 func TestConformanceRedlock(t *testing.T) {
+	tier.Slow(t)
 	servers, url := startRedlock(t, 3)
 	servers[0].Pause()
 	drivertest.Run(t, drivertest.Server{
 		URL:      url,
 		Pause:    servers[1].Pause,
-		Reroute:  rerouteIfLong(url, servers[1].Addr(), servers[2].Addr()),
+		Reroute:  drivertest.ReplaceAddrs(url, servers[1].Addr(), servers[2].Addr()),
 		NewLogin: newLogin(t, url, servers[1:]...),
 		Crowds:   true,
 	})

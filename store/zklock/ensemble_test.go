@@ -16,9 +16,11 @@ import (
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 func TestEnsembleFaults(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	e, err := zktest.StartEnsemble("-Dreadonlymode.enabled=true")
 	storetest.Check(t, err)
@@ -87,6 +89,7 @@ func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.S
 
 // TestRestore follows the restore procedure in docs/stores/zookeeper.md.
 func TestRestore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	e, err := zktest.StartEnsemble()
 	storetest.Check(t, err)

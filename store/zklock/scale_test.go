@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
@@ -92,6 +93,7 @@ func testFullSessionsExpire(t *testing.T, servers zktest.Ensemble, start func() 
 const noSnapshots = "-Dzookeeper.snapCount=100000000"
 
 func TestServerSurvivesFullSessions(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s, err := zktest.New(noSnapshots)
 	storetest.Check(t, err)

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
-	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 // An image stands in for the result of building deploy/Dockerfile.
@@ -98,7 +97,6 @@ func stopContainer(t *testing.T, h *sandbox.Host, gracePeriod time.Duration) {
 }
 
 func TestDockerRunCommand(t *testing.T) {
-	tier.Long(t)
 	atSite(t, func(s *site) {
 		h := s.addHosts("docker", 1)[0]
 		image := s.newImage()

@@ -30,9 +30,27 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - run: go test -shuffle=on -timeout=20m work
+      - run: go test -shuffle=on -p=1 -timeout=20m work
 
+  modules:
+    timeout-minutes: 5
+    runs-on: ubuntu-latest
+    outputs:
+      list: ${{ steps.list.outputs.list }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "list=$(scripts/modules list | jq -Rcn '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  # Packages are tested one at a time, so each module gets a machine of its own.
   test-all:
+    needs: modules
+    strategy:
+      fail-fast: false
+      matrix:
+        module: ${{ fromJSON(needs.modules.outputs.list) }}
     timeout-minutes: 60
     runs-on: ubuntu-latest
     container:
@@ -47,7 +65,7 @@ jobs:
         with:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - run: make test-all MODULES=${{ matrix.module }}
 
   vet:
     timeout-minutes: 30

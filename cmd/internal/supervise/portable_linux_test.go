@@ -1,0 +1,21 @@
+//go:build integration && !portable
+
+package supervise
+
+import (
+	"os/exec"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/tier"
+)
+
+// TestPortableBuild tests the code for macOS on Linux. It runs the tests of this package and of the CLI again, with
+// the process group in place of the subreaper.
+func TestPortableBuild(t *testing.T) {
+	tier.Slow(t)
+	test := exec.CommandContext(t.Context(),
+		"go", "test", "-tags=portable", "-count=1", "-shuffle=on", "-p=1", "-vet=off", ".", "../../holdfast")
+	if output, err := test.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v\n%s", test, err, output)
+	}
+}

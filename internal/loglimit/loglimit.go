@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -59,12 +60,13 @@ type limiter struct {
 
 // admit reports whether to log r, and how many records were dropped since the previous one.
 func (l *limiter) admit(r *slog.Record) (suppressed int, ok bool) {
-	kind := r.Message
+	parts := []string{r.Message}
 	for attr := range r.Attrs {
 		if slices.Contains(l.limits.By, attr.Key) {
-			kind += "\x00" + attr.Value.String()
+			parts = append(parts, attr.Value.String())
 		}
 	}
+	kind := strings.Join(parts, "\x00")
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

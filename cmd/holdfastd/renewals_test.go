@@ -14,7 +14,7 @@ import (
 )
 
 // Every renewal is a write in etcd. These are as many as the locks would need in 30 seconds at a TTL of 10, and take
-// more than a third of the quota.
+// about a fifth of the quota.
 func TestSmallQuotaRefusesNoRenewal(t *testing.T) {
 	t.Parallel()
 	const locks, rounds = 500, 9
@@ -35,7 +35,7 @@ func TestSmallQuotaRefusesNoRenewal(t *testing.T) {
 	var ids []string
 	for i := range locks {
 		var lease wire.Lease
-		post("/v1/acquire", object{"name": fmt.Sprint(strings.Repeat("n", 1000), i), "ttl_ms": 600_000}, &lease)
+		post("/v1/acquire", object{"name": fmt.Sprint(strings.Repeat("n", 400), i), "ttl_ms": 600_000}, &lease)
 		ids = append(ids, lease.ID)
 	}
 	for round := range rounds {

@@ -115,8 +115,9 @@ func failedAcquiresLeaveNothing(t *test) {
 	const (
 		callers = 200
 
-		// The allowance covers the client's pool and workers, and their counterparts in the relay.
-		goroutineAllowance = 500
+		// The allowance covers the client's pool and workers, and their counterparts in the relay. The largest pool is
+		// memcached's, with 576 connections, which a long silence fills. A leak for each call still far exceeds this.
+		goroutineAllowance = 1500
 	)
 	calls := pick(t, 4000, 20_000)
 	l := t.link()

@@ -93,8 +93,7 @@ func testFullSessionsExpire(t *testing.T, servers zktest.Ensemble, start func() 
 const noSnapshots = "-Dzookeeper.snapCount=100000000"
 
 func TestServerSurvivesFullSessions(t *testing.T) {
-	tier.Slow(t)
-	t.Parallel()
+	tier.Slow(t) // and not parallel, because it would starve the other tests' servers
 	s, err := zktest.New(noSnapshots)
 	storetest.Check(t, err)
 	t.Cleanup(s.Close)

@@ -79,7 +79,7 @@ func verify(t *testing.T, model string, macros []string, depth string) string {
 	}
 	run("spin", append(flags, "-a", model)...)
 	run("gcc", "-w", "-DSAFETY", "-DNOREDUCE", "-DMEMLIM=1024", "-o", "pan", "pan.c")
-	return run("./pan", "-n", "-w21", "-m"+depth)
+	return run(filepath.Join(dir, "pan"), "-n", "-w21", "-m"+depth)
 }
 
 // verdict interprets the verifier's output. Spin also reports no errors when it has run out of depth or memory, and

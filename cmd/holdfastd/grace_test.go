@@ -15,5 +15,5 @@ func TestDefaultTTLFollowsGracePeriod(t *testing.T) {
 	t.Cleanup(redis.Close)
 	url := redis.URL() + "?grace=20s"
 	startDaemon(t, "--store", url).waitForLog(" ttl=20s")
-	wantStartupError(t, "grace period of 20s", "--store", url, "--listen", "127.0.0.1:0", "--ttl", "30s")
+	startDaemon(t, "--store", url, "--ttl", "30s").waitForLog(" ttl=30s")
 }

@@ -127,6 +127,7 @@ func (ob *observer) observe(e holdfast.Event) {
 	case holdfast.EventDenied: // already counted as an outage
 	case holdfast.EventBroken: // the holder reports the loss
 	case holdfast.EventPaused: // shows in the wait times
+	case holdfast.EventWarning: // the client logs it
 	}
 }
 

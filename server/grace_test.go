@@ -1,13 +1,18 @@
 package server
 
 import (
+	"bytes"
 	"context"
+	"log/slog"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 // graceStore has a grace period of 9 seconds.
@@ -22,6 +27,10 @@ func (s graceStore) Info() driver.Info {
 	info.Lossless = s.lossless
 	return info
 }
+
+const longTTLWarning = "the TTL of 5m0s exceeds the grace period of 9s"
+
+func textLogger(w *bytes.Buffer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
 func TestGracePeriodShortensDefaultTTLOfLazyStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -39,4 +48,93 @@ func TestGracePeriodShortensDefaultTTLOfLazyStore(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestLeaseSaysWhenToRenew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const request = `{"name":"a","ttl_ms":300000}`
+		lease := newDaemon(t, newStore(), nil).post(http.StatusOK, "/v1/acquire", request)
+		equal(t, "renew_in_ms without a grace period", lease.RenewIn, 97_983)
+
+		d := newDaemon(t, graceStore{newStore(), true}, nil)
+		lease = d.post(http.StatusOK, "/v1/acquire", request)
+		equal(t, "renew_in_ms", lease.RenewIn, 3000)
+		equal(t, "ttl_ms", lease.TTL, 293_950)
+		equal(t, "warning on a lossless store", lease.Warning, "")
+		equal(t, "renew_in_ms after a renewal", d.post(http.StatusOK, "/v1/renew", `{"id":%q}`, lease.ID).RenewIn, 3000)
+	})
+}
+
+func TestLongTTLWarning(t *testing.T) {
+	const label = `"label":"app (recoverable tag)"`
+	for name, use := range map[string]func(d *daemon, lock string) (warning string){
+		"acquire": func(d *daemon, lock string) string {
+			return d.post(http.StatusOK, "/v1/acquire", `{"name":%q,"ttl_ms":300000}`, lock).Warning
+		},
+		"begin": func(d *daemon, lock string) string {
+			return d.post(http.StatusOK, "/v1/once/begin", `{"prefix":%q,"key":"k","ttl_ms":300000}`, lock).Run.Warning
+		},
+		"renew": func(d *daemon, lock string) string {
+			lease := d.post(http.StatusOK, "/v1/acquire", `{"name":%q}`, lock)
+			return d.post(http.StatusOK, "/v1/renew", `{"id":%q,"ttl_ms":300000}`, lease.ID).Warning
+		},
+		"recover": func(d *daemon, lock string) string {
+			d.post(http.StatusOK, "/v1/acquire", `{"name":%q,%s}`, lock, label)
+			return d.post(http.StatusOK, "/v1/recover", `{"name":%q,"ttl_ms":300000}`, lock).Warning
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var logged bytes.Buffer
+				opts := tenants()
+				opts.Logger = textLogger(&logged)
+				d := newDaemon(t, graceStore{resultsStore: newStore()}, opts)
+				for _, lock := range []string{"shop/1", "shop/2", "bank/1"} {
+					tenant, _, _ := strings.Cut(lock, "/")
+					if warning := use(d.as(tenant), lock); !strings.Contains(warning, longTTLWarning) {
+						t.Errorf("the warning for %s is %q", lock, warning)
+					}
+				}
+				must(t, d.Close())
+				equal(t, "warnings in the log, one for each caller", strings.Count(logged.String(), longTTLWarning), 2)
+			})
+		})
+	}
+}
+
+// withoutResults hides a result store, so that the daemon keeps its ID and its markers in locks with long TTLs.
+type withoutResults struct{ driver.Store }
+
+func TestOnlyLeasesCauseLongTTLWarning(t *testing.T) {
+	var logged bytes.Buffer
+	d := newDaemon(t, withoutResults{graceStore{resultsStore: newStore()}}, &Options{Logger: textLogger(&logged)})
+	lease := d.post(http.StatusOK, "/v1/acquire", `{"name":"a","hold_at_least_ms":300000}`)
+	equal(t, "warning", lease.Warning, "")
+	d.post(http.StatusNoContent, "/v1/release", `{"id":%q,"delay_ms":300000}`, lease.ID)
+	d.postAny("/v1/release", `{"name":"canceled","request_id":"r","unanswered":true}`)
+	d.post(http.StatusOK, "/v1/acquire", `{"name":%q,"owner":%q,"ttl_ms":300000}`,
+		driver.ReservedName("a", "guard"), driver.NewOwner())
+
+	c, err := daemonlock.Open(t.Context(), "holdfast://"+listen(t, d.Handler()), nil)
+	must(t, err)
+	must(t, c.Do(t.Context(), "b", func(context.Context) error { return nil }, holdfast.HoldAtLeast(time.Hour)))
+	must(t, c.Close())
+	must(t, d.Close())
+	if strings.Contains(logged.String(), "grace=") {
+		t.Errorf("the log has a warning:\n%s", &logged)
+	}
+}
+
+func TestDriverLearnsGracePeriod(t *testing.T) {
+	for _, lossless := range []bool{false, true} {
+		d := newDaemon(t, graceStore{newStore(), lossless}, nil)
+		var logged bytes.Buffer
+		url := "holdfast://" + listen(t, d.Handler())
+		c, err := daemonlock.Open(t.Context(), url, &holdfast.Options{Logger: textLogger(&logged)})
+		must(t, err)
+		equal(t, "default TTL", c.TTL(), 9*time.Second)
+		must(t, c.Do(t.Context(), "a", func(context.Context) error { return nil }, holdfast.TTL(5*time.Minute)))
+		must(t, c.Close())
+		equal(t, "warned", strings.Contains(logged.String(), longTTLWarning), !lossless)
+	}
 }

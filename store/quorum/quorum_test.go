@@ -78,6 +78,33 @@ func TestDuplicateMemberIsRejected(t *testing.T) {
 	}
 }
 
+// described is a member with the given Info.
+type described struct {
+	driver.Store
+	info driver.Info
+}
+
+func (d described) Info() driver.Info { return d.info }
+
+func TestInfoFollowsWeakestMember(t *testing.T) {
+	durable := driver.Info{Grace: time.Minute, Lossless: true}
+	for name, c := range map[string]struct{ third, want driver.Info }{
+		"Durable":    {durable, durable},
+		"Consensus":  {driver.Info{Class: driver.ClassA}, durable},
+		"Volatile":   {driver.Info{Grace: time.Second}, driver.Info{Grace: time.Second}},
+		"Unopened":   {driver.Info{Unopened: true}, driver.Info{Grace: time.Minute}},
+		"Replicated": {driver.Info{AttemptTimeout: time.Hour}, driver.Info{Grace: time.Minute, AttemptTimeout: time.Hour}},
+	} {
+		locks := open(t,
+			described{memlock.New(), durable}, described{memlock.New(), durable}, described{memlock.New(), c.third})
+		got := locks.Info()
+		if got.Grace != c.want.Grace || got.Lossless != c.want.Lossless || got.AttemptTimeout != c.want.AttemptTimeout {
+			t.Errorf("%s: Info = %+v, want the Grace, Lossless and AttemptTimeout of %+v", name, got, c.want)
+		}
+		locks.Close()
+	}
+}
+
 func TestAcquireAllDoesNotDeadlock(t *testing.T) {
 	members := []driver.Store{memlock.New(), memlock.New(), memlock.New()}
 	var wg sync.WaitGroup

@@ -3,7 +3,8 @@
  *
  * Two clients compete for one exclusive lock on a primary with asynchronous replicas. Time advances in ticks, and any
  * number of steps can happen between two ticks. A call takes effect at once, and is confirmed later or never. A client
- * counts its lease from the call, so a call that is slow to arrive would only shorten the lease.
+ * counts its lease from the call, so a call that is slow to arrive would only shorten the lease. Each call has a TTL of
+ * its own, up to the grace period, and any time may pass before a new primary receives its first call.
  *
  * Each "safe" or "unsafe" line is a configuration that integration/models checks. README.md explains the notation.
  *
@@ -20,7 +21,7 @@
  *   safe:   a split brain of any length, twice                  MIN_REPLICAS LINGER=FOREVER
  *   unsafe: each side of the split has a replica                MIN_REPLICAS LINGER=FOREVER SERVERS=3 FAULTS=1
  *
- * Condition 3: a grace period.
+ * Condition 3: every client has the same grace=.
  *   safe:   any two losses                                      GRACE RESTARTS NO_CONFIRMATION
  *   safe:   the same with a short split brain, if none is late  GRACE RESTARTS NO_CONFIRMATION LINGER=2 PUNCTUAL
  *   unsafe: a late renewal, and expiry on the old primary       GRACE LINGER=2
@@ -29,8 +30,13 @@
  *
  * Condition 4: a witness of the loss reaches the new epoch in time.
  *   safe:   any two losses, and the holder is connected         HEARTBEATS RESTARTS NO_CONFIRMATION
- *   safe:   two restarts, and the rival knew the first epoch    VETERANS RESTARTS PROMOTIONS=0
+ *   safe:   two restarts, and the rival knew the first epoch    VETERANS RESTARTS PROMOTIONS=0 PERIOD=3
+ *   safe:   a primary that flaps, if both clients follow it     HEARTBEATS NO_CONFIRMATION FLAPS
  *   unsafe: clients do not report                               HEARTBEATS NO_REPORTS
+ *   unsafe: the short pause counts from the server's start      HEARTBEATS RESTARTS PROMOTIONS=0 FAULTS=1 NO_WAIT_FOR_CALL
+ *   unsafe: a report buys only the reporter's TTL               VETERANS RESTARTS PROMOTIONS=0 PERIOD=3 NO_FULL_PERIOD
+ *   unsafe: a former primary counts from its epoch's start      HEARTBEATS NO_CONFIRMATION FLAPS NO_NEW_START
+ *   unsafe: it counts from the reporter's latest reply          HEARTBEATS NO_CONFIRMATION FLAPS NO_IDLE_WITNESS
  *   unsafe: an epoch does not begin with a pause                HEARTBEATS NO_SHORT_PAUSE
  *   unsafe: an epoch forgets its predecessor's pause            HEARTBEATS NO_CONFIRMATION NO_INHERITED_PAUSE
  *   unsafe: a client stops reporting before it is confirmed     HEARTBEATS NO_CONFIRMATION NO_REPEATED_REPORTS
@@ -39,16 +45,19 @@
  *
  * The deployment and its faults:
  *   SERVERS       the number of servers
- *   FAULTS        the greatest number of promotions and restarts
+ *   FAULTS        the greatest number of promotions, restarts and returns
+ *   PERIOD        the grace period, which is also the longest TTL; the short pause and the shortest TTL are one tick
  *   PROMOTIONS    a replica may be promoted, however stale it is
  *   REQUIRED      ...but only if it is required, and will be for as long as the old primary runs
  *   LINGER        the number of ticks that pass until a replaced primary stops, or FOREVER
  *   RESTARTS      the primary may restart without its data
+ *   FLAPS         a replaced primary is only stalled, and the clients may return to it in its old epoch
  *   MIN_REPLICAS  min-replicas-to-write is 1
- *   GRACE         the grace period is one TTL
+ *   GRACE         the clients set grace=, and so wait for the grace period in every epoch
  *   PUNCTUAL      no lease is renewed with less than the short pause left
- *   HEARTBEATS    a client that may have a lease reaches each new epoch within the short pause
- *   VETERANS      both clients have made a confirmed call before the first fault
+ *   HEARTBEATS    a client that may have a lease reaches each new epoch within the short pause after its first call
+ *   VETERANS      both clients have made a confirmed call before the first fault; otherwise either may be replaced
+ *                 by a new process whenever it has no lease
  */
 
 #ifndef SERVERS
@@ -59,6 +68,9 @@
 #endif
 #ifndef PROMOTIONS
 #define PROMOTIONS 1
+#endif
+#ifndef PERIOD
+#define PERIOD 2
 #endif
 #ifndef LINGER
 #define LINGER 0
@@ -73,7 +85,6 @@
 #define REPORTS 0
 #endif
 
-#define TTL 2
 #define FOREVER 255
 
 #ifdef NO_CONFIRMATION
@@ -88,6 +99,8 @@
 #define SHORT_PAUSE 1
 #endif
 
+#define FULL_PAUSE (SHORT_PAUSE + PERIOD)
+
 /* The ticks for which a replica that has gone missing stays required. */
 #define STICKY 2
 
@@ -101,7 +114,6 @@ typedef Data {
 	byte owner = NOBODY;
 	byte expiry;         /* ticks until the lock expires */
 	byte pause;          /* ticks until the server grants locks */
-	byte fullPause;      /* what pause would be if this epoch had had a grace period from its start */
 	bool hasPending[2];  /* includes this client's pending call */
 	bool hasWitnessed[2] /* includes the call that this client reports */
 }
@@ -110,6 +122,10 @@ typedef Server {
 	bool primary;
 	byte source = NOBODY;   /* the primary to which this replica is connected */
 	byte linger;            /* ticks until this replaced primary stops, or 0 */
+	byte fullPause;         /* what its pause would be after a report of lost writes */
+	bool uncalled;          /* its epoch has not received a call yet */
+	bool stalled;           /* it has been replaced, but not demoted */
+	bool overtaken[2];      /* this client has heard from another primary since fullPause began */
 	byte required[SERVERS]  /* ticks for which each replica would stay required if it went missing now */
 }
 
@@ -119,13 +135,16 @@ typedef Client {
 	bool sameEpoch;       /* that server's epoch has not changed since */
 	byte promised;        /* what trust becomes if that call is confirmed */
 	bool witness;         /* it has a call to report */
-	bool reported         /* it has called the newest primary */
+	bool owesCall;        /* it had a lease at the latest fault, and has not called the newest primary since */
+	bool followed;        /* the newest primary has confirmed one of its calls */
+	byte longestTTL = 1;  /* only for NO_FULL_PERIOD */
+	byte pauseFromReply   /* only for NO_IDLE_WITNESS: what is left of a full pause that began at its latest reply */
 }
 
 Data data[SERVERS];
 Server server[SERVERS];
 Client client[2];
-byte newest; /* the server with the newest epoch */
+byte newest; /* the server that was last made the primary */
 byte faults;
 
 hidden byte i, j, missing, acknowledged, needed;
@@ -140,8 +159,7 @@ inline replicate(from, to) {
 	:: isCandidate(to) ->
 		data[to].owner = data[from].owner;
 		data[to].expiry = data[from].expiry;
-		data[to].pause = data[from].pause;
-		data[to].fullPause = data[from].fullPause
+		data[to].pause = data[from].pause
 	:: else
 	fi;
 	for (j : 0 .. 1) {
@@ -163,26 +181,51 @@ inline witnessCall(c) {
 	for (j : 0 .. SERVERS - 1) { data[j].hasWitnessed[c] = data[j].hasPending[c] }
 }
 
-/* Any call, such as a heartbeat. Rule 4: it reports a loss if the server lacks the client's latest confirmed call. */
+/* Rule 4: a report starts the full pause. It counts from now if another primary has been running during this epoch. */
+inline pauseForReport(c, p) {
+	if
+	:: server[p].overtaken[c] ->
+#if defined(NO_IDLE_WITNESS)
+		atLeast(server[p].fullPause, client[c].pauseFromReply);
+#elif !defined(NO_NEW_START)
+		server[p].fullPause = FULL_PAUSE;
+#endif
+		for (j : 0 .. 1) { server[p].overtaken[j] = false }
+	:: else
+	fi;
+#ifdef NO_FULL_PERIOD
+	atLeast(data[p].pause, server[p].fullPause - PERIOD + client[c].longestTTL)
+#else
+	atLeast(data[p].pause, server[p].fullPause)
+#endif
+}
+
+/* Any call, such as a heartbeat. It reports a loss if the server lacks the client's latest confirmed call. */
 inline call(c, p) {
 	forgetCall(c);
 	client[c].calling = p;
 	client[c].sameEpoch = true;
 	data[p].hasPending[c] = true;
-#ifdef HEARTBEATS
-	when(p == newest, client[c].reported = true);
+	when(p == newest, client[c].owesCall = false);
+#ifndef NO_WAIT_FOR_CALL
+	when(server[p].uncalled, atLeast(data[p].pause, SHORT_PAUSE)); /* rule 1: it begins with the first call */
 #endif
+	server[p].uncalled = false;
 #if REPORTS
 	if
 	:: client[c].witness && !data[p].hasWitnessed[c] ->
-		atLeast(data[p].pause, data[p].fullPause);
+		pauseForReport(c, p);
 #ifdef NO_REPEATED_REPORTS
 		/* The client has reported, and considers the matter closed. */
 		for (j : 0 .. SERVERS - 1) { data[j].hasWitnessed[c] = true }
 #endif
 	:: else
-	fi
+	fi;
 #endif
+#ifdef NO_IDLE_WITNESS
+	client[c].pauseFromReply = FULL_PAUSE;
+#endif
+	for (j : 0 .. SERVERS - 1) { when(server[j].stalled, server[j].overtaken[c] = true) }
 }
 
 #ifdef PUNCTUAL
@@ -200,13 +243,16 @@ inline call(c, p) {
 #endif
 
 /* An acquire, or a renewal if the client has a lease. The report comes first, and can cause a refusal. */
-inline lease(c, p) {
+inline lease(c, p, ttl) {
 	call(c, p);
 	if
 	:: mayLease(c, p) ->
 		data[p].owner = c;
-		data[p].expiry = TTL;
-		client[c].promised = TTL
+		atLeast(data[p].expiry, ttl);
+#ifdef NO_FULL_PERIOD
+		atLeast(client[c].longestTTL, ttl);
+#endif
+		client[c].promised = ttl
 	:: else -> when(!REPORTS, forgetCall(c))
 	fi
 }
@@ -217,6 +263,13 @@ inline release(c, p) {
 	client[c].trust = 0;
 	data[p].owner = NOBODY;
 	data[p].expiry = 0
+}
+
+/* A new process, such as a cron job, takes the client's place. It knows of no earlier epoch. */
+inline replaceClient(c) {
+	forgetCall(c);
+	client[c].witness = false;
+	for (j : 0 .. SERVERS - 1) { data[j].hasWitnessed[c] = false }
 }
 
 #ifdef NO_EPOCH_CHECK
@@ -249,6 +302,9 @@ inline confirm(c, p) {
 #if REPORTS
 		witnessCall(c);
 #endif
+#ifdef FLAPS
+		client[c].followed = (faults < FAULTS);
+#endif
 		forgetCall(c);
 		checkExclusion((client[0].trust > 0) + (client[1].trust > 0))
 	:: else
@@ -266,6 +322,10 @@ inline disconnect(r) {
 inline stop(p) {
 	server[p].primary = false;
 	server[p].linger = 0;
+#ifndef FLAPS
+	server[p].fullPause = 0;
+	server[p].uncalled = false;
+#endif
 	for (i : 0 .. SERVERS - 1) { when(connected(i, p), server[i].source = NOBODY) }
 	for (i : 0 .. 1) { when(client[i].calling == p, client[i].sameEpoch = false) }
 }
@@ -274,6 +334,10 @@ inline stop(p) {
 inline connect(r) {
 	stop(r);
 	for (i : 0 .. SERVERS - 1) { server[r].required[i] = 0 }
+	server[r].stalled = false;
+	server[r].fullPause = 0;
+	server[r].uncalled = false;
+	for (i : 0 .. 1) { server[r].overtaken[i] = false }
 	server[r].source = newest;
 	replicate(newest, r)
 }
@@ -284,21 +348,79 @@ inline require(r) {
 	server[newest].required[r] = STICKY
 }
 
-inline beginEpoch(p) {
+inline erase(p) {
+	data[p].owner = NOBODY;
+	data[p].expiry = 0;
+	data[p].pause = 0;
+	for (j : 0 .. 1) {
+		data[p].hasPending[j] = false;
+		data[p].hasWitnessed[j] = false
+	}
+}
+
+/* Unless they confirm calls, the other servers no longer matter after the last fault. Forgetting them saves states. */
+#define needsReplicas (CONFIRMATION || faults < FAULTS)
+
+inline forgetReplicas() {
+	for (i : 0 .. SERVERS - 1) {
+		if
+		:: !server[i].primary ->
+			erase(i);
+			server[i].fullPause = 0;
+			server[i].uncalled = false;
+			server[i].stalled = false;
+			for (j : 0 .. 1) { server[i].overtaken[j] = false }
+		:: else
+		fi
+	}
+}
+
+inline makePrimary(p) {
 	faults++;
+#ifdef FLAPS
+	server[newest].stalled = true;
+#endif
 	newest = p;
 	server[p].primary = true;
+	server[p].stalled = false;
+	for (i : 0 .. 1) {
+#ifdef HEARTBEATS
+		client[i].owesCall = (client[i].trust > 0);
+#endif
+		client[i].followed = false
+	}
+	when(!needsReplicas, forgetReplicas())
+}
+
+inline beginEpoch(p) {
+	makePrimary(p);
 	for (i : 0 .. SERVERS - 1) { server[p].required[i] = 0 }
-	for (i : 0 .. 1) { client[i].reported = false }
+	for (i : 0 .. 1) { server[p].overtaken[i] = false }
 #ifdef NO_INHERITED_PAUSE
 	data[p].pause = 0;
 #endif
-	when(REPORTS, data[p].fullPause = SHORT_PAUSE + TTL);
 #ifdef GRACE
-	atLeast(data[p].pause, SHORT_PAUSE + TTL)
-#else
+	atLeast(data[p].pause, FULL_PAUSE);
+#endif
+#if defined(HEARTBEATS) || defined(VETERANS)
+	server[p].uncalled = true;
+	server[p].fullPause = FULL_PAUSE;
+#endif
+#if defined(NO_WAIT_FOR_CALL) || !defined(HEARTBEATS) && !defined(VETERANS)
+	/* Without reports, a pause that begins later only withholds more, so the other conditions need not model that. */
 	atLeast(data[p].pause, SHORT_PAUSE)
 #endif
+}
+
+/*
+ * The clients go back to a stalled primary. Its epoch has not ended, so there is no short pause, and only a report by
+ * the first caller can help. Both clients must therefore have something to report.
+ */
+#define mayReturnTo(p) (server[p].stalled && client[0].followed && client[1].followed)
+
+inline returnTo(p) {
+	stop(newest);
+	makePrimary(p)
 }
 
 /* A stopped primary's record of its required replicas no longer changes, so it tells who has all confirmed calls. */
@@ -321,13 +443,7 @@ inline promote(r) {
 
 inline restartEmpty(p) {
 	stop(p);
-	data[p].owner = NOBODY;
-	data[p].expiry = 0;
-	data[p].pause = 0;
-	for (i : 0 .. 1) {
-		data[p].hasPending[i] = false;
-		data[p].hasWitnessed[i] = false
-	}
+	erase(p);
 	beginEpoch(p)
 }
 
@@ -338,7 +454,7 @@ inline tick() {
 		countDown(data[s].expiry);
 		when(data[s].expiry == 0, data[s].owner = NOBODY);
 		countDown(data[s].pause);
-		countDown(data[s].fullPause);
+		countDown(server[s].fullPause);
 		for (i : 0 .. SERVERS - 1) {
 			when(server[s].primary && !connected(i, s), countDown(server[s].required[i]))
 		}
@@ -347,16 +463,13 @@ inline tick() {
 	}
 	for (i : 0 .. 1) {
 		countDown(client[i].trust);
-		countDown(client[i].promised)
+		countDown(client[i].promised);
+		countDown(client[i].pauseFromReply)
 	}
 }
 
-/* With heartbeats, no tick passes in a new epoch before the clients that may have a lease have called it. */
-#ifdef HEARTBEATS
-#define isLate(c) (faults > 0 && server[newest].primary && client[c].trust > 0 && !client[c].reported)
-#else
-#define isLate(c) false
-#endif
+/* With heartbeats, no tick passes after an epoch's first call until the clients that may have a lease have called. */
+#define isLate(c) (client[c].owesCall && client[c].trust > 0 && server[newest].primary && !server[newest].uncalled)
 
 #ifdef RESTARTS
 #define mayRestart true
@@ -364,19 +477,27 @@ inline tick() {
 #define mayRestart false
 #endif
 
+#if defined(VETERANS) || defined(FLAPS)
+#define mayReplace(c) false
+#else
+#define mayReplace(c) (client[c].witness && client[c].trust == 0)
+#endif
+
 #define clientSteps(c, p) \
 	step(REPORTS && server[p].primary, call(c, p)) \
-	step(server[p].primary, lease(c, p)) \
+	step(server[p].primary, lease(c, p, 1)) \
+	step(server[p].primary, lease(c, p, PERIOD)) \
 	step(server[p].primary && mayConfirm(c, p), confirm(c, p)) \
 	step(server[p].primary && data[p].owner == c, release(c, p))
 
 #define serverSteps(p) \
 	clientSteps(0, p) \
 	clientSteps(1, p) \
-	step(p != newest && server[newest].primary && !connected(p, newest), connect(p)) \
+	step(needsReplicas && p != newest && server[newest].primary && !connected(p, newest), connect(p)) \
 	step(server[p].source != NOBODY, replicate(server[p].source, p)) \
 	step(server[p].source != NOBODY, disconnect(p)) \
 	step(CONFIRMATION && connected(p, newest), require(p)) \
+	step(faults < FAULTS && mayReturnTo(p), returnTo(p)) \
 	step(PROMOTIONS && faults < FAULTS && isCandidate(p) && p != newest && !server[p].primary && mayPromote(p), promote(p))
 
 init {
@@ -396,6 +517,8 @@ init {
 #if SERVERS > 2
 	serverSteps(2)
 #endif
+	step(mayReplace(0), replaceClient(0))
+	step(mayReplace(1), replaceClient(1))
 	step(server[newest].primary, stop(newest))
 	step(mayRestart && faults < FAULTS, restartEmpty(newest))
 	step(!isLate(0) && !isLate(1), tick())

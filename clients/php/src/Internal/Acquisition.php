@@ -73,7 +73,7 @@ final class Acquisition
 
     /**
      * Repeats a successful acquire with the minimum hold time, and returns the grant, which is a new one if the lock
-     * has expired in between. A renewal would not do, because a store's grace period limits its TTL.
+     * has expired in between. A renewal would not do, because it would make the minimum the lease's TTL.
      */
     public function writeMinimum(): Response
     {

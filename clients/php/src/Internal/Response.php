@@ -72,12 +72,6 @@ final class Response
         return $this->body[$field];
     }
 
-    /** Returns an optional field, or null. */
-    public function find(string $field): mixed
-    {
-        return $this->body[$field] ?? null;
-    }
-
     /** Returns the deadline of the lease that this response describes. */
     public function deadline(): float
     {

@@ -63,6 +63,10 @@ record Response(JsonObject body, long sent, long received) {
     }
   }
 
+  boolean has(String field) {
+    return body.has(field);
+  }
+
   /** Returns a required field. */
   JsonElement get(String field) {
     if (!body.has(field)) {

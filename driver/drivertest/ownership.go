@@ -212,7 +212,7 @@ func renewalDoesNotUndoRelease(t *test) {
 		released.Store(true)
 		<-done
 	}
-	for range 50 {
+	for range pick(t, 20, 50) {
 		releaseDuringRenewals(t.mustAcquire(a, "job", 1))
 		next := t.tryAcquire(b, "job", 1)
 		if next == nil {

@@ -34,6 +34,7 @@ func TestConformanceRedlock(t *testing.T) {
 		Reroute:  drivertest.ReplaceAddrs(url, servers[1].Addr(), servers[2].Addr()),
 		NewLogin: newLogin(t, url, servers[1:]...),
 		Crowds:   true,
+		Variant:  true,
 	})
 }
 

@@ -111,18 +111,18 @@ func (c *controller) setUp() error {
 	}
 	c.workers, err = network.AddHosts("worker", workerCount)
 	for _, h := range c.workers {
-		err = errors.Join(err, c.startWorker(h))
+		err = errors.Join(err, c.startWorker(h, c.spec.TTL))
 	}
 	return err
 }
 
-func (c *controller) startWorker(h *sandbox.Host) error {
+func (c *controller) startWorker(h *sandbox.Host, ttl time.Duration) error {
 	i := slices.Index(c.workers, h)
 	config, err := json.Marshal(worker.Config{
 		Name: h.Name, Peer: c.workers[(i+1)%workerCount].Name,
-		URL: c.cluster.URL(), TTL: c.spec.TTL, Seed: c.rand.Uint64(),
+		URL: c.cluster.URL(), TTL: ttl, Seed: c.rand.Uint64(),
 		Rate: workerRate * c.spec.Load, Burst: int(float64(c.topology.Burst) * c.spec.Load), Epoch: c.started,
-		Fresh: c.topology.Fresh, History: historyFile, Dir: sandbox.Dir, NeverCancel: i == 0,
+		Fresh: c.topology.Fresh, Keep: c.spec.TTL, History: historyFile, Dir: sandbox.Dir, NeverCancel: i == 0,
 	})
 	if err != nil {
 		return err
@@ -157,6 +157,7 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 		Leader: leader, Follower: follower, Worker: h, Workers: c.workers, Record: record,
 		KillWorker:  func(h *sandbox.Host) error { return c.killWorker(h, history.Now()) },
 		StartWorker: c.startWorker,
+		AwaitGrant:  c.awaitGrant,
 	})
 	record.End = history.Now()
 	if err != nil {
@@ -164,27 +165,47 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 	}
 	record.Healed = record.End
 	if h.Killed() {
-		err = errors.Join(c.killWorker(h, record.Start), c.startWorker(h))
+		err = errors.Join(c.killWorker(h, record.Start), c.startWorker(h, c.spec.TTL))
 	}
 	return record, err
 }
 
 // waitForProgress waits until every workload has had a grant or renewal after the given time. If it times out, it
-// returns the stalled workloads. The timeout leaves room for abandoned locks to expire on a busy machine.
+// returns the stalled workloads.
 func (c *controller) waitForProgress(since history.Time) (stalled []string, err error) {
+	err = c.follow(since, func() bool {
+		stalled = c.history.Stalled(since)
+		return len(stalled) == 0
+	})
+	return stalled, err
+}
+
+// awaitGrant waits until a worker has acquired another free lock.
+func (c *controller) awaitGrant(h *sandbox.Host) error {
+	since := history.Now()
+	granted := func() bool { return c.history.Probed(h.Name, since) }
+	if err := c.follow(since, granted); err != nil || granted() {
+		return err
+	}
+	return fmt.Errorf("%s acquires no locks", h.Name)
+}
+
+// follow reads the workers' events until done returns true or a timeout passes, which is not an error. The timeout
+// leaves room for a pause to end and for abandoned locks to expire on a busy machine.
+func (c *controller) follow(since history.Time, done func() bool) error {
 	deadline := since.Add(3*c.spec.TTL + time.Minute)
 	for {
 		<-time.After(250 * time.Millisecond)
 		if err := c.readEvents(); err != nil {
-			return nil, err
+			return err
 		}
 		for _, h := range c.workers {
 			if !h.Running("worker") {
-				return nil, fmt.Errorf("%s exited:\n%s", h.Name, h.Log())
+				return fmt.Errorf("%s exited:\n%s", h.Name, h.Log())
 			}
 		}
-		if stalled = c.history.Stalled(since); len(stalled) == 0 || history.Now() > deadline {
-			return stalled, nil
+		if done() || history.Now() > deadline {
+			return nil
 		}
 	}
 }

@@ -122,6 +122,11 @@ func (h *History) Stalled(since Time) []string {
 	return stalled
 }
 
+// Probed reports whether a worker has acquired a free lock since the given time.
+func (h *History) Probed(worker string, since Time) bool {
+	return h.progress[workload{worker, ProbePrefix}] >= since
+}
+
 // faultAt returns the fault that was in effect at t, or nil.
 func (h *History) faultAt(t Time) *Fault {
 	for _, f := range h.Faults {

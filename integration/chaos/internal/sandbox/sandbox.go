@@ -121,6 +121,23 @@ func (n *Network) Partition(a, b []*Host) error {
 	return shell(`nft "$1; $2"`, dropRule(a, b), dropRule(b, a))
 }
 
+// Refuse makes connections from one group of hosts to another fail at once, as with a load balancer that has no ready
+// backend, so that clients get through promptly after [Network.Admit]. Existing connections stall. It outlasts Heal.
+func (n *Network) Refuse(from, to []*Host) error { return changeRoutes("add", from, to) }
+
+// Admit undoes [Network.Refuse].
+func (n *Network) Admit(from, to []*Host) error { return changeRoutes("delete", from, to) }
+
+func changeRoutes(verb string, from, to []*Host) error {
+	var script strings.Builder
+	for _, source := range from {
+		for _, target := range to {
+			fmt.Fprintln(&script, "ip -n", source.Name, "route", verb, "unreachable", target.IP)
+		}
+	}
+	return shell(script.String())
+}
+
 // Heal ends all partitions and delays, and resumes all paused hosts.
 func (n *Network) Heal() error {
 	for _, h := range n.hosts {

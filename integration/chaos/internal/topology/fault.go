@@ -32,8 +32,12 @@ type Injection struct {
 	Workers          []*sandbox.Host
 	Record           *history.Fault
 
-	// KillWorker and StartWorker replace a worker's process in the middle of a fault.
-	KillWorker, StartWorker func(*sandbox.Host) error
+	// KillWorker and StartWorker replace a worker's process in the middle of a fault. The new one uses the given TTL.
+	KillWorker  func(*sandbox.Host) error
+	StartWorker func(h *sandbox.Host, ttl time.Duration) error
+
+	// AwaitGrant waits until a worker has acquired another free lock.
+	AwaitGrant func(*sandbox.Host) error
 }
 
 var (

@@ -5,6 +5,7 @@ package topology
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
@@ -25,6 +26,13 @@ var (
 	restartUnwitnessed = lossFault("restart-unwitnessed", (*Injection).restartUnwitnessed)
 	wipeBareMajority   = lossFault("wipe-bare-majority", (*Injection).wipeBareMajority)
 	crashBackend       = lossFault("crash-backend", (*Injection).crashBackend)
+
+	// In these, the clients differ in their TTLs, in what they know of the store, or in when they can reach it.
+	restartMixedTTLs    = withMixedTTLs("restart-mixed-ttls", restartEmpty)
+	failoverMixedTTLs   = withMixedTTLs("failover-mixed-ttls", promoteStaleReplica)
+	failoverUnwitnessed = lossFault("failover-unwitnessed", (*Injection).failoverUnwitnessed)
+	restartLate         = lossFault("restart-late", (*Injection).restartLate)
+	flapLeader          = lossFault("flap-leader", (*Injection).flapLeader)
 )
 
 const (
@@ -33,6 +41,11 @@ const (
 
 	// staleTime is long enough for a Redis primary to stop waiting for a replica and to grant locks without it.
 	staleTime = 12 * time.Second
+
+	// A Redis server gives its earlier clients 2 seconds to report a loss. lateTime is longer than that, and headStart
+	// is short enough to leave time for a client to reconnect.
+	lateTime  = 3 * time.Second
+	headStart = 700 * time.Millisecond
 )
 
 // A wiper is a cluster whose servers can lose locks that would normally survive a restart.
@@ -66,6 +79,38 @@ func lossFault(name string, lose func(*Injection) error) Fault {
 	}}
 }
 
+// withMixedTTLs gives the witnesses of a loss a third of the TTL of the worker that is cut off.
+func withMixedTTLs(name string, loss Fault) Fault {
+	return Fault{Name: name, Run: func(in *Injection) error {
+		if err := errors.Join(in.killWitnesses(), in.startWitnesses(in.TTL/3)); err != nil {
+			return err
+		}
+		// A client can witness a loss only on a server, or a shard, from which it has had a lock.
+		for _, h := range in.witnesses() {
+			if slices.Contains(in.Record.Workers, h.Name) {
+				continue // an overlapping fault has disabled it
+			}
+			if err := in.AwaitGrant(h); err != nil {
+				return err
+			}
+		}
+		<-time.After(lagTime)
+		if err := loss.Run(in); err != nil {
+			return err
+		}
+		return errors.Join(in.killWitnesses(), in.startWitnesses(in.TTL))
+	}}
+}
+
+// witnesses returns the workers that can still reach the store after a loss.
+func (in *Injection) witnesses() servers { return servers(in.Workers).except(in.Worker) }
+
+func (in *Injection) killWitnesses() error { return in.witnesses().each(in.KillWorker) }
+
+func (in *Injection) startWitnesses(ttl time.Duration) error {
+	return in.witnesses().each(func(h *sandbox.Host) error { return in.StartWorker(h, ttl) })
+}
+
 func (in *Injection) lagThenKillLeader() error {
 	in.Record.KeepsLocks = true
 	return in.failOver(in.peers(), lagTime)
@@ -88,6 +133,45 @@ func (in *Injection) doubleFailover() error {
 	in.Leader, in.Follower = in.Follower, in.Leader
 	in.Record.Target += ", then " + in.Leader.Name
 	return in.failOver(in.peers(), lagTime)
+}
+
+// failoverUnwitnessed replaces the other workers, so that no client of the new primary knows of the old one.
+func (in *Injection) failoverUnwitnessed() error {
+	if err := in.killWitnesses(); err != nil {
+		return err
+	}
+	if err := in.failOver(in.peers(), lagTime); err != nil {
+		return err
+	}
+	return in.startWitnesses(in.TTL)
+}
+
+// flapLeader fails over from a primary that is only out of reach, and back to it before it has been demoted. It has
+// neither restarted nor been a replica, so only its clients know that it lacks the locks that were granted meanwhile.
+func (in *Injection) flapLeader() error {
+	p, ok := in.Cluster.(promoter)
+	if !ok {
+		return errors.New("the cluster has no replicas to promote")
+	}
+	leader := servers{in.Leader}
+	others := in.everyoneBut(in.Leader)
+	if err := errors.Join(in.prefer(in.Follower), in.Network.Refuse(others, leader)); err != nil {
+		return err
+	}
+	if err := p.promote(in.Leader); err != nil {
+		return err
+	}
+	in.outlastTTL() // a lease that the old primary still has would hide the loss
+	if err := in.AwaitGrant(in.Worker); err != nil {
+		return err
+	}
+	<-time.After(lagTime)
+
+	in.Record.Target += ", then " + in.Follower.Name
+	if err := errors.Join(in.prefer(in.Leader), in.crash(in.Follower), in.Network.Admit(others, leader)); err != nil {
+		return err
+	}
+	return p.promote(in.Follower)
 }
 
 // failOver withholds the leader's writes from some servers for a time, kills it, and has the follower promoted.
@@ -135,9 +219,14 @@ func (in *Injection) wipe(hosts ...*sandbox.Host) error {
 	if err := in.crash(hosts...); err != nil {
 		return err
 	}
+	return in.restartWiped(hosts)
+}
+
+// restartWiped restarts some servers that have crashed, without their locks.
+func (in *Injection) restartWiped(hosts servers) error {
 	// Other stores keep their locks in memory or in sessions, so the crash was enough.
 	if w, ok := in.Cluster.(wiper); ok {
-		if err := servers(hosts).each(w.wipe); err != nil {
+		if err := hosts.each(w.wipe); err != nil {
 			return err
 		}
 	}
@@ -172,14 +261,36 @@ func (in *Injection) restartStale() error {
 
 // restartUnwitnessed also replaces the other workers, so that no client that reaches the store knows of its past.
 func (in *Injection) restartUnwitnessed() error {
-	witnesses := servers(in.Workers).except(in.Worker)
-	if err := witnesses.each(in.KillWorker); err != nil {
+	if err := in.killWitnesses(); err != nil {
 		return err
 	}
 	if err := in.restartEmpty(); err != nil {
 		return err
 	}
-	return witnesses.each(in.StartWorker)
+	return in.startWitnesses(in.TTL)
+}
+
+// restartLate is a restart behind a readiness probe. No client reaches the empty servers for a while, and then new
+// processes get there just ahead of the only worker that knows what was lost.
+func (in *Injection) restartLate() error {
+	in.Record.Target = "all servers"
+	all := servers(in.Cluster.Servers())
+	holder := servers{in.Worker}
+	if err := in.killWitnesses(); err != nil {
+		return err
+	}
+	for _, h := range all {
+		h.Kill()
+	}
+	if err := errors.Join(in.Network.Refuse(holder, all), in.restartWiped(all)); err != nil {
+		return err
+	}
+	<-time.After(lateTime)
+	if err := in.startWitnesses(in.TTL); err != nil {
+		return err
+	}
+	<-time.After(headStart)
+	return in.Network.Admit(holder, all)
 }
 
 // wipeBareMajority is the known weakness of Redlock. Locks are granted while one member of three is unreachable. That

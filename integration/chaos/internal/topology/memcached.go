@@ -11,7 +11,8 @@ import (
 func memcachedTopology() Topology {
 	return Topology{
 		Name: "memcached", Burst: 30, Fresh: 1,
-		Faults: slices.Concat(serverFaults, workerFaults, loadFaults, []Fault{restartEmpty, restartUnwitnessed}),
+		Faults: slices.Concat(serverFaults, workerFaults, loadFaults,
+			[]Fault{restartEmpty, restartUnwitnessed, restartMixedTTLs, restartLate}),
 		New: func(c Config) (Cluster, error) {
 			hosts, err := c.Network.AddHosts("memcached", 1)
 			return memcached{hosts, c.params(c.grace())}, err

@@ -20,7 +20,10 @@ func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cl
 	excused := unavoidable{}
 	capacity := 0
 	faults := slices.Concat(leaderFaults, workerFaults, loadFaults, failoverFaults,
-		[]Fault{killFollower, switchover, restartAll, slowCommit})
+		[]Fault{killFollower, switchover, restartAll, slowCommit, failoverMixedTTLs, failoverUnwitnessed, restartLate})
+	if server != "postgres" { // whose clients remember nothing, so a former primary must come back as a standby
+		faults = append(faults, flapLeader)
+	}
 	if mode != "lease" {
 		capacity = 90 // each holder and waiter needs one of the server's 400 connections
 		faults = append(faults, restartUnwitnessed)

@@ -34,11 +34,12 @@ type Config struct {
 	Name    string
 	Peer    string // the worker whose long-lived lock this one tries to take
 	URL     string
-	TTL     time.Duration
-	Rate    float64      // attempts per second, summed over the paced workloads
-	Burst   int          // attempts in each burst
-	Fresh   int          // locks per second that are acquired and kept for a TTL
-	Epoch   history.Time // all workers start a burst at this time and every second afterward
+	TTL     time.Duration // of this worker's leases
+	Rate    float64       // attempts per second, summed over the paced workloads
+	Burst   int           // attempts in each burst
+	Fresh   int           // locks per second that are acquired and kept for a while
+	Keep    time.Duration // how long each of those is kept; the same for all workers, whatever their TTLs
+	Epoch   history.Time  // all workers start a burst at this time and every second afterward
 	Seed    uint64
 	History string // the file to which events are appended
 	Dir     string // a directory shared by all workers, for counters and handles

@@ -100,7 +100,7 @@ func startWithFakeClock(t *testing.T, name string) string {
 // stepClock steps the server's clock forward and back again, and reports what two clients observe.
 func stepClock(t *testing.T, url string) (effects clockEffects) {
 	open := func() *holdfast.Client {
-		// With this TTL no renewal takes place during the test. The sandbox disposes of the client.
+		// With this TTL no lease is renewed before it has been checked. The sandbox disposes of the client.
 		client, err := worker.Open(t.Context(), url, &holdfast.Options{TTL: 15 * time.Minute})
 		check(t, err)
 		return client

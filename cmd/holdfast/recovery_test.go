@@ -30,7 +30,7 @@ func newRelayedRedisEnv(t *testing.T) (*env, *testserver.Relay) {
 func TestSingleAttemptsRetryBrokenConnection(t *testing.T) {
 	e, relay := newRelayedRedisEnv(t)
 	handle := func(name string) string {
-		firstLine, _, _ := strings.Cut(e.start("acquire", "--ttl", "1h", name).wantExit(0), "\n")
+		firstLine, _, _ := strings.Cut(e.start("acquire", "--quiet", "--ttl", "1h", name).wantExit(0), "\n")
 		return strings.TrimPrefix(firstLine, "HOLDFAST_HANDLE=")
 	}
 	for _, args := range [][]string{

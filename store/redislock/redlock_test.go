@@ -34,7 +34,8 @@ func TestConformanceRedlock(t *testing.T) {
 		Reroute:  drivertest.ReplaceAddrs(url, servers[1].Addr(), servers[2].Addr()),
 		NewLogin: newLogin(t, url, servers[1:]...),
 		Crowds:   true,
-		Variant:  true,
+		// With a member paused, that case takes most of a minute.
+		Include: func(name string) bool { return tier.IsLong() || name != "Outage/FailedAcquiresLeaveNothing" },
 	})
 }
 

@@ -44,7 +44,7 @@ jobs:
       - id: list
         run: echo "list=$(scripts/modules list | jq -Rcn '[inputs]')" >>"$GITHUB_OUTPUT"
 
-  # Packages are tested one at a time, so each module gets a machine of its own.
+  # At most two packages are tested at a time, so each module gets a machine of its own.
   test-all:
     needs: modules
     strategy:

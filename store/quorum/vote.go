@@ -101,17 +101,19 @@ const cancelGracePeriod = 50 * time.Millisecond
 
 // vote is broadcast for a single hold.
 func (s *Store) vote(ctx context.Context, result func(votes) error, call func(context.Context, *member) error) votes {
-	return s.broadcast(ctx, 1, result, func(ctx context.Context, m *member) []error { return []error{call(ctx, m)} })[0]
+	callForOne := func(ctx context.Context, m *member) []error { return []error{call(ctx, m)} }
+	return s.broadcast(ctx, 1, result, callForOne, func(int, votes) {})[0]
 }
 
 // broadcast calls all members concurrently and returns the votes for each of n holds. It leaves timeouts to ctx and
-// to the members' drivers.
+// to the members' drivers. After each response, it passes every hold's index and its votes so far to progress.
 //
 // A hold is decided when result no longer returns ErrUnavailable for it. Once one is, broadcast allows the remaining
 // members a grace period, and suspects those that exceed it. It does not wait for a member that is already suspected
 // unless a hold is undecided. Calls that are still in flight then continue in the background for a request timeout.
 func (s *Store) broadcast(
 	ctx context.Context, n int, result func(votes) error, call func(context.Context, *member) []error,
+	progress func(int, votes),
 ) []votes {
 	type response struct {
 		member *member
@@ -158,6 +160,7 @@ func (s *Store) broadcast(
 		case r := <-responses:
 			for i, err := range r.errs {
 				all[i][r.member.index] = err
+				progress(i, all[i])
 			}
 			anySent = anySent || slices.ContainsFunc(r.errs, wasSent)
 			pending = slices.DeleteFunc(pending, func(m *member) bool { return m == r.member })

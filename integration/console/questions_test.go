@@ -162,8 +162,9 @@ func awaitRun(t *testing.T, registry *jobs.Registry, name string, outcome jobs.O
 
 func (s *site) stageDeadlock(t *testing.T) func(*testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testserver.WaitTimeout)
+	ctx, cancel := context.WithCancel(t.Context()) // a deadline would keep the waits out of detection
 	defer cancel()
+	defer time.AfterFunc(testserver.WaitTimeout, cancel).Stop()
 	var holding sync.WaitGroup
 	holding.Add(2)
 	results := make(chan error, 2)

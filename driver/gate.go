@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/holdfast-go/holdfast/internal/tenancy"
 )
 
 // Gate limits the requests that a driver has in flight, so that no amount of other work delays a renewal. Pass each
@@ -61,7 +63,7 @@ const maxPerTenant = 16
 
 // capped reports whether maxPerTenant applies to t.
 func (t *ticket) capped() bool {
-	return t.lane == otherLane && t.tenant != "" && t.tenant != LocalTenant
+	return t.lane == otherLane && t.tenant != "" && t.tenant != tenancy.Local
 }
 
 var errSilent = fmt.Errorf("%w: no response to any request for %v", ErrUnavailable, RequestTimeout)
@@ -164,7 +166,7 @@ func (g *Gate) enter(ctx context.Context, t *ticket) error {
 	if err := ctx.Err(); err != nil {
 		return Classify(err)
 	}
-	t.tenant = TenantOf(ctx)
+	t.tenant = tenancy.Of(ctx)
 	if g.join(t) {
 		return nil
 	}
@@ -329,21 +331,4 @@ func (g *Gate) rejectWaiting(l lane) {
 func ticketOf(e *list.Element) *ticket {
 	t, _ := e.Value.(*ticket)
 	return t
-}
-
-// LocalTenant is the only tenant of a server that does not tell its callers apart. A [Gate] does not limit it.
-const LocalTenant = "local"
-
-type tenantKey struct{}
-
-// WithTenant returns a context for calls that a server makes to its store on behalf of the named tenant. A [Gate] lets
-// tenants take turns.
-func WithTenant(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, tenantKey{}, name)
-}
-
-// TenantOf returns the name that was passed to [WithTenant], or "" if there is none.
-func TenantOf(ctx context.Context) string {
-	name, _ := ctx.Value(tenantKey{}).(string)
-	return name
 }

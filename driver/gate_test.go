@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/tenancy"
 )
 
 const roundTrip = 80 * time.Millisecond
@@ -62,8 +63,8 @@ func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 func TestGateLetsTenantsTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := driver.NewGate(16, nil)
-		busy := driver.WithTenant(t.Context(), "busy")
-		quiet := driver.WithTenant(t.Context(), "quiet")
+		busy := tenancy.With(t.Context(), "busy")
+		quiet := tenancy.With(t.Context(), "quiet")
 		for _, call := range []func(context.Context) error{
 			func(ctx context.Context) error { return g.Do(ctx, takes(roundTrip)) },
 			func(ctx context.Context) error { return g.Release(ctx, takes(roundTrip)) },
@@ -81,14 +82,14 @@ func TestGateLetsTenantsTakeTurns(t *testing.T) {
 }
 
 func TestGateCapsEachTenantsRequestsInFlight(t *testing.T) {
-	for name, want := range map[string]int32{"shop": 16, driver.LocalTenant: 128, "": 128} {
+	for name, want := range map[string]int32{"shop": 16, tenancy.Local: 128, "": 128} {
 		synctest.Test(t, func(t *testing.T) {
 			g := driver.NewGate(256, nil)
 			var flood sync.WaitGroup
 			var started atomic.Int32
 			for range 500 {
 				flood.Go(func() {
-					g.Do(driver.WithTenant(t.Context(), name), func(ctx context.Context) error {
+					g.Do(tenancy.With(t.Context(), name), func(ctx context.Context) error {
 						started.Add(1)
 						return takes(roundTrip)(ctx)
 					})

@@ -29,23 +29,6 @@ func PollBetween(ctx context.Context, shortest, longest time.Duration, try func(
 	}
 }
 
-// pausePollInterval is the longest time between attempts during a pause. It keeps a waiter's queue entry alive, and
-// notices a pause that ends early.
-const pausePollInterval = time.Second
-
-// SleepBeforeRetry is like [SleepJitter], except after a [*PausedError] that lasts longer than backoff. Then it sleeps
-// until the pause should end, but for at most a second, so that a crowd does not flood a store that is recovering.
-func SleepBeforeRetry(ctx context.Context, err error, backoff time.Duration) bool {
-	pause, paused := errors.AsType[*PausedError](err)
-	switch {
-	case !paused || pause.Remaining <= backoff:
-		return SleepJitter(ctx, backoff)
-	case pause.Remaining > pausePollInterval:
-		return SleepJitter(ctx, pausePollInterval)
-	}
-	return Sleep(ctx, pause.Remaining)
-}
-
 // SleepJitter is like [Sleep] for a random duration between d/2 and d.
 func SleepJitter(ctx context.Context, d time.Duration) bool {
 	return Sleep(ctx, d-rand.N(max(d, 0)/2+1))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/tenancy"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
@@ -116,7 +117,7 @@ func (l *choreList) runDue(ctx context.Context, at driver.Instant) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			err := p.run(driver.WithTenant(ctx, l.tenant))
+			err := p.run(tenancy.With(ctx, l.tenant))
 			l.finish(c, p, errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil)
 		})
 	}

@@ -1,4 +1,5 @@
-package driver
+// Package releaser cleans up after failed acquires and releases.
+package releaser
 
 import (
 	"context"
@@ -7,6 +8,8 @@ import (
 	"sort"
 	"sync"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
 const (
@@ -16,7 +19,7 @@ const (
 	maxSpeculativeReleases = 10_000
 
 	// releaseAttemptTimeout allows for a release that takes several requests over a slow network.
-	releaseAttemptTimeout = 4 * RequestTimeout
+	releaseAttemptTimeout = 4 * driver.RequestTimeout
 
 	releaseRetryDelay  = 200 * time.Millisecond
 	releaseRepeatDelay = time.Second
@@ -33,10 +36,10 @@ const (
 // after a second, because an Acquire that was still in flight may reach the server after the first one. If that Acquire
 // got no response, it repeats the release after 3 and 7 seconds too. The owner must therefore not be used again.
 //
-// When it gives up on a release, it calls [Store.Release] with a canceled context, so that the driver can free its
-// local state and stop keeping the entry alive.
+// When it gives up on a release, it calls [driver.Store.Release] with a canceled context, so that the driver can free
+// its local state and stop keeping the entry alive.
 type Releaser struct {
-	store  Store
+	store  driver.Store
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -52,11 +55,11 @@ type Releaser struct {
 
 // A cleanup is one pending release.
 type cleanup struct {
-	hold        *Hold
-	keepUntil   Instant // when a delayed release should free the lock
-	giveUpAt    Instant
-	repeatAt    Instant // 0 until the store has responded once
-	repeats     int     // how many have been scheduled
+	hold        *driver.Hold
+	keepUntil   driver.Instant // when a delayed release should free the lock
+	giveUpAt    driver.Instant
+	repeatAt    driver.Instant // 0 until the store has responded once
+	repeats     int            // how many have been scheduled
 	maxRepeats  int
 	speculative bool
 }
@@ -72,43 +75,44 @@ func (q *fifo) pop() *cleanup {
 	return c
 }
 
-// NewReleaser returns a Releaser for s. Close it before closing s.
-func NewReleaser(s Store) *Releaser {
+// New returns a Releaser for s. Close it before closing s.
+func New(s driver.Store) *Releaser {
 	r := &Releaser{store: s}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
-// Release starts releasing h, with a delay as in [Store.Release], and returns without waiting for the store.
-func (r *Releaser) Release(h *Hold, delay time.Duration) { r.enqueue(newCleanup(h, delay)) }
+// Release starts releasing h, with a delay as in [driver.Store.Release], and returns without waiting for the store.
+func (r *Releaser) Release(h *driver.Hold, delay time.Duration) { r.enqueue(newCleanup(h, delay)) }
 
-// Abandon starts cleaning up after a call to [Store.Acquire] whose caller has given up, and returns without waiting
-// for the store. Its arguments are the request and the results of that call. If the caller made several calls with the
-// same owner, it passes the last result other than a non-waiting ErrHeld, which leaves nothing behind.
+// Abandon starts cleaning up after a call to [driver.Store.Acquire] whose caller has given up, and returns without
+// waiting for the store. Its arguments are the request and the results of that call. If the caller made several calls
+// with the same owner, it passes the last result other than a non-waiting ErrHeld, which leaves nothing behind.
 //
-// After [ErrUnavailable], the request may never have arrived. Such cleanups come after all others, and the Releaser
-// gives up on the oldest when 10,000 are pending.
-func (r *Releaser) Abandon(request *Request, h *Hold, err error) {
-	unanswered := h == nil && IsOutage(err)
+// After [driver.ErrUnavailable], the request may never have arrived. Such cleanups come after all others, and the
+// Releaser gives up on the oldest when 10,000 are pending.
+func (r *Releaser) Abandon(request *driver.Request, h *driver.Hold, err error) {
+	unanswered := h == nil && driver.IsOutage(err)
 	if h == nil {
-		rejected := errors.Is(err, ErrInvalid) || errors.Is(err, ErrUnsupported)
-		neverQueued := errors.Is(err, ErrHeld) && !request.Wait
+		rejected := errors.Is(err, driver.ErrInvalid) || errors.Is(err, driver.ErrUnsupported)
+		neverQueued := errors.Is(err, driver.ErrHeld) && !request.Wait
 		if rejected || neverQueued {
 			return
 		}
-		h = &Hold{Request: *request}
+		h = &driver.Hold{Request: *request}
 	}
 	c := newCleanup(h, 0)
-	c.speculative = errors.Is(err, ErrUnavailable)
+	c.speculative = errors.Is(err, driver.ErrUnavailable)
 	if unanswered {
 		c.maxRepeats = unansweredRepeats
 	}
 	r.enqueue(c)
 }
 
-func newCleanup(h *Hold, delay time.Duration) *cleanup {
-	now := Now()
-	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: now.Add(max(h.TTL, RequestTimeout)), maxRepeats: 1}
+func newCleanup(h *driver.Hold, delay time.Duration) *cleanup {
+	now := driver.Now()
+	giveUpAt := now.Add(max(h.TTL, driver.RequestTimeout))
+	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: giveUpAt, maxRepeats: 1}
 }
 
 // enqueue adds a release to its queue, or schedules its repetition.
@@ -116,7 +120,7 @@ func (r *Releaser) enqueue(c *cleanup) {
 	var evicted *cleanup
 	r.mu.Lock()
 	switch {
-	case c.repeatAt > Now():
+	case c.repeatAt > driver.Now():
 		r.schedule(c)
 	case c.speculative:
 		r.speculative.push(c)
@@ -146,16 +150,16 @@ func (r *Releaser) schedule(c *cleanup) {
 
 // dispatch queues the repetitions that are due and starts workers as needed. The caller must hold r.mu.
 func (r *Releaser) dispatch() {
-	for len(r.repeats) > 0 && (r.closing || r.repeats[0].repeatAt <= Now()) {
+	for len(r.repeats) > 0 && (r.closing || r.repeats[0].repeatAt <= driver.Now()) {
 		c := r.repeats.pop()
-		c.repeatAt = min(c.repeatAt, Now())
+		c.repeatAt = min(c.repeatAt, driver.Now())
 		if r.closing {
 			c.maxRepeats = 0 // more releases in quick succession would not help
 		}
 		r.speculative.push(c)
 	}
 	if len(r.repeats) > 0 && r.repeatTimer == nil {
-		r.repeatTimer = time.AfterFunc(r.repeats[0].repeatAt.Sub(Now()), func() {
+		r.repeatTimer = time.AfterFunc(r.repeats[0].repeatAt.Sub(driver.Now()), func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.repeatTimer = nil
@@ -171,21 +175,21 @@ func (r *Releaser) dispatch() {
 // work performs releases until none is ready.
 func (r *Releaser) work() {
 	for c := r.next(); c != nil; c = r.next() {
-		if r.ctx.Err() != nil || Now() >= c.giveUpAt {
+		if r.ctx.Err() != nil || driver.Now() >= c.giveUpAt {
 			r.giveUp(c)
 			continue
 		}
-		ctx, cancel := WithTimeout(r.ctx, min(c.giveUpAt.Sub(Now()), releaseAttemptTimeout))
+		ctx, cancel := driver.WithTimeout(r.ctx, min(c.giveUpAt.Sub(driver.Now()), releaseAttemptTimeout))
 		err := r.release(ctx, c)
 		cancel()
 		switch {
-		case errors.Is(err, ErrUnavailable):
-			SleepJitter(r.ctx, releaseRetryDelay)
+		case errors.Is(err, driver.ErrUnavailable):
+			driver.SleepJitter(r.ctx, releaseRetryDelay)
 			r.enqueue(c)
 		case c.repeats < c.maxRepeats:
-			c.repeatAt = Now().Add(releaseRepeatDelay << c.repeats)
+			c.repeatAt = driver.Now().Add(releaseRepeatDelay << c.repeats)
 			c.repeats++
-			c.giveUpAt = max(c.giveUpAt, c.repeatAt.Add(RequestTimeout))
+			c.giveUpAt = max(c.giveUpAt, c.repeatAt.Add(driver.RequestTimeout))
 			c.speculative = true
 			r.enqueue(c)
 		}
@@ -207,7 +211,7 @@ func (r *Releaser) next() *cleanup {
 }
 
 func (r *Releaser) release(ctx context.Context, c *cleanup) error {
-	return r.store.Release(ctx, c.hold, max(c.keepUntil.Sub(Now()), 0))
+	return r.store.Release(ctx, c.hold, max(c.keepUntil.Sub(driver.Now()), 0))
 }
 
 func (r *Releaser) giveUp(c *cleanup) {

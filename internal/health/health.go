@@ -1,14 +1,17 @@
-package driver
+// Package health tracks whether a store is usable, for the client and the daemon.
+package health
 
 import (
 	"context"
 	"errors"
 	"sync/atomic"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Health tracks whether a store is usable, judging by the latest call to it. The zero value describes a healthy store.
-// It is safe for concurrent use.
-type Health struct {
+// A Tracker tracks whether a store is usable, judging by the latest call to it. The zero value describes a healthy
+// store. It is safe for concurrent use.
+type Tracker struct {
 	// OnChange, if not nil, is called with the error when the store becomes unusable, and with nil when it recovers.
 	OnChange func(err error)
 
@@ -16,7 +19,7 @@ type Health struct {
 	// often comes to light only after the store has become unusable, when the client reconnects.
 	OnDenied func(err error)
 
-	// OnPaused, if not nil, is called with an [ErrPaused] at the first sign of each pause.
+	// OnPaused, if not nil, is called with an [driver.ErrPaused] at the first sign of each pause.
 	OnPaused func(err error)
 
 	latest atomic.Pointer[failure] // nil while the store is usable
@@ -24,43 +27,43 @@ type Health struct {
 }
 
 // pauseMemory is how long an ErrPaused shows that a pause is under way. A caller that waits retries well within it.
-const pauseMemory = RequestTimeout
+const pauseMemory = driver.RequestTimeout
 
 type failure struct {
 	err    error
-	at     Instant
+	at     driver.Instant
 	denied bool // OnDenied has been called since the store was last usable
 }
 
-// Record notes the result of a call to the store that was made with ctx. An outage and [ErrDenied] make the store
-// unusable. A store that reports a pause is usable, because it renews leases. Any other [ErrRefused] concerns only
-// that request, and is ignored like a call that was [Interrupted].
-func (h *Health) Record(ctx context.Context, err error) {
+// Record notes the result of a call to the store that was made with ctx. An outage and [driver.ErrDenied] make the
+// store unusable. A store that reports a pause is usable, because it renews leases. Any other [driver.ErrRefused]
+// concerns only that request, and is ignored like a call that was [driver.Interrupted].
+func (h *Tracker) Record(ctx context.Context, err error) {
 	switch {
-	case Interrupted(ctx):
-	case IsOutage(err), errors.Is(err, ErrDenied):
+	case driver.Interrupted(ctx):
+	case driver.IsOutage(err), errors.Is(err, driver.ErrDenied):
 		h.recordFailure(err)
-	case errors.Is(err, ErrPaused):
+	case errors.Is(err, driver.ErrPaused):
 		h.recordPause(err)
-	case errors.Is(err, ErrRefused):
+	case errors.Is(err, driver.ErrRefused):
 	case h.Down():
 		h.recordRecovery()
 	}
 }
 
-func (h *Health) recordRecovery() {
+func (h *Tracker) recordRecovery() {
 	previous := h.latest.Swap(nil)
 	if previous != nil && h.OnChange != nil {
 		h.OnChange(nil)
 	}
 }
 
-func (h *Health) recordPause(err error) {
+func (h *Tracker) recordPause(err error) {
 	// A refused renewal may have the same cause as the pause, so only an outage is known to be over.
-	if f := h.latest.Load(); f != nil && IsOutage(f.err) {
+	if f := h.latest.Load(); f != nil && driver.IsOutage(f.err) {
 		h.recordRecovery()
 	}
-	now := Now()
+	now := driver.Now()
 	previous := h.pause.Swap(&failure{err: err, at: now})
 	continued := previous != nil && now.Sub(previous.at) < pauseMemory
 	if !continued && h.OnPaused != nil {
@@ -68,37 +71,37 @@ func (h *Health) recordPause(err error) {
 	}
 }
 
-// Pause returns the latest [ErrPaused] if that pause may still be under way, and otherwise nil.
-func (h *Health) Pause() error {
+// Pause returns the latest [driver.ErrPaused] if that pause may still be under way, and otherwise nil.
+func (h *Tracker) Pause() error {
 	latest := h.pause.Load()
 	if latest == nil {
 		return nil
 	}
 	lasts := pauseMemory
-	if pause, ok := errors.AsType[*PausedError](latest.err); ok && pause.Remaining > 0 {
+	if pause, ok := errors.AsType[*driver.PausedError](latest.err); ok && pause.Remaining > 0 {
 		lasts = min(lasts, pause.Remaining)
 	}
-	if Now().Sub(latest.at) >= lasts {
+	if driver.Now().Sub(latest.at) >= lasts {
 		return nil
 	}
 	return latest.err
 }
 
-// RecordRenewal is like [Health.Record] for a renewal. A store that refuses those is about to cost the client its
+// RecordRenewal is like [Tracker.Record] for a renewal. A store that refuses those is about to cost the client its
 // locks, so that also makes it unusable.
-func (h *Health) RecordRenewal(ctx context.Context, err error) {
-	refusedByStore := errors.Is(err, ErrRefused) && !errors.Is(err, ErrOverloaded)
-	if refusedByStore && !Interrupted(ctx) {
+func (h *Tracker) RecordRenewal(ctx context.Context, err error) {
+	refusedByStore := errors.Is(err, driver.ErrRefused) && !errors.Is(err, driver.ErrOverloaded)
+	if refusedByStore && !driver.Interrupted(ctx) {
 		h.recordFailure(err)
 	} else {
 		h.Record(ctx, err)
 	}
 }
 
-func (h *Health) recordFailure(err error) {
+func (h *Tracker) recordFailure(err error) {
 	previous := h.latest.Load()
 	wasDenied := previous != nil && previous.denied
-	f := &failure{err: err, at: Now(), denied: wasDenied || errors.Is(err, ErrDenied)}
+	f := &failure{err: err, at: driver.Now(), denied: wasDenied || errors.Is(err, driver.ErrDenied)}
 	if !h.latest.CompareAndSwap(previous, f) {
 		return // a concurrent call has recorded an equally recent result
 	}
@@ -111,11 +114,11 @@ func (h *Health) recordFailure(err error) {
 }
 
 // Down reports whether the latest call found the store unusable.
-func (h *Health) Down() bool { return h.latest.Load() != nil }
+func (h *Tracker) Down() bool { return h.latest.Load() != nil }
 
 // FailureSince returns the error of the latest call if that call found the store unusable at or after the given
 // instant, and otherwise nil.
-func (h *Health) FailureSince(since Instant) error {
+func (h *Tracker) FailureSince(since driver.Instant) error {
 	if f := h.latest.Load(); f != nil && f.at >= since {
 		return f.err
 	}

@@ -15,8 +15,10 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -29,18 +31,40 @@ func main() {
 	dir := flag.String("dir", filepath.Join(os.TempDir(), "holdfast-payments"), "absolute path for locks and results")
 	flag.Parse()
 
-	ctx := context.Background()
-	locks, err := filelock.Open(ctx, "file://"+*dir, nil)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, *addr, *dir)
+	stop()
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+// run serves until ctx is done, and then lets the requests in progress finish.
+func run(ctx context.Context, addr, dir string) error {
+	locks, err := filelock.Open(ctx, "file://"+dir, nil)
+	if err != nil {
+		return err
+	}
+	// Close cancels the work under every lock, so it must come after Shutdown has waited for that work.
+	defer locks.Close()
+
 	handler, err := newHandler(ctx, locks)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
-	log.Println("listening on", *addr)
-	server := &http.Server{Addr: *addr, Handler: handler, ReadTimeout: 10 * time.Second}
-	log.Fatal(server.ListenAndServe())
+	server := &http.Server{Addr: addr, Handler: handler, ReadTimeout: 10 * time.Second}
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	log.Println("listening on", addr)
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+	return server.Shutdown(shutdownCtx)
 }
 
 func newHandler(ctx context.Context, locks *holdfast.Client) (http.Handler, error) {

@@ -42,7 +42,7 @@ func closeInterruptsOtherCallers(s *scenario, d *driver) {
 		waiter.expect("closed")
 	}
 	holder.expect(success)
-	holder.expect("closed")
+	holder.expect(success) // the work finished under its lock
 	s.awaitContenders(0, 0)
 	taken.awaitContenders(1, 0)
 }

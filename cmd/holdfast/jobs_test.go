@@ -104,6 +104,19 @@ func testCrashedJob(envs map[string]*env) {
 
 func TestCrashedJobIsInterrupted(t *testing.T) { testCrashedJob(map[string]*env{"job": newFileEnv(t)}) }
 
+func TestJobsShowsOnlyTheStatedLimits(t *testing.T) {
+	e := newFileEnv(t)
+	for range 3 {
+		e.start("cron", "--one-host", "resting", "--", "true").wantExit(0)
+	}
+	e.waitForJob("resting", jobs.OK, jobs.Succeeded)
+	e.start("jobs", "resting").wantExit(0, "unknown; set --at-most or --expect", "unknown; set --expect")
+
+	e.start("cron", "--one-host", "--expect", "1h", "--at-most", "45m", "quick", "--", "true").wantExit(0)
+	e.waitForJob("quick", jobs.OK, jobs.Succeeded)
+	e.start("jobs", "quick").wantExit(0, "hung after    45m", "expected every 1h")
+}
+
 func TestJobThatExceedsAtMostIsFailing(t *testing.T) {
 	e := newFileEnv(t)
 	e.start("cron", "--one-host", "--at-most", "100ms", "job", "--", "sh", "-c", "trap 'exit 0' TERM; sleep 600 & wait").

@@ -14,6 +14,7 @@ import (
 	"github.com/robfig/cron/v3"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
@@ -51,9 +52,12 @@ func run(url string) error {
 
 // exclusive returns a function that runs job, unless another host is running it or has just done so. The
 // hosts' clocks may differ by up to 10 seconds, and the job still runs if the store is back within that time.
+//
+// Each run is recorded with the expectation of one a minute, so "holdfast jobs" reports the job if it stops running.
 func exclusive(ctx context.Context, locks *holdfast.Client, name string, job func(context.Context) error) func() {
+	registry := jobs.New(locks, nil)
 	return func() {
-		err := locks.Do(ctx, name, job, holdfast.Scheduled(20*time.Second), holdfast.HoldAtMost(time.Hour))
+		err := registry.Do(ctx, name, time.Minute, job, holdfast.Scheduled(20*time.Second), holdfast.HoldAtMost(time.Hour))
 		if err != nil && !errors.Is(err, holdfast.ErrHeld) {
 			log.Printf("%s: %v", name, err)
 		}

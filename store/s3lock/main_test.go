@@ -131,5 +131,12 @@ func TestStore(t *testing.T) {
 
 	e.run("MissingPermissionIsNamed", missingPermissionIsNamed)
 	e.run("MissingBucketIsNamed", missingBucketIsNamed)
+
 	e.run("ServerWithoutConditionsIsRejected", serverWithoutConditionsIsRejected)
+	e.run("ServerThatMatchesNothingIsRejected", serverThatMatchesNothingIsRejected)
+	e.run("ServerThatIgnoresUnquotedETagsIsRejected", serverThatIgnoresUnquotedETagsIsRejected)
+	e.run("LocksWork", withEachETagForm(locksWork))
+	e.run("ConcurrentOpensSucceed", withEachETagForm(concurrentOpensSucceed))
+	e.run("OpenThatLosesEveryRaceSucceeds", withEachETagForm(openThatLosesEveryRaceSucceeds))
+	e.run("WriteInFlightIsNotAMismatch", withEachETagForm(writeInFlightIsNotAMismatch))
 }

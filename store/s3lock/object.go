@@ -165,9 +165,12 @@ func (b *bucket) put(ctx context.Context, old *object, next document, value stri
 		return o, 0, err
 	}
 	input := &s3.PutObjectInput{Bucket: &b.name, Key: &o.key, Body: strings.NewReader(string(line) + "\n" + value)}
-	if old.etag == "" {
+	switch {
+	case old.etag == "":
 		input.IfNoneMatch = new("*")
-	} else {
+	case b.unquoteETags:
+		input.IfMatch = new(strings.Trim(old.etag, `"`))
+	default:
 		input.IfMatch = &old.etag
 	}
 	attempts, err = b.call(ctx, actionPut, o.key, func(ctx context.Context, option func(*s3.Options)) error {

@@ -4,6 +4,7 @@ package s3lock
 
 import (
 	"context"
+	"encoding/base64"
 	"os"
 	"path/filepath"
 	"strings"
@@ -101,7 +102,8 @@ func TestResults(t *testing.T) {
 
 // TestStore runs the cases that are specific to S3. They share a server.
 func TestStore(t *testing.T) {
-	e := &env{T: t, server: startServer(t), bucket: s3test.Bucket}
+	encryptionKey := "MINIO_KMS_SECRET_KEY=test:" + base64.StdEncoding.EncodeToString(make([]byte, 32))
+	e := &env{T: t, server: startServer(t, encryptionKey), bucket: s3test.Bucket}
 
 	e.run("RequestCounts", inEachMode(requestCounts))
 	e.run("ContendersNeverDisturbRenewals", inEachMode(contendersNeverDisturbRenewals))
@@ -131,6 +133,8 @@ func TestStore(t *testing.T) {
 
 	e.run("MissingPermissionIsNamed", missingPermissionIsNamed)
 	e.run("MissingBucketIsNamed", missingBucketIsNamed)
+	e.run("UserPolicyDemandsEncryption", userPolicyDemandsEncryption)
+	e.run("BucketPolicyDemandsEncryption", bucketPolicyDemandsEncryption)
 
 	e.run("ServerWithoutConditionsIsRejected", serverWithoutConditionsIsRejected)
 	e.run("ServerThatMatchesNothingIsRejected", serverThatMatchesNothingIsRejected)

@@ -56,6 +56,27 @@ func TestResultTableHasVersion(t *testing.T) {
 	})
 }
 
+func TestUserWhoCannotCreateTheTableIsToldHow(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		a.exec(t, "DROP TABLE holdfast_once", "CREATE USER guest")
+		_, address, _ := strings.Cut(a.dsn, "@")
+		dsn := "guest@" + address
+		if a.isPostgres() {
+			a.exec(t, "REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+			dsn = "postgres://" + dsn
+		} else {
+			a.exec(t, "GRANT SELECT ON * TO guest")
+		}
+		db, err := sql.Open(a.driver, dsn)
+		must(t, err)
+		defer db.Close()
+		_, err = once.NewSQLStore(t.Context(), db)
+		if text := fmt.Sprint(err); strings.Contains(text, "CREATE TABLE") || !strings.Contains(text, "holdfast schema") {
+			t.Errorf("NewSQLStore = %v, want the name of the command that prints the script, and not the script", err)
+		}
+	})
+}
+
 func TestExpiredRowsAreDeleted(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		a.exec(t, "INSERT INTO holdfast_once VALUES ('a', 'x', 0), ('it''s', 'x', 0)")

@@ -46,7 +46,7 @@ func run(ctx context.Context, addr, dir string) error {
 		return err
 	}
 	// Close cancels the work under every lock, so it must come after Shutdown has waited for that work.
-	defer locks.Close()
+	defer func() { _ = locks.Close() }()
 
 	handler, err := newHandler(ctx, locks)
 	if err != nil {

@@ -5,6 +5,7 @@ package redislock_test
 import (
 	"context"
 	"errors"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -50,8 +51,19 @@ type goRedisStore struct {
 func (s goRedisStore) Close() error { return errors.Join(s.Store.Close(), s.client.Close()) }
 
 // documentedUser creates a user with the permissions listed in docs/stores/redis.md.
-var documentedUser = strings.Fields("--user locker on >p@ss resetchannels ~holdfast:* &holdfast:* " +
-	"+@read +@write +@scripting +@pubsub +@connection +select +time +wait +info +cluster")
+var documentedUser = strings.Fields("--user locker on >p@ss resetchannels " + documentedRules("locker"))
+
+// documentedRules returns the ACL rules that docs/stores/redis.md gives to a user.
+func documentedRules(user string) string {
+	page, err := os.ReadFile("../../docs/stores/redis.md")
+	if err != nil {
+		panic(err)
+	}
+	_, rest, _ := strings.Cut(string(page), "ACL SETUSER "+user+" on '>PASSWORD' resetchannels ")
+	command, _, _ := strings.Cut(rest, "\n\n")
+	unquoted := strings.NewReplacer("'", "", `\`, "").Replace(command)
+	return strings.Join(strings.Fields(unquoted), " ")
+}
 
 func asDocumentedUser(url string) string { return strings.Replace(url, "//", "//locker:p%40ss@", 1) }
 

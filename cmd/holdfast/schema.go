@@ -7,9 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-go/holdfast/fence"
-	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/mongolock"
@@ -23,37 +20,37 @@ func (a *app) schemaCommand() *cobra.Command {
 		Use:   "schema",
 		Short: "Print the tables, indexes or permissions that a store needs",
 		Long: `Print the statements that create the tables for locks, idempotency records,
-fencing tokens and transaction locks, or the required permissions: a Role for
-Kubernetes, and an IAM policy for S3. The store is not contacted, and except for
-S3 only the scheme of its URL is used. For MongoDB, it prints a mongosh script
-that creates the indexes. The output is safe to apply repeatedly.`,
-		Example: `  holdfast schema --store postgres:// | psql shop
-  holdfast schema --store mysql:// | mysql shop
+fencing tokens and transaction locks, and that grant their use to the user in the
+store's URL. For Kubernetes it prints a Role, for S3 an IAM policy, and for MongoDB
+a mongosh script that creates the indexes. The store is not contacted, so the URL
+needs no password. The output is safe to apply repeatedly.`,
+		Example: `  holdfast schema --store postgres://locker@db/shop | psql shop
+  holdfast schema --store mysql://locker@db/shop | mysql shop
   holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js
   holdfast schema --store kubernetes:// | kubectl apply -n shop -f -
   holdfast schema --store s3://my-bucket/holdfast > policy.json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var schema string
+			var err error
 			scheme := anystore.Scheme(a.store)
 			switch {
 			case strings.HasPrefix(scheme, "mysql"), strings.HasPrefix(scheme, "mariadb"):
-				schema = mysqllock.Schema + once.MySQLSchema + fence.MySQLSchema + sqlrow.MySQLSchema
+				schema = mysqllock.Script(a.store)
 			case strings.HasPrefix(scheme, "postgres"):
-				schema = pglock.Schema + once.PostgresSchema + fence.PostgresSchema
+				schema, err = pglock.Script(a.store)
 			case scheme == "mongodb":
 				schema = mongolock.Schema()
 			case scheme == "kubernetes":
 				schema = kubelock.Role
 			case scheme == "s3":
-				policy, err := s3lock.Policy(a.store)
-				if err != nil {
-					return err
-				}
-				schema = policy
+				schema, err = s3lock.Policy(a.store)
 			default:
 				return errors.New("only mysql://, postgres://, mongodb://, kubernetes:// and s3:// have a schema; " +
 					"select one with --store")
+			}
+			if err != nil {
+				return err
 			}
 			if err := a.validate(cmd); err != nil {
 				return err

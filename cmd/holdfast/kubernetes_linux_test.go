@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -41,6 +42,12 @@ func testKubernetesSchema(e *env, cluster *kubetest.Server) {
 	noError(e.T, cluster.Admin.Do(http.MethodPut, path, role, nil))
 	e.waitFor("the Role to take effect", func() bool { return user.Can("patch") })
 	e.start("doctor").wantExit(0, "kubernetes", "namespace schema", "A: consensus")
+
+	manifest, err := os.ReadFile("../../deploy/kubernetes/replicas.yaml")
+	noError(e.T, err)
+	if _, rules, _ := strings.Cut(role, "\nrules:"); !strings.Contains(string(manifest), "\nrules:"+rules+"---") {
+		e.Errorf("the daemon's Role differs from these rules:%s", rules)
+	}
 }
 
 func testBreakWithWaiter(e *env) {

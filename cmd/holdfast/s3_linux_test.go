@@ -24,7 +24,7 @@ func TestS3(t *testing.T) {
 		"Break":   testBreakWithWaiter,
 		"Cron":    testCronAfterExpiry,
 		"Doctor": func(e *env) {
-			e.start("doctor").wantExit(0, "s3://locks/holdfast/ at http://"+minio.Addr())
+			e.start("doctor").wantExit(0, "class     C", "s3://locks/holdfast/ at http://"+minio.Addr())
 		},
 		"Once": func(e *env) {
 			e.start("once", "migration", "--", "echo", "first").wantExit(0, "first")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -19,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 
@@ -117,9 +119,9 @@ func TestLoginSurvivesDeadConnection(t *testing.T) {
 	check(t, lease.Renew(t.Context()))
 }
 
-// startWithAuth starts a server on which the user shop, with the password p@ss, may use locks that begin with "shop/".
-// Auth tokens expire after two seconds.
-func startWithAuth(t *testing.T) (addr string) {
+// startWithAuth starts a server on which the user shop, with the password p@ss, may use locks that begin with "shop/",
+// and keys that begin with one of keyPrefixes. Auth tokens expire after two seconds.
+func startWithAuth(t *testing.T, keyPrefixes ...string) (addr string) {
 	t.Helper()
 	signingKey := filepath.Join(t.TempDir(), "key")
 	check(t, os.WriteFile(signingKey, []byte(rand.Text()), 0o600))
@@ -130,8 +132,10 @@ func startWithAuth(t *testing.T) (addr string) {
 		must(admin.UserAdd(ctx, user, "p@ss"))
 		must(admin.UserGrantRole(ctx, user, user))
 	}
-	must(admin.RoleGrantPermission(ctx, "shop", "holdfast/shop/",
-		clientv3.GetPrefixRangeEnd("holdfast/shop/"), clientv3.PermissionType(clientv3.PermReadWrite)))
+	for _, prefix := range append(keyPrefixes, "holdfast/shop/") {
+		must(admin.RoleGrantPermission(ctx, "shop", prefix,
+			clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)))
+	}
 	must(admin.AuthEnable(ctx))
 	return c.Nodes[0].Addr()
 }
@@ -148,6 +152,26 @@ func TestOpenChecksCredentials(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), want) || !isPermanentDenial(err) {
 			t.Errorf("OpenStore as %q = %v, want a permanent error with %q", login, err, want)
 		}
+	}
+}
+
+func TestDocumentedPermissionsAreEnough(t *testing.T) {
+	t.Parallel()
+	page := string(must(os.ReadFile("../../docs/stores/etcd.md")))
+	command := regexp.MustCompile(`grant-permission locker --prefix=true readwrite (\S+)`)
+	var prefixes []string
+	for _, match := range command.FindAllStringSubmatch(page, -1) {
+		prefixes = append(prefixes, match[1])
+	}
+
+	url, ctx := "etcd://shop:p%40ss@"+startWithAuth(t, prefixes...), t.Context()
+	a, b := open(t, url, nil), open(t, url, nil)
+	lease := must(a.Acquire(ctx, "job"))
+	waiter := startWaiter(t, b, "job")
+	check(t, errors.Join(lease.Renew(ctx), lease.Release(), <-waiter))
+	must(must(once.ResultsOf(ctx, a.Store())).CompareAndSwap(ctx, "key", "", "value", time.Hour))
+	if info := a.Info(); info.Class != driver.ClassA || len(info.Warnings) > 0 {
+		t.Errorf("class %s with the warnings %q, want class A and none", info.Class, info.Warnings)
 	}
 }
 

@@ -3,6 +3,7 @@ package supervise
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -63,14 +64,18 @@ func TestJobControl(t *testing.T) {
 
 // A script's background job survives SIGINT and SIGQUIT from the terminal.
 func TestBackgroundJob(t *testing.T) {
+	// A signal interrupts the script's wait, unless it arrives between two of them.
 	term := onTerminal(t, "sh", "-c", `trap "echo script" INT QUIT
 		$RUN sh -c 'echo up; until [ -e $LOCK.go ]; do sleep 0.01; done; echo survived' &
-		wait; wait; : >$LOCK.go; wait`)
+		until wait; do :; done`)
 	term.waitForOutput("up")
 	term.send("\x03")
 	term.waitForOutput("script")
 	term.send("\x1c")
 	term.waitForOutput("script")
+	if err := os.WriteFile(filepath.Join(term.dir, "lock.go"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	term.waitForOutput("survived")
 	term.wantExit(0)
 }

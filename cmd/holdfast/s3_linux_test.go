@@ -19,6 +19,9 @@ func TestS3(t *testing.T) {
 	noError(t, s3test.AddUser(minio.Addr(), "deployer", "deployer-secret", policy))
 	url := s3test.URL(minio.Addr(), "deployer", "deployer-secret")
 
+	testUnusedStore(e)
+	e.start("run", "first", "--", "true").wantExit(0)
+
 	for name, test := range map[string]func(*env){
 		"Handles": testHandles,
 		"Break":   testBreakWithWaiter,

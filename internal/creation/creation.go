@@ -1,0 +1,29 @@
+// Package creation lets the commands that acquire nothing, such as holdfast ls, use a store without creating anything
+// in it. A mistyped URL then gives an error, instead of an empty listing and a schema in somebody else's database.
+//
+// A store that is opened with a context from [Forbid] skips the checks that write. If it finds that its schema, root or
+// directory is missing, it returns [Unused].
+package creation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+type key struct{}
+
+// Forbid returns a context in which a store creates nothing. Such a store is not meant for acquiring locks.
+func Forbid(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, true) }
+
+// Allow undoes [Forbid].
+func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, false) }
+
+// Forbidden reports whether [Forbid] applies to ctx.
+func Forbidden(ctx context.Context) bool { return ctx.Value(key{}) == true }
+
+// ErrUnused is the permanent error that [Unused] wraps.
+var ErrUnused = errors.New("Holdfast has not been used") //nolint:staticcheck // a proper noun
+
+// Unused returns the error for a place, such as "database shop", in which nothing has been created yet.
+func Unused(place string) error { return fmt.Errorf("%w in %s; check the URL", ErrUnused, place) }

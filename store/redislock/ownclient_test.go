@@ -7,10 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
 )
 
 // onOwnClient returns a store on a rueidis client that is configured as the documentation of New says.
@@ -47,4 +51,16 @@ func TestOwnClientTakesGracePeriod(t *testing.T) {
 	url := startServer(t).URL()
 	_, err := onOwnClient(t, url, redislock.Grace(10*time.Minute)).Acquire(t.Context(), lease("a"))
 	wantError(t, "Acquire during the pause", err, driver.ErrPaused)
+}
+
+func TestLossBlamesExhaustedPool(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	client := redis.NewClient(&redis.Options{Addr: startServer(t).Addr(), PoolSize: 1, PoolTimeout: time.Minute})
+	defer client.Close()
+	storetest.WantLossBlamesPool(t, goredislock.New(client), func() func() {
+		conn := client.Conn()
+		must(t, conn.Ping(t.Context()).Err())
+		return func() { must(t, conn.Close()) }
+	})
 }

@@ -1,0 +1,44 @@
+// Package overdue lets a driver say what a renewal is waiting for. The client sends another renewal long before the
+// first one fails, so without that it would blame the server for every delay.
+package overdue
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+var errNoResponse = fmt.Errorf("%w: no response to a renewal", driver.ErrUnavailable)
+
+// ErrSharedPool is the explanation of a driver that uses the application's pool, but cannot tell whether a request has
+// obtained a connection from it.
+var ErrSharedPool = fmt.Errorf("%w, which may still be waiting for a connection from the application's pool",
+	errNoResponse)
+
+// A Reason says why one renewal has not completed. Its zero value is ready, and it is safe for concurrent use.
+type Reason struct{ explanation atomic.Pointer[error] }
+
+// Err returns the latest explanation, or else an error that says that the store has not responded.
+func (r *Reason) Err() error {
+	if err := r.explanation.Load(); err != nil && *err != nil {
+		return *err
+	}
+	return errNoResponse
+}
+
+type key struct{}
+
+// WithReason returns a context in which [Explain] sets r.
+func WithReason(ctx context.Context, r *Reason) context.Context {
+	return context.WithValue(ctx, key{}, r)
+}
+
+// Explain sets the error to report if the renewal that ctx belongs to becomes overdue. The error must match
+// [driver.ErrUnavailable], or be nil to restore the default. For any other request, Explain does nothing.
+func Explain(ctx context.Context, err error) {
+	if r, ok := ctx.Value(key{}).(*Reason); ok {
+		r.explanation.Store(&err)
+	}
+}

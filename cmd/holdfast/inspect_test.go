@@ -36,10 +36,11 @@ func TestList(t *testing.T) {
 	e.launch("sh", "-c", "holdfast ls 1</dev/null").wantExit(74, "cannot write the output")
 }
 
-func TestShowDistinguishesFinishedJob(t *testing.T) {
+func TestListingsDistinguishFinishedJob(t *testing.T) {
 	e := serveStore(t, memlock.New(), nil)
 	e.start("cron", "--at-least", "1h", "report", "--", "true").wantExit(0)
 	e.start("show", "--exit-code", "report").wantExit(75, "released, free in")
+	e.start("ls").wantExit(0, "released, free in")
 }
 
 func TestDoctor(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -34,6 +35,20 @@ func TestClassify(t *testing.T) {
 		atOpen := driver.OpenError(err)
 		if driver.IsTemporary(atOpen) == tt.denied || !errors.Is(atOpen, tt.err) {
 			t.Errorf("OpenError(%q) = %q, want permanent = %t", err, atOpen, tt.denied)
+		}
+	}
+}
+
+func TestOpenErrorHintsOnlyAtHandshakes(t *testing.T) {
+	for text, want := range map[string]int{
+		"EOF":                                 1,
+		"received unknown message type: 100":  1,
+		"dial tcp 10.0.0.1:6379: i/o timeout": 0,
+		"the server is read-only":             0,
+	} {
+		err := driver.OpenError(driver.OpenError(driver.Classify(errors.New(text))))
+		if hints := strings.Count(err.Error(), "check the URL"); hints != want || !driver.IsOutage(err) {
+			t.Errorf("%q has %d hints, want an outage with %d", err, hints, want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,4 +88,28 @@ func TestRunsAreRecorded(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestExpectationMustExceedMinimum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fleet{t: t}
+		locks, err := holdfast.New(storeWithResults{holdfasttest.New(), once.NewMemoryStore()}, nil)
+		f.check(err)
+		defer locks.Close()
+		locker := gocronlock.NewLocker(locks, 10*period)
+		scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
+		f.check(err)
+		task := locker.Task("job", period, func(context.Context) error { return nil })
+		_, err = scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName("job"))
+		f.check(err)
+		scheduler.Start()
+		time.Sleep(period + time.Second)
+		f.check(scheduler.Shutdown())
+
+		job, err := jobs.New(locks, nil).Get(t.Context(), "job")
+		f.check(err)
+		if run := job.Runs[0]; !strings.Contains(run.Detail, "must exceed the minimum hold time") {
+			t.Errorf("recorded %+v, want a failure that names the minimum", run)
+		}
+	})
 }

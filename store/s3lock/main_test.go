@@ -135,6 +135,7 @@ func TestStore(t *testing.T) {
 	e.run("MissingBucketIsNamed", missingBucketIsNamed)
 	e.run("UserPolicyDemandsEncryption", userPolicyDemandsEncryption)
 	e.run("BucketPolicyDemandsEncryption", bucketPolicyDemandsEncryption)
+	e.run("UnsupportedEncryptionIsNamed", unsupportedEncryptionIsNamed)
 
 	e.run("ServerWithoutConditionsIsRejected", serverWithoutConditionsIsRejected)
 	e.run("ServerThatMatchesNothingIsRejected", serverThatMatchesNothingIsRejected)

@@ -77,6 +77,25 @@ func TestUserWhoCannotCreateTheTableIsToldHow(t *testing.T) {
 	})
 }
 
+// The grants in a lock store's errors do not cover this table, which may not exist yet.
+func TestUserWhoCannotReadTheTableIsToldHow(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		a.exec(t, "CREATE USER stranger", "CREATE TABLE other (id INT)", "GRANT SELECT ON other TO stranger")
+		_, address, _ := strings.Cut(a.dsn, "@")
+		dsn := "stranger@" + address
+		if a.isPostgres() {
+			dsn = "postgres://" + dsn
+		}
+		db, err := sql.Open(a.driver, dsn)
+		must(t, err)
+		defer db.Close()
+		_, err = once.NewSQLStore(t.Context(), db)
+		if !strings.Contains(fmt.Sprint(err), "holdfast schema") {
+			t.Errorf("NewSQLStore = %v, want the name of the command that prints the grants", err)
+		}
+	})
+}
+
 func TestExpiredRowsAreDeleted(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		a.exec(t, "INSERT INTO holdfast_once VALUES ('a', 'x', 0), ('it''s', 'x', 0)")

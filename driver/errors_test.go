@@ -43,6 +43,7 @@ func TestOpenErrorHintsOnlyAtHandshakes(t *testing.T) {
 	for text, want := range map[string]int{
 		"EOF":                                 1,
 		"received unknown message type: 100":  1,
+		"failed to receive message: too long": 1,
 		"dial tcp 10.0.0.1:6379: i/o timeout": 0,
 		"the server is read-only":             0,
 	} {

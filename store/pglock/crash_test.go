@@ -1,0 +1,236 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// A fault ends the server and returns a new client of its successor. Every commit is lost that did not wait, unless a
+// later one did.
+type fault func() driver.Store
+
+// In each scenario, h holds the lock "job" with the default TTL, and the change in question is the last before the fault.
+var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver.Hold, fail fault){
+	"Release": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		check(t, store.Release(t.Context(), h, 0))
+		store = fail()
+		// This also shows that the fault does lose what it can.
+		if entries := queueOf(t, store); len(entries) != 1 || entries[0].ExpiresIn > driver.DefaultTTL {
+			t.Fatalf("the queue is %+v, want the released entry, which expires within the default TTL", entries)
+		}
+		check(t, store.Release(t.Context(), h, 0))
+		wantLaterToken(t, acquire(t, store, "job"), h)
+	},
+	"ReleaseAndGrant": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		check(t, store.Release(t.Context(), h, 0))
+		next := acquire(t, store, "job")
+		wantSoleHolder(t, fail(), next, h)
+	},
+	"HandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		r := newRequest("job")
+		enqueue(t, store, r) // gives the client time to start listening
+		r.TTL *= 2
+		await := startWaiter(t, store, r)
+		eventually(t, "the waiter to return", func() bool { return queueOf(t, store)[1].TTL == r.TTL })
+		check(t, store.Release(t.Context(), h, 0))
+		next := await()
+		wantSoleHolder(t, fail(), next, h)
+	},
+	"UnconfirmedHandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		r := newRequest("job")
+		enqueue(t, store, r)
+		check(t, store.Release(t.Context(), h, 0))
+		store = fail()
+		if _, err := store.Acquire(t.Context(), r); !errors.Is(err, driver.ErrHeld) {
+			t.Errorf("the waiter's Acquire = %v, want ErrHeld, because its grant was lost", err)
+		}
+	},
+	"GrantThatNotifies": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		r := newRequest("job")
+		enqueue(t, store, r)
+		check(t, store.Release(t.Context(), h, time.Millisecond))
+		eventually(t, "the delay to end", func() bool { return len(queueOf(t, store)) == 1 })
+		next := startWaiter(t, store, r)()
+		wantSoleHolder(t, fail(), next, h)
+	},
+	"ReleaseAfterLongRenewal": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		adopted := *h
+		adopted.TTL = 24 * time.Hour
+		check(t, renew(t, store, &adopted))
+		enqueue(t, store, newRequest("job"))
+		check(t, store.Release(t.Context(), h, 0))
+		wantLost(t, fail(), h)
+	},
+	"CanceledWaitWithLongTTL": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		r := newRequest("job")
+		enqueue(t, store, r)
+		check(t, renew(t, store, h)) // makes the waiter's entry durable
+		check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
+		if entries := queueOf(t, fail()); len(entries) != 1 {
+			t.Errorf("the queue is %+v, want only the holder", entries)
+		}
+	},
+	"DelayedRelease": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		enqueue(t, store, newRequest("job"))
+		check(t, store.Release(t.Context(), h, time.Hour))
+		store = fail()
+		wantLost(t, store, h)
+		if entries := queueOf(t, store); len(entries) == 0 || entries[0].ExpiresIn < 30*time.Minute {
+			t.Errorf("the queue is %+v, want an entry that stays for the delay", entries)
+		}
+	},
+	"Break": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		enqueue(t, store, newRequest("job"))
+		check(t, breakHold(t.Context(), store, h))
+		wantLost(t, fail(), h)
+	},
+	"Result": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
+		check(t, store.Release(t.Context(), h, 0))
+		runs := 0
+		run := func(store driver.Store) {
+			runner := newRunner(t, store)
+			_, err := once.Do(t.Context(), runner, "payment", func(context.Context) (int, error) {
+				runs++
+				return runs, nil
+			})
+			check(t, err)
+		}
+		run(store)
+		run(fail())
+		if runs != 1 {
+			t.Errorf("the function ran %d times", runs)
+		}
+	},
+}
+
+func TestCrashLosesOnlyPlainReleases(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	for _, setting := range []struct {
+		name  string
+		start func(*testing.T) (url string, fail fault)
+	}{{"Crash", startCrashing}, {"CrashBehindPooler", startCrashingBehindPooler}, {"Promotion", startFailingOver}} {
+		for name, scenario := range crashScenarios {
+			t.Run(setting.name+"/"+name, func(t *testing.T) {
+				url, fail := setting.start(t)
+				store := openStore(t, url)
+				scenario(t, store, startWaiter(t, store, requestWithTTL("job", driver.DefaultTTL))(), fail)
+			})
+		}
+	}
+}
+
+// These settings leave the WAL writer as the only process that flushes in the background.
+var noBackgroundFlushes = []string{"-c", "autovacuum=off", "-c", "bgwriter_lru_maxpages=0"}
+
+func startCrashing(t *testing.T) (url string, fail fault) {
+	s := startServer(t, noBackgroundFlushes...)
+	return s.URL(), crashOf(t, s)
+}
+
+func startCrashingBehindPooler(t *testing.T) (url string, fail fault) {
+	s := startServer(t, noBackgroundFlushes...)
+	return startPooler(t, s).URL(), crashOf(t, s)
+}
+
+func crashOf(t *testing.T, s *pgtest.Server) fault {
+	kill := stopWALWriter(t, s)
+	return func() driver.Store {
+		kill()
+		check(t, s.Restart())
+		return openStore(t, s.URL())
+	}
+}
+
+func startFailingOver(t *testing.T) (url string, fail fault) {
+	p := &pair{primary: startServer(t, noBackgroundFlushes...)}
+	p.standby = startStandby(t, p.primary)
+	p.makeSynchronous(t)
+	kill := stopWALWriter(t, p.primary)
+	return p.primary.URL(), func() driver.Store {
+		kill()
+		check(t, p.standby.Promote())
+		return openStore(t, p.standby.URL())
+	}
+}
+
+// stopWALWriter keeps the commits that do not wait in the server's memory, where not even a standby gets them. The
+// returned function makes the server exit without a flush.
+func stopWALWriter(t *testing.T, s *pgtest.Server) (kill func()) {
+	t.Helper()
+	conn := connect(t, s.URL())
+	var pid int
+	isAsleep := func() bool {
+		const query = "SELECT pid FROM pg_stat_activity WHERE lower(wait_event) = 'walwritermain'"
+		return conn.QueryRow(t.Context(), query).Scan(&pid) == nil
+	}
+	// While it is awake, the writer may hold a lock that every commit needs.
+	eventually(t, "the WAL writer to stop in its sleep", func() bool {
+		if !isAsleep() {
+			return false
+		}
+		check(t, syscall.Kill(pid, syscall.SIGSTOP))
+		if isAsleep() {
+			return true
+		}
+		check(t, syscall.Kill(pid, syscall.SIGCONT))
+		return false
+	})
+	kill = sync.OnceFunc(func() {
+		check(t, s.Signal(syscall.SIGQUIT))
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+		eventually(t, "the server to exit", s.Exited)
+	})
+	t.Cleanup(kill)
+	return kill
+}
+
+// queueOf returns the holders and waiters of the lock "job".
+func queueOf(t *testing.T, store driver.Store) (entries []driver.Contender) {
+	t.Helper()
+	for lock, err := range store.List(t.Context(), "job", true) {
+		check(t, err)
+		entries = slices.Concat(lock.Holders, lock.Waiters)
+	}
+	return entries
+}
+
+func wantLost(t *testing.T, store driver.Store, h *driver.Hold) {
+	t.Helper()
+	if err := renew(t, store, h); !errors.Is(err, driver.ErrLost) {
+		t.Errorf("Renew of the old hold = %v, want ErrLost", err)
+	}
+}
+
+// wantSoleHolder checks that h has replaced the previous hold, and that the next grant has a later token still.
+func wantSoleHolder(t *testing.T, store driver.Store, h, previous *driver.Hold) {
+	t.Helper()
+	wantLaterToken(t, h, previous)
+	wantLost(t, store, previous)
+	wantHeld(t, store, "job")
+	check(t, store.Release(t.Context(), h, 0))
+	wantLaterToken(t, acquire(t, store, "job"), h)
+}
+
+func newRunner(t *testing.T, store driver.Store) *once.Runner {
+	t.Helper()
+	locks, err := holdfast.New(store, nil)
+	check(t, err)
+	t.Cleanup(func() { _ = locks.Close() })
+	results, err := once.ResultsOf(t.Context(), store)
+	check(t, err)
+	return &once.Runner{Locks: locks, Results: results}
+}

@@ -47,7 +47,11 @@ func measureLoopback(j *job, _ *store, lib *library) (sample, error) {
 	if n == 0 {
 		return sample{"cycles_per_s": 0}, nil
 	}
-	return sample{"cycles_per_s": n / u.elapsed().Seconds(), "client_cpu_us": 1000 * millis(u.process) / n}, nil
+	return sample{
+		"cycles_per_s":     n / u.elapsed().Seconds(),
+		"cycles_per_cpu_s": n / (u.process + u.servers).Seconds(),
+		"client_cpu_us":    1000 * millis(u.process) / n,
+	}, nil
 }
 
 // countCycles returns the increase of a counter during the window, which follows a warm-up.

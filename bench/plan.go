@@ -39,6 +39,7 @@ var sections = []*section{
 		stores: queueingStores, accepts: supportsCrowds,
 	},
 	{name: "commit", measure: measureCommits, clients: []int{24}, stores: []*store{&replicatedPostgres}},
+	{name: "flush", measure: measureService, clients: []int{1}, repeated: true, stores: []*store{&slowDiskPostgres}},
 	{
 		name: "service", measure: measureService, clients: []int{1, 64}, repeated: true,
 		stores: []*store{&redisService, &embeddedService, &etcdService},

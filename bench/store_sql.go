@@ -20,6 +20,8 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 )
 
+const cirelloName = "cirello.io/pglock"
+
 const (
 	postgresURL = "postgres://postgres@%s/postgres?sslmode=disable"
 	mysqlURL    = "mysql://root@%s/test?tls=false"
@@ -29,7 +31,7 @@ var postgres = store{
 	name: "postgres", title: "PostgreSQL", start: startPostgres, protocol: postgresProtocol,
 	libraries: []*library{
 		holdfastOn(postgresURL),
-		{name: "cirello.io/pglock", open: openCirello},
+		{name: cirelloName, open: openCirello},
 		builtinLock("pg_advisory_lock", dialPostgres,
 			"SELECT true FROM pg_advisory_lock(hashtextextended($1, 0))", "SELECT pg_advisory_unlock(hashtextextended($1, 0))"),
 	},
@@ -40,6 +42,10 @@ const standbyRoundTrip = 40 * time.Millisecond
 
 var replicatedPostgres = store{
 	name: postgres.name, title: postgres.title, start: startReplicatedPostgres, libraries: postgres.libraries,
+}
+
+var slowDiskPostgres = store{
+	name: postgres.name, title: postgres.title, start: startSlowDiskPostgres, libraries: postgres.libraries,
 }
 
 var mysql = store{
@@ -69,6 +75,12 @@ func startPostgresWith(srv *server, args ...string) (*pgtest.Server, error) {
 	}
 	srv.add(s.Addr(), s.Close)
 	return s, querySQLVersion(srv, "PostgreSQL", dialPostgres)
+}
+
+// startSlowDiskPostgres adds 3 ms to every flush of a commit, as a network disk would.
+func startSlowDiskPostgres(srv *server) error {
+	_, err := startPostgresWith(srv, "-c", "commit_delay=3000", "-c", "commit_siblings=0")
+	return err
 }
 
 // startReplicatedPostgres makes every commit wait for pg_receivewal, which acts as a distant synchronous standby.

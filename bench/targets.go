@@ -26,6 +26,9 @@ var (
 	// maxDistantGaps are in round trips, with 16 clients in the latency section.
 	maxDistantGaps = map[string]float64{"redis": 1.03, "etcd": 1.15, "zookeeper": 1.15, "mariadb": 1.5, "postgres": 2.2}
 
+	// minPostgresEfficiency is in cycles per CPU-second relative to the peer, by the number of goroutines.
+	minPostgresEfficiency = map[int]float64{1: 0.9, 64: 0.7}
+
 	// minRates are relative to each peer.
 	minRates = map[cellID]float64{
 		{"loopback", "redis", holdfastName, 1}:  0.9,
@@ -97,7 +100,13 @@ func printScaleTargets(r *results) {
 			atMost(5, ratio("total_cpu_pct", etcdMutexName, largeCrowd), "the CPU time relative to "+etcdMutexName)
 			atMost(0, c.median("unserved"), "the number of waiters not served")
 		case c.Section == "commit":
-			atLeast(150, c.median("cycles_per_s"), "the number of grants per second")
+			atLeast(1.8, ratio("cycles_per_s", cirelloName, c.Clients), "the rate relative to "+cirelloName)
+		case c.Section == "flush":
+			atLeast(1.6, ratio("cycles_per_s", cirelloName, c.Clients), "the rate relative to "+cirelloName)
+		case c.Section == "loopback" && c.Store == postgres.name:
+			if limit, ok := minPostgresEfficiency[c.Clients]; ok {
+				atLeast(limit, ratio("cycles_per_cpu_s", cirelloName, c.Clients), "the efficiency relative to "+cirelloName)
+			}
 		case c.Section == "service":
 			atLeast(0.85, ratio("cycles_per_cpu_s", plainHTTPName, c.Clients), "the efficiency relative to "+plainHTTPName)
 		}

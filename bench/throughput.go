@@ -44,7 +44,7 @@ func measureCommits(j *job, _ *store, lib *library) (sample, error) {
 // serviceWindow returns the length of a sample of a lock service.
 func serviceWindow(d time.Duration) time.Duration { return d / 4 }
 
-// measureService measures what a cycle costs a lock service and its client together.
+// measureService measures what a cycle costs a server and its client together.
 func measureService(j *job, _ *store, lib *library) (sample, error) {
 	locks, err := openGoroutines(j, lib, 1)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 // with the application until it is undone. The lock must then be lost with an error that names the pool. It closes s.
 func WantLossBlamesPool(t *testing.T, s driver.Store, exhaust func() (undo func())) {
 	t.Helper()
-	locks, err := holdfast.New(s, &holdfast.Options{TTL: 5 * time.Second})
+	// The first renewal must become overdue before the lease ends, even if the machine stalls.
+	locks, err := holdfast.New(s, &holdfast.Options{TTL: 9 * time.Second})
 	Check(t, err)
 	defer locks.Close()
 	lease, err := locks.Acquire(t.Context(), "exhausted-pool")

@@ -133,6 +133,21 @@ func TestCrashLosesOnlyPlainReleases(t *testing.T) {
 	}
 }
 
+// The record that commits can be lost must itself be durable, even if the request that makes it need not be.
+func TestCrashPausesIfWaiterFirstNoticedLazyCommits(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	s := startServer(t, noBackgroundFlushes...)
+	store := openStore(t, s.URL())
+	acquire(t, store, "job")
+	configure(t, s, "synchronous_commit", "off")
+	fail := crashOf(t, s)
+
+	enqueue(t, store, newRequest("job"))
+	acquire(t, store, "other")
+	wantPaused(t, fail(), newRequest("other"), "restarted")
+}
+
 // These settings leave the WAL writer as the only process that flushes in the background.
 var noBackgroundFlushes = []string{"-c", "autovacuum=off", "-c", "bgwriter_lru_maxpages=0"}
 

@@ -17,7 +17,7 @@ func WantLossBlamesPool(t *testing.T, s driver.Store, exhaust func() (undo func(
 	// The first renewal must become overdue before the lease ends, even if the machine stalls.
 	locks, err := holdfast.New(s, &holdfast.Options{TTL: 9 * time.Second})
 	Check(t, err)
-	defer locks.Close()
+	defer func() { _ = locks.Close() }() // the lock is lost by then
 	lease, err := locks.Acquire(t.Context(), "exhausted-pool")
 	Check(t, err)
 	undo := exhaust()

@@ -22,7 +22,8 @@ import (
 // later one did.
 type fault func() driver.Store
 
-// In each scenario, h holds the lock "job" with the default TTL, and the change in question is the last before the fault.
+// In each scenario, h holds the lock "job" with the default TTL, and the change in question is the last before the
+// fault.
 var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver.Hold, fail fault){
 	"Release": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		check(t, store.Release(t.Context(), h, 0))

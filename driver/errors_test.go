@@ -44,6 +44,8 @@ func TestOpenErrorHintsOnlyAtHandshakes(t *testing.T) {
 		"EOF":                                 1,
 		"received unknown message type: 100":  1,
 		"failed to receive message: too long": 1,
+		"readLoopPeekFailLocked: %!w(<nil>)":  1,
+		"http: server closed idle connection": 1,
 		"dial tcp 10.0.0.1:6379: i/o timeout": 0,
 		"the server is read-only":             0,
 	} {

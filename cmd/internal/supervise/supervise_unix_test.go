@@ -68,7 +68,8 @@ func TestKill(t *testing.T) {
 
 // The command receives SIGTERM, and SIGKILL after the grace period.
 func TestTerminate(t *testing.T) {
-	j := start(t, "sh", "-c", `exec $RUN -grace 1s sh -c '
+	t.Parallel()
+	j := start(t, "sh", "-c", `exec $RUN -grace 3s sh -c '
 		trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
 	j.waitForOutput("up")
 	_ = j.Process.Signal(syscall.SIGWINCH)
@@ -79,18 +80,23 @@ func TestTerminate(t *testing.T) {
 
 // The deadline is enforced even if the parent is stopped.
 func TestDeadline(t *testing.T) {
-	for _, stop := range []bool{false, true} {
-		j := start(t, "sh", "-c", `exec $RUN -extend 3s sh -c '
-			trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
-		j.waitForOutput("up")
-		_ = j.Process.Signal(syscall.SIGWINCH)
-		j.waitForOutput("extended")
-		if stop {
-			_ = j.Process.Signal(syscall.SIGSTOP)
-		}
-		if out := j.wantExit(137); !strings.HasSuffix(out, "got TERM\nexpired\n") {
-			t.Errorf("output %q", out)
-		}
+	t.Parallel()
+	for name, stop := range map[string]bool{"running": false, "stopped": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			// The command must get to run its trap in the last 30% of this time.
+			j := start(t, "sh", "-c", `exec $RUN -extend 7s sh -c '
+				trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
+			j.waitForOutput("up")
+			_ = j.Process.Signal(syscall.SIGWINCH)
+			j.waitForOutput("extended")
+			if stop {
+				_ = j.Process.Signal(syscall.SIGSTOP)
+			}
+			if out := j.wantExit(137); !strings.HasSuffix(out, "got TERM\nexpired\n") {
+				t.Errorf("output %q", out)
+			}
+		})
 	}
 }
 

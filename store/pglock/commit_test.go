@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 func requestWithTTL(name string, ttl time.Duration) *driver.Request {
@@ -121,12 +121,11 @@ func enqueue(t *testing.T, store driver.Store, r *driver.Request) {
 	t.Helper()
 	waiting := *r
 	waiting.Wait = true
-	eventually(t, "a queue entry", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		defer cancel()
-		_, err := store.Acquire(ctx, &waiting)
-		return errors.Is(err, driver.ErrHeld)
-	})
+	granted, err := pglock.Enqueue(t.Context(), store, &waiting)
+	check(t, err)
+	if granted {
+		t.Fatalf("%q was granted despite a conflicting hold", r.Name)
+	}
 }
 
 // A crash can undo a waiter's latest refresh, because that is not flushed.

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
 // A fault ends the server and returns a new client of its successor. Every commit is lost that did not wait, unless a
@@ -41,11 +42,9 @@ var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver
 		wantSoleHolder(t, fail(), next, h)
 	},
 	"HandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
-		r := newRequest("job")
-		enqueue(t, store, r) // gives the client time to start listening
-		r.TTL *= 2
-		await := startWaiter(t, store, r)
-		eventually(t, "the waiter to return", func() bool { return queueOf(t, store)[1].TTL == r.TTL })
+		eventually(t, "the client to listen", func() bool { return pglock.Listen(store) })
+		await := startWaiter(t, store, newRequest("job"))
+		eventually(t, "the waiter to join", func() bool { return len(queueOf(t, store)) == 2 })
 		check(t, store.Release(t.Context(), h, 0))
 		next := await()
 		wantSoleHolder(t, fail(), next, h)

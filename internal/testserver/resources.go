@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"sync"
 	"sync/atomic"
 )
 
@@ -19,17 +20,37 @@ func TempDir(prefix string) (string, error) {
 	return os.MkdirTemp("", prefix)
 }
 
-// nextPort starts at an offset derived from the process ID, so that concurrent test binaries rarely collide.
-var nextPort atomic.Int64
+// FreePort chooses among these ports. Each process begins in a block of its own, which is more than most need.
+const (
+	firstPort = 10_000
+	ports     = 10_000
+	blockSize = 1000
+)
 
-func init() { nextPort.Store(int64(os.Getpid() % 1000 * 20)) }
+var (
+	portsTried atomic.Int64
+	blockClaim net.PacketConn // keeps the socket from being garbage collected
+)
+
+// ownBlock returns the offset of a block that no other process has claimed, or an arbitrary one if all are taken. A
+// port looks free while its server is starting or restarting, so concurrent test binaries must keep out of each other's
+// way. The claim is a UDP socket, which ends with the process and is no obstacle to a TCP server.
+var ownBlock = sync.OnceValue(func() (offset int) {
+	for i := range ports / blockSize {
+		offset = (os.Getpid() + i) % (ports / blockSize) * blockSize
+		if conn, err := (&net.ListenConfig{}).ListenPacket(context.Background(), "udp", Addr(firstPort+offset)); err == nil {
+			blockClaim = conn
+			return offset
+		}
+	}
+	return os.Getpid() % ports
+})
 
 // FreePort returns an unused port, or 0 if there is none. The port is below the ephemeral range, so no outgoing
 // connection can take it while a server restarts. The same applies to the Redis Cluster bus port, 10,000 higher.
 func FreePort() int {
-	const first, ports = 10_000, 10_000
 	for range ports {
-		port := first + int(nextPort.Add(1)%ports)
+		port := firstPort + (ownBlock()+int(portsTried.Add(1)))%ports
 		if l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", Addr(port)); err == nil {
 			_ = l.Close()
 			return port

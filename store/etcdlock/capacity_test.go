@@ -16,9 +16,10 @@ import (
 )
 
 // The size that etcd reports lags behind its writes, so a burst would overshoot it unless the clients paced themselves.
+//
+// The test is not parallel, because its writers would starve the requests of the other tests.
 func TestBurstOfResultsCannotFillTheQuota(t *testing.T) {
 	tier.Slow(t)
-	t.Parallel()
 	const quota, clients, writersPerClient = 64 << 20, 4, 16
 	c := start(t, 1, fmt.Sprint("--quota-backend-bytes=", quota))
 	var writers sync.WaitGroup

@@ -29,7 +29,7 @@ const (
 
 var (
 	portsTried atomic.Int64
-	blockClaim net.PacketConn // keeps the socket from being garbage collected
+	blockClaim net.PacketConn //nolint:unused // keeps the socket from being garbage collected
 )
 
 // ownBlock returns the offset of a block that no other process has claimed, or an arbitrary one if all are taken. A

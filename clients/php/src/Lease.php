@@ -106,7 +106,7 @@ final class Lease
 
     /**
      * Ends the lease. With the last lease on it, the lock is freed now, or when the minimum hold time has passed.
-     * Blocks only for the request. Later calls do nothing.
+     * Blocks for the request, which in an outage is retried for the client's timeout. Later calls do nothing.
      *
      * @throws LockLostException If the lease had been lost or held too long, so the work may have been unprotected.
      * @throws UnavailableException If no daemon responded. The lock expires within its TTL.

@@ -183,7 +183,7 @@ final class LaravelTest extends TestCase
         $there->lock('a', 600)->block(0.2);
     }
 
-    public function testSecondsAreFittedToTheDaemon(): void
+    public function testSecondsAreRoundedUpButNeverShortened(): void
     {
         $lock = $this->boot()['cache']->lock('a');
         $lock->get();
@@ -191,13 +191,15 @@ final class LaravelTest extends TestCase
 
         // This daemon accepts TTLs between a few seconds and an hour.
         $cache = $this->boot(['url' => getenv('HOLDFAST_TEST_STRICT_URL'), 'access_token' => null])['cache'];
-        $lock = $cache->lock('a');
-        $lock->get();
-        $this->assertEqualsWithDelta(3500, $lock->lease()->remaining(), 100);
-        $this->assertTrue($cache->restoreLock('a', $lock->owner())->release());
         $this->assertTrue($cache->lock('a', 0.1)->block(60));
-        $this->expectException(HoldfastException::class);
-        $cache->lock('b', 7200)->get();
+        foreach ([0, 7200] as $seconds) {
+            try {
+                $cache->lock('b', $seconds)->get();
+                $this->fail("a lock of $seconds seconds was shortened");
+            } catch (HoldfastException $e) {
+                $this->assertMatchesRegularExpression('/3600.*expireAfter.*uniqueFor/', $e->getMessage());
+            }
+        }
     }
 
     public function testOutageIsNotReportedAsContention(): void

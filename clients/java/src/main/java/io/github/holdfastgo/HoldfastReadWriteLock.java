@@ -9,8 +9,9 @@ import java.util.concurrent.locks.ReadWriteLock;
  * <p>To downgrade, take the read lock and then unlock the write lock. No writer can get in between.
  * The two share one exclusive lease, so other readers wait until both are unlocked.
  *
- * <p>A thread that holds only the read lock gets {@link SelfDeadlockException} from every method
- * that takes the write lock. Unlock, take the write lock, and check again what you read.
+ * <p>A thread that holds only the read lock cannot take the write lock: {@code tryLock} returns
+ * false, and a wait without a limit throws {@link SelfDeadlockException}. Unlock, take the write
+ * lock, and check again what you read.
  */
 public final class HoldfastReadWriteLock implements ReadWriteLock {
   private final HoldfastLock readLock;

@@ -39,17 +39,17 @@ final class Lease
     }
 
     /**
-     * Ends the lease, and any that it has reentered, but leaves the lock taken. Returns the secret that another process
-     * can pass to Client::adopt() before the TTL elapses. Sends no request.
+     * Ends the lease but leaves the lock taken. Returns the secret that another process, in any language, can adopt
+     * before the TTL elapses. Sends no request.
      *
      * @throws LockLostException Unless the lease is valid.
+     * @throws \LogicException If the lease is reentered, belongs to once() or has a hold time.
      */
     public function detach(): string
     {
         $this->check();
-        $this->hold->forget();
 
-        return $this->hold->id;
+        return $this->hold->detach();
     }
 
     /** Returns the seconds until the deadline, or 0 if the lease is not valid. Sends no request. */

@@ -73,6 +73,12 @@ class Caller:
     async def release(self):
         await self.leases.pop().release()
 
+    async def detach(self):
+        return {"handle": self.leases[-1].detach()}
+
+    async def adopt(self, handle):
+        return self.push(await self.client.adopt(handle))
+
     async def with_lock(self, name=None, names=None, **options):
         async with self.client.lock(names or name, **options) as lease:
             await self.work(lease)

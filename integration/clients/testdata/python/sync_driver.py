@@ -61,6 +61,12 @@ class Caller:
     def release(self):
         self.leases.pop().release()
 
+    def detach(self):
+        return {"handle": self.leases[-1].detach()}
+
+    def adopt(self, handle):
+        return self.push(self.client.adopt(handle))
+
     def with_lock(self, name=None, names=None, **options):
         with self.client.lock(names or name, **options) as lease:
             self.work(lease)

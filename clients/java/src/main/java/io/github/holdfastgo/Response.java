@@ -81,6 +81,14 @@ record Response(JsonObject body, long sent, long received) {
     return new Response(get(field).getAsJsonObject(), sent, received);
   }
 
+  /** Returns this response, unless the lease that it describes has already expired. */
+  Response unexpired() {
+    if (Time.now() >= deadline()) {
+      throw new UnavailableException("the grant expired in transit; use a longer TTL");
+    }
+    return this;
+  }
+
   /** Returns the deadline of the lease that this response describes. */
   long deadline() {
     return Math.min(sent + get("waited_ms").getAsLong(), received) + get("ttl_ms").getAsLong();

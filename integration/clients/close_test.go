@@ -48,6 +48,9 @@ func closeInterruptsOtherCallers(s *scenario, d *driver) {
 }
 
 func exit(s *scenario) {
+	if s.lang == java {
+		s.Skip("the Java client releases nothing at exit")
+	}
 	// In PHP, exit skips the ends of blocks, and a lease from acquire may have been handed to another process.
 	op := "acquire"
 	if s.lang.manualRenewal {

@@ -6,7 +6,6 @@ namespace Holdfast\Internal;
 
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
-use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 
 /**
@@ -23,7 +22,7 @@ final class Acquisition
     private const FIRST_POLL_SECONDS = 0.5;
 
     private readonly string $requestId;
-    private float $waitUntil;
+    private readonly float $waitUntil;
     private readonly float $retryUntil;
     private readonly int $earlierUncertainAttempts;
 
@@ -69,21 +68,6 @@ final class Acquisition
         }
 
         return [$grant, $result];
-    }
-
-    /**
-     * Repeats a successful acquire with the minimum hold time, and returns the grant, which is a new one if the lock
-     * has expired in between. A renewal would not do, because it would make the minimum the lease's TTL.
-     */
-    public function writeMinimum(): Response
-    {
-        $this->body['hold_at_least_ms'] = Time::millis('holdAtLeast', $this->options->holdAtLeast);
-        $this->waitUntil = -INF;
-        try {
-            return $this->run()[0];
-        } catch (LockHeldException) {
-            throw new LockLostException('a lock was lost');
-        }
     }
 
     private function poll(): array

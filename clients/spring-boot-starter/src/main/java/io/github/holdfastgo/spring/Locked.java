@@ -49,7 +49,10 @@ public @interface Locked {
   /** The number of concurrent holders. A value above 1 makes the lock a semaphore. */
   int limit() default 1;
 
-  /** The minimum time from the grant until the lock is free again. The default is none. */
+  /**
+   * The minimum time from the grant until the lock is free again. The default is none. A call that
+   * names several locks cannot have one.
+   */
   String holdAtLeast() default "";
 
   /** The time from the grant after which the lease fails its checks. The default is no limit. */

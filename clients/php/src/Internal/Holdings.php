@@ -15,9 +15,8 @@ final class Holdings
 {
     public const LEADER_PREFIX = 'leader/';
 
-    /** The daemon accepts 100 IDs, in a request of 16 KiB that also has a name and a label. */
-    private const MAX_IDS = 100;
-    private const MAX_ID_BYTES = 9000;
+    /** So many long lease IDs fit into a request. */
+    private const MAX_IDS = 8;
 
     /** @var array<array-key, Hold> By name, from the oldest to the newest. Some may have ended. */
     private array $holds = [];
@@ -65,24 +64,13 @@ final class Holdings
         return $hold;
     }
 
-    /** @return list<string> The IDs of the newest leases that can be part of a deadlock, as many as fit a request. */
+    /** @return list<string> The IDs of the newest leases that can be part of a deadlock. */
     public function ids(): array
     {
-        $ids = [];
-        $bytes = 0;
-        foreach (array_reverse(array_filter($this->holds, self::isHeld(...))) as $hold) {
-            // Candidates are meant to wait forever. The daemon cannot recognize an election under the client's prefix.
-            if (str_starts_with($hold->name, self::LEADER_PREFIX)) {
-                continue;
-            }
-            $bytes += strlen($hold->id);
-            if (count($ids) === self::MAX_IDS || $bytes > self::MAX_ID_BYTES) {
-                break;
-            }
-            $ids[] = $hold->id;
-        }
+        // Candidates are meant to wait forever. The daemon cannot recognize an election under the client's prefix.
+        $blocks = fn (Hold $hold) => self::isHeld($hold) && !str_starts_with($hold->name, self::LEADER_PREFIX);
 
-        return $ids;
+        return array_column(array_slice(array_filter($this->holds, $blocks), -self::MAX_IDS), 'id');
     }
 
     /** A forked child is another caller, and queues for its parent's locks. */

@@ -8,8 +8,7 @@ use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\UnavailableException;
 
 /**
- * Sends requests over HTTP. Unlike curl_exec(), the multi interface allows hedging, and lets signal handlers run during
- * a long poll.
+ * Sends requests over HTTP. Unlike curl_exec(), the multi interface lets signal handlers run during a long poll.
  *
  * @internal
  */

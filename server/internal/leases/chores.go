@@ -22,7 +22,7 @@ const (
 // A chore identifies work for one acquisition that follows a response.
 type chore struct {
 	kind choreKind
-	id   string // as returned by driver.Request.ID
+	id   string // as returned by driver.Request.ID or, for a run, by Lease.GrantID
 }
 
 type choreKind int
@@ -30,6 +30,8 @@ type choreKind int
 const (
 	checkChore choreKind = iota
 	cancelChore
+	runStartChore
+	runEndChore
 )
 
 type plan struct {

@@ -36,7 +36,6 @@ final class Acquisition
      * @param string $name Includes the client's prefix.
      * @param array<string, mixed> $body The fields that are the same in every request.
      * @param \Closure(): list<string> $holding Returns the IDs of the caller's leases, for deadlock detection.
-     * @param float $retryFor The seconds for which to retry an outage, if that is longer than the wait.
      */
     public function __construct(
         private readonly Transport $transport,
@@ -45,13 +44,13 @@ final class Acquisition
         private readonly string $path,
         private array $body,
         private readonly \Closure $holding,
-        float $retryFor = 0.0,
     ) {
         $this->requestId = bin2hex(random_bytes(16));
         $this->body['request_id'] = $this->requestId;
         $this->body['ttl_ms'] = Time::positiveMillis('ttl', $options->ttl);
         $this->waitUntil = Time::now() + $options->wait;
-        $this->retryUntil = max($this->waitUntil, Time::now() + $retryFor);
+        // After half of a job's minimum, another host could have run it and released the lock.
+        $this->retryUntil = isset($body['job']) ? Time::now() + $options->holdAtLeast / 2 : $this->waitUntil;
         $this->earlierUncertainAttempts = $transport->uncertainAttempts();
     }
 

@@ -43,7 +43,6 @@ final class MemoryDaemon implements Channel
                 '/v1/once/begin' => $this->begin($request),
                 '/v1/once/finish' => $this->finish($request),
                 '/v1/once/forget' => $this->forget($request),
-                '/v1/jobs/record' => [],
             };
             $exchange->outcome = new Response($body, $exchange->sent, Time::now());
         } catch (HoldfastException $e) {

@@ -5,18 +5,19 @@ declare(strict_types=1);
 namespace Holdfast\Internal;
 
 /**
- * Carries requests to daemons, several at a time.
+ * Carries requests to daemons.
  *
  * @internal
  */
 interface Channel
 {
-    /** Begins an exchange, which gets an outcome within its timeout provided that advance() is called. */
-    public function start(Exchange $exchange): void;
+    /**
+     * Blocks until the exchange has an outcome, which takes at most its timeout.
+     *
+     * @param \Closure(): bool $interrupted Polled meanwhile. If it returns true, the call returns without an outcome.
+     */
+    public function send(Exchange $exchange, \Closure $interrupted): void;
 
-    /** Lets the exchanges progress. It blocks for at most the given seconds, and may return at any time before. */
-    public function advance(float $seconds): void;
-
-    /** Ends an exchange and closes its connection, unless it has an outcome already. */
+    /** Closes the connection of an exchange that has no outcome. */
     public function cancel(Exchange $exchange): void;
 }

@@ -25,7 +25,7 @@ final class CurlChannel implements Channel
         $this->running = new \SplObjectStorage();
     }
 
-    public function start(Exchange $exchange): void
+    public function send(Exchange $exchange, \Closure $interrupted): void
     {
         $headers = ['Content-Type: application/json', 'Expect:'];
         $secret = $this->address->secret();
@@ -50,21 +50,16 @@ final class CurlChannel implements Channel
         $curl = curl_init();
         curl_setopt_array($curl, array_filter($options, fn ($value) => $value !== null));
         $this->running[$curl] = $exchange;
-        curl_multi_add_handle($this->pool(), $curl);
-    }
-
-    public function advance(float $seconds): void
-    {
         $pool = $this->pool();
-        curl_multi_exec($pool, $active);
-        $finished = curl_multi_info_read($pool);
-        if ($finished !== false) {
-            $this->finish($finished['handle'], $finished['result']);
-
-            return;
-        }
-        if (curl_multi_select($pool, min($seconds, 1.0)) < 1) {
-            usleep(200); // while curl has no socket to watch, the call returns at once
+        curl_multi_add_handle($pool, $curl);
+        while ($exchange->outcome === null && !$interrupted()) {
+            curl_multi_exec($pool, $active);
+            $finished = curl_multi_info_read($pool);
+            if ($finished !== false) {
+                $this->finish($finished['handle'], $finished['result']);
+            } elseif (curl_multi_select($pool, 1.0) < 1) {
+                usleep(200); // while curl has no socket to watch, the call returns at once
+            }
         }
     }
 

@@ -26,7 +26,7 @@ final class MemoryDaemon implements Channel
 
     private int $lastToken = 0;
 
-    public function start(Exchange $exchange): void
+    public function send(Exchange $exchange, \Closure $interrupted): void
     {
         $this->holds = array_filter($this->holds, fn (array $hold) => $hold['until'] > Time::now());
         $this->records = array_filter($this->records, fn (array $record) => $record['until'] > Time::now());
@@ -48,10 +48,6 @@ final class MemoryDaemon implements Channel
         } catch (HoldfastException $e) {
             $exchange->outcome = $e;
         }
-    }
-
-    public function advance(float $seconds): void
-    {
     }
 
     public function cancel(Exchange $exchange): void

@@ -7,6 +7,7 @@ namespace Holdfast\Tests;
 use Holdfast\Client;
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\UnavailableException;
+use Holdfast\Laravel\HoldfastLock;
 use Holdfast\Laravel\HoldfastServiceProvider;
 use Holdfast\Testing\FakeClient;
 use Illuminate\Bus\BusServiceProvider;
@@ -206,6 +207,16 @@ final class LaravelTest extends TestCase
     {
         $this->expectException(UnavailableException::class);
         $this->boot(['url' => 'http://127.0.0.1:1'])['cache']->lock('a')->get();
+    }
+
+    public function testReleaseByNameOutlastsAnOutage(): void
+    {
+        foreach (['release', 'forceRelease'] as $method) { // for a unique job, and for a scheduled task
+            $client = new ScriptedClient(array_fill(0, 4, new UnavailableException('restarting')), '/v1/recover');
+            $this->assertTrue((new HoldfastLock($client, 'a', 0, 'me'))->get());
+            (new HoldfastLock($client, 'a', 0, 'me'))->$method();
+            $this->assertSame([], $client->inspect('a')->holders);
+        }
     }
 
     public function testValuesGoToTheOtherStore(): void

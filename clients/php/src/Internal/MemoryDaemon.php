@@ -106,7 +106,7 @@ final class MemoryDaemon implements Channel
         $tag = isset($request['tag']) ? preg_quote($request['tag'], '/') : '\w+';
         $pattern = "/ \\(recoverable $tag\\)\\z/";
         foreach ($this->holdersOf($request['name']) as $owner => $hold) {
-            if (preg_match($pattern, $hold['label']) && !str_starts_with($owner, 'released-')) {
+            if (preg_match($pattern, $hold['label']) && !isset($hold['released'])) {
                 return $this->renew($owner, $request);
             }
         }
@@ -118,7 +118,8 @@ final class MemoryDaemon implements Channel
         $hold = $this->holds[$owner] ?? throw new LockLostException('the lease has ended', 410);
         unset($this->holds[$owner]);
         if (($request['delay_ms'] ?? 0) > 0) {
-            $this->holds["released-$owner"] = ['until' => Time::now() + $request['delay_ms'] / 1000] + $hold;
+            $until = Time::now() + $request['delay_ms'] / 1000;
+            $this->holds["ended-$owner"] = ['until' => $until, 'released' => true] + $hold;
         }
 
         return [];

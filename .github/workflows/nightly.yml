@@ -36,5 +36,5 @@ jobs:
           name: fault-campaign
           include-hidden-files: true
           path: |
-            docs/reference/fault-tests.md
+            integration/chaos/results.csv
             .tools/chaos-logs

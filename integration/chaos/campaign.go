@@ -141,7 +141,7 @@ func (s spec) run(ctx context.Context, progress io.Writer) result {
 type campaign struct {
 	topologies, stages, faults string // comma-separated lists
 	cores                      float64
-	page                       string // the Markdown file to update, if any
+	resultsFile                string // the CSV file to update, if any
 	base                       spec   // the settings common to all runs; a zero TTL or Surge is the stage's
 }
 
@@ -207,14 +207,14 @@ func (c *campaign) selectTopologies() ([]topology.Topology, error) {
 	return topologies, nil
 }
 
-// run performs the runs concurrently and returns their results in the same order. It updates the page after each run,
-// so that an interrupted campaign keeps its results.
+// run performs the runs concurrently and returns their results in the same order. It saves each result at once, so
+// that an interrupted campaign keeps them.
 func (c *campaign) run(ctx context.Context, specs []spec) ([]result, error) {
 	results := make([]result, len(specs))
 	cpu := newCPUBudget(c.cores)
 	var (
 		group    errgroup.Group
-		mu       sync.Mutex // guards finished and the page
+		mu       sync.Mutex // guards finished and the results file
 		finished int
 	)
 	for i, s := range specs {
@@ -227,10 +227,10 @@ func (c *campaign) run(ctx context.Context, specs []spec) ([]result, error) {
 			defer mu.Unlock()
 			finished++
 			log.Printf("%-25s%s (%d of %d runs finished)", s, results[i].verdict(), finished, len(specs))
-			if c.page == "" {
+			if c.resultsFile == "" {
 				return nil
 			}
-			return updatePage(c.page, results[i])
+			return saveResult(c.resultsFile, results[i])
 		})
 		<-time.After(3 * time.Second) // servers need much more CPU to start than to run
 	}

@@ -49,11 +49,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-func TestUpdatePageReplacesOnlyRerunRows(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "page.md")
-	if err := os.WriteFile(path, []byte("before\n"+tableBegin+tableEnd+"after\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+func TestSaveResultReplacesOnlyRerunRows(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "results.csv")
 	run := func(name, stage string, holds int) result {
 		s := spec{Topology: name, Stage: stage, TTL: 6 * time.Second}
 		return result{Spec: s, Report: history.Report{Holds: holds, Faults: 1}}
@@ -62,14 +59,14 @@ func TestUpdatePageReplacesOnlyRerunRows(t *testing.T) {
 		run("etcd", "load", 1), run("etcd", "single", 20), run("redis", "load", 300),
 		run("etcd", "load", 4),
 	} {
-		if err := updatePage(path, r); err != nil {
+		if err := saveResult(path, r); err != nil {
 			t.Fatal(err)
 		}
 	}
-	page, _ := os.ReadFile(path)
-	for _, want := range []string{"before\n", "| etcd | load | 6s | 4 |", "324 holds and 3 faults", "after\n"} {
-		if !strings.Contains(string(page), want) {
-			t.Errorf("page does not contain %q:\n%s", want, page)
-		}
+	table, _ := os.ReadFile(path)
+	lines := slices.Collect(strings.Lines(string(table)))
+	want := []string{"Topology,Stage,", "etcd,load,6s,4,", "etcd,single,6s,20,", "redis,load,6s,300,"}
+	if !slices.EqualFunc(lines, want, strings.HasPrefix) {
+		t.Errorf("the lines do not start with %q:\n%s", want, table)
 	}
 }

@@ -5,7 +5,24 @@
 //
 //	go run ./integration/chaos -topologies etcd -stages single -faults isolate-follower
 //
-// It exits with status 1 if any run fails. See docs/reference/fault-tests.md for the method and the latest results.
+// Each run has private PID, network and mount namespaces and keeps its data in memory. It does not touch the host's
+// network, and leaves nothing behind even if it is killed.
+//
+// The program exits with status 1 if any run fails. It then prints the command that repeats the run, and the offending
+// intervals in seconds on the machine's monotonic clock:
+//
+//	overlap at 3365.358808: "long/worker3"
+//	    worker3 [3360.285158, 3365.674845) limit 1 token 460334254531005696
+//	    worker2 [3365.358808, 3365.358826) limit 1 token 460334255830536704
+//	    during restart-all (all servers) at 3365.145355, healed 3365.402544
+//
+// A seed repeats the fault schedule but not the scheduling of threads and packets, so reproducing a race may take
+// several rounds.
+//
+// To add a topology, implement topology.Cluster and list it in topology.All. It can reuse that package's faults or
+// define its own. The workers open its URL with anystore.
+//
+// See docs/reference/fault-tests.md for the method, and results.csv for the latest results.
 package main
 
 import (
@@ -40,7 +57,7 @@ func main() {
 	flag.StringVar(&c.base.Params, "params", "", "URL `query` that replaces the failover settings, such as grace=0")
 	flag.StringVar(&c.base.Worker, "worker", "", "`path` of another build of this program to use for the workers")
 	flag.StringVar(&c.base.Logs, "logs", "", "save the history and logs of failed runs in this `directory`")
-	flag.StringVar(&c.page, "write", "", "update the rows for these runs in the results table of this Markdown `file`")
+	flag.StringVar(&c.resultsFile, "write", "", "add or replace the rows for these runs in this CSV `file`")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		log.Fatalf("unexpected argument %q: see -help", flag.Arg(0))
@@ -55,8 +72,7 @@ func main() {
 
 	log.Printf("seed %d, %d runs", c.base.Seed, len(specs))
 	results, err := c.run(context.Background(), specs)
-	fmt.Print("\n", renderTable(mergeRows(nil, results...)))
-	failures := []error{err}
+	failures := []error{err, printTable(results)}
 	for _, r := range results {
 		failures = append(failures, r.failure())
 	}

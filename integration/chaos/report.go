@@ -3,13 +3,16 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
@@ -72,8 +75,9 @@ func (r result) summarize(f *history.Fault, outage history.Outage) string {
 }
 
 // A row holds the cells of one line of the results table. The first two identify the run.
-type row []string
+type row = []string
 
+// header names the columns. docs/reference/fault-tests.md explains them.
 var header = row{
 	"Topology", "Stage", "TTL", "Holds", "Faults", "Violations", "Unavoidable", "Lost locks",
 	"Minority outage", "After promotion", "Longest outage", "Seed", "Result",
@@ -112,52 +116,36 @@ func mergeRows(rows []row, results ...result) []row {
 	return rows
 }
 
-// renderTable formats rows as a Markdown table followed by their totals.
-func renderTable(rows []row) string {
-	var table strings.Builder
-	fmt.Fprintf(&table, "| %s |\n|%s\n", strings.Join(header, " | "), strings.Repeat("---|", len(header)))
-	for _, r := range rows {
-		fmt.Fprintf(&table, "| %s |\n", strings.Join(r, " | "))
+// printTable prints the results in aligned columns.
+func printTable(results []result) error {
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, strings.Join(header, "\t"))
+	for _, r := range mergeRows(nil, results...) {
+		fmt.Fprintln(table, strings.Join(r, "\t"))
 	}
-	total := func(column string) (sum int) {
-		for _, r := range rows {
-			n, _ := strconv.Atoi(r[slices.Index(header, column)])
-			sum += n
-		}
-		return sum
-	}
-	fmt.Fprintf(&table, "\nTotal: %d holds and %d faults.\n", total("Holds"), total("Faults"))
-	return table.String()
+	return table.Flush()
 }
 
-// parseTable is the inverse of renderTable.
-func parseTable(table string) []row {
-	var rows []row
-	for line := range strings.Lines(table) {
-		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
-		if len(cells) == len(header) && cells[0] != header[0] {
-			rows = append(rows, cells)
-		}
-	}
-	return rows
-}
-
-const (
-	tableBegin = "<!-- begin results -->\n"
-	tableEnd   = "<!-- end results -->\n"
-)
-
-// updatePage merges a result into the table between the markers in a Markdown file.
-func updatePage(path string, r result) error {
-	page, err := os.ReadFile(path)
-	if err != nil {
+// saveResult merges a result into a CSV file, which it creates if necessary.
+func saveResult(path string, r result) error {
+	saved, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	before, rest, _ := strings.Cut(string(page), tableBegin)
-	table, after, ok := strings.Cut(rest, tableEnd)
-	if !ok {
-		return fmt.Errorf("%s has no results table: add the lines %q and %q", path, tableBegin, tableEnd)
+	rows, err := csv.NewReader(bytes.NewReader(saved)).ReadAll()
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
 	}
-	table = renderTable(mergeRows(parseTable(table), r))
-	return os.WriteFile(path, []byte(before+tableBegin+"\n"+table+"\n"+tableEnd+after), 0o644)
+	if len(rows) > 0 {
+		if !slices.Equal(rows[0], header) {
+			return fmt.Errorf("%s is not a table of results: give -write a new file", path)
+		}
+		rows = rows[1:]
+	}
+	rows = mergeRows(rows, r)
+	var table bytes.Buffer
+	if err := csv.NewWriter(&table).WriteAll(slices.Insert(rows, 0, header)); err != nil {
+		return err
+	}
+	return os.WriteFile(path, table.Bytes(), 0o644)
 }

@@ -76,8 +76,8 @@ func (c *chart) draw(rows []row) ([]byte, error) {
 	canvas.FillText(textStyle(13), vg.Point{X: margin, Y: height - 1.5*margin}, c.title+" (lower is better)")
 	top := height - headHeight
 	for i, r := range rows {
-		if i == 0 || r.Store != rows[i-1].Store {
-			canvas.FillText(textStyle(10), vg.Point{X: margin, Y: top + ys[i]}, r.Store)
+		if i == 0 || r.store != rows[i-1].store {
+			canvas.FillText(textStyle(10), vg.Point{X: margin, Y: top + ys[i]}, r.store)
 		}
 		canvas.FillText(textStyle(10), vg.Point{X: margin + storeWidth, Y: top + ys[i]}, r.library())
 	}
@@ -98,7 +98,7 @@ func (c *chart) draw(rows []row) ([]byte, error) {
 // layOut returns the center of each row as a negative offset from the top, and the total height.
 func layOut(rows []row) (ys []vg.Length, height vg.Length) {
 	for i, r := range rows {
-		if i > 0 && r.Store != rows[i-1].Store {
+		if i > 0 && r.store != rows[i-1].store {
 			height += rowHeight / 2
 		}
 		ys = append(ys, -height-rowHeight/2)
@@ -128,7 +128,7 @@ func (c *chart) drawBars(area draw.Canvas, rows []row, ys []vg.Length, metric st
 			bar.Color = holdfastColor
 		}
 		bar.Plot(area, p)
-		area.FillText(textStyle(9), vg.Point{X: toX(values[i]) + 3, Y: toY(bar.XMin)}, r.Get(c.clients, metric))
+		area.FillText(textStyle(9), vg.Point{X: toX(values[i]) + 3, Y: toY(bar.XMin)}, r.figure(c.clients, metric))
 	}
 	return nil
 }

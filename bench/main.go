@@ -1,7 +1,7 @@
 //go:build linux
 
-// Bench compares Holdfast with other lock libraries on real servers, and generates docs/reference/benchmarks.md. That
-// page describes the method.
+// Bench compares Holdfast with other lock libraries on real servers. It generates results.txt, results.json and the
+// charts in docs/images. docs/reference/benchmarks.md describes the method, and its summary is written by hand.
 //
 // Usage:
 //
@@ -11,8 +11,8 @@
 //
 //	go run ./bench -section handoff -store etcd,zookeeper -clients 16
 //	go run ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp/profiles
-//	go run ./bench -out docs -section crowd,commit
-//	go run ./bench -out docs -render
+//	go run ./bench -out . -section crowd,commit
+//	go run ./bench -out . -render
 //
 // With -out, a filtered run replaces only its own cells in the saved results.
 //
@@ -94,8 +94,8 @@ func parseFlags() *options {
 	flag.StringVar(&o.DataDir, "data", "/var/tmp", "`directory` for durable server data; /dev/shm excludes the disk")
 	flag.StringVar(&o.profileDir, "cpuprofile", "", "write each cell's CPU profile to this `directory`")
 	flag.StringVar(&o.outDir, "out", "",
-		"write the results, page and charts under this `directory`; a filtered run replaces only its own cells")
-	flag.BoolVar(&o.renderOnly, "render", false, "generate the page and charts from the results saved under -out")
+		"write the results and charts to the checkout in this `directory`; a filtered run replaces only its own cells")
+	flag.BoolVar(&o.renderOnly, "render", false, "generate the report and charts from the results saved under -out")
 	flag.Parse()
 	return &o
 }

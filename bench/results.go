@@ -14,9 +14,9 @@ import (
 	"strings"
 )
 
-const resultsFile = "reference/benchmarks.json"
+const resultsFile = "bench/results.json"
 
-// results is everything needed to render the page.
+// results is everything needed to render the report.
 type results struct {
 	Machine  machine
 	Settings settings
@@ -27,8 +27,8 @@ type results struct {
 	Updates map[string]machine `json:",omitempty"`
 }
 
-// MachineOf describes the latest run of a section.
-func (r *results) MachineOf(section string) machine {
+// machineOf describes the latest run of a section.
+func (r *results) machineOf(section string) machine {
 	if m, ok := r.Updates[section]; ok {
 		return m
 	}

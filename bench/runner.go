@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -50,7 +51,7 @@ func (r *runner) run(ctx context.Context, groups []group) error {
 	fmt.Printf("%+v\n", r.machine)
 	start := time.Now()
 	var errs []error
-	measured := &results{} // without the saved cells, because targets compare figures from one run
+	measured := &results{} // without the saved cells, because goals compare figures from one run
 	for _, g := range groups {
 		fmt.Printf("\n%s on %s (%v elapsed)\n", g.section.name, g.store.name, time.Since(start).Round(time.Second))
 		cells := r.measure(ctx, g)
@@ -66,13 +67,12 @@ func (r *runner) run(ctx context.Context, groups []group) error {
 			}
 		}
 		r.results.noteUpdate(g.section.name, r.machine)
-		printTargets(cells)
 		if r.opts.outDir != "" {
 			errs = append(errs, r.results.save(r.opts.outDir))
 		}
 	}
 	fmt.Printf("\nfinished in %v\n", time.Since(start).Round(time.Second))
-	printScaleTargets(measured)
+	writeGoals(os.Stdout, measured)
 	return errors.Join(errs...)
 }
 

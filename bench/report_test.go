@@ -13,6 +13,7 @@ import (
 func TestRenderIncompleteResults(t *testing.T) {
 	r := &results{Settings: settings{Duration: 2 * time.Second}, Cells: []*cell{
 		{cellID: cellID{"handoff", "redis", holdfastName, 16}, Error: "timed out"},
+		{cellID: cellID{"handoff", "etcd", holdfastName, 16}, Samples: []sample{{"gap_rtt": 2.5, "unserved": 0}}},
 		{
 			cellID:  cellID{"handoff", "redis", "redsync", 16},
 			Samples: []sample{{"gap_rtt": 1.26, "wait_p99_ms": 1050, "wait_max_ms": 2001, "unserved": 1}},
@@ -30,12 +31,14 @@ func TestRenderIncompleteResults(t *testing.T) {
 	if err := render(dir); err != nil {
 		t.Fatal(err)
 	}
-	text, _ := os.ReadFile(filepath.Join(dir, "reference", "benchmarks.md"))
+	report, _ := os.ReadFile(filepath.Join(dir, reportFile))
+	text := strings.Join(strings.Fields(string(report)), " ")
 	for _, want := range []string{
-		"**Holdfast** | failed |", "| redsync | 1.3 | – | 1,050 | > 2,000 | 1 |", "100 ±10%", "`crowd` on 2030-01-02",
+		"16 Redis Holdfast failed", "16 Redis redsync 1.3 1 > 2,001 1,050", "100 ±10%", "== crowd == {Date:2030-01-02",
+		"MISSED handoff etcd Holdfast 16: the gap in round trips is 2.50 (at most 1.6)",
 	} {
-		if !strings.Contains(string(text), want) {
-			t.Errorf("the page does not contain %q", want)
+		if !strings.Contains(text, want) {
+			t.Errorf("the report does not contain %q:\n%s", want, report)
 		}
 	}
 }

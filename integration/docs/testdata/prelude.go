@@ -22,9 +22,7 @@ import (
 	"github.com/go-redsync/redsync/v4"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/pressly/goose/v3"
 	"github.com/redis/rueidis"
-	"github.com/robfig/cron/v3"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"

@@ -90,14 +90,14 @@ func (v votes) noMajority() error {
 	return fmt.Errorf("no majority: %w", errors.Join(errs...))
 }
 
-// gracePeriod returns how much longer to wait for the remaining members once a majority has responded.
-func gracePeriod(start driver.Instant) time.Duration {
+// stragglerTimeout returns how much longer to wait for the remaining members once a majority has responded.
+func stragglerTimeout(start driver.Instant) time.Duration {
 	return 200*time.Millisecond + 2*driver.Now().Sub(start)
 }
 
-// cancelGracePeriod is how long canceled calls get to return. Their errors say more than errPending does, in
+// cancelTimeout is how long canceled calls get to return. Their errors say more than errPending does, in
 // particular whether a fallback is allowed.
-const cancelGracePeriod = 50 * time.Millisecond
+const cancelTimeout = 50 * time.Millisecond
 
 // vote is broadcast for a single hold.
 func (s *Store) vote(ctx context.Context, result func(votes) error, call func(context.Context, *member) error) votes {
@@ -109,8 +109,9 @@ func (s *Store) vote(ctx context.Context, result func(votes) error, call func(co
 // to the members' drivers. After each response, it passes every hold's index and its votes so far to progress.
 //
 // A hold is decided when result no longer returns ErrUnavailable for it. Once one is, broadcast allows the remaining
-// members a grace period, and suspects those that exceed it. It does not wait for a member that is already suspected
-// unless a hold is undecided. Calls that are still in flight then continue in the background for a request timeout.
+// members a stragglerTimeout, and suspects those that exceed it. It does not wait for a member that is already
+// suspected unless a hold is undecided. Calls that are still in flight then continue in the background for a request
+// timeout.
 func (s *Store) broadcast(
 	ctx context.Context, n int, result func(votes) error, call func(context.Context, *member) []error,
 	progress func(int, votes),
@@ -121,15 +122,15 @@ func (s *Store) broadcast(
 	}
 	responses := make(chan response, len(s.members))
 	start := driver.Now()
-	var graceEnd atomic.Int64 // an Instant
-	graceEnd.Store(int64(driver.Never))
+	var cutoffAt atomic.Int64 // an Instant
+	cutoffAt.Store(int64(driver.Never))
 	callCtx, cancelCalls := context.WithCancelCause(s.callCtx)
 	for _, m := range s.members {
 		m.calls.Go(func() {
 			errs := call(callCtx, m)
 			if i := slices.IndexFunc(errs, wasSent); i >= 0 {
-				// A response after the grace period does not clear the suspicion that it caused.
-				late := int64(driver.Now()) >= graceEnd.Load()
+				// A response after the cutoff does not clear the suspicion that it caused.
+				late := int64(driver.Now()) >= cutoffAt.Load()
 				if !late || errors.Is(errs[i], driver.ErrUnavailable) {
 					m.recordResult(callCtx, errs[i])
 				}
@@ -152,7 +153,7 @@ func (s *Store) broadcast(
 	}()
 	isUndecided := func(v votes) bool { return errors.Is(result(v), driver.ErrUnavailable) }
 	isDecided := func(v votes) bool { return !isUndecided(v) }
-	var graceOver, giveUp <-chan time.Time
+	var cutoff, giveUp <-chan time.Time
 	done := ctx.Done()
 	anySent := false
 	for len(pending) > 0 {
@@ -164,7 +165,7 @@ func (s *Store) broadcast(
 			}
 			anySent = anySent || slices.ContainsFunc(r.errs, wasSent)
 			pending = slices.DeleteFunc(pending, func(m *member) bool { return m == r.member })
-		case <-graceOver:
+		case <-cutoff:
 			for _, m := range pending {
 				m.suspect()
 			}
@@ -172,17 +173,17 @@ func (s *Store) broadcast(
 		case <-done:
 			cancelCalls(context.Cause(ctx)) // the cause tells the members whether it was our own timeout
 			done = nil
-			giveUp = time.After(cancelGracePeriod)
+			giveUp = time.After(cancelTimeout)
 		case <-giveUp:
 			return all
 		}
 		if len(pending) > len(s.members)/2 || !slices.ContainsFunc(all, isDecided) {
 			continue
 		}
-		if graceOver == nil && anySent && ctx.Err() == nil {
-			grace := gracePeriod(start)
-			graceOver = time.After(grace)
-			graceEnd.Store(int64(driver.Now().Add(grace)))
+		if cutoff == nil && anySent && ctx.Err() == nil {
+			timeout := stragglerTimeout(start)
+			cutoff = time.After(timeout)
+			cutoffAt.Store(int64(driver.Now().Add(timeout)))
 			if deadline, ok := ctx.Deadline(); ok { // return while the majority's result is still of use
 				giveUp = time.After(time.Until(deadline) / 2)
 			}
@@ -195,7 +196,7 @@ func (s *Store) broadcast(
 }
 
 // gather makes n concurrent calls and waits for all of them. Once a majority has succeeded, it cancels the rest
-// after a grace period.
+// after a stragglerTimeout.
 func gather(ctx context.Context, n int, call func(ctx context.Context, i int) error) []error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -211,7 +212,7 @@ func gather(ctx context.Context, n int, call func(ctx context.Context, i int) er
 			}
 			count := int(succeeded.Add(1))
 			if count == votes(errs).majority() {
-				time.AfterFunc(gracePeriod(start), cancel)
+				time.AfterFunc(stragglerTimeout(start), cancel)
 			}
 		})
 	}

@@ -22,8 +22,8 @@ const group testserver.Group = "kubernetes"
 // Version is the Kubernetes release that the tests run.
 const Version = "1.34"
 
-// AdminToken is the bearer token of a cluster administrator.
-const AdminToken = "admin"
+// adminToken is the bearer token of a cluster administrator.
+const adminToken = "admin"
 
 // Server is a running API server. Kill, Pause and Restart leave its etcd running.
 type Server struct {
@@ -101,7 +101,7 @@ func Prepare(dir string) ([]string, error) {
 	}
 	file := func(name string) string { return filepath.Join(dir, name) }
 	_, err = certtest.New(dir, "server", "accounts")
-	err = errors.Join(err, os.WriteFile(file("tokens.csv"), []byte(AdminToken+",admin,1,system:masters\n"), 0o600))
+	err = errors.Join(err, os.WriteFile(file("tokens.csv"), []byte(adminToken+",admin,1,system:masters\n"), 0o600))
 	return []string{
 		binary, "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none",
 		"--tls-cert-file=" + file("server.crt"), "--tls-private-key-file=" + file("server.key"),
@@ -113,7 +113,7 @@ func Prepare(dir string) ([]string, error) {
 
 // NewAdmin returns the administrator of the server at addr, whose files [Prepare] wrote to dir.
 func NewAdmin(dir, addr string) (*User, error) {
-	u := &User{Addr: addr, CAFile: filepath.Join(dir, "ca.crt"), Namespace: "default", Name: "admin", Token: AdminToken}
+	u := &User{Addr: addr, CAFile: filepath.Join(dir, "ca.crt"), Namespace: "default", Name: "admin", Token: adminToken}
 	transport, err := newTransport(u.CAFile)
 	if err != nil {
 		return nil, err

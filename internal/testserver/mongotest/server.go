@@ -18,12 +18,6 @@ const group testserver.Group = "mongodb"
 // Server is a mongod process. It keeps its data on Restart.
 type Server struct{ *testserver.Server }
 
-// Program returns the path of mongod or mongos.
-func Program(name string) (string, error) {
-	dir, err := group.Version("mongodb-8.3", "HOLDFAST_TEST_MONGODB")
-	return filepath.Join(dir, "bin", name), err
-}
-
 // Frugal returns the arguments that make mongod use little memory and CPU time.
 func Frugal() []string {
 	return []string{
@@ -35,10 +29,11 @@ func Frugal() []string {
 // Start starts a server with additional arguments and waits until it is listening. With --replSet, the caller must
 // initiate the set.
 func Start(args ...string) (*Server, error) {
-	mongod, err := Program("mongod")
+	dir, err := group.Version("mongodb-8.3", "HOLDFAST_TEST_MONGODB")
 	if err != nil {
 		return nil, err
 	}
+	mongod := filepath.Join(dir, "bin", "mongod")
 	s, err := testserver.NewServer("mongotest")
 	if err != nil {
 		return nil, err

@@ -43,7 +43,7 @@ func (s *Server) StartPooler(settings ...string) (*Pooler, error) {
 	}
 	p.Command = func() *exec.Cmd {
 		config := filepath.Join(s.Dir, "pgbouncer.ini") // s.Dir is accessible to UID
-		cmd := Command(path, config)
+		cmd := command(path, config)
 		text := fmt.Appendf(nil, poolerConfig, s.Port, p.Port, strings.Join(settings, "\n"))
 		if err := os.WriteFile(config, text, 0o644); err != nil {
 			cmd.Err = err

@@ -41,8 +41,8 @@ func BinDir() (string, error) {
 	return slices.Max(dirs), nil
 }
 
-// Command returns a command that runs the program at path, as [UID] if the caller is root.
-func Command(path string, args ...string) *exec.Cmd {
+// command returns a command that runs the program at path, as [UID] if the caller is root.
+func command(path string, args ...string) *exec.Cmd {
 	argv := append([]string{path}, args...)
 	if os.Getuid() == 0 {
 		id := strconv.Itoa(UID)
@@ -124,7 +124,7 @@ func start(args []string, initialize func(*Server) error) (*Server, error) {
 	}
 	s := &Server{Server: base, binDir: binDir}
 	s.Command = func() *exec.Cmd {
-		return Command(filepath.Join(binDir, "postgres"), append([]string{
+		return command(filepath.Join(binDir, "postgres"), append([]string{
 			"-D", s.DataDir(), "-h", "127.0.0.1", "-p", strconv.Itoa(s.Port), "-k", s.Dir,
 			"-c", "max_connections=500", "-c", "shared_buffers=32MB", "-c", "dynamic_shared_memory_type=mmap",
 		}, args...)...)
@@ -157,7 +157,7 @@ func (s *Server) DataDir() string { return filepath.Join(s.Dir, "data") }
 
 // Run runs a program from the server's installation, such as pg_dump. An error includes the program's output.
 func (s *Server) Run(program string, args ...string) error {
-	if output, err := Command(filepath.Join(s.binDir, program), args...).CombinedOutput(); err != nil {
+	if output, err := command(filepath.Join(s.binDir, program), args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", program, err, output)
 	}
 	return nil

@@ -24,6 +24,6 @@ func (s *Server) StartWALReceiver(addr string) (*testserver.Process, error) {
 	}
 	p := &testserver.Process{Log: dir + ".log"}
 	url := "postgres://postgres@" + addr + "/postgres"
-	err := p.Start(Command(filepath.Join(s.binDir, "pg_receivewal"), "--synchronous", "-D", dir, "-d", url))
+	err := p.Start(command(filepath.Join(s.binDir, "pg_receivewal"), "--synchronous", "-D", dir, "-d", url))
 	return p, err
 }

@@ -21,8 +21,8 @@ const group testserver.Group = "redis"
 
 const defaultVersion = "redis-8.8"
 
-// Binary returns the path of the selected server executable.
-func Binary() (string, error) {
+// executable returns the path of the selected server executable.
+func executable() (string, error) {
 	if os.Getenv("HOLDFAST_TEST_REDIS") == "system" {
 		return testserver.Matrix.Program("redis-server")
 	}
@@ -63,7 +63,7 @@ func startReplica(t *TLS, primary *Server, args []string) (*Server, error) {
 }
 
 func start(t *TLS, config string, args []string) (*Server, error) {
-	binary, err := Binary()
+	binary, err := executable()
 	if err != nil {
 		return nil, err
 	}

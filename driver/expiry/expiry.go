@@ -9,7 +9,19 @@
 //     that has just started. One wrong clock distorts only one age, but two wrong clocks can end a hold early.
 //
 // A proof concerns one stamp. Before acting on it, write the removal of the hold on the condition that the stamp is
-// unchanged.
+// unchanged. Observe the stamp rather than the version of its record, which other contenders change too.
+//
+// A driver for such a server should also:
+//
+//   - Verify when it is opened that the server enforces conditions, since compatible servers may ignore them.
+//   - Make each write conditional on as little as possible. If a condition always covers the whole record, let waiters
+//     only read, and give each of several holders a record of its own to renew in. A race that the client keeps losing
+//     is no outage, so report it as [driver.ErrRefused].
+//   - Expect a client library to retry a write, which then fails against its own first attempt. Recognize the write by
+//     a nonce, or report the outcome as unknown.
+//   - Not use a version as a token unless the server guarantees its order and size. Keep a counter that outlives the
+//     lock's record, and read it after creating the record, because the creation may be delayed.
+//   - Delete abandoned records, even if all clients are short-lived, or empty them if a deletion cannot be conditional.
 package expiry
 
 import (

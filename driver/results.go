@@ -26,7 +26,7 @@ type ResultStore interface {
 	// at most 101 years. A store may round it up to its granularity.
 	//
 	// A store that has no room returns once.ErrFull and changes nothing. If it shares its capacity with locks, it should
-	// do so well before they are affected, but still accept a value that is no longer than either old or 4 KiB.
+	// do so well before they are affected, but still accept a value of up to 4 KiB that is no longer than old.
 	// The function once.CheckRoom applies that rule.
 	CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (swapped bool, err error)
 

@@ -27,7 +27,7 @@ var errEvicted = errors.New("closed an anonymous or idle connection to make room
 
 // Listen returns a listener whose connections are in the meter's table. When that is full, Accept closes an anonymous
 // or idle connection, and may wait briefly for one to be old enough. Anonymous connections also take turns at the CPU;
-// see [Socket.Read]. TLS must be layered on top of the result.
+// see socket.Read. TLS must be layered on top of the result.
 func (m *Meter) Listen(l net.Listener) net.Listener { return &listener{l, m} }
 
 // Connections returns how many connections are open, how many of those have not authenticated, and the limit.
@@ -48,7 +48,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Socket{Conn: conn, table: &l.meter.sockets, gone: make(chan struct{})}
+	s := &socket{Conn: conn, table: &l.meter.sockets, gone: make(chan struct{})}
 	for {
 		added, victim, caller := s.table.add(s)
 		if victim != nil {
@@ -63,9 +63,9 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Socket is a connection from [Meter.Listen]. It is anonymous until its first request is admitted, and then alternates
-// between busy and idle. Behind a proxy, each of its requests may have a different caller.
-type Socket struct {
+// A socket is a connection from [Meter.Listen]. It is anonymous until its first request is admitted, and then
+// alternates between busy and idle. Behind a proxy, each of its requests may have a different caller.
+type socket struct {
 	net.Conn
 	table *socketTable
 	gone  chan struct{} // closed when the socket leaves the table
@@ -83,10 +83,10 @@ type Socket struct {
 }
 
 // socketOf returns the socket that conn is or wraps, or nil.
-func socketOf(conn net.Conn) *Socket {
+func socketOf(conn net.Conn) *socket {
 	for {
 		switch c := conn.(type) {
-		case *Socket:
+		case *socket:
 			return c
 		case interface{ NetConn() net.Conn }:
 			conn = c.NetConn()
@@ -97,10 +97,10 @@ func socketOf(conn net.Conn) *Socket {
 }
 
 // NetConn returns the underlying connection.
-func (s *Socket) NetConn() net.Conn { return s.Conn }
+func (s *socket) NetConn() net.Conn { return s.Conn }
 
 // Close implements [net.Conn].
-func (s *Socket) Close() error {
+func (s *socket) Close() error {
 	s.endTurn()
 	s.table.mu.Lock()
 	s.table.remove(s)
@@ -130,7 +130,7 @@ func (t *socketTable) setCapacity(maxConnections, files int) {
 
 // add tries to add an anonymous socket. If it has removed a victim to make room, the caller must close that. The
 // victim's caller is empty if it was anonymous.
-func (t *socketTable) add(s *Socket) (added bool, victim *Socket, caller string) {
+func (t *socketTable) add(s *socket) (added bool, victim *socket, caller string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open >= t.limit+t.room {
@@ -155,7 +155,7 @@ func (t *socketTable) add(s *Socket) (added bool, victim *Socket, caller string)
 }
 
 // remove requires t.mu.
-func (t *socketTable) remove(s *Socket) {
+func (t *socketTable) remove(s *socket) {
 	if !s.closed {
 		s.closed = true
 		close(s.gone)
@@ -164,7 +164,7 @@ func (t *socketTable) remove(s *Socket) {
 	}
 }
 
-func (t *socketTable) markBusy(s *Socket) {
+func (t *socketTable) markBusy(s *socket) {
 	if s == nil {
 		return
 	}
@@ -176,7 +176,7 @@ func (t *socketTable) markBusy(s *Socket) {
 	s.leaveGroup()
 }
 
-func (t *socketTable) markIdle(s *Socket, caller string) {
+func (t *socketTable) markIdle(s *socket, caller string) {
 	if s == nil {
 		return
 	}
@@ -221,19 +221,19 @@ type group struct {
 	pool    *pool
 	key     string
 	index   int       // in pool.groups
-	sockets list.List // of *Socket, oldest first; never empty
+	sockets list.List // of *socket, oldest first; never empty
 
 	// These are the lines for a socket's first turn and for later ones. Each has a value while its head is waiting for
 	// socketTable.turns.
 	arriving, continuing chan struct{}
 }
 
-func (g *group) oldest() *Socket {
-	s, _ := g.sockets.Front().Value.(*Socket)
+func (g *group) oldest() *socket {
+	s, _ := g.sockets.Front().Value.(*socket)
 	return s
 }
 
-func (p *pool) join(s *Socket, key string) {
+func (p *pool) join(s *socket, key string) {
 	g, exists := p.byKey[key]
 	if !exists {
 		g = &group{pool: p, key: key, arriving: make(chan struct{}, 1), continuing: make(chan struct{}, 1)}
@@ -253,7 +253,7 @@ func (p *pool) join(s *Socket, key string) {
 	heap.Push(&p.groups, g)
 }
 
-func (s *Socket) leaveGroup() {
+func (s *socket) leaveGroup() {
 	g := s.group
 	if g == nil {
 		return

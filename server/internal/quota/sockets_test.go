@@ -35,11 +35,11 @@ func (c *fakeConn) Read(p []byte) (int, error) { return len(p), nil }
 func (c *fakeConn) Write(p []byte) (int, error) { return len(p), nil }
 
 // newDoor returns a meter with access tokens, and a function that accepts a connection from the given address.
-func newDoor() (m *Meter, accept func(peer string) *Socket) {
+func newDoor() (m *Meter, accept func(peer string) *socket) {
 	m = New(&Options{MaxConnections: 20, AccessTokens: []auth.AccessToken{}, Log: slog.New(slog.DiscardHandler)})
 	network := &fakeNetwork{}
 	l := m.Listen(network)
-	return m, func(peer string) *Socket {
+	return m, func(peer string) *socket {
 		network.peer = peer
 		conn, _ := l.Accept()
 		return socketOf(conn)
@@ -49,7 +49,7 @@ func newDoor() (m *Meter, accept func(peer string) *Socket) {
 const flooder = "192.0.2.1"
 
 // timeToRead returns how long a read of s blocks.
-func timeToRead(s *Socket) time.Duration {
+func timeToRead(s *socket) time.Duration {
 	start := time.Now()
 	s.Read(make([]byte, 1))
 	return time.Since(start)
@@ -121,14 +121,14 @@ func TestSomeHandshakesCompleteWhenThereAreTooMany(t *testing.T) {
 
 func TestTurnEnds(t *testing.T) {
 	for name, test := range map[string]struct {
-		end  func(*Meter, *Socket)
+		end  func(*Meter, *socket)
 		want time.Duration
 	}{
-		"write":          {end: func(_ *Meter, s *Socket) { s.Write(nil) }},
-		"read":           {end: func(_ *Meter, s *Socket) { s.Read(nil) }},
-		"close":          {end: func(_ *Meter, s *Socket) { s.Close() }},
-		"authentication": {end: func(m *Meter, s *Socket) { m.connect(s, auth.Local, Ordinary) }},
-		"blocked":        {end: func(*Meter, *Socket) {}, want: maxTurnTime},
+		"write":          {end: func(_ *Meter, s *socket) { s.Write(nil) }},
+		"read":           {end: func(_ *Meter, s *socket) { s.Read(nil) }},
+		"close":          {end: func(_ *Meter, s *socket) { s.Close() }},
+		"authentication": {end: func(m *Meter, s *socket) { m.connect(s, auth.Local, Ordinary) }},
+		"blocked":        {end: func(*Meter, *socket) {}, want: maxTurnTime},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, accept := newDoor()
@@ -161,7 +161,7 @@ func TestClosingEndsWaitForTurn(t *testing.T) {
 func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, accept := newDoor()
-		kept := map[string]*Socket{"busy": accept(flooder), "idle": accept(flooder), "new": accept("192.0.2.2")}
+		kept := map[string]*socket{"busy": accept(flooder), "idle": accept(flooder), "new": accept("192.0.2.2")}
 		m.connect(kept["busy"], auth.Local, Ordinary)
 		free, _ := m.connect(kept["idle"], auth.Local, Ordinary)
 		free()

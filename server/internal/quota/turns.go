@@ -26,7 +26,7 @@ func maxTurns() int { return max(runtime.GOMAXPROCS(0)/2, 1) }
 // A peer that replays a ClientHello spends nothing, and costs the daemon a key exchange and a signature. Go's scheduler
 // has no priorities, so with thousands of those ready to run, each step of a renewal would wait behind all of them.
 // Taking turns below TLS covers every kind of handshake, as well as the parsing and rejection of requests.
-func (s *Socket) Read(p []byte) (int, error) {
+func (s *socket) Read(p []byte) (int, error) {
 	s.endTurn()
 	n, err := s.Conn.Read(p)
 	if n == 0 || s.table.turns == nil || s.admitted.Load() {
@@ -39,13 +39,13 @@ func (s *Socket) Read(p []byte) (int, error) {
 }
 
 // Write implements [net.Conn].
-func (s *Socket) Write(p []byte) (int, error) {
+func (s *socket) Write(p []byte) (int, error) {
 	s.endTurn() // the write may block
 	return s.Conn.Write(p)
 }
 
 // awaitTurn blocks until the socket's turn begins, for at most maxTurnWait.
-func (s *Socket) awaitTurn() error {
+func (s *socket) awaitTurn() error {
 	s.table.mu.Lock()
 	network := s.group
 	s.table.mu.Unlock()
@@ -73,7 +73,7 @@ func (s *Socket) awaitTurn() error {
 	return nil
 }
 
-func (s *Socket) enter(semaphore chan<- struct{}, timeout <-chan time.Time) error {
+func (s *socket) enter(semaphore chan<- struct{}, timeout <-chan time.Time) error {
 	select {
 	case semaphore <- struct{}{}:
 		return nil
@@ -85,7 +85,7 @@ func (s *Socket) enter(semaphore chan<- struct{}, timeout <-chan time.Time) erro
 }
 
 // endTurn does nothing unless the socket has a turn.
-func (s *Socket) endTurn() {
+func (s *socket) endTurn() {
 	timer := s.turn.Swap(nil)
 	if timer == nil {
 		return

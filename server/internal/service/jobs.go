@@ -31,8 +31,8 @@ const (
 	jobPauseFactor = 10
 )
 
-// ErrTooManyJobs means that [Service.Jobs] has left out some of the caller's jobs.
-var ErrTooManyJobs = errors.New(`there are too many jobs to show them all; use "holdfast jobs"`)
+// errTooManyJobs means that [Service.Jobs] has left out some of the caller's jobs.
+var errTooManyJobs = errors.New(`there are too many jobs to show them all; use "holdfast jobs"`)
 
 // A jobListing is the result of one scan. It is immutable.
 type jobListing struct {
@@ -55,7 +55,7 @@ func (s *Service) Jobs(caller *auth.Caller) ([]jobs.Job, error) {
 		}
 	}
 	if err == nil && slices.ContainsFunc(listing.omitted, mayView) {
-		err = ErrTooManyJobs
+		err = errTooManyJobs
 	}
 	return visible, err
 }

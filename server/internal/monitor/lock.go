@@ -207,7 +207,7 @@ func (c *Contender) sameAcquisition(other *Contender) bool {
 	case c.Owner != "" || other.Owner != "":
 		return c.Owner == other.Owner
 	}
-	// Waiters in the daemon's local queue have no owner yet.
+	// A store need not report owners.
 	return c.Label == other.Label && c.Since.Sub(other.Since).Abs() < time.Second
 }
 

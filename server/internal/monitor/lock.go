@@ -170,11 +170,7 @@ func newIndex(list []Contender) index {
 			grant, _ := token.Unpack(c.Token)
 			x.byGrant[grant] = c
 		}
-		if c.Owner != "" {
-			x.byOwner[c.Owner] = c
-		} else {
-			x.unindexed = append(x.unindexed, *c)
-		}
+		x.byOwner[c.Owner] = c
 	}
 	return x
 }
@@ -201,14 +197,10 @@ func (c *Contender) findIn(list []Contender) *Contender {
 }
 
 func (c *Contender) sameAcquisition(other *Contender) bool {
-	switch {
-	case c.Token != 0 && other.Token != 0: // a delayed release changes the owner, and a caller may reuse one
+	if c.Token != 0 && other.Token != 0 { // a delayed release changes the owner, and a caller may reuse one
 		return SameGrant(c.Token, other.Token)
-	case c.Owner != "" || other.Owner != "":
-		return c.Owner == other.Owner
 	}
-	// A store need not report owners.
-	return c.Label == other.Label && c.Since.Sub(other.Since).Abs() < time.Second
+	return c.Owner == other.Owner
 }
 
 // Released reports whether the holder has finished and a delayed release keeps the lock taken until Expiry.

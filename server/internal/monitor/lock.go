@@ -170,7 +170,11 @@ func newIndex(list []Contender) index {
 			grant, _ := token.Unpack(c.Token)
 			x.byGrant[grant] = c
 		}
-		x.byOwner[c.Owner] = c
+		if c.Owner != "" {
+			x.byOwner[c.Owner] = c
+		} else {
+			x.unindexed = append(x.unindexed, *c)
+		}
 	}
 	return x
 }
@@ -197,10 +201,14 @@ func (c *Contender) findIn(list []Contender) *Contender {
 }
 
 func (c *Contender) sameAcquisition(other *Contender) bool {
-	if c.Token != 0 && other.Token != 0 { // a delayed release changes the owner, and a caller may reuse one
+	switch {
+	case c.Token != 0 && other.Token != 0: // a delayed release changes the owner, and a caller may reuse one
 		return SameGrant(c.Token, other.Token)
+	case c.Owner != "" || other.Owner != "":
+		return c.Owner == other.Owner
 	}
-	return c.Owner == other.Owner
+	// If the store is another daemon, it hides owners from the access token of a viewer.
+	return c.Label == other.Label && c.Since.Sub(other.Since).Abs() < time.Second
 }
 
 // Released reports whether the holder has finished and a delayed release keeps the lock taken until Expiry.

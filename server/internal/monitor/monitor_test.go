@@ -134,6 +134,26 @@ func TestManyHoldersAreMatchedBetweenSnapshots(t *testing.T) {
 	})
 }
 
+// A daemon whose store is another daemon sees no owners if its access token is a viewer's.
+func TestWaitersWithoutOwnersKeepTheirOwnTimes(t *testing.T) {
+	for _, waiters := range []int{2, 20} { // only the longer queue is indexed
+		synctest.Test(t, func(t *testing.T) {
+			m := New(nil, 0)
+			info := sharedLock(1, 1)
+			for i := range waiters {
+				age := time.Duration(waiters-i) * time.Minute
+				info.Waiters = append(info.Waiters, holdfast.Contender{Label: "worker", Limit: 1, Age: age})
+			}
+			m.observe(info)
+			for i, w := range m.observe(info).Waiters {
+				if got, want := time.Since(w.Since), info.Waiters[i].Age; got != want {
+					t.Errorf("waiter %d of %d has waited %v, want %v", i+1, waiters, got, want)
+				}
+			}
+		})
+	}
+}
+
 func TestElectionsAreRecognizedUnderAnyPrefix(t *testing.T) {
 	for name, want := range map[string]bool{
 		"leader/a": true, "shop/leader/a": true, "shop:leader/a": true, "eu/shop.leader/a/b": true,

@@ -105,6 +105,16 @@ func TestInfoFollowsWeakestMember(t *testing.T) {
 	}
 }
 
+func TestTTLRangeSuitsEveryMember(t *testing.T) {
+	locks := open(t,
+		described{memlock.New(), driver.Info{MinTTL: 2 * time.Second}},
+		described{memlock.New(), driver.Info{MaxTTL: time.Minute}},
+		memlock.New())
+	if got := locks.Info(); got.MinTTL != 2*time.Second || got.MaxTTL != time.Minute {
+		t.Errorf("Info gives TTLs from %v to %v, want from 2s to 1m", got.MinTTL, got.MaxTTL)
+	}
+}
+
 func TestAcquireAllDoesNotDeadlock(t *testing.T) {
 	members := []driver.Store{memlock.New(), memlock.New(), memlock.New()}
 	var wg sync.WaitGroup

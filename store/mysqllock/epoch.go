@@ -76,6 +76,7 @@ type observation struct {
 	now      int64
 	cluster  string
 	volatile bool // locks belong to connections, so a restart loses them even with durable commits
+	followed bool // see serverConfig.hasFollowed
 }
 
 // advance returns the epoch that follows from an observation, which is e if nothing has happened. The last epoch that
@@ -128,7 +129,9 @@ func (e epoch) loss(o observation, lastSeen int64) (cause string, at int64) {
 	newNonce := o.nonce != previous.nonce
 	// A new nonce alone is the result of a clock step, unless there was time for a restart within the first second.
 	restarted := newStart || newNonce && e.beganAt < previous.startedAt()+micros(time.Second)
-	if restarted && (o.volatile || o.relaxed || previous.relaxed) {
+	// A primary that comes back as a replica has been given its successor's data, which may lack its own last commits.
+	// The row still names it if no client has used that successor.
+	if restarted && (o.volatile || o.relaxed || previous.relaxed || o.followed) {
 		return sqldialect.Restarted, o.startedAt()
 	}
 	return "", 0

@@ -11,7 +11,7 @@ import (
 func TestEventLogIsAppendedToFile(t *testing.T) {
 	forEachStore(t, func(e *env) {
 		for _, label := range []string{"first", "second"} {
-			e.start("run", "--event-log", "events.log", "--label", label, "L", "--", "true").wantExit(0)
+			e.startHelper("run --event-log events.log --label "+label+" L", "exit", "0").wantExit(0)
 		}
 		text, err := os.ReadFile(filepath.Join(e.dir, "events.log"))
 		noError(e.T, err)
@@ -28,7 +28,7 @@ func TestEventLogIsAppendedToFile(t *testing.T) {
 
 func TestUnwritableEventLogDoesNotStopCommand(t *testing.T) {
 	e := newFileEnv(t)
-	output := e.start("run", "--event-log", "missing/events.log", "L", "--", "echo", "ran").wantExit(0, "ran")
+	output := e.startHelper("run --event-log missing/events.log L", "exit", "0", "ran").wantExit(0, "ran")
 	if n := strings.Count(output, "cannot write to --event-log"); n != 1 {
 		t.Errorf("%d warnings, want 1: %s", n, output)
 	}

@@ -30,12 +30,28 @@ type ResultProvider = driver.ResultProvider
 
 // ResultsOf returns the result store that shares a server or directory with the given lock store, typically the one
 // returned by [holdfast.Client.Store]. It may contact the server, for example to create a table, so call it once and
-// reuse the result. It returns [holdfast.ErrUnsupported] if store does not implement [ResultProvider].
+// reuse the result. For a store from [driver.OpenLazy] that cannot be opened yet, it returns [holdfast.ErrUnavailable],
+// and can be called again.
+//
+// It returns [holdfast.ErrUnsupported] if store has a fallback or does not implement [ResultProvider]. With an
+// in-memory lock store, use [NewMemoryStore] instead.
 func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {
-	provider, ok := store.(ResultProvider)
+	underlying, err := driver.Underlying(ctx, store)
+	info := store.Info() // read afterward, because that call may have opened the store
+	if info.Fallback {
+		return nil, fmt.Errorf("%w: with a fallback store, a key's lock can have two holders, which could both run it; "+
+			"use a client without a fallback", driver.ErrUnsupported)
+	}
+	if err != nil {
+		return nil, err
+	}
+	provider, ok := underlying.(ResultProvider)
 	if !ok {
-		return nil, fmt.Errorf("%w: %s cannot store results; use Redis, etcd, MySQL, PostgreSQL, MongoDB, S3 or files",
-			driver.ErrUnsupported, store.Info().Name)
+		remedy := "use Redis, etcd, MySQL, PostgreSQL, MongoDB, S3 or files"
+		if info.Name == "memory" {
+			remedy += ", or in a Go test once.NewMemoryStore"
+		}
+		return nil, fmt.Errorf("%w: %s cannot store results; %s", driver.ErrUnsupported, info.Name, remedy)
 	}
 	return provider.Results(ctx)
 }

@@ -1,13 +1,19 @@
 package once_test
 
 import (
+	"context"
 	"errors"
+	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
+	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -34,8 +40,57 @@ func TestCheckRoomReservesSpaceForLocks(t *testing.T) {
 	}
 }
 
+// A providingStore is a lock store that can keep results.
+type providingStore struct {
+	driver.Store
+	results once.ResultStore
+}
+
+func newProvidingStore() providingStore { return providingStore{memlock.New(), once.NewMemoryStore()} }
+
+func (s providingStore) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
+
+// openDown returns a store that stays unavailable.
+func openDown(t *testing.T) driver.Store {
+	t.Helper()
+	store, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
+		return nil, driver.ErrUnavailable
+	})
+	storetest.Check(t, err)
+	return store
+}
+
+func TestResultsOfStoreOpenedDuringOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, err := once.ResultsOf(t.Context(), openDown(t))
+		storetest.WantError(t, "ResultsOf during the outage", err, holdfast.ErrUnavailable)
+
+		store := newProvidingStore()
+		results, err := once.ResultsOf(t.Context(), storetest.OpenLate(t, store))
+		if err != nil || results != store.results {
+			t.Errorf("ResultsOf after the outage = %v, %v, want the store's results", results, err)
+		}
+	})
+}
+
 func TestResultsOfUnsupportedStore(t *testing.T) {
-	if _, err := once.ResultsOf(t.Context(), memlock.New()); !errors.Is(err, holdfast.ErrUnsupported) {
-		t.Errorf("ResultsOf = %v, want ErrUnsupported", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		withFallback := func(primary driver.Store) driver.Store { return fallback.New(primary, fallback.None) }
+		for name, tt := range map[string]struct {
+			store driver.Store
+			want  string
+		}{
+			"memlock":               {memlock.New(), "once.NewMemoryStore"},
+			"holdfasttest":          {holdfasttest.New(), "once.NewMemoryStore"},
+			"fallback":              {withFallback(newProvidingStore()), "two holders"},
+			"fallback in an outage": {withFallback(openDown(t)), "two holders"},
+			"fallback opened late":  {storetest.OpenLate(t, withFallback(newProvidingStore())), "two holders"},
+		} {
+			_, err := once.ResultsOf(t.Context(), tt.store)
+			if !errors.Is(err, holdfast.ErrUnsupported) || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("%s: ResultsOf = %v, want ErrUnsupported that mentions %q", name, err, tt.want)
+			}
+			storetest.Check(t, tt.store.Close())
+		}
+	})
 }

@@ -90,3 +90,20 @@ func ShortContext(t *testing.T) context.Context {
 	t.Cleanup(cancel)
 	return ctx
 }
+
+// OpenLate returns a store from [driver.OpenLazy] that was unavailable at first, and becomes s when it is next used.
+// It blocks for a second, until another attempt to open it is due.
+func OpenLate(tb testing.TB, s driver.Store) driver.Store {
+	tb.Helper()
+	down := true
+	lazy, err := driver.OpenLazy(tb.Context(), func(context.Context) (driver.Store, error) {
+		if down {
+			return nil, driver.ErrUnavailable
+		}
+		return s, nil
+	})
+	Check(tb, err)
+	down = false
+	time.Sleep(time.Second)
+	return lazy
+}

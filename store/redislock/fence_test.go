@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/fence"
+	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -56,6 +57,14 @@ func TestFenced(t *testing.T) {
 			t.Errorf("token 0: %v", err)
 		}
 	})
+}
+
+func TestFencedOnStoreOpenedDuringOutage(t *testing.T) {
+	t.Parallel()
+	store := storetest.OpenLate(t, mustOpen(t, startServer(t).URL()))
+	if n, err := redislock.Fenced(t.Context(), store, 1, "INCR", "x"); n != int64(1) {
+		t.Errorf("INCR = %v, %v, want 1", n, err)
+	}
 }
 
 func TestFencedRejectsOtherStores(t *testing.T) {

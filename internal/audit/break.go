@@ -44,7 +44,8 @@ func (b *Break) Do(ctx context.Context, store driver.Store, log *slog.Logger) (*
 	entry.By = b.Caller
 	entry.Reason = b.Reason
 	entry.Err = err
-	if _, viaDaemon := store.(Daemon); viaDaemon {
+	underlying, _ := driver.Underlying(ctx, store) // cannot fail, because the store has listed the lock
+	if _, viaDaemon := underlying.(Daemon); viaDaemon {
 		entry.Owner = "" // it may be a fingerprint already; the daemon's own line has it
 	}
 	entry.Write(ctx, log)

@@ -234,6 +234,8 @@ func wantLost(t *testing.T, store driver.Store, h *driver.Hold) {
 func wantSoleHolder(t *testing.T, store driver.Store, h, previous *driver.Hold) {
 	t.Helper()
 	wantLaterToken(t, h, previous)
+	// This comes first, because any acquire would repeat a lost grant to an entry that is still in the queue.
+	check(t, renew(t, store, h))
 	wantLost(t, store, previous)
 	wantHeld(t, store, "job")
 	check(t, store.Release(t.Context(), h, 0))

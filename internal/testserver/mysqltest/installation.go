@@ -21,6 +21,7 @@ GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
 type installation struct {
 	binary  string
 	mariaDB bool
+	env     []string // additional environment variables for the server
 }
 
 // options returns the options for a small server that keeps its files under dir.

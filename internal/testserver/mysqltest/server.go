@@ -60,10 +60,12 @@ func start(in installation, args []string) (*Server, error) {
 	s := &Server{Server: base, MariaDB: in.mariaDB}
 	s.Command = func() *exec.Cmd {
 		port := strconv.Itoa(s.Port)
-		return exec.Command(in.binary, slices.Concat(in.options(s.Dir), []string{
+		cmd := exec.Command(in.binary, slices.Concat(in.options(s.Dir), []string{
 			"--socket=" + s.Socket(), "--bind-address=127.0.0.1", "--port=" + port, "--server-id=" + port,
 			"--max-connections=1000",
 		}, args)...)
+		cmd.Env = append(os.Environ(), in.env...)
+		return cmd
 	}
 	// The socket proves that the server on the port is this one.
 	s.Ready = func() bool { return sendsHandshake("unix", s.Socket()) && sendsHandshake("tcp", s.Addr()) }

@@ -82,7 +82,7 @@ func (c *connector) Connect(ctx context.Context) (sqldriver.Conn, error) {
 	return nil, errors.Join(errs...)
 }
 
-// connectPrimary returns a connection to addr, or errReadOnly if that server is not writable.
+// connectPrimary returns a connection to addr, or an error if that server does not accept writes.
 func (c *connector) connectPrimary(ctx context.Context, addr string) (sqldriver.Conn, error) {
 	conn, err := c.connect(ctx, addr)
 	if err != nil {
@@ -131,7 +131,9 @@ func (c *connector) connect(ctx context.Context, addr string) (sqldriver.Conn, e
 
 func checkPrimary(ctx context.Context, conn sqldriver.Conn) error {
 	queryer, _ := conn.(sqldriver.QueryerContext) // every connection from the driver implements it
-	rows, err := queryer.QueryContext(ctx, "SELECT 1 FROM DUAL WHERE NOT "+readOnlySQL, nil)
+	// A Galera member that has lost its cluster is not read-only. It rejects a query only if that has a table, which
+	// DUAL is not.
+	rows, err := queryer.QueryContext(ctx, "SELECT 1 FROM (SELECT 1) AS one WHERE NOT "+readOnlySQL, nil)
 	if err != nil {
 		return err
 	}

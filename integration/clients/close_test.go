@@ -48,7 +48,7 @@ func closeInterruptsOtherCallers(s *scenario, d *driver) {
 }
 
 func exit(s *scenario) {
-	if s.lang == java {
+	if s.lang.name == "java" {
 		s.Skip("the Java client releases nothing at exit")
 	}
 	// In PHP, exit skips the ends of blocks, and a lease from acquire may have been handed to another process.

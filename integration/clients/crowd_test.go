@@ -82,8 +82,9 @@ func crowdAtConnectionLimit(s *scenario) {
 	serveAll()
 }
 
-func crowdAtDescriptorLimit(s *scenario) {
-	d := s.connect(servers.first.url())
+func crowdAtDescriptorLimit(s *scenario) { outlastDescriptorLimit(s, s.connect(servers.first.url())) }
+
+func outlastDescriptorLimit(s *scenario, d *driver) {
 	serveAll := outlastCrowd(s, d, func() {
 		files, _ := d.descriptors()
 		must(s.T, run("", "prlimit", fmt.Sprint("--pid=", d.process.Pid), fmt.Sprintf("--nofile=%d:", files+20)))

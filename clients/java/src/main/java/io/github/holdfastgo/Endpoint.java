@@ -1,10 +1,17 @@
 package io.github.holdfastgo;
 
 import com.google.gson.JsonObject;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
 /** One daemon. Its {@code toString} identifies it in errors. */
 interface Endpoint {
+  /** The requests that keep or end a lease, for which a connection is held in reserve. */
+  Set<String> URGENT = Set.of("/v1/renew", "/v1/release", "/v1/once/finish");
+
+  /** How soon an urgent request looks for a connection again, if it could not open one. */
+  long NO_SOCKET_RETRY_MILLIS = 50;
+
   /** A response of any status. A problem is an error that the daemon itself has described. */
   record Reply(int status, boolean isProblem, String body) {}
 
@@ -13,4 +20,13 @@ interface Endpoint {
    * exceptionally abandons the request.
    */
   CompletableFuture<Reply> send(String path, JsonObject body);
+
+  /** Abandons a request from {@link #send}, and reports whether the daemon may have received it. */
+  default boolean abandon(CompletableFuture<Reply> reply) {
+    reply.cancel(true);
+    return true;
+  }
+
+  /** Frees what a closed client no longer needs, and may block. A late release can still follow. */
+  default void close() {}
 }

@@ -21,6 +21,14 @@ class AddressTest {
   }
 
   @Test
+  void anythingElseIsAStoresUrl() {
+    for (String url : List.of("redis://a,b", "host=db user=shop", "shop@tcp(db)/shop")) {
+      assertThat(Address.parse(url).store).isEqualTo(url);
+    }
+    assertThatThrownBy(() -> Address.parse("redis://a", "http://b")).hasMessageContaining("alone");
+  }
+
+  @Test
   void errorsHideTheSecret() {
     for (String url :
         List.of(
@@ -36,7 +44,7 @@ class AddressTest {
             "holdfast://host?password=hunter2",
             "holdfast+unix://:hunter2@/socket",
             "http://:hunter2@host",
-            ":hunter2@host")) {
+            "redis://:hunter2\0@host")) {
       assertThatThrownBy(() -> Address.parse(url), url)
           .isInstanceOf(IllegalArgumentException.class)
           .hasNoCause()

@@ -8,8 +8,9 @@ import org.springframework.boot.context.properties.ConfigurationProperties;
  * The properties under {@code holdfast}. Each is null unless it is set, which selects the client's
  * default.
  *
- * @param urls Daemons to use, as one holdfast[s]:// URL or a list of http[s]:// URLs. Defaults to
- *     the environment variable HOLDFAST_STORE if it is set, or else 127.0.0.1:4653.
+ * @param urls URL of the store, such as redis://HOST, which needs Unix and holdfastd on the PATH.
+ *     Or else the daemons to use, as one holdfast[s]:// URL or a list of http[s]:// URLs. Defaults
+ *     to the environment variable HOLDFAST_STORE if it is set, or else 127.0.0.1:4653.
  * @param accessToken Secret to send with every request.
  * @param sslBundle Name of the SSL bundle with the trusted authorities and any client certificate.
  * @param prefix Text to prepend to every lock name and idempotency key.

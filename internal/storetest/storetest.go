@@ -104,6 +104,6 @@ func OpenLate(tb testing.TB, s driver.Store) driver.Store {
 	})
 	Check(tb, err)
 	down = false
-	time.Sleep(time.Second)
+	driver.Sleep(tb.Context(), time.Second)
 	return lazy
 }

@@ -72,6 +72,9 @@ func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, l
 	}
 	if lockHandle == "" {
 		err = errors.New("missing handle; pass it as an argument or export HOLDFAST_HANDLE")
+	} else if _, _, parseErr := handle.Parse(lockHandle); parseErr != nil {
+		err = fmt.Errorf("%w\n%s takes the handle that acquire printed, not a lock's name; find a lock's holder with "+
+			"holdfast show NAME, and remove it with holdfast break", parseErr, cmd.Name())
 	}
 	if err := a.validate(cmd, err); err != nil {
 		return nil, "", err

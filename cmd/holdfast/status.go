@@ -37,7 +37,12 @@ reach that store.`,
 		Example: `  holdfast status --store holdfasts://a,b,c
   holdfast status --wait 2m && systemctl restart holdfastd
   holdfast status --tolerance 1 --json`,
-		Args: cobra.NoArgs,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return errors.New("status takes no NAME, and describes a cluster; for a lock, use holdfast show NAME")
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.status(cmd, &o) },
 	}
 	cmd.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait for the check to succeed")

@@ -29,6 +29,9 @@ func TestUsageErrors(t *testing.T) {
 		"break L":                              {"missing --token or --owner"},
 		"show":                                 {"show takes one NAME"},
 		"show --ttl 3s L":                      {"unknown flag: --ttl"},
+		"status L":                             {"status takes no NAME", "holdfast show"},
+		"release L":                            {"invalid handle", "holdfast show", "holdfast break"},
+		"renew L":                              {"invalid handle", "holdfast show"},
 		"acquire L":                            {"use holdfast run"},
 
 		"run --wait -1s --ttl 1ms --limit 0 --on-lost x --store redis://:x L -- echo ran": {

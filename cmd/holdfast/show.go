@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -21,7 +22,10 @@ func (a *app) showCommand() *cobra.Command {
 		Use:   "show [flags] NAME",
 		Short: "Show a lock's holders and waiters",
 		Long: `Show the holders and waiters of a lock. If it is free, show also mentions a
-leader (leader/NAME) or a running once command (once/NAME) with the same name.`,
+leader (leader/NAME) or a running once command (once/NAME) with the same name.
+
+While grants are paused after a restart or failover, a lock without a holder on
+record may still be in use, and --exit-code gives 69 for it.`,
 		Example: `  holdfast show deploy
   holdfast show --exit-code deploy && echo "no deployment in progress"`,
 		Args:              oneName,
@@ -45,8 +49,11 @@ func (a *app) show(cmd *cobra.Command, name string, o *showOptions) error {
 	if err != nil {
 		return err
 	}
-	if o.exitCode && len(lock.Holders) > 0 {
+	switch {
+	case o.exitCode && len(lock.Holders) > 0:
 		a.result = supervise.Exited(exitHeld)
+	case o.exitCode && lock.Pause != nil:
+		a.result = supervise.Exited(exitUnavailable)
 	}
 	if a.json {
 		printJSON(a.out, newLockJSON(&lock))
@@ -60,12 +67,15 @@ func (a *app) show(cmd *cobra.Command, name string, o *showOptions) error {
 			}
 		}
 	}
+	if lock.Pause != nil {
+		a.printPause(lock.Pause)
+	}
 	return nil
 }
 
 func (a *app) printLock(lock *holdfast.LockInfo) {
 	if len(lock.Holders) < 2 {
-		fmt.Fprintln(a.out, describeLock(lock))
+		fmt.Fprintln(a.out, describeHolders(lock))
 	} else {
 		fmt.Fprintf(a.out, "%s (%s) is held by\n", printable(lock.Name), describeMode(lock))
 		for i := range lock.Holders {
@@ -75,5 +85,15 @@ func (a *app) printLock(lock *holdfast.LockInfo) {
 	for _, w := range lock.Waiters {
 		fmt.Fprintf(a.out, "  waiting: %s, %s, for %s\n",
 			printable(w.Label), eventlog.ModeName(w.Limit), formatDuration(w.Age))
+	}
+}
+
+// printPause prints the line that ends a listing during a pause. It belongs to the output rather than to the messages,
+// so that a script cannot take an empty listing to mean that nothing is held.
+func (a *app) printPause(pause *holdfast.PausedError) {
+	if a.json {
+		printJSON(a.out, map[string]*wire.Pause{"paused": wire.NewPause(pause)})
+	} else {
+		fmt.Fprintln(a.out, printable(pause.Error()))
 	}
 }

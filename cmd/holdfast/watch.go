@@ -37,17 +37,19 @@ type holderKey struct{ name, owner string }
 // A snapshot contains the holders found by one poll.
 type snapshot map[holderKey]holdfast.Contender
 
-func takeSnapshot(ctx context.Context, c *client, prefix string) (snapshot, error) {
+func takeSnapshot(ctx context.Context, c *client, prefix string) (snapshot, *holdfast.PausedError, error) {
 	holders := snapshot{}
+	var pause *holdfast.PausedError
 	for lock, err := range c.List(ctx, prefix) {
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
+		pause = lock.Pause // only the last result has one
 		for _, holder := range lock.Holders {
 			holders[holderKey{lock.Name, holder.Owner}] = holder
 		}
 	}
-	return holders, nil
+	return holders, pause, nil
 }
 
 func (a *app) watch(cmd *cobra.Command, args []string) error {
@@ -62,13 +64,15 @@ func (a *app) watch(cmd *cobra.Command, args []string) error {
 	c.opts.wait = forever // once connected, outlast any outage
 
 	var previous, current snapshot
+	var pause *holdfast.PausedError
 	for event := "held"; ; event = "acquired" {
 		start := time.Now()
 		if previous != nil && !driver.SleepJitter(a.ctx, watchInterval) {
 			return nil
 		}
+		wasPaused := pause != nil
 		err := c.retry(func() (err error) {
-			current, err = takeSnapshot(a.ctx, c, optionalArg(args))
+			current, pause, err = takeSnapshot(a.ctx, c, optionalArg(args))
 			return err
 		})
 		if _, interrupted := errors.AsType[signalError](err); interrupted {
@@ -79,6 +83,9 @@ func (a *app) watch(cmd *cobra.Command, args []string) error {
 		}
 		if gap := time.Since(start); gap > 4*watchInterval {
 			a.printGap(gap)
+		}
+		if pause != nil && !wasPaused {
+			a.inform(&message{Event: "paused", Text: printable(pause.Error())})
 		}
 		a.printDifference("released", previous, current)
 		a.printDifference(event, current, previous)

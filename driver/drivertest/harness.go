@@ -282,7 +282,9 @@ func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 		var all []driver.LockInfo
 		var failed error
 		for r, err := range c.List(t.ctx, prefix, exact) {
-			all = append(all, r)
+			if r.Pause == nil { // as on a server that has just started
+				all = append(all, r)
+			}
 			failed = cmp.Or(failed, err)
 		}
 		if failed == nil {

@@ -293,6 +293,7 @@ func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, err
 	}
 	l.holders = f.eligible
 
+	refusal := f.refusal()
 	var first *waiter // the first that is still waiting
 	for _, w := range waiters {
 		position := f.index(w.key)
@@ -305,6 +306,8 @@ func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, err
 		case position >= 0 && position < f.eligible:
 			// A waiter evicts only if that gives it the lock, so that one expiry does not cause a write from every client.
 			return sent, l.store.evict(ctx, f.expired)
+		case errors.Is(refusal, driver.ErrPaused):
+			l.finish(w, nil, refusal)
 		case first == nil:
 			first = w
 		}
@@ -312,7 +315,7 @@ func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, err
 	if first == nil {
 		return sent, nil
 	}
-	l.setHeld(driver.HeldError(f.live[0].label))
+	l.setHeld(refusal)
 	turns, waitersAhead := f.distance(first.entry)
 	return sent.Add(first.pacer.next(sent, driver.Now().Sub(sent), turns, waitersAhead)), nil
 }

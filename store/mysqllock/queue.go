@@ -34,6 +34,11 @@ func (e entry) expiresIn() time.Duration { return time.Duration(e.expiry-e.now) 
 
 func (e entry) isExpired() bool { return e.expiry <= e.now }
 
+// awaitsEndOfPause reports whether e joined during a pause that has yet to end, and so cannot have been granted.
+// holdfast_join gives such an entry a token from the end of the pause. No row records a grant, so this is the only sign.
+// A clock that is behind has the same effect, and the result therefore counts only during a pause.
+func (e entry) awaitsEndOfPause() bool { return int64(e.token) > e.now }
+
 // hold returns the grant of r, for an entry that was read as a holder.
 func (e entry) hold(r *driver.Request) *driver.Hold {
 	sinceExtended := max(r.TTL-e.expiresIn(), 0)
@@ -75,6 +80,18 @@ func newFront(entries []entry, complete bool) *front {
 	}
 	f.eligible = countHolders(f.live)
 	return f
+}
+
+// refusal returns the reason why a contender behind the holders of f has to wait: the pause if that keeps one of them
+// from being granted, and otherwise ErrHeld. It returns nil if f has no live entry.
+func (f *front) refusal() error {
+	if len(f.live) == 0 {
+		return nil
+	}
+	if pause := f.view.pause(); pause != nil && slices.ContainsFunc(f.live[:f.eligible], entry.awaitsEndOfPause) {
+		return pause
+	}
+	return driver.HeldError(f.live[0].label)
 }
 
 // covers reports whether the entry with the given token would be part of f if it existed.
@@ -140,8 +157,11 @@ func turnsBefore(entries []entry, i int) int {
 }
 
 // lockInfo describes a lock that has the given live entries, of which there must be at least one.
-func lockInfo(live []entry) driver.LockInfo {
+func lockInfo(live []entry, paused bool) driver.LockInfo {
 	holders := countHolders(live)
+	if i := slices.IndexFunc(live[:holders], entry.awaitsEndOfPause); paused && i >= 0 {
+		holders = i
+	}
 	contenders := make([]driver.Contender, len(live))
 	for i, e := range live {
 		contenders[i] = driver.Contender{

@@ -273,3 +273,25 @@ func TestCloseKeepsConnectionBoundMemberOpen(t *testing.T) {
 		}
 	})
 }
+
+func TestListReportsPauseOfMajority(t *testing.T) {
+	a, b, c := holdfasttest.New(), holdfasttest.New(), holdfasttest.New()
+	locks := open(t, a, b, c)
+	wantPause := func(want time.Duration) {
+		t.Helper()
+		lock, err := locks.Inspect(t.Context(), "job")
+		var got time.Duration
+		if lock.Pause != nil {
+			got = lock.Pause.Remaining.Round(time.Hour)
+		}
+		if err != nil || got != want {
+			t.Errorf("Inspect reports a pause of %v and the error %v, want %v", got, err, want)
+		}
+	}
+	a.Pause(2 * time.Hour)
+	wantPause(0)
+	b.Pause(time.Hour)
+	wantPause(time.Hour)
+	c.SetDown(true)
+	wantPause(2 * time.Hour)
+}

@@ -9,6 +9,10 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/tier"
 )
 
 func TestListRunsNoScriptPerUncontendedLock(t *testing.T) {
@@ -54,5 +58,60 @@ func TestListRunsNoScriptPerUncontendedLock(t *testing.T) {
 				t.Fatalf("List reports %+v, but a lookup %+v", got, want)
 			}
 		}
+	}
+}
+
+func TestListReportsPauseWithoutWriting(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	s := mustOpen(t, server.URL())
+	must(t, release(t, s, mustGrant(t, s, lease("a"))))
+	storetest.WantListedPause(t, s, "job", false)
+	stranger, err := open(goRedis+server.URL(), 0) // has made no call, and so has no loss to report
+	must(t, err)
+	defer stranger.Close()
+
+	mustDo(t, server, "FLUSHDB")
+	storetest.WantListedPause(t, s, "job", true) // whether or not its heartbeat has reported the loss yet
+	_, err = s.Acquire(t.Context(), lease("b"))
+	wantError(t, "Acquire", err, driver.ErrPaused)
+	must(t, s.Close())
+	changes := server.Info("rdb_changes_since_last_save")
+	storetest.WantListedPause(t, stranger, "job", true)
+	if now := server.Info("rdb_changes_since_last_save"); now != changes {
+		t.Errorf("the listing has raised the number of changes from %s to %s", changes, now)
+	}
+	storetest.WantListedPause(t, openAtOnce(t, server), "job", false)
+}
+
+func TestListReportsPauseOfAnyShard(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(true))
+	s := mustOpen(t, c.URL()+"?grace=1s")
+	paused := func(prefix string, exact bool) (found bool) {
+		for info, err := range s.List(t.Context(), prefix, exact) {
+			must(t, err)
+			found = info.Pause != nil
+		}
+		return found
+	}
+	names := strings.Fields("a b c d e f g h i j k l")
+	for _, name := range names { // a shard's pause begins with its first call
+		r := lease("holder")
+		r.Name = name
+		if h, err := s.Acquire(t.Context(), r); err == nil {
+			must(t, release(t, s, h))
+		}
+	}
+	must(t, testserver.WaitFor("the first pause to end", func() bool { return !paused("", false) }))
+
+	mustDo(t, c.Primaries[1], "FLUSHALL")
+	if !paused("", false) {
+		t.Error("a scan misses the pause")
+	}
+	affected := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !paused(name, true) })
+	if len(affected) == 0 || len(affected) == len(names) {
+		t.Errorf("lookups report a pause for %q, want only the locks of one shard", affected)
 	}
 }

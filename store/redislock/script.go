@@ -24,11 +24,14 @@ var (
 	releaseLua string
 	//go:embed lua/list.lua
 	listLua string
+	//go:embed lua/pause.lua
+	pauseLua string
 
 	acquireScript = newScript(acquireLua, keysPerLock+1) // also takes the token counter
 	renewScript   = newScript(renewLua, keysPerLock)
 	releaseScript = newScript(releaseLua, keysPerLock)
 	listScript    = newScript(listLua, keysPerLock)
+	pauseScript   = newScript(pauseLua, 1)
 
 	// statusScript only runs lua/epoch.lua. Its key is that of the epoch, which routes it in a Cluster.
 	statusScript = newScript("local view = ARGV[1]\n"+epochLua+"return respond(1)", 1)

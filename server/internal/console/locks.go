@@ -96,6 +96,8 @@ func (r *request) locksPage(v *pageView) {
 			span{Text: " "}, span{Text: r.translate("View its history"), Link: newNameView(query).URL})
 	case r.query.Get("show") != "":
 		v.List.Empty = r.markup("Nothing matches this filter.")
+	case v.Store.Pause != nil:
+		v.List.Empty = r.markup("No holder is on record.")
 	default:
 		// console.js replaces the URL with the one the browser sees, which differs behind a proxy.
 		command := "holdfast --store holdfast://" + r.Host + " run " + r.caller.Prefix + "demo -- sleep 60"
@@ -130,7 +132,10 @@ func (r *request) describeWaiters(l *monitor.Lock) []span {
 }
 
 func (r *request) describeHolders(l *monitor.Lock) []span {
-	if len(l.Holders) == 0 {
+	switch {
+	case len(l.Holders) == 0 && l.Pause != nil:
+		return r.markup("No holder is on record, but the lock may still be in use.")
+	case len(l.Holders) == 0:
 		return r.markup("The lock is free.")
 	}
 	h := &l.Holders[0]

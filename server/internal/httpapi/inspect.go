@@ -40,11 +40,21 @@ func lockSize(info *holdfast.LockInfo) int {
 func (h *handler) list(ctx context.Context, caller *auth.Caller, in *listQuery) (*message[wire.LockList], error) {
 	ctx, cancel := h.svc.WaitContext(ctx, caller)
 	defer cancel()
-	locks, next, err := h.lockPages.page(ctx, caller, in, h.svc.List(ctx, caller, in.Prefix))
+	var pause *driver.PausedError
+	scan := func(yield func(holdfast.LockInfo, error) bool) {
+		for info, err := range h.svc.List(ctx, caller, in.Prefix) {
+			if info.Pause != nil {
+				pause = info.Pause
+			} else if !yield(info, err) {
+				return
+			}
+		}
+	}
+	locks, next, err := h.lockPages.page(ctx, caller, in, scan)
 	if err != nil {
 		return nil, err
 	}
-	list := wire.LockList{Locks: []wire.Lock{}, Next: next}
+	list := wire.LockList{Locks: []wire.Lock{}, Next: next, Paused: wire.NewPause(pause)}
 	for i := range locks {
 		list.Locks = append(list.Locks, wire.NewLock(&locks[i]))
 	}

@@ -26,6 +26,8 @@ type Lock struct {
 	Waiters []Contender // the front of the queue
 	Waiting int         // the length of the whole queue
 
+	Pause *holdfast.PausedError // set only by Monitor.Lock, while grants are paused
+
 	// Election is set for the lock of a leader election, where long holds and waits are normal. For other locks, the
 	// rest say whether the first waiter and the oldest holder have exceeded Monitor.LongWait.
 	Election, LongWait, LongHeld bool
@@ -34,6 +36,7 @@ type Lock struct {
 // update returns the snapshot that follows l.
 func (l *Lock) update(info *holdfast.LockInfo, now time.Time) *Lock {
 	next := &Lock{Name: l.Name, SeenAt: now, Waiting: len(info.Waiters), Election: isElection(l.Name)}
+	next.Pause = info.Pause
 	holders := newIndex(l.Holders)
 	waiters := newIndex(l.Waiters)
 	for i := range info.Holders {

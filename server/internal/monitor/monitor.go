@@ -151,9 +151,14 @@ func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
 	defer cancel()
 	start := time.Now()
 	count := 0
+	var pause *holdfast.PausedError
 	for info, err := range m.svc.List(ctx, auth.Local, "") {
 		if err != nil {
 			return nil, err
+		}
+		if info.Pause != nil {
+			pause = info.Pause
+			continue
 		}
 		m.observe(&info)
 		count++
@@ -161,7 +166,7 @@ func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
 			break
 		}
 	}
-	locks := m.finishListing(start)
+	locks := m.finishListing(start, pause)
 	now := time.Now()
 	slices.SortFunc(locks, func(a, b *Lock) int {
 		return cmp.Or(a.WaitingSince(now).Compare(b.WaitingSince(now)), a.HeldSince(now).Compare(b.HeldSince(now)),
@@ -170,10 +175,11 @@ func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
 	return locks, nil
 }
 
-// finishListing drops the locks not seen since start and returns the others.
-func (m *Monitor) finishListing(start time.Time) []*Lock {
+// finishListing drops the locks not seen since start and returns the others. The pause may be nil.
+func (m *Monitor) finishListing(start time.Time, pause *holdfast.PausedError) []*Lock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.status.Pause = pause
 	maps.DeleteFunc(m.locks, func(_ string, l *Lock) bool { return l.SeenAt.Before(start) })
 	return slices.Collect(maps.Values(m.locks))
 }
@@ -238,6 +244,8 @@ type Status struct {
 	ListedAt  time.Time     // when the latest listing completed; zero before the first
 	Latency   time.Duration // of inspecting one lock; updated only when it doubles or halves
 	Err       error         // from the latest poll
+
+	Pause *holdfast.PausedError // as of the latest listing; nil if there was none
 }
 
 // Status returns the state of polling.

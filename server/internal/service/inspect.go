@@ -15,7 +15,8 @@ import (
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
-// List yields the locks that the caller may view and whose names begin with prefix.
+// List yields the locks that the caller may view and whose names begin with prefix, and then any pause, as
+// [holdfast.Client.List] does.
 func (s *Service) List(ctx context.Context, caller *auth.Caller, prefix string) iter.Seq2[holdfast.LockInfo, error] {
 	return func(yield func(holdfast.LockInfo, error) bool) {
 		if err := driver.CheckText("prefix", prefix, driver.MaxNameLen); err != nil {
@@ -27,7 +28,7 @@ func (s *Service) List(ctx context.Context, caller *auth.Caller, prefix string) 
 			return
 		}
 		for info, err := range s.Locks.List(ctx, narrowed) {
-			if err == nil && !caller.CanView(info.Name) {
+			if err == nil && info.Pause == nil && !caller.CanView(info.Name) {
 				continue
 			}
 			s.redactOwners(caller, &info)

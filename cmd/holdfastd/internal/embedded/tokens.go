@@ -275,5 +275,8 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 				return
 			}
 		}
+		if pause := s.grants.paused(); pause != nil {
+			yield(driver.LockInfo{Pause: pause}, nil)
+		}
 	}
 }

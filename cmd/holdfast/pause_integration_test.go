@@ -1,0 +1,95 @@
+//go:build integration
+
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/store/anystore"
+)
+
+// throughDaemon returns an env whose commands reach the store of e through a daemon.
+func (e *env) throughDaemon() *env {
+	store, err := anystore.OpenStore(e.Context(), e.store, 0)
+	noError(e.T, err)
+	return &env{e.T, startDaemon(e.T, store, nil), e.dir}
+}
+
+// acquireKept takes the lock "kept" in the given store, and saves its handle in a file.
+func (e *env) acquireKept(url string) {
+	e.launch("sh", "-c", `holdfast acquire --store "$0" --label HOLDER --ttl 5m kept >handle`, url).wantExit(0)
+}
+
+// testPause needs a paused store after acquireKept. It checks everything both directly and through a daemon.
+func testPause(direct *env) {
+	envs := []*env{direct, direct.throughDaemon()}
+	for _, e := range envs {
+		e.start("run", "--label", "WAITER", "lost", "--", "true").waitForOutput(pausedText)
+		testPausedListings(e)
+	}
+
+	// The release brings the first of two waiters to the front, where the pause keeps it from being granted.
+	var waiters []*process
+	for i, e := range envs {
+		waiters = append(waiters, e.start("run", "--label", "NEXT", "kept", "--", "true"))
+		e.waitFor("the waiter to queue", func() bool {
+			return strings.Count(e.start("show", "kept").wantExit(0), "waiting: NEXT") == i+1
+		})
+	}
+	direct.launch("sh", "-c", `. ./handle && holdfast release "$HOLDFAST_HANDLE"`).wantExit(0)
+	for i, e := range envs {
+		waiters[i].waitForOutput(pausedText)
+		e.wantWithout(waiters[i].text(), "held by NEXT")
+		e.wantWithout(e.start("show", "kept").wantExit(0, "waiting: NEXT", pausedText), "held by", "is free")
+		e.wantWithout(e.start("run", "--wait", "0", "kept", "--", "true").wantExit(exitUnavailable, pausedText), "held by")
+	}
+}
+
+func TestPauseOnRedis(t *testing.T) {
+	e, server := newRedisEnv(t)
+	e.store += "?grace=10m"
+	e.wantWithout(e.start("show", "lost").wantExit(0, pausedText), "is free")
+	if changes := server.Info("rdb_changes_since_last_save"); changes != "0" {
+		t.Errorf("reading has made %s changes", changes)
+	}
+	e.acquireKept(server.URL() + "?grace=0")
+	testPause(e)
+}
+
+func TestPauseOnPostgres(t *testing.T) {
+	e := newFileEnv(t)
+	server, err := pgtest.Start()
+	noError(t, err)
+	t.Cleanup(server.Close)
+	bin, err := pgtest.BinDir()
+	noError(t, err)
+	e.store = server.URL() + "?grace=10m"
+	e.acquireKept(e.store)
+	const promote = "UPDATE holdfast_epoch SET lost_at = now(), cause = 'promoted'"
+	e.launch(filepath.Join(bin, "psql"), "-Xc", promote, server.URL()).wantExit(0)
+	testPause(e)
+}
+
+func TestPauseOnMariaDB(t *testing.T) {
+	e := newFileEnv(t)
+	server, err := mysqltest.StartMariaDB()
+	noError(t, err)
+	t.Cleanup(server.Close)
+	e.store = server.URL() + "?grace=10m"
+	e.acquireKept(e.store)
+	otherModes := []string{e.store + "&mode=session", e.store + "&mode=row"}
+	for _, url := range otherModes {
+		e.start("run", "--store", url, "L", "--", "true").wantExit(0)
+	}
+	const promote = "UPDATE holdfast_epoch SET processes = 'another server'"
+	e.launch("mariadb", "--no-defaults", "-uroot", "-S", server.Socket(), "test", "-e", promote).wantExit(0)
+	for _, url := range otherModes {
+		e.start("show", "--store", url, "lost").wantExit(exitUsage, "require mode=lease", pausedText)
+		e.start("run", "--store", url, "lost", "--", "true").waitForOutput(pausedText)
+	}
+	testPause(e)
+}

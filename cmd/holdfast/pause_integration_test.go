@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
@@ -92,4 +93,33 @@ func TestPauseOnMariaDB(t *testing.T) {
 		e.start("run", "--store", url, "lost", "--", "true").waitForOutput(pausedText)
 	}
 	testPause(e)
+}
+
+func TestDoctorTellsWhenRedisPauses(t *testing.T) {
+	e, server := newRedisEnv(t)
+	_, err := server.Do("CONFIG", "SET", "appendonly", "yes") // which must not silence the advice
+	noError(t, err)
+	redlock := "redlock://" + server.Addr()
+	for range 2 {
+		member, err := redistest.Start()
+		noError(t, err)
+		t.Cleanup(member.Close)
+		redlock += "," + member.Addr()
+	}
+	const advice = "Add grace=30s"
+	for _, url := range []string{server.URL(), redlock} {
+		for query, want := range map[string]string{"": "pause on report", "?grace=30s": "pause on restart"} {
+			direct := &env{t, url + query, e.dir}
+			for _, e := range []*env{direct, direct.throughDaemon()} {
+				// The description is printed at once, and the tests that follow it are of no interest.
+				doctor := e.start("doctor")
+				doctor.waitForOutput("supports")
+				output := doctor.text()
+				if !strings.Contains(output, want) || strings.Contains(output, advice) != (query == "") {
+					t.Errorf("%s: want %q, and the advice only without grace=:\n%s", direct.store, want, output)
+				}
+				e.wantWithout(output, "may have lost locks, nothing is granted", "ithout grace=")
+			}
+		}
+	}
 }

@@ -36,6 +36,7 @@ type testStore struct {
 	*holdfasttest.Store
 	results  once.ResultStore
 	readOnly atomic.Bool
+	describe atomic.Pointer[func(*driver.Info)] // if set, changes the result of Info
 }
 
 func (s *testStore) Results(context.Context) (once.ResultStore, error) {
@@ -49,6 +50,11 @@ func (s *testStore) Results(context.Context) (once.ResultStore, error) {
 func (s *testStore) Info() driver.Info {
 	info := s.Store.Info()
 	info.ID = "test"
+	info.Name = "redis" // a daemon's memory store is class D
+	info.Class = driver.ClassC
+	if describe := s.describe.Load(); describe != nil {
+		(*describe)(&info)
+	}
 	return info
 }
 

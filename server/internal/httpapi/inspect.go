@@ -96,7 +96,7 @@ func (h *handler) storeInfo(
 		ID: info.ID, Name: info.Name, Class: info.Class, SessionBound: h.svc.SessionBound(), Warnings: info.Warnings,
 		TTL:    wire.WholeMillis(h.svc.Locks.TTL()),
 		MinTTL: wire.WholeMillis(info.MinTTL), MaxTTL: wire.WholeMillis(info.MaxTTL), Grace: wire.WholeMillis(info.Grace),
-		Lowered: info.Lowered, Lossless: info.Lossless,
+		Lowered: info.Lowered, Lossless: info.Lossless, Pauses: info.Pauses,
 		Prefix: caller.Prefix, AttemptTimeout: wire.WholeMillis(info.AttemptTimeout),
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
 		List: info.List, Break: info.Break, Deadlocks: info.DetectsDeadlocks(),

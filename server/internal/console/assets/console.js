@@ -46,7 +46,7 @@
 
   // Behind a proxy, only the browser knows the daemon's public URL for the sample command.
   function fixStoreURL() {
-    const command = find(".page-locks .empty code");
+    const command = find(".page-locks .no-rows code");
     const url = new URL(".", location).href.replace("http", "holdfast").slice(0, -1);
     if (command) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
   }
@@ -96,7 +96,7 @@
         row.querySelector(".held, .state").textContent = note.dataset.gone;
       }
     }
-    list.querySelector("table, .empty").replaceWith(table);
+    list.querySelector("table, .no-rows").replaceWith(table);
     note.textContent = incoming.size ? incoming.size + " " + note.dataset.new : "";
   }
   function applyPending() {
@@ -201,8 +201,10 @@
       }
       ctx.restore();
     };
+    const counts = [1, 10, 100, 1e3, 1e4, 1e5, 1e6].flatMap((n) => [n, 2 * n, 5 * n]); // never half a lock
     return new uPlot({
-      width: box.clientWidth, height: box.clientHeight, legend: { show: false }, padding: [8, 0, 0, 0], cursor: { show: false },
+      width: box.clientWidth, height: box.clientHeight, legend: { show: false }, cursor: { show: false },
+      padding: [8, 18, 0, 0], // leaves room for a time label at the right edge
       tzDate: (t) => uPlot.tzDate(new Date(t * 1000), "Etc/UTC"),
       scales: { y: { range: (u, min, max) => [0, Math.max(max * 1.15, (data.limit || 0) * 1.5, 1)] } },
       series: [{}, ...data.lines.map((line) => ({
@@ -212,7 +214,7 @@
         { stroke: quiet, font, size: 28, space: 70, grid: { show: false }, ticks: { show: false },
           values: (u, at) => at.map((t) => new Date(t * 1000).toISOString().slice(11, 16)) },
         { stroke: quiet, font, size: 40, space: 45, grid, ticks: { show: false },
-          incrs: data.unit === "s" ? [1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21600, 86400] : undefined,
+          incrs: data.unit === "s" ? [1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21600, 86400] : counts,
           values: (u, at) => at.map(data.unit === "s" ? short : (n) => n.toLocaleString()) },
       ],
       hooks: { draw: [labels] },

@@ -35,8 +35,8 @@ func (e entry) expiresIn() time.Duration { return time.Duration(e.expiry-e.now) 
 func (e entry) isExpired() bool { return e.expiry <= e.now }
 
 // awaitsEndOfPause reports whether e joined during a pause that has yet to end, and so cannot have been granted.
-// holdfast_join gives such an entry a token from the end of the pause. No row records a grant, so this is the only sign.
-// A clock that is behind has the same effect, and the result therefore counts only during a pause.
+// holdfast_join gives such an entry a token from the end of the pause. No row records a grant, so this is the only
+// sign. A clock that is behind has the same effect, and the result therefore counts only during a pause.
 func (e entry) awaitsEndOfPause() bool { return int64(e.token) > e.now }
 
 // hold returns the grant of r, for an entry that was read as a holder.

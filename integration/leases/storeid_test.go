@@ -39,8 +39,8 @@ func testOtherStore(a, other daemon) {
 	a.t.Helper()
 	lease := a.expect(200, "/v1/acquire", `{"name":"NAME/x","ttl_ms":8000,"wait_ms":60000}`)
 	other.expect(200, "/v1/acquire", `{"name":"NAME/x","wait_ms":60000}`)
-	other.expect(421, "/v1/renew", `{"id":%q}`, lease.ID)
-	other.expect(421, "/v1/release", `{"id":%q}`, lease.ID)
+	other.expect(410, "/v1/renew", `{"id":%q}`, lease.ID)
+	other.expect(410, "/v1/release", `{"id":%q}`, lease.ID)
 	if id := other.storeID(); id == "" || id == a.storeID() {
 		a.t.Errorf("store IDs are %q and %q, want two different ones", a.storeID(), id)
 	}
@@ -71,9 +71,7 @@ func TestFlushedRedisGetsOneNewID(t *testing.T) {
 	}
 	a.expect(410, "/v1/renew", `{"id":%q}`, lease.ID)
 	b.expect(410, "/v1/release", `{"id":%q}`, lease.ID)
-	must(t, testserver.WaitFor("the daemon that never saw the old ID to report the loss", func() bool {
-		return late.send(t.Context(), "/v1/renew", fmt.Sprintf(`{"id":%q}`, lease.ID)).status == 410
-	}))
+	late.expect(410, "/v1/renew", `{"id":%q}`, lease.ID) // although it never saw the old ID
 }
 
 func TestRedlock(t *testing.T) {

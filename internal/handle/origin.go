@@ -14,8 +14,7 @@ const originSeparator = "."
 type Origin struct {
 	GrantedAt time.Time // by the granting daemon's clock; used only to report hold times
 	Daemon    string    // set if only the granting daemon can renew or release the hold
-	Store     string    // the ID of the store that has the hold
-	IssuedAt  time.Time // when a daemon last confirmed the hold; zero if the caller does not keep the latest lease ID
+	Store     string    // the ID of the store that granted the hold; used only to log a misconfiguration
 
 	// Unanswered reports that a request for the hold got no response, so that the release must also cancel that request.
 	Unanswered bool
@@ -25,7 +24,7 @@ const unansweredFlag = "u"
 
 // String returns the suffix, which is empty for the zero Origin.
 func (o Origin) String() string {
-	fields := []string{"", formatTime(o.GrantedAt), o.Daemon, o.Store, formatTime(o.IssuedAt)}
+	fields := []string{"", formatTime(o.GrantedAt), o.Daemon, o.Store}
 	if o.Unanswered {
 		fields = append(fields, unansweredFlag)
 	}
@@ -34,11 +33,10 @@ func (o Origin) String() string {
 
 // OriginOf returns the origin of a lease ID, or the zero Origin if it has none.
 func OriginOf(id string) Origin {
-	var fields [6]string // the first is the handle
+	var fields [5]string // the first is the handle
 	copy(fields[:], strings.SplitN(strings.TrimSpace(id), originSeparator, len(fields)))
 	return Origin{
-		GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3], IssuedAt: parseTime(fields[4]),
-		Unanswered: fields[5] == unansweredFlag,
+		GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3], Unanswered: fields[4] == unansweredFlag,
 	}
 }
 

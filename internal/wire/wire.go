@@ -17,7 +17,7 @@ const (
 )
 
 // StoreIDHeader names the request header with the ID of the store that the caller expects. A daemon on another store
-// responds with 421. The header does not apply to /v1/store, or to requests with a lease ID, which names its own store.
+// responds with 421. The header does not apply to /v1/store, or to requests that renew or end a lease.
 const StoreIDHeader = "Holdfast-Store-Id"
 
 // Millis is a duration in milliseconds. Requests may contain fractions, because many languages compute durations in

@@ -67,10 +67,6 @@ func (l *Lease) run(job *wire.JobState) *jobs.Run {
 // saveRun makes one attempt to record a run, and leaves further ones to a chore.
 func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, run *jobs.Run) {
 	ctx = context.WithoutCancel(ctx) // the attempt outlasts the request
-	explain := m.newExplainer(ctx, caller)
-	if errors.Is(explain(l, driver.ErrLost), wire.ErrOtherStore) {
-		return // the release sends the caller to another daemon
-	}
 	save := func(ctx context.Context) error {
 		err := m.svc.SaveJobRun(ctx, caller, l.Name(), run)
 		if errors.Is(err, context.DeadlineExceeded) {

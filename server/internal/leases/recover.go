@@ -38,7 +38,7 @@ func (m *Manager) Recover(
 			Name: name, Owner: holder.Owner, Label: holder.Label, Limit: holder.Limit, TTL: m.svc.Locks.TTL(),
 		}}
 		h.Token, _ = token.Unpack(holder.Token)
-		l := &Lease{hold: h, origin: handle.Origin{Store: m.svc.StoreID.Await(ctx), IssuedAt: time.Now()}}
+		l := &Lease{hold: h, origin: handle.Origin{Store: m.svc.StoreID.Await(ctx)}}
 		l, err := m.Renew(ctx, caller, l.ID(), cmp.Or(ttl, h.TTL))
 		if errors.Is(err, driver.ErrLost) && m.svc.SessionBound() {
 			return nil, wire.ErrMisdirected // the store lists the hold, so another daemon must have it

@@ -43,6 +43,7 @@ type Relay struct {
 	refusing bool
 	ignoring bool
 	conns    map[*relayConn]struct{} // nil after Close
+	most     int                     // the largest size that conns has had
 }
 
 // A relayConn is a connection from a client.
@@ -94,6 +95,20 @@ func (r *Relay) Bytes() int64 { return r.bytes.Load() }
 
 // Connections returns the number of connections that clients have opened so far.
 func (r *Relay) Connections() int64 { return r.connections.Load() }
+
+// OpenConnections returns the number of clients that are connected now.
+func (r *Relay) OpenConnections() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.conns)
+}
+
+// MostConnections returns the largest number of clients that have been connected at once.
+func (r *Relay) MostConnections() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.most
+}
 
 // SetTarget redirects new connections. Existing connections stay with their server.
 func (r *Relay) SetTarget(addr string) {
@@ -201,6 +216,7 @@ func (r *Relay) admit(c *relayConn) bool {
 	}
 	c.ignored = r.ignoring
 	r.conns[c] = struct{}{}
+	r.most = max(r.most, len(r.conns))
 	return true
 }
 

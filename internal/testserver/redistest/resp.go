@@ -82,3 +82,18 @@ func (s *Server) Info(key string) string {
 	}
 	return ""
 }
+
+// Commands returns how many commands the server has executed, apart from PING and INFO. It returns 0 if the server does
+// not respond.
+func (s *Server) Commands() (total int64) {
+	text, _ := s.Do("INFO", "commandstats")
+	for line := range strings.Lines(text) {
+		command, stats, _ := strings.Cut(line, ":")
+		var calls int64
+		_, _ = fmt.Sscanf(stats, "calls=%d", &calls) // a heading has none
+		if command != "cmdstat_ping" && command != "cmdstat_info" {
+			total += calls
+		}
+	}
+	return total
+}

@@ -25,6 +25,9 @@ func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	a.group = s.enterGroup(a)
 	defer s.leaveGroup(a)
 	h, err := a.run(ctx)
+	if err == nil {
+		s.sweeper.Leased(r.TTL)
+	}
 	if r.Wait && a.held != nil && ctx.Err() != nil && errors.Is(err, driver.ErrUnavailable) {
 		err = a.held
 	}

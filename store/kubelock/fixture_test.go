@@ -128,7 +128,7 @@ func (e *env) clientWith(config *rest.Config) *client {
 		})
 	})
 	wall := func() time.Time { return time.Now().Add(time.Duration(c.skew.Load())) }
-	s, err := newStore(e.Context(), config, e.user.Namespace, wall)
+	s, err := newStore(e.Context(), config, e.user.Namespace, wall, defaultSweepInterval)
 	e.check(err)
 	e.Cleanup(func() { s.Close() })
 	c.store = s.(*store)

@@ -41,6 +41,9 @@ func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	for i, h := range holds {
 		errs[i] = s.api.gate.Renew(ctx, h.TTL, func(ctx context.Context) error { return s.renew(ctx, h) })
+		if errs[i] == nil {
+			s.sweeper.Leased(h.TTL)
+		}
 	}
 	return errs
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	pageSize      = 250
-	sweepInterval = 2 * time.Minute
+	pageSize             = 250
+	defaultSweepInterval = 2 * time.Minute
 )
 
 // List implements [driver.Store]. Lease names are hashed, so a search by prefix reads all locks in the namespace.
@@ -85,16 +85,6 @@ func (s *store) scan(ctx context.Context, visit func(*record, *expiry.Reading) b
 			return nil
 		}
 		query.Set("continue", page.Metadata.Continue)
-	}
-}
-
-// sweepLoop sweeps periodically. It begins at once, because some namespaces have only short-lived clients.
-func (s *store) sweepLoop() {
-	for {
-		_ = s.sweep(s.ctx) // the next sweep tries again
-		if !driver.SleepJitter(s.ctx, sweepInterval) {
-			return
-		}
 	}
 }
 

@@ -14,11 +14,11 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/readpref"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/pooling"
 )
 
 const (
-	defaultPoolSize = 32
-	minPoolSize     = 5 // the gate's 4 slots and the change stream
+	defaultSlots = 31 // of the gate; the pool has one more connection, for the change stream
 
 	// disconnectTimeout limits the driver's attempt to end its sessions, which the server also expires by itself.
 	disconnectTimeout = 250 * time.Millisecond
@@ -51,17 +51,20 @@ type conn struct {
 
 // borrow returns a conn that uses the application's client.
 func borrow(db *mongo.Database) *conn {
-	return &conn{gate: driver.NewGate(defaultPoolSize, nil), db: databaseOf(db.Client(), db.Name())}
+	return &conn{gate: driver.NewGate(defaultSlots, nil), db: databaseOf(db.Client(), db.Name())}
 }
 
 // connect returns a conn with a client of its own. It does not wait for the servers.
-func connect(cfg *config) (*conn, error) {
-	size := uint64(defaultPoolSize)
+func connect(ctx context.Context, cfg *config) (*conn, error) {
+	size := uint64(pooling.DefaultSize(ctx, defaultSlots)) + 1
 	if requested := cfg.options.MaxPoolSize; requested != nil && *requested > 0 {
-		size = max(*requested, minPoolSize)
+		size = max(*requested, pooling.SmallestSize+1)
 	}
 	c := &conn{cfg: cfg}
 	c.gate = driver.NewGate(int(size)-1, c.dialer.suspectAll)
+	if cfg.options.MaxConnIdleTime == nil {
+		cfg.options.SetMaxConnIdleTime(pooling.IdleTime)
+	}
 	if cfg.options.TLSConfig != nil {
 		cfg.options.SetTLSConfig(c.dialer.observeTLS(cfg.options.TLSConfig))
 	}

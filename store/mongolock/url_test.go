@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.mongodb.org/mongo-driver/v2/x/mongo/driver/dns"
 
@@ -106,5 +107,19 @@ func TestSRVRecordsNameTheServers(t *testing.T) {
 	}
 	if _, err := parseURL(t.Context(), "mongodb+srv://other.example.com"); !driver.IsOutage(err) {
 		t.Errorf("failed lookup = %v, want an outage", err)
+	}
+}
+
+func TestIdleConnectionsAreClosed(t *testing.T) {
+	for query, want := range map[string]time.Duration{"": time.Minute, "maxIdleTimeMS=5000": 5 * time.Second} {
+		cfg := mustParse(t, "mongodb://127.0.0.1:1/?"+query)
+		c, err := connect(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.close()
+		if got := *cfg.options.MaxConnIdleTime; got != want {
+			t.Errorf("idle time with %q = %v, want %v", query, got, want)
+		}
 	}
 }

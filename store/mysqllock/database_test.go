@@ -62,7 +62,7 @@ func TestRenewalTakesFirstFreeConnection(t *testing.T) {
 	noWork := func(context.Context, *sql.Conn) error { return nil }
 	for name, patience := range map[string]time.Duration{"finished": time.Minute, "abandoned": time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDatabase(sql.OpenDB(distantConnector{}), modeLease, nil)
+			d := newDatabase(sql.OpenDB(distantConnector{}), modeLease, nil, 1)
 			d.ownsDB = true
 			defer d.Close()
 			start := time.Now()

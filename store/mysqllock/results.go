@@ -2,7 +2,6 @@ package mysqllock
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"time"
 
@@ -10,22 +9,18 @@ import (
 	"github.com/holdfast-go/holdfast/once"
 )
 
-// resultConns returns how many connections the result store may use: 8, or a quarter of a smaller pool.
-func resultConns(db *sql.DB) int {
-	const most = 8
-	if limit := db.Stats().MaxOpenConnections; limit > 0 {
-		return min(max(limit/4, 1), most)
-	}
-	return most
-}
-
 // Results returns a result store for package once in the same database.
 func (d *database) Results(ctx context.Context) (once.ResultStore, error) {
-	store, err := once.NewSQLStore(ctx, d.db)
-	if err != nil {
+	r := &limitedResults{slots: d.resultSlots}
+	if err := r.takeSlot(ctx); err != nil {
 		return nil, err
 	}
-	return &limitedResults{ResultStore: store, slots: d.resultSlots}, nil
+	defer r.freeSlot()
+	var err error
+	if r.ResultStore, err = once.NewSQLStore(ctx, d.db); err != nil {
+		return nil, err
+	}
+	return r, nil
 }
 
 // limitedResults keeps reads and writes from crowding out lock requests. They bypass the gate, whose timeout is too
@@ -43,7 +38,7 @@ func (r *limitedResults) Load(ctx context.Context, key string) (string, error) {
 	if err := r.takeSlot(ctx); err != nil {
 		return "", err
 	}
-	defer func() { <-r.slots }()
+	defer r.freeSlot()
 	return r.ResultStore.Load(ctx, key)
 }
 
@@ -52,7 +47,7 @@ func (r *limitedResults) CompareAndSwap(ctx context.Context, key, old, value str
 	if err := r.takeSlot(ctx); err != nil {
 		return false, err
 	}
-	defer func() { <-r.slots }()
+	defer r.freeSlot()
 	return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
 }
 
@@ -61,7 +56,7 @@ func (r *limitedResults) CompareAndDelete(ctx context.Context, key, old string) 
 	if err := r.takeSlot(ctx); err != nil {
 		return false, err
 	}
-	defer func() { <-r.slots }()
+	defer r.freeSlot()
 	return r.ResultStore.CompareAndDelete(ctx, key, old)
 }
 
@@ -74,3 +69,5 @@ func (r *limitedResults) takeSlot(ctx context.Context) error {
 			driver.ErrOverloaded, cap(r.slots), ctx.Err())
 	}
 }
+
+func (r *limitedResults) freeSlot() { <-r.slots }

@@ -7,10 +7,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/internal/pooling"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
@@ -23,7 +25,8 @@ const (
 // A config is a parsed store URL.
 type config struct {
 	mode     string
-	maxConns int
+	maxConns int // zero selects the default
+	idleTime time.Duration
 	grace    sqldialect.Grace
 	addrs    []string // the candidates for the primary
 	login    func() (user, password string, err error)
@@ -60,10 +63,7 @@ var ignoredParams = []string{
 func parseURL(rawURL string) (*config, error) {
 	u := dsn.Parse(normalizeURL(rawURL), "3306", "mysql", "mysql+unix")
 	c := &config{
-		mode: u.Enum("mode", modeLease, modeSession, modeRow), maxConns: defaultSessionConns, login: u.Credentials(),
-	}
-	if c.mode == modeLease {
-		c.maxConns = defaultLeaseConns
+		mode: u.Enum("mode", modeLease, modeSession, modeRow), idleTime: pooling.IdleTime, login: u.Credentials(),
 	}
 	if value := u.Param("max_conns"); value != "" {
 		var err error

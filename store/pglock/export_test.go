@@ -4,6 +4,7 @@ package pglock
 
 import (
 	"context"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -15,14 +16,22 @@ func Enqueue(ctx context.Context, s driver.Store, r *driver.Request) (granted bo
 	return err == nil && e.granted, err
 }
 
-// Listen makes s listen for notifications, and reports whether it has begun to or never will.
+// Listen makes s listen for notifications as after a wait, and reports whether it has begun to or never will.
 func Listen(s driver.Store) bool {
 	l := s.(*store).listener
-	if l.store.behindPooler {
-		return true
+	w := l.subscribe(driver.NewOwner())
+	defer l.unsubscribe(w)
+	polling := l.mustPoll(w, &driver.Hold{Request: driver.Request{Name: "listen"}, Token: 1})
+	return !polling || l.store.behindPooler
+}
+
+// OpenWithInterval is like OpenStore, but replaces both the time between sweeps and the lifetime of idle connections.
+func OpenWithInterval(ctx context.Context, connString string, interval time.Duration) (driver.Store, error) {
+	cfg, err := parseConnString(connString)
+	if err != nil {
+		return nil, err
 	}
-	l.start()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.connected
+	cfg.idleTime = interval
+	cfg.sweepInterval = interval
+	return open(ctx, cfg)
 }

@@ -1,0 +1,20 @@
+//go:build integration
+
+package mysqllock
+
+import (
+	"context"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// OpenWithIdleTime is like OpenStore, but replaces the lifetime of idle connections.
+func OpenWithIdleTime(ctx context.Context, url string, idleTime time.Duration) (driver.Store, error) {
+	c, err := parseURL(url)
+	if err != nil {
+		return nil, err
+	}
+	c.idleTime = idleTime
+	return c.open(ctx)
+}

@@ -1,0 +1,34 @@
+//go:build integration
+
+package mysqllock_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/pooling"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/store/mysqllock"
+)
+
+func testSmallestPool(t *testing.T, s *server) {
+	relay := s.relay(t)
+	store, err := mysqllock.OpenStore(pooling.Smallest(t.Context()), "mysql://root@"+relay.Addr()+"/"+s.database)
+	check(t, err)
+	t.Cleanup(func() { _ = store.Close() })
+	storetest.Burst(t, store)
+	if n := relay.MostConnections(); n > 4+2 {
+		t.Errorf("had %d connections at once, want at most 4 for locks and 2 for results", n)
+	}
+}
+
+func testIdleClient(t *testing.T, s *server) {
+	relay := s.relay(t)
+	store, err := mysqllock.OpenWithIdleTime(t.Context(), "mysql://root@"+relay.Addr()+"/"+s.database, time.Second)
+	check(t, err)
+	t.Cleanup(func() { _ = store.Close() })
+	storetest.Burst(t, store)
+	waitFor(t, "the connections to be closed", func() bool { return relay.OpenConnections() == 0 })
+	storetest.WantSilence(t, 3*time.Second, relay.Bytes)
+	acquire(t, store, request("job"))
+}

@@ -1,0 +1,66 @@
+//go:build integration
+
+package pglock_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/pooling"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/store/pglock"
+)
+
+const (
+	testInterval = 200 * time.Millisecond
+	ownSessions  = "FROM pg_stat_activity WHERE application_name = 'holdfast'"
+)
+
+func TestSmallestPool(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	for query, want := range map[string]int{"": 4 + 1 + 2, "&max_conns=2": 2 + 1 + 1} {
+		relay := startRelay(t, s)
+		url := urlFor("postgres", relay.Addr()) + "?sslmode=disable" + query
+		store, err := pglock.OpenStore(pooling.Smallest(t.Context()), url)
+		check(t, err)
+		storetest.Burst(t, store)
+		check(t, store.Close())
+		if n := relay.MostConnections(); n > want {
+			t.Errorf("had %d connections at once with %q, want at most %d", n, query, want)
+		}
+	}
+}
+
+func TestIdleClient(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	relay := startRelay(t, s)
+	store, err := pglock.OpenWithInterval(t.Context(), urlFor("postgres", relay.Addr()), testInterval)
+	check(t, err)
+	t.Cleanup(func() { _ = store.Close() })
+
+	for range 2 { // the second round finds the client idle
+		h := acquire(t, store, "job")
+		await := startWaiter(t, store, newRequest("job"))
+		awaitListeners(t, s, 1)
+		check(t, store.Release(t.Context(), h, 0))
+		h = await()
+
+		// A client that has a lease sweeps.
+		check(t, store.Release(t.Context(), acquire(t, store, "delayed"), testInterval))
+		conn := connect(t, s.URL())
+		eventually(t, "a sweep", func() (swept bool) {
+			check(t, store.Renew(t.Context(), []*driver.Hold{h})[0])
+			const query = "SELECT count(*) = 0 FROM holdfast_locks WHERE name = 'delayed'"
+			check(t, conn.QueryRow(t.Context(), query).Scan(&swept))
+			return swept
+		})
+		check(t, store.Release(t.Context(), h, 0))
+		storetest.Burst(t, store)
+
+		awaitSQL(t, s.URL(), "count(*) = 0 "+ownSessions)
+		storetest.WantSilence(t, 10*testInterval, relay.Bytes)
+	}
+}

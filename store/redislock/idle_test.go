@@ -1,0 +1,27 @@
+//go:build integration
+
+package redislock_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+)
+
+func TestIdleClientSendsOnlyPings(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	s := mustOpen(t, server.URL())
+	short := func(owner string) *driver.Request {
+		r := request(owner)
+		r.TTL = 2 * time.Second
+		return r
+	}
+	mustGrant(t, s, short("a")) // it is left to expire
+	waiter := short("b")
+	waiter.Wait = true
+	mustGrant(t, s, waiter)
+	storetest.WantSilence(t, 3*time.Second, server.Commands)
+}

@@ -15,12 +15,14 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/pooling"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 // privateExitTimeout is how long a private daemon may clean up after its application, even if the store hangs.
-const privateExitTimeout = 2 * time.Second
+// The longest task is the record of a short job, whose first write to a SQL store takes up to 30 round trips.
+const privateExitTimeout = 5 * time.Second
 
 // A greeting is the one line of JSON that a private daemon prints. It has either a socket or an error.
 type greeting struct {
@@ -75,7 +77,7 @@ func newPrivateServer(ctx context.Context, url string) (*server.Server, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	store, err := anystore.OpenStore(ctx, url, 0)
+	store, err := anystore.OpenStore(pooling.Smallest(ctx), url, 0)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the store: %w; check the address and credentials in its URL", err)
 	}
@@ -84,7 +86,7 @@ func newPrivateServer(ctx context.Context, url string) (*server.Server, error) {
 		_ = store.Close()
 		return nil, fmt.Errorf("locks on %s cannot outlive a private daemon; %s", info.Name, useShared)
 	}
-	return server.New(store, &server.Options{NoConsole: true})
+	return server.NewPrivate(store)
 }
 
 // listenPrivately creates a Unix socket in a new directory that only this user can enter.

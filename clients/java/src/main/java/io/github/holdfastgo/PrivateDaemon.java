@@ -25,8 +25,11 @@ final class PrivateDaemon {
   /** How long the error of a failed start answers all requests, before another may be tried. */
   private static final long RESTART_DELAY_MILLIS = 1000;
 
-  /** How long the daemon has to exit before it is killed. It allows itself less. */
+  /** How long a client's close waits for the daemon to exit. */
   private static final long EXIT_MILLIS = 3000;
+
+  /** How long until a stopped daemon counts as hung. It allows itself less for its last writes. */
+  private static final long KILL_MILLIS = 10_000;
 
   /** ENOENT or EACCES. Only the message tells them from a shortage of processes or descriptors. */
   private static final Pattern NOT_INSTALLED = Pattern.compile("error(=|: )(2|13)\\b");
@@ -154,6 +157,6 @@ final class PrivateDaemon {
     } catch (IOException e) {
       // It is killed all the same.
     }
-    Threads.schedule(EXIT_MILLIS, child::destroyForcibly); // does nothing if it has exited
+    Threads.schedule(KILL_MILLIS, child::destroyForcibly); // does nothing if it has exited
   }
 }

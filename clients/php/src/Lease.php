@@ -12,7 +12,7 @@ use Holdfast\Internal\Hold;
 /**
  * A hold on a lock, valid until a deadline on this process's monotonic clock.
  *
- * Nothing renews a lease automatically. It expires after its TTL unless you call refresh().
+ * It expires after its TTL unless it was obtained with autoRenew, or you call refresh().
  */
 final class Lease
 {
@@ -35,12 +35,12 @@ final class Lease
     /** Returns the secret that Client::adopt() accepts. To stop using the lease as well, call detach() instead. */
     public function id(): string
     {
-        return $this->hold->id;
+        return $this->hold->id();
     }
 
     /**
      * Ends the lease but leaves the lock taken. Returns the secret that another process, in any language, can adopt
-     * before the TTL elapses. Sends no request.
+     * before the TTL elapses. It ends autoRenew, and sends no request.
      *
      * @throws LockLostException Unless the lease is valid.
      * @throws \LogicException If the lease is reentered, belongs to once() or has a hold time.
@@ -65,7 +65,7 @@ final class Lease
     }
 
     /**
-     * Sends no request.
+     * Sends no request. With autoRenew, it reports a forced release once the next renewal has found that.
      *
      * @throws HeldTooLongException If the maximum hold time has elapsed.
      * @throws LockLostException If the lease was lost or released, or the client is closed.
@@ -97,6 +97,7 @@ final class Lease
      * @param ?float $ttl The new TTL in seconds. The default is the previous one.
      * @throws LockLostException As for check(), and if the store no longer has the lease.
      * @throws UnavailableException If no daemon responded. The previous deadline still applies.
+     * @throws \InvalidArgumentException If a lease with autoRenew is given a TTL.
      */
     public function refresh(?float $ttl = null): void
     {

@@ -9,6 +9,8 @@ use Holdfast\Symfony\HoldfastLockFactory;
 use Holdfast\Symfony\HoldfastStore;
 use PHPUnit\Framework\TestCase;
 use Psr\Log\NullLogger;
+use Symfony\Component\Console\Input\ArrayInput;
+use Symfony\Component\Console\Output\NullOutput;
 use Symfony\Component\Lock\Exception\LockAcquiringException;
 use Symfony\Component\Lock\Exception\LockConflictedException;
 use Symfony\Component\Lock\Key;
@@ -89,6 +91,8 @@ final class HoldfastStoreTest extends TestCase
         try {
             $kernel->boot();
             $factory = $kernel->getContainer()->get('test.lock_factory');
+            $command = $kernel->getContainer()->get(ImportCommand::class);
+            $catalog = $kernel->getContainer()->get(Catalog::class);
         } finally {
             unset($_ENV['HOLDFAST_STORE']);
             $kernel->removeFiles();
@@ -97,6 +101,10 @@ final class HoldfastStoreTest extends TestCase
         $this->assertTrue($lock->acquire());
         $this->name = "shop/$this->name";
         $this->assertEqualsWithDelta(60, $this->secondsLeftInStore(), 30);
+
+        $this->assertSame(0, $command->run(new ArrayInput([]), new NullOutput()));
+        $this->assertTrue($catalog->wasRenewing);
+        $this->assertGreaterThan(0, $catalog->token);
     }
 
     public function testWaiterTakesOverExpiredLock(): void

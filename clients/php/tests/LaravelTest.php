@@ -90,6 +90,17 @@ final class LaravelTest extends TestCase
         return [$app['cache'], $fake ? $app['cache'] : $this->boot()['cache']];
     }
 
+    public function testReadmesJobRenewsItsLock(): void
+    {
+        Catalog::declareExample('ImportCatalog');
+        $app = $this->boot();
+        $catalog = $app->instance(Catalog::class, new Catalog());
+        Queue::push(new ImportCatalog());
+        $this->assertTrue($catalog->wasRenewing);
+        $this->assertGreaterThan(0, $catalog->token);
+        $this->assertSame([], $app[Client::class]->inspect('catalog')->holders);
+    }
+
     private static function isLocked(CacheManager $cache): bool
     {
         return $cache->lock('a')->isLocked();

@@ -11,13 +11,14 @@ use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\Lock\LockFactory;
 
-/** An application whose configuration is the YAML in the README. */
+/** An application whose configuration is the YAML in the README, and which has the README's command. */
 final class SymfonyKernel extends Kernel
 {
     private readonly string $directory;
 
     public function __construct()
     {
+        Catalog::declareExample('ImportCommand');
         $this->directory = sys_get_temp_dir() . '/' . uniqid('holdfast-symfony', true);
         parent::__construct('test', debug: false);
     }
@@ -36,6 +37,8 @@ final class SymfonyKernel extends Kernel
             $container->loadFromExtension('framework', ['secret' => 'unused']);
             // This is the service that autowiring injects.
             $container->setAlias('test.lock_factory', LockFactory::class)->setPublic(true);
+            $container->register(Catalog::class)->setPublic(true);
+            $container->autowire(ImportCommand::class)->setPublic(true);
         });
     }
 

@@ -27,6 +27,13 @@ final class CurlChannel implements Channel
 
     public function send(Exchange $exchange, \Closure $interrupted): void
     {
+        $this->begin($exchange);
+        $this->await(fn () => $exchange->outcome !== null || $interrupted(), 1.0);
+    }
+
+    /** Prepares a request, which makes progress during await(). */
+    public function begin(Exchange $exchange): void
+    {
         $headers = ['Content-Type: application/json', 'Expect:'];
         $secret = $this->address->secret();
         if ($secret !== null) {
@@ -50,14 +57,23 @@ final class CurlChannel implements Channel
         $curl = curl_init();
         curl_setopt_array($curl, array_filter($options, fn ($value) => $value !== null));
         $this->running[$curl] = $exchange;
+        curl_multi_add_handle($this->pool(), $curl);
+    }
+
+    /**
+     * Runs the requests that have begun until $done returns true.
+     *
+     * @param \Closure(): bool $done Called after each outcome, and at least every $interval seconds.
+     */
+    public function await(\Closure $done, float $interval): void
+    {
         $pool = $this->pool();
-        curl_multi_add_handle($pool, $curl);
-        while ($exchange->outcome === null && !$interrupted()) {
+        while (!$done()) {
             curl_multi_exec($pool, $active);
             $finished = curl_multi_info_read($pool);
             if ($finished !== false) {
                 $this->finish($finished['handle'], $finished['result']);
-            } elseif (curl_multi_select($pool, 1.0) < 1) {
+            } elseif (curl_multi_select($pool, $interval) < 1) {
                 usleep(200); // while curl has no socket to watch, the call returns at once
             }
         }

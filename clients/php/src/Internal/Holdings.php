@@ -60,6 +60,11 @@ final class Holdings
                 'a reentrant acquire cannot change holdAtLeast or holdAtMost; set them on the outermost one',
             );
         }
+        if ($options->autoRenew && !$outer->autoRenew) {
+            throw new \InvalidArgumentException(
+                'a reentrant acquire cannot add autoRenew; set it on the outermost one',
+            );
+        }
 
         return $hold;
     }
@@ -69,8 +74,9 @@ final class Holdings
     {
         // Candidates are meant to wait forever. The daemon cannot recognize an election under the client's prefix.
         $blocks = fn (Hold $hold) => self::isHeld($hold) && !str_starts_with($hold->name, self::LEADER_PREFIX);
+        $newest = array_slice(array_values(array_filter($this->holds, $blocks)), -self::MAX_IDS);
 
-        return array_column(array_slice(array_filter($this->holds, $blocks), -self::MAX_IDS), 'id');
+        return array_map(fn (Hold $hold) => $hold->id(), $newest);
     }
 
     /** A forked child is another caller, and queues for its parent's locks. */

@@ -27,6 +27,7 @@ final class LockOptions
         public readonly float $holdAtMost = 0.0,
         public readonly bool $reentrant = false,
         public readonly bool $tracked = true,
+        public readonly bool $autoRenew = false,
     ) {
         Time::positiveMillis('ttl', $ttl);
         Time::millis('holdAtLeast', $holdAtLeast);

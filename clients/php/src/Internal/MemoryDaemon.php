@@ -28,7 +28,7 @@ final class MemoryDaemon implements Channel
 
     public function send(Exchange $exchange, \Closure $interrupted): void
     {
-        $this->holds = array_filter($this->holds, fn (array $hold) => $hold['until'] > Time::now());
+        $this->holds = array_filter($this->holds, fn (array $hold) => self::expiry($hold) > Time::now());
         $this->records = array_filter($this->records, fn (array $record) => $record['until'] > Time::now());
         [$path, $query] = explode('?name=', $exchange->path, 2) + [1 => ''];
         $request = json_decode($exchange->body ?? '{}', true, 1024);
@@ -57,6 +57,34 @@ final class MemoryDaemon implements Channel
     public function evict(string $name): void
     {
         $this->holds = array_diff_key($this->holds, $this->holdersOf($name));
+    }
+
+    /** Treats a hold as if it were renewed all the time. The hold keeps its renewer alive, as a process would be. */
+    public function renewAutomatically(string $owner, MemoryRenewer $renewer): void
+    {
+        if (isset($this->holds[$owner])) {
+            $this->holds[$owner] += ['renewer' => $renewer, 'cutoff' => INF];
+        }
+    }
+
+    public function stopRenewingAt(string $owner, float $cutoff): void
+    {
+        if (isset($this->holds[$owner]['cutoff'])) {
+            $this->holds[$owner]['cutoff'] = min($this->holds[$owner]['cutoff'], $cutoff);
+        }
+    }
+
+    /** Returns when a hold that is renewed automatically expires, or -INF if it has been removed. */
+    public function deadline(string $owner): float
+    {
+        return isset($this->holds[$owner]) ? self::expiry($this->holds[$owner]) : -INF;
+    }
+
+    private static function expiry(array $hold): float
+    {
+        $renewedAt = min($hold['cutoff'] ?? -INF, Time::now());
+
+        return max($hold['until'], $renewedAt + $hold['ttl_ms'] / 1000);
     }
 
     private function holdersOf(string $name): array
@@ -119,7 +147,7 @@ final class MemoryDaemon implements Channel
         unset($this->holds[$owner]);
         if (($request['delay_ms'] ?? 0) > 0) {
             $until = Time::now() + $request['delay_ms'] / 1000;
-            $this->holds["ended-$owner"] = ['until' => $until, 'released' => true] + $hold;
+            $this->holds["ended-$owner"] = ['until' => $until, 'released' => true, 'cutoff' => null] + $hold;
         }
 
         return [];

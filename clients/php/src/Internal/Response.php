@@ -75,7 +75,13 @@ final class Response
     /** Returns the deadline of the lease that this response describes. */
     public function deadline(): float
     {
-        return min($this->sent + $this->get('waited_ms') / 1000, $this->received) + $this->get('ttl_ms') / 1000;
+        return $this->confirmedAt() + $this->get('ttl_ms') / 1000;
+    }
+
+    /** Returns when that lease is due for renewal. */
+    public function renewAt(): float
+    {
+        return $this->confirmedAt() + ($this->body['renew_in_ms'] ?? $this->get('ttl_ms') / 3) / 1000;
     }
 
     /** Returns this response, unless the lease that it describes has already expired. */
@@ -86,5 +92,10 @@ final class Response
         }
 
         return $this;
+    }
+
+    private function confirmedAt(): float
+    {
+        return min($this->sent + $this->get('waited_ms') / 1000, $this->received);
     }
 }

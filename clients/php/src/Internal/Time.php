@@ -17,19 +17,44 @@ final class Time
     /** On Linux, hrtime() stops during system suspend. The uptime does not, but is too coarse to replace it. */
     private const UPTIME_TOLERANCE = 0.02;
 
-    private static ?float $offset = null;
+    /** The uptime has no news until the wall clock, which also counts a suspend, has drifted this far from hrtime(). */
+    private const DRIFT_TOLERANCE = 0.005;
 
-    /** Returns the time since an arbitrary origin. It counts system suspend if /proc/uptime is accessible. */
+    /** The wall clock minus hrtime(), when the uptime was last read. */
+    private static float $drift = INF;
+
+    /** The uptime minus hrtime(), when the uptime was first read. */
+    private static ?float $initialLag = null;
+
+    private static float $suspended = 0.0;
+
+    /** Returns hrtime() plus suspended(). */
     public static function now(): float
     {
-        $accessible = !ini_get('open_basedir') && is_readable('/proc/uptime');
-        $uptime = $accessible ? (float) file_get_contents('/proc/uptime') : 0.0;
+        return hrtime(true) / 1e9 + self::suspended();
+    }
+
+    /** Returns how long the system has been suspended since the first call, or 0 if /proc/uptime is not accessible. */
+    public static function suspended(): float
+    {
         $elapsed = hrtime(true) / 1e9;
-        if (self::$offset === null || $uptime - $elapsed > self::$offset + self::UPTIME_TOLERANCE) {
-            self::$offset = $uptime - $elapsed;
+        $drift = microtime(true) - $elapsed;
+        if (abs($drift - self::$drift) <= self::DRIFT_TOLERANCE) {
+            return self::$suspended;
+        }
+        self::$drift = $drift;
+        if (ini_get('open_basedir') || !is_readable('/proc/uptime')) {
+            return self::$suspended;
+        }
+        $uptime = (float) file_get_contents('/proc/uptime');
+        // One reading of hrtime() follows the uptime and the other precedes it, so a delay cannot hide a suspend.
+        self::$initialLag ??= $uptime - hrtime(true) / 1e9;
+        $suspended = $uptime - $elapsed - self::$initialLag;
+        if ($suspended > self::$suspended + self::UPTIME_TOLERANCE) {
+            self::$suspended = $suspended;
         }
 
-        return $elapsed + self::$offset;
+        return self::$suspended;
     }
 
     public static function until(float $time): float
@@ -57,9 +82,15 @@ final class Time
         return self::millis($name, $seconds);
     }
 
+    /** Returns a random time to leave between two rounds of attempts. */
+    public static function retryDelay(): float
+    {
+        return random_int(100, 400) / 1000;
+    }
+
     /** Sleeps between two rounds of attempts, but not past the deadline. */
     public static function backOff(float $deadline): void
     {
-        usleep((int) min(random_int(100_000, 400_000), self::until($deadline) * 1e6));
+        usleep((int) (min(self::retryDelay(), self::until($deadline)) * 1e6));
     }
 }

@@ -8,10 +8,13 @@ use Holdfast\Client;
 use Holdfast\Internal\Address;
 use Holdfast\Internal\Channel;
 use Holdfast\Internal\MemoryDaemon;
+use Holdfast\Internal\MemoryRenewer;
+use Holdfast\Internal\Renewer;
 use Psr\Log\LoggerInterface;
 
 /**
- * A Client for tests, which keeps its locks and idempotency records in memory. Leases expire in real time.
+ * A Client for tests, which keeps its locks and idempotency records in memory. Leases expire in real time, unless
+ * they have autoRenew, which starts no process here.
  *
  * To play another process that holds a lock, acquire it with tracked: false.
  */
@@ -35,5 +38,10 @@ final class FakeClient extends Client
     protected function openChannel(Address $address, float $timeout): Channel
     {
         return $this->daemon;
+    }
+
+    protected function openRenewer(): Renewer
+    {
+        return new MemoryRenewer($this->daemon);
     }
 }

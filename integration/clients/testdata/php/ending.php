@@ -69,9 +69,15 @@ $work = fn () => match ($_SERVER['ENDING']) {
     'memory' => exhaustMemory(),
     'fork' => forkChildren($locks, $name),
     'shutdown' => exitAndReport($locks, $name),
+    'abrupt' => exhaustMemory(),
 };
 
-$locks->acquire("$name/acquired", ttl: 300, wait: 10);
-$withLock = fn () => $locks->withLock($name, $work, ttl: 300, wait: 10);
-$once = fn () => $locks->once($name, $withLock, ttl: 300, wait: 10);
-$locks->withLock("$name/job", $once, ttl: 300, wait: 10, holdAtLeast: 3600);
+if ($_SERVER['ENDING'] === 'abrupt') {
+    register_shutdown_function(fn () => exit); // after a fatal error, neither later ones nor destructors run then
+}
+
+$options = ['ttl' => 300, 'wait' => 10, 'autoRenew' => isset($_SERVER['AUTO_RENEW'])];
+$locks->acquire("$name/acquired", ...$options);
+$withLock = fn () => $locks->withLock($name, $work, ...$options);
+$once = fn () => $locks->once($name, $withLock, ...$options);
+$locks->withLock("$name/job", $once, ...$options, holdAtLeast: 3600);

@@ -1,0 +1,52 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+/**
+ * Keeps a FakeClient's lease from expiring, without a process.
+ *
+ * @internal
+ */
+final class MemoryRenewer implements Renewer
+{
+    private string $id = '';
+    private float $cutoff = INF;
+
+    public function __construct(private readonly MemoryDaemon $daemon)
+    {
+    }
+
+    public function start(string $id, float $renewAt, float $deadline): void
+    {
+        $this->id = $id;
+        $this->daemon->renewAutomatically($id, $this);
+    }
+
+    public function stopAt(float $cutoff): void
+    {
+        $this->cutoff = min($this->cutoff, $cutoff);
+        $this->daemon->stopRenewingAt($this->id, $cutoff);
+    }
+
+    public function report(): Report
+    {
+        $deadline = $this->daemon->deadline($this->id);
+        // As with a real client, nothing notices a loss once the renewals have stopped.
+        if (Time::now() >= $this->cutoff) {
+            $deadline = max($deadline, $this->cutoff);
+        }
+
+        return new Report($this->id, $deadline);
+    }
+
+    public function stop(): void
+    {
+        $this->stopAt(Time::now());
+    }
+
+    public function reap(): void
+    {
+    }
+}

@@ -1,0 +1,28 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Internal;
+
+/**
+ * Renews one lease in the background. Times are readings of Time::now().
+ *
+ * @internal
+ */
+interface Renewer
+{
+    /** Begins to renew a lease that is due at $renewAt and valid until $deadline. */
+    public function start(string $id, float $renewAt, float $deadline): void;
+
+    /** Sets the time after which the lease is no longer renewed. */
+    public function stopAt(float $cutoff): void;
+
+    /** Returns the latest news of the lease, even after stop(). It does not block. */
+    public function report(): Report;
+
+    /** Ends the renewals. It does nothing in a forked child, or if they have ended. */
+    public function stop(): void;
+
+    /** Like stop(), but only if the renewals have ended by themselves. */
+    public function reap(): void;
+}

@@ -1,0 +1,37 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Holdfast\Tests;
+
+/** The service that the README's examples of autoRenew use. */
+final class Catalog
+{
+    public bool $wasRenewing = false;
+    public int $token = 0;
+
+    /** Declares the README's class of the given name in this namespace. */
+    public static function declareExample(string $class): void
+    {
+        preg_match("/```php\n([^`]*class $class\b.*?)```/s", file_get_contents(__DIR__ . '/../README.md'), $match);
+        eval('namespace ' . __NAMESPACE__ . "; $match[1]");
+    }
+
+    /** Reports whether this process has a child. */
+    public static function hasRenewer(): bool
+    {
+        return file_get_contents(sprintf('/proc/self/task/%d/children', getmypid())) !== '';
+    }
+
+    public function download(): array
+    {
+        $this->wasRenewing = self::hasRenewer();
+
+        return [];
+    }
+
+    public function replace(array $products, int $token): void
+    {
+        $this->token = $token;
+    }
+}

@@ -47,22 +47,25 @@ func runPrivate(ctx context.Context) error {
 		time.AfterFunc(privateExitTimeout, func() { os.Exit(1) })
 	}()
 
-	greet := json.NewEncoder(os.Stdout).Encode
+	// The write fails only if the application has gone, which also ends ctx.
+	greet := func(g greeting) { _ = json.NewEncoder(os.Stdout).Encode(g) }
 	srv, err := newPrivateServer(ctx, os.Getenv("HOLDFASTD_STORE"))
 	if err != nil {
-		return greet(greeting{Error: err.Error(), Unavailable: errors.Is(err, driver.ErrUnavailable)})
+		greet(greeting{Error: err.Error(), Unavailable: errors.Is(err, driver.ErrUnavailable)})
+		return nil
 	}
 	l, err := listenPrivately(ctx)
 	if err != nil {
 		_ = srv.Close()
-		return greet(greeting{Error: fmt.Sprintf("%v; set TMPDIR to a writable directory with a short path", err)})
+		greet(greeting{Error: fmt.Sprintf("%v; set TMPDIR to a writable directory with a short path", err)})
+		return nil
 	}
 	socket := l.Addr().String()
 	removeDir := func() { _ = os.RemoveAll(filepath.Dir(socket)) }
 	defer removeDir()
 	context.AfterFunc(ctx, removeDir) // in case the shutdown times out
 
-	_ = greet(greeting{Socket: socket}) // this fails only if the application has gone, which also ends ctx
+	greet(greeting{Socket: socket})
 	return (&daemon{server: srv}).serve(ctx, []*listener{l}, nil)
 }
 

@@ -343,9 +343,9 @@ func killedParentWithLivingFork(s *scenario) {
 			$this->serve();
 		}
 		posix_kill(getmypid(), SIGKILL);`, s.name))
+	defer d.exit() // even after a failure, since the cleanup waits for the fork
 	s.awaitContenders(0, 0)
 	d.call(success, "logs") // the fork is still there
-	d.exit()
 }
 
 func forksAndGroupSignalsDoNotStopRenewals(s *scenario) {

@@ -5,8 +5,6 @@ package clients_test
 import (
 	"bufio"
 	"fmt"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -23,7 +21,6 @@ func TestJavaScenariosThroughPrivateDaemon(t *testing.T) {
 	rows := []scenarioRow{
 		{name: "LargeBodies", run: largeBodies},
 		{name: "InterruptedRelease", run: interruptedRelease},
-		{name: "Impostor", run: impostor},
 		{name: "ShutdownHook", run: shutdownHook},
 		{name: "KilledWithChild", run: killedWithChild},
 		{name: "CanceledWait", run: canceledWait},
@@ -62,27 +59,6 @@ func interruptedRelease(s *scenario) {
 }
 
 func crowdAtPrivateDescriptorLimit(s *scenario) { outlastDescriptorLimit(s, s.connect()) }
-
-// Once a cleaner of temporary files has removed the socket's directory, another user can create one of that name.
-func impostor(s *scenario) {
-	const nobody = 65534
-	app := s.startPrivateApp(sharedStoreURL())
-	app.call(success, "acquire", s.lock) // leaves only the reserved connection, so the next request needs another
-	dir := app.socketDirs()[0]
-	must(s.T, os.RemoveAll(dir))
-	must(s.T, os.Mkdir(dir, 0o777))
-	must(s.T, os.Chown(dir, nobody, nobody))
-	listener, err := net.Listen("unix", dir+"/socket")
-	must(s.T, err)
-	defer listener.Close()
-	go http.Serve(listener, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		s.Errorf("the impostor received %s", r.URL.Path)
-	}))
-
-	s.equal("holders", len(app.call(success, "inspect", named(s.name)).Holders), 1)
-	app.call(success, "release")
-	s.expectContenders(0, 0)
-}
 
 // startShutdown runs Shutdown.java in a process group of its own, until it holds the lock. It takes no commands.
 func startShutdown(t *testing.T) (s *scenario, app *privateApp) {

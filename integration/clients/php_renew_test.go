@@ -228,9 +228,7 @@ func parentFollowsFailover(s *scenario) {
 	})
 	d := s.connect(failing, servers.second.url())
 	d.call(success, "acquire", s.lock, withShortTTL)
-	const id = `return $this->stack[0]->id();`
-	granted := d.eval(id)
-	waitFor(s.T, "a renewal", func() bool { return d.eval(id) != granted })
+	d.keepHolding(shortTTL)
 	d.call(success, "release")
 	s.equal("releases sent to the failing daemon", releases.Load(), int32(0))
 }

@@ -35,3 +35,6 @@ func OpenWithInterval(ctx context.Context, connString string, interval time.Dura
 	cfg.sweepInterval = interval
 	return open(ctx, cfg)
 }
+
+// LossSQL is the query by which every listing looks for a pause.
+const LossSQL = lossSQL

@@ -3,10 +3,12 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
@@ -45,5 +47,24 @@ func TestListingsReportPause(t *testing.T) {
 	output := e.start("run", "--quiet", "--wait", "200ms", "lost", "--", "true").wantExit(exitUnavailable)
 	if strings.Count(output, "\n") != 1 {
 		t.Errorf("--quiet should leave only the failure:\n%s", output)
+	}
+}
+
+// MySQL lists a waiter from before the pause as the holder once nobody is ahead of it.
+func TestPausedWaiterIsNotToldThatItHoldsTheLock(t *testing.T) {
+	store := holdfasttest.New()
+	locks, err := holdfast.New(store, &holdfast.Options{Label: "WAITER"})
+	noError(t, err)
+	defer locks.Close()
+	lease, err := locks.Acquire(t.Context(), "job")
+	noError(t, err)
+	defer lease.Release()
+	store.Pause(time.Hour)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	c := &client{Client: locks}
+	if m := c.nextProgress(ctx, "job", "WAITER", time.Millisecond); m != nil {
+		t.Errorf("the waiter was told %q", m.Text)
 	}
 }

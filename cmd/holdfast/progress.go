@@ -69,6 +69,9 @@ func (c *client) nextProgress(ctx context.Context, name, ownLabel string, interv
 		if !held {
 			continue
 		}
+		if lock.Pause != nil && label.Text(lock.Holders[0].Label) == ownLabel {
+			continue // MySQL records no grants, so it lists this waiter as the holder once its turn has come
+		}
 		text := "waiting"
 		ahead := slices.IndexFunc(lock.Waiters, func(w holdfast.Contender) bool { return label.Text(w.Label) == ownLabel })
 		if ahead > 0 {

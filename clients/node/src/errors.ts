@@ -30,7 +30,7 @@ export class LockHeldError extends HoldfastError {
 /** No daemon could serve the request. The lock may be free or held. */
 export class UnavailableError extends HoldfastError {
   override name = "UnavailableError";
-  /** Whether the lock is free, but the store withholds grants after a restart or failover. */
+  /** Whether the store withholds grants, as it does after a restart or failover. */
   readonly paused: boolean;
 
   constructor(message?: string, details: Details & { paused?: boolean } = {}) {

@@ -25,7 +25,7 @@ class LockHeldError(HoldfastError):
 class UnavailableError(HoldfastError):
     """No daemon could serve the request. The lock may be free or held.
 
-    `paused` is true if the lock is free, but the store withholds grants after a restart or failover.
+    `paused` is true if the store withholds grants, as it does after a restart or failover.
     """
 
     def __init__(self, message: str = "", status: int | None = None, paused: bool = False) -> None:

@@ -247,22 +247,15 @@ func checkSendsNoRequest(s *scenario) {
 	d.expectNoChild("after the release")
 }
 
-// The reports of so many renewals would fill any pipe. Each renewal also changes the lease's ID.
+// The reports of so many renewals would fill any pipe. Only the last one extends the lease beyond longTTL.
 func thousandsOfRenewalsBetweenChecks(s *scenario) {
 	const count = 3000
-	id := func(n int32) string { return fmt.Sprintf("%0200d", n) }
 	var renewals atomic.Int32
 	d := s.connect(s.proxy(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-		lease := wire.Lease{ID: id(0), Name: s.name, Token: 1, TTL: wire.ToMillis(longTTL), RenewIn: 1}
-		if r.URL.Path == "/v1/renew" {
-			var request struct{ ID string }
-			json.NewDecoder(r.Body).Decode(&request)
-			previous, _ := strconv.Atoi(request.ID)
-			renewals.Store(int32(previous) + 1)
-			lease.ID = id(renewals.Load())
-		}
-		if renewals.Load() == count {
-			lease.RenewIn = lease.TTL / 3
+		lease := wire.Lease{ID: "id", Name: s.name, Token: 1, TTL: wire.ToMillis(longTTL), RenewIn: 1}
+		if r.URL.Path == "/v1/renew" && renewals.Add(1) >= count {
+			lease.RenewIn = lease.TTL
+			lease.TTL *= 3
 		}
 		json.NewEncoder(w).Encode(lease)
 	}))
@@ -270,8 +263,10 @@ func thousandsOfRenewalsBetweenChecks(s *scenario) {
 	for done := int32(0); done < count; done += 500 {
 		waitFor(s.T, "500 more renewals", func() bool { return renewals.Load() >= done+500 })
 	}
-	waitFor(s.T, "the last ID", func() bool { return d.eval(`return $this->stack[0]->id();`) == id(count) })
-	s.equal("handle", d.detach()["handle"], id(count))
+	waitFor(s.T, "the last deadline", func() bool {
+		return d.eval(`return $this->stack[0]->remaining();`).(float64) > longTTL.Seconds()
+	})
+	d.detach()
 }
 
 // Either request would be undone or ignored, and the work would run with less protection than it asked for.

@@ -38,7 +38,7 @@ final class MemoryRenewer implements Renewer
             $deadline = max($deadline, $this->cutoff);
         }
 
-        return new Report($this->id, $deadline);
+        return new Report($deadline);
     }
 
     public function stop(): void

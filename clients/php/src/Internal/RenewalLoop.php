@@ -32,7 +32,9 @@ final class RenewalLoop implements Channel
     private float $timeout;
     private Transport $transport;
 
-    private string $id = '';
+    /** A renewal returns another ID only if it changes the TTL, which these do not. */
+    private string $id;
+
     private float $renewAt = INF;
     private float $deadline = INF;
     private float $cutoff = INF;
@@ -107,7 +109,6 @@ final class RenewalLoop implements Channel
         if (Time::now() >= $this->deadline) {
             return; // a late response must not revive the lease
         }
-        $this->id = $response->get('id');
         $this->deadline = max($this->deadline, $response->deadline());
         $this->renewAt = $response->renewAt();
         $this->daemon = $this->transport->urlsFromCurrent()[0];
@@ -185,7 +186,7 @@ final class RenewalLoop implements Channel
     {
         $suspended = Time::suspended();
         $sinceStart = $suspended - $this->suspendedAtStart;
-        $datagram = serialize([$this->id, $deadline - $suspended, $sinceStart, $this->daemon, $failure]);
+        $datagram = serialize([$deadline - $suspended, $sinceStart, $this->daemon, $failure]);
         if (stream_socket_sendto($this->outbox, $datagram) !== strlen($datagram)) {
             throw new \RuntimeException('cannot report to the parent process');
         }

@@ -12,13 +12,11 @@ namespace Holdfast\Internal;
 final class Report
 {
     /**
-     * @param string $id The lease's latest ID.
      * @param float $deadline A reading of Time::now(), or -INF once the lease is lost. It may be in the past until the
      *     first renewal.
      * @param ?string $failure Why the lease is not being renewed.
      */
     public function __construct(
-        public readonly string $id,
         public readonly float $deadline,
         public readonly ?string $failure = null,
     ) {

@@ -313,6 +313,7 @@ func noProcessIsLeft(s *scenario) {
 	d.call(success, "acquire", s.other("/dropped").lock, untracked, fields{"hold_at_most_ms": 100})
 	d.eval(drop)
 	awaitProcessEnd(s.T, d.renewer())
+	d.call(success, "open", fields{"urls": []string{servers.first.url()}}) // a worker may have a client for each job
 	d.call(success, "acquire", s.lock, untracked)
 	d.eval(drop)
 	d.renewer()

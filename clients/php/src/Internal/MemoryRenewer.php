@@ -45,8 +45,4 @@ final class MemoryRenewer implements Renewer
     {
         $this->stopAt(Time::now());
     }
-
-    public function reap(): void
-    {
-    }
 }

@@ -62,6 +62,9 @@ final class ProcessRenewer implements Renewer
         exec "$php" "$@"
         SH;
 
+    /** @var ?\WeakMap<self, true> Those of all clients. */
+    private static ?\WeakMap $instances = null;
+
     private readonly int $parent;
 
     /** @var ?resource Null once the child has been reaped. */
@@ -92,8 +95,13 @@ final class ProcessRenewer implements Renewer
      */
     public function __construct(Address $address, private readonly Transport $transport)
     {
+        self::$instances ??= new \WeakMap();
+        foreach (self::$instances as $earlier => $_) {
+            $earlier->reap(); // nothing else would, if the application has dropped its lease
+        }
         $this->parent = getmypid();
         $this->spawn();
+        self::$instances[$this] = true;
         $ready = false;
         try {
             $this->send('configure', $address->withoutEnvironment(), $transport->timeout);
@@ -144,8 +152,11 @@ final class ProcessRenewer implements Renewer
         }
     }
 
-    /** It also notices a child that the application has reaped, whose ID may belong to another process by now. */
-    public function reap(): void
+    /**
+     * Cleans up after a child that has ended by itself. It also notices one that the application has reaped, whose ID
+     * may belong to another process by now.
+     */
+    private function reap(): void
     {
         if (!$this->hasChild()) {
             return;

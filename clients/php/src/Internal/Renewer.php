@@ -22,7 +22,4 @@ interface Renewer
 
     /** Ends the renewals. It does nothing in a forked child, or if they have ended. */
     public function stop(): void;
-
-    /** Like stop(), but only if the renewals have ended by themselves. */
-    public function reap(): void;
 }

@@ -65,6 +65,7 @@ func TestPHPScenariosWithAutoRenew(t *testing.T) {
 		{name: "ChildHasCredentials", run: childHasCredentials},
 		{name: "ChildCannotStart", run: childCannotStart},
 		{name: "ChildDies", run: childDies},
+		{name: "ChildIgnoresOutputSettings", run: childIgnoresOutputSettings},
 		{name: "OpenBasedir", run: renewsUnderOpenBasedir},
 		{name: "UnderFPM", run: daemonKilledUnderFPM},
 	}
@@ -485,6 +486,17 @@ func childDies(s *scenario) {
 	s.expectMessage(d.call("lost", "check"), "killed by signal 9")
 	d.expectNoChild("after the loss")
 	s.expectMessage(d.call("lost", "release"), "killed by signal 9")
+}
+
+// This php.ini makes PHP print a warning as it starts, and hold back what a script echoes.
+func childIgnoresOutputSettings(s *scenario) {
+	dir := s.TempDir()
+	const ini = "extension=missing\ndisplay_startup_errors=1\noutput_handler=mb_output_handler\n"
+	must(s.T, os.WriteFile(filepath.Join(dir, "child.ini"), []byte(ini), 0o600))
+	d := s.connect()
+	d.eval(`putenv('PHP_INI_SCAN_DIR=:` + dir + `');`)
+	d.call(success, "acquire", s.lock)
+	d.call(success, "release")
 }
 
 // The parent can read neither /proc/uptime nor the directory of PHP. The child also needs no pcntl.

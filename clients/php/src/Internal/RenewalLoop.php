@@ -157,7 +157,7 @@ final class RenewalLoop implements Channel
         $this->timeout = $timeout;
         $this->post(0.0, null); // from now on, the mailbox is never empty
         error_reporting(E_ERROR);
-        echo ProcessRenewer::READY, "\n";
+        fwrite(STDOUT, ProcessRenewer::READY . "\n"); // an output_handler in php.ini would hold back an echo
     }
 
     /** @param non-empty-list<string> $urls */

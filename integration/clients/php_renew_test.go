@@ -505,7 +505,7 @@ func renewsUnderOpenBasedir(s *scenario) {
 	ini := "extension=curl\nextension=posix\nopen_basedir=/nowhere\nauto_prepend_file=/nowhere\n" +
 		"disable_functions=pcntl_signal,pcntl_fork,pcntl_exec,pcntl_async_signals\n"
 	must(s.T, os.WriteFile(filepath.Join(dir, "child.ini"), []byte(ini), 0o600))
-	d := startDriver(s.T, renewingPHP(openBasedir()), fields{"urls": servers.first.url()})
+	s, d := startSuspendable(s.T, renewingPHP(openBasedir())) // so the uptime differs from the monotonic clock
 	d.eval(`putenv('PHP_INI_SCAN_DIR=` + dir + `');`)
 	d.call(success, "acquire", s.lock, withShortTTL)
 	d.keepHolding(shortTTL)

@@ -114,4 +114,11 @@ func TestListReportsPauseOfAnyShard(t *testing.T) {
 	if len(affected) == 0 || len(affected) == len(names) {
 		t.Errorf("lookups report a pause for %q, want only the locks of one shard", affected)
 	}
+
+	// A client drops a connection after a READONLY error, and the next request on it may fail.
+	for _, replica := range c.Replicas {
+		if n := replica.Info("errorstat_READONLY"); n != "" {
+			t.Errorf("a replica has rejected scans: %s", n)
+		}
+	}
 }

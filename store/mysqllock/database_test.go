@@ -63,6 +63,7 @@ func TestRenewalTakesFirstFreeConnection(t *testing.T) {
 	for name, patience := range map[string]time.Duration{"finished": time.Minute, "abandoned": time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newDatabase(sql.OpenDB(distantConnector{}), modeLease, nil, 1)
+			d.surplus = make(chan struct{}, 1)
 			d.ownsDB = true
 			defer d.Close()
 			start := time.Now()

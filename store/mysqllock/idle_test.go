@@ -17,8 +17,8 @@ func testSmallestPool(t *testing.T, s *server) {
 	check(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	storetest.Burst(t, store)
-	if n := relay.MostConnections(); n > 4+2 {
-		t.Errorf("had %d connections at once, want at most 4 for locks and 2 for results", n)
+	if n := relay.MostConnections(); n > 5+2 {
+		t.Errorf("had %d connections at once, want at most 5 for locks and 2 for results", n)
 	}
 }
 

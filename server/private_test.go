@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -57,5 +58,26 @@ func TestPrivateDaemonUndoesLateAcquire(t *testing.T) {
 		d.post(410, "/v1/release", cancellation)
 		d.post(200, "/v1/acquire", lateAcquire)
 		d.wantFreeSoon("a")
+	})
+}
+
+// A distantStore takes longer than one request to open its results, as a SQL store does at their first use.
+type distantStore struct{ resultsStore }
+
+func (s distantStore) Results(ctx context.Context) (once.ResultStore, error) {
+	if !driver.Sleep(ctx, driver.RequestTimeout+time.Second) {
+		return nil, driver.Classify(ctx.Err())
+	}
+	return s.resultsStore.Results(ctx)
+}
+
+func TestFirstJobOnDistantStoreIsRecordedBeforeClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		d := newPrivateDaemon(t, distantStore{store})
+		lease := d.post(200, "/v1/acquire", `{"name":"a","job":{}}`)
+		d.post(204, "/v1/release", `{"id":%q,"job":{"outcome":"succeeded"}}`, lease.ID)
+		must(t, d.Close())
+		equal(t, "outcome", newDaemon(t, store, nil).onlyRun("a").Outcome, jobs.Succeeded)
 	})
 }

@@ -75,6 +75,9 @@ func (p postgres) connectionsOfOneProcess(s *scenario) {
 	app.call(success, "release")
 	s.equal("connections for one lock at a time", relay.MostConnections(), 1)
 
+	// The first use of results replaces a connection, and the relay would count both for a moment.
+	s.begin(app.driver)
+	app.call(success, "return")
 	callers := app.crowd("caller", 24)
 	for i, caller := range callers {
 		caller.send("acquire", s.other(fmt.Sprint(i)).lock)

@@ -26,6 +26,9 @@ func WantSilence(t *testing.T, duration time.Duration, traffic func() int64) {
 // as the store allows itself. It returns when all locks are released.
 func Burst(t *testing.T, s driver.Store) {
 	t.Helper()
+	// A SQL store replaces the connection on which it finds no table for results. A relay would count both for a moment.
+	Check(t, Retry(func() error { return lockAndWrite(t, s, WaitRequest(t, "burst/first")) }))
+
 	var wg sync.WaitGroup
 	for i := range 32 {
 		r := WaitRequest(t, fmt.Sprint("burst/", i/2))

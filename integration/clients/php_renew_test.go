@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -563,52 +562,6 @@ func TestPHPRequestLeavesNoRenewer(t *testing.T) {
 			must(t, err)
 			s.equal("children of the worker", childProcesses(t, worker), []int(nil))
 		})
-	}
-}
-
-// A suspendable is a driver with its own uptime and wall clock, which its children share.
-type suspendable struct {
-	*driver
-	dir string
-}
-
-func startSuspendable(t *testing.T, lang *language) (*scenario, suspendable) {
-	t.Helper()
-	libraries, _ := filepath.Glob("/usr/lib/*/faketime/libfaketime.so.1")
-	if len(libraries) == 0 {
-		t.Fatal(testserver.All.Missing("libfaketime"))
-	}
-	d := suspendable{driver: &driver{t: t}, dir: t.TempDir()}
-	d.setSuspended(0)
-	isolated := *lang
-	isolated.build = func() ([]string, error) {
-		const script = `mount --bind "$0" /proc/uptime && exec "$@"`
-		argv, err := lang.build()
-		return append([]string{
-			"unshare", "--map-root-user", "--mount", "sh", "-c", script, filepath.Join(d.dir, "uptime"),
-			"env", "LD_PRELOAD=" + libraries[0], "FAKETIME_TIMESTAMP_FILE=" + filepath.Join(d.dir, "clock"),
-			"FAKETIME_NO_CACHE=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1",
-		}, argv...), err
-	}
-	s := newScenario(t, &isolated)
-	d.driver = s.connect()
-	return s, d
-}
-
-// setSuspended sets the total time for which the system seems to have been suspended.
-func (d suspendable) setSuspended(seconds int) {
-	d.t.Helper()
-	// Neither file may be seen empty, so each is overwritten with text of the same length. The clock comes last, since
-	// that makes the client read the uptime.
-	for _, update := range []struct{ file, text string }{
-		{"uptime", fmt.Sprintf("%d.00 0.00\n", 10_000+seconds)},
-		{"clock", fmt.Sprintf("+%05d\n", seconds)},
-	} {
-		file, err := os.OpenFile(filepath.Join(d.dir, update.file), os.O_WRONLY|os.O_CREATE, 0o644)
-		must(d.t, err)
-		_, err = file.WriteString(update.text)
-		must(d.t, err)
-		must(d.t, file.Close())
 	}
 }
 

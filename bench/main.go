@@ -11,6 +11,7 @@
 //
 //	go run ./bench -section handoff -store etcd,zookeeper -clients 16
 //	go run ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp/profiles
+//	go run ./bench -section apps,apps-contended -store node
 //	go run ./bench -out . -section crowd,commit
 //	go run ./bench -out . -render
 //
@@ -81,15 +82,16 @@ func main() {
 func parseFlags() *options {
 	var o options
 	flag.Func("section",
-		"comma-separated `sections`: handoff, latency, crowd, commit, flush, service, loopback, held, election",
+		"comma-separated `sections`: handoff, latency, crowd, commit, flush, service, loopback, held, election, "+
+			"apps, apps-remote, apps-contended",
 		o.sections.set)
-	flag.Func("store", "comma-separated `stores`, such as redis or postgres", o.stores.set)
+	flag.Func("store", "comma-separated `stores`, such as redis, or languages, such as node", o.stores.set)
 	flag.Func("library", "comma-separated `libraries`, such as holdfast or redsync", o.libraries.set)
 	flag.Func("clients", "comma-separated `numbers` of clients, waiters or goroutines, such as 16 or 1000", o.clients.set)
 	flag.DurationVar(&o.RTT, "rtt", 2*time.Millisecond, "round-trip time that the relay adds in the handoff section")
 	flag.DurationVar(&o.Duration, "duration", 2*time.Second,
-		"length of a handoff sample with 16 clients; latency, commit, flush, service and loopback scale with it")
-	flag.IntVar(&o.Repeats, "repeats", 5, "samples per flush, service or loopback cell")
+		"length of a handoff sample with 16 clients; the other sections but crowd, held and election scale with it")
+	flag.IntVar(&o.Repeats, "repeats", 5, "samples per flush, service, loopback or apps cell")
 	flag.IntVar(&o.Locks, "locks", 100_000, "number of locks in the held section")
 	flag.StringVar(&o.DataDir, "data", "/var/tmp", "`directory` for durable server data; /dev/shm excludes the disk")
 	flag.StringVar(&o.profileDir, "cpuprofile", "", "write each cell's CPU profile to this `directory`")

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // A section is one kind of measurement.
@@ -21,6 +22,7 @@ type section struct {
 	parallel bool                // the cells are mostly idle and can run at the same time
 	accepts  func(*library) bool // nil accepts every library
 	measure  func(*job, *store, *library) (sample, error)
+	apps     *appWorkload // set instead of measure if the clients are in other languages
 }
 
 var queueingStores = []*store{&redis, &redlock, &daemon, &etcd, &zookeeper, &postgres, &mysql, &mariadb}
@@ -54,6 +56,12 @@ var sections = []*section{
 		accepts: func(l *library) bool { return l.renewsLeases },
 	},
 	{name: "election", measure: measureElection, clients: []int{3}, parallel: true, stores: []*store{&kubernetes}},
+	{name: "apps", apps: &appWorkload{}, clients: []int{1, 16}, stores: languages, accepts: pollsAtDefaultRate},
+	{
+		name: "apps-remote", apps: &appWorkload{roundTrip: time.Millisecond}, clients: []int{1},
+		stores: languages, accepts: pollsAtDefaultRate,
+	},
+	{name: "apps-contended", apps: &appWorkload{contended: true}, clients: []int{4}, stores: languages},
 }
 
 // A cellID names one measurement.

@@ -59,7 +59,7 @@ func (r *runner) run(ctx context.Context, groups []group) error {
 			return context.Cause(ctx)
 		}
 		for _, c := range cells {
-			fmt.Printf("  %-18s %4d  %s\n", c.Library, c.Clients, c.summary())
+			fmt.Printf("  %-20s %4d  %s\n", c.Library, c.Clients, c.summary())
 			r.results.put(c)
 			measured.put(c)
 			if c.Error != "" {
@@ -82,17 +82,28 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 	for _, id := range g.cells {
 		cells = append(cells, &cell{cellID: id})
 	}
-	srv := &server{durable: g.section.durable}
-	defer srv.close()
 	testserver.DataRoot = "/dev/shm"
-	if srv.durable {
+	if g.section.durable {
 		testserver.DataRoot = r.opts.DataDir
 	}
-	if err := g.store.start(srv); err != nil {
+	measure := r.measureWorkers
+	if g.section.apps != nil {
+		measure = r.measureApps
+	}
+	if err := measure(ctx, g, cells); err != nil {
 		for _, c := range cells {
 			c.Error = "start server: " + err.Error()
 		}
-		return cells
+	}
+	return cells
+}
+
+// measureWorkers takes the samples of a group of Go libraries. It returns an error only if the server does not start.
+func (r *runner) measureWorkers(ctx context.Context, g group, cells []*cell) error {
+	srv := &server{durable: g.section.durable}
+	defer srv.close()
+	if err := g.store.start(srv); err != nil {
+		return err
 	}
 	for _, id := range g.cells {
 		if g.store.jvm && !g.section.isolated && id.Clients == g.cells[(len(g.cells)-1)/2].Clients {
@@ -111,7 +122,7 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 		}
 	}
 	wg.Wait()
-	return cells
+	return nil
 }
 
 // sample adds one sample to c, unless c has already failed.

@@ -31,6 +31,7 @@ type store struct {
 	start     func(*server) error
 	jvm       bool // the server needs a warm-up
 	protocol  protocol
+	language  *language // set instead of start in the sections that measure the other clients
 	libraries []*library
 }
 
@@ -70,6 +71,9 @@ type library struct {
 	// openCrowd, if not nil, returns n contenders that share their connections but have a queue entry each, as n
 	// processes would. A connection each would exceed the limits of most servers.
 	openCrowd func(addrs []string, n int) ([]lockFunc, error)
+
+	// app is set instead of open for a library in another language.
+	app appLibrary
 }
 
 func supportsCrowds(l *library) bool { return l.openCrowd != nil }

@@ -66,6 +66,11 @@ func startDaemon(srv *server, storeFlags func(dir string) []string) error {
 	if err := testserver.BuildDaemon(program); err != nil {
 		return err
 	}
+	return runDaemon(srv, program, storeFlags)
+}
+
+// runDaemon is like startDaemon for a program that has been built.
+func runDaemon(srv *server, program string, storeFlags func(dir string) []string) error {
 	s, err := testserver.NewServer("holdfastd")
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ const (
 
 // Tool returns the path of a file or directory under .tools.
 func (g Group) Tool(name string) (string, error) {
-	root, err := checkoutRoot()
+	root, err := CheckoutRoot()
 	if err != nil {
 		return "", err
 	}
@@ -68,7 +68,8 @@ func (g Group) Missing(what string) error {
 	return fmt.Errorf("%s is not installed: run scripts/install-test-deps %s", what, g)
 }
 
-func checkoutRoot() (string, error) {
+// CheckoutRoot returns the top directory of the checkout that contains the working directory.
+func CheckoutRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", err

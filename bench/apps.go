@@ -1,0 +1,287 @@
+//go:build linux
+
+package main
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+)
+
+// An appWorkload is what a section asks of the applications in other languages. apps/README.md has their protocol.
+type appWorkload struct {
+	contended bool          // each caller is a process, and all of them want one lock
+	roundTrip time.Duration // to Redis; a daemon is always on the application's host
+}
+
+// A testbed has what the applications of one group share. Unlike Go's workers, they last for all of their samples,
+// because a JVM needs much longer to warm up than a sample takes.
+type testbed struct {
+	appWorkload
+	*language
+
+	dir                 string // has the application and holdfastd
+	redisURL, daemonURL string
+	redisPID            int
+	apps                map[*library][]*app
+}
+
+// measureApps takes the samples of a group of applications. The libraries take turns.
+func (r *runner) measureApps(ctx context.Context, g group, cells []*cell) error {
+	srv := &server{}
+	defer srv.close()
+	b := &testbed{appWorkload: *g.section.apps, language: g.store.language, apps: map[*library][]*app{}}
+	if err := b.start(srv); err != nil {
+		return err
+	}
+	defer b.stopApps()
+	for _, c := range cells {
+		if err := b.prepare(ctx, c); err != nil {
+			c.add(nil, err)
+		}
+	}
+	for _, c := range slices.Repeat(cells, r.opts.Repeats) {
+		if c.Error == "" {
+			c.add(b.measure(c.cellID, r.opts.Duration))
+		}
+	}
+	return nil
+}
+
+// start installs the application, and starts Redis and a shared daemon.
+func (b *testbed) start(srv *server) (err error) {
+	if b.dir, err = b.install(); err != nil {
+		return err
+	}
+	redis, err := redistest.Start()
+	if err != nil {
+		return err
+	}
+	srv.cleanups = append(srv.cleanups, redis.Close)
+	if b.redisPID, err = strconv.Atoi(redis.Info("process_id")); err != nil {
+		return err
+	}
+	b.redisURL = "redis://" + redis.Addr()
+	if b.roundTrip > 0 {
+		relay, err := testserver.NewRelay(redis.Addr())
+		if err != nil {
+			return err
+		}
+		srv.cleanups = append(srv.cleanups, relay.Close)
+		relay.SetLatency(b.roundTrip / 2)
+		b.redisURL = "redis://" + relay.Addr()
+	}
+	if err := runDaemon(srv, b.daemonPath(), func(string) []string { return []string{"--store", b.redisURL} }); err != nil {
+		return err
+	}
+	b.daemonURL = "holdfast://" + srv.addrs[0]
+	return nil
+}
+
+func (b *testbed) daemonPath() string { return filepath.Join(b.dir, "holdfastd") }
+
+// processes returns the number of processes among which the callers are divided.
+func (b *testbed) processes(callers int) int {
+	if b.contended || b.singleCaller {
+		return callers
+	}
+	return 1
+}
+
+// prepare starts the processes that a cell needs, and warms them up with its workload at full speed.
+func (b *testbed) prepare(ctx context.Context, c *cell) error {
+	_, _, lib, err := lookUp(c.cellID)
+	if err != nil {
+		return err
+	}
+	processes := b.processes(c.Clients)
+	for len(b.apps[lib]) < processes {
+		a, err := b.startApp(ctx, lib.app)
+		if err != nil {
+			return err
+		}
+		b.apps[lib] = append(b.apps[lib], a)
+	}
+	apps := b.apps[lib][:processes]
+	c.Server = apps[0].runtime
+	// The first cycle connects, and may start a daemon. That must not use up the time for warming up.
+	if _, _, err := b.run(apps, c.Clients, holdTime, 0); err != nil {
+		return err
+	}
+	turns := max(1, processes/runtime.NumCPU())
+	_, _, err = b.run(apps, c.Clients, time.Duration(turns)*b.warmUp, 0)
+	return err
+}
+
+// measure takes one sample.
+func (b *testbed) measure(id cellID, window time.Duration) (sample, error) {
+	_, _, lib, err := lookUp(id)
+	if err != nil {
+		return nil, err
+	}
+	apps := b.apps[lib][:b.processes(id.Clients)]
+	pids := map[string][]int{"redis_cpu_us": {b.redisPID}}
+	for _, a := range apps {
+		pids["app_cpu_us"] = append(pids["app_cpu_us"], a.cmd.Process.Pid)
+	}
+	if id.isHoldfast() {
+		pids["daemon_cpu_us"] = processesOf(b.daemonPath())
+	}
+	var work time.Duration
+	if b.contended {
+		work = holdTime
+	}
+
+	before := map[string]time.Duration{}
+	for metric := range pids {
+		before[metric] = cpuTimeOf(pids[metric])
+	}
+	cycles, longestWaitMillis, err := b.run(apps, id.Clients, window, work)
+	if err != nil {
+		return nil, err
+	}
+	if cycles == 0 {
+		return nil, errors.New("no cycle was completed")
+	}
+	s := sample{"cycles_per_s": cycles / window.Seconds()}
+	for metric := range pids {
+		s[metric] = float64((cpuTimeOf(pids[metric]) - before[metric]).Microseconds()) / cycles
+	}
+	if b.contended {
+		s["wait_max_ms"] = longestWaitMillis
+	}
+	return s, nil
+}
+
+// run divides the callers among the applications, and returns their total after the given time.
+func (b *testbed) run(apps []*app, callers int, d, work time.Duration) (cycles, longestWaitMillis float64, err error) {
+	name := rand.Text()
+	for _, a := range apps {
+		var names []string
+		for range callers / len(apps) {
+			if !b.contended {
+				name = rand.Text()
+			}
+			names = append(names, name)
+		}
+		if _, err := fmt.Fprintln(a.input, d.Milliseconds(), work.Milliseconds(), strings.Join(names, " ")); err != nil {
+			return 0, 0, a.explain(err)
+		}
+	}
+	for _, a := range apps {
+		var grants, waitMillis float64
+		hung := time.AfterFunc(d+time.Minute, func() { _ = a.cmd.Process.Kill() })
+		_, err := fmt.Fscanln(a.output, &grants, &waitMillis)
+		hung.Stop()
+		if err != nil {
+			return 0, 0, a.explain(err)
+		}
+		cycles += grants
+		longestWaitMillis = max(longestWaitMillis, waitMillis)
+	}
+	return cycles, longestWaitMillis, nil
+}
+
+// An app is a running application.
+type app struct {
+	cmd     *exec.Cmd
+	input   io.Writer
+	output  *bufio.Reader
+	stderr  strings.Builder
+	runtime string // its name and version
+}
+
+func (b *testbed) startApp(ctx context.Context, lib appLibrary) (*app, error) {
+	url := b.redisURL
+	if lib.sharedDaemon {
+		url = b.daemonURL
+	}
+	retryMillis := strconv.FormatInt(lib.retry.Milliseconds(), 10)
+	args := slices.Concat(b.command[1:], []string{lib.arg, url, retryMillis})
+	a := &app{cmd: exec.CommandContext(ctx, b.command[0], args...)}
+	a.cmd.Dir = b.dir
+	a.cmd.Env = append(os.Environ(), "PATH="+b.dir+":"+os.Getenv("PATH"))
+	a.cmd.Stderr = &a.stderr
+	var err error
+	if a.input, err = a.cmd.StdinPipe(); err != nil {
+		return nil, err
+	}
+	output, err := a.cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := a.cmd.Start(); err != nil {
+		return nil, err
+	}
+	a.output = bufio.NewReader(output)
+	greeting, err := a.output.ReadString('\n')
+	if err != nil {
+		return nil, a.explain(err)
+	}
+	a.runtime = strings.TrimSpace(greeting)
+	return a, nil
+}
+
+// stop ends the application, and with it a private daemon.
+func (a *app) stop() {
+	_ = a.cmd.Process.Kill()
+	_ = a.cmd.Wait()
+}
+
+// explain stops an application that has failed, and adds what it wrote to err.
+func (a *app) explain(err error) error {
+	a.stop()
+	return fmt.Errorf("%w: %.2000s", err, strings.TrimSpace(a.stderr.String()))
+}
+
+func (b *testbed) stopApps() {
+	for _, apps := range b.apps {
+		for _, a := range apps {
+			a.stop()
+		}
+	}
+}
+
+// processesOf returns the IDs of the processes that run a program.
+func processesOf(program string) []int {
+	var pids []int
+	links, _ := filepath.Glob("/proc/[0-9]*/exe")
+	for _, link := range links {
+		if target, _ := os.Readlink(link); target == program {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(link)))
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// cpuTimeOf returns the total CPU time of the processes. Their clocks are more precise than the ticks in /proc.
+func cpuTimeOf(pids []int) time.Duration {
+	var total time.Duration
+	for _, pid := range pids {
+		// This is how clock_getcpuclockid(3) derives the ID of a process's clock on Linux.
+		const cpuClockSched = 2
+		clock := int32(^pid<<3 | cpuClockSched)
+		var t unix.Timespec
+		if unix.ClockGettime(clock, &t) == nil {
+			total += time.Duration(t.Nano())
+		}
+	}
+	return total
+}

@@ -1,0 +1,51 @@
+// The Node.js application of the benchmarks. ../README.md describes its input and output.
+
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "holdfast-client";
+import Redis from "ioredis";
+import Redlock from "redlock";
+
+const TTL_MS = 30_000;
+
+const [library, url, retryMs] = process.argv.slice(2);
+
+/** Returns a function that runs a callback while it holds the named lock. */
+function openLibrary() {
+  if (library === "holdfast") {
+    const client = new Client(url);
+    return (name, work) => client.withLock(name, work);
+  }
+  const polling = Number(retryMs) ? { retryDelay: Number(retryMs), retryJitter: Number(retryMs) / 2 } : {};
+  const redlock = new Redlock([new Redis(url)], { retryCount: -1, ...polling });
+  return async (name, work) => {
+    const lock = await redlock.lock(name, TTL_MS);
+    await work();
+    await lock.unlock();
+  };
+}
+
+const withLock = openLibrary();
+
+async function call(name, end, workMs, tally) {
+  while (performance.now() < end) {
+    const requested = performance.now();
+    await withLock(name, async () => {
+      const now = performance.now();
+      if (now < end) tally.grants++;
+      tally.longestWait = Math.max(tally.longestWait, Math.min(now, end) - requested);
+      if (workMs) await sleep(workMs);
+    });
+    if (workMs) await sleep(workMs);
+  }
+}
+
+console.log("Node.js", process.versions.node);
+for await (const line of createInterface({ input: process.stdin })) {
+  const [durationMs, workMs, ...names] = line.split(" ");
+  const end = performance.now() + Number(durationMs);
+  const tally = { grants: 0, longestWait: 0 };
+  await Promise.all(names.map((name) => call(name, end, Number(workMs), tally)));
+  console.log(`${tally.grants} ${tally.longestWait}`);
+}
+process.exit();

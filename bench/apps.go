@@ -87,7 +87,8 @@ func (b *testbed) start(srv *server) (err error) {
 		relay.SetLatency(b.roundTrip / 2)
 		b.redisURL = "redis://" + relay.Addr()
 	}
-	if err := runDaemon(srv, b.daemonPath(), func(string) []string { return []string{"--store", b.redisURL} }); err != nil {
+	storeFlags := func(string) []string { return []string{"--store", b.redisURL} }
+	if err := runDaemon(srv, b.daemonPath(), storeFlags); err != nil {
 		return err
 	}
 	b.daemonURL = "holdfast://" + srv.addrs[0]

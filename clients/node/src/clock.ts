@@ -3,14 +3,23 @@ import { performance } from "node:perf_hooks";
 
 // On Linux, performance.now() stops during system suspend. The uptime does not, but is too coarse to replace it.
 const UPTIME_TOLERANCE_MS = 20;
+// Reading the uptime opens a file. It has no news until the wall clock, which also counts a suspend, drifts this far.
+const DRIFT_TOLERANCE_MS = 5;
+
 const uptimeMs = () => (process.platform === "linux" ? uptime() * 1000 : 0);
 let offset = uptimeMs() - performance.now();
+let checkedDrift = Infinity; // the wall clock minus performance.now(), when the uptime was last read
 
 /** Returns milliseconds on a monotonic clock that counts system suspend on Linux. */
 export function now(): number {
-  const sinceBoot = uptimeMs();
   const elapsed = performance.now();
-  if (sinceBoot > elapsed + offset + UPTIME_TOLERANCE_MS) offset = sinceBoot - elapsed;
+  const drift = Date.now() - elapsed;
+  if (Math.abs(drift - checkedDrift) > DRIFT_TOLERANCE_MS) {
+    checkedDrift = drift;
+    // The uptime is read first, so that a delay between the two readings cannot pass for a suspend.
+    const lag = uptimeMs() - performance.now();
+    if (lag > offset + UPTIME_TOLERANCE_MS) offset = lag;
+  }
   return elapsed + offset;
 }
 

@@ -1,5 +1,5 @@
 import { now } from "./clock.js";
-import { onAbort } from "./signals.js";
+import type { Signal } from "./signals.js";
 
 // A longer delay overflows setTimeout.
 const MAX_TIMER_MS = 2 ** 31 - 1;
@@ -28,7 +28,7 @@ export class Queue {
    * Resolves to true once the caller is admitted; it must then call `leave`. Resolves to false if the timeout elapses,
    * the signal aborts or `dismiss` is called first.
    */
-  async enter(timeoutMs: number, signal: AbortSignal | undefined, label = ""): Promise<boolean> {
+  async enter(timeoutMs: number, signal: Signal | undefined, label = ""): Promise<boolean> {
     if (this.#admitted < this.#capacity) {
       this.#admitted++;
       return true;
@@ -44,7 +44,7 @@ export class Queue {
       waiter = { label, arrived: now(), wake };
     });
     this.waiters.add(waiter);
-    using _ = onAbort(signal, () => waiter.wake(false));
+    using _ = signal?.onAbort(() => waiter.wake(false));
     return await woken;
   }
 

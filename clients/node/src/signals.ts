@@ -1,5 +1,54 @@
 import { setTimeout } from "node:timers/promises";
 
+/**
+ * An `AbortController` and its signal in one, for use within the client. The standard classes are slow to create and to
+ * abort, and a lock needs several signals, of which the application sees at most a few.
+ */
+export class Signal<Reason = unknown> {
+  readonly #callbacks = new Set<() => void>();
+  #aborted = false;
+  #reason: Reason | undefined;
+  #controller: AbortController | undefined;
+
+  get aborted(): boolean {
+    return this.#aborted;
+  }
+
+  get reason(): Reason | undefined {
+    return this.#reason;
+  }
+
+  throwIfAborted(): void {
+    if (this.#aborted) throw this.#reason;
+  }
+
+  /** Aborts the signal, unless it has aborted already. */
+  abort(reason: Reason): void {
+    if (this.#aborted) return;
+    this.#aborted = true;
+    this.#reason = reason;
+    for (const callback of this.#callbacks) callback();
+    this.#controller?.abort(reason);
+  }
+
+  /** Calls `callback` when the signal aborts, or at once if it already has, unless the result is disposed first. */
+  onAbort(callback: () => void): Disposable {
+    if (this.#aborted) {
+      callback();
+    } else {
+      this.#callbacks.add(callback);
+    }
+    return { [Symbol.dispose]: () => this.#callbacks.delete(callback) };
+  }
+
+  /** Returns the standard form of this signal, which is the same object each time. */
+  toAbortSignal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.#aborted) this.#controller.abort(this.#reason);
+    return this.#controller.signal;
+  }
+}
+
 interface Subscription {
   callbacks: Set<() => void>;
   listener(): void;
@@ -8,12 +57,14 @@ interface Subscription {
 const subscriptions = new WeakMap<AbortSignal, Subscription>();
 
 /**
- * Calls `callback` when `signal` aborts, or at once if it already has, unless the result is disposed first. All
- * callbacks share one listener, because Node.js warns about a signal with more than ten.
+ * Like `Signal.onAbort`, for an application's signal. All callbacks share one listener, because Node.js warns about a
+ * signal with more than ten.
  */
-export function onAbort(signal: AbortSignal | undefined, callback: () => void): Disposable {
-  if (signal?.aborted) callback();
-  if (!signal || signal.aborted) return { [Symbol.dispose]() {} };
+function onAbort(signal: AbortSignal, callback: () => void): Disposable {
+  if (signal.aborted) {
+    callback();
+    return { [Symbol.dispose]() {} };
+  }
 
   const { callbacks, listener } = subscriptions.get(signal) ?? subscribe(signal);
   callbacks.add(callback);
@@ -39,10 +90,14 @@ function subscribe(signal: AbortSignal): Subscription {
  * Returns a signal that aborts with the first of `sources`, until it is disposed. `AbortSignal.any` cannot be disposed,
  * and in Node.js 20 leaks memory for as long as a source lives.
  */
-export function anySignal(...sources: (AbortSignal | undefined)[]): { signal: AbortSignal } & Disposable {
-  const controller = new AbortController();
-  const links = sources.map((source) => onAbort(source, () => controller.abort(source?.reason)));
-  return { signal: controller.signal, [Symbol.dispose]: () => links.forEach((link) => link[Symbol.dispose]()) };
+export function anySignal(...sources: (Signal | AbortSignal | undefined)[]): { signal: Signal } & Disposable {
+  const signal = new Signal();
+  const links = sources.map((source) => {
+    if (!source) return undefined;
+    const abort = () => signal.abort(source.reason);
+    return source instanceof Signal ? source.onAbort(abort) : onAbort(source, abort);
+  });
+  return { signal, [Symbol.dispose]: () => links.forEach((link) => link?.[Symbol.dispose]()) };
 }
 
 /** Waits until `promise` settles, but at most for the given time. It never rejects. */

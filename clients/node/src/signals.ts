@@ -6,34 +6,39 @@ import { setTimeout } from "node:timers/promises";
  */
 export class Signal<Reason = unknown> {
   readonly #callbacks = new Set<() => void>();
-  #aborted = false;
+  #makeReason: (() => Reason) | undefined; // set once the signal has aborted
   #reason: Reason | undefined;
   #controller: AbortController | undefined;
 
   get aborted(): boolean {
-    return this.#aborted;
+    return this.#makeReason !== undefined;
   }
 
   get reason(): Reason | undefined {
+    this.#reason ??= this.#makeReason?.();
     return this.#reason;
   }
 
   throwIfAborted(): void {
-    if (this.#aborted) throw this.#reason;
+    if (this.aborted) throw this.reason;
   }
 
   /** Aborts the signal, unless it has aborted already. */
   abort(reason: Reason): void {
-    if (this.#aborted) return;
-    this.#aborted = true;
-    this.#reason = reason;
+    this.abortLazily(() => reason);
+  }
+
+  /** Like `abort`, but creates the reason when it is first read. An error is costly, because it records the stack. */
+  abortLazily(makeReason: () => Reason): void {
+    if (this.aborted) return;
+    this.#makeReason = makeReason;
+    this.#controller?.abort(this.reason);
     for (const callback of this.#callbacks) callback();
-    this.#controller?.abort(reason);
   }
 
   /** Calls `callback` when the signal aborts, or at once if it already has, unless the result is disposed first. */
   onAbort(callback: () => void): Disposable {
-    if (this.#aborted) {
+    if (this.aborted) {
       callback();
     } else {
       this.#callbacks.add(callback);
@@ -44,7 +49,7 @@ export class Signal<Reason = unknown> {
   /** Returns the standard form of this signal, which is the same object each time. */
   toAbortSignal(): AbortSignal {
     this.#controller ??= new AbortController();
-    if (this.#aborted) this.#controller.abort(this.#reason);
+    if (this.aborted) this.#controller.abort(this.reason);
     return this.#controller.signal;
   }
 }
@@ -94,7 +99,7 @@ export function anySignal(...sources: (Signal | AbortSignal | undefined)[]): { s
   const signal = new Signal();
   const links = sources.map((source) => {
     if (!source) return undefined;
-    const abort = () => signal.abort(source.reason);
+    const abort = () => signal.abortLazily(() => source.reason);
     return source instanceof Signal ? source.onAbort(abort) : onAbort(source, abort);
   });
   return { signal, [Symbol.dispose]: () => links.forEach((link) => link?.[Symbol.dispose]()) };

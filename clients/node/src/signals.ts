@@ -43,7 +43,8 @@ export class Signal<Reason = unknown> {
     } else {
       this.#callbacks.add(callback);
     }
-    return { [Symbol.dispose]: () => this.#callbacks.delete(callback) };
+    const unsubscribe = () => this.#callbacks.delete(callback);
+    return { [Symbol.dispose]: unsubscribe };
   }
 
   /** Returns the standard form of this signal, which is the same object each time. */
@@ -102,7 +103,8 @@ export function anySignal(...sources: (Signal | AbortSignal | undefined)[]): { s
     const abort = () => signal.abortLazily(() => source.reason);
     return source instanceof Signal ? source.onAbort(abort) : onAbort(source, abort);
   });
-  return { signal, [Symbol.dispose]: () => links.forEach((link) => link?.[Symbol.dispose]()) };
+  const unlink = () => links.forEach((link) => link?.[Symbol.dispose]());
+  return { signal, [Symbol.dispose]: unlink };
 }
 
 /** Waits until `promise` settles, but at most for the given time. It never rejects. */

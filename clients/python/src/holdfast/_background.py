@@ -1,6 +1,9 @@
-"""Threads for renewals and cleanups. They exist only while there is work, so an idle client is safe to fork."""
+"""Threads for renewals and cleanups. They end when there is no work, so an idle client is safe to fork."""
 
 import math
+import os
+import threading
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
 from logging import Logger, LoggerAdapter
@@ -16,15 +19,22 @@ MAX_THREADS = 256  # for one Workers, including those that have been overtaken
 
 
 class Timers:
-    """Calls functions, which must not block, at given readings of now()."""
+    """Calls functions, which must not block, at given readings of now().
+
+    Most timers are canceled within milliseconds, and starting a thread for each would be a large part of a lock's cost.
+    The thread therefore ends only when it next wakes and finds no timer, which takes at most MAX_SLEEP.
+    """
 
     def __init__(self, mutex: Mutex, logger: AnyLogger) -> None:
         self._logger = logger
         self._mutex = mutex
         self._due: dict[Callable[[], None], float] = {}
         self._running = False
+        self._thread: threading.Thread | None = None  # the latest
         self._wake = Signal()
         self._wake_at = math.inf
+        self._pid = os.getpid()
+        _all_timers.add(weakref.ref(self, _all_timers.discard))
 
     def set(self, function: Callable[[], None], when: float) -> None:
         """Schedule a call. If one to the same function is already scheduled, the earlier time applies."""
@@ -35,20 +45,33 @@ class Timers:
             if self._running:
                 return
             self._running = True
-        started = False
+        thread = None
         try:
-            started = start_thread(self._run)
+            thread = start_thread(self._run)
+            self._thread = thread
         finally:
-            if not started:
+            if not thread:
                 self._running = False
-        if not started:
+        if not thread:
             self._logger.warning("cannot start a thread, so leases are not being renewed")
 
     def cancel(self, function: Callable[[], None]) -> None:
         with self._mutex:
             self._due.pop(function, None)
-            if not self._due:
-                self._wake.set()
+
+    def wake(self) -> None:
+        """Make the thread look at the timers now, and so end if there are none."""
+        self._wake.set()
+
+    def end_idle_thread(self) -> None:
+        """If there is no timer, block until the thread has ended. A later timer starts another."""
+        thread = self._thread
+        if not thread or self._pid != os.getpid() or thread.ident == threading.get_ident():
+            return
+        give_up_at = now() + MAX_SLEEP  # a signal handler may have interrupted the caller while it held the mutex
+        while thread.is_alive() and not self._due and now() < give_up_at:
+            self.wake()
+            thread.join(0.01)  # briefly, because it goes on if another thread sets a timer meanwhile
 
     def _run(self) -> None:
         while True:
@@ -110,3 +133,18 @@ class Workers:
                 run(job())
             except Exception:
                 self._logger.exception("a background request failed")
+
+
+_all_timers: set[weakref.ref[Timers]] = set()  # unlike a WeakSet, it can be copied while threads change it
+
+
+def _end_idle_threads() -> None:
+    """Python 3.12 and later warn of a fork while another thread runs, and gevent would resume it in the child."""
+    for reference in _all_timers.copy():
+        timers = reference()
+        if timers:
+            timers.end_idle_thread()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_end_idle_threads)

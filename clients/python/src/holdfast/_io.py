@@ -56,15 +56,16 @@ def in_event_loop() -> bool:
     return True
 
 
-def start_thread(target: Callable[[], object]) -> bool:
-    """Call target on a new daemon thread. Return False if the interpreter cannot start one."""
+def start_thread(target: Callable[[], object]) -> threading.Thread | None:
+    """Call target on a new daemon thread, and return that. Return None if the interpreter cannot start one."""
     if sys.is_finalizing():
-        return False  # Python 3.11 would wait forever for the thread to start
+        return None  # Python 3.11 would wait forever for the thread to start
     try:
-        threading.Thread(target=target, name="holdfast", daemon=True).start()
+        thread = threading.Thread(target=target, name="holdfast", daemon=True)
+        thread.start()
     except RuntimeError:
-        return False
-    return True
+        return None
+    return thread
 
 
 class Signal:

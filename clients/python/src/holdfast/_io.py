@@ -68,6 +68,16 @@ def start_thread(target: Callable[[], object]) -> threading.Thread | None:
     return thread
 
 
+def is_ready(sock: socket.socket, write: bool, timeout: float) -> bool:
+    """Block until a socket is readable or writable, and return False if timeout seconds elapse first."""
+    timeout = max(timeout, 0)
+    if not hasattr(select, "poll"):
+        return any(select.select([] if write else [sock], [sock] if write else [], [sock], timeout))
+    poller = select.poll()  # select fails on descriptors above 1023, and epoll needs one of its own
+    poller.register(sock, select.POLLOUT if write else select.POLLIN)
+    return bool(poller.poll(timeout * 1000))
+
+
 class Signal:
     """An event that happens once, and that threads and tasks on any event loop can wait for."""
 
@@ -139,12 +149,7 @@ class _Blocking(IO):
             lock.acquire(timeout=-1 if timeout > threading.TIMEOUT_MAX else max(timeout, 0))
 
     async def ready(self, sock: socket.socket, write: bool, timeout: float) -> bool:
-        timeout = max(timeout, 0)
-        if not hasattr(select, "poll"):
-            return any(select.select([] if write else [sock], [sock] if write else [], [sock], timeout))
-        poller = select.poll()  # select fails on descriptors above 1023, and epoll needs one of its own
-        poller.register(sock, select.POLLOUT if write else select.POLLIN)
-        return bool(poller.poll(timeout * 1000))
+        return is_ready(sock, write, timeout)
 
     async def call(self, function: Callable[[], T], timeout: float) -> T:
         return function()
@@ -171,7 +176,7 @@ class _Asyncio(IO):
                 await self._wait_for_event(event, timeout)
             finally:
                 remove(descriptor)
-        return await BLOCKING.ready(sock, write, 0)
+        return is_ready(sock, write, 0)
 
     async def call(self, function: Callable[[], T], timeout: float) -> T | None:
         # The loop's executor may be fully occupied by the application, or shut down.

@@ -155,25 +155,48 @@ class _Blocking(IO):
         return function()
 
 
+class _Wakeup:
+    """Like an asyncio.Event, but for a single wait, which has a timeout."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._future: asyncio.Future[bool] = loop.create_future()
+
+    def set(self, in_time: bool = True) -> None:
+        if not self._future.done():
+            self._future.set_result(in_time)
+
+    async def wait(self, timeout: float) -> bool:
+        """Wait for `set`, and return False if the timeout elapses first."""
+        if timeout == math.inf:
+            return await self._future
+        timer = self._loop.call_later(timeout, self.set, False)
+        try:
+            return await self._future
+        finally:
+            timer.cancel()
+
+
 class _Asyncio(IO):
     async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
-        event = asyncio.Event()
-        with watching(signals, on_this_loop(event.set)):
-            await self._wait_for_event(event, timeout)
+        wakeup = _Wakeup(asyncio.get_running_loop())
+        with watching(signals, on_this_loop(wakeup.set)):
+            await wakeup.wait(timeout)
 
     async def ready(self, sock: socket.socket, write: bool, timeout: float) -> bool:
         loop = asyncio.get_running_loop()
         add = loop.add_writer if write else loop.add_reader
         remove = loop.remove_writer if write else loop.remove_reader
         descriptor = sock.fileno()
-        event = asyncio.Event()
+        wakeup = _Wakeup(loop)
         try:
-            add(descriptor, event.set)
+            add(descriptor, wakeup.set)
         except NotImplementedError:  # the default event loop on Windows
             await asyncio.sleep(min(timeout, 0.005))
         else:
             try:
-                await self._wait_for_event(event, timeout)
+                if await wakeup.wait(timeout):
+                    return True
             finally:
                 remove(descriptor)
         return is_ready(sock, write, 0)
@@ -195,16 +218,6 @@ class _Asyncio(IO):
             work()
         await self.wait([done], timeout)
         return result.result() if done.is_set else None
-
-    async def _wait_for_event(self, event: asyncio.Event, timeout: float) -> None:
-        if timeout == math.inf:
-            await event.wait()
-            return
-        timer = asyncio.get_running_loop().call_later(timeout, event.set)
-        try:
-            await event.wait()
-        finally:
-            timer.cancel()
 
 
 BLOCKING: IO = _Blocking()

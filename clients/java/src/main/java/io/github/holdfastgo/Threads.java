@@ -35,6 +35,11 @@ final class Threads {
 
   /** Runs a task on a worker after a delay in milliseconds. */
   static Future<?> schedule(long delay, Runnable task) {
+    // The timer's thread is woken for each task that becomes the earliest. Most leases end long
+    // before their timers, so an empty task ahead of those saves two wake-ups for each lease.
+    if (TIMER.getQueue().isEmpty()) {
+      TIMER.schedule(() -> {}, 1, TimeUnit.SECONDS);
+    }
     return TIMER.schedule(() -> WORKERS.execute(task), delay, TimeUnit.MILLISECONDS);
   }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/label"
 )
 
@@ -75,7 +77,7 @@ func (c *Client) WatchLeader(ctx context.Context, name string) iter.Seq2[Contend
 					return
 				}
 			}
-			driver.SleepJitter(ctx, leaderPollInterval)
+			retry.SleepJitter(ctx, leaderPollInterval)
 		}
 	}
 }
@@ -87,7 +89,7 @@ func sameTerm(a, b *Contender) bool {
 
 // pollLeader calls Leader with a request timeout and records any outage.
 func (c *Client) pollLeader(ctx context.Context, name string) (Contender, error) {
-	ctx, cancel := driver.WithRequestTimeout(ctx)
+	ctx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	leader, err := c.Leader(ctx, name)
 	if c.callCtx.Err() == nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 
@@ -240,7 +241,7 @@ func (p *pendingRelease) send() error {
 
 	// Once the guard is gone, another client can adopt the handle, and this release would take the lock from it. So
 	// the guard goes last, and retries, which last for the hold's TTL, stop before the guard expires.
-	ctx, cancel := driver.WithTimeout(context.Background(), min(p.guardTimeLeft(), driver.RequestTimeout))
+	ctx, cancel := netcall.WithTimeout(context.Background(), min(p.guardTimeLeft(), driver.RequestTimeout))
 	defer cancel()
 	err := p.client.store.Release(ctx, p.grant, until(p.keepUntil))
 	if !errors.Is(err, ErrUnavailable) {
@@ -258,7 +259,7 @@ func (p *pendingRelease) guardTimeLeft() time.Duration { return until(p.guard.tr
 // release releases a grant so that the lock is free at keepUntil, or now if that has passed. If the store is
 // unavailable, the client keeps trying in the background.
 func (c *Client) release(grant *driver.Hold, keepUntil driver.Instant) error {
-	ctx, cancel := driver.WithRequestTimeout(context.Background())
+	ctx, cancel := netcall.WithRequestTimeout(context.Background())
 	defer cancel()
 	err := c.store.Release(ctx, grant, until(keepUntil))
 	if errors.Is(err, ErrUnavailable) {

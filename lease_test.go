@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -309,7 +310,7 @@ func (s *lateStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hol
 
 func (s *lateStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := s.Store.Renew(ctx, holds)
-	if !s.renewed.Swap(true) && !driver.SleepJitter(ctx, s.late) {
+	if !s.renewed.Swap(true) && !retry.SleepJitter(ctx, s.late) {
 		errs[0] = driver.ErrUnavailable
 	}
 	return errs

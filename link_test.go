@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -83,7 +85,7 @@ func upTo(random *rand.Rand, d time.Duration) time.Duration {
 func exchange[T any](ctx context.Context, l *link, apply func() T) (result T, err error) {
 	f := l.nextFate()
 	if ctx.Err() != nil || f.err != nil {
-		return result, driver.Classify(errors.Join(ctx.Err(), f.err))
+		return result, netcall.Classify(errors.Join(ctx.Err(), f.err))
 	}
 	response := make(chan T, 1)
 	if !f.requestLost {
@@ -104,7 +106,7 @@ func exchange[T any](ctx context.Context, l *link, apply func() T) (result T, er
 	case result = <-response:
 		return result, nil
 	case <-ctx.Done():
-		return result, driver.Classify(ctx.Err())
+		return result, netcall.Classify(ctx.Err())
 	}
 }
 
@@ -114,7 +116,7 @@ func request[T any](ctx context.Context, l *link, apply func() (T, error)) (T, e
 		value T
 		err   error
 	}
-	ctx, cancel := driver.WithRequestTimeout(ctx)
+	ctx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	r, err := exchange(ctx, l, func() response {
 		value, err := apply()
@@ -153,7 +155,7 @@ func (l *link) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, er
 			return nil, err
 		}
 		held = err
-		if !driver.SleepJitter(ctx, pause) {
+		if !retry.SleepJitter(ctx, pause) {
 			return nil, held
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -165,7 +166,7 @@ func disturb(ctx context.Context, l *link, random *rand.Rand) {
 		{err: driver.ErrUnavailable},
 		{err: driver.ErrDenied},
 	}
-	for driver.SleepJitter(ctx, upTo(random, 3*ttl)) {
+	for retry.SleepJitter(ctx, upTo(random, 3*ttl)) {
 		// Favor the milder conditions, so that most work gets done.
 		l.set(choices[min(random.IntN(len(choices)), random.IntN(len(choices)))])
 	}

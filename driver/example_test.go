@@ -13,8 +13,3 @@ func ExampleCountHolders() {
 	fmt.Println(driver.CountHolders(queue, func(c driver.Contender) int { return c.Limit }))
 	// Output: 2
 }
-
-func ExampleEscapeName() {
-	fmt.Println(driver.EscapeName("Orders/42", 250))
-	// Output: %4frders%2f42
-}

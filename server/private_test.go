@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 )
@@ -65,8 +67,8 @@ func TestPrivateDaemonUndoesLateAcquire(t *testing.T) {
 type distantStore struct{ resultsStore }
 
 func (s distantStore) Results(ctx context.Context) (once.ResultStore, error) {
-	if !driver.Sleep(ctx, driver.RequestTimeout+time.Second) {
-		return nil, driver.Classify(ctx.Err())
+	if !retry.Sleep(ctx, driver.RequestTimeout+time.Second) {
+		return nil, netcall.Classify(ctx.Err())
 	}
 	return s.resultsStore.Results(ctx)
 }

@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
@@ -37,7 +37,7 @@ type Execer interface {
 //
 // If the connection fails during the commit, Tx returns an error and the transaction may or may not have committed.
 func Tx(ctx context.Context, db *sql.DB, opts *sql.TxOptions, fn func(tx *sql.Tx) error) error {
-	return retry(ctx, sqldialect.IsConflict, func() error {
+	return withRetries(ctx, sqldialect.IsConflict, func() error {
 		tx, err := db.BeginTx(ctx, opts)
 		if err != nil {
 			return err
@@ -71,10 +71,10 @@ func Update(ctx context.Context, db Execer, query string, args ...any) error {
 //
 // Call Retry around a transaction, never inside one, where fn might keep reading the same snapshot.
 func Retry(ctx context.Context, fn func() error) error {
-	return retry(ctx, func(err error) bool { return errors.Is(err, ErrConflict) || sqldialect.IsConflict(err) }, fn)
+	return withRetries(ctx, func(err error) bool { return errors.Is(err, ErrConflict) || sqldialect.IsConflict(err) }, fn)
 }
 
-func retry(ctx context.Context, retryable func(error) bool, fn func() error) error {
+func withRetries(ctx context.Context, retryable func(error) bool, fn func() error) error {
 	backoff := 2 * time.Millisecond
 	for attempt := 1; ; attempt++ {
 		err := fn()
@@ -84,7 +84,7 @@ func retry(ctx context.Context, retryable func(error) bool, fn func() error) err
 		case attempt == maxAttempts:
 			return fmt.Errorf("gave up after %d attempts: %w", maxAttempts, err)
 		}
-		if !driver.SleepJitter(ctx, backoff) {
+		if !retry.SleepJitter(ctx, backoff) {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 		backoff = min(2*backoff, 200*time.Millisecond)

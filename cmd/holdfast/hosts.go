@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
@@ -53,7 +54,7 @@ func (p *probe) checkHosts(ctx context.Context, name string) error {
 
 // tryThrough makes a single attempt at the lock through the daemon at url, and releases it on success.
 func (p *probe) tryThrough(ctx context.Context, url, name string) error {
-	ctx, cancel := driver.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := netcall.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	c, err := anystore.Open(ctx, url, &holdfast.Options{TTL: p.client.opts.ttl, Prefix: p.client.app.prefix})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
@@ -59,18 +59,18 @@ func (a *app) status(cmd *cobra.Command, o *statusOptions) error {
 	deadline := time.Now().Add(o.wait)
 	for {
 		cluster, err := a.fetchCluster()
-		retry := errors.Is(err, holdfast.ErrUnavailable)
+		again := errors.Is(err, holdfast.ErrUnavailable)
 		if err == nil {
 			err = o.check(cluster)
-			retry = err != nil
+			again = err != nil
 		}
-		if !retry || !time.Now().Before(deadline) {
+		if !again || !time.Now().Before(deadline) {
 			if cluster != nil {
 				a.printCluster(cluster)
 			}
 			return err
 		}
-		if !driver.SleepJitter(a.ctx, retryInterval) {
+		if !retry.SleepJitter(a.ctx, retryInterval) {
 			return a.ctx.Err()
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/fallback"
 )
@@ -19,7 +20,7 @@ const openTimeout = 5 * time.Second
 func isFileStore(url string) bool { return url == "" || anystore.Scheme(url) == "file" }
 
 func openURL(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	ctx, cancel := driver.WithTimeout(ctx, openTimeout)
+	ctx, cancel := netcall.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	store, err := anystore.OpenStore(ctx, url, ttl)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -67,7 +67,7 @@ func (a *app) watch(cmd *cobra.Command, args []string) error {
 	var pause *holdfast.PausedError
 	for event := "held"; ; event = "acquired" {
 		start := time.Now()
-		if previous != nil && !driver.SleepJitter(a.ctx, watchInterval) {
+		if previous != nil && !retry.SleepJitter(a.ctx, watchInterval) {
 			return nil
 		}
 		wasPaused := pause != nil

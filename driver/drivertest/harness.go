@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // test is one run of a case. Start goroutines with its Go method, so that they finish before cleanup.
@@ -256,7 +257,7 @@ func (t *test) awaitGrant(granted <-chan *driver.Hold, waiter string) *driver.Ho
 func (t *test) awaitWaiters(c *client, name string, n int) {
 	t.Helper()
 	if !t.canCountWaiters() {
-		driver.SleepJitter(t.ctx, t.TTL/4)
+		retry.SleepJitter(t.ctx, t.TTL/4)
 		return
 	}
 	t.eventually(strconv.Itoa(n)+" waiters on "+strconv.Quote(name), func() bool { return t.countWaiters(c, name) == n })
@@ -290,7 +291,7 @@ func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 		if failed == nil {
 			return all
 		}
-		if !errors.Is(failed, driver.ErrUnavailable) || !driver.SleepJitter(t.ctx, 20*time.Millisecond) {
+		if !errors.Is(failed, driver.ErrUnavailable) || !retry.SleepJitter(t.ctx, 20*time.Millisecond) {
 			t.Fatalf("List: %v", failed)
 		}
 	}
@@ -304,7 +305,7 @@ func (t *test) eventually(what string, ok func() bool) {
 
 func (t *test) eventuallyWithin(timeout time.Duration, what string, ok func() bool) {
 	t.Helper()
-	for start := time.Now(); !ok(); driver.SleepJitter(t.ctx, 10*time.Millisecond) {
+	for start := time.Now(); !ok(); retry.SleepJitter(t.ctx, 10*time.Millisecond) {
 		if time.Since(start) > timeout || t.ctx.Err() != nil {
 			t.Fatalf("timed out after %v waiting for %s", time.Since(start).Round(time.Millisecond), what)
 		}
@@ -335,7 +336,7 @@ const briefPause = 100 * time.Microsecond
 // add increments the counter, with a pause between the read and the write.
 func (c counter) add(pause time.Duration) {
 	next := c.value() + 1
-	driver.SleepJitter(context.Background(), pause)
+	retry.SleepJitter(context.Background(), pause)
 	_, _ = c.WriteAt(binary.LittleEndian.AppendUint64(nil, next), 0)
 }
 

@@ -96,7 +96,7 @@ func waiterSurvivesRotatedCredential(t *test) {
 		_ = store.Close()
 	}
 	if err == nil || driver.IsTemporary(err) {
-		t.Errorf("Open with the old credential = %v, want a permanent error; see driver.OpenError", err)
+		t.Errorf("Open with the old credential = %v, want a permanent error; see netcall.OpenError", err)
 	}
 	t.sleep(t.TTL / 2) // the waiter has now been denied too
 	if len(waited) > 0 {

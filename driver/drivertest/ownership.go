@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // withAndWithoutWaiter runs f on two locks at once, because stores often represent a contended lock differently. f
@@ -160,7 +161,7 @@ func forced(h *driver.Hold) *driver.BreakRequest {
 func (t *test) mustBreak(c *client, r *driver.BreakRequest) {
 	t.Helper()
 	err := c.Break(t.ctx, r)
-	for errors.Is(err, driver.ErrUnavailable) && driver.SleepJitter(t.ctx, 20*time.Millisecond) {
+	for errors.Is(err, driver.ErrUnavailable) && retry.SleepJitter(t.ctx, 20*time.Millisecond) {
 		err = c.Break(t.ctx, r)
 		if errors.Is(err, driver.ErrLost) {
 			return // an earlier attempt succeeded, but its response was lost
@@ -207,7 +208,7 @@ func renewalDoesNotUndoRelease(t *test) {
 				}
 			}
 		})
-		driver.SleepJitter(t.ctx, time.Millisecond)
+		retry.SleepJitter(t.ctx, time.Millisecond)
 		t.mustRelease(a, h)
 		released.Store(true)
 		<-done

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/proctest"
 )
 
@@ -114,7 +115,7 @@ func (j *job) holdUntilLost(c *client) error {
 	}
 	report("held")
 	for c.deadline(h) != 0 {
-		driver.SleepJitter(context.Background(), 10*time.Millisecond)
+		retry.SleepJitter(context.Background(), 10*time.Millisecond)
 	}
 	report("lost")
 	if err = c.release(context.Background(), h); !errors.Is(err, driver.ErrLost) {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -172,7 +174,7 @@ type remoteClient struct {
 	addr       string
 	needsLogin bool
 	ttl        time.Duration
-	gate       *driver.Gate
+	gate       *gate.Gate
 
 	mu      sync.Mutex
 	current *connection   // nil if the next request must dial
@@ -205,10 +207,10 @@ func (r *remote) open(url string, ttl time.Duration) (driver.Store, error) {
 	url, needsLogin := strings.CutPrefix(url, "user@")
 	addr, fault, _ := strings.Cut(url, "#")
 	c := &remoteClient{remote: r, addr: addr, needsLogin: needsLogin, ttl: ttl}
-	c.gate = driver.NewGate(64, c.onSilence)
+	c.gate = gate.New(64, c.onSilence)
 	store := faults[fault].in(c)
 	if _, err := c.do(context.Background(), &Call{Op: "hello"}); err != nil && !c.opensDespiteDenial {
-		return nil, errors.Join(driver.OpenError(err), c.Close())
+		return nil, errors.Join(netcall.OpenError(err), c.Close())
 	}
 	return store, nil
 }
@@ -245,7 +247,7 @@ func (c *remoteClient) connect() (*connection, error) {
 	}
 	socket, err := c.remote.network.Dial(c.addr)
 	if err != nil {
-		return nil, driver.Classify(err)
+		return nil, netcall.Classify(err)
 	}
 	conn := &connection{Client: rpc.NewClient(socket), ready: make(chan struct{})}
 	c.current = conn
@@ -262,11 +264,11 @@ func (c *remoteClient) connect() (*connection, error) {
 
 // handshake takes two round trips, like that of a real protocol.
 func (c *remoteClient) handshake(conn *connection) error {
-	timeout := driver.ConnectTimeout
+	timeout := netcall.ConnectTimeout
 	if c.limitsHandshake {
 		timeout = driver.RequestTimeout
 	}
-	ctx, cancel := driver.WithTimeout(context.Background(), timeout)
+	ctx, cancel := netcall.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	second := &Call{Op: "hello"}
 	if c.needsLogin {
@@ -309,7 +311,7 @@ func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
 		err = c.gate.Release(ctx, request)
 	case call.Op == "acquire" && call.Holds[0].Wait:
 		// A wait that is blocked in the server must not occupy a slot.
-		ctx, cancel := driver.WithTimeout(ctx, c.ttl)
+		ctx, cancel := netcall.WithTimeout(ctx, c.ttl)
 		defer cancel()
 		err = request(ctx)
 	default:
@@ -320,7 +322,7 @@ func (c *remoteClient) do(ctx context.Context, call *Call) (*Reply, error) {
 
 func (c *remoteClient) send(ctx context.Context, call *Call) (*Reply, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, driver.Classify(err)
+		return nil, netcall.Classify(err)
 	}
 	conn, err := c.connect()
 	if err != nil {
@@ -329,7 +331,7 @@ func (c *remoteClient) send(ctx context.Context, call *Call) (*Reply, error) {
 	select {
 	case <-conn.ready:
 	case <-ctx.Done():
-		return nil, driver.Classify(ctx.Err())
+		return nil, netcall.Classify(ctx.Err())
 	}
 	if conn.err != nil {
 		return nil, conn.err
@@ -343,7 +345,7 @@ func (c *remoteClient) exchange(ctx context.Context, conn *connection, call *Cal
 	case done := <-conn.Go("Store.Do", call, reply, make(chan *rpc.Call, 1)).Done:
 		if done.Error != nil {
 			c.discard(conn)
-			return nil, driver.Classify(done.Error)
+			return nil, netcall.Classify(done.Error)
 		}
 		return reply, nil
 	case <-ctx.Done():
@@ -353,7 +355,7 @@ func (c *remoteClient) exchange(ctx context.Context, conn *connection, call *Cal
 		if c.blamesConnection {
 			c.discard(conn)
 		}
-		return nil, driver.Classify(ctx.Err())
+		return nil, netcall.Classify(ctx.Err())
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
 )
 
@@ -48,7 +49,7 @@ func TestRejectedClientCertificateIsNotHiddenByReset(t *testing.T) {
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
-	if !errors.Is(driver.Classify(err), driver.ErrDenied) {
+	if !errors.Is(netcall.Classify(err), driver.ErrDenied) {
 		t.Errorf("the first error is %q, want the server's alert", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // A Dialer limits the handshakes that outlast the requests that started them. Use its Dial method as the DialContext of
@@ -22,7 +23,7 @@ import (
 // But while a server is silent, each failed request would then leave a socket and its goroutines behind. A Dialer lets
 // one handshake per second continue, and ends the others with their requests.
 type Dialer struct {
-	// Connect opens a connection. The default allows [driver.ConnectTimeout] and applies [dsn.KeepAlerts].
+	// Connect opens a connection. The default allows [netcall.ConnectTimeout] and applies [dsn.KeepAlerts].
 	Connect func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	mu         sync.Mutex
@@ -33,7 +34,7 @@ func (d *Dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 	if d.Connect != nil {
 		return d.Connect(ctx, network, addr)
 	}
-	conn, err := (&net.Dialer{Timeout: driver.ConnectTimeout}).DialContext(ctx, network, addr)
+	conn, err := (&net.Dialer{Timeout: netcall.ConnectTimeout}).DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}

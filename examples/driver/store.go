@@ -10,12 +10,15 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // Store keeps each lock in one key.
 type Store struct {
 	server *Server
-	gate   *driver.Gate
+	gate   *gate.Gate
 }
 
 // connections is the size of the pool that a real client library would have.
@@ -25,12 +28,12 @@ const connections = 16
 // being retried by every acquire.
 func Open(ctx context.Context, server *Server) (*Store, error) {
 	// With real connections, the second argument would be a function that retires them when the server goes silent.
-	s := &Store{server: server, gate: driver.NewGate(connections, nil)}
+	s := &Store{server: server, gate: gate.New(connections, nil)}
 	err := s.gate.Do(ctx, func(ctx context.Context) error {
 		return s.update(ctx, "", func(*Entry, time.Time) error { return nil })
 	})
 	if err != nil {
-		return nil, driver.OpenError(err)
+		return nil, netcall.OpenError(err)
 	}
 	return s, nil
 }
@@ -49,7 +52,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	if !r.Wait {
 		return s.tryAcquire(ctx, r)
 	}
-	return driver.Poll(ctx, func() (*driver.Hold, error) { return s.tryAcquire(ctx, r) })
+	return retry.Poll(ctx, func() (*driver.Hold, error) { return s.tryAcquire(ctx, r) })
 }
 
 // tryAcquire passes the gate once for each attempt, so that a waiter occupies no connection in between.
@@ -126,7 +129,7 @@ func (s *Store) update(ctx context.Context, name string, fn func(*Entry, time.Ti
 	case errors.Is(err, ErrBadPassword): // only the driver knows what the server's error replies mean
 		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	case err != nil:
-		return driver.Classify(err)
+		return netcall.Classify(err)
 	}
 	return result
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/creation"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
@@ -66,7 +67,7 @@ func Write(ctx context.Context, results driver.ResultStore, r *Record) error {
 	sum := sha256.Sum256(identity)
 	key := KeyPrefix + hex.EncodeToString(sum[:16])
 
-	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
+	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	return runrecord.Retry(ctx, func() error {
 		_, err := results.CompareAndSwap(ctx, key, "", string(value), retention)
@@ -78,7 +79,7 @@ func Write(ctx context.Context, results driver.ResultStore, r *Record) error {
 // itself, and returns an error matching [driver.ErrUnsupported] if the store has no result store.
 func WriteDirect(ctx context.Context, store driver.Store, r *Record) error {
 	ctx = creation.Allow(ctx) // the first record may need a table
-	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
+	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	store, err := driver.Underlying(ctx, store)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 )
 
@@ -30,7 +31,7 @@ func (d *Deadlock) Report(ctx context.Context, log *slog.Logger, caller string) 
 // Save adds the record from [Deadlock.Report] to the audit log for a client of store, or has the daemon do so. Like
 // [WriteDirect], it continues for up to [driver.RequestTimeout] even if ctx is canceled.
 func (d *Deadlock) Save(ctx context.Context, store driver.Store, r *Record) error {
-	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
+	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	store, err := driver.Underlying(ctx, store)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // A Tracker tracks whether a store is usable, judging by the latest call to it. The zero value describes a healthy
@@ -37,10 +38,10 @@ type failure struct {
 
 // Record notes the result of a call to the store that was made with ctx. An outage and [driver.ErrDenied] make the
 // store unusable. A store that reports a pause is usable, because it renews leases. Any other [driver.ErrRefused]
-// concerns only that request, and is ignored like a call that was [driver.Interrupted].
+// concerns only that request, and is ignored like a call that was [netcall.Interrupted].
 func (h *Tracker) Record(ctx context.Context, err error) {
 	switch {
-	case driver.Interrupted(ctx):
+	case netcall.Interrupted(ctx):
 	case driver.IsOutage(err), errors.Is(err, driver.ErrDenied):
 		h.recordFailure(err)
 	case errors.Is(err, driver.ErrPaused):
@@ -91,7 +92,7 @@ func (h *Tracker) Pause() error {
 // locks, so that also makes it unusable.
 func (h *Tracker) RecordRenewal(ctx context.Context, err error) {
 	refusedByStore := errors.Is(err, driver.ErrRefused) && !errors.Is(err, driver.ErrOverloaded)
-	if refusedByStore && !driver.Interrupted(ctx) {
+	if refusedByStore && !netcall.Interrupted(ctx) {
 		h.recordFailure(err)
 	} else {
 		h.Record(ctx, err)

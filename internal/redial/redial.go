@@ -11,10 +11,11 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // Dialer tries servers one at a time. It moves on quickly from a server that does not respond, but lets that attempt
-// continue for [driver.ConnectTimeout]. If the attempt then succeeds, the server is only slow, and Dialer allows it
+// continue for [netcall.ConnectTimeout]. If the attempt then succeeds, the server is only slow, and Dialer allows it
 // twice as long as it took.
 //
 // Racing the servers and keeping the first connection, as RFC 8305 does, would be simpler. But a ZooKeeper session
@@ -40,7 +41,7 @@ type Dialer[C io.Closer] struct {
 }
 
 // Connect tries each server once, starting after the one that it tried last, and returns the first connection. Its
-// error joins those of all servers and has passed through [driver.Classify]. If a server did not respond in time, it
+// error joins those of all servers and has passed through [netcall.Classify]. If a server did not respond in time, it
 // matches [os.ErrDeadlineExceeded].
 //
 // Calls must not overlap, and must all pass the same context, whose cancellation ends any remaining attempts.
@@ -63,7 +64,7 @@ func (d *Dialer[C]) Connect(ctx context.Context) (C, error) {
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
 	var none C
-	return none, driver.Classify(errors.Join(errs...))
+	return none, netcall.Classify(errors.Join(errs...))
 }
 
 // Wait blocks until all attempts have ended. Call it after canceling the context of Connect.
@@ -90,7 +91,7 @@ func (d *Dialer[C]) attempt(addr string) (C, error) {
 	defer close(abandoned)
 
 	start := time.Now()
-	ctx, cancel := context.WithTimeout(d.search, max(d.Timeout, driver.ConnectTimeout))
+	ctx, cancel := context.WithTimeout(d.search, max(d.Timeout, netcall.ConnectTimeout))
 	d.attempts.Go(func() {
 		defer cancel()
 		conn, err := d.Dial(ctx, addr)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 const (
@@ -179,12 +181,12 @@ func (r *Releaser) work() {
 			r.giveUp(c)
 			continue
 		}
-		ctx, cancel := driver.WithTimeout(r.ctx, min(c.giveUpAt.Sub(driver.Now()), releaseAttemptTimeout))
+		ctx, cancel := netcall.WithTimeout(r.ctx, min(c.giveUpAt.Sub(driver.Now()), releaseAttemptTimeout))
 		err := r.release(ctx, c)
 		cancel()
 		switch {
 		case errors.Is(err, driver.ErrUnavailable):
-			driver.SleepJitter(r.ctx, releaseRetryDelay)
+			retry.SleepJitter(r.ctx, releaseRetryDelay)
 			r.enqueue(c)
 		case c.repeats < c.maxRepeats:
 			c.repeatAt = driver.Now().Add(releaseRepeatDelay << c.repeats)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // ErrSuperseded means that the record no longer belongs to the attempt. It matches [driver.ErrLost].
@@ -180,7 +181,7 @@ func (a *Attempt) Finish(ctx context.Context, result []byte) error {
 		if !errors.Is(err, driver.ErrUnavailable) {
 			return err
 		}
-		if !driver.SleepJitter(ctx, retryInterval) {
+		if !retry.SleepJitter(ctx, retryInterval) {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // ReservedPrefix begins the names of the locks and records that Holdfast keeps for itself, such as the audit log.
@@ -71,7 +72,7 @@ func Retry(ctx context.Context, write func() error) error {
 		if !errors.Is(err, driver.ErrUnavailable) || errors.Is(err, ErrFull) {
 			return err
 		}
-		if !driver.SleepJitter(ctx, retryInterval) {
+		if !retry.SleepJitter(ctx, retryInterval) {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // OnPrimary is a prefix for PostgreSQL statements. Pgpool-II sends anything else that looks like a read to a standby.
@@ -85,7 +86,7 @@ var (
 func FailureKind(err error) error {
 	code := errorCode(err)
 	switch {
-	case code == "" && driver.IsOutage(driver.Classify(err)):
+	case code == "" && driver.IsOutage(netcall.Classify(err)):
 		return driver.ErrUnavailable
 	case code == "":
 		return driver.ErrDenied

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
@@ -64,7 +65,7 @@ func acquire(ctx context.Context, s driver.Store, r *driver.Request) (*driver.Ho
 	defer cancel()
 	for {
 		h, err := s.Acquire(ctx, r)
-		if !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(ctx, 50*time.Millisecond) {
+		if !errors.Is(err, driver.ErrUnavailable) || !retry.SleepJitter(ctx, 50*time.Millisecond) {
 			return h, err
 		}
 	}
@@ -104,6 +105,6 @@ func OpenLate(tb testing.TB, s driver.Store) driver.Store {
 	})
 	Check(tb, err)
 	down = false
-	driver.Sleep(tb.Context(), time.Second)
+	retry.Sleep(tb.Context(), time.Second)
 	return lazy
 }

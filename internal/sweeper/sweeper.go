@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // A Sweeper runs a store's sweeps in the background. It is safe for concurrent use.
@@ -46,7 +47,7 @@ func (s *Sweeper) Leased(ttl time.Duration) {
 	// A sweep that began now would often coincide with the lease's release, and so need a connection of its own.
 	delay := min(ttl, s.interval) / 2
 	s.wg.Go(func() {
-		if driver.Sleep(s.ctx, delay) {
+		if retry.Sleep(s.ctx, delay) {
 			s.sweep(s.ctx)
 		}
 	})

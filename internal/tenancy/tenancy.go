@@ -3,12 +3,12 @@ package tenancy
 
 import "context"
 
-// Local is the only tenant of a server that does not tell its callers apart. A driver.Gate does not limit it.
+// Local is the only tenant of a server that does not tell its callers apart. A gate.Gate does not limit it.
 const Local = "local"
 
 type key struct{}
 
-// With returns a context for calls that a server makes to its store on behalf of the named tenant. A driver.Gate lets
+// With returns a context for calls that a server makes to its store on behalf of the named tenant. A gate.Gate lets
 // tenants take turns.
 func With(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, key{}, name)

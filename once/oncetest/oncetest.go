@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -229,7 +230,7 @@ func (s *suite) testExpiry() {
 	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 	defer cancel()
 	for s.load("shortened") != "" {
-		if !driver.SleepJitter(ctx, 100*time.Millisecond) {
+		if !retry.SleepJitter(ctx, 100*time.Millisecond) {
 			s.Fatalf("a key with a TTL of %v did not expire", ttl)
 		}
 	}

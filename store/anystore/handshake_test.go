@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/tier"
 	"github.com/holdfast-go/holdfast/store/anystore"
@@ -51,7 +51,7 @@ func TestFailedHandshakeHasHint(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, url := range urls {
 		wg.Go(func() {
-			ctx, cancel := driver.WithTimeout(t.Context(), 4*time.Second)
+			ctx, cancel := netcall.WithTimeout(t.Context(), 4*time.Second)
 			defer cancel()
 			_, err := anystore.OpenStore(ctx, url, 0)
 			if strings.Count(fmt.Sprint(err), hint) != 1 {

@@ -19,6 +19,8 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/socket"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -42,16 +44,16 @@ type client struct {
 	// Waits have their own connections. Otherwise they would take every established one, and renewals would depend
 	// on new connections, which a daemon at its limit rejects.
 	requests, waits *http.Transport
-	gate            *driver.Gate // admits to requests
+	gate            *gate.Gate // admits to requests
 }
 
 func newClient(rawURL string) (*client, error) {
 	u := dsn.Parse(rawURL, "4653", "holdfast", "holdfast+unix")
-	dialer := &net.Dialer{Timeout: driver.ConnectTimeout}
+	dialer := &net.Dialer{Timeout: netcall.ConnectTimeout}
 	c := &client{login: u.Credentials(), dial: socket.DiscardOnClose(dialer.DialContext)}
 	c.binding.daemons = map[string]bool{}
 	// The gate would also report the silence of a slow handshake, which closing the idle connections aborts.
-	c.gate = driver.NewGate(maxRequests, nil)
+	c.gate = gate.New(maxRequests, nil)
 	tlsConfig := u.TLS()
 	c.waits = c.newTransport(tlsConfig)
 	c.requests = c.newTransport(tlsConfig)
@@ -170,7 +172,7 @@ func (c *client) failOver(ctx context.Context, call *call) error {
 		if errors.Is(err, wire.ErrMisdirected) {
 			call.misdirected = true
 		}
-		if driver.Interrupted(ctx) {
+		if netcall.Interrupted(ctx) {
 			return failure // which says nothing about the daemon
 		}
 		c.current.CompareAndSwap(index, index+1)
@@ -240,7 +242,7 @@ func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, 
 	case <-ctx.Done():
 		// In a backlog, each new connection goes to the call with the least time left. If that call's timeout closed
 		// it, the pool would never grow, so the request is left to finish.
-		if waitedForConnection.Load() && driver.TimedOut(ctx) && call.lane != waitLane {
+		if waitedForConnection.Load() && netcall.TimedOut(ctx) && call.lane != waitLane {
 			call.connected = true
 			call.unanswered = true
 			return noResponseFrom(call.baseURL)
@@ -257,7 +259,7 @@ func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, 
 	}
 	_, responded := errors.AsType[*wire.Problem](err)
 	connectionFailed := call.connected && !responded && driver.IsOutage(err)
-	if connectionFailed && !driver.Interrupted(ctx) {
+	if connectionFailed && !netcall.Interrupted(ctx) {
 		c.closeIdleConnections() // they have probably met the same fate
 	}
 	return err
@@ -288,7 +290,7 @@ func (c *client) send(ctx context.Context, index uint32, call *call) (body []byt
 	case (err != nil || truncated) && ctx.Err() != nil:
 		return nil, noResponseFrom(baseURL)
 	case err != nil:
-		return nil, driver.Classify(fmt.Errorf("%s: %w", baseURL, err))
+		return nil, netcall.Classify(fmt.Errorf("%s: %w", baseURL, err))
 	case response.StatusCode >= http.StatusMultipleChoices:
 		return nil, problemOf(baseURL, response, body)
 	}

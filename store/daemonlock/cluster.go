@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -64,7 +65,7 @@ func (c *client) download(ctx context.Context, baseURL, path string) (io.ReadClo
 	}
 	response, err := c.waits.RoundTrip(request) //nolint:bodyclose // by d.Close
 	if err != nil {
-		return fail(driver.Classify(fmt.Errorf("%s: %w", baseURL, err)))
+		return fail(netcall.Classify(fmt.Errorf("%s: %w", baseURL, err)))
 	}
 	d.ReadCloser = response.Body
 	if response.StatusCode != http.StatusOK {

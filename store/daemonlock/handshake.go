@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
@@ -45,7 +46,7 @@ func (d *tlsDialer) dialContext(ctx context.Context, network, address string) (n
 		}
 		defer endTurn()
 	}
-	ctx, cancel := context.WithTimeout(ctx, driver.ConnectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, netcall.ConnectTimeout)
 	defer cancel()
 	raw, err := d.dial(ctx, network, address)
 	if err != nil {

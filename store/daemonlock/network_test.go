@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -344,7 +345,7 @@ func TestBusyClientBuildsPoolOverSlowLink(t *testing.T) {
 				wg.Go(func() { renewOne(t, s) })
 			}
 			wg.Go(func() {
-				ctx, cancel := driver.WithRequestTimeout(t.Context())
+				ctx, cancel := netcall.WithRequestTimeout(t.Context())
 				defer cancel()
 				sent := time.Now()
 				_, err := s.Acquire(ctx, newRequest("a", false))

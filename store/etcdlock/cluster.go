@@ -12,6 +12,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
@@ -29,7 +32,7 @@ type cluster struct {
 	client  *clientv3.Client
 	current atomic.Pointer[member] // nil until the first health check succeeds
 	latency atomic.Int64           // the Duration of the last successful request
-	gate    *driver.Gate
+	gate    *gate.Gate
 	streams streamPool
 	writes  batch.Group[clientv3.Op, txnResult]
 
@@ -51,7 +54,7 @@ type healthCheck struct {
 // newCluster returns a cluster whose gate has the given number of slots. It connects on first use.
 func newCluster(client *clientv3.Client, slots int) *cluster {
 	c := &cluster{client: client}
-	c.gate = driver.NewGate(slots, c.suspect)
+	c.gate = gate.New(slots, c.suspect)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	inProcess := client.ActiveConnection() == nil
 	if inProcess || reflect.TypeOf(client.KV) != reflect.TypeOf(clientv3.NewKV(client)) {
@@ -82,7 +85,7 @@ func (c *cluster) do(ctx context.Context, request func(context.Context, *member)
 		}
 		// The watchdog stays armed, so that a failed member is noticed even if all callers have very short deadlines. It
 		// only tests the member, and so does no harm if the caller was merely impatient.
-		if !driver.SleepJitter(ctx, retryInterval) {
+		if !retry.SleepJitter(ctx, retryInterval) {
 			return resent, err
 		}
 		resent = true
@@ -166,7 +169,7 @@ func (c *cluster) selectMember(check *healthCheck) error {
 	if len(c.client.Endpoints()) == 0 {
 		return classify(clientv3.ErrNoAvailableEndpoints)
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, driver.ConnectTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, netcall.ConnectTimeout)
 	defer cancel()
 	probes := make(chan probe)
 	pending := 0
@@ -237,7 +240,7 @@ func (c *cluster) dialAll(ctx context.Context, delay time.Duration, probes chan<
 		c.wg.Go(func() {
 			m, err := dialMember(ctx, c.client, endpoint)
 			if err == nil {
-				driver.Sleep(ctx, delay)
+				retry.Sleep(ctx, delay)
 			}
 			select {
 			case probes <- probe{m, err}:

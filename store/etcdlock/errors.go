@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // maxAttempts bounds every loop that repeats a request because the store changed in the meantime.
@@ -39,7 +40,7 @@ func classify(err error) error {
 		return fmt.Errorf("%w: %w", driver.ErrRefused, err)
 	}
 	// Keep only the text, because an internal timeout must not be mistaken for the caller's deadline.
-	return driver.Classify(errors.New(err.Error()))
+	return netcall.Classify(errors.New(err.Error()))
 }
 
 // isTransient reports whether a request that failed with err should be repeated at once, perhaps on another member.

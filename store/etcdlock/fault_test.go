@@ -27,6 +27,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/tier"
@@ -116,7 +117,7 @@ func TestLeaderWithoutMajorityConfirmsNothing(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, ttl := range []time.Duration{h.TTL, h.TTL / 10} {
 		wg.Go(func() {
-			ctx, cancel := driver.WithRequestTimeout(t.Context()) // a renewal has no timeout of its own
+			ctx, cancel := netcall.WithRequestTimeout(t.Context()) // a renewal has no timeout of its own
 			defer cancel()
 			if err := renew(ctx, store, h, ttl); !errors.Is(err, driver.ErrUnavailable) {
 				t.Errorf("Renew with TTL %v = %v, want ErrUnavailable", ttl, err)

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
@@ -55,7 +56,7 @@ func (w *markerWriter) run(ctx context.Context) {
 			return
 		}
 		for driver.IsTemporary(w.write(ctx, markers)) && driver.Now() < markers[0].expiresAt {
-			if !driver.SleepJitter(ctx, retryInterval) {
+			if !retry.SleepJitter(ctx, retryInterval) {
 				return
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // A member is a connection to one server of the cluster.
@@ -62,7 +63,7 @@ func (m *member) waitHealthy(ctx context.Context) error {
 		if !fromServer || !isTransient(err) {
 			return err
 		}
-		if !driver.SleepJitter(ctx, retryInterval) {
+		if !retry.SleepJitter(ctx, retryInterval) {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // A txnResult is the outcome of one transaction.
@@ -41,7 +42,7 @@ func requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Value(untimedKey{}) != nil {
 		return ctx, func() {}
 	}
-	return driver.WithRequestTimeout(ctx)
+	return netcall.WithRequestTimeout(ctx)
 }
 
 // commit sends one transaction, which must be safe to apply twice.

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 var errWatchFailed = errors.New("the watch has failed")
@@ -58,7 +58,7 @@ func (w *watch) next(ctx context.Context, timeout time.Duration) ([]*clientv3.Ev
 		if len(response.Events) > 0 {
 			return response.Events, nil
 		}
-		if !driver.SleepJitter(ctx, retryInterval) {
+		if !retry.SleepJitter(ctx, retryInterval) {
 			return nil, classify(ctx.Err())
 		}
 		w.streams.discard(w.stream) // a stream keeps the auth token it was opened with, which may have expired

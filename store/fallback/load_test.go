@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -107,7 +108,7 @@ func TestSilentStoreDoesNotCostTheOthersLocks(t *testing.T) {
 // gatedStore admits a few acquires at a time over a slow network. It fails one after reset is set.
 type gatedStore struct {
 	*memlock.Store
-	gate  *driver.Gate
+	gate  *gate.Gate
 	reset atomic.Bool
 }
 
@@ -126,7 +127,7 @@ func (s *gatedStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Ho
 
 func TestBacklogIsNoOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		primary := &gatedStore{Store: memlock.New(), gate: driver.NewGate(4, nil)}
+		primary := &gatedStore{Store: memlock.New(), gate: gate.New(4, nil)}
 		c := open(t, primary, fallback.None)
 		defer c.Close()
 		primary.reset.Store(true)

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // Windows error codes that package syscall lacks.
@@ -60,7 +60,7 @@ func retryWhileBusy(op func() error) error {
 	for {
 		err := op()
 		busy := errors.Is(err, errSharingViolation) || errors.Is(err, errDeletePending) || errors.Is(err, fs.ErrPermission)
-		if !busy || !driver.SleepJitter(ctx, 2*time.Millisecond) {
+		if !busy || !retry.SleepJitter(ctx, 2*time.Millisecond) {
 			return err
 		}
 	}

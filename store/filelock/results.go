@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/dirlock"
 	"github.com/holdfast-go/holdfast/once"
 )
@@ -117,7 +118,7 @@ func (s *resultStore) lockDir(ctx context.Context) (io.Closer, error) {
 			return lock, nil
 		}
 		if errors.Is(err, dirlock.ErrLocked) {
-			if driver.SleepJitter(ctx, delay) {
+			if retry.SleepJitter(ctx, delay) {
 				continue
 			}
 			err = fmt.Errorf("%w: another process is writing a result: %w", driver.ErrRefused, ctx.Err())

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
-func unavailable(err error) error { return driver.Classify(fmt.Errorf("hazelcast: %w", err)) }
+func unavailable(err error) error { return netcall.Classify(fmt.Errorf("hazelcast: %w", err)) }
 
 // maxUnansweredLocks bounds the lock requests that a connection has in flight, including those whose callers have given
 // up. Each becomes an orphan if the connection fails.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
@@ -139,7 +140,7 @@ func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
 
 // renewOnce gives up on a renewal when a client would send its hedge.
 func renewOnce(t *testing.T, s driver.Store, h *driver.Hold) error {
-	ctx, cancel := driver.WithTimeout(t.Context(), driver.HedgeDelay(h.TTL))
+	ctx, cancel := netcall.WithTimeout(t.Context(), driver.HedgeDelay(h.TTL))
 	defer cancel()
 	return s.Renew(ctx, []*driver.Hold{h})[0]
 }

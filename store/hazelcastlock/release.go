@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // minUnlockBackoff is the shortest interval between background attempts to unlock an orphan.
@@ -106,7 +107,7 @@ func (s *Store) sweepLoop() {
 		due, wait := s.dueOrphans()
 		for batch := range slices.Chunk(due, maxConcurrentUnlocks) {
 			if !s.unlockAll(batch) {
-				driver.SleepJitter(s.ctx, minUnlockBackoff)
+				retry.SleepJitter(s.ctx, minUnlockBackoff)
 				break
 			}
 		}

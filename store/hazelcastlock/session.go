@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // A session is a CP session, which owns all locks of a client. Every request in the session extends it.
@@ -79,7 +80,7 @@ func (s *Store) currentSession(ctx context.Context) (*session, error) {
 	if sess := s.liveSession(); sess != nil {
 		return sess, nil
 	}
-	lockCtx, cancel := driver.WithRequestTimeout(ctx)
+	lockCtx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	select {
 	case s.sessionLock <- struct{}{}:

@@ -18,6 +18,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/claim"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
@@ -208,7 +209,7 @@ func deadConnectionIsReplaced(e *env) {
 		e.Helper()
 		generation.Add(1)
 		for range 5 {
-			ctx, cancel := driver.WithTimeout(e.Context(), timeout)
+			ctx, cancel := netcall.WithTimeout(e.Context(), timeout)
 			defer cancel()
 			if !errors.Is(call(ctx), driver.ErrUnavailable) {
 				return

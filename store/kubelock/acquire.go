@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/expiry"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // maxContenders limits the entries in a Lease. Every write transfers the whole Lease to every waiting client, so a
@@ -66,7 +67,7 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 		}
 		a.held = err
 		if errors.Is(err, errFull) {
-			driver.SleepJitter(ctx, a.TTL/3)
+			retry.SleepJitter(ctx, a.TTL/3)
 			reread = true
 		} else {
 			h, reread = a.wait(ctx)

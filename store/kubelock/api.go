@@ -23,6 +23,9 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/expiry"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // slots is the size of the gate, half of which is for acquisitions. The API server queues all of a user's requests
@@ -33,7 +36,7 @@ const slots = 32
 // client would link the packages of every other Kubernetes API into the program.
 type api struct {
 	link      *link
-	gate      *driver.Gate
+	gate      *gate.Gate
 	server    *url.URL
 	namespace string
 	clock     expiry.Clock
@@ -74,7 +77,7 @@ func newAPI(config *rest.Config, namespace string, wall func() time.Time) (*api,
 		return nil, err
 	}
 	return &api{
-		link: l, gate: driver.NewGate(slots, l.reconnect), server: server, namespace: namespace,
+		link: l, gate: gate.New(slots, l.reconnect), server: server, namespace: namespace,
 		clock: expiry.Clock{Wall: wall},
 	}, nil
 }
@@ -105,7 +108,7 @@ var methods = map[string]string{"create": http.MethodPost, "patch": http.MethodP
 func (a *api) do(ctx context.Context, r *request, result any) error {
 	if r.priority != renewalPriority {
 		var cancel context.CancelFunc
-		ctx, cancel = driver.WithRequestTimeout(ctx)
+		ctx, cancel = netcall.WithRequestTimeout(ctx)
 		defer cancel()
 	}
 	body, err := a.send(ctx, r)
@@ -165,12 +168,12 @@ var credentialFailure = regexp.MustCompile(`getting credentials: |failed to read
 // classify converts the error of a request that got no response.
 func classify(err error) error {
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
-		return fmt.Errorf("%w; check the certificate authority in the kubeconfig", driver.Classify(err))
+		return fmt.Errorf("%w; check the certificate authority in the kubeconfig", netcall.Classify(err))
 	}
 	if credentialFailure.MatchString(err.Error()) {
 		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	}
-	return driver.Classify(err)
+	return netcall.Classify(err)
 }
 
 func (a *api) encode(ctx context.Context, r *request) (*http.Request, error) {
@@ -232,7 +235,7 @@ func (b *backoff) wait(ctx context.Context) error {
 		if delay <= 0 {
 			return nil
 		}
-		if !driver.Sleep(ctx, delay) {
+		if !retry.Sleep(ctx, delay) {
 			return errThrottled
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
 )
@@ -61,7 +62,7 @@ func (e *env) wantError(err, want error, text string) {
 func (e *env) eventually(what string, ok func() bool) {
 	e.Helper()
 	e.check(testserver.WaitFor(what, func() bool {
-		return driver.SleepJitter(e.Context(), 100*time.Millisecond) && ok()
+		return retry.SleepJitter(e.Context(), 100*time.Millisecond) && ok()
 	}))
 }
 

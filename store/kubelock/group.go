@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/expiry"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // group combines a client's concurrent acquisitions of one lock. They share a watch, refresh their entries together,
@@ -82,7 +83,7 @@ func (g *group) takeTurn(ctx context.Context) error {
 			return nil
 		case <-ctx.Done():
 			if api.silentSince(start) {
-				return driver.Classify(ctx.Err())
+				return netcall.Classify(ctx.Err())
 			}
 			return fmt.Errorf("%w: too many calls of this client are acquiring the lock", driver.ErrOverloaded)
 		case <-time.After(driver.RequestTimeout):

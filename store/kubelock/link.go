@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/httpdial"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // A pool is an HTTP client with its own connections.
@@ -93,7 +94,7 @@ func (l *link) afterSwitch(f func()) (stop func() bool) {
 func (l *link) reconnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.answered && driver.Now().Sub(l.switchedAt) < driver.ConnectTimeout {
+	if !l.answered && driver.Now().Sub(l.switchedAt) < netcall.ConnectTimeout {
 		return
 	}
 	next := l.spare

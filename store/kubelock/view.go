@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/expiry"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // view reads and writes one lock, and remembers the latest response so that most writes need no read. It is not safe
@@ -38,7 +39,7 @@ func (v *view) retry(ctx context.Context, attempt func() error) error {
 		if conflicts == maxConflicts {
 			return errContended
 		}
-		if !driver.SleepJitter(ctx, time.Duration(conflicts)*5*time.Millisecond) {
+		if !retry.SleepJitter(ctx, time.Duration(conflicts)*5*time.Millisecond) {
 			return errContended
 		}
 	}

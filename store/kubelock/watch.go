@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/expiry"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // watch follows a lock's Lease. It may lag or stall; waiters then learn of changes when they refresh their entries.
@@ -59,7 +60,7 @@ func (w *watch) run(ctx context.Context) {
 		if driver.Now().Sub(start) > maxDelay {
 			delay = minDelay
 		}
-		if !driver.SleepJitter(ctx, delay) {
+		if !retry.SleepJitter(ctx, delay) {
 			return
 		}
 	}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
@@ -39,7 +41,7 @@ const slotsPerServer = 64
 
 // limits bound the load on one server.
 type limits struct {
-	gate     *driver.Gate
+	gate     *gate.Gate
 	commands chan struct{} // counts the commands that have not ended, including the abandoned ones
 }
 
@@ -56,7 +58,7 @@ func (c *client) limitsFor(key string) *limits {
 	}
 	if c.limits[server] == nil {
 		c.limits[server] = &limits{
-			gate:     driver.NewGate(slotsPerServer, c.onSilence),
+			gate:     gate.New(slotsPerServer, c.onSilence),
 			commands: make(chan struct{}, c.maxCommands),
 		}
 	}
@@ -186,5 +188,5 @@ func classify(err error) error {
 	case strings.Contains(err.Error(), "unexpected response"): // the server rejected the command
 		return err
 	}
-	return driver.Classify(dsn.ExplainTLS(err))
+	return netcall.Classify(dsn.ExplainTLS(err))
 }

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 func TestSlowHandshakeServesLaterCommand(t *testing.T) {
@@ -20,7 +20,7 @@ func TestSlowHandshakeServesLaterCommand(t *testing.T) {
 		defer func() { <-time.After(time.Minute) }() // lets the second dial finish
 		defer d.close()
 		for attempt := range 3 {
-			ctx, cancel := driver.WithRequestTimeout(t.Context())
+			ctx, cancel := netcall.WithRequestTimeout(t.Context())
 			conn, _ := d.dial(ctx, "", "")
 			cancel()
 			if (conn != nil) != (attempt == 2) {

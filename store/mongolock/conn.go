@@ -14,6 +14,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/readpref"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/pooling"
 )
 
@@ -36,7 +38,7 @@ var (
 // A conn sends commands to the primary. It does not use the driver's collection methods, which would apply the
 // application's write concern and would repeat a write that may already have taken effect.
 type conn struct {
-	gate   *driver.Gate
+	gate   *gate.Gate
 	cfg    *config // nil if the client is the application's
 	dialer dialer
 
@@ -51,7 +53,7 @@ type conn struct {
 
 // borrow returns a conn that uses the application's client.
 func borrow(db *mongo.Database) *conn {
-	return &conn{gate: driver.NewGate(defaultSlots, nil), db: databaseOf(db.Client(), db.Name())}
+	return &conn{gate: gate.New(defaultSlots, nil), db: databaseOf(db.Client(), db.Name())}
 }
 
 // connect returns a conn with a client of its own. It does not wait for the servers.
@@ -61,7 +63,7 @@ func connect(ctx context.Context, cfg *config) (*conn, error) {
 		size = max(*requested, pooling.SmallestSize+1)
 	}
 	c := &conn{cfg: cfg}
-	c.gate = driver.NewGate(int(size)-1, c.dialer.suspectAll)
+	c.gate = gate.New(int(size)-1, c.dialer.suspectAll)
 	if cfg.options.MaxConnIdleTime == nil {
 		cfg.options.SetMaxConnIdleTime(pooling.IdleTime)
 	}
@@ -70,7 +72,7 @@ func connect(ctx context.Context, cfg *config) (*conn, error) {
 	}
 	// By default the driver makes two handshakes at a time, so a renewal's could wait behind others.
 	cfg.options.SetMaxPoolSize(size).SetMaxConnecting(size)
-	cfg.options.SetDialer(&c.dialer).SetConnectTimeout(driver.ConnectTimeout)
+	cfg.options.SetDialer(&c.dialer).SetConnectTimeout(netcall.ConnectTimeout)
 	err := c.logIn()
 	return c, err
 }

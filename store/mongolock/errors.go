@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // Error codes, from https://www.mongodb.com/docs/manual/reference/error-codes/.
@@ -74,9 +75,9 @@ func classify(ctx context.Context, err error, cmd bson.D, database string) error
 		return fmt.Errorf("%w: a majority of the replica set has not confirmed the write", driver.ErrRefused)
 	case mongo.IsTimeout(err):
 		awaitDeadline(ctx)
-		return driver.Classify(dsn.ExplainTLS(err))
+		return netcall.Classify(dsn.ExplainTLS(err))
 	case !answered, mongo.IsNetworkError(err):
-		return driver.Classify(dsn.ExplainTLS(err))
+		return netcall.Classify(dsn.ExplainTLS(err))
 	case reply.HasErrorCode(codeUnauthorized):
 		// The server's message quotes the whole command, including the owner or a result.
 		return fmt.Errorf("%w: not authorized to run %s on %s.%v; log in as a user with the role readWrite on %[3]s",
@@ -86,13 +87,13 @@ func classify(ctx context.Context, err error, cmd bson.D, database string) error
 	case slices.ContainsFunc(deniedCodes, reply.HasErrorCode):
 		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	case slices.ContainsFunc(unavailableCodes, reply.HasErrorCode), reply.HasErrorCode(0):
-		return driver.Classify(err) // the driver uses code 0 for failures of its own
+		return netcall.Classify(err) // the driver uses code 0 for failures of its own
 	}
 	return err
 }
 
 // awaitDeadline waits for ctx to end if it is about to. MongoDB's driver gives up one round trip before a deadline, and
-// an impatient caller would then look like an outage; see [driver.Interrupted].
+// an impatient caller would then look like an outage; see [netcall.Interrupted].
 func awaitDeadline(ctx context.Context) {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < driver.RequestTimeout {
 		<-ctx.Done()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 )
@@ -107,7 +108,7 @@ func (d *deployment) testStaleStream(t *testing.T) {
 	wg.Go(func() {
 		r := request("stale-stream")
 		r.Wait = true
-		for driver.SleepJitter(ctx, 100*time.Millisecond) {
+		for retry.SleepJitter(ctx, 100*time.Millisecond) {
 			_, _ = waiter.Acquire(ctx, r) // the election may interrupt it
 		}
 	})

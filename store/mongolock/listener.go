@@ -14,6 +14,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 const (
@@ -139,7 +140,7 @@ func (l *listener) listen() {
 		if err := l.poll(); err != nil {
 			delay = time.Second
 		}
-		driver.SleepJitter(l.ctx, delay)
+		retry.SleepJitter(l.ctx, delay)
 	}
 }
 

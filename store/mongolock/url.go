@@ -19,6 +19,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 const (
@@ -84,7 +85,7 @@ func parseURL(ctx context.Context, rawURL string) (*config, error) {
 			return nil, err
 		}
 	case <-ctx.Done():
-		return nil, driver.Classify(fmt.Errorf("look up %s: %w", hosts, context.Cause(ctx)))
+		return nil, netcall.Classify(fmt.Errorf("look up %s: %w", hosts, context.Cause(ctx)))
 	}
 	if customTLS != nil {
 		cfg.options.SetTLSConfig(customTLS)
@@ -149,7 +150,7 @@ func applyURI(uri, hosts string, params url.Values) (*options.ClientOptions, err
 	if errors.Is(opts.Validate(), connstring.ErrInvalidConnString) && strings.HasPrefix(uri, srvScheme) {
 		_, err := dns.DefaultResolver.ParseHosts(hosts, params.Get("srvServiceName"), true)
 		if _, ok := errors.AsType[*net.DNSError](err); ok {
-			return nil, driver.Classify(err)
+			return nil, netcall.Classify(err)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%w URL: %w", driver.ErrInvalid, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/socket"
 )
 
@@ -99,7 +100,7 @@ func (c *connector) connectPrimary(ctx context.Context, addr string) (sqldriver.
 func (c *connector) connect(ctx context.Context, addr string) (sqldriver.Conn, error) {
 	defaultTimeout := driver.RequestTimeout // so that a program that starts during an outage soon finds out
 	if c.opened.Load() {
-		defaultTimeout = driver.ConnectTimeout
+		defaultTimeout = netcall.ConnectTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.mysql.Timeout, defaultTimeout))
 	defer cancel()

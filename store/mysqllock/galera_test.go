@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/tier"
 )
@@ -79,7 +80,7 @@ func TestLockSurvivesIsolationOfGaleraMember(t *testing.T) {
 
 	members[0].exec(t, "SET GLOBAL wsrep_provider_options = 'gmcast.isolate=1'")
 	members[0].awaitRejection(t)
-	driver.Sleep(lease.Context(), driver.DefaultTTL) // so that only a renewal on another member can keep the lock
+	retry.Sleep(lease.Context(), driver.DefaultTTL) // so that only a renewal on another member can keep the lock
 	check(t, context.Cause(lease.Context()))
 
 	rival := open(t, url)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 const (
@@ -192,7 +193,7 @@ func (l *line) run() {
 
 		failingSince = cmp.Or(failingSince, start)
 		if ctx.Err() == nil && driver.IsTemporary(err) && driver.Now().Sub(failingSince) < pollRetryPeriod {
-			driver.SleepJitter(ctx, pollRetryDelay)
+			retry.SleepJitter(ctx, pollRetryDelay)
 			continue
 		}
 		l.setHeld(nil)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
 )
 
@@ -37,10 +38,10 @@ func sqlState(err error) string {
 
 // contextError returns the error for a request whose context is done.
 func contextError(ctx context.Context) error {
-	if driver.TimedOut(ctx) {
-		return driver.Classify(context.Cause(ctx))
+	if netcall.TimedOut(ctx) {
+		return netcall.Classify(context.Cause(ctx))
 	}
-	return driver.Classify(ctx.Err())
+	return netcall.Classify(ctx.Err())
 }
 
 // classify adds the remedy to an error from pgx, if one is known, and marks a temporary error as

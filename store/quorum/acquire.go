@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // maxBackoff bounds the retries of the waiter at the head of the queue, which take about twice as long in total.
@@ -133,7 +134,7 @@ func (s *Store) claim(ctx context.Context, h *hold) (arbiter int, _ error) {
 			return arbiter, err
 		}
 		held = err
-		if !driver.SleepJitter(ctx, backoff) {
+		if !retry.SleepJitter(ctx, backoff) {
 			return arbiter, held
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/quorum"
@@ -145,7 +146,7 @@ func TestAcquireAllDoesNotDeadlock(t *testing.T) {
 type slow struct{ driver.Store }
 
 func (s slow) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	driver.SleepJitter(ctx, 200*time.Millisecond)
+	retry.SleepJitter(ctx, 200*time.Millisecond)
 	return s.Store.Release(ctx, h, delay)
 }
 

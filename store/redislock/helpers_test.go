@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
@@ -111,18 +112,18 @@ func mustDo(t *testing.T, s *redistest.Server, args ...string) string {
 	return reply
 }
 
-// retry repeats call while it returns ErrUnavailable, and returns its final result.
-func retry(t *testing.T, call func() error) (err error) {
+// whileUnavailable repeats call while it returns ErrUnavailable, and returns its final result.
+func whileUnavailable(t *testing.T, call func() error) (err error) {
 	_ = testserver.WaitFor("the store", func() bool {
 		err = call()
-		return !errors.Is(err, driver.ErrUnavailable) || !driver.SleepJitter(t.Context(), 50*time.Millisecond)
+		return !errors.Is(err, driver.ErrUnavailable) || !retry.SleepJitter(t.Context(), 50*time.Millisecond)
 	})
 	return err
 }
 
 func mustOpen(t *testing.T, url string) (s driver.Store) {
 	t.Helper()
-	must(t, retry(t, func() (err error) {
+	must(t, whileUnavailable(t, func() (err error) {
 		s, err = open(url, 0)
 		return err
 	}))
@@ -142,7 +143,7 @@ func mustAcquire(t *testing.T, s driver.Store, owner string) *driver.Hold {
 
 func mustGrant(t *testing.T, s driver.Store, r *driver.Request) (h *driver.Hold) {
 	t.Helper()
-	must(t, retry(t, func() (err error) {
+	must(t, whileUnavailable(t, func() (err error) {
 		h, err = s.Acquire(t.Context(), r)
 		return err
 	}))
@@ -150,11 +151,11 @@ func mustGrant(t *testing.T, s driver.Store, r *driver.Request) (h *driver.Hold)
 }
 
 func renew(t *testing.T, s driver.Store, h *driver.Hold) error {
-	return retry(t, func() error { return s.Renew(t.Context(), []*driver.Hold{h})[0] })
+	return whileUnavailable(t, func() error { return s.Renew(t.Context(), []*driver.Hold{h})[0] })
 }
 
 func release(t *testing.T, s driver.Store, h *driver.Hold) error {
-	return retry(t, func() error { return s.Release(t.Context(), h, 0) })
+	return whileUnavailable(t, func() error { return s.Release(t.Context(), h, 0) })
 }
 
 // inspect returns the state of the lock "job", or the zero value after an error.
@@ -177,7 +178,7 @@ func enqueue(t *testing.T, s driver.Store, owner string) <-chan *driver.Hold {
 		r := request(owner)
 		r.Wait = true
 		var h *driver.Hold
-		_ = retry(t, func() (err error) {
+		_ = whileUnavailable(t, func() (err error) {
 			h, err = s.Acquire(ctx, r)
 			return err
 		})

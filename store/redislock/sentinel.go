@@ -13,6 +13,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 const (
@@ -62,7 +64,7 @@ func watchSentinels(ctx context.Context, cfg *config) (*sentinelWatcher, error) 
 			for w.ctx.Err() == nil {
 				err := w.watch(addr, func() { report(nil) })
 				report(fmt.Errorf("sentinel %s: %w", addr, err))
-				driver.SleepJitter(w.ctx, sentinelPollInterval)
+				retry.SleepJitter(w.ctx, sentinelPollInterval)
 			}
 		})
 	}
@@ -85,7 +87,7 @@ func watchSentinels(ctx context.Context, cfg *config) (*sentinelWatcher, error) 
 			return w, nil
 		case <-ctx.Done():
 			w.close()
-			return nil, driver.Classify(ctx.Err())
+			return nil, netcall.Classify(ctx.Err())
 		}
 	}
 	if responses == 0 {
@@ -117,7 +119,7 @@ func (w *sentinelWatcher) watch(addr string, polled func()) error {
 			if _, rejected := rueidis.IsRedisErr(err); rejected || errors.Is(err, rueidis.ErrClosing) {
 				return
 			}
-			driver.SleepJitter(w.ctx, sentinelPollInterval)
+			retry.SleepJitter(w.ctx, sentinelPollInterval)
 		}
 	})
 	for {
@@ -171,7 +173,7 @@ func (w *sentinelWatcher) discover(addr string) {
 	w.discovered[addr] = true
 	w.wg.Go(func() {
 		_ = w.watch(addr, func() {})
-		driver.SleepJitter(w.ctx, 5*sentinelPollInterval) // before it can be discovered again
+		retry.SleepJitter(w.ctx, 5*sentinelPollInterval) // before it can be discovered again
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		delete(w.discovered, addr)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // A subscription delivers the scripts' notifications to a store's waiters over one Pub/Sub channel.
@@ -73,7 +74,7 @@ func (s *subscription) run() {
 		if isRejection(err) {
 			s.setResult(fmt.Errorf("subscribe to %s: %w", s.channel, classify(err)))
 		}
-		driver.SleepJitter(s.ctx, 100*time.Millisecond)
+		retry.SleepJitter(s.ctx, 100*time.Millisecond)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 var (
@@ -65,14 +66,14 @@ func classify(err error) error {
 		return fmt.Errorf("%w: %w", driver.ErrDenied, failure)
 	}
 	if failure, ok := errors.AsType[*smithy.CanceledError](err); ok {
-		return driver.Classify(failure.Err)
+		return netcall.Classify(failure.Err)
 	}
 	if failure, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
-		return driver.Classify(dsn.ExplainTLS(failure.Err))
+		return netcall.Classify(dsn.ExplainTLS(failure.Err))
 	}
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if !ok || response.Response.StatusCode < http.StatusMultipleChoices {
-		return driver.Classify(err) // broken in the middle of the response
+		return netcall.Classify(err) // broken in the middle of the response
 	}
 	e := &serverError{status: response.Response.StatusCode, region: response.Response.Header.Get("X-Amz-Bucket-Region")}
 	reply, isReply := errors.AsType[smithy.APIError](err)
@@ -85,7 +86,7 @@ func classify(err error) error {
 		e.code = http.StatusText(e.status)
 		e.message = "the response does not come from an S3 server"
 	default: // broken in the middle of the error
-		return driver.Classify(err)
+		return netcall.Classify(err)
 	}
 	if kind := e.kind(); kind != nil {
 		return fmt.Errorf("%w: %w", kind, e)

@@ -20,7 +20,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/escape"
 	"github.com/holdfast-go/holdfast/driver/expiry"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // formatVersion is stored in every object. Raise it for any change that an older client would misread.
@@ -68,9 +70,9 @@ type object struct {
 
 // key returns the key for a lock or result. A long name keeps its beginning, so that listing by prefix still works.
 func (b *bucket) key(dir, name string) string {
-	escaped := driver.EscapeName(name, math.MaxInt)
+	escaped := escape.Name(name, math.MaxInt)
 	if len(escaped) > maxKeyHead {
-		escaped = escaped[:maxKeyHead] + driver.EscapeName(name, 64)
+		escaped = escaped[:maxKeyHead] + escape.Name(name, 64)
 	}
 	return b.prefix + dir + escaped
 }
@@ -208,7 +210,7 @@ func retryConflicts(ctx context.Context, patience time.Duration, attempt func() 
 		}
 		// Each attempt is a window for the next conflict, so its duration is the unit that spreads contenders out.
 		backoff := min(time.Duration(conflicts)*driver.Now().Sub(start), maxBackoff)
-		if driver.Now() >= giveUpAt || !driver.SleepJitter(ctx, backoff) {
+		if driver.Now() >= giveUpAt || !retry.SleepJitter(ctx, backoff) {
 			return errContended
 		}
 	}
@@ -255,7 +257,7 @@ func (b *bucket) scan(ctx context.Context, dir, prefix, byteRange string) iter.S
 // occupiedKeys yields in small batches the keys that scan must read.
 func (b *bucket) occupiedKeys(ctx context.Context, dir, prefix string) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
-		escaped := driver.EscapeName(prefix, math.MaxInt)
+		escaped := escape.Name(prefix, math.MaxInt)
 		input := &s3.ListObjectsV2Input{Prefix: new(b.prefix + dir + escaped[:min(len(escaped), maxKeyHead)])}
 		for {
 			var page *s3.ListObjectsV2Output

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // A waiter backs off between these intervals. Each poll is a billed request.
@@ -39,7 +40,7 @@ func (w *waiters) wait(
 	key := lineKey{r.Name, r.Limit}
 	l := w.join(key)
 	defer w.leave(key, l)
-	if !driver.SleepJitter(ctx, minPollInterval) {
+	if !retry.SleepJitter(ctx, minPollInterval) {
 		return nil, held
 	}
 	select {
@@ -48,7 +49,7 @@ func (w *waiters) wait(
 	case <-ctx.Done():
 		return nil, held
 	}
-	h, err := driver.PollBetween(ctx, minPollInterval, min(r.TTL/3, maxPollInterval), try)
+	h, err := retry.PollBetween(ctx, minPollInterval, min(r.TTL/3, maxPollInterval), try)
 	if errors.Is(err, driver.ErrUnavailable) && ctx.Err() != nil {
 		return nil, held // the first poll was cut short
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
@@ -197,7 +198,7 @@ func (a *acquisition) resume(ctx context.Context) (*window, error) {
 	select {
 	case <-c.created:
 	case <-ctx.Done():
-		return nil, driver.Classify(ctx.Err())
+		return nil, netcall.Classify(ctx.Err())
 	}
 	own, w := a.contenders.progress(c)
 	if w != nil && a.request.Wait {

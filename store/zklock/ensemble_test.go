@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
@@ -66,7 +67,7 @@ func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.S
 	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "held"))
 	wantUnavailable := func() {
 		var wg sync.WaitGroup
-		ctx, cancel := driver.WithRequestTimeout(t.Context()) // a renewal has no timeout of its own
+		ctx, cancel := netcall.WithRequestTimeout(t.Context()) // a renewal has no timeout of its own
 		defer cancel()
 		wg.Go(func() { storetest.WantError(t, "Renew", s.Renew(ctx, []*driver.Hold{h})[0], driver.ErrUnavailable) })
 		for _, r := range []*driver.Request{&h.Request, storetest.WaitRequest(t, "free")} {

@@ -94,7 +94,7 @@ func (s *Store) lockNames(ctx context.Context, sess *session, prefix string) ([]
 	if err != nil {
 		return nil, err
 	}
-	wantedHead := escape(prefix)
+	wantedHead := nodeName(prefix)
 	wantedHead = wantedHead[:min(len(wantedHead), dirHeadLen)]
 	var names, shortened []string
 	for _, dir := range dirs {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/escape"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
@@ -26,12 +27,12 @@ const (
 	sequenceLen = 10
 )
 
-func escape(name string) string { return driver.EscapeName(name, 3*driver.MaxNameLen) }
+func nodeName(name string) string { return escape.Name(name, 3*driver.MaxNameLen) }
 
 // dir returns the parent of a lock's nodes. If the escaped name is long, it is cut short and followed by a 128-bit
 // hash. The directory's data is the lock's name.
 func (s *Store) dir(name string) string {
-	escaped := escape(name)
+	escaped := nodeName(name)
 	if len(escaped) <= maxDirLen {
 		return s.root + "/" + escaped
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
@@ -54,7 +56,7 @@ func (s *Store) deleteNode(ctx context.Context, c *contender, deletion func(path
 	select {
 	case <-c.created:
 	case <-ctx.Done():
-		return driver.Classify(ctx.Err())
+		return netcall.Classify(ctx.Err())
 	}
 	own, _ := s.contenders.progress(c)
 	path := own.path
@@ -141,7 +143,7 @@ func (s *Store) sweepLoop(ctx context.Context) {
 		for {
 			err := s.sweep(ctx)
 			// Each sweep lists all of the session's nodes, so pause even after a success.
-			if !driver.SleepJitter(ctx, 200*time.Millisecond) {
+			if !retry.SleepJitter(ctx, 200*time.Millisecond) {
 				return
 			}
 			if !errors.Is(err, driver.ErrUnavailable) {
@@ -197,7 +199,7 @@ func (s *Store) listNodes(ctx context.Context, sess *session, confirm bool) ([]s
 // but by default only 10,000 a minute. Deleting a directory as part of the release would cost the next acquire of
 // that lock a round trip.
 func (s *Store) pruneLoop(ctx context.Context) {
-	for driver.SleepJitter(ctx, time.Second) {
+	for retry.SleepJitter(ctx, time.Second) {
 		for page := range slices.Chunk(s.contenders.takeUnusedDirs(), pageSize) {
 			// A directory that is in use again is not deleted. After a failure, the servers collect the rest.
 			if _, err := s.do(ctx, s.currentSession(), mapOps(page, zk.Delete)...); err != nil {

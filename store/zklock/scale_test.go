@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/storetest"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
@@ -39,7 +40,7 @@ func acquireMany(t *testing.T, s driver.Store, n int, name func(int) string) int
 				r.Label = "worker-17.example.com/billing[31337]"
 				r.TTL = s.Info().MaxTTL
 				_, err := s.Acquire(t.Context(), r)
-				for driver.IsOutage(err) && driver.SleepJitter(t.Context(), 50*time.Millisecond) {
+				for driver.IsOutage(err) && retry.SleepJitter(t.Context(), 50*time.Millisecond) {
 					_, err = s.Acquire(t.Context(), r)
 				}
 				if err == nil {
@@ -182,7 +183,7 @@ func testSemaphoreRequests(t *testing.T, s *zktest.Server) {
 			if n := holders.Add(1); n > int64(test.limit) {
 				return fmt.Errorf("%d holders", n)
 			}
-			driver.SleepJitter(ctx, 200*time.Millisecond)
+			retry.SleepJitter(ctx, 200*time.Millisecond)
 			return nil
 		}
 		var wg sync.WaitGroup

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // An entry is one caller's wait for a lock and the hold that results from it.
@@ -107,7 +108,7 @@ func (e *entry) await(ctx context.Context, r *driver.Request) (*driver.Hold, err
 		return h, nil
 	}
 	// A renewal has no timeout of its own, and a wait can last an hour.
-	ctx, cancel := driver.WithRequestTimeout(ctx)
+	ctx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	h.ValidFrom = driver.Now()
 	if err := e.renew(ctx, r.TTL); err != nil {

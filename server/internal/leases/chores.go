@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/tenancy"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
@@ -87,7 +88,7 @@ func (l *choreList) remove(c chore) {
 
 func (l *choreList) work() {
 	running := l.svc.Running()
-	for driver.SleepJitter(running, choreInterval) {
+	for retry.SleepJitter(running, choreInterval) {
 		l.runDue(running, driver.Now())
 		if l.stopIfIdle() {
 			return
@@ -138,7 +139,7 @@ func (l *choreList) dueAt(at driver.Instant) map[chore]*plan {
 }
 
 // finish removes or postpones a chore that has run, unless it has been planned anew in the meantime.
-func (l *choreList) finish(c chore, p *plan, retry bool) {
+func (l *choreList) finish(c chore, p *plan, again bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.plans[c] != p {
@@ -146,7 +147,7 @@ func (l *choreList) finish(c chore, p *plan, retry bool) {
 	}
 	p.due = driver.Now().Add(p.backoff)
 	p.backoff = min(2*p.backoff, maxChoreBackoff)
-	if !retry || p.due > p.giveUpAt {
+	if !again || p.due > p.giveUpAt {
 		delete(l.plans, c)
 	}
 }

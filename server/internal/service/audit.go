@@ -10,6 +10,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -30,7 +32,7 @@ func (s *Service) Break(ctx context.Context, caller *auth.Caller, name, owner, r
 		return err
 	}
 	// A caller that disconnects must not leave the outcome unknown.
-	ctx, cancel := driver.WithRequestTimeout(context.WithoutCancel(ctx))
+	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	request := audit.Break{Lock: &info, Owner: owner, Caller: caller.Name, Reason: reason}
 	record, err := request.Do(ctx, s.Store, s.Log)
@@ -84,7 +86,7 @@ func (s *Service) writeAudit(ctx context.Context, caller *auth.Caller, record *a
 // continues until shutdown, so that a record that is added during a pass cannot be overlooked.
 func (s *Service) keepSavingAudit(results once.ResultStore) {
 	s.spawn(func(ctx context.Context) {
-		for driver.SleepJitter(ctx, auditRetryDelay) {
+		for retry.SleepJitter(ctx, auditRetryDelay) {
 			s.saveLocalAudit(results)
 		}
 	})
@@ -92,7 +94,7 @@ func (s *Service) keepSavingAudit(results once.ResultStore) {
 
 func (s *Service) saveLocalAudit(results once.ResultStore) {
 	for entry := range s.localAudit.Scan(s.running, audit.KeyPrefix) { // a memory store never fails
-		ctx, cancel := driver.WithRequestTimeout(s.running)
+		ctx, cancel := netcall.WithRequestTimeout(s.running)
 		_, err := results.CompareAndSwap(ctx, entry.Key, "", entry.Head, entry.ExpiresIn)
 		cancel()
 		if errors.Is(err, driver.ErrUnavailable) {

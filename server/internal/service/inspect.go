@@ -10,6 +10,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/token"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -53,7 +55,7 @@ func (s *Service) InspectUnredacted(
 	if err := cmp.Or(caller.Authorize(action, name), driver.CheckText("name", name, driver.MaxNameLen)); err != nil {
 		return holdfast.LockInfo{}, err
 	}
-	ctx, cancel := driver.WithRequestTimeout(ctx)
+	ctx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	info, err := s.Locks.Inspect(ctx, name)
 	hideForeignNotes(caller, &info)
@@ -108,7 +110,7 @@ func (s *Service) Watch(
 	defer cancelWait()
 
 	info, err := s.Inspect(ctx, caller, name)
-	for err == nil && heldWith(&info, fencingToken) && driver.SleepJitter(waitCtx, pollInterval) {
+	for err == nil && heldWith(&info, fencingToken) && retry.SleepJitter(waitCtx, pollInterval) {
 		select {
 		case s.pollSlots <- struct{}{}:
 			info, err = s.Inspect(ctx, caller, name)

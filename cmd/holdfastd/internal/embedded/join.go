@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // checkNewPeers rejects a --peers that was changed to differ from the cluster by more than one member.
@@ -53,7 +53,7 @@ func (s *Store) join(ctx context.Context, id *identity) error {
 		if s.setWaiting(err.Error()) {
 			slog.Warn("waiting to join the cluster", "reason", err)
 		}
-		if !driver.SleepJitter(ctx, pollInterval/2) {
+		if !retry.SleepJitter(ctx, pollInterval/2) {
 			return ctx.Err()
 		}
 	}

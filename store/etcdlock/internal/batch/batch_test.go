@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
@@ -20,7 +21,7 @@ func TestConcurrentRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var group batch.Group[string, string]
 		send := func(ctx context.Context, writes []string) ([]string, error) {
-			driver.SleepJitter(t.Context(), 40*time.Millisecond)
+			retry.SleepJitter(t.Context(), 40*time.Millisecond)
 			if len(writes) > 1 && slices.Contains(writes, "c rejected") {
 				return nil, nil
 			}
@@ -80,7 +81,7 @@ func TestBatchLastsAsLongAsItsMostPatientCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var group batch.Group[int, int]
 		send := func(ctx context.Context, ops []int) ([]int, error) {
-			driver.SleepJitter(ctx, time.Minute)
+			retry.SleepJitter(ctx, time.Minute)
 			return ops, ctx.Err()
 		}
 		var wg sync.WaitGroup

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 // conn is a connection to one server, which replies to requests in order.
@@ -108,7 +109,7 @@ func (c *conn) wait(ctx context.Context, r *call) error {
 	}
 }
 
-func unavailable(err error) error { return driver.Classify(fmt.Errorf("zookeeper: %w", err)) }
+func unavailable(err error) error { return netcall.Classify(fmt.Errorf("zookeeper: %w", err)) }
 
 // maxBacklog is the number of unanswered requests above which [Session.Ready] blocks.
 const maxBacklog = 500

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/redial"
 )
 
@@ -179,7 +180,7 @@ func (s *Session) run() {
 			s.serve(c)
 			s.setConn(nil, nil)
 		}
-		if !driver.SleepJitter(s.ctx, 200*time.Millisecond) {
+		if !retry.SleepJitter(s.ctx, 200*time.Millisecond) {
 			return
 		}
 	}

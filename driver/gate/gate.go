@@ -1,4 +1,5 @@
-package driver
+// Package gate limits the requests that a driver has in flight, and lets renewals go first.
+package gate
 
 import (
 	"container/list"
@@ -8,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/tenancy"
 )
 
@@ -28,8 +31,8 @@ type Gate struct {
 	waiting    [lanes]list.List // of *ticket, in order of turn and then of arrival
 	running    [lanes]list.List // of *ticket, in order of admission
 	byTenant   map[string]int   // the number of running tickets that are capped
-	answeredAt Instant          // when a request last got a response
-	quietSince Instant          // since when requests have been in flight without a response or a call to onSilence
+	answeredAt driver.Instant   // when a request last got a response
+	quietSince driver.Instant   // since when requests have been in flight without a response or a call to onSilence
 	silent     bool             // a request has timed out in silence, and none has been answered since
 }
 
@@ -46,11 +49,11 @@ const (
 // A ticket is one request's place in a lane. Its fields are guarded by Gate.mu.
 type ticket struct {
 	lane       lane
-	tenant     string        // empty outside the daemon
-	turn       int           // see enqueue
-	element    *list.Element // in Gate.waiting or Gate.running
-	admittedAt Instant       // 0 until the ticket is admitted
-	decided    chan error    // for a ticket that has to wait; receives nil if it is admitted
+	tenant     string         // empty outside the daemon
+	turn       int            // see enqueue
+	element    *list.Element  // in Gate.waiting or Gate.running
+	admittedAt driver.Instant // 0 until the ticket is admitted
+	decided    chan error     // for a ticket that has to wait; receives nil if it is admitted
 
 	// These are set for renewals only.
 	patience time.Duration      // how long until the caller sends another
@@ -66,25 +69,25 @@ func (t *ticket) capped() bool {
 	return t.lane == otherLane && t.tenant != "" && t.tenant != tenancy.Local
 }
 
-var errSilent = fmt.Errorf("%w: no response to any request for %v", ErrUnavailable, RequestTimeout)
+var errSilent = fmt.Errorf("%w: no response to any request for %v", driver.ErrUnavailable, driver.RequestTimeout)
 
-// NewGate returns a gate that admits the given number of requests at a time. For a connection pool, that is the size
+// New returns a gate that admits the given number of requests at a time. For a connection pool, that is the size
 // of the pool. It takes at least 4 slots to keep all three lanes apart.
 //
-// If onSilence is not nil, it is called when no request has been answered for [RequestTimeout], or for the [HedgeDelay]
-// of a renewal that is still in flight. The connections may then be dead, as after a firewall has dropped them, or
-// merely slow. The function should make later requests use new connections and let those in flight finish. It must not
-// block or use the gate.
-func NewGate(slots int, onSilence func()) *Gate {
+// If onSilence is not nil, it is called when no request has been answered for [driver.RequestTimeout], or for the
+// [driver.HedgeDelay] of a renewal that is still in flight. The connections may then be dead, as after a firewall has
+// dropped them, or merely slow. The function should make later requests use new connections and let those in flight
+// finish. It must not block or use the gate.
+func New(slots int, onSilence func()) *Gate {
 	return &Gate{slots: max(slots, 1), onSilence: onSilence, byTenant: map[string]int{}}
 }
 
-// Do waits for a slot, calls request with a context that times out [RequestTimeout] later, and returns its error. Use
-// it for everything but renewals and releases.
+// Do waits for a slot, calls request with a context that times out [driver.RequestTimeout] later, and returns its
+// error. Use it for everything but renewals and releases.
 //
-// Do returns [ErrOverloaded] if no slot is free within half of the time that ctx has left, because a request that is
-// admitted at the last moment would only waste its slot. If the requests ahead of it time out, it returns
-// [ErrUnavailable] at once, and reports a lack of slots in the same way until the server responds again.
+// Do returns [driver.ErrOverloaded] if no slot is free within half of the time that ctx has left, because a request
+// that is admitted at the last moment would only waste its slot. If the requests ahead of it time out, it returns
+// [driver.ErrUnavailable] at once, and reports a lack of slots in the same way until the server responds again.
 func (g *Gate) Do(ctx context.Context, request func(context.Context) error) error {
 	return g.runTimed(ctx, otherLane, request)
 }
@@ -95,11 +98,11 @@ func (g *Gate) Release(ctx context.Context, request func(context.Context) error)
 }
 
 // Renew is like [Gate.Do] for a request that renews holds with the given TTL, but it adds no timeout. It cancels the
-// request early only if that has been running for [HedgeDelay] and another renewal needs its slot.
+// request early only if that has been running for [driver.HedgeDelay] and another renewal needs its slot.
 func (g *Gate) Renew(ctx context.Context, ttl time.Duration, request func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	t := &ticket{lane: renewalLane, patience: almost(HedgeDelay(ttl)), cancel: cancel}
+	t := &ticket{lane: renewalLane, patience: almost(driver.HedgeDelay(ttl)), cancel: cancel}
 	if err := g.enter(ctx, t); err != nil {
 		return err
 	}
@@ -117,10 +120,10 @@ func (g *Gate) runTimed(ctx context.Context, l lane, request func(context.Contex
 	if err := g.enter(ctx, t); err != nil {
 		return err
 	}
-	ctx, cancel := WithRequestTimeout(ctx)
+	ctx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	err := request(ctx)
-	timedOut := !isVerdict(err) && TimedOut(ctx)
+	timedOut := !isVerdict(err) && netcall.TimedOut(ctx)
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -129,7 +132,7 @@ func (g *Gate) runTimed(ctx context.Context, l lane, request func(context.Contex
 	if !timedOut {
 		return err
 	}
-	recently := Now().Add(-almost(RequestTimeout))
+	recently := driver.Now().Add(-almost(driver.RequestTimeout))
 	switch {
 	case g.quietSince <= recently:
 		g.silent = true
@@ -149,22 +152,25 @@ func almost(d time.Duration) time.Duration { return d - d/10 }
 
 // isResponse reports whether err, the result of a request made with ctx, came from the server.
 func isResponse(ctx context.Context, err error) bool {
-	return isVerdict(err) || endCause(ctx) == nil && !IsOutage(err)
+	if isVerdict(err) {
+		return true
+	}
+	return !netcall.TimedOut(ctx) && !netcall.Interrupted(ctx) && !driver.IsOutage(err)
 }
 
 // isVerdict reports whether err can only have come from the server, however late it arrived.
 func isVerdict(err error) bool {
-	return err == nil || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost)
+	return err == nil || errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrLost)
 }
 
 func (g *Gate) busyError() error {
-	return fmt.Errorf("%w: this client has too many requests in flight for its %d slots", ErrOverloaded, g.slots)
+	return fmt.Errorf("%w: this client has too many requests in flight for its %d slots", driver.ErrOverloaded, g.slots)
 }
 
 // enter blocks until t is admitted, or returns why it was not.
 func (g *Gate) enter(ctx context.Context, t *ticket) error {
 	if err := ctx.Err(); err != nil {
-		return Classify(err)
+		return netcall.Classify(err)
 	}
 	t.tenant = tenancy.Of(ctx)
 	if g.join(t) {
@@ -235,7 +241,7 @@ func (g *Gate) enqueue(t *ticket) {
 
 // checkOverdueRenewals prepares for a new renewal, which may be the hedge of one that has had no response.
 func (g *Gate) checkOverdueRenewals() {
-	now := Now()
+	now := driver.Now()
 	var newest *ticket
 	for e := g.running[renewalLane].Front(); e != nil; e = e.Next() {
 		t := ticketOf(e)
@@ -255,7 +261,7 @@ func (g *Gate) checkOverdueRenewals() {
 }
 
 func (g *Gate) reportSilence() {
-	g.quietSince = Now()
+	g.quietSince = driver.Now()
 	if g.onSilence != nil {
 		g.onSilence()
 	}
@@ -283,7 +289,7 @@ func (g *Gate) start(t *ticket) {
 	if t.capped() {
 		g.byTenant[t.tenant]++
 	}
-	t.admittedAt = Now()
+	t.admittedAt = driver.Now()
 	if g.inFlight() == 0 {
 		g.quietSince = t.admittedAt
 	}
@@ -297,7 +303,7 @@ func (g *Gate) leave(t *ticket, answered bool) {
 		g.byTenant[t.tenant]--
 	}
 	if answered {
-		g.answeredAt = Now()
+		g.answeredAt = driver.Now()
 		g.quietSince = g.answeredAt
 		g.silent = false
 	}

@@ -1,4 +1,4 @@
-package driver_test
+package netcall_test
 
 import (
 	"crypto/tls"
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
 func TestClassify(t *testing.T) {
@@ -28,11 +29,11 @@ func TestClassify(t *testing.T) {
 		{tls.AlertError(116), true}, // certificate required
 		{tls.RecordHeaderError{Msg: "first record does not look like a TLS handshake"}, true},
 	} {
-		err := driver.Classify(tt.err)
+		err := netcall.Classify(tt.err)
 		if !driver.IsTemporary(err) || errors.Is(err, driver.ErrDenied) != tt.denied || driver.IsOutage(err) == tt.denied {
 			t.Errorf("Classify(%q) = %q, want denied = %t", tt.err, err, tt.denied)
 		}
-		atOpen := driver.OpenError(err)
+		atOpen := netcall.OpenError(err)
 		if driver.IsTemporary(atOpen) == tt.denied || !errors.Is(atOpen, tt.err) {
 			t.Errorf("OpenError(%q) = %q, want permanent = %t", err, atOpen, tt.denied)
 		}
@@ -49,7 +50,7 @@ func TestOpenErrorHintsOnlyAtHandshakes(t *testing.T) {
 		"dial tcp 10.0.0.1:6379: i/o timeout": 0,
 		"the server is read-only":             0,
 	} {
-		err := driver.OpenError(driver.OpenError(driver.Classify(errors.New(text))))
+		err := netcall.OpenError(netcall.OpenError(netcall.Classify(errors.New(text))))
 		if hints := strings.Count(err.Error(), "check the URL"); hints != want || !driver.IsOutage(err) {
 			t.Errorf("%q has %d hints, want an outage with %d", err, hints, want)
 		}

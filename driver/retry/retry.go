@@ -1,24 +1,29 @@
-package driver
+// Package retry has the loops and cancelable delays with which a driver waits for a lock or a server.
+package retry
 
 import (
 	"context"
 	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Poll implements waiting for stores without a queue. It calls try until the result is anything but [ErrHeld],
-// backing off exponentially from 2 ms to 100 ms with jitter. If ctx is done first, it returns the last ErrHeld.
-func Poll(ctx context.Context, try func() (*Hold, error)) (*Hold, error) {
+// Poll implements waiting for stores without a queue. It calls try until the result is anything but [driver.ErrHeld],
+// backing off exponentially from 2 ms to 100 ms with jitter. If ctx is done first, it returns the last driver.ErrHeld.
+func Poll(ctx context.Context, try func() (*driver.Hold, error)) (*driver.Hold, error) {
 	return PollBetween(ctx, 2*time.Millisecond, 100*time.Millisecond, try)
 }
 
 // PollBetween is like [Poll], but backs off from shortest to longest. It suits a store that charges for each request.
-func PollBetween(ctx context.Context, shortest, longest time.Duration, try func() (*Hold, error)) (*Hold, error) {
+func PollBetween(
+	ctx context.Context, shortest, longest time.Duration, try func() (*driver.Hold, error),
+) (*driver.Hold, error) {
 	var held error
 	for backoff := shortest; ; backoff = min(2*backoff, longest) {
 		h, err := try()
-		if errors.Is(err, ErrHeld) {
+		if errors.Is(err, driver.ErrHeld) {
 			held = err
 		} else if err == nil || held == nil || ctx.Err() == nil {
 			return h, err

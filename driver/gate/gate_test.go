@@ -1,4 +1,4 @@
-package driver_test
+package gate_test
 
 import (
 	"context"
@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/tenancy"
 )
 
@@ -22,7 +25,7 @@ func takes(d time.Duration) func(context.Context) error {
 		case <-time.After(d):
 			return nil
 		case <-ctx.Done():
-			return driver.Classify(ctx.Err())
+			return netcall.Classify(ctx.Err())
 		}
 	}
 }
@@ -39,7 +42,7 @@ func wantResult(t *testing.T, want error, after time.Duration, call func() error
 
 func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(16, func() { t.Error("a busy server was reported silent") })
+		g := gate.New(16, func() { t.Error("a busy server was reported silent") })
 		var flood sync.WaitGroup
 		for range 1500 {
 			flood.Go(func() {
@@ -62,7 +65,7 @@ func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 
 func TestGateLetsTenantsTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(16, nil)
+		g := gate.New(16, nil)
 		busy := tenancy.With(t.Context(), "busy")
 		quiet := tenancy.With(t.Context(), "quiet")
 		for _, call := range []func(context.Context) error{
@@ -84,7 +87,7 @@ func TestGateLetsTenantsTakeTurns(t *testing.T) {
 func TestGateCapsEachTenantsRequestsInFlight(t *testing.T) {
 	for name, want := range map[string]int32{"shop": 16, tenancy.Local: 128, "": 128} {
 		synctest.Test(t, func(t *testing.T) {
-			g := driver.NewGate(256, nil)
+			g := gate.New(256, nil)
 			var flood sync.WaitGroup
 			var started atomic.Int32
 			for range 500 {
@@ -106,16 +109,16 @@ func TestGateCapsEachTenantsRequestsInFlight(t *testing.T) {
 
 func TestGateOverloadIsNoOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(4, func() { t.Error("a busy server was reported silent") })
+		g := gate.New(4, func() { t.Error("a busy server was reported silent") })
 		var flood sync.WaitGroup
 		var served atomic.Int32
 		for range 1500 {
 			time.Sleep(10 * time.Millisecond) // four times the capacity
 			flood.Go(func() {
-				ctx, cancel := driver.WithRequestTimeout(t.Context())
+				ctx, cancel := netcall.WithRequestTimeout(t.Context())
 				defer cancel()
 				err := g.Do(ctx, takes(roundTrip))
-				for errors.Is(err, driver.ErrRefused) && driver.SleepJitter(ctx, 200*time.Millisecond) {
+				for errors.Is(err, driver.ErrRefused) && retry.SleepJitter(ctx, 200*time.Millisecond) {
 					err = g.Do(ctx, takes(roundTrip))
 				}
 				if err == nil {
@@ -135,7 +138,7 @@ func TestGateOverloadIsNoOutage(t *testing.T) {
 func TestGateReportsOutageToWholeCrowd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var silences atomic.Int32
-		g := driver.NewGate(4, func() { silences.Add(1) })
+		g := gate.New(4, func() { silences.Add(1) })
 		var crowd sync.WaitGroup
 		for range 100 {
 			crowd.Go(func() {
@@ -151,7 +154,7 @@ func TestGateReportsOutageToWholeCrowd(t *testing.T) {
 
 func TestGateIgnoresCallersDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(4, func() { t.Error("a caller's deadline was taken for silence") })
+		g := gate.New(4, func() { t.Error("a caller's deadline was taken for silence") })
 		for _, d := range []time.Duration{25 * time.Millisecond, 2900 * time.Millisecond} {
 			ctx, cancel := context.WithTimeout(t.Context(), d)
 			wantResult(t, context.DeadlineExceeded, d, func() error { return g.Do(ctx, silent) })
@@ -163,7 +166,7 @@ func TestGateIgnoresCallersDeadline(t *testing.T) {
 func TestGateReportsSilenceBeforeHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var silences atomic.Int32
-		g := driver.NewGate(4, func() { silences.Add(1) })
+		g := gate.New(4, func() { silences.Add(1) })
 		var late sync.WaitGroup
 		late.Go(func() {
 			slow := takes(10 * time.Second)
@@ -184,7 +187,7 @@ func TestGateReportsSilenceBeforeHedge(t *testing.T) {
 
 func TestGateMakesRoomForHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(2, nil)
+		g := gate.New(2, nil)
 		var stuck sync.WaitGroup
 		for _, want := range []error{nil, context.Canceled} {
 			stuck.Go(func() {
@@ -202,7 +205,7 @@ func TestGateMakesRoomForHedge(t *testing.T) {
 // A driver may admit several round trips at once and time each of them itself.
 func TestGateTakesLateVerdictForResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(4, func() { t.Error("a slow server was reported silent") })
+		g := gate.New(4, func() { t.Error("a slow server was reported silent") })
 		const slow = 2 * driver.RequestTimeout
 		for _, verdict := range []error{driver.ErrHeld, driver.ErrLost} {
 			wantResult(t, verdict, slow, func() error {
@@ -218,14 +221,14 @@ func TestGateTakesLateVerdictForResponse(t *testing.T) {
 // A refusal forbids a fallback, so a gate that is full because the server is silent must report an outage.
 func TestGateFullOfSilentRequestsReportsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := driver.NewGate(4, nil)
+		g := gate.New(4, nil)
 		var crowd sync.WaitGroup
 		// attempts starts more calls than the gate admits, and returns how many were refused.
 		attempts := func(request func(context.Context) error) int32 {
 			var refused atomic.Int32
 			for range 100 {
 				crowd.Go(func() {
-					ctx, cancel := driver.WithRequestTimeout(t.Context())
+					ctx, cancel := netcall.WithRequestTimeout(t.Context())
 					defer cancel()
 					if err := g.Do(ctx, request); errors.Is(err, driver.ErrRefused) {
 						refused.Add(1)

@@ -1,0 +1,12 @@
+package escape_test
+
+import (
+	"fmt"
+
+	"github.com/holdfast-go/holdfast/driver/escape"
+)
+
+func ExampleName() {
+	fmt.Println(escape.Name("Orders/42", 250))
+	// Output: %4frders%2f42
+}

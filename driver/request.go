@@ -3,13 +3,9 @@ package driver
 import (
 	"crypto/rand"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 )
 
 // Limits that apply to every store.
@@ -34,7 +30,7 @@ const (
 	SharedLimit    = -1
 )
 
-// Request describes one acquisition of a lock.
+// Request describes one acquisition of a lock. The client and the daemon pass only valid names, owners and labels.
 type Request struct {
 	Name  string // UTF-8 without control characters, 1 to MaxNameLen bytes
 	Owner string // identifies the acquisition across retries: OwnerLen ASCII letters, digits, '-' or '_'
@@ -77,50 +73,10 @@ func (r *Request) Exclusive() bool { return r.Limit == ExclusiveLimit }
 // Shared reports whether r asks for a shared lock.
 func (r *Request) Shared() bool { return r.Limit == SharedLimit }
 
-// Validate checks the name, owner, label and limit, and returns an error matching [ErrInvalid] that lists every
-// problem. The valid modes and TTLs depend on the store; see [Info.Check].
-func (r *Request) Validate() error {
-	return errors.Join(
-		CheckName(r.Name), checkOwner(r.Owner), checkLimit(r.Limit), CheckText("label", r.Label, MaxLabelLen),
-	)
-}
-
-// CheckName returns an error matching [ErrInvalid] unless name is a valid [Request.Name].
-func CheckName(name string) error {
-	if name == "" {
-		return fmt.Errorf("%w name: must not be empty", ErrInvalid)
-	}
-	return CheckText("name", name, MaxNameLen)
-}
-
-// CheckTTL returns an error matching [ErrInvalid] if no store accepts ttl. See also [Info.CheckTTL].
-func CheckTTL(ttl time.Duration) error { return new(Info).CheckTTL(ttl) }
-
-func checkOwner(owner string) error {
-	if len(owner) != OwnerLen || strings.ContainsFunc(owner, invalidInOwner) {
-		return fmt.Errorf("%w owner: must be %d letters, digits, hyphens or underscores", ErrInvalid, OwnerLen)
-	}
-	return nil
-}
-
-func checkLimit(limit int) error {
-	if limit != SharedLimit && (limit < 1 || limit > MaxLimit) {
-		return fmt.Errorf("%w limit %d: must be between 1 and %d", ErrInvalid, limit, MaxLimit)
-	}
-	return nil
-}
-
-func invalidInOwner(r rune) bool {
-	valid := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || r == '-' || r == '_'
-	return !valid
-}
-
-// CheckText returns an error matching [ErrInvalid] unless value is valid UTF-8 of at most maxLen bytes without
-// control characters. The error message refers to the value as field.
-func CheckText(field, value string, maxLen int) error {
-	if len(value) > maxLen || !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) {
-		return fmt.Errorf("%w %s %.64q: must be at most %d bytes of UTF-8 without control characters",
-			ErrInvalid, field, value, maxLen)
+// CheckLimit returns an error matching [ErrInvalid] unless r.Limit is [SharedLimit] or between 1 and [MaxLimit].
+func (r *Request) CheckLimit() error {
+	if r.Limit != SharedLimit && (r.Limit < 1 || r.Limit > MaxLimit) {
+		return fmt.Errorf("%w limit %d: must be between 1 and %d", ErrInvalid, r.Limit, MaxLimit)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
+	"github.com/holdfast-go/holdfast/internal/validate"
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
 
@@ -41,7 +42,7 @@ const (
 // Check returns [driver.ErrInvalid] if tx is not a transaction, token is 0 or does not fit in a BIGINT, or name is
 // longer than 1,024 bytes or contains control characters.
 func Check(ctx context.Context, tx sqlrow.Conn, name string, token uint64) error {
-	err := errors.Join(tx.RequireTx(), validateToken(token), driver.CheckText("name", name, driver.MaxNameLen))
+	err := errors.Join(tx.RequireTx(), validateToken(token), validate.Text("name", name, driver.MaxNameLen))
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/lazystore"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
@@ -30,13 +31,13 @@ type ResultProvider = driver.ResultProvider
 
 // ResultsOf returns the result store that shares a server or directory with the given lock store, typically the one
 // returned by [holdfast.Client.Store]. It may contact the server, for example to create a table, so call it once and
-// reuse the result. For a store from [driver.OpenLazy] that cannot be opened yet, it returns [holdfast.ErrUnavailable],
-// and can be called again.
+// reuse the result. For a store from [holdfast.OpenLazy] that cannot be opened yet, it returns
+// [holdfast.ErrUnavailable], and can be called again.
 //
 // It returns [holdfast.ErrUnsupported] if store has a fallback or does not implement [ResultProvider]. With an
 // in-memory lock store, use [NewMemoryStore] instead.
 func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {
-	underlying, err := driver.Underlying(ctx, store)
+	underlying, err := lazystore.Underlying(ctx, store)
 	info := store.Info() // read afterward, because that call may have opened the store
 	if info.Fallback {
 		return nil, fmt.Errorf("%w: with a fallback store, a key's lock can have two holders, which could both run it; "+

@@ -53,7 +53,7 @@ func (s providingStore) Results(context.Context) (once.ResultStore, error) { ret
 // openDown returns a store that stays unavailable.
 func openDown(t *testing.T) driver.Store {
 	t.Helper()
-	store, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
+	store, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 		return nil, driver.ErrUnavailable
 	})
 	storetest.Check(t, err)

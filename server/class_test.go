@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 )
 
@@ -25,7 +26,7 @@ func TestLoweredClassIsAnnounced(t *testing.T) {
 	for name, openErr := range map[string]error{"OpenedAtOnce": nil, "OpenedLate": driver.ErrUnavailable} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				store, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
+				store, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 					return evictingStore{graceStore{resultsStore: newStore()}}, openErr
 				})
 				must(t, err)

@@ -36,7 +36,7 @@ func textLogger(w *bytes.Buffer) *slog.Logger { return slog.New(slog.NewTextHand
 func TestGracePeriodShortensDefaultTTLOfLazyStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		openErr := driver.ErrUnavailable
-		store, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
+		store, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 			return graceStore{resultsStore: newStore()}, openErr
 		})
 		must(t, err)

@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 // MySQLSchema creates the table that [Lock] needs on MySQL and MariaDB. PostgreSQL needs none. The table gains one row
@@ -26,7 +26,7 @@ const MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_tx_lock (name VARBINARY
 // Call Lock before the transaction's first read, so that its snapshot includes the previous holder's changes. Avoid
 // REPEATABLE READ on PostgreSQL, which takes the snapshot before the wait. Both databases' default levels are safe.
 func Lock(ctx context.Context, tx Conn, name string) error {
-	if err := errors.Join(tx.RequireTx(), driver.CheckName(name)); err != nil {
+	if err := errors.Join(tx.RequireTx(), validate.Name(name)); err != nil {
 		return err
 	}
 	if tx.IsPostgres() {

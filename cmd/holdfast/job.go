@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 // jobOptions is shared by run, cron, elect and once, which all run a command under a lock.
@@ -84,7 +85,7 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 		return nil, err
 	}
 	holder := label.Default(o.command[0])
-	if o.label == "" && driver.CheckText("label", holder, driver.MaxLabelLen) == nil {
+	if o.label == "" && validate.Text("label", holder, driver.MaxLabelLen) == nil {
 		o.label = holder
 	}
 	c, err := a.connect(&o.lockOptions)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/store/anystore"
@@ -43,7 +44,7 @@ func (a *app) openStore(o *lockOptions) (driver.Store, error) {
 		return openURL(a.ctx, a.store, o.ttl)
 	}
 	var reportOutage sync.Once
-	primary, err := driver.OpenLazy(a.ctx, func(ctx context.Context) (driver.Store, error) {
+	primary, err := holdfast.OpenLazy(a.ctx, func(ctx context.Context) (driver.Store, error) {
 		store, err := openURL(ctx, a.store, o.ttl)
 		if errors.Is(err, driver.ErrUnavailable) {
 			reportOutage.Do(func() { a.inform(&message{Event: "outage", Text: errorText(err)}) })

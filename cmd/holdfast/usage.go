@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/validate"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/filelock"
 )
@@ -66,12 +67,12 @@ func (a *app) validate(cmd *cobra.Command, problems ...error) error {
 		switch {
 		case err != nil: // not a duration
 		case flag.Name == "ttl":
-			problems = append(problems, driver.CheckTTL(d))
+			problems = append(problems, validate.TTL(d))
 		case d < 0:
 			problems = append(problems, fmt.Errorf("invalid --%s %v: must not be negative", flag.Name, d))
 		}
 	})
-	problems = append(problems, driver.CheckText("prefix", a.prefix, driver.MaxNameLen/2))
+	problems = append(problems, validate.Text("prefix", a.prefix, driver.MaxNameLen/2))
 	if _, inEnv := os.LookupEnv("HOLDFAST_STORE"); a.store == "" && (inEnv || flags.Changed("store")) {
 		problems = append(problems, errors.New("the store URL is empty; check --store and HOLDFAST_STORE"))
 	}
@@ -110,7 +111,7 @@ func checkStoreURL(url string) error {
 func (a *app) checkNames(names ...string) error {
 	var errs []error
 	for _, name := range names {
-		errs = append(errs, driver.CheckName(a.prefix+name))
+		errs = append(errs, validate.Name(a.prefix+name))
 	}
 	return errors.Join(errs...)
 }

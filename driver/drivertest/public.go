@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storepolicy"
 )
 
 // publicClient opens a holdfast.Client that is closed when the case ends.
@@ -35,7 +36,7 @@ func (t *test) publicClientOf(store driver.Store, opts holdfast.Options) *holdfa
 
 func nearestTTL(store driver.Store, ttl time.Duration) time.Duration {
 	info := store.Info()
-	return info.NearestTTL(ttl)
+	return storepolicy.NearestTTL(&info, ttl)
 }
 
 // openStore opens the store, retrying while it is unavailable. The caller must close it.

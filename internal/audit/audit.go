@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/creation"
+	"github.com/holdfast-go/holdfast/internal/lazystore"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
@@ -81,7 +82,7 @@ func WriteDirect(ctx context.Context, store driver.Store, r *Record) error {
 	ctx = creation.Allow(ctx) // the first record may need a table
 	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
-	store, err := driver.Underlying(ctx, store)
+	store, err := lazystore.Underlying(ctx, store)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/lazystore"
 )
 
 // Break describes a forced release.
@@ -44,7 +45,7 @@ func (b *Break) Do(ctx context.Context, store driver.Store, log *slog.Logger) (*
 	entry.By = b.Caller
 	entry.Reason = b.Reason
 	entry.Err = err
-	underlying, _ := driver.Underlying(ctx, store) // cannot fail, because the store has listed the lock
+	underlying, _ := lazystore.Underlying(ctx, store) // cannot fail, because the store has listed the lock
 	if _, viaDaemon := underlying.(Daemon); viaDaemon {
 		entry.Owner = "" // it may be a fingerprint already; the daemon's own line has it
 	}

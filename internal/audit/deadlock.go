@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
+	"github.com/holdfast-go/holdfast/internal/lazystore"
 )
 
 // Deadlock describes a wait that ended to break a deadlock.
@@ -33,7 +34,7 @@ func (d *Deadlock) Report(ctx context.Context, log *slog.Logger, caller string) 
 func (d *Deadlock) Save(ctx context.Context, store driver.Store, r *Record) error {
 	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
-	store, err := driver.Underlying(ctx, store)
+	store, err := lazystore.Underlying(ctx, store)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storepolicy"
 )
 
 // keep has the hold of a note renewed until it is dropped.
@@ -46,7 +47,7 @@ func (d *Detector) drop(h *driver.Hold) {
 // requests. It returns once there are none.
 func (d *Detector) keepRenewing(ctx context.Context) {
 	info := d.store.Info()
-	interval := info.NearestTTL(noteTTL) / 3
+	interval := storepolicy.NearestTTL(&info, noteTTL) / 3
 	next := time.NewTimer(interval)
 	defer next.Stop()
 	for {

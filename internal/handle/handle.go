@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 type payload struct {
@@ -40,7 +41,7 @@ func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
 	h = &driver.Hold{Request: driver.Request{
 		Name: p.Name, Owner: p.Owner, Label: p.Label, Limit: p.Limit, TTL: p.TTL, Detached: true,
 	}}
-	if err != nil || h.Validate() != nil || h.TTL <= 0 {
+	if err != nil || validate.Request(&h.Request) != nil || h.TTL <= 0 {
 		return nil, 0, fmt.Errorf("%w handle: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
 	}
 	h.Token, handOffs = token.Unpack(p.Token)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 // ErrSuperseded means that the record no longer belongs to the attempt. It matches [driver.ErrLost].
@@ -38,7 +39,7 @@ func (a *Attempt) Validate() error {
 	if a.Retention < 0 {
 		return fmt.Errorf("%w retention %v: must not be negative", driver.ErrInvalid, a.Retention)
 	}
-	return driver.CheckText("key", a.Name, driver.MaxNameLen)
+	return validate.Text("key", a.Name, driver.MaxNameLen)
 }
 
 // Started returns the record that marks this attempt as running.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/lazystore"
 	"github.com/holdfast-go/holdfast/internal/testserver"
 )
 
@@ -92,12 +93,12 @@ func ShortContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// OpenLate returns a store from [driver.OpenLazy] that was unavailable at first, and becomes s when it is next used.
+// OpenLate returns a store from [lazystore.Open] that was unavailable at first, and becomes s when it is next used.
 // It blocks for a second, until another attempt to open it is due.
 func OpenLate(tb testing.TB, s driver.Store) driver.Store {
 	tb.Helper()
 	down := true
-	lazy, err := driver.OpenLazy(tb.Context(), func(context.Context) (driver.Store, error) {
+	lazy, err := lazystore.Open(tb.Context(), func(context.Context) (driver.Store, error) {
 		if down {
 			return nil, driver.ErrUnavailable
 		}

@@ -148,7 +148,7 @@ func TestRenewAfterOpenLazy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		primary, secondary := &remote{Store: holdfasttest.New(), batch: 1}, &remote{Store: holdfasttest.New(), batch: 9}
 		var up atomic.Bool
-		later, err := driver.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
+		later, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 			if !up.Load() {
 				return nil, driver.ErrUnavailable
 			}

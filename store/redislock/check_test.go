@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storepolicy"
 )
 
 func TestKvrocksIsRejectedWhicheverVersionItReports(t *testing.T) {
@@ -25,7 +26,7 @@ func TestRejectedEpochKeyAdvisesACLRuleOnlyIfDenied(t *testing.T) {
 		s := &Store{limits: limits{recordError: reply}}
 		s.updateInfo()
 		info := s.Info()
-		if warning := info.ClassWarning(); warning == "" || strings.Contains(warning, "ACL rule") != denied {
+		if warning := storepolicy.ClassWarning(&info); warning == "" || strings.Contains(warning, "ACL rule") != denied {
 			t.Errorf("the warning is %q, want an ACL rule: %t", warning, denied)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 // AccessToken grants an identity to callers that present its secret.
@@ -94,7 +94,7 @@ func parseFields(fields []string) (AccessToken, error) {
 	prefix, hasStar := strings.CutSuffix(fields[2], "*")
 	sum, err := hex.DecodeString(fields[3])
 	switch {
-	case driver.CheckText("name", name, label.MaxCallerLen) != nil:
+	case validate.Text("name", name, label.MaxCallerLen) != nil:
 		return AccessToken{}, fmt.Errorf("invalid name: must be at most %d bytes of UTF-8 without control characters",
 			label.MaxCallerLen)
 	case permissions[role] == nil:

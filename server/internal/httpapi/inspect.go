@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/storepolicy"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
@@ -99,7 +100,7 @@ func (h *handler) storeInfo(
 		Lowered: info.Lowered, Lossless: info.Lossless, Pauses: info.Pauses,
 		Prefix: caller.Prefix, AttemptTimeout: wire.WholeMillis(info.AttemptTimeout),
 		Shared: info.Shared, Semaphores: info.Semaphores, Fair: info.Fair, Fencing: info.Fencing,
-		List: info.List, Break: info.Break, Deadlocks: info.DetectsDeadlocks(),
+		List: info.List, Break: info.Break, Deadlocks: storepolicy.DetectsDeadlocks(&info),
 	}}, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/validate"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -32,7 +33,7 @@ func (h *handler) registerResults() {
 
 // resultsFor returns the result store if key is valid and the caller may use it.
 func (h *handler) resultsFor(ctx context.Context, caller *auth.Caller, key string) (once.ResultStore, error) {
-	if err := cmp.Or(caller.Authorize(auth.Use, key), driver.CheckText("key", key, driver.MaxNameLen)); err != nil {
+	if err := cmp.Or(caller.Authorize(auth.Use, key), validate.Text("key", key, driver.MaxNameLen)); err != nil {
 		return nil, err
 	}
 	return h.svc.Results(ctx)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 // An ID that parses describes a valid request and survives a round trip.
@@ -17,7 +18,7 @@ func FuzzLeaseID(f *testing.F) {
 		if errors.Is(err, driver.ErrInvalid) {
 			return
 		}
-		if err != nil || l.hold.Validate() != nil || l.hold.TTL <= 0 {
+		if err != nil || validate.Request(&l.hold.Request) != nil || l.hold.TTL <= 0 {
 			t.Fatalf("Parse = %+v, %v", l, err)
 		}
 		if again, err := Parse(l.ID()); err != nil || *again.hold != *l.hold || again.Token() != l.Token() {

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/validate"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -44,7 +45,7 @@ func (s *Service) Purge(ctx context.Context, caller *auth.Caller, prefix string)
 	if err := caller.Authorize(auth.Break, prefix); err != nil {
 		return once.Purged{}, err
 	}
-	if err := driver.CheckText("prefix", prefix, driver.MaxNameLen); err != nil {
+	if err := validate.Text("prefix", prefix, driver.MaxNameLen); err != nil {
 		return once.Purged{}, err
 	}
 	results, err := s.Results(ctx)

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/handle"
 	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/validate"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
 
@@ -21,7 +22,7 @@ import (
 // [holdfast.Client.List] does.
 func (s *Service) List(ctx context.Context, caller *auth.Caller, prefix string) iter.Seq2[holdfast.LockInfo, error] {
 	return func(yield func(holdfast.LockInfo, error) bool) {
-		if err := driver.CheckText("prefix", prefix, driver.MaxNameLen); err != nil {
+		if err := validate.Text("prefix", prefix, driver.MaxNameLen); err != nil {
 			yield(holdfast.LockInfo{}, err)
 			return
 		}
@@ -52,7 +53,7 @@ func (s *Service) Inspect(ctx context.Context, caller *auth.Caller, name string)
 func (s *Service) InspectUnredacted(
 	ctx context.Context, caller *auth.Caller, action auth.Action, name string,
 ) (holdfast.LockInfo, error) {
-	if err := cmp.Or(caller.Authorize(action, name), driver.CheckText("name", name, driver.MaxNameLen)); err != nil {
+	if err := cmp.Or(caller.Authorize(action, name), validate.Text("name", name, driver.MaxNameLen)); err != nil {
 		return holdfast.LockInfo{}, err
 	}
 	ctx, cancel := netcall.WithRequestTimeout(ctx)

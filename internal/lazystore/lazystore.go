@@ -1,4 +1,5 @@
-package driver
+// Package lazystore lets a program start while its store is unavailable, by opening the store when it is used.
+package lazystore
 
 import (
 	"context"
@@ -8,27 +9,27 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
 const reopenInterval = time.Second
 
-// OpenLazy calls open and returns its result, unless it fails with [ErrUnavailable]. In that case OpenLazy returns a
-// store that calls open again when it is used, at most once a second. Until a call succeeds, the store's methods
-// return the latest error and its Info is Unopened.
-func OpenLazy(ctx context.Context, open func(context.Context) (Store, error)) (Store, error) {
+// Open implements holdfast.OpenLazy, for the packages that holdfast depends on and those that do not depend on it.
+func Open(ctx context.Context, open func(context.Context) (driver.Store, error)) (driver.Store, error) {
 	s, err := open(ctx)
-	if !errors.Is(err, ErrUnavailable) {
+	if !errors.Is(err, driver.ErrUnavailable) {
 		return s, err
 	}
-	l := &lazyStore{open: open, err: err, retryAt: Now().Add(reopenInterval)}
+	l := &lazyStore{open: open, err: err, retryAt: driver.Now().Add(reopenInterval)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l, nil
 }
 
 // Underlying returns the store that normally serves the requests to s, for access to its optional features. That is s
 // itself, unless s wraps another store and has an Unwrap method like that of package fallback. Underlying opens a store
-// from [OpenLazy] if necessary, and returns the error if that fails.
-func Underlying(ctx context.Context, s Store) (Store, error) {
+// from [Open] if necessary, and returns the error if that fails.
+func Underlying(ctx context.Context, s driver.Store) (driver.Store, error) {
 	switch s := s.(type) {
 	case *lazyStore:
 		opened, err := s.get(ctx)
@@ -36,15 +37,15 @@ func Underlying(ctx context.Context, s Store) (Store, error) {
 			return nil, err
 		}
 		return Underlying(ctx, opened)
-	case interface{ Unwrap() Store }:
+	case interface{ Unwrap() driver.Store }:
 		return Underlying(ctx, s.Unwrap())
 	}
 	return s, nil
 }
 
 type lazyStore struct {
-	open  func(context.Context) (Store, error)
-	store atomic.Pointer[Store] // nil until open succeeds
+	open  func(context.Context) (driver.Store, error)
+	store atomic.Pointer[driver.Store] // nil until open succeeds
 
 	// Opening takes many round trips, so it must not depend on the patience of the caller that happens to start it.
 	ctx    context.Context
@@ -54,11 +55,11 @@ type lazyStore struct {
 	mu      sync.Mutex
 	opening chan struct{} // closed when the call to open in progress ends; nil if there is none
 	err     error         // from the latest call to open that failed
-	retryAt Instant
+	retryAt driver.Instant
 }
 
 // get returns the store, opening it if necessary.
-func (l *lazyStore) get(ctx context.Context) (Store, error) {
+func (l *lazyStore) get(ctx context.Context) (driver.Store, error) {
 	if s := l.store.Load(); s != nil {
 		return *s, nil
 	}
@@ -80,9 +81,9 @@ func (l *lazyStore) get(ctx context.Context) (Store, error) {
 func (l *lazyStore) startOpening() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.opening == nil && Now() >= l.retryAt {
+	if l.opening == nil && driver.Now() >= l.retryAt {
 		l.opening = make(chan struct{})
-		l.retryAt = Never
+		l.retryAt = driver.Never
 		l.wg.Go(l.reopen)
 	}
 	return l.opening
@@ -96,13 +97,13 @@ func (l *lazyStore) reopen() {
 		l.store.Store(&s)
 	} else {
 		l.err = err
-		l.retryAt = Now().Add(reopenInterval)
+		l.retryAt = driver.Now().Add(reopenInterval)
 	}
 	close(l.opening)
 	l.opening = nil
 }
 
-func (l *lazyStore) Acquire(ctx context.Context, r *Request) (*Hold, error) {
+func (l *lazyStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	s, err := l.get(ctx)
 	if err != nil {
 		return nil, err
@@ -110,7 +111,7 @@ func (l *lazyStore) Acquire(ctx context.Context, r *Request) (*Hold, error) {
 	return s.Acquire(ctx, r)
 }
 
-func (l *lazyStore) Renew(ctx context.Context, holds []*Hold) []error {
+func (l *lazyStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	s, err := l.get(ctx)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(holds))
@@ -123,7 +124,7 @@ func (l *lazyStore) Renew(ctx context.Context, holds []*Hold) []error {
 	return errs
 }
 
-func (l *lazyStore) Release(ctx context.Context, h *Hold, delay time.Duration) error {
+func (l *lazyStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	s, err := l.get(ctx)
 	if err != nil {
 		return err
@@ -131,7 +132,7 @@ func (l *lazyStore) Release(ctx context.Context, h *Hold, delay time.Duration) e
 	return s.Release(ctx, h, delay)
 }
 
-func (l *lazyStore) Break(ctx context.Context, r *BreakRequest) error {
+func (l *lazyStore) Break(ctx context.Context, r *driver.BreakRequest) error {
 	s, err := l.get(ctx)
 	if err != nil {
 		return err
@@ -139,19 +140,19 @@ func (l *lazyStore) Break(ctx context.Context, r *BreakRequest) error {
 	return s.Break(ctx, r)
 }
 
-func (l *lazyStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[LockInfo, error] {
+func (l *lazyStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	s, err := l.get(ctx)
 	if err != nil {
-		return func(yield func(LockInfo, error) bool) { yield(LockInfo{}, err) }
+		return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, err) }
 	}
 	return s.List(ctx, prefix, exact)
 }
 
-func (l *lazyStore) Info() Info {
+func (l *lazyStore) Info() driver.Info {
 	if s := l.store.Load(); s != nil {
 		return (*s).Info()
 	}
-	return Info{Name: "unavailable store", Unopened: true}
+	return driver.Info{Name: "unavailable store", Unopened: true}
 }
 
 func (l *lazyStore) Close() error {

@@ -1,0 +1,93 @@
+// Package storepolicy derives from a store's [driver.Info] how the client, the daemon and the CLI treat the store: the
+// default TTL, the pace of renewals and checks, and the warnings.
+package storepolicy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// NearestTTL returns the TTL within [driver.Info.TTLRange] that is closest to ttl.
+func NearestTTL(info *driver.Info, ttl time.Duration) time.Duration {
+	shortest, longest := info.TTLRange()
+	return min(max(ttl, shortest), longest)
+}
+
+// DefaultTTL returns the TTL for a caller that states none: [driver.DefaultTTL] or a shorter grace period, or else the
+// nearest TTL that the store accepts.
+func DefaultTTL(info *driver.Info) time.Duration {
+	if info.Grace > 0 {
+		return NearestTTL(info, min(driver.DefaultTTL, info.Grace))
+	}
+	return NearestTTL(info, driver.DefaultTTL)
+}
+
+// RenewalInterval returns how long after its latest confirmation a lease with the given TTL is renewed. That is a third
+// of the TTL or, on a store with a grace period, of the shortest of the TTL, the period and [driver.DefaultGrace]. A
+// holder that can reach the store thereby learns of a loss during the pause, whatever its TTL. Other stores keep the
+// slower pace, because a long TTL is how their users save requests.
+func RenewalInterval(info *driver.Info, ttl time.Duration) time.Duration {
+	if info.Grace > 0 {
+		return min(ttl, info.Grace, driver.DefaultGrace) / 3
+	}
+	return ttl / 3
+}
+
+// TTLWarning returns a warning if a lease with the given TTL can outlast the pause that follows its loss, and otherwise
+// "". Minimum hold times and release delays need none, because they extend no lease.
+func TTLWarning(info *driver.Info, ttl time.Duration) string {
+	if info.Grace == 0 || info.Lossless || ttl <= info.Grace {
+		return ""
+	}
+	return fmt.Sprintf("the TTL of %v exceeds the grace period of %v, so a restart or failover that loses the lock "+
+		"can give it two holders; shorten the TTL, or raise grace= in every client's store URL", ttl, info.Grace)
+}
+
+// ClassWarning returns the announcement of a lowered class, with its reasons, or "" if the class was not lowered.
+func ClassWarning(info *driver.Info) string {
+	if len(info.Lowered) == 0 {
+		return ""
+	}
+	return "the store's class is lowered to D: " + strings.Join(info.Lowered, " ")
+}
+
+// DetectsDeadlocks reports whether clients of the store detect deadlocks. They use shared locks and List for that.
+func DetectsDeadlocks(info *driver.Info) bool {
+	return info.Shared && info.List && !info.CostlyRequests
+}
+
+// PollInterval returns how often to repeat a background check of the store, given the interval for a store whose
+// requests are cheap. It is ten times as long with CostlyRequests.
+func PollInterval(info *driver.Info, usual time.Duration) time.Duration {
+	if info.CostlyRequests {
+		return 10 * usual
+	}
+	return usual
+}
+
+// WeakerPause returns the mode that protects less, for a store that combines others. The empty mode yields to any
+// other.
+func WeakerPause(m, other driver.PauseMode) driver.PauseMode {
+	order := []driver.PauseMode{driver.PauseOnRestart, driver.PauseOnReport, driver.PauseOff}
+	if slices.Index(order, other) > slices.Index(order, m) {
+		return other
+	}
+	return m
+}
+
+// PauseWarning returns the advice to set grace= if the mode is [driver.PauseOnReport], and otherwise "". That mode is a
+// default rather than an unsafe setting, so the advice is not among the Warnings.
+func PauseWarning(info *driver.Info) string {
+	if info.Pauses != driver.PauseOnReport {
+		return ""
+	}
+	return fmt.Sprintf("If a restart or failover loses a lock and no running client reports that, the lock can have two "+
+		"holders. Add grace=%v, or your longest TTL, to the store URL of every client and daemon.", info.Grace)
+}
+
+// Binds reports whether h ends with its connection, so that its renewals must be neither hedged nor canceled.
+func Binds(info *driver.Info, h *driver.Hold) bool { return info.ConnectionBound && !h.Unbound }

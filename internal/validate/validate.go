@@ -1,0 +1,54 @@
+// Package validate checks the names, labels and other values of a request against the limits of every store.
+package validate
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// Request checks the name, owner, label and limit, and returns an error matching [driver.ErrInvalid] that lists every
+// problem. The valid modes and TTLs depend on the store; see [driver.Info.Check].
+func Request(r *driver.Request) error {
+	return errors.Join(
+		Name(r.Name), checkOwner(r.Owner), r.CheckLimit(), Text("label", r.Label, driver.MaxLabelLen),
+	)
+}
+
+// Name returns an error matching [driver.ErrInvalid] unless name is a valid [driver.Request.Name].
+func Name(name string) error {
+	if name == "" {
+		return fmt.Errorf("%w name: must not be empty", driver.ErrInvalid)
+	}
+	return Text("name", name, driver.MaxNameLen)
+}
+
+// TTL returns an error matching [driver.ErrInvalid] if no store accepts ttl. See also [driver.Info.CheckTTL].
+func TTL(ttl time.Duration) error { return new(driver.Info).CheckTTL(ttl) }
+
+func checkOwner(owner string) error {
+	if len(owner) != driver.OwnerLen || strings.ContainsFunc(owner, invalidInOwner) {
+		return fmt.Errorf("%w owner: must be %d letters, digits, hyphens or underscores", driver.ErrInvalid, driver.OwnerLen)
+	}
+	return nil
+}
+
+func invalidInOwner(r rune) bool {
+	valid := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || r == '-' || r == '_'
+	return !valid
+}
+
+// Text returns an error matching [driver.ErrInvalid] unless value is valid UTF-8 of at most maxLen bytes without
+// control characters. The error message refers to the value as field.
+func Text(field, value string, maxLen int) error {
+	if len(value) > maxLen || !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) {
+		return fmt.Errorf("%w %s %.64q: must be at most %d bytes of UTF-8 without control characters",
+			driver.ErrInvalid, field, value, maxLen)
+	}
+	return nil
+}

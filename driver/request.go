@@ -51,10 +51,6 @@ type Request struct {
 	// expires after its TTL even if this client stays open. A store whose holds all work that way ignores the field.
 	// A store without Info.Detach returns ErrUnsupported.
 	Detached bool
-
-	// Reclaim reports that the caller already holds the lock through the other members of a quorum, so that no earlier
-	// lease can be in use. A store may then grant a free lock during a pause.
-	Reclaim bool
 }
 
 // NewOwner returns a random, unguessable value for [Request.Owner].
@@ -111,9 +107,6 @@ type Hold struct {
 	// NoExpiry reports that the hold lasts until it is released or the process exits. Renew is still called
 	// periodically, to detect a loss.
 	NoExpiry bool
-
-	// Unbound reports that Info.ConnectionBound does not apply to this hold. Only a store that combines others sets it.
-	Unbound bool
 
 	State any   // private to the driver, such as a connection
 	Class Class // set if this hold is weaker than Info.Class

@@ -90,4 +90,15 @@ func PauseWarning(info *driver.Info) string {
 }
 
 // Binds reports whether h ends with its connection, so that its renewals must be neither hedged nor canceled.
-func Binds(info *driver.Info, h *driver.Hold) bool { return info.ConnectionBound && !h.Unbound }
+func Binds(info *driver.Info, h *driver.Hold) bool {
+	if state, ok := h.State.(CombinedState); ok {
+		return state.ConnectionBound()
+	}
+	return info.ConnectionBound
+}
+
+// CombinedState is the State of a hold from a store that combines others, only some of which may be connection-bound.
+type CombinedState interface {
+	// ConnectionBound reports whether [Binds] applies to the hold in the store that granted it.
+	ConnectionBound() bool
+}

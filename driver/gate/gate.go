@@ -19,8 +19,7 @@ import (
 //
 // Requests are admitted in arrival order within three lanes. Renewals come first and may use every slot. Releases
 // come next, and then all other requests. Each of these two lanes may use half of the slots, and together they leave a
-// quarter free for renewals. In holdfastd, the requests of different access tokens take turns within each lane,
-// and each token has at most 16 of the other requests in flight.
+// quarter free for renewals. In holdfastd, the requests of different access tokens take turns within each lane.
 //
 // A Gate also notices when a server has gone silent. It is safe for concurrent use and needs no closing.
 type Gate struct {
@@ -60,14 +59,8 @@ type ticket struct {
 	cancel   context.CancelFunc // nil once it has been called
 }
 
-// maxPerTenant limits a tenant's running tickets in otherLane. Taking turns is not enough, because a server that works
-// through its requests in order keeps another tenant waiting for all those that are already in flight.
-const maxPerTenant = 16
-
-// capped reports whether maxPerTenant applies to t.
-func (t *ticket) capped() bool {
-	return t.lane == otherLane && t.tenant != "" && t.tenant != tenancy.Local
-}
+// capped reports whether t counts toward a limit of its tenant.
+func (t *ticket) capped() bool { return t.lane == otherLane && tenancy.IsLimited(t.tenant) }
 
 var errSilent = fmt.Errorf("%w: no response to any request for %v", driver.ErrUnavailable, driver.RequestTimeout)
 
@@ -283,7 +276,9 @@ func (g *Gate) hasRoom(l lane) bool {
 	return unreservedInFlight < max(g.slots-reserved, 1) && g.running[l].Len() < max(g.slots/2, 1)
 }
 
-func (g *Gate) withinCap(t *ticket) bool { return !t.capped() || g.byTenant[t.tenant] < maxPerTenant }
+func (g *Gate) withinCap(t *ticket) bool {
+	return !t.capped() || g.byTenant[t.tenant] < tenancy.MaxInFlight
+}
 
 func (g *Gate) start(t *ticket) {
 	if t.capped() {

@@ -3,8 +3,16 @@ package tenancy
 
 import "context"
 
-// Local is the only tenant of a server that does not tell its callers apart. A gate.Gate does not limit it.
+// Local is the only tenant of a server that does not tell its callers apart.
 const Local = "local"
+
+// MaxInFlight limits a tenant's requests in a store's gate, apart from renewals and releases. Taking turns is not
+// enough, because a server that works through its requests in order keeps another tenant waiting for all those that are
+// already in flight.
+const MaxInFlight = 16
+
+// IsLimited reports whether [MaxInFlight] applies to a result of [Of].
+func IsLimited(name string) bool { return name != "" && name != Local }
 
 type key struct{}
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 )
 
 // Errors returned by this package, wrapped in an [*Error]. Test for them with [errors.Is].
@@ -29,7 +30,7 @@ var (
 	// ErrDeadlock means that the caller was part of a cycle of tasks that wait for each other's locks, and was chosen to
 	// break it. The others proceed once the caller releases the locks that it holds; it may then start over. Use
 	// [errors.As] with a [*DeadlockError] for the cycle.
-	ErrDeadlock = driver.ErrDeadlock
+	ErrDeadlock = deadlock.ErrDeadlock
 
 	// ErrUnavailable means that the store cannot serve the request at the moment. Unless the error also matches
 	// [ErrRefused], the store did not respond or cannot accept writes.
@@ -63,12 +64,41 @@ var (
 // has none.
 type PausedError = driver.PausedError
 
-// DeadlockError is an [ErrDeadlock] with the Cycle of locks, beginning with the one that the caller waited for. The
-// holder of each was waiting for the next, and the caller holds the last.
-type DeadlockError = driver.DeadlockError
+// DeadlockError is an [ErrDeadlock] that names the cycle.
+type DeadlockError struct {
+	// Cycle begins with the lock that the caller waited for. The holder of each lock was waiting for the next one, and
+	// the caller holds the last.
+	Cycle []HeldLock
+}
 
-// HeldLock is a lock in a [DeadlockError]: its Name, including any prefix, and the label of its Holder.
-type HeldLock = driver.HeldLock
+// HeldLock is a lock in a [DeadlockError] and one of its holders.
+type HeldLock struct {
+	Name   string // the lock's name in the store, including any prefix
+	Holder string // the holder's label
+}
+
+func (e *DeadlockError) Error() string { return e.internal().Error() }
+
+// Unwrap returns [ErrDeadlock].
+func (e *DeadlockError) Unwrap() error { return ErrDeadlock }
+
+// newDeadlockError converts the detector's error, whose type the daemon shares and applications cannot import.
+func newDeadlockError(found *deadlock.Error) *DeadlockError {
+	e := &DeadlockError{}
+	for _, lock := range found.Cycle {
+		e.Cycle = append(e.Cycle, HeldLock(lock))
+	}
+	return e
+}
+
+// internal undoes [newDeadlockError].
+func (e *DeadlockError) internal() *deadlock.Error {
+	found := &deadlock.Error{}
+	for _, lock := range e.Cycle {
+		found.Cycle = append(found.Cycle, deadlock.HeldLock(lock))
+	}
+	return found
+}
 
 // Error records a failed operation and the lock it concerned.
 type Error struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/creation"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/lazystore"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
@@ -51,7 +52,7 @@ type Record struct {
 	Deadline    time.Time `json:"deadline,omitzero" doc:"When the removed holder's lease ends at the latest"`
 	Unconfirmed bool      `json:"unconfirmed,omitempty" doc:"The store did not respond, so the outcome is unknown"`
 
-	Cycle []driver.HeldLock `json:"cycle,omitempty" doc:"With deadlock: each lock's holder waited for the next lock"`
+	Cycle []deadlock.HeldLock `json:"cycle,omitempty" doc:"With deadlock: each lock's holder waited for the next lock"`
 }
 
 // Write adds r to the log. It retries an unavailable store for up to [driver.RequestTimeout], even if ctx is canceled,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/eventlog"
 	"github.com/holdfast-go/holdfast/internal/lazystore"
 )
@@ -15,14 +16,14 @@ import (
 type Deadlock struct {
 	Label  string // of the waiter
 	Waited time.Duration
-	Cycle  []driver.HeldLock // as in driver.DeadlockError; never empty
+	Cycle  []deadlock.HeldLock // as in deadlock.Error; never empty
 }
 
 // Report writes a line to the event log, unless log is nil, and returns the record to add to the audit log.
 func (d *Deadlock) Report(ctx context.Context, log *slog.Logger, caller string) *Record {
 	entry := eventlog.New(eventlog.Deadlock, &driver.Request{Name: d.Cycle[0].Name, Label: d.Label}, 0)
 	entry.Waited = d.Waited
-	entry.Err = &driver.DeadlockError{Cycle: d.Cycle}
+	entry.Err = &deadlock.Error{Cycle: d.Cycle}
 	entry.Write(ctx, log)
 	return &Record{
 		Time: entry.At.UTC(), Action: ActionDeadlock, Caller: caller, Name: entry.Name, Label: d.Label, Cycle: d.Cycle,

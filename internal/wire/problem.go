@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
@@ -35,7 +36,7 @@ const (
 // CodeFull is the [Problem.Code] of a refusal to store an idempotency result. See [runrecord.ErrFull].
 const CodeFull = "full"
 
-// CodeDeadlock is the [Problem.Code] of a wait that was ended to break a cycle. See [driver.DeadlockError].
+// CodeDeadlock is the [Problem.Code] of a wait that was ended to break a cycle. See [deadlock.Error].
 const CodeDeadlock = "deadlock"
 
 // statuses maps errors to HTTP status codes and back. The first match applies.
@@ -70,7 +71,7 @@ func StatusOf(err error) int {
 	if err == nil {
 		return http.StatusOK
 	}
-	if errors.Is(err, driver.ErrDeadlock) {
+	if errors.Is(err, deadlock.ErrDeadlock) {
 		return http.StatusConflict // not in the table, because the status has other causes too
 	}
 	for _, s := range statuses {
@@ -97,7 +98,7 @@ type Problem struct {
 	Reason    string `json:"reason,omitempty" doc:"With the code paused, why the store grants no locks"`
 	Remaining Millis `json:"remaining_ms,omitempty" doc:"With the code paused, how long that should last, if known"`
 
-	Cycle []driver.HeldLock `json:"cycle,omitempty" doc:"With the code deadlock; the caller holds the last lock"`
+	Cycle []deadlock.HeldLock `json:"cycle,omitempty" doc:"With the code deadlock; the caller holds the last lock"`
 }
 
 // NewProblem returns a problem with the given HTTP status code.
@@ -114,11 +115,11 @@ func ProblemOf(err error) *Problem {
 	holder, _ := errors.AsType[driver.HeldError](err)
 	p.Holder, p.Caller = label.Split(string(holder))
 	pause, paused := errors.AsType[*driver.PausedError](err)
-	deadlock, deadlocked := errors.AsType[*driver.DeadlockError](err)
+	found, deadlocked := errors.AsType[*deadlock.Error](err)
 	switch {
 	case deadlocked:
 		p.Code = CodeDeadlock
-		p.Cycle = deadlock.Cycle
+		p.Cycle = found.Cycle
 	case errors.Is(err, runrecord.ErrFull):
 		p.Code = CodeFull
 	case p.Status != http.StatusServiceUnavailable:

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/label"
 )
 
@@ -133,7 +133,7 @@ func (r *request) describeRecord(record *audit.Record) []span {
 	return r.markup("%s: “%s”", text, escapeInvisible(record.Reason))
 }
 
-func (r *request) describeCycle(cycle []driver.HeldLock) []span {
+func (r *request) describeCycle(cycle []deadlock.HeldLock) []span {
 	var list []span
 	for _, lock := range cycle[:min(len(cycle), maxCycleLocks)] {
 		holder := escapeInvisible(label.Text(lock.Holder))

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -52,7 +53,7 @@ func (s *Service) ReportDeadlock(ctx context.Context, caller *auth.Caller, d *au
 	record := d.Report(ctx, s.Log, caller.Name)
 	s.Emit(holdfast.Event{
 		Type: holdfast.EventDeadlock, Context: ctx, Name: record.Name, Label: d.Label, Duration: d.Waited,
-		Err: &driver.DeadlockError{Cycle: d.Cycle},
+		Err: &deadlock.Error{Cycle: d.Cycle},
 	})
 	s.writeAudit(ctx, caller, record)
 }
@@ -121,7 +122,7 @@ func (s *Service) RecentAudit(caller *auth.Caller) ([]audit.Record, error) {
 }
 
 func visibleRecords(caller *auth.Caller, records []audit.Record) []audit.Record {
-	hidden := func(lock driver.HeldLock) bool { return !caller.CanView(lock.Name) }
+	hidden := func(lock deadlock.HeldLock) bool { return !caller.CanView(lock.Name) }
 	visible := []audit.Record{}
 	for _, record := range records {
 		if caller.CanView(record.Name) && !slices.ContainsFunc(record.Cycle, hidden) {

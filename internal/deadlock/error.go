@@ -1,4 +1,4 @@
-package driver
+package deadlock
 
 import (
 	"errors"
@@ -6,12 +6,11 @@ import (
 	"strings"
 )
 
-// ErrDeadlock means that the caller was chosen to break a cycle of waits. A [Store] never returns it: the client
-// detects deadlocks with ordinary shared locks and List.
+// ErrDeadlock means that the caller was chosen to break a cycle of waits.
 var ErrDeadlock = errors.New("deadlock")
 
-// DeadlockError is an [ErrDeadlock] that names the cycle.
-type DeadlockError struct {
+// Error is an [ErrDeadlock] that names the cycle. Package holdfast converts it to its DeadlockError.
+type Error struct {
 	// Cycle begins with the lock that the caller waited for. The holder of each lock was waiting for the next one, and
 	// the caller holds the last.
 	Cycle []HeldLock
@@ -23,7 +22,7 @@ type HeldLock struct {
 	Holder string `json:"holder"` // the holder's label
 }
 
-func (e *DeadlockError) Error() string {
+func (e *Error) Error() string {
 	var clauses []string
 	for _, lock := range e.Cycle {
 		clauses = append(clauses, fmt.Sprintf("%q, held by %s", lock.Name, lock.Holder))
@@ -32,4 +31,4 @@ func (e *DeadlockError) Error() string {
 }
 
 // Unwrap returns [ErrDeadlock].
-func (e *DeadlockError) Unwrap() error { return ErrDeadlock }
+func (e *Error) Unwrap() error { return ErrDeadlock }

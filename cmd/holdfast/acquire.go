@@ -13,9 +13,10 @@ func (a *app) acquireCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "acquire [flags] NAME",
 		Short: "Acquire a lock and print its handle",
-		Long: `Acquire a lock and print shell assignments for HOLDFAST_HANDLE, HOLDFAST_TOKEN
-and HOLDFAST_NAME. Nothing renews the lock in the background: it expires after
---ttl unless you call renew. Treat the handle as a secret.
+		Long: `Acquire a lock and print shell assignments for HOLDFAST_HANDLE,
+HOLDFAST_FENCING_TOKEN and HOLDFAST_NAME. Nothing renews the lock in the
+background: it expires after --ttl unless you call renew. Treat the handle as a
+secret.
 
 The store must support detached holds; see holdfast doctor.`,
 		Example: `  lock=$(holdfast acquire --ttl 10m deploy) || exit

@@ -39,7 +39,8 @@ func (a *app) printDetached(lockHandle string, deadline time.Time) error {
 		printJSON(a.out, lock)
 	} else {
 		name := strings.ReplaceAll(lock.Name, "'", `'\''`)
-		fmt.Fprintf(a.out, "HOLDFAST_HANDLE=%s\nHOLDFAST_TOKEN=%d\nHOLDFAST_NAME='%s'\n", lock.Handle, lock.Token, name)
+		fmt.Fprintf(a.out, "HOLDFAST_HANDLE=%s\nHOLDFAST_TOKEN=%d\nHOLDFAST_NAME='%s'\n",
+			lock.Handle, lock.Token, name)
 	}
 	return a.flushOutput()
 }

@@ -160,7 +160,7 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 	name := strings.Join(names, " ")
 	command.Env = []string{
 		"HOLDFAST_NAME=" + name,
-		"HOLDFAST_TOKEN=" + strings.Join(tokens, " "),
+		"HOLDFAST_FENCING_TOKEN=" + strings.Join(tokens, " "),
 		"HOLDFAST_OWNER=" + strings.Join(owners, " "),
 		"HOLDFAST_OUTER=" + strings.Join(enclosingOwners(), " "),
 		heldVariable + "=" + a.formatHeld(&o.lockOptions, leases),

@@ -40,7 +40,7 @@ exited. If a lock is lost, they are terminated and the exit code is 77.
 Descendants that outlive COMMAND are terminated too, unless --wait-descendants
 is set.
 
-COMMAND receives the fencing token in $HOLDFAST_TOKEN.`,
+COMMAND receives the fencing token in $HOLDFAST_FENCING_TOKEN.`,
 		Example: `  holdfast run deploy -- ./deploy.sh
   holdfast run --wait 0 backup -- ./backup.sh
   holdfast run --limit 4 encoders -- ffmpeg -i in.mov out.mp4

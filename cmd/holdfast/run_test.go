@@ -18,7 +18,8 @@ func (e *env) hold(flags ...string) (p *process, token string, release func()) {
 	e.Helper()
 	gate := filepath.Join(e.TempDir(), "gate")
 	args := append([]string{"run", "--label", "web1/job[77]"}, flags...)
-	p = e.start(append(args, "--", "sh", "-c", `echo $HOLDFAST_TOKEN up; until [ -e $0 ]; do sleep 0.05; done`, gate)...)
+	const script = `echo $HOLDFAST_FENCING_TOKEN up; until [ -e $0 ]; do sleep 0.05; done`
+	p = e.start(append(args, "--", "sh", "-c", script, gate)...)
 	p.waitForOutput("up")
 	return p, strings.Fields(p.text())[0], func() { _ = os.WriteFile(gate, nil, 0o600) }
 }
@@ -34,7 +35,7 @@ func TestRun(t *testing.T) {
 		if out := e.start(slices.Insert(skip, 1, "--quiet")...).wantExit(0); out != "" {
 			e.Errorf("--quiet printed %q", out)
 		}
-		waiter := e.start("run", "L", "--", "sh", "-c", "echo $HOLDFAST_TOKEN")
+		waiter := e.start("run", "L", "--", "sh", "-c", "echo $HOLDFAST_FENCING_TOKEN")
 		quitter := e.start("run", "L", "--", "echo", "ran")
 		e.waitFor("two waiters, if the store lists them", func() bool {
 			return strings.HasPrefix(e.store, "file") || strings.Count(e.start("show", "L").wantExit(0), "waiting: ") == 2
@@ -105,7 +106,7 @@ func TestBreak(t *testing.T) {
 
 func TestElect(t *testing.T) {
 	forEachStore(t, func(e *env) {
-		e.start("elect", "E", "--", "sh", "-c", "echo $HOLDFAST_TOKEN; echo >>n; [ $(wc -l <n) = 2 ]").
+		e.start("elect", "E", "--", "sh", "-c", "echo $HOLDFAST_FENCING_TOKEN; echo >>n; [ $(wc -l <n) = 2 ]").
 			wantExit(0, "the command exited with status 1; campaigning again")
 		work := []string{"elect", "E", "--", "sh", "-c", `trap "sleep 0.1; rmdir lead; exit 0" TERM
 			mkdir lead || echo TWO; echo leads; while :; do sleep 0.05; done`}

@@ -28,7 +28,7 @@ const command = "holdfast run --ttl 4s report -- ./report.sh"
 const script = `#!/bin/sh
 trap 'echo "got SIGTERM, stopping"; exit 1' TERM
 for page in $(seq "$PAGES"); do
-	echo "page $page, token $HOLDFAST_TOKEN"
+	echo "page $page, token $HOLDFAST_FENCING_TOKEN"
 	sleep 1 & wait
 done
 `

@@ -23,8 +23,8 @@ import (
 // jobOptions is shared by run, cron, elect and once, which all run a command under a lock.
 type jobOptions struct {
 	lockOptions
-	grace  time.Duration
-	onLost string
+	killAfter time.Duration
+	onLost    string
 
 	names   []string
 	command []string
@@ -34,7 +34,7 @@ type jobOptions struct {
 
 func (o *jobOptions) addFlags(cmd *cobra.Command) {
 	o.addHolderFlags(cmd)
-	cmd.Flags().DurationVar(&o.grace, "grace", 10*time.Second, "time between SIGTERM and SIGKILL")
+	cmd.Flags().DurationVar(&o.killAfter, "kill-after", 10*time.Second, "time between SIGTERM and SIGKILL")
 	cmd.Flags().StringVar(&o.onLost, "on-lost", "term", "`signal` to send if the lock is lost: term or kill")
 	cmd.Flags().BoolVar(&o.waitDescendants, "wait-descendants", false,
 		"keep the lock until background processes exit, instead of terminating them")
@@ -140,11 +140,11 @@ func (a *app) runJob(o *jobOptions, leases []*holdfast.Lease) error {
 
 func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervise.Command {
 	command := supervise.Command{
-		Args: o.command, Grace: o.grace, WaitDescendants: o.waitDescendants, Stdout: o.stdout, Stderr: o.stderr,
+		Args: o.command, KillAfter: o.killAfter, WaitDescendants: o.waitDescendants, Stdout: o.stdout, Stderr: o.stderr,
 	}
 	_, command.Deadline = firstToExpire(leases)
 	if o.onLost == "kill" {
-		command.Grace = 0
+		command.KillAfter = 0
 	}
 	var names, tokens, owners []string
 	for _, lease := range leases {
@@ -154,8 +154,8 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		owners = append(owners, lease.Owner())
 	}
 	if o.atMost > 0 && len(command.Files) > 0 {
-		// A file lock's only deadline is one TTL after --at-most, and the guard sends SIGTERM a grace period before it.
-		command.Grace = min(command.Grace, leases[0].TTL()/2)
+		// A file lock's only deadline is one TTL after --at-most, and the guard sends SIGTERM up to KillAfter before it.
+		command.KillAfter = min(command.KillAfter, leases[0].TTL()/2)
 	}
 	name := strings.Join(names, " ")
 	command.Env = []string{

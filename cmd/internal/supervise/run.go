@@ -92,7 +92,7 @@ func (r *Run) startGuard(path string) (err error) {
 		name, _, _ := strings.Cut(old, "=")
 		return slices.ContainsFunc(r.Env, func(v string) bool { return strings.HasPrefix(v, name+"=") })
 	})
-	args := append([]string{r.Grace.String(), strconv.FormatBool(r.WaitDescendants), path}, r.Args...)
+	args := append([]string{r.KillAfter.String(), strconv.FormatBool(r.WaitDescendants), path}, r.Args...)
 	return r.tree.startGuard(inherit, args, &syscall.ProcAttr{
 		Env:   append(env, r.Env...),
 		Files: []uintptr{os.Stdin.Fd(), cmp.Or(r.Stdout, os.Stdout).Fd(), cmp.Or(r.Stderr, os.Stderr).Fd()},
@@ -103,11 +103,11 @@ func (r *Run) startGuard(path string) (err error) {
 func (r *Run) send(request string, n int64) { _, _ = fmt.Fprintln(r.requests, request, n) }
 
 // Extend sets the lock's deadline to d from now. At the deadline, the command and its descendants receive SIGKILL.
-// SIGTERM precedes it by the grace period or 30% of d, whichever is shorter, and after that the termination cannot be
+// SIGTERM precedes it by KillAfter or 30% of d, whichever is shorter, and after that the termination cannot be
 // canceled.
 func (r *Run) Extend(d time.Duration) { r.send("deadline", int64(now()+d)) }
 
-// Terminate sends SIGTERM to the command and its descendants, followed by SIGKILL after the grace period or at the
+// Terminate sends SIGTERM to the command and its descendants, followed by SIGKILL after KillAfter or at the
 // deadline, whichever comes first. It does not block. On Windows, Ctrl-Break takes the place of SIGTERM.
 func (r *Run) Terminate() { r.send("terminate", 0) }
 

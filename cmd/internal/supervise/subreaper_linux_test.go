@@ -12,7 +12,7 @@ const subreaper = true
 
 // Daemons are terminated too, even if they ignore SIGTERM.
 func TestLeftoverDaemons(t *testing.T) {
-	out := start(t, "sh", "-c", `exec $RUN -grace 200ms sh -c '
+	out := start(t, "sh", "-c", `exec $RUN -kill-after 200ms sh -c '
 		setsid sleep 60 & (trap "" TERM; setsid sh -c "sleep 61; sleep 62" &); exit 3'`).wantExit(3)
 	if !strings.HasPrefix(out, "leftover: ") || !strings.Contains(out, `"sleep" (pid `) {
 		t.Errorf("output %q", out)

@@ -26,10 +26,10 @@ import (
 
 // A Command describes a program to run.
 type Command struct {
-	Args  []string      // the program, resolved as by Check, and its arguments
-	Env   []string      // NAME=value entries that extend or override the environment
-	Files []*os.File    // lock files to keep open in the guard and the command
-	Grace time.Duration // time between SIGTERM and SIGKILL
+	Args      []string      // the program, resolved as by Check, and its arguments
+	Env       []string      // NAME=value entries that extend or override the environment
+	Files     []*os.File    // lock files to keep open in the guard and the command
+	KillAfter time.Duration // time between SIGTERM and SIGKILL
 
 	// WaitDescendants lets descendants run on after the command has exited, instead of terminating them. Terminate and
 	// the deadline still apply to them, and SIGINT or SIGTERM to this process turns the option off.

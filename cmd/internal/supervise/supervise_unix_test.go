@@ -54,7 +54,7 @@ func TestKill(t *testing.T) {
 			if subreaper {
 				orphan = "$SETSID " + orphan
 			}
-			j := start(t, "sh", "-c", `exec $RUN -grace 100ms sh -c '
+			j := start(t, "sh", "-c", `exec $RUN -kill-after 100ms sh -c '
 				(`+orphan+` &); (trap "" TERM; sleep 60 &); echo $$ >$LOCK.pid; echo up; sleep 60; true'`)
 			run, guard, command := j.waitStarted()
 			_ = syscall.Kill([]int{run, guard, command}[i], syscall.SIGKILL)
@@ -66,10 +66,10 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// The command receives SIGTERM, and SIGKILL after the grace period.
+// The command receives SIGTERM, and SIGKILL after KillAfter.
 func TestTerminate(t *testing.T) {
 	t.Parallel()
-	j := start(t, "sh", "-c", `exec $RUN -grace 3s sh -c '
+	j := start(t, "sh", "-c", `exec $RUN -kill-after 3s sh -c '
 		trap "echo got TERM" TERM; echo up; while :; do sleep 0.01; done'`)
 	j.waitForOutput("up")
 	_ = j.Process.Signal(syscall.SIGWINCH)

@@ -27,9 +27,9 @@ type hold struct {
 	deadline  atomic.Int64 // the Instant until which the store's confirmations can be trusted
 	lossCause error        // set at most once, before the leases enter stateLost
 
-	// An adopted hold has a guard: a second lock, without leases, that keeps other clients from adopting the same
+	// An adopted hold has an adoption lock: a second lock, without leases, that keeps other clients from adopting the same
 	// handle. Each is lost with the other. Both fields are set before the holds are tracked.
-	guard, guarded *hold
+	adoption, adopted *hold
 
 	// The remaining fields are guarded by client.mu.
 	leases    []*Lease
@@ -61,8 +61,8 @@ func newHold(c *Client, grant *driver.Hold) *hold {
 // trustedUntil returns the deadline of the hold's leases.
 func (h *hold) trustedUntil() driver.Instant {
 	deadline := driver.Instant(h.deadline.Load())
-	if h.guard != nil {
-		return min(deadline, h.guard.trustedUntil())
+	if h.adoption != nil {
+		return min(deadline, h.adoption.trustedUntil())
 	}
 	return deadline
 }
@@ -135,7 +135,7 @@ func (h *hold) loseLocked(cause error) {
 		return
 	}
 	h.ended = true
-	if partner := cmp.Or(h.guard, h.guarded); partner != nil {
+	if partner := cmp.Or(h.adoption, h.adopted); partner != nil {
 		defer partner.loseLocked(cause)
 	}
 	if errors.Is(cause, errNotRenewed) {
@@ -163,8 +163,8 @@ func (h *hold) loseLocked(cause error) {
 }
 
 func (h *hold) lastRenewalError() error {
-	if h.renewalErr == nil && h.guard != nil {
-		return h.guard.renewalErr
+	if h.renewalErr == nil && h.adoption != nil {
+		return h.adoption.renewalErr
 	}
 	return h.renewalErr
 }
@@ -172,7 +172,7 @@ func (h *hold) lastRenewalError() error {
 // cleanUp releases an unused hold in the background, preserving its minimum hold time if the store can. An adopted
 // hold is left to expire instead, because its handle may be in use elsewhere by now.
 func (h *hold) cleanUp() {
-	if h.guard != nil {
+	if h.adoption != nil {
 		return
 	}
 	var delay time.Duration
@@ -197,10 +197,10 @@ func (h *hold) prepareRelease() *pendingRelease {
 		h.enforceHoldTime()
 		return &pendingRelease{}
 	}
-	p := &pendingRelease{client: c, grant: h.storeHold(), keepUntil: h.keepUntil, guard: h.guard}
+	p := &pendingRelease{client: c, grant: h.storeHold(), keepUntil: h.keepUntil, adoption: h.adoption}
 	h.untrack()
-	if h.guard != nil {
-		h.guard.untrack()
+	if h.adoption != nil {
+		h.adoption.untrack()
 	}
 	if h.queued() && !q.inStoreCall {
 		// Keep the next waiter back until the release completes, so that it finds the lock free.
@@ -223,7 +223,7 @@ type pendingRelease struct {
 	grant     *driver.Hold
 	keepUntil driver.Instant
 	queue     *queue // if not nil, its store call ends with the release
-	guard     *hold
+	adoption  *hold
 	logEntry  *eventlog.Entry // if not nil, the caller writes it once the outcome is known
 }
 
@@ -235,18 +235,18 @@ func (p *pendingRelease) send() error {
 	if p.queue != nil {
 		defer p.queue.endStoreCall()
 	}
-	if p.guard == nil {
+	if p.adoption == nil {
 		return p.client.release(p.grant, p.keepUntil)
 	}
 
-	// Once the guard is gone, another client can adopt the handle, and this release would take the lock from it. So
-	// the guard goes last, and retries, which last for the hold's TTL, stop before the guard expires.
-	ctx, cancel := netcall.WithTimeout(context.Background(), min(p.guardTimeLeft(), driver.RequestTimeout))
+	// Once the adoption lock is gone, another client can adopt the handle, and this release would take the lock from it.
+	// So the adoption lock goes last, and retries, which last for the hold's TTL, stop before the adoption lock expires.
+	ctx, cancel := netcall.WithTimeout(context.Background(), min(p.adoptionTimeLeft(), driver.RequestTimeout))
 	defer cancel()
 	err := p.client.store.Release(ctx, p.grant, until(p.keepUntil))
 	if !errors.Is(err, ErrUnavailable) {
-		_ = p.client.release(p.guard.Hold, 0)
-	} else if left := p.guardTimeLeft(); left >= driver.RequestTimeout {
+		_ = p.client.release(p.adoption.Hold, 0)
+	} else if left := p.adoptionTimeLeft(); left >= driver.RequestTimeout {
 		limited := *p.grant
 		limited.TTL = left
 		p.client.releaser.Release(&limited, until(p.keepUntil))
@@ -254,7 +254,7 @@ func (p *pendingRelease) send() error {
 	return err
 }
 
-func (p *pendingRelease) guardTimeLeft() time.Duration { return until(p.guard.trustedUntil()) }
+func (p *pendingRelease) adoptionTimeLeft() time.Duration { return until(p.adoption.trustedUntil()) }
 
 // release releases a grant so that the lock is free at keepUntil, or now if that has passed. If the store is
 // unavailable, the client keeps trying in the background.

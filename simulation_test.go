@@ -373,7 +373,7 @@ func (w *worker) adopt(handle string, original *use, released *atomic.Bool) {
 	if lease.Token() != original.Token() {
 		w.fail(lease.Name(), "adopted token %d, want %d", lease.Token(), original.Token())
 	}
-	// The previous user's release may have been delayed in the network for longer than its guard lasted.
+	// The previous user's release may have been delayed in the network for longer than its adoption lock lasted.
 	if !released.Load() || w.healthy {
 		w.begin(&use{Lease: lease, client: c, limit: original.limit, adopted: true}, time.Time{})
 	}

@@ -76,7 +76,7 @@ func (a *actor) adopt(ctx context.Context, t transfer) {
 	grant := newGrant(a.name, 1)
 	grant.Adopted = true
 	lease, err := a.client.Adopt(ctx, t.Handle)
-	// After a failed attempt, the handle is in use until that attempt's guard lock has been cleaned up.
+	// After a failed attempt, the handle is in use until that attempt's adoption lock has been cleaned up.
 	for driver.IsTemporary(err) && sleep(ctx, retryDelay) {
 		lease, err = a.client.Adopt(ctx, t.Handle)
 	}

@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/validate"
 )
 
 // URL is a parsed store URL. Its methods record problems instead of returning them; see [URL.Err].
@@ -216,7 +217,7 @@ func (u *URL) Duration(name string, fallback time.Duration) time.Duration {
 // the parameter is absent or zero, and off reports the latter.
 func (u *URL) Grace() (period time.Duration, off bool) {
 	period = u.Duration("grace", 0)
-	if period > 0 && (period < time.Second || period > driver.MaxTTL) {
+	if period > 0 && validate.Grace(period) != nil {
 		u.Errorf("grace=%v: must be 0, or between 1s and %v", period, driver.MaxTTL)
 	}
 	return period, period == 0 && u.Param("grace") != ""

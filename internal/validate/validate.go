@@ -52,3 +52,11 @@ func Text(field, value string, maxLen int) error {
 	}
 	return nil
 }
+
+// Grace returns an error matching [driver.ErrInvalid] unless period is a valid grace period, or 0 to turn pauses off.
+func Grace(period time.Duration) error {
+	if period != 0 && (period < time.Second || period > driver.MaxTTL) {
+		return fmt.Errorf("%w grace period %v: must be 0, or between 1s and %v", driver.ErrInvalid, period, driver.MaxTTL)
+	}
+	return nil
+}

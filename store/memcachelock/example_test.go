@@ -35,7 +35,11 @@ func ExampleNew() {
 	client := memcache.NewFromSelector(&servers)
 	client.MaxIdleConns = 64
 
-	locks, err := holdfast.New(memcachelock.New(client, &servers), nil)
+	store, err := memcachelock.New(client, &servers)
+	if err != nil {
+		log.Fatal(err)
+	}
+	locks, err := holdfast.New(store, nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -219,8 +219,10 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 	}
 	pool := memcache.NewFromSelector(servers)
 	pool.Timeout = time.Minute
-	store, direct := memcachelock.New(pool, servers), open(t, healthy.URL())
+	store, err := memcachelock.New(pool, servers)
+	storetest.Check(t, err)
 	defer store.Close()
+	direct := open(t, healthy.URL())
 	holds := make([]*driver.Hold, 2) // one on each server
 	for i := 0; holds[0] == nil || holds[1] == nil; i++ {
 		r := &driver.Request{

@@ -39,7 +39,11 @@ func ExampleNew() {
 	defer client.Close()
 
 	ctx := context.Background()
-	locks, err := holdfast.New(redislock.New(client), nil)
+	store, err := redislock.New(client)
+	if err != nil {
+		log.Fatal(err)
+	}
+	locks, err := holdfast.New(store, nil)
 	if err != nil {
 		log.Fatal(err)
 	}

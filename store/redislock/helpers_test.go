@@ -38,7 +38,8 @@ func open(url string, _ time.Duration) (driver.Store, error) {
 		_, rest, _ := strings.Cut(url, "://")
 		hosts, masterName, _ := strings.Cut(rest, "/")
 		c := redis.NewUniversalClient(&redis.UniversalOptions{Addrs: strings.Split(hosts, ","), MasterName: masterName})
-		return goRedisStore{goredislock.New(c), c}, nil
+		s, err := goredislock.New(c)
+		return goRedisStore{s, c}, err
 	}
 	return redislock.OpenStore(context.Background(), url)
 }

@@ -25,7 +25,8 @@ func onOwnClient(t *testing.T, url string, opts ...redislock.Option) driver.Stor
 	})
 	must(t, err)
 	t.Cleanup(client.Close)
-	s := redislock.New(client, opts...)
+	s, err := redislock.New(client, opts...)
+	must(t, err)
 	t.Cleanup(func() { s.Close() })
 	return s
 }
@@ -58,7 +59,9 @@ func TestLossBlamesExhaustedPool(t *testing.T) {
 	t.Parallel()
 	client := redis.NewClient(&redis.Options{Addr: startServer(t).Addr(), PoolSize: 1, PoolTimeout: time.Minute})
 	defer client.Close()
-	storetest.WantLossBlamesPool(t, goredislock.New(client), func() func() {
+	s, err := goredislock.New(client)
+	must(t, err)
+	storetest.WantLossBlamesPool(t, s, func() func() {
 		conn := client.Conn()
 		must(t, conn.Ping(t.Context()).Err())
 		return func() { must(t, conn.Close()) }

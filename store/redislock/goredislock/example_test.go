@@ -15,7 +15,11 @@ func ExampleNew() {
 	defer client.Close()
 
 	ctx := context.Background()
-	locks, err := holdfast.New(goredislock.New(client), nil)
+	store, err := goredislock.New(client)
+	if err != nil {
+		log.Fatal(err)
+	}
+	locks, err := holdfast.New(store, nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -8,16 +8,23 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/store/redislock"
 	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
 )
 
 func TestRingIsRejected(t *testing.T) {
 	ring := redis.NewRing(&redis.RingOptions{})
 	defer ring.Close()
-	s := goredislock.New(ring)
-	defer s.Close()
-	_, err := s.Acquire(t.Context(), &driver.Request{Name: "job", TTL: time.Minute, Limit: 1})
-	if !errors.Is(err, driver.ErrUnsupported) {
-		t.Errorf("Acquire = %v, want ErrUnsupported", err)
+	if _, err := goredislock.New(ring); !errors.Is(err, driver.ErrUnsupported) {
+		t.Errorf("New = %v, want ErrUnsupported", err)
 	}
+}
+
+func TestGraceOptionHasRangeOfURLParameter(t *testing.T) {
+	client := redis.NewClient(&redis.Options{})
+	defer client.Close()
+	storetest.WantGraceRange(t, func(period time.Duration) (driver.Store, error) {
+		return goredislock.New(client, redislock.Grace(period))
+	})
 }

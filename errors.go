@@ -60,8 +60,12 @@ var (
 	ErrClosed = errors.New("client closed")
 )
 
+// IsOutage reports whether err matches [ErrUnavailable] but not [ErrRefused], so that the store did not respond or
+// cannot accept writes. Only an outage justifies using another store or proceeding without a lock.
+func IsOutage(err error) bool { return driver.IsOutage(err) }
+
 // PausedError is an [ErrPaused] with a Reason for an operator, and an estimate of the Remaining time, or 0 if the store
-// has none.
+// has none. See [driver.PausedError] for the fields.
 type PausedError = driver.PausedError
 
 // DeadlockError is an [ErrDeadlock] that names the cycle.

@@ -1,4 +1,4 @@
-// Package docs_test checks the links and Go snippets in the repository's Markdown files.
+// Package docs_test checks the links and Go snippets in the repository's Markdown files, and the links in doc comments.
 package docs_test
 
 import (
@@ -20,27 +20,30 @@ var (
 	punctuationPattern = regexp.MustCompile(`[^\pL\pN _-]`)
 )
 
-// readPages returns the contents of all Markdown files, keyed by their path in the repository.
-func readPages(t *testing.T) map[string]string {
+// ignoredDirs contain installed or generated files.
+var ignoredDirs = []string{".git", ".tools", "build", "node_modules", "vendor"}
+
+// readFiles returns the contents of all files with the given extension, keyed by their path in the repository.
+func readFiles(t *testing.T, extension string) map[string]string {
 	t.Helper()
-	pages := map[string]string{}
+	files := map[string]string{}
 	err := fs.WalkDir(repository, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && slices.Contains([]string{".git", ".tools", "node_modules", "vendor"}, entry.Name()):
+		case entry.IsDir() && slices.Contains(ignoredDirs, entry.Name()):
 			return fs.SkipDir
-		case path.Ext(name) != ".md":
+		case path.Ext(name) != extension:
 			return nil
 		}
 		data, err := fs.ReadFile(repository, name)
-		pages[name] = string(data)
+		files[name] = string(data)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return pages
+	return files
 }
 
 // hasAnchor reports whether the page has a heading with the given anchor, as GitHub generates it.
@@ -51,7 +54,7 @@ func hasAnchor(page, anchor string) bool {
 }
 
 func TestLinks(t *testing.T) {
-	pages, linked := readPages(t), map[string]bool{}
+	pages, linked := readFiles(t, ".md"), map[string]bool{}
 	for name, page := range pages {
 		for _, link := range linkPattern.FindAllStringSubmatch(codePattern.ReplaceAllString(page, ""), -1) {
 			if strings.Contains(link[1], "://") {

@@ -31,7 +31,7 @@ func TestSnippets(t *testing.T) {
 	}
 	fset := token.NewFileSet()
 	packages := newImporter(t, fset)
-	for name, page := range readPages(t) {
+	for name, page := range readFiles(t, ".md") {
 		for _, match := range snippetPattern.FindAllStringSubmatchIndex(page, -1) {
 			line := 1 + strings.Count(page[:match[2]], "\n")
 			code := fmt.Sprintf("\n//line %s:%d\n%s", name, line, page[match[2]:match[3]])

@@ -22,7 +22,7 @@ var errOutcomeUnknown = fmt.Errorf("%w: a response was lost, so the outcome of t
 func uploadTime(size int) time.Duration { return transferTime * time.Duration(1+size>>20) }
 
 // Results implements [once.ResultProvider]. The records are kept in the daemon's store, where they are shared with
-// clients that connect to it directly. Results returns [driver.ErrUnsupported] if that store cannot keep them.
+// clients that connect to it directly. Results returns [holdfast.ErrUnsupported] if that store cannot keep them.
 func (s *Store) Results(ctx context.Context) (once.ResultStore, error) {
 	var info wire.ResultsInfo
 	if err := s.client.do(ctx, &call{path: "/v1/results", response: &info}); err != nil {

@@ -238,7 +238,7 @@ func (v *view) apply(deletion *clientv3.Event) {
 	}
 }
 
-// heldError returns the [driver.ErrHeld] for a contender that v blocks.
+// heldError returns the [holdfast.ErrHeld] for a contender that v blocks.
 func (v *view) heldError() error {
 	switch {
 	case v.holder != nil:

@@ -168,7 +168,7 @@ var (
 	errWaitCanceled   = errors.New("hazelcast: wait canceled")
 )
 
-// Is classifies the protocol's error codes. After [driver.ErrUnavailable], the outcome of the request is unknown.
+// Is classifies the protocol's error codes. After [holdfast.ErrUnavailable], the outcome of the request is unknown.
 func (e *serverError) Is(target error) bool {
 	switch e.code {
 	case 85, 89: // session expired, CP group destroyed

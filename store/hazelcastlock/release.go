@@ -51,7 +51,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	}
 }
 
-// Break implements [driver.Store]. It always returns [driver.ErrUnsupported].
+// Break implements [driver.Store]. It always returns [holdfast.ErrUnsupported].
 func (s *Store) Break(context.Context, *driver.BreakRequest) error {
 	return fmt.Errorf("%w: Hazelcast cannot release another client's lock", driver.ErrUnsupported)
 }

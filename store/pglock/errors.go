@@ -45,7 +45,7 @@ func contextError(ctx context.Context) error {
 }
 
 // classify adds the remedy to an error from pgx, if one is known, and marks a temporary error as
-// [driver.ErrUnavailable] or one of its refinements. It returns nil for nil.
+// [holdfast.ErrUnavailable] or one of its refinements. It returns nil for nil.
 func classify(err error) error {
 	if err == nil || errors.Is(err, driver.ErrUnavailable) {
 		return err

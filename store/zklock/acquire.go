@@ -13,7 +13,7 @@ import (
 // errDequeued means that a request must start over, because its node was removed or a concurrent call took over.
 var errDequeued = fmt.Errorf("%w: zookeeper: the queue entry was removed", driver.ErrUnavailable)
 
-// Acquire implements [driver.Store]. It returns [driver.ErrRefused] while the client's session is full.
+// Acquire implements [driver.Store]. It returns [holdfast.ErrRefused] while the client's session is full.
 func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
 	if err := info.Check(r); err != nil {

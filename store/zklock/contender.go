@@ -80,7 +80,7 @@ func (t *contenderTable) active(id string) *contender {
 }
 
 // add registers a new contender. It returns errDequeued if a concurrent call has registered one for the same request,
-// and [driver.ErrRefused] if the session has no room for another node.
+// and [holdfast.ErrRefused] if the session has no room for another node.
 func (t *contenderTable) add(c *contender) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

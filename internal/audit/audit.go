@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/creation"
+	"github.com/holdfast-go/holdfast/internal/autocreate"
 	"github.com/holdfast-go/holdfast/internal/deadlock"
 	"github.com/holdfast-go/holdfast/internal/lazystore"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
@@ -80,7 +80,7 @@ func Write(ctx context.Context, results driver.ResultStore, r *Record) error {
 // WriteDirect is like [Write] for a client of store. It does nothing if store is a [Daemon], which has made the record
 // itself, and returns an error matching [driver.ErrUnsupported] if the store has no result store.
 func WriteDirect(ctx context.Context, store driver.Store, r *Record) error {
-	ctx = creation.Allow(ctx) // the first record may need a table
+	ctx = autocreate.Allow(ctx) // the first record may need a table
 	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	store, err := lazystore.Underlying(ctx, store)

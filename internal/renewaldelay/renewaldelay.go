@@ -1,6 +1,6 @@
-// Package overdue lets a driver say what a renewal is waiting for. The client sends another renewal long before the
-// first one fails, so without that it would blame the server for every delay.
-package overdue
+// Package renewaldelay lets a driver say what a renewal is waiting for. The client sends another renewal long before
+// the first one fails, so without that it would blame the server for every delay.
+package renewaldelay
 
 import (
 	"context"

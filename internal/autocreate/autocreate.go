@@ -1,9 +1,9 @@
-// Package creation lets the commands that acquire nothing, such as holdfast ls, use a store without creating anything
+// Package autocreate lets the commands that acquire nothing, such as holdfast ls, use a store without creating anything
 // in it. A mistyped URL then gives an error, instead of an empty listing and a schema in somebody else's database.
 //
 // A store that is opened with a context from [Forbid] skips the checks that write. If it finds that its schema, root or
 // directory is missing, it returns [Unused].
-package creation
+package autocreate
 
 import (
 	"context"

@@ -1,5 +1,5 @@
-// Package reserved names the locks that Holdfast takes for its own purposes.
-package reserved
+// Package auxlock names the locks that Holdfast takes for its own purposes.
+package auxlock
 
 import (
 	"crypto/sha256"

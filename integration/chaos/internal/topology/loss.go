@@ -124,6 +124,12 @@ func (in *Injection) promoteStaleReplica() error {
 
 // doubleFailover fails back as soon as the old primary has rejoined as a replica.
 func (in *Injection) doubleFailover() error {
+	if _, ok := in.Cluster.(sentinel); ok {
+		// The old primary restarts as a primary, and a sentinel that has yet to hear of the failover may still name it. A
+		// client that finds it there enters an epoch from which the successor does not descend. It must report that as
+		// lost writes, so the rule requires a whole pause.
+		in.Record.MaxOutage = in.TTL + history.MaxOutageAfterGrace
+	}
 	if err := in.failOver(in.peers(), lagTime); err != nil {
 		return err
 	}

@@ -39,6 +39,11 @@ func runPrivate(ctx context.Context) error {
 	// Standard error and systemd's socket are the application's. Warnings reach its logger with the leases.
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	_ = os.Unsetenv("NOTIFY_SOCKET")
+	// A request passes through several goroutines. With more cores, each step wakes another thread, which costs more
+	// than one application's requests gain from running in parallel.
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(1)
+	}
 
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {

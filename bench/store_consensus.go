@@ -14,9 +14,9 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
-	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 	"github.com/holdfast-go/holdfast/store/hazelcastlock"
 )
 

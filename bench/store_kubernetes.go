@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/store/kubelock"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 )
 
 func TestKubernetes(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 

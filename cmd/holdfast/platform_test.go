@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/dirlock"
-	"github.com/holdfast-go/holdfast/internal/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 )
 
 // The tests in this file need no shell, so they run on every platform.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/s3test"
 )
 
 func TestS3(t *testing.T) {

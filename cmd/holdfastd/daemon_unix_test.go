@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 

@@ -5,7 +5,7 @@ package main
 import (
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 )
 
 func TestDefaultTTLFollowsGracePeriod(t *testing.T) {

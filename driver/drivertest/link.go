@@ -3,7 +3,7 @@ package drivertest
 import (
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 // A link is a route to all the servers, which one case can slow down, break and measure without affecting others.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 // clientsSurviveServerPause pauses the servers for longer than the TTL while a lock has a holder and a waiter.

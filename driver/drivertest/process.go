@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 )
 
 const jobEnv = "HOLDFAST_DRIVERTEST_JOB"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 )
 
 func TestRejectedClientCertificateIsNotHiddenByReset(t *testing.T) {

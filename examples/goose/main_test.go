@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 )
 
 func TestOneOfThreeReplicasMigrates(t *testing.T) {

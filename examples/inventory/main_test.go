@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 )
 
 func TestOnlyUnprotectedBuyersOversell(t *testing.T) {

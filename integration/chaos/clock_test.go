@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/topology"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 // clockEffects are the consequences of stepping a server's wall clock by an hour.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 )
 
 // slowCommits delays every commit that adds a row, which exposes a lock that is missing or released before the commit.

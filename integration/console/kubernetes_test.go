@@ -9,7 +9,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/store/kubelock"
 )
 

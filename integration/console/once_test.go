@@ -10,9 +10,9 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"

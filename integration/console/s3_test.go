@@ -9,8 +9,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/s3test"
 	"github.com/holdfast-go/holdfast/store/s3lock"
 )
 

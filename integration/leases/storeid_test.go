@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 const modelDir = "../../docs/development/decisions/009-failovers"

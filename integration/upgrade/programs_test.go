@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 // A version is a build of holdfast and holdfastd.

@@ -7,17 +7,17 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
-	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
-	"github.com/holdfast-go/holdfast/internal/testserver/memcachedtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/mongotest"
-	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/redistest"
-	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
-	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/memcachedtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mongotest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/s3test"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 )
 
 type store struct {

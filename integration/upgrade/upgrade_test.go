@@ -17,7 +17,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 var from = flag.String("from", "", "the `commit` to upgrade from")

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // floodHungDaemon starts 1,000 acquires on a TLS address that completes no connection. It returns the store and the

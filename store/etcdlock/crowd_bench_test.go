@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
 )
 
 // cpuTime returns the CPU time that this process and the server have used.

@@ -28,9 +28,9 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 

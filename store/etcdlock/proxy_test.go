@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/testserver/etcdtest"
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 // startProxy runs "etcd grpc-proxy" or "etcd gateway" in front of c.

@@ -17,9 +17,9 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver/certtest"
-	"github.com/holdfast-go/holdfast/internal/testserver/hazelcasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/hazelcasttest"
 )
 
 func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) hazelcasttest.Cluster {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 func TestRouterIsPolledAndWarnedAbout(t *testing.T) {

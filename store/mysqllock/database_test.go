@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // A slowConnector opens connections that take a second to close, as anything can in a process that is short of CPU.

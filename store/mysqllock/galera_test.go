@@ -10,8 +10,8 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/testserver/mysqltest"
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 // startGalera returns the members of a new cluster once all of them accept queries.

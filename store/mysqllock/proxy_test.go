@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/testserver"
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
 

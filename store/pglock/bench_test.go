@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 )
 
 // BenchmarkDistantStandby has two clients take 24 locks while every commit waits 40 ms for a synchronous standby.

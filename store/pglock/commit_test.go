@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/testserver/pgtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 

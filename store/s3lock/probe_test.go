@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 func isQuoted(etag string) bool { return strings.HasPrefix(etag, `"`) }

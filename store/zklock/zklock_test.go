@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 )
 
 // TestConformance uses an ensemble, where a client may read from a server that lags behind the leader.

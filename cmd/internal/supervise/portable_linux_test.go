@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/tier"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 // TestPortableBuild tests the code for macOS on Linux. It runs the tests of this package and of the CLI again, with

@@ -21,8 +21,8 @@ import (
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
-	"github.com/holdfast-go/holdfast/internal/storetest"
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 

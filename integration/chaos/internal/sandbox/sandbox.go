@@ -17,7 +17,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/holdfast-go/holdfast/internal/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 // Directories inside a sandbox, shared by all of its hosts.

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
-	"github.com/holdfast-go/holdfast/internal/testserver/kubetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
-	"github.com/holdfast-go/holdfast/internal/testserver/mongotest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mongotest"
 )
 
 func mongodbTopology() Topology {

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
-	"github.com/holdfast-go/holdfast/internal/testserver/s3test"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/s3test"
 	"github.com/holdfast-go/holdfast/store/s3lock"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/sandbox"
-	"github.com/holdfast-go/holdfast/internal/testserver/zktest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 )
 
 func zookeeperTopology() Topology {

@@ -39,7 +39,7 @@ func (a *app) printDetached(lockHandle string, deadline time.Time) error {
 		printJSON(a.out, lock)
 	} else {
 		name := strings.ReplaceAll(lock.Name, "'", `'\''`)
-		fmt.Fprintf(a.out, "HOLDFAST_HANDLE=%s\nHOLDFAST_TOKEN=%d\nHOLDFAST_NAME='%s'\n",
+		fmt.Fprintf(a.out, "HOLDFAST_HANDLE=%s\nHOLDFAST_FENCING_TOKEN=%d\nHOLDFAST_NAME='%s'\n",
 			lock.Handle, lock.Token, name)
 	}
 	return a.flushOutput()

@@ -24,6 +24,12 @@ func testHandles(e *env) {
 		wantExit(77, "status 75", "expires in 3h", "status 64", "free in 2h", "the handle no longer holds it's")
 }
 
+func TestAcquireAndRenewSetFencingToken(t *testing.T) {
+	newDaemonEnv(t).launch("bash", "-euc", `eval "$(holdfast acquire L)"; acquired=$HOLDFAST_FENCING_TOKEN
+		unset HOLDFAST_FENCING_TOKEN; eval "$(holdfast renew "$HOLDFAST_HANDLE")"
+		[ "$HOLDFAST_FENCING_TOKEN" -eq "$acquired" ]`).wantExit(0)
+}
+
 func TestRenewalKeepsHandleTTL(t *testing.T) {
 	newDaemonEnv(t).launch("bash", "-ec", `eval "$(holdfast acquire --ttl 20s L)"; export HOLDFAST_HANDLE
 		holdfast renew; holdfast show --json L; holdfast renew --json; holdfast release; holdfast show L`).

@@ -23,7 +23,7 @@ const (
 // [NewSQLStore] to obtain one. To implement one, see [driver.ResultStore].
 type ResultStore = driver.ResultStore
 
-// Entry is a key yielded by a [ResultStore]'s Scan.
+// Entry is a key yielded by a [ResultStore]'s Scan. See [driver.ResultEntry] for the fields.
 type Entry = driver.ResultEntry
 
 // ResultProvider is implemented by lock stores that can keep results alongside their locks.

@@ -74,24 +74,29 @@ class Timers:
             thread.join(0.01)  # briefly, because it goes on if another thread sets a timer meanwhile
 
     def _run(self) -> None:
-        while True:
-            with self._mutex:
-                if not self._due:
-                    self._running = False
-                    return
-                time = now()
-                timers = self._due.copy()  # a finalizer that releases a lease can run during any allocation
-                due = [function for function, when in timers.items() if when <= time]
-                for function in due:
-                    self._due.pop(function, None)
-                self._wake = Signal()
-                self._wake_at = min(min(timers.values()), time + MAX_SLEEP)
-            for function in due:
-                try:
-                    function()
-                except Exception:
-                    self._logger.exception("a timer failed")
+        # The thread must refer to no canceled timer while it sleeps, or that would keep a dropped client's connections.
+        while self._call_due():
             run(BLOCKING.wait([self._wake], self._wake_at - now()))
+
+    def _call_due(self) -> bool:
+        """Call the functions that are due, and plan the next wake-up. Return False if the thread must end instead."""
+        with self._mutex:
+            if not self._due:
+                self._running = False
+                return False
+            time = now()
+            timers = self._due.copy()  # a finalizer that releases a lease can run during any allocation
+            due = [function for function, when in timers.items() if when <= time]
+            for function in due:
+                self._due.pop(function, None)
+            self._wake = Signal()
+            self._wake_at = min(min(timers.values()), time + MAX_SLEEP)
+        for function in due:
+            try:
+                function()
+            except Exception:
+                self._logger.exception("a timer failed")
+        return True
 
 
 class Workers:

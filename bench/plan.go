@@ -56,10 +56,10 @@ var sections = []*section{
 		accepts: func(l *library) bool { return l.renewsLeases },
 	},
 	{name: "election", measure: measureElection, clients: []int{3}, parallel: true, stores: []*store{&kubernetes}},
-	{name: "apps", apps: &appWorkload{}, clients: []int{1, 16}, stores: languages, accepts: pollsAtDefaultRate},
+	{name: "apps", apps: &appWorkload{}, clients: []int{1, 16}, stores: languages, accepts: hasDefaultWait},
 	{
 		name: "apps-remote", apps: &appWorkload{roundTrip: time.Millisecond}, clients: []int{1},
-		stores: languages, accepts: pollsAtDefaultRate,
+		stores: languages, accepts: hasDefaultWait,
 	},
 	{name: "apps-contended", apps: &appWorkload{contended: true}, clients: []int{4}, stores: languages},
 }

@@ -26,6 +26,7 @@ type appLibrary struct {
 	arg          string        // its name in the application
 	sharedDaemon bool          // it gets a daemon's URL instead of that of Redis
 	retry        time.Duration // between attempts, or zero for its default
+	waitVariant  bool          // it is measured only under contention
 }
 
 // fastRetry is about the mean delay that a [backoff] gives to four contenders.
@@ -41,10 +42,11 @@ var (
 
 // pollingFast returns the variant of a library that retries after fastRetry.
 func pollingFast(l *library) *library {
-	return &library{name: fmt.Sprintf("%s (%v)", l.name, fastRetry), app: appLibrary{arg: l.app.arg, retry: fastRetry}}
+	app := appLibrary{arg: l.app.arg, retry: fastRetry, waitVariant: true}
+	return &library{name: fmt.Sprintf("%s (%v)", l.name, fastRetry), app: app}
 }
 
-func pollsAtDefaultRate(l *library) bool { return l.app.retry == 0 }
+func hasDefaultWait(l *library) bool { return !l.app.waitVariant }
 
 // The languages take the place of stores in their sections. All of them use Redis.
 var languages = []*store{
@@ -68,8 +70,12 @@ var languages = []*store{
 	},
 	{
 		name: "java", title: "Java",
-		language:  &language{dir: "java", command: []string{"java", "-cp", ".:lib/*", "App"}, warmUp: 20 * time.Second},
-		libraries: []*library{privateDaemonClient, sharedDaemonClient, {name: "Redisson", app: appLibrary{arg: "redisson"}}},
+		language: &language{dir: "java", command: []string{"java", "-cp", ".:lib/*", "App"}, warmUp: 20 * time.Second},
+		libraries: []*library{
+			privateDaemonClient, sharedDaemonClient,
+			{name: "Redisson", app: appLibrary{arg: "redisson"}},
+			{name: "Redisson (fair)", app: appLibrary{arg: "redisson-fair", waitVariant: true}},
+		},
 	},
 	{
 		name: "php", title: "PHP",

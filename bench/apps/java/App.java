@@ -54,7 +54,8 @@ public class App {
     config.useSingleServer().setAddress(url);
     var redisson = Redisson.create(config);
     return name -> {
-      var lock = redisson.getLock(name);
+      var lock =
+          library.equals("redisson-fair") ? redisson.getFairLock(name) : redisson.getLock(name);
       lock.lock();
       return lock::unlock;
     };

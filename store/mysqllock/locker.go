@@ -84,9 +84,13 @@ const rollbackSQL = "ROLLBACK AND NO CHAIN NO RELEASE"
 type rowLocker struct{}
 
 func (rowLocker) lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uint64, error) {
-	statements := a.verifySQL() + fmt.Sprintf("SET %s, innodb_lock_wait_timeout = %d, @holdfast = 0; START TRANSACTION; "+
-		"SELECT %s 1 INTO @holdfast FROM holdfast_rows WHERE name = %s AND @holdfast_current FOR UPDATE",
-		a.settings, max(a.waitSeconds, 1), waitTag(a.Request), literal(a.Name))
+	// A locking read of a missing row would lock the gap around it until the rollback, and so block the first use of
+	// other names. READ COMMITTED has no gap locks, but a server with binlog_format=STATEMENT rejects the read there.
+	row := "FROM holdfast_rows WHERE name = " + literal(a.Name)
+	statements := a.verifySQL() + "SELECT COUNT(*) INTO @holdfast_exists " + row + "; "
+	statements += fmt.Sprintf("SET %s, innodb_lock_wait_timeout = %d, @holdfast = 0; START TRANSACTION; "+
+		"SELECT %s 1 INTO @holdfast %s AND @holdfast_exists AND @holdfast_current FOR UPDATE",
+		a.settings, max(a.waitSeconds, 1), waitTag(a.Request), row)
 	if a.waitSeconds == 0 {
 		statements += " NOWAIT"
 	}

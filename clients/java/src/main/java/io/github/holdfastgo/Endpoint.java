@@ -29,4 +29,10 @@ interface Endpoint {
 
   /** Frees what a closed client no longer needs, and may block. A late release can still follow. */
   default void close() {}
+
+  /** Keeps a private daemon running, even after {@link #close}, until {@link #release}. */
+  default void retain() {}
+
+  /** Undoes one {@link #retain}, without blocking. */
+  default void release() {}
 }

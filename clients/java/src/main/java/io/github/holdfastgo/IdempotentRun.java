@@ -143,8 +143,13 @@ public final class IdempotentRun implements AutoCloseable {
   @Override
   public void close() {
     boolean hadEnded = ended.getAndSet(true);
-    if (!hadEnded) {
+    if (hadEnded) {
+      return;
+    }
+    try {
       lease.close();
+    } finally {
+      lease.hold.endRun();
     }
   }
 
@@ -158,6 +163,7 @@ public final class IdempotentRun implements AutoCloseable {
     } finally {
       lease.releaseQuietly(); // does nothing unless the report failed before its request
       lease.hold.unregister();
+      lease.hold.endRun();
     }
   }
 

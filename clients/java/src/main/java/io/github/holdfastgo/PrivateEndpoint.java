@@ -7,11 +7,12 @@ import java.util.concurrent.CompletableFuture;
 
 /**
  * One client's way to a store, through the private daemon that all clients of the store's URL
- * share. The first request starts the daemon, and the last client to close ends it.
+ * share. The first request starts the daemon. It ends with its last user, which is an open client
+ * or a run that has yet to report its outcome.
  */
 final class PrivateEndpoint implements Endpoint {
   // Both are by the store's URL. LOCK guards them, and the mutable fields of every instance.
-  private static final Map<String, Integer> OPEN_CLIENTS = new HashMap<>();
+  private static final Map<String, Integer> USERS = new HashMap<>();
   private static final Map<String, PrivateDaemon> DAEMONS = new HashMap<>();
   private static final Object LOCK = new Object();
 
@@ -21,9 +22,7 @@ final class PrivateEndpoint implements Endpoint {
 
   PrivateEndpoint(String store) {
     this.store = store;
-    synchronized (LOCK) {
-      OPEN_CLIENTS.merge(store, 1, Integer::sum);
-    }
+    retain(); // until the client is closed
   }
 
   @Override
@@ -65,27 +64,45 @@ final class PrivateEndpoint implements Endpoint {
 
   @Override
   public void close() {
-    PrivateDaemon daemon = leave();
+    PrivateDaemon daemon;
+    synchronized (LOCK) {
+      if (!closed) {
+        closed = true;
+        stopped = removeUser();
+      }
+      daemon = stopped;
+    }
     if (daemon != null) {
       daemon.stop();
       daemon.awaitExit();
     }
   }
 
-  /** Marks the client as closed. If it was the store's last, returns the daemon to end, or null. */
-  private PrivateDaemon leave() {
+  @Override
+  public void retain() {
     synchronized (LOCK) {
-      if (closed) {
-        return stopped;
-      }
-      closed = true;
-      OPEN_CLIENTS.compute(store, (url, clients) -> clients == 1 ? null : clients - 1);
+      USERS.merge(store, 1, Integer::sum);
+    }
+  }
+
+  @Override
+  public void release() {
+    PrivateDaemon daemon = removeUser();
+    if (daemon != null) {
+      daemon.stop();
+    }
+  }
+
+  /** Returns the daemon to end if this was the store's last user, and otherwise null. */
+  private PrivateDaemon removeUser() {
+    synchronized (LOCK) {
+      USERS.compute(store, (url, users) -> users == 1 ? null : users - 1);
       PrivateDaemon daemon = DAEMONS.get(store);
       // A failed start stays on record, or a client for each call would start daemons in a loop.
-      if (!OPEN_CLIENTS.containsKey(store) && daemon != null && !daemon.failedToStart()) {
-        stopped = DAEMONS.remove(store);
+      if (USERS.containsKey(store) || daemon == null || daemon.failedToStart()) {
+        return null;
       }
-      return stopped;
+      return DAEMONS.remove(store);
     }
   }
 

@@ -1,0 +1,187 @@
+//go:build integration
+
+package clients_test
+
+// These scenarios close the client of a store's URL while a once or a job is running. Each has its own kind of last
+// run, because any run keeps the daemon for all the others.
+
+import (
+	"fmt"
+	"maps"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+var jobSchedule = fields{"hold_at_least_ms": 1000}
+
+// closeDuringRun closes the client from another caller, and returns the daemon, which must have stayed.
+func (a *privateApp) closeDuringRun() (pid int) {
+	a.t.Helper()
+	pid = a.onlyDaemon()
+	a.as("closer").call(success, "close")
+	if after := a.onlyDaemon(); after != pid {
+		a.t.Fatalf("daemon after the close = %d, want %d", after, pid)
+	}
+	return pid
+}
+
+// awaitExit waits until the daemon has exited and has been reaped, while the application is still running.
+func (a *privateApp) awaitExit(pid int) {
+	a.t.Helper()
+	waitFor(a.t, "the daemon to exit", func() bool { return readProc(pid, "status") == "" })
+	a.awaitNothingLeft()
+}
+
+// replay asks a shared daemon for the key's result, and waits for the key's lock if necessary.
+func (s *scenario) replay() any {
+	s.Helper()
+	request, stored := maps.Clone(s.key), reply{}
+	request["wait_ms"] = 30_000
+	servers.second.post(s.T, "/v1/once/begin", request, &stored)
+	return stored.Result
+}
+
+func (s *scenario) expectJobOutcome(want jobs.Outcome) {
+	s.Helper()
+	client, err := daemonlock.Open(s.Context(), "holdfast://"+servers.second.Addr(), nil)
+	must(s.T, err)
+	defer client.Close()
+	job, err := jobs.New(client, nil).Get(s.Context(), s.name)
+	must(s.T, err)
+	s.equal("outcome", job.Runs[0].Outcome, want)
+}
+
+func onceEndsAfterClose(s *scenario) {
+	app := s.startPrivateApp(sharedStoreURL())
+	failing, withdrawn := fields{"key": s.id + "/failing"}, fields{"key": s.id + "/withdrawn"}
+	s.begin(app.driver, withShortTTL)
+	s.begin(app.as("failing"), atMostOnce, failing)
+	s.begin(app.as("withdrawn"), atMostOnce, withdrawn)
+	pid := app.closeDuringRun()
+	app.call("lost", "check")
+	app.as("late").call("closed", "once", s.key, fields{"key": s.id + "/late"})
+	app.as("failing").call("thrown", "throw")
+	app.as("withdrawn").call("thrown", "throw", fields{"no_effect": true})
+	s.awaitContenders(0, 0) // nothing renews the lease
+	s.equal("daemon", app.onlyDaemon(), pid)
+
+	s.equal("reply", app.call(success, "return", fields{"result": "paid"}), reply{Result: "paid"})
+	app.awaitExit(pid)
+	app.call(success, "open", patient)
+	s.equal("replay", app.call(success, "once", s.key, noWait), reply{Result: "paid"})
+	s.equal("code", app.call("conflict", "once", s.key, noWait, atMostOnce, failing).Code, "interrupted")
+	s.begin(app.driver, noWait, atMostOnce, withdrawn)
+}
+
+// The client has no lease left when it is closed.
+func releasedOnceEndsAfterClose(s *scenario) {
+	app := s.startPrivateApp(sharedStoreURL())
+	s.begin(app.driver)
+	app.call(success, "release")
+	pid := app.closeDuringRun()
+	app.call(success, "return", fields{"result": "paid"})
+	app.awaitExit(pid)
+	s.equal("replay", s.replay(), "paid")
+}
+
+func supersededOnceEndsAfterClose(s *scenario) {
+	app, other := s.startPrivateApp(sharedStoreURL()), s.connect()
+	s.begin(app.driver)
+	pid := app.closeDuringRun()
+	s.breakLock()
+	s.begin(other)
+	other.call(success, "return", fields{"result": "second"})
+	app.call("lost", "return", fields{"result": "first"})
+	app.awaitExit(pid)
+	s.equal("replay", s.replay(), "second")
+}
+
+// The daemon must outlast the retries of a report, whether the call makes them or leaves them to the background.
+func onceEndsDuringOutageAfterClose(s *scenario) {
+	relay := storetest.NewRelay(s.T, servers.redis.Addr())
+	app := s.startPrivateApp("redis://" + relay.Addr() + "?grace=0")
+	s.begin(app.driver)
+	pid := app.closeDuringRun()
+	resume := relay.Refuse()
+	app.send("return", fields{"result": "paid"})
+	<-time.After(3 * time.Second) // if no attempt has failed by then, the test is merely weaker
+	resume()
+	if r := app.receive(); r.Error != success && r.Error != "unavailable" {
+		s.Errorf("reply = %+v, want success or an outage", r)
+	}
+	app.awaitExit(pid)
+	s.equal("replay", s.replay(), "paid")
+}
+
+func jobEndsAfterClose(s *scenario) {
+	app := s.startPrivateApp(sharedStoreURL())
+	app.enter("run_job", s.lock, jobSchedule)
+	pid := app.closeDuringRun()
+	app.call("lost", "return")
+	app.awaitExit(pid)
+	s.expectJobOutcome(jobs.Failed)
+	s.expectContenders(0, 0)
+}
+
+func releasedJobEndsAfterClose(s *scenario) {
+	app := s.startPrivateApp(sharedStoreURL())
+	app.enter("run_job", s.lock, jobSchedule)
+	app.call(success, "release")
+	pid := app.closeDuringRun()
+	app.call("thrown", "throw")
+	app.awaitExit(pid)
+	s.expectJobOutcome(jobs.Failed)
+}
+
+// Runs that have ended in any way, before the close or because of it, leave it to end the daemon as usual.
+func runsEndDuringClose(s *scenario) {
+	app := s.startPrivateApp(sharedStoreURL())
+	for i, ending := range []string{"return", "return_unencodable", "throw"} {
+		s.begin(app.driver, fields{"key": fmt.Sprint(s.id, i)})
+		app.send(ending)
+		app.receive()
+	}
+	app.call(success, "once", fields{"key": s.id + "0"}) // a replay
+
+	job := s.other("/job")
+	s.begin(app.driver)
+	app.as("job").enter("run_job", job.lock, jobSchedule)
+	app.as("rival").call(success, "run_job", job.lock, jobSchedule) // skipped
+	callers := []*driver{app.driver, app.as("job")}
+	for _, caller := range callers {
+		caller.send("await_loss")
+		caller.send("throw")
+	}
+	pid := app.onlyDaemon()
+	app.as("closer").call(success, "close")
+	s.equal("status of the daemon after the close", readProc(pid, "status"), "")
+	for _, caller := range callers {
+		caller.expect(success)
+		caller.expect("thrown")
+	}
+	job.expectJobOutcome(jobs.Failed)
+}
+
+func runSharesDaemonWithLaterClients(s *scenario) {
+	app := s.startPrivateApp(sharedStoreURL())
+	first, second := app.as("first"), app.as("second")
+	s.begin(first)
+	s.begin(second, fields{"key": s.id + "/second"})
+	pid := app.closeDuringRun()
+
+	// The end of a run spares another client's daemon, and that client's close spares another run's.
+	app.call(success, "open", patient)
+	first.call(success, "return")
+	app.call(success, "inspect", named(s.name))
+	s.equal("daemon", app.closeDuringRun(), pid)
+
+	// Not even a run makes a closed client start a daemon.
+	must(s.T, syscall.Kill(pid, syscall.SIGKILL))
+	waitFor(s.T, "the daemon to die", func() bool { return len(app.daemons()) == 0 })
+	second.call("closed", "return")
+	app.awaitExit(pid)
+}

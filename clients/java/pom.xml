@@ -58,11 +58,16 @@
             <arg>-Xlint:all,-try</arg>
             <arg>-Xdoclint:all,-missing</arg>
           </compilerArgs>
+          <!-- The tests need JDK modules and libraries that the client's module does not read. -->
+          <useModulePath>false</useModulePath>
         </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.3</version>
+        <configuration>
+          <useModulePath>false</useModulePath>
+        </configuration>
       </plugin>
     </plugins>
   </build>

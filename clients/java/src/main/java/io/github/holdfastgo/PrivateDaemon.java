@@ -34,7 +34,12 @@ final class PrivateDaemon {
   /** ENOENT or EACCES. Only the message tells them from a shortage of processes or descriptors. */
   private static final Pattern NOT_INSTALLED = Pattern.compile("error(=|: )(2|13)\\b");
 
-  private record Greeting(String socket, String error, boolean unavailable) {}
+  /** Not a record, which Gson before 2.10 cannot decode. */
+  private static final class Greeting {
+    String socket;
+    String error;
+    boolean unavailable;
+  }
 
   private final CompletableFuture<Process> process = new CompletableFuture<>();
 
@@ -92,11 +97,24 @@ final class PrivateDaemon {
     } catch (IOException | RuntimeException | Error e) {
       endProcess(); // first, so that there is never a second daemon
       restartAt = Time.now() + RESTART_DELAY_MILLIS;
-      ready.completeExceptionally(
-          e instanceof HoldfastException ? e : new ConnectException(e.getMessage()));
+      ready.completeExceptionally(startFailure(e));
     } finally {
       exited.countDown();
     }
+  }
+
+  /** Only a failure that can pass counts as an outage, because an unlimited wait retries those. */
+  private static Exception startFailure(Throwable cause) {
+    // The JVM also reports a shortage of threads as one of memory.
+    if (cause instanceof IOException || cause instanceof OutOfMemoryError) {
+      return new ConnectException(cause.getMessage());
+    }
+    if (cause instanceof HoldfastException refusal) {
+      return refusal;
+    }
+    return new HoldfastException(
+        "cannot start the private daemon: " + cause + "; check the versions of holdfastd and Gson",
+        cause);
   }
 
   private static Process spawn(String store) throws IOException {
@@ -120,13 +138,13 @@ final class PrivateDaemon {
       throw new IOException("holdfastd exited; check its version");
     }
     Greeting greeting = new Gson().fromJson(line, Greeting.class);
-    if (greeting.unavailable()) {
-      throw new IOException(greeting.error());
+    if (greeting.unavailable) {
+      throw new IOException(greeting.error);
     }
-    if (greeting.error() != null) {
-      throw new HoldfastException(greeting.error());
+    if (greeting.error != null) {
+      throw new HoldfastException(greeting.error);
     }
-    return Path.of(greeting.socket());
+    return Path.of(greeting.socket);
   }
 
   /** Blocks until the daemon has been stopped or has died, and nothing is left of it. */

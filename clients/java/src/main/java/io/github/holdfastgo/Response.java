@@ -14,7 +14,18 @@ record Response(JsonObject body, long sent, long received) {
   private static final Gson GSON = new Gson();
   private static final Set<Integer> TEMPORARY = Set.of(408, 421, 429, 502, 503, 504);
 
-  private record Problem(String detail, String holder, String code, List<HeldLock> cycle) {}
+  // These are not records, which Gson before 2.10 cannot decode.
+  private static final class Problem {
+    String detail;
+    String holder;
+    String code;
+    List<Step> cycle = List.of();
+  }
+
+  private static final class Step {
+    String name;
+    String holder;
+  }
 
   /** Decodes a response, or throws the exception for its status. */
   static Response decode(String url, Reply reply, long sent) {
@@ -41,17 +52,18 @@ record Response(JsonObject body, long sent, long received) {
               message + "; check that the URL points to holdfastd", status, null);
     }
     if (TEMPORARY.contains(status)) {
-      boolean paused = "paused".equals(problem.code());
-      return new UnavailableException(status, message + ": " + problem.detail(), paused);
+      boolean paused = "paused".equals(problem.code);
+      return new UnavailableException(status, message + ": " + problem.detail, paused);
     }
-    if ("deadlock".equals(problem.code())) {
-      return new DeadlockException(problem.cycle() == null ? List.of() : problem.cycle());
+    if ("deadlock".equals(problem.code)) {
+      return new DeadlockException(
+          problem.cycle.stream().map(step -> new HeldLock(step.name, step.holder)).toList());
     }
     return switch (status) {
-      case 409 -> new ConflictException(problem.detail(), problem.code(), null);
-      case 410 -> new LockLostException(problem.detail(), null);
-      case 423 -> new LockHeldException(problem.detail(), problem.holder());
-      default -> new HoldfastException(problem.detail(), status, null);
+      case 409 -> new ConflictException(problem.detail, problem.code, null);
+      case 410 -> new LockLostException(problem.detail, null);
+      case 423 -> new LockHeldException(problem.detail, problem.holder);
+      default -> new HoldfastException(problem.detail, status, null);
     };
   }
 

@@ -1,0 +1,13 @@
+/** Distributed locks and idempotent execution; see {@link io.github.holdfastgo.HoldfastClient}. */
+module io.github.holdfastgo {
+  requires java.net.http;
+  requires transitive com.google.gson;
+  requires static net.javacrumbs.shedlock.core; // if transitive, every user would need it
+
+  exports io.github.holdfastgo;
+  exports io.github.holdfastgo.shedlock;
+  exports io.github.holdfastgo.testing;
+
+  opens io.github.holdfastgo to
+      com.google.gson; // which decodes the daemon's messages
+}

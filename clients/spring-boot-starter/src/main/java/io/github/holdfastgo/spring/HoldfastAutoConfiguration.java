@@ -32,6 +32,9 @@ import org.springframework.util.StringUtils;
  * Provides a {@link HoldfastClient} and enables {@link Locked} and {@link Idempotent}. It adds a
  * health indicator, a ShedLock provider and a Spring Integration lock registry if their libraries
  * are present. The application's own bean replaces any of these. Startup contacts no daemon.
+ *
+ * <p>When the context ends, it closes each client after the application's beans, unless the
+ * client's bean names a destroy method.
  */
 @AutoConfiguration(
     afterName = {
@@ -68,6 +71,12 @@ public final class HoldfastAutoConfiguration {
       builder.timeout(properties.timeout());
     }
     return builder.build();
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static ClientCloser holdfastClientCloser() {
+    return new ClientCloser();
   }
 
   @Bean

@@ -1,6 +1,5 @@
 package io.github.holdfastgo.spring;
 
-import io.github.holdfastgo.HoldfastClient;
 import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Set;
@@ -13,10 +12,8 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.ComposablePointcut;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcher;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.beans.factory.support.AbstractBeanDefinition;
-import org.springframework.beans.factory.support.MergedBeanDefinitionPostProcessor;
-import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.core.MethodClassKey;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.Ordered;
@@ -27,7 +24,7 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils.MethodFilter;
 
 /** Connects annotated methods and transaction managers to {@link Call}. */
-final class HoldfastPostProcessor implements MergedBeanDefinitionPostProcessor, PriorityOrdered {
+final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered {
   /**
    * Outside the transaction advice, so that a waiting call occupies no database connection, and
    * inside Spring Security's, so that a replay is authorized like any other call.
@@ -46,21 +43,6 @@ final class HoldfastPostProcessor implements MergedBeanDefinitionPostProcessor, 
   @Override
   public int getOrder() {
     return Ordered.LOWEST_PRECEDENCE;
-  }
-
-  /**
-   * Keeps Spring from closing a client, unless its bean names a destroy method. No order of beans
-   * would be safe: a thread pool may wait for its tasks in its own destroy method, and does not
-   * depend on the beans that they call.
-   */
-  @Override
-  public void postProcessMergedBeanDefinition(RootBeanDefinition bean, Class<?> type, String name) {
-    String destroyMethod = bean.getDestroyMethodName();
-    boolean inferred =
-        destroyMethod == null || destroyMethod.equals(AbstractBeanDefinition.INFER_METHOD);
-    if (inferred && HoldfastClient.class.isAssignableFrom(type)) {
-      bean.setDestroyMethodName("");
-    }
   }
 
   @Override

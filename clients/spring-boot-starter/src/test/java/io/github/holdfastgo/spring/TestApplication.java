@@ -1,11 +1,13 @@
 package io.github.holdfastgo.spring;
 
+import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.Lease;
 import io.github.holdfastgo.LockLostException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.Callable;
@@ -46,6 +48,17 @@ final class TestApplication {
   }
 
   private TestApplication() {}
+
+  /** Returns the private daemon of this JVM, which must have exactly one. */
+  static ProcessHandle privateDaemon() {
+    List<ProcessHandle> daemons =
+        ProcessHandle.current()
+            .children()
+            .filter(child -> child.info().commandLine().orElse("").endsWith("--private"))
+            .toList();
+    assertThat(daemons).hasSize(1);
+    return daemons.get(0);
+  }
 
   @Configuration(proxyBeanMethods = false)
   @EnableAutoConfiguration

@@ -44,7 +44,19 @@ func TTLWarning(info *driver.Info, ttl time.Duration) string {
 		return ""
 	}
 	return fmt.Sprintf("the TTL of %v exceeds the grace period of %v, so a restart or failover that loses the lock "+
-		"can give it two holders; shorten the TTL, or raise grace= in every client's store URL", ttl, info.Grace)
+		"can give it two holders. A renewed lock needs no long TTL, however long its work takes: use %[2]v or less. "+
+		"If nothing renews the lock, keep its TTL longer than the work, and either accept the risk or set grace=%[1]v, "+
+		"or your longest TTL, in the store URL of every client and daemon. %[3]s", ttl, info.Grace, priceOfGrace(info, ttl))
+}
+
+// priceOfGrace returns a sentence that says what it costs to put the given grace period in the store's URL.
+func priceOfGrace(info *driver.Info, period time.Duration) string {
+	occasion := "every start or promotion, including the first"
+	if info.Pauses == "" { // the store can tell by itself whether locks may have been lost
+		occasion = "a restart or failover that can lose locks"
+	}
+	return fmt.Sprintf("The price is that a server then grants no lock for %v after %s.",
+		period+driver.GraceMargin, occasion)
 }
 
 // ClassWarning returns the announcement of a lowered class, with its reasons, or "" if the class was not lowered.
@@ -86,7 +98,9 @@ func PauseWarning(info *driver.Info) string {
 		return ""
 	}
 	return fmt.Sprintf("If a restart or failover loses a lock and no running client reports that, the lock can have two "+
-		"holders. Add grace=%v, or your longest TTL, to the store URL of every client and daemon.", info.Grace)
+		"holders. A renewed lock needs no long TTL, so a short grace period can protect it. Add grace=%v, or your "+
+		"longest TTL, to the store URL of every client and daemon. %s A longer period lengthens that pause.",
+		info.Grace, priceOfGrace(info, info.Grace))
 }
 
 // Binds reports whether h ends with its connection, so that its renewals must be neither hedged nor canceled.

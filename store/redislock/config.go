@@ -39,6 +39,7 @@ type config struct {
 	options    options
 
 	login, sentinelLogin loginFunc
+	userOnly             bool // the URL has a user name before its host, and no password anywhere
 	tls                  *tls.Config
 	clientName           string
 	resp2                bool
@@ -161,7 +162,8 @@ func (c *config) parseLogin(u *dsn.URL) {
 		user, password, err := login()
 		return cmp.Or(queryUser, user), cmp.Or(queryPassword, password), err
 	}
-	_, password, _ := login()
+	user, password, _ := login()
+	c.userOnly = user != "" && password == "" && queryPassword == ""
 	twoPasswords := password != "" && queryPassword != ""
 	if c.topology != sentinel {
 		if twoPasswords {

@@ -92,11 +92,15 @@ func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, l
 }
 
 // explainHandleError rewords ErrLost and returns other errors, including nil, unchanged.
-func explainHandleError(err error) error {
+func (a *app) explainHandleError(err error, lockHandle string) error {
 	e, ok := errors.AsType[*holdfast.Error](err)
 	if !ok || !errors.Is(err, holdfast.ErrLost) {
 		return err
 	}
 	text := fmt.Sprintf("the handle no longer holds %s: the lock expired, or was released or broken", printable(e.Name))
+	if handle.IncludesPrefix(lockHandle, a.prefix) {
+		text = fmt.Sprintf("the handle does not hold %s, but may still hold %s: a handle from a client library has its "+
+			"prefix already, and needs no --prefix or HOLDFAST_PREFIX", printable(a.prefix+e.Name), printable(e.Name))
+	}
 	return &message{Exit: exitLost, Event: "lost", Name: e.Name, Text: text}
 }

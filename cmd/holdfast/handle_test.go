@@ -4,10 +4,13 @@ package main
 
 import (
 	"encoding/json"
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -68,4 +71,33 @@ func TestHandleCommandsDoNotAdopt(t *testing.T) {
 		t.Errorf("renew printed %+v, want L with token %d", renewed, lease.Token())
 	}
 	e.start("release", "--prefix", "p/", lock.Handle).wantExit(0)
+}
+
+// The daemon's lease IDs, which the client libraries use as handles, contain the full name.
+func TestHandleThatIncludesPrefix(t *testing.T) {
+	e := newDaemonEnv(t)
+	const advice = "needs no --prefix"
+	response, err := http.Post("http"+strings.TrimPrefix(e.store, "holdfast")+"/v1/acquire", "application/json",
+		strings.NewReader(`{"name": "shop/L", "ttl_ms": 600000}`))
+	noError(t, err)
+	defer response.Body.Close()
+	var lease wire.Lease
+	noError(t, json.NewDecoder(response.Body).Decode(&lease))
+
+	for _, command := range []string{"renew", "release"} {
+		for _, prefix := range []string{"shop/", "other/"} {
+			output := e.start(command, "--prefix", prefix, lease.ID).wantExit(77, advice)
+			e.wantWithout(output, "expired", lease.ID)
+		}
+	}
+	var renewed detachedLock
+	noError(t, json.Unmarshal([]byte(e.start("renew", "--json", lease.ID).wantExit(0)), &renewed))
+	e.start("release", "--prefix", "shop/", renewed.Handle).wantExit(77, advice)
+	e.start("release", lease.ID).wantExit(0)
+	e.wantWithout(e.start("release", lease.ID).wantExit(77, "expired"), advice)
+
+	var own detachedLock
+	noError(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "shop/", "L").wantExit(0)), &own))
+	e.start("release", "--prefix", "shop/", own.Handle).wantExit(0)
+	e.wantWithout(e.start("release", "--prefix", "shop/", own.Handle).wantExit(77, "expired"), advice)
 }

@@ -34,9 +34,9 @@ func (a *app) renew(cmd *cobra.Command, args []string, o *renewOptions) error {
 		return err
 	}
 	defer c.disconnect()
-	lockHandle, deadline, err := c.RenewHandle(a.ctx, lockHandle, o.ttl)
+	renewed, deadline, err := c.RenewHandle(a.ctx, lockHandle, o.ttl)
 	if err != nil {
-		return explainHandleError(err)
+		return a.explainHandleError(err, lockHandle)
 	}
-	return a.printDetached(lockHandle, deadline)
+	return a.printDetached(renewed, deadline)
 }

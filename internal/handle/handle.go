@@ -47,3 +47,16 @@ func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
 	h.Token, handOffs = token.Unpack(p.Token)
 	return h, handOffs, nil
 }
+
+// IncludesPrefix reports whether it looks like a mistake to use a handle with a client's prefix, because the name in
+// the handle is complete already. That is certain for a daemon's lease ID, and likely if the name begins with the
+// prefix. Use it only to explain why the lock was not found.
+func IncludesPrefix(s, prefix string) bool {
+	h, _, err := Parse(s)
+	if err != nil || prefix == "" {
+		return false
+	}
+	origin := OriginOf(s)
+	isLeaseID := !origin.GrantedAt.IsZero() || origin.Store != ""
+	return isLeaseID || strings.HasPrefix(h.Name, prefix)
+}

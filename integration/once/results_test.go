@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"math"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -106,6 +107,42 @@ func TestExpiredRowsAreDeleted(t *testing.T) {
 		}
 		a.wantInt(t, "SELECT COUNT(*) FROM holdfast_once", writes)
 	})
+}
+
+// When a sweep names a large share of a table's rows, MySQL prefers to scan the table. It would lock every row on its
+// way, and keep those locks while it waits for the open transaction.
+func TestSweepDoesNotWaitForOpenTransaction(t *testing.T) {
+	forServers(t, func(t *testing.T, a *app) {
+		sweepBesideTransaction(t, a, 1000) // small enough for MariaDB to scan
+		sweepBesideTransaction(t, a, 500)  // and for MySQL
+	}, "MySQL", "MariaDB")
+}
+
+// sweepBesideTransaction fills the table with rows of which half have expired, and waits inside a transaction until
+// other calls have deleted those.
+func sweepBesideTransaction(t *testing.T, a *app, size int) {
+	t.Helper()
+	rows := make([]string, size)
+	for i := range rows {
+		expiresAt := i % 2 * math.MaxInt32
+		rows[i] = fmt.Sprintf("('once/%04d', 'x', %d)", i, expiresAt)
+	}
+	a.exec(t, "TRUNCATE holdfast_once", "INSERT INTO holdfast_once VALUES "+strings.Join(rows, ", "),
+		"ANALYZE TABLE holdfast_once")
+
+	sweptAll := func() bool {
+		for range 50 { // any write may sweep, even one that changes nothing
+			_, err := a.Results.CompareAndSwap(t.Context(), "once/0001", "other", "x", time.Hour)
+			must(t, err)
+		}
+		return a.queryInt(t, "SELECT COUNT(*) FROM holdfast_once WHERE expires_at = 0") == 0
+	}
+	must(t, a.transact(t.Context(), func(tx sqlrow.Conn) error {
+		_, err := once.Tx(t.Context(), &a.Runner, tx, "open", func(context.Context) (any, error) {
+			return nil, testserver.WaitFor("the expired rows to be deleted", sweptAll)
+		})
+		return err
+	}))
 }
 
 func TestResultSurvivesServerRestart(t *testing.T) {

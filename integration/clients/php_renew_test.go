@@ -66,6 +66,7 @@ func TestPHPScenariosWithAutoRenew(t *testing.T) {
 		{name: "ChildDies", run: childDies},
 		{name: "ChildIgnoresOutputSettings", run: childIgnoresOutputSettings},
 		{name: "OpenBasedir", run: renewsUnderOpenBasedir},
+		{name: "InPharWithoutExtension", run: renewsInPharWithoutExtension},
 		{name: "UnderFPM", run: daemonKilledUnderFPM},
 	}
 	for _, row := range scenarios {
@@ -513,6 +514,23 @@ func renewsUnderOpenBasedir(s *scenario) {
 	d.send("check")
 	resume()
 	d.expect("lost")
+}
+
+// Tools are usually installed under a plain name, and PHP recognizes an archive in a path only by its extension.
+func renewsInPharWithoutExtension(s *scenario) {
+	phar := filepath.Join(s.TempDir(), "tool")
+	must(s.T, run(checkout, "php", "-d", "phar.readonly=0", "integration/clients/testdata/php/phar.php",
+		"clients/php/src", phar))
+	argv, err := s.lang.build()
+	must(s.T, err)
+	lang := *s.lang
+	lang.build = func() ([]string, error) { return append([]string{"env", "AUTOLOAD=" + phar}, argv...), nil }
+	s.lang = &lang
+
+	d := s.connect()
+	d.call(success, "acquire", s.lock, withShortTTL)
+	d.keepHolding(shortTTL)
+	d.call(success, "release")
 }
 
 // The driver is one long request, which cat connects to the test.

@@ -233,7 +233,15 @@ final class ProcessRenewer implements Renewer
         }
 
         // Unlike a script, code that is passed with -r skips auto_prepend_file, and can load a file from a phar.
-        return [...$command, '-r', 'require $argv[1];', '--', __DIR__ . '/renew.php', (string) $this->parent];
+        $code = 'require $argv[1];';
+        $arguments = [__DIR__ . '/renew.php', (string) $this->parent];
+        if (str_starts_with(__DIR__, 'phar://')) {
+            // Until it has opened an archive, PHP recognizes it in a path only by the extension ".phar".
+            $code = 'Phar::loadPhar($argv[3]); ' . $code;
+            $arguments[] = \Phar::running(false);
+        }
+
+        return [...$command, '-r', $code, '--', ...$arguments];
     }
 
     private function awaitReady(): void

@@ -1,6 +1,6 @@
 <?php
 
-// The program of ProcessRenewer's child. Its arguments are its own path and the parent's process ID.
+// The program of ProcessRenewer's child. Its first two arguments are its own path and the parent's process ID.
 
 declare(strict_types=1);
 

@@ -163,6 +163,19 @@ final class HoldfastStoreTest extends TestCase
         }
     }
 
+    public function testRefreshUntilTomorrowPointsToSchedulerAdvice(): void
+    {
+        $lock = self::factory()->createLock($this->name);
+        $lock->acquire();
+        try {
+            $lock->refresh(86400 + $lock->getRemainingLifetime()); // as the Scheduler does before a daily task
+            $this->fail('a TTL above the maximum was accepted');
+        } catch (LockAcquiringException $e) {
+            $message = $e->getPrevious()->getMessage();
+            $this->assertMatchesRegularExpression('/invalid TTL 24h.*Scheduler.*hourly task.*README/', $message);
+        }
+    }
+
     public function testOutageIsNotReportedAsContention(): void
     {
         $this->expectException(LockAcquiringException::class);

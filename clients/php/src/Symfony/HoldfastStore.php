@@ -32,6 +32,11 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
     /** @internal The state in which HoldfastLockFactory passes the lock's TTL. */
     public const TTL_STATE = self::class . '#ttl';
 
+    /** The Scheduler computes its own TTL, so its user has no setting to correct. */
+    private const SCHEDULER_ADVICE = ". Symfony's Scheduler extends its lock until the next task is due. If this is "
+        . 'that lock, add an hourly task to the schedule; see "Symfony\'s Scheduler" in the README of '
+        . 'holdfast-go/client';
+
     /** @var \WeakMap<Key, Lease> A key holds only the lease ID, because a deadline is meaningless on another host. */
     private \WeakMap $leases;
 
@@ -83,6 +88,9 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
                 throw new LockLostException("lock $key was lost");
             }
         } catch (HoldfastException $e) {
+            if (str_contains($e->getMessage(), 'invalid TTL')) {
+                throw new LockStorageException($e->getMessage() . self::SCHEDULER_ADVICE, 0, $e);
+            }
             throw self::translate($e);
         } finally {
             $this->limitLifetime($key);

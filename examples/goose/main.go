@@ -7,13 +7,16 @@ import (
 	"context"
 	"database/sql"
 	"embed"
+	"errors"
 	"io/fs"
 	"log"
+	"net/url"
 	"os"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/pressly/goose/v3"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -31,17 +34,17 @@ func main() {
 	log.Printf("applied %d migrations", applied)
 }
 
-func migrate(ctx context.Context, url string) (applied int, err error) {
-	locks, err := pglock.Open(ctx, url, nil)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = locks.Close() }()
-	db, err := sql.Open("pgx", url)
+func migrate(ctx context.Context, databaseURL string) (applied int, err error) {
+	db, err := sql.Open("pgx", databaseURL)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = db.Close() }()
+	locks, err := openLocks(ctx, db, databaseURL)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = locks.Close() }()
 	migrations, err := fs.Sub(files, "migrations")
 	if err != nil {
 		return 0, err
@@ -58,4 +61,25 @@ func migrate(ctx context.Context, url string) (applied int, err error) {
 		return err
 	})
 	return applied, err
+}
+
+// openLocks keeps the locks in a schema of their own. A migration that drops everything in the application's schema
+// would otherwise drop the lock that it runs under.
+func openLocks(ctx context.Context, db *sql.DB, databaseURL string) (*holdfast.Client, error) {
+	lockURL, err := url.Parse(databaseURL)
+	if err != nil {
+		return nil, errors.New("the database's URL is invalid") // err would quote the password
+	}
+	if lockURL.RawQuery != "" {
+		lockURL.RawQuery += "&"
+	}
+	lockURL.RawQuery += "schema=holdfast"
+
+	// This fails if another copy creates the schema at the same moment, so the error matters only if Open fails too.
+	_, createErr := db.ExecContext(ctx, "CREATE SCHEMA IF NOT EXISTS holdfast")
+	locks, err := pglock.Open(ctx, lockURL.String(), nil)
+	if err != nil {
+		return nil, errors.Join(createErr, err)
+	}
+	return locks, nil
 }

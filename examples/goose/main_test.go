@@ -3,6 +3,7 @@
 package main
 
 import (
+	"database/sql"
 	"slices"
 	"sync"
 	"testing"
@@ -29,5 +30,16 @@ func TestOneOfThreeReplicasMigrates(t *testing.T) {
 	wg.Wait()
 	if slices.Sort(applied); !slices.Equal(applied, []int{0, 0, 2}) {
 		t.Errorf("the replicas applied %v migrations, want one of them to apply both", applied)
+	}
+
+	db, err := sql.Open("pgx", server.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	var schemas string
+	const query = "SELECT string_agg(schemaname, ',') FROM pg_tables WHERE tablename = 'holdfast_locks'"
+	if err := db.QueryRowContext(t.Context(), query).Scan(&schemas); err != nil || schemas != "holdfast" {
+		t.Errorf("the lock table is in the schemas %q (%v), want it out of the migrations' reach", schemas, err)
 	}
 }

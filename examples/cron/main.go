@@ -9,6 +9,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/robfig/cron/v3"
@@ -28,7 +29,8 @@ func main() {
 }
 
 func run(url string) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	// A deployment sends SIGTERM. A process that it kills releases nothing, and others may have to wait out the TTL.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	locks, err := redislock.Open(ctx, url, nil)
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 	"log"
 	"net/url"
 	"os"
+	"os/signal"
+	"syscall"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/pressly/goose/v3"
@@ -27,7 +29,10 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: goose POSTGRES_URL")
 	}
-	applied, err := migrate(context.Background(), os.Args[1])
+	// A deployment sends SIGTERM. A process that it kills releases nothing, and others may have to wait out the TTL.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	applied, err := migrate(ctx, os.Args[1])
+	stop()
 	if err != nil {
 		log.Fatal(err)
 	}

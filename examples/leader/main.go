@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -21,7 +22,8 @@ func main() {
 	dir := flag.String("dir", filepath.Join(os.TempDir(), "holdfast-leader-example"), "lock directory (absolute)")
 	flag.Parse()
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	// A deployment sends SIGTERM. A process that it kills releases nothing, and others may have to wait out the TTL.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	fmt.Println("campaigning")
 	err := campaign(ctx, *dir, func(token uint64) { fmt.Println("leading with fencing token", token) })
 	stop()

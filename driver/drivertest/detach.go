@@ -37,7 +37,7 @@ func detachedHoldMovesToAnotherClient(t *test) {
 // handleHasOneUser delivers a handle twice, as a job queue may.
 func handleHasOneUser(t *test) {
 	a, b := t.publicClient(), t.publicClient()
-	handle, err := t.lease(a, "job", holdfast.TTL(2*t.TTL)).Detach(t.ctx)
+	handle, err := t.lease(a, "job").Detach(t.ctx)
 	t.check("Detach", err)
 	first, err := a.Adopt(t.ctx, handle)
 	t.check("Adopt", err)
@@ -246,7 +246,7 @@ func delayedReleaseOutlivesClient(t *test) {
 
 func forcedReleaseEndsDelay(t *test) {
 	c, operator := t.client(), t.publicClient()
-	h := t.acquireDetached(c, "job", 1, t.TTL)
+	h := t.acquireDetached(c, "job", 1, c.ttl)
 	t.check("delayed Release", c.Release(t.ctx, h, longTTL))
 	info, err := operator.Inspect(t.ctx, h.Name)
 	if errors.Is(err, driver.ErrUnsupported) && !c.Info().List { // some stores without List can inspect one lock

@@ -26,6 +26,9 @@ type test struct {
 	ctx    context.Context // canceled when the case ends or times out
 	prefix string          // of every lock name in the case
 
+	// requestTTL is the TTL that the case's clients request. Timeouts, pauses and thresholds use TTL instead.
+	requestTTL time.Duration
+
 	mu       sync.Mutex
 	finished bool     // later failures come from the cancellation of ctx and are ignored
 	cleanups []func() // run in reverse order
@@ -39,18 +42,22 @@ func (s *suite) run(tb testing.TB, c testCase) {
 	if c.needs&needRelay != 0 {
 		timeout = max(timeout, 5*time.Minute) // these cases have TTLs of their own
 	}
-	s.runPhase(tb, names, timeout, c.run)
+	ttl := s.TTL
+	if c.needs&anyTTL != 0 {
+		ttl = s.stallTTL
+	}
+	s.runPhase(tb, names, ttl, timeout, c.run)
 	if s.has&needList != 0 && !tb.Failed() {
-		s.runPhase(tb, names, timeout, storeIsEmpty)
+		s.runPhase(tb, names, ttl, timeout, storeIsEmpty)
 	}
 }
 
 // runPhase runs f and its cleanups. It uses a separate goroutine, because Fatalf exits the calling one.
-func (s *suite) runPhase(tb testing.TB, names string, timeout time.Duration, f func(*test)) {
+func (s *suite) runPhase(tb testing.TB, names string, requestTTL, timeout time.Duration, f func(*test)) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	t := &test{TB: tb, suite: s, ctx: ctx, prefix: names}
+	t := &test{TB: tb, suite: s, ctx: ctx, prefix: names, requestTTL: requestTTL}
 	var wg sync.WaitGroup
 	wg.Go(func() { f(t) })
 	wg.Wait()
@@ -96,7 +103,7 @@ func storeIsEmpty(t *test) {
 // client opens a client that is closed when the case ends.
 func (t *test) client() *client {
 	t.Helper()
-	return t.clientAt(t.URL, t.TTL)
+	return t.clientAt(t.URL, t.requestTTL)
 }
 
 // clientAt is like client with another URL or TTL.

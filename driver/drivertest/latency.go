@@ -108,7 +108,7 @@ func lockSurvivesDeadConnection(t *test) {
 // singleAttemptSurvivesStaleConnection models a process that is suspended between jobs.
 func singleAttemptSurvivesStaleConnection(t *test) {
 	l := t.link()
-	locks := t.publicClientAt(l.url, holdfast.Options{TTL: roomyTTL})
+	locks := t.publicClientAt(l.url, holdfast.Options{TTL: t.requestTTL})
 	for i := range 3 {
 		t.warmUp(locks)
 		l.each((*testserver.Relay).ResetOnUse)
@@ -176,9 +176,9 @@ func singleAttemptSucceedsAmongJoiners(t *test) {
 	if t.has&needSemaphores != 0 {
 		modes["semaphore"] = holdfast.Limit(100)
 	}
-	near := t.publicClientAt(t.URL, holdfast.Options{TTL: roomyTTL})
+	near := t.publicClient()
 	l := t.link()
-	distant := t.publicClientAt(l.url, holdfast.Options{TTL: roomyTTL})
+	distant := t.publicClientAt(l.url, holdfast.Options{TTL: t.requestTTL})
 	t.warmUp(distant)
 	l.setRoundTrip(300 * time.Millisecond)
 

@@ -135,7 +135,7 @@ type process struct {
 // start starts a child process, which is killed when the case ends. Its errors fail the case.
 func (t *test) start(j job) *process {
 	t.Helper()
-	j.URL, j.TTL = t.URL, t.TTL
+	j.URL, j.TTL = t.URL, t.requestTTL
 	text, err := json.Marshal(j)
 	if err != nil {
 		t.Fatalf("%v", err)

@@ -15,7 +15,7 @@ import (
 // publicClient opens a holdfast.Client that is closed when the case ends.
 func (t *test) publicClient() *holdfast.Client {
 	t.Helper()
-	return t.publicClientAt(t.URL, holdfast.Options{TTL: t.TTL})
+	return t.publicClientAt(t.URL, holdfast.Options{TTL: t.requestTTL})
 }
 
 // publicClientAt is like publicClient with another URL or other options.

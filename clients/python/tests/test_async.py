@@ -8,7 +8,7 @@ import types
 from contextlib import suppress
 
 import pytest
-from conftest import TIMEOUT, wait_until
+from conftest import TIMEOUT, require_results, wait_until
 
 import holdfast
 from holdfast.testing import AsyncFakeClient
@@ -67,6 +67,8 @@ async def test_canceled_grant_does_not_start_the_minimum_hold_time(async_locks, 
 
 @in_event_loop
 async def test_result_is_stored_despite_cancellation(async_locks, stored):
+    require_results()
+
     async def work(_):
         asyncio.current_task().cancel()
         return 7

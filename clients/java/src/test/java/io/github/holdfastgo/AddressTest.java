@@ -3,6 +3,7 @@ package io.github.holdfastgo;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import io.github.holdfastgo.fixture.TestEnvironment;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -65,7 +66,8 @@ class AddressTest {
 
   @Test
   void urlSuppliesAuthorityAndClientCertificate() throws Exception {
-    String url = System.getenv("HOLDFAST_TEST_MUTUAL_TLS_URL");
+    String url =
+        TestEnvironment.require("HOLDFAST_TEST_MUTUAL_TLS_URL", "a daemon with mutual TLS");
     try (var client = HoldfastClient.builder().urls(url).build()) {
       client.tryAcquire(UUID.randomUUID().toString()).orElseThrow().close();
     }

@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.UnavailableException;
+import io.github.holdfastgo.fixture.TestEnvironment;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.UUID;
@@ -13,6 +14,7 @@ import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import net.javacrumbs.shedlock.test.support.FuzzTester;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
@@ -34,8 +36,15 @@ class HoldfastLockProviderTest extends AbstractExtensibleLockProviderIntegration
   private final ExtensibleLockProvider rival = newProvider();
 
   private ExtensibleLockProvider newProvider() {
-    var builder = HoldfastClient.builder().urls(System.getenv("HOLDFAST_TEST_URL"));
+    var builder = HoldfastClient.builder().urls(TestEnvironment.daemonUrl());
     return new HoldfastLockProvider(builder.prefix(prefix).build());
+  }
+
+  @BeforeEach
+  void requireMillisecondExpiry() {
+    if (TestEnvironment.storeInfo().get("min_ttl_ms").getAsLong() >= 1000) {
+      TestEnvironment.skip("HOLDFAST_TEST_URL", "a daemon on Redis or memory://");
+    }
   }
 
   private static Duration stretch(Duration duration) {

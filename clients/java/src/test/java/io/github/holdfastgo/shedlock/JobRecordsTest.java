@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.fixture.TestEnvironment;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -15,17 +16,23 @@ import java.util.UUID;
 import java.util.function.Predicate;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
 @Timeout(60)
 class JobRecordsTest {
-  private static final String URL = System.getenv("HOLDFAST_TEST_URL");
+  private static final String URL = TestEnvironment.daemonUrl();
   private static final HttpClient HTTP = HttpClient.newHttpClient();
 
   private final String prefix = UUID.randomUUID() + "/";
   private final HoldfastLockProvider provider =
       new HoldfastLockProvider(HoldfastClient.builder().urls(URL).prefix(prefix).build());
+
+  @BeforeEach
+  void requireResults() {
+    TestEnvironment.requireResults();
+  }
 
   private SimpleLock lock(Duration atMost) {
     var config = new LockConfiguration(Instant.now(), "report", atMost, Duration.ZERO);

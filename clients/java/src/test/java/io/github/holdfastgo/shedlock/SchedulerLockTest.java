@@ -3,6 +3,7 @@ package io.github.holdfastgo.shedlock;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.fixture.TestEnvironment;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -34,7 +35,7 @@ class SchedulerLockTest {
     @Bean
     LockProvider lockProvider(CountDownLatch ticks) {
       var client =
-          HoldfastClient.builder().urls(System.getenv("HOLDFAST_TEST_URL")).prefix(PREFIX).build();
+          HoldfastClient.builder().urls(TestEnvironment.daemonUrl()).prefix(PREFIX).build();
       var provider = new HoldfastLockProvider(client);
       return config -> {
         var lock = provider.lock(config);

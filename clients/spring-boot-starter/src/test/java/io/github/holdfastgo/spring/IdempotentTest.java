@@ -23,6 +23,7 @@ import io.github.holdfastgo.LockHeldException;
 import io.github.holdfastgo.LockLostException;
 import io.github.holdfastgo.NoEffectException;
 import io.github.holdfastgo.SelfDeadlockException;
+import io.github.holdfastgo.fixture.TestEnvironment;
 import io.github.holdfastgo.spring.TestApplication.Body;
 import io.github.holdfastgo.spring.TestApplication.Owner;
 import java.io.IOException;
@@ -32,6 +33,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -141,6 +143,11 @@ class IdempotentTest {
   private final Service service = CONTEXT.getBean(Service.class);
   private final String key = uniqueName();
   private final Body write = () -> insert(key);
+
+  @BeforeEach
+  void requireResults() {
+    TestEnvironment.requireResults();
+  }
 
   @AfterEach
   void repairTransactions() {

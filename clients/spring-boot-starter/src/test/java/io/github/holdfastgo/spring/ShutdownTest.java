@@ -9,6 +9,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.github.holdfastgo.ClosedException;
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.fixture.TestEnvironment;
 import io.github.holdfastgo.testing.FakeClient;
 import java.net.URI;
 import java.time.Duration;
@@ -155,7 +156,7 @@ class ShutdownTest {
     var config = new LockConfiguration(Instant.now(), name, Duration.ofMinutes(10), Duration.ZERO);
     var lock = new CompletableFuture<SimpleLock>();
     runner
-        .withPropertyValues("holdfast.urls=" + System.getenv("HOLDFAST_TEST_STORE_URL"))
+        .withPropertyValues("holdfast.urls=" + TestEnvironment.storeUrl())
         .run(context -> lock.complete(context.getBean(LockProvider.class).lock(config).get()));
     ProcessHandle daemon = TestApplication.privateDaemon();
     if (extend) {

@@ -6,9 +6,9 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.Lease;
 import io.github.holdfastgo.LockLostException;
+import io.github.holdfastgo.fixture.TestEnvironment;
 import java.time.Duration;
 import java.util.List;
-import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
@@ -27,10 +27,9 @@ import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.support.DefaultTransactionStatus;
 import org.springframework.transaction.support.TransactionTemplate;
 
-/** The application that most tests share, on H2 and the daemon at HOLDFAST_TEST_URL. */
+/** The application that most tests share, on H2 and a real daemon. */
 final class TestApplication {
-  static final String DAEMON =
-      Objects.requireNonNull(System.getenv("HOLDFAST_TEST_URL"), "see Development in README.md");
+  static final String DAEMON = TestEnvironment.daemonUrl();
 
   static final ConfigurableApplicationContext CONTEXT =
       new SpringApplicationBuilder(Beans.class)

@@ -34,7 +34,8 @@ func buildPHPDriver() ([]string, error) {
 		"php", "-d", "display_errors=1", "-d", "error_reporting=-1",
 		"testdata/php/driver.php", phpAutoloader(),
 	}
-	return argv, run(phpDir(), "env", "COMPOSER_DISABLE_NETWORK=1", "composer", "--no-interaction", "install")
+	// Debian's packages stand in for require-dev, which "composer install" would resolve even with --no-dev.
+	return argv, run(phpDir(), "env", "COMPOSER_DISABLE_NETWORK=1", "composer", "--no-interaction", "dump-autoload")
 }
 
 // TestPHP runs the PHPUnit tests, which include those for Laravel and Symfony.

@@ -17,10 +17,12 @@ final class Catalog
         eval('namespace ' . __NAMESPACE__ . "; $match[1]");
     }
 
-    /** Reports whether this process has a child. */
+    /** Reports whether this process has a child other than the tests' daemon. */
     public static function hasRenewer(): bool
     {
-        return file_get_contents(sprintf('/proc/self/task/%d/children', getmypid())) !== '';
+        $children = trim(file_get_contents(sprintf('/proc/self/task/%d/children', getmypid())));
+
+        return $children !== (string) Environment::$daemonPid;
     }
 
     public function download(): array

@@ -9,12 +9,14 @@ use Holdfast\Symfony\HoldfastLockFactory;
 use Holdfast\Symfony\HoldfastStore;
 use PHPUnit\Framework\TestCase;
 use Psr\Log\NullLogger;
+use Symfony\Bundle\FrameworkBundle\FrameworkBundle;
 use Symfony\Component\Console\Input\ArrayInput;
 use Symfony\Component\Console\Output\NullOutput;
 use Symfony\Component\Lock\Exception\LockAcquiringException;
 use Symfony\Component\Lock\Exception\LockConflictedException;
 use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
+use Symfony\Component\Yaml\Yaml;
 
 /** Tests the store through Symfony's Lock. It needs a daemon at HOLDFAST_TEST_URL. */
 final class HoldfastStoreTest extends TestCase
@@ -23,6 +25,7 @@ final class HoldfastStoreTest extends TestCase
 
     protected function setUp(): void
     {
+        Environment::requireClass(LockFactory::class, 'symfony/lock');
         $this->name = uniqid('symfony/ &', true);
     }
 
@@ -86,6 +89,8 @@ final class HoldfastStoreTest extends TestCase
 
     public function testFrameworkBundleUsesTheReadmesServices(): void
     {
+        Environment::requireClass(FrameworkBundle::class, 'symfony/framework-bundle');
+        Environment::requireClass(Yaml::class, 'symfony/yaml');
         $kernel = new SymfonyKernel();
         $_ENV['HOLDFAST_STORE'] = getenv('HOLDFAST_TEST_URL');
         try {

@@ -31,8 +31,8 @@ use Symfony\Component\Console\Input\ArrayInput;
 use Symfony\Component\Console\Output\NullOutput;
 
 /**
- * Tests the provider in Laravel applications that share nothing but a daemon, whose access token has the role "user".
- * It needs HOLDFAST_TEST_SECURE_URL and HOLDFAST_TEST_TOKEN.
+ * Tests the provider in Laravel applications that share nothing but a daemon. They prefer the one at
+ * HOLDFAST_TEST_SECURE_URL, where HOLDFAST_TEST_TOKEN has the role "user", to show that they need no other role.
  */
 final class LaravelTest extends TestCase
 {
@@ -40,6 +40,7 @@ final class LaravelTest extends TestCase
 
     protected function setUp(): void
     {
+        Environment::requireClass(Application::class, 'laravel/framework');
         $this->prefix = uniqid('shop/laravel', true) . '/';
         Carbon::setTestNow('2030-01-01 03:00:00');
     }
@@ -57,8 +58,8 @@ final class LaravelTest extends TestCase
                 'stores' => ['holdfast' => ['driver' => 'holdfast', 'values' => 'own'], 'own' => ['driver' => 'array']],
             ],
             'holdfast' => $holdfast + [
-                'url' => getenv('HOLDFAST_TEST_SECURE_URL'),
-                'access_token' => getenv('HOLDFAST_TEST_TOKEN'),
+                'url' => getenv('HOLDFAST_TEST_SECURE_URL') ?: getenv('HOLDFAST_TEST_URL'),
+                'access_token' => getenv('HOLDFAST_TEST_TOKEN') ?: null,
             ],
             'queue' => ['default' => 'sync', 'connections' => ['sync' => ['driver' => 'sync']]],
         ]));
@@ -158,6 +159,7 @@ final class LaravelTest extends TestCase
 
     public function testForceReleaseNeedsNoAdminForLaravelsLocks(): void
     {
+        Environment::requireVariable('HOLDFAST_TEST_SECURE_URL', 'a daemon with TLS and access tokens');
         [$here, $there] = $this->caches();
         $there->lock('a')->forceRelease();
         $here->lock('a', 600)->get();
@@ -202,7 +204,8 @@ final class LaravelTest extends TestCase
         $this->assertGreaterThan(23 * 3600, $lock->lease()->remaining());
 
         // This daemon accepts TTLs between a few seconds and an hour.
-        $cache = $this->boot(['url' => getenv('HOLDFAST_TEST_STRICT_URL'), 'access_token' => null])['cache'];
+        $url = Environment::requireVariable('HOLDFAST_TEST_STRICT_URL', 'a daemon that limits TTLs');
+        $cache = $this->boot(['url' => $url, 'access_token' => null])['cache'];
         $this->assertTrue($cache->lock('a', 0.1)->block(60));
         foreach ([0, 7200] as $seconds) {
             try {

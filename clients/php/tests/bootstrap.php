@@ -2,10 +2,27 @@
 
 declare(strict_types=1);
 
-require __DIR__ . '/../vendor/autoload.php';
+if (is_file(__DIR__ . '/../vendor/composer/installed.json')) {
+    require __DIR__ . '/../vendor/autoload.php';
+} else {
+    // Without "composer install", the libraries come from Debian's packages, which are on the include path. The
+    // autoloader of "composer dump-autoload" will not do: Symfony asks it for a class that only an installation has.
+    $libraries = [
+        'Illuminate', 'Psr/Log', 'Symfony/Bundle/FrameworkBundle', 'Symfony/Component/Lock', 'Symfony/Component/Yaml',
+    ];
+    foreach ($libraries as $library) {
+        if (stream_resolve_include_path("$library/autoload.php") !== false) {
+            require_once "$library/autoload.php";
+        }
+    }
+    spl_autoload_register(function (string $class): void {
+        $path = strtr($class, ['Holdfast\\Tests\\' => 'tests/', 'Holdfast\\' => 'src/', '\\' => '/']);
+        if (is_file(__DIR__ . "/../$path.php")) {
+            require __DIR__ . "/../$path.php";
+        }
+    });
+}
 
-// The frameworks come from Debian's packages.
-require_once 'Illuminate/autoload.php';
-require_once 'Symfony/Bundle/FrameworkBundle/autoload.php';
-require_once 'Symfony/Component/Lock/autoload.php';
-require_once 'Symfony/Component/Yaml/autoload.php';
+if (!getenv('HOLDFAST_TEST_URL')) {
+    putenv('HOLDFAST_TEST_URL=' . Holdfast\Tests\Environment::startDaemon());
+}

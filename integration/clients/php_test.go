@@ -46,13 +46,15 @@ func TestPHP(t *testing.T) {
 	var strict daemon // uses the embedded store, which has a minimum TTL
 	must(t, strict.start("--data", filepath.Join(t.TempDir(), "data"), "--max-ttl", "1h"))
 	t.Cleanup(strict.Close)
+	report := filepath.Join(t.TempDir(), "report.xml")
 	must(t, run(phpDir(), "env",
 		"HOLDFAST_TEST_URL="+servers.first.url(),
 		"HOLDFAST_TEST_SECURE_URL=holdfasts://"+servers.secure.Addr()+"?ca="+servers.ca.File("ca.crt"),
 		"HOLDFAST_TEST_TOKEN="+accessToken,
 		"HOLDFAST_TEST_STRICT_URL="+strict.url(),
 		"HOLDFAST_TEST_STUB_URL="+startStub(t),
-		"phpunit", "--bootstrap", "tests/bootstrap.php", "tests"))
+		"phpunit", "--log-junit", report))
+	expectNoSkips(t, report)
 }
 
 // startFPM starts PHP-FPM with one worker, which outlives the scripts that it runs, and returns its address.

@@ -468,9 +468,12 @@ func childCannotStart(s *scenario) {
 		expectFailures(d, function, "disable_functions")
 	}
 
-	// The child has another configuration than its parent, as under PHP-FPM.
+	// The child has another configuration than its parent, as under PHP-FPM. It loads no extension, but some builds of
+	// PHP have curl compiled in.
+	dir := s.TempDir()
+	must(s.T, os.WriteFile(filepath.Join(dir, "child.ini"), []byte("disable_functions=curl_init\n"), 0o600))
 	d := startDriver(s.T, s.lang, options)
-	d.eval(`putenv('PHP_INI_SCAN_DIR=` + s.TempDir() + `');`)
+	d.eval(`putenv('PHP_INI_SCAN_DIR=` + dir + `');`)
 	expectFailures(d, "lacks curl_init()", "install")
 	s.equal("requests", requests.Load(), int32(0))
 }

@@ -29,9 +29,13 @@ func buildPHPDriver() ([]string, error) {
 	if err := copyClient("php", buildDir); err != nil {
 		return nil, err
 	}
-	// Warnings go to standard output, where they fail the test.
+	program, err := interpreter("php", "HOLDFAST_TEST_PHP")
+	if err != nil {
+		return nil, err
+	}
+	// Warnings go to standard output, where they fail the test. Only Debian's own PHP finds its packages by default.
 	argv := []string{
-		"php", "-d", "display_errors=1", "-d", "error_reporting=-1",
+		program, "-d", "display_errors=1", "-d", "error_reporting=-1", "-d", "include_path=/usr/share/php",
 		"testdata/php/driver.php", phpAutoloader(),
 	}
 	// Debian's packages stand in for require-dev, which "composer install" would resolve even with --no-dev.

@@ -119,6 +119,9 @@ func singleAttemptSurvivesStaleConnection(t *test) {
 }
 
 // impatientCallersDoNotDisturbOthers makes calls whose deadline is shorter than a round trip, beside ordinary ones.
+//
+// A call that has to connect must fit its whole handshake into one request timeout. Busy neighbors add their delay to
+// each of those round trips, so this case runs alone.
 func impatientCallersDoNotDisturbOthers(t *test) {
 	const (
 		workers        = 8
@@ -134,15 +137,19 @@ func impatientCallersDoNotDisturbOthers(t *test) {
 			outages.add(e.Err)
 		}
 	}})
+	names := make([]string, workers)
+	for i := range names {
+		names[i] = t.prefix + "worker/" + strconv.Itoa(i)
+		failed.add(locks.Do(t.ctx, names[i], noWork)) // the first use of a name can take more round trips
+	}
 	l.setRoundTrip(distantRoundTrip)
 
 	working, stop := context.WithCancel(t.ctx)
 	defer stop()
 	var connected sync.WaitGroup
-	for i := range workers {
+	for _, name := range names {
 		connected.Add(1)
 		t.Go(func() {
-			name := t.prefix + "worker/" + strconv.Itoa(i)
 			failed.add(locks.Do(t.ctx, name, noWork))
 			connected.Done()
 			for working.Err() == nil {

@@ -18,7 +18,7 @@ use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
 use Symfony\Component\Yaml\Yaml;
 
-/** Tests the store through Symfony's Lock. It needs a daemon at HOLDFAST_TEST_URL. */
+/** Tests the store through Symfony's Lock. */
 final class HoldfastStoreTest extends TestCase
 {
     private string $name;

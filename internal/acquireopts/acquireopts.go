@@ -1,0 +1,22 @@
+// Package acquireopts holds what a holdfast.AcquireOption sets. It is separate from package holdfast so that package
+// once can read the limit on a wait, which also applies to the queue for its result store.
+package acquireopts
+
+import "time"
+
+// Options are the settings of one acquire. The options in package holdfast describe them.
+type Options struct {
+	TTL    time.Duration
+	HasTTL bool
+
+	Wait    time.Duration
+	HasWait bool // without it, the wait has no limit
+
+	HoldAtLeast, HoldAtMost time.Duration
+
+	Label     string
+	Limit     int
+	Shared    bool
+	Reentrant bool
+	Scheduled bool
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
@@ -25,6 +26,9 @@ import (
 func TestResultStore(t *testing.T) {
 	forEachServer(t, func(t *testing.T, a *app) {
 		oncetest.Run(t, func(t *testing.T) once.ResultStore { return newApp(t, a.url).Results })
+		if a.db != nil {
+			storetest.WantLimitedSteps(t, a.Results)
+		}
 	})
 }
 

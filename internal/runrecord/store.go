@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/admission"
 )
 
 // ReservedPrefix begins the names of the locks and records that Holdfast keeps for itself, such as the audit log.
@@ -21,7 +22,18 @@ const JobPrefix = ReservedPrefix + "jobs/"
 // megabytes long.
 const RequestTimeout = 10 * time.Second
 
+// FinishWait is how long the last step of a run queues before it is refused and has to queue again. A run loses nothing
+// by that, whereas other calls may wait for no more than [driver.RequestTimeout]. Since it is shorter, they are served
+// however many runs are waiting to end. It also lets the daemon respond before its caller's timeout.
+const FinishWait = 2 * time.Second
+
 const retryInterval = 200 * time.Millisecond
+
+// Countdown returns a function that reports how much of d is left, or 0 once d has elapsed.
+func Countdown(d time.Duration) func() time.Duration {
+	start := driver.Now()
+	return func() time.Duration { return max(d-driver.Now().Sub(start), 0) }
+}
 
 // MaxResultSize returns the size in bytes of the largest result that fits in store.
 func MaxResultSize(store driver.ResultStore) int { return store.MaxValueSize() - MaxHeaderSize }
@@ -76,5 +88,6 @@ func isRetryable(err error) bool {
 // Uncertain reports whether a write that failed with err may have taken effect all the same. That is true of most
 // refusals too: a store whose replicas do not confirm a write reports [driver.ErrRefused], but does not undo it.
 func Uncertain(err error) bool {
-	return errors.Is(err, driver.ErrUnavailable) && !errors.Is(err, ErrFull) && !errors.Is(err, driver.ErrDenied)
+	rejected := errors.Is(err, ErrFull) || errors.Is(err, driver.ErrDenied) || errors.Is(err, admission.ErrTurnedAway)
+	return errors.Is(err, driver.ErrUnavailable) && !rejected
 }

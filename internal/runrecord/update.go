@@ -3,19 +3,33 @@ package runrecord
 import (
 	"context"
 	"errors"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/admission"
 )
 
 // An editFunc returns the record that should replace current, or nil to leave it unchanged. It may be called several
 // times, and not every call gets the record that the store has now.
 type editFunc func(current Record) (*Record, error)
 
-// update applies edit to the attempt's record atomically, with [Retry]. A write that reported an error may have taken
-// effect, so edit must recognize its own output.
-func (a *Attempt) update(ctx context.Context, edit editFunc) error {
-	return Retry(ctx, func() error { return a.tryUpdate(ctx, edit) })
+// retryStep queues for up to wait and calls step. It repeats that until ctx is done while the store is unavailable. It
+// leaves [driver.ErrOverloaded] to the caller, because overload must not use up the time that is meant for an outage.
+func (a *Attempt) retryStep(ctx context.Context, wait time.Duration, step func() error) error {
+	for {
+		err := a.Store.Admit(ctx, wait, step)
+		if !isRetryable(err) || errors.Is(err, driver.ErrOverloaded) {
+			return err
+		}
+		if !retry.SleepJitter(ctx, retryInterval) {
+			return err
+		}
+	}
 }
 
-// tryUpdate is like update, but stops at the store's first error.
+// tryUpdate applies edit to the attempt's record atomically, and stops at the store's first error. A write that
+// reported an error may have taken effect, so edit must recognize its own output in a retry.
 //
 // It saves a read by starting from the value that an earlier step has read or written. That value may be out of date,
 // and only a successful swap proves otherwise, so every other conclusion is drawn again from a fresh read.
@@ -67,6 +81,9 @@ func applyEdit(value string, edit editFunc) (*Record, error) {
 func (a *Attempt) replace(ctx context.Context, old string, next *Record) (swapped bool, err error) {
 	value := next.Encode()
 	swapped, err = swap(ctx, a.Store, a.Name, old, value, next.TTL())
+	if errors.Is(err, admission.ErrTurnedAway) {
+		return false, err // the store has not seen the request
+	}
 	a.seen = nil
 	if swapped && err == nil {
 		a.seen = &value

@@ -152,6 +152,8 @@ func (p *Problem) Unwrap() error {
 		return &driver.PausedError{Reason: p.Reason, Remaining: p.Remaining.Duration()}
 	case p.Code == CodeDenied:
 		return driver.ErrDenied
+	case p.Code == CodeRefused && p.Status == http.StatusTooManyRequests:
+		return driver.ErrOverloaded
 	case p.Code == CodeRefused:
 		return driver.ErrRefused
 	}

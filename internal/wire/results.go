@@ -16,6 +16,8 @@ type SwapRequest struct {
 	Old   []byte `json:"old,omitempty" doc:"Expected current value; omit if the key must not exist"`
 	Value []byte `json:"value"`
 	TTL   Millis `json:"ttl_ms" doc:"How long to keep the value"`
+
+	Within string `json:"within,omitempty" doc:"As in /v1/acquire"`
 }
 
 // SwapResponse is the response to POST /v1/results/swap.
@@ -27,6 +29,8 @@ type SwapResponse struct {
 type DeleteRequest struct {
 	Key string `json:"key"`
 	Old []byte `json:"old" doc:"Expected current value"`
+
+	Within string `json:"within,omitempty" doc:"As in /v1/acquire"`
 }
 
 // DeleteResponse is the response to POST /v1/results/delete.

@@ -31,6 +31,7 @@ func Run(t *testing.T, open func(t *testing.T) once.ResultStore) {
 		"LargeValues":    (*suite).testLargeValues,
 		"Expiry":         (*suite).testExpiry,
 		"OutlivesClient": (*suite).testOutlivesClient,
+		"Admit":          (*suite).testAdmit,
 		"Scan":           (*suite).testScan,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,6 +106,25 @@ func (s *suite) testCompareAndSwap() {
 	s.wantValue("k", "a")
 	s.wantSwap("k", "a", "\x00\xff\n'\\", 101*365*24*time.Hour, true)
 	s.wantValue("k", "\x00\xff\n'\\")
+}
+
+func (s *suite) testAdmit() {
+	const wait = time.Minute // the other subtests may be using the same store
+	// There are more of these than a store has permits, in case a failure keeps one.
+	for range 1000 {
+		err := s.store.Admit(s.Context(), wait, func() error { return driver.ErrUnavailable })
+		if err != driver.ErrUnavailable { //nolint:errorlint // a refusal would match too
+			s.Fatalf("Admit = %v, want the step's error", err)
+		}
+	}
+	err := s.store.Admit(s.Context(), wait, func() error {
+		s.wantSwap("k", "", "a", time.Hour, true)
+		return nil
+	})
+	if err != nil {
+		s.Fatalf("Admit: %v", err)
+	}
+	s.wantValue("k", "a")
 }
 
 func (s *suite) testDelete() {

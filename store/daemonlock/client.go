@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/admission"
 	"github.com/holdfast-go/holdfast/internal/socket"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -145,6 +146,7 @@ func (c *client) do(ctx context.Context, call *call) error {
 	}
 	switch call.lane {
 	case waitLane:
+		admission.Record(ctx, true)
 		return perform(ctx)
 	case releaseLane:
 		return c.gate.Release(ctx, perform)
@@ -205,7 +207,8 @@ func preferRefusal(earlier, later error) error {
 
 // wasRejected reports whether err shows that the daemon did not pass the request on to its store.
 func wasRejected(err error) bool {
-	return errors.Is(err, wire.ErrMisdirected) || errors.Is(err, wire.ErrQuota) || errors.Is(err, driver.ErrDenied)
+	overLimit := errors.Is(err, wire.ErrQuota) || errors.Is(err, driver.ErrOverloaded)
+	return overLimit || errors.Is(err, wire.ErrMisdirected) || errors.Is(err, driver.ErrDenied)
 }
 
 // sendWithTimeout makes one attempt at a call. It allows the timeout once to connect and again for the response.

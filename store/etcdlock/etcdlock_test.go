@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
@@ -69,10 +70,12 @@ func TestConformance(t *testing.T) {
 func TestResults(t *testing.T) {
 	t.Parallel()
 	c := start(t, 1)
-	oncetest.Run(t, func(t *testing.T) once.ResultStore {
+	openResults := func(t *testing.T) once.ResultStore {
 		t.Helper()
 		return must(once.ResultsOf(t.Context(), open(t, c.URL(), nil).Store()))
-	})
+	}
+	oncetest.Run(t, openResults)
+	storetest.WantLimitedSteps(t, openResults(t))
 }
 
 func TestDuplicateReleaseSparesNextHolder(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
 	"github.com/holdfast-go/holdfast/store/filelock"
@@ -29,6 +30,7 @@ func openResults(t *testing.T, url string) once.ResultStore {
 func TestResultStore(t *testing.T) {
 	url := "file://" + t.TempDir()
 	oncetest.Run(t, func(t *testing.T) once.ResultStore { return openResults(t, url) })
+	storetest.WantLimitedSteps(t, openResults(t, url))
 }
 
 func TestResultsSurviveCopy(t *testing.T) {

@@ -90,14 +90,16 @@ func newLogin(t *testing.T, server *s3test.Server) drivertest.Login {
 
 func TestResults(t *testing.T) {
 	url := addUser(t, startServer(t), "locker")
-	oncetest.Run(t, func(t *testing.T) once.ResultStore {
+	openResults := func(t *testing.T) once.ResultStore {
 		store, err := OpenStore(t.Context(), url)
 		storetest.Check(t, err)
 		t.Cleanup(func() { _ = store.Close() })
 		results, err := once.ResultsOf(t.Context(), store)
 		storetest.Check(t, err)
 		return results
-	})
+	}
+	oncetest.Run(t, openResults)
+	storetest.WantLimitedSteps(t, openResults(t))
 }
 
 // TestStore runs the cases that are specific to S3. They share a server.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/admission"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/internal/validate"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -21,14 +22,17 @@ const (
 
 // registerResults exposes the result store itself, so that package once works unchanged on top of package daemonlock.
 // Records may contain secrets, so viewers cannot read them.
+//
+// The daemon sees only single requests here, so it admits each as a step. A write may be the end of a run, and queues
+// for as long as one.
 func (h *handler) registerResults() {
 	register(h, h.get("/v1/results", auth.Use, "For drivers: describe the result store"), h.resultsInfo)
 	register(h, h.get("/v1/results/load", auth.Use, "For drivers: read a record"), h.loadResult)
 	register(h, h.get("/v1/results/scan", auth.Use, "For drivers: list records"), h.scanResults)
 	swap := h.post("/v1/results/swap", auth.Use, "For drivers: compare and swap a record")
-	register(h, withLargeBody(swap, maxSwapBody), h.swapResult)
+	register(h, withLargeBody(swap, maxSwapBody, runrecord.FinishWait), h.swapResult)
 	remove := h.post("/v1/results/delete", auth.Use, "For drivers: compare and delete a record")
-	register(h, withLargeBody(remove, maxSwapBody), h.deleteResult)
+	register(h, withLargeBody(remove, maxSwapBody, runrecord.FinishWait), h.deleteResult)
 }
 
 // resultsFor returns the result store if key is valid and the caller may use it.
@@ -48,7 +52,8 @@ func (h *handler) resultsInfo(ctx context.Context, _ *auth.Caller, _ *noContent)
 }
 
 type loadQuery struct {
-	Key string `query:"key" required:"true" minLength:"1"`
+	Key    string `query:"key" required:"true" minLength:"1"`
+	Within string `query:"within" doc:"As in /v1/acquire"`
 }
 
 func (h *handler) loadResult(
@@ -60,7 +65,12 @@ func (h *handler) loadResult(
 	if err != nil {
 		return nil, err
 	}
-	value, err := results.Load(ctx, in.Key)
+	ctx = admission.WithGroup(ctx, in.Within)
+	var value string
+	err = results.Admit(ctx, driver.RequestTimeout, func() (err error) {
+		value, err = results.Load(ctx, in.Key)
+		return err
+	})
 	return &message[wire.LoadResponse]{wire.LoadResponse{Value: []byte(value)}}, err
 }
 
@@ -84,7 +94,12 @@ func (h *handler) swapResult(
 	case ttl <= 0 || ttl > maxResultTTL:
 		return nil, fmt.Errorf("%w TTL %v: must be positive and at most 101 years", driver.ErrInvalid, ttl)
 	}
-	swapped, err := results.CompareAndSwap(ctx, key, old, value, ttl)
+	ctx = admission.WithGroup(ctx, in.Body.Within)
+	var swapped bool
+	err = results.Admit(ctx, runrecord.FinishWait, func() (err error) {
+		swapped, err = results.CompareAndSwap(ctx, key, old, value, ttl)
+		return err
+	})
 	if runrecord.Erases(old, value) {
 		h.svc.AuditForget(ctx, caller, key, swapped, err)
 	}
@@ -103,7 +118,12 @@ func (h *handler) deleteResult(
 	if in.Body.Key == "" || len(in.Body.Old) == 0 {
 		return nil, fmt.Errorf("%w request: key and old are required", driver.ErrInvalid)
 	}
-	deleted, err := results.CompareAndDelete(ctx, in.Body.Key, string(in.Body.Old))
+	ctx = admission.WithGroup(ctx, in.Body.Within)
+	var deleted bool
+	err = results.Admit(ctx, runrecord.FinishWait, func() (err error) {
+		deleted, err = results.CompareAndDelete(ctx, in.Body.Key, string(in.Body.Old))
+		return err
+	})
 	h.svc.AuditForget(ctx, caller, in.Body.Key, deleted, err)
 	return &message[wire.DeleteResponse]{wire.DeleteResponse{Deleted: deleted}}, err
 }

@@ -1,12 +1,14 @@
 package leases
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/tenancy"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -37,6 +39,7 @@ const (
 
 type plan struct {
 	due, giveUpAt driver.Instant
+	timeout       time.Duration // from which giveUpAt is computed
 	backoff       time.Duration // doubles, because a full store may refuse a chore for minutes
 	run           func(context.Context) error
 }
@@ -63,8 +66,8 @@ func (m *Manager) choresOf(caller *auth.Caller) *choreList {
 	return m.chores[caller.Name]
 }
 
-// add plans a chore, which is given up after the timeout. It does nothing if the list is full. It must be called
-// between the service's Begin and End.
+// add plans a chore, which is given up after the timeout. That starts over whenever the store is merely overloaded. add
+// does nothing if the list is full. It must be called between the service's Begin and End.
 func (l *choreList) add(c chore, timeout time.Duration, run func(context.Context) error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,7 +80,7 @@ func (l *choreList) add(c chore, timeout time.Duration, run func(context.Context
 		l.svc.Go(l.work)
 	}
 	now := driver.Now()
-	l.plans[c] = &plan{due: now.Add(checkDelay), giveUpAt: now.Add(timeout), backoff: checkDelay, run: run}
+	l.plans[c] = &plan{due: now.Add(checkDelay), giveUpAt: now.Add(timeout), timeout: timeout, backoff: checkDelay, run: run}
 }
 
 func (l *choreList) remove(c chore) {
@@ -121,7 +124,7 @@ func (l *choreList) runDue(ctx context.Context, at driver.Instant) {
 		wg.Go(func() {
 			defer func() { <-slots }()
 			err := p.run(tenancy.With(ctx, l.tenant))
-			l.finish(c, p, errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil)
+			l.finish(c, p, cmp.Or(netcall.Classify(ctx.Err()), err))
 		})
 	}
 }
@@ -138,8 +141,8 @@ func (l *choreList) dueAt(at driver.Instant) map[chore]*plan {
 	return due
 }
 
-// finish removes or postpones a chore that has run, unless it has been planned anew in the meantime.
-func (l *choreList) finish(c chore, p *plan, again bool) {
+// finish removes or postpones a chore that has ended with err, unless it has been planned anew in the meantime.
+func (l *choreList) finish(c chore, p *plan, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.plans[c] != p {
@@ -147,7 +150,10 @@ func (l *choreList) finish(c chore, p *plan, again bool) {
 	}
 	p.due = driver.Now().Add(p.backoff)
 	p.backoff = min(2*p.backoff, maxChoreBackoff)
-	if !again || p.due > p.giveUpAt {
+	if errors.Is(err, driver.ErrOverloaded) {
+		p.giveUpAt = p.due.Add(p.timeout)
+	}
+	if !errors.Is(err, driver.ErrUnavailable) || p.due > p.giveUpAt {
 		delete(l.plans, c)
 	}
 }

@@ -37,15 +37,7 @@ func (m *Manager) recordEnd(ctx context.Context, caller *auth.Caller, l *Lease, 
 		return
 	}
 	run := l.run(job)
-	attempted := make(chan struct{})
-	m.svc.Go(func() {
-		defer close(attempted)
-		m.saveRun(ctx, caller, l, run)
-	})
-	select {
-	case <-attempted:
-	case <-time.After(runEndWait):
-	}
+	m.svc.GoAndWait(runEndWait, func() { m.saveRun(ctx, caller, l, run) })
 }
 
 // run describes the lease as a job's run, as of now. The lease ID supplies its identity and its start, so any daemon
@@ -79,7 +71,9 @@ func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, ru
 		return
 	}
 	retry := errors.Is(err, driver.ErrUnavailable)
-	m.svc.Log.Warn("cannot record the job's run", "job", l.Name(), "retrying", retry, "error", err)
+	if !errors.Is(err, driver.ErrOverloaded) { // that only delays the record
+		m.svc.Log.Warn("cannot record the job's run", "job", l.Name(), "retrying", retry, "error", err)
+	}
 	if retry {
 		kind := runEndChore
 		if run.Outcome == jobs.InProgress {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
@@ -30,6 +31,30 @@ func TestUnixSocket(t *testing.T) {
 	check(t, must(open(t, "etcd+unix://"+socket, nil).Acquire(t.Context(), "job")).Release())
 	if _, err := etcdlock.OpenStore(t.Context(), "etcd+unix://"+socket+"?tls=skip-verify&dial-timeout=2s"); err == nil {
 		t.Error("connected to a plaintext socket although the URL requires TLS")
+	}
+}
+
+// Each new store dials while the application replaces the endpoints. This test relies on the race detector.
+func TestEndpointsChangeWhileStoreDials(t *testing.T) {
+	t.Parallel()
+	node := start(t, 1).Nodes[0]
+	client := must(clientv3.New(clientv3.Config{
+		Endpoints: []string{node.Addr()}, AutoSyncInterval: 5 * time.Millisecond, Logger: zap.NewNop(),
+	}))
+	t.Cleanup(func() { _ = client.Close() })
+	for range 50 {
+		store := etcdlock.New(client)
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			// Each call also makes gRPC add or remove a subchannel of the application's connection.
+			client.SetEndpoints(node.Addr(), "unix://"+node.Socket())
+			client.SetEndpoints(node.Addr())
+		})
+		for _, err := range store.List(t.Context(), "", false) {
+			t.Errorf("List: %v", err)
+		}
+		wg.Wait()
+		check(t, store.Close())
 	}
 }
 
@@ -117,6 +142,20 @@ func TestLoginSurvivesDeadConnection(t *testing.T) {
 	relay.Blackhole()
 	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
 	check(t, lease.Renew(t.Context()))
+}
+
+// The application's connection may be dead too, or be waiting for up to two minutes to reconnect after an outage.
+func TestLoginDoesNotUseApplicationsConnection(t *testing.T) {
+	t.Parallel()
+	client := must(clientv3.New(clientv3.Config{
+		Endpoints: []string{startWithAuth(t)}, Username: "shop", Password: "p@ss", Logger: zap.NewNop(),
+	}))
+	loggedIn := time.Now()
+	t.Cleanup(func() { _ = client.Close() })
+	check(t, client.ActiveConnection().Close())
+	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
+	_, err := newStore(t, client).Acquire(t.Context(), newRequest("shop/job"))
+	check(t, err)
 }
 
 // startWithAuth starts a server on which the user shop, with the password p@ss, may use locks that begin with "shop/",

@@ -16,7 +16,7 @@ import (
 
 type memberKey struct{}
 
-// withMember returns a context for requests to m. A login that such a request causes is sent to m too.
+// withMember returns a context for requests to m. A login that such a request causes joins m.logins.
 func withMember(ctx context.Context, m *member) context.Context {
 	return context.WithValue(ctx, memberKey{}, m)
 }
@@ -28,8 +28,8 @@ type login struct {
 	done        atomic.Bool // the client has logged in, or found that authentication is disabled
 }
 
-// intercept is a gRPC interceptor that reads the current password for each login. It sends the login to the member
-// whose request needs it, because the client's own connection may be dead or lead to an unhealthy member.
+// intercept is a gRPC interceptor that reads the current password for each login, and merges a member's concurrent
+// logins.
 func (l *login) intercept(ctx context.Context, method string, request, response any,
 	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
@@ -51,7 +51,7 @@ func (l *login) intercept(ctx context.Context, method string, request, response 
 	request = &pb.AuthenticateRequest{Name: user, Password: password}
 	opts = append(opts, grpc.WaitForReady(false)) // report why a connection failed instead of timing out
 	result.Token, err = m.logins.do(ctx, func() (string, error) {
-		err := invoke(ctx, method, request, response, m.conn, opts...)
+		err := invoke(ctx, method, request, response, conn, opts...)
 		return result.Token, err
 	})
 	if err == nil || errors.Is(rpctypes.Error(err), rpctypes.ErrAuthNotEnabled) {

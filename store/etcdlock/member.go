@@ -3,6 +3,8 @@ package etcdlock
 import (
 	"context"
 	"errors"
+	"reflect"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -27,17 +29,36 @@ type member struct {
 	cancel context.CancelFunc
 }
 
-// dialMember connects to endpoint and waits until the server is healthy.
-func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (*member, error) {
+// copyClient returns a shallow copy of client, whose endpoints never change. It shares everything else with client,
+// including the auth token, and must not be closed.
+//
+// Client.Dial reads the endpoints without locking their mutex, so on the original it would race with SetEndpoints and
+// with AutoSyncInterval. The mutex is not exported, hence the reflection. Holding it during Dial instead would stall
+// the application if its dials block, and could deadlock with a version of Dial that does lock it.
+func copyClient(client *clientv3.Client) clientv3.Client {
+	field := reflect.ValueOf(client).Elem().FieldByName("epMu")
+	if field.IsValid() && field.Type() == reflect.TypeFor[*sync.RWMutex]() { // a later version may differ
+		mu := (*sync.RWMutex)(field.UnsafePointer())
+		mu.RLock()
+		defer mu.RUnlock()
+	}
+	return *client
+}
+
+// dialMember connects to endpoint and waits until the server is healthy. The member keeps its own copy of client.
+func dialMember(ctx context.Context, client clientv3.Client, endpoint string) (*member, error) {
 	conn, err := client.Dial(endpoint)
 	if err != nil {
 		return nil, classify(err)
 	}
+	// The connection logs in through client.Auth. The original uses the application's connection, which may be dead, or
+	// be waiting for up to two minutes to reconnect.
+	client.Auth = clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), &client)
 	m := &member{
 		conn:    conn,
-		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), client),
-		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
-		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
+		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), &client),
+		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), &client, driver.RequestTimeout),
+		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), &client),
 		logins:  loginGroup{turn: make(chan struct{}, 1)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())

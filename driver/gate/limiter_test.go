@@ -108,3 +108,24 @@ func TestLimiterDoesNotStarveLargeCall(t *testing.T) {
 		})
 	})
 }
+
+// This is a database whose synchronous standby is gone.
+func TestLimiterReportsOutageIfOnlyReadsSucceed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limiter := gate.NewLimiter(1, "")
+		hangingWrite := func() error {
+			time.Sleep(10 * time.Second)
+			return driver.ErrUnavailable
+		}
+		var crowd sync.WaitGroup
+		defer crowd.Wait()
+		for _, step := range []func() error{hangingWrite, endsWith(nil), hangingWrite} {
+			crowd.Go(func() { limiter.Admit(t.Context(), forever, step) })
+			synctest.Wait()
+		}
+		time.Sleep(9 * time.Second)
+		if err := limiter.Admit(t.Context(), 2*time.Second, endsWith(nil)); !driver.IsOutage(err) {
+			t.Errorf("Admit = %v, want an outage", err)
+		}
+	})
+}

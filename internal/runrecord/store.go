@@ -72,7 +72,7 @@ func classify(err error) error {
 func Retry(ctx context.Context, write func() error) error {
 	for {
 		err := write()
-		if !isRetryable(err) {
+		if !IsRetryable(err) {
 			return err
 		}
 		if !retry.SleepJitter(ctx, retryInterval) {
@@ -81,7 +81,8 @@ func Retry(ctx context.Context, write func() error) error {
 	}
 }
 
-func isRetryable(err error) bool {
+// IsRetryable reports whether [Retry] would repeat a write that has failed with err.
+func IsRetryable(err error) bool {
 	return errors.Is(err, driver.ErrUnavailable) && !errors.Is(err, ErrFull)
 }
 

@@ -14,16 +14,24 @@ import (
 // times, and not every call gets the record that the store has now.
 type editFunc func(current Record) (*Record, error)
 
-// retryStep queues for up to wait and calls step. It repeats that until ctx is done while the store is unavailable. It
-// leaves [driver.ErrOverloaded] to the caller, because overload must not use up the time that is meant for an outage.
-func (a *Attempt) retryStep(ctx context.Context, wait time.Duration, step func() error) error {
+// retryStep queues for up to wait and calls step. It repeats that until ctx is done while step finds the store
+// unavailable.
+//
+// If the step is not admitted, or is refused by a later queue, retryStep returns at once and reports that it is still
+// queued. Time in a queue must not use up ctx, or the step would be cut short once it is admitted.
+func (a *Attempt) retryStep(ctx context.Context, wait time.Duration, step func() error) (queued bool, _ error) {
 	for {
-		err := a.Store.Admit(ctx, wait, step)
-		if !isRetryable(err) || errors.Is(err, driver.ErrOverloaded) {
-			return err
+		admitted := false
+		err := a.Store.Admit(ctx, wait, func() error {
+			admitted = true
+			return step()
+		})
+		queued = !admitted || errors.Is(err, driver.ErrOverloaded)
+		if queued || !IsRetryable(err) {
+			return queued, err
 		}
 		if !retry.SleepJitter(ctx, retryInterval) {
-			return err
+			return false, err
 		}
 	}
 }
@@ -61,7 +69,7 @@ func (a *Attempt) tryUpdate(ctx context.Context, edit editFunc) error {
 
 		swapped, err := a.replace(ctx, old, next)
 		switch {
-		case remembered && err != nil && !isRetryable(err):
+		case remembered && err != nil && !IsRetryable(err):
 			refused = err // a full store, for one, refuses without comparing, and the record may have a result by now
 		case swapped || err != nil:
 			return err

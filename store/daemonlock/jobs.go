@@ -12,7 +12,7 @@ import (
 // SaveJobRun lets [jobs.Registry.Save] leave the work to the daemon.
 func (s *Store) SaveJobRun(ctx context.Context, name string, run *jobs.Run) error {
 	request := map[string]any{"name": name, "run": run}
-	return s.client.do(ctx, &call{path: "/v1/jobs/record", request: request, extraTime: transferTime})
+	return s.client.do(ctx, &call{path: "/v1/jobs/record", request: request, extraTime: recordTime(0)})
 }
 
 // Job lets [jobs.Registry.Get] leave the work to the daemon.

@@ -22,9 +22,6 @@ const (
 
 // registerResults exposes the result store itself, so that package once works unchanged on top of package daemonlock.
 // Records may contain secrets, so viewers cannot read them.
-//
-// The daemon sees only single requests here, so it admits each as a step. A write may be the end of a run, and queues
-// for as long as one.
 func (h *handler) registerResults() {
 	register(h, h.get("/v1/results", auth.Use, "For drivers: describe the result store"), h.resultsInfo)
 	register(h, h.get("/v1/results/load", auth.Use, "For drivers: read a record"), h.loadResult)
@@ -41,6 +38,19 @@ func (h *handler) resultsFor(ctx context.Context, caller *auth.Caller, key strin
 		return nil, err
 	}
 	return h.svc.Results(ctx)
+}
+
+// asStep makes one request of a driver to the result store. The daemon cannot tell which of those belong together, so
+// it admits each as a step of its own, in the given group.
+func asStep(
+	ctx context.Context, results once.ResultStore, group string, wait time.Duration, request func(context.Context) error,
+) error {
+	ctx = admission.WithGroup(ctx, group)
+	return results.Admit(ctx, wait, func() error {
+		// The store's gate may refuse the request too, and the driver must not take that for an outage either.
+		ctx, receipt := admission.WithReceipt(ctx)
+		return receipt.Mark(request(ctx))
+	})
 }
 
 func (h *handler) resultsInfo(ctx context.Context, _ *auth.Caller, _ *noContent) (*message[wire.ResultsInfo], error) {
@@ -65,9 +75,8 @@ func (h *handler) loadResult(
 	if err != nil {
 		return nil, err
 	}
-	ctx = admission.WithGroup(ctx, in.Within)
 	var value string
-	err = results.Admit(ctx, driver.RequestTimeout, func() (err error) {
+	err = asStep(ctx, results, in.Within, driver.RequestTimeout, func(ctx context.Context) (err error) {
 		value, err = results.Load(ctx, in.Key)
 		return err
 	})
@@ -94,9 +103,12 @@ func (h *handler) swapResult(
 	case ttl <= 0 || ttl > maxResultTTL:
 		return nil, fmt.Errorf("%w TTL %v: must be positive and at most 101 years", driver.ErrInvalid, ttl)
 	}
-	ctx = admission.WithGroup(ctx, in.Body.Within)
+	wait := driver.RequestTimeout
+	if runrecord.IsRun(old) {
+		wait = runrecord.FinishWait
+	}
 	var swapped bool
-	err = results.Admit(ctx, runrecord.FinishWait, func() (err error) {
+	err = asStep(ctx, results, in.Body.Within, wait, func(ctx context.Context) (err error) {
 		swapped, err = results.CompareAndSwap(ctx, key, old, value, ttl)
 		return err
 	})
@@ -118,9 +130,8 @@ func (h *handler) deleteResult(
 	if in.Body.Key == "" || len(in.Body.Old) == 0 {
 		return nil, fmt.Errorf("%w request: key and old are required", driver.ErrInvalid)
 	}
-	ctx = admission.WithGroup(ctx, in.Body.Within)
 	var deleted bool
-	err = results.Admit(ctx, runrecord.FinishWait, func() (err error) {
+	err = asStep(ctx, results, in.Body.Within, driver.RequestTimeout, func(ctx context.Context) (err error) {
 		deleted, err = results.CompareAndDelete(ctx, in.Body.Key, string(in.Body.Old))
 		return err
 	})

@@ -52,8 +52,7 @@ record Response(JsonObject body, long sent, long received) {
               message + "; check that the URL points to holdfastd", status, null);
     }
     if (TEMPORARY.contains(status)) {
-      boolean paused = "paused".equals(problem.code);
-      return new UnavailableException(status, message + ": " + problem.detail, paused);
+      return new UnavailableException(status, message + ": " + problem.detail, problem.code);
     }
     if ("deadlock".equals(problem.code)) {
       return new DeadlockException(

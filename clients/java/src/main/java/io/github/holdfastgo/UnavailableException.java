@@ -4,7 +4,7 @@ package io.github.holdfastgo;
 public final class UnavailableException extends HoldfastException {
   private static final long serialVersionUID = 1;
 
-  private final boolean paused;
+  private final String code; // from the daemon's response, or null
 
   /** Creates an exception for a request that got no response. */
   public UnavailableException(String message) {
@@ -14,21 +14,26 @@ public final class UnavailableException extends HoldfastException {
   /** Creates an exception with an HTTP status and a cause, which may be null. */
   public UnavailableException(String message, int status, Throwable cause) {
     super(message, status, cause);
-    this.paused = false;
+    this.code = null;
   }
 
-  UnavailableException(int status, String message, boolean paused) {
+  UnavailableException(int status, String message, String code) {
     super(message, status, null);
-    this.paused = paused;
+    this.code = code;
   }
 
   /** Reports whether the daemon refused the request because the caller has reached a limit. */
   boolean isOverLimit() {
-    return status() == 429;
+    return status() == 429 && !isFull();
+  }
+
+  /** Reports whether there is no room for another run's record, which a retry would not change. */
+  boolean isFull() {
+    return "full".equals(code);
   }
 
   /** Returns whether the store withholds grants, as it does after a restart or failover. */
   public boolean isPaused() {
-    return paused;
+    return "paused".equals(code);
   }
 }

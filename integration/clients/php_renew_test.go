@@ -46,6 +46,7 @@ var renewalScenarios = []string{
 	"TTLAboveGracePeriod", "Nesting", "DetachAndAdopt", "HandleCrossesLanguages", "Close", "Exit", "HoldAtMost",
 	"Election", "Fake", "PausedHolder", "ForcedRelease", "LateRenewal", "SlowRenewals", "HedgedRenewal", "DaemonKilled",
 	"DaemonHangs", "Outage", "SessionBoundStore", "RejectedRenewal", "OnceWaits", "OnceLostLease",
+	"FinishOutlastsOverload", "FinishGivesUpInOutage", "FinishGivesUpAfterLoss", "RenewalAfterFinishIsNoLoss",
 }
 
 func TestPHPScenariosWithAutoRenew(t *testing.T) {

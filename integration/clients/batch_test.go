@@ -135,7 +135,7 @@ func (b batch) check(s *scenario, storeURL string, rival *daemon) {
 	if s.lang.manualRenewal && b.endTogether {
 		b.calls = len(callers) // each process has one run open at a time
 	}
-	_, err := bystander.call("acquire", named(s.id+"/bystander"))
+	_, err := bystander.call("with_lock", named(s.id+"/bystander"))
 	must(s.T, err)
 	ended := make(chan struct{})
 	bystanderErr := make(chan error, 1)
@@ -347,7 +347,7 @@ func (a *actor) call(op string, args ...fields) (reply, error) {
 	if a.name != "" {
 		command["caller"] = a.name
 	}
-	if a.lang.manualRenewal && (op == "acquire" || op == "with_lock" || op == "once") {
+	if a.lang.manualRenewal && (op == "with_lock" || op == "once") {
 		command["ttl_ms"] = defaultTTL.Milliseconds() // PHP has no default
 	}
 	for _, arg := range args {

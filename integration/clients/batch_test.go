@@ -102,7 +102,7 @@ func (b batch) startStore(t *testing.T) (directURL, distantURL string) {
 		t.Cleanup(server.Close)
 		addr, directURL = server.Addr(), server.URL()
 	case "mongodb":
-		server, err := mongotest.Start(mongotest.Frugal()...)
+		server, err := mongotest.Start()
 		must(t, err)
 		t.Cleanup(server.Close)
 		addr, directURL = server.Addr(), server.URL()+"/"

@@ -28,6 +28,8 @@ class UnavailableError(HoldfastError):
     `paused` is true if the store withholds grants, as it does after a restart or failover.
     """
 
+    _full = False  # there is no room for another idempotency record, which a retry would not change
+
     def __init__(self, message: str = "", status: int | None = None, paused: bool = False) -> None:
         super().__init__(message, status)
         self.paused = paused

@@ -1,0 +1,156 @@
+"""The client's own queues, on an in-memory daemon that the tests can slow down."""
+
+import asyncio
+import json
+import time
+
+import pytest
+from test_async import in_event_loop
+
+import holdfast
+from holdfast import _session, _transport
+from holdfast._response import Response
+from holdfast._transport import MAX_REQUESTS
+from holdfast.testing import AsyncFakeClient
+
+FINISH = "/v1/once/finish"
+
+
+class Daemon:
+    """Passes each request of a fake client to `intercept`, which may delay it or return a status to fail it with."""
+
+    def __init__(self, intercept, timeout=5):
+        self.client = AsyncFakeClient()
+        self.client._timeout = timeout
+        serve = self.client._daemon.request
+
+        async def request(budget, endpoint, path, body, *, urgent):
+            status = await intercept(path, json.loads(body or "{}"))
+            if status:
+                return Response(status, "application/problem+json", b'{"detail":"from the test"}')
+            return await serve(budget, endpoint, path, body, urgent=urgent)
+
+        self.client._daemon.request = request
+
+
+class Burst(Daemon):
+    """Fills the client's queue with new work, which the daemon answers only when `permits` is released."""
+
+    def __init__(self, timeout=5):
+        super().__init__(self._intercept, timeout)
+        self.permits = asyncio.Semaphore(0)
+
+    async def _intercept(self, path, fields):
+        if fields.get("name", "").startswith("burst/"):
+            await self.permits.acquire()
+
+    async def start(self):
+        with holdfast.without_leases():
+            self.calls = [asyncio.create_task(self.client.acquire(f"burst/{n}")) for n in range(3 * MAX_REQUESTS)]
+        await asyncio.sleep(0)
+
+    def answer(self, count):
+        for _ in range(count):
+            self.permits.release()
+
+
+async def work(lease):
+    return "paid"
+
+
+@in_event_loop
+async def test_job_does_not_queue_behind_other_calls():
+    burst = Burst()
+    await burst.start()
+    job = asyncio.create_task(burst.client.run_job("job", work, hold_at_least=60))
+    await asyncio.sleep(0.05)
+    assert not job.done(), "the job has bypassed the limit"
+    burst.answer(2)
+    assert await job
+    await burst.client.close()
+
+
+@in_event_loop
+async def test_nested_call_does_not_queue_behind_new_work():
+    burst = Burst()
+    async with burst.client.lock("outer"):
+        await burst.start()
+        nested = asyncio.create_task(burst.client.once("nested", work, wait=60))
+        await asyncio.sleep(0)
+        burst.answer(2)
+        assert await nested == "paid"
+
+
+@pytest.mark.parametrize(("wait", "timeout"), [(0, 0.3), (0.3, 0.01)])
+@in_event_loop
+async def test_call_queues_for_its_wait_or_the_timeout(wait, timeout):
+    burst = Burst(timeout)
+    await burst.start()
+    start = time.monotonic()
+    with pytest.raises(holdfast.UnavailableError, match="max_conns"):
+        await burst.client.acquire("late", wait=wait)
+    assert time.monotonic() - start > 0.29
+
+
+@in_event_loop
+async def test_time_in_a_moving_queue_is_not_an_outage():
+    ttl = 2
+    in_flight = peak = 0
+    one_at_a_time = asyncio.Lock()
+    failures = [503] * _transport.MIN_ATTEMPTS
+
+    async def intercept(path, fields):
+        nonlocal in_flight, peak
+        if path != FINISH:
+            return None
+        if fields["result"] == "last":
+            return failures.pop() if failures else None
+        in_flight += 1
+        peak = max(peak, in_flight)
+        async with one_at_a_time:
+            await asyncio.sleep(1.1 * ttl / MAX_REQUESTS)
+        in_flight -= 1
+
+    client = Daemon(intercept).client
+    others = [client.once(str(n), work) for n in range(2 * MAX_REQUESTS)]
+    *_, last = await asyncio.gather(*others, client.once("last", lambda lease: "last", ttl=ttl))
+    assert last == "last"
+    assert peak == MAX_REQUESTS
+
+
+@in_event_loop
+async def test_canceled_finish_keeps_its_lock_during_overload(monkeypatch, caplog):
+    monkeypatch.setattr(_session, "RETRY_TIME", 1.5)
+    ttl = 2
+    overloaded = True
+    refused = asyncio.Event()
+
+    async def intercept(path, fields):
+        if path == FINISH and overloaded:
+            refused.set()
+            return 429
+
+    client = Daemon(intercept).client
+    run = asyncio.create_task(client.once("key", work, ttl=ttl))
+    await refused.wait()
+    run.cancel()
+    await asyncio.sleep(1.5 * ttl)
+    assert run.cancelled()
+    assert len((await client.inspect("once/key")).holders) == 1
+
+    overloaded = False
+    assert await client.once("key", lambda lease: "again") == "paid"
+    assert not caplog.records
+
+
+@in_event_loop
+async def test_rejected_result_is_reported_after_overload():
+    statuses = [413] + [429] * _transport.MIN_ATTEMPTS
+
+    async def intercept(path, fields):
+        if path == FINISH and statuses:
+            return statuses.pop(0)
+
+    with pytest.raises(holdfast.ConflictError) as raised:
+        await Daemon(intercept).client.once("key", work)
+    assert raised.value.code == "unencodable"

@@ -82,7 +82,7 @@ final class Acquisition
                 // No host can run a scheduled job during a pause, so giving up would skip the run.
                 $scheduled = $this->options->wait == 0 && $this->options->holdAtLeast > 0;
                 $until = $scheduled && $e->paused ? INF : $this->retryUntil;
-                if (Time::now() >= $until) {
+                if ($e->full || Time::now() >= $until) {
                     throw $e;
                 }
                 Time::backOff($until);
@@ -107,7 +107,7 @@ final class Acquisition
         try {
             $response = $this->transport->attempt($this->path, $body, $timeout, $wait);
         } catch (UnavailableException $e) {
-            if ($e->getCode() !== 429 || $wait === 0.0) {
+            if (!Transport::isOverload($e) || $wait === 0.0) {
                 throw $e;
             }
             // A daemon that has too many waiters refuses another even if the lock is free, so poll instead.

@@ -79,6 +79,26 @@ final class Holdings
         return array_map(fn (Hold $hold) => $hold->id(), $newest);
     }
 
+    /**
+     * Returns the newest of the given holds that the caller still has.
+     *
+     * @param \WeakMap<Hold, true> $holds From the oldest to the newest.
+     */
+    public static function innermost(\WeakMap $holds): ?Hold
+    {
+        $candidates = [];
+        foreach ($holds as $hold => $_) {
+            $candidates[] = $hold;
+        }
+        foreach (array_reverse($candidates) as $hold) {
+            if (self::isHeld($hold)) {
+                return $hold;
+            }
+        }
+
+        return null;
+    }
+
     /** A forked child is another caller, and queues for its parent's locks. */
     private static function isHeld(Hold $hold): bool
     {

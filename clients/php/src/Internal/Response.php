@@ -48,8 +48,9 @@ final class Response
                 : new HoldfastException("$message; check that the URL points to holdfastd", $status);
         }
         if ($temporary) {
-            $paused = ($body['code'] ?? '') === 'paused';
-            throw new UnavailableException("$message: {$body['detail']}", $status, paused: $paused);
+            $code = $body['code'] ?? '';
+            $message .= ": {$body['detail']}";
+            throw new UnavailableException($message, $status, paused: $code === 'paused', full: $code === 'full');
         }
         if ($status === 409 && ($body['code'] ?? '') === 'deadlock') {
             throw new DeadlockException($body['detail'], $body['cycle'] ?? []);

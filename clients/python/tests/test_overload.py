@@ -154,3 +154,65 @@ async def test_rejected_result_is_reported_after_overload():
     with pytest.raises(holdfast.ConflictError) as raised:
         await Daemon(intercept).client.once("key", work)
     assert raised.value.code == "unencodable"
+
+
+@in_event_loop
+async def test_job_leaves_the_queue_before_another_host_can_have_run_it():
+    burst = Burst(timeout=3600)
+    await burst.start()
+    with pytest.raises(holdfast.UnavailableError, match="max_conns"):
+        await asyncio.wait_for(burst.client.run_job("job", work, hold_at_least=6), 30)
+
+
+@in_event_loop
+async def test_refused_finishes_make_room_for_a_release():
+    paths = []
+    overloaded = True
+    answer = asyncio.Semaphore(0)
+
+    async def intercept(path, fields):
+        paths.append(path)
+        if path == FINISH and overloaded:
+            await answer.acquire()
+            return 429
+
+    client = Daemon(intercept).client
+    lease = await client.acquire("plain")
+    runs = [asyncio.create_task(client.once(str(n), work)) for n in range(MAX_REQUESTS)]
+    while paths.count(FINISH) < len(runs):
+        await asyncio.sleep(0.01)
+    release = asyncio.create_task(lease.release())
+    await asyncio.sleep(0)
+    answer.release()
+    await release
+
+    overloaded = False
+    for _ in runs:
+        answer.release()
+    await asyncio.gather(*runs)
+
+
+def test_exit_waits_for_canceled_finish():
+    stored = []
+
+    async def cancel_finish():
+        refused = asyncio.Event()
+
+        async def intercept(path, fields):
+            if path != FINISH:
+                return None
+            if time.monotonic() < overload_end:
+                refused.set()
+                return 429
+            stored.append(fields["result"])
+
+        overload_end = time.monotonic() + 0.5
+        client = Daemon(intercept).client
+        run = asyncio.create_task(client.once("key", work))
+        await refused.wait()
+        run.cancel()
+        await asyncio.wait([run])
+        return client
+
+    asyncio.run(cancel_finish())._session.release_at_exit()
+    assert stored == ["paid"]

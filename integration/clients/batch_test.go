@@ -56,7 +56,7 @@ type batch struct {
 var batches = []batch{
 	{name: "Mixed", store: "postgres", calls: 600, resultBytes: 17_000, nested: true},
 	{name: "LargeResults", long: true, store: "postgres", poolSize: 16, calls: 1200, resultBytes: 17_000},
-	{name: "EndTogether", long: true, store: "mariadb", calls: 1024, endTogether: true},
+	{name: "EndTogether", long: true, store: "mariadb", calls: 1024, endTogether: true, needsCPU: true},
 	{name: "Nested", long: true, store: "postgres", calls: 1000, nested: true},
 	{name: "HugeResults", long: true, store: "postgres", calls: 500, resultBytes: 1_000_000, needsCPU: true},
 }

@@ -40,7 +40,7 @@ func TestGateAndLimiterHaveSameOrder(t *testing.T) {
 			var served []string
 			var wg sync.WaitGroup
 			// Each call is written as its tenant, its group and a number.
-			for _, call := range strings.Fields("a//0 a//1 a//2 a//3 a/job/1 a/job/2 a/job/3 a/run/1 b//1 b//2") {
+			for call := range strings.FieldsSeq("a//0 a//1 a//2 a//3 a/job/1 a/job/2 a/job/3 a/run/1 b//1 b//2") {
 				parts := strings.Split(call, "/")
 				ctx := admission.WithGroup(tenancy.With(t.Context(), parts[0]), parts[1])
 				wg.Go(func() {

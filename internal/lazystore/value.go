@@ -24,8 +24,8 @@ type attempt[T any] struct {
 	err   error
 }
 
-// Get returns the value. If there is none yet, it blocks until a call to open has ended or ctx is done. After a failure,
-// the next Get calls open again.
+// Get returns the value. If there is none yet, it blocks until a call to open has ended or ctx is done. After a
+// failure, the next Get calls open again.
 //
 // The context for open has the given timeout, and does not end with ctx. Otherwise a steady stream of callers that are
 // about to give up could keep every attempt from completing.

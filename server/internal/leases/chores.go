@@ -80,7 +80,9 @@ func (l *choreList) add(c chore, timeout time.Duration, run func(context.Context
 		l.svc.Go(l.work)
 	}
 	now := driver.Now()
-	l.plans[c] = &plan{due: now.Add(checkDelay), giveUpAt: now.Add(timeout), timeout: timeout, backoff: checkDelay, run: run}
+	l.plans[c] = &plan{
+		due: now.Add(checkDelay), giveUpAt: now.Add(timeout), timeout: timeout, backoff: checkDelay, run: run,
+	}
 }
 
 func (l *choreList) remove(c chore) {

@@ -129,3 +129,24 @@ func TestLimiterReportsOutageIfOnlyReadsSucceed(t *testing.T) {
 		}
 	})
 }
+
+// No call ends while the last one waits, but the store is only as slow as it was before.
+func TestLimiterReportsOverloadBetweenSlowCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limiter := gate.NewLimiter(1, "")
+		var crowd sync.WaitGroup
+		defer crowd.Wait()
+		for range 2 {
+			crowd.Go(func() {
+				limiter.Admit(t.Context(), forever, func() error {
+					time.Sleep(8 * time.Second)
+					return nil
+				})
+			})
+		}
+		time.Sleep(13 * time.Second)
+		wantResult(t, driver.ErrOverloaded, 2*time.Second, func() error {
+			return limiter.Admit(t.Context(), 2*time.Second, endsWith(nil))
+		})
+	})
+}

@@ -23,9 +23,10 @@ const JobPrefix = ReservedPrefix + "jobs/"
 const RequestTimeout = 10 * time.Second
 
 // FinishWait is how long the last step of a run queues before it is refused and has to queue again. A run loses nothing
-// by that, whereas other calls may wait for no more than [driver.RequestTimeout]. Since it is shorter, they are served
-// however many runs are waiting to end. It also lets the daemon respond before its caller's timeout.
-const FinishWait = 2 * time.Second
+// by that, whereas other calls may wait for no more than [driver.RequestTimeout]. They must be served however many runs
+// are waiting to end, and behind a daemon that can take twice FinishWait: first the finishes that are ahead in the
+// client's queue have to give up, and then one that has a permit has to be refused by the daemon.
+const FinishWait = driver.RequestTimeout / 3
 
 const retryInterval = 200 * time.Millisecond
 

@@ -61,7 +61,8 @@ func (r *request) oncePage(v *pageView) {
 	var visible []*monitor.Run
 	interrupted := 0
 	for _, run := range all {
-		if r.caller.CanView(run.Key) {
+		// Anyone can choose a key that begins like this caller's prefix. Only the lock's name shows whose it is.
+		if r.caller.CanView(run.Lock) {
 			visible = append(visible, run)
 			if run.State == monitor.RunInterrupted {
 				interrupted++
@@ -94,14 +95,14 @@ func (r *request) oncePage(v *pageView) {
 
 func (r *request) runRow(run *monitor.Run) runRow {
 	row := runRow{
-		ID: elementID("run", run.Key), Key: newNameView(run.Key), State: r.translate(string(run.State)),
+		ID: elementID("run", run.Lock), Key: newNameView(run.Key), State: r.translate(string(run.State)),
 		Interrupted: run.State == monitor.RunInterrupted,
 		By:          displayLabel(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
 	}
 	row.Since.Text = r.dateTime(run.UpdatedAt)
 	row.Until.Text = r.dateTime(run.ExpiresAt)
 	row.Key.URL = ""
-	if run.State == monitor.RunActive && r.caller.CanView(run.Lock) {
+	if run.State == monitor.RunActive {
 		row.Key.URL = newNameView(run.Lock).URL
 	}
 	return row

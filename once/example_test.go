@@ -40,6 +40,8 @@ func ExampleHandler() {
 	orders := 0
 	handler := &once.Handler{
 		Runner: &once.Runner{Locks: locks, Results: once.NewMemoryStore()},
+		// This example has no login. A service that has one sets User instead.
+		SingleUser: true,
 		Next: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			orders++
 			fmt.Fprint(w, "order ", orders)

@@ -29,8 +29,9 @@ func withService(t *testing.T, test func(*service)) {
 	withFixture(t, func(f *fixture) {
 		s := &service{fixture: f, next: respond(201), middleware: func(http.ResponseWriter, *http.Request) {}}
 		s.handler = &once.Handler{
-			Runner: f.Runner,
-			Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
+			Runner:     f.Runner,
+			SingleUser: true,
+			Logger:     slog.New(slog.NewTextHandler(&s.log, nil)),
 			Next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				f.runs++
 				s.next(w, r)
@@ -130,6 +131,17 @@ func TestHandlerScope(t *testing.T) {
 		s.send(request("POST", "/", "", ""), 201, 3)
 		s.send(request("POST", "http://ann/", "k", ""), 201, 4)
 		s.send(request("POST", "http://bob/", "k", ""), 201, 5)
+	})
+}
+
+func TestHandlerRefusesToGuessWhetherThereAreUsers(t *testing.T) {
+	withService(t, func(s *service) {
+		s.handler.SingleUser = false
+		s.send(request("POST", "http://ann/", "k", ""), 500, 0)
+		s.send(request("GET", "http://ann/", "", ""), 500, 0)
+		if logged := s.log.String(); !strings.Contains(logged, "set User") || !strings.Contains(logged, "SingleUser") {
+			s.Errorf("the log does not name the remedy: %s", logged)
+		}
 	})
 }
 

@@ -1,7 +1,7 @@
 // Idempotent-http is a payment endpoint that is safe to retry. Start it, then send the same request twice:
 //
 //	go run ./examples/idempotent-http
-//	curl -i -H 'Idempotency-Key: order-7' -d amount=100 localhost:8080/payments
+//	curl -i -u ann: -H 'Idempotency-Key: order-7' -d amount=100 localhost:8080/payments
 //
 // The second response is a replay, even if the server was restarted in between. The example keeps its locks and
 // results in files. To serve from several hosts, replace filelock.Open with the Open function of a shared store.
@@ -73,12 +73,19 @@ func newHandler(ctx context.Context, locks *holdfast.Client) (http.Handler, erro
 		return nil, err
 	}
 	mux := http.NewServeMux()
-	// A service with more than one user must also set User.
 	mux.Handle("POST /payments", &once.Handler{
 		Runner: &once.Runner{Locks: locks, Results: results, AtMostOnce: true},
 		Next:   http.HandlerFunc(pay),
+		User:   userOf,
 	})
 	return mux, nil
+}
+
+// userOf returns who sent a request, which keeps two users with the same key apart. It believes any name; a real
+// service returns the identity that its authentication middleware has verified.
+func userOf(r *http.Request) string {
+	name, _, _ := r.BasicAuth()
+	return name
 }
 
 // pay is an ordinary handler that charges the customer every time it is called.

@@ -12,7 +12,7 @@ import (
 func TestRetryAfterRestart(t *testing.T) {
 	dir := t.TempDir()
 	// post sends a request to a newly started instance.
-	post := func(body string, wantStatus int) string {
+	post := func(user, body string, wantStatus int) string {
 		locks, err := filelock.Open(t.Context(), "file://"+dir, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -25,14 +25,19 @@ func TestRetryAfterRestart(t *testing.T) {
 		r, w := httptest.NewRequest(http.MethodPost, "/payments", strings.NewReader(body)), httptest.NewRecorder()
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		r.Header.Set("Idempotency-Key", "order-7")
+		r.SetBasicAuth(user, "")
 		handler.ServeHTTP(w, r)
 		if w.Code != wantStatus {
 			t.Errorf("%s: status %d, want %d: %s", body, w.Code, wantStatus, w.Body)
 		}
 		return w.Body.String()
 	}
-	if first, retry := post("amount=100", http.StatusCreated), post("amount=100", http.StatusCreated); first != retry {
+	first := post("ann", "amount=100", http.StatusCreated)
+	if retry := post("ann", "amount=100", http.StatusCreated); retry != first {
 		t.Errorf("the retry got %q, want %q", retry, first)
 	}
-	post("amount=900", http.StatusUnprocessableEntity)
+	if other := post("bob", "amount=100", http.StatusCreated); other == first {
+		t.Errorf("another user got the same receipt: %q", other)
+	}
+	post("ann", "amount=900", http.StatusUnprocessableEntity)
 }

@@ -2,10 +2,9 @@ package main
 
 import (
 	"os"
-	"regexp"
 	"strings"
 
-	"github.com/holdfast-go/holdfast/store/anystore"
+	"github.com/holdfast-go/holdfast/cmd/internal/redact"
 )
 
 // A message is printed to standard error. Returned as an error, it also sets the exit code.
@@ -50,21 +49,7 @@ func (a *app) formatMessage(m message) string {
 	return b.String()
 }
 
-var credentialsPattern = regexp.MustCompile(`(?is):.*@|(password|pwd)\s*=`)
-
-// redact removes the credentials from any connection string that text quotes from the command line. Usage errors
-// quote arguments, and a misplaced argument may be a store URL.
+// redact removes the credentials of the store, and of any URL on the command line, from text.
 func (a *app) redact(text string) string {
-	for _, arg := range append([]string{a.store}, os.Args[1:]...) {
-		if strings.HasPrefix(arg, "-") {
-			_, arg, _ = strings.Cut(arg, "=")
-		}
-		if anystore.Scheme(arg) != "" && credentialsPattern.MatchString(arg) {
-			safe := anystore.Redact(arg)
-			escaped := printable(arg)
-			quoted := strings.ReplaceAll(escaped, `"`, `\"`)
-			text = strings.NewReplacer(arg, safe, escaped, safe, quoted, safe).Replace(text)
-		}
-	}
-	return text
+	return redact.Args(text, append([]string{a.store}, os.Args[1:]...))
 }

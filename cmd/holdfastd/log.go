@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+
+	"github.com/holdfast-go/holdfast/cmd/internal/redact"
 )
 
 // configureLog sets the format and level of the default logger, which writes to standard error.
@@ -34,9 +36,10 @@ func formatDuration(_ []string, a slog.Attr) slog.Attr {
 
 // reportExit prints the error that ends the program, as JSON if the log is.
 func reportExit(err error) {
+	text := redact.Args(err.Error(), os.Args[1:])
 	if _, isJSON := slog.Default().Handler().(*slog.JSONHandler); isJSON {
-		slog.Error("exiting", "error", err)
+		slog.Error("exiting", "error", text)
 		return
 	}
-	fmt.Fprintln(os.Stderr, "holdfastd:", err)
+	fmt.Fprintln(os.Stderr, "holdfastd:", text)
 }

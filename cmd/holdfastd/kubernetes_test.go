@@ -94,7 +94,8 @@ func (n *namespace) apply(file string) (last workload) {
 	for document := range strings.SplitSeq(readFile(n.t, "../../deploy/kubernetes/"+file), "\n---\n") {
 		var header struct{ APIVersion, Kind string }
 		must(n.t, yaml.Unmarshal([]byte(document), &header))
-		must(n.t, n.create(header.APIVersion, strings.ToLower(header.Kind)+"s", document, &last))
+		resource := strings.Replace(strings.ToLower(header.Kind)+"s", "policys", "policies", 1)
+		must(n.t, n.create(header.APIVersion, resource, document, &last))
 	}
 	return last
 }
@@ -201,6 +202,32 @@ func callPod(t *testing.T, replica int, secret string, want int, path string, re
 	}
 	_ = json.Unmarshal([]byte(body), &lease)
 	return lease
+}
+
+// The test API server has no network plugin, so the policy can only be read.
+func TestNetworkPolicyAdmitsOnlyMembersToThePeerPorts(t *testing.T) {
+	type selector struct{ MatchLabels map[string]string }
+	var policy struct {
+		Spec struct {
+			PodSelector selector
+			Ingress     []struct {
+				From  []map[string]selector
+				Ports []struct{ Port int }
+			}
+		}
+	}
+	var members struct{ Spec struct{ Selector selector } }
+	for document := range strings.SplitSeq(readFile(t, "../../deploy/kubernetes/cluster.yaml"), "\n---\n") {
+		if strings.Contains(document, "kind: NetworkPolicy") {
+			must(t, yaml.Unmarshal([]byte(document), &policy))
+		} else if strings.Contains(document, "kind: StatefulSet") {
+			must(t, yaml.Unmarshal([]byte(document), &members))
+		}
+	}
+	want := fmt.Sprintf("{%[1]v [{[] [{4653}]} {[map[podSelector:%[1]v]] [{4655} {4656}]}]}", members.Spec.Selector)
+	if got := fmt.Sprint(policy.Spec); got != want {
+		t.Errorf("the policy is %s, want %s", got, want)
+	}
 }
 
 func TestKubernetesManifests(t *testing.T) {

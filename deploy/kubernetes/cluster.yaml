@@ -12,6 +12,28 @@ spec:
     - {name: raft, port: 4655}
     - {name: status, port: 4656}
 ---
+# Only members may reach the Raft and status ports, because a flood of connections there can disable a member.
+# This has no effect unless the cluster's network plugin enforces network policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: holdfastd
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: holdfastd
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - port: 4653
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: holdfastd
+      ports:
+        - port: 4655
+        - port: 4656
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

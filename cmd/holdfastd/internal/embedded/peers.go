@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/net/netutil"
+
 	"github.com/holdfast-go/holdfast/driver"
 )
 
@@ -20,6 +22,10 @@ const (
 	pollInterval     = time.Second
 	pollTimeout      = 3 * time.Second
 	admissionTimeout = 20 * time.Second // for a poll and two changes of membership
+
+	// maxStatusConns keeps a flood of connections to the status port from taking the files that etcd needs, for lack of
+	// which it exits. The members make only a few connections each.
+	maxStatusConns = 64
 )
 
 // A peerMonitor serves this member's status and fetches those of all members, over mutual TLS. It has a separate port
@@ -54,6 +60,7 @@ func newPeerMonitor(s *Store) (*peerMonitor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--self %s: %w", c.Self, err)
 	}
+	l = netutil.LimitListener(l, maxStatusConns)
 	m := &peerMonitor{}
 	m.latest.Store(&poll{})
 	m.transport = &http.Transport{

@@ -58,16 +58,16 @@ func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {
 }
 
 // CheckRoom is for a [ResultStore] that shares its capacity with locks, which have priority. It returns [ErrFull] if
-// replacing old with value would fill more than 70% of space for a new key, or 80% for a run that is under way. It
-// accepts any write if the capacity is unknown, and always one that lets a run record its end without a result. The
-// error refers to the space as resource, such as "the server's memory".
+// replacing old with value would fill more than 70% of space for a new key, or 80% for a run that is under way. If
+// space has a ReserveBase, those shares are of that many bytes at its end. CheckRoom accepts any write if the capacity
+// is unknown, and always one that lets a run record its end without a result. The error refers to the space as
+// resource, such as "the server's memory".
 func CheckRoom(resource string, space driver.Space, old, value string) error {
 	if space.Capacity == 0 || runrecord.Shrinks(old, value) {
 		return nil
 	}
-	limit := runrecord.FillLimit(old)
-	if space.Used+int64(len(value)) > space.Capacity/100*limit {
-		return runrecord.FullError(resource, space.Capacity, limit)
+	if int64(len(value)) > runrecord.Room(space, old) {
+		return runrecord.FullError(resource, runrecord.ReserveBase(space), runrecord.FillLimit(old))
 	}
 	return nil
 }

@@ -32,6 +32,9 @@ func TestCheckRoomReservesSpaceForLocks(t *testing.T) {
 		{"new key below the limit", driver.Space{Capacity: 1000, Used: 695}, "", "value", nil},
 		{"new key above the limit", driver.Space{Capacity: 1000, Used: 696}, "", "value", once.ErrFull},
 		{"shorter value in a full store", driver.Space{Capacity: 1000, Used: 1000}, "value", "less", nil},
+		{"large disk", driver.Space{Capacity: 1000, Used: 965, ReserveBase: 100}, "", "value", nil},
+		{"end of a large disk", driver.Space{Capacity: 1000, Used: 966, ReserveBase: 100}, "", "value", once.ErrFull},
+		{"small disk", driver.Space{Capacity: 1000, Used: 695, ReserveBase: 5000}, "", "value", nil},
 		{"unknown capacity", driver.Space{Used: 1000}, "", "value", nil},
 	} {
 		if err := once.CheckRoom("the disk", c.space, c.old, c.value); !errors.Is(err, c.want) {

@@ -1,6 +1,7 @@
 package runrecord
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -38,6 +39,19 @@ func FillLimit(old string) int64 {
 		return newKeyPercent
 	}
 	return growthPercent
+}
+
+// Room returns how many bytes a write that replaces old may add to a store whose capacity is known. It is negative if
+// the reserve for locks has already been touched.
+func Room(space driver.Space, old string) int64 {
+	base := ReserveBase(space)
+	reserve := base - base/100*FillLimit(old)
+	return space.Capacity - space.Used - reserve
+}
+
+// ReserveBase returns the number of bytes, at the end of the capacity, to which [FillLimit] applies.
+func ReserveBase(space driver.Space) int64 {
+	return min(space.Capacity, cmp.Or(space.ReserveBase, space.Capacity))
 }
 
 // FullError returns the [ErrFull] for a write that would take the named resource, such as "etcd's quota", beyond limit

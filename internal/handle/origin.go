@@ -18,16 +18,27 @@ type Origin struct {
 
 	// Unanswered reports that a request for the hold got no response, so that the release must also cancel that request.
 	Unanswered bool
+
+	// CountedAtEnd reports that the holder keeps renewing while it ends the hold. A renewal that finds the hold gone may
+	// merely have been overtaken, so only the finish or the release counts a loss.
+	CountedAtEnd bool
 }
 
-const unansweredFlag = "u"
+const (
+	unansweredFlag   = "u"
+	countedAtEndFlag = "e"
+)
 
 // String returns the suffix, which is empty for the zero Origin.
 func (o Origin) String() string {
-	fields := []string{"", formatTime(o.GrantedAt), o.Daemon, o.Store}
+	flags := ""
 	if o.Unanswered {
-		fields = append(fields, unansweredFlag)
+		flags += unansweredFlag
 	}
+	if o.CountedAtEnd {
+		flags += countedAtEndFlag
+	}
+	fields := []string{"", formatTime(o.GrantedAt), o.Daemon, o.Store, flags}
 	return strings.TrimRight(strings.Join(fields, originSeparator), originSeparator)
 }
 
@@ -36,7 +47,8 @@ func OriginOf(id string) Origin {
 	var fields [5]string // the first is the handle
 	copy(fields[:], strings.SplitN(strings.TrimSpace(id), originSeparator, len(fields)))
 	return Origin{
-		GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3], Unanswered: fields[4] == unansweredFlag,
+		GrantedAt: parseTime(fields[1]), Daemon: fields[2], Store: fields[3],
+		Unanswered: strings.Contains(fields[4], unansweredFlag), CountedAtEnd: strings.Contains(fields[4], countedAtEndFlag),
 	}
 }
 

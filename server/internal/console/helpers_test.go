@@ -180,7 +180,8 @@ func (f *fixture) acquire(label, name string) string {
 
 func (f *fixture) release(id string, delay time.Duration) {
 	f.Helper()
-	f.check(leases.New(f.svc).Release(f.Context(), auth.Local, id, delay, nil))
+	_, err := leases.New(f.svc).Release(f.Context(), auth.Local, id, leases.ReleaseOptions{Delay: delay})
+	f.check(err)
 }
 
 func (f *fixture) send(ctx context.Context, method, path string, form url.Values) *response {

@@ -28,16 +28,25 @@ func (m *Manager) RecordRun(ctx context.Context, caller *auth.Caller, l *Lease, 
 		return
 	}
 	run := l.run(job)
-	m.svc.Go(func() { m.saveRun(ctx, caller, l, run) })
+	m.svc.Go(func() { _ = m.saveRun(ctx, caller, l, run) })
 }
 
-// recordEnd is like RecordRun, but waits briefly for the record.
-func (m *Manager) recordEnd(ctx context.Context, caller *auth.Caller, l *Lease, job *wire.JobState) {
+// recordEnd is like RecordRun, but waits briefly for the record, and returns a warning if that has failed by then.
+func (m *Manager) recordEnd(ctx context.Context, caller *auth.Caller, l *Lease, job *wire.JobState) (warning string) {
 	if job == nil {
-		return
+		return ""
 	}
 	run := l.run(job)
-	m.svc.GoAndWait(runEndWait, func() { m.saveRun(ctx, caller, l, run) })
+	result := make(chan error, 1)
+	m.svc.GoAndWait(runEndWait, func() { result <- m.saveRun(ctx, caller, l, run) })
+	select {
+	case err := <-result:
+		if err != nil {
+			return "cannot record the job's run: " + err.Error()
+		}
+	default:
+	}
+	return ""
 }
 
 // run describes the lease as a job's run, as of now. The lease ID supplies its identity and its start, so any daemon
@@ -56,8 +65,9 @@ func (l *Lease) run(job *wire.JobState) *jobs.Run {
 	return run
 }
 
-// saveRun makes one attempt to record a run, and leaves further ones to a chore.
-func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, run *jobs.Run) {
+// saveRun makes one attempt to record a run, and leaves further ones to a chore. It logs and returns the attempt's error
+// if the user should hear of it.
+func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, run *jobs.Run) error {
 	ctx = context.WithoutCancel(ctx) // the attempt outlasts the request
 	save := func(ctx context.Context) error {
 		err := m.svc.SaveJobRun(ctx, caller, l.Name(), run)
@@ -67,13 +77,7 @@ func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, ru
 		return err
 	}
 	err := save(ctx)
-	if err == nil || errors.Is(err, driver.ErrUnsupported) {
-		return
-	}
 	retry := errors.Is(err, driver.ErrUnavailable)
-	if !errors.Is(err, driver.ErrOverloaded) { // that only delays the record
-		m.svc.Log.Warn("cannot record the job's run", "job", l.Name(), "retrying", retry, "error", err)
-	}
 	if retry {
 		kind := runEndChore
 		if run.Outcome == jobs.InProgress {
@@ -81,4 +85,12 @@ func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, ru
 		}
 		m.choresOf(caller).add(chore{kind: kind, id: run.ID}, runRetryTime, save)
 	}
+	switch {
+	case err == nil, errors.Is(err, driver.ErrOverloaded): // overload only delays the record
+		return nil
+	case errors.Is(err, driver.ErrUnsupported) && run.Expect == 0: // nobody has asked for the job to be monitored
+		return nil
+	}
+	m.svc.Log.Warn("cannot record the job's run", "job", l.Name(), "retrying", retry, "error", err)
+	return err
 }

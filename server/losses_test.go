@@ -1,0 +1,134 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+// wantLosses runs a case against a new daemon, and checks how many losses that has counted a while later.
+func wantLosses(t *testing.T, name string, want int64, test func(*testing.T, *daemon)) {
+	t.Run(name, func(t *testing.T) {
+		inBubble(t, func(t *testing.T) {
+			var losses atomic.Int64
+			test(t, newDaemon(t, newStore(), &Options{OnEvent: func(e holdfast.Event) {
+				if e.Type == holdfast.EventLost {
+					losses.Add(1)
+				}
+			}}))
+			equal(t, "losses", losses.Load(), want)
+		})
+	})
+}
+
+func TestEachLossIsCountedOnce(t *testing.T) {
+	const expiry = driver.DefaultTTL + time.Second
+	wantLosses(t, "release", 1, func(_ *testing.T, d *daemon) {
+		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+		time.Sleep(expiry)
+		d.post(410, "/v1/release", `{"id":%q}`, lease.ID)
+	})
+	wantLosses(t, "renewal and cleanup", 1, func(_ *testing.T, d *daemon) {
+		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+		time.Sleep(expiry)
+		d.post(410, "/v1/renew", `{"id":%q}`, lease.ID)
+		d.post(410, "/v1/release", `{"id":%q,"cleanup":true}`, lease.ID)
+	})
+	wantLosses(t, "abandoned wait", 0, func(_ *testing.T, d *daemon) {
+		d.post(410, "/v1/release", `{"name":"a","request_id":"r"}`)
+	})
+	wantLosses(t, "finish", 1, func(_ *testing.T, d *daemon) {
+		run := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run
+		time.Sleep(expiry)
+		d.post(410, "/v1/renew", `{"id":%q}`, run.ID)
+		d.post(204, "/v1/once/finish", `{"id":%q,"result":1}`, run.ID)
+	})
+	wantLosses(t, "superseded finish", 1, func(_ *testing.T, d *daemon) {
+		run := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run
+		time.Sleep(expiry)
+		d.post(200, "/v1/once/begin", `{"key":"k"}`)
+		d.post(410, "/v1/once/finish", `{"id":%q,"result":1}`, run.ID)
+	})
+	for _, outcome := range []string{`"result":1`, `"no_effect":true`} {
+		wantLosses(t, "renewal that its own finish overtakes", 0, func(_ *testing.T, d *daemon) {
+			run := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run
+			renewed := d.post(200, "/v1/renew", `{"id":%q}`, run.ID)
+			d.post(204, "/v1/once/finish", `{"id":%q,%s}`, renewed.ID, outcome)
+			d.post(410, "/v1/renew", `{"id":%q}`, renewed.ID)
+		})
+	}
+}
+
+// wantGoLosses is like wantLosses for a Go client of the daemon. It allows time for the client's background releases.
+func wantGoLosses(t *testing.T, name string, want int64, test func(*testing.T, *holdfast.Client, *atomic.Bool)) {
+	wantLosses(t, name, want, func(t *testing.T, d *daemon) {
+		var cutOff atomic.Bool
+		listener := newPipeListener()
+		server := &http.Server{Handler: faultyHandler(&cutOff, crash, d.Handler())}
+		go server.Serve(listener)
+		defer server.Close()
+		dial := func(context.Context, string, string) (net.Conn, error) { return listener.dial(), nil }
+		locks, err := daemonlock.Open(socket.WithDialer(t.Context(), dial), "holdfast://localhost", nil)
+		must(t, err)
+		defer locks.Close()
+		test(t, locks, &cutOff)
+		time.Sleep(2 * time.Minute)
+	})
+}
+
+func TestEachLossOfAGoClientIsCountedOnce(t *testing.T) {
+	acquire := func(t *testing.T, locks *holdfast.Client) *holdfast.Lease {
+		lease, err := locks.Acquire(t.Context(), "a")
+		must(t, err)
+		return lease
+	}
+	wantGoLosses(t, "forced release", 1, func(t *testing.T, locks *holdfast.Client, _ *atomic.Bool) {
+		lease := acquire(t, locks)
+		lock, err := locks.Inspect(t.Context(), "a")
+		must(t, err)
+		must(t, locks.Break(t.Context(), "a", lock.Holders[0].Owner, "test"))
+		<-lease.Context().Done()
+	})
+	wantGoLosses(t, "expiry", 1, func(t *testing.T, locks *holdfast.Client, cutOff *atomic.Bool) {
+		acquire(t, locks)
+		cutOff.Store(true)
+		time.Sleep(driver.DefaultTTL + 5*time.Second)
+		cutOff.Store(false)
+	})
+	wantGoLosses(t, "handle", 1, func(t *testing.T, locks *holdfast.Client, _ *atomic.Bool) {
+		handle, err := acquire(t, locks).Detach(t.Context())
+		must(t, err)
+		time.Sleep(time.Minute)
+		if _, err := locks.Adopt(t.Context(), handle); !errors.Is(err, holdfast.ErrLost) {
+			t.Errorf("Adopt = %v, want ErrLost", err)
+		}
+	})
+	wantGoLosses(t, "abandoned wait", 0, func(t *testing.T, locks *holdfast.Client, _ *atomic.Bool) {
+		reader, err := locks.Acquire(t.Context(), "a", holdfast.Shared())
+		must(t, err)
+		if _, err := locks.Acquire(t.Context(), "a", holdfast.Wait(time.Second)); !errors.Is(err, holdfast.ErrHeld) {
+			t.Errorf("Acquire = %v, want ErrHeld", err)
+		}
+		must(t, reader.Release())
+	})
+	wantGoLosses(t, "renewal that its own release overtakes", 0,
+		func(t *testing.T, locks *holdfast.Client, _ *atomic.Bool) {
+			store := locks.Store()
+			request := &driver.Request{Name: "a", Owner: driver.NewOwner(), TTL: time.Minute, Limit: driver.ExclusiveLimit}
+			hold, err := store.Acquire(t.Context(), request)
+			must(t, err)
+			must(t, store.Release(t.Context(), hold, 0))
+			if err := store.Renew(t.Context(), []*driver.Hold{hold})[0]; !errors.Is(err, driver.ErrLost) {
+				t.Errorf("Renew = %v, want ErrLost", err)
+			}
+		})
+}

@@ -103,6 +103,11 @@ func (ob *observer) observe(e holdfast.Event) {
 	switch e.Type {
 	case holdfast.EventWaiting:
 		ob.waiting.Add(ctx, 1, lock)
+		if ob.group != nil {
+			// Each group has counters of its own, which must also exist before their first increment.
+			ob.lost.Add(ctx, 0, lock)
+			ob.deadlocks.Add(ctx, 0, lock)
+		}
 	case holdfast.EventAcquired, holdfast.EventFailed:
 		ob.waiting.Add(ctx, -1, lock)
 		ob.waitTime.Record(ctx, e.Duration.Seconds(), result)

@@ -151,6 +151,7 @@ func TestGroup(t *testing.T) {
 		defer lease.Release()
 	}
 	want(t, reader, map[string]string{"held holdfast.group=orders": "2", "held holdfast.group=mail": "1"})
+	want(t, reader, map[string]string{"lost holdfast.group=mail": "0", "deadlocks holdfast.group=mail": "0"})
 }
 
 func TestDeadlockIsCounted(t *testing.T) {

@@ -105,7 +105,7 @@ func (r *request) locksPage(v *pageView) {
 	}
 }
 
-// describeWaiters counts clients rather than waits, because a Go process takes one place for all of its goroutines.
+// describeWaiters counts clients rather than waits, because a process takes one place for all of its callers.
 func (r *request) describeWaiters(l *monitor.Lock) []span {
 	if l.Waiting == 0 {
 		return r.markup("The queue is empty.")

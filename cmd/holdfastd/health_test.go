@@ -137,6 +137,22 @@ func TestInventedLeasesCountAgainstTheirSender(t *testing.T) {
 	}
 }
 
+// Prometheus's increase() needs a sample from before the first loss, even on a replica that has granted nothing.
+func TestLossesAreExportedFromTheStart(t *testing.T) {
+	t.Parallel()
+	tokens, secrets := writeTenants(t, "shop", "bank")
+	withTokens := startDaemon(t, "--store", "memory://", "--tokens", tokens)
+	for tenant, url := range map[string]string{
+		"bank":  "http://:" + secrets["shop"] + "@" + withTokens.Addr(),
+		"local": "http://" + startDaemon(t, "--store", "memory://").Addr(),
+	} {
+		_, metrics := readResponse(httpClient.Get(url + "/metrics"))
+		if want := `holdfast_lost_total{tenant="` + tenant + `"} 0`; !strings.Contains(metrics, want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+}
+
 func TestDeadlocksAreCounted(t *testing.T) {
 	t.Parallel()
 	tokens, secrets := writeTenants(t, "shop")
@@ -147,7 +163,7 @@ func TestDeadlocksAreCounted(t *testing.T) {
 	_, metrics := readResponse(httpClient.Get("http://:" + secrets["shop"] + "@" + p.Addr() + "/metrics"))
 	for _, want := range []string{
 		`holdfast_deadlocks_total{tenant="shop"} 1`,
-		`holdfast_wait_duration_seconds_count{error_type="deadlock",tenant="shop"} 1`,
+		`holdfast_acquire_request_duration_seconds_count{result="deadlock",tenant="shop"} 1`,
 	} {
 		if !strings.Contains(metrics, want) {
 			t.Errorf("the metrics lack %s", want)

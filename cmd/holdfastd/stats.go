@@ -26,11 +26,12 @@ func (s sampler) addStore(info holdfast.StoreInfo, stats *server.Stats) {
 	}
 	addLoad("holdfast_store_holders", "Number of holders in the whole store.",
 		func(l server.Load) float64 { return float64(l.Holders) })
-	addLoad("holdfast_store_waiters", "Number of waiters in the whole store.",
+	addLoad("holdfast_store_waiters", "Number of waiters in the whole store, not of those that queue inside a process.",
 		func(l server.Load) float64 { return float64(l.Waiters) })
 	addLoad("holdfast_oldest_hold_seconds", "Age of the oldest hold in the whole store, except for elections.",
 		func(l server.Load) float64 { return l.OldestHold.Seconds() })
-	addLoad("holdfast_oldest_wait_seconds", "Age of the oldest wait in the whole store, except for elections.",
+	addLoad("holdfast_oldest_wait_seconds",
+		"Age of the oldest entry in the store's queues, except for elections. It omits any wait inside a process.",
 		func(l server.Load) float64 { return l.OldestWait.Seconds() })
 }
 

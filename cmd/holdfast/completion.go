@@ -32,7 +32,7 @@ func (a *app) completeNames(namePrefix string) cobra.CompletionFunc {
 		defer c.disconnect()
 		var names []string
 		for lock, err := range c.List(a.ctx, namePrefix+partial) {
-			if err != nil || lock.Pause != nil || len(names) == maxCompletions {
+			if err != nil || len(names) == maxCompletions {
 				break
 			}
 			names = append(names, strings.TrimPrefix(lock.Name, namePrefix))

@@ -41,10 +41,12 @@ func takeSnapshot(ctx context.Context, c *client, prefix string) (snapshot, *hol
 	holders := snapshot{}
 	var pause *holdfast.PausedError
 	for lock, err := range c.List(ctx, prefix) {
+		if errors.As(err, &pause) {
+			break // it comes after the locks
+		}
 		if err != nil {
 			return nil, nil, err
 		}
-		pause = lock.Pause // only the last result has one
 		for _, holder := range lock.Holders {
 			holders[holderKey{lock.Name, holder.Owner}] = holder
 		}

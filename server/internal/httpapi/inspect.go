@@ -44,9 +44,7 @@ func (h *handler) list(ctx context.Context, caller *auth.Caller, in *listQuery) 
 	var pause *driver.PausedError
 	scan := func(yield func(holdfast.LockInfo, error) bool) {
 		for info, err := range h.svc.List(ctx, caller, in.Prefix) {
-			if info.Pause != nil {
-				pause = info.Pause
-			} else if !yield(info, err) {
+			if errors.As(err, &pause) || !yield(info, err) {
 				return
 			}
 		}

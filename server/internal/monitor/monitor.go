@@ -7,6 +7,7 @@ package monitor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -153,12 +154,11 @@ func (m *Monitor) list(ctx context.Context) ([]*Lock, error) {
 	count := 0
 	var pause *holdfast.PausedError
 	for info, err := range m.svc.List(ctx, auth.Local, "") {
+		if errors.As(err, &pause) {
+			break // it comes after the locks
+		}
 		if err != nil {
 			return nil, err
-		}
-		if info.Pause != nil {
-			pause = info.Pause
-			continue
 		}
 		m.observe(&info)
 		count++

@@ -31,7 +31,7 @@ func (s *Service) List(ctx context.Context, caller *auth.Caller, prefix string) 
 			return
 		}
 		for info, err := range s.Locks.List(ctx, narrowed) {
-			if err == nil && info.Pause == nil && !caller.CanView(info.Name) {
+			if err == nil && !caller.CanView(info.Name) {
 				continue
 			}
 			s.redactOwners(caller, &info)

@@ -147,6 +147,6 @@ func (a *Authenticator) CheckHost(header string) error {
 	if isAddress || isLocal || slices.Contains(a.allowedHosts, host) {
 		return nil
 	}
-	return fmt.Errorf("%w: unknown host %.100q; use localhost or an IP address, or allow the name with --host",
+	return fmt.Errorf("%w: unknown host %.100q; use localhost or an IP address, or add the name to --allowed-host",
 		wire.ErrForbidden, header)
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/server"
 )
 
@@ -70,14 +71,14 @@ func (s sampler) addJobs(stats *server.Stats) {
 	s.addGauge("holdfast_job_state", "The state of a scheduled job. Always 1.", []string{"tenant", "name", "state"},
 		func(report reportFunc) {
 			for _, job := range stats.Jobs {
-				report(1, job.Tenant(), job.Name, string(job.State))
+				report(1, label.Caller(job.Runs[0].Label), job.Name, string(job.State))
 			}
 		})
 	s.addGauge("holdfast_job_last_success_timestamp_seconds",
 		"When a job's latest successful run ended, in Unix time, or 0 if it has had none.", []string{"tenant", "name"},
 		func(report reportFunc) {
 			for _, job := range stats.Jobs {
-				report(float64(max(job.LastSuccess.Unix(), 0)), job.Tenant(), job.Name)
+				report(float64(max(job.LastSuccess.Unix(), 0)), label.Caller(job.Runs[0].Label), job.Name)
 			}
 		})
 }

@@ -45,6 +45,12 @@ func Split(label string) (text, caller string) {
 	return label[:i], caller
 }
 
+// Caller returns the name of the daemon's access token in a label, or "" if there is none.
+func Caller(label string) string {
+	_, caller := Split(label)
+	return caller
+}
+
 // Text returns the part of a label that its holder chose.
 func Text(label string) string {
 	text, _ := Split(label)

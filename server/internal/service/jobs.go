@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/label"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
@@ -95,7 +96,7 @@ func (s *Service) scanJobs() (jobListing, error) {
 			return jobListing{}, err
 		}
 		read[s.Quota.PrefixOf(job.Name)] += extraLookups(&job)
-		g := group{job.Tenant(), job.State.NeedsAttention()}
+		g := group{label.Caller(job.Runs[0].Label), job.State.NeedsAttention()}
 		counts[g]++
 		if counts[g] <= maxJobsPerTenant {
 			listing.jobs = append(listing.jobs, job)

@@ -10,9 +10,12 @@ import (
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 )
 
-// Purged counts the records that [Runner.Purge] has Deleted, their size in Bytes, and the records that it has kept
-// because their work is still Running.
-type Purged = runrecord.Purged
+// Purged counts what [Runner.Purge] has done.
+type Purged struct {
+	Deleted int   `json:"deleted" doc:"Number of records deleted"`
+	Bytes   int64 `json:"bytes" doc:"Their total size"`
+	Running int   `json:"running" doc:"Number of records kept because their runs are in progress"`
+}
 
 // A purger is a result store whose server does the purging.
 type purger interface {
@@ -42,11 +45,12 @@ func (r *Runner) Purge(ctx context.Context, prefix string) (Purged, error) {
 			}
 		}
 	}
-	return runrecord.Purge(ctx, r.Results, names, func(name string) (bool, error) {
+	purged, err := runrecord.Purge(ctx, r.Results, names, func(name string) (bool, error) {
 		lock, err := r.Locks.Inspect(ctx, strings.TrimPrefix(name, r.Locks.Prefix()))
 		if errors.Is(err, holdfast.ErrUnsupported) {
 			return true, nil // the run may be in progress
 		}
 		return len(lock.Holders) > 0, err
 	})
+	return Purged(purged), err
 }

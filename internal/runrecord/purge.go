@@ -7,11 +7,11 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Purged counts what [Purge] did.
+// Purged counts what [Purge] did. Package once documents the fields.
 type Purged struct {
-	Deleted int   `json:"deleted" doc:"Number of records deleted"`
-	Bytes   int64 `json:"bytes" doc:"Their total size"`
-	Running int   `json:"running" doc:"Number of records kept because their runs are in progress"`
+	Deleted int
+	Bytes   int64
+	Running int
 }
 
 // Purge deletes the named records, including tombstones and corrupt ones, and writes nothing, so it works on a full

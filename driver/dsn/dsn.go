@@ -9,6 +9,8 @@
 //	if err := u.Err(); err != nil {
 //		return nil, err
 //	}
+//
+// This package is not stable: a minor release may change it.
 package dsn
 
 import (

@@ -1,4 +1,6 @@
 // Package escape turns lock names into keys that a store accepts.
+//
+// This package is not stable: a minor release may change it.
 package escape
 
 import (

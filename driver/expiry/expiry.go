@@ -22,6 +22,8 @@
 //   - Not use a version as a token unless the server guarantees its order and size. Keep a counter that outlives the
 //     lock's record, and read it after creating the record, because the creation may be delayed.
 //   - Delete abandoned records, even if all clients are short-lived, or empty them if a deletion cannot be conditional.
+//
+// This package is not stable: a minor release may change it.
 package expiry
 
 import (

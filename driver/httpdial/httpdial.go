@@ -1,4 +1,6 @@
 // Package httpdial opens connections for drivers that use package net/http.
+//
+// This package is not stable: a minor release may change it.
 package httpdial
 
 import (

@@ -1,5 +1,7 @@
 // Package netcall limits the time of a driver's calls over the network, and classifies their failures. It tells a
 // server that does not respond from a caller that has given up, and an outage from a rejected certificate.
+//
+// This package is not stable: a minor release may change it.
 package netcall
 
 import (

@@ -1,4 +1,6 @@
 // Package retry has the loops and cancelable delays with which a driver waits for a lock or a server.
+//
+// This package is not stable: a minor release may change it.
 package retry
 
 import (

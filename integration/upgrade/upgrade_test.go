@@ -33,16 +33,16 @@ func TestUpgrade(t *testing.T) {
 		first, second := versions[0], versions[1]
 		t.Run(first.name+"First", func(t *testing.T) {
 			for _, s := range stores {
-				t.Run(s.name, func(t *testing.T) { testStore(t, s, first, second) })
+				t.Run(s.name, func(t *testing.T) { testStore(t, s, first, second, old) })
 			}
-			t.Run("EmbeddedCluster", func(t *testing.T) { testMixedCluster(t, first, second) })
+			t.Run("EmbeddedCluster", func(t *testing.T) { testMixedCluster(t, first, second, old) })
 			t.Run("EmbeddedData", func(t *testing.T) { testDataDirectory(t, first, second) })
 		})
 	}
 }
 
-// testStore has the two versions use a store directly and, if the daemon accepts it, through the other's daemon.
-func testStore(t *testing.T, s store, first, second *version) {
+// testStore has the two versions use a store directly and, if the daemon accepts it, through their daemons.
+func testStore(t *testing.T, s store, first, second, old *version) {
 	url := s.start(t)
 	a, b := &client{first, url}, &client{second, url}
 	a.run(t, 0, "run", "setup", "--", "true")
@@ -53,8 +53,9 @@ func testStore(t *testing.T, s store, first, second *version) {
 	testPair(t, "Direct", features, a, b)
 	clients := []*client{a, b}
 	if !s.connectionBound {
-		viaFirst := &client{second, first.startDaemon(t, "--store", url).url()}
-		viaSecond := &client{first, second.startDaemon(t, "--store", url).url()}
+		// Daemons are upgraded before their clients, so both versions must serve an old client.
+		viaFirst := &client{old, first.startDaemon(t, "--store", url).url()}
+		viaSecond := &client{old, second.startDaemon(t, "--store", url).url()}
 		testPair(t, "Daemons", features, viaFirst, viaSecond)
 		clients = append(clients, viaFirst, viaSecond)
 	}
@@ -62,9 +63,9 @@ func testStore(t *testing.T, s store, first, second *version) {
 }
 
 // testMixedCluster runs an embedded cluster in which one member has been replaced.
-func testMixedCluster(t *testing.T, first, second *version) {
+func testMixedCluster(t *testing.T, first, second, old *version) {
 	members := startCluster(t, first, first, second)
-	a, b := &client{second, members[0].url()}, &client{first, members[2].url()}
+	a, b := &client{old, members[0].url()}, &client{old, members[2].url()}
 	features := append(a.features(t), idempotency)
 	testPair(t, "Members", features, a, b)
 	t.Run("Contention", func(t *testing.T) { testContention(t, features, []*client{a, b}) })

@@ -1,4 +1,6 @@
 // Package oncetest is the conformance suite for implementations of [once.ResultStore].
+//
+// This package is not stable: a minor release may change it.
 package oncetest
 
 import (

@@ -12,7 +12,15 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// Cluster is the response to GET /v1/cluster, whose fields the daemon's OpenAPI description documents.
+// Cluster describes a daemon's store and the members that keep it. It is the response to GET /v1/cluster, and has these
+// fields:
+//
+//   - Mode is "cluster", "standalone" or "external". Store is the kind of store, and Version that of the daemon.
+//   - Members lists each member's Name and Address, whether it is the responding daemon (Self) or the Leader, whether it
+//     is Healthy, and otherwise its Problem. Leader is the leader's address.
+//   - Healthy reports that nothing is wrong. FailureTolerance is how many more members can fail without an outage.
+//   - UsedBytes and QuotaBytes are the size and the limit of the embedded database.
+//   - Problem says why the daemon cannot use its store, and Warnings lists what else needs attention.
 type Cluster = wire.Cluster
 
 const (

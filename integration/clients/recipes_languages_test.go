@@ -106,13 +106,20 @@ func saveJavaRecipes(t *testing.T, dir string) {
 	const source = "src/main/java/recipes/Recipes.java"
 	must(t, os.MkdirAll(filepath.Join(dir, filepath.Dir(source)), 0o755))
 	must(t, os.WriteFile(filepath.Join(dir, source), []byte(javaRecipeImports), 0o644))
-	saveRecipes(t, "java", dir, map[string]string{"java": source, "kotlin": "src/main/kotlin/Recipes.kt"},
-		`"0 0 * * * *"`, `"* * * * * *"`)
+	files := map[string]string{
+		"java":       source,
+		"kotlin":     "src/main/kotlin/Recipes.kt",
+		"properties": "application.properties",
+	}
+	saveRecipes(t, "java", dir, files, `"0 0 * * * *"`, `"* * * * * *"`)
 
 	properties := firstExample(t, "spring-boot-starter", "Keep the locks in your database")
 	properties = strings.NewReplacer("db.example.com:5432/shop", "${PGHOST}:${PGPORT}/postgres",
 		"username=shop", "username=postgres").Replace(properties)
-	must(t, os.WriteFile(filepath.Join(dir, "application.properties"), []byte(properties), 0o644))
+	path := filepath.Join(dir, files["properties"])
+	fromGuide, err := os.ReadFile(path)
+	must(t, err)
+	must(t, os.WriteFile(path, append(fromGuide, properties...), 0o644))
 
 	example := shedLockImports + firstExample(t, "java", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))

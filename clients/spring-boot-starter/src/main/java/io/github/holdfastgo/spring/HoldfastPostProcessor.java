@@ -34,6 +34,7 @@ final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered 
   private final ConfigurableListableBeanFactory beans;
   private final Map<Class<?>, Set<Method>> methodsByClass = new ConcurrentHashMap<>();
   private final Map<MethodClassKey, GuardedMethod> guardedMethods = new ConcurrentHashMap<>();
+  private final OpenInViewWarning openInViewWarning = new OpenInViewWarning();
 
   HoldfastPostProcessor(ConfigurableListableBeanFactory beans) {
     this.beans = beans;
@@ -81,6 +82,7 @@ final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered 
 
   private Object intercept(MethodInvocation invocation) throws Throwable {
     GuardedMethod method = guarded(invocation.getMethod(), targetClass(invocation.getThis()));
+    openInViewWarning.check(method);
     return new Call(method).invoke(invocation);
   }
 

@@ -19,8 +19,8 @@ import java.lang.annotation.Target;
  * #atMostOnce}. The record is not part of the transaction, so a crash just after the commit also
  * leaves the run interrupted.
  *
- * <p>The rules of {@link Locked} for callers, return types and durations apply. On a method with
- * both annotations, the key is claimed first, and a replay takes no lock.
+ * <p>The rules of {@link Locked} for callers, JPA, return types and durations apply. On a method
+ * with both annotations, the key is claimed first, and a replay takes no lock.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)

@@ -16,6 +16,9 @@ import java.lang.annotation.Target;
  * held until it ends. A commit after the lock was lost fails with {@link LockLostException} and
  * rolls back. Without a transaction, the call throws that exception after the method has returned.
  *
+ * <p>With JPA, set {@code spring.jpa.open-in-view=false}. Otherwise an entity that the request
+ * loaded before the call stays cached, and the method can miss the previous holder's changes.
+ *
  * <p>As with {@code Transactional}, the call must come from another bean. The method must finish
  * its work before it returns, so futures and reactive types are rejected at startup.
  *

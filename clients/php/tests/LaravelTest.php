@@ -11,17 +11,25 @@ use Holdfast\Laravel\HoldfastLock;
 use Holdfast\Laravel\HoldfastServiceProvider;
 use Holdfast\Testing\FakeClient;
 use Illuminate\Bus\BusServiceProvider;
+use Illuminate\Cache\ArrayStore;
 use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\CacheServiceProvider;
+use Illuminate\Cache\FileStore;
+use Illuminate\Cache\RateLimiter;
+use Illuminate\Cache\RedisStore;
 use Illuminate\Config\Repository as Config;
 use Illuminate\Console\Scheduling\Schedule;
 use Illuminate\Console\Scheduling\ScheduleRunCommand;
 use Illuminate\Contracts\Cache\LockTimeoutException;
+use Illuminate\Contracts\Cache\Store;
 use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Contracts\Foundation\MaintenanceMode;
+use Illuminate\Contracts\Redis\Factory as RedisFactory;
+use Illuminate\Filesystem\Filesystem;
 use Illuminate\Foundation\Application;
 use Illuminate\Queue\Middleware\WithoutOverlapping;
 use Illuminate\Queue\QueueServiceProvider;
+use Illuminate\Session\SessionManager;
 use Illuminate\Support\Carbon;
 use Illuminate\Support\Facades\Facade;
 use Illuminate\Support\Facades\Queue;
@@ -246,6 +254,77 @@ final class LaravelTest extends TestCase
         $cache->flush();
         $this->assertNull($cache->get('a'));
         $this->assertTrue(self::isLocked($cache));
+    }
+
+    /** Boots an application whose default cache keeps its values in the given store. */
+    private function bootWithValues(Store $values): Application
+    {
+        $app = $this->boot();
+        $app['config']->set('cache.stores.own.driver', 'given');
+        $app['cache']->extend('given', fn (Application $app) => $app['cache']->repository($values));
+
+        return $app;
+    }
+
+    /**
+     * Later versions of Laravel count correctly under phpredis's serializer only if the limiter sees a RedisStore.
+     *
+     * @testWith [{}, "own"]
+     *           [{"cache.limiter": "holdfast"}, "own"]
+     *           [{"cache.limiter": "other"}, "other"]
+     *           [{"cache.default": "other"}, "other"]
+     */
+    public function testRateLimiterSeesTheStoreOfItsCounters(array $settings, string $expectedStore): void
+    {
+        $app = $this->boot();
+        $app['config']->set($settings + ['cache.stores.other.driver' => 'array']);
+        $limiter = $app[RateLimiter::class];
+        $cache = (new \ReflectionProperty($limiter, 'cache'))->getValue($limiter);
+        $this->assertSame($app['cache']->store($expectedStore)->getStore(), $cache->getStore());
+    }
+
+    public function testStaleTagsArePruned(): void
+    {
+        $values = new class extends ArrayStore {
+            public bool $pruned = false;
+
+            public function flushStaleTags(): void
+            {
+                $this->pruned = true;
+            }
+        };
+        foreach ([$values, new ArrayStore()] as $store) {
+            // This is what cache:prune-stale-tags does, which Laravel 8 lacks.
+            $cache = $this->bootWithValues($store)['cache']->store();
+            if (method_exists($cache->getStore(), 'flushStaleTags')) {
+                $cache->flushStaleTags();
+            }
+        }
+        $this->assertTrue($values->pruned);
+    }
+
+    public function testTagsAreSupportedOnlyIfTheValuesSupportThem(): void
+    {
+        $this->assertTrue($this->bootWithValues(new ArrayStore())['cache']->supportsTags());
+        $this->assertFalse($this->bootWithValues(new FileStore(new Filesystem(), '/unused'))['cache']->supportsTags());
+    }
+
+    public function testTaggedCacheTakesTheSameLocks(): void
+    {
+        $cache = $this->boot()['cache'];
+        $this->assertTrue($cache->lock('a', 600)->get());
+        $this->assertFalse($cache->tags('t')->lock('a', 600)->get());
+    }
+
+    public function testSessionsDoNotMoveTheCacheToTheirConnection(): void
+    {
+        $redis = $this->createMock(RedisFactory::class);
+        $redis->method('connection')->willReturnArgument(0);
+        $app = $this->bootWithValues(new RedisStore($redis, connection: 'cache'));
+        $app['config']->set('session', ['store' => 'holdfast', 'connection' => 'sessions', 'cookie' => 'id']);
+        $handler = (new SessionManager($app))->driver('redis')->getHandler();
+        $this->assertSame('sessions', $handler->getCache()->connection());
+        $this->assertSame('cache', $app['cache']->connection());
     }
 
     public function testWithoutOverlappingMiddleware(): void

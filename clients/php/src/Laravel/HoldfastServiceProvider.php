@@ -6,6 +6,7 @@ namespace Holdfast\Laravel;
 
 use Holdfast\Client;
 use Illuminate\Cache\CacheManager;
+use Illuminate\Cache\RateLimiter;
 use Illuminate\Console\Scheduling;
 use Illuminate\Contracts\Foundation\Application;
 use Illuminate\Support\ServiceProvider;
@@ -21,6 +22,7 @@ final class HoldfastServiceProvider extends ServiceProvider
         $this->app->singleton(Client::class, self::createClient(...));
         $this->app->bindIf(Scheduling\EventMutex::class, EventMutex::class);
         $this->app->bindIf(Scheduling\SchedulingMutex::class, SchedulingMutex::class);
+        $this->app->beforeResolving(RateLimiter::class, fn ($class, $parameters, $app) => self::configureLimiter($app));
 
         // Other providers may use the cache while they boot. The manager rebinds the closure, so it cannot be static.
         $createRepository = self::createRepository(...);
@@ -47,6 +49,21 @@ final class HoldfastServiceProvider extends ServiceProvider
         );
     }
 
+    /**
+     * Gives the rate limiter the store of the values in place of a holdfast store. It takes no locks, and its counters
+     * end up there anyway. But unless it sees a RedisStore, it lets phpredis serialize or compress them. Redis then
+     * cannot increment them, and every attempt is admitted.
+     */
+    private static function configureLimiter(Application $app): void
+    {
+        $config = $app['config'];
+        $name = $config['cache.limiter'] ?? $config['cache.default'];
+        $store = $config["cache.stores.$name"];
+        if (isset($store['driver'], $store['values']) && $store['driver'] === 'holdfast') {
+            $config->set('cache.limiter', $store['values']);
+        }
+    }
+
     private static function createRepository(Application $app, array $config): object
     {
         $values = $config['values'] ?? null;
@@ -55,7 +72,11 @@ final class HoldfastServiceProvider extends ServiceProvider
                 "a holdfast cache store needs another store for its values; add 'values' => 'file', for example",
             );
         }
-        $store = new HoldfastStore($app->make(Client::class), $app['cache']->store($values)->getStore());
+        $client = $app->make(Client::class);
+        $valueStore = $app['cache']->store($values)->getStore();
+        $store = method_exists($valueStore, 'tags')
+            ? new TaggableHoldfastStore($client, $valueStore)
+            : new HoldfastStore($client, $valueStore);
 
         return $app['cache']->repository($store, $config);
     }

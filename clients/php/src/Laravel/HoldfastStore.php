@@ -13,11 +13,18 @@ use Illuminate\Contracts\Cache\Store;
  * A cache store that keeps its locks in Holdfast and its values in another store.
  *
  * It has to do both, because WithoutOverlapping and others always take their locks from the default cache store.
+ * Laravel looks for some optional methods with method_exists(), so those cannot be left to __call().
  */
-final class HoldfastStore implements LockProvider, Store
+class HoldfastStore implements LockProvider, Store
 {
-    public function __construct(private readonly Client $client, private readonly Store $values)
+    public function __construct(private readonly Client $client, protected Store $values)
     {
+    }
+
+    /** Laravel's sessions clone a store and then change its connection, which must not affect the cache. */
+    public function __clone()
+    {
+        $this->values = clone $this->values;
     }
 
     public function lock($name, $seconds = 0, $owner = null): HoldfastLock
@@ -52,15 +59,17 @@ final class HoldfastStore implements LockProvider, Store
         return $this->values->putMany($values, $seconds);
     }
 
-    /** Laravel looks for this method and tags() by name, so __call() would not do. */
     public function add($key, $value, $seconds)
     {
         return (new Repository($this->values))->add($key, $value, $seconds);
     }
 
-    public function tags($names)
+    /** Implements cache:prune-stale-tags, if the store of the values does. */
+    public function flushStaleTags(): void
     {
-        return (new Repository($this->values))->tags(...func_get_args());
+        if (method_exists($this->values, 'flushStaleTags')) {
+            $this->values->flushStaleTags();
+        }
     }
 
     public function increment($key, $value = 1)

@@ -5,6 +5,9 @@ declare(strict_types=1);
 namespace Holdfast\Tests;
 
 use Holdfast\Client;
+use Holdfast\Exception\HoldfastException;
+use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\UnavailableException;
 use Holdfast\Symfony\HoldfastLockFactory;
 use Holdfast\Symfony\HoldfastStore;
 use PHPUnit\Framework\TestCase;
@@ -21,6 +24,9 @@ use Symfony\Component\Yaml\Yaml;
 /** Tests the store through Symfony's Lock. */
 final class HoldfastStoreTest extends TestCase
 {
+    /** In seconds. It is shorter than the client's delay between retries, so every retry takes a wait beyond it. */
+    private const SHORT_TIMEOUT = 0.05;
+
     private string $name;
 
     protected function setUp(): void
@@ -185,5 +191,77 @@ final class HoldfastStoreTest extends TestCase
     {
         $this->expectException(LockAcquiringException::class);
         self::factory('http://127.0.0.1:1')->createLock($this->name)->acquire();
+    }
+
+    /**
+     * @testWith ["acquire", 0]
+     *           ["acquire", 503]
+     *           ["acquireRead", 0]
+     *           ["acquireRead", 503]
+     */
+    public function testBlockingAcquireThrowsDuringAnOutage(string $method, int $status): void
+    {
+        $outage = new UnavailableException('down', $status);
+        $client = new ScriptedClient(array_fill(0, 30, $outage), timeout: self::SHORT_TIMEOUT);
+        $lock = (new HoldfastLockFactory($client))->createLock($this->name);
+        try {
+            $lock->$method(true);
+            $this->fail('the call waited for the outage to end');
+        } catch (LockAcquiringException $e) {
+            $this->assertSame($outage, $e->getPrevious()->getPrevious());
+        }
+    }
+
+    /**
+     * @testWith ["acquire"]
+     *           ["acquireRead"]
+     */
+    public function testBlockingAcquireKeepsItsQueuePositionThroughPausesAndOverload(string $method): void
+    {
+        $held = new LockHeldException('held', 'rival');
+        $pauses = array_fill(0, 6, new UnavailableException('paused', 503, paused: true));
+        $overloads = array_fill(0, 6, new UnavailableException('overloaded', 429));
+        $client = new ScriptedClient([$held, ...$pauses, ...$overloads, $held], timeout: self::SHORT_TIMEOUT);
+        $lock = (new HoldfastLockFactory($client))->createLock($this->name);
+        $this->assertTrue($lock->$method(true));
+        $this->assertCount(1, array_unique(array_column($client->acquires, 'request_id')));
+    }
+
+    /** @dataProvider waitsBeforeAnOutage */
+    public function testEarlierWaitingDoesNotCountAsOutage(HoldfastException $first, HoldfastException $second): void
+    {
+        $outageStart = hrtime(true);
+        $slowResponse = function () use ($second, &$outageStart): HoldfastException {
+            usleep((int) (self::SHORT_TIMEOUT * 1e6));
+            $outageStart = hrtime(true);
+
+            return $second;
+        };
+        $outage = array_fill(0, 30, new UnavailableException('down'));
+        $client = new ScriptedClient([$first, $slowResponse, ...$outage], timeout: self::SHORT_TIMEOUT);
+        try {
+            (new HoldfastLockFactory($client))->createLock($this->name)->acquire(true);
+            $this->fail('the call waited for the outage to end');
+        } catch (LockAcquiringException) {
+            $this->assertGreaterThanOrEqual(self::SHORT_TIMEOUT, (hrtime(true) - $outageStart) / 1e9);
+        }
+    }
+
+    public static function waitsBeforeAnOutage(): array
+    {
+        $held = new LockHeldException('held', 'rival');
+        $down = new UnavailableException('down');
+
+        return [
+            'a long poll that the outage interrupts' => [$held, $down],
+            'an earlier outage, and then a holder' => [$down, $held],
+            'an earlier outage, and then a pause' => [$down, new UnavailableException('paused', 503, paused: true)],
+        ];
+    }
+
+    public function testClientsOwnUnlimitedWaitOutlastsAnOutage(): void
+    {
+        $client = new ScriptedClient(array_fill(0, 6, new UnavailableException('down')), timeout: self::SHORT_TIMEOUT);
+        $this->assertTrue($client->acquire($this->name, ttl: 600, wait: INF)->isValid());
     }
 }

@@ -32,6 +32,9 @@ final class Acquisition
     /** Whether the next request must not wait. The first does not, since a free lock then costs the daemon less. */
     private bool $skipWait = true;
 
+    /** When the current outage began, or INF if there is none. */
+    private float $outageStart = INF;
+
     /**
      * @param string $name Includes the client's prefix.
      * @param array<string, mixed> $body The fields that are the same in every request.
@@ -75,19 +78,33 @@ final class Acquisition
             try {
                 return $this->transport->withFailover($this->attempt(...));
             } catch (LockHeldException $e) {
+                $this->outageStart = INF;
                 if (Time::now() >= $this->waitUntil) {
                     throw $e;
                 }
             } catch (UnavailableException $e) {
-                // No host can run a scheduled job during a pause, so giving up would skip the run.
-                $scheduled = $this->options->wait == 0 && $this->options->holdAtLeast > 0;
-                $until = $scheduled && $e->paused ? INF : $this->retryUntil;
+                if ($e->paused || Transport::isOverload($e)) {
+                    $this->outageStart = INF;
+                }
+                $until = $this->retryDeadline($e);
                 if ($e->full || Time::now() >= $until) {
                     throw $e;
                 }
                 Time::backOff($until);
             }
         }
+    }
+
+    /** Returns when to stop retrying after the given failure. */
+    private function retryDeadline(UnavailableException $e): float
+    {
+        if ($this->options->failsInOutage) {
+            return min($this->retryUntil, $this->outageStart + $this->transport->timeout);
+        }
+        // No host can run a scheduled job during a pause, so giving up would skip the run.
+        $scheduled = $this->options->wait == 0 && $this->options->holdAtLeast > 0;
+
+        return $scheduled && $e->paused ? INF : $this->retryUntil;
     }
 
     private function attempt(float $timeout): array
@@ -104,10 +121,13 @@ final class Acquisition
         if ($this->unanswered()) {
             $body['unanswered'] = true;
         }
+        $responseDue = Time::now() + $wait;
         try {
             $response = $this->transport->attempt($this->path, $body, $timeout, $wait);
         } catch (UnavailableException $e) {
             if (!Transport::isOverload($e) || $wait === 0.0) {
+                // The time in a long poll does not count, because all may have been well until its last moment.
+                $this->outageStart = min($this->outageStart, $responseDue, Time::now());
                 throw $e;
             }
             // A daemon that has too many waiters refuses another even if the lock is free, so poll instead.

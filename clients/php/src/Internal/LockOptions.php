@@ -17,6 +17,7 @@ final class LockOptions
     /** The API's "limit": EXCLUSIVE, SHARED or the size of a semaphore. */
     public readonly int $mode;
 
+    /** @param bool $failsInOutage Set only by Client::acquireUnlessDown(). */
     public function __construct(
         public readonly float $ttl,
         public readonly float $wait,
@@ -28,6 +29,7 @@ final class LockOptions
         public readonly bool $reentrant = false,
         public readonly bool $tracked = true,
         public readonly bool $autoRenew = false,
+        public readonly bool $failsInOutage = false,
     ) {
         Time::positiveMillis('ttl', $ttl);
         Time::millis('holdAtLeast', $holdAtLeast);

@@ -24,6 +24,10 @@ use Symfony\Component\Lock\Store\ExpiringStoreTrait;
  *
  * Use it through HoldfastLockFactory, or every lock starts with the initial TTL. A held lock cannot be promoted or
  * demoted between read and write mode.
+ *
+ * A blocking call waits without limit for a holder, a pause or overload. It throws LockStorageException once the
+ * daemons or their store have been unavailable for the client's timeout, because Symfony gives its caller no way to
+ * limit the wait.
  */
 final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockStoreInterface
 {
@@ -59,22 +63,22 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
 
     public function save(Key $key): void
     {
-        $this->acquire($key, shared: false, wait: 0);
+        $this->acquire($key, shared: false, blocking: false);
     }
 
     public function waitAndSave(Key $key): void
     {
-        $this->acquire($key, shared: false, wait: INF);
+        $this->acquire($key, shared: false, blocking: true);
     }
 
     public function saveRead(Key $key): void
     {
-        $this->acquire($key, shared: true, wait: 0);
+        $this->acquire($key, shared: true, blocking: false);
     }
 
     public function waitAndSaveRead(Key $key): void
     {
-        $this->acquire($key, shared: true, wait: INF);
+        $this->acquire($key, shared: true, blocking: true);
     }
 
     public function putOffExpiration(Key $key, float $ttl): void
@@ -121,13 +125,15 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
         $key->removeState($this->stateKey);
     }
 
-    private function acquire(Key $key, bool $shared, float $wait): void
+    private function acquire(Key $key, bool $shared, bool $blocking): void
     {
         $ttl = $key->hasState(self::TTL_STATE) ? $key->getState(self::TTL_STATE) : $this->initialTtl;
         try {
             if (!$this->reacquire($key, $shared, $ttl)) {
                 // In Symfony, each key is a caller of its own, and may move to another process.
-                $lease = $this->client->acquire((string) $key, $ttl, $wait, $shared, tracked: false);
+                $lease = $blocking
+                    ? $this->client->acquireUnlessDown((string) $key, $ttl, $shared)
+                    : $this->client->acquire((string) $key, $ttl, 0, $shared, tracked: false);
                 $this->leases[$key] = $lease;
                 $key->setState($this->stateKey, ['id' => $lease->id(), 'shared' => $shared]);
             }

@@ -158,6 +158,14 @@
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.3</version>
+        <configuration>
+          <!-- The developer's own settings must not reach the clients under test. -->
+          <excludedEnvironmentVariables>
+            <variable>HOLDFAST_STORE</variable>
+            <variable>HOLDFAST_PREFIX</variable>
+            <variable>HOLDFAST_ACCESS_TOKEN</variable>
+          </excludedEnvironmentVariables>
+        </configuration>
       </plugin>
     </plugins>
   </build>

@@ -36,6 +36,7 @@ func TestMain(m *testing.M) {
 	} else if filepath.Base(os.Args[0]) == name {
 		main()
 	}
+	proctest.ClearSettings()
 	dir, err := os.MkdirTemp("", "holdfast")
 	if err == nil {
 		binary = filepath.Join(dir, name)

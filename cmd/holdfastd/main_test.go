@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -39,6 +40,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	proctest.ClearSettings()
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		return daemonlock.OpenStore(context.Background(), url)
 	})

@@ -21,6 +21,7 @@ import (
 	cdp "github.com/chromedp/chromedp"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -32,6 +33,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	os.Exit(run(m))
 }
 

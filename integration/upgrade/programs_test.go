@@ -15,9 +15,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
+
+func TestMain(m *testing.M) {
+	proctest.ClearSettings()
+	m.Run()
+}
 
 // A version is a build of holdfast and holdfastd.
 type version struct {

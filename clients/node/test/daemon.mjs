@@ -1,5 +1,8 @@
 import { spawn } from "node:child_process";
 
+// The developer's own settings must not reach the clients under test.
+for (const name of ["HOLDFAST_STORE", "HOLDFAST_PREFIX", "HOLDFAST_ACCESS_TOKEN"]) delete process.env[name];
+
 const NOT_INSTALLED =
   "holdfastd is not on the PATH: run 'go install ./cmd/holdfastd' at the top of the repository and add " +
   "~/go/bin to the PATH, or set HOLDFAST_TEST_URL to the URL of a running daemon";

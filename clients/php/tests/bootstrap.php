@@ -23,6 +23,12 @@ if (is_file(__DIR__ . '/../vendor/composer/installed.json')) {
     });
 }
 
+// The developer's own settings must not reach the clients under test.
+foreach (['HOLDFAST_STORE', 'HOLDFAST_PREFIX', 'HOLDFAST_ACCESS_TOKEN'] as $variable) {
+    putenv($variable);
+    unset($_ENV[$variable], $_SERVER[$variable]);
+}
+
 if (!getenv('HOLDFAST_TEST_URL')) {
     putenv('HOLDFAST_TEST_URL=' . Holdfast\Tests\Environment::startDaemon());
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/worker"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -37,6 +38,7 @@ const scratchEnv = "HOLDFAST_TEST_SCRATCH"
 const commands = "github.com/holdfast-go/holdfast/cmd/"
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	scratch = os.Getenv(scratchEnv)
 	if scratch == "" {
 		var err error

@@ -33,7 +33,7 @@ func daemonURLs(url string) []string {
 // checkHosts verifies that every daemon in the URL sees the named lock, which the probe holds. Unlike a comparison of
 // store IDs, this also catches a copy of the store.
 func (p *probe) checkHosts(ctx context.Context, name string) error {
-	for _, url := range daemonURLs(p.client.app.store) {
+	for _, url := range daemonURLs(p.client.app.withAccessToken(p.client.app.store)) {
 		host := anystore.Redact(url)
 		err := p.tryThrough(ctx, url, name)
 		switch {

@@ -84,6 +84,10 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 	if err := supervise.Check(o.command); err != nil {
 		return nil, err
 	}
+	// The command inherits this, whether it is supervised or replaces this process.
+	if err := os.Setenv(parentVariable, a.asParent(cmd, &o.lockOptions).encode()); err != nil {
+		return nil, err
+	}
 	holder := label.Default(o.command[0])
 	if o.label == "" && validate.Text("label", holder, driver.MaxLabelLen) == nil {
 		o.label = holder
@@ -164,8 +168,6 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		"HOLDFAST_OWNER=" + strings.Join(owners, " "),
 		"HOLDFAST_OUTER=" + strings.Join(enclosingOwners(), " "),
 		heldVariable + "=" + a.formatHeld(&o.lockOptions, leases),
-		"HOLDFAST_STORE=" + a.store,
-		"HOLDFAST_PREFIX=" + a.prefix,
 	}
 	if a.eventLog != "" {
 		command.Env = append(command.Env, "HOLDFAST_EVENT_LOG="+a.absoluteEventLog())

@@ -18,6 +18,9 @@ type app struct {
 	eventLog      string // a file name, or empty
 	json, quiet   bool
 
+	parent       parentRun
+	tokenDaemons []string // unless it is empty, the only daemons that get the access token from the environment
+
 	ctx    context.Context // canceled by a signal, with a signalError as its cause
 	out    *bufio.Writer   // standard output; main reports the first write error
 	stderr *asyncWriter

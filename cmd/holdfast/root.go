@@ -24,7 +24,8 @@ Store URLs (--store or $HOLDFAST_STORE):
   kubernetes://[?namespace=NAME]   uses the kubeconfig or service account
   s3://BUCKET[/PREFIX]             uses the usual AWS credentials
   memcached://HOST
-  holdfast://HOST[,HOST...]        the holdfastd daemon
+  holdfast://HOST[,HOST...]        the holdfastd daemon; its access token may be
+                                   in $HOLDFAST_ACCESS_TOKEN
 
 Exit codes (otherwise the command's own):
   1    no such lock, key or job, or doctor, status or jobs found a problem
@@ -68,7 +69,7 @@ func (a *app) rootCommand() *cobra.Command {
 	flags.BoolVar(&a.json, "json", false, "print output and messages as JSON")
 	flags.BoolVar(&a.quiet, "quiet", false, "suppress informational messages")
 	// These are not flag defaults, because the help would print them, including any password.
-	a.store, a.prefix = os.Getenv("HOLDFAST_STORE"), os.Getenv("HOLDFAST_PREFIX")
+	a.loadSettings()
 	a.eventLog = os.Getenv("HOLDFAST_EVENT_LOG")
 
 	addGroup := func(title string, commands ...*cobra.Command) {

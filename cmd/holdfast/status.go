@@ -111,7 +111,7 @@ func (o *statusOptions) check(cluster *wire.Cluster) error {
 
 // fetchCluster makes one attempt to get the status from a daemon.
 func (a *app) fetchCluster() (*wire.Cluster, error) {
-	store, err := openURL(a.ctx, a.store, 0)
+	store, err := a.openURL(a.ctx, a.store, 0)
 	if err != nil {
 		return nil, err
 	}

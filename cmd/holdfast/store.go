@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/accesstoken"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/store/anystore"
@@ -20,10 +21,14 @@ const openTimeout = 5 * time.Second
 // isFileStore reports whether url selects file locks, which are the default.
 func isFileStore(url string) bool { return url == "" || anystore.Scheme(url) == "file" }
 
-func openURL(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
+func (a *app) openURL(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	ctx, cancel := netcall.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	store, err := anystore.OpenStore(ctx, url, ttl)
+	store, err := anystore.OpenStore(ctx, a.withAccessToken(url), ttl)
+	if errors.Is(err, driver.ErrDenied) && a.withholdsAccessToken(url) {
+		err = fmt.Errorf("%w; an enclosing run uses %s for another daemon, so it was not sent; to send it, add "+
+			"password_env=%[2]s to the URL", err, accesstoken.Variable)
+	}
 	if err != nil {
 		return nil, describeOpenError(url, err)
 	}
@@ -41,11 +46,11 @@ func describeOpenError(url string, err error) error {
 // openStore makes one attempt to open the store, including any fallback.
 func (a *app) openStore(o *lockOptions) (driver.Store, error) {
 	if o.fallback == "" && !o.failOpen {
-		return openURL(a.ctx, a.store, o.ttl)
+		return a.openURL(a.ctx, a.store, o.ttl)
 	}
 	var reportOutage sync.Once
 	primary, err := holdfast.OpenLazy(a.ctx, func(ctx context.Context) (driver.Store, error) {
-		store, err := openURL(ctx, a.store, o.ttl)
+		store, err := a.openURL(ctx, a.store, o.ttl)
 		if errors.Is(err, driver.ErrUnavailable) {
 			reportOutage.Do(func() { a.inform(&message{Event: "outage", Text: errorText(err)}) })
 		}
@@ -57,7 +62,7 @@ func (a *app) openStore(o *lockOptions) (driver.Store, error) {
 	if o.failOpen {
 		return fallback.New(primary, reportingStore{fallback.None, a, "running WITHOUT the lock"}), nil
 	}
-	secondary, err := openURL(a.ctx, o.fallback, o.ttl)
+	secondary, err := a.openURL(a.ctx, o.fallback, o.ttl)
 	if err == nil {
 		return fallback.New(primary, reportingStore{secondary, a, "using the fallback store for"}), nil
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 
@@ -73,7 +72,7 @@ func (a *app) validate(cmd *cobra.Command, problems ...error) error {
 		}
 	})
 	problems = append(problems, validate.Text("prefix", a.prefix, driver.MaxNameLen/2))
-	if _, inEnv := os.LookupEnv("HOLDFAST_STORE"); a.store == "" && (inEnv || flags.Changed("store")) {
+	if a.store == "" && a.storeIsNamed(cmd) {
 		problems = append(problems, errors.New("the store URL is empty; check --store and HOLDFAST_STORE"))
 	}
 	if err := errors.Join(problems...); err != nil {

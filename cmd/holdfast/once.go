@@ -33,8 +33,10 @@ receive its output and exit status, even if it failed. A run that is interrupted
 by a signal, a crash or the loss of its lock is repeated by the next call.
 
 Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL, MongoDB, S3
-or files.`,
-		Example: `  holdfast once "report/$(date +%F)" -- ./send-report
+or files. There is no default store, because every host would run COMMAND. If only
+one host does, pass --store file:///DIRECTORY.`,
+		Example: `  export HOLDFAST_STORE=redis://locks.internal
+  holdfast once "report/$(date +%F)" -- ./send-report
   holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
   holdfast once --forget payout/42`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -77,7 +79,8 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 	if o.runner.Retention == 0 {
 		retentionErr = errors.New("invalid --retention 0s: must be positive")
 	}
-	c, err := a.prepareJob(cmd, &o.jobOptions, o.parseArgs(cmd, args, once.LockPrefix), retentionErr)
+	argsErr := o.parseArgs(cmd, args, once.LockPrefix)
+	c, err := a.prepareJob(cmd, &o.jobOptions, argsErr, retentionErr, a.requireNamedStore(cmd))
 	if err != nil {
 		return err
 	}
@@ -179,7 +182,7 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *onceOptions) error {
 		return errors.New("once --forget takes one KEY")
 	}
 	key, runner := args[0], &o.runner
-	if err := a.validate(cmd, a.checkNames(once.LockPrefix+key)); err != nil {
+	if err := a.validate(cmd, a.checkNames(once.LockPrefix+key), a.requireNamedStore(cmd)); err != nil {
 		return err
 	}
 	c, err := a.connectExisting()

@@ -87,6 +87,15 @@ func (a *app) storeIsNamed(cmd *cobra.Command) bool {
 	return isSet
 }
 
+// requireNamedStore returns an error if the command would use local files by default, where every host would win.
+func (a *app) requireNamedStore(cmd *cobra.Command) error {
+	if a.storeIsNamed(cmd) {
+		return nil
+	}
+	return fmt.Errorf("%s needs a store, because the default, local files, does not exclude other hosts; "+
+		"pass --store or set HOLDFAST_STORE, to file:///DIRECTORY if only this host takes part", cmd.Name())
+}
+
 // withAccessToken adds the token from the environment to a daemon's URL, if it applies.
 func (a *app) withAccessToken(storeURL string) string {
 	if a.withholdsAccessToken(storeURL) {

@@ -133,3 +133,28 @@ func TestParentsAccessTokenStaysWithItsDaemon(t *testing.T) {
 	e.script(`HOLDFAST_ACCESS_TOKEN="$0" holdfast run --store "$1" shop/L -- env -u HOLDFAST_ACCESS_TOKEN sh -c \
 		'env; holdfast ls 2>&1' | tee output; ! grep -F -e "$0" output`, secret, own).wantExit(0, "access token")
 }
+
+func TestElectAndOnceNeedANamedStore(t *testing.T) {
+	e := newFileEnv(t)
+	const parent = "holdfast run --shared holdfast-test -- " // other test processes use the default store too
+	for _, command := range []string{"elect", "once"} {
+		call := "holdfast " + command + " L -- echo STARTED"
+		for _, script := range []string{
+			call,
+			parent + call,
+			parent + "holdfast run --shared holdfast-test/middle -- " + call,
+			`HOLDFAST_STORE="$A" holdfast run outer -- env -u HOLDFAST_STORE ` + call,
+		} {
+			e.wantWithout(e.script(script).wantExit(exitUsage, "needs a store", "--store", "file://"), "STARTED")
+		}
+		for _, script := range []string{
+			`HOLDFAST_STORE="$A" ` + call,
+			`holdfast run --store "$B" outer -- holdfast run middle -- ` + call,
+			parent + `env HOLDFAST_STORE="$A" ` + call,
+			parent + "holdfast " + command + ` --store "$A" L -- echo STARTED`,
+		} {
+			e.script(script).wantExit(0, "STARTED")
+		}
+	}
+	e.script("holdfast once --forget L").wantExit(exitUsage, "needs a store")
+}

@@ -30,7 +30,7 @@ func (a *app) printDetached(lockHandle string, deadline time.Time) error {
 		return err
 	}
 	lock := detachedLock{
-		Name:      hold.Name,
+		Name:      strings.TrimPrefix(hold.Name, a.prefix),
 		Handle:    lockHandle,
 		Token:     token.Pack(hold.Token, handOffs),
 		ExpiresIn: wire.WholeMillis(time.Until(deadline)),
@@ -92,15 +92,11 @@ func (a *app) connectWithHandle(cmd *cobra.Command, args []string) (c *client, l
 }
 
 // explainHandleError rewords ErrLost and returns other errors, including nil, unchanged.
-func (a *app) explainHandleError(err error, lockHandle string) error {
+func explainHandleError(err error) error {
 	e, ok := errors.AsType[*holdfast.Error](err)
 	if !ok || !errors.Is(err, holdfast.ErrLost) {
 		return err
 	}
 	text := fmt.Sprintf("the handle no longer holds %s: the lock expired, or was released or broken", printable(e.Name))
-	if handle.IncludesPrefix(lockHandle, a.prefix) {
-		text = fmt.Sprintf("the handle does not hold %s, but may still hold %s: a handle from a client library has its "+
-			"prefix already, and needs no --prefix or HOLDFAST_PREFIX", printable(a.prefix+e.Name), printable(e.Name))
-	}
 	return &message{Exit: exitLost, Event: "lost", Name: e.Name, Text: text}
 }

@@ -73,10 +73,9 @@ func TestHandleCommandsDoNotAdopt(t *testing.T) {
 	e.start("release", "--prefix", "p/", lock.Handle).wantExit(0)
 }
 
-// The daemon's lease IDs, which the client libraries use as handles, contain the full name.
-func TestHandleThatIncludesPrefix(t *testing.T) {
+// The client libraries use the daemon's lease IDs as handles.
+func TestHandleWorksWithAnyPrefix(t *testing.T) {
 	e := newDaemonEnv(t)
-	const advice = "needs no --prefix"
 	response, err := http.Post("http"+strings.TrimPrefix(e.store, "holdfast")+"/v1/acquire", "application/json",
 		strings.NewReader(`{"name": "shop/L", "ttl_ms": 600000}`))
 	noError(t, err)
@@ -84,20 +83,18 @@ func TestHandleThatIncludesPrefix(t *testing.T) {
 	var lease wire.Lease
 	noError(t, json.NewDecoder(response.Body).Decode(&lease))
 
-	for _, command := range []string{"renew", "release"} {
-		for _, prefix := range []string{"shop/", "other/"} {
-			output := e.start(command, "--prefix", prefix, lease.ID).wantExit(77, advice)
-			e.wantWithout(output, "expired", lease.ID)
+	lock := detachedLock{Handle: lease.ID}
+	for prefix, want := range map[string]string{"shop/": "L", "other/": "shop/L", "": "shop/L"} {
+		output := e.start("renew", "--json", "--prefix", prefix, lock.Handle).wantExit(0)
+		noError(t, json.Unmarshal([]byte(output), &lock))
+		if lock.Name != want {
+			t.Errorf("with the prefix %q, renew printed the name %q, want %q", prefix, lock.Name, want)
 		}
 	}
-	var renewed detachedLock
-	noError(t, json.Unmarshal([]byte(e.start("renew", "--json", lease.ID).wantExit(0)), &renewed))
-	e.start("release", "--prefix", "shop/", renewed.Handle).wantExit(77, advice)
-	e.start("release", lease.ID).wantExit(0)
-	e.wantWithout(e.start("release", lease.ID).wantExit(77, "expired"), advice)
+	e.start("release", "--prefix", "shop/", lock.Handle).wantExit(0)
+	e.start("release", "--prefix", "other/", lock.Handle).wantExit(77, "no longer holds shop/L:")
 
-	var own detachedLock
-	noError(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "shop/", "L").wantExit(0)), &own))
-	e.start("release", "--prefix", "shop/", own.Handle).wantExit(0)
-	e.wantWithout(e.start("release", "--prefix", "shop/", own.Handle).wantExit(77, "expired"), advice)
+	noError(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "shop/", "L").wantExit(0)), &lock))
+	e.start("release", lock.Handle).wantExit(0)
+	e.start("show", "--exit-code", "shop/L").wantExit(0)
 }

@@ -29,7 +29,7 @@ given time. HANDLE defaults to $HOLDFAST_HANDLE.`,
 			}
 			defer c.disconnect()
 			// A signal does not interrupt the release, which would leave the lock taken.
-			return a.explainHandleError(c.ReleaseHandle(context.Background(), handle, o.after), handle)
+			return explainHandleError(c.ReleaseHandle(context.Background(), handle, o.after))
 		},
 	}
 	cmd.Flags().DurationVar(&o.after, "after", 0, "keep the lock taken for this long")

@@ -36,7 +36,7 @@ func (a *app) renew(cmd *cobra.Command, args []string, o *renewOptions) error {
 	defer c.disconnect()
 	renewed, deadline, err := c.RenewHandle(a.ctx, lockHandle, o.ttl)
 	if err != nil {
-		return a.explainHandleError(err, lockHandle)
+		return explainHandleError(err)
 	}
 	return a.printDetached(renewed, deadline)
 }

@@ -1,5 +1,5 @@
 // Package handle encodes detached holds as strings. The strings serve as handles in the library and the CLI, and as
-// lease IDs in the HTTP API.
+// lease IDs in the HTTP API. Each has the lock's full name, including any prefix, so it means the same to every client.
 package handle
 
 import (
@@ -46,17 +46,4 @@ func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
 	}
 	h.Token, handOffs = token.Unpack(p.Token)
 	return h, handOffs, nil
-}
-
-// IncludesPrefix reports whether it looks like a mistake to use a handle with a client's prefix, because the name in
-// the handle is complete already. That is certain for a daemon's lease ID, and likely if the name begins with the
-// prefix. Use it only to explain why the lock was not found.
-func IncludesPrefix(s, prefix string) bool {
-	h, _, err := Parse(s)
-	if err != nil || prefix == "" {
-		return false
-	}
-	origin := OriginOf(s)
-	isLeaseID := !origin.GrantedAt.IsZero() || origin.Store != ""
-	return isLeaseID || strings.HasPrefix(h.Name, prefix)
 }

@@ -16,7 +16,7 @@ use Holdfast\Internal\Hold;
  */
 final class Lease
 {
-    /** The lock's name, without the client's prefix. */
+    /** The lock's name, without the client's prefix. An adopted lock outside that prefix has its full name. */
     public readonly string $name;
 
     /** The fencing token, or 0 if the store has no fencing. */

@@ -205,6 +205,28 @@ final class LaravelTest extends TestCase
         $there->lock('a', 600)->block(0.2);
     }
 
+    public function testPrefixIsTheConfiguredOneOrTheVariableOrTheCaches(): void
+    {
+        $this->assertSame($this->prefix, $this->boot()[Client::class]->prefix);
+        try {
+            $_SERVER['HOLDFAST_PREFIX'] = 'staging/';
+            $this->assertSame('staging/', $this->boot()[Client::class]->prefix);
+            $this->assertSame('', $this->boot(['prefix' => ''])[Client::class]->prefix);
+            $_SERVER['HOLDFAST_PREFIX'] = '';
+            $this->assertSame('', $this->boot()[Client::class]->prefix);
+        } finally {
+            unset($_SERVER['HOLDFAST_PREFIX']);
+        }
+    }
+
+    public function testSecretInTheUrlWinsOverTheConfiguredToken(): void
+    {
+        $url = Environment::requireVariable('HOLDFAST_TEST_SECURE_URL', 'a daemon with access tokens');
+        $url = str_replace('://', '://:' . getenv('HOLDFAST_TEST_TOKEN') . '@', $url);
+        $cache = $this->boot(['url' => $url, 'access_token' => 'wrong'])['cache'];
+        $this->assertTrue($cache->lock('a', 60)->get());
+    }
+
     public function testSecondsAreRoundedUpButNeverShortened(): void
     {
         $lock = $this->boot()['cache']->lock('a');

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Holdfast\Laravel;
 
 use Holdfast\Client;
+use Holdfast\Internal\Address;
 use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Console\Scheduling;
@@ -39,10 +40,12 @@ final class HoldfastServiceProvider extends ServiceProvider
     private static function createClient(Application $app): Client
     {
         $config = $app['config']['holdfast'];
+        // The configured token comes from the environment, so a secret in the URL takes precedence over it.
+        $urlHasSecret = (new Address($config['url'], accessToken: ''))->secret() !== null;
 
         return new Client(
             urls: $config['url'],
-            accessToken: $config['access_token'] ?: null,
+            accessToken: $urlHasSecret ? '' : (string) $config['access_token'],
             timeout: (float) $config['timeout'],
             prefix: $config['prefix'] ?? $app['config']['cache.prefix'] ?? '',
             logger: $app['log'],

@@ -22,7 +22,7 @@ final class FakeClient extends Client
 {
     private readonly MemoryDaemon $daemon;
 
-    public function __construct(string $prefix = '', ?LoggerInterface $logger = null)
+    public function __construct(?string $prefix = null, ?LoggerInterface $logger = null)
     {
         $this->daemon = new MemoryDaemon();
         parent::__construct('http://fake', prefix: $prefix, logger: $logger);

@@ -55,13 +55,16 @@ public final class HoldfastAutoConfiguration {
     if (StringUtils.hasText(urls)) {
       builder.urls(urls);
     }
-    if (StringUtils.hasText(properties.accessToken())) {
-      builder.accessToken(properties.accessToken());
+    // Spring binds the variable to this property too. Leave that case to the client, which ignores
+    // the variable for a store's URL, and for a URL that has a secret.
+    String accessToken = properties.accessToken();
+    if (accessToken != null && !accessToken.equals(System.getenv("HOLDFAST_ACCESS_TOKEN"))) {
+      builder.accessToken(accessToken.strip());
     }
     if (StringUtils.hasText(properties.sslBundle())) {
       builder.sslContext(bundles.getObject().getBundle(properties.sslBundle()).createSslContext());
     }
-    if (StringUtils.hasText(properties.prefix())) {
+    if (properties.prefix() != null) {
       builder.prefix(properties.prefix());
     }
     if (StringUtils.hasText(properties.label())) {

@@ -3,6 +3,8 @@
 package main
 
 import (
+	"context"
+	"iter"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
@@ -11,6 +13,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // script runs a shell script in which HOLDFAST_STORE is unset, $A and $B are stores, and $0 and so on are args.
@@ -68,6 +73,26 @@ func TestNestedCallSharesItsParentsLock(t *testing.T) {
 		holdfast run --wait 0 L -- echo ran`).wantExit(0, "ran")
 	e.script(`holdfast run --store "$B" L -- env HOLDFAST_STORE= holdfast run L -- true`).
 		wantExit(exitUsage, "store URL is empty")
+}
+
+// An opaqueStore cannot tell who holds a lock.
+type opaqueStore struct{ driver.Store }
+
+func (s opaqueStore) Info() driver.Info {
+	info := s.Store.Info()
+	info.List = false
+	return info
+}
+
+func (opaqueStore) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+	return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnsupported) }
+}
+
+func TestNestedCallRecognizesItsParentsLockBySettings(t *testing.T) {
+	e := serveStore(t, opaqueStore{memlock.New()}, nil)
+	const outer = `holdfast run --store "$0" --prefix p/ L -- `
+	e.script(outer+"holdfast run L -- true", e.store).wantExit(exitUsage, "cannot confirm its owner")
+	e.script(outer+"holdfast run --prefix q/ L -- true", e.store).wantExit(0)
 }
 
 // splitSecret separates the access token from a daemon's URL.

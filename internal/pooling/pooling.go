@@ -10,7 +10,7 @@ const (
 	// IdleTime is how long a store keeps a connection that it does not use.
 	IdleTime = time.Minute
 
-	// SmallestSize is the size of the smallest pool in which gate.Gate keeps its lanes apart.
+	// SmallestSize is the size of the smallest pool in which gate.Gate can reserve slots for each priority.
 	SmallestSize = 4
 
 	// Remedy is an SQL store's advice for a client whose pool is too small.

@@ -103,13 +103,13 @@ func (c *client) closeIdleConnections() {
 	c.waits.CloseIdleConnections()
 }
 
-// A lane determines how a call is admitted. Renewals have a lane too; see Store.renew.
-type lane int
+// A callKind determines how a call is admitted. Renewals take another path; see Store.renew.
+type callKind int
 
 const (
-	defaultLane lane = iota
-	releaseLane
-	waitLane // not limited, because the daemon responds only when the lock is granted
+	ordinaryCall callKind = iota
+	releaseCall
+	waitingCall // not limited, because the daemon responds only when the lock is granted
 )
 
 // A call is an API request. Every request is safe to repeat.
@@ -117,7 +117,7 @@ type call struct {
 	path      string
 	request   any // the body of a POST, or nil for a GET
 	response  any // receives the response body; may be nil
-	lane      lane
+	kind      callKind
 	extraTime time.Duration // how long the daemon may take in addition to the request timeout
 
 	// These fields are set by the client.
@@ -144,11 +144,11 @@ func (c *client) do(ctx context.Context, call *call) error {
 		}
 		return c.failOver(ctx, call)
 	}
-	switch call.lane {
-	case waitLane:
+	switch call.kind {
+	case waitingCall:
 		admission.Record(ctx, true)
 		return perform(ctx)
-	case releaseLane:
+	case releaseCall:
 		return c.gate.Release(ctx, perform)
 	default:
 		return c.gate.Do(ctx, perform)
@@ -245,7 +245,7 @@ func (c *client) sendWithTimeout(ctx context.Context, index uint32, call *call, 
 	case <-ctx.Done():
 		// In a backlog, each new connection goes to the call with the least time left. If that call's timeout closed
 		// it, the pool would never grow, so the request is left to finish.
-		if waitedForConnection.Load() && netcall.TimedOut(ctx) && call.lane != waitLane {
+		if waitedForConnection.Load() && netcall.TimedOut(ctx) && call.kind != waitingCall {
 			call.connected = true
 			call.unanswered = true
 			return noResponseFrom(call.baseURL)
@@ -279,7 +279,7 @@ func (c *client) send(ctx context.Context, index uint32, call *call) (body []byt
 		return nil, err
 	}
 	transport := c.requests
-	if call.lane == waitLane {
+	if call.kind == waitingCall {
 		transport = c.waits
 	}
 	response, err := transport.RoundTrip(request)

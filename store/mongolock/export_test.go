@@ -10,12 +10,12 @@ import (
 )
 
 // Congest takes every slot that s has for ordinary requests, and keeps them until ctx is done.
-func Congest(ctx context.Context, s driver.Store) { fillLane(ctx, s.(*store).gate.Do) }
+func Congest(ctx context.Context, s driver.Store) { fillGate(ctx, s.(*store).gate.Do) }
 
 // CongestReleases is like Congest for the slots of releases.
-func CongestReleases(ctx context.Context, s driver.Store) { fillLane(ctx, s.(*store).gate.Release) }
+func CongestReleases(ctx context.Context, s driver.Store) { fillGate(ctx, s.(*store).gate.Release) }
 
-func fillLane(ctx context.Context, admit lane) {
+func fillGate(ctx context.Context, admit admitFunc) {
 	var admitted sync.WaitGroup
 	for range defaultSlots / 2 {
 		admitted.Add(1)

@@ -153,7 +153,7 @@ func (v *verdict) heldError() error {
 }
 
 // claim makes the owner a holder if there is room and it is the owner's turn.
-func (s *store) claim(ctx context.Context, enter lane, r *driver.Request, t turn) (*verdict, error) {
+func (s *store) claim(ctx context.Context, enter admitFunc, r *driver.Request, t turn) (*verdict, error) {
 	room := capacity(r.Limit)
 	ahead := []string{}
 	for _, waiter := range t.ahead {
@@ -240,7 +240,7 @@ func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 }
 
 // extend renews those of holds that exist, and returns their number.
-func (s *store) extend(ctx context.Context, admit lane, holds []*driver.Hold) (int, error) {
+func (s *store) extend(ctx context.Context, admit admitFunc, holds []*driver.Hold) (int, error) {
 	var updates []bson.M
 	for _, h := range holds {
 		isHolder := bson.A{
@@ -280,7 +280,7 @@ type lock struct {
 }
 
 // existing returns those of holds that the current primary has.
-func (s *store) existing(ctx context.Context, admit lane, holds []*driver.Hold) ([]*driver.Hold, error) {
+func (s *store) existing(ctx context.Context, admit admitFunc, holds []*driver.Hold) ([]*driver.Hold, error) {
 	var names, owners []string
 	for _, h := range holds {
 		names = append(names, h.Name)
@@ -348,7 +348,7 @@ func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
 }
 
 // remove removes a holder or, if h has no token, a waiter.
-func (s *store) remove(ctx context.Context, admit lane, h *driver.Hold, delay time.Duration) error {
+func (s *store) remove(ctx context.Context, admit admitFunc, h *driver.Hold, delay time.Duration) error {
 	// The queue comes first, so that a waiter that is just becoming a holder is found in one place or the other.
 	var ticket int64
 	if h.Token == 0 {

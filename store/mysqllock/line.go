@@ -91,7 +91,7 @@ func (l *line) wakeUp() {
 	}
 }
 
-// admitJoin is the lane for calls to holdfast_join. The server runs them one at a time for each lock, so letting a
+// admitJoin admits the calls to holdfast_join. The server runs them one at a time for each lock, so letting a
 // crowd fill the gate would gain nothing and delay all other requests.
 func (l *line) admitJoin(ctx context.Context, request func(context.Context) error) error {
 	start := driver.Now()

@@ -42,7 +42,7 @@ type testbed struct {
 	apps                map[*library][]*app
 }
 
-// measureApps takes the samples of a group of applications. The libraries take turns.
+// measureApps takes the samples of a group of applications. It alternates between the libraries.
 func (r *runner) measureApps(ctx context.Context, g group, cells []*cell) error {
 	srv := &server{}
 	defer srv.close()
@@ -125,8 +125,8 @@ func (b *testbed) prepare(ctx context.Context, c *cell) error {
 	if _, _, err := b.run(apps, c.Clients, holdTime, 0); err != nil {
 		return err
 	}
-	turns := max(1, processes/runtime.NumCPU())
-	_, _, err = b.run(apps, c.Clients, time.Duration(turns)*b.warmUp, 0)
+	rounds := max(1, processes/runtime.NumCPU())
+	_, _, err = b.run(apps, c.Clients, time.Duration(rounds)*b.warmUp, 0)
 	return err
 }
 

@@ -18,7 +18,7 @@ type section struct {
 	clients  []int
 	durable  bool                // servers flush every write to disk
 	isolated bool                // each cell gets a new server, which has no locks or waiters left to expire
-	repeated bool                // the libraries take turns for several samples
+	repeated bool                // the libraries alternate for several samples
 	parallel bool                // the cells are mostly idle and can run at the same time
 	accepts  func(*library) bool // nil accepts every library
 	measure  func(*job, *store, *library) (sample, error)

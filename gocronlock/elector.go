@@ -26,8 +26,8 @@ type Elector struct {
 	records *jobs.Registry
 	lease   atomic.Pointer[holdfast.Lease]
 
-	// turn is a cancelable mutex. It is held during an attempt, so that jobs that are due together all see its result.
-	turn       chan struct{}
+	// campaign is a cancelable mutex. It is held during an attempt, so that jobs that are due together all see its result.
+	campaign   chan struct{}
 	closed     bool
 	failure    error // of the latest attempt
 	finishedAt driver.Instant
@@ -37,7 +37,7 @@ type Elector struct {
 // [holdfast.Client.Leader] use. It does not contact the store.
 func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOption) *Elector {
 	return &Elector{
-		client: client, lock: holdfast.LeaderPrefix + name, turn: make(chan struct{}, 1), records: jobs.New(client, nil),
+		client: client, lock: holdfast.LeaderPrefix + name, campaign: make(chan struct{}, 1), records: jobs.New(client, nil),
 		opts: slices.Concat([]holdfast.AcquireOption{holdfast.Scheduled(0)}, opts),
 	}
 }
@@ -49,8 +49,8 @@ func NewElector(client *holdfast.Client, name string, opts ...holdfast.AcquireOp
 func (e *Elector) IsLeader(ctx context.Context) error {
 	start := driver.Now()
 	select {
-	case e.turn <- struct{}{}:
-		defer func() { <-e.turn }()
+	case e.campaign <- struct{}{}:
+		defer func() { <-e.campaign }()
 	case <-ctx.Done():
 		return fmt.Errorf("%w: an earlier attempt to become the leader is still running: %w",
 			holdfast.ErrUnavailable, ctx.Err())
@@ -99,8 +99,8 @@ func (e *Elector) Task(job string, expect time.Duration, fn func(context.Context
 // Close withdraws from the election. If this scheduler is the leader, Close resigns and returns the error from
 // [holdfast.Lease.Release]. Call it after the scheduler's jobs have stopped and before closing the client.
 func (e *Elector) Close() error {
-	e.turn <- struct{}{}
-	defer func() { <-e.turn }()
+	e.campaign <- struct{}{}
+	defer func() { <-e.campaign }()
 	e.closed = true
 	if lease := e.Lease(); lease != nil && lease.Valid() {
 		return lease.Release()

@@ -70,7 +70,7 @@ func (c *client) nextProgress(ctx context.Context, name, ownLabel string, interv
 			continue
 		}
 		if lock.Pause != nil && label.Text(lock.Holders[0].Label) == ownLabel {
-			continue // MySQL records no grants, so it lists this waiter as the holder once its turn has come
+			continue // MySQL records no grants, so it lists this waiter as the holder once it has reached the front
 		}
 		text := "waiting"
 		ahead := slices.IndexFunc(lock.Waiters, func(w holdfast.Contender) bool { return label.Text(w.Label) == ownLabel })

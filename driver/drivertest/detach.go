@@ -51,8 +51,8 @@ func handleHasOneUser(t *test) {
 	t.check("Release", second.Release())
 }
 
-// clientsTakeTurnsRenewing renews one hold through alternating clients, as daemons behind a load balancer do.
-func clientsTakeTurnsRenewing(t *test) {
+// alternatingClientsRenew renews one hold through alternating clients, as daemons behind a load balancer do.
+func alternatingClientsRenew(t *test) {
 	clients := []*client{t.client(), t.client()}
 	h := t.acquireDetached(clients[0], "job", 1, t.TTL)
 	for i := range 20 {

@@ -63,7 +63,7 @@ func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 	})
 }
 
-func TestGateLetsTenantsTakeTurns(t *testing.T) {
+func TestGateServesTenantsRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := gate.New(16, nil)
 		busy := tenancy.With(t.Context(), "busy")

@@ -80,7 +80,7 @@ func TestLimiterTellsOverloadFromOutage(t *testing.T) {
 				}
 				synctest.Wait()
 				err := limiter.Admit(t.Context(), time.Second, endsWith(nil))
-				if errors.Is(err, admission.ErrTurnedAway) != overloaded || driver.IsOutage(err) == overloaded {
+				if errors.Is(err, admission.ErrShed) != overloaded || driver.IsOutage(err) == overloaded {
 					t.Errorf("Admit = %v; overloaded: %v", err, overloaded)
 				}
 				// Neither the failures nor the call that gave up have kept a permit.

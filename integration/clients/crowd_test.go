@@ -16,15 +16,15 @@ func (d *driver) crowd(name string, n int) (callers []*driver) {
 	return callers
 }
 
-// takeTurn has the caller wait for a lock and release it at once.
-func (d *driver) takeTurn(lock fields) {
+// passThrough has the caller wait for a lock and release it at once.
+func (d *driver) passThrough(lock fields) {
 	d.t.Helper()
 	d.send("acquire", lock)
 	d.send("release")
 }
 
-// expectTurn reads the replies to takeTurn and returns the fencing token.
-func (d *driver) expectTurn() uint64 {
+// expectPassage reads the replies to passThrough and returns the fencing token.
+func (d *driver) expectPassage() uint64 {
 	d.t.Helper()
 	token := d.expect(success).Token
 	d.expect(success)
@@ -39,7 +39,7 @@ func crowd(s *scenario) {
 	groups := slices.Collect(slices.Chunk(d.crowd("waiter", waiters), groupSize))
 	for i, group := range groups {
 		for _, caller := range group {
-			caller.takeTurn(s.lock)
+			caller.passThrough(s.lock)
 		}
 		d.awaitContenders(s.name, 1, (i+1)*groupSize)
 	}
@@ -57,7 +57,7 @@ func crowd(s *scenario) {
 	for i, group := range groups {
 		var tokens []uint64
 		for _, caller := range group {
-			tokens = append(tokens, caller.expectTurn())
+			tokens = append(tokens, caller.expectPassage())
 		}
 		if slices.Min(tokens) <= previous {
 			s.Errorf("a caller in group %d overtook the previous group", i)
@@ -75,10 +75,10 @@ func crowdAtConnectionLimit(s *scenario) {
 	// The daemon refuses further waits, but that must not keep a waiter from a lock that has become free.
 	late := s.other("/late")
 	_, release := late.rival(1)
-	d.as("late").takeTurn(late.lock)
+	d.as("late").passThrough(late.lock)
 	<-time.After(time.Second) // if the waiter starts later, the test is merely weaker
 	release()
-	d.as("late").expectTurn()
+	d.as("late").expectPassage()
 	serveAll()
 }
 
@@ -110,7 +110,7 @@ func outlastCrowd(s *scenario, d *driver, restrict func()) (serveAll func()) {
 
 	callers := d.crowd("waiter", 2*waiters)
 	for i, caller := range callers {
-		caller.takeTurn(wanted[min(i, waiters)].lock)
+		caller.passThrough(wanted[min(i, waiters)].lock)
 	}
 	d.keepHolding(ttl)
 	d.call(success, "release")
@@ -121,7 +121,7 @@ func outlastCrowd(s *scenario, d *driver, restrict func()) (serveAll func()) {
 			release()
 		}
 		for _, caller := range callers {
-			caller.expectTurn()
+			caller.expectPassage()
 		}
 	}
 }

@@ -33,8 +33,8 @@ type eventLog struct {
 	seen int
 }
 
-// withEvents returns a scenario that runs f with a real client, and then with the test double. Their hook throws an error
-// at every event, which must make no difference.
+// withEvents returns a scenario that runs f with a real client, and then with the test double. Their hook throws an
+// error at every event, which must make no difference.
 func withEvents(f func(*scenario, *eventLog)) func(*scenario) {
 	return func(s *scenario) {
 		d := s.connect()
@@ -50,8 +50,8 @@ func withEvents(f func(*scenario, *eventLog)) func(*scenario) {
 	}
 }
 
-// want waits for the next events, and checks that they are about the named lock and that there are no more. Each word of
-// types is TYPE or TYPE:ERROR.
+// want waits for the next events, and checks that they are about the named lock and that there are no more. Each word
+// of types is TYPE or TYPE:ERROR.
 func (l *eventLog) want(name, types string) (events []event) {
 	l.t.Helper()
 	waitFor(l.t, "the events "+types, func() bool {

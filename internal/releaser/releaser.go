@@ -216,8 +216,8 @@ func (r *Releaser) next() *cleanup {
 
 type cleanupKey struct{}
 
-// IsCleanup reports whether ctx is that of a release which follows a failed acquire, or repeats a release that the store
-// has answered. If such a release finds no hold, nobody has lost a lock.
+// IsCleanup reports whether ctx is that of a release which follows a failed acquire, or repeats a release that the
+// store has answered. If such a release finds no hold, nobody has lost a lock.
 func IsCleanup(ctx context.Context) bool { return ctx.Value(cleanupKey{}) != nil }
 
 func (r *Releaser) release(ctx context.Context, c *cleanup) error {

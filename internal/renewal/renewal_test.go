@@ -21,7 +21,7 @@ func TestOnlyGroupsThatFallBehindAreCanceled(t *testing.T) {
 	}{
 		{"one server is down", []time.Duration{0, 0, time.Hour}, 2, 1500 * time.Millisecond},
 		{"the network is slow", []time.Duration{5 * second, 6 * second, 10 * second}, 3, 10 * second},
-		{"the groups take turns", []time.Duration{second, 3 * second, 5 * second}, 3, 5 * second},
+		{"the groups alternate", []time.Duration{second, 3 * second, 5 * second}, 3, 5 * second},
 		{"all servers are down", []time.Duration{time.Hour, time.Hour}, 0, 20 * second},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -90,6 +90,6 @@ func IsRetryable(err error) bool {
 // Uncertain reports whether a write that failed with err may have taken effect all the same. That is true of most
 // refusals too: a store whose replicas do not confirm a write reports [driver.ErrRefused], but does not undo it.
 func Uncertain(err error) bool {
-	rejected := errors.Is(err, ErrFull) || errors.Is(err, driver.ErrDenied) || errors.Is(err, admission.ErrTurnedAway)
+	rejected := errors.Is(err, ErrFull) || errors.Is(err, driver.ErrDenied) || errors.Is(err, admission.ErrShed)
 	return errors.Is(err, driver.ErrUnavailable) && !rejected
 }

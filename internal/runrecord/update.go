@@ -89,7 +89,7 @@ func applyEdit(value string, edit editFunc) (*Record, error) {
 func (a *Attempt) replace(ctx context.Context, old string, next *Record) (swapped bool, err error) {
 	value := next.Encode()
 	swapped, err = swap(ctx, a.Store, a.Name, old, value, next.TTL())
-	if errors.Is(err, admission.ErrTurnedAway) {
+	if errors.Is(err, admission.ErrShed) {
 		return false, err // the store has not seen the request
 	}
 	a.seen = nil

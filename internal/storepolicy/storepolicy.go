@@ -103,8 +103,8 @@ func PauseWarning(info *driver.Info) string {
 		info.Grace, priceOfGrace(info, info.Grace))
 }
 
-// Binds reports whether h ends with its connection, so that its renewals must be neither hedged nor canceled.
-func Binds(info *driver.Info, h *driver.Hold) bool {
+// IsConnectionBound reports whether h ends with its connection. Its renewals must then be neither hedged nor canceled.
+func IsConnectionBound(info *driver.Info, h *driver.Hold) bool {
 	if state, ok := h.State.(CombinedState); ok {
 		return state.ConnectionBound()
 	}
@@ -113,6 +113,6 @@ func Binds(info *driver.Info, h *driver.Hold) bool {
 
 // CombinedState is the State of a hold from a store that combines others, only some of which may be connection-bound.
 type CombinedState interface {
-	// ConnectionBound reports whether [Binds] applies to the hold in the store that granted it.
+	// ConnectionBound reports whether [IsConnectionBound] applies to the hold in the store that granted it.
 	ConnectionBound() bool
 }

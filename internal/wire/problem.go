@@ -48,7 +48,7 @@ var statuses = []struct {
 	{ErrUnauthenticated, http.StatusUnauthorized},
 	{ErrForbidden, http.StatusForbidden},
 	{ErrQuota, http.StatusTooManyRequests},
-	{admission.ErrTurnedAway, http.StatusTooManyRequests}, // after a 503, the caller would have to clean up
+	{admission.ErrShed, http.StatusTooManyRequests}, // after a 503, the caller would have to clean up
 	{ErrMisdirected, http.StatusMisdirectedRequest},
 	{ErrOtherStore, http.StatusMisdirectedRequest},
 	{driver.ErrLost, http.StatusGone},
@@ -124,7 +124,7 @@ func ProblemOf(err error) *Problem {
 		p.Cycle = found.Cycle
 	case errors.Is(err, runrecord.ErrFull):
 		p.Code = CodeFull
-	case errors.Is(err, admission.ErrTurnedAway):
+	case errors.Is(err, admission.ErrShed):
 		p.Code = CodeRefused
 	case p.Status != http.StatusServiceUnavailable:
 	case paused:

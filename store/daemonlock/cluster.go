@@ -16,8 +16,8 @@ import (
 // fields:
 //
 //   - Mode is "cluster", "standalone" or "external". Store is the kind of store, and Version that of the daemon.
-//   - Members lists each member's Name and Address, whether it is the responding daemon (Self) or the Leader, whether it
-//     is Healthy, and otherwise its Problem. Leader is the leader's address.
+//   - Members lists each member's Name and Address, whether it is the responding daemon (Self) or the Leader, whether
+//     it is Healthy, and otherwise its Problem. Leader is the leader's address.
 //   - Healthy reports that nothing is wrong. FailureTolerance is how many more members can fail without an outage.
 //   - UsedBytes and QuotaBytes are the size and the limit of the embedded database.
 //   - Problem says why the daemon cannot use its store, and Warnings lists what else needs attention.

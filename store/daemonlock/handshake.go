@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// maxHandshakes is the number of turns for each pool and daemon.
+	// maxHandshakes is how many handshakes a pool may have in progress with each daemon.
 	maxHandshakes = 4
 
-	// maxHandshakeTurn ends the turn of a handshake that is hung or far away, which costs the server nothing.
-	maxHandshakeTurn = time.Second
+	// maxPermitTime takes the permit from a handshake that is hung or far away, which costs the server nothing.
+	maxPermitTime = time.Second
 )
 
 // A tlsDialer opens the TLS connections of one pool, a few at a time.
@@ -27,24 +27,24 @@ const (
 // A burst of calls would otherwise start a handshake each. A server that is short of CPU then also responds late on the
 // established connections, and every timeout replaces one of those with yet another handshake.
 type tlsDialer struct {
-	dial   socket.DialFunc
-	config *tls.Config
-	turns  sync.Map // from an address to a channel with an element for each turn in progress
+	dial    socket.DialFunc
+	config  *tls.Config
+	permits sync.Map // from an address to a semaphore, which is a channel with an element for each permit in use
 }
 
 type pacedKey struct{}
 
-// paced marks a request whose handshake must take its turn. Renewals do not.
+// paced marks a request whose handshake needs a permit. Renewals do not.
 func paced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, true) }
 
 // dialContext returns a connection that has completed its handshake.
 func (d *tlsDialer) dialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if ctx.Value(pacedKey{}) != nil {
-		endTurn, err := d.awaitTurn(ctx, address)
+		releasePermit, err := d.acquirePermit(ctx, address)
 		if err != nil {
 			return nil, err
 		}
-		defer endTurn()
+		defer releasePermit()
 	}
 	ctx, cancel := context.WithTimeout(ctx, netcall.ConnectTimeout)
 	defer cancel()
@@ -62,18 +62,18 @@ func (d *tlsDialer) dialContext(ctx context.Context, network, address string) (n
 	return conn, nil
 }
 
-// awaitTurn blocks until a handshake with address may begin. It gives up when the request has surely timed out.
-func (d *tlsDialer) awaitTurn(ctx context.Context, address string) (endTurn func(), err error) {
-	value, _ := d.turns.LoadOrStore(address, make(chan struct{}, maxHandshakes))
-	turns, _ := value.(chan struct{})
+// acquirePermit blocks until a handshake with address may begin. It gives up when the request has surely timed out.
+func (d *tlsDialer) acquirePermit(ctx context.Context, address string) (releasePermit func(), err error) {
+	value, _ := d.permits.LoadOrStore(address, make(chan struct{}, maxHandshakes))
+	permits, _ := value.(chan struct{})
 	select {
-	case turns <- struct{}{}:
+	case permits <- struct{}{}:
 	case <-time.After(driver.RequestTimeout):
 		return nil, fmt.Errorf("%w: earlier TLS handshakes have not finished", driver.ErrUnavailable)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	endTurn = sync.OnceFunc(func() { <-turns })
-	time.AfterFunc(maxHandshakeTurn, endTurn)
-	return endTurn, nil
+	releasePermit = sync.OnceFunc(func() { <-permits })
+	time.AfterFunc(maxPermitTime, releasePermit)
+	return releasePermit, nil
 }

@@ -36,7 +36,7 @@ func floodHungDaemon(t *testing.T) (*Store, *atomic.Int32) {
 	return s, &dials
 }
 
-func TestHandshakesTakeTurns(t *testing.T) {
+func TestHandshakesAreLimited(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // see TestRenewalAndReleaseDoNotWaitBehindAcquires
 	synctest.Test(t, func(t *testing.T) {
 		_, dials := floodHungDaemon(t)
@@ -45,12 +45,12 @@ func TestHandshakesTakeTurns(t *testing.T) {
 			if dials.Load() != want {
 				t.Fatalf("%d dials, want %d", dials.Load(), want)
 			}
-			sleep(t.Context(), time.Second) // a hung handshake loses its turn
+			sleep(t.Context(), time.Second) // a hung handshake loses its permit
 		}
 	})
 }
 
-func TestRenewalDoesNotWaitForHandshakeTurn(t *testing.T) {
+func TestRenewalDoesNotWaitForHandshakePermit(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		s, dials := floodHungDaemon(t)

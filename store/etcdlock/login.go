@@ -62,7 +62,7 @@ func (l *login) intercept(ctx context.Context, method string, request, response 
 
 // A loginGroup merges the concurrent logins on one connection, since each costs the server a password hash.
 type loginGroup struct {
-	turn chan struct{} // held during a login; guards the remaining fields
+	mutex chan struct{} // a cancelable mutex, held during a login; guards the remaining fields
 
 	// The outcome of the last login that the server answered.
 	token      string
@@ -70,12 +70,12 @@ type loginGroup struct {
 	finishedAt driver.Instant
 }
 
-// do calls send, unless another login finishes while it waits for its turn.
+// do calls send, unless another login finishes while it waits for the mutex.
 func (g *loginGroup) do(ctx context.Context, send func() (token string, err error)) (string, error) {
 	start := driver.Now()
 	select {
-	case g.turn <- struct{}{}:
-		defer func() { <-g.turn }()
+	case g.mutex <- struct{}{}:
+		defer func() { <-g.mutex }()
 	case <-ctx.Done():
 		return "", status.FromContextError(ctx.Err()).Err()
 	}

@@ -59,7 +59,7 @@ func dialMember(ctx context.Context, client clientv3.Client, endpoint string) (*
 		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), &client),
 		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), &client, driver.RequestTimeout),
 		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), &client),
-		logins:  loginGroup{turn: make(chan struct{}, 1)},
+		logins:  loginGroup{mutex: make(chan struct{}, 1)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.waitHealthy(ctx); err != nil {

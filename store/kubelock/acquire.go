@@ -83,10 +83,10 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 
 // attempt makes all the progress that is possible without waiting. It returns ErrHeld if that is not enough.
 func (a *acquisition) attempt(ctx context.Context, reread bool) (*driver.Hold, error) {
-	if err := a.group.takeTurn(ctx); err != nil {
+	if err := a.group.lock(ctx); err != nil {
 		return nil, err
 	}
-	defer a.group.endTurn()
+	defer a.group.unlock()
 	v := &a.group.view
 	if reread {
 		v.record = nil

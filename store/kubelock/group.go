@@ -18,8 +18,8 @@ type group struct {
 	members []*acquisition // guarded by store.mu
 	watch   *watch
 
-	turn chan struct{} // held while using view.record
-	view view
+	mutex chan struct{} // cancelable; held while using view.record
+	view  view
 }
 
 func (s *store) enterGroup(a *acquisition) *group {
@@ -27,7 +27,9 @@ func (s *store) enterGroup(a *acquisition) *group {
 	defer s.mu.Unlock()
 	g := s.groups[a.Name]
 	if g == nil {
-		g = &group{store: s, turn: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &expiry.Observer{}}}
+		g = &group{
+			store: s, mutex: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &expiry.Observer{}},
+		}
 		g.watch = s.newWatch(a.Name, g.view.observer)
 		s.groups[a.Name] = g
 	}
@@ -46,7 +48,7 @@ func (s *store) leaveGroup(a *acquisition) {
 	}
 }
 
-// refresh extends the entries of the caller and of all waiting members in one write. It must be the caller's turn.
+// refresh extends the entries of the caller and of all waiting members in one write. It requires g.mutex.
 func (g *group) refresh(ctx context.Context, caller *acquisition, now *expiry.Reading) error {
 	g.store.mu.Lock()
 	members := slices.Clone(g.members)
@@ -72,14 +74,14 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *expiry.Re
 	return nil
 }
 
-// takeTurn waits until no other member is sending requests, for as long as the API server keeps responding. Unless it
-// fails, the caller must call endTurn.
-func (g *group) takeTurn(ctx context.Context) error {
+// lock waits until no other member is sending requests, for as long as the API server keeps responding. Unless it
+// fails, the caller must call unlock.
+func (g *group) lock(ctx context.Context) error {
 	api := g.view.api
 	for {
 		start := driver.Now()
 		select {
-		case g.turn <- struct{}{}:
+		case g.mutex <- struct{}{}:
 			return nil
 		case <-ctx.Done():
 			if api.silentSince(start) {
@@ -94,4 +96,4 @@ func (g *group) takeTurn(ctx context.Context) error {
 	}
 }
 
-func (g *group) endTurn() { <-g.turn }
+func (g *group) unlock() { <-g.mutex }

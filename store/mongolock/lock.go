@@ -111,8 +111,8 @@ var claimProjection = parsed(`{
 	"expiresIn": {"$subtract": [{"$min": "$holders.expires"}, "$$NOW"]}
 }`)
 
-// A turn is what a contender knows of its place in the queue. The zero value means that it has not looked yet.
-type turn struct {
+// A position is what a contender knows of its place in the queue. The zero value means that it has not looked yet.
+type position struct {
 	ticket  int64
 	since   time.Time // when the contender joined the queue, by the server's clock; zero if it has not
 	ahead   []entry   // the waiters for which there must be room too
@@ -152,23 +152,23 @@ func (v *verdict) heldError() error {
 	return driver.HeldError(v.Label)
 }
 
-// claim makes the owner a holder if there is room and it is the owner's turn.
-func (s *store) claim(ctx context.Context, enter admitFunc, r *driver.Request, t turn) (*verdict, error) {
+// claim makes the owner a holder if there is room for it and for the waiters ahead of it.
+func (s *store) claim(ctx context.Context, enter admitFunc, r *driver.Request, pos position) (*verdict, error) {
 	room := capacity(r.Limit)
 	ahead := []string{}
-	for _, waiter := range t.ahead {
+	for _, waiter := range pos.ahead {
 		room = min(room, capacity(waiter.Limit))
 		ahead = append(ahead, waiter.Owner)
 	}
 	variables := bson.M{
 		"owner": r.Owner, "label": r.Label, "limit": r.Limit, "ttl": millis(r.TTL), "wait": r.Wait,
-		"ticket": t.ticket, "ahead": ahead, "room": room, "since": nil, "next": nil,
+		"ticket": pos.ticket, "ahead": ahead, "room": room, "since": nil, "next": nil,
 	}
-	if !t.since.IsZero() {
-		variables["since"] = t.since
+	if !pos.since.IsZero() {
+		variables["since"] = pos.since
 	}
-	if t.address != "" {
-		variables["next"] = bson.M{"ticket": t.ticket, "address": t.address}
+	if pos.address != "" {
+		variables["next"] = bson.M{"ticket": pos.ticket, "address": pos.address}
 	}
 
 	var sent driver.Instant

@@ -131,29 +131,29 @@ func (f *front) proof(e entry) []entry {
 
 // distance returns how many successive groups of holders, and how many waiters, precede the waiter e. Beyond the end
 // of f, these are estimates from the tickets.
-func (f *front) distance(e entry) (turns, waiters int) {
+func (f *front) distance(e entry) (handOffs, waiters int) {
 	position := f.index(e.key)
 	if position >= 0 {
-		return turnsBefore(f.live, position), position - f.eligible
+		return handOffsBefore(f.live, position), position - f.eligible
 	}
 	first := f.live[0]
 	last := f.live[len(f.live)-1]
 	// Contenders that left have left gaps in the tickets. Assume that these are as frequent as within f.
 	unseen := int(max(e.ticket-last.ticket-1, 0) * int64(len(f.live)) / max(last.ticket-first.ticket+1, 1))
-	turns = turnsBefore(append(slices.Clip(f.live), e), len(f.live))
+	handOffs = handOffsBefore(append(slices.Clip(f.live), e), len(f.live))
 	if e.limit != driver.SharedLimit {
-		turns += unseen / e.limit
+		handOffs += unseen / e.limit
 	}
-	return turns, len(f.live) - f.eligible + unseen
+	return handOffs, len(f.live) - f.eligible + unseen
 }
 
-// turnsBefore returns how many successive groups of holders precede the entry at index i.
-func turnsBefore(entries []entry, i int) int {
-	turns := 0
+// handOffsBefore returns how many successive groups of holders precede the entry at index i.
+func handOffsBefore(entries []entry, i int) int {
+	handOffs := 0
 	for served := countHolders(entries); served <= i; served += countHolders(entries[served:]) {
-		turns++
+		handOffs++
 	}
-	return turns
+	return handOffs
 }
 
 // lockInfo describes a lock that has the given live entries, of which there must be at least one.

@@ -8,31 +8,31 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-func TestTurnsBefore(t *testing.T) {
+func TestHandOffsBefore(t *testing.T) {
 	var entries []entry
 	for _, limit := range []int{1, -1, -1, 1, 2, 2, 2} {
 		entries = append(entries, entry{limit: limit})
 	}
 	for i, want := range []int{0, 1, 1, 2, 3, 3, 4} {
-		if got := turnsBefore(entries, i); got != want {
-			t.Errorf("turnsBefore(%d) = %d, want %d", i, got, want)
+		if got := handOffsBefore(entries, i); got != want {
+			t.Errorf("handOffsBefore(%d) = %d, want %d", i, got, want)
 		}
 	}
 }
 
-// A waiter in a steadily advancing queue is on time for its turn without polling in every earlier one.
+// A waiter in a steadily advancing queue is on time for its grant without polling at every hand-off.
 func TestPacer(t *testing.T) {
-	const turns, turnTime = 128, 10 * time.Millisecond
+	const handOffs, holdTime = 128, 10 * time.Millisecond
 	var (
 		p       pacer
 		elapsed time.Duration
 		polls   int
 	)
-	for ; elapsed < turns*turnTime; polls++ {
-		remaining := turns - int(elapsed/turnTime)
+	for ; elapsed < handOffs*holdTime; polls++ {
+		remaining := handOffs - int(elapsed/holdTime)
 		elapsed += p.next(driver.Instant(0).Add(elapsed), 0, remaining, remaining-1)
 	}
-	if late := elapsed - turns*turnTime; late > time.Millisecond || polls > 40 {
+	if late := elapsed - handOffs*holdTime; late > time.Millisecond || polls > 40 {
 		t.Errorf("the waiter polled %d times and was %v late", polls, late)
 	}
 }
@@ -41,9 +41,9 @@ func TestPacer(t *testing.T) {
 func TestPacerShedsLoad(t *testing.T) {
 	const waiters, latency = 1000, 2 * time.Second
 	inFlight := 0.0
-	for turns := 1; turns <= waiters; turns++ {
+	for handOffs := 1; handOffs <= waiters; handOffs++ {
 		var p pacer
-		inFlight += float64(latency) / float64(max(p.next(0, latency, turns, turns-1), latency))
+		inFlight += float64(latency) / float64(max(p.next(0, latency, handOffs, handOffs-1), latency))
 	}
 	if inFlight > waiters/10 {
 		t.Errorf("%.0f of %d waiters are polling at a time", inFlight, waiters)
@@ -52,7 +52,7 @@ func TestPacerShedsLoad(t *testing.T) {
 
 // A waiter that oversleeps stalls the queue. That must not make the waiters behind it oversleep in turn.
 func TestPacerRecoversFromStall(t *testing.T) {
-	const clients, grants, turnTime, latency = 128, 1000, 8 * time.Millisecond, 2 * time.Millisecond
+	const clients, grants, holdTime, latency = 128, 1000, 8 * time.Millisecond, 2 * time.Millisecond
 	type waiter struct {
 		pacer
 		wakeAt driver.Instant
@@ -69,7 +69,7 @@ func TestPacerRecoversFromStall(t *testing.T) {
 			for grant := range grants {
 				now = max(releaseAt, queue[0].wakeAt)
 				idle += now.Sub(releaseAt)
-				if releaseAt = now.Add(turnTime); grant == slowGrant {
+				if releaseAt = now.Add(holdTime); grant == slowGrant {
 					releaseAt = releaseAt.Add(stall)
 				}
 				for i := 1; i < clients; i++ {

@@ -23,7 +23,7 @@ func BenchmarkDistantStandby(b *testing.B) {
 			s, standby := startReplicated(b)
 			stores := []driver.Store{openStore(b, s.URL()), openStore(b, s.URL())}
 			standby.SetLatency(20 * time.Millisecond)
-			takeTurns(b, stores, contenders, 100) // opens the connections
+			cycleLocks(b, stores, contenders, 100) // opens the connections
 
 			// Start with a brief stall behind the token function's lock. A convoy must not outlast it.
 			stall := connect(b, s.URL())
@@ -31,14 +31,14 @@ func BenchmarkDistantStandby(b *testing.B) {
 			check(b, err)
 			time.AfterFunc(100*time.Millisecond, func() { _ = stall.PgConn().Conn().Close() })
 			b.ResetTimer()
-			takeTurns(b, stores, contenders, b.N)
+			cycleLocks(b, stores, contenders, b.N)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "grants/s")
 		})
 	}
 }
 
-// takeTurns acquires and releases 24 locks until it has made the given number of grants.
-func takeTurns(b *testing.B, stores []driver.Store, contenders, grants int) {
+// cycleLocks acquires and releases 24 locks until it has made the given number of grants.
+func cycleLocks(b *testing.B, stores []driver.Store, contenders, grants int) {
 	var (
 		started atomic.Int64
 		wg      sync.WaitGroup

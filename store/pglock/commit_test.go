@@ -92,7 +92,7 @@ func awaitIdleWaiters(t *testing.T, s *pgtest.Server) {
 		WHERE application_name = 'holdfast' AND state_change > now() - interval '300 ms'`)
 }
 
-// Waiters take turns with releases for their lock's queue, so a crowd of them must not each wait for the standby.
+// Waiters compete with releases for their lock's queue, so a crowd of them must not each wait for the standby.
 func TestOnlyGrantsWaitForTheStandby(t *testing.T) {
 	t.Parallel()
 	s, standby := startReplicated(t)

@@ -19,33 +19,34 @@ const (
 // waiters lets only one of a client's calls poll for each lock and limit. The others would get the same answers, and
 // then race it for the same write. The zero value is ready to use.
 type waiters struct {
-	mu    sync.Mutex
-	lines map[lineKey]*line
+	mu     sync.Mutex
+	queues map[queueKey]*queue
 }
 
-type lineKey struct {
+type queueKey struct {
 	name  string
 	limit int
 }
 
-type line struct {
-	turn  chan struct{} // full while a call is polling
-	calls int
+// A queue contains the calls that wait for one lock and limit.
+type queue struct {
+	polling chan struct{} // a cancelable mutex, held by the call that polls
+	calls   int
 }
 
 // wait blocks until try, which has just returned the ErrHeld in held, returns something else or ctx is done.
 func (w *waiters) wait(
 	ctx context.Context, r *driver.Request, held error, try func() (*driver.Hold, error),
 ) (*driver.Hold, error) {
-	key := lineKey{r.Name, r.Limit}
-	l := w.join(key)
-	defer w.leave(key, l)
+	key := queueKey{r.Name, r.Limit}
+	q := w.join(key)
+	defer w.leave(key, q)
 	if !retry.SleepJitter(ctx, minPollInterval) {
 		return nil, held
 	}
 	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
+	case q.polling <- struct{}{}:
+		defer func() { <-q.polling }()
 	case <-ctx.Done():
 		return nil, held
 	}
@@ -56,26 +57,26 @@ func (w *waiters) wait(
 	return h, err
 }
 
-func (w *waiters) join(key lineKey) *line {
+func (w *waiters) join(key queueKey) *queue {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lines == nil {
-		w.lines = map[lineKey]*line{}
+	if w.queues == nil {
+		w.queues = map[queueKey]*queue{}
 	}
-	l := w.lines[key]
-	if l == nil {
-		l = &line{turn: make(chan struct{}, 1)}
-		w.lines[key] = l
+	q := w.queues[key]
+	if q == nil {
+		q = &queue{polling: make(chan struct{}, 1)}
+		w.queues[key] = q
 	}
-	l.calls++
-	return l
+	q.calls++
+	return q
 }
 
-func (w *waiters) leave(key lineKey, l *line) {
+func (w *waiters) leave(key queueKey, q *queue) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	l.calls--
-	if l.calls == 0 {
-		delete(w.lines, key)
+	q.calls--
+	if q.calls == 0 {
+		delete(w.queues, key)
 	}
 }

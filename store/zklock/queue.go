@@ -180,7 +180,7 @@ func (q queue) window() *window {
 	default:
 		// Watching limit entries would do. With twice as many, the waiter need not read the queue whenever another
 		// gives up. The first release among them shows that it is within three times the limit of the front, so it
-		// reads the queue once, well before its turn, and gets a complete window.
+		// reads the queue once, well before it reaches the front, and gets a complete window.
 		start := last - 2*limit
 		if strictest < start {
 			w.entries = queue{q[strictest]}

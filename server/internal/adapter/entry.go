@@ -146,10 +146,10 @@ func (e *entry) leave(ttl time.Duration) {
 	e.store.mu.Lock()
 	defer e.store.mu.Unlock()
 	e.callers--
-	unattendedAttempt := e.trying && e.callers == 0
+	orphanedAttempt := e.trying && e.callers == 0
 	switch {
 	case !e.live():
-	case unattendedAttempt && e.store.trying > maxUnattendedAttempts:
+	case orphanedAttempt && e.store.trying > maxOrphanedAttempts:
 		e.discard()
 	case e.confirmed:
 		e.setExpiry(e.expiry) // the timer may have fired while the caller kept the entry alive

@@ -65,8 +65,8 @@ func (l *Lease) run(job *wire.JobState) *jobs.Run {
 	return run
 }
 
-// saveRun makes one attempt to record a run, and leaves further ones to a chore. It logs and returns the attempt's error
-// if the user should hear of it.
+// saveRun makes one attempt to record a run, and leaves further ones to the retry queue. It logs and returns the
+// attempt's error if the user should hear of it.
 func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, run *jobs.Run) error {
 	ctx = context.WithoutCancel(ctx) // the attempt outlasts the request
 	save := func(ctx context.Context) error {
@@ -79,11 +79,11 @@ func (m *Manager) saveRun(ctx context.Context, caller *auth.Caller, l *Lease, ru
 	err := save(ctx)
 	retry := errors.Is(err, driver.ErrUnavailable)
 	if retry {
-		kind := runEndChore
+		kind := runEndTask
 		if run.Outcome == jobs.InProgress {
-			kind = runStartChore
+			kind = runStartTask
 		}
-		m.choresOf(caller).add(chore{kind: kind, id: run.ID}, runRetryTime, save)
+		m.retriesOf(caller).add(task{kind: kind, id: run.ID}, runRetryTime, save)
 	}
 	switch {
 	case err == nil, errors.Is(err, driver.ErrOverloaded): // overload only delays the record

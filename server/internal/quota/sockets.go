@@ -26,8 +26,8 @@ const (
 var errEvicted = errors.New("closed an anonymous or idle connection to make room for a new one; see --max-connections")
 
 // Listen returns a listener whose connections are in the meter's table. When that is full, Accept closes an anonymous
-// or idle connection, and may wait briefly for one to be old enough. Anonymous connections also take turns at the CPU;
-// see socket.Read. TLS must be layered on top of the result.
+// or idle connection, and may wait briefly for one to be old enough. Anonymous connections also share a limited part of
+// the CPU; see socket.Read. TLS must be layered on top of the result.
 func (m *Meter) Listen(l net.Listener) net.Listener { return &listener{l, m} }
 
 // Connections returns how many connections are open, how many of those have not authenticated, and the limit.
@@ -70,9 +70,9 @@ type socket struct {
 	table *socketTable
 	gone  chan struct{} // closed when the socket leaves the table
 
-	admitted atomic.Bool // it has been charged to a caller at least once
-	hadTurn  atomic.Bool
-	turn     atomic.Pointer[time.Timer] // non-nil during a turn, which the timer ends
+	admitted  atomic.Bool // it has been charged to a caller at least once
+	hadPermit atomic.Bool
+	permit    atomic.Pointer[time.Timer] // non-nil while it has a permit, which the timer releases
 
 	// These fields are guarded by socketTable.mu.
 	closed  bool
@@ -101,7 +101,7 @@ func (s *socket) NetConn() net.Conn { return s.Conn }
 
 // Close implements [net.Conn].
 func (s *socket) Close() error {
-	s.endTurn()
+	s.releasePermit()
 	s.table.mu.Lock()
 	s.table.remove(s)
 	s.table.mu.Unlock()
@@ -113,7 +113,7 @@ type socketTable struct {
 	limit int // on authenticated connections
 	room  int // for anonymous ones, in addition to what the others leave unused
 
-	turns chan struct{} // has a value for each turn in progress; nil if there are no anonymous peers to restrain
+	permits chan struct{} // has a value for each one in use; nil if there are no anonymous peers to restrain
 
 	mu        sync.Mutex
 	open      int
@@ -169,7 +169,7 @@ func (t *socketTable) markBusy(s *socket) {
 		return
 	}
 	s.admitted.Store(true)
-	s.endTurn()
+	s.releasePermit()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.charges++
@@ -223,8 +223,8 @@ type group struct {
 	index   int       // in pool.groups
 	sockets list.List // of *socket, oldest first; never empty
 
-	// These are the lines for a socket's first turn and for later ones. Each has a value while its head is waiting for
-	// socketTable.turns.
+	// These are the queues for a socket's first permit and for later ones. Each has a value while its head is waiting
+	// for socketTable.permits.
 	arriving, continuing chan struct{}
 }
 

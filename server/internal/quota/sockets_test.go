@@ -55,7 +55,7 @@ func timeToRead(s *socket) time.Duration {
 	return time.Since(start)
 }
 
-func TestAnonymousConnectionsTakeTurnsByNetwork(t *testing.T) {
+func TestAnonymousConnectionsAreServedRoundRobinByNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, accept := newDoor()
 		established := accept(flooder)
@@ -75,8 +75,8 @@ func TestAnonymousConnectionsTakeTurnsByNetwork(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if got := int(begun.Load()); got != maxTurns() {
-			t.Errorf("%d handshakes are in progress, want %d", got, maxTurns())
+		if got := int(begun.Load()); got != maxPermits() {
+			t.Errorf("%d handshakes are in progress, want %d", got, maxPermits())
 		}
 		if waited := timeToRead(established); waited > 0 {
 			t.Errorf("an authenticated connection waited for %v", waited)
@@ -90,10 +90,10 @@ func TestAnonymousConnectionsTakeTurnsByNetwork(t *testing.T) {
 func TestSomeHandshakesCompleteWhenThereAreTooMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, accept := newDoor()
-		const turnsPerHandshake = 3
+		const stepsPerHandshake = 3
 		const timeout = 5 * time.Second
-		const turnTime = 15 * time.Millisecond
-		clients := min(330*maxTurns(), 1000)
+		const stepTime = 15 * time.Millisecond
+		clients := min(330*maxPermits(), 1000)
 		var completed atomic.Int64
 		var herd sync.WaitGroup
 		start := time.Now()
@@ -101,11 +101,11 @@ func TestSomeHandshakesCompleteWhenThereAreTooMany(t *testing.T) {
 			s := accept(flooder)
 			herd.Go(func() {
 				defer s.Close()
-				for range turnsPerHandshake {
+				for range stepsPerHandshake {
 					if _, err := s.Read(make([]byte, 1)); err != nil {
 						return
 					}
-					time.Sleep(turnTime)
+					time.Sleep(stepTime)
 				}
 				if time.Since(start) < timeout {
 					completed.Add(1)
@@ -119,7 +119,7 @@ func TestSomeHandshakesCompleteWhenThereAreTooMany(t *testing.T) {
 	})
 }
 
-func TestTurnEnds(t *testing.T) {
+func TestPermitIsReleased(t *testing.T) {
 	for name, test := range map[string]struct {
 		end  func(*Meter, *socket)
 		want time.Duration
@@ -128,11 +128,11 @@ func TestTurnEnds(t *testing.T) {
 		"read":           {end: func(_ *Meter, s *socket) { s.Read(nil) }},
 		"close":          {end: func(_ *Meter, s *socket) { s.Close() }},
 		"authentication": {end: func(m *Meter, s *socket) { m.connect(s, auth.Local, Ordinary) }},
-		"blocked":        {end: func(*Meter, *socket) {}, want: maxTurnTime},
+		"blocked":        {end: func(*Meter, *socket) {}, want: maxPermitTime},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, accept := newDoor()
-			for range maxTurns() {
+			for range maxPermits() {
 				s := accept(flooder)
 				timeToRead(s)
 				test.end(m, s)
@@ -144,10 +144,10 @@ func TestTurnEnds(t *testing.T) {
 	}
 }
 
-func TestClosingEndsWaitForTurn(t *testing.T) {
+func TestClosingEndsWaitForPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, accept := newDoor()
-		for range maxTurns() {
+		for range maxPermits() {
 			timeToRead(accept(flooder))
 		}
 		s := accept(flooder)

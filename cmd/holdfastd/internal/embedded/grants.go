@@ -25,9 +25,9 @@ const (
 // A grantGate is closed from the start of a member until it may grant locks. It never closes again, because only a new
 // store can have a pause.
 type grantGate struct {
-	isOpen atomic.Bool
-	turn   chan struct{}         // holds a value while a caller is trying to open the gate
-	pause  atomic.Pointer[pause] // nil unless the latest attempt found a pause
+	isOpen  atomic.Bool
+	opening chan struct{}         // a cancelable mutex, held by the caller that is trying to open the gate
+	pause   atomic.Pointer[pause] // nil unless the latest attempt found a pause
 }
 
 type pause struct{ checkedAt, endsAt driver.Instant }
@@ -54,8 +54,8 @@ func (s *Store) allowGrants(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, driver.RequestTimeout)
 	defer cancel()
 	select {
-	case g.turn <- struct{}{}:
-		defer func() { <-g.turn }()
+	case g.opening <- struct{}{}:
+		defer func() { <-g.opening }()
 	case <-ctx.Done():
 		return classify(ctx.Err())
 	}

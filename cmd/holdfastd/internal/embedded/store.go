@@ -62,7 +62,7 @@ type Store struct {
 func Open(config Config) (*Store, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Store{config: config, ready: make(chan struct{}), failed: make(chan error, 1), cancel: cancel}
-	s.grants.turn = make(chan struct{}, 1)
+	s.grants.opening = make(chan struct{}, 1)
 	s.setWaiting("this member is starting, and has not reached a majority yet")
 	if err := s.init(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())

@@ -71,7 +71,7 @@ func (in *Injection) crowd() error {
 	return in.surge(worker.Surge{Crowd: each}, in.Workers...)
 }
 
-// slowCommit has many calls for distinct locks commit at once, which exposes anything that they take turns for.
+// slowCommit has many calls for distinct locks commit at once, which exposes anything that serializes them.
 func (in *Injection) slowCommit() error {
 	in.Record.Target = fmt.Sprint(commitTime, " per commit")
 	flood := worker.Surge{Flood: in.surgeSize(300, len(in.Workers))}

@@ -9,7 +9,7 @@ import (
 )
 
 // The daemon cannot release the queue entry of an idempotent request whose caller has gone, because another daemon may
-// just have granted it to a retry. Entries therefore expire after [claim.UnattendedTTL].
+// just have granted it to a retry. Entries therefore expire after [claim.OrphanTTL].
 //
 // In a crowd, refreshing such short entries would overload the store, which would then let them expire, and rejoining
 // costs it even more. The entries far from the front last longer instead, and are withdrawn if their callers
@@ -41,50 +41,50 @@ type place struct {
 	expiry    *time.Timer    // runs while there is no request
 }
 
-// A lines estimates the order of the idempotent waits for each lock. It is safe for concurrent use.
-type lines struct {
+// A positions estimates the order of the idempotent waits for each lock. It is safe for concurrent use.
+type positions struct {
 	mu       sync.Mutex
 	arrivals uint64
 	places   map[string]*place              // by request ID
 	waiting  map[string]map[*place]struct{} // the places that have a request, by lock name
 }
 
-func newLines() *lines {
-	return &lines{places: map[string]*place{}, waiting: map[string]map[*place]struct{}{}}
+func newPositions() *positions {
+	return &positions{places: map[string]*place{}, waiting: map[string]map[*place]struct{}{}}
 }
 
 // enter records a request of a caller that has the given number of waits, and returns the TTL for its queue entry. The
 // caller must call leave.
-func (l *lines) enter(r *driver.Request, waits int64) time.Duration {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	p := l.places[r.ID()]
+func (q *positions) enter(r *driver.Request, waits int64) time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p := q.places[r.ID()]
 	if p == nil {
-		l.arrivals++
-		p = &place{arrival: l.arrivals}
-		l.places[r.ID()] = p
+		q.arrivals++
+		p = &place{arrival: q.arrivals}
+		q.places[r.ID()] = p
 	}
 	if p.expiry != nil {
 		p.expiry.Stop()
 		p.expiry = nil
 	}
 	p.requests++
-	if l.waiting[r.Name] == nil {
-		l.waiting[r.Name] = map[*place]struct{}{}
+	if q.waiting[r.Name] == nil {
+		q.waiting[r.Name] = map[*place]struct{}{}
 	}
-	l.waiting[r.Name][p] = struct{}{}
+	q.waiting[r.Name][p] = struct{}{}
 
 	ttl := time.Duration(waits) * entryTTLPerWait
-	if ttl > claim.UnattendedTTL && l.isAtFront(r.Name, p) {
+	if ttl > claim.OrphanTTL && q.isAtFront(r.Name, p) {
 		ttl = time.Duration(waits) * frontEntryTTLPerWait
 	}
-	return max(ttl, claim.UnattendedTTL)
+	return max(ttl, claim.OrphanTTL)
 }
 
-// isAtFront reports whether p is among the first waiters for the named lock. The caller must hold l.mu.
-func (l *lines) isAtFront(name string, p *place) bool {
+// isAtFront reports whether p is among the first waiters for the named lock. The caller must hold q.mu.
+func (q *positions) isAtFront(name string, p *place) bool {
 	ahead := 0
-	for other := range l.waiting[name] {
+	for other := range q.waiting[name] {
 		if other.arrival < p.arrival {
 			ahead++
 		}
@@ -96,35 +96,35 @@ func (l *lines) isAtFront(name string, p *place) bool {
 }
 
 // leave records the end of a request whose queue entry had the given TTL. If the wait may go on, the place is
-// remembered. It reports whether this request or an earlier one has made the entry outlast [claim.UnattendedTTL].
-func (l *lines) leave(r *driver.Request, ttl time.Duration, mayGoOn bool) (long bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// remembered. It reports whether this request or an earlier one has made the entry outlast [claim.OrphanTTL].
+func (q *positions) leave(r *driver.Request, ttl time.Duration, mayGoOn bool) (long bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	id := r.ID()
-	p := l.places[id]
+	p := q.places[id]
 	now := driver.Now()
 	p.longUntil = max(p.longUntil, now.Add(ttl))
-	long = p.longUntil.Sub(now) > claim.UnattendedTTL
+	long = p.longUntil.Sub(now) > claim.OrphanTTL
 	p.requests--
 	if p.requests > 0 {
-		return false // a retry on this daemon is attending to the entry
+		return false // a retry on this daemon is refreshing the entry
 	}
-	delete(l.waiting[r.Name], p)
-	if len(l.waiting[r.Name]) == 0 {
-		delete(l.waiting, r.Name)
+	delete(q.waiting[r.Name], p)
+	if len(q.waiting[r.Name]) == 0 {
+		delete(q.waiting, r.Name)
 	}
 	if mayGoOn {
-		p.expiry = time.AfterFunc(placeLifetime, func() { l.forget(id, p) })
+		p.expiry = time.AfterFunc(placeLifetime, func() { q.forget(id, p) })
 	} else {
-		delete(l.places, id)
+		delete(q.places, id)
 	}
 	return long
 }
 
-func (l *lines) forget(id string, p *place) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.places[id] == p && p.requests == 0 {
-		delete(l.places, id)
+func (q *positions) forget(id string, p *place) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.places[id] == p && p.requests == 0 {
+		delete(q.places, id)
 	}
 }

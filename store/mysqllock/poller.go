@@ -18,14 +18,15 @@ const (
 	// lookahead is how many entries a poll reads beyond the holders. Waiters within it know their exact position.
 	lookahead = 8
 
-	// A line retries a failed poll for a while before it tells its waiters, because each of them then joins again.
+	// A poller retries a failed poll for a while before it tells its waiters, because each of them then joins again.
 	pollRetryPeriod = time.Second
 	pollRetryDelay  = 50 * time.Millisecond
 )
 
-// A line is the set of this client's calls to Acquire for one lock. One goroutine polls and refreshes on behalf of all
-// that wait, so that a crowd costs few requests and its first waiter does not queue for a connection behind the rest.
-type line struct {
+// A poller serves all of this client's calls to Acquire for one lock. One goroutine polls and refreshes on behalf of
+// all that wait, so that a crowd costs few requests and its first waiter does not queue for a connection behind the
+// rest.
+type poller struct {
 	store *leaseStore
 	name  string
 	users int           // the number of calls; guarded by store.mu
@@ -48,146 +49,146 @@ type waiter struct {
 	hold    *driver.Hold
 	err     error
 
-	// These are private to the line's goroutine.
+	// These are private to the poller's goroutine.
 	refreshedAt driver.Instant
 	pacer       pacer
 }
 
-// enterLine returns the line for a lock. The caller must call leaveLine.
-func (s *leaseStore) enterLine(name string) *line {
+// joinPoller returns the poller for a lock. The caller must call leavePoller.
+func (s *leaseStore) joinPoller(name string) *poller {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.lines[name]
-	if l == nil {
-		l = &line{store: s, name: name, joins: make(chan struct{}, s.joinsPerLock), wake: make(chan struct{}, 1)}
-		s.lines[name] = l
+	p := s.pollers[name]
+	if p == nil {
+		p = &poller{store: s, name: name, joins: make(chan struct{}, s.joinsPerLock), wake: make(chan struct{}, 1)}
+		s.pollers[name] = p
 	}
-	l.users++
-	return l
+	p.users++
+	return p
 }
 
-func (s *leaseStore) leaveLine(l *line) {
+func (s *leaseStore) leavePoller(p *poller) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l.users--
-	if l.users == 0 {
-		delete(s.lines, l.name)
-	}
-}
-
-// wakeLine tells this client's waiters for a lock, if there are any, that its queue has changed.
-func (s *leaseStore) wakeLine(name string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if l := s.lines[name]; l != nil {
-		l.wakeUp()
+	p.users--
+	if p.users == 0 {
+		delete(s.pollers, p.name)
 	}
 }
 
-func (l *line) wakeUp() {
+// wakePoller tells this client's waiters for a lock, if there are any, that its queue has changed.
+func (s *leaseStore) wakePoller(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p := s.pollers[name]; p != nil {
+		p.wakeUp()
+	}
+}
+
+func (p *poller) wakeUp() {
 	select {
-	case l.wake <- struct{}{}:
+	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
 // admitJoin admits the calls to holdfast_join. The server runs them one at a time for each lock, so letting a
 // crowd fill the gate would gain nothing and delay all other requests.
-func (l *line) admitJoin(ctx context.Context, request func(context.Context) error) error {
+func (p *poller) admitJoin(ctx context.Context, request func(context.Context) error) error {
 	start := driver.Now()
 	select {
-	case l.joins <- struct{}{}:
-		defer func() { <-l.joins }()
-		return l.store.gate.Do(ctx, request)
+	case p.joins <- struct{}{}:
+		defer func() { <-p.joins }()
+		return p.store.gate.Do(ctx, request)
 	case <-ctx.Done():
 	}
-	if driver.Instant(l.store.answeredAt.Load()) > start {
+	if driver.Instant(p.store.answeredAt.Load()) > start {
 		return fmt.Errorf("%w: this client has too many requests in flight for the lock", driver.ErrOverloaded)
 	}
 	return classify(context.Cause(ctx))
 }
 
 // waitReason returns the latest ErrHeld for the lock if there is one, and otherwise err.
-func (l *line) waitReason(err error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return cmp.Or(l.held, err)
+func (p *poller) waitReason(err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return cmp.Or(p.held, err)
 }
 
 // wait blocks until the entry of a is granted. It returns errRejoin if the entry is gone, and ErrHeld if ctx is done.
-func (l *line) wait(ctx context.Context, r *driver.Request, a arrival) (*driver.Hold, error) {
+func (p *poller) wait(ctx context.Context, r *driver.Request, a arrival) (*driver.Hold, error) {
 	w := &waiter{entry: a.entry, request: r, done: make(chan struct{}), refreshedAt: a.sent}
 	held := driver.HeldError(a.firstLabel)
-	l.add(w, held)
+	p.add(w, held)
 	select {
 	case <-w.done:
 		return w.hold, w.err
 	case <-ctx.Done():
 	}
-	err := l.waitReason(held)
-	l.finish(w, nil, err)
+	err := p.waitReason(held)
+	p.finish(w, nil, err)
 	return w.hold, w.err
 }
 
 // add inserts a waiter, and starts the goroutine if necessary.
-func (l *line) add(w *waiter, held error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	i, _ := slices.BinarySearchFunc(l.waiters, w, func(a, b *waiter) int { return cmp.Compare(a.token, b.token) })
-	l.waiters = slices.Insert(l.waiters, i, w)
-	l.held = held
+func (p *poller) add(w *waiter, held error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i, _ := slices.BinarySearchFunc(p.waiters, w, func(a, b *waiter) int { return cmp.Compare(a.token, b.token) })
+	p.waiters = slices.Insert(p.waiters, i, w)
+	p.held = held
 	switch {
-	case !l.polling:
-		l.polling = true
-		l.store.background.Go(l.run)
-	case i == 0 || w.token == l.waiters[0].token || w.request.TTL/3 < maxPollInterval:
-		l.wakeUp() // the goroutine may be sleeping for longer than this waiter can afford
+	case !p.polling:
+		p.polling = true
+		p.store.background.Go(p.run)
+	case i == 0 || w.token == p.waiters[0].token || w.request.TTL/3 < maxPollInterval:
+		p.wakeUp() // the goroutine may be sleeping for longer than this waiter can afford
 	}
 }
 
 // finish ends a wait, unless it has already ended.
-func (l *line) finish(w *waiter, h *driver.Hold, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	i := slices.Index(l.waiters, w)
+func (p *poller) finish(w *waiter, h *driver.Hold, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.Index(p.waiters, w)
 	if i < 0 {
 		return
 	}
-	l.waiters = slices.Delete(l.waiters, i, i+1)
+	p.waiters = slices.Delete(p.waiters, i, i+1)
 	w.hold = h
 	w.err = err
 	close(w.done)
 }
 
-func (l *line) setHeld(held error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.held = held
+func (p *poller) setHeld(held error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.held = held
 }
 
 // nextRound returns the current waiters. If there are none, the goroutine must exit.
-func (l *line) nextRound() []*waiter {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.polling = len(l.waiters) > 0
-	return slices.Clone(l.waiters)
+func (p *poller) nextRound() []*waiter {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.polling = len(p.waiters) > 0
+	return slices.Clone(p.waiters)
 }
 
 // run polls and refreshes until no waiters are left.
-func (l *line) run() {
-	ctx := l.store.ctx
+func (p *poller) run() {
+	ctx := p.store.ctx
 	var failingSince driver.Instant
 	for {
 		// A read says nothing about the entries that were created after it was sent, so a round's waiters are fixed.
-		waiters := l.nextRound()
+		waiters := p.nextRound()
 		if len(waiters) == 0 {
 			return
 		}
 		start := driver.Now()
-		next, err := l.round(ctx, waiters)
+		next, err := p.round(ctx, waiters)
 		if err == nil {
 			failingSince = 0
-			l.sleepUntil(ctx, next)
+			p.sleepUntil(ctx, next)
 			continue
 		}
 
@@ -196,37 +197,37 @@ func (l *line) run() {
 			retry.SleepJitter(ctx, pollRetryDelay)
 			continue
 		}
-		l.setHeld(nil)
+		p.setHeld(nil)
 		for _, w := range waiters {
-			l.finish(w, nil, err)
+			p.finish(w, nil, err)
 		}
 	}
 }
 
-func (l *line) sleepUntil(ctx context.Context, next driver.Instant) {
+func (p *poller) sleepUntil(ctx context.Context, next driver.Instant) {
 	sleep := next.Sub(driver.Now())
 	if sleep <= 0 {
 		return
 	}
 	select {
 	case <-time.After(sleep - rand.N(sleep/2+1)): // the jitter keeps clients from polling in step
-	case <-l.wake:
+	case <-p.wake:
 	case <-ctx.Done():
 	}
 }
 
 // round serves the waiters once, and returns when the next round is due.
-func (l *line) round(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
-	nextRefresh, err := l.refresh(ctx, waiters)
+func (p *poller) round(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
+	nextRefresh, err := p.refresh(ctx, waiters)
 	if err != nil {
 		return 0, err
 	}
-	nextPoll, err := l.poll(ctx, waiters)
+	nextPoll, err := p.poll(ctx, waiters)
 	return min(nextRefresh, nextPoll), err
 }
 
 // refresh extends the waiters' entries if any is due, and returns when the next one will be.
-func (l *line) refresh(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
+func (p *poller) refresh(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
 	now := driver.Now()
 	if next := nextRefresh(waiters); next > now {
 		return next, nil
@@ -240,7 +241,7 @@ func (l *line) refresh(ctx context.Context, waiters []*waiter) (driver.Instant, 
 	}
 	for ttl, group := range byTTL {
 		for batch := range slices.Chunk(group, maxExtendBatch) {
-			if err := l.extend(ctx, batch, ttl); err != nil {
+			if err := p.extend(ctx, batch, ttl); err != nil {
 				return 0, err
 			}
 		}
@@ -257,14 +258,14 @@ func nextRefresh(waiters []*waiter) driver.Instant {
 }
 
 // extend refreshes the entries of waiters that have the same TTL, and ends the waits of those that have lost theirs.
-func (l *line) extend(ctx context.Context, waiters []*waiter, ttl time.Duration) error {
+func (p *poller) extend(ctx context.Context, waiters []*waiter, ttl time.Duration) error {
 	keys := make([]key, len(waiters))
 	for i, w := range waiters {
 		keys[i] = w.key
 	}
 	x := &extension{ttl: ttl, results: map[key]error{}}
 	sent := driver.Now()
-	err := l.store.withTable(ctx, l.store.gate.Do, func(ctx context.Context, t table) error {
+	err := p.store.withTable(ctx, p.store.gate.Do, func(ctx context.Context, t table) error {
 		return x.run(ctx, t, keys)
 	})
 	if err != nil {
@@ -274,25 +275,25 @@ func (l *line) extend(ctx context.Context, waiters []*waiter, ttl time.Duration)
 		// An entry that was locked gets another chance when it is next due.
 		w.refreshedAt = sent
 		if errors.Is(x.results[w.key], driver.ErrLost) {
-			l.finish(w, nil, errRejoin)
+			p.finish(w, nil, errRejoin)
 		}
 	}
 	return nil
 }
 
 // poll reads the front of the queue, ends the waits that it decides, and returns when to poll again.
-func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
+func (p *poller) poll(ctx context.Context, waiters []*waiter) (driver.Instant, error) {
 	// Nobody is granted the lock before the first waiter, so the entries beyond its limit do not matter.
 	limit := waiters[0].limit
 	if limit != driver.SharedLimit {
-		l.holders = min(l.holders, limit)
+		p.holders = min(p.holders, limit)
 	}
 	sent := driver.Now()
-	f, err := l.store.readFront(ctx, l.name, limit, l.holders+lookahead)
+	f, err := p.store.readFront(ctx, p.name, limit, p.holders+lookahead)
 	if err != nil {
 		return 0, err
 	}
-	l.holders = f.eligible
+	p.holders = f.eligible
 
 	refusal := f.refusal()
 	var first *waiter // the first that is still waiting
@@ -300,15 +301,15 @@ func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, err
 		position := f.index(w.key)
 		switch {
 		case position < 0 && f.covers(w.token):
-			l.finish(w, nil, errRejoin)
+			p.finish(w, nil, errRejoin)
 		case position >= 0 && position < f.holders:
-			h, err := l.store.grant(w.request, f, position)
-			l.finish(w, h, err)
+			h, err := p.store.grant(w.request, f, position)
+			p.finish(w, h, err)
 		case position >= 0 && position < f.eligible:
 			// A waiter evicts only if that gives it the lock, so that one expiry does not cause a write from every client.
-			return sent, l.store.evict(ctx, f.expired)
+			return sent, p.store.evict(ctx, f.expired)
 		case errors.Is(refusal, driver.ErrPaused):
-			l.finish(w, nil, refusal)
+			p.finish(w, nil, refusal)
 		case first == nil:
 			first = w
 		}
@@ -316,7 +317,7 @@ func (l *line) poll(ctx context.Context, waiters []*waiter) (driver.Instant, err
 	if first == nil {
 		return sent, nil
 	}
-	l.setHeld(refusal)
-	turns, waitersAhead := f.distance(first.entry)
-	return sent.Add(first.pacer.next(sent, driver.Now().Sub(sent), turns, waitersAhead)), nil
+	p.setHeld(refusal)
+	handOffs, waitersAhead := f.distance(first.entry)
+	return sent.Add(first.pacer.next(sent, driver.Now().Sub(sent), handOffs, waitersAhead)), nil
 }

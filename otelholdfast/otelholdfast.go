@@ -6,7 +6,7 @@
 //	}
 //	locks, err := redislock.Open(ctx, url, &holdfast.Options{OnEvent: observe})
 //
-// The metrics are listed in docs/guides/observability.md.
+// The metrics are listed in https://github.com/holdfast-go/holdfast/blob/main/docs/guides/observability.md.
 package otelholdfast
 
 import (

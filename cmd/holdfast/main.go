@@ -1,4 +1,5 @@
-// Command holdfast runs programs under a distributed lock, and inspects and breaks locks. See docs/reference/cli.md.
+// Command holdfast runs programs under a distributed lock, and inspects and breaks locks. See
+// https://github.com/holdfast-go/holdfast/blob/main/docs/reference/cli.md.
 package main
 
 import (

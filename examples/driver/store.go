@@ -1,5 +1,6 @@
-// Package kvlock is the sample driver for docs/development/writing-a-driver.md. It provides exclusive locks with
-// fencing tokens on a simulated key-value server.
+// Package kvlock is the sample driver for
+// https://github.com/holdfast-go/holdfast/blob/main/docs/development/writing-a-driver.md. It provides exclusive locks
+// with fencing tokens on a simulated key-value server.
 package kvlock
 
 import (

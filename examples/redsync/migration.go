@@ -1,5 +1,6 @@
 // Package migration shows the three versions of a service that moves from redsync to Holdfast without downtime. Each
-// version excludes the next one, but the first does not exclude the last. See docs/guides/migrating.md.
+// version excludes the next one, but the first does not exclude the last. See
+// https://github.com/holdfast-go/holdfast/blob/main/docs/guides/migrating.md.
 package migration
 
 import (

@@ -111,8 +111,9 @@ func isWindowsPath(path string) bool { return filepath.VolumeName(path) != "" &&
 // checkQuery reports mistakes that would otherwise silently drop a request for TLS.
 func (u *URL) checkQuery(rawQuery string) {
 	for param := range strings.SplitSeq(rawQuery, "&") {
-		if param == "tls" || param == "ssl" {
-			u.Errorf("%s needs a value; use tls=true", param)
+		// The JDBC drivers take an empty value for true.
+		if name := strings.TrimSuffix(param, "="); param == "tls" || name == "ssl" || name == "useSSL" {
+			u.Errorf("%s needs a value; use tls=true", name)
 		}
 		if _, after, _ := strings.Cut(param, "?"); strings.Contains(after, "=") {
 			u.Errorf(`more than one "?"; separate parameters with "&", and write "?" in a value as %%3F`)

@@ -2,6 +2,7 @@ package mysqllock
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -54,9 +55,31 @@ var tlsParams = map[string]map[string]tlsMode{
 	"ssl_verify_identity":     {"false": tlsUnspecified, "true": tlsVerifyIdentity},
 }
 
+var (
+	mariaDBJavaPattern   = regexp.MustCompile(`^jdbc:mariadb`)
+	mariaDBPythonPattern = regexp.MustCompile(`^\w+\+mariadbconnector:`)
+	pyMySQLPattern       = regexp.MustCompile(`^\w+\+(pymysql|aiomysql|asyncmy):`) // the other two derive from PyMySQL
+)
+
+// driverVerifiesIdentity reports whether the driver that the scheme of rawURL names would check the host name, although
+// to MySQL's own drivers the parameters mean only the given mode.
+func driverVerifiesIdentity(u *dsn.URL, rawURL string, mode tlsMode) bool {
+	switch {
+	case u.Param("tls") != "": // none of these drivers has that parameter, so the user has chosen it for us
+		return false
+	case mariaDBJavaPattern.MatchString(rawURL):
+		return strings.EqualFold(u.Param("useSSL"), "true") // it even overrides sslMode
+	case mariaDBPythonPattern.MatchString(rawURL):
+		return strings.EqualFold(u.Param("ssl_verify_cert"), "true")
+	case pyMySQLPattern.MatchString(rawURL):
+		return u.Param("ssl_ca") != "" && mode == tlsUnspecified
+	}
+	return false
+}
+
 // parseTLS sets the TLS fields of c. The defaults follow the mysql client: a CA file implies verification, and
 // otherwise a TCP connection is encrypted if the server supports it.
-func parseTLS(u *dsn.URL, c *mysql.Config) {
+func parseTLS(u *dsn.URL, c *mysql.Config, rawURL string) {
 	if u.Param("sslkey") == "" {
 		u.Alias("sslcert", "ca", nil) // Prisma's name for the CA file
 	} else {
@@ -71,7 +94,7 @@ func parseTLS(u *dsn.URL, c *mysql.Config) {
 
 	mode := requestedTLSMode(u)
 	switch {
-	case u.HasTLSScheme() && (mode == tlsUnspecified || mode == tlsPreferred):
+	case u.HasTLSScheme() && (mode == tlsUnspecified || mode == tlsPreferred), driverVerifiesIdentity(u, rawURL, mode):
 		mode = tlsVerifyIdentity
 	case mode != tlsUnspecified:
 	case u.Param("ca") != "":

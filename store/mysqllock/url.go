@@ -74,7 +74,7 @@ func parseURL(rawURL string) (*config, error) {
 	c.grace.Period, c.grace.Off = u.Grace()
 	c.mysql = parseDriverParams(u)
 	c.parseAddress(u)
-	parseTLS(u, c.mysql)
+	parseTLS(u, c.mysql, rawURL)
 	if foreignSchemePattern.MatchString(rawURL) {
 		c.warnings = u.IgnoreUnknown()
 	}

@@ -3,9 +3,9 @@ package dsn
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"os"
+	"strings"
 )
 
 // TLS returns the TLS configuration that the URL requests, or nil for a plain connection. It consumes these
@@ -76,9 +76,10 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool) error {
 // ExplainTLS adds the relevant URL parameters to a certificate verification error. It returns any other error,
 // including nil, unchanged.
 func ExplainTLS(err error) error {
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
+	// This works on text because gRPC and MongoDB's driver do not keep the original error.
+	if err == nil || !strings.Contains(err.Error(), "tls: failed to verify certificate") {
 		return err
 	}
-	return fmt.Errorf("%w (add ca=FILE to the URL to trust a private CA, tls=verify-ca to skip the host name check, "+
-		"or tls=skip-verify to skip verification)", err)
+	return fmt.Errorf("%w (add ca=FILE to the URL to trust a private CA; or, in place of any other TLS mode, use "+
+		"tls=verify-ca to skip the host name check or tls=skip-verify to skip verification)", err)
 }

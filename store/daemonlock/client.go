@@ -293,7 +293,7 @@ func (c *client) send(ctx context.Context, index uint32, call *call) (body []byt
 	case (err != nil || truncated) && ctx.Err() != nil:
 		return nil, noResponseFrom(baseURL)
 	case err != nil:
-		return nil, netcall.Classify(fmt.Errorf("%s: %w", baseURL, err))
+		return nil, netcall.Classify(fmt.Errorf("%s: %w", baseURL, dsn.ExplainTLS(err)))
 	case response.StatusCode >= http.StatusMultipleChoices:
 		return nil, problemOf(baseURL, response, body)
 	}

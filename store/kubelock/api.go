@@ -168,7 +168,8 @@ var credentialFailure = regexp.MustCompile(`getting credentials: |failed to read
 // classify converts the error of a request that got no response.
 func classify(err error) error {
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
-		return fmt.Errorf("%w; check the certificate authority in the kubeconfig", netcall.Classify(err))
+		return fmt.Errorf("%w; check the certificate authority in the kubeconfig, "+
+			"or replace it with insecure-skip-tls-verify: true to skip verification", netcall.Classify(err))
 	}
 	if credentialFailure.MatchString(err.Error()) {
 		return fmt.Errorf("%w: %w", driver.ErrDenied, err)

@@ -9,7 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/pooling"
 	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/internal/sqldialect"
 	"github.com/holdfast-go/holdfast/sqlrow"
@@ -24,7 +26,8 @@ type connFunc func(context.Context, sqlConn) error
 func (s *sqlStore) withConn(ctx context.Context, fn connFunc) error {
 	ctx, cancel := netcall.WithTimeout(ctx, runrecord.RequestTimeout)
 	defer cancel()
-	return sqldialect.Classify(sqlrow.Retry(ctx, func() error {
+	start := driver.Now()
+	err := sqlrow.Retry(ctx, func() error {
 		conn, err := s.db.Conn(ctx)
 		if err != nil {
 			return err
@@ -38,7 +41,21 @@ func (s *sqlStore) withConn(ctx context.Context, fn connFunc) error {
 			s.discard(ctx, conn, err)
 		}
 		return err
-	}))
+	})
+	if err == nil {
+		s.answeredAt.Store(int64(driver.Now()))
+	} else if s.silentSince(start) {
+		// A gateway may have dropped the other idle connections too. Each would cost a retry its whole timeout, and a run
+		// would give up on storing its result although a new connection works.
+		pooling.DiscardIdle(s.db)
+	}
+	return sqldialect.Classify(err)
+}
+
+// silentSince reports whether the server has completed no request since start, and that is too long ago to blame an
+// impatient caller.
+func (s *sqlStore) silentSince(start driver.Instant) bool {
+	return driver.Instant(s.answeredAt.Load()) < start && driver.Now().Sub(start) >= driver.RequestTimeout
 }
 
 // discard closes a connection on which err has occurred. It may lead to a demoted server or have a transaction open.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
 	"github.com/holdfast-go/holdfast/sqlrow"
@@ -223,4 +225,38 @@ func TestResultStoreFollowsSwitchover(t *testing.T) {
 			return value == "current"
 		}))
 	})
+}
+
+func TestResultSurvivesDeadIdleConnections(t *testing.T) {
+	tier.Slow(t)
+	names := []string{"MariaDB", "PostgreSQL"}
+	if tier.IsLong() {
+		names = append(names, "MySQL", "Redis")
+	}
+	forServers(t, func(t *testing.T, a *app) {
+		// Each case is idle for 10 seconds, so they do not wait for each other.
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		run := func(name, query string, open func(*testing.T, *app) once.ResultStore) {
+			wg.Go(func() {
+				t.Run(name, func(t *testing.T) {
+					relay := storetest.NewRelay(t, a.server.Addr())
+					client := newApp(t, strings.Replace(a.url, a.server.Addr(), relay.Addr(), 1)+query)
+					storetest.WantResultDespiteDeadConnections(t, open(t, client), relay)
+				})
+			})
+		}
+		ofLocks := func(_ *testing.T, client *app) once.ResultStore { return client.Results }
+		run("ResultsOf", "", ofLocks)
+		if a.driver == "mysql" {
+			run("SessionMode", "?mode=session", ofLocks)
+		}
+		if a.db != nil {
+			run("NewSQLStore", "", func(t *testing.T, client *app) once.ResultStore {
+				results, err := once.NewSQLStore(t.Context(), client.db)
+				must(t, err)
+				return results
+			})
+		}
+	}, names...)
 }

@@ -3,6 +3,8 @@ package pooling
 
 import (
 	"context"
+	"database/sql"
+	sqldriver "database/sql/driver"
 	"time"
 )
 
@@ -40,4 +42,19 @@ func ResultConns(size int, stated bool) int {
 		return conns
 	}
 	return min(conns, mostByDefault)
+}
+
+// DiscardIdle closes the idle connections of db. It does not change the pool's settings, because the pool may belong to
+// the application.
+func DiscardIdle(db *sql.DB) {
+	for n := db.Stats().Idle; n > 0 && db.Stats().Idle > 0; n-- {
+		// Conn blocks if another goroutine takes the last idle connection first, or if the driver pings a dead one. Each
+		// call has its own timeout, because a process that is short of CPU could use up a shared one.
+		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
+		conn, err := db.Conn(ctx)
+		cancel()
+		if err == nil {
+			_ = conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // closes it
+		}
+	}
 }

@@ -8,7 +8,9 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/pooling"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
@@ -63,4 +65,21 @@ func TestIdleClient(t *testing.T) {
 		awaitSQL(t, s.URL(), "count(*) = 0 "+ownSessions)
 		storetest.WantSilence(t, 10*testInterval, relay.Bytes)
 	}
+}
+
+// A job's record gets only one attempt, which must not go to a connection that has met the same fate as the lock's.
+func TestSilenceRetiresConnectionsForResults(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	relay := startRelay(t, startServer(t))
+	store := openStore(t, urlFor("postgres", relay.Addr()))
+	results, err := once.ResultsOf(t.Context(), store)
+	check(t, err)
+	storetest.FillPool(t, results, relay)
+
+	relay.Blackhole()
+	defer relay.Disconnect() // or closing the store would wait for the dead connections
+	acquire(t, store, "job")
+	_, err = results.Load(t.Context(), "record")
+	check(t, err)
 }

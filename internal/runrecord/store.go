@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/admission"
 )
@@ -40,21 +41,21 @@ func Countdown(d time.Duration) func() time.Duration {
 func MaxResultSize(store driver.ResultStore) int { return store.MaxValueSize() - MaxHeaderSize }
 
 func load(ctx context.Context, store driver.ResultStore, name string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	ctx, cancel := netcall.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	value, err := store.Load(ctx, name)
 	return value, classify(err)
 }
 
 func swap(ctx context.Context, store driver.ResultStore, name, old, value string, ttl time.Duration) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	ctx, cancel := netcall.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	swapped, err := store.CompareAndSwap(ctx, name, old, value, ttl)
 	return swapped, classify(err)
 }
 
 func remove(ctx context.Context, store driver.ResultStore, name, old string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	ctx, cancel := netcall.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	deleted, err := store.CompareAndDelete(ctx, name, old)
 	return deleted, classify(err)

@@ -16,9 +16,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // A fakeDaemon is a scripted daemon on an in-memory network, which works in a synctest bubble.
@@ -226,6 +229,34 @@ func TestHedgeAvoidsDroppedConnections(t *testing.T) {
 		go renewOne(t, s)
 		sleep(t.Context(), driver.HedgeDelay(driver.DefaultTTL))
 		wantSuccessAfter(t, time.Millisecond, func() error { return renewOne(t, s) })
+	})
+}
+
+func TestResultSurvivesDroppedConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &fakeDaemon{handler: func(w http.ResponseWriter, r *http.Request) {
+			io.Copy(io.Discard, r.Body)
+			sleep(r.Context(), time.Millisecond)
+			json.NewEncoder(w).Encode(wire.SwapResponse{Swapped: true})
+		}}
+		results := &resultStore{client: connect(t, d).client, maxValueSize: once.MaxSize}
+		locks, err := holdfast.New(memlock.New(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer locks.Close()
+		_, err = once.Do(t.Context(), &once.Runner{Locks: locks, Results: results}, "k", func(context.Context) (int, error) {
+			var wg sync.WaitGroup
+			for range 20 {
+				wg.Go(func() { results.Load(t.Context(), "other") })
+			}
+			wg.Wait()
+			d.dropped.Store(d.dials.Load())
+			return 1, nil
+		})
+		if err != nil {
+			t.Error(err)
+		}
 	})
 }
 

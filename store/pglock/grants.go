@@ -24,8 +24,8 @@ var userPattern = regexp.MustCompile(`://[^/?:@][^/?]*@|\buser\s*=`)
 
 // Script returns what "holdfast schema" prints: a script that creates [Schema] and the tables of packages once and
 // fence, and grants their use to the user in connString. If that names no user, the grants are comments. The tables go
-// into the schema of its schema parameter, which must exist, or else into the current one. The script is safe to apply
-// repeatedly.
+// into the schema of its schema parameter, which must exist, or else into the current one. With that parameter, the script is
+// one transaction. It is safe to apply repeatedly.
 //
 // Script does not contact the server. It returns ErrInvalid for a bad connection string.
 func Script(connString string) (string, error) {
@@ -34,9 +34,6 @@ func Script(connString string) (string, error) {
 		return "", err
 	}
 	script := Schema + once.PostgresSchema + fence.PostgresSchema
-	if cfg.schema != "" {
-		script = "SET search_path = " + quoteIdentifier(cfg.schema) + ";\n" + script
-	}
 	var user string
 	if userPattern.MatchString(connString) {
 		user = quoteIdentifier(cfg.pool.ConnConfig.User)
@@ -44,5 +41,10 @@ func Script(connString string) (string, error) {
 	needed := append(privileges(cmp.Or(cfg.schema, "public"), ""),
 		"SELECT, INSERT, UPDATE, DELETE ON holdfast_once",
 		"SELECT, INSERT, UPDATE ON holdfast_fence")
-	return script + "\n" + sqldialect.GrantScript(needed, user), nil
+	script += "\n" + sqldialect.GrantScript(needed, user)
+	if cfg.schema != "" {
+		// Behind a pooler, a setting for the session could miss the next statement, and would reach other clients.
+		script = "BEGIN;\nSET LOCAL search_path = " + quoteIdentifier(cfg.schema) + ";\n" + script + "COMMIT;\n"
+	}
+	return script, nil
 }

@@ -22,6 +22,7 @@ var errClaimLost = errors.New("the key's record changed during the transaction, 
 // blocks until tx ends. Roll back after any error; [sqlrow.Tx] does so, and also retries after a deadlock.
 //
 // r.Results must be an SQL result store for the same database; any other kind fails with [holdfast.ErrUnsupported].
+// On PostgreSQL, one from [ResultsOf] uses the table in the lock store's schema, whatever the search path of tx.
 // A store that wraps one can expose it with the method Unwrap() ResultStore.
 // r.Locks supplies only the key prefix and may be nil, and r.AtMostOnce is ignored. Tx returns [holdfast.ErrInvalid] if
 // tx is not a transaction, and [ErrInterrupted] if Do has an unfinished run for the key.

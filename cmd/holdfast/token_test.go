@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -17,7 +18,7 @@ func serveTenant(t *testing.T) string {
 	noError(t, err)
 	tokens, err := server.ParseAccessTokens(line)
 	noError(t, err)
-	url := startDaemon(t, memlock.New(), &server.Options{AccessTokens: tokens})
+	url := startDaemon(t, storeWithResults{memlock.New(), once.NewMemoryStore()}, &server.Options{AccessTokens: tokens})
 	return strings.Replace(url, "://", "://:"+secret+"@", 1)
 }
 
@@ -29,7 +30,7 @@ func TestDoctorStaysWithinTheTokensPrefix(t *testing.T) {
 		doctors = append(doctors, e.start("doctor", "--store", url, "--prefix="+prefix))
 	}
 	for _, p := range doctors {
-		p.wantExit(0, "an abandoned lock expires")
+		p.wantExit(0, "an abandoned lock expires", resultsWork)
 	}
 }
 

@@ -95,7 +95,7 @@ const (
 	listing       = "listing"
 )
 
-// idempotency is a feature that holdfast doctor does not report.
+// idempotency is a feature that holdfast doctor does not list with the others.
 const idempotency = "idempotency"
 
 // testPair runs, in both directions, each case for which the store has the feature.

@@ -16,6 +16,17 @@ type key struct{}
 // Forbid returns a context in which a store creates nothing. Such a store is not meant for acquiring locks.
 func Forbid(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, true) }
 
+type dryRunKey struct{}
+
+// DryRun is like [Forbid], for opening a result store in order to test it. If its table is missing, the result is
+// [ErrUnused] if the user could create it, and otherwise driver.ErrDenied, rather than an empty store.
+func DryRun(ctx context.Context) context.Context {
+	return context.WithValue(Forbid(ctx), dryRunKey{}, true)
+}
+
+// IsDryRun reports whether [DryRun] applies to ctx.
+func IsDryRun(ctx context.Context) bool { return ctx.Value(dryRunKey{}) == true }
+
 // Allow undoes [Forbid].
 func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, false) }
 

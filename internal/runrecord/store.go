@@ -19,6 +19,9 @@ const ReservedPrefix = ".holdfast/"
 // name. A common prefix lets a reader find them without scanning the idempotency results.
 const JobPrefix = ReservedPrefix + "jobs/"
 
+// ProbePrefix begins the value of the record with which holdfast doctor tests a store. Its deletion is not audited.
+const ProbePrefix = "holdfast doctor "
+
 // RequestTimeout limits one call to a result store. It exceeds [driver.RequestTimeout] because a record can be
 // megabytes long.
 const RequestTimeout = 10 * time.Second

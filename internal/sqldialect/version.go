@@ -14,7 +14,10 @@ const schemaVersion = 1
 
 var versionComment = regexp.MustCompile(`holdfast schema version (\d+)`)
 
-// CheckVersion returns an error matching [driver.ErrUnsupported] if a table's schema is newer than this program. The
+// ErrNewerSchema is the kind of [driver.ErrUnsupported] that an upgrade of this program would cure.
+var ErrNewerSchema = fmt.Errorf("%w", driver.ErrUnsupported)
+
+// CheckVersion returns an error matching [ErrNewerSchema] if a table's schema is newer than this program. The
 // version is recorded in the table's comment, which a user can read without any further privilege. A table without one
 // has version 1.
 func CheckVersion(table, comment string) error {
@@ -25,7 +28,7 @@ func CheckVersion(table, comment string) error {
 	version, _ := strconv.Atoi(match[1]) // the largest int on overflow
 	if version > schemaVersion {
 		return fmt.Errorf("%w: table %s has schema version %d, but this program knows only versions up to %d; "+
-			"upgrade Holdfast", driver.ErrUnsupported, table, version, schemaVersion)
+			"upgrade Holdfast", ErrNewerSchema, table, version, schemaVersion)
 	}
 	return nil
 }

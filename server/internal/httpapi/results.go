@@ -1,9 +1,12 @@
 package httpapi
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -55,6 +58,12 @@ func asStep(
 
 func (h *handler) resultsInfo(ctx context.Context, _ *auth.Caller, _ *noContent) (*message[wire.ResultsInfo], error) {
 	results, err := h.svc.Results(ctx)
+	if errors.Is(err, driver.ErrDenied) {
+		// This permanent error would become a 500, and doctor could not tell a user who is limited to locks from a fault.
+		problem := wire.NewProblem(http.StatusServiceUnavailable, err.Error())
+		problem.Code = wire.CodeDenied
+		return nil, problem
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +144,9 @@ func (h *handler) deleteResult(
 		deleted, err = results.CompareAndDelete(ctx, in.Body.Key, string(in.Body.Old))
 		return err
 	})
-	h.svc.AuditForget(ctx, caller, in.Body.Key, deleted, err)
+	if !bytes.HasPrefix(in.Body.Old, []byte(runrecord.ProbePrefix)) {
+		h.svc.AuditForget(ctx, caller, in.Body.Key, deleted, err)
+	}
 	return &message[wire.DeleteResponse]{wire.DeleteResponse{Deleted: deleted}}, err
 }
 

@@ -24,8 +24,8 @@ var userPattern = regexp.MustCompile(`://[^/?:@][^/?]*@|\buser\s*=`)
 
 // Script returns what "holdfast schema" prints: a script that creates [Schema] and the tables of packages once and
 // fence, and grants their use to the user in connString. If that names no user, the grants are comments. The tables go
-// into the schema of its schema parameter, which must exist, or else into the current one. With that parameter, the script is
-// one transaction. It is safe to apply repeatedly.
+// into the schema of its schema parameter, which must exist, or else into the current one. With that parameter, the
+// script is one transaction. It is safe to apply repeatedly.
 //
 // Script does not contact the server. It returns ErrInvalid for a bad connection string.
 func Script(connString string) (string, error) {

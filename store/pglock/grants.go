@@ -33,7 +33,7 @@ func Script(connString string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	script := Schema + once.PostgresSchema + fence.PostgresSchema
+	script := Schema() + once.PostgresSchema + fence.PostgresSchema
 	var user string
 	if userPattern.MatchString(connString) {
 		user = quoteIdentifier(cfg.pool.ConnConfig.User)

@@ -198,7 +198,7 @@ func TestClose(t *testing.T) {
 
 // unresponsiveStore stops responding to Renew and Release while hung is set.
 type unresponsiveStore struct {
-	*memlock.Store
+	driver.Store
 	hung atomic.Bool
 }
 
@@ -256,7 +256,7 @@ func TestUnresponsiveStore(t *testing.T) {
 }
 
 // fileStore mimics the file store: its locks never expire. It also has no tokens.
-type fileStore struct{ *memlock.Store }
+type fileStore struct{ driver.Store }
 
 func (s fileStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	lasting := *r
@@ -295,7 +295,7 @@ func TestHoldWithoutExpiry(t *testing.T) {
 
 // lateStore delays its first grant and its first renewal.
 type lateStore struct {
-	*memlock.Store
+	driver.Store
 	late             time.Duration
 	granted, renewed atomic.Bool
 }

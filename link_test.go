@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // conditions describe a link. The zero value is instant and reliable.
@@ -30,7 +29,7 @@ const maxRepeatDelay = 20 * time.Second
 // A link is a driver for a memlock server behind a simulated network. The server applies a request when it arrives,
 // whether or not the caller is still waiting, and its clock runs almost as fast as the guarantees allow.
 type link struct {
-	*memlock.Store
+	driver.Store
 	onApply func(name string) // if not nil, called after the server has applied a request for the lock
 
 	inFlight sync.WaitGroup
@@ -40,7 +39,7 @@ type link struct {
 	conditions conditions
 }
 
-func newLink(server *memlock.Store, seed uint64) *link {
+func newLink(server driver.Store, seed uint64) *link {
 	return &link{Store: server, random: rand.New(rand.NewPCG(seed, 0))}
 }
 
@@ -202,7 +201,7 @@ func (l *link) List(ctx context.Context, prefix string, exact bool) iter.Seq2[dr
 	}
 }
 
-func snapshot(server *memlock.Store, prefix string, exact bool) (locks []driver.LockInfo) {
+func snapshot(server driver.Store, prefix string, exact bool) (locks []driver.LockInfo) {
 	for info := range server.List(context.Background(), prefix, exact) {
 		locks = append(locks, info)
 	}

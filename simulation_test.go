@@ -426,7 +426,7 @@ func (w *worker) breakLock(ctx context.Context) {
 type oracle struct {
 	t       *testing.T
 	kind    topology
-	servers []*memlock.Store
+	servers []driver.Store
 
 	mu     sync.Mutex
 	locks  map[string]*lockState

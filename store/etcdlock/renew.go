@@ -24,7 +24,7 @@ type holdState struct {
 }
 
 // Renew implements [driver.Store].
-func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
+func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	errs := make([]error, len(holds))
 	admitted := false
 	err := s.cluster.gate.Renew(ctx, holds[0].TTL, func(ctx context.Context) error {
@@ -55,7 +55,7 @@ func fill(errs []error, err error) {
 }
 
 // renewChunk renews as many holds as fit in one transaction, and stores the outcomes in errs.
-func (s *Store) renewChunk(ctx context.Context, holds []*driver.Hold, errs []error) {
+func (s *store) renewChunk(ctx context.Context, holds []*driver.Hold, errs []error) {
 	entries, err := s.prefetch(ctx, holds)
 	if driver.IsOutage(err) {
 		fill(errs, err)
@@ -70,7 +70,7 @@ func (s *Store) renewChunk(ctx context.Context, holds []*driver.Hold, errs []err
 
 // prefetch returns the last known entry of each hold, or nil where there is none. It reads those that are not cached
 // in one request, and returns the others even if that fails.
-func (s *Store) prefetch(ctx context.Context, holds []*driver.Hold) ([]*entry, error) {
+func (s *store) prefetch(ctx context.Context, holds []*driver.Hold) ([]*entry, error) {
 	entries := make([]*entry, len(holds))
 	if err := ctx.Err(); err != nil {
 		return entries, classify(err)
@@ -108,7 +108,7 @@ func stateOf(h *driver.Hold) *holdState {
 }
 
 // renew renews one hold, whose entry is e unless that is nil.
-func (s *Store) renew(ctx context.Context, h *driver.Hold, e *entry) (err error) {
+func (s *store) renew(ctx context.Context, h *driver.Hold, e *entry) (err error) {
 	if e == nil {
 		e, err = s.find(ctx, h)
 		if err != nil {
@@ -147,7 +147,7 @@ type roundKey struct {
 // renewInRounds renews a hold that has no state, as when the daemon is given a lease ID. Any number of such calls may
 // be in progress for one entry. Only one of their writes could succeed at a time, so if each retried on its own, n
 // calls would take about n²/2 writes.
-func (s *Store) renewInRounds(ctx context.Context, e *entry, ttl time.Duration) error {
+func (s *store) renewInRounds(ctx context.Context, e *entry, ttl time.Duration) error {
 	called := driver.Now()
 	key := roundKey{e.key, e.token}
 	for {
@@ -181,7 +181,7 @@ func (s *Store) renewInRounds(ctx context.Context, e *entry, ttl time.Duration) 
 }
 
 // rewrite extends the entry of a holder, and tries again if that has changed since e was read.
-func (s *Store) rewrite(ctx context.Context, state *holdState, e *entry, ttl time.Duration) (err error) {
+func (s *store) rewrite(ctx context.Context, state *holdState, e *entry, ttl time.Duration) (err error) {
 	renewal := state.renewals.Add(1)
 	for range maxAttempts {
 		holder := *e
@@ -220,7 +220,7 @@ func (s *holdState) remember(e *entry) {
 //
 // The lease is chosen after e was read, and the write requires that e has not changed since. Without that order, a
 // delayed write could undo a newer renewal by moving the key back to an older lease.
-func (s *Store) extend(
+func (s *store) extend(
 	ctx context.Context, e *entry, ttl time.Duration, reads ...clientv3.Op,
 ) (*entry, []*pb.ResponseOp, error) {
 	l, err := s.leases.successor(ctx, e.lease, ttl)

@@ -251,7 +251,7 @@ func (v *view) heldError() error {
 
 // survey returns a view that decides whether e holds the lock, and the revision at which it was read. It returns
 // ErrLost if e no longer exists.
-func (s *Store) survey(ctx context.Context, e *entry) (v *view, revision int64, err error) {
+func (s *store) survey(ctx context.Context, e *entry) (v *view, revision int64, err error) {
 	for _, next := range []func(*entry) survey{newSurvey, newFullSurvey} {
 		survey := next(e)
 		response, err := s.readIfExists(ctx, e, survey.reads)
@@ -268,7 +268,7 @@ func (s *Store) survey(ctx context.Context, e *entry) (v *view, revision int64, 
 }
 
 // readIfExists performs reads at a revision at which e exists, or returns ErrLost.
-func (s *Store) readIfExists(ctx context.Context, e *entry, reads []clientv3.Op) (txnResult, error) {
+func (s *store) readIfExists(ctx context.Context, e *entry, reads []clientv3.Op) (txnResult, error) {
 	result, err := s.cluster.commit(ctx, clientv3.OpTxn(e.exists(), reads, nil))
 	if err == nil && !result.Succeeded {
 		err = driver.ErrLost

@@ -20,7 +20,7 @@ import (
 
 // lossyStore never responds to the next renewal after drop is set, as when a firewall has dropped its connection.
 type lossyStore struct {
-	*memlock.Store
+	driver.Store
 	drop atomic.Bool
 }
 
@@ -107,7 +107,7 @@ func TestSilentStoreDoesNotCostTheOthersLocks(t *testing.T) {
 
 // gatedStore admits a few acquires at a time over a slow network. It fails one after reset is set.
 type gatedStore struct {
-	*memlock.Store
+	driver.Store
 	gate  *gate.Gate
 	reset atomic.Bool
 }

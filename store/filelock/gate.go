@@ -23,7 +23,7 @@ var (
 )
 
 // waitForGate returns the lock's file once its gate is available, or the error held if ctx is done first.
-func (s *Store) waitForGate(ctx context.Context, name string, held error) (f *file, err error) {
+func (s *store) waitForGate(ctx context.Context, name string, held error) (f *file, err error) {
 	path := s.path(name)
 	gatesMu.Lock()
 	g := gates[path]
@@ -52,7 +52,7 @@ func (s *Store) waitForGate(ctx context.Context, name string, held error) (f *fi
 }
 
 // serveGate locks the gate for each waiter in turn.
-func (s *Store) serveGate(g *gate, path, name string) {
+func (s *store) serveGate(g *gate, path, name string) {
 	kernelWaits.Add(1)
 	defer kernelWaits.Add(-1)
 	for {

@@ -82,7 +82,7 @@ func TestLocksHavePriorityOverResults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	results, _ := s.Results(t.Context())
+	results, _ := once.ResultsOf(t.Context(), s)
 	for i := 0; err == nil; i++ {
 		_, err = results.CompareAndSwap(t.Context(), strconv.Itoa(i), "", "result", time.Hour)
 	}

@@ -17,7 +17,7 @@ var errResend = unavailable(errors.New("the member did not respond in time"))
 
 // Acquire implements [driver.Store]. The first request never waits, so that a timeout can distinguish a held lock
 // from an unavailable cluster.
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
 	if err := info.Check(r); err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ type lockCall struct {
 }
 
 // lock sends one lock request for r and waits for its result.
-func (s *Store) lock(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+func (s *store) lock(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	sess, err := s.currentSession(ctx)
 	if err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func (s *Store) lock(ctx context.Context, r *driver.Request) (*driver.Hold, erro
 //
 // A lock request that gets no response has to be undone for the rest of the session, so sendLock sends few of them to
 // a member that may not respond.
-func (s *Store) sendLock(ctx context.Context, sess *session, r *driver.Request) (*lockCall, error) {
+func (s *store) sendLock(ctx context.Context, sess *session, r *driver.Request) (*lockCall, error) {
 	conn, err := s.connectSession(ctx, sess, driver.RequestTimeout)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (s *Store) sendLock(ctx context.Context, sess *session, r *driver.Request) 
 }
 
 // register returns the contender for r, creating it on the first attempt. The caller must hold s.mu.
-func (s *Store) register(sess *session, r *driver.Request) *contender {
+func (s *store) register(sess *session, r *driver.Request) *contender {
 	c := sess.contenders[r.ID()]
 	if c == nil {
 		s.lastThreadID++
@@ -127,7 +127,7 @@ func (s *Store) register(sess *session, r *driver.Request) *contender {
 }
 
 // resolve records the result of a lock request, even if its caller has given up.
-func (s *Store) resolve(c *contender, r *call) {
+func (s *store) resolve(c *contender, r *call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c.session.observe(r)
@@ -141,7 +141,7 @@ func (s *Store) resolve(c *contender, r *call) {
 }
 
 // awaitGrant waits for the response to a blocking lock request.
-func (s *Store) awaitGrant(ctx context.Context, pending *lockCall) error {
+func (s *store) awaitGrant(ctx context.Context, pending *lockCall) error {
 	interval := min(s.ttl/4, maxHeartbeatInterval)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -164,7 +164,7 @@ func (s *Store) awaitGrant(ctx context.Context, pending *lockCall) error {
 
 // keepAlive sends a heartbeat on behalf of all waiters, because waiting does not extend the session. It does nothing
 // if another request sent within maxAge serves the purpose.
-func (s *Store) keepAlive(ctx context.Context, sess *session, maxAge time.Duration) error {
+func (s *store) keepAlive(ctx context.Context, sess *session, maxAge time.Duration) error {
 	s.mu.Lock()
 	now := driver.Now()
 	due := sess.expired || now.Sub(max(sess.confirmedAt, sess.probedAt)) >= maxAge
@@ -180,7 +180,7 @@ func (s *Store) keepAlive(ctx context.Context, sess *session, maxAge time.Durati
 
 // claim turns the response to a lock request into a hold. If the lock was taken, it returns ErrHeld and either
 // prepares the contender to wait or retires it.
-func (s *Store) claim(answered *lockCall, r *driver.Request) (*driver.Hold, error) {
+func (s *store) claim(answered *lockCall, r *driver.Request) (*driver.Hold, error) {
 	c := answered.contender
 	token := uint64(answered.response.long(0))
 	s.mu.Lock()

@@ -11,7 +11,7 @@ type contender struct {
 	name     string
 	threadID int64
 
-	// The remaining fields are guarded by Store.mu.
+	// The remaining fields are guarded by store.mu.
 	invocation uuid   // identifies the current lock request, so that the cluster deduplicates retries
 	queued     bool   // the lock was found taken, and the current request waits for it
 	token      uint64 // nonzero once Acquire has succeeded
@@ -20,7 +20,7 @@ type contender struct {
 	retiredAt  driver.Instant
 }
 
-// waiting reports whether the contender may be in the lock's queue. The caller must hold Store.mu.
+// waiting reports whether the contender may be in the lock's queue. The caller must hold store.mu.
 func (c *contender) waiting() bool { return c.queued && c.token == 0 }
 
 func (c *contender) request(op uint32, invocation uuid, extra ...byte) message {
@@ -42,7 +42,7 @@ func (c *contender) lockRequest() message {
 // whether the contender still holds the lock.
 func (c *contender) unlockRequest() message { return c.request(opUnlock, newUUID()) }
 
-// retire prevents further grants and renewals for the contender of r. The caller must hold Store.mu.
+// retire prevents further grants and renewals for the contender of r. The caller must hold store.mu.
 func (c *contender) retire(r *driver.Request) {
 	c.retired = true
 	c.retiredAt = driver.Now()

@@ -21,7 +21,7 @@ type dialAttempt struct {
 // connect returns the current connection. It dials if there is none, or if the connection has been silent for as long
 // as patience. Dialing continues even if ctx is done, so that callers with short deadlines still get past an
 // unresponsive member.
-func (s *Store) connect(ctx context.Context, patience time.Duration) (*conn, error) {
+func (s *store) connect(ctx context.Context, patience time.Duration) (*conn, error) {
 	d := s.currentDial(patience)
 	select {
 	case <-d.done:
@@ -32,7 +32,7 @@ func (s *Store) connect(ctx context.Context, patience time.Duration) (*conn, err
 }
 
 // currentDial returns the attempt that is in progress or has produced a usable connection. If necessary, it starts one.
-func (s *Store) currentDial(patience time.Duration) *dialAttempt {
+func (s *store) currentDial(patience time.Duration) *dialAttempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if last := s.lastDial; last != nil {
@@ -65,7 +65,7 @@ func (s *Store) currentDial(patience time.Duration) *dialAttempt {
 }
 
 // serve delivers a connection's responses until it fails, the store is closed, or it has been replaced for a while.
-func (s *Store) serve(c *conn) {
+func (s *store) serve(c *conn) {
 	defer c.close(net.ErrClosed)
 	failed := make(chan struct{})
 	s.wg.Go(func() {
@@ -87,7 +87,7 @@ func (s *Store) serve(c *conn) {
 }
 
 // dial connects to a member and logs in.
-func (s *Store) dial(ctx context.Context, addr string) (*conn, error) {
+func (s *store) dial(ctx context.Context, addr string) (*conn, error) {
 	user, password, err := s.login()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", driver.ErrDenied, err)
@@ -114,7 +114,7 @@ func (s *Store) dial(ctx context.Context, addr string) (*conn, error) {
 
 // checkCluster rejects a member of another cluster for as long as holders may trust the current session. A member
 // that restarts while cut off from its peers forms such a cluster, and switching to it would lose every lock.
-func (s *Store) checkCluster(c *conn) error {
+func (s *store) checkCluster(c *conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.session

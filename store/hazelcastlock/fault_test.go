@@ -121,7 +121,7 @@ func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
 	relay.SetLatency(time.Second)
 	_, err := a.Acquire(storetest.ShortContext(t), r)
 	storetest.WantError(t, "Acquire", err, driver.ErrUnavailable)
-	store := a.(*Store)
+	store := a.(*store)
 	store.mu.Lock()
 	sess := store.session
 	late := sess.contenders[r.ID()].lockRequest()

@@ -43,7 +43,7 @@ func TestWireFormat(t *testing.T) {
 // A new cluster at the same addresses reuses session IDs, so it must never receive an old session's requests.
 func TestReplacedCluster(t *testing.T) {
 	sess, c := &session{clusterID: "old", confirmedAt: driver.Now()}, &conn{clusterID: "new"}
-	s := &Store{ttl: time.Hour, session: sess, lastDial: &dialAttempt{conn: c, done: make(chan struct{})}}
+	s := &store{ttl: time.Hour, session: sess, lastDial: &dialAttempt{conn: c, done: make(chan struct{})}}
 	close(s.lastDial.done)
 	if s.checkCluster(c) == nil {
 		t.Error("accepted another cluster while the session is still trusted")

@@ -20,7 +20,7 @@ const minUnlockBackoff = 100 * time.Millisecond
 const maxConcurrentUnlocks = 16
 
 // Release implements [driver.Store]. If it fails, the store keeps trying in the background.
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	info := s.Info()
 	if err := info.CheckDelay(delay); err != nil {
 		return err
@@ -52,7 +52,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 }
 
 // Break implements [driver.Store]. It always returns [holdfast.ErrUnsupported].
-func (s *Store) Break(context.Context, *driver.BreakRequest) error {
+func (s *store) Break(context.Context, *driver.BreakRequest) error {
 	return fmt.Errorf("%w: Hazelcast cannot release another client's lock", driver.ErrUnsupported)
 }
 
@@ -61,7 +61,7 @@ func (s *Store) Break(context.Context, *driver.BreakRequest) error {
 // If that fails, or if a lock request could still take effect afterward, the contender becomes an orphan and
 // sweepLoop unlocks it again. A paused or partitioned member can execute a request arbitrarily late, so a contender
 // that never received a response remains an orphan until the session ends.
-func (s *Store) unlock(ctx context.Context, c *contender) error {
+func (s *store) unlock(ctx context.Context, c *contender) error {
 	s.mu.Lock()
 	unresolved := c.unresolved
 	s.mu.Unlock()
@@ -93,7 +93,7 @@ func (s *Store) unlock(ctx context.Context, c *contender) error {
 }
 
 // scheduleUnlock makes sweepLoop unlock c after the given delay. The caller must hold s.mu.
-func (s *Store) scheduleUnlock(c *contender, delay time.Duration) {
+func (s *store) scheduleUnlock(c *contender, delay time.Duration) {
 	s.orphans[c] = driver.Now().Add(delay)
 	select {
 	case s.orphansChanged <- struct{}{}:
@@ -102,7 +102,7 @@ func (s *Store) scheduleUnlock(c *contender, delay time.Duration) {
 }
 
 // sweepLoop unlocks orphans as they fall due, until the store is closed.
-func (s *Store) sweepLoop() {
+func (s *store) sweepLoop() {
 	for s.ctx.Err() == nil {
 		due, wait := s.dueOrphans()
 		for batch := range slices.Chunk(due, maxConcurrentUnlocks) {
@@ -120,7 +120,7 @@ func (s *Store) sweepLoop() {
 }
 
 // unlockAll unlocks orphans concurrently, and reports whether the cluster responded for all of them.
-func (s *Store) unlockAll(orphans []*contender) bool {
+func (s *store) unlockAll(orphans []*contender) bool {
 	errs := make([]error, len(orphans))
 	var wg sync.WaitGroup
 	for i, c := range orphans {
@@ -131,7 +131,7 @@ func (s *Store) unlockAll(orphans []*contender) bool {
 }
 
 // dueOrphans returns the orphans to unlock now, most overdue first, and how long to wait before checking again.
-func (s *Store) dueOrphans() (due []*contender, wait time.Duration) {
+func (s *store) dueOrphans() (due []*contender, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()

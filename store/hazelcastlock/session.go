@@ -18,7 +18,7 @@ type session struct {
 	id        int64
 	ttl       time.Duration // as configured on the members
 
-	// The remaining fields are guarded by Store.mu.
+	// The remaining fields are guarded by store.mu.
 	confirmedAt driver.Instant // when the most recent successful request was sent
 	probedAt    driver.Instant // when a waiter last decided to send a heartbeat
 	expired     bool
@@ -30,7 +30,7 @@ func (sess *session) request(op uint32) message {
 	return newRequest(op, appendLong(nil, sess.id), sess.group...)
 }
 
-// observe updates the session from the result of one of its requests. The caller must hold Store.mu.
+// observe updates the session from the result of one of its requests. The caller must hold store.mu.
 func (sess *session) observe(r *call) {
 	if r.err == nil {
 		sess.confirmedAt = max(sess.confirmedAt, r.sent)
@@ -41,7 +41,7 @@ func (sess *session) observe(r *call) {
 
 // connectSession returns a connection to the session's cluster. If the cluster has been replaced, the session counts
 // as expired, because the new cluster may have assigned its ID to another client.
-func (s *Store) connectSession(ctx context.Context, sess *session, patience time.Duration) (*conn, error) {
+func (s *store) connectSession(ctx context.Context, sess *session, patience time.Duration) (*conn, error) {
 	c, err := s.connect(ctx, patience)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +56,7 @@ func (s *Store) connectSession(ctx context.Context, sess *session, patience time
 
 // invoke sends a request in a session and waits for the response until ctx is done. The caller must have passed through
 // the gate. For patience, see connect.
-func (s *Store) invoke(ctx context.Context, sess *session, m message, patience time.Duration) (message, error) {
+func (s *store) invoke(ctx context.Context, sess *session, m message, patience time.Duration) (message, error) {
 	c, err := s.connectSession(ctx, sess, patience)
 	if err != nil {
 		return nil, err
@@ -70,13 +70,13 @@ func (s *Store) invoke(ctx context.Context, sess *session, m message, patience t
 }
 
 // heartbeat extends the session. It is called like invoke.
-func (s *Store) heartbeat(ctx context.Context, sess *session, patience time.Duration) error {
+func (s *store) heartbeat(ctx context.Context, sess *session, patience time.Duration) error {
 	_, err := s.invoke(ctx, sess, sess.request(opHeartbeat), patience)
 	return err
 }
 
 // currentSession returns the client's session, creating one if there is none or it is known to have expired.
-func (s *Store) currentSession(ctx context.Context) (*session, error) {
+func (s *store) currentSession(ctx context.Context) (*session, error) {
 	if sess := s.liveSession(); sess != nil {
 		return sess, nil
 	}
@@ -102,7 +102,7 @@ func (s *Store) currentSession(ctx context.Context) (*session, error) {
 }
 
 // liveSession returns the client's session, or nil if there is none or it is known to have expired.
-func (s *Store) liveSession() *session {
+func (s *store) liveSession() *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.session == nil || s.session.expired {
@@ -124,7 +124,7 @@ func (e shortSessionError) Unwrap() error { return driver.ErrInvalid }
 var errNoCPSubsystem = fmt.Errorf("%w: the Hazelcast cluster has no CP Subsystem; set cp-member-count to 3 or more "+
 	"(from version 5.5, this requires the Enterprise Edition)", driver.ErrUnsupported)
 
-func (s *Store) createSession(ctx context.Context) (*session, error) {
+func (s *store) createSession(ctx context.Context) (*session, error) {
 	var c *conn // both requests must go to the same cluster
 	request := func(m message) (response message, err error) {
 		err = s.gate.Do(ctx, func(ctx context.Context) (err error) {

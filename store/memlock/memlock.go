@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// Store is an in-memory lock store. Clients created from the same Store share its locks.
-type Store struct {
+// A store is an in-memory lock store. Clients created from the same store share its locks.
+type store struct {
 	mu        sync.Mutex
 	queues    map[string][]*contender // by lock name, in arrival order
 	lastToken uint64
@@ -43,10 +43,10 @@ func (c *contender) wake() {
 }
 
 // New returns an empty store.
-func New() *Store { return &Store{queues: map[string][]*contender{}} }
+func New() driver.Store { return &store{queues: map[string][]*contender{}} }
 
 // advance removes expired contenders, grants the lock to those that are now eligible, and returns the queue.
-func (s *Store) advance(name string, now driver.Instant) []*contender {
+func (s *store) advance(name string, now driver.Instant) []*contender {
 	queue := slices.DeleteFunc(s.queues[name], func(c *contender) bool { return c.expiry <= now })
 	if len(queue) == 0 {
 		delete(s.queues, name)
@@ -63,7 +63,7 @@ func (s *Store) advance(name string, now driver.Instant) []*contender {
 }
 
 // find returns the unexpired contender for r, or nil. A zero token matches any grant.
-func (s *Store) find(r *driver.Request, token uint64, now driver.Instant) *contender {
+func (s *store) find(r *driver.Request, token uint64, now driver.Instant) *contender {
 	for _, c := range s.advance(r.Name, now) {
 		if c.Owner == r.Owner && (token == 0 || token == c.token) {
 			return c
@@ -73,7 +73,7 @@ func (s *Store) find(r *driver.Request, token uint64, now driver.Instant) *conte
 }
 
 // Acquire implements [driver.Store].
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
 	if err := info.Check(r); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 
 // tryAcquire creates or refreshes the queue entry for r. If the lock is held, a waiter should call it again when
 // changed is closed or retryIn has elapsed.
-func (s *Store) tryAcquire(r *driver.Request) (h *driver.Hold, changed chan struct{}, retryIn time.Duration, _ error) {
+func (s *store) tryAcquire(r *driver.Request) (h *driver.Hold, changed chan struct{}, retryIn time.Duration, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
@@ -124,7 +124,7 @@ func (s *Store) tryAcquire(r *driver.Request) (h *driver.Hold, changed chan stru
 }
 
 // Renew implements [driver.Store].
-func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
+func (s *store) Renew(_ context.Context, holds []*driver.Hold) []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
@@ -140,7 +140,7 @@ func (s *Store) Renew(_ context.Context, holds []*driver.Hold) []error {
 }
 
 // Release implements [driver.Store].
-func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
+func (s *store) Release(_ context.Context, h *driver.Hold, delay time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
@@ -161,12 +161,12 @@ func (s *Store) Release(_ context.Context, h *driver.Hold, delay time.Duration) 
 }
 
 // Break implements [driver.Store].
-func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	return s.Release(ctx, r.Hold(), 0)
 }
 
 // List implements [driver.Store].
-func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+func (s *store) List(_ context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
 		for _, info := range s.snapshot(prefix, exact) {
 			if !yield(info, nil) {
@@ -176,7 +176,7 @@ func (s *Store) List(_ context.Context, prefix string, exact bool) iter.Seq2[dri
 	}
 }
 
-func (s *Store) snapshot(prefix string, exact bool) (locks []driver.LockInfo) {
+func (s *store) snapshot(prefix string, exact bool) (locks []driver.LockInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := driver.Now()
@@ -208,7 +208,7 @@ func (s *Store) snapshot(prefix string, exact bool) (locks []driver.LockInfo) {
 }
 
 // Info implements [driver.Store].
-func (s *Store) Info() driver.Info {
+func (s *store) Info() driver.Info {
 	return driver.Info{
 		Name: "memory", Class: driver.ClassB, MaxRenewBatch: 1000,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
@@ -216,4 +216,4 @@ func (s *Store) Info() driver.Info {
 }
 
 // Close implements [driver.Store]. It has no effect, so other clients can keep using the store.
-func (s *Store) Close() error { return nil }
+func (s *store) Close() error { return nil }

@@ -20,7 +20,7 @@ const maxBackoff = 64 * time.Millisecond
 //
 // The returned hold has a different owner from r. A failed call cleans up after itself, and repeating a successful
 // call competes with the first hold instead of returning it.
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	if err := s.info.Check(r); err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 }
 
 // collect requests the missing parts of h. It skips suspected members unless their votes are needed.
-func (s *Store) collect(ctx context.Context, h *hold) votes {
+func (s *store) collect(ctx context.Context, h *hold) votes {
 	v := s.vote(ctx, votes.acquired, func(ctx context.Context, m *member) error {
 		if h.grantFrom(m) == nil && !m.shouldTry() {
 			return errSkipped
@@ -56,7 +56,7 @@ func (s *Store) collect(ctx context.Context, h *hold) votes {
 
 // try makes one attempt without queuing. Any majority suffices, because the arbiter may have a stale hold whose
 // release it missed during an outage.
-func (s *Store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter int, _ error) {
+func (s *store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter int, _ error) {
 	h := newHold(s.ctx, r, len(s.members))
 	v := s.collect(ctx, h)
 	bypassedArbiter := v.acquired() == nil && v[v.arbiter()] != nil
@@ -78,7 +78,7 @@ func (s *Store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter in
 }
 
 // probeExclusively reports whether the lock has no holders, by briefly acquiring it exclusively.
-func (s *Store) probeExclusively(ctx context.Context, r *driver.Request) bool {
+func (s *store) probeExclusively(ctx context.Context, r *driver.Request) bool {
 	exclusive := *r
 	exclusive.Limit = driver.ExclusiveLimit
 	h, _, err := s.try(ctx, &exclusive)
@@ -89,7 +89,7 @@ func (s *Store) probeExclusively(ctx context.Context, r *driver.Request) bool {
 }
 
 // wait blocks until it has a majority, ctx is done, or a majority is unavailable.
-func (s *Store) wait(ctx context.Context, r *driver.Request) (*hold, error) {
+func (s *store) wait(ctx context.Context, r *driver.Request) (*hold, error) {
 	var held error
 	h := newHold(s.ctx, r, len(s.members))
 	for {
@@ -115,7 +115,7 @@ func (s *Store) wait(ctx context.Context, r *driver.Request) (*hold, error) {
 // claim collects a majority that includes the arbiter, so that it overtakes no waiter. While h has the arbiter's part,
 // claim retries the others, where the previous holder's release may still be in flight. It gives up soon, because
 // the lock may have a holder that needs the arbiter's part for a repair.
-func (s *Store) claim(ctx context.Context, h *hold) (arbiter int, _ error) {
+func (s *store) claim(ctx context.Context, h *hold) (arbiter int, _ error) {
 	var held error
 	for backoff := time.Millisecond; ; backoff *= 2 {
 		v := s.collect(ctx, h)
@@ -142,7 +142,7 @@ func (s *Store) claim(ctx context.Context, h *hold) (arbiter int, _ error) {
 
 // queue waits in the arbiter's queue and returns a hold with the arbiter's part. Meanwhile it periodically tries all
 // members. If that succeeds it returns a complete hold, and if the arbiter has failed or changed, an empty one.
-func (s *Store) queue(ctx context.Context, r *driver.Request, arbiter *member) (_ *hold, complete bool, _ error) {
+func (s *store) queue(ctx context.Context, r *driver.Request, arbiter *member) (_ *hold, complete bool, _ error) {
 	queued := newHold(s.ctx, r, len(s.members))
 	done := make(chan error, 1)
 	arbiter.calls.Go(func() { done <- queued.acquirePart(queued.ctx, arbiter, true) })
@@ -184,7 +184,7 @@ type probeKey struct {
 // probe calls try on behalf of a waiter, unless a similar waiter has just failed. It then returns ErrHeld, and the
 // arbiter that the members' health suggests. A crowd's probes would otherwise keep taking the parts that the head of
 // the queue is collecting.
-func (s *Store) probe(ctx context.Context, r *driver.Request) (_ *hold, arbiter int, _ error) {
+func (s *store) probe(ctx context.Context, r *driver.Request) (_ *hold, arbiter int, _ error) {
 	key := probeKey{r.Name, r.Limit}
 	_, recent := s.probes.LoadOrStore(key, nil)
 	if recent {

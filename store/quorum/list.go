@@ -12,7 +12,7 @@ import (
 
 // List implements [driver.Store]. It reports each owner that may have a majority, counting members that do not
 // respond in its favor. Waiters are not reported. It reports a pause if that keeps a majority from granting locks.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
 		lists := make([][]driver.LockInfo, len(s.members))
 		pauses := make([]*driver.PausedError, len(s.members))

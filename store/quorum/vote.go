@@ -100,7 +100,7 @@ func stragglerTimeout(start driver.Instant) time.Duration {
 const cancelTimeout = 50 * time.Millisecond
 
 // vote is broadcast for a single hold.
-func (s *Store) vote(ctx context.Context, result func(votes) error, call func(context.Context, *member) error) votes {
+func (s *store) vote(ctx context.Context, result func(votes) error, call func(context.Context, *member) error) votes {
 	callForOne := func(ctx context.Context, m *member) []error { return []error{call(ctx, m)} }
 	return s.broadcast(ctx, 1, result, callForOne, func(int, votes) {})[0]
 }
@@ -112,7 +112,7 @@ func (s *Store) vote(ctx context.Context, result func(votes) error, call func(co
 // members a stragglerTimeout, and suspects those that exceed it. It does not wait for a member that is already
 // suspected unless a hold is undecided. Calls that are still in flight then continue in the background for a request
 // timeout.
-func (s *Store) broadcast(
+func (s *store) broadcast(
 	ctx context.Context, n int, result func(votes) error, call func(context.Context, *member) []error,
 	progress func(int, votes),
 ) []votes {

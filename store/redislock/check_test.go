@@ -23,7 +23,7 @@ func TestRejectedEpochKeyAdvisesACLRuleOnlyIfDenied(t *testing.T) {
 		"ERR Script attempted to access keys that do not hash to the same slot":                      false,
 		"CROSSSLOT Keys in request don't hash to the same slot (context='within script', key='{0}')": false,
 	} {
-		s := &Store{limits: limits{recordError: reply}}
+		s := &store{limits: limits{recordError: reply}}
 		s.updateInfo()
 		info := s.Info()
 		if warning := storepolicy.ClassWarning(&info); warning == "" || strings.Contains(warning, "ACL rule") != denied {

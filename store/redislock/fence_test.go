@@ -16,7 +16,7 @@ import (
 )
 
 // eachClient runs a test against a Redis Cluster with each supported client library.
-func eachClient(t *testing.T, test func(t *testing.T, s *redislock.Store)) {
+func eachClient(t *testing.T, test func(t *testing.T, s driver.Store)) {
 	t.Parallel()
 	c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
 	for _, url := range []string{c.URL(), goRedis + c.URL()} {
@@ -30,13 +30,13 @@ func eachClient(t *testing.T, test func(t *testing.T, s *redislock.Store)) {
 			if c, ok := store.(goRedisStore); ok {
 				store = c.Store
 			}
-			test(t, store.(*redislock.Store))
+			test(t, store)
 		})
 	}
 }
 
 func TestFenced(t *testing.T) {
-	eachClient(t, func(t *testing.T, s *redislock.Store) {
+	eachClient(t, func(t *testing.T, s driver.Store) {
 		for _, key := range []string{"stock/" + t.Name(), "{stock}/" + t.Name()} {
 			for _, c := range []struct {
 				token uint64

@@ -46,8 +46,12 @@ func open(url string, _ time.Duration) (driver.Store, error) {
 
 // goRedisStore closes its client along with the store.
 type goRedisStore struct {
-	*redislock.Store
+	driver.Store
 	client redis.UniversalClient
+}
+
+func (s goRedisStore) Results(ctx context.Context) (driver.ResultStore, error) {
+	return s.Store.(driver.ResultProvider).Results(ctx)
 }
 
 func (s goRedisStore) Close() error { return errors.Join(s.Store.Close(), s.client.Close()) }

@@ -76,7 +76,7 @@ type receipt struct {
 	status      status // zero if the server used its cached verdict
 	recordError string // why the server denies access to the epoch's record, if it does
 
-	// Store.receive sets these.
+	// store.receive sets these.
 	epoch      *epoch // nil if there is a recordError
 	replicated bool   // the epoch had required replicas
 }

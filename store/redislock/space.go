@@ -8,7 +8,7 @@ import (
 
 // Space implements [driver.Bounded]. The capacity is maxmemory, and is unknown without the permission to call INFO. In
 // a Cluster, it is that of the smallest node, since any node can end up with all of a caller's keys.
-func (s *Store) Space(ctx context.Context) (driver.Space, error) {
+func (s *store) Space(ctx context.Context) (driver.Space, error) {
 	nodes, err := s.nodes(ctx)
 	if err != nil {
 		return driver.Space{}, err

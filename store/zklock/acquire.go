@@ -14,13 +14,13 @@ import (
 var errDequeued = fmt.Errorf("%w: zookeeper: the queue entry was removed", driver.ErrUnavailable)
 
 // Acquire implements [driver.Store]. It returns [holdfast.ErrRefused] while the client's session is full.
-func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+func (s *store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 	info := s.Info()
 	if err := info.Check(r); err != nil {
 		return nil, err
 	}
 	for {
-		a := &acquisition{Store: s, request: r, session: s.currentSession()}
+		a := &acquisition{store: s, request: r, session: s.currentSession()}
 		h, err := a.run(ctx)
 		a.session.noteDenial(err)
 		if err != nil && ctx.Err() != nil && a.held != nil {
@@ -35,7 +35,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 
 // An acquisition is one call's attempt to obtain a lock through one node.
 type acquisition struct {
-	*Store
+	*store
 	request   *driver.Request
 	session   *session
 	contender *contender
@@ -163,7 +163,7 @@ func (a *acquisition) create(ctx context.Context) (*zk.Reply, error) {
 
 // createDir creates dir, with the given data, and any missing ancestors. It runs ops in the same round trip and
 // returns their replies.
-func (s *Store) createDir(ctx context.Context, sess *session, dir, data string, ops ...zk.Op) ([]zk.Reply, error) {
+func (s *store) createDir(ctx context.Context, sess *session, dir, data string, ops ...zk.Op) ([]zk.Reply, error) {
 	var creates []zk.Op
 	for i := 1; i < len(dir); i++ {
 		if dir[i] == '/' {

@@ -15,7 +15,7 @@ import (
 )
 
 func testHandOff(t *testing.T, s *zktest.Server) {
-	operator := openStore(t, s.URL()).(*Store)
+	operator := openStore(t, s.URL()).(*store)
 	storetest.RunHandOff(t, storetest.WatchServer{
 		Addr:      s.Addr(),
 		NeedsRead: !strings.Contains(s.Admin("srvr"), zktest.Version),
@@ -33,7 +33,7 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 }
 
 // pathOf returns the path of r's node.
-func pathOf(t *testing.T, store *Store, r *driver.Request) string {
+func pathOf(t *testing.T, store *store, r *driver.Request) string {
 	q, err := store.readQueue(t.Context(), store.currentSession(), store.dir(r.Name))
 	storetest.Check(t, err)
 	records, err := store.readRecords(t.Context(), store.currentSession(), q)
@@ -51,7 +51,7 @@ func isWatched(s *zktest.Server, path string) bool { return strings.Contains(s.A
 
 // An operator's write to a holder's node looks like the first half of a release.
 func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
-	a, b := openStore(t, s.URL()).(*Store), openStore(t, s.URL())
+	a, b := openStore(t, s.URL()).(*store), openStore(t, s.URL())
 	h := storetest.Acquire(t, a, storetest.WaitRequest(t, "job"))
 	holder := pathOf(t, a, &h.Request)
 	result := make(chan error, 1)
@@ -73,9 +73,9 @@ func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
 
 // A waiter that leaves after an operator's write to its node causes the same two events as a release.
 func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
-	a, b := openStore(t, s.URL()).(*Store), openStore(t, s.URL())
+	a, b := openStore(t, s.URL()).(*store), openStore(t, s.URL())
 	h, r := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
-	first := &acquisition{Store: a, request: r, session: a.currentSession()}
+	first := &acquisition{store: a, request: r, session: a.currentSession()}
 	_, err := first.join(t.Context())
 	storetest.Check(t, err)
 	holder := pathOf(t, a, &h.Request)
@@ -99,10 +99,10 @@ func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
 
 // Both nodes are removed after the waiter has read the queue but before its watches are registered.
 func testRemovalBeforeWatchStarts(t *testing.T, s *zktest.Server) {
-	store := openStore(t, s.URL()).(*Store)
+	store := openStore(t, s.URL()).(*store)
 	h := storetest.Acquire(t, store, storetest.WaitRequest(t, "job"))
 	r := storetest.WaitRequest(t, "job")
-	a := &acquisition{Store: store, request: r, session: store.currentSession()}
+	a := &acquisition{store: store, request: r, session: store.currentSession()}
 	w, err := a.join(t.Context())
 	storetest.Check(t, err)
 	storetest.Check(t, store.Break(t.Context(), &driver.BreakRequest{Name: r.Name, Owner: r.Owner}))
@@ -113,12 +113,12 @@ func testRemovalBeforeWatchStarts(t *testing.T, s *zktest.Server) {
 
 // The server withholds the event for a deletion if the waiter may not read the node.
 func testWithheldEvent(t *testing.T, s *zktest.Server) {
-	waiter := openStore(t, s.URL()).(*Store)
+	waiter := openStore(t, s.URL()).(*store)
 	r := storetest.WaitRequest(t, "job")
 	h := storetest.Acquire(t, waiter, storetest.WaitRequest(t, "job"))
-	owner := openStore(t, "zk://ann:secret@"+s.Addr()).(*Store)
+	owner := openStore(t, "zk://ann:secret@"+s.Addr()).(*store)
 	hidden := storetest.WaitRequest(t, "job")
-	_, err := (&acquisition{Store: owner, request: hidden, session: owner.currentSession()}).join(t.Context())
+	_, err := (&acquisition{store: owner, request: hidden, session: owner.currentSession()}).join(t.Context())
 	storetest.Check(t, err)
 	path := pathOf(t, owner, hidden)
 	result := make(chan error, 1)

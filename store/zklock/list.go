@@ -25,7 +25,7 @@ func mapOps(paths []string, op func(path string) zk.Op) []zk.Op {
 }
 
 // readAll sends one request for each path, a page at a time, and returns the replies.
-func (s *Store) readAll(ctx context.Context, sess *session, paths []string, op func(string) zk.Op) ([]zk.Reply, error) {
+func (s *store) readAll(ctx context.Context, sess *session, paths []string, op func(string) zk.Op) ([]zk.Reply, error) {
 	var all []zk.Reply
 	for page := range slices.Chunk(paths, pageSize) {
 		replies, err := s.do(ctx, sess, mapOps(page, op)...)
@@ -38,7 +38,7 @@ func (s *Store) readAll(ctx context.Context, sess *session, paths []string, op f
 }
 
 // List implements [driver.Store]. Ages compare the leader's clock with this client's.
-func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
 		sess := s.currentSession()
 		if err := s.list(ctx, sess, prefix, exact, yield); err != nil {
@@ -48,7 +48,7 @@ func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 	}
 }
 
-func (s *Store) list(
+func (s *store) list(
 	ctx context.Context, sess *session, prefix string, exact bool, yield func(driver.LockInfo, error) bool,
 ) error {
 	names := []string{prefix}
@@ -85,7 +85,7 @@ func (s *Store) list(
 }
 
 // lockNames returns the sorted names that begin with prefix and have a directory, which may be empty.
-func (s *Store) lockNames(ctx context.Context, sess *session, prefix string) ([]string, error) {
+func (s *store) lockNames(ctx context.Context, sess *session, prefix string) ([]string, error) {
 	replies, err := s.do(ctx, sess, zk.Barrier(), zk.GetChildren(s.root))
 	if err != nil || errors.Is(replies[1].Err, zk.ErrNoNode) {
 		return nil, err
@@ -126,7 +126,7 @@ func (s *Store) lockNames(ctx context.Context, sess *session, prefix string) ([]
 }
 
 // describeLock fetches the nodes listed in a reply to GetChildren.
-func (s *Store) describeLock(
+func (s *store) describeLock(
 	ctx context.Context, sess *session, name string, reply *zk.Reply,
 ) (driver.LockInfo, error) {
 	q, err := parseQueue(s.dir(name), reply)
@@ -152,7 +152,7 @@ type record struct {
 }
 
 // readRecords fetches the nodes of q, omitting those that have been deleted in the meantime.
-func (s *Store) readRecords(ctx context.Context, sess *session, q queue) ([]record, error) {
+func (s *store) readRecords(ctx context.Context, sess *session, q queue) ([]record, error) {
 	replies, err := s.readAll(ctx, sess, q.paths(), zk.GetData)
 	if err != nil {
 		return nil, err

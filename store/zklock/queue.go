@@ -31,7 +31,7 @@ func nodeName(name string) string { return escape.Name(name, 3*driver.MaxNameLen
 
 // dir returns the parent of a lock's nodes. If the escaped name is long, it is cut short and followed by a 128-bit
 // hash. The directory's data is the lock's name.
-func (s *Store) dir(name string) string {
+func (s *store) dir(name string) string {
 	escaped := nodeName(name)
 	if len(escaped) <= maxDirLen {
 		return s.root + "/" + escaped
@@ -80,7 +80,7 @@ type entry struct {
 type queue []entry
 
 // readQueue reads a lock's queue, including every change that has been acknowledged.
-func (s *Store) readQueue(ctx context.Context, sess *session, dir string) (queue, error) {
+func (s *store) readQueue(ctx context.Context, sess *session, dir string) (queue, error) {
 	replies, err := s.do(ctx, sess, zk.Barrier(), zk.GetChildren(dir))
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ func TestNodeNames(t *testing.T) {
 
 // The figure is from docs/stores/zookeeper.md.
 func TestCapacityWithLongestNames(t *testing.T) {
-	s := &Store{root: "/holdfast"}
+	s := &store{root: "/holdfast"}
 	for length := 1; length <= driver.MaxNameLen; length++ {
 		c := contender{prefix: s.dir(strings.Repeat("x", length)) + "/" + newNodePrefix(driver.MaxLimit)}
 		if capacity := maxSessionBytes / c.size(); capacity < 10_000 {

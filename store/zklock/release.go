@@ -14,7 +14,7 @@ import (
 
 // Release implements [driver.Store]. It acts only on this client's requests, and sends nothing for one that never
 // reached a server. If it fails, the store deletes the node in the background.
-func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	info := s.Info()
 	if err := info.CheckDelay(delay); err != nil {
 		return err
@@ -33,7 +33,7 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 
 // remove deletes a retired contender's node with the given kind of request, and returns ErrLost if there is no node.
 // After any other error, the sweeper takes over.
-func (s *Store) remove(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
+func (s *store) remove(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
 	err := s.deleteNode(ctx, c, deletion)
 	if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrExpired) {
 		s.contenders.forget(c)
@@ -52,7 +52,7 @@ func (s *Store) remove(ctx context.Context, c *contender, deletion func(path str
 }
 
 // deleteNode deletes a contender's node, and returns [zk.ErrNoNode] if there is none.
-func (s *Store) deleteNode(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
+func (s *store) deleteNode(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
 	select {
 	case <-c.created:
 	case <-ctx.Done():
@@ -77,7 +77,7 @@ func (s *Store) deleteNode(ctx context.Context, c *contender, deletion func(path
 }
 
 // findNode returns the path of a node whose creation was not acknowledged, or [zk.ErrNoNode].
-func (s *Store) findNode(ctx context.Context, c *contender) (path string, err error) {
+func (s *store) findNode(ctx context.Context, c *contender) (path string, err error) {
 	err = s.gate.Release(ctx, func(ctx context.Context) error {
 		paths, err := s.confirmNodes(ctx, c.session, c.prefix)
 		if err != nil {
@@ -93,14 +93,14 @@ func (s *Store) findNode(ctx context.Context, c *contender) (path string, err er
 }
 
 // Break implements [driver.Store]. It reads all of the lock's nodes, because their names do not include the owner.
-func (s *Store) Break(ctx context.Context, r *driver.BreakRequest) error {
+func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	sess := s.currentSession()
 	err := s.deleteByOwner(ctx, sess, r)
 	sess.noteDenial(err)
 	return err
 }
 
-func (s *Store) deleteByOwner(ctx context.Context, sess *session, r *driver.BreakRequest) error {
+func (s *store) deleteByOwner(ctx context.Context, sess *session, r *driver.BreakRequest) error {
 	q, err := s.readQueue(ctx, sess, s.dir(r.Name))
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (s *Store) deleteByOwner(ctx context.Context, sess *session, r *driver.Brea
 
 // sweepLoop sweeps after a failed release, and periodically in case a delayed request has created a node. The period
 // is short enough that a waiter's grant does not need an immediate renewal.
-func (s *Store) sweepLoop(ctx context.Context) {
+func (s *store) sweepLoop(ctx context.Context) {
 	ticker := time.NewTicker(min(s.ttl, driver.DefaultTTL) / 4)
 	defer ticker.Stop()
 	for {
@@ -158,7 +158,7 @@ func (s *Store) sweepLoop(ctx context.Context) {
 //
 // Its requests bypass the gate and its timeout. They are sent one page at a time, and they must succeed on any network
 // that is fast enough to keep the session alive.
-func (s *Store) sweep(ctx context.Context) error {
+func (s *store) sweep(ctx context.Context) error {
 	// The session is read second, so that each orphan belongs to it or to one that has expired.
 	orphans, anyWaiting := s.contenders.survey()
 	sess := s.currentSession()
@@ -184,7 +184,7 @@ func (s *Store) sweep(ctx context.Context) error {
 }
 
 // listNodes returns the paths of all the session's nodes. Unless confirm is true, it spares the servers a write.
-func (s *Store) listNodes(ctx context.Context, sess *session, confirm bool) ([]string, error) {
+func (s *store) listNodes(ctx context.Context, sess *session, confirm bool) ([]string, error) {
 	if confirm {
 		return s.confirmNodes(ctx, sess, s.root+"/")
 	}
@@ -198,7 +198,7 @@ func (s *Store) listNodes(ctx context.Context, sess *session, confirm bool) ([]s
 // pruneLoop deletes the directories of locks that this client has stopped using. The servers would collect them too,
 // but by default only 10,000 a minute. Deleting a directory as part of the release would cost the next acquire of
 // that lock a round trip.
-func (s *Store) pruneLoop(ctx context.Context) {
+func (s *store) pruneLoop(ctx context.Context) {
 	for retry.SleepJitter(ctx, time.Second) {
 		for page := range slices.Chunk(s.contenders.takeUnusedDirs(), pageSize) {
 			// A directory that is in use again is not deleted. After a failure, the servers collect the rest.

@@ -211,7 +211,7 @@ func testSemaphoreRequests(t *testing.T, s *zktest.Server) {
 // testUnusedDirectories uses many names once. The server has been told never to collect their directories.
 func testUnusedDirectories(t *testing.T, s *zktest.Server) {
 	const goroutines, each = 50, 140
-	store := openStore(t, "zk://"+s.Addr()+"/unused").(*Store)
+	store := openStore(t, "zk://"+s.Addr()+"/unused").(*store)
 	var wg sync.WaitGroup
 	for i := range goroutines {
 		wg.Go(func() {

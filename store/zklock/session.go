@@ -41,7 +41,7 @@ func (sess *session) noteDenial(err error) {
 }
 
 // currentSession returns the client's session, replacing it first if it has expired.
-func (s *Store) currentSession() *session {
+func (s *store) currentSession() *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.session.Expired() {
@@ -52,7 +52,7 @@ func (s *Store) currentSession() *session {
 }
 
 // admit calls request when it may send something that is neither a renewal nor a release.
-func (s *Store) admit(ctx context.Context, sess *session, request func(context.Context) error) error {
+func (s *store) admit(ctx context.Context, sess *session, request func(context.Context) error) error {
 	return s.gate.Do(ctx, func(ctx context.Context) error {
 		if err := sess.Ready(ctx); err != nil {
 			return err
@@ -62,7 +62,7 @@ func (s *Store) admit(ctx context.Context, sess *session, request func(context.C
 }
 
 // do sends requests that are neither renewals nor releases, and returns their replies.
-func (s *Store) do(ctx context.Context, sess *session, ops ...zk.Op) (replies []zk.Reply, err error) {
+func (s *store) do(ctx context.Context, sess *session, ops ...zk.Op) (replies []zk.Reply, err error) {
 	err = s.admit(ctx, sess, func(ctx context.Context) error {
 		replies, err = sess.Do(ctx, ops...)
 		return err
@@ -73,7 +73,7 @@ func (s *Store) do(ctx context.Context, sess *session, ops ...zk.Op) (replies []
 // confirmNodes has a quorum confirm that the session is alive, and returns the paths of its nodes that begin with
 // prefix. A read alone, even after a sync, could be served by a leader that has been replaced, or miss a node whose
 // creation is still in progress.
-func (s *Store) confirmNodes(ctx context.Context, sess *session, prefix string) ([]string, error) {
+func (s *store) confirmNodes(ctx context.Context, sess *session, prefix string) ([]string, error) {
 	sent := driver.Now()
 	replies, err := sess.Do(ctx, zk.Check(s.root), zk.GetEphemerals(prefix))
 	if err != nil {

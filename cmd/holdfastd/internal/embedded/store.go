@@ -31,9 +31,16 @@ import (
 
 const connBufferSize = 256 << 10 // bytes in each direction
 
+// A backend is the etcd store with its optional abilities, which embedding only a [driver.Store] would hide.
+type backend interface {
+	driver.Store
+	driver.ResultProvider
+	driver.Bounded
+}
+
 // Store is a [driver.Store] backed by an etcd server in this process.
 type Store struct {
-	*etcdlock.Store
+	backend
 
 	config   Config
 	dirLock  io.Closer
@@ -120,7 +127,7 @@ func (s *Store) init(ctx context.Context) (err error) {
 		Endpoints: []string{"embedded"}, DialOptions: []grpc.DialOption{dialer}, Logger: zap.NewNop(),
 	})
 	if err == nil {
-		s.Store = etcdlock.New(s.client)
+		s.backend, _ = etcdlock.New(s.client).(backend)
 	}
 	return err
 }
@@ -286,7 +293,7 @@ func (s *Store) UsedBytes() int64 {
 
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
-	info := s.Store.Info()
+	info := s.backend.Info()
 	if !s.config.clustered() {
 		info.Class = driver.ClassC
 	}
@@ -295,8 +302,8 @@ func (s *Store) Info() driver.Info {
 
 // Close implements [driver.Store]. A leader transfers its role to another member before it stops.
 func (s *Store) Close() (err error) {
-	if s.Store != nil {
-		err = errors.Join(s.Store.Close(), s.client.Close())
+	if s.backend != nil {
+		err = errors.Join(s.backend.Close(), s.client.Close())
 	}
 	s.cancel()
 	s.wg.Wait()

@@ -224,7 +224,7 @@ func (s *Store) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	if err := s.allowGrants(ctx); err != nil {
 		return nil, err
 	}
-	h, err := s.Store.Acquire(ctx, r)
+	h, err := s.backend.Acquire(ctx, r)
 	if h == nil || h.Token == 0 {
 		return h, err
 	}
@@ -242,7 +242,7 @@ func (s *Store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	if err != nil {
 		return slices.Repeat([]error{err}, len(holds))
 	}
-	return s.Store.Renew(ctx, converted)
+	return s.backend.Renew(ctx, converted)
 }
 
 // Release implements [driver.Store].
@@ -251,13 +251,13 @@ func (s *Store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 	if err != nil {
 		return err
 	}
-	return s.Store.Release(ctx, converted[0], delay)
+	return s.backend.Release(ctx, converted[0], delay)
 }
 
 // List implements [driver.Store].
 func (s *Store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
 	return func(yield func(driver.LockInfo, error) bool) {
-		for lock, err := range s.Store.List(ctx, prefix, exact) {
+		for lock, err := range s.backend.List(ctx, prefix, exact) {
 			var es epochs
 			if err == nil {
 				es, _, err = s.localEpochs()

@@ -1,4 +1,4 @@
-// Package renewal helps drivers whose batch of renewals takes several independent requests.
+// Package renewal helps a driver to renew a batch in several requests, and to say what a renewal is waiting for.
 package renewal
 
 import (

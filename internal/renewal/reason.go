@@ -1,6 +1,4 @@
-// Package renewaldelay lets a driver say what a renewal is waiting for. The client sends another renewal long before
-// the first one fails, so without that it would blame the server for every delay.
-package renewaldelay
+package renewal
 
 import (
 	"context"
@@ -17,7 +15,9 @@ var errNoResponse = fmt.Errorf("%w: no response to a renewal", driver.ErrUnavail
 var ErrSharedPool = fmt.Errorf("%w, which may still be waiting for a connection from the application's pool",
 	errNoResponse)
 
-// A Reason says why one renewal has not completed. Its zero value is ready, and it is safe for concurrent use.
+// A Reason says why one renewal has not completed. The client sends another renewal long before the first one fails, so
+// without it the client would blame the server for every delay. Its zero value is ready, and it is safe for concurrent
+// use.
 type Reason struct{ explanation atomic.Pointer[error] }
 
 // Err returns the latest explanation, or else an error that says that the store has not responded.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/eventlog"
+	"github.com/holdfast-go/holdfast/internal/format/eventlog"
 )
 
 var errNotRenewed = fmt.Errorf("%w: not renewed before its deadline", ErrLost)

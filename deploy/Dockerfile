@@ -8,7 +8,7 @@ FROM --platform=$BUILDPLATFORM golang:1.26 AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
-    mkdir -p /out/data && go run ./internal/notices /out/THIRD_PARTY_NOTICES
+    mkdir -p /out/data && go run ./scripts/notices /out/THIRD_PARTY_NOTICES
 
 # Go cross-compiles, so another architecture needs no emulator. The flags are those of .goreleaser.yaml.
 ARG TARGETARCH

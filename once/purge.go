@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 )
 
 // Purged counts what [Runner.Purge] has done.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 )
 
 // Run describes the latest run of a key.

@@ -10,8 +10,8 @@ import (
 	"sync"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/label"
-	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+	"github.com/holdfast-go/holdfast/internal/format/label"
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
 

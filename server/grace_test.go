@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/auxlock"
+	"github.com/holdfast-go/holdfast/internal/format/auxlock"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 

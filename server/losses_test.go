@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 

@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/holdfast-go/holdfast/internal/sqldialect"
-	"github.com/holdfast-go/holdfast/internal/validate"
+	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 // MySQLSchema creates the table that [Lock] needs on MySQL and MariaDB. PostgreSQL needs none. The table gains one row

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/handle"
-	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/format/handle"
+	"github.com/holdfast-go/holdfast/internal/format/token"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 

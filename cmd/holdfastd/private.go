@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/pooling"
+	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )

@@ -29,7 +29,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/validate"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 // URL is a parsed store URL. Its methods record problems instead of returning them; see [URL.Err].

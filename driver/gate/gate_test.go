@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
 )
 
 const roundTrip = 80 * time.Millisecond

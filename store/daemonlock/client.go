@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/admission"
-	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 

@@ -19,7 +19,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/engine/claim"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
 )
 
 // nextHostDelay is how long a handshake may take before the next host is tried alongside it.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/pooling"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver/dsn"
-	"github.com/holdfast-go/holdfast/internal/pooling"
-	"github.com/holdfast-go/holdfast/internal/sqldialect"
+	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
+	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 )
 
 // The default values of max_conns.

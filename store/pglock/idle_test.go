@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
-	"github.com/holdfast-go/holdfast/internal/pooling"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )

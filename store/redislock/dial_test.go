@@ -4,7 +4,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/socket"
+	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
 )
 
 // A reset shows that the kernel has discarded the connection's unsent requests.

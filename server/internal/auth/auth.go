@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/label"
-	"github.com/holdfast-go/holdfast/internal/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
+	"github.com/holdfast-go/holdfast/internal/format/label"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 

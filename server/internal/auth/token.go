@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/holdfast-go/holdfast/internal/label"
-	"github.com/holdfast-go/holdfast/internal/validate"
+	"github.com/holdfast-go/holdfast/internal/format/label"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 // AccessToken grants an identity to callers that present its secret.

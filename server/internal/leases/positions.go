@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/claim"
+	"github.com/holdfast-go/holdfast/internal/engine/claim"
 )
 
 // The daemon cannot release the queue entry of an idempotent request whose caller has gone, because another daemon may

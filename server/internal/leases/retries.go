@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/label"
-	"github.com/holdfast-go/holdfast/internal/token"
+	"github.com/holdfast-go/holdfast/internal/format/label"
+	"github.com/holdfast-go/holdfast/internal/format/token"
 )
 
 const (

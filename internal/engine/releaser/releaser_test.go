@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/releaser"
+	"github.com/holdfast-go/holdfast/internal/engine/releaser"
 )
 
 // releaseLog is a store that counts releases by lock name.

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/auxlock"
-	"github.com/holdfast-go/holdfast/internal/handle"
-	"github.com/holdfast-go/holdfast/internal/label"
-	"github.com/holdfast-go/holdfast/internal/storepolicy"
-	"github.com/holdfast-go/holdfast/internal/validate"
+	"github.com/holdfast-go/holdfast/internal/format/auxlock"
+	"github.com/holdfast-go/holdfast/internal/format/handle"
+	"github.com/holdfast-go/holdfast/internal/format/label"
+	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 const (

@@ -12,10 +12,10 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/autocreate"
-	"github.com/holdfast-go/holdfast/internal/deadlock"
-	"github.com/holdfast-go/holdfast/internal/lazystore"
-	"github.com/holdfast-go/holdfast/internal/runrecord"
+	"github.com/holdfast-go/holdfast/internal/driverkit/autocreate"
+	"github.com/holdfast-go/holdfast/internal/engine/deadlock"
+	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 )
 
 // How long records are kept. Deadlocks need no person to act, so there can be many more of them.

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/audit"
+	"github.com/holdfast-go/holdfast/internal/engine/audit"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/handle"
+	"github.com/holdfast-go/holdfast/internal/format/handle"
 )
 
 // A fakeDaemon accepts every forced release.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/admission"
-	"github.com/holdfast-go/holdfast/internal/validate"
+	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 // ErrSuperseded means that the record no longer belongs to the attempt. It matches [driver.ErrLost].

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/validate"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 // The causes of a pause, as recorded in the column holdfast_epoch.cause.

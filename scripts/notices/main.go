@@ -3,7 +3,7 @@
 //
 // Usage, at the top of the repository:
 //
-//	go run ./internal/notices FILE
+//	go run ./scripts/notices FILE
 //
 // It copies the texts, and does not judge whether their terms are acceptable.
 package main
@@ -49,7 +49,7 @@ var goLicense string
 
 func main() {
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: go run ./internal/notices FILE")
+		fmt.Fprintln(os.Stderr, "usage: go run ./scripts/notices FILE")
 		os.Exit(2)
 	}
 	text, err := collect("./cmd/holdfast", "./cmd/holdfastd")

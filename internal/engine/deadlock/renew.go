@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/storepolicy"
+	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
 )
 
 // keep has the hold of a note renewed until it is dropped.

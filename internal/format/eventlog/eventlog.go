@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/handle"
-	"github.com/holdfast-go/holdfast/internal/label"
+	"github.com/holdfast-go/holdfast/internal/format/handle"
+	"github.com/holdfast-go/holdfast/internal/format/label"
 )
 
 // Kind is the value of a line's "event" attribute.

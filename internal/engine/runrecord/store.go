@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
 )
 
 // ReservedPrefix begins the names of the locks and records that Holdfast keeps for itself, such as the audit log.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/renewal"
+	"github.com/holdfast-go/holdfast/internal/driverkit/renewal"
 )
 
 func TestOnlyGroupsThatFallBehindAreCanceled(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/storepolicy"
+	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
 )
 
 const (

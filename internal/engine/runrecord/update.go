@@ -7,7 +7,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
 )
 
 // An editFunc returns the record that should replace current, or nil to leave it unchanged. It may be called several

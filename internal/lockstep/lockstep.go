@@ -7,4 +7,4 @@ package lockstep
 
 // UpgradeAllHoldfastModulesTogether_v0_1 is renamed by scripts/release. If the compiler reports such a name as
 // undefined, upgrade every module under github.com/holdfast-go/holdfast in your go.mod to the same version.
-const UpgradeAllHoldfastModulesTogether_v0_1 = true //nolint:revive,staticcheck // the version must be legible
+const UpgradeAllHoldfastModulesTogether_v0_1 = true //nolint:revive // the version must be legible

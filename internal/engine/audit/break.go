@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
 	"github.com/holdfast-go/holdfast/internal/format/eventlog"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
-	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
 )
 
 // Break describes a forced release.

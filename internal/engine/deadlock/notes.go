@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
 	"github.com/holdfast-go/holdfast/internal/format/auxlock"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
 	"github.com/holdfast-go/holdfast/internal/format/label"
-	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 

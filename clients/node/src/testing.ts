@@ -10,7 +10,7 @@ import type { ClientOptions } from "./types.js";
 export class FakeClient extends Client {
   readonly #daemon: MemoryDaemon;
 
-  constructor(options: Pick<ClientOptions, "prefix" | "logger"> = {}) {
+  constructor(options: Pick<ClientOptions, "prefix" | "logger" | "onEvent"> = {}) {
     const daemon = new MemoryDaemon();
     super(undefined, { ...options, [NETWORK]: daemon } as ClientOptions);
     this.#daemon = daemon;

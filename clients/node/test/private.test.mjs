@@ -1,0 +1,26 @@
+// These tests add to the scenarios about the private daemon in integration/clients.
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import os from "node:os";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client, ClosedError } from "holdfast-client";
+
+test("a daemon that keeps exiting is reported once, even during a limited wait", async (t) => {
+  const directory = await mkdtemp(`${os.tmpdir()}/holdfast-`);
+  t.after(() => rm(directory, { recursive: true }));
+  await writeFile(`${directory}/starts`, "");
+  await writeFile(`${directory}/holdfastd`, `#!/bin/sh\necho >>"${directory}/starts"\nexit 3\n`, { mode: 0o755 });
+  process.env.PATH = directory;
+
+  const warnings = [];
+  const locks = new Client(`redis://${randomUUID()}`, { logger: { warn: (message) => warnings.push(message) } });
+  const wait = assert.rejects(locks.acquire("a", { waitMs: 600_000 }), ClosedError);
+  while ((await readFile(`${directory}/starts`)).length < 3) await sleep(20);
+  await locks.close();
+  await wait;
+  assert.equal(warnings.length, 1);
+  assert.match(warnings[0], /replacing the private daemon, which exited with status 3/);
+});

@@ -170,7 +170,7 @@ final class MemoryDaemon implements Channel
         $record = $this->records[$name] ?? null;
         $conflict = match (true) {
             $record === null => null,
-            $record['payload'] !== $payload => 'mismatch',
+            isset($record['payload'], $payload) && $record['payload'] !== $payload => 'mismatch',
             isset($record['unencodable']) => 'unencodable',
             array_key_exists('result', $record) => null,
             $request['at_most_once'] && $this->holdersOf($name) === [] => 'interrupted',

@@ -47,6 +47,7 @@ var renewalScenarios = []string{
 	"Election", "Fake", "PausedHolder", "ForcedRelease", "LateRenewal", "SlowRenewals", "HedgedRenewal", "DaemonKilled",
 	"DaemonHangs", "Outage", "SessionBoundStore", "RejectedRenewal", "OnceWaits", "OnceLostLease",
 	"FinishOutlastsOverload", "FinishGivesUpInOutage", "FinishGivesUpAfterLoss", "RenewalAfterFinishIsNoLoss",
+	"DaemonCountsLosses",
 }
 
 func TestPHPScenariosWithAutoRenew(t *testing.T) {

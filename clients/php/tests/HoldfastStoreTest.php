@@ -187,6 +187,38 @@ final class HoldfastStoreTest extends TestCase
         }
     }
 
+    /**
+     * @testWith ["release"]
+     *           ["isAcquired"]
+     *           ["refresh"]
+     *           ["acquire"]
+     *           ["__destruct"]
+     */
+    public function testDaemonLearnsOfWorkThatOutlastedItsLock(string $nextCall): void
+    {
+        $client = new ScriptedClient();
+        $lock = (new HoldfastLockFactory($client))->createLock('a');
+        $lock->acquire();
+        $client->expire('a');
+        try {
+            $lock->$nextCall();
+        } catch (LockConflictedException) {
+            $this->assertSame('refresh', $nextCall);
+        }
+        $lock->isAcquired();
+        $this->assertSame([true], $client->releasesThatCount);
+    }
+
+    public function testLockThatAnotherProcessHasExtendedIsLeftAlone(): void
+    {
+        $client = new ScriptedClient();
+        $lock = (new HoldfastLockFactory($client))->createLock('a');
+        $lock->acquire();
+        $client->passDeadline('a');
+        $this->assertFalse($lock->isAcquired());
+        $this->assertCount(1, $client->inspect('a')->holders);
+    }
+
     public function testOutageIsNotReportedAsContention(): void
     {
         $this->expectException(LockAcquiringException::class);

@@ -263,6 +263,20 @@ final class LaravelTest extends TestCase
         }
     }
 
+    public function testDaemonLearnsOfWorkThatOutlastedItsLock(): void
+    {
+        $client = new ScriptedClient();
+        $lock = new HoldfastLock($client, 'a', 60, null);
+        $lock->get(fn () => $client->expire('a'));
+        $this->assertSame([true], $client->releasesThatCount);
+
+        $lock->get();
+        $client->expire('a');
+        $this->assertFalse($lock->release());
+        $this->assertFalse($lock->release());
+        $this->assertSame([true, true], $client->releasesThatCount);
+    }
+
     public function testValuesGoToTheOtherStore(): void
     {
         $cache = $this->boot()['cache'];

@@ -92,6 +92,9 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
                 throw new LockLostException("lock $key was lost");
             }
         } catch (HoldfastException $e) {
+            if ($e instanceof LockLostException) {
+                $this->reportLoss($key);
+            }
             if (str_contains($e->getMessage(), 'invalid TTL')) {
                 throw new LockStorageException($e->getMessage() . self::SCHEDULER_ADVICE, 0, $e);
             }
@@ -105,10 +108,15 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
     public function exists(Key $key): bool
     {
         try {
-            return $this->lease($key)?->verify() ?? false;
+            $held = $this->lease($key)?->verify() ?? false;
         } catch (HoldfastException $e) {
             throw self::translate($e);
         }
+        if (!$held) {
+            $this->reportLoss($key);
+        }
+
+        return $held;
     }
 
     public function delete(Key $key): void
@@ -157,6 +165,7 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
         try {
             $lease->refresh($ttl);
         } catch (LockLostException) {
+            $this->reportLoss($key);
             $key->removeState($this->stateKey);
 
             return false;
@@ -166,6 +175,30 @@ final class HoldfastStore implements BlockingStoreInterface, BlockingSharedLockS
         }
 
         return true;
+    }
+
+    /**
+     * Releases a key's lease that is no longer valid, which logs the loss and lets the daemon count it. Symfony's
+     * destructor skips the release of such a lock.
+     */
+    private function reportLoss(Key $key): void
+    {
+        $lease = $this->leases[$key] ?? null;
+        if ($lease === null) {
+            return;
+        }
+        try {
+            // A process that has a serialized copy of the key may have extended the lock, and still be using it.
+            $tokens = array_column($this->client->inspect($lease->name)->holders, 'token');
+            if (in_array($lease->token, $tokens, true)) {
+                return;
+            }
+            unset($this->leases[$key]);
+            $key->removeState($this->stateKey);
+            $lease->release();
+        } catch (HoldfastException) {
+            // The release throws for the loss, which the caller is about to learn of anyway.
+        }
     }
 
     /** Returns the key's lease, if any. The first use of an unserialized key adopts the lease, which renews it. */

@@ -47,6 +47,7 @@ final class CurlChannel implements Channel
             CURLOPT_SSLCERT => $this->address->file('cert'),
             CURLOPT_SSLKEY => $this->address->file('key'),
             CURLOPT_RETURNTRANSFER => true,
+            CURLOPT_HEADERFUNCTION => static fn ($curl, string $header): int => self::readHeader($exchange, $header),
             CURLOPT_PROXY => '',
             CURLOPT_NOSIGNAL => true,
             CURLOPT_HTTP_VERSION => CURL_HTTP_VERSION_1_1, // a timeout then closes the connection
@@ -88,6 +89,16 @@ final class CurlChannel implements Channel
                 return;
             }
         }
+    }
+
+    /** Returns the number of bytes consumed, as curl requires. */
+    private static function readHeader(Exchange $exchange, string $header): int
+    {
+        if (preg_match('/^Holdfast-Warning:(.*)/i', $header, $match)) {
+            $exchange->warning = trim($match[1]);
+        }
+
+        return strlen($header);
     }
 
     private function finish(\CurlHandle $curl, int $result): void

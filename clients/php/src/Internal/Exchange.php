@@ -16,6 +16,9 @@ final class Exchange
     public readonly float $sent;
     public Response|HoldfastException|null $outcome = null;
 
+    /** The response's header Holdfast-Warning, if any. */
+    public ?string $warning = null;
+
     /** How often the request may have reached the daemon: 0 without a connection, and 2 if curl repeated it. */
     public int $deliveries = 1;
 

@@ -23,11 +23,15 @@ final class Response
     /** Exceeds the depth that json_encode() allows a result, which is nested in the response. */
     private const MAX_DEPTH = 1024;
 
-    /** @param array<string, mixed> $body */
+    /**
+     * @param array<string, mixed> $body
+     * @param ?string $warning The header Holdfast-Warning, if any.
+     */
     public function __construct(
         private readonly array $body,
         public readonly float $sent,
         public readonly float $received,
+        public readonly ?string $warning = null,
     ) {
     }
 
@@ -36,7 +40,7 @@ final class Response
     {
         $body = $status === 204 ? [] : json_decode($text, true, self::MAX_DEPTH, JSON_BIGINT_AS_STRING);
         if (is_array($body) && ($status === 200 || $status === 204)) {
-            return new self($body, $exchange->sent, Time::now());
+            return new self($body, $exchange->sent, Time::now(), $exchange->warning);
         }
 
         $message = "$exchange->daemon responded with status $status";

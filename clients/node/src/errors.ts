@@ -27,15 +27,25 @@ export class LockHeldError extends HoldfastError {
   }
 }
 
-/** No daemon could serve the request. The lock may be free or held. */
+/** The reason for an {@link UnavailableError} that is no outage. Later versions may add others. */
+export type UnavailableCode = "refused" | "full" | "paused" | "denied" | (string & {});
+
+/**
+ * No daemon could serve the request. The lock may be free or held.
+ *
+ * It is no outage if there is a `code`, or if `status` is 429. Other callers may then still be getting locks.
+ */
 export class UnavailableError extends HoldfastError {
   override name = "UnavailableError";
-  /** Whether the store withholds grants, as it does after a restart or failover. */
+  /** Why the daemon declined the request, if it said. */
+  readonly code: UnavailableCode | undefined;
+  /** Whether `code` is `paused`: the store withholds grants, as it does after a restart or failover. */
   readonly paused: boolean;
 
-  constructor(message?: string, details: Details & { paused?: boolean } = {}) {
+  constructor(message?: string, details: Details & { code?: UnavailableCode } = {}) {
     super(message, details);
-    this.paused = details.paused ?? false;
+    this.code = details.code;
+    this.paused = details.code === "paused";
   }
 }
 

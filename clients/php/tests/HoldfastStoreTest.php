@@ -251,7 +251,7 @@ final class HoldfastStoreTest extends TestCase
     public function testBlockingAcquireKeepsItsQueuePositionThroughPausesAndOverload(string $method): void
     {
         $held = new LockHeldException('held', 'rival');
-        $pauses = array_fill(0, 6, new UnavailableException('paused', 503, paused: true));
+        $pauses = array_fill(0, 6, new UnavailableException('paused', 503, reason: 'paused'));
         $overloads = array_fill(0, 6, new UnavailableException('overloaded', 429));
         $client = new ScriptedClient([$held, ...$pauses, ...$overloads, $held], timeout: self::SHORT_TIMEOUT);
         $lock = (new HoldfastLockFactory($client))->createLock($this->name);
@@ -287,7 +287,7 @@ final class HoldfastStoreTest extends TestCase
         return [
             'a long poll that the outage interrupts' => [$held, $down],
             'an earlier outage, and then a holder' => [$down, $held],
-            'an earlier outage, and then a pause' => [$down, new UnavailableException('paused', 503, paused: true)],
+            'an earlier outage, and then a pause' => [$down, new UnavailableException('paused', 503, reason: 'paused')],
         ];
     }
 

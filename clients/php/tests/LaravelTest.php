@@ -424,7 +424,7 @@ final class LaravelTest extends TestCase
      */
     public function testScheduledTaskWaitsForAPauseToEnd(string $restriction): void
     {
-        $pause = new UnavailableException('the store is paused', 503, paused: true);
+        $pause = new UnavailableException('the store is paused', 503, reason: 'paused');
         $client = new ScriptedClient(array_fill(0, 7, $pause));
         $runs = new \ArrayObject();
         $this->runScheduler($restriction, fn () => $runs[] = 'run', $client);

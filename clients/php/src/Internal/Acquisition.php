@@ -87,7 +87,7 @@ final class Acquisition
                     $this->outageStart = INF;
                 }
                 $until = $this->retryDeadline($e);
-                if ($e->full || Time::now() >= $until) {
+                if ($e->reason === 'full' || Time::now() >= $until) {
                     throw $e;
                 }
                 Time::backOff($until);

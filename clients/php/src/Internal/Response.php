@@ -52,9 +52,7 @@ final class Response
                 : new HoldfastException("$message; check that the URL points to holdfastd", $status);
         }
         if ($temporary) {
-            $code = $body['code'] ?? '';
-            $message .= ": {$body['detail']}";
-            throw new UnavailableException($message, $status, paused: $code === 'paused', full: $code === 'full');
+            throw new UnavailableException("$message: {$body['detail']}", $status, reason: $body['code'] ?? null);
         }
         if ($status === 409 && ($body['code'] ?? '') === 'deadlock') {
             throw new DeadlockException($body['detail'], $body['cycle'] ?? []);

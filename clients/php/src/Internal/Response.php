@@ -75,6 +75,12 @@ final class Response
         return $this->body[$field];
     }
 
+    /** Returns a field, or null if it is absent. */
+    public function optional(string $field): mixed
+    {
+        return $this->body[$field] ?? null;
+    }
+
     /** Returns the deadline of the lease that this response describes. */
     public function deadline(): float
     {

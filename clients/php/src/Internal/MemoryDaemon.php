@@ -18,6 +18,16 @@ final class MemoryDaemon implements Channel
 {
     private const POLL_MICROSECONDS = 10_000;
 
+    /** The values of the fields that a request omits. */
+    private const DEFAULTS = [
+        'id' => '',
+        'label' => '',
+        'prefix' => '',
+        'limit' => LockOptions::EXCLUSIVE,
+        'wait_ms' => 0,
+        'at_most_once' => false,
+    ];
+
     /** @var array<string, array<string, mixed>> By owner, which is also the lease ID. */
     private array $holds = [];
 
@@ -31,13 +41,13 @@ final class MemoryDaemon implements Channel
         $this->holds = array_filter($this->holds, fn (array $hold) => self::expiry($hold) > Time::now());
         $this->records = array_filter($this->records, fn (array $record) => $record['until'] > Time::now());
         [$path, $query] = explode('?name=', $exchange->path, 2) + [1 => ''];
-        $request = json_decode($exchange->body ?? '{}', true, 1024);
+        $request = json_decode($exchange->body ?? '{}', true, 1024) + self::DEFAULTS;
         try {
             $body = match ($path) {
                 '/v1/acquire' => $this->acquire($request),
                 '/v1/renew' => $this->renew($request['id'], $request),
                 '/v1/recover' => $this->recover($request),
-                '/v1/release', '/v1/break' => $this->release($request['id'] ?? $request['owner'] ?? '', $request),
+                '/v1/release', '/v1/break' => $this->release($request['owner'] ?? $request['id'], $request),
                 '/v1/lock' => $this->inspect(rawurldecode($query)),
                 '/v1/store' => ['min_ttl_ms' => 1, 'max_ttl_ms' => 86_400_000],
                 '/v1/once/begin' => $this->begin($request),

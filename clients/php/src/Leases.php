@@ -7,7 +7,7 @@ namespace Holdfast;
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockLostException;
 
-/** The locks that Client::acquireAll() has acquired. The methods act like those of Lease, on each lease in turn. */
+/** The locks that Client::acquireAll() has acquired. The methods act like those of Lease, applied to every lease. */
 final class Leases
 {
     /** @param list<Lease> $leases Sorted by name. */

@@ -10,7 +10,10 @@ use Holdfast\Exception\LockLostException;
 /** The locks that Client::acquireAll() has acquired. The methods act like those of Lease, applied to every lease. */
 final class Leases
 {
-    /** @param list<Lease> $leases Sorted by name. */
+    /**
+     * @internal Use Client::acquireAll().
+     * @param list<Lease> $leases Sorted by name.
+     */
     public function __construct(public readonly array $leases)
     {
     }

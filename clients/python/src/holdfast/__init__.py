@@ -23,6 +23,7 @@ from ._errors import (
     SelfDeadlockError,
     UnavailableError,
 )
+from ._events import Event
 from ._lease import BaseLease
 from ._options import JobOptions, LockOptions, OnceOptions
 from ._sync import Client, Lease, Lock
@@ -37,6 +38,7 @@ __all__ = [
     "ConflictError",
     "Contender",
     "DeadlockError",
+    "Event",
     "HeldLock",
     "HeldTooLongError",
     "HoldfastError",

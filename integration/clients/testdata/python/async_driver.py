@@ -111,6 +111,9 @@ class Caller:
     async def logs(self):
         return {"logs": protocol.logs}
 
+    async def events(self):
+        return {"events": protocol.events.copy()}
+
     async def close(self):
         closing = asyncio.create_task(self.client.close())  # it cancels the block that calls it
         await despite_signal(lambda: asyncio.shield(closing))

@@ -1,5 +1,7 @@
 """The parts of the driver protocol (see ../../README.md) that both Python drivers use."""
 
+import asyncio
+import functools
 import json
 import logging
 import os
@@ -61,7 +63,21 @@ def start_reading(dispatch):
     threading.Thread(target=read, daemon=True).start()
 
 
-def open_client(real_type, fake_type, fake=False, ca_file=None, cert_file=None, key_file=None, **options):
+events = []  # of the latest client
+
+
+def record_event(events, event):
+    kinds = ERROR_KINDS | {asyncio.CancelledError: "canceled", type(None): ""}
+    fields = {"type": event.type, "name": event.name, "token": str(event.token), "duration_ms": event.duration * 1000}
+    events.append(fields | {"error": kinds[type(event.error)]})
+    raise WorkError("from the hook")
+
+
+def open_client(real_type, fake_type, fake=False, hook=False, ca_file=None, cert_file=None, key_file=None, **options):
+    global events
+    events = []
+    if hook:
+        options["on_event"] = functools.partial(record_event, events)
     if ca_file:
         options["ssl"] = ssl.create_default_context(cafile=ca_file)
     if cert_file:

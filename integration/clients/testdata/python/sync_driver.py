@@ -1,3 +1,4 @@
+import ctypes
 import queue
 import signal
 import sys
@@ -7,6 +8,16 @@ import protocol
 
 import holdfast
 from holdfast.testing import FakeClient
+
+
+def interrupt_after(seconds):
+    """Raise KeyboardInterrupt in the calling thread later, as Ctrl-C would."""
+    if threading.current_thread() is threading.main_thread():
+        signal.setitimer(signal.ITIMER_REAL, seconds)
+        return
+    # Signals reach only the main thread. This takes effect once the thread's current system call has returned.
+    args = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(KeyboardInterrupt)
+    threading.Timer(seconds, ctypes.pythonapi.PyThreadState_SetAsyncExc, args).start()
 
 
 class Caller:
@@ -45,7 +56,7 @@ class Caller:
 
     def acquire(self, name=None, names=None, cancel_after=None, **options):
         if cancel_after:
-            signal.setitimer(signal.ITIMER_REAL, cancel_after)
+            interrupt_after(cancel_after)
         return self.push(self.client.acquire_all(names, **options) if names else self.client.acquire(name, **options))
 
     def try_acquire(self, **options):
@@ -98,6 +109,9 @@ class Caller:
 
     def logs(self):
         return {"logs": protocol.logs}
+
+    def events(self):
+        return {"events": protocol.events.copy()}
 
     def close(self):
         self.client.close()

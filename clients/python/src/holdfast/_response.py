@@ -12,6 +12,7 @@ class Response(NamedTuple):
     status: int
     content_type: str
     content: bytes
+    warning: str = ""  # the header Holdfast-Warning
 
 
 class InvalidResponse(Exception):
@@ -84,4 +85,5 @@ class ResponseReader:
 
     def _assemble(self) -> Response:
         content_type = self._headers.get(b"content-type", b"").decode("latin-1").partition(";")[0]
-        return Response(self._status, content_type.strip(), b"".join(self._content))
+        warning = self._headers.get(b"holdfast-warning", b"").decode(errors="replace")
+        return Response(self._status, content_type.strip(), b"".join(self._content), warning)

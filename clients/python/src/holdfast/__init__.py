@@ -8,7 +8,7 @@ Use Client in blocking code and AsyncClient with asyncio. The module holdfast.te
 """
 
 from ._async import AsyncClient, AsyncLease, AsyncLock
-from ._base import Contender, LockInfo
+from ._base import Contender, LockInfo, Pause
 from ._caller import current_lease, without_leases
 from ._errors import (
     ClosedError,
@@ -51,6 +51,7 @@ __all__ = [
     "LockOptions",
     "NoEffectError",
     "OnceOptions",
+    "Pause",
     "SelfDeadlockError",
     "UnavailableError",
     "current_lease",

@@ -97,7 +97,7 @@ class Caller:
 
     async def inspect(self, name):
         lock = await self.client.inspect(name)
-        return protocol.lock_reply(lock.holders, lock.waiters)
+        return protocol.lock_reply(lock.holders, lock.waiters, lock.paused)
 
     async def leader(self, name):
         return protocol.lock_reply([await self.client.leader(name)])

@@ -104,15 +104,22 @@ def lease_reply(lease):
     return {"token": str(lease.leases[0].token)}
 
 
-def lock_reply(holders, waiters=()):
+def lock_reply(holders, waiters=(), paused=None):
     def describe(contenders):
         return [
-            {"owner": each.owner, "label": each.label, "token": str(each.token), "age_ms": round(each.age * 1000)}
+            {
+                "owner": each.owner,
+                "label": each.label,
+                "token": str(each.token),
+                "age_ms": round(each.age * 1000),
+                "released": each.released,
+            }
             for each in contenders
             if each
         ]
 
-    return {"holders": describe(holders), "waiters": describe(waiters)}
+    pause = paused and {"reason": paused.reason, "remaining_ms": round((paused.remaining or 0) * 1000)}
+    return {"holders": describe(holders), "waiters": describe(waiters), "paused": pause}
 
 
 _thrown = []

@@ -96,7 +96,7 @@ class Caller:
 
     def inspect(self, name):
         lock = self.client.inspect(name)
-        return protocol.lock_reply(lock.holders, lock.waiters)
+        return protocol.lock_reply(lock.holders, lock.waiters, lock.paused)
 
     def leader(self, name):
         return protocol.lock_reply([self.client.leader(name)])

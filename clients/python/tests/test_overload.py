@@ -11,7 +11,7 @@ import holdfast
 from holdfast import _session, _transport
 from holdfast._response import Response
 from holdfast._transport import MAX_REQUESTS
-from holdfast.testing import AsyncFakeClient
+from holdfast.testing import AsyncFakeClient, FakeClient
 
 FINISH = "/v1/once/finish"
 
@@ -87,8 +87,9 @@ async def test_call_queues_for_its_wait_or_the_timeout(wait, timeout):
     burst = Burst(timeout)
     await burst.start()
     start = time.monotonic()
-    with pytest.raises(holdfast.UnavailableError, match="max_conns"):
+    with pytest.raises(holdfast.UnavailableError, match="max_conns") as raised:
         await burst.client.acquire("late", wait=wait)
+    assert raised.value.code == "refused"
     assert time.monotonic() - start > 0.29
 
 
@@ -190,6 +191,19 @@ async def test_refused_finishes_make_room_for_a_release():
     for _ in runs:
         answer.release()
     await asyncio.gather(*runs)
+
+
+def test_refusal_is_not_hidden_by_a_later_failure():
+    locks = FakeClient()
+    problems = [b'{"code":"refused"}']
+
+    async def request(*_, **__):
+        return Response(503, "application/problem+json", problems.pop() if problems else b"{}")
+
+    locks._daemon.request = request
+    with pytest.raises(holdfast.UnavailableError) as raised:
+        locks.acquire("a", wait=0)
+    assert raised.value.code == "refused"
 
 
 def test_exit_waits_for_canceled_finish():

@@ -25,14 +25,23 @@ class LockHeldError(HoldfastError):
 class UnavailableError(HoldfastError):
     """No daemon could serve the request. The lock may be free or held.
 
-    `paused` is true if the store withholds grants, as it does after a restart or failover.
+    If there is a `code`, or `status` is 429, this is a refusal and not an outage. Other callers may still be getting
+    locks, so never proceed without the lock. `code` is None or one of these, to which a later release may add:
+
+    - "refused": the store, the daemon or the client's own queue declines the request for now.
+    - "full": the store has no room for new results of `once`.
+    - "paused": the store withholds grants, as it does after a restart or failover.
+    - "denied": the store rejects the daemon's credentials.
     """
 
-    _full = False  # there is no room for another idempotency record, which a retry would not change
-
-    def __init__(self, message: str = "", status: int | None = None, paused: bool = False) -> None:
+    def __init__(self, message: str = "", status: int | None = None, code: str | None = None) -> None:
         super().__init__(message, status)
-        self.paused = paused
+        self.code = code
+
+    @property
+    def paused(self) -> bool:
+        """Whether `code` is "paused"."""
+        return self.code == "paused"
 
 
 class LockLostError(HoldfastError):

@@ -5,6 +5,9 @@ Use Client in blocking code and AsyncClient with asyncio. The module holdfast.te
     locks = holdfast.Client("holdfast://127.0.0.1:4653")
     with locks.lock("orders/42", wait=10) as lease:
         save(order, fencing_token=lease.token)
+
+The API consists of the names in `__all__`, here and in holdfast.testing and holdfast.otel. Modules and members whose
+names begin with an underscore are internal, and so are the constructors of leases and locks.
 """
 
 from ._async import AsyncClient, AsyncLease, AsyncLock

@@ -79,7 +79,7 @@ class Timers:
             run(BLOCKING.wait([self._wake], self._wake_at - now()))
 
     def _call_due(self) -> bool:
-        """Call the functions that are due, and plan the next wake-up. Return False if the thread must end instead."""
+        """Call the functions that are due, and schedule the next wake-up. Return False if the thread must end."""
         with self._mutex:
             if not self._due:
                 self._running = False

@@ -418,3 +418,34 @@ def test_second_release_of_a_job_is_a_cleanup():
     releases = record_releases(locks)
     assert locks.run_job("a", lambda lease: lease.release(), hold_at_least=60)
     assert releases == [False, True]
+
+
+@pytest.mark.parametrize("answered", [True, False])
+def test_release_waits_briefly_for_a_renewal_in_flight(monkeypatch, answered):
+    """If the release overtook the renewal, the daemon would count a loss."""
+    monkeypatch.setattr(holdfast._hold, "MAX_RENEWAL_WAIT", 3600 if answered else 0.01)
+    locks = AsyncFakeClient()
+    serve = locks._daemon.request
+    sent = threading.Event()
+    arrived = threading.Event()
+    served = []
+
+    async def request(budget, endpoint, path, body, *, urgent):
+        if path == "/v1/renew":
+            sent.set()
+            arrived.wait(TIMEOUT)
+        served.append(path)
+        return await serve(budget, endpoint, path, body, urgent=urgent)
+
+    async def main():
+        lease = await locks.acquire("a", ttl=3600)
+        locks._daemon.request = request
+        locks._session.renewals.submit(lease._claims[0].hold._renew)
+        assert sent.wait(TIMEOUT)
+        if answered:
+            asyncio.get_running_loop().call_soon(arrived.set)  # once the release has to wait
+        await lease.release()
+        assert served == (["/v1/renew", "/v1/release"] if answered else ["/v1/release"])
+        arrived.set()
+
+    asyncio.run(main())

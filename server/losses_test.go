@@ -58,6 +58,13 @@ func TestEachLossIsCountedOnce(t *testing.T) {
 		d.post(200, "/v1/once/begin", `{"key":"k"}`)
 		d.post(410, "/v1/once/finish", `{"id":%q,"result":1}`, run.ID)
 	})
+	wantLosses(t, "renewal that its caller gives up in order to release", 0, func(t *testing.T, d *daemon) {
+		lease := d.post(200, "/v1/acquire", `{"name":"a"}`)
+		d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
+		disconnected, cancel := context.WithCancel(t.Context())
+		cancel()
+		d.send(disconnected, "/v1/renew", `{"id":"`+lease.ID+`"}`)
+	})
 	for _, outcome := range []string{`"result":1`, `"no_effect":true`} {
 		wantLosses(t, "renewal that its own finish overtakes", 0, func(_ *testing.T, d *daemon) {
 			run := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run

@@ -37,7 +37,7 @@ export type UnavailableCode = "refused" | "full" | "paused" | "denied" | (string
  */
 export class UnavailableError extends HoldfastError {
   override name = "UnavailableError";
-  /** Why the daemon declined the request, if it said. */
+  /** Why the daemon or the client's own queue declined the request, if that is known. */
   readonly code: UnavailableCode | undefined;
   /** Whether `code` is `paused`: the store withholds grants, as it does after a restart or failover. */
   readonly paused: boolean;

@@ -17,7 +17,7 @@ public final class FakeClient extends HoldfastClient {
     this(builder());
   }
 
-  /** Creates a client with the builder's prefix, label, logger and codec. */
+  /** Creates a client with the builder's prefix, label, logger, listeners and codec. */
   public FakeClient(Builder builder) {
     this(builder, new MemoryDaemon());
   }
@@ -32,10 +32,12 @@ public final class FakeClient extends HoldfastClient {
    * election's lock is "leader/" + name, and an idempotency key's is "once/" + key.
    */
   public void lose(String name) {
+    Runnable reportEvents;
     // The monitor keeps a waiter from being granted the lock in between, and losing it too.
     synchronized (daemon) {
       daemon.removeHolders(prefix() + name);
-      loseLeases(name);
+      reportEvents = loseLeases(name);
     }
+    reportEvents.run();
   }
 }

@@ -97,7 +97,7 @@ final class Call implements AutoCloseable {
 
   /** Applies the daemon's rules to a key that this transaction has used but not yet recorded. */
   private IdempotentRun continueFrom(Call earlier) {
-    if (!Arrays.equals(payload, earlier.payload)) {
+    if (payload != null && earlier.payload != null && !Arrays.equals(payload, earlier.payload)) {
       throw conflict("was used with another payload", "mismatch");
     }
     if (earlier.unencodable != null) {

@@ -12,8 +12,14 @@ interface Endpoint {
   /** How soon an urgent request looks for a connection again, if it could not open one. */
   long NO_SOCKET_RETRY_MILLIS = 50;
 
-  /** A response of any status. A problem is an error that the daemon itself has described. */
-  record Reply(int status, boolean isProblem, String body) {}
+  /** The header in which a release says that its job's run could not be recorded. */
+  String WARNING_HEADER = "Holdfast-Warning";
+
+  /**
+   * A response of any status. A problem is an error that the daemon itself has described. The
+   * warning is the value of {@link #WARNING_HEADER}, or empty.
+   */
+  record Reply(int status, boolean isProblem, String body, String warning) {}
 
   /**
    * Starts a POST, or a GET if the body is null, without blocking. Completing the result

@@ -78,6 +78,18 @@ final class PrivateDaemon {
     return failedToStart() ? Time.now() >= restartAt : ready.join().isClosed();
   }
 
+  /** Blocks until a daemon that did start has exited, and describes how it ended. */
+  String awaitEnding() {
+    int status = Threads.uninterruptibly(process.join()::waitFor);
+    if (status == 0) {
+      return "it was told to exit, or its socket was removed";
+    }
+    // This is how the JDK reports a signal.
+    return status > 128
+        ? "it was killed by signal " + (status - 128)
+        : "it exited with status " + status;
+  }
+
   /** Makes the daemon exit, even if it is still starting. It does not block. */
   void stop() {
     ready.thenAccept(UnixConnections::close);

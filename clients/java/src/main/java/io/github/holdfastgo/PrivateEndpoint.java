@@ -1,6 +1,7 @@
 package io.github.holdfastgo;
 
 import com.google.gson.JsonObject;
+import java.lang.System.Logger.Level;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -11,17 +12,23 @@ import java.util.concurrent.CompletableFuture;
  * or a run that has yet to report its outcome.
  */
 final class PrivateEndpoint implements Endpoint {
+  /** Keeps a daemon that crashes again and again from flooding the log. */
+  private static final long WARNING_INTERVAL_MILLIS = 60_000;
+
   // Both are by the store's URL. LOCK guards them, and the mutable fields of every instance.
   private static final Map<String, Integer> USERS = new HashMap<>();
   private static final Map<String, PrivateDaemon> DAEMONS = new HashMap<>();
   private static final Object LOCK = new Object();
 
   private final String store;
+  private final System.Logger log;
+  private long nextWarningAt = Long.MIN_VALUE;
   private boolean closed;
   private PrivateDaemon stopped; // the daemon that this client's close has ended, if any
 
-  PrivateEndpoint(String store) {
+  PrivateEndpoint(String store, System.Logger log) {
     this.store = store;
+    this.log = log;
     retain(); // until the client is closed
   }
 
@@ -50,10 +57,24 @@ final class PrivateEndpoint implements Endpoint {
       if (closed) {
         return null;
       }
+      // The callers have already been given the error of a failed start.
+      if (daemon != null && !daemon.failedToStart()) {
+        warnOfReplacement(daemon);
+      }
       daemon = new PrivateDaemon(store); // leases are in the store, so any daemon can renew them
       DAEMONS.put(store, daemon);
       return daemon;
     }
+  }
+
+  /** Logs in the background, because the old daemon may still be exiting. */
+  private void warnOfReplacement(PrivateDaemon old) {
+    if (Time.now() < nextWarningAt) {
+      return;
+    }
+    nextWarningAt = Time.now() + WARNING_INTERVAL_MILLIS;
+    Threads.WORKERS.execute(
+        () -> log.log(Level.WARNING, "replacing the private daemon: " + old.awaitEnding()));
   }
 
   @Override

@@ -38,6 +38,9 @@ record Response(JsonObject body, long sent, long received) {
     if (body == null) {
       throw failure(url, reply);
     }
+    if (!reply.warning().isEmpty()) {
+      body.addProperty("warning", reply.warning()); // where a response with a body has its own
+    }
     return new Response(body, sent, Time.now());
   }
 

@@ -35,6 +35,7 @@ final class UnixRequest extends CompletableFuture<Reply> {
   private int length = UNTIL_CLOSED;
   private boolean isProblem;
   private boolean keepAlive;
+  private String warning;
 
   /** Encodes a POST, or a GET if the body is null. */
   UnixRequest(String path, JsonObject json) {
@@ -81,6 +82,7 @@ final class UnixRequest extends CompletableFuture<Reply> {
     status = Integer.parseInt(text.split(" ", 3)[1]);
     isProblem = field(text, "Content-Type").startsWith("application/problem+json");
     keepAlive = field(text, "Connection").equals("keep-alive");
+    warning = field(text, Endpoint.WARNING_HEADER);
     String declared = status == 204 ? "0" : field(text, "Content-Length");
     length = declared.isEmpty() ? UNTIL_CLOSED : Integer.parseInt(declared);
   }
@@ -97,6 +99,6 @@ final class UnixRequest extends CompletableFuture<Reply> {
   }
 
   private Reply reply() {
-    return new Reply(status, isProblem, body.toString(UTF_8));
+    return new Reply(status, isProblem, body.toString(UTF_8), warning);
   }
 }

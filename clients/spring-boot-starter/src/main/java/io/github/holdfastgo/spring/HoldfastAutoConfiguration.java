@@ -1,8 +1,10 @@
 package io.github.holdfastgo.spring;
 
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.LockListener;
 import io.github.holdfastgo.LockOptions;
 import io.github.holdfastgo.shedlock.HoldfastLockProvider;
+import io.micrometer.core.instrument.MeterRegistry;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.config.AopConfigUtils;
@@ -33,6 +35,9 @@ import org.springframework.util.StringUtils;
  * health indicator, a ShedLock provider and a Spring Integration lock registry if their libraries
  * are present. The application's own bean replaces any of these. Startup contacts no daemon.
  *
+ * <p>The client that it provides reports its events to each {@link LockListener} bean. If there is
+ * a Micrometer registry, every client bean reports metrics to that.
+ *
  * <p>When the context ends, it closes each client after the application's beans, unless the
  * client's bean names a destroy method.
  */
@@ -48,7 +53,10 @@ public final class HoldfastAutoConfiguration {
 
   @Bean
   @ConditionalOnMissingBean
-  HoldfastClient holdfastClient(HoldfastProperties properties, ObjectProvider<SslBundles> bundles) {
+  HoldfastClient holdfastClient(
+      HoldfastProperties properties,
+      ObjectProvider<SslBundles> bundles,
+      ObjectProvider<LockListener> listeners) {
     var builder = HoldfastClient.builder();
     // Spring splits a value at its commas, even those between the hosts of one URL.
     String urls = StringUtils.collectionToCommaDelimitedString(properties.urls());
@@ -73,6 +81,7 @@ public final class HoldfastAutoConfiguration {
     if (properties.timeout() != null) {
       builder.timeout(properties.timeout());
     }
+    listeners.orderedStream().forEach(builder::onEvent);
     return builder.build();
   }
 
@@ -122,6 +131,17 @@ public final class HoldfastAutoConfiguration {
           health.up();
         }
       };
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(MeterRegistry.class)
+  static class MetricsConfiguration {
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static MetricsPostProcessor holdfastMetricsPostProcessor(
+        ObjectProvider<MeterRegistry> registries) {
+      return new MetricsPostProcessor(registries);
     }
   }
 

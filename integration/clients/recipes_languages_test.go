@@ -100,6 +100,12 @@ import org.springframework.scheduling.annotation.*;
 import org.springframework.stereotype.Component;
 `
 
+// javaReadmeImports begins the file for the examples on the clients' pages that become part of the application.
+const javaReadmeImports = `package recipes;
+import io.github.holdfastgo.*;
+import io.prometheus.metrics.core.metrics.*;
+`
+
 // saveJavaRecipes creates a Maven module, which TestSpring builds together with the starter.
 func saveJavaRecipes(t *testing.T, dir string) {
 	t.Helper()
@@ -123,6 +129,8 @@ func saveJavaRecipes(t *testing.T, dir string) {
 
 	example := shedLockImports + firstExample(t, "java", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
+	example = javaReadmeImports + firstExample(t, "java", "Metrics and events")
+	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/recipes/Examples.java"), []byte(example), 0o644))
 }
 
 // firstExample returns the first code block after a heading in a client's README.
@@ -143,6 +151,7 @@ func testJavaRecipes(t *testing.T, dir string) {
 	a.env = append(a.env, "HOLDFAST_STORE=", "DB_PASSWORD=unused")
 	a.startWebServers(t, 2, testserver.All.Java("-jar", "target/recipes.jar",
 		"--server.address=127.0.0.1", "--server.port=$PORT", "--holdfast.timeout=1m").Args...)
+	t.Run("Prometheus", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/losses")(http.StatusOK, "0.0, then 1.0") })
 	t.Run("Reactor", func(t *testing.T) { a.abandonsLock(t, "/reactor") })
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
 	a.test(t)

@@ -1,6 +1,9 @@
 package recipes;
 
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.testing.FakeClient;
+import io.prometheus.metrics.model.registry.PrometheusRegistry;
+import io.prometheus.metrics.model.snapshots.CounterSnapshot;
 import java.time.Duration;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.SpringApplication;
@@ -16,6 +19,22 @@ public class Application {
 
   public static void main(String[] args) {
     SpringApplication.run(Application.class, args);
+  }
+
+  /** Returns the count of the recipe for Prometheus, before and after a loss. */
+  @PostMapping("/losses")
+  String losses() throws InterruptedException {
+    var fake = new FakeClient(HoldfastClient.builder().onEvent(new LockMetrics()));
+    double before = countLosses();
+    fake.acquire("orders/42");
+    fake.lose("orders/42");
+    return before + ", then " + countLosses();
+  }
+
+  private static double countLosses() {
+    var metrics =
+        PrometheusRegistry.defaultRegistry.scrape(name -> name.startsWith("holdfast_lost"));
+    return ((CounterSnapshot) metrics.get(0)).getDataPoints().get(0).getValue();
   }
 
   /** Gives up on a lock, whether it is still waiting or already working. */

@@ -1,6 +1,13 @@
 package io.github.holdfastgo;
 
-/** No daemon could serve the request. The lock may be free or held. */
+import java.util.Optional;
+
+/**
+ * No daemon could serve the request. The lock may be free or held.
+ *
+ * <p>It shows an outage only if it has no {@link #code} and its {@link #status} is not 429.
+ * Otherwise the request was refused, and other callers may still be getting locks.
+ */
 public final class UnavailableException extends HoldfastException {
   private static final long serialVersionUID = 1;
 
@@ -20,6 +27,20 @@ public final class UnavailableException extends HoldfastException {
   UnavailableException(int status, String message, String code) {
     super(message, status, null);
     this.code = code;
+  }
+
+  /**
+   * Returns why the daemon refused the request, if it said so: "refused" (it or the store declines
+   * for now), "full" (there is no room for a result), "paused" (see {@link #isPaused}) or "denied"
+   * (the store rejects the daemon's credentials). A later release may add codes.
+   */
+  public Optional<String> code() {
+    return Optional.ofNullable(code);
+  }
+
+  /** Reports whether a daemon has declined the request, as opposed to an outage. */
+  boolean isRefusal() {
+    return code != null || status() == 429;
   }
 
   /** Reports whether the daemon refused the request because the caller has reached a limit. */

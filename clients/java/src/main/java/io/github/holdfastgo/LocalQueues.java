@@ -35,7 +35,9 @@ final class LocalQueues {
     return queues.entrySet().stream()
         .filter(queue -> queue.getKey().name().equals(name))
         .flatMap(queue -> queue.getValue().stream().skip(1))
-        .map(place -> new Contender("", place.label, 0, Duration.ofMillis(now - place.arrived)))
+        .map(
+            place ->
+                new Contender("", place.label, 0, Duration.ofMillis(now - place.arrived), false))
         .toList();
   }
 

@@ -73,8 +73,7 @@ class FinisherTest {
   /** Returns each run's failure, or null. The function responds to the finish of the given key. */
   private static List<Throwable> finishTogether(
       HoldfastClient.Builder builder, Function<String, JsonObject> onFinish) throws Exception {
-    try (var client =
-        new HoldfastClient(builder, (path, body) -> respond(path, body, onFinish)) {}) {
+    try (var client = new StubClient(builder, (path, body) -> respond(path, body, onFinish))) {
       var runs = new ArrayList<IdempotentRun>();
       for (int i = 0; i < RUNS; i++) {
         runs.add(client.begin("run " + i, OnceOptions.defaults()));

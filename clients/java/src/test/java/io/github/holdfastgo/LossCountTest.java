@@ -18,7 +18,7 @@ class LossCountTest {
   private final BlockingQueue<Boolean> cleanups = new LinkedBlockingQueue<>(); // one per release
   private final Queue<Integer> releaseFailures = new ConcurrentLinkedQueue<>();
   private final HoldfastClient client =
-      new HoldfastClient(HoldfastClient.builder().logger(new RecordingLogger()), this::respond) {};
+      new StubClient(HoldfastClient.builder().logger(new RecordingLogger()), this::respond);
 
   private JsonObject respond(String path, JsonObject request) {
     var response = new JsonObject();

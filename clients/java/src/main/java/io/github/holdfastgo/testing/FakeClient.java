@@ -36,7 +36,7 @@ public final class FakeClient extends HoldfastClient {
     // The monitor keeps a waiter from being granted the lock in between, and losing it too.
     synchronized (daemon) {
       daemon.removeHolders(prefix() + name);
-      reportEvents = loseLeases(name);
+      reportEvents = internalLoseLeases(name);
     }
     reportEvents.run();
   }

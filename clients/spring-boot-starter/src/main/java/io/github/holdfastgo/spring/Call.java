@@ -149,7 +149,7 @@ final class Call implements AutoCloseable {
       returned = true;
       return value;
     } catch (NoEffectException e) {
-      boolean isOwn = run != null && run.claim(e);
+      boolean isOwn = run != null && run.internalClaim(e);
       if (isOwn) {
         withdrawRun();
       }

@@ -6,7 +6,7 @@ import org.springframework.boot.context.properties.ConfigurationProperties;
 
 /**
  * The properties under {@code holdfast}. Each is null unless it is set, which selects the client's
- * default.
+ * default. The record's constructor is internal, and changes whenever a property is added.
  *
  * @param urls URL of the store, such as redis://HOST, which needs Unix and holdfastd on the PATH.
  *     Or else the daemons to use, as one holdfast[s]:// URL or a list of http[s]:// URLs. Defaults

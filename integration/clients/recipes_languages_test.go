@@ -104,6 +104,10 @@ import org.springframework.stereotype.Component;
 const javaReadmeImports = `package recipes;
 import io.github.holdfastgo.*;
 import io.prometheus.metrics.core.metrics.*;
+import java.lang.reflect.Type;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.stereotype.Component;
+import tools.jackson.databind.ObjectMapper;
 `
 
 // saveJavaRecipes creates a Maven module, which TestSpring builds together with the starter.
@@ -129,7 +133,8 @@ func saveJavaRecipes(t *testing.T, dir string) {
 
 	example := shedLockImports + firstExample(t, "java", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
-	example = javaReadmeImports + firstExample(t, "java", "Metrics and events")
+	example = javaReadmeImports + firstExample(t, "java", "Metrics and events") +
+		firstExample(t, "spring-boot-starter", "Encode results with Jackson")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/recipes/Examples.java"), []byte(example), 0o644))
 }
 
@@ -152,6 +157,11 @@ func testJavaRecipes(t *testing.T, dir string) {
 	a.startWebServers(t, 2, testserver.All.Java("-jar", "target/recipes.jar",
 		"--server.address=127.0.0.1", "--server.port=$PORT", "--holdfast.timeout=1m").Args...)
 	t.Run("Prometheus", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/losses")(http.StatusOK, "0.0, then 1.0") })
+	t.Run("Jackson", func(t *testing.T) {
+		for process := range 2 { // the second replays the result
+			a.send(t, process, http.MethodPost, "/payments")(http.StatusOK, "[Card[at=1970-01-01T00:00:00Z]]")
+		}
+	})
 	t.Run("Reactor", func(t *testing.T) { a.abandonsLock(t, "/reactor") })
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
 	a.test(t)

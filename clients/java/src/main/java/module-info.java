@@ -1,7 +1,7 @@
 /** Distributed locks and idempotent execution; see {@link io.github.holdfastgo.HoldfastClient}. */
 module io.github.holdfastgo {
   requires java.net.http;
-  requires transitive com.google.gson;
+  requires com.google.gson;
   requires static net.javacrumbs.shedlock.core; // if transitive, every user would need it
 
   exports io.github.holdfastgo;

@@ -180,7 +180,7 @@ final class Call implements AutoCloseable {
   private Object keep(Object value) {
     ResultType type = method.once.result();
     try {
-      run.setResult(type.unwrap(value));
+      run.setResult(type.unwrap(value), type.stored());
       unencodable = null;
     } catch (ConflictException e) {
       unencodable = type.unwrap(value);

@@ -10,8 +10,8 @@ import java.lang.annotation.Target;
 
 /**
  * Runs a bean's method once per key, and returns the stored result to later callers. A call blocks
- * while another is running the same key. The client's Gson encodes the result, and every call, the
- * first included, returns a decoded copy.
+ * while another is running the same key. The client's {@link io.github.holdfastgo.ResultCodec}
+ * encodes the result, and every call, the first included, returns a decoded copy.
  *
  * <p>The result is recorded after the method's transaction commits, even if the caller began that
  * transaction. A rollback leaves the key free to run again. In any other case where the method

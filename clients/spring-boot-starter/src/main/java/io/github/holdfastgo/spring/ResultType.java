@@ -11,8 +11,8 @@ import org.springframework.core.ResolvableType;
 import org.springframework.util.ClassUtils;
 
 /**
- * The return type of an idempotent method. Gson cannot encode an Optional, so its content is stored
- * instead.
+ * The return type of an idempotent method. The default codec cannot encode an Optional, so its
+ * content is stored instead.
  */
 record ResultType(Type stored, boolean optional) {
   /** Throws IllegalArgumentException if a stored result could not be decoded as the method's. */

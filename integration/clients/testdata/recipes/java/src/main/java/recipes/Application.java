@@ -16,9 +16,15 @@ import reactor.core.publisher.Mono;
 @RestController
 public class Application {
   @Autowired HoldfastClient locks;
+  @Autowired Payments payments;
 
   public static void main(String[] args) {
     SpringApplication.run(Application.class, args);
+  }
+
+  @PostMapping("/payments")
+  String pay() {
+    return payments.pay().toString();
   }
 
   /** Returns the count of the recipe for Prometheus, before and after a loss. */

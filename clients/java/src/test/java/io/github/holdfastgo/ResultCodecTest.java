@@ -1,0 +1,114 @@
+package io.github.holdfastgo;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import com.google.gson.Gson;
+import io.github.holdfastgo.testing.FakeClient;
+import java.lang.reflect.Type;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.LocalDate;
+import java.time.LocalDateTime;
+import java.time.LocalTime;
+import java.time.MonthDay;
+import java.time.OffsetDateTime;
+import java.time.OffsetTime;
+import java.time.Period;
+import java.time.Year;
+import java.time.YearMonth;
+import java.time.ZoneId;
+import java.time.ZoneOffset;
+import java.time.ZonedDateTime;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+class ResultCodecTest {
+  /** Takes each result for its own JSON text. */
+  private static final class Verbatim implements ResultCodec {
+    @Override
+    public String encode(Object value, Type type) {
+      return (String) value;
+    }
+
+    @Override
+    public Object decode(String json, Type type) {
+      return json;
+    }
+  }
+
+  private final HoldfastClient plain = new FakeClient();
+  private final HoldfastClient verbatim =
+      new FakeClient(HoldfastClient.builder().codec(new Verbatim()));
+
+  @Test
+  void timesAreStoredAsIsoText() {
+    var texts = new HashMap<Object, String>();
+    texts.put(Instant.EPOCH, "1970-01-01T00:00:00Z");
+    texts.put(LocalDate.of(2026, 3, 1), "2026-03-01");
+    texts.put(LocalTime.NOON, "12:00:00");
+    texts.put(LocalDateTime.parse("2026-03-01T12:00"), "2026-03-01T12:00:00");
+    texts.put(OffsetTime.parse("12:00+01:00"), "12:00:00+01:00");
+    texts.put(OffsetDateTime.parse("2026-03-01T12:00+01:00"), "2026-03-01T12:00:00+01:00");
+    texts.put(ZonedDateTime.parse("2026-03-01T12:00Z[UTC]"), "2026-03-01T12:00:00Z[UTC]");
+    texts.put(Year.of(2026), "2026");
+    texts.put(YearMonth.of(2026, 3), "2026-03");
+    texts.put(MonthDay.of(3, 1), "--03-01");
+    texts.put(Duration.ofSeconds(90), "PT1M30S");
+    texts.put(Period.ofDays(2), "P2D");
+    texts.put(ZoneId.of("Europe/Paris"), "Europe/Paris");
+    texts.put(ZoneOffset.ofHours(1), "+01:00");
+    texts.forEach(
+        (value, text) -> {
+          String json = GsonCodec.INSTANCE.encode(value, value.getClass());
+          assertThat(json).isEqualTo('"' + text + '"');
+          assertThat(GsonCodec.INSTANCE.decode(json, value.getClass())).isEqualTo(value);
+        });
+  }
+
+  @Test
+  void timesFromOtherEncodersAreDecoded() {
+    for (String json : List.of("\"1970-01-01T01:00:00+01:00\"", new Gson().toJson(Instant.EPOCH))) {
+      assertThat(GsonCodec.INSTANCE.decode(json, Instant.class)).isEqualTo(Instant.EPOCH);
+    }
+  }
+
+  @Test
+  void genericResultIsReplayed() throws Exception {
+    var type = new TypeRef<Map<LocalDate, List<Long>>>() {};
+    var result = Map.of(LocalDate.EPOCH, List.of(Long.MAX_VALUE));
+    assertThat(plain.once("k", type, OnceOptions.defaults(), lease -> result)).isEqualTo(result);
+    assertThat(plain.once("k", type, OnceOptions.defaults(), lease -> fail())).isEqualTo(result);
+  }
+
+  @Test
+  void resultOfAnotherTypeIsAnError() throws Exception {
+    plain.once("k", String.class, lease -> "paid");
+    var e = assertThrows(HoldfastException.class, () -> plain.once("k", Long.class, lease -> 1L));
+    assertThat(e).hasMessageContaining("cannot decode the result as java.lang.Long");
+  }
+
+  @Test
+  void resultIsEncodedOnlyOnce() throws Exception {
+    String json = "{\"total\":0.10,\"count\":0,\"note\":null}";
+    try (IdempotentRun run = verbatim.begin("k", OnceOptions.defaults())) {
+      run.setResult(json);
+      run.finish();
+    }
+    assertThat(verbatim.once("k", String.class, lease -> fail())).isEqualTo(json);
+  }
+
+  @Test
+  void textThatIsNotJsonIsUnencodable() {
+    for (String text : List.of("", "paid", "NaN", "{a:1}", "1 2")) {
+      var e =
+          assertThrows(
+              ConflictException.class,
+              () -> verbatim.once("k" + text, String.class, lease -> text));
+      assertThat(e.code()).isEqualTo("unencodable");
+    }
+  }
+}

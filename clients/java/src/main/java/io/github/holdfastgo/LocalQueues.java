@@ -25,7 +25,7 @@ final class LocalQueues {
   synchronized Place join(String name, int limit, String label) {
     var place = new Place(new Key(name, limit), label);
     queues.computeIfAbsent(place.key, key -> new LinkedHashSet<>()).add(place);
-    first(place.key).turn.countDown();
+    first(place.key).atFront.countDown();
     return place;
   }
 
@@ -49,7 +49,7 @@ final class LocalQueues {
     private final Key key;
     private final String label;
     private final long arrived = Time.now();
-    private final CountDownLatch turn = new CountDownLatch(1);
+    private final CountDownLatch atFront = new CountDownLatch(1);
     private volatile HoldfastException failure;
 
     private Place(Key key, String label) {
@@ -58,8 +58,8 @@ final class LocalQueues {
     }
 
     /** Blocks until this place is the first or the deadline passes, and reports which. */
-    boolean awaitTurn(long deadline) throws InterruptedException {
-      return turn.await(Time.until(deadline), MILLISECONDS);
+    boolean awaitFront(long deadline) throws InterruptedException {
+      return atFront.await(Time.until(deadline), MILLISECONDS);
     }
 
     /** Records why the latest request from this place did not get the lock. */
@@ -81,7 +81,7 @@ final class LocalQueues {
         if (queue.isEmpty()) {
           queues.remove(key);
         } else {
-          first(key).turn.countDown();
+          first(key).atFront.countDown();
         }
       }
     }

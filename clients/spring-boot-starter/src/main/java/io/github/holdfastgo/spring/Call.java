@@ -291,7 +291,7 @@ final class Call implements AutoCloseable {
       if (call == null || !call.method.name.equals(transaction.getTransactionName())) {
         return;
       }
-      // Retry advice may begin several in turn, but one inside another is not the method's own.
+      // Retry advice may begin several in sequence, but a nested one is not the method's own.
       if (call.ownTransaction == null || call.ownOutcome != null) {
         call.ownTransaction = transaction;
         call.ownOutcome = failure == null ? null : Outcome.ROLLED_BACK;

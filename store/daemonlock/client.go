@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
@@ -334,6 +335,12 @@ func (c *client) newRequest(ctx context.Context, baseURL string, call *call) (*h
 	_, secret, err := c.login()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", driver.ErrDenied, err) // the file may be missing while it is being replaced
+	}
+	// A variable that was filled from a file often ends with a newline. net/http would refuse to send that, which looks
+	// like an outage, and so would trigger a fallback.
+	secret = strings.TrimSpace(secret)
+	if strings.ContainsFunc(secret, unicode.IsControl) {
+		return nil, fmt.Errorf("%w: the access token must be one line of printable text", driver.ErrDenied)
 	}
 	method := http.MethodGet
 	var body []byte

@@ -33,6 +33,29 @@ func TestURLs(t *testing.T) {
 	}
 }
 
+func TestLineBreakInAccessTokenIsNoOutage(t *testing.T) {
+	daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer secret" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		_, _ = w.Write([]byte("{}"))
+	}))
+	defer daemon.Close()
+	url := "holdfast://" + daemon.Listener.Addr().String() + "?password_env=TEST_TOKEN"
+
+	t.Setenv("TEST_TOKEN", "secret\n")
+	if store, err := OpenStore(t.Context(), url); err != nil {
+		t.Errorf("OpenStore with a trailing newline = %v, want nil", err)
+	} else {
+		_ = store.Close()
+	}
+
+	t.Setenv("TEST_TOKEN", "secret\nanother")
+	if _, err := OpenStore(t.Context(), url); !errors.Is(err, driver.ErrDenied) || driver.IsOutage(err) {
+		t.Errorf("OpenStore with two lines = %v, want ErrDenied", err)
+	}
+}
+
 func TestReleaseWithLostResponse(t *testing.T) {
 	var requests atomic.Int32
 	daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

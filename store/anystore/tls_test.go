@@ -55,6 +55,7 @@ var spellings = []spelling{
 	{hostName, "postgres://app:pw@$ADDR/shop?sslmode=verify-full"},
 	{hostName, "postgres://app:pw@$ADDR/shop?sslmode=verify-full&sslrootcert=$CA"},
 	{hostName, "postgres://app:pw@$ADDR/shop?sslrootcert=system"},
+	{optionalTLS, "postgres://app:pw@$ADDR/shop?sslrootcert=$CA"},
 	{optionalTLS, "postgresql+psycopg://app:pw@$ADDR/shop"},
 	{unverified, "postgresql+psycopg2://app:pw@$ADDR/shop?sslmode=require"},
 	{optionalTLS, "postgresql+pg8000://app:pw@$ADDR/shop"},
@@ -77,6 +78,9 @@ var spellings = []spelling{
 	{unverified, "postgres://app:pw@$ADDR/shop?ssl=true&sslmode=no-verify"},
 	{unverified, "postgres://app:pw@$ADDR/shop?ssl=1&sslmode=require"},
 	{hostName, "postgres://app:pw@$ADDR/shop?ssl=true&sslmode="},
+	{hostName, "postgres://app:pw@$ADDR/shop?ssl=true&ssl=true"},
+	{hostName, "postgres://app:pw@$ADDR/shop?sslmode=verify-full&ssl=true&ssl=true"},
+	{hostName, "postgres://app:pw@$ADDR/shop?ssl=true "},
 
 	// PostgreSQL: pgJDBC 42.7.
 	{optionalTLS, "jdbc:postgresql://$ADDR/shop?user=app"},

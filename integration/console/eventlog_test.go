@@ -143,7 +143,7 @@ func TestGuideFindsWhoHeldTheLock(t *testing.T) {
 		stage func(*history)
 		want  string
 	}{
-		"holders in turn": {func(h *history) {
+		"successive holders": {func(h *history) {
 			h.release("14:02:59", h.acquire("14:01:00", "before"))
 			h.release("14:03:10", h.acquire("14:02:59", "first"))
 			h.release("14:05:00", h.acquire("14:03:50", "second"))

@@ -75,7 +75,7 @@ var questions = map[string]func(*site, *testing.T) func(*testing.T){
 	"two services are deadlocked":           (*site).stageDeadlock,
 	"a lock is hot":                         (*site).stageHotLock,
 	"a cron job stopped running":            (*site).stageStoppedJob,
-	"who held the lock":                     (*site).stageHoldersInTurn,
+	"who held the lock":                     (*site).stageSuccessiveHolders,
 	"who broke it":                          (*site).stageBreak,
 }
 
@@ -236,7 +236,7 @@ func (s *site) stageHotLock(t *testing.T) func(*testing.T) {
 	}
 }
 
-func (s *site) stageHoldersInTurn(t *testing.T) func(*testing.T) {
+func (s *site) stageSuccessiveHolders(t *testing.T) func(*testing.T) {
 	t.Helper()
 	// now returns a time that differs from those of the grants and releases around it.
 	now := func() string {

@@ -190,7 +190,7 @@ func TestRenewAfterOpenLazy(t *testing.T) {
 	})
 }
 
-func TestFailOpenRunsLocalWorkInTurn(t *testing.T) {
+func TestFailOpenSerializesLocalWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		primary := holdfasttest.New()
 		c := open(t, primary, fallback.None)

@@ -41,50 +41,50 @@ type place struct {
 	expiry    *time.Timer    // runs while there is no request
 }
 
-// A positions estimates the order of the idempotent waits for each lock. It is safe for concurrent use.
-type positions struct {
+// A positionTracker estimates the order of the idempotent waits for each lock. It is safe for concurrent use.
+type positionTracker struct {
 	mu       sync.Mutex
 	arrivals uint64
 	places   map[string]*place              // by request ID
 	waiting  map[string]map[*place]struct{} // the places that have a request, by lock name
 }
 
-func newPositions() *positions {
-	return &positions{places: map[string]*place{}, waiting: map[string]map[*place]struct{}{}}
+func newPositionTracker() *positionTracker {
+	return &positionTracker{places: map[string]*place{}, waiting: map[string]map[*place]struct{}{}}
 }
 
 // enter records a request of a caller that has the given number of waits, and returns the TTL for its queue entry. The
 // caller must call leave.
-func (q *positions) enter(r *driver.Request, waits int64) time.Duration {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	p := q.places[r.ID()]
+func (t *positionTracker) enter(r *driver.Request, waits int64) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.places[r.ID()]
 	if p == nil {
-		q.arrivals++
-		p = &place{arrival: q.arrivals}
-		q.places[r.ID()] = p
+		t.arrivals++
+		p = &place{arrival: t.arrivals}
+		t.places[r.ID()] = p
 	}
 	if p.expiry != nil {
 		p.expiry.Stop()
 		p.expiry = nil
 	}
 	p.requests++
-	if q.waiting[r.Name] == nil {
-		q.waiting[r.Name] = map[*place]struct{}{}
+	if t.waiting[r.Name] == nil {
+		t.waiting[r.Name] = map[*place]struct{}{}
 	}
-	q.waiting[r.Name][p] = struct{}{}
+	t.waiting[r.Name][p] = struct{}{}
 
 	ttl := time.Duration(waits) * entryTTLPerWait
-	if ttl > claim.OrphanTTL && q.isAtFront(r.Name, p) {
+	if ttl > claim.OrphanTTL && t.isAtFront(r.Name, p) {
 		ttl = time.Duration(waits) * frontEntryTTLPerWait
 	}
 	return max(ttl, claim.OrphanTTL)
 }
 
-// isAtFront reports whether p is among the first waiters for the named lock. The caller must hold q.mu.
-func (q *positions) isAtFront(name string, p *place) bool {
+// isAtFront reports whether p is among the first waiters for the named lock. The caller must hold t.mu.
+func (t *positionTracker) isAtFront(name string, p *place) bool {
 	ahead := 0
-	for other := range q.waiting[name] {
+	for other := range t.waiting[name] {
 		if other.arrival < p.arrival {
 			ahead++
 		}
@@ -97,11 +97,11 @@ func (q *positions) isAtFront(name string, p *place) bool {
 
 // leave records the end of a request whose queue entry had the given TTL. If the wait may go on, the place is
 // remembered. It reports whether this request or an earlier one has made the entry outlast [claim.OrphanTTL].
-func (q *positions) leave(r *driver.Request, ttl time.Duration, mayGoOn bool) (long bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
+func (t *positionTracker) leave(r *driver.Request, ttl time.Duration, mayGoOn bool) (long bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	id := r.ID()
-	p := q.places[id]
+	p := t.places[id]
 	now := driver.Now()
 	p.longUntil = max(p.longUntil, now.Add(ttl))
 	long = p.longUntil.Sub(now) > claim.OrphanTTL
@@ -109,22 +109,22 @@ func (q *positions) leave(r *driver.Request, ttl time.Duration, mayGoOn bool) (l
 	if p.requests > 0 {
 		return false // a retry on this daemon is refreshing the entry
 	}
-	delete(q.waiting[r.Name], p)
-	if len(q.waiting[r.Name]) == 0 {
-		delete(q.waiting, r.Name)
+	delete(t.waiting[r.Name], p)
+	if len(t.waiting[r.Name]) == 0 {
+		delete(t.waiting, r.Name)
 	}
 	if mayGoOn {
-		p.expiry = time.AfterFunc(placeLifetime, func() { q.forget(id, p) })
+		p.expiry = time.AfterFunc(placeLifetime, func() { t.forget(id, p) })
 	} else {
-		delete(q.places, id)
+		delete(t.places, id)
 	}
 	return long
 }
 
-func (q *positions) forget(id string, p *place) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.places[id] == p && p.requests == 0 {
-		delete(q.places, id)
+func (t *positionTracker) forget(id string, p *place) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.places[id] == p && p.requests == 0 {
+		delete(t.places, id)
 	}
 }

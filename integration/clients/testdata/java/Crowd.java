@@ -22,7 +22,7 @@ public final class Crowd {
     int sockets = sockets();
 
     Lock lock = client.getLock(name);
-    Runnable takeTurn =
+    Runnable lockAndUnlock =
         () -> {
           lock.lock();
           lock.unlock();
@@ -31,7 +31,7 @@ public final class Crowd {
     var startVirtualThread = Thread.class.getMethod("startVirtualThread", Runnable.class);
     var waiters = new ArrayList<Thread>();
     for (int i = 0; i < WAITERS; i++) {
-      waiters.add((Thread) startVirtualThread.invoke(null, takeTurn));
+      waiters.add((Thread) startVirtualThread.invoke(null, lockAndUnlock));
     }
     while (client.inspect(name).waiters().size() < WAITERS) {
       Thread.sleep(100);

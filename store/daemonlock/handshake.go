@@ -18,7 +18,8 @@ const (
 	// maxHandshakes is how many handshakes a pool may have in progress with each daemon.
 	maxHandshakes = 4
 
-	// maxPermitTime takes the permit from a handshake that is hung or far away, which costs the server nothing.
+	// maxPermitTime is how long a handshake may keep its permit. One that takes longer is waiting for a hung or distant
+	// server, and costs that nothing meanwhile.
 	maxPermitTime = time.Second
 )
 

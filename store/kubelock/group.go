@@ -18,7 +18,7 @@ type group struct {
 	members []*acquisition // guarded by store.mu
 	watch   *watch
 
-	mutex chan struct{} // cancelable; held while using view.record
+	mutex chan struct{} // a cancelable mutex, held while using view.record
 	view  view
 }
 

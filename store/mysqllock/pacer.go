@@ -28,8 +28,8 @@ type pacer struct {
 	holdTime, latency    time.Duration // estimates; 0 if unknown
 }
 
-// next records a poll that found the given number of hand-offs and waiters ahead, and returns the interval to the
-// next.
+// next records a poll that found the given number of hand-offs and waiters ahead, and returns how long to sleep
+// before the next poll.
 func (p *pacer) next(now driver.Instant, latency time.Duration, handOffs, waitersAhead int) time.Duration {
 	if p.handOffs == 0 {
 		p.joinedAt = now

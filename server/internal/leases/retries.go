@@ -56,8 +56,8 @@ type retryQueue struct {
 	working bool
 }
 
-// retriesOf returns the caller's queue. With a common one, a caller whose requests queue up at the store would hold up
-// everyone's tasks.
+// retriesOf returns the caller's retry queue. If all callers shared a queue, one whose requests are backed up at the
+// store would delay everyone's tasks.
 func (m *Manager) retriesOf(caller *auth.Caller) *retryQueue {
 	m.mu.Lock()
 	defer m.mu.Unlock()

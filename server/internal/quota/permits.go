@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// maxPermitTime takes the permit from a connection whose goroutine is waiting for something, such as a health check.
-// It is longer than the slowest TLS handshake.
+// maxPermitTime is how long a connection may keep its permit. That is enough to compute the slowest TLS handshake, so a
+// connection that takes longer is not using the CPU but waiting for something, such as a health check.
 const maxPermitTime = 20 * time.Millisecond
 
-// maxPermitWait sheds load. Without it, a long queue would reach each connection just as that timed out, and no
-// handshake from its network would complete.
+// maxPermitWait is how long a connection queues for a permit before it is closed. Without this limit, each connection
+// in a long queue would get its permit just as its peer gave up, and no handshake from that network would complete.
 const maxPermitWait = 3 * time.Second
 
 var errNoPermit = errors.New("too many anonymous connections from this address are waiting to be served")

@@ -126,6 +126,12 @@ func eventsOfLocks(s *scenario, d *eventLog) {
 	d.call("lost", "release")
 	d.want(s.name, "waiting acquired lost:lost")
 
+	// Work that has exceeded its maximum hold time, but has stopped before the lock expired, has not lost it.
+	d.enter("with_lock", s.lock, fields{"hold_at_most_ms": 500})
+	d.awaitMaximumHoldTime()
+	d.call("held_too_long", "return")
+	d.want(s.name, "waiting acquired released:held_too_long")
+
 	d.call(success, "acquire", s.lock)
 	d.want(s.name, "waiting acquired")
 	other.send("acquire", s.lock)

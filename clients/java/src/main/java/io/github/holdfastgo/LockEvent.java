@@ -22,7 +22,10 @@ public final class LockEvent {
     FAILED,
     /** The wait has ended with the stored result of an idempotency key. */
     REPLAYED,
-    /** The holder has released or detached the lock. With an error, the lock is left to expire. */
+    /**
+     * The holder has released or detached the lock. An error means that the request has failed and
+     * the lock is left to expire, unless it is a {@link HeldTooLongException}.
+     */
     RELEASED,
     /** The lock has ended before its release. */
     LOST
@@ -68,7 +71,10 @@ public final class LockEvent {
     return duration;
   }
 
-  /** Returns why the wait failed, the lock was lost, or the request to release it failed. */
+  /**
+   * Returns why the wait failed, the lock was lost, or the request to release it failed. After a
+   * successful release, it is a {@link HeldTooLongException} if the maximum hold time had elapsed.
+   */
   public Optional<Throwable> error() {
     return Optional.ofNullable(error);
   }

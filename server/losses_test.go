@@ -52,6 +52,12 @@ func TestEachLossIsCountedOnce(t *testing.T) {
 		d.post(410, "/v1/renew", `{"id":%q}`, run.ID)
 		d.post(204, "/v1/once/finish", `{"id":%q,"result":1}`, run.ID)
 	})
+	wantLosses(t, "repeated finish", 0, func(_ *testing.T, d *daemon) {
+		run := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run
+		for range 2 {
+			d.post(204, "/v1/once/finish", `{"id":%q,"result":1}`, run.ID)
+		}
+	})
 	wantLosses(t, "superseded finish", 1, func(_ *testing.T, d *daemon) {
 		run := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run
 		time.Sleep(expiry)

@@ -235,6 +235,9 @@ func (a *Attempt) Finish(ctx context.Context, result []byte) error {
 	}
 }
 
+// MayHaveWritten reports whether this attempt has sent a write that may have taken effect.
+func (a *Attempt) MayHaveWritten() bool { return a.wrote }
+
 // Retract undoes Begin for a run that had no effect, so that the key can run again even with AtMostOnce. It queues and
 // retries as Finish does, and does nothing if the run has finished or been superseded.
 func (a *Attempt) Retract(ctx context.Context) error {

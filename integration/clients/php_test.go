@@ -3,9 +3,7 @@
 package clients_test
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 var php = register(&language{name: "php", manualRenewal: true, build: buildPHPDriver})
@@ -175,13 +174,12 @@ func TestPHPPollsDaemonThatRefusesWaits(t *testing.T) {
 	s := newScenario(t, php)
 	var refused atomic.Bool
 	d := s.connect(s.proxy(onEvery("/v1/acquire", func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
-		body, _ := io.ReadAll(r.Body)
-		if !bytes.Contains(body, []byte(`"wait_ms":0`)) {
+		var request wire.AcquireRequest
+		if readRequest(r, &request); request.Wait > 0 {
 			refused.Store(true)
 			respondWithProblem(http.StatusTooManyRequests)(w, r)
 			return
 		}
-		r.Body = io.NopCloser(bytes.NewReader(body))
 		daemon.ServeHTTP(w, r)
 	})))
 	_, release := s.rival(1)

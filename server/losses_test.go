@@ -133,6 +133,13 @@ func TestEachLossOfAGoClientIsCountedOnce(t *testing.T) {
 		}
 		must(t, reader.Release())
 	})
+	wantGoLosses(t, "acquire that never arrived", 0, func(t *testing.T, locks *holdfast.Client, cutOff *atomic.Bool) {
+		cutOff.Store(true)
+		if _, err := locks.Acquire(t.Context(), "a", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrUnavailable) {
+			t.Errorf("Acquire = %v, want ErrUnavailable", err)
+		}
+		cutOff.Store(false)
+	})
 	wantGoLosses(t, "renewal that its own release overtakes", 0,
 		func(t *testing.T, locks *holdfast.Client, _ *atomic.Bool) {
 			store := locks.Store()

@@ -207,7 +207,7 @@ final class HoldfastStoreTest extends TestCase
             $this->assertSame('refresh', $nextCall);
         }
         $lock->isAcquired();
-        $this->assertSame([true], $client->releasesThatCount);
+        $this->assertSame(1, $client->releases);
     }
 
     public function testLockThatAnotherProcessHasExtendedIsLeftAlone(): void

@@ -268,13 +268,13 @@ final class LaravelTest extends TestCase
         $client = new ScriptedClient();
         $lock = new HoldfastLock($client, 'a', 60, null);
         $lock->get(fn () => $client->expire('a'));
-        $this->assertSame([true], $client->releasesThatCount);
+        $this->assertSame(1, $client->releases);
 
         $lock->get();
         $client->expire('a');
         $this->assertFalse($lock->release());
         $this->assertFalse($lock->release());
-        $this->assertSame([true, true], $client->releasesThatCount);
+        $this->assertSame(2, $client->releases);
     }
 
     public function testValuesGoToTheOtherStore(): void

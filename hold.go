@@ -140,10 +140,10 @@ func (h *hold) loseLocked(cause error) {
 	}
 	if errors.Is(cause, errNotRenewed) {
 		h.cleanupAt = h.confirmedAt.Add(h.TTL)
-		if renewalErr := h.lastRenewalError(); renewalErr != nil {
-			// Keep only the text: a loss is final, so it must not match the temporary ErrUnavailable.
-			cause = fmt.Errorf("%w: %s", cause, renewalErr.Error())
-		}
+	}
+	if renewalErr := h.lastRenewalError(); renewalErr != nil {
+		// Keep only the text: a loss is final, so it must not match the temporary ErrUnavailable.
+		cause = fmt.Errorf("%w (last renewal error: %s)", cause, renewalErr.Error())
 	}
 	if h.heldTooLong() {
 		cause = errEvicted

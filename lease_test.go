@@ -347,3 +347,21 @@ func TestLossReportsLastRenewalError(t *testing.T) {
 		}
 	})
 }
+
+// The store can report the expiry first, as when the process is paused around its deadline.
+func TestLossThatTheStoreReportsQuotesPreviousRenewalError(t *testing.T) {
+	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+		lease := acquire(t, newClient(t, store, nil), "a")
+		store.SetDown(true)
+		time.Sleep(ttl / 2)
+		renewalErr := lease.LastRenewalError()
+		store.Lose("a")
+		store.SetDown(false)
+		waitDone(lease.Context())
+		err := context.Cause(lease.Context())
+		wantErr(t, err, holdfast.ErrLost)
+		if errors.Is(err, holdfast.ErrUnavailable) || !strings.Contains(err.Error(), renewalErr.Error()) {
+			t.Errorf("got %q, want a permanent error that quotes %q", err, renewalErr)
+		}
+	})
+}

@@ -40,7 +40,7 @@ type hold struct {
 	cleanupAt driver.Instant // for a lost hold, when to release what remains of it
 
 	confirmedAt driver.Instant // when the newest confirmed acquire or renewal was sent
-	renewal     *renewalCall   // the latest renewal while it is in flight
+	renewal     *renewalCall   // the latest renewal, until it has ended, is overdue or has become unnecessary
 	renewalErr  error          // why the latest renewal failed or is overdue
 
 	timed     bool           // a lease has started its minimum and maximum hold time

@@ -2,9 +2,11 @@ package releaser_test
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -146,6 +148,57 @@ func TestReleaserGivesUpAfterTTL(t *testing.T) {
 		r.Close(t.Context())
 		if took := time.Since(start); took < time.Minute || took > 61*time.Second || s.givenUp["a"] != 1 {
 			t.Errorf("gave up %d times after %v, want once after a minute", s.givenUp["a"], took)
+		}
+	})
+}
+
+// frozenShard is a store that responds only to releases of the lock "healthy".
+type frozenShard struct {
+	*releaseLog
+	inFlight atomic.Int32
+}
+
+func (s *frozenShard) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+	if h.Name == "healthy" || ctx.Err() != nil {
+		return s.releaseLog.Release(ctx, h, delay)
+	}
+	s.inFlight.Add(1)
+	defer s.inFlight.Add(-1)
+	<-ctx.Done()
+	return driver.ErrUnavailable
+}
+
+func (s *releaseLog) counts() (sent, givenUp int) {
+	synctest.Wait()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.sent), len(s.givenUp)
+}
+
+func TestLongOutageIsBoundedAndDelaysNothingElse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &frozenShard{releaseLog: newReleaseLog(false)}
+		r := releaser.New(s)
+		for round := range 3 {
+			for i := range 5000 {
+				r.Abandon(newRequest(fmt.Sprint(round, "/", i)), nil, driver.ErrUnavailable)
+			}
+			time.Sleep(2 * time.Minute)
+		}
+		r.Release(&driver.Hold{Request: *newRequest("healthy")}, 0)
+		if sent, givenUp := s.counts(); sent != 1 || givenUp != 5000 || s.inFlight.Load() > 1 {
+			t.Errorf("%d sent, %d given up and %d in flight, want 1, 5000 and 1", sent, givenUp, s.inFlight.Load())
+		}
+
+		time.Sleep(6 * time.Minute)
+		if _, givenUp := s.counts(); givenUp != 10_000 {
+			t.Errorf("%d given up after 12 minutes, want the first round as well", givenUp)
+		}
+
+		start := time.Now()
+		r.Close(t.Context())
+		if _, givenUp := s.counts(); givenUp != 15_000 || time.Since(start) > 0 {
+			t.Errorf("Close took %v, and %d are given up, want all at once", time.Since(start), givenUp)
 		}
 	})
 }

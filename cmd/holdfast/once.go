@@ -100,7 +100,7 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 	stopCanceling := context.AfterFunc(a.ctx, cancel)
 	ran := false
 	var outputErr error
-	ctx = withEnclosingLeases(ctx)
+	ctx = withinEnclosingRun(ctx)
 	result, err := once.Do(ctx, runner, key, func(ctx context.Context) (result commandResult, err error) {
 		ran = stopCanceling()
 		if !ran {

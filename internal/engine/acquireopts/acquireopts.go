@@ -2,7 +2,11 @@
 // once can read the limit on a wait, which also applies to the queue for its result store.
 package acquireopts
 
-import "time"
+import (
+	"time"
+
+	"github.com/holdfast-go/holdfast/internal/engine/deadlock"
+)
 
 // Options are the settings of one acquire. The options in package holdfast describe them.
 type Options struct {
@@ -19,4 +23,6 @@ type Options struct {
 	Shared    bool
 	Reentrant bool
 	Scheduled bool
+
+	Claimed []deadlock.Lease // see [deadlock.Wait]; only the CLI sets it, for the locks of enclosing runs
 }

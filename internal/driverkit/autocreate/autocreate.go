@@ -13,25 +13,29 @@ import (
 
 type key struct{}
 
-// Forbid returns a context in which a store creates nothing. Such a store is not meant for acquiring locks.
-func Forbid(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, true) }
+// A mode is the value for key. Without one, a store creates what it needs.
+type mode int
 
-type dryRunKey struct{}
+const (
+	forbid mode = iota
+	dryRun
+)
+
+// Forbid returns a context in which a store creates nothing. Such a store is not meant for acquiring locks.
+func Forbid(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, forbid) }
 
 // DryRun is like [Forbid], for opening a result store in order to test it. If its table is missing, the result is
 // [ErrUnused] if the user could create it, and otherwise driver.ErrDenied, rather than an empty store.
-func DryRun(ctx context.Context) context.Context {
-	return context.WithValue(Forbid(ctx), dryRunKey{}, true)
-}
+func DryRun(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, dryRun) }
 
 // IsDryRun reports whether [DryRun] applies to ctx.
-func IsDryRun(ctx context.Context) bool { return ctx.Value(dryRunKey{}) == true }
+func IsDryRun(ctx context.Context) bool { return ctx.Value(key{}) == dryRun }
 
-// Allow undoes [Forbid].
-func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, false) }
+// Allow undoes [Forbid] and [DryRun].
+func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, nil) }
 
-// Forbidden reports whether [Forbid] applies to ctx.
-func Forbidden(ctx context.Context) bool { return ctx.Value(key{}) == true }
+// Forbidden reports whether [Forbid] or [DryRun] applies to ctx.
+func Forbidden(ctx context.Context) bool { return ctx.Value(key{}) != nil }
 
 // ErrUnused is the permanent error that [Unused] wraps.
 var ErrUnused = errors.New("Holdfast has not been used") //nolint:staticcheck // a proper noun

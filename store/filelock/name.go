@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"regexp"
 
-	"github.com/holdfast-go/holdfast/driver/escape"
+	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
 )
 
 // deviceName matches the file names that Windows reserves, whatever their extension.

@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/escape"
+	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
 )
 
 // A locker is a kind of server lock that belongs to a connection.

@@ -20,9 +20,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/escape"
 	"github.com/holdfast-go/holdfast/driver/expiry"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
 )
 
 // formatVersion is stored in every object. Raise it for any change that an older client would misread.

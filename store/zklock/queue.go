@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/escape"
+	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 

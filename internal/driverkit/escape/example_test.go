@@ -3,7 +3,7 @@ package escape_test
 import (
 	"fmt"
 
-	"github.com/holdfast-go/holdfast/driver/escape"
+	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
 )
 
 func ExampleName() {

@@ -1,6 +1,4 @@
 // Package escape turns lock names into keys that a store accepts.
-//
-// This package is not stable: a minor release may change it.
 package escape
 
 import (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-go/holdfast/store/anystore"
+	"github.com/holdfast-go/holdfast/internal/format/storeurl"
 	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
@@ -33,7 +33,7 @@ needs no password. The output is safe to apply repeatedly.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var schema string
 			var err error
-			scheme := anystore.Scheme(a.store)
+			scheme := storeurl.Scheme(a.store)
 			switch {
 			case strings.HasPrefix(scheme, "mysql"), strings.HasPrefix(scheme, "mariadb"):
 				schema = mysqllock.Script(a.store)

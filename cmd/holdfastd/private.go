@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
+	"github.com/holdfast-go/holdfast/internal/format/storeurl"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
@@ -80,7 +81,7 @@ func newPrivateServer(ctx context.Context, url string) (*server.Server, error) {
 	if runtime.GOOS == "windows" {
 		return nil, errors.New("a store's URL works only on Unix; " + useShared)
 	}
-	if anystore.Scheme(url) == "memory" {
+	if storeurl.Scheme(url) == "memory" {
 		return nil, errors.New("on memory://, each process would grant every lock; in tests, use FakeClient")
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/format/storeurl"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/filelock"
@@ -94,7 +95,7 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 // The ttl is the client's default TTL, which ZooKeeper and Hazelcast use for their session and the remaining stores
 // ignore. Zero selects [driver.DefaultTTL] or the nearest value that the server allows.
 func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	scheme := Scheme(url)
+	scheme := storeurl.Scheme(url)
 	open := openers[scheme]
 	if open == nil {
 		open = openers[strings.TrimSuffix(scheme, "s")]
@@ -103,29 +104,6 @@ func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store
 		return nil, fmt.Errorf("%w URL: must begin with %s://", driver.ErrInvalid, strings.Join(Schemes(), "://, "))
 	}
 	return open(ctx, url, ttl)
-}
-
-// libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".
-var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)
-
-// mysqlDataSource matches a go-sql-driver/mysql data source name such as "user:password@tcp(db:3306)/shop".
-var mysqlDataSource = regexp.MustCompile(`(^|@)(tcp[46]?|unix)\(|@/`)
-
-// Scheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
-// URL, it returns the scheme of the store that accepts it, or "" if there is none.
-func Scheme(url string) string {
-	if libpqKeywords.MatchString(url) {
-		return "postgres"
-	}
-	scheme, _, ok := strings.Cut(strings.TrimPrefix(url, "jdbc:"), "://")
-	if !ok || strings.ContainsAny(scheme, ":@") {
-		if mysqlDataSource.MatchString(url) {
-			return "mysql"
-		}
-		return ""
-	}
-	scheme, _, _ = strings.Cut(scheme, "+")
-	return scheme
 }
 
 // plainLocation matches a list of hosts with numeric ports, followed by an optional path.
@@ -145,7 +123,7 @@ func Redact(url string) string {
 	location = location[strings.LastIndex(location, "@")+1:]
 	isURL := ok && !strings.ContainsAny(strings.TrimPrefix(scheme, "jdbc:"), "=:@")
 	if !isURL || strings.Contains(query, "@") || !plainLocation.MatchString(location) {
-		return Scheme(url)
+		return storeurl.Scheme(url)
 	}
 	return scheme + "://" + location
 }

@@ -1,0 +1,30 @@
+// Package storeurl tells which kind of store a URL or a connection string is for.
+package storeurl
+
+import (
+	"regexp"
+	"strings"
+)
+
+// libpqKeywords matches a PostgreSQL connection string such as "host=db dbname=shop".
+var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)
+
+// mysqlDataSource matches a go-sql-driver/mysql data source name such as "user:password@tcp(db:3306)/shop".
+var mysqlDataSource = regexp.MustCompile(`(^|@)(tcp[46]?|unix)\(|@/`)
+
+// Scheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
+// URL, it returns the scheme of the store that accepts it, or "" if there is none.
+func Scheme(url string) string {
+	if libpqKeywords.MatchString(url) {
+		return "postgres"
+	}
+	scheme, _, ok := strings.Cut(strings.TrimPrefix(url, "jdbc:"), "://")
+	if !ok || strings.ContainsAny(scheme, ":@") {
+		if mysqlDataSource.MatchString(url) {
+			return "mysql"
+		}
+		return ""
+	}
+	scheme, _, _ = strings.Cut(scheme, "+")
+	return scheme
+}

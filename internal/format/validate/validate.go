@@ -60,3 +60,20 @@ func Grace(period time.Duration) error {
 	}
 	return nil
 }
+
+// MaxExpect is the longest time that a job may expect between two of its runs.
+const MaxExpect = 10 * 365 * 24 * time.Hour
+
+// Expect returns an error matching [driver.ErrInvalid] unless expect is between 0 and [MaxExpect]. Unless it
+// is 0, it must also exceed atLeast, the minimum hold time of the job's lock. Otherwise the lock would still be taken
+// when the next run is expected, and the job would become overdue.
+func Expect(expect, atLeast time.Duration) error {
+	if expect < 0 || expect > MaxExpect {
+		return fmt.Errorf("%w expectation %v: must be between 0 and %v", driver.ErrInvalid, expect, MaxExpect)
+	}
+	if expect > 0 && expect <= atLeast {
+		return fmt.Errorf("%w expectation %v: must exceed the minimum hold time, %v, during which no run can start",
+			driver.ErrInvalid, expect, atLeast)
+	}
+	return nil
+}

@@ -69,8 +69,8 @@ func (r *Request) Exclusive() bool { return r.Limit == ExclusiveLimit }
 // Shared reports whether r asks for a shared lock.
 func (r *Request) Shared() bool { return r.Limit == SharedLimit }
 
-// CheckLimit returns an error matching [ErrInvalid] unless r.Limit is [SharedLimit] or between 1 and [MaxLimit].
-func (r *Request) CheckLimit() error {
+// checkLimit returns an error matching [ErrInvalid] unless r.Limit is [SharedLimit] or between 1 and [MaxLimit].
+func (r *Request) checkLimit() error {
 	if r.Limit != SharedLimit && (r.Limit < 1 || r.Limit > MaxLimit) {
 		return fmt.Errorf("%w limit %d: must be between 1 and %d", ErrInvalid, r.Limit, MaxLimit)
 	}

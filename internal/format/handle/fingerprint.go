@@ -7,14 +7,17 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
+// RetiredPrefix is what [driver.IsRetired] looks for at the start of an owner.
+const RetiredPrefix = "released-"
+
 // Fingerprint returns the hash that takes the place of owner in logs, and in the listings of a daemon with access
 // tokens. The owner itself would be enough to forge a handle, and so to release the lock without an audit record.
 //
-// The fingerprint of a retired owner keeps [driver.RetiredPrefix].
+// The fingerprint of a retired owner keeps [RetiredPrefix].
 func Fingerprint(owner string) string {
 	sum := sha256.Sum256([]byte(owner))
 	if driver.IsRetired(owner) {
-		return (driver.RetiredPrefix + hex.EncodeToString(sum[:]))[:driver.OwnerLen]
+		return (RetiredPrefix + hex.EncodeToString(sum[:]))[:driver.OwnerLen]
 	}
 	return hex.EncodeToString(sum[:driver.OwnerLen/2])
 }

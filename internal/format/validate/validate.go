@@ -16,7 +16,7 @@ import (
 // problem. The valid modes and TTLs depend on the store; see [driver.Info.Check].
 func Request(r *driver.Request) error {
 	return errors.Join(
-		Name(r.Name), checkOwner(r.Owner), r.CheckLimit(), Text("label", r.Label, driver.MaxLabelLen),
+		Name(r.Name), checkOwner(r.Owner), checkLimit(r.Limit), Text("label", r.Label, driver.MaxLabelLen),
 	)
 }
 
@@ -30,6 +30,12 @@ func Name(name string) error {
 
 // TTL returns an error matching [driver.ErrInvalid] if no store accepts ttl. See also [driver.Info.CheckTTL].
 func TTL(ttl time.Duration) error { return new(driver.Info).CheckTTL(ttl) }
+
+// checkLimit returns an error if no store accepts limit.
+func checkLimit(limit int) error {
+	allModes := driver.Info{Shared: true, Semaphores: true}
+	return allModes.Check(&driver.Request{Limit: limit, TTL: driver.DefaultTTL})
+}
 
 func checkOwner(owner string) error {
 	if len(owner) != driver.OwnerLen || strings.ContainsFunc(owner, invalidInOwner) {

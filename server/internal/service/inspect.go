@@ -76,7 +76,7 @@ func (s *Service) redactOwners(caller *auth.Caller, info *holdfast.LockInfo) {
 func (s *Service) redactOwner(caller *auth.Caller, owner string) string {
 	switch {
 	case caller.Role == auth.RoleViewer && driver.IsRetired(owner):
-		return driver.RetiredPrefix // otherwise a leader that has resigned would pass for the current one
+		return handle.RetiredPrefix // otherwise a leader that has resigned would pass for the current one
 	case owner == "" || caller.Role == auth.RoleViewer:
 		return ""
 	case s.Auth.Required():

@@ -16,14 +16,15 @@ import java.util.concurrent.CountDownLatch;
  * releases it, so readers and the holders of a semaphore still run concurrently.
  */
 final class LocalQueues {
-  private record Key(String name, int limit) {}
+  // A daemon may refuse new work until the nested calls have ended, so those queue separately.
+  private record Key(String name, int limit, boolean nested) {}
 
   // Guarded by this. Each set is in arrival order and is never empty.
   private final Map<Key, Set<Place>> queues = new HashMap<>();
 
   /** Adds a place at the back. The caller must {@link Place#leave} it. */
-  synchronized Place join(String name, int limit, String label) {
-    var place = new Place(new Key(name, limit), label);
+  synchronized Place join(String name, int limit, boolean nested, String label) {
+    var place = new Place(new Key(name, limit, nested), label);
     queues.computeIfAbsent(place.key, key -> new LinkedHashSet<>()).add(place);
     first(place.key).atFront.countDown();
     return place;

@@ -20,8 +20,8 @@ func TestBatchLargerThanHoldLimitEnds(t *testing.T) {
 	} {
 		for _, via := range []string{"Go", "HTTP"} {
 			t.Run(name+"/"+via, func(t *testing.T) {
-				if !isRun.outer {
-					tier.Long(t) // the daemon cannot tell what a call is nested in
+				if !isRun.outer || via == "Go" {
+					tier.Long(t) // these reach the same code in the daemon
 				}
 				inBubble(t, func(t *testing.T) {
 					store := newSmallStore()

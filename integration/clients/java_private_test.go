@@ -33,7 +33,7 @@ func TestJavaScenariosThroughPrivateDaemon(t *testing.T) {
 	}
 	private := *java
 	private.connectsToStore = true
-	runScenarios(t, &private, rows)
+	runScenarios(t, &private, rows, concurrencyAlone)
 }
 
 // pathWithDaemon returns an entry for the environment that lets a program find holdfastd.

@@ -79,7 +79,7 @@ func TestPHPScenariosWithAutoRenew(t *testing.T) {
 			rows = append(rows, row)
 		}
 	}
-	runScenarios(t, renewingPHP(), rows)
+	runScenarios(t, renewingPHP(), rows, concurrencyAlone)
 }
 
 // eval runs PHP statements in the driver, where $this is the driver, and returns what they return.

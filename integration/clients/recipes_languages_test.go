@@ -19,6 +19,7 @@ import (
 
 // The client's own test_servers.py runs the sections on Celery tasks, and repeats two recipes under other servers.
 func TestPythonRecipes(t *testing.T) {
+	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
 	saveRecipes(t, "python", a.dir, nil, "crontab(minute=0)", "1")
 	a.env = append(a.env, "BROKER_URL="+servers.redis.URL()+"/8")
@@ -35,6 +36,7 @@ func TestPythonRecipes(t *testing.T) {
 }
 
 func TestNodeRecipes(t *testing.T) {
+	t.Parallel()
 	_, err := node.build()
 	must(t, err)
 	libraries, err := testserver.All.Tool("node-recipes/node_modules")
@@ -54,6 +56,7 @@ func TestNodeRecipes(t *testing.T) {
 }
 
 func TestPHPRecipes(t *testing.T) {
+	t.Parallel()
 	_, err := php.build()
 	must(t, err)
 	a := newRecipeApp(t, t.TempDir())

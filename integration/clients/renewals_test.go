@@ -239,10 +239,17 @@ func startRenewalPostgres(t *testing.T) *renewalStore {
 	conn, err := pgx.Connect(t.Context(), server.URL())
 	must(t, err)
 	t.Cleanup(func() { conn.Close(context.Background()) })
+
+	// As in production, a password adds two round trips to each handshake.
+	must(t, os.WriteFile(server.DataDir()+"/pg_hba.conf", []byte("hostssl all all all scram-sha-256\n"), 0o600))
+	_, err = conn.Exec(t.Context(), "ALTER USER postgres PASSWORD 'secret'; SELECT pg_reload_conf()")
+	must(t, err)
+	url := "postgres://postgres:secret@" + server.Addr() + "/postgres?sslmode=require"
+
 	tx, err := conn.Begin(t.Context())
 	must(t, err)
 	return &renewalStore{
-		newLink: separateLinks(t, server.URL()+"?sslmode=require", server.Addr()),
+		newLink: separateLinks(t, url, server.Addr()),
 		lockRow: func(name string) {
 			_, err := tx.Exec(t.Context(), "DELETE FROM holdfast_locks WHERE name = $1", name)
 			must(t, err)

@@ -120,6 +120,7 @@ type call struct {
 	response  any // receives the response body; may be nil
 	kind      callKind
 	extraTime time.Duration // how long the daemon may take in addition to the request timeout
+	noRepeat  bool          // try each daemon only once, because the caller retries with a backoff
 
 	// These fields are set by the client.
 	baseURL     string         // of the latest attempt
@@ -182,7 +183,8 @@ func (c *client) failOver(ctx context.Context, call *call) error {
 		index++
 
 		failedFast := driver.Now().Sub(start) < driver.RequestTimeout/2
-		if ctx.Err() != nil || !c.tryAgain(attempts, failedFast && driver.IsOutage(err)) {
+		repeat := failedFast && driver.IsOutage(err) && !call.noRepeat
+		if ctx.Err() != nil || !c.tryAgain(attempts, repeat) {
 			return failure
 		}
 		if call.connected && !wasRejected(err) {

@@ -32,6 +32,25 @@ const RequestTimeout = 10 * time.Second
 // client's queue have to give up, and then one that has a permit has to be refused by the daemon.
 const FinishWait = driver.RequestTimeout / 3
 
+// These times apply to a lock holder that retries the last step of its run.
+const (
+	// SlowFinishTime is when it logs a warning.
+	SlowFinishTime = 10 * time.Second
+
+	// MinFinishTime is how long it retries even without its lock. That outlasts a typical database failover.
+	MinFinishTime = 30 * time.Second
+
+	// MaxFinishTime is when it gives up, unless its TTL is longer. Without a limit, results that can never be stored
+	// would occupy the store and their callers forever.
+	MaxFinishTime = 5 * time.Minute
+)
+
+// The time from one try of a run's last step to the next doubles within this range.
+const (
+	minFinishInterval = 100 * time.Millisecond
+	maxFinishInterval = time.Second
+)
+
 const retryInterval = 200 * time.Millisecond
 
 // Countdown returns a function that reports how much of d is left, or 0 once d has elapsed.

@@ -21,12 +21,7 @@ type editFunc func(current Record) (*Record, error)
 // queued. Time in a queue must not use up ctx, or the step would be cut short once it is admitted.
 func (a *Attempt) retryStep(ctx context.Context, wait time.Duration, step func() error) (queued bool, _ error) {
 	for {
-		admitted := false
-		err := a.Store.Admit(ctx, wait, func() error {
-			admitted = true
-			return step()
-		})
-		queued = !admitted || errors.Is(err, driver.ErrOverloaded)
+		queued, err := a.tryStep(ctx, wait, step)
 		if queued || !IsRetryable(err) {
 			return queued, err
 		}
@@ -34,6 +29,16 @@ func (a *Attempt) retryStep(ctx context.Context, wait time.Duration, step func()
 			return false, err
 		}
 	}
+}
+
+// tryStep is like retryStep, but calls step at most once.
+func (a *Attempt) tryStep(ctx context.Context, wait time.Duration, step func() error) (queued bool, err error) {
+	admitted := false
+	err = a.Store.Admit(ctx, wait, func() error {
+		admitted = true
+		return step()
+	})
+	return !admitted || errors.Is(err, driver.ErrOverloaded), err
 }
 
 // tryUpdate applies edit to the attempt's record atomically, and stops at the store's first error. A write that
@@ -69,6 +74,11 @@ func (a *Attempt) tryUpdate(ctx context.Context, edit editFunc) error {
 
 		swapped, err := a.replace(ctx, old, next)
 		switch {
+		case a.began && err != nil:
+			// Retry without a read. If this write has taken effect, the next one finds a mismatch. With a read, a
+			// balancer that alternates between two daemons would send every write to the same one, which may be hung.
+			a.seen = &old
+			return err
 		case remembered && err != nil && !IsRetryable(err):
 			refused = err // a full store, for one, refuses without comparing, and the record may have a result by now
 		case swapped || err != nil:

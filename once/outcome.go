@@ -1,0 +1,81 @@
+package once
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/engine/acquireopts"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+)
+
+// runAndRecord runs the work of an attempt that has begun, and records its outcome. ctx carries the key's lease. If the
+// work has succeeded but was not recorded, the error is an [acquireopts.LossError].
+func (r *Runner) runAndRecord(ctx context.Context, attempt *runrecord.Attempt, work workFunc) error {
+	result, err := work(ctx)
+	if err != nil && !hadNoEffect(err) {
+		return err
+	}
+
+	ctx, cancel := recordingContext(ctx)
+	defer cancel()
+	attempt.OnRetry = r.slowFinishWarning(ctx)
+	if err != nil {
+		return errors.Join(err, attempt.Retract(ctx))
+	}
+	if err := attempt.Finish(ctx, result); err != nil {
+		return acquireopts.LossError{Cause: notRecorded(err)}
+	}
+	return nil
+}
+
+// notRecorded returns the error for a run whose finish has failed with cause.
+func notRecorded(cause error) error {
+	if errors.Is(cause, runrecord.ErrSuperseded) {
+		return fmt.Errorf("%w: %w", ErrNotRecorded, cause)
+	}
+	// Keep only the text. A caller that found ErrUnavailable would retry, and so repeat the work.
+	return fmt.Errorf("%w: %s", ErrNotRecorded, cause.Error())
+}
+
+// recordingContext returns the context for storing a run's outcome, which lasts for the time that [Do] describes.
+func recordingContext(leaseCtx context.Context) (context.Context, context.CancelFunc) {
+	lease := holdfast.FromContext(leaseCtx)
+	minimum := runrecord.MinFinishTime
+	if errors.Is(context.Cause(leaseCtx), holdfast.ErrClosed) {
+		minimum = driver.RequestTimeout // the program is shutting down, and the result store may be closed
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(leaseCtx), max(runrecord.MaxFinishTime, lease.TTL()))
+	timer := time.AfterFunc(minimum, func() {
+		// Poll, because leaseCtx cannot signal a loss once the caller has canceled it.
+		for lease.Valid() && ctx.Err() == nil {
+			retry.Sleep(ctx, time.Second)
+		}
+		cancel()
+	})
+	return ctx, func() {
+		timer.Stop()
+		cancel()
+	}
+}
+
+// slowFinishWarning returns a function that logs the first error that it gets after [runrecord.SlowFinishTime].
+func (r *Runner) slowFinishWarning(ctx context.Context) func(error) {
+	timeLeft := runrecord.Countdown(runrecord.SlowFinishTime)
+	warned := false
+	return func(err error) {
+		if warned || timeLeft() > 0 {
+			return
+		}
+		warned = true
+		log := cmp.Or(r.Locks.Logger(), slog.Default())
+		log.WarnContext(ctx, "cannot record the outcome of a run yet; retrying",
+			"name", holdfast.FromContext(ctx).Name(), "error", err)
+	}
+}

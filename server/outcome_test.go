@@ -1,0 +1,121 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+)
+
+// runnerBehindProxy returns a runner whose requests reach a daemon only if intercept returns 0. Otherwise they get the
+// status that it returns. It must be called in a bubble.
+func runnerBehindProxy(t *testing.T, intercept func(*http.Request) int) *once.Runner {
+	daemon := newDaemon(t, newStore(), nil).Handler()
+	listener := newPipeListener()
+	proxy := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if status := intercept(r); status != 0 {
+			io.Copy(io.Discard, r.Body)
+			w.WriteHeader(status)
+			return
+		}
+		daemon.ServeHTTP(w, r)
+	})}
+	go proxy.Serve(listener)
+	t.Cleanup(func() { proxy.Close() })
+
+	dial := func(context.Context, string, string) (net.Conn, error) { return listener.dial(), nil }
+	store, err := daemonlock.OpenStore(socket.WithDialer(t.Context(), dial), "holdfast://localhost")
+	must(t, err)
+	locks, err := holdfast.New(store, nil)
+	must(t, err)
+	t.Cleanup(func() { locks.Close() })
+	results, err := once.ResultsOf(t.Context(), store)
+	must(t, err)
+	return &once.Runner{Locks: locks, Results: results}
+}
+
+func TestFinishOutlastsErrorsOfProxy(t *testing.T) {
+	const seconds = 60
+	for _, status := range []int{401, 403, 404, 410, 429, 502} {
+		t.Run(fmt.Sprint(status), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				var failing atomic.Bool
+				var failures atomic.Int64
+				runner := runnerBehindProxy(t, func(r *http.Request) int {
+					if !failing.Load() || !strings.HasPrefix(r.URL.Path, "/v1/results/") {
+						return 0
+					}
+					failures.Add(1)
+					return status
+				})
+				_, err := once.Do(t.Context(), runner, "k", func(context.Context) (bool, error) {
+					failing.Store(true)
+					time.AfterFunc(seconds*time.Second, func() { failing.Store(false) })
+					return true, nil
+				})
+				must(t, err)
+				if n := failures.Load(); n > seconds+5 {
+					t.Errorf("%d requests in %d seconds, want about one a second", n, seconds)
+				}
+			})
+		})
+	}
+}
+
+func TestRunWhoseResultIsRejectedByProxyIsNotRepeated(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const limit = 1 << 20 // nginx's default
+		runner := runnerBehindProxy(t, func(r *http.Request) int {
+			if r.ContentLength > limit {
+				return http.StatusRequestEntityTooLarge
+			}
+			return 0
+		})
+		work := func(context.Context) (string, error) { return strings.Repeat("x", limit), nil }
+		result, err := once.Do(t.Context(), runner, "k", work)
+		must(t, err)
+		equal(t, "size of the result", len(result), limit)
+		if _, err := once.Do(t.Context(), runner, "k", work); !errors.Is(err, once.ErrTooLarge) {
+			t.Errorf("second call = %v, want ErrTooLarge", err)
+		}
+	})
+}
+
+// Otherwise a client that is still sending would see a broken connection instead of the refusal.
+func TestBodyOfRefusedFinishIsDrained(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		finish := func(body io.Reader) (status int) {
+			w := httptest.NewRecorder()
+			d.Handler().ServeHTTP(deadlineRecorder{w}, httptest.NewRequest("POST", "http://localhost/v1/once/finish", body))
+			return w.Code
+		}
+		// Four stalled uploads of unknown length take the whole budget for large bodies.
+		stalled, sender := io.Pipe()
+		var uploads sync.WaitGroup
+		defer uploads.Wait()
+		defer sender.Close()
+		for range 4 {
+			uploads.Go(func() { finish(stalled) })
+		}
+		synctest.Wait()
+
+		body := strings.NewReader(strings.Repeat(" ", 1<<20))
+		equal(t, "status", finish(body), 503)
+		equal(t, "unread bytes", body.Len(), 0)
+	})
+}

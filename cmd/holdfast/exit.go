@@ -23,6 +23,7 @@ const (
 	exitInterrupted = 78
 	exitHeldTooLong = 79
 	exitDeadlock    = 80
+	exitNotRecorded = 81
 )
 
 // A signalError reports that a signal interrupted holdfast itself.

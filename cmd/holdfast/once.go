@@ -94,22 +94,24 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 		return err
 	}
 
-	// A signal cancels ctx, except while the command is running, when the command handles it.
+	// A signal cancels ctx only until the command starts. While the command is running, it handles the signal.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	stopCanceling := context.AfterFunc(a.ctx, cancel)
 	ran := false
 	var outputErr error
+	stopWatching := func() {}
 	ctx = withinEnclosingRun(ctx)
 	result, err := once.Do(ctx, runner, key, func(ctx context.Context) (result commandResult, err error) {
 		ran = stopCanceling()
 		if !ran {
 			return result, once.ErrNoEffect
 		}
-		defer func() { context.AfterFunc(a.ctx, cancel) }()
 		result, outputErr, err = a.runCaptured(c, holdfast.FromContext(ctx), o)
+		stopWatching = a.watchFinish(c, name)
 		return result, err
 	}, c.acquireOptions()...)
+	stopWatching()
 
 	switch {
 	case errors.Is(err, errSignaled):
@@ -119,6 +121,9 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 	case errors.Is(err, once.ErrInterrupted):
 		return &message{Exit: exitInterrupted, Event: "interrupted", Name: name, Text: fmt.Sprintf(
 			"%v; to run it again: holdfast once --forget %s", err, printable(key))}
+	case errors.Is(err, once.ErrNotRecorded) && !errors.Is(err, holdfast.ErrLost):
+		return &message{Exit: exitNotRecorded, Event: "unrecorded", Name: name, Text: fmt.Sprintf(
+			"the command ran and exited with status %d, but the next call may run it again: %s", result.Status, errorText(err))}
 	case errors.Is(err, holdfast.ErrHeld):
 		return c.busyError(err)
 	case err != nil:
@@ -130,6 +135,22 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 		a.replay(result)
 	}
 	return nil
+}
+
+// watchFinish warns if recording a command's outcome takes long, and lets a signal end that, until stop is called.
+func (a *app) watchFinish(c *client, name string) (stop func()) {
+	warning := time.AfterFunc(runrecord.SlowFinishTime, func() {
+		text := "cannot record the outcome of " + printable(name) + " yet; retrying"
+		a.inform(&message{Event: "warning", Name: name, Text: text})
+	})
+	// Closing the client also closes the store, so a signal has to wait until the retries have had their minimum time.
+	minimum := time.AfterFunc(runrecord.MinFinishTime, func() {
+		context.AfterFunc(a.ctx, func() { _ = c.Close() })
+	})
+	return func() {
+		warning.Stop()
+		minimum.Stop()
+	}
 }
 
 // runCaptured runs a command and captures the beginning of each output stream. outputErr reports a failure to

@@ -39,6 +39,7 @@ Exit codes (otherwise the command's own):
   78   an earlier run was interrupted (once --at-most-once)
   79   the command ran longer than --at-most
   80   the wait was ended to break a deadlock
+  81   the command of once ran, but that was not recorded
   126  the command is not executable
   127  the command was not found`
 

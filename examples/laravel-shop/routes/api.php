@@ -1,6 +1,7 @@
 <?php
 
 use Holdfast\Client;
+use Holdfast\Exception\NotRecordedException;
 use Holdfast\Lease;
 use Illuminate\Http\Request;
 use Illuminate\Support\Facades\Cache;
@@ -42,7 +43,12 @@ Route::post('/messages/{id}', function (Request $request, Client $locks, string 
 
     // The key is recorded only after the commit. After a rollback, a redelivery runs the work again.
     $payInTransaction = fn (Lease $lease) => DB::transaction(fn () => $pay($lease));
-    $payment = $locks->once("messages/$id", $payInTransaction, ttl: 60, wait: 30);
+    try {
+        $payment = $locks->once("messages/$id", $payInTransaction, ttl: 60, wait: 30);
+    } catch (NotRecordedException $e) { // the payment has committed, and an error would cause a redelivery
+        logger()->error("message $id was not recorded", ['exception' => $e]);
+        $payment = $e->result;
+    }
 
     return response()->json(['payment' => $payment]);
 });

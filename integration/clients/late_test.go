@@ -110,8 +110,8 @@ func onceEndsDuringOutageAfterClose(s *scenario) {
 	app.send("return", fields{"result": "paid"})
 	<-time.After(3 * time.Second) // if no attempt has failed by then, the test is merely weaker
 	resume()
-	if r := app.receive(); r.Error != success && r.Error != "unavailable" {
-		s.Errorf("reply = %+v, want success or an outage", r)
+	if r := app.receive(); r.Error != success && r.Error != "not_recorded" {
+		s.Errorf("reply = %+v, want success or not_recorded", r)
 	}
 	app.awaitExit(pid)
 	s.equal("replay", s.replay(), "paid")
@@ -182,6 +182,6 @@ func runSharesDaemonWithLaterClients(s *scenario) {
 	// Not even a run makes a closed client start a daemon.
 	must(s.T, syscall.Kill(pid, syscall.SIGKILL))
 	waitFor(s.T, "the daemon to die", func() bool { return len(app.daemons()) == 0 })
-	second.call("closed", "return")
+	s.equal("result", second.call("not_recorded", "return", paidResult).Result, "paid")
 	app.awaitExit(pid)
 }

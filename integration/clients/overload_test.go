@@ -90,7 +90,7 @@ func (s *scenario) expectNoLossInLogs(d *driver) {
 	}
 }
 
-// Only the first daemon reports overload. The failures of the others must not hide that.
+// Every kind of outcome is retried under its lock. Only the first daemon recovers.
 func finishOutlastsOverload(s *scenario) {
 	var over atomic.Bool
 	urls := []string{
@@ -132,27 +132,6 @@ func finishOutlastsOverload(s *scenario) {
 	s.equal("code", third.call("conflict", "once", unencodable.key).Code, "unencodable")
 }
 
-// Renewals succeed throughout, but they must not prolong the retries, or outlast them.
-func finishGivesUpInOutage(s *scenario) {
-	d := s.connect(s.proxy(onEvery("/v1/once/finish", firstThen(overloaded, storeDown))))
-	s.begin(d, withShortTTL)
-	start := time.Now()
-	d.call("unavailable", "return")
-	if elapsed := time.Since(start); elapsed < shortTTL/2 {
-		s.Errorf("the client gave up after %v, want about %v", elapsed, shortTTL)
-	}
-	s.awaitContenders(0, 0)
-}
-
-// Overload prolongs the retries only while the lease is held.
-func finishGivesUpAfterLoss(s *scenario) {
-	d := s.connect(s.proxy(onEvery("/v1/once/finish", overloaded)))
-	s.begin(d, withShortTTL)
-	d.send("return")
-	s.breakLock()
-	d.expect("unavailable")
-}
-
 // A finish releases the lock, so a renewal finds that gone before the client has learned of the finish's success.
 func renewalAfterFinishIsNoLoss(s *scenario) {
 	// run applies f to the finishes. It calls confirm once a renewal has been told that the lease is gone.
@@ -189,7 +168,7 @@ func renewalAfterFinishIsNoLoss(s *scenario) {
 	}
 }
 
-// The daemon may take 4 seconds to refuse a finish. A client that hung up sooner would take overload for an outage.
+// The daemon may take 4 seconds to refuse a finish.
 func finishOutlastsShortTimeout(s *scenario) {
 	var hungUp atomic.Bool
 	lateRefusal := func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {

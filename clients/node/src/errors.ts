@@ -102,6 +102,25 @@ export class ConflictError extends HoldfastError {
 }
 
 /**
+ * The callback of `once` ran, but that could not be recorded. Another call with the key may run it again, so do not
+ * retry the call. Log the error and go on with its `result`. Its `cause` is the last failure.
+ */
+export class NotRecordedError extends HoldfastError {
+  override name = "NotRecordedError";
+  readonly #result: unknown; // private, so that a logger does not print it
+
+  constructor(message?: string, details: Details & { result?: unknown } = {}) {
+    super(message, details);
+    this.#result = details.result;
+  }
+
+  /** What the call would have resolved to, or the callback's own value if that cannot be encoded. */
+  get result(): unknown {
+    return this.#result;
+  }
+}
+
+/**
  * Throw this from a callback passed to `once` if it failed before any side effect. The run does not count. If the error
  * then propagates through an enclosing run, that one is interrupted, since it may have had effects.
  */

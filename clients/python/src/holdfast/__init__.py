@@ -23,6 +23,7 @@ from ._errors import (
     LockHeldError,
     LockLostError,
     NoEffectError,
+    NotRecordedError,
     SelfDeadlockError,
     UnavailableError,
 )
@@ -53,6 +54,7 @@ __all__ = [
     "LockLostError",
     "LockOptions",
     "NoEffectError",
+    "NotRecordedError",
     "OnceOptions",
     "Pause",
     "SelfDeadlockError",

@@ -1,6 +1,6 @@
 import math
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 
 class HoldfastError(Exception):
@@ -87,6 +87,18 @@ class ConflictError(HoldfastError):
     def __init__(self, message: str = "", status: int | None = None, code: str = "") -> None:
         super().__init__(message, status)
         self.code = code
+
+
+class NotRecordedError(HoldfastError):
+    """The function passed to `once` ran, but that could not be recorded. Another call with the key may run it again.
+
+    Do not retry the call. Log the error and go on with `result`, which is what the call would have returned, or the
+    function's own value if that cannot be encoded. `__cause__` is the last failure.
+    """
+
+    def __init__(self, message: str = "", status: int | None = None, result: Any = None) -> None:
+        super().__init__(message, status)
+        self.result = result
 
 
 class NoEffectError(HoldfastError):

@@ -25,7 +25,7 @@ class Event:
     - "failed": the call has ended without the lock.
     - "replayed": `once` has found a stored result, and needs no lock.
     - "released": the lease was released or detached. If the release failed, the event has its error.
-    - "lost": the lease expired, was forcibly released, or outlasted `close`.
+    - "lost": the lease expired, was forcibly released, or outlasted `close`, or its run could not be recorded.
     """
     name: str
     """The lock name without the client's prefix. That is "once/KEY" for `once`, and "leader/NAME" for an election."""

@@ -22,6 +22,7 @@ ERROR_KINDS = {
     holdfast.LockLostError: "lost",
     holdfast.HeldTooLongError: "held_too_long",
     holdfast.UnavailableError: "unavailable",
+    holdfast.NotRecordedError: "not_recorded",
     holdfast.SelfDeadlockError: "self_deadlock",
     holdfast.DeadlockError: "deadlock",
     holdfast.ClosedError: "closed",

@@ -27,7 +27,7 @@ public final class LockEvent {
      * the lock is left to expire, unless it is a {@link HeldTooLongException}.
      */
     RELEASED,
-    /** The lock has ended before its release. */
+    /** The lock has ended before its release, or its run could not be recorded. */
     LOST
   }
 
@@ -72,8 +72,9 @@ public final class LockEvent {
   }
 
   /**
-   * Returns why the wait failed, the lock was lost, or the request to release it failed. After a
-   * successful release, it is a {@link HeldTooLongException} if the maximum hold time had elapsed.
+   * Returns why the wait failed, the lock was lost, or the request to release it or to record its
+   * run failed. After a successful release, it is a {@link HeldTooLongException} if the maximum
+   * hold time had elapsed.
    */
   public Optional<Throwable> error() {
     return Optional.ofNullable(error);

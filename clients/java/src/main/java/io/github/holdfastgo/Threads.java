@@ -51,7 +51,11 @@ final class Threads {
   /** Like {@link #backOff(long)}, for a random time with the given mean in milliseconds. */
   static Blocking<Void> backOff(long mean, long deadline) {
     long delay = ThreadLocalRandom.current().nextLong(mean / 2, mean * 3 / 2);
-    long end = Math.min(Time.now() + delay, deadline);
+    return sleepUntil(Math.min(Time.now() + delay, deadline));
+  }
+
+  /** Returns a step that sleeps until the given reading of {@link Time#now}. */
+  static Blocking<Void> sleepUntil(long end) {
     return () -> {
       Thread.sleep(Time.until(end));
       return null;

@@ -20,6 +20,8 @@ class FinisherTest {
   private static final int RUNS = 200;
   private static final long TTL_MILLIS = 3000;
 
+  private volatile boolean hung;
+
   @Test
   void queueDoesNotUseUpTimeForRetries() throws Exception {
     var store = new Semaphore(1, /* fair= */ true);
@@ -56,6 +58,7 @@ class FinisherTest {
         finishTogether(
             HoldfastClient.builder().timeout(Duration.ofMillis(500)),
             key -> {
+              hung = true;
               requests.incrementAndGet();
               Threads.uninterruptibly(
                   () -> {
@@ -65,13 +68,13 @@ class FinisherTest {
               return outage();
             });
     testEnded.countDown();
-    assertThat(outcomes).allMatch(UnavailableException.class::isInstance);
+    assertThat(outcomes).allMatch(NotRecordedException.class::isInstance);
     // A run that was queued a moment after the first requests began still gets an attempt.
     assertThat(requests.get()).isLessThanOrEqualTo(2 * 64);
   }
 
   /** Returns each run's failure, or null. The function responds to the finish of the given key. */
-  private static List<Throwable> finishTogether(
+  private List<Throwable> finishTogether(
       HoldfastClient.Builder builder, Function<String, JsonObject> onFinish) throws Exception {
     try (var client = new StubClient(builder, (path, body) -> respond(path, body, onFinish))) {
       var runs = new ArrayList<IdempotentRun>();
@@ -87,10 +90,12 @@ class FinisherTest {
     }
   }
 
-  private static JsonObject respond(
-      String path, JsonObject body, Function<String, JsonObject> onFinish) {
+  private JsonObject respond(String path, JsonObject body, Function<String, JsonObject> onFinish) {
     if (path.equals("/v1/once/finish")) {
       return onFinish.apply(body.get("id").getAsString());
+    }
+    if (hung) {
+      return outage();
     }
     var lease = new JsonObject();
     lease.add("id", body.get(body.has("key") ? "key" : "id"));

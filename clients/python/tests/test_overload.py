@@ -81,6 +81,24 @@ async def test_nested_call_does_not_queue_behind_new_work():
         assert await nested == "paid"
 
 
+@in_event_loop
+async def test_run_that_may_have_begun_does_not_queue_behind_new_work():
+    failures = [504] * _transport.MIN_ATTEMPTS
+
+    class LostResponses(Burst):
+        async def _intercept(self, path, fields):
+            if path == "/v1/once/begin" and failures:
+                return failures.pop()
+            return await super()._intercept(path, fields)
+
+    burst = LostResponses()
+    run = asyncio.create_task(burst.client.once("key", work, at_most_once=True))
+    await burst.start()
+    await asyncio.sleep(0.6)  # longer than the delay before the retry
+    burst.answer(2)
+    assert await asyncio.wait_for(run, 30) == "paid"
+
+
 @pytest.mark.parametrize(("wait", "timeout"), [(0, 0.3), (0.3, 0.01)])
 @in_event_loop
 async def test_call_queues_for_its_wait_or_the_timeout(wait, timeout):

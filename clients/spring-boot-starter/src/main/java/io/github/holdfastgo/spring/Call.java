@@ -6,6 +6,7 @@ import io.github.holdfastgo.IdempotentRun;
 import io.github.holdfastgo.Lease;
 import io.github.holdfastgo.Leases;
 import io.github.holdfastgo.NoEffectException;
+import io.github.holdfastgo.NotRecordedException;
 import io.github.holdfastgo.OnceOptions;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -280,6 +281,10 @@ final class Call implements AutoCloseable {
       } else {
         open.finish(unencodable); // records that the work is done, and throws
       }
+    } catch (NotRecordedException e) {
+      // The caller would take an exception for a failure of the method, and repeat the work.
+      LOG.error(
+          "Cannot record the result of " + method.name + ", so key " + key + " may run again", e);
     }
   }
 

@@ -19,6 +19,10 @@ import java.lang.annotation.Target;
  * #atMostOnce}. The record is not part of the transaction, so a crash just after the commit also
  * leaves the run interrupted.
  *
+ * <p>If the store fails after the method has returned, the call blocks and retries as {@link
+ * io.github.holdfastgo.IdempotentRun#finish(Object)} does. If it has to give up, it logs an error
+ * and still returns the method's result. The run may then count as interrupted.
+ *
  * <p>The rules of {@link Locked} for callers, JPA, return types and durations apply. On a method
  * with both annotations, the key is claimed first, and a replay takes no lock.
  */

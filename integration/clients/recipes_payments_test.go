@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -161,4 +162,30 @@ func (a *recipeApp) paymentWithoutResult(t *testing.T) {
 	a.daemon.post(t, "/v1/once/begin", fields{"key": interrupted.onceKey(), "at_most_once": true}, &run)
 	a.daemon.post(t, "/v1/release", fields{"id": run.Lease.ID}, nil)
 	a.pay(t, 0, interrupted)(http.StatusInternalServerError, "may have been charged")
+}
+
+// A webhook and a payment whose work has run must report its result, or their senders would have it repeated. This
+// takes as long as a lease needs to end.
+func (a *recipeApp) unrecordedWork(t *testing.T) {
+	tier.Long(t)
+	earlier := len(a.callsOf("ship"))
+	webhook := a.send(t, 0, http.MethodPost, "/webhooks/payment?id=8")
+	shipping := a.awaitCall(t, "ship", earlier+1)
+	p := newPayment()
+	paying, charge := a.beginCharge(t, 1, p)
+
+	_, err := a.db.Exec(t.Context(), "ALTER TABLE holdfast_once ADD CONSTRAINT unwritable CHECK (false) NOT VALID")
+	must(t, err)
+	defer func() {
+		_, err := a.db.Exec(t.Context(), "ALTER TABLE holdfast_once DROP CONSTRAINT unwritable")
+		must(t, err)
+	}()
+	for _, lock := range []string{"once/webhooks/8", "once/" + p.onceKey()} {
+		owner := a.daemon.inspect(t, lock).Holders[0].Owner
+		a.daemon.post(t, "/v1/break", wire.BreakRequest{Name: lock, Owner: owner, Reason: "test"}, nil)
+	}
+	shipping.result <- "parcel-8"
+	charge.result <- "receipt-8"
+	webhook(http.StatusOK, "parcel-8")
+	wantHeader(t, paying(http.StatusOK, "receipt-8"), "Idempotent-Replayed", "")
 }

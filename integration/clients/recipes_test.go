@@ -246,6 +246,7 @@ func (a *recipeApp) test(t *testing.T) {
 	t.Run("RunningRequest", a.runningRequest)
 	t.Run("Webhook", a.webhook)
 	t.Run("IdempotencyKey", a.idempotencyKey)
+	t.Run("NotRecorded", a.unrecordedWork)
 	t.Run("Limit", a.limit)
 	t.Run("Fencing", a.fencing)
 	t.Run("Leader", a.leader)

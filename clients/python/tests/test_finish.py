@@ -6,6 +6,7 @@ import sys
 import time
 
 import pytest
+from conftest import wait_until
 from test_async import in_event_loop
 from test_overload import FINISH, Daemon, work
 
@@ -44,8 +45,12 @@ class FailingFinish(Daemon):
         start = now()
         with pytest.raises(holdfast.NotRecordedError) as raised:
             await self.client.once("key", work, **options)
-        self._status = None  # ends the retries in the background
-        return raised.value, now() - start
+        seconds = now() - start
+
+        # The retries in the background must end before the clock goes back, or their thread would outlive the test.
+        self._status = None
+        wait_until(lambda: not self.client._session._runs)
+        return raised.value, seconds
 
 
 @pytest.mark.parametrize(("status", "ttl", "limit"), [(503, None, 300), (429, None, 300), (404, 600, 600)])

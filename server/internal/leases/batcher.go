@@ -69,15 +69,21 @@ func (b *batcher) join(ctx context.Context, key batchKey, h *driver.Hold, size i
 	if !dispatching {
 		go b.dispatch(key)
 	}
-	for _, batch := range batches {
-		if batch.accepts(h, size) {
-			return batch, batch.add(h)
-		}
+	i := slices.IndexFunc(batches, func(batch *sharedBatch) bool { return batch.accepts(h, size) })
+	if i < 0 {
+		i = len(batches)
+		batches = append(batches, newSharedBatch(ctx))
+		b.pending[key] = batches
 	}
+	index := batches[i].add(h)
+	return batches[i], index
+}
+
+// newSharedBatch returns an empty batch, whose call has the values of ctx but does not end with it.
+func newSharedBatch(ctx context.Context) *sharedBatch {
 	batch := &sharedBatch{indexes: map[string]int{}, done: make(chan struct{})}
 	batch.ctx, batch.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	b.pending[key] = append(batches, batch)
-	return batch, batch.add(h)
+	return batch
 }
 
 // accepts reports whether h may join the batch.

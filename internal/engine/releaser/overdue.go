@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // A release is pointless after one TTL, since its hold has expired. That is not so for the cleanup of a failed acquire:
@@ -13,8 +14,10 @@ import (
 // they are sent one at a time, which leaves the workers and the store's connections to other releases. The oldest have
 // priority, because their requests were sent on established connections, and so are the likeliest to have arrived.
 
-// maxFreeze is how long a cleanup may be overdue.
-const maxFreeze = 10 * time.Minute
+const (
+	maxFreeze         = 10 * time.Minute // how long a cleanup may be overdue
+	overdueRetryDelay = time.Second
+)
 
 // keepOverdue takes over a cleanup whose time is up, or reports false if the caller must give up on it.
 func (r *Releaser) keepOverdue(c *cleanup) bool {
@@ -46,6 +49,7 @@ func (r *Releaser) retryOverdue(c *cleanup) {
 			r.repeatLater(c)
 			return
 		}
+		retry.SleepJitter(r.overdueCtx, overdueRetryDelay)
 	}
 	r.giveUp(c)
 }

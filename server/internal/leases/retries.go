@@ -86,6 +86,12 @@ func (q *retryQueue) add(t task, timeout time.Duration, run func(context.Context
 	}
 }
 
+func (q *retryQueue) has(t task) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.pending[t] != nil
+}
+
 func (q *retryQueue) remove(t task) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -160,3 +160,33 @@ func TestDeletionThatReplicasDoNotConfirmIsAudited(t *testing.T) {
 		})
 	}
 }
+
+// unreachableResults fails every read at once while down is set.
+type unreachableResults struct {
+	once.ResultStore
+	down atomic.Bool
+}
+
+func (s *unreachableResults) Load(ctx context.Context, key string) (string, error) {
+	if s.down.Load() {
+		return "", driver.ErrUnavailable
+	}
+	return s.ResultStore.Load(ctx, key)
+}
+
+// A client that timed out instead would blame the daemon.
+func TestFinishReportsOutageBeforeClientsTimeOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		results := &unreachableResults{ResultStore: store.results}
+		store.results = results
+		d := newDaemon(t, store, nil)
+		id := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run.ID
+		results.down.Store(true)
+		start := time.Now()
+		d.post(503, "/v1/once/finish", `{"id":%q,"result":1}`, id)
+		if took := time.Since(start); took > 9*time.Second {
+			t.Errorf("the daemon responded after %v, and clients wait for 10s", took)
+		}
+	})
+}

@@ -106,6 +106,18 @@ func rejectedFinishEndsRenewals(s *scenario) {
 	s.awaitContenders(0, 0)
 }
 
+// The store has lost the run's record, as in a restart. No other run has taken over, so the caller needs its result.
+func finishWithoutRecordKeepsResult(s *scenario) {
+	d := s.connectWithHook(servers.first.url())
+	s.begin(d)
+	deleted, err := servers.redis.Do("DEL", "holdfast:result:"+s.name)
+	must(s.T, err)
+	s.equal("records deleted", deleted, "1")
+	d.send("return", paidResult)
+	s.expectNotRecorded(d, "rejected")
+	s.awaitContenders(0, 0)
+}
+
 // nginx goes on sending half of the requests to a daemon that hangs, until that is killed. A few runs may lose their
 // lease, if every attempt at one renewal goes there.
 func TestFinishBehindNginxWithHungDaemon(t *testing.T) {

@@ -39,7 +39,7 @@ one host does, pass --store file:///DIRECTORY.
 If the record of a run expires or the store loses it, COMMAND runs again, even
 with --at-most-once.`,
 		Example: `  export HOLDFAST_STORE=redis://locks.internal
-  holdfast once "report/$(date +%F)" -- ./send-report
+  holdfast once "report/$(TZ=Europe/London date +%F)" -- ./send-report
   holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
   holdfast once --forget payout/42`,
 		RunE: func(cmd *cobra.Command, args []string) error {

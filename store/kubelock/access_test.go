@@ -38,6 +38,15 @@ func roleMatchesTestUser(e *env) {
 	}
 }
 
+func guideCronJobIsValid(e *env) {
+	guide, err := os.ReadFile("../../docs/guides/cron-jobs.md")
+	e.check(err)
+	_, manifest, _ := strings.Cut(string(guide), "```yaml\n")
+	manifest, _, _ = strings.Cut(manifest, "```")
+	cronJobs := "/apis/batch/v1/namespaces/" + e.user.Namespace + "/cronjobs"
+	e.check(e.admin.Do(http.MethodPost, cronJobs+"?fieldValidation=Strict&dryRun=All", manifest, nil))
+}
+
 func missingVerbIsNamed(e *env) {
 	for i, verb := range kubetest.Verbs {
 		user, err := e.admin.AddUser(e.user.Namespace, verb, slices.Delete(slices.Clone(kubetest.Verbs), i, i+1)...)

@@ -1,0 +1,116 @@
+"""The Python code in the guides that serve every language."""
+
+import logging
+import os
+import re
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from conftest import TIMEOUT, require_modules, require_results, require_variable
+
+import holdfast
+
+DOCS = Path(__file__).parent / "../../../docs"
+
+
+def load(page, function, **variables):
+    """Return a function that a code block on the page defines, with the given global variables."""
+    blocks = re.findall(r"```python\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
+    [source] = [block for block in blocks if f"def {function}(" in block]
+    scope = {"holdfast": holdfast, "logging": logging, "uuid": uuid, **variables}
+    exec(source, scope)
+    return scope[function]
+
+
+@pytest.fixture
+def cache():
+    require_modules("redis")
+    require_variable("HOLDFAST_TEST_BROKER_URL", "the URL of a Redis server")
+    import redis
+
+    with redis.Redis.from_url(os.environ["HOLDFAST_TEST_BROKER_URL"], decode_responses=True) as client:
+        yield client
+
+
+def test_token_is_refreshed_once(locks, stored, cache):
+    callers = 8
+    all_missed = threading.Barrier(callers)
+
+    def lock(name, **options):
+        all_missed.wait(TIMEOUT)
+        return locks.lock(name, **options)
+
+    services = SimpleNamespace(cache=cache, refresh_token=Mock(return_value="secret"))
+    get_token = load("guides/patterns.md", "get_token", locks=SimpleNamespace(lock=lock), services=services)
+    with ThreadPoolExecutor(callers) as pool:
+        assert list(pool.map(get_token, [stored.key] * callers)) == ["secret"] * callers
+    services.refresh_token.assert_called_once()
+
+
+def test_workers_share_periodic_work(locks, stored):
+    tenants = [f"{stored.key}/{i}" for i in range(3)]
+    all_working = threading.Barrier(len(tenants))
+    synced = []
+
+    def sync(tenant, lease):
+        synced.append(tenant)
+        all_working.wait(TIMEOUT)
+
+    sync_due_tenants = load("guides/patterns.md", "sync_due_tenants", locks=locks, services=SimpleNamespace(sync=sync))
+    with ThreadPoolExecutor(len(tenants)) as pool:
+        list(pool.map(sync_due_tenants, [tenants] * len(tenants)))
+    sync_due_tenants(tenants)  # none is due
+    assert sorted(synced) == tenants
+
+
+def test_message_is_acknowledged_only_when_handled(locks, stored):
+    require_results()
+    services = SimpleNamespace(ship_order=Mock(side_effect=[OSError, "parcel"]))
+    consume = load("guides/patterns.md", "consume", locks=locks, services=services)
+    acknowledge = Mock()
+    with pytest.raises(OSError):
+        consume({"id": stored.key}, acknowledge)
+    acknowledge.assert_not_called()
+
+    for _ in range(2):
+        consume({"id": stored.key}, acknowledge)
+    assert acknowledge.call_count == 2
+    assert services.ship_order.call_count == 2
+
+
+def test_no_key_runs_again_during_a_migration(stored):
+    require_results()
+    with (
+        closing(holdfast.Client(stored.url, prefix=f"{stored.key}/old/")) as old,
+        closing(holdfast.Client(stored.url, prefix=f"{stored.key}/new/")) as new,
+    ):
+        both = load("guides/migrating.md", "once_in_both", old=old, new=new)
+        # These are the versions that run side by side in one of the two deploys.
+        for key, (first, retry) in enumerate([(old.once, both), (both, old.once), (both, new.once), (new.once, both)]):
+            assert first(str(key), lambda lease: "charged") == "charged"
+            assert retry(str(key), lambda lease: "charged again") == "charged"
+
+
+def test_redis_rejects_a_stale_token(stored, cache):
+    fenced_set = load("concepts/fencing-tokens.md", "fenced_set")
+    for token in (10, 2**60):  # the first has one more digit than its predecessor, and the second is no exact double
+        fenced_set(cache, SimpleNamespace(token=token), stored.key, "first")
+        fenced_set(cache, SimpleNamespace(token=token), stored.key, "second")
+        with pytest.raises(holdfast.LockLostError):
+            fenced_set(cache, SimpleNamespace(token=token - 1), stored.key, "stale")
+        assert cache.get(stored.key) == "second"
+
+
+def test_prefix_separates_tests(stored, monkeypatch):
+    require_results()
+    monkeypatch.setenv("HOLDFAST_STORE", stored.url)
+    prefixed_locks = load("guides/testing.md", "prefixed_locks", pytest=SimpleNamespace(fixture=contextmanager))
+    with prefixed_locks() as first, prefixed_locks() as second:
+        assert first.once("payment", lambda lease: 1) == 1
+        assert second.once("payment", lambda lease: 2) == 2

@@ -46,7 +46,7 @@ func (p *parentRun) encode() string {
 }
 
 // stillHas reports whether there is a parent, and a variable is as it was when the parent started. Such a variable is
-// no news: the parent has already applied it, or overridden it with a flag.
+// ignored, because the parent has already applied it, or overridden it with a flag.
 func (p *parentRun) stillHas(variable string) bool {
 	return slices.Contains(p.variables, variableState(variable))
 }

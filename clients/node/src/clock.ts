@@ -3,7 +3,7 @@ import { performance } from "node:perf_hooks";
 
 // On Linux, performance.now() stops during system suspend. The uptime does not, but is too coarse to replace it.
 const UPTIME_TOLERANCE_MS = 20;
-// Reading the uptime opens a file. It has no news until the wall clock, which also counts a suspend, drifts this far.
+// Reading the uptime opens a file. That is put off until the wall clock, which also counts a suspend, drifts this far.
 const DRIFT_TOLERANCE_MS = 5;
 
 const uptimeMs = () => (process.platform === "linux" ? uptime() * 1000 : 0);

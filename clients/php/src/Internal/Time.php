@@ -17,7 +17,7 @@ final class Time
     /** On Linux, hrtime() stops during system suspend. The uptime does not, but is too coarse to replace it. */
     private const UPTIME_TOLERANCE = 0.02;
 
-    /** The uptime has no news until the wall clock, which also counts a suspend, has drifted this far from hrtime(). */
+    /** The uptime is read only when the wall clock, which also counts a suspend, has drifted this far from hrtime(). */
     private const DRIFT_TOLERANCE = 0.005;
 
     /** The wall clock minus hrtime(), when the uptime was last read. */

@@ -19,7 +19,7 @@ final class Time {
   private static final File UPTIME = new File("/proc/uptime");
   private static final long UPTIME_TOLERANCE = 20;
 
-  /** The uptime has no news until the wall clock, which also counts a suspend, drifts this far. */
+  /** The uptime is read only when the wall clock, which also counts a suspend, drifts this far. */
   private static final long DRIFT_TOLERANCE = 5;
 
   /** The wall clock minus {@link #elapsed}, when the uptime was last read. */

@@ -24,7 +24,9 @@ const MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_tx_lock (name VARBINARY
 // after any error. It returns [driver.ErrInvalid] if tx is not a transaction or name is not a valid lock name.
 //
 // Call Lock before the transaction's first read, so that its snapshot includes the previous holder's changes. Avoid
-// REPEATABLE READ on PostgreSQL, which takes the snapshot before the wait. Both databases' default levels are safe.
+// REPEATABLE READ on PostgreSQL, which takes the snapshot before the wait. Both databases' default levels are safe,
+// with one rare exception. MariaDB frees a name just before the commit of the first transaction that ever locked it
+// becomes visible. To rule out a stale read there, use SELECT FOR UPDATE.
 func Lock(ctx context.Context, tx Conn, name string) error {
 	if err := errors.Join(tx.RequireTx(), validate.Name(name)); err != nil {
 		return err

@@ -23,12 +23,15 @@ type Run struct {
 	TooLarge    bool // completed without a stored result; see ErrTooLarge
 	Unencodable bool // completed without a stored result; see ErrUnencodable
 	AtMostOnce  bool // will not be repeated if interrupted
+
+	Interruptions int // the number of earlier runs that may have had their effect too; see [Interruptions]
 }
 
 func newRun(lock string, r runrecord.Record) Run {
 	return Run{
 		Key: strings.Replace(lock, LockPrefix, "", 1), Lock: lock, Label: r.Label, UpdatedAt: r.UpdatedAt,
 		Done: r.Done, TooLarge: r.TooLarge, Unencodable: r.Unencodable, AtMostOnce: r.AtMostOnce,
+		Interruptions: r.Interruptions,
 	}
 }
 

@@ -75,6 +75,31 @@ func TestOnceInterrupted(t *testing.T) {
 	})
 }
 
+func TestOnceCountsInterruptions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newReplicas(t, nil)
+		// beginAndExpire sends the same request to both daemons, as a client does after a lost response.
+		beginAndExpire := func(requestID string, want int) (id string) {
+			for _, d := range []*daemon{a, b} {
+				response := d.post(200, "/v1/once/begin", `{"key":"k","request_id":%q}`, requestID)
+				equal(t, "interruptions before the "+requestID+" run", response.Interruptions, want)
+				id = response.Run.ID
+			}
+			time.Sleep(time.Minute)
+			return id
+		}
+		beginAndExpire("first", 0)
+		second := beginAndExpire("second", 1)
+		third := beginAndExpire("third", 2)
+
+		// Neither a repeated retraction nor a late one may hide the first run.
+		for _, id := range []string{third, third, second, second} {
+			a.post(204, "/v1/once/finish", `{"id":%q,"no_effect":true}`, id)
+		}
+		beginAndExpire("fourth", 1)
+	})
+}
+
 func TestOnceUnencodable(t *testing.T) {
 	d := newDaemon(t, newStore(), nil)
 	id := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run.ID

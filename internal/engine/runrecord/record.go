@@ -13,6 +13,7 @@
 package runrecord
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -62,6 +63,9 @@ type Record struct {
 	Nonce      string        `json:"nonce,omitempty"`     // makes every stored value unique
 	Forgotten  bool          `json:"forgotten,omitempty"` // marks the tombstone that Forget leaves
 
+	// Interruptions counts the runs before this one that began, and were neither finished nor retracted.
+	Interruptions int `json:"interruptions,omitempty"`
+
 	Done        bool   `json:"done,omitempty"`
 	TooLarge    bool   `json:"too_large,omitempty"`
 	Unencodable bool   `json:"unencodable,omitempty"`
@@ -85,6 +89,9 @@ func Parse(value string) (Record, error) {
 		return Record{}, fmt.Errorf("corrupt record (forget the key to let it run again): %w", err)
 	}
 	r.Result = []byte(result)
+	if r.PreviousID != "" {
+		r.Interruptions = max(r.Interruptions, 1) // older versions do not write the count
+	}
 	return r, nil
 }
 
@@ -133,10 +140,12 @@ func (r Record) withoutResult() Record {
 
 // retracted returns the record that undoes r: a tombstone, or an interrupted run if r replaced one.
 func (r Record) retracted() Record {
-	if r.PreviousID == "" {
+	if r.Interruptions == 0 {
 		return Record{}
 	}
-	r.RunID, r.PreviousID = r.PreviousID, ""
+	r.RunID = cmp.Or(r.PreviousID, "unknown") // the ID is missing if r was itself restored by a retraction
+	r.PreviousID = ""
+	r.Interruptions--
 	return r
 }
 

@@ -51,6 +51,41 @@ func onceFails(s *scenario) {
 	s.begin(d)
 }
 
+// beginAfter is like begin, and expects the given count of interruptions.
+func (s *scenario) beginAfter(interruptions int, d *driver, args ...fields) {
+	s.Helper()
+	r := d.call(success, "once", append([]fields{s.key}, args...)...)
+	if r.Token == 0 || r.Interruptions != interruptions {
+		s.Fatalf("reply = %+v, want the function to run after %d interruptions", r, interruptions)
+	}
+}
+
+func onceCountsInterruptions(s *scenario, d *driver) {
+	for interruptions := range 3 {
+		s.beginAfter(interruptions, d)
+		d.call("thrown", "throw", fields{"no_effect": true})
+		s.beginAfter(interruptions, d)
+		d.call("thrown", "throw")
+	}
+	s.beginAfter(3, d)
+	s.beginAfter(0, d, fields{"key": s.id + "/inner"})
+	d.call(success, "return", fields{"result": "inner"})
+	d.call(success, "return", fields{"result": "outer"})
+
+	d.call(success, "forget", fields{"key": s.key["key"]})
+	s.beginAfter(0, d)
+	d.call(success, "return", fields{"result": "again"})
+}
+
+func onceCountsCrashButNotRetry(s *scenario) {
+	for interruptions := range 2 {
+		d := s.connect(s.proxy(onFirst(s.T, "/v1/once/begin", dropResponse)), servers.second.url())
+		s.beginAfter(interruptions, d)
+		must(s.T, d.process.Kill())
+		s.breakLock() // instead of waiting for the TTL
+	}
+}
+
 // A nested run's "no effect" error says nothing about what the enclosing run has done.
 func onceNestedNoEffect(s *scenario) {
 	d := s.connect()
@@ -112,7 +147,7 @@ func onceLostLease(s *scenario) {
 	first, second := s.connect(), s.connect()
 	s.begin(first)
 	s.breakLock()
-	s.begin(second, withShortTTL)
+	s.beginAfter(1, second, withShortTTL)
 	first.call("lost", "return", fields{"result": "first"})
 	s.breakLock()
 	second.awaitLoss()

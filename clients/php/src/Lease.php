@@ -22,6 +22,14 @@ final class Lease
     /** The fencing token, or 0 if the store has no fencing. */
     public readonly int $token;
 
+    /**
+     * In once(), how many earlier runs of the key began but recorded no outcome. For any other lease, it is 0.
+     *
+     * Each may have had its effect, or may still be running, so look for that effect before causing it again. The count
+     * starts over if the key is forgotten, or if its record expires or is lost by the store.
+     */
+    public readonly int $interruptions;
+
     private bool $released = false;
 
     /** @internal Use Client::acquire(). */
@@ -29,6 +37,7 @@ final class Lease
     {
         $this->name = $hold->name;
         $this->token = $hold->token;
+        $this->interruptions = $hold->interruptions;
         $hold->leases++;
     }
 

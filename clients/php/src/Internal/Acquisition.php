@@ -140,7 +140,8 @@ final class Acquisition
             if ($response->get('state') === 'done') {
                 return [null, $response->get('result')];
             }
-            $response = new Response($response->get('lease'), $response->sent, $response->received);
+            $lease = ['interruptions' => $response->optional('interruptions')] + $response->get('lease');
+            $response = new Response($lease, $response->sent, $response->received);
         }
         $this->queued = true; // in case the grant has expired on its way here, but not yet in the store
 

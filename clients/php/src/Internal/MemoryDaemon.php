@@ -193,15 +193,17 @@ final class MemoryDaemon implements Channel
             return ['state' => 'done', 'result' => $record['result']];
         }
         $lease = $this->acquire(['name' => $name, 'limit' => LockOptions::EXCLUSIVE] + $request);
+        $interruptions = $record === null ? 0 : $record['interruptions'] + 1;
         $this->records[$name] = [
             'id' => $lease['id'],
             'payload' => $payload,
             'retention' => $request['retention_ms'] / 1000,
             'until' => INF,
+            'interruptions' => $interruptions,
             'previous' => $record,
         ];
 
-        return ['state' => 'started', 'lease' => $lease];
+        return ['state' => 'started', 'lease' => $lease, 'interruptions' => $interruptions];
     }
 
     private function finish(array $request): array

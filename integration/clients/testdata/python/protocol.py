@@ -102,7 +102,7 @@ def error_reply(error):
 
 
 def lease_reply(lease):
-    return {"token": str(lease.leases[0].token)}
+    return {"token": str(lease.leases[0].token), "interruptions": lease.interruptions}
 
 
 def lock_reply(holders, waiters=(), paused=None):

@@ -44,6 +44,7 @@ final class Call implements AutoCloseable {
   private IdempotentRun run; // null if the call has no run to end
   private String key;
   private byte[] payload;
+  private int interruptions; // of the key, including earlier calls in the caller's transaction
   private boolean returned; // whether the method returned instead of throwing
   private Object unencodable; // the method's result, if the run refused it
 
@@ -93,6 +94,7 @@ final class Call implements AutoCloseable {
       return begun;
     }
     run = begun;
+    interruptions = run.lease().interruptions();
     return null;
   }
 
@@ -112,6 +114,7 @@ final class Call implements AutoCloseable {
     }
     run = earlier.run;
     earlier.run = null;
+    interruptions = earlier.interruptions + 1;
     return null;
   }
 
@@ -223,6 +226,18 @@ final class Call implements AutoCloseable {
   static List<Lease> runningLeases() {
     Call call = RUNNING.get();
     return call == null ? List.of() : call.held();
+  }
+
+  /** See {@link CurrentLease#interruptions}. */
+  static int runningInterruptions() {
+    for (Call call = RUNNING.get(); call != null; call = call.enclosing) {
+      if (call.method.once != null) {
+        return call.interruptions;
+      }
+    }
+    throw new IllegalStateException(
+        "this thread is not in an @Idempotent method; call such a method from another bean,"
+            + " because a call from the same object bypasses the proxy");
   }
 
   private List<Lease> held() {

@@ -32,4 +32,18 @@ public final class CurrentLease {
   public static List<Lease> all() {
     return Call.runningLeases();
   }
+
+  /**
+   * Returns how many earlier runs were interrupted, for the key of the innermost {@link Idempotent}
+   * method on this thread. Prefer it to {@link Lease#interruptions}, because {@link #get} may
+   * return the lease of {@link Locked}.
+   *
+   * <p>A run that was rolled back does not count. A method whose effect survives a rollback, such
+   * as a payment, should therefore run outside any transaction.
+   *
+   * @throws IllegalStateException if there is no such method
+   */
+  public static int interruptions() {
+    return Call.runningInterruptions();
+  }
 }

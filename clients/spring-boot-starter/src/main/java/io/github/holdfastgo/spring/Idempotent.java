@@ -17,7 +17,7 @@ import java.lang.annotation.Target;
  * transaction. A rollback leaves the key free to run again. In any other case where the method
  * throws, or if the outcome of the commit is unknown, the run counts as interrupted; see {@link
  * #atMostOnce}. The record is not part of the transaction, so a crash just after the commit also
- * leaves the run interrupted.
+ * leaves the run interrupted. The next run learns of it from {@link CurrentLease#interruptions}.
  *
  * <p>If the store fails after the method has returned, the call blocks and retries as {@link
  * io.github.holdfastgo.IdempotentRun#finish(Object)} does. If it has to give up, it logs an error

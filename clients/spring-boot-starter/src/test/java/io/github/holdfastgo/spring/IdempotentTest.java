@@ -47,7 +47,7 @@ import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Most methods have atMostOnce, because only then does an interrupted run differ from none. */
+/** Most methods have atMostOnce, so that an interrupted run shows as a conflict. */
 class IdempotentTest {
   record Receipt(long number, Instant time) {}
 
@@ -97,6 +97,17 @@ class IdempotentTest {
     @Locked(value = "#key", waitTime = "0")
     @Transactional
     void locked(String key, Body body) throws Exception {
+      body.run();
+    }
+
+    @Idempotent("#key")
+    @Locked("#key")
+    void lockedAndRepeatable(String key, Body body) throws Exception {
+      body.run();
+    }
+
+    @Locked("#name")
+    void onlyLocked(String name, Body body) throws Exception {
       body.run();
     }
 
@@ -355,6 +366,29 @@ class IdempotentTest {
         });
     assertThat(rows(key)).isOne();
     assertThat(redeliver()).isEqualTo(State.DONE);
+  }
+
+  @Test
+  void countsInterruptionsButNotRollbacks() {
+    var counts = new ArrayList<Integer>();
+    Body count = () -> counts.add(CurrentLease.interruptions());
+    Body fail =
+        () -> {
+          count.run();
+          throw new IOException();
+        };
+    for (int i = 0; i < 2; i++) {
+      assertThatThrownBy(() -> service.lockedAndRepeatable(key, fail))
+          .isInstanceOf(IOException.class);
+    }
+    inTransactionThatRollsBack(() -> service.repeatable(key, count));
+    inTransaction(
+        () -> {
+          assertThatThrownBy(() -> service.repeatable(key, fail)).isInstanceOf(IOException.class);
+          service.repeatable(key, () -> service.onlyLocked(key, count));
+        });
+    assertThat(counts).containsExactly(0, 1, 2, 2, 3);
+    assertThatThrownBy(() -> service.onlyLocked(key, count)).hasMessageContaining("@Idempotent");
   }
 
   @Test

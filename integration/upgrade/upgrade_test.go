@@ -109,6 +109,7 @@ func testPair(t *testing.T, name string, features []string, a, b *client) {
 		{"Semaphore", semaphores, testSemaphore},
 		{"Detached", detachedHolds, testDetached},
 		{"Once", idempotency, testOnce},
+		{"OnceRepeated", idempotency, testOnceRepeated},
 	} {
 		if c.needs != "" && !slices.Contains(features, c.needs) {
 			continue
@@ -160,6 +161,15 @@ func testDetached(t *testing.T, lock string, a, b *client) {
 func testOnce(t *testing.T, key string, a, b *client) {
 	a.run(t, 0, "once", key, "--", "echo", "stored")
 	b.wantReplay(t, key, "stored")
+}
+
+// testOnceRepeated has each client interrupt a run, and the second replay the first one's repeat.
+func testOnceRepeated(t *testing.T, key string, a, b *client) {
+	const diedOfSignal = -1
+	for _, c := range []*client{a, a, b} {
+		c.run(t, diedOfSignal, "once", key, "--", "sh", "-c", "kill -TERM $$")
+	}
+	testOnce(t, key, a, b)
 }
 
 // criticalSection fails if another copy is running in the directory $0, and appends its fencing token to a file there.

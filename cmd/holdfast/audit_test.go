@@ -25,7 +25,7 @@ func testDeletionsAreAudited(e *env, results once.ResultStore, direct bool) {
 	inShop("cron", "--one-host", "report", "--", "true").wantExit(0)
 	for _, notFound := range []int{0, exitFailure} { // the second round deletes nothing
 		inShop("once", "--forget", "a").wantExit(notFound)
-		inShop("purge", "once/").wantExit(0)
+		inShop("purge", "once/").wantExit(notFound)
 		inShop("jobs", "--retire", "report").wantExit(notFound)
 	}
 

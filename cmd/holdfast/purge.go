@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +18,8 @@ func (a *app) purgeCommand() *cobra.Command {
 		Short: "Delete stored idempotency results by prefix",
 		Long: `Delete the idempotency results whose lock names begin with PREFIX, so that their
 keys can run again. The lock name of a key is the client's prefix, "once/" and the
-key. Runs in progress are kept. This works while the store is full.
+key. Runs in progress are kept. This works while the store is full. If nothing
+matches PREFIX, the exit status is 1.
 
 The purge is recorded in the audit log. Through a daemon, it requires the admin
 role.`,
@@ -59,8 +61,20 @@ func (a *app) purge(cmd *cobra.Command, args []string, all bool) error {
 	if err != nil {
 		return err
 	}
+	if !all && purged == (once.Purged{}) {
+		return &message{Exit: exitFailure, Event: "unknown", Name: prefix, Text: describeNoMatch(c.Prefix(), prefix)}
+	}
 	text := fmt.Sprintf("deleted %d records (%d bytes); kept %d of runs in progress",
 		purged.Deleted, purged.Bytes, purged.Running)
 	a.inform(&message{Event: "purged", Name: prefix, Text: text})
 	return nil
+}
+
+// describeNoMatch explains a purge that found no record. The usual mistake is to pass the beginning of a key.
+func describeNoMatch(clientPrefix, prefix string) string {
+	text := "no record has a lock name that begins with " + printable(clientPrefix+prefix)
+	if strings.Contains(prefix, once.LockPrefix) {
+		return text
+	}
+	return text + "; to match the beginning of a key: holdfast purge " + printable(once.LockPrefix+prefix)
 }

@@ -12,6 +12,7 @@ func TestPurge(t *testing.T) {
 		e.start("purge", "").wantExit(exitUsage, "either one PREFIX or --all")
 		e.start("purge", "--all", "shop/").wantExit(exitUsage, "either one PREFIX or --all")
 
+		e.start("purge", "--prefix", "shop/", "k").wantExit(exitFailure, "begins with shop/k;", "holdfast purge once/k")
 		e.start("purge", "shop/").wantExit(0, "deleted 1 records")
 		e.start("once", "--prefix", "shop/", "k", "--", "echo", "second").wantExit(0, "second")
 		e.start("once", "--prefix", "mail/", "k", "--", "echo", "second").wantExit(0, "first")

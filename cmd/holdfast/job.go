@@ -28,6 +28,7 @@ type jobOptions struct {
 
 	names   []string
 	command []string
+	env     []string // added to the command's environment
 
 	stdout, stderr *os.File // the command's output, if it is redirected
 }
@@ -169,6 +170,7 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		"HOLDFAST_OUTER=" + strings.Join(enclosingOwners(), " "),
 		heldVariable + "=" + a.formatHeld(&o.lockOptions, leases),
 	}
+	command.Env = append(command.Env, o.env...)
 	if a.eventLog != "" {
 		command.Env = append(command.Env, "HOLDFAST_EVENT_LOG="+a.absoluteEventLog())
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,8 +20,9 @@ import (
 
 type onceOptions struct {
 	jobOptions
-	runner once.Runner
-	forget bool
+	runner   once.Runner
+	forget   bool
+	repeated bool
 }
 
 func (a *app) onceCommand() *cobra.Command {
@@ -31,6 +33,7 @@ func (a *app) onceCommand() *cobra.Command {
 		Long: `Run COMMAND unless it has already completed for KEY. Later and concurrent calls
 receive its output and exit status, even if it failed. A run that is interrupted
 by a signal, a crash or the loss of its lock is repeated by the next call.
+COMMAND finds the number of such runs in HOLDFAST_INTERRUPTIONS.
 
 Results are kept in the lock store: Redis, etcd, MySQL, PostgreSQL, MongoDB, S3
 or files. There is no default store, because every host would run COMMAND. If only
@@ -41,8 +44,12 @@ with --at-most-once.`,
 		Example: `  export HOLDFAST_STORE=redis://locks.internal
   holdfast once "report/$(TZ=Europe/London date +%F)" -- ./send-report
   holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
-  holdfast once --forget payout/42`,
+  holdfast once --forget payout/42
+  holdfast once --repeated`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if o.repeated {
+				return a.listRepeated(cmd, args, &o)
+			}
 			if o.forget {
 				return a.forget(cmd, args, &o)
 			}
@@ -56,6 +63,7 @@ with --at-most-once.`,
 	flags.DurationVar(&o.runner.Retention, "retention", 24*time.Hour, "how long to store the result")
 	flags.BoolVar(&o.runner.AtMostOnce, "at-most-once", false, "never repeat an interrupted run; exit 78 instead")
 	flags.BoolVar(&o.forget, "forget", false, "erase the record of KEY so that it can run again")
+	flags.BoolVar(&o.repeated, "repeated", false, "list the keys that ran again after an interruption")
 	return cmd
 }
 
@@ -107,6 +115,7 @@ func (a *app) once(cmd *cobra.Command, args []string, o *onceOptions) error {
 		if !ran {
 			return result, once.ErrNoEffect
 		}
+		o.env = []string{fmt.Sprint("HOLDFAST_INTERRUPTIONS=", once.Interruptions(ctx))}
 		result, outputErr, err = a.runCaptured(c, holdfast.FromContext(ctx), o)
 		stopWatching = a.watchFinish(c, name)
 		return result, err
@@ -232,6 +241,60 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *onceOptions) error {
 		a.inform(&message{Event: "running", Name: lock.Name, Text: text})
 	}
 	return nil
+}
+
+// A repeatedRun is the latest run of a key whose earlier runs were interrupted.
+type repeatedRun struct {
+	Key           string    `json:"key"`
+	Interruptions int       `json:"interruptions"`
+	Done          bool      `json:"done"`
+	UpdatedAt     time.Time `json:"updated_at"`
+}
+
+// listRepeated prints the keys under the prefix whose work began more than once, oldest first.
+func (a *app) listRepeated(cmd *cobra.Command, args []string, o *onceOptions) error {
+	if len(args) > 0 || o.forget {
+		return errors.New("once --repeated takes neither a KEY nor --forget")
+	}
+	if err := a.validate(cmd, a.requireNamedStore(cmd)); err != nil {
+		return err
+	}
+	c, err := a.connectExisting()
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	if err := a.bindRunner(c, &o.runner); err != nil {
+		return err
+	}
+	var runs []repeatedRun
+	for run, err := range once.Runs(a.ctx, o.runner.Results) {
+		if err != nil {
+			return err
+		}
+		if run.Interruptions > 0 && strings.HasPrefix(run.Lock, c.Prefix()) {
+			key := strings.TrimPrefix(run.Key, c.Prefix()) // as --forget takes it
+			runs = append(runs, repeatedRun{key, run.Interruptions, run.Done, run.UpdatedAt})
+		}
+	}
+	slices.SortFunc(runs, func(a, b repeatedRun) int { return a.UpdatedAt.Compare(b.UpdatedAt) })
+	for _, run := range runs {
+		a.printRepeated(run)
+	}
+	return nil
+}
+
+func (a *app) printRepeated(run repeatedRun) {
+	if a.json {
+		printJSON(a.out, run)
+		return
+	}
+	state := "unfinished"
+	if run.Done {
+		state = "done"
+	}
+	fmt.Fprintf(a.out, "%s  %-10s  began %d times  %s\n",
+		formatTime(run.UpdatedAt), state, run.Interruptions+1, printable(run.Key))
 }
 
 // bindRunner makes runner keep both its locks and its results in c's store.

@@ -186,7 +186,7 @@ func TestDeletionThatReplicasDoNotConfirmIsAudited(t *testing.T) {
 	}
 }
 
-// unreachableResults fails every read at once while down is set.
+// unreachableResults fails every read and write at once while down is set.
 type unreachableResults struct {
 	once.ResultStore
 	down atomic.Bool
@@ -197,6 +197,15 @@ func (s *unreachableResults) Load(ctx context.Context, key string) (string, erro
 		return "", driver.ErrUnavailable
 	}
 	return s.ResultStore.Load(ctx, key)
+}
+
+func (s *unreachableResults) CompareAndSwap(
+	ctx context.Context, key, old, value string, ttl time.Duration,
+) (bool, error) {
+	if s.down.Load() {
+		return false, driver.ErrUnavailable
+	}
+	return s.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
 }
 
 // A client that timed out instead would blame the daemon.

@@ -104,6 +104,7 @@ func (a *Attempt) replace(ctx context.Context, old string, next *Record) (swappe
 	}
 	a.seen = nil
 	if swapped && err == nil {
+		a.swapped = true
 		a.seen = &value
 	}
 	// Even a mismatch proves nothing, because the store's client may have repeated a write whose response was lost.

@@ -48,8 +48,11 @@ func Check(ctx context.Context, tx sqlrow.Conn, name string, token uint64) error
 	}
 	latest, err := raiseToken(ctx, tx, name, int64(token))
 	switch {
+	case sqldialect.IsMissingTable(err) && tx.IsPostgres():
+		return fmt.Errorf("%w (add fence.PostgresSchema to your migrations; or, if holdfast schema has created the "+
+			"table, put its schema on this connection's search_path)", err)
 	case sqldialect.IsMissingTable(err):
-		return fmt.Errorf("%w (create it with the output of holdfast schema)", err)
+		return fmt.Errorf("%w (add fence.MySQLSchema to this database's migrations)", err)
 	case latest > token:
 		return ErrStale
 	}

@@ -126,6 +126,17 @@ func TestGuideFencesTransaction(t *testing.T) {
 	})
 }
 
+func TestMissingFenceTableNamesRemedy(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		a.exec(t, "DROP TABLE holdfast_fence")
+		err := a.transact(t.Context(), func(tx sqlrow.Conn) error { return fence.Check(t.Context(), tx, "prices", 1) })
+		if err == nil || !strings.Contains(err.Error(), "migrations") ||
+			strings.Contains(err.Error(), "search_path") != a.isPostgres() {
+			t.Errorf("Check = %v, want advice on migrations, and on the search path only for PostgreSQL", err)
+		}
+	})
+}
+
 // errorCode returns PostgreSQL's SQLSTATE or MySQL's error number, or "" if err has neither.
 func errorCode(err error) string {
 	if postgres, ok := errors.AsType[*pgconn.PgError](err); ok {

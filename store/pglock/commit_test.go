@@ -177,6 +177,12 @@ func TestEachRequestIsOneMessage(t *testing.T) {
 	}
 }
 
+// On PGlite, all connections share one session, and so its prepared statements.
+func TestStatementIsAlreadyPrepared(t *testing.T) {
+	t.Parallel()
+	check(t, pglock.PrepareTwice(t.Context(), openStore(t, startServer(t).URL())))
+}
+
 // A messageTap collects what a client sends.
 type messageTap struct {
 	mu   sync.Mutex

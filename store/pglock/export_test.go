@@ -6,6 +6,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/holdfast-go/holdfast/driver"
 )
 
@@ -34,6 +36,20 @@ func OpenWithInterval(ctx context.Context, connString string, interval time.Dura
 	cfg.idleTime = interval
 	cfg.sweepInterval = interval
 	return open(ctx, cfg)
+}
+
+// PrepareTwice runs a prepared statement twice in one session, each time as if on a new connection.
+func PrepareTwice(ctx context.Context, opened driver.Store) error {
+	s := opened.(*store)
+	st := newStatement(into(new(int)), "SELECT 1")
+	st.name = "test"
+	return s.pool.request(ctx, s.otherShare, driver.RequestTimeout, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := s.send(ctx, conn, st); err != nil {
+			return err
+		}
+		clear(stateOf(conn.PgConn()).prepared)
+		return s.send(ctx, conn, st)
+	})
 }
 
 // LossSQL is the query by which every listing looks for a pause.

@@ -67,6 +67,7 @@ func TestPHPRecipes(t *testing.T) {
 	a.scheduler = []string{"sh", "-c", "while php main.php report:send; do sleep 0.5; done"}
 	a.candidate = []string{"php", "main.php", "outbox:publish"}
 	a.startWebServers(t, 4, "php", "-S", "127.0.0.1:$PORT", "main.php")
+	t.Run("AsksProvider", a.paymentThatProviderFinds)
 	a.test(t)
 	t.Run("QueuedJobs", a.laravelJobs)
 }
@@ -211,6 +212,7 @@ func testJavaRecipes(t *testing.T, dir string) {
 	})
 	t.Run("Reactor", func(t *testing.T) { a.abandonsLock(t, "/reactor") })
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
+	t.Run("AsksProvider", a.paymentThatProviderFinds)
 	a.test(t)
 }
 

@@ -134,6 +134,16 @@ func (a *recipeApp) failedPayment(t *testing.T) {
 	a.wantCharge(t, 1, p)
 }
 
+// The provider always finds a receipt for this user, so the first request would not charge if it asked too.
+func (a *recipeApp) paymentThatProviderFinds(t *testing.T) {
+	p := newPayment()
+	p.user = "charged"
+	failed, charge := a.beginCharge(t, 0, p)
+	charge.result <- ""
+	failed(http.StatusServiceUnavailable, "same key")
+	a.pay(t, 1, p)(http.StatusOK, "earlier-receipt")
+}
+
 // The daemon rejects the first result with status 410, which must not reach the customer.
 func (a *recipeApp) supersededPayment(t *testing.T) {
 	p := newPayment()

@@ -37,6 +37,11 @@ final class Services
         return self::call('charge');
     }
 
+    public static function findReceipt(string $key): ?string
+    {
+        return str_starts_with($key, 'payments/charged/') ? 'earlier-receipt' : null;
+    }
+
     public static function publishOutbox(): void
     {
         self::call('outbox');

@@ -6,6 +6,7 @@ import java.io.InputStream;
 import java.io.UncheckedIOException;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
+import java.util.Optional;
 import org.springframework.stereotype.Service;
 
 /** The application's own code in docs/guides/java.md. See integration/clients/recipes_test.go. */
@@ -33,6 +34,10 @@ class Services {
 
   String charge(String userId, byte[] body, String key) {
     return call("charge");
+  }
+
+  Optional<String> findReceipt(String key) {
+    return key.startsWith("payments/charged/") ? Optional.of("earlier-receipt") : Optional.empty();
   }
 
   void publishOutbox() {

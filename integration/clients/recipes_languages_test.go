@@ -70,6 +70,38 @@ func TestPHPRecipes(t *testing.T) {
 	t.Run("AsksProvider", a.paymentThatProviderFinds)
 	a.test(t)
 	t.Run("QueuedJobs", a.laravelJobs)
+	t.Run("Doctrine", a.doctrineRow)
+}
+
+// doctrineRow replaces the web servers, and has two buyers load the last item before either of them gets the lock.
+func (a *recipeApp) doctrineRow(t *testing.T) {
+	a.startWebServers(t, 2, "php", "-d", "opcache.enable=0", "-S", "127.0.0.1:$PORT", "symfony.php")
+	sellLastItem := func(secondStatus int) {
+		const lock = "stock/book"
+		_, err := a.db.Exec(t.Context(), "UPDATE products SET stock = 1")
+		must(t, err)
+		var lease wire.Lease
+		a.daemon.post(t, "/v1/acquire", fields{"name": lock}, &lease)
+		var buyers []pendingRequest
+		for i := range 2 {
+			buyers = append(buyers, a.send(t, i, http.MethodPost, "/orders/book"))
+			waitFor(t, "a buyer to queue", func() bool { return len(a.daemon.inspect(t, lock).Waiters) == i+1 })
+		}
+		a.daemon.post(t, "/v1/release", fields{"id": lease.ID}, nil)
+		buyers[0](http.StatusCreated, "sold")
+		buyers[1](secondStatus, "sold")
+		a.wantNumber(t, 0, "SELECT stock FROM products")
+	}
+	sellLastItem(http.StatusConflict)
+
+	// With a second query in place of the refresh, the item is sold twice.
+	path := filepath.Join(a.dir, "src/Controller/OrderController.php")
+	recipe, err := os.ReadFile(path)
+	must(t, err)
+	stale := strings.Replace(string(recipe), "$entities->refresh($product);",
+		"$product = $entities->getRepository(Product::class)->findOneBy(['id' => $product->id]);", 1)
+	must(t, os.WriteFile(path, []byte(stale), 0o644))
+	sellLastItem(http.StatusCreated)
 }
 
 const laravelQueueSchema = `CREATE TABLE jobs (

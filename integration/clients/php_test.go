@@ -60,8 +60,9 @@ func TestPHP(t *testing.T) {
 	expectNoSkips(t, report)
 }
 
-// startFPM starts PHP-FPM with one worker, which outlives the scripts that it runs, and returns its address.
-func startFPM(t *testing.T) string {
+// startFPM starts PHP-FPM with one worker, which outlives the scripts that it runs, and returns its address. Its
+// environment has a prefix, which reaches the worker only if the pool's settings allow that.
+func startFPM(t *testing.T, settings ...string) string {
 	t.Helper()
 	_, err := php.build()
 	must(t, err)
@@ -88,8 +89,12 @@ user = %s
 listen = %s
 pm = static
 pm.max_children = 1
-`, fpm.Log, account.Username, socket), 0o600))
-	fpm.Command = func() *exec.Cmd { return exec.Command(binaries[0], "--allow-to-run-as-root", "--fpm-config", config) }
+%s`, fpm.Log, account.Username, socket, strings.Join(settings, "\n")), 0o600))
+	fpm.Command = func() *exec.Cmd {
+		cmd := exec.Command(binaries[0], "--allow-to-run-as-root", "--fpm-config", config)
+		cmd.Env = append(os.Environ(), "HOLDFAST_PREFIX="+tokenPrefix)
+		return cmd
+	}
 	fpm.Ready = func() bool {
 		_, err := os.Stat(socket)
 		return err == nil
@@ -145,6 +150,14 @@ func TestPHPScriptEndReleasesOpenBlocks(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPHPFPMPassesPrefixWithReadmesSetting(t *testing.T) {
+	t.Parallel()
+	fpm := startFPM(t, firstExample(t, "php", "PHP-FPM"))
+	s := newScenario(t, php)
+	must(t, s.phpEnding(fpm, "return", servers.first.url()).Run())
+	s.other("/acquired").prefixed().expectContenders(1, 0)
 }
 
 // Each request has a new client, which learns from APCu that the first daemon is hung.

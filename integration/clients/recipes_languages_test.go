@@ -185,7 +185,8 @@ const javaReadmeImports = `package recipes;
 import io.github.holdfastgo.*;
 import io.prometheus.metrics.core.metrics.*;
 import java.lang.reflect.Type;
-import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.*;
+import org.springframework.context.annotation.Bean;
 import org.springframework.stereotype.Component;
 import tools.jackson.databind.ObjectMapper;
 `
@@ -214,7 +215,8 @@ func saveJavaRecipes(t *testing.T, dir string) {
 	example := shedLockImports + firstExample(t, "java", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
 	example = javaReadmeImports + firstExample(t, "java", "Metrics and events") +
-		firstExample(t, "spring-boot-starter", "Encode results with Jackson")
+		firstExample(t, "spring-boot-starter", "Encode results with Jackson") +
+		"class OwnClient {\n" + firstExample(t, "spring-boot-starter", "Shutting down") + "}\n"
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/recipes/Examples.java"), []byte(example), 0o644))
 }
 
@@ -242,6 +244,7 @@ func testJavaRecipes(t *testing.T, dir string) {
 			a.send(t, process, http.MethodPost, "/jackson")(http.StatusOK, "[Card[at=1970-01-01T00:00:00Z]]")
 		}
 	})
+	t.Run("OwnClient", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/prefix")(http.StatusOK, "staging/") })
 	t.Run("Reactor", func(t *testing.T) { a.abandonsLock(t, "/reactor") })
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
 	t.Run("AsksProvider", a.paymentThatProviderFinds)

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
@@ -84,4 +86,50 @@ func checkKeyListing(t *testing.T, d *daemon, runner *once.Runner) {
 	b.awaitText("1 at-most-once run was interrupted.") // after the grace period for new runs
 	b.visit("/once?show=interrupted")
 	b.awaitText("payment/1000")
+}
+
+func TestRepeatedAndInterruptedRunsStandOut(t *testing.T) {
+	const running = "payments/0b9f6c1e-52d7-4a83-9e40-7c1d2f6a8b35"
+	d := startDaemon(t)
+	locks := d.worker(t, "web-1/checkout[841]")
+	runner := &once.Runner{Locks: locks, Results: resultsOf(t, locks.Store())}
+	timeout := errors.New("the provider timed out")
+	for key, outcomes := range map[string][]error{
+		"payments/plain": {nil}, "payments/repeated": {timeout, timeout, nil}, running: {timeout},
+	} {
+		for _, outcome := range outcomes {
+			_, err := once.Do(t.Context(), runner, key, func(context.Context) (bool, error) { return true, outcome })
+			if !errors.Is(err, outcome) {
+				t.Fatal(err)
+			}
+		}
+	}
+	acquire(t, locks, once.LockPrefix+running)
+	// This record is written directly, because a run counts as active for its first seconds.
+	old := runrecord.Record{RunID: "crashed", Label: "web-2/checkout[655]", UpdatedAt: time.Now().Add(-time.Hour)}
+	if _, err := runner.Results.CompareAndSwap(t.Context(), "once/payments/old", "", old.Encode(), old.TTL()); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, width := range []int64{1280, 360} {
+		b := open(t, d.url, width, 800)
+		b.signIn(d.viewerToken)
+		b.awaitText(once.LockPrefix + running)
+		const clipped = `[...document.querySelectorAll("#list span.name")]
+			.some(e => e.scrollWidth > e.clientWidth || e.scrollHeight > e.clientHeight)`
+		if b.eval(clipped) == "true" {
+			t.Errorf("at %d px, the list of locks hides a part of the name", width)
+		}
+
+		b.visit("/once?sort=name")
+		b.awaitText("1 key ran again after an interruption.")
+		b.awaitText("1 retryable run was interrupted.")
+		warnings := b.eval(`[...document.querySelectorAll("#list .warn")].map(e => e.innerText).join("; ")`)
+		if want := "interrupted, retryable; began 3 times"; warnings != want {
+			t.Errorf("highlighted text = %q, want %q", warnings, want)
+		}
+		b.visit("/once?show=repeated")
+		b.awaitText("payments/repeated")
+		b.await(`document.querySelectorAll("#list tbody tr").length == 1`)
+	}
 }

@@ -11,8 +11,8 @@ import (
 )
 
 type onceView struct {
-	Note []span // advice on interrupted runs
-	Rows []runRow
+	Notes [][]span // advice on interrupted and repeated runs
+	Rows  []runRow
 }
 
 type runRow struct {
@@ -20,6 +20,7 @@ type runRow struct {
 	Key          nameView // links to the lock while the run is active
 	State        string
 	Interrupted  bool
+	Repeated     string // how often the work began, if more than once
 	By           monitor.Label
 	Since, Until timeView
 }
@@ -28,12 +29,17 @@ func inState(states ...monitor.RunState) func(*monitor.Run) bool {
 	return func(run *monitor.Run) bool { return slices.Contains(states, run.State) }
 }
 
+var isInterrupted = inState(monitor.RunInterrupted, monitor.RunRetryable)
+
+func isRepeated(run *monitor.Run) bool { return run.Interruptions > 0 }
+
 var runsTable = table[*monitor.Run]{
 	search: "Key, host or program", singular: "1 key", plural: "%s keys",
 	filters: []filter[*monitor.Run]{
 		{"", "All", func(*monitor.Run) bool { return true }},
 		{"running", "Running", inState(monitor.RunActive, monitor.RunUnknown)},
-		{"interrupted", "Interrupted", inState(monitor.RunInterrupted, monitor.RunRetryable)},
+		{"interrupted", "Interrupted", isInterrupted},
+		{"repeated", "Repeated", isRepeated},
 		{"done", "Done", inState(monitor.RunDone)},
 		{"noresult", "No result", inState(monitor.RunNoResult)},
 	},
@@ -59,27 +65,19 @@ var runsTable = table[*monitor.Run]{
 func (r *request) oncePage(v *pageView) {
 	all, err := r.monitor.Runs()
 	var visible []*monitor.Run
-	interrupted := 0
 	for _, run := range all {
 		// Anyone can choose a key that begins like this caller's prefix. Only the lock's name shows whose it is.
 		if r.caller.CanView(run.Lock) {
 			visible = append(visible, run)
-			if run.State == monitor.RunInterrupted {
-				interrupted++
-			}
 		}
 	}
 	v.Page = "once"
 	v.Title = r.translate("Idempotency") + " · Holdfast"
-	v.Once = &onceView{}
+	v.Once = &onceView{Notes: r.runNotes(visible)}
 	list, rows := runsTable.show(r, visible)
 	v.List = list
 	for _, run := range rows {
 		v.Once.Rows = append(v.Once.Rows, r.runRow(run))
-	}
-	if interrupted > 0 {
-		v.Once.Note = r.markup("**%s** Check the effects, then use `holdfast once --forget KEY` to allow a retry.",
-			r.plural(interrupted, "1 at-most-once run was interrupted.", "%s at-most-once runs were interrupted."))
 	}
 	switch {
 	case errors.Is(err, holdfast.ErrUnsupported):
@@ -93,14 +91,42 @@ func (r *request) oncePage(v *pageView) {
 	}
 }
 
+// runNotes summarizes the runs whose effects an operator should check.
+func (r *request) runNotes(runs []*monitor.Run) (notes [][]span) {
+	states := map[monitor.RunState]int{}
+	repeated := 0
+	for _, run := range runs {
+		states[run.State]++
+		if isRepeated(run) {
+			repeated++
+		}
+	}
+	if n := states[monitor.RunInterrupted]; n > 0 {
+		notes = append(notes, r.markup("!!%s!! Check the effects, then use `holdfast once --forget KEY` to allow a retry.",
+			r.plural(n, "1 at-most-once run was interrupted.", "%s at-most-once runs were interrupted.")))
+	}
+	if n := states[monitor.RunRetryable]; n > 0 {
+		notes = append(notes, r.markup("!!%s!! The work may be partly done, and runs again if its caller retries.",
+			r.plural(n, "1 retryable run was interrupted.", "%s retryable runs were interrupted.")))
+	}
+	if repeated > 0 {
+		notes = append(notes, r.markup("!!%s!! Check whether the work took effect more than once.",
+			r.plural(repeated, "1 key ran again after an interruption.", "%s keys ran again after an interruption.")))
+	}
+	return notes
+}
+
 func (r *request) runRow(run *monitor.Run) runRow {
 	row := runRow{
 		ID: elementID("run", run.Lock), Key: newNameView(run.Key), State: r.translate(string(run.State)),
-		Interrupted: run.State == monitor.RunInterrupted,
+		Interrupted: isInterrupted(run),
 		By:          displayLabel(run.Label), Since: r.clock(run.UpdatedAt), Until: r.clock(run.ExpiresAt),
 	}
 	row.Since.Text = r.dateTime(run.UpdatedAt)
 	row.Until.Text = r.dateTime(run.ExpiresAt)
+	if isRepeated(run) {
+		row.Repeated = r.sprintf("began %s times", r.number(run.Interruptions+1))
+	}
 	row.Key.URL = ""
 	if run.State == monitor.RunActive {
 		row.Key.URL = newNameView(run.Lock).URL

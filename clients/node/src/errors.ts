@@ -1,17 +1,20 @@
 interface Details {
-  status?: number;
+  daemonStatus?: number;
   cause?: unknown;
 }
 
 /** The base of all errors that the client reports. It is thrown directly for a request that retrying cannot fix. */
 export class HoldfastError extends Error {
   override name = "HoldfastError";
-  /** The HTTP status, if the error came from a response. */
-  readonly status: number | undefined;
+  /**
+   * The HTTP status of the daemon's response, if the error came from one. Express and Fastify would send a property
+   * named `status` or `statusCode` on to the application's own caller.
+   */
+  readonly daemonStatus: number | undefined;
 
   constructor(message?: string, details: Details = {}) {
     super(message, details);
-    this.status = details.status;
+    this.daemonStatus = details.daemonStatus;
   }
 }
 
@@ -33,7 +36,7 @@ export type UnavailableCode = "refused" | "full" | "paused" | "denied" | (string
 /**
  * No daemon could serve the request. The lock may be free or held.
  *
- * It is no outage if there is a `code`, or if `status` is 429. Other callers may then still be getting locks.
+ * It is no outage if there is a `code`, or if `daemonStatus` is 429. Other callers may then still be getting locks.
  */
 export class UnavailableError extends HoldfastError {
   override name = "UnavailableError";

@@ -8,8 +8,8 @@ import { Client, HoldfastError, NotRecordedError, UnavailableError } from "holdf
 import { NETWORK } from "../dist/client.js";
 
 const STEP_MS = 50;
-const outage = new UnavailableError("outage", { status: 503 });
-const overload = new UnavailableError("overload", { status: 429 });
+const outage = new UnavailableError("outage", { daemonStatus: 503 });
+const overload = new UnavailableError("overload", { daemonStatus: 429 });
 
 /** Makes a run whose renewals succeed, and whose finishes fail after `latencyMs`. Resolves to what happened. */
 async function failingRun(t, failure, { ttlMs = 30_000, latencyMs = 0, onSecond = () => {} } = {}) {
@@ -50,15 +50,15 @@ function assertBetween(value, min, max) {
 for (const [failure, ttlMs, limitSeconds] of [
   [outage, 30_000, 300],
   [overload, 30_000, 300],
-  [new HoldfastError("no such route", { status: 404 }), 600_000, 600],
+  [new HoldfastError("no such route", { daemonStatus: 404 }), 600_000, 600],
 ]) {
-  test(`status ${failure.status} is retried for ${limitSeconds} s with a TTL of ${ttlMs} ms`, async (t) => {
+  test(`status ${failure.daemonStatus} is retried for ${limitSeconds} s with a TTL of ${ttlMs} ms`, async (t) => {
     const { elapsedMs, requests, warnings, error } = await failingRun(t, failure, { ttlMs });
     assertBetween(elapsedMs / 1000, limitSeconds, limitSeconds + 1);
     assertBetween(requests, 0.9 * limitSeconds, 1.1 * limitSeconds);
     assert.equal(warnings.length, 1);
     assert.ok(!(error instanceof UnavailableError));
-    assert.equal(error.cause.status, failure.status);
+    assert.equal(error.cause.daemonStatus, failure.daemonStatus);
     assert.equal(error.result, "paid");
     assert.doesNotMatch(inspect(error), /paid/);
   });

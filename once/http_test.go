@@ -171,6 +171,54 @@ func TestHandlerServerError(t *testing.T) {
 	})
 }
 
+func TestHandlerRefusesAnonymousCaller(t *testing.T) {
+	withService(t, func(s *service) {
+		s.handler.User = func(*http.Request) string { return "" } // as when Next does the authentication
+		s.send(post(""), 401, 0)
+		s.send(request("GET", "/", "k", ""), 201, 1)
+	})
+}
+
+func TestHandlerConflict(t *testing.T) {
+	for _, status := range []int{409, 423} {
+		withService(t, func(s *service) {
+			s.next = respond(status)
+			s.send(post("a"), status, 1)
+			s.send(post("b"), 422, 1) // the run may have had an effect, so the key is still taken
+			s.next = respond(201)
+			s.send(post("a"), 201, 2)
+		})
+		withService(t, func(s *service) {
+			s.AtMostOnce = true
+			s.next = respond(status)
+			s.send(post(""), status, 1)
+			s.send(post(""), status, 1)
+		})
+	}
+}
+
+func TestHandlerFailsAfterResponding(t *testing.T) {
+	for _, status := range []int{500, 503, 409} {
+		withService(t, func(s *service) {
+			s.next = func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Length", "4")
+				w.Header().Set("Location", "/payments/1")
+				w.WriteHeader(201)
+				io.WriteString(w, "paid")
+
+				w.WriteHeader(status)
+				io.WriteString(w, "the commit failed")
+			}
+			got := s.send(post(""), status, 1)
+			if got.Body.String() != "the commit failed" || len(got.Header()) > 0 {
+				s.Errorf("response = %v %q, want nothing of the first one", got.Header(), got.Body)
+			}
+			s.next = respond(201)
+			s.send(post(""), 201, 2)
+		})
+	}
+}
+
 func TestHandlerCanceled(t *testing.T) {
 	for name, interrupt := range map[string]func(*service){
 		"lock lost":     func(s *service) { s.lockStore.Lose("once/http/k") },

@@ -35,12 +35,19 @@ func (r *response) forReplay(maxSize int) response {
 	if len(envelope)+base64.StdEncoding.EncodedLen(len(r.Body)) > maxSize {
 		replay.Body = []byte("The original response body was too large to store.\n")
 		replay.Header.Set("Content-Type", "text/plain; charset=utf-8")
-		for _, name := range []string{"Content-Length", "Content-Encoding", "Content-Disposition", "Etag"} {
-			replay.Header.Del(name)
-		}
+		deleteBodyHeaders(replay.Header)
 	}
 	return replay
 }
+
+// deleteBodyHeaders deletes the headers that would be wrong for another body.
+func deleteBodyHeaders(header http.Header) {
+	for _, name := range []string{"Content-Length", "Content-Encoding", "Content-Disposition", "Etag"} {
+		header.Del(name)
+	}
+}
+
+func isConflict(status int) bool { return status == http.StatusConflict || status == http.StatusLocked }
 
 // A recorder is an [http.ResponseWriter] that buffers the response.
 type recorder struct {
@@ -53,6 +60,14 @@ type recorder struct {
 func (r *recorder) Header() http.Header { return r.header }
 
 func (r *recorder) WriteHeader(status int) {
+	// Nothing has been sent yet, so a commit that fails after the response was written can still replace it.
+	failed := status >= http.StatusInternalServerError || isConflict(status)
+	if failed && r.status != 0 && r.status < http.StatusInternalServerError {
+		r.status = 0
+		r.body = nil
+		deleteBodyHeaders(r.header)
+		r.header.Del("Location")
+	}
 	if r.status == 0 && status >= http.StatusOK {
 		r.status = status
 	}

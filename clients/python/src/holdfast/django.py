@@ -1,0 +1,182 @@
+"""Support for the Idempotency-Key header in Django and Django REST framework."""
+
+import functools
+from collections.abc import Callable
+from typing import Any, TypeVar, Unpack, cast
+
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpRequest, HttpResponse, RawPostDataException
+
+from ._idempotency import (
+    Exchange,
+    IdempotentRun,
+    Options,
+    Reply,
+    UserID,
+    check_settings,
+    delay_cancellation,
+    describe_body,
+    describe_form,
+    needs_key,
+)
+from ._io import run
+from ._sync import Client, Lease
+
+__all__ = ["IdempotencyMiddleware", "IdempotentRun", "current_run", "idempotent"]
+
+View = TypeVar("View", bound=Callable[..., Any])
+
+
+def _user_pk(request: Any) -> UserID:
+    user = getattr(request, "user", None)
+    return str(user.pk) if user and user.pk is not None else None
+
+
+def idempotent(
+    client: Client, *, user: Callable[[Any], UserID] = _user_pk, optional: bool = False, **options: Unpack[Options]
+) -> Callable[[View], View]:
+    """Return a decorator that runs a view once per user and Idempotency-Key header, and replays its response.
+
+    Decorate a function, or a method such as `post` or `create`, below every decorator that checks the caller,
+    including `api_view`. GET, HEAD, OPTIONS and TRACE requests pass through. The response is sent once it is stored,
+    which in an outage can take as long as in Client.once.
+
+    It follows the IETF draft "The Idempotency-Key HTTP Header Field", and answers with RFC 9457 problem details: 400
+    for a missing or invalid key, 401 without a user, 409 while the key is running, 422 if it was used for another
+    request, and 503 in an outage. A retry runs the view again after a status of 401, 408, 409, 423, 425, 429 or 5xx.
+
+    Args:
+        client: A Client, even for an asynchronous view.
+        user: Returns the caller's ID for a request, or None. The default returns `request.user.pk`.
+        optional: Lets POST and PATCH requests without a key pass through, as PUT and DELETE requests always do.
+        options: `ttl`, `retention` and `at_most_once`, as in Client.once.
+
+    Raises:
+        TypeError, ValueError: An argument is invalid, or the decorator is applied to a whole class-based view.
+        ImproperlyConfigured: Raised by the view if IdempotencyMiddleware is missing.
+    """
+    check_settings(client, Client, user, options)
+
+    def begin(args: tuple[Any, ...]) -> Any:
+        """Return the response to send, or None if the view should run."""
+        request = args[0] if hasattr(args[0], "META") else args[1]  # a method's first argument is self
+        exchange = _exchange_of(request)
+        header = request.headers.get("Idempotency-Key", "")
+        if exchange.current or not needs_key(request.method, header, optional):  # one view may call another
+            return None
+        description = [request.method, request.get_full_path(), _describe_content(request)]
+        reply = run(exchange.begin(client, options, user(request), header, description))
+        return _response(reply) if reply else None
+
+    def decorate(view: View) -> View:
+        from_as_view = hasattr(view, "view_class") or hasattr(view, "cls")
+        if from_as_view or isinstance(view, type) or getattr(view, "__name__", "") == "dispatch":
+            raise TypeError(
+                f"a replay would skip the permission checks of {view!r}: "
+                "put @idempotent below @api_view, or on a method such as post"
+            )
+
+        def guarded(*args: Any, **kwargs: Any) -> Any:
+            response = begin(args)
+            return response or view(*args, **kwargs)
+
+        async def guarded_async(*args: Any, **kwargs: Any) -> Any:
+            response = await sync_to_async(begin)(args)
+            return response or await view(*args, **kwargs)
+
+        return cast(View, functools.wraps(view)(guarded_async if iscoroutinefunction(view) else guarded))
+
+    return decorate
+
+
+def current_run(request: HttpRequest) -> IdempotentRun[Lease]:
+    """Return the key and the lease of a request to an `idempotent` view. Raises LookupError if it passed through."""
+    current = _exchange_of(request).current
+    if not current:
+        raise LookupError("this request has no idempotent run: it needs an Idempotency-Key and a view with @idempotent")
+    return current
+
+
+class IdempotencyMiddleware:
+    """Stores the response of an `idempotent` view once it is rendered and ATOMIC_REQUESTS has committed.
+
+    Put it last in MIDDLEWARE, except for any middleware that commits a transaction. Under ASGI, it keeps Django from
+    canceling a request with an Idempotency-Key header whose client has disconnected, since that client will retry.
+    """
+
+    async_capable = True
+
+    def __init__(self, get_response: Callable[[Any], Any]) -> None:
+        self._get_response = get_response
+        if iscoroutinefunction(get_response):
+            markcoroutinefunction(self)
+
+    def __call__(self, request: Any) -> Any:
+        exchange = request._holdfast_exchange = Exchange()
+        if "Idempotency-Key" not in request.headers:
+            return self._get_response(request)
+        if iscoroutinefunction(self):
+            return delay_cancellation(self._serve_async(request, exchange))
+        try:
+            return _store(exchange, self._get_response(request))
+        finally:
+            run(exchange.end())
+
+    async def _serve_async(self, request: Any, exchange: Exchange) -> Any:
+        try:
+            response = await self._get_response(request)
+            return await sync_to_async(_store)(exchange, response)
+        finally:
+            if exchange.current:
+                await sync_to_async(run)(exchange.end())
+
+
+def _exchange_of(request: Any) -> Exchange:
+    if not hasattr(request, "_holdfast_exchange"):
+        raise ImproperlyConfigured(
+            '@idempotent needs its middleware: add "holdfast.django.IdempotencyMiddleware" to the end of MIDDLEWARE'
+        )
+    return cast(Exchange, request._holdfast_exchange)
+
+
+def _store(exchange: Exchange, response: Any) -> Any:
+    """End the run, if any, and return the response to send."""
+    if not exchange.current:
+        return response
+    body = b"".join(response)
+    if response.streaming:
+        response.streaming_content = [body]
+    replacement = run(exchange.end(Reply(response.status_code, list(response.items()), body)))
+    return _response(replacement) if replacement else response
+
+
+def _describe_content(request: Any) -> object:
+    content_type = request.headers.get("Content-Type", "")
+    # Uploads may be too large for request.body. Django parses them only for POST, and REST framework for any method.
+    if content_type.startswith("multipart/form-data") and (request.method == "POST" or hasattr(request, "data")):
+        return _describe_fields(request.POST, request.FILES)
+    try:
+        return describe_body(request.body, content_type)
+    except RawPostDataException:
+        if not hasattr(request, "data"):
+            raise
+        # REST framework has parsed the body for a permission or the CSRF check.
+        return [repr(request.data), _describe_fields(request.FILES)]
+
+
+def _describe_fields(*forms: Any) -> object:
+    fields: list[tuple[str, Any]] = []
+    for form in forms:
+        for name in form:
+            values = form.getlist(name) if hasattr(form, "getlist") else [form[name]]  # FileUploadParser gives a dict
+            fields.extend((name, value) for value in values)
+    return describe_form(fields)
+
+
+def _response(reply: Reply) -> Any:
+    response = HttpResponse(reply.body, status=reply.status)
+    del response["Content-Type"]  # the original may have had none
+    for name, value in reply.headers:
+        response[name] = value
+    return response

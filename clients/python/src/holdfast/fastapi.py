@@ -1,0 +1,198 @@
+"""Support for the Idempotency-Key header in FastAPI."""
+
+import asyncio
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from typing import Any, Unpack
+
+from anyio import CancelScope
+from fastapi import Depends, Header, Request, Response
+from fastapi.concurrency import run_in_threadpool
+from fastapi.routing import APIRoute
+from starlette.types import Message, Receive, Scope, Send
+
+from ._async import AsyncClient, AsyncLease
+from ._idempotency import (
+    SAFE_METHODS,
+    Exchange,
+    IdempotentRun,
+    Options,
+    Reply,
+    check_settings,
+    delay_cancellation,
+    describe_body,
+    describe_form,
+    needs_key,
+)
+
+__all__ = ["IdempotentRun", "current_run", "idempotent_route"]
+
+# Keys in the ASGI scope.
+_EXCHANGE = "holdfast.exchange"
+_TASKS = "holdfast.tasks"
+
+_Begin = Callable[[], Awaitable[Reply | None]]
+
+
+def idempotent_route(
+    client: AsyncClient, *, user: Callable[..., Any], optional: bool = False, **options: Unpack[Options]
+) -> type[APIRoute]:
+    """Return a `route_class` for an APIRouter, whose endpoints then run once per user and Idempotency-Key header.
+
+    A retry passes through validation and all dependencies before it gets the first response. That response is buffered
+    until the dependencies with `yield` have ended and it is stored, which in an outage can take as long as in
+    Client.once. Background tasks run after that. GET, HEAD, OPTIONS and TRACE requests pass through. FastAPI does not
+    apply a router's `route_class` to the routers that it includes.
+
+    It follows the IETF draft "The Idempotency-Key HTTP Header Field", and answers with RFC 9457 problem details: 400
+    for a missing or invalid key, 401 without a user, 409 while the key is running, 422 if it was used for another
+    request, and 503 in an outage. A retry runs the endpoint again after a status of 401, 408, 409, 423, 425, 429 or
+    5xx. An endpoint is not canceled if its client disconnects or its lease is lost.
+
+    Args:
+        client: An AsyncClient, even for endpoints that are not `async def`.
+        user: A dependency that returns the caller's ID as a string, an integer or a UUID, or else None.
+        optional: Lets POST and PATCH requests without a key pass through, as PUT and DELETE requests always do.
+        options: `ttl`, `retention` and `at_most_once`, as in Client.once.
+
+    Raises:
+        TypeError, ValueError: An argument is invalid, or an endpoint is a generator.
+    """
+    check_settings(client, AsyncClient, user, options)
+    caller = Depends(user)
+
+    async def prepare(request: Request, user_id: Any = caller, idempotency_key: str = Header("")) -> _Begin:
+        async def begin() -> Reply | None:
+            if not needs_key(request.method, idempotency_key, optional):
+                return None
+            query = request.scope["query_string"].decode("latin-1")
+            description = [request.method, request.scope["path"], query, await _describe_content(request)]
+            exchange: Exchange = request.scope[_EXCHANGE]
+            return await exchange.begin(client, options, user_id, idempotency_key, description)
+
+        return begin
+
+    class IdempotentRoute(_RecordingRoute):
+        def __init__(self, path: str, endpoint: Callable[..., Any], **settings: Any) -> None:
+            methods = {method.upper() for method in settings.get("methods") or ()}
+            if methods - SAFE_METHODS:
+                endpoint = _guard(endpoint, prepare)
+            super().__init__(path, endpoint, **settings)
+
+    return IdempotentRoute
+
+
+def current_run(request: Request) -> IdempotentRun[AsyncLease]:
+    """Return the key and the lease of a request. Call it in the endpoint, since dependencies come before the run.
+
+    Raises LookupError if the request has passed through, or its route is not from `idempotent_route`.
+    """
+    exchange: Exchange | None = request.scope.get(_EXCHANGE)
+    if not exchange or not exchange.current:
+        raise LookupError(
+            "this request has no idempotent run: it needs an Idempotency-Key, and current_run must be called inside "
+            "an endpoint whose own router has route_class=idempotent_route(...)"
+        )
+    return exchange.current
+
+
+def _guard(endpoint: Callable[..., Any], prepare: Callable[..., Awaitable[_Begin]]) -> Callable[..., Any]:
+    """Begin the run just before the endpoint. A dependency could replay before another has refused the caller."""
+    signature = inspect.signature(endpoint)
+    if "holdfast_begin" in signature.parameters:  # include_router may create a route again
+        return endpoint
+    with suppress(NameError):  # FastAPI tolerates names that are imported only for type checking
+        signature = inspect.signature(endpoint, eval_str=True)
+    if inspect.isgeneratorfunction(endpoint) or inspect.isasyncgenfunction(endpoint):
+        raise TypeError(f"{endpoint!r} streams its response, which would be buffered: move it to another router")
+    unwrapped = inspect.unwrap(endpoint, stop=inspect.iscoroutinefunction)
+    is_async = inspect.iscoroutinefunction(unwrapped) or inspect.iscoroutinefunction(unwrapped.__call__)
+
+    @functools.wraps(endpoint)
+    async def guarded(holdfast_begin: _Begin, **arguments: Any) -> Any:
+        reply = await holdfast_begin()
+        if reply:
+            return _response(reply)
+        if is_async:
+            return await endpoint(**arguments)
+        # Timeout middleware cannot stop a thread, so the key must stay locked until the thread has ended.
+        with CancelScope(shield=True):
+            return await delay_cancellation(run_in_threadpool(functools.partial(endpoint, **arguments)))
+
+    extra = inspect.Parameter("holdfast_begin", inspect.Parameter.KEYWORD_ONLY, default=Depends(prepare))
+    vars(guarded)["__signature__"] = signature.replace(parameters=[*signature.parameters.values(), extra])
+    return guarded
+
+
+class _RecordingRoute(APIRoute):
+    """Withholds a response until the commit, since FastAPI ends a dependency with `yield` only after sending it."""
+
+    def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
+        handler = super().get_route_handler()
+
+        async def postpone_tasks(request: Request) -> Response:
+            response = await handler(request)
+            if request.scope[_EXCHANGE].current and response.background:  # they would delay the commit
+                request.scope[_TASKS].append(response.background)
+                response.background = None
+            return response
+
+        return postpone_tasks
+
+    async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
+        exchange = scope[_EXCHANGE] = Exchange()
+        scope[_TASKS] = []
+        # With this extension, a FileResponse would send the file's path instead of its content.
+        scope["extensions"] = dict(scope.get("extensions") or {})
+        scope["extensions"].pop("http.response.pathsend", None)
+        messages: list[Message] = []
+
+        async def hide_disconnect() -> Message:
+            if exchange.current:  # the body has been read, and a disconnect would truncate a StreamingResponse
+                await asyncio.Future()
+            return await receive()
+
+        async def record(message: Message) -> None:
+            if exchange.current:
+                messages.append(message)
+            else:
+                await send(message)
+
+        try:
+            await super().handle(scope, hide_disconnect, record)
+            if not messages:
+                return
+            reply = _assemble(messages)
+            replacement = await exchange.end(reply)
+        finally:
+            await exchange.end()
+        try:
+            await _response(replacement or reply)(scope, receive, send)
+        finally:  # even if the client has gone, because its retry will not run them
+            for tasks in scope[_TASKS]:
+                await tasks()
+
+
+async def _describe_content(request: Request) -> object:
+    try:
+        return describe_body(await request.body(), request.headers.get("content-type", ""))
+    except RuntimeError:  # the body has been consumed, normally by parsing a form
+        content_type = request.headers.get("content-type", "").lower()
+        if not content_type.startswith(("multipart/form-data", "application/x-www-form-urlencoded")):
+            raise
+        form = await request.form()
+        return await run_in_threadpool(describe_form, form.multi_items())
+
+
+def _assemble(messages: list[Message]) -> Reply:
+    start = next(message for message in messages if message["type"] == "http.response.start")
+    headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in start["headers"]]
+    return Reply(start["status"], headers, b"".join(message.get("body", b"") for message in messages))
+
+
+def _response(reply: Reply) -> Response:
+    response = Response(reply.body, reply.status)
+    response.raw_headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in reply.headers]
+    return response

@@ -1,0 +1,87 @@
+"""The adapter on the fake client. integration/clients/http_test.go runs it in real servers."""
+
+# REST framework can be imported only once Django has its settings.
+# ruff: noqa: E402
+
+import io
+
+import pytest
+
+from holdfast.testing import FakeClient
+
+pytest.importorskip("rest_framework")
+
+import django
+from django.conf import settings
+
+settings.configure(
+    ALLOWED_HOSTS=["*"],
+    LOGGING_CONFIG=None,
+    MIDDLEWARE=["holdfast.django.IdempotencyMiddleware"],
+    REST_FRAMEWORK={"DEFAULT_AUTHENTICATION_CLASSES": [], "UNAUTHENTICATED_USER": None},
+    ROOT_URLCONF=__name__,
+    TIME_ZONE=None,
+)
+django.setup()
+
+from django.core.exceptions import ImproperlyConfigured
+from django.test import Client, override_settings
+from django.urls import path
+from rest_framework.decorators import api_view, parser_classes, permission_classes
+from rest_framework.parsers import FileUploadParser
+from rest_framework.permissions import BasePermission
+from rest_framework.response import Response
+from rest_framework.views import APIView
+
+from holdfast.django import current_run, idempotent
+
+KEY = "0123456789abcdef"
+urlpatterns = []
+
+
+def pay(request):
+    return Response({"key": current_run(request).key, "sizes": [len(file.read()) for file in request.FILES.values()]})
+
+
+def protected():
+    return idempotent(FakeClient(), user=lambda request: 7)(pay)
+
+
+def serve(view):
+    urlpatterns[:] = [path("", api_view(["POST"])(view))]
+    return Client(headers={"Idempotency-Key": KEY, "Content-Disposition": "attachment; filename=a"})
+
+
+def test_replays_the_rendered_response_to_a_large_upload():
+    size = 3 << 20  # too large for request.body, and kept in a temporary file
+    client = serve(protected())
+    for replayed in False, True:
+        response = client.post("/", {"file": io.BytesIO(b"a" * size)})
+        assert response.json() == {"key": f"http/7/{KEY}", "sizes": [size]}
+        assert response.has_header("Idempotent-Replayed") == replayed
+    assert client.post("/", {"file": io.BytesIO(b"b" * size)}).status_code == 422
+
+
+def test_compares_a_raw_upload_that_a_permission_has_read():
+    class HasFile(BasePermission):
+        def has_permission(self, request, view):
+            return "file" in request.data
+
+    view = parser_classes([FileUploadParser])(protected())
+    client = serve(permission_classes([HasFile])(view))
+    assert [client.post("/", body, "image/png").status_code for body in "aab"] == [200, 200, 422]
+
+
+def test_missing_user():
+    assert serve(idempotent(FakeClient())(pay)).post("/").status_code == 401
+
+
+def test_missing_middleware():
+    with override_settings(MIDDLEWARE=[]), pytest.raises(ImproperlyConfigured, match="IdempotencyMiddleware"):
+        serve(protected()).post("/")
+
+
+@pytest.mark.parametrize("view", [api_view(["POST"])(pay), APIView, APIView.as_view(), APIView.dispatch])
+def test_refuses_to_precede_permission_checks(view):
+    with pytest.raises(TypeError, match="below @api_view"):
+        idempotent(FakeClient())(view)

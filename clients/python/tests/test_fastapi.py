@@ -1,0 +1,90 @@
+"""The adapter on the fake client. integration/clients/http_test.go runs it in real servers."""
+
+from __future__ import annotations  # the adapter must resolve an endpoint's annotations in this module
+
+import asyncio
+import json
+
+import pytest
+
+import holdfast
+from holdfast.testing import AsyncFakeClient, FakeClient
+
+pytest.importorskip("fastapi")
+
+from fastapi import APIRouter, FastAPI, Request
+from pydantic import BaseModel
+
+from holdfast.fastapi import current_run, idempotent_route
+
+KEY = "0123456789abcdef"
+
+
+class Order(BaseModel):
+    amount: int
+
+
+def pay(order: Order, request: Request) -> Order:
+    assert current_run(request).key == f"http/7/{KEY}"
+    assert current_run(request).lease is holdfast.current_lease()
+    return order
+
+
+def application(endpoint=pay, user=lambda: 7):
+    router = APIRouter(route_class=idempotent_route(AsyncFakeClient(), user=user))
+    router.post("/")(endpoint)
+    app = FastAPI()
+    app.include_router(router)
+    return app
+
+
+def post(app, amount=5):
+    """Return the status, and whether the response is a replay."""
+    headers = [(b"idempotency-key", KEY.encode()), (b"content-type", b"application/json")]
+    scope = {"type": "http", "method": "POST", "path": "/", "query_string": b"", "headers": headers}
+    received, sent = asyncio.Queue(), asyncio.Queue()
+    received.put_nowait({"type": "http.request", "body": json.dumps({"amount": amount}).encode()})
+    asyncio.run(app(scope, received.get, sent.put))
+    start = sent.get_nowait()
+    return start["status"], (b"idempotent-replayed", b"true") in start["headers"]
+
+
+def test_invalid_order_leaves_the_key_unused():
+    app = application()
+    assert post(app, "many") == (422, False)
+    assert post(app) == (200, False)
+    assert post(app) == (200, True)
+
+
+def test_schema_gains_only_the_header():
+    operation = application().openapi()["paths"]["/"]["post"]
+    assert [parameter["name"] for parameter in operation["parameters"]] == ["idempotency-key"]
+    assert "Order" in str(operation["requestBody"])
+    assert "Order" in str(operation["responses"]["200"])
+
+
+def test_unprotected_route_has_no_run():
+    app = FastAPI()
+    app.post("/")(pay)
+    with pytest.raises(LookupError, match="route_class"):
+        post(app)
+
+
+@pytest.mark.parametrize("user", [object(), False])
+def test_user_must_be_an_id(user):
+    with pytest.raises(TypeError, match="invalid user"):
+        post(application(user=lambda: user))
+
+
+def test_mistakes_are_reported_at_startup():
+    def stream():
+        yield b""
+
+    with pytest.raises(TypeError, match="streams"):
+        application(stream)
+    with pytest.raises(TypeError, match="AsyncClient"):
+        idempotent_route(FakeClient(), user=str)
+    with pytest.raises(TypeError, match="wait"):
+        idempotent_route(AsyncFakeClient(), user=str, wait=5)
+    with pytest.raises(ValueError, match="retention"):
+        idempotent_route(AsyncFakeClient(), user=str, retention=-1)

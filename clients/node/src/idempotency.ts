@@ -1,0 +1,222 @@
+// The rules for the Idempotency-Key header that the adapters share. They follow once.Handler in Go.
+
+import { createHash } from "node:crypto";
+import { createReadStream } from "node:fs";
+import { type IncomingMessage, type ServerResponse, STATUS_CODES } from "node:http";
+import { inspect } from "node:util";
+import type { Client } from "./client.js";
+import { ConflictError, HoldfastError, LockHeldError, LockLostError, NoEffectError } from "./errors.js";
+import { checkKeys, onceRequest } from "./options.js";
+import { BODY_HEADERS, Recorder, type Reply, send } from "./recorder.js";
+import type { Lease, OnceOptions } from "./types.js";
+
+const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
+const NO_EFFECT_STATUSES = [401, 425, 429];
+const CONFLICT_STATUSES = [409, 423];
+const MAX_BODY_BYTES = 512 << 10; // in base64, this fits in the 1 MiB of etcd and S3
+
+/** The options of the adapters for Express and NestJS. */
+export interface IdempotentOptions<Req> extends Pick<OnceOptions, "ttlMs" | "retentionMs"> {
+  /** Returns the authenticated caller's ID, which keeps users' keys apart. A request without one gets status 401. */
+  user: (req: Req) => string | number | bigint | null | undefined;
+  /** Lets POST and PATCH requests without a key pass through, as PUT and DELETE requests always do. */
+  optional?: boolean;
+  /** Answers the retry of an interrupted request with status 500, instead of running it again. */
+  atMostOnce?: boolean;
+}
+
+/** The run that a handler is part of. */
+export interface IdempotentRun {
+  /** The same in every retry: `http/USER/KEY`, with USER percent-encoded. Pass it to a provider, or to `forget`. */
+  readonly key: string;
+  /** The lease of the key's lock. Its `interruptions` counts the earlier runs that may have had their effect. */
+  readonly lease: Lease;
+}
+
+const runs = new WeakMap<IncomingMessage, IdempotentRun>();
+
+/**
+ * Returns the key and the lease of a request to an idempotent handler.
+ *
+ * @throws `TypeError` if the request has passed through, or its handler is not idempotent.
+ */
+export function currentRun(req: IncomingMessage): IdempotentRun {
+  const run = runs.get(req);
+  if (run) return run;
+  throw new TypeError("this request has no idempotent run: it needs an Idempotency-Key and an idempotent handler");
+}
+
+/**
+ * Calls the application's handler, and resolves when that has ended. If the handler fails, it calls `onError`, and then
+ * has the framework respond to the error.
+ */
+type Invoke = (onError: () => void) => Promise<void>;
+
+/** Ends a run without an outcome. */
+class Interrupted extends Error {}
+
+/** @internal The part of an adapter that does not depend on the framework. */
+export class Idempotency<Req extends IncomingMessage> {
+  readonly #client: Client;
+  readonly #user: IdempotentOptions<Req>["user"];
+  readonly #optional: boolean;
+  readonly #onceOptions: OnceOptions;
+
+  constructor(client: Client, options: IdempotentOptions<Req>) {
+    if (typeof client?.once !== "function") throw new TypeError(`invalid client ${inspect(client)}: expected a Client`);
+    checkKeys(options, ["user", "optional", "ttlMs", "retentionMs", "atMostOnce"]);
+    const { user, optional = false, ...onceOptions } = options;
+    if (typeof user !== "function") {
+      throw new TypeError(`invalid user ${inspect(user)}: expected a function that returns the caller's ID`);
+    }
+    onceRequest("http", onceOptions); // reports a mistake now, rather than at the first payment
+    this.#client = client;
+    this.#user = user;
+    this.#optional = optional;
+    this.#onceOptions = { ...onceOptions, waitMs: 0 };
+  }
+
+  passesThrough(req: Req): boolean {
+    if (SAFE_METHODS.includes(req.method!) || runs.has(req)) return true; // one handler may call another
+    if (req.headers["idempotency-key"]) return false;
+    return this.#optional || !["POST", "PATCH"].includes(req.method!);
+  }
+
+  /** Answers a request, with or without its handler. Rejects with an error for the framework to handle. */
+  async serve(req: Req, res: ServerResponse, invoke: Invoke): Promise<void> {
+    const user = this.#user(req) ?? "";
+    if (user === "" || Number.isNaN(user)) {
+      return send(res, problem(401, "the Idempotency-Key header requires an authenticated caller"));
+    }
+    // The text of any other value, such as "[object Promise]", may be shared by users.
+    if (!["string", "number", "bigint"].includes(typeof user)) {
+      throw new TypeError(`invalid user of type ${typeof user}: return the ID as a string or number, not a promise`);
+    }
+    // The IETF draft requires quotes, but many clients omit them.
+    const header = String(req.headers["idempotency-key"] ?? "").replace(/^"|"$/g, "");
+    if (!/^[ -~]{16,255}$/.test(header)) {
+      return send(res, problem(400, "send an Idempotency-Key header of 16 to 255 ASCII characters, such as a UUID"));
+    }
+    if (hasUnparsedBody(req)) {
+      return send(res, problem(415, "no body parser has read this request, so it cannot be compared with its retries"));
+    }
+    const key = `http/${encodeURIComponent(String(user))}/${header}`;
+    send(res, await this.#runOrReplay(key, req, res, invoke));
+  }
+
+  async #runOrReplay(key: string, req: Req, res: ServerResponse, invoke: Invoke): Promise<Reply> {
+    const options = { ...this.#onceOptions, payload: await describe(req) };
+    let recorder: Recorder | undefined;
+    let fresh: Reply | undefined; // set if the handler has run
+    let handlerEnded = false;
+
+    // Two responses cannot wait for the handler to end: one from timeout middleware, and one that the handler itself
+    // is waiting for. The key stays locked after they are sent.
+    const sendIfUrgent = () => {
+      if (handlerEnded || !recorder?.reply) return;
+      if (isFailure(recorder.reply.status) || recorder.awaitsDelivery) {
+        recorder.restore();
+        send(res, recorder.reply);
+      }
+    };
+
+    try {
+      const stored = await this.#client.once(key, options, async (_, lease) => {
+        if (res.headersSent) throw new NoEffectError(); // the request has timed out already
+        runs.set(req, { key, lease });
+        recorder = new Recorder(res, () => setImmediate(sendIfUrgent));
+        await invoke(() => recorder?.discard());
+        handlerEnded = true;
+        fresh = await recorder.ended();
+        if (fresh.status >= 400 && !lease.valid) {
+          // The loss may have caused the error.
+          fresh = problem(503, "the request was interrupted; retry with the same Idempotency-Key");
+        }
+        return this.#resultOf(fresh);
+      });
+      const headers = { ...stored.headers, "idempotent-replayed": "true" };
+      return fresh ?? { status: stored.status, headers, body: Buffer.from(stored.body, "base64") };
+    } catch (error) {
+      return this.#replyAfter(error, key, fresh);
+    } finally {
+      recorder?.restore();
+    }
+  }
+
+  /** Returns the result to store for a response, or throws the error that ends its run. */
+  #resultOf(reply: Reply) {
+    if (NO_EFFECT_STATUSES.includes(reply.status)) throw new NoEffectError();
+    // Clients retry a conflict, but the handler may have met it after an effect.
+    const isRetried = CONFLICT_STATUSES.includes(reply.status) && !this.#onceOptions.atMostOnce;
+    if (isRetried || isFailure(reply.status)) throw new Interrupted();
+    return forReplay(reply);
+  }
+
+  /** Returns the response to send after an error from `once`. */
+  #replyAfter(error: unknown, key: string, fresh: Reply | undefined): Reply {
+    const inProgress = problem(409, "another request with this Idempotency-Key is in progress");
+    if (fresh) {
+      if (error instanceof Interrupted || error instanceof NoEffectError) return fresh;
+      this.#client.session.warn(`the response for "${key}" was not stored: ${error}`);
+      // If another run has taken over, retries will see its response, so do not contradict it.
+      return error instanceof LockLostError ? inProgress : fresh;
+    }
+    if (error instanceof LockHeldError) return inProgress;
+    if (error instanceof ConflictError) {
+      return error.code === "mismatch"
+        ? problem(422, "this Idempotency-Key was already used for a different request")
+        : problem(500, "an earlier request with this Idempotency-Key has left no response");
+    }
+    if (!(error instanceof HoldfastError)) throw error;
+    this.#client.session.warn(`"${key}" was not started: ${error}`);
+    return problem(503, "the request was not started; retry with the same Idempotency-Key");
+  }
+}
+
+/** Unlike in Go, this includes 408, which a timeout in NestJS sends while the handler is running. */
+function isFailure(status: number): boolean {
+  return status >= 500 || status === 408;
+}
+
+/** Returns the stored form of a reply. It has no cookies, which often hold credentials. */
+function forReplay(reply: Reply) {
+  const headers = { ...reply.headers };
+  delete headers["set-cookie"];
+  let { body } = reply;
+  if (body.length > MAX_BODY_BYTES) {
+    for (const name of BODY_HEADERS) delete headers[name];
+    headers["content-type"] = "text/plain; charset=utf-8";
+    body = Buffer.from("The original response body was too large to store.\n");
+  }
+  return { status: reply.status, headers, body: body.toString("base64") };
+}
+
+/** A request with what Express, its body parsers and multer add. */
+type ParsedRequest = IncomingMessage & { originalUrl?: string; body?: unknown; file?: unknown; files?: object };
+type Upload = { fieldname: string; originalname: string; buffer?: Buffer; path?: string };
+
+function hasUnparsedBody(req: ParsedRequest): boolean {
+  const hasBody = "transfer-encoding" in req.headers || Number(req.headers["content-length"]) > 0;
+  return hasBody && (req.body === undefined || !req.readableEnded); // Express 4 sets a body that it skips to {}
+}
+
+/** Returns text that is the same in every retry of a request. */
+async function describe(req: ParsedRequest): Promise<string> {
+  const body = Buffer.isBuffer(req.body) ? req.body.toString("base64") : req.body;
+  const parts = [req.method, req.originalUrl ?? req.url, body];
+  const uploads = [req.file ?? [], ...Object.values(req.files ?? {})].flat() as Upload[];
+  for (const { fieldname, originalname, buffer, path } of uploads) {
+    if (!buffer && !path) throw new TypeError("cannot compare an upload: use multer's memory or disk storage");
+    const hash = createHash("sha256");
+    for await (const chunk of buffer ? [buffer] : createReadStream(path!)) hash.update(chunk);
+    parts.push([fieldname, originalname, hash.digest("hex")]);
+  }
+  return JSON.stringify(parts);
+}
+
+/** Returns an RFC 9457 error response. */
+function problem(status: number, detail: string): Reply {
+  const headers: Reply["headers"] = { "content-type": "application/problem+json" };
+  if (status === 409 || status === 503) headers["retry-after"] = "1";
+  return { status, headers, body: Buffer.from(JSON.stringify({ status, title: STATUS_CODES[status], detail })) };
+}

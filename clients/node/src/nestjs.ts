@@ -1,0 +1,65 @@
+// Support for the Idempotency-Key header in NestJS. This is the only module that imports RxJS, which NestJS requires.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { finished } from "node:stream/promises";
+import type { Request } from "express";
+import { Observable, type Subscriber } from "rxjs";
+import type { Client } from "./client.js";
+import { Idempotency, type IdempotentOptions } from "./idempotency.js";
+
+export { currentRun, type IdempotentOptions, type IdempotentRun } from "./idempotency.js";
+
+type ExecutionContext = { getType(): string; getArgs(): unknown[] };
+type CallHandler = { handle(): Observable<unknown> };
+
+/**
+ * Returns an interceptor that runs a handler once per user and `Idempotency-Key` header. It has the options and the
+ * responses of `idempotent` in `holdfast-client/express`, and requires NestJS's default platform, Express.
+ *
+ * A retry passes through the guards before it gets the first response. List this interceptor last: it needs the
+ * uploads from `FileInterceptor`, and behind a later timeout, it could not see that the handler is still running.
+ * Earlier interceptors get `undefined` as the result of a request whose handler did not run.
+ *
+ * @throws `TypeError` or `RangeError` for an invalid argument.
+ */
+export function idempotentInterceptor<Req extends IncomingMessage = Request>(
+  client: Client,
+  options: IdempotentOptions<Req>,
+): { intercept(context: ExecutionContext, next: CallHandler): Observable<unknown> } {
+  const idempotency = new Idempotency(client, options);
+
+  async function serve(req: Req, res: ServerResponse, next: CallHandler, outer: Subscriber<unknown>): Promise<void> {
+    let invoked = false;
+    await idempotency.serve(req, res, async (onError) => {
+      invoked = true;
+      try {
+        // This subscription outlasts the outer one, which a timeout ends while the handler goes on.
+        await next.handle().forEach((value) => outer.next(value));
+        outer.complete();
+      } catch (error) {
+        onError();
+        outer.error(error);
+      }
+    });
+    if (invoked) return;
+
+    // The request has been answered. Let the earlier interceptors finish, and ignore the response that NestJS sends.
+    await finished(res).catch(() => {});
+    Object.assign(res, { setHeader: () => res, removeHeader() {}, end: () => res });
+    outer.next(undefined);
+    outer.complete();
+  }
+
+  return {
+    intercept(context, next) {
+      const [req, res] = context.getArgs() as [Req, ServerResponse];
+      if (context.getType() !== "http" || idempotency.passesThrough(req)) return next.handle();
+      if (typeof res.writeHead !== "function") {
+        throw new TypeError("idempotentInterceptor requires @nestjs/platform-express: on Fastify, call once instead");
+      }
+      return new Observable((outer) => {
+        serve(req, res, next, outer).catch((error) => outer.error(error));
+      });
+    },
+  };
+}

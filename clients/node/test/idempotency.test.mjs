@@ -1,0 +1,99 @@
+// The adapter for Express, on the fake client. integration/clients/http_test.go runs it in the real frameworks.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { Readable } from "node:stream";
+import { pipeline } from "node:stream/promises";
+import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { currentRun, idempotent } from "holdfast-client/express";
+import { FakeClient } from "holdfast-client/testing";
+
+const KEY = "0123456789abcdef";
+
+/** Returns a function that sends a request to the handler, and resolves to a summary once the run has ended. */
+async function serve(t, handler, { locks = new FakeClient(), user = () => 7 } = {}) {
+  const route = idempotent(locks, { user }, handler);
+  let served;
+  const server = createServer((req, res) => {
+    // This is what Express does after the last handler.
+    served = route(req, res, (error) => {
+      if (!res.headersSent) res.writeHead(error ? (error.status ?? error.statusCode ?? 500) : 404).end(error?.name);
+    });
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  return async (init) => {
+    const url = `http://127.0.0.1:${server.address().port}`;
+    const response = await fetch(url, { method: "POST", headers: { "Idempotency-Key": KEY }, ...init });
+    const text = await response.text();
+    await served;
+    return `${response.status} ${text}${response.headers.has("Idempotent-Replayed") ? " (replayed)" : ""}`;
+  };
+}
+
+for (const [style, handler] of Object.entries({
+  "responds from a callback": (req, res) => void setTimeout(() => res.end("paid"), 1),
+  "responds and then calls next": (req, res, next) => next(void res.end("paid")),
+  "waits for the callback of end": (req, res) => new Promise((resolve) => res.end("paid", resolve)),
+  "waits for a pipeline": (req, res) => pipeline(Readable.from(["pa", "id"]), res),
+})) {
+  test(`a handler that ${style} is replayed`, async (t) => {
+    const post = await serve(t, handler);
+    assert.equal(await post(), "200 paid");
+    assert.equal(await post(), "200 paid (replayed)");
+  });
+}
+
+test("a response is not stored if the handler fails after its delivery", async (t) => {
+  const post = await serve(t, async (req, res) => {
+    await pipeline(Readable.from([`run ${currentRun(req).lease.interruptions}`]), res);
+    throw new Error("the commit failed");
+  });
+  assert.equal(await post(), "200 run 0");
+  assert.equal(await post(), "200 run 1");
+});
+
+test("an error response replaces an earlier success", async (t) => {
+  const post = await serve(t, async (req, res) => {
+    res.writeHead(201, { "Content-Length": 4 }).end("paid");
+    await setImmediate();
+    res.writeHead(400).end("the commit failed");
+  });
+  assert.equal(await post(), "500 the commit failed");
+  assert.equal(await post(), "500 the commit failed");
+});
+
+test("the daemon's status does not reach the caller", async (t) => {
+  const locks = new FakeClient();
+  const handle = (await locks.acquire("stock")).detach();
+  locks.lose("stock");
+  const post = await serve(t, () => locks.adopt(handle), { locks });
+  assert.equal(await post(), "500 LockLostError");
+});
+
+test("a GET passes through, and forget accepts the run's key", async (t) => {
+  const locks = new FakeClient();
+  const post = await serve(t, (req, res) => res.end(currentRun(req).key), { locks });
+  assert.equal(await post({ method: "GET" }), "500 TypeError");
+  assert.equal(await post(), `200 http/7/${KEY}`);
+  await locks.forget(`http/7/${KEY}`);
+  assert.equal(await post(), `200 http/7/${KEY}`);
+});
+
+test("mistakes fail closed", async (t) => {
+  const handler = (req, res) => res.end("paid");
+  for (const user of [async () => 7, () => ({ id: 7 }), () => false]) {
+    const post = await serve(t, handler, { user });
+    assert.equal(await post(), "500 TypeError");
+  }
+  const post = await serve(t, handler);
+  assert.match(await post({ body: "unparsed" }), /^415/);
+
+  const locks = new FakeClient();
+  assert.throws(() => idempotent(locks, {}, handler), /invalid user/);
+  assert.throws(() => idempotent(locks, { user: String }), /invalid handler/);
+  assert.throws(() => idempotent(locks, { user: String, ttl: 5 }, handler), /unknown option/);
+  assert.throws(() => idempotent(locks, { user: String, retentionMs: -1 }, handler), /invalid retentionMs/);
+});

@@ -32,27 +32,69 @@ func TestPythonRecipes(t *testing.T) {
 		"--hostname=worker-$PORT --loglevel=info --without-mingle --without-gossip")
 	a.candidate = command("leader.py")
 	a.startWebServers(t, 2, command("-m gunicorn shop.wsgi --bind=127.0.0.1:$PORT --threads=8 --no-control-socket")...)
+	t.Run("Checkout", a.checkout)
 	a.test(t)
+
+	t.Run("FastAPI", func(t *testing.T) {
+		_, err := a.db.Exec(t.Context(), "UPDATE products SET stock = 5")
+		must(t, err)
+		a.startWebServers(t, 2, command("-m uvicorn shop.api:app --port=$PORT")...)
+		t.Run("Row", a.row)
+		t.Run("Checkout", a.checkout)
+		a.wantShutdown(t, "Application shutdown complete")
+	})
 }
 
 func TestNodeRecipes(t *testing.T) {
 	t.Parallel()
+	a := newRecipeApp(t, t.TempDir())
+	saveRecipes(t, "nodejs", a.dir, map[string]string{"js": "app.mjs"},
+		`"0 * * * *"`, `"* * * * * *"`)
+	linkNodeModules(t, a.dir)
+	a.candidate = []string{"node", "leader.mjs"}
+	a.startWebServers(t, 2, "node", "app.mjs")
+	t.Run("Checkout", a.checkout)
+	a.test(t)
+
+	t.Run("NestJS", func(t *testing.T) {
+		compileTypeScript(t, a.dir, "main.mts")
+		a.startWebServers(t, 2, "node", "dist/main.mjs")
+		t.Run("Checkout", a.checkout)
+		a.wantShutdown(t, "ClosedError")
+	})
+}
+
+// wantShutdown sends SIGTERM to a web server, which must print the text and exit.
+func (a *recipeApp) wantShutdown(t *testing.T, text string) {
+	t.Helper()
+	process := a.processes[0]
+	must(t, process.Terminate())
+	waitFor(t, "the server to exit", process.Exited)
+	if !strings.Contains(outputOf(process), text) {
+		t.Errorf("the server exited without printing %q", text)
+	}
+}
+
+// linkNodeModules lets the programs in dir import the client and the frameworks.
+func linkNodeModules(t *testing.T, dir string) {
+	t.Helper()
 	_, err := node.build()
 	must(t, err)
 	libraries, err := testserver.All.Tool("node-recipes/node_modules")
 	must(t, err)
-	a := newRecipeApp(t, t.TempDir())
-	saveRecipes(t, "nodejs", a.dir, map[string]string{"js": "app.mjs"},
-		`"0 * * * *"`, `"* * * * * *"`)
-	modules := filepath.Join(a.dir, "node_modules")
+	modules := filepath.Join(dir, "node_modules")
 	must(t, os.Mkdir(modules, 0o755))
 	must(t, os.Symlink(nodeDir(), filepath.Join(modules, "holdfast-client")))
-	for _, name := range []string{"express", "node-cron", "pg"} {
+	for _, name := range []string{"@nestjs", "@types", "express", "multer", "node-cron", "pg", "rxjs"} {
 		must(t, os.Symlink(filepath.Join(libraries, name), filepath.Join(modules, name)))
 	}
-	a.candidate = []string{"node", "leader.mjs"}
-	a.startWebServers(t, 2, "node", "app.mjs")
-	a.test(t)
+}
+
+// compileTypeScript checks the types of a program in dir, and writes it to dir/dist.
+func compileTypeScript(t *testing.T, dir, file string) {
+	t.Helper()
+	must(t, run(dir, nodeDir()+"/node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--allowJs",
+		"--experimentalDecorators", "--module", "node16", "--target", "es2022", "--types", "node", "--outDir", "dist", file))
 }
 
 func TestPHPRecipes(t *testing.T) {

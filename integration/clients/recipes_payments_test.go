@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// idempotencyKey tests the recipe "Support the Idempotency-Key header".
+// idempotencyKey tests the recipe for the Idempotency-Key header that calls once itself.
 func (a *recipeApp) idempotencyKey(t *testing.T) {
 	t.Run("InvalidKey", a.paymentWithInvalidKey)
 	t.Run("NotJSON", a.paymentThatIsNotJSON)
@@ -21,6 +21,30 @@ func (a *recipeApp) idempotencyKey(t *testing.T) {
 	t.Run("Failure", a.failedPayment)
 	t.Run("LostLock", a.supersededPayment)
 	t.Run("NoResult", a.paymentWithoutResult)
+}
+
+// checkout tests a guide's example of an adapter. TestIdempotencyKey tests the adapters themselves.
+func (a *recipeApp) checkout(t *testing.T) {
+	p := newPayment()
+	send := func(i int) pendingRequest { return a.sendWith(t, i, http.MethodPost, "/checkout", p.header(), p.body) }
+	charges, searches := len(a.callsOf("charge")), len(a.callsOf("find"))
+
+	first := send(0)
+	a.awaitCall(t, "charge", charges+1).result <- ""
+	first(http.StatusInternalServerError, "")
+
+	second := send(1)
+	a.awaitCall(t, "find", searches+1).result <- "none"
+	a.awaitCall(t, "charge", charges+2).result <- ""
+	second(http.StatusInternalServerError, "")
+
+	third := send(0)
+	a.awaitCall(t, "find", searches+2).result <- "receipt-2"
+	third(http.StatusCreated, "receipt-2")
+	wantHeader(t, send(1)(http.StatusCreated, "receipt-2"), "Idempotent-Replayed", "true")
+
+	p.user = ""
+	send(0)(http.StatusUnauthorized, "")
 }
 
 // A payment is a request to that recipe's endpoint.

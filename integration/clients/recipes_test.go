@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -77,6 +78,7 @@ type recipeApp struct {
 // A serviceCall is a request from the application's own code. It blocks until it gets a result, or "" for a failure.
 type serviceCall struct {
 	port   string // identifies the process
+	query  url.Values
 	result chan string
 }
 
@@ -106,7 +108,7 @@ func newRecipeApp(t *testing.T, dir string) *recipeApp {
 
 func (a *recipeApp) serveCall(w http.ResponseWriter, r *http.Request) {
 	service := r.PathValue("service")
-	call := serviceCall{port: r.PathValue("port"), result: make(chan string, 1)}
+	call := serviceCall{port: r.PathValue("port"), query: r.URL.Query(), result: make(chan string, 1)}
 	a.mu.Lock()
 	a.calls[service] = append(a.calls[service], call)
 	a.mu.Unlock()

@@ -23,11 +23,12 @@ def ship_order(event):
     return call("ship")
 
 
-def require_user(request):
-    return request.headers["X-User"]
+def find_charge(key):
+    receipt = call("find")
+    return None if receipt == "none" else receipt
 
 
-def charge(user_id, body, key):
+def charge(order, key):
     return call("charge")
 
 

@@ -1,0 +1,37 @@
+"""The usual dependencies of a FastAPI application: one reads the row before any lock, and one commits after it."""
+
+from typing import Annotated
+
+from fastapi import Depends, Header, HTTPException
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+
+# As with MySQL's default, a transaction that began before the lock cannot see the previous holder's commit.
+engine = create_async_engine("postgresql+psycopg://", isolation_level="REPEATABLE READ")
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Product(Base):
+    __tablename__ = "products"
+    sku: Mapped[str] = mapped_column(primary_key=True)
+    stock: Mapped[int]
+
+
+async def get_session():
+    async with AsyncSession(engine, expire_on_commit=False) as session:
+        yield session
+        await session.commit()
+
+
+async def get_product_or_404(sku: str, session: Annotated[AsyncSession, Depends(get_session)]):
+    product = await session.get(Product, sku)
+    if not product:
+        raise HTTPException(404)
+    return product
+
+
+def current_user_id(x_user: Annotated[str | None, Header()] = None):
+    return x_user

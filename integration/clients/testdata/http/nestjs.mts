@@ -1,0 +1,54 @@
+import * as nest from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import { FileInterceptor } from "@nestjs/platform-express";
+import type { Request, Response } from "express";
+import { Client } from "holdfast-client";
+import { idempotentInterceptor } from "holdfast-client/nestjs";
+import { concatMap, race } from "rxjs";
+import { addRequestId, brokenStream, call, failCommit, ROUTES, work } from "./work.mjs";
+
+const locks = new Client();
+const requestOf = (context: nest.ExecutionContext) => context.switchToHttp().getRequest<Request>();
+
+const permission: nest.CanActivate = { canActivate: (context) => !requestOf(context).get("X-Revoked") };
+
+const timeout: nest.NestInterceptor = {
+  intercept(context, next) {
+    if (!requestOf(context).get("X-Timeout")) return next.handle();
+    const expiry = call("timeout").then(() => Promise.reject(new nest.RequestTimeoutException("timed out")));
+    return race(next.handle(), expiry);
+  },
+};
+
+const transaction: nest.NestInterceptor = {
+  intercept(context, next) {
+    const { locals } = requestOf(context).res!;
+    return next.handle().pipe(concatMap(async (result) => (locals.action === "fail-commit" ? failCommit() : result)));
+  },
+};
+
+const controllers = Object.entries(ROUTES).map(([name, options]) => {
+  const idempotency = idempotentInterceptor(locks, { user: (req) => req.get("X-User"), ...options });
+
+  @nest.Controller(name)
+  class Payments {
+    @nest.Post()
+    @nest.UseGuards(permission)
+    @nest.UseInterceptors(timeout, transaction, FileInterceptor("file"), idempotency)
+    async pay(@nest.Req() req: Request, @nest.Res({ passthrough: true }) res: Response) {
+      const { action, body } = await work(req, res);
+      res.locals.action = action;
+      if (action === "throw") throw new nest.HttpException("refused", res.statusCode);
+      if (action === "break-stream") return new nest.StreamableFile(brokenStream(body));
+      return new nest.StreamableFile(body);
+    }
+  }
+  return Payments;
+});
+
+@nest.Module({ controllers })
+class AppModule {}
+
+const app = await NestFactory.create(AppModule);
+app.use(addRequestId);
+await app.listen(process.env.PORT!, "127.0.0.1");

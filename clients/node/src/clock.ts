@@ -1,3 +1,6 @@
+// The package imports its clock and its timers from Node.js's modules. Under a test runner, the global ones may be fake,
+// or a browser's, which have no `unref`.
+
 import { uptime } from "node:os";
 import { performance } from "node:perf_hooks";
 

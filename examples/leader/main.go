@@ -38,15 +38,20 @@ func campaign(ctx context.Context, dir string, work func(token uint64)) error {
 	if err != nil {
 		return err
 	}
-	err = locks.Lead(ctx, "scheduler", func(ctx context.Context) error {
-		for {
-			work(holdfast.FromContext(ctx).Token())
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done(): // leadership was lost, or the program is shutting down
-				return ctx.Err()
-			}
-		}
-	})
+	err = locks.Lead(ctx, "scheduler", func(ctx context.Context) error { return lead(ctx, work) })
 	return errors.Join(err, locks.Close())
+}
+
+// lead calls work once a second for one term, whose lease is in ctx.
+func lead(ctx context.Context, work func(token uint64)) error {
+	lease := holdfast.FromContext(ctx)
+	for lease.Valid() { // after a suspension, the timer can fire before ctx is canceled
+		work(lease.Token())
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done(): // leadership was lost, or the program is shutting down
+			return ctx.Err()
+		}
+	}
+	return holdfast.ErrLost
 }

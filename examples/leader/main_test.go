@@ -4,6 +4,10 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 func TestEveryCandidateLeadsInTurn(t *testing.T) {
@@ -23,4 +27,25 @@ func TestEveryCandidateLeadsInTurn(t *testing.T) {
 	if first, second := <-tokens, <-tokens; second <= first {
 		t.Errorf("leaders had tokens %d and %d, want an increase", first, second)
 	}
+}
+
+func TestFormerLeaderTakesNoStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locks, err := holdfast.New(memlock.New(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer locks.Close()
+		lease, err := locks.Acquire(t.Context(), "leader/scheduler")
+		if err != nil {
+			t.Fatal(err)
+		}
+		// As just after a suspension, the context does not show that the lease has ended.
+		_ = lead(context.WithoutCancel(lease.Context()), func(uint64) {
+			if !lease.Valid() {
+				t.Fatal("the former leader took another step")
+			}
+			_ = lease.Release()
+		})
+	})
 }

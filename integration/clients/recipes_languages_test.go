@@ -52,6 +52,10 @@ func TestNodeRecipes(t *testing.T) {
 		`"0 * * * *"`, `"* * * * * *"`)
 	linkNodeModules(t, a.dir)
 	a.candidate = []string{"node", "leader.mjs"}
+	t.Run("SuspendedLeader", func(t *testing.T) {
+		must(t, run(a.dir, "env", "HOLDFAST_STORE="+a.daemon.url(), "HOLDFAST_PREFIX=suspended/",
+			"node", "--import=./suspend.mjs", "leader.mjs"))
+	})
 	a.startWebServers(t, 2, "node", "app.mjs")
 	t.Run("Checkout", a.checkout)
 	a.test(t)

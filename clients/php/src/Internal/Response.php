@@ -97,7 +97,10 @@ final class Response
     public function unexpired(): self
     {
         if (Time::now() >= $this->deadline()) {
-            throw new UnavailableException('the grant expired in transit; use a longer TTL');
+            throw new UnavailableException(
+                'the grant expired in transit: either this process was paused, or the response was too slow for '
+                . 'the TTL',
+            );
         }
 
         return $this;

@@ -98,7 +98,9 @@ record Response(JsonObject body, long sent, long received) {
   /** Returns this response, unless the lease that it describes has already expired. */
   Response unexpired() {
     if (Time.now() >= deadline()) {
-      throw new UnavailableException("the grant expired in transit; use a longer TTL");
+      throw new UnavailableException(
+          "the grant expired in transit: either this process was paused, or the response was too"
+              + " slow for the TTL");
     }
     return this;
   }

@@ -105,7 +105,7 @@ async def test_call_queues_for_its_wait_or_the_timeout(wait, timeout):
     burst = Burst(timeout)
     await burst.start()
     start = time.monotonic()
-    with pytest.raises(holdfast.UnavailableError, match="max_conns") as raised:
+    with pytest.raises(holdfast.UnavailableError, match="fewer calls") as raised:
         await burst.client.acquire("late", wait=wait)
     assert raised.value.code == "refused"
     assert time.monotonic() - start > 0.29
@@ -179,7 +179,7 @@ async def test_rejected_result_is_reported_after_overload():
 async def test_job_leaves_the_queue_before_another_host_can_have_run_it():
     burst = Burst(timeout=3600)
     await burst.start()
-    with pytest.raises(holdfast.UnavailableError, match="max_conns"):
+    with pytest.raises(holdfast.UnavailableError, match="fewer calls"):
         await asyncio.wait_for(burst.client.run_job("job", work, hold_at_least=6), 30)
 
 
@@ -248,3 +248,20 @@ def test_exit_waits_for_canceled_finish():
 
     asyncio.run(cancel_finish())._session.release_at_exit()
     assert stored == ["paid"]
+
+
+@pytest.mark.parametrize(
+    ("url", "settings"),
+    [
+        ("redis://postgres", []),
+        ("holdfast://mysql", []),
+        ("postgresql+psycopg://host", ["max_conns"]),
+        ("mysql://host", ["max_conns"]),
+        ("mongodb+srv://host", ["maxPoolSize"]),
+    ],
+)
+def test_refusal_names_only_a_setting_of_its_store(url, settings, monkeypatch):
+    monkeypatch.setattr("holdfast._transport.MAX_REQUESTS", 0)
+    with pytest.raises(holdfast.UnavailableError, match="fewer calls") as raised:
+        holdfast.Client(url, timeout=0.001).inspect("a")
+    assert [setting for setting in ("max_conns", "maxPoolSize") if setting in str(raised.value)] == settings

@@ -1,4 +1,4 @@
-"""The results of `once` that JSON cannot represent."""
+"""The results and payloads of `once` that need converting."""
 
 import asyncio
 import datetime
@@ -65,3 +65,12 @@ def test_encoder_that_raises_does_not_repeat_the_work(error):
     with pytest.raises(holdfast.ConflictError) as raised:
         locks.once("key", must_not_run)
     assert raised.value.code == "unencodable"
+
+
+def test_payload_of_another_type_names_the_remedy():
+    locks = FakeClient()
+    with pytest.raises(TypeError, match=r"payload of type dict.*sort_keys=True"):
+        locks.once("key", must_not_run, payload={"amount": 500})
+    locks.once("key", lambda _: None, payload="a")
+    for same in b"a", bytearray(b"a"), memoryview(b"a"):
+        locks.once("key", must_not_run, payload=same)

@@ -27,7 +27,8 @@ import (
 // An appWorkload is what a section asks of the applications in other languages. apps/README.md has their protocol.
 type appWorkload struct {
 	contended bool          // each caller is a process, and all of them want one lock
-	roundTrip time.Duration // to Redis; a daemon is always on the application's host
+	postgres  bool          // the store is PostgreSQL instead of Redis
+	roundTrip time.Duration // to the store; a daemon is always on the application's host
 }
 
 // A testbed has what the applications of one group share. Unlike Go's workers, they last for all of their samples,
@@ -37,7 +38,7 @@ type testbed struct {
 	*language
 
 	dir                 string // has the application and holdfastd
-	redisURL, daemonURL string
+	storeURL, daemonURL string
 	redisPID            int
 	apps                map[*library][]*app
 }
@@ -64,35 +65,50 @@ func (r *runner) measureApps(ctx context.Context, g group, cells []*cell) error 
 	return nil
 }
 
-// start installs the application, and starts Redis and a shared daemon.
+// start installs the application, and starts the store and a shared daemon.
 func (b *testbed) start(srv *server) (err error) {
 	if b.dir, err = b.install(); err != nil {
 		return err
 	}
-	redis, err := redistest.Start()
+	urlFormat, addr, err := b.startStore(srv)
 	if err != nil {
 		return err
 	}
-	srv.cleanups = append(srv.cleanups, redis.Close)
-	if b.redisPID, err = strconv.Atoi(redis.Info("process_id")); err != nil {
-		return err
-	}
-	b.redisURL = "redis://" + redis.Addr()
 	if b.roundTrip > 0 {
-		relay, err := testserver.NewRelay(redis.Addr())
+		relay, err := testserver.NewRelay(addr)
 		if err != nil {
 			return err
 		}
 		srv.cleanups = append(srv.cleanups, relay.Close)
 		relay.SetLatency(b.roundTrip / 2)
-		b.redisURL = "redis://" + relay.Addr()
+		addr = relay.Addr()
 	}
-	storeFlags := func(string) []string { return []string{"--store", b.redisURL} }
+	b.storeURL = fmt.Sprintf(urlFormat, addr)
+	storeFlags := func(string) []string { return []string{"--store", b.storeURL} }
 	if err := runDaemon(srv, b.daemonPath(), storeFlags); err != nil {
 		return err
 	}
 	b.daemonURL = "holdfast://" + srv.addrs[0]
 	return nil
+}
+
+// startStore returns the store's address, and its URL with %s in place of that.
+func (b *testbed) startStore(srv *server) (urlFormat, addr string, err error) {
+	if b.postgres {
+		db := &server{}
+		srv.cleanups = append(srv.cleanups, db.close)
+		if err := startPostgres(db); err != nil {
+			return "", "", err
+		}
+		return postgresURL, db.addrs[0], nil
+	}
+	redis, err := redistest.Start()
+	if err != nil {
+		return "", "", err
+	}
+	srv.cleanups = append(srv.cleanups, redis.Close)
+	b.redisPID, err = strconv.Atoi(redis.Info("process_id"))
+	return "redis://%s", redis.Addr(), err
 }
 
 func (b *testbed) daemonPath() string { return filepath.Join(b.dir, "holdfastd") }
@@ -137,7 +153,10 @@ func (b *testbed) measure(id cellID, window time.Duration) (sample, error) {
 		return nil, err
 	}
 	apps := b.apps[lib][:b.processes(id.Clients)]
-	pids := map[string][]int{"redis_cpu_us": {b.redisPID}}
+	pids := map[string][]int{}
+	if !b.postgres {
+		pids["redis_cpu_us"] = []int{b.redisPID}
+	}
 	for _, a := range apps {
 		pids["app_cpu_us"] = append(pids["app_cpu_us"], a.cmd.Process.Pid)
 	}
@@ -209,7 +228,7 @@ type app struct {
 }
 
 func (b *testbed) startApp(ctx context.Context, lib appLibrary) (*app, error) {
-	url := b.redisURL
+	url := b.storeURL
 	if lib.sharedDaemon {
 		url = b.daemonURL
 	}

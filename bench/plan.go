@@ -71,10 +71,14 @@ var sections = []*section{
 	},
 	{name: "apps", apps: &appWorkload{}, clients: []int{1, 16}, stores: languages, accepts: hasDefaultWait},
 	{
-		name: "apps-remote", apps: &appWorkload{roundTrip: time.Millisecond}, clients: []int{1},
+		name: "apps-remote", apps: &appWorkload{roundTrip: time.Millisecond}, clients: []int{1, 16},
 		stores: languages, accepts: hasDefaultWait,
 	},
 	{name: "apps-contended", apps: &appWorkload{contended: true}, clients: []int{4}, stores: languages},
+	{
+		name: "apps-once", apps: &appWorkload{postgres: true, roundTrip: crowdLink}, clients: []int{16},
+		stores: []*store{nodeRuns},
+	},
 }
 
 // A cellID names one measurement.

@@ -48,6 +48,14 @@ func pollingFast(l *library) *library {
 
 func hasDefaultWait(l *library) bool { return !l.app.waitVariant }
 
+var nodeJS = &language{dir: "node", command: []string{"node", "app.mjs"}, warmUp: 4 * time.Second}
+
+// nodeRuns makes an idempotent run under a new key in each cycle.
+var nodeRuns = &store{
+	name: "node", title: "Node.js", language: nodeJS,
+	libraries: []*library{{name: holdfastName, app: appLibrary{arg: "holdfast-once"}}},
+}
+
 // The languages take the place of stores in their sections. All of them use Redis.
 var languages = []*store{
 	{
@@ -65,7 +73,7 @@ var languages = []*store{
 	},
 	{
 		name: "node", title: "Node.js",
-		language:  &language{dir: "node", command: []string{"node", "app.mjs"}, warmUp: 4 * time.Second},
+		language:  nodeJS,
 		libraries: []*library{privateDaemonClient, nodeRedlock, pollingFast(nodeRedlock)},
 	},
 	{

@@ -1,5 +1,6 @@
 // The Node.js application of the benchmarks. ../README.md describes its input and output.
 
+import { randomUUID } from "node:crypto";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "holdfast-client";
@@ -15,6 +16,10 @@ function openLibrary() {
   if (library === "holdfast") {
     const client = new Client(url);
     return (name, work) => client.withLock(name, work);
+  }
+  if (library === "holdfast-once") {
+    const client = new Client(url);
+    return (_, work) => client.once(randomUUID(), work); // a key that was used before would be replayed
   }
   const polling = Number(retryMs) ? { retryDelay: Number(retryMs), retryJitter: Number(retryMs) / 2 } : {};
   const redlock = new Redlock([new Redis(url)], { retryCount: -1, ...polling });

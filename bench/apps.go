@@ -57,7 +57,7 @@ func (r *runner) measureApps(ctx context.Context, g group, cells []*cell) error 
 			c.add(nil, err)
 		}
 	}
-	for _, c := range slices.Repeat(cells, r.opts.Repeats) {
+	for _, c := range slices.Repeat(cells, r.opts.repeats) {
 		if c.Error == "" {
 			c.add(b.measure(c.cellID, r.opts.Duration))
 		}

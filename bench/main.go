@@ -39,7 +39,6 @@ import (
 type settings struct {
 	RTT      time.Duration
 	Duration time.Duration
-	Repeats  int
 	Locks    int
 	DataDir  string
 }
@@ -49,6 +48,7 @@ type options struct {
 
 	sections, stores, libraries, clients filter
 
+	repeats    int
 	profileDir string
 	outDir     string
 	renderOnly bool
@@ -91,7 +91,7 @@ func parseFlags() *options {
 	flag.DurationVar(&o.RTT, "rtt", 2*time.Millisecond, "round-trip time that the relay adds in the handoff section")
 	flag.DurationVar(&o.Duration, "duration", 2*time.Second,
 		"length of a handoff sample with 16 clients; the other sections but the crowds, held and election scale with it")
-	flag.IntVar(&o.Repeats, "repeats", 5, "samples per flush, service, loopback or apps cell")
+	flag.IntVar(&o.repeats, "repeats", 5, "samples per flush, service, loopback or apps cell")
 	flag.IntVar(&o.Locks, "locks", 100_000, "number of locks in the held section")
 	flag.StringVar(&o.DataDir, "data", "/var/tmp", "`directory` for durable server data; /dev/shm excludes the disk")
 	flag.StringVar(&o.profileDir, "cpuprofile", "", "write each cell's CPU profile to this `directory`")
@@ -106,7 +106,7 @@ func run(o *options) error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: see -help", flag.Arg(0))
-	case o.RTT < 0 || o.Duration <= 0 || o.Repeats <= 0 || o.Locks <= 0:
+	case o.RTT < 0 || o.Duration <= 0 || o.repeats <= 0 || o.Locks <= 0:
 		return errors.New("-duration, -repeats and -locks must be positive, and -rtt must not be negative")
 	case o.renderOnly && o.outDir == "":
 		return errors.New("-render requires -out")

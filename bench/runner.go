@@ -112,7 +112,7 @@ func (r *runner) measureWorkers(ctx context.Context, g group, cells []*cell) err
 	}
 	repeats := 1
 	if g.section.repeated {
-		repeats = r.opts.Repeats
+		repeats = r.opts.repeats
 	}
 	var wg sync.WaitGroup
 	for _, c := range slices.Repeat(cells, repeats) {

@@ -1,7 +1,7 @@
 // Connections to a private daemon. They are plain sockets, because node:http would take about half of the
 // application's CPU time for a lock.
 
-import type { Socket } from "node:net";
+import type { IpcNetConnectOpts, Socket } from "node:net";
 import { inBackground } from "./context.js";
 import { IDLE_TIMEOUT_MS, type PendingRequest, type Pool } from "./pool.js";
 import { type Response, ResponseReader } from "./response.js";
@@ -9,17 +9,20 @@ import { type Response, ResponseReader } from "./response.js";
 // As in node:http.
 const MAX_IDLE_CONNECTIONS = 256;
 
+// Reading into this costs less than a stream's "data" events. All sockets share it, so each read is copied at once.
+const readBuffer = Buffer.alloc(64 << 10);
+
 /** The daemon had closed a reused connection, and so did not receive the request. */
 export class StaleConnectionError extends Error {}
 
 /** A pool whose endpoints are the paths of Unix sockets. */
 export class SocketPool implements Pool {
-  readonly #connect: (socketPath: string) => Socket;
+  readonly #connect: (options: IpcNetConnectOpts) => Socket;
   readonly #all = new Set<Connection>();
   readonly #idle: Connection[] = []; // the latest comes last; some may have been closed since
 
   /** If `connect` throws, `request` throws that error. */
-  constructor(connect: (socketPath: string) => Socket) {
+  constructor(connect: (options: IpcNetConnectOpts) => Socket) {
     this.#connect = connect;
   }
 
@@ -51,7 +54,11 @@ export class SocketPool implements Pool {
   }
 
   #open(socketPath: string): Connection {
-    const socket = this.#connect(socketPath);
+    const callback = (count: number, buffer: Uint8Array) => {
+      connection.receive(Buffer.from(buffer.subarray(0, count)));
+      return true; // false would pause the socket
+    };
+    const socket = this.#connect({ path: socketPath, onread: { buffer: readBuffer, callback } });
     const connection: Connection = new Connection(socket, socketPath, () => this.#put(connection));
     this.#all.add(connection);
     socket.on("close", () => this.#all.delete(connection));
@@ -81,13 +88,12 @@ class Connection {
   #inFlight: InFlight | undefined;
   #reused = false;
 
-  /** It calls `onIdle` whenever it can take another request. */
+  /** The caller passes the socket's input to `receive`. `onIdle` is called whenever another request can be sent. */
   constructor(socket: Socket, socketPath: string, onIdle: () => void) {
     this.socketPath = socketPath;
     this.#socket = socket;
     this.#onIdle = onIdle;
-    socket.on("data", (data) => this.#receive(data));
-    socket.on("end", () => this.#receive(undefined));
+    socket.on("end", () => this.receive(undefined));
     socket.on("error", (error: NodeJS.ErrnoException) => {
       const stale = this.#reused && error.code === "EPIPE";
       this.close(stale ? new StaleConnectionError() : error);
@@ -132,7 +138,7 @@ class Connection {
   }
 
   /** Takes the next bytes, or undefined at the end of the connection. */
-  #receive(data: Buffer | undefined): void {
+  receive(data: Buffer | undefined): void {
     if (!this.#inFlight) return this.close();
     const { reader, resolve } = this.#inFlight;
     let response: Response | undefined;

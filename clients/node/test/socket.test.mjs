@@ -108,8 +108,8 @@ async function start(t) {
   });
   await once(server.listen(path), "listening");
 
-  const connect = () => {
-    daemon.dialed.push(daemon.dial(path));
+  const connect = (options) => {
+    daemon.dialed.push(daemon.dial(options));
     return daemon.dialed.at(-1);
   };
   daemon.network = new HttpNetwork({ urls: [path], hint: "" }, () => new SocketPool(connect));

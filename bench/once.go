@@ -93,7 +93,13 @@ func runThrough(daemon *jsonClient) runFunc {
 			}
 			request["wait_ms"] = wait.Milliseconds()
 		}
-		return true, daemon.post("/v1/once/finish", object{"id": begun.Lease.ID, "result": true}, nil)
+		for {
+			// The daemon queues a finish before it refuses it, so the retry needs no delay.
+			err := daemon.post("/v1/once/finish", object{"id": begun.Lease.ID, "result": true}, nil)
+			if !errors.Is(err, errRefused) {
+				return true, err
+			}
+		}
 	}
 }
 

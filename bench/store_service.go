@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -88,6 +89,9 @@ func runDaemon(srv *server, program string, storeFlags func(dir string) []string
 	return err
 }
 
+// errRefused means that the server is overloaded, and has responded with status 429.
+var errRefused = errors.New("too many requests")
+
 // A jsonClient sends JSON requests over HTTP/1.1, and keeps a connection for each concurrent caller.
 type jsonClient struct {
 	base string
@@ -112,6 +116,9 @@ func (c *jsonClient) post(path string, request object, result any) error {
 	}
 	defer response.Body.Close() //nolint:errcheck // read-only
 	body, err = io.ReadAll(response.Body)
+	if response.StatusCode == http.StatusTooManyRequests {
+		return fmt.Errorf("%s: %w: %s", path, errRefused, body)
+	}
 	if response.StatusCode/100 != 2 {
 		return fmt.Errorf("%s: %s: %s", path, response.Status, body)
 	}

@@ -1,4 +1,4 @@
-"""The parts of the driver protocol (see ../../README.md) that both Python drivers use."""
+"""The parts of the driver protocol (see ../../driver_test.go) that both Python drivers use."""
 
 import asyncio
 import functools

@@ -34,7 +34,7 @@ export class Recorder {
     this.#res = res;
     this.#onEnd = onEnd;
     this.#methods = { writeHead, flushHeaders, write, end };
-    this.#outerHeaders = structuredClone(res.getHeaders());
+    this.#outerHeaders = JSON.parse(JSON.stringify(res.getHeaders())); // jsdom has no structuredClone
     this.#outerListeners = res.listenerCount("finish");
     Object.assign(res, {
       writeHead: this.#writeHead.bind(this),

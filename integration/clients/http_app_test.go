@@ -29,6 +29,7 @@ import (
 //
 //   - respond: nothing more
 //   - throw: use the framework's exception for the status
+//   - fail-provider: throw an SDK's error that has the status (only in Node.js)
 //   - fail-commit: fail after producing the response
 //   - break-stream: fail halfway through the body
 //   - await-loss: respond only once the lease is lost

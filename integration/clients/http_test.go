@@ -41,6 +41,7 @@ var httpCases = []struct {
 	{name: "BrokenStream", run: failsWith("break-stream 201 -")},
 	{name: "ThrownRefusal", run: (*purchase).thrownRefusal},
 	{name: "NoEffect", run: (*purchase).noEffect},
+	{name: "ProviderError", run: (*purchase).providerError, only: []string{"Express", "NestJS"}},
 	{name: "Conflict", run: (*purchase).conflict},
 	{name: "ConflictAtMostOnce", run: (*purchase).conflictAtMostOnce},
 	{name: "BackgroundTask", run: (*purchase).backgroundTask, only: []string{"FastAPI"}},
@@ -361,6 +362,13 @@ func (p *purchase) noEffect() {
 		p.wantRun(i, fmt.Sprintf("respond %d -", status), status)
 	}
 	p.wantSuccess(1, 0)
+}
+
+// The framework sends the status of an SDK's uncaught error, which the handler may have met after an effect.
+func (p *purchase) providerError() {
+	p.wantRun(0, "throw 429 -", http.StatusTooManyRequests) // the handler's own refusal does not count
+	p.wantRun(0, "fail-provider 429 -", http.StatusTooManyRequests)
+	p.wantSuccess(1, 1)
 }
 
 func (p *purchase) conflict() {

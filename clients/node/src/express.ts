@@ -23,7 +23,8 @@ type Next = (error?: unknown) => void;
  * It follows the IETF draft "The Idempotency-Key HTTP Header Field", and answers with RFC 9457 problem details: 400 for
  * a missing or invalid key, 401 without a user, 409 while the key is running, 415 for a body that was not parsed, 422
  * if the key was used for another request, and 503 in an outage. A retry runs the handler again after a status of 401,
- * 408, 409, 423, 425, 429 or 5xx.
+ * 408, 409, 423, 425, 429 or 5xx. A 401, 425 or 429 means that the run had no effect, unless it comes from an error
+ * other than those of the http-errors package or NestJS's `HttpException`.
  *
  * @throws `TypeError` or `RangeError` for an invalid argument.
  */
@@ -38,9 +39,9 @@ export function idempotent<Req extends IncomingMessage = Request, Res extends Se
   }
 
   return (req, res, next) => {
-    async function invoke(onError = () => {}): Promise<void> {
+    async function invoke(onError: Next = () => {}): Promise<void> {
       const forward: Next = (error) => {
-        if (error && error !== "route" && error !== "router") onError();
+        if (error && error !== "route" && error !== "router") onError(error);
         next(error);
       };
       try {

@@ -50,7 +50,7 @@ export function currentRun(req: IncomingMessage): IdempotentRun {
  * Calls the application's handler, and resolves when that has ended. If the handler fails, it calls `onError`, and then
  * has the framework respond to the error.
  */
-type Invoke = (onError: () => void) => Promise<void>;
+type Invoke = (onError: (error: unknown) => void) => Promise<void>;
 
 /** Ends a run without an outcome. */
 class Interrupted extends Error {}
@@ -125,14 +125,18 @@ export class Idempotency<Req extends IncomingMessage> {
         if (res.headersSent) throw new NoEffectError(); // the request has timed out already
         runs.set(req, { key, lease });
         recorder = new Recorder(res, () => setImmediate(sendIfUrgent));
-        await invoke(() => recorder?.discard());
+        let failedUnexpectedly = false;
+        await invoke((error) => {
+          failedUnexpectedly = !isHttpError(error);
+          recorder?.discard();
+        });
         handlerEnded = true;
         fresh = await recorder.ended();
         if (fresh.status >= 400 && !lease.valid) {
           // The loss may have caused the error.
           fresh = problem(503, "the request was interrupted; retry with the same Idempotency-Key");
         }
-        return this.#resultOf(fresh);
+        return this.#resultOf(fresh, failedUnexpectedly);
       });
       const headers = { ...stored.headers, "idempotent-replayed": "true" };
       return fresh ?? { status: stored.status, headers, body: Buffer.from(stored.body, "base64") };
@@ -144,8 +148,11 @@ export class Idempotency<Req extends IncomingMessage> {
   }
 
   /** Returns the result to store for a response, or throws the error that ends its run. */
-  #resultOf(reply: Reply) {
-    if (NO_EFFECT_STATUSES.includes(reply.status)) throw new NoEffectError();
+  #resultOf(reply: Reply, failedUnexpectedly: boolean) {
+    if (NO_EFFECT_STATUSES.includes(reply.status)) {
+      // The frameworks copy the status of an SDK's error, such as a mail service's 429 after the card was charged.
+      throw failedUnexpectedly ? new Interrupted() : new NoEffectError();
+    }
     // Clients retry a conflict, but the handler may have met it after an effect.
     const isRetried = CONFLICT_STATUSES.includes(reply.status) && !this.#onceOptions.atMostOnce;
     if (isRetried || isFailure(reply.status)) throw new Interrupted();
@@ -176,6 +183,11 @@ export class Idempotency<Req extends IncomingMessage> {
 /** Unlike in Go, this includes 408, which a timeout in NestJS sends while the handler is running. */
 function isFailure(status: number): boolean {
   return status >= 500 || status === 408;
+}
+
+/** Whether an error was made to be a response: by the http-errors package, or as an HttpException in NestJS. */
+function isHttpError(error: unknown): boolean {
+  return error instanceof Error && ("expose" in error || "getStatus" in error);
 }
 
 /** Returns the stored form of a reply. It has no cookies, which often hold credentials. */

@@ -21,7 +21,7 @@ for (const [name, options] of Object.entries(ROUTES)) {
     // The types of req and res must be inferred.
     idempotent(locks, { user: (req) => req.get("X-User"), ...options }, async (req, res) => {
       const { action, body } = await work(req, res);
-      if (action === "throw") throw Object.assign(new Error("refused"), { status: res.statusCode });
+      if (action === "throw") throw Object.assign(new Error("refused"), { status: res.statusCode, expose: true });
       if (action === "break-stream") {
         for await (const chunk of brokenStream(body)) res.write(chunk);
       }

@@ -25,6 +25,7 @@ export async function work(req: Request & { file?: { buffer: Buffer } }, res: Re
   const query = { key: run?.key, interruptions: run?.lease.interruptions, upload: req.file?.buffer, pid: process.pid };
   const [action, status, receipt] = (await call("work", query)).split(" ");
   if (action === "await-loss" && run?.lease.valid) await once(run.lease.signal, "abort");
+  if (action === "fail-provider") throw Object.assign(new Error("rate limited"), { statusCode: Number(status) });
   res.status(Number(status)).type("png").location("/payments/7").cookie("a", "1").cookie("b", "2");
   return { action, body: Buffer.from(`\x00\xff${receipt}`, "latin1") };
 }

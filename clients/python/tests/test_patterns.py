@@ -96,6 +96,13 @@ def test_no_key_runs_again_during_a_migration(stored):
             assert first(str(key), lambda lease: "charged") == "charged"
             assert retry(str(key), lambda lease: "charged again") == "charged"
 
+        def decline(lease):
+            raise holdfast.NoEffectError("the provider is busy")
+
+        with pytest.raises(holdfast.NoEffectError):
+            both("declined", decline, at_most_once=True)
+        assert both("declined", lambda lease: "charged", at_most_once=True) == "charged"
+
 
 def test_redis_rejects_a_stale_token(stored, cache):
     fenced_set = load("concepts/fencing-tokens.md", "fenced_set")

@@ -11,15 +11,19 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
-// checkBatchPattern follows the guide's function. It runs a batch in which one item fails, and then starts it again.
-const checkBatchPattern = `
+// checkPatterns follows the guide's functions. It runs a batch in which one item fails, and starts it again. Then it
+// has several callers miss the cache together.
+const checkPatterns = `
 import { deepStrictEqual } from "node:assert";
 import { Client } from "holdfast-client";
 
 const locks = new Client(undefined, { prefix: crypto.randomUUID() + "/" });
 const sent = Array(Number(process.env.ITEMS)).fill(0);
 let broken = 7;
+let refreshes = 0;
 const services = {
+  cache: new Map(),
+  refreshToken: async () => ++refreshes,
   sendInvoice(id) {
     if (id === broken) throw new Error("no address");
     sent[id]++;
@@ -30,11 +34,13 @@ deepStrictEqual(failures.map((failure) => failure.id), [broken]);
 broken = undefined;
 deepStrictEqual(await sendInvoices([...sent.keys()]), []);
 deepStrictEqual(new Set(sent), new Set([1]));
+
+deepStrictEqual(await Promise.all([getToken("a"), getToken("a"), getToken("a")]), [1, 1, 1]);
 await locks.close();
 `
 
 // The Python client's test_patterns.py runs the other patterns.
-func TestPatternForLargeBatch(t *testing.T) {
+func TestNodePatterns(t *testing.T) {
 	items := 200
 	if tier.IsLong() {
 		items = 50_000
@@ -50,5 +56,5 @@ func TestPatternForLargeBatch(t *testing.T) {
 		}
 	}
 	must(t, run(nodeDir(), "env", pathWithDaemon(), "HOLDFAST_STORE="+sharedStoreURL(), "ITEMS="+strconv.Itoa(items),
-		"node", "--input-type=module", "--eval", script+checkBatchPattern))
+		"node", "--input-type=module", "--eval", script+checkPatterns))
 }

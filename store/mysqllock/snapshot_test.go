@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
@@ -24,7 +25,7 @@ func wantOneWinner(t *testing.T, stores []driver.Store, name string, spread time
 	var wg sync.WaitGroup
 	for _, store := range stores {
 		wg.Go(func() {
-			time.Sleep(rand.N(spread))
+			retry.Sleep(t.Context(), rand.N(spread))
 			r := request(name)
 			_, err := store.Acquire(t.Context(), r)
 			for errors.Is(err, driver.ErrUnavailable) { // the server is shared with other tests

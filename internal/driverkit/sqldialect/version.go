@@ -9,7 +9,7 @@ import (
 )
 
 // schemaVersion is the version that the scripts of pglock, mysqllock and once record in their tables' comments. It
-// stays at 1 until the first release, whatever changes in them.
+// stays at 1 until the first release, whatever changes in them. Stored routines have a revision of their own.
 const schemaVersion = 1
 
 var versionComment = regexp.MustCompile(`holdfast schema version (\d+)`)

@@ -1,0 +1,14 @@
+package pglock
+
+import (
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+)
+
+// The revision is c_revision in schema.sql.
+func TestChangedSchemaHasNewRevision(t *testing.T) {
+	storetest.WantRevision(t, schemaSQL, revision, map[int]string{
+		1: "52c277e8c7dbaf97",
+	})
+}

@@ -21,3 +21,6 @@ func OpenWithIdleTime(ctx context.Context, url string, idleTime time.Duration) (
 
 // Sweep runs the sweep that occasionally follows a grant in lease mode, and waits for it.
 func Sweep(s driver.Store, name string) { s.(*leaseStore).sweep(name) }
+
+// JoinProcedure is the name of the stored procedure, with its revision.
+const JoinProcedure = joinProcedure

@@ -10,5 +10,6 @@ import (
 func TestChangedSchemaHasNewRevision(t *testing.T) {
 	storetest.WantRevision(t, schemaSQL, revision, map[int]string{
 		1: "52c277e8c7dbaf97",
+		2: "aadc6d9e5e05e347",
 	})
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
-// maxBackoff bounds the retries of the waiter at the head of the queue, which take about twice as long in total.
+// maxBackoff bounds the retries of the contender that has the arbiter's part. Their delays add up to between one and
+// two times as much.
 const maxBackoff = 64 * time.Millisecond
 
 // Acquire implements [driver.Store]. It requests the lock from all members at once.
@@ -70,7 +71,13 @@ func (s *store) try(ctx context.Context, r *driver.Request) (_ *hold, arbiter in
 		h = newHold(s.ctx, r, len(s.members))
 		v = s.collect(ctx, h)
 	}
-	if err := v.acquired(); err != nil {
+	err := v.acquired()
+	if errors.Is(err, driver.ErrHeld) && v[v.arbiter()] == nil {
+		// The votes may be split so that nobody has a majority. If all gave up, a free lock would have no winner. So the
+		// contender that has the arbiter's vote collects those that the others give back.
+		_, err = s.claim(ctx, h)
+	}
+	if err != nil {
 		_ = s.release(ctx, h)
 		return nil, v.arbiter(), err
 	}

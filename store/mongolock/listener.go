@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,7 +20,7 @@ import (
 
 const (
 	pollInterval = 50 * time.Millisecond
-	pollLimit    = 10_000 // messages in one poll
+	pollLimit    = 10_000 // messages or lock names in one query; that many of the longest names fit a request
 
 	// streamHeartbeat is how often an idle change stream responds, and how long polling replaces one that has failed.
 	streamHeartbeat = 5 * time.Second
@@ -46,6 +47,7 @@ type listener struct {
 
 // An inbox receives the messages for one wait.
 type inbox struct {
+	name    string // of the lock
 	address string
 	woken   chan struct{}
 }
@@ -58,12 +60,12 @@ func newListener(ctx context.Context, c *conn) *listener {
 // wait blocks until the listener has stopped.
 func (l *listener) wait() { l.wg.Wait() }
 
-// subscribe returns an inbox with an address that has never been used.
-func (l *listener) subscribe() *inbox {
+// subscribe returns an inbox for a wait on the named lock, with an address that has never been used.
+func (l *listener) subscribe(name string) *inbox {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.serial++
-	in := &inbox{address: l.prefix + strconv.Itoa(l.serial), woken: make(chan struct{}, 1)}
+	in := &inbox{name: name, address: l.prefix + strconv.Itoa(l.serial), woken: make(chan struct{}, 1)}
 	l.inboxes[in.address] = in
 	if !l.running {
 		l.running = true
@@ -96,6 +98,18 @@ func (l *listener) anticipate(address string) {
 	if !l.conn.streams {
 		l.deliver(address)
 	}
+}
+
+// awaitedNames returns the locks for which this client has waiters.
+func (l *listener) awaitedNames() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var names []string
+	for _, in := range l.inboxes {
+		names = append(names, in.name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func (l *listener) idle() bool {
@@ -132,22 +146,35 @@ func (l *listener) listen() {
 // poll delivers the messages that the previous call did not find.
 func (l *listener) poll() error {
 	found := map[string]bool{}
-	for _, collection := range []string{waitersCollection, locksCollection} {
-		// A message is part of a hand-off, which must not wait behind the refreshes of a crowd.
-		documents, err := find[struct{ Wake string }](l.ctx, l.conn, l.conn.gate.Release, collection, pollLimit, bson.M{
-			"filter": bson.M{"wake": withPrefix(l.prefix, "")}, "projection": bson.M{"_id": 0, "wake": 1},
-		})
-		if err != nil {
+	if err := l.pollCollection(waitersCollection, bson.M{"wake": withPrefix(l.prefix, "")}, found); err != nil {
+		return err
+	}
+	// A waiter's document ends with its wait, but a lock's keeps its last message for ten minutes. A query by address
+	// would therefore find one for every lock that this client has waited for in that time.
+	for names := range slices.Chunk(l.awaitedNames(), pollLimit) {
+		if err := l.pollCollection(locksCollection, bson.M{"_id": bson.M{"$in": names}}, found); err != nil {
 			return err
-		}
-		for _, d := range documents {
-			found[d.Wake] = true
-			if !l.polled[d.Wake] {
-				l.deliver(d.Wake)
-			}
 		}
 	}
 	l.polled = found
+	return nil
+}
+
+// pollCollection adds the messages in the matching documents to found, and delivers those that are new.
+func (l *listener) pollCollection(collection string, filter bson.M, found map[string]bool) error {
+	// A message is part of a hand-off, which must not wait behind the refreshes of a crowd.
+	documents, err := find[struct{ Wake string }](l.ctx, l.conn, l.conn.gate.Release, collection, pollLimit, bson.M{
+		"filter": filter, "projection": bson.M{"_id": 0, "wake": 1},
+	})
+	if err != nil {
+		return err
+	}
+	for _, d := range documents {
+		found[d.Wake] = true
+		if !l.polled[d.Wake] {
+			l.deliver(d.Wake)
+		}
+	}
 	return nil
 }
 

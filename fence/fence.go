@@ -39,6 +39,8 @@ const (
 // Other transactions that check the same name block until tx ends. Call Check first in the transaction, and roll back
 // after any error. The table must already exist; see [MySQLSchema] and [PostgresSchema].
 //
+// On MariaDB, make the transaction's reads with SELECT FOR UPDATE, for the reason that [sqlrow.Lock] gives.
+//
 // Check returns [driver.ErrInvalid] if tx is not a transaction, token is 0 or does not fit in a BIGINT, or name is
 // longer than 1,024 bytes or contains control characters.
 func Check(ctx context.Context, tx sqlrow.Conn, name string, token uint64) error {

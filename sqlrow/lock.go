@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
@@ -23,24 +24,36 @@ const MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_tx_lock (name VARBINARY
 // Lock blocks until the lock is granted, ctx is done, or the server reports a deadlock or lock wait timeout. Roll back
 // after any error. It returns [driver.ErrInvalid] if tx is not a transaction or name is not a valid lock name.
 //
-// Call Lock before the transaction's first read, so that its snapshot includes the previous holder's changes. Avoid
-// REPEATABLE READ on PostgreSQL, which takes the snapshot before the wait. Both databases' default levels are safe,
-// with one rare exception. MariaDB frees a name just before the commit of the first transaction that ever locked it
-// becomes visible. To rule out a stale read there, use SELECT FOR UPDATE.
+// Call Lock before the transaction's first read, so that its snapshot includes the previous holder's changes. On
+// PostgreSQL, REPEATABLE READ takes the snapshot before the wait, so Lock refuses that level with [driver.ErrInvalid].
+// SERIALIZABLE is safe there if all transactions that lock the name use it.
+//
+// On MariaDB, read with SELECT FOR UPDATE. That server frees a name just before the commit of the first transaction
+// that ever locked it becomes visible, so a plain read can rarely miss that transaction's changes.
 func Lock(ctx context.Context, tx Conn, name string) error {
 	if err := errors.Join(tx.RequireTx(), validate.Name(name)); err != nil {
 		return err
 	}
 	if tx.IsPostgres() {
-		sum := sha256.Sum256([]byte("holdfast_tx_lock\x00" + name))
-		// A standby grants advisory locks independently of its primary. Requesting a transaction ID fails there.
-		const lock = sqldialect.OnPrimary + "SELECT pg_advisory_xact_lock($1), txid_current()"
-		_, err := tx.ExecContext(ctx, lock, int64(binary.BigEndian.Uint64(sum[:])))
-		return err
+		return lockPostgres(ctx, tx, name)
 	}
 	_, err := tx.ExecContext(ctx, "INSERT INTO holdfast_tx_lock VALUES (?) ON DUPLICATE KEY UPDATE name = name", name)
 	if sqldialect.IsMissingTable(err) {
 		return fmt.Errorf("%w (create it with sqlrow.MySQLSchema or the output of holdfast schema)", err)
+	}
+	return err
+}
+
+// A standby grants advisory locks independently of its primary. Requesting a transaction ID fails there.
+const postgresLockSQL = sqldialect.OnPrimary + "SELECT pg_advisory_xact_lock($1), txid_current() " +
+	"WHERE current_setting('transaction_isolation') <> 'repeatable read'"
+
+func lockPostgres(ctx context.Context, tx Conn, name string) error {
+	sum := sha256.Sum256([]byte("holdfast_tx_lock\x00" + name))
+	err := Update(ctx, tx, postgresLockSQL, int64(binary.BigEndian.Uint64(sum[:])))
+	if errors.Is(err, ErrConflict) { // the condition has selected no row
+		return fmt.Errorf("%w isolation level REPEATABLE READ: the transaction would not see what the previous holder "+
+			"of %q changed; begin it with READ COMMITTED", driver.ErrInvalid, name)
 	}
 	return err
 }

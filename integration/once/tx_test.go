@@ -5,10 +5,13 @@ package once_test
 import (
 	"context"
 	"database/sql"
+	"errors"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/fence"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/sqlrow"
@@ -101,4 +104,33 @@ func TestFenceIgnoresOldSnapshot(t *testing.T) {
 			wantError(t, err, fence.ErrStale)
 		}
 	})
+}
+
+// This is the rule "three orders per customer" from the guide to overselling, under each default isolation level.
+func TestLockKeepsOrderLimitOrRefuses(t *testing.T) {
+	forServers(t, func(t *testing.T, a *app) {
+		a.exec(t, "CREATE TABLE orders (id INT)")
+		placeOrder := func(tx *sql.Tx) error {
+			if err := sqlrow.Lock(t.Context(), sqlrow.Postgres(tx), "customer"); err != nil {
+				return err
+			}
+			// The sleep lets the other transactions begin to wait.
+			_, err := tx.Exec("INSERT INTO orders SELECT 1 FROM pg_sleep(0.02) WHERE (SELECT COUNT(*) FROM orders) < 3")
+			return err
+		}
+		for level, want := range map[string]int{"read committed": 3, "serializable": 3, "repeatable read": 0} {
+			a.exec(t, "DELETE FROM orders")
+			db, err := sql.Open(a.driver, a.dsn+"?default_transaction_isolation="+url.PathEscape(level))
+			must(t, err)
+			concurrently(t, 6, func(int) error {
+				err := sqlrow.Tx(t.Context(), db, nil, placeOrder)
+				if want == 0 && errors.Is(err, holdfast.ErrInvalid) {
+					return nil
+				}
+				return err
+			})
+			must(t, db.Close())
+			a.wantInt(t, "SELECT COUNT(*) FROM orders", want)
+		}
+	}, "PostgreSQL")
 }

@@ -2,6 +2,7 @@ package filelock
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
 // A lock file contains one fixed-size record per holder. Byte-range locks determine which records are live:
@@ -47,7 +49,7 @@ func (f *file) Files() []*os.File {
 
 // openFile opens a lock file, creating it unless perm is 0.
 func openFile(path string, perm fs.FileMode) (*file, error) {
-	f, err := openNoFollow(path, os.O_RDWR, 0)
+	f, err := openExisting(path, perm)
 	if errors.Is(err, fs.ErrNotExist) && perm != 0 {
 		f, err = openNoFollow(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, perm)
 		if errors.Is(err, fs.ErrExist) {
@@ -59,6 +61,19 @@ func openFile(path string, perm fs.FileMode) (*file, error) {
 		return nil, err
 	}
 	return &file{File: f}, nil
+}
+
+// openExisting opens a lock file. If perm shares files between users, it retries a permission error for a third of a
+// second, because another user may have created the file and not yet overridden the umask.
+func openExisting(path string, perm fs.FileMode) (*os.File, error) {
+	shared := perm&0o022 != 0
+	for delay := time.Millisecond; ; delay *= 4 {
+		f, err := openNoFollow(path, os.O_RDWR, 0)
+		if !shared || !errors.Is(err, fs.ErrPermission) || delay > time.Second {
+			return f, err
+		}
+		retry.Sleep(context.Background(), delay)
+	}
 }
 
 // discard closes f and removes the lock file if it is unused. A process that has already opened the file detects the
@@ -138,7 +153,11 @@ func (f *file) nextToken() (uint64, error) {
 func (f *file) claimRecord(limit uint) (int64, error) {
 	info, n := f.holders()
 	for _, holder := range info.Holders {
-		limit = min(limit, uint(holder.Limit))
+		// Whoever has the gate may have locked a record that still shows its previous holder's limit. Without the gate,
+		// only an exclusive limit can be trusted, because no other kind of holder locks that record.
+		if f.inGate || holder.Limit == driver.ExclusiveLimit {
+			limit = min(limit, uint(holder.Limit))
+		}
 	}
 	if uint(len(info.Holders)) >= limit {
 		return 0, driver.HeldError(info.Holders[0].Label)

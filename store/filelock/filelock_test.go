@@ -204,3 +204,39 @@ func TestTokensIncreaseWhenFileIsRecreated(t *testing.T) {
 		c.Close()
 	}
 }
+
+func request(limit int) *driver.Request {
+	return &driver.Request{Name: "job", Owner: driver.NewOwner(), Limit: limit, TTL: driver.DefaultTTL}
+}
+
+// A contender locks its record before it writes it, so for a moment the record describes its previous holder.
+func TestReaderIgnoresLimitOfPreviousHolder(t *testing.T) {
+	s := &store{dir: t.TempDir(), perm: 0o600}
+	var files [3]*file
+	for i := range files {
+		f, err := s.open("job")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		files[i] = f
+	}
+	for _, f := range files[:2] {
+		if _, err := f.tryAcquire(request(2)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	files[0].unlock(0)
+	files[1].unlock(0)
+
+	reader := request(driver.SharedLimit)
+	if _, err := files[0].tryAcquire(reader); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := files[1].lockRecord(reader); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := files[2].tryAcquire(reader); !errors.Is(err, errGate) {
+		t.Errorf("the third reader got %v, want it to wait for the gate", err)
+	}
+}

@@ -1,0 +1,43 @@
+package filelock
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"runtime"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+)
+
+// A lock file gets the directory's permissions only after it has been created with those that the umask allows.
+func TestSecondUserWaitsForPermissionsOfNewFile(t *testing.T) {
+	t.Chdir(t.TempDir()) // the second user has no access to its parent
+	if err := errors.Join(os.Chmod(".", 0o777), os.WriteFile("job.lock", nil, 0o444)); err != nil {
+		t.Fatal(err)
+	}
+	s := &store{dir: ".", perm: 0o666, idle: map[string]*file{}}
+	defer s.Close()
+
+	synctest.Test(t, func(t *testing.T) {
+		// Root ignores permissions, so this thread accesses files as nobody. For other users, the calls do nothing.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		syscall.Setfsuid(65534)
+		defer syscall.Setfsuid(os.Geteuid())
+
+		r := request(driver.ExclusiveLimit)
+		if _, err := s.Acquire(t.Context(), r); !errors.Is(err, fs.ErrPermission) {
+			t.Fatalf("Acquire of a file that stays read-only = %v, want a permission error", err)
+		}
+		time.AfterFunc(50*time.Millisecond, func() { os.Chmod("job.lock", 0o666) })
+		h, err := s.Acquire(t.Context(), r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Release(t.Context(), h, 0)
+	})
+}

@@ -220,6 +220,14 @@ func (c *client) wantHeld(t *testing.T, lock string, flags ...string) {
 	c.run(t, exitHeld, slices.Concat([]string{"run", "--wait=0"}, flags, []string{lock, "--", "true"})...)
 }
 
+// listsHolderAndWaiter reports whether holdfast show finds one of each.
+func (c *client) listsHolderAndWaiter(t *testing.T, lock string) bool {
+	t.Helper()
+	var info struct{ Holders, Waiters []any }
+	storetest.Check(t, json.Unmarshal([]byte(c.run(t, 0, "--json", "show", lock)), &info))
+	return len(info.Holders) == 1 && len(info.Waiters) == 1
+}
+
 // detach acquires the lock, and returns its handle.
 func (c *client) detach(t *testing.T, lock string) string {
 	t.Helper()

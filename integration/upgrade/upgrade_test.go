@@ -5,7 +5,6 @@
 package upgrade_test
 
 import (
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -27,6 +26,10 @@ func TestUpgrade(t *testing.T) {
 		t.Fatal("name the earlier commit or tag: make test-upgrade FROM=COMMIT")
 	}
 	old, current := buildCommit(t, *from), buildCheckout(t)
+
+	for name, start := range databases {
+		t.Run("Routines/"+name, func(t *testing.T) { testRoutines(t, start, old, current) })
+	}
 
 	// Whoever uses a store first creates its schema, so each version gets a new store to do that in.
 	for _, versions := range [][2]*version{{old, current}, {current, old}} {
@@ -129,9 +132,7 @@ func testExclusion(t *testing.T, features []string, lock string, a, b *client) {
 	waiter := b.start(t, "run", lock, "--", "true")
 	if slices.Contains(features, fairQueuing) && slices.Contains(features, listing) {
 		storetest.WaitFor(t, "the holder's version to list the other's waiter", func() bool {
-			var info struct{ Holders, Waiters []any }
-			storetest.Check(t, json.Unmarshal([]byte(a.run(t, 0, "--json", "show", lock)), &info))
-			return len(info.Holders) == 1 && len(info.Waiters) == 1
+			return a.listsHolderAndWaiter(t, lock)
 		})
 	}
 	release()

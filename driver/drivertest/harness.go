@@ -42,6 +42,9 @@ func (s *suite) run(tb testing.TB, c testCase) {
 	if c.needs&needRelay != 0 {
 		timeout = max(timeout, 5*time.Minute) // these cases have TTLs of their own
 	}
+	if s.long {
+		timeout += time.Minute // for the races
+	}
 	ttl := s.TTL
 	if c.needs&anyTTL != 0 {
 		ttl = s.stallTTL

@@ -22,13 +22,14 @@ import (
 
 // Run tests a result store in parallel subtests. Every call to open must return a client of the same store, and
 // should register its cleanup with t. The store need not be empty. Run leaves keys behind, and takes a few seconds
-// plus the store's expiry granularity.
+// plus the store's expiry granularity. With the environment variable HOLDFAST_TEST_LONG=1, it takes a minute.
 func Run(t *testing.T, open func(t *testing.T) once.ResultStore) {
 	for name, test := range map[string]func(*suite){
 		"CompareAndSwap": (*suite).testCompareAndSwap,
 		"Delete":         (*suite).testDelete,
 		"DeleteRace":     (*suite).testDeleteRace,
 		"Contention":     (*suite).testContention,
+		"NewKeys":        (*suite).testNewKeys,
 		"Keys":           (*suite).testKeys,
 		"LargeValues":    (*suite).testLargeValues,
 		"Expiry":         (*suite).testExpiry,

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestConformance(t *testing.T) {
-	drivertest.Run(t, drivertest.Server{URL: "file://" + t.TempDir()})
+	drivertest.Run(t, drivertest.Server{URL: "file://" + t.TempDir(), ContentionTimeout: gateTimeout})
 }
 
 func openDir(t *testing.T, dir string) *holdfast.Client {

@@ -26,7 +26,9 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func TestConformance(t *testing.T) { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
+func TestConformance(t *testing.T) {
+	drivertest.Run(t, drivertest.Server{OneProcess: true, ContentionTimeout: 64 * time.Millisecond})
+}
 
 func open(t *testing.T, members ...driver.Store) *holdfast.Client {
 	store, err := quorum.New(t.Context(), members...)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
@@ -36,6 +37,8 @@ func TestConformanceRedlock(t *testing.T) {
 		Crowds:   true,
 		// With a member paused, that case takes most of a minute.
 		Include: func(name string) bool { return tier.IsLong() || name != "Outage/FailedAcquiresLeaveNothing" },
+
+		ContentionTimeout: 64 * time.Millisecond, // see maxBackoff in package quorum
 	})
 }
 

@@ -17,6 +17,7 @@ import com.google.gson.stream.JsonReader;
 import com.google.gson.stream.JsonToken;
 import com.google.gson.stream.JsonWriter;
 import java.io.IOException;
+import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.Type;
 import java.time.Duration;
 import java.time.Instant;
@@ -32,6 +33,7 @@ import java.time.YearMonth;
 import java.time.ZoneId;
 import java.time.ZonedDateTime;
 import java.util.List;
+import java.util.Optional;
 import java.util.function.Function;
 
 /** The default codec. */
@@ -60,13 +62,16 @@ final class GsonCodec implements ResultCodec {
             new IsoText<>(Period.class, Period::toString, Period::parse),
             new IsoText<>(ZoneId.class, ZoneId::getId, ZoneId::of))
         .forEach(builder::registerTypeAdapterFactory);
+    builder.registerTypeAdapterFactory(new OptionalContent());
+    // Gson's own format for a Date has neither the milliseconds nor the zone.
+    builder.setDateFormat("yyyy-MM-dd'T'HH:mm:ss.SSSXXX");
     gson = builder.create();
   }
 
   @Override
   public String encode(Object value, Type type) {
     JsonElement json = gson.toJsonTree(value);
-    if (json.isJsonNull() && !(value instanceof JsonElement)) {
+    if (json.isJsonNull() && !(value instanceof JsonElement) && !Optional.empty().equals(value)) {
       throw new IllegalArgumentException("Gson discards " + value.getClass() + "; use a record");
     }
     return json.toString();
@@ -75,6 +80,33 @@ final class GsonCodec implements ResultCodec {
   @Override
   public Object decode(String json, Type type) {
     return gson.fromJson(json, type);
+  }
+
+  /** Stores an Optional as its content or as null. Left to itself, Gson fails on one. */
+  private static final class OptionalContent implements TypeAdapterFactory {
+    @Override
+    @SuppressWarnings("unchecked") // T is an Optional of the content's type
+    public <T> TypeAdapter<T> create(Gson gson, TypeToken<T> type) {
+      if (type.getRawType() != Optional.class) {
+        return null;
+      }
+      Type contentType =
+          type.getType() instanceof ParameterizedType generic
+              ? generic.getActualTypeArguments()[0]
+              : Object.class;
+      var content = (TypeAdapter<Object>) gson.getAdapter(TypeToken.get(contentType));
+      return new TypeAdapter<T>() {
+        @Override
+        public void write(JsonWriter out, T value) throws IOException {
+          content.write(out, value == null ? null : ((Optional<?>) value).orElse(null));
+        }
+
+        @Override
+        public T read(JsonReader in) throws IOException {
+          return (T) Optional.ofNullable(content.read(in));
+        }
+      };
+    }
   }
 
   /**

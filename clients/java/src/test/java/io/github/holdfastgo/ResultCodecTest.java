@@ -21,9 +21,11 @@ import java.time.YearMonth;
 import java.time.ZoneId;
 import java.time.ZoneOffset;
 import java.time.ZonedDateTime;
+import java.util.Date;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
 class ResultCodecTest {
@@ -74,6 +76,24 @@ class ResultCodecTest {
     for (String json : List.of("\"1970-01-01T01:00:00+01:00\"", new Gson().toJson(Instant.EPOCH))) {
       assertThat(GsonCodec.INSTANCE.decode(json, Instant.class)).isEqualTo(Instant.EPOCH);
     }
+  }
+
+  @Test
+  void dateKeepsItsInstantInEveryZone() {
+    var date = new Date(1_700_000_000_123L);
+    String json = GsonCodec.INSTANCE.encode(date, Date.class);
+    assertThat(GsonCodec.INSTANCE.decode(json, Date.class)).isEqualTo(date);
+    assertThat(GsonCodec.INSTANCE.decode(json, Instant.class)).isEqualTo(date.toInstant());
+    String fromTokyo = "\"2023-11-15T07:13:20.123+09:00\"";
+    assertThat(GsonCodec.INSTANCE.decode(fromTokyo, Date.class)).isEqualTo(date);
+  }
+
+  record Delivery(Optional<LocalDate> sent, Optional<LocalDate> received) {}
+
+  @Test
+  void optionalFieldsAreReplayed() throws Exception {
+    var delivery = new Delivery(Optional.of(LocalDate.EPOCH), Optional.empty());
+    assertThat(plain.once("k", Delivery.class, lease -> delivery)).isEqualTo(delivery);
   }
 
   @Test

@@ -3,6 +3,7 @@ package io.github.holdfastgo.spring;
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.LockOptions;
 import io.github.holdfastgo.OnceOptions;
+import io.github.holdfastgo.spring.KeyExpression.Purpose;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.time.Duration;
@@ -130,7 +131,7 @@ final class GuardedMethod {
     if (locked.limit() != 1) {
       options = options.withLimit(locked.limit());
     }
-    return new LockSpec(expression(locked.value()), options);
+    return new LockSpec(expression(locked.value(), Purpose.NAME), options);
   }
 
   private OnceSpec parse(Idempotent once, ResultType result) {
@@ -141,12 +142,14 @@ final class GuardedMethod {
     if (once.atMostOnce()) {
       options = options.withAtMostOnce();
     }
-    KeyExpression payload = once.payload().isEmpty() ? null : expression(once.payload());
-    return new OnceSpec(expression(once.value()), payload, options, once.atMostOnce(), result);
+    KeyExpression payload =
+        once.payload().isEmpty() ? null : expression(once.payload(), Purpose.PAYLOAD);
+    KeyExpression key = expression(once.value(), Purpose.KEY);
+    return new OnceSpec(key, payload, options, once.atMostOnce(), result);
   }
 
-  private KeyExpression expression(String source) {
-    return new KeyExpression(beans.resolveEmbeddedValue(source), method, beans);
+  private KeyExpression expression(String source, Purpose purpose) {
+    return new KeyExpression(beans.resolveEmbeddedValue(source), purpose, method, beans);
   }
 
   private Optional<Duration> duration(String attribute, Duration fallback) {

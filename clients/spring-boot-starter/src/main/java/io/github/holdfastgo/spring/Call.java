@@ -10,6 +10,7 @@ import io.github.holdfastgo.NotRecordedException;
 import io.github.holdfastgo.OnceOptions;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashSet;
 import java.util.List;
 import org.aopalliance.intercept.MethodInvocation;
 import org.apache.commons.logging.Log;
@@ -33,6 +34,12 @@ final class Call implements AutoCloseable {
   }
 
   private static final Log LOG = LogFactory.getLog(Call.class.getPackageName());
+
+  private static final String OLDER_TRANSACTION =
+      "%s takes its lock inside its caller's transaction. If that transaction has already read"
+          + " anything, the method can see stale data and overwrite a concurrent update despite"
+          + " its lock. Put @Locked on the method that begins the transaction. This warning is"
+          + " logged once for each method.";
 
   /** The innermost call whose method is running on this thread. */
   private static final ThreadLocal<Call> RUNNING = new ThreadLocal<>();
@@ -126,6 +133,7 @@ final class Call implements AutoCloseable {
     if (names.isEmpty()) {
       return;
     }
+    warnIfTransactionIsOlder(names);
     try {
       leases = method.client.acquireAll(names, method.lock.options());
     } catch (InterruptedException e) {
@@ -135,6 +143,26 @@ final class Call implements AutoCloseable {
       withdrawRun();
       throw e;
     }
+  }
+
+  /** Only warns, because the transaction may not have read anything yet. */
+  private void warnIfTransactionIsOlder(List<String> names) {
+    if (!method.joinsTransaction || !CallerTransaction.isActive() || isReentry(names)) {
+      return;
+    }
+    boolean isFirst = method.warnedOfTransaction.compareAndSet(false, true);
+    if (isFirst) {
+      LOG.warn(OLDER_TRANSACTION.formatted(method.name));
+    }
+  }
+
+  /** Reports whether the enclosing calls already hold all of the locks. */
+  private boolean isReentry(List<String> names) {
+    var missing = new HashSet<>(names);
+    for (Call call = enclosing; call != null; call = call.enclosing) {
+      call.held().forEach(lease -> missing.remove(lease.name()));
+    }
+    return missing.isEmpty();
   }
 
   /** Throws the exception if the method declares it. Otherwise it preserves the interrupt. */

@@ -9,6 +9,7 @@ import java.lang.reflect.Modifier;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.KotlinDetector;
@@ -57,6 +58,12 @@ final class GuardedMethod {
   /** Whether the method runs without a transaction even if its caller has one. */
   final boolean suspendsTransaction;
 
+  /** Whether the method runs in its caller's transaction, if there is one. */
+  final boolean joinsTransaction;
+
+  /** Whether a call has logged that it took the lock inside its caller's transaction. */
+  final AtomicBoolean warnedOfTransaction = new AtomicBoolean();
+
   private final ConfigurableListableBeanFactory beans;
   private final HoldfastProperties defaults;
 
@@ -74,10 +81,13 @@ final class GuardedMethod {
 
     var transaction =
         new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
-    suspendsTransaction =
-        transaction != null
-            && transaction.getPropagationBehavior()
-                == TransactionDefinition.PROPAGATION_NOT_SUPPORTED;
+    int propagation =
+        transaction == null
+            ? TransactionDefinition.PROPAGATION_SUPPORTS
+            : transaction.getPropagationBehavior();
+    suspendsTransaction = propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED;
+    joinsTransaction =
+        !suspendsTransaction && propagation != TransactionDefinition.PROPAGATION_REQUIRES_NEW;
 
     var locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
     var idempotent = AnnotatedElementUtils.findMergedAnnotation(method, Idempotent.class);

@@ -97,10 +97,18 @@ final class GuardedMethod {
       lock = locked == null ? null : parse(locked);
       once = idempotent == null ? null : parse(idempotent, ResultType.of(method, type));
     } catch (RuntimeException e) {
-      String annotation = idempotent == null ? "@Locked" : "@Idempotent";
-      throw new IllegalStateException(
-          "cannot apply " + annotation + " to " + name + ": " + e.getMessage(), e);
+      throw refusal(method, type, e.getMessage(), e);
     }
+  }
+
+  /** Returns the error for an annotation that cannot work. The cause may be null. */
+  static IllegalStateException refusal(
+      Method method, Class<?> type, String problem, Throwable cause) {
+    boolean idempotent = AnnotatedElementUtils.hasAnnotation(method, Idempotent.class);
+    String annotation = idempotent ? "@Idempotent" : "@Locked";
+    String name = ClassUtils.getQualifiedMethodName(method, type);
+    return new IllegalStateException(
+        "cannot apply " + annotation + " to " + name + ": " + problem, cause);
   }
 
   private static void requireInterceptable(Method method) {

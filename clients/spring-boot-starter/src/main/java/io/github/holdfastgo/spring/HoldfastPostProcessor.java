@@ -12,8 +12,9 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.ComposablePointcut;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcher;
-import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.InstantiationAwareBeanPostProcessor;
+import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.core.MethodClassKey;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.Ordered;
@@ -24,7 +25,7 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils.MethodFilter;
 
 /** Connects annotated methods and transaction managers to {@link Call}. */
-final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered {
+final class HoldfastPostProcessor implements InstantiationAwareBeanPostProcessor, PriorityOrdered {
   /**
    * Outside the transaction advice, so that a waiting call occupies no database connection, and
    * inside Spring Security's, so that a replay is authorized like any other call.
@@ -44,6 +45,25 @@ final class HoldfastPostProcessor implements BeanPostProcessor, PriorityOrdered 
   @Override
   public int getOrder() {
     return Ordered.LOWEST_PRECEDENCE;
+  }
+
+  /** Runs just after the constructor, and so before any callback could do unprotected work. */
+  @Override
+  public boolean postProcessAfterInstantiation(Object bean, String name) {
+    Class<?> type = ClassUtils.getUserClass(bean);
+    for (Method method : methodsByClass.computeIfAbsent(type, HoldfastPostProcessor::annotated)) {
+      LifecycleCheck.requireNoCallback(method, type, definition(name));
+    }
+    return true;
+  }
+
+  /** Returns an empty definition for an object that is not registered, such as an inner bean. */
+  private RootBeanDefinition definition(String name) {
+    if (beans.containsBeanDefinition(name)
+        && beans.getMergedBeanDefinition(name) instanceof RootBeanDefinition merged) {
+      return merged;
+    }
+    return new RootBeanDefinition();
   }
 
   @Override

@@ -13,14 +13,16 @@ import java.lang.annotation.Target;
  * reentrant on the same thread and renewed in the background.
  *
  * <p>The lock encloses the method's transaction. If the caller began that transaction, the lock is
- * held until it ends. A commit after the lock was lost fails with {@link LockLostException} and
- * rolls back. Without a transaction, the call throws that exception after the method has returned.
+ * held until it ends, and the first such call logs a warning about stale reads. A commit after the
+ * lock was lost fails with {@link LockLostException} and rolls back. Without a transaction, the
+ * call throws that exception after the method has returned.
  *
  * <p>With JPA, set {@code spring.jpa.open-in-view=false}. Otherwise an entity that the request
  * loaded before the call stays cached, and the method can miss the previous holder's changes.
  *
  * <p>As with {@code Transactional}, the call must come from another bean. The method must finish
- * its work before it returns, so futures and reactive types are rejected at startup.
+ * its work before it returns, so futures and reactive types are rejected at startup. So are
+ * lifecycle callbacks such as {@code PostConstruct}, which Spring calls without the proxy.
  *
  * <p>Durations have Spring Boot's format, such as {@code "10s"}, and may contain {@code ${...}}
  * placeholders.
@@ -32,8 +34,9 @@ public @interface Locked {
   /**
    * A SpEL expression for the lock name, such as {@code "'orders/' + #id"}. It may refer to
    * parameters as {@code #name} or {@code #p0}, and to beans as {@code @name}. A collection of
-   * names acquires all of them, in sorted order. If a part of a name is null, or an object without
-   * its own {@code toString}, the call throws {@link IllegalArgumentException}.
+   * names acquires all of them, in sorted order. If a part of a name is null, an empty {@code
+   * Optional} or an object without its own {@code toString}, the call throws {@link
+   * IllegalArgumentException}.
    */
   String value();
 

@@ -74,7 +74,11 @@ final class Call implements AutoCloseable {
       }
       acquire(names);
       Object value = proceed(invocation);
-      return run == null ? value : keep(value);
+      if (run != null) {
+        keep(value);
+        logIfUndecodable();
+      }
+      return value;
     }
   }
 
@@ -209,7 +213,7 @@ final class Call implements AutoCloseable {
   }
 
   /** Encodes the result now, because the caller may change it before the commit. */
-  private Object keep(Object value) {
+  private void keep(Object value) {
     ResultType type = method.once.result();
     try {
       run.setResult(type.unwrap(value), type.stored());
@@ -218,7 +222,18 @@ final class Call implements AutoCloseable {
       unencodable = type.unwrap(value);
       throw e;
     }
-    return type.read(run);
+  }
+
+  /** Tells the developer now, since otherwise only a retry in production would reveal it. */
+  private void logIfUndecodable() {
+    try {
+      method.once.result().read(run);
+    } catch (HoldfastException e) {
+      String problem =
+          "The result of %s cannot be decoded, so later calls with key %s will fail. Return a"
+              + " type that your JSON mapper can read, such as a record.";
+      LOG.error(problem.formatted(method.name, key), e);
+    }
   }
 
   /** Ends the call, or leaves that to the caller's transaction. */

@@ -36,9 +36,9 @@ import org.springframework.util.StringUtils;
  * health indicator, a ShedLock provider and a Spring Integration lock registry if their libraries
  * are present. The application's own bean replaces any of these. Startup contacts no daemon.
  *
- * <p>The client that it provides reports its events to each {@link LockListener} bean, and uses a
- * {@link ResultCodec} bean if there is one. If there is a Micrometer registry, every client bean
- * reports metrics to that.
+ * <p>The client that it provides reports its events to each {@link LockListener} bean. Every client
+ * bean without a codec of its own uses the {@link ResultCodec} bean, or else the application's JSON
+ * mapper. If there is a Micrometer registry, every client bean reports metrics to that.
  *
  * <p>When the context ends, it closes each client after the application's beans, unless the
  * client's bean names a destroy method.
@@ -58,8 +58,7 @@ public final class HoldfastAutoConfiguration {
   HoldfastClient holdfastClient(
       HoldfastProperties properties,
       ObjectProvider<SslBundles> bundles,
-      ObjectProvider<LockListener> listeners,
-      ObjectProvider<ResultCodec> codec) {
+      ObjectProvider<LockListener> listeners) {
     var builder = HoldfastClient.builder();
     // Spring splits a value at its commas, even those between the hosts of one URL.
     String urls = StringUtils.collectionToCommaDelimitedString(properties.urls());
@@ -85,7 +84,6 @@ public final class HoldfastAutoConfiguration {
       builder.timeout(properties.timeout());
     }
     listeners.orderedStream().forEach(builder::onEvent);
-    codec.ifAvailable(builder::codec);
     return builder.build();
   }
 

@@ -1,9 +1,13 @@
 package io.github.holdfastgo.spring;
 
+import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.ResultCodec;
 import java.lang.reflect.Method;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.Advisor;
@@ -12,6 +16,7 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.ComposablePointcut;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcher;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.config.InstantiationAwareBeanPostProcessor;
 import org.springframework.beans.factory.support.RootBeanDefinition;
@@ -23,9 +28,14 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils.MethodFilter;
+import org.springframework.util.function.SingletonSupplier;
 
-/** Connects annotated methods and transaction managers to {@link Call}. */
-final class HoldfastPostProcessor implements InstantiationAwareBeanPostProcessor, PriorityOrdered {
+/**
+ * Connects annotated methods and transaction managers to {@link Call}, and gives every client bean
+ * the application's codec.
+ */
+final class HoldfastPostProcessor
+    implements InstantiationAwareBeanPostProcessor, PriorityOrdered, SmartInitializingSingleton {
   /**
    * Outside the transaction advice, so that a waiting call occupies no database connection, and
    * inside Spring Security's, so that a replay is authorized like any other call.
@@ -37,8 +47,12 @@ final class HoldfastPostProcessor implements InstantiationAwareBeanPostProcessor
   private final Map<MethodClassKey, GuardedMethod> guardedMethods = new ConcurrentHashMap<>();
   private final OpenInViewWarning openInViewWarning = new OpenInViewWarning();
 
+  /** This is lazy because the beans that configure a mapper may depend on a client. */
+  private final Supplier<Optional<ResultCodec>> codec;
+
   HoldfastPostProcessor(ConfigurableListableBeanFactory beans) {
     this.beans = beans;
+    codec = SingletonSupplier.of(new ApplicationCodec(beans)::find);
   }
 
   /** Registers this among the first, since other post-processors may need a transaction manager. */
@@ -51,7 +65,7 @@ final class HoldfastPostProcessor implements InstantiationAwareBeanPostProcessor
   @Override
   public boolean postProcessAfterInstantiation(Object bean, String name) {
     Class<?> type = ClassUtils.getUserClass(bean);
-    for (Method method : methodsByClass.computeIfAbsent(type, HoldfastPostProcessor::annotated)) {
+    for (Method method : annotatedMethods(type)) {
       LifecycleCheck.requireNoCallback(method, type, definition(name));
     }
     return true;
@@ -71,11 +85,28 @@ final class HoldfastPostProcessor implements InstantiationAwareBeanPostProcessor
     if (bean instanceof ConfigurableTransactionManager manager) {
       manager.addListener(new Call.Listener());
     }
+    if (bean instanceof HoldfastClient client) {
+      client.internalSetDefaultCodec(codec);
+    }
     Class<?> type = targetClass(bean);
-    for (Method method : methodsByClass.computeIfAbsent(type, HoldfastPostProcessor::annotated)) {
+    for (Method method : annotatedMethods(type)) {
       guarded(method, type); // reports a mistake at startup instead of at the first call
     }
     return bean;
+  }
+
+  /** Fails the startup if an idempotent method has no codec. Locks alone need none. */
+  @Override
+  public void afterSingletonsInstantiated() {
+    for (GuardedMethod method : guardedMethods.values()) {
+      if (method.once != null) {
+        method.client.internalCodec();
+      }
+    }
+  }
+
+  private Set<Method> annotatedMethods(Class<?> type) {
+    return methodsByClass.computeIfAbsent(type, HoldfastPostProcessor::annotated);
   }
 
   Advisor callAdvisor() {

@@ -10,8 +10,12 @@ import java.lang.annotation.Target;
 
 /**
  * Runs a bean's method once per key, and returns the stored result to later callers. A call blocks
- * while another is running the same key. The client's {@link io.github.holdfastgo.ResultCodec}
- * encodes the result, and every call, the first included, returns a decoded copy.
+ * while another is running the same key.
+ *
+ * <p>The first call returns the method's own object. Later calls return a copy, which has only what
+ * the application's JSON mapper or {@link io.github.holdfastgo.ResultCodec} reads back. If that
+ * cannot decode the result, the first call logs an error, and later calls throw {@link
+ * io.github.holdfastgo.HoldfastException} without running the method.
  *
  * <p>The result is recorded after the method's transaction commits, even if the caller began that
  * transaction. A rollback leaves the key free to run again. In any other case where the method
@@ -32,7 +36,8 @@ import java.lang.annotation.Target;
 public @interface Idempotent {
   /**
    * A SpEL expression for the key, such as {@code "'payments/' + #message.id"}; see {@link
-   * Locked#value}. All methods share one set of keys, so begin each with its purpose.
+   * Locked#value}. An empty string is also refused as a part of a key. All methods share one set of
+   * keys, so begin each with its purpose.
    */
   String value();
 

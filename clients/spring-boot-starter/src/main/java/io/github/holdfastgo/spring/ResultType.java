@@ -2,30 +2,61 @@ package io.github.holdfastgo.spring;
 
 import com.google.gson.reflect.TypeToken;
 import io.github.holdfastgo.IdempotentRun;
+import java.io.InputStream;
+import java.io.Reader;
 import java.lang.reflect.Method;
 import java.lang.reflect.Type;
 import java.lang.reflect.TypeVariable;
+import java.util.Iterator;
+import java.util.List;
 import java.util.Optional;
+import java.util.stream.BaseStream;
 import java.util.stream.Stream;
 import org.springframework.core.ResolvableType;
+import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
+import org.springframework.core.io.InputStreamSource;
 import org.springframework.util.ClassUtils;
 
 /**
- * The return type of an idempotent method. The default codec cannot encode an Optional, so its
- * content is stored instead.
+ * The return type of an idempotent method. Not every codec can encode an Optional, so its content
+ * is stored instead.
  */
 record ResultType(Type stored, boolean optional) {
+  private static final List<Class<?>> STREAMS =
+      List.of(
+          BaseStream.class,
+          Iterator.class,
+          InputStream.class,
+          InputStreamSource.class,
+          Reader.class);
+
   /** Throws IllegalArgumentException if a stored result could not be decoded as the method's. */
   static ResultType of(Method method, Class<?> beanClass) {
     var declared = ResolvableType.forMethodReturnType(method, beanClass);
     if (isSubtype(declared.toClass(), "org.springframework.http.HttpEntity")) {
       throw new IllegalArgumentException("an HTTP entity cannot be stored; return only its body");
     }
+    if (STREAMS.stream().anyMatch(stream -> stream.isAssignableFrom(declared.toClass()))) {
+      throw new IllegalArgumentException(
+          "storing a stream would consume it; return a list or a byte array");
+    }
     if (declared.toClass() == void.class) {
       return new ResultType(Object.class, false);
     }
     boolean optional = declared.toClass() == Optional.class;
-    return new ResultType(concrete(optional ? declared.getGeneric() : declared), optional);
+    Type stored = concrete(optional ? declared.getGeneric() : declared);
+    // An Object is replayed as a map, to which Jackson applies no view.
+    if (hasJsonView(method) && stored.getTypeName().contains(Object.class.getName())) {
+      throw new IllegalArgumentException(
+          "a replay of an Object would ignore @JsonView; return a concrete type");
+    }
+    return new ResultType(stored, optional);
+  }
+
+  private static boolean hasJsonView(Method method) {
+    return MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY)
+        .isPresent("com.fasterxml.jackson.annotation.JsonView");
   }
 
   /** Replaces each type variable with the type that the bean's class gives it. */

@@ -1,0 +1,167 @@
+package io.github.holdfastgo.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import com.fasterxml.jackson.annotation.JsonIgnore;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.google.gson.FieldNamingPolicy;
+import com.google.gson.Gson;
+import com.google.gson.GsonBuilder;
+import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.ResultCodec;
+import io.github.holdfastgo.testing.FakeClient;
+import java.lang.reflect.Type;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.autoconfigure.aop.AopAutoConfiguration;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.annotation.Bean;
+import tools.jackson.databind.PropertyNamingStrategies;
+import tools.jackson.databind.json.JsonMapper;
+
+/** Covers the choice of a codec. The harness's ResponsesTest compares whole HTTP responses. */
+@ExtendWith(OutputCaptureExtension.class)
+class ApplicationCodecTest {
+  sealed interface Person {}
+
+  record User(String firstName, @JsonIgnore String hash) implements Person {}
+
+  private static final User ANN = new User("Ann", "secret");
+
+  static class Users {
+    @Idempotent("'untyped'")
+    Object untyped() {
+      return ANN;
+    }
+
+    @Idempotent("'undecodable'")
+    Person undecodable() {
+      return ANN;
+    }
+  }
+
+  static class Constant implements ResultCodec {
+    @Override
+    public String encode(Object value, Type type) {
+      return "0";
+    }
+
+    @Override
+    public Object decode(String json, Type type) {
+      return "constant";
+    }
+  }
+
+  private final ApplicationContextRunner runner =
+      new ApplicationContextRunner()
+          .withConfiguration(
+              AutoConfigurations.of(AopAutoConfiguration.class, HoldfastAutoConfiguration.class));
+  private final ApplicationContextRunner withFake =
+      runner.withBean(HoldfastClient.class, FakeClient::new);
+
+  private static ApplicationContextRunner withTwoMappers(ApplicationContextRunner application) {
+    return application
+        .withBean("one", JsonMapper.class, () -> new JsonMapper())
+        .withBean("two", JsonMapper.class, () -> new JsonMapper());
+  }
+
+  private static void assertReplays(ApplicationContextRunner application, Object replay) {
+    application
+        .withBean(Users.class)
+        .run(
+            context -> {
+              Users users = context.getBean(Users.class);
+              assertThat(users.untyped()).isSameAs(ANN);
+              assertThat(users.untyped()).isEqualTo(replay);
+            });
+  }
+
+  @Test
+  void applicationsOwnClientUsesEitherJackson() {
+    var visible = Map.of("firstName", "Ann");
+    assertReplays(withFake.withBean(JsonMapper.class, () -> new JsonMapper()), visible);
+    assertReplays(withFake.withBean(ObjectMapper.class, () -> new ObjectMapper()), visible);
+  }
+
+  @Test
+  void usesThePrimaryMapper() {
+    var mapper =
+        JsonMapper.builder().propertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE).build();
+    var application =
+        withTwoMappers(withFake)
+            .withBean("main", JsonMapper.class, () -> mapper, bean -> bean.setPrimary(true));
+    assertReplays(application, Map.of("first_name", "Ann"));
+  }
+
+  @Test
+  void usesGsonIfTheApplicationPrefersIt() {
+    Gson gson = new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.UPPER_CAMEL_CASE).create();
+    var application =
+        withTwoMappers(withFake)
+            .withBean(Gson.class, () -> gson)
+            .withPropertyValues("spring.http.converters.preferred-json-mapper=gson");
+    assertReplays(application, Map.of("FirstName", "Ann", "Hash", "secret"));
+  }
+
+  @Test
+  void explicitCodecWins() {
+    assertReplays(withTwoMappers(withFake).withBean(Constant.class), "constant");
+    var client = new FakeClient(HoldfastClient.builder().codec(new Constant()));
+    assertReplays(withTwoMappers(runner).withBean(FakeClient.class, () -> client), "constant");
+  }
+
+  @Test
+  void severalMappersFailTheStartupOfAnIdempotentMethod() {
+    withTwoMappers(withFake)
+        .withBean(Users.class)
+        .run(
+            context ->
+                assertThat(context)
+                    .getFailure()
+                    .hasMessageContainingAll("[one, two]", "ResultCodec"));
+  }
+
+  @Test
+  void severalMappersAllowLocksButNoRun() {
+    withTwoMappers(withFake)
+        .run(
+            context -> {
+              HoldfastClient locks = context.getBean(HoldfastClient.class);
+              assertThatThrownBy(() -> locks.once("a", String.class, lease -> fail()))
+                  .hasMessageContaining("ResultCodec");
+              locks.tryAcquire("once/a").orElseThrow().close();
+            });
+  }
+
+  static class DependentMapper {
+    @Bean
+    JsonMapper mapper(Users users, HoldfastClient locks) {
+      return new JsonMapper();
+    }
+  }
+
+  @Test
+  void mapperMayDependOnTheClient() {
+    assertReplays(
+        withFake.withUserConfiguration(DependentMapper.class), Map.of("firstName", "Ann"));
+  }
+
+  @Test
+  void firstCallLogsThatAReplayWillFail(CapturedOutput output) {
+    withFake
+        .withBean(Users.class)
+        .run(
+            context -> {
+              Users users = context.getBean(Users.class);
+              assertThat(users.undecodable()).isSameAs(ANN);
+              assertThat(output).containsOnlyOnce("Users.undecodable cannot be decoded");
+              assertThatThrownBy(users::undecodable).hasMessageContaining("cannot decode");
+            });
+  }
+}

@@ -1,0 +1,214 @@
+package responses;
+
+import com.fasterxml.jackson.annotation.JsonIgnore;
+import com.fasterxml.jackson.annotation.JsonProperty;
+import com.fasterxml.jackson.annotation.JsonSubTypes;
+import com.fasterxml.jackson.annotation.JsonTypeInfo;
+import com.fasterxml.jackson.annotation.JsonView;
+import io.github.holdfastgo.spring.Idempotent;
+import jakarta.servlet.http.HttpServletResponse;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.math.BigDecimal;
+import java.time.Instant;
+import java.util.Date;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.http.HttpStatus;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.web.bind.annotation.ExceptionHandler;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestParam;
+import org.springframework.web.bind.annotation.ResponseStatus;
+import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.server.ResponseStatusException;
+
+/** An application with an endpoint for each kind of result. Each writes one row. */
+@EnableAutoConfiguration
+@RestController
+class Orders {
+  @Retention(RetentionPolicy.RUNTIME)
+  @Idempotent("'orders/' + #key")
+  @Transactional
+  @interface Once {}
+
+  interface Summary {}
+
+  record User(
+      @JsonView(Summary.class) String firstName, String email, @JsonIgnore String passwordHash) {}
+
+  record Total(@JsonProperty("sum") int cents) {}
+
+  record Envelope<T>(T data) {}
+
+  record Receipt(Date paidAt, Instant sentAt, BigDecimal amount, Optional<String> note) {}
+
+  sealed interface Outcome {}
+
+  record Paid(int cents) implements Outcome {}
+
+  @JsonTypeInfo(use = JsonTypeInfo.Id.NAME)
+  @JsonSubTypes(@JsonSubTypes.Type(Card.class))
+  interface Payment {}
+
+  record Card(String brand) implements Payment {}
+
+  /** Jackson cannot choose between its constructors. */
+  static class Ticket {
+    public final int number;
+
+    private Ticket(int row, int seat) {
+      this(0, row, seat);
+    }
+
+    private Ticket(int block, int row, int seat) {
+      number = 10_000 * block + 100 * row + seat;
+    }
+  }
+
+  static class Account {
+    public String name;
+    public String pin;
+  }
+
+  static class SharedAccount extends Account {
+    public int members = 2;
+
+    SharedAccount() {
+      name = "family";
+      pin = "secret";
+    }
+
+    @JsonIgnore
+    public String getPin() {
+      return pin;
+    }
+  }
+
+  private static final User ANN = new User("Ann", "ann@example.com", "secret");
+
+  @Autowired JdbcTemplate database;
+
+  private <T> T write(String key, T result) {
+    database.update("INSERT INTO effects VALUES (?)", key);
+    return result;
+  }
+
+  @Once
+  @PostMapping("/ignoredField")
+  Map<String, Object> ignoredField(String key) {
+    return write(key, Map.of("user", ANN));
+  }
+
+  @Once
+  @PostMapping("/renamedField")
+  Envelope<Object> renamedField(String key) {
+    return write(key, new Envelope<>(new Total(5)));
+  }
+
+  @Once
+  @PostMapping("/values")
+  Receipt values(String key) {
+    return write(
+        key,
+        new Receipt(
+            new Date(1_700_000_000_123L),
+            Instant.EPOCH,
+            new BigDecimal("10.50"),
+            Optional.of("gift")));
+  }
+
+  @Once
+  @PostMapping("/polymorphic")
+  List<Payment> polymorphic(String key) {
+    return write(key, List.of(new Card("visa")));
+  }
+
+  @Once
+  @PostMapping("/view")
+  @JsonView(Summary.class)
+  User view(String key) {
+    return write(key, ANN);
+  }
+
+  @Once
+  @PostMapping("/optional")
+  Optional<User> optional(String key) {
+    return write(key, Optional.of(ANN));
+  }
+
+  @Once
+  @PostMapping("/text")
+  @ResponseStatus(HttpStatus.CREATED)
+  String text(String key) {
+    return write(key, "paid");
+  }
+
+  @Once
+  @PostMapping("/bytes")
+  byte[] bytes(String key) {
+    return write(key, new byte[] {1, 2});
+  }
+
+  @Once
+  @PostMapping("/number")
+  long number(String key) {
+    return write(key, Long.MAX_VALUE);
+  }
+
+  @Once
+  @PostMapping("/nothing")
+  User nothing(String key) {
+    return write(key, null);
+  }
+
+  @Once
+  @PostMapping("/sealedInterface")
+  Outcome sealedInterface(String key) {
+    return write(key, new Paid(5));
+  }
+
+  @Once
+  @PostMapping("/noConstructor")
+  Ticket noConstructor(String key) {
+    return write(key, new Ticket(1, 2));
+  }
+
+  @Once
+  @PostMapping("/subclass")
+  Account subclass(String key) {
+    return write(key, new SharedAccount());
+  }
+
+  @Once
+  @PostMapping("/servletResponse")
+  void servletResponse(String key, HttpServletResponse response) {
+    write(key, null);
+    response.setStatus(202);
+    response.setHeader("Location", "/orders/7");
+  }
+
+  @Once
+  @PostMapping("/declined")
+  void declined(String key) {
+    write(key, null);
+    throw new ResponseStatusException(HttpStatus.PAYMENT_REQUIRED, "declined");
+  }
+
+  @Once
+  @PostMapping("/optionalKey")
+  String optionalKey(
+      @RequestParam("absent") Optional<String> key, @RequestParam("key") String row) {
+    return write(row, "paid");
+  }
+
+  @ExceptionHandler
+  @ResponseStatus(HttpStatus.INTERNAL_SERVER_ERROR)
+  String explain(IllegalArgumentException e) {
+    return e.getMessage();
+  }
+}

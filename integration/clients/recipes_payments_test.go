@@ -158,11 +158,16 @@ func (a *recipeApp) failedPayment(t *testing.T) {
 	a.wantCharge(t, 1, p)
 }
 
-// The provider always finds a receipt for this user, so the first request would not charge if it asked too.
+// The provider always finds a receipt for this payment, so the first request would not charge if it asked too.
 func (a *recipeApp) paymentThatProviderFinds(t *testing.T) {
 	p := newPayment()
 	p.user = "charged"
+	p.key = "0b9f6c1e-52d7-4a83-9e40-7c1d2f6a8b35"
+	const wantKey = "04933284cf82d53aa432d51cd5136dd6" // the start of the SHA-256 hash of p.onceKey()
 	failed, charge := a.beginCharge(t, 0, p)
+	if got := charge.query.Get("key"); got != wantKey {
+		t.Errorf("the provider got the key %q, want %q", got, wantKey)
+	}
 	charge.result <- ""
 	failed(http.StatusServiceUnavailable, "same key")
 	a.pay(t, 1, p)(http.StatusOK, "earlier-receipt")

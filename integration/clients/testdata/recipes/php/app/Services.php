@@ -34,12 +34,12 @@ final class Services
 
     public static function charge(string $userId, array $order, string $key): string
     {
-        return self::call('charge');
+        return self::call("charge?key=$key");
     }
 
     public static function findReceipt(string $key): ?string
     {
-        return str_starts_with($key, 'payments/charged/') ? 'earlier-receipt' : null;
+        return $key === '04933284cf82d53aa432d51cd5136dd6' ? 'earlier-receipt' : null; // see paymentThatProviderFinds
     }
 
     public static function publishOutbox(): void

@@ -33,11 +33,13 @@ class Services {
   }
 
   String charge(String userId, byte[] body, String key) {
-    return call("charge");
+    return call("charge?key=" + key);
   }
 
   Optional<String> findReceipt(String key) {
-    return key.startsWith("payments/charged/") ? Optional.of("earlier-receipt") : Optional.empty();
+    boolean charged =
+        key.equals("04933284cf82d53aa432d51cd5136dd6"); // see paymentThatProviderFinds
+    return charged ? Optional.of("earlier-receipt") : Optional.empty();
   }
 
   void publishOutbox() {

@@ -106,7 +106,8 @@ func TestPHPRecipes(t *testing.T) {
 	_, err := php.build()
 	must(t, err)
 	a := newRecipeApp(t, t.TempDir())
-	saveRecipes(t, "php", a.dir, nil, "release(15)", "release(0)")
+	saveRecipes(t, "php", a.dir, nil, "release(15)", "release(0)",
+		"wait: 5", "wait: 30") // doctrineRow keeps one buyer waiting until another has queued
 	must(t, os.CopyFS(filepath.Join(a.dir, "config"), os.DirFS(filepath.Join(checkout, "examples/laravel-shop/config"))))
 	must(t, os.MkdirAll(filepath.Join(a.dir, "bootstrap/cache"), 0o755))
 	a.env = append(a.env, "AUTOLOAD="+phpAutoloader(), "HOLDFAST_STORE=holdfast://"+a.daemon.Addr(), "HOLDFAST_PREFIX=")
@@ -251,7 +252,9 @@ func saveJavaRecipes(t *testing.T, dir string) {
 		"kotlin":     "src/main/kotlin/Recipes.kt",
 		"properties": "application.properties",
 	}
-	saveRecipes(t, "java", dir, files, `"0 0 * * * *"`, `"* * * * * *"`)
+	// On a busy machine, a crowd of buyers can queue for longer than the recipes wait, while the JVM warms up.
+	saveRecipes(t, "java", dir, files, `"0 0 * * * *"`, `"* * * * * *"`, `"5s"`, `"30s"`,
+		"ofSeconds(5)", "ofMinutes(5)") // so that only a cancellation can end the wait in abandonsLock
 
 	properties := firstExample(t, "spring-boot-starter", "Keep the locks in your database")
 	properties = strings.NewReplacer("db.example.com:5432/shop", "${PGHOST}:${PGPORT}/postgres",

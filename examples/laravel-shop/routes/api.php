@@ -25,7 +25,7 @@ Route::post('/orders/{sku}', function (string $sku) {
     };
 
     // The lock goes outside the transaction, so that the next buyer reads the committed quantity.
-    $sold = $lock->block(30, fn () => DB::transaction($sell));
+    $sold = $lock->block(5, fn () => DB::transaction($sell));
 
     return $sold ? response()->json('sold', 201) : response()->json('sold out', 409);
 });
@@ -44,7 +44,7 @@ Route::post('/messages/{id}', function (Request $request, Client $locks, string 
     // The key is recorded only after the commit. After a rollback, a redelivery runs the work again.
     $payInTransaction = fn (Lease $lease) => DB::transaction(fn () => $pay($lease));
     try {
-        $payment = $locks->once("messages/$id", $payInTransaction, ttl: 60, wait: 30);
+        $payment = $locks->once("messages/$id", $payInTransaction, ttl: 60, wait: 5);
     } catch (NotRecordedException $e) { // the payment has committed, and an error would cause a redelivery
         logger()->error("message $id was not recorded", ['exception' => $e]);
         $payment = $e->result;

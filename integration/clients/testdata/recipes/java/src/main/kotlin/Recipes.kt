@@ -1,6 +1,8 @@
 package recipes
 
 import io.github.holdfastgo.HoldfastClient
+import io.github.holdfastgo.LockOptions
+import java.time.Duration
 import kotlinx.coroutines.*
 import org.springframework.web.bind.annotation.PostMapping
 import org.springframework.web.bind.annotation.RestController

@@ -10,6 +10,7 @@ return [
     'access_token' => env('HOLDFAST_ACCESS_TOKEN'),
 
     // Prepended to every name. It must begin with the access token's prefix. Null selects the cache's prefix.
+    // Give each site and environment its own, or they share their locks and the results of once().
     'prefix' => env('HOLDFAST_PREFIX'),
 
     // The seconds allowed for one request, in addition to any wait.

@@ -97,7 +97,7 @@ final class HoldfastStoreTest extends TestCase
     {
         Environment::requireClass(FrameworkBundle::class, 'symfony/framework-bundle');
         Environment::requireClass(Yaml::class, 'symfony/yaml');
-        $kernel = new SymfonyKernel();
+        $kernel = new SymfonyKernel('prod');
         $_ENV['HOLDFAST_STORE'] = getenv('HOLDFAST_TEST_URL');
         $_SERVER['HOLDFAST_PREFIX'] = 'shop/';
         try {
@@ -117,6 +117,24 @@ final class HoldfastStoreTest extends TestCase
         $this->assertSame(0, $command->run(new ArrayInput([]), new NullOutput()));
         $this->assertTrue($catalog->wasRenewing);
         $this->assertGreaterThan(0, $catalog->token);
+    }
+
+    public function testReadmesServicesNeedNoDaemonInTests(): void
+    {
+        Environment::requireClass(FrameworkBundle::class, 'symfony/framework-bundle');
+        Environment::requireClass(Yaml::class, 'symfony/yaml');
+        $kernel = new SymfonyKernel('test');
+        try {
+            $kernel->boot();
+            $factory = $kernel->getContainer()->get('test.lock_factory');
+            $command = $kernel->getContainer()->get(ImportCommand::class);
+        } finally {
+            $kernel->removeFiles();
+        }
+        $lock = $factory->createLock($this->name);
+        $this->assertTrue($lock->acquire());
+        $this->assertFalse($factory->createLock($this->name)->acquire());
+        $this->assertSame(0, $command->run(new ArrayInput([]), new NullOutput()));
     }
 
     public function testWaiterTakesOverExpiredLock(): void

@@ -110,6 +110,19 @@ final class LaravelTest extends TestCase
         $this->assertSame([], $app[Client::class]->inspect('catalog')->holders);
     }
 
+    public function testPrefixVariableSeparatesSitesWithTheSameCachePrefix(): void
+    {
+        foreach (['staging', 'production'] as $site) {
+            $_SERVER['HOLDFAST_PREFIX'] = "$this->prefix$site/";
+            try {
+                $app = $this->boot();
+            } finally {
+                unset($_SERVER['HOLDFAST_PREFIX']);
+            }
+            $this->assertTrue($app['cache']->lock('report', 60)->get());
+        }
+    }
+
     private static function isLocked(CacheManager $cache): bool
     {
         return $cache->lock('a')->isLocked();

@@ -16,11 +16,13 @@ final class SymfonyKernel extends Kernel
 {
     private readonly string $directory;
 
-    public function __construct()
+    public function __construct(string $environment)
     {
-        Catalog::declareExample('ImportCommand');
+        if (!class_exists(ImportCommand::class, autoload: false)) {
+            Catalog::declareExample('ImportCommand');
+        }
         $this->directory = sys_get_temp_dir() . '/' . uniqid('holdfast-symfony', true);
-        parent::__construct('test', debug: false);
+        parent::__construct($environment, debug: false);
     }
 
     public function registerBundles(): iterable
@@ -31,10 +33,13 @@ final class SymfonyKernel extends Kernel
     public function registerContainerConfiguration(LoaderInterface $loader): void
     {
         preg_match('/```yaml\n(.*?)```/s', file_get_contents(__DIR__ . '/../README.md'), $match);
-        (new Filesystem())->dumpFile("$this->directory/services.yaml", $match[1]);
+        // A new Symfony project has these defaults.
+        $defaults = "services:\n    _defaults: {autowire: true, autoconfigure: true}";
+        $services = preg_replace('/^services:/', $defaults, $match[1]);
+        (new Filesystem())->dumpFile("$this->directory/services.yaml", $services);
         $loader->load("$this->directory/services.yaml");
         $loader->load(function (ContainerBuilder $container): void {
-            $container->loadFromExtension('framework', ['secret' => 'unused']);
+            $container->loadFromExtension('framework', ['secret' => 'unused', 'lock' => 'flock']);
             // This is the service that autowiring injects.
             $container->setAlias('test.lock_factory', LockFactory::class)->setPublic(true);
             $container->register(Catalog::class)->setPublic(true);

@@ -1,7 +1,7 @@
 <?php
 
 return [
-    'default' => 'holdfast',
+    'default' => env('CACHE_STORE', 'holdfast'),
     'prefix' => 'shop/',
     'stores' => [
         'holdfast' => ['driver' => 'holdfast', 'values' => 'array'],

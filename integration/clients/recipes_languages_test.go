@@ -267,7 +267,7 @@ func saveJavaRecipes(t *testing.T, dir string) {
 	example := shedLockImports + firstExample(t, "java", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
 	example = javaReadmeImports + firstExample(t, "java", "Metrics and events") +
-		firstExample(t, "spring-boot-starter", "Encode results with Jackson") +
+		firstExample(t, "spring-boot-starter", "Use your own codec") +
 		"class OwnClient {\n" + firstExample(t, "spring-boot-starter", "Shutting down") + "}\n"
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/recipes/Examples.java"), []byte(example), 0o644))
 }

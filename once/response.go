@@ -1,7 +1,6 @@
 package once
 
 import (
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"maps"
@@ -15,29 +14,78 @@ type response struct {
 	Status int         `json:"status"`
 	Header http.Header `json:"header"` // only those that the handler changed; nil values are deletions
 	Body   []byte      `json:"body"`
+
+	// LateHeader has the changes that followed the status. The server sends those that are trailers.
+	LateHeader http.Header `json:"late_header,omitempty"`
+
+	// FlushedAt is the length of the body at the first Flush, if any. The server detects the content type from only
+	// that part, and then uses chunked encoding, which trailers need.
+	FlushedAt *int `json:"flushed_at,omitempty"`
 }
 
+// send writes r in the order in which the handler did. It ignores errors, because the client may have disconnected.
 func (r *response) send(w http.ResponseWriter) {
-	maps.Copy(w.Header(), r.Header)
+	applyChanges(w.Header(), r.Header)
 	w.WriteHeader(r.Status)
-	_, _ = w.Write(r.Body) // the client may have disconnected
+	body := r.Body
+	if r.FlushedAt != nil {
+		_, _ = w.Write(body[:*r.FlushedAt])
+		_ = http.NewResponseController(w).Flush()
+		body = body[*r.FlushedAt:]
+	}
+	_, _ = w.Write(body)
+	applyChanges(w.Header(), r.LateHeader)
 }
 
 // forReplay returns a copy of r without cookies, which often hold credentials. If the copy would exceed maxSize bytes
 // of JSON, its body is replaced by a notice.
 func (r *response) forReplay(maxSize int) response {
-	replay := response{Status: r.Status, Header: r.Header.Clone()}
-	maps.DeleteFunc(replay.Header, func(name string, _ []string) bool {
-		return http.CanonicalHeaderKey(name) == "Set-Cookie"
-	})
+	replay := response{
+		Status: r.Status, Header: withoutCookies(r.Header), LateHeader: withoutCookies(r.LateHeader),
+		FlushedAt: r.FlushedAt,
+	}
 	envelope, _ := json.Marshal(replay) // no field can fail to encode
 	replay.Body = r.Body
 	if len(envelope)+base64.StdEncoding.EncodedLen(len(r.Body)) > maxSize {
 		replay.Body = []byte("The original response body was too large to store.\n")
+		replay.FlushedAt = nil
+		replay.LateHeader = nil
 		replay.Header.Set("Content-Type", "text/plain; charset=utf-8")
 		deleteBodyHeaders(replay.Header)
 	}
 	return replay
+}
+
+func withoutCookies(header http.Header) http.Header {
+	header = header.Clone()
+	maps.DeleteFunc(header, func(name string, _ []string) bool { return http.CanonicalHeaderKey(name) == "Set-Cookie" })
+	return header
+}
+
+// headerChanges returns the fields that differ between two headers, with nil for one that was deleted.
+func headerChanges(before, after http.Header) http.Header {
+	changes := http.Header{}
+	for name := range before {
+		if _, kept := after[name]; !kept {
+			changes[name] = nil
+		}
+	}
+	for name, values := range after {
+		if old, existed := before[name]; !existed || !slices.Equal(old, values) {
+			changes[name] = append([]string{}, values...) // not nil: a field without values suppresses the server's own
+		}
+	}
+	return changes
+}
+
+func applyChanges(header, changes http.Header) {
+	for name, values := range changes {
+		if values == nil {
+			delete(header, name)
+		} else {
+			header[name] = values
+		}
+	}
 }
 
 // deleteBodyHeaders deletes the headers that would be wrong for another body.
@@ -52,9 +100,13 @@ func isConflict(status int) bool { return status == http.StatusConflict || statu
 // A recorder is an [http.ResponseWriter] that buffers the response.
 type recorder struct {
 	client http.ResponseWriter
-	status int // 0 until the handler writes something
 	header http.Header
-	body   []byte
+
+	responded      bool // whether the handler has called WriteHeader or Write, rather than only Flush
+	status         int  // 0 until the handler has called one of the three
+	headerAtStatus http.Header
+	body           []byte
+	flushedAt      *int
 }
 
 func (r *recorder) Header() http.Header { return r.header }
@@ -65,11 +117,21 @@ func (r *recorder) WriteHeader(status int) {
 	if failed && r.status != 0 && r.status < http.StatusInternalServerError {
 		r.status = 0
 		r.body = nil
+		r.flushedAt = nil
 		deleteBodyHeaders(r.header)
 		r.header.Del("Location")
 	}
-	if r.status == 0 && status >= http.StatusOK {
+	if status >= http.StatusOK {
+		r.responded = true
+		r.setStatus(status)
+	}
+}
+
+// setStatus fixes the status and the header, unless an earlier call has.
+func (r *recorder) setStatus(status int) {
+	if r.status == 0 {
 		r.status = status
+		r.headerAtStatus = r.header.Clone()
 	}
 }
 
@@ -79,8 +141,13 @@ func (r *recorder) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Flush does nothing. It exists for handlers that assume an [http.Flusher].
-func (r *recorder) Flush() {}
+// Flush implements [http.Flusher], but sends nothing yet.
+func (r *recorder) Flush() {
+	r.setStatus(http.StatusOK)
+	if r.flushedAt == nil {
+		r.flushedAt = new(len(r.body))
+	}
+}
 
 // SetWriteDeadline supports [http.ResponseController].
 func (r *recorder) SetWriteDeadline(deadline time.Time) error {
@@ -89,13 +156,12 @@ func (r *recorder) SetWriteDeadline(deadline time.Time) error {
 
 // response returns what the handler wrote. It omits unchanged headers from outer middleware, such as a request ID.
 func (r *recorder) response() *response {
-	header := r.header.Clone()
-	for name, outer := range r.client.Header() {
-		if values, ok := header[name]; !ok {
-			header[name] = nil
-		} else if slices.Equal(values, outer) {
-			delete(header, name)
-		}
+	r.setStatus(http.StatusOK)
+	return &response{
+		Status:     r.status,
+		Header:     headerChanges(r.client.Header(), r.headerAtStatus),
+		Body:       r.body,
+		LateHeader: headerChanges(r.headerAtStatus, r.header),
+		FlushedAt:  r.flushedAt,
 	}
-	return &response{Status: cmp.Or(r.status, http.StatusOK), Header: header, Body: r.body}
 }

@@ -145,19 +145,42 @@ func TestHandlerRefusesToGuessWhetherThereAreUsers(t *testing.T) {
 	})
 }
 
+func TestHandlerTemporaryRefusalInterruptsRun(t *testing.T) {
+	for _, retryable := range []func(int) bool{nil, func(status int) bool { return status == 503 }} {
+		for _, status := range []int{401, 408, 425, 429} {
+			withService(t, func(s *service) {
+				s.handler.Retryable = retryable
+				s.next = respond(status)
+				s.send(post(""), status, 1)
+				s.send(post(""), status, 2)
+				s.AtMostOnce = true
+				s.send(post(""), 500, 2)
+			})
+		}
+	}
+}
+
 func TestHandlerRetryableStatuses(t *testing.T) {
 	withService(t, func(s *service) {
 		s.AtMostOnce = true
-		for i, status := range []int{401, 408, 425, 429} {
+		s.handler.Retryable = func(status int) bool { return status == 429 || status == 503 }
+		for i, status := range []int{429, 503, 402} {
 			s.next = respond(status)
 			s.send(post(""), status, i+1)
 		}
-		s.handler.Retryable = func(status int) bool { return status == 503 }
-		s.next = respond(503)
-		s.send(post(""), 503, 5)
-		s.next = respond(402)
-		s.send(post(""), 402, 6)
-		s.send(post(""), 402, 6)
+		s.send(post(""), 402, 3)
+	})
+}
+
+func TestHandlerRefusesNesting(t *testing.T) {
+	withService(t, func(s *service) {
+		inner := *s.handler
+		inner.Runner = &once.Runner{Locks: s.Locks, Results: s.Results, AtMostOnce: true}
+		s.handler.Next = &inner
+		s.send(post(""), 500, 0)
+		if logged := s.log.String(); !strings.Contains(logged, "only one") {
+			s.Errorf("the log does not name the remedy: %s", logged)
+		}
 	})
 }
 
@@ -234,6 +257,7 @@ func TestHandlerCanceled(t *testing.T) {
 						if c.written != 0 {
 							w.WriteHeader(c.written)
 						}
+						w.(http.Flusher).Flush() // which alone is no success
 					}
 					ctx, cancel := context.WithTimeout(s.Context(), time.Hour)
 					s.send(post("").WithContext(ctx), c.want, i+1)

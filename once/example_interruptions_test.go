@@ -17,13 +17,14 @@ type Provider interface {
 
 func pay(ctx context.Context, runner *once.Runner, provider Provider, key string) (string, error) {
 	return once.Do(ctx, runner, key, func(ctx context.Context) (string, error) {
+		providerKey := once.ProviderKey(ctx)
 		if once.Interruptions(ctx) > 0 {
-			receipt, found, err := provider.Find(ctx, key)
+			receipt, found, err := provider.Find(ctx, providerKey)
 			if found || err != nil {
 				return receipt, err
 			}
 		}
-		return provider.Charge(ctx, key)
+		return provider.Charge(ctx, providerKey)
 	})
 }
 

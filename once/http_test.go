@@ -184,6 +184,22 @@ func TestHandlerRefusesNesting(t *testing.T) {
 	})
 }
 
+func TestProviderKey(t *testing.T) {
+	const want = "61ee74ea0f476bf4159c0ea4853913bb" // printf http/k | sha256sum | cut -c 1-32
+	withService(t, func(s *service) {
+		s.next = func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, once.ProviderKey(r.Context())) }
+		for i, prefix := range []string{"", "moved/"} {
+			s.Locks = s.newClient(prefix)
+			if got := s.send(post(""), 200, i+1).Body.String(); got != want {
+				s.Errorf("with the prefix %q, ProviderKey = %q, want %q", prefix, got, want)
+			}
+		}
+		if got := once.ProviderKey(s.Context()); got != "" {
+			s.Errorf("outside a run, ProviderKey = %q, want none", got)
+		}
+	})
+}
+
 func TestHandlerServerError(t *testing.T) {
 	withService(t, func(s *service) {
 		s.next = respond(502)

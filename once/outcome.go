@@ -17,8 +17,8 @@ import (
 
 // runAndRecord runs the work of an attempt that has begun, and records its outcome. ctx carries the key's lease. If the
 // work has succeeded but was not recorded, the error is an [acquireopts.LossError].
-func (r *Runner) runAndRecord(ctx context.Context, attempt *runrecord.Attempt, work workFunc) error {
-	result, err := work(context.WithValue(ctx, interruptionsKey{}, attempt.Interruptions))
+func (r *Runner) runAndRecord(ctx context.Context, key string, attempt *runrecord.Attempt, work workFunc) error {
+	result, err := work(context.WithValue(ctx, runInfoKey{}, runInfo{key: key, interruptions: attempt.Interruptions}))
 	if err != nil && !hadNoEffect(err) {
 		return err
 	}

@@ -95,7 +95,7 @@ func pay(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "amount must be a positive integer", http.StatusBadRequest)
 		return
 	}
-	log.Println("charging", amount)
+	log.Println("charging", amount, "with the provider's idempotency key", once.ProviderKey(r.Context()))
 	w.WriteHeader(http.StatusCreated)
 	fmt.Fprintf(w, "charged %d, receipt %x\n", amount, rand.Uint64())
 }

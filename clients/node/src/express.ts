@@ -1,6 +1,7 @@
 // Support for the Idempotency-Key header in Express.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { finished } from "node:stream";
 import { inspect } from "node:util";
 import type { Request, Response } from "express";
 import type { Client } from "./client.js";
@@ -15,16 +16,16 @@ type Next = (error?: unknown) => void;
  * response. Put it after the body parser or multer, and after everything that checks the caller. GET, HEAD, OPTIONS
  * and TRACE requests pass through.
  *
- * The run lasts until the handler's promise has settled and its response has ended. The response is buffered until it
- * is stored, which in an outage can take as long as in `Client.once`. An error goes to the application's error handler,
- * whose response counts as the handler's. After the first write, an error always gives a 5xx status. A handler that
- * returns without ever responding keeps its key locked until five minutes after the connection has closed.
+ * The response is buffered until it is stored, which in an outage can take as long as in `Client.once`. It is final
+ * once it has ended, so commit before you respond. Work that follows is outside the run, and its errors change nothing.
+ * An earlier error goes to the application's error handler, whose response counts as the handler's. Halfway through the
+ * body, an error always gives a 5xx status. A handler that returns without ever responding keeps its key locked until
+ * five minutes after the connection has closed.
  *
  * It follows the IETF draft "The Idempotency-Key HTTP Header Field", and answers with RFC 9457 problem details: 400 for
  * a missing or invalid key, 401 without a user, 409 while the key is running, 415 for a body that was not parsed, 422
  * if the key was used for another request, and 503 in an outage. A retry runs the handler again after a status of 401,
- * 408, 409, 423, 425, 429 or 5xx. A 401, 425 or 429 means that the run had no effect, unless it comes from an error
- * other than those of the http-errors package or NestJS's `HttpException`.
+ * 408, 409, 423, 425, 429 or 5xx.
  *
  * @throws `TypeError` or `RangeError` for an invalid argument.
  */
@@ -39,10 +40,12 @@ export function idempotent<Req extends IncomingMessage = Request, Res extends Se
   }
 
   return (req, res, next) => {
-    async function invoke(onError: Next = () => {}): Promise<void> {
+    async function invoke(onError = () => {}): Promise<void> {
       const forward: Next = (error) => {
-        if (error && error !== "route" && error !== "router") onError(error);
-        next(error);
+        if (error && error !== "route" && error !== "router") onError();
+        // After an error here or in later middleware, Express closes the connection, so the response must go first.
+        if (res.writableEnded) finished(res, () => next(error));
+        else next(error);
       };
       try {
         await handler(req, res, forward);

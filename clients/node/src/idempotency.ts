@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
 import { type IncomingMessage, type ServerResponse, STATUS_CODES } from "node:http";
+import { setImmediate } from "node:timers/promises";
 import { inspect } from "node:util";
 import type { Client } from "./client.js";
 import { ConflictError, HoldfastError, LockHeldError, LockLostError, NoEffectError } from "./errors.js";
@@ -11,7 +12,7 @@ import { BODY_HEADERS, Recorder, type Reply, send } from "./recorder.js";
 import type { Lease, OnceOptions } from "./types.js";
 
 const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
-const NO_EFFECT_STATUSES = [401, 425, 429];
+const TEMPORARY_STATUSES = [401, 408, 425, 429]; // like a 5xx, these can come from a provider after an effect
 const CONFLICT_STATUSES = [409, 423];
 const MAX_BODY_BYTES = 512 << 10; // in base64, this fits in the 1 MiB of etcd and S3
 
@@ -50,7 +51,7 @@ export function currentRun(req: IncomingMessage): IdempotentRun {
  * Calls the application's handler, and resolves when that has ended. If the handler fails, it calls `onError`, and then
  * has the framework respond to the error.
  */
-type Invoke = (onError: (error: unknown) => void) => Promise<void>;
+type Invoke = (onError: () => void) => Promise<void>;
 
 /** Ends a run without an outcome. */
 class Interrupted extends Error {}
@@ -101,69 +102,58 @@ export class Idempotency<Req extends IncomingMessage> {
       return send(res, problem(415, "no body parser has read this request, so it cannot be compared with its retries"));
     }
     const key = `http/${encodeURIComponent(String(user))}/${header}`;
-    send(res, await this.#runOrReplay(key, req, res, invoke));
+    await this.#runOrReplay(key, req, res, invoke);
   }
 
-  async #runOrReplay(key: string, req: Req, res: ServerResponse, invoke: Invoke): Promise<Reply> {
+  async #runOrReplay(key: string, req: Req, res: ServerResponse, invoke: Invoke): Promise<void> {
     const options = { ...this.#onceOptions, payload: await describe(req) };
     let recorder: Recorder | undefined;
     let fresh: Reply | undefined; // set if the handler has run
-    let handlerEnded = false;
-
-    // Two responses cannot wait for the handler to end: one from timeout middleware, and one that the handler itself
-    // is waiting for. The key stays locked after they are sent.
-    const sendIfUrgent = () => {
-      if (handlerEnded || !recorder?.reply) return;
-      if (isFailure(recorder.reply.status) || recorder.awaitsDelivery) {
-        recorder.restore();
-        send(res, recorder.reply);
-      }
-    };
-
+    let reply: Reply;
     try {
       const stored = await this.#client.once(key, options, async (_, lease) => {
         if (res.headersSent) throw new NoEffectError(); // the request has timed out already
         runs.set(req, { key, lease });
-        recorder = new Recorder(res, () => setImmediate(sendIfUrgent));
-        let failedUnexpectedly = false;
-        await invoke((error) => {
-          failedUnexpectedly = !isHttpError(error);
-          recorder?.discard();
-        });
-        handlerEnded = true;
-        fresh = await recorder.ended();
+        recorder = new Recorder(res);
+        const handled = invoke(() => recorder?.discard());
+        fresh = await recorder.ended(handled);
         if (fresh.status >= 400 && !lease.valid) {
           // The loss may have caused the error.
           fresh = problem(503, "the request was interrupted; retry with the same Idempotency-Key");
         }
-        return this.#resultOf(fresh, failedUnexpectedly);
+        if (this.#isStored(fresh.status)) return forReplay(fresh);
+
+        // Timeout middleware answers while the handler goes on. Send its response now, but keep the key locked.
+        const isRunning = await Promise.race([handled.then(() => false), setImmediate(true)]);
+        if (isRunning) {
+          recorder.restore();
+          send(res, fresh);
+          await handled;
+        }
+        throw new Interrupted();
       });
       const headers = { ...stored.headers, "idempotent-replayed": "true" };
-      return fresh ?? { status: stored.status, headers, body: Buffer.from(stored.body, "base64") };
+      reply = fresh ?? { status: stored.status, headers, body: Buffer.from(stored.body, "base64") };
     } catch (error) {
-      return this.#replyAfter(error, key, fresh);
+      reply = this.#replyAfter(error, key, fresh);
     } finally {
       recorder?.restore();
     }
+    send(res, reply); // with no await since restore, or a handler that is still running could respond again
   }
 
-  /** Returns the result to store for a response, or throws the error that ends its run. */
-  #resultOf(reply: Reply, failedUnexpectedly: boolean) {
-    if (NO_EFFECT_STATUSES.includes(reply.status)) {
-      // The frameworks copy the status of an SDK's error, such as a mail service's 429 after the card was charged.
-      throw failedUnexpectedly ? new Interrupted() : new NoEffectError();
-    }
+  /** Whether a response with this status is stored. Any other leaves its run interrupted. */
+  #isStored(status: number): boolean {
     // Clients retry a conflict, but the handler may have met it after an effect.
-    const isRetried = CONFLICT_STATUSES.includes(reply.status) && !this.#onceOptions.atMostOnce;
-    if (isRetried || isFailure(reply.status)) throw new Interrupted();
-    return forReplay(reply);
+    if (CONFLICT_STATUSES.includes(status)) return Boolean(this.#onceOptions.atMostOnce);
+    return status < 500 && !TEMPORARY_STATUSES.includes(status);
   }
 
   /** Returns the response to send after an error from `once`. */
   #replyAfter(error: unknown, key: string, fresh: Reply | undefined): Reply {
     const inProgress = problem(409, "another request with this Idempotency-Key is in progress");
     if (fresh) {
-      if (error instanceof Interrupted || error instanceof NoEffectError) return fresh;
+      if (error instanceof Interrupted) return fresh;
       this.#client.session.warn(`the response for "${key}" was not stored: ${error}`);
       // If another run has taken over, retries will see its response, so do not contradict it.
       return error instanceof LockLostError ? inProgress : fresh;
@@ -178,16 +168,6 @@ export class Idempotency<Req extends IncomingMessage> {
     this.#client.session.warn(`"${key}" was not started: ${error}`);
     return problem(503, "the request was not started; retry with the same Idempotency-Key");
   }
-}
-
-/** Unlike in Go, this includes 408, which a timeout in NestJS sends while the handler is running. */
-function isFailure(status: number): boolean {
-  return status >= 500 || status === 408;
-}
-
-/** Whether an error was made to be a response: by the http-errors package, or as an HttpException in NestJS. */
-function isHttpError(error: unknown): boolean {
-  return error instanceof Error && ("expose" in error || "getStatus" in error);
 }
 
 /** Returns the stored form of a reply. It has no cookies, which often hold credentials. */

@@ -37,7 +37,7 @@ export function idempotentInterceptor<Req extends IncomingMessage = Request>(
         await next.handle().forEach((value) => outer.next(value));
         outer.complete();
       } catch (error) {
-        onError(error);
+        onError();
         outer.error(error);
       }
     });

@@ -11,6 +11,8 @@ const ABANDON_MS = 300_000;
 /** A response. It has only the headers that differ from those of earlier middleware, and null for a removed one. */
 export interface Reply {
   status: number;
+  /** The reason phrase, if the handler has chosen one. */
+  reason?: string;
   headers: Record<string, OutgoingHttpHeader | null>;
   body: Buffer;
 }
@@ -18,24 +20,22 @@ export interface Reply {
 /** Buffers what is written to a response, from its construction until `restore`. */
 export class Recorder {
   readonly #res: ServerResponse;
-  readonly #onEnd: () => void;
   readonly #methods: Partial<ServerResponse>;
   readonly #outerHeaders: OutgoingHttpHeaders;
-  readonly #outerListeners: number;
+  #hasHead = false; // whether writeHead has been called
   #status = 0; // until the first write
   #chunks: Buffer[] = [];
   #reply: Reply | undefined; // once the response has ended
   #discarded = false;
   #restored = false;
-  #wake = () => {};
+  #wake = (_: Reply) => {};
+  readonly #ended = new Promise<Reply>((resolve) => (this.#wake = resolve));
 
-  constructor(res: ServerResponse, onEnd: () => void) {
+  constructor(res: ServerResponse) {
     const { writeHead, flushHeaders, write, end } = res;
     this.#res = res;
-    this.#onEnd = onEnd;
     this.#methods = { writeHead, flushHeaders, write, end };
     this.#outerHeaders = JSON.parse(JSON.stringify(res.getHeaders())); // jsdom has no structuredClone
-    this.#outerListeners = res.listenerCount("finish");
     Object.assign(res, {
       writeHead: this.#writeHead.bind(this),
       flushHeaders() {},
@@ -48,45 +48,26 @@ export class Recorder {
     }
   }
 
-  /** The response, if it has ended. */
-  get reply(): Reply | undefined {
-    return this.#reply;
-  }
-
-  /** Whether the handler may be waiting for its response to be sent, as `pipeline` and `sendFile` do. */
-  get awaitsDelivery(): boolean {
-    return this.#res.listenerCount("finish") > this.#outerListeners;
-  }
-
-  /** Drops what has been written, if anything. The response that replaces it is a server error, whatever it says. */
+  /** Drops a response that has begun but not ended. The one that replaces it is a server error, whatever it says. */
   discard(): void {
-    if (!this.#status) return;
-    if (this.#restored) {
-      this.#reply &&= { ...this.#reply, status: 500 }; // it has been sent, but must not be stored
-      return;
-    }
+    if (!this.#status || this.#reply) return;
     this.#status = 0;
     this.#chunks = [];
-    this.#reply = undefined;
     this.#discarded = true;
     for (const name of [...BODY_HEADERS, "location"]) this.#res.removeHeader(name);
   }
 
-  /** Resolves to the response once it has ended, or rejects if it has been abandoned. */
-  async ended(): Promise<Reply> {
-    while (!this.#reply) {
-      let timer: NodeJS.Timeout | undefined;
-      let stopWatching = () => {};
-      await new Promise<void>((resolve, reject) => {
-        this.#wake = resolve;
-        stopWatching = finished(this.#res, () => {
-          timer = setTimeout(reject, ABANDON_MS, new Error("the handler never ended its response"));
-        });
+  /** Resolves to the response once it has ended. Rejects if it is abandoned after `handled` has resolved. */
+  async ended(handled: Promise<void>): Promise<Reply> {
+    await Promise.race([handled, this.#ended]);
+    if (this.#reply) return this.#reply;
+    return new Promise((resolve, reject) => {
+      const stopWatching = finished(this.#res, () => {
+        const timer = setTimeout(reject, ABANDON_MS, new Error("the handler never ended its response"));
+        void this.#ended.then(() => clearTimeout(timer));
       });
-      stopWatching();
-      clearTimeout(timer);
-    }
-    return this.#reply;
+      void this.#ended.then(resolve).then(stopWatching);
+    });
   }
 
   /** Gives the response its own methods and its earlier headers back. */
@@ -101,9 +82,13 @@ export class Recorder {
   }
 
   #writeHead(status: number, ...rest: unknown[]): ServerResponse {
+    this.#hasHead = true;
     this.#res.statusCode = status;
+    if (typeof rest[0] === "string") this.#res.statusMessage = rest[0];
     const headers = rest.find((arg) => typeof arg === "object") ?? {};
     if (Array.isArray(headers)) {
+      // Names and values alternate. They replace earlier headers, but a name may be repeated.
+      for (let i = 0; i < headers.length; i += 2) this.#res.removeHeader(headers[i]);
       for (let i = 0; i < headers.length; i += 2) this.#res.appendHeader(headers[i], headers[i + 1]);
     } else {
       setHeaders(this.#res, headers as Reply["headers"]);
@@ -119,19 +104,23 @@ export class Recorder {
   }
 
   #end(...args: unknown[]): ServerResponse {
-    this.#write(...args);
+    this.#append(args[0], args[1]);
+    const callback = args.at(-1);
+    if (typeof callback === "function") finished(this.#res, () => callback());
     if (!this.#reply) {
       const headers = changes(this.#outerHeaders, this.#res.getHeaders());
-      this.#reply = { status: this.#status, headers, body: Buffer.concat(this.#chunks) };
-      this.#onEnd();
-      this.#wake();
+      const reason = this.#discarded ? undefined : this.#res.statusMessage;
+      this.#reply = { status: this.#status, reason, headers, body: Buffer.concat(this.#chunks) };
+      this.#wake(this.#reply);
     }
     return this.#res;
   }
 
   #append(chunk: unknown, encoding: unknown): void {
+    // Node.js makes this call too, and middleware wraps it to add headers at the last moment.
+    if (!this.#hasHead) this.#res.writeHead(this.#res.statusCode);
     const { statusCode } = this.#res;
-    // A commit has failed after the response was written, or a stream has broken, which NestJS reports as 400.
+    // A stream has broken, which NestJS reports as 400.
     if (statusCode >= 400 && statusCode !== this.#status && this.#status < 500) this.discard();
     this.#status ||= this.#discarded ? Math.max(statusCode, 500) : statusCode;
     if (typeof chunk === "string") {
@@ -143,10 +132,10 @@ export class Recorder {
 }
 
 /** Sends a reply, unless something else has already answered, as timeout middleware does. */
-export function send(res: ServerResponse, { status, headers, body }: Reply): void {
+export function send(res: ServerResponse, { status, reason = "", headers, body }: Reply): void {
   if (res.headersSent) return;
   res.statusCode = status;
-  res.statusMessage = ""; // it may be that of a response that was replaced
+  res.statusMessage = reason; // the current one may be that of a response that was replaced
   setHeaders(res, headers);
   res.end(body);
 }

@@ -1,24 +1,24 @@
 // The adapter for Express, on the fake client. integration/clients/http_test.go runs it in the real frameworks.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
-import { setImmediate } from "node:timers/promises";
 import { currentRun, idempotent } from "holdfast-client/express";
 import { FakeClient } from "holdfast-client/testing";
 
 const KEY = "0123456789abcdef";
 
 /** Returns a function that sends a request to the handler, and resolves to a summary once the run has ended. */
-async function serve(t, handler, { locks = new FakeClient(), user = () => 7 } = {}) {
+async function serve(t, handler, { locks = new FakeClient(), user = () => 7, onError = () => {} } = {}) {
   const route = idempotent(locks, { user }, handler);
   let served;
   const server = createServer((req, res) => {
     // This is what Express does after the last handler.
     served = route(req, res, (error) => {
+      if (error) onError(error);
       if (!res.headersSent) res.writeHead(error ? (error.status ?? error.statusCode ?? 500) : 404).end(error?.name);
     });
   });
@@ -37,6 +37,14 @@ for (const [style, handler] of Object.entries({
   "responds from a callback": (req, res) => void setTimeout(() => res.end("paid"), 1),
   "responds and then calls next": (req, res, next) => next(void res.end("paid")),
   "waits for the callback of end": (req, res) => new Promise((resolve) => res.end("paid", resolve)),
+  "responds and then fails": (req, res) => {
+    res.end("paid");
+    throw new Error("the mail server is down");
+  },
+  "closes the connection once it has responded": (req, res) => {
+    res.setHeader("Connection", "close");
+    res.end("paid", () => req.socket.destroy());
+  },
   "waits for a pipeline": (req, res) => pipeline(Readable.from(["pa", "id"]), res),
 })) {
   test(`a handler that ${style} is replayed`, async (t) => {
@@ -46,23 +54,25 @@ for (const [style, handler] of Object.entries({
   });
 }
 
-test("a response is not stored if the handler fails after its delivery", async (t) => {
-  const post = await serve(t, async (req, res) => {
-    await pipeline(Readable.from([`run ${currentRun(req).lease.interruptions}`]), res);
-    throw new Error("the commit failed");
-  });
-  assert.equal(await post(), "200 run 0");
-  assert.equal(await post(), "200 run 1");
+test("an error after the response still reaches the application", async (t) => {
+  const errors = new EventEmitter();
+  const reported = once(errors, "reported");
+  const handler = (req, res) => {
+    res.end("paid");
+    throw new Error("the mail server is down");
+  };
+  const post = await serve(t, handler, { onError: (error) => errors.emit("reported", error.message) });
+  assert.equal(await post(), "200 paid");
+  assert.deepEqual(await reported, ["the mail server is down"]);
 });
 
-test("an error response replaces an earlier success", async (t) => {
-  const post = await serve(t, async (req, res) => {
-    res.writeHead(201, { "Content-Length": 4 }).end("paid");
-    await setImmediate();
-    res.writeHead(400).end("the commit failed");
+test("a handler can wait for the delivery of a server error", async (t) => {
+  const post = await serve(t, (req, res) => {
+    res.statusCode = 502;
+    return new Promise((resolve) => res.end(`run ${currentRun(req).lease.interruptions}`, resolve));
   });
-  assert.equal(await post(), "500 the commit failed");
-  assert.equal(await post(), "500 the commit failed");
+  assert.equal(await post(), "502 run 0");
+  assert.equal(await post(), "502 run 1");
 });
 
 test("the daemon's status does not reach the caller", async (t) => {

@@ -22,7 +22,7 @@ T = TypeVar("T")
 UserID = str | int | UUID | None
 
 SAFE_METHODS = {"GET", "HEAD", "OPTIONS", "TRACE"}
-_NO_EFFECT_STATUSES = {401, 408, 425, 429}
+_TEMPORARY_STATUSES = {401, 408, 425, 429}  # like a 5xx, these can come from a provider after an effect
 _CONFLICT_STATUSES = {409, 423}
 _MAX_BODY_BYTES = 512 << 10  # in base64, this fits in the 1 MiB of etcd and S3
 _BODY_HEADERS = {"content-type", "content-length", "content-encoding", "content-disposition", "etag"}
@@ -165,20 +165,21 @@ class Exchange:
         if not reply or (reply.status >= 400 and not current.lease.valid):  # the loss may have caused the error
             await self._interrupt()
             return _problem(503, "the request was interrupted; retry with the same Idempotency-Key")
-        # Clients retry a conflict, but the handler may have met it after an effect.
-        if reply.status >= 500 or (reply.status in _CONFLICT_STATUSES and not self._at_most_once):
+        if not self._is_stored(reply.status):
             await self._interrupt()
             return None
         try:
-            if reply.status in _NO_EFFECT_STATUSES:
-                await self._run.withdraw()
-            else:
-                await self._run.finish(_for_replay(reply))
+            await self._run.finish(_for_replay(reply))
         except HoldfastError as error:
             self._logger.warning("the response for %r was not stored: %s", current.key, error)
             if isinstance(error, LockLostError):
                 return _IN_PROGRESS  # retries will see the other run's response, so do not contradict it
         return None
+
+    def _is_stored(self, status: int) -> bool:
+        if status in _CONFLICT_STATUSES:  # clients retry a conflict, but the handler may have met it after an effect
+            return self._at_most_once
+        return status < 500 and status not in _TEMPORARY_STATUSES
 
     async def _interrupt(self) -> None:
         with suppress(HoldfastError):  # the client has logged the loss or the failed release

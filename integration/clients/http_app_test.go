@@ -22,18 +22,22 @@ import (
 //
 // Each has the routes /default, /at-most-once, /optional, and /short, whose TTL is 5 seconds. X-User names the caller,
 // X-Revoked makes the permission check fail, and outer middleware echoes X-Request. With X-Timeout, outer middleware
-// answers 408 once the service "timeout" has returned.
+// answers 408 once the service "timeout" has returned. The route /plain has the same handler without the adapter.
 //
 // The handler calls the service "work", and throws an exception if that fails. Otherwise it gets "ACTION STATUS
 // RECEIPT", and responds with the status, two cookies and a binary body that has the receipt. The actions are:
 //
 //   - respond: nothing more
 //   - throw: use the framework's exception for the status
-//   - fail-provider: throw an SDK's error that has the status (only in Node.js)
-//   - fail-commit: fail after producing the response
+//   - fail-commit: fail after producing the response, or in Express just before
 //   - break-stream: fail halfway through the body
 //   - await-loss: respond only once the lease is lost
 //   - add-task: add a background task, which calls the service "task"
+//   - json, empty, redirect, stream, file: use the framework's own kind of response for that
+//   - unusual-headers: repeat a header, omit Content-Type and choose the reason phrase, as far as the framework can
+//   - fail-later: fail in work that follows the response
+//
+// testdata/http/work.mts has a few more for Node.js.
 
 // goAppVariable makes the test binary run serveGoApp.
 const goAppVariable = "HOLDFAST_TEST_GO_APP"
@@ -41,6 +45,7 @@ const goAppVariable = "HOLDFAST_TEST_GO_APP"
 func serveGoApp() error {
 	ctx := context.Background()
 	mux := http.NewServeMux()
+	mux.HandleFunc("POST /plain", payInGo)
 	for _, route := range []string{"default", "at-most-once", "optional", "short"} {
 		var options holdfast.Options
 		if route == "short" {
@@ -80,8 +85,8 @@ func serveGoApp() error {
 func payInGo(w http.ResponseWriter, r *http.Request) {
 	query := url.Values{"interruptions": {strconv.Itoa(once.Interruptions(r.Context()))}}
 	query.Set("pid", strconv.Itoa(os.Getpid()))
-	if r.Header.Get("Idempotency-Key") != "" {
-		query.Set("key", strings.TrimPrefix(holdfast.FromContext(r.Context()).Name(), once.LockPrefix))
+	if lease := holdfast.FromContext(r.Context()); lease != nil {
+		query.Set("key", strings.TrimPrefix(lease.Name(), once.LockPrefix))
 	}
 	if file, _, err := r.FormFile("file"); err == nil {
 		content, _ := io.ReadAll(file) // the test checks it
@@ -98,15 +103,28 @@ func payInGo(w http.ResponseWriter, r *http.Request) {
 		panic(err)
 	}
 
-	if action == "await-loss" {
-		<-r.Context().Done()
-	}
 	w.Header().Set("Content-Type", "image/png")
 	w.Header().Set("Location", "/payments/7")
 	w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
+	switch action {
+	case "await-loss":
+		<-r.Context().Done()
+	case "redirect":
+		http.Redirect(w, r, "/payments/7", status)
+		return
+	case "file":
+		http.ServeFile(w, r, "work.py")
+		return
+	case "unusual-headers":
+		w.Header()["Link"] = []string{"</a>", "</b>"}
+		w.Header().Del("Content-Type")
+	}
 	w.WriteHeader(status)
 	io.WriteString(w, binaryPrefix+receipt)
 	switch action {
+	case "stream":
+		w.(http.Flusher).Flush()
+		io.WriteString(w, receipt)
 	case "fail-commit":
 		http.Error(w, "the commit failed", http.StatusInternalServerError)
 	case "break-stream":

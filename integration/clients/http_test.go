@@ -26,6 +26,7 @@ var httpCases = []struct {
 	run  func(*purchase)
 	only []string // the frameworks that have the feature, if not all
 }{
+	{name: "FirstResponse", run: (*purchase).firstResponse},
 	{name: "BinaryBodyAndCookies", run: (*purchase).binaryBodyAndCookies},
 	{name: "LargeBody", run: (*purchase).largeBody},
 	{name: "InvalidKey", run: (*purchase).invalidKey},
@@ -35,13 +36,13 @@ var httpCases = []struct {
 	{name: "ConcurrentDuplicate", run: (*purchase).concurrentDuplicate},
 	{name: "ChangedRequest", run: (*purchase).changedRequest},
 	{name: "Multipart", run: (*purchase).multipartRetry},
-	{name: "Exception", run: failsWith("")},
-	{name: "ServerError", run: failsWith("respond 500 -")},
-	{name: "FailedCommit", run: failsWith("fail-commit 201 -")},
-	{name: "BrokenStream", run: failsWith("break-stream 201 -")},
+	{name: "Exception", run: failsWith("", 500)},
+	{name: "ServerError", run: failsWith("respond 500 -", 500)},
+	{name: "FailedCommit", run: failsWith("fail-commit 201 -", 500)},
+	{name: "BrokenStream", run: failsWith("break-stream 201 -", 500)},
 	{name: "ThrownRefusal", run: (*purchase).thrownRefusal},
-	{name: "NoEffect", run: (*purchase).noEffect},
-	{name: "ProviderError", run: (*purchase).providerError, only: []string{"Express", "NestJS"}},
+	{name: "TemporaryRefusal", run: (*purchase).temporaryRefusal},
+	{name: "ThrownTemporaryRefusal", run: failsWith("throw 408 -", 408), only: []string{"FastAPI", "Express", "NestJS"}},
 	{name: "Conflict", run: (*purchase).conflict},
 	{name: "ConflictAtMostOnce", run: (*purchase).conflictAtMostOnce},
 	{name: "BackgroundTask", run: (*purchase).backgroundTask, only: []string{"FastAPI"}},
@@ -86,7 +87,7 @@ func TestIdempotencyKey(t *testing.T) {
 				t.Run(c.name, func(t *testing.T) {
 					p := newPayment()
 					c.run(&purchase{
-						T: t, app: a, store: store, isGo: framework.name == "Go",
+						T: t, app: a, store: store, framework: framework.name,
 						path: "/default", header: p.header(), body: p.body,
 					})
 				})
@@ -126,9 +127,9 @@ const binaryPrefix = "\x00\xff"
 // A purchase is the request that one case sends and retries. A parameter i selects the process that gets it.
 type purchase struct {
 	*testing.T
-	app   *recipeApp
-	store *testserver.Relay
-	isGo  bool
+	app       *recipeApp
+	store     *testserver.Relay
+	framework string
 
 	path   string
 	header http.Header
@@ -237,7 +238,7 @@ func (p *purchase) largeBody() {
 	p.wantReplay(1, http.StatusCreated, largest)
 
 	tooLarge := largest + "x"
-	if p.isGo {
+	if p.framework == "Go" {
 		tooLarge = strings.Repeat("x", 6<<20) // in base64, all that the store can hold
 	}
 	p.newKey()
@@ -251,7 +252,7 @@ func (p *purchase) invalidKey() {
 	p.header.Del("Idempotency-Key")
 	p.wantProblem(0, http.StatusBadRequest)
 	keys := []string{"", `""`, "\xff" + rand.Text(), strings.Repeat("k", 2000)}
-	if !p.isGo {
+	if p.framework != "Go" {
 		keys = append(keys, "undefined")
 	}
 	for _, key := range keys {
@@ -338,15 +339,15 @@ func (p *purchase) multipartRetry() {
 	p.wantProblem(1, http.StatusUnprocessableEntity)
 }
 
-// failsWith returns a case in which the given result of the work interrupts the run.
-func failsWith(result string) func(*purchase) {
+// failsWith returns a case in which the given result of the work leads to the status, and interrupts the run.
+func failsWith(result string, status int) func(*purchase) {
 	return func(p *purchase) {
-		p.wantRun(0, result, http.StatusInternalServerError)
+		p.wantRun(0, result, status)
 		p.wantSuccess(1, 1)
 
 		p.newKey()
 		p.path = "/at-most-once"
-		p.wantRun(0, result, http.StatusInternalServerError)
+		p.wantRun(0, result, status)
 		p.wantProblem(1, http.StatusInternalServerError)
 	}
 }
@@ -356,19 +357,13 @@ func (p *purchase) thrownRefusal() {
 	p.wantReplay(1, http.StatusNotFound, "")
 }
 
-func (p *purchase) noEffect() {
-	p.path = "/at-most-once"
-	for i, status := range []int{http.StatusUnauthorized, http.StatusTooEarly, http.StatusTooManyRequests} {
-		p.wantRun(i, fmt.Sprintf("respond %d -", status), status)
+// A handler may pass on its provider's status after an effect.
+func (p *purchase) temporaryRefusal() {
+	for _, status := range []int{401, 408, 425, 429} {
+		p.newKey()
+		p.path = "/default"
+		failsWith(fmt.Sprintf("respond %d -", status), status)(p)
 	}
-	p.wantSuccess(1, 0)
-}
-
-// The framework sends the status of an SDK's uncaught error, which the handler may have met after an effect.
-func (p *purchase) providerError() {
-	p.wantRun(0, "throw 429 -", http.StatusTooManyRequests) // the handler's own refusal does not count
-	p.wantRun(0, "fail-provider 429 -", http.StatusTooManyRequests)
-	p.wantSuccess(1, 1)
 }
 
 func (p *purchase) conflict() {
@@ -490,7 +485,7 @@ func (p *purchase) lastingOutage() {
 	work.result <- "respond 201 paid"
 	request(http.StatusCreated, "paid")
 	want := "could not be recorded"
-	if p.isGo {
+	if p.framework == "Go" {
 		want = once.ErrNotRecorded.Error()
 	}
 	if log := outputOf(p.app.processes[0])[earlier:]; !strings.Contains(log, want) {

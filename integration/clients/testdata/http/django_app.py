@@ -1,7 +1,8 @@
-"""$VIEW selects the kind of view: function, async or rest."""
+"""$VIEW selects the kind of view: function, async, rest or ninja."""
 
 import os
 from types import SimpleNamespace
+from uuid import uuid4
 
 import django
 from asgiref.sync import sync_to_async
@@ -10,7 +11,7 @@ from django.core.asgi import get_asgi_application
 from django.core.exceptions import PermissionDenied
 from django.core.wsgi import get_wsgi_application
 from django.db import connection, transaction
-from django.http import Http404, HttpResponse, StreamingHttpResponse
+from django.http import FileResponse, Http404, HttpResponse, HttpResponseRedirect, JsonResponse, StreamingHttpResponse
 from django.urls import path
 from django.utils.deprecation import MiddlewareMixin
 from work import ROUTES, broken_stream, with_headers, work
@@ -48,13 +49,27 @@ class OuterMiddleware(MiddlewareMixin):
 
 
 def pay(request):
-    run = current_run(request) if request.headers.get("Idempotency-Key") else None
+    run = current_run(request) if request.headers.get("Idempotency-Key") and request.path != "/plain" else None
     action, status, body = work(run, request.FILES["file"].read() if request.FILES else "")
     match action:
         case "throw":
             raise Http404
         case "break-stream":
             return StreamingHttpResponse(broken_stream(body), status=status)
+        case "json":
+            return JsonResponse({"price": "5 €"}, status=status)
+        case "empty":
+            return HttpResponse(status=status)
+        case "redirect":
+            return HttpResponseRedirect("/payments/7", status=status)
+        case "stream":
+            return with_headers(StreamingHttpResponse(iter([body, body]), status=status))
+        case "file":
+            return FileResponse(open(__file__, "rb"), as_attachment=True)
+        case "unusual-headers":
+            response = HttpResponse(body, status=status, reason="Paid")
+            del response["Content-Type"]
+            return response
         case "await-loss":
             run.lease.wait_lost()
         case "fail-commit":
@@ -64,20 +79,20 @@ def pay(request):
     return with_headers(HttpResponse(body, status=status))
 
 
-def function_view(options):
-    return idempotent(locks, **options)(pay)
+def function_view(protect):
+    return protect(pay)
 
 
-def async_view(options):
+def async_view(protect):
     @transaction.non_atomic_requests
-    @idempotent(locks, **options)
+    @protect
     async def view(request):
         return await sync_to_async(transaction.atomic(pay))(request)
 
     return view
 
 
-def rest_view(options):
+def rest_view(protect):
     # These read the settings.
     from rest_framework.authentication import BaseAuthentication
     from rest_framework.permissions import BasePermission
@@ -95,14 +110,28 @@ def rest_view(options):
         authentication_classes = (Authentication,)
         permission_classes = (Permission,)
 
-        @idempotent(locks, **options)
+        @protect
         def post(self, request):
             return pay(request)
 
     return Payments.as_view()
 
 
-make_view = {"function": function_view, "async": async_view, "rest": rest_view}[os.environ["VIEW"]]
-urlpatterns = [path(name, make_view(options)) for name, options in ROUTES.items()]
+def ninja_view(protect):
+    from ninja import NinjaAPI  # this reads the settings
+
+    api = NinjaAPI(urls_namespace=str(uuid4()), openapi_url=None)
+
+    @api.post("")
+    @protect
+    def view(request):
+        return pay(request)
+
+    return api.urls
+
+
+make_view = {"function": function_view, "async": async_view, "rest": rest_view, "ninja": ninja_view}[os.environ["VIEW"]]
+urlpatterns = [path(name, make_view(idempotent(locks, **options))) for name, options in ROUTES.items()]
+urlpatterns.append(path("plain", make_view(lambda view: view)))
 wsgi = get_wsgi_application()
 asgi = get_asgi_application()

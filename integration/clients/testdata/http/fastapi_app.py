@@ -3,7 +3,7 @@ from typing import Annotated
 
 from anyio import from_thread
 from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI, HTTPException, Request, Response, UploadFile
-from fastapi.responses import StreamingResponse
+from fastapi.responses import FileResponse, RedirectResponse, StreamingResponse
 from work import ROUTES, broken_stream, call, with_headers, work
 
 import holdfast
@@ -31,13 +31,18 @@ def transaction(request: Request):
     request.state.committed = True
 
 
+def send_mail():
+    raise OSError("the mail server is down")
+
+
 async def pay(
     request: Request,
+    response: Response,
     tasks: BackgroundTasks,
     _: Annotated[None, Depends(check_permission)],
     file: UploadFile | None = None,
 ):
-    run = current_run(request) if request.headers.get("Idempotency-Key") else None
+    run = current_run(request) if request.headers.get("Idempotency-Key") and request.url.path != "/plain" else None
     action, status, body = await asyncio.to_thread(work, run, await file.read() if file else "")
     request.state.action = action
     match action:
@@ -45,6 +50,26 @@ async def pay(
             raise HTTPException(status)
         case "break-stream":
             return StreamingResponse(broken_stream(body), status)
+        case "json":
+            response.status_code = status
+            response.set_cookie("a", "1")
+            return {"price": "5 €"}
+        case "empty":
+            response.status_code = status
+            return None
+        case "redirect":
+            return RedirectResponse("/payments/7", status)
+        case "stream":
+            return with_headers(StreamingResponse(iter([body, body]), status))
+        case "file":
+            return FileResponse(__file__, filename="receipt.txt")
+        case "unusual-headers":
+            untyped = Response(body, status)
+            untyped.headers.append("Link", "</a>")
+            untyped.headers.append("Link", "</b>")
+            return untyped
+        case "fail-later":
+            tasks.add_task(send_mail)
         case "await-loss":
             await run.lease.wait_lost()
             await asyncio.sleep(0.01)  # a cancellation would arrive here
@@ -53,10 +78,11 @@ async def pay(
     return with_headers(Response(body, status))
 
 
-def pay_in_thread(request: Request, tasks: BackgroundTasks):
-    return from_thread.run(pay, request, tasks, None)
+def pay_in_thread(request: Request, response: Response, tasks: BackgroundTasks):
+    return from_thread.run(pay, request, response, tasks, None)
 
 
+app.post("/plain", dependencies=[Depends(transaction)])(pay)
 for name, options in ROUTES.items():
     router = APIRouter(route_class=idempotent_route(locks, user=user_id, **options))
     router.post("/" + name)(pay_in_thread if name == "optional" else pay)

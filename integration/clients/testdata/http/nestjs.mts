@@ -5,7 +5,7 @@ import type { Request, Response } from "express";
 import { Client } from "holdfast-client";
 import { idempotentInterceptor } from "holdfast-client/nestjs";
 import { concatMap, race } from "rxjs";
-import { addRequestId, brokenStream, call, failCommit, ROUTES, work } from "./work.mjs";
+import { addRequestId, brokenStream, call, DIRECT_ACTIONS, failCommit, ROUTES, work } from "./work.mjs";
 
 const locks = new Client();
 const requestOf = (context: nest.ExecutionContext) => context.switchToHttp().getRequest<Request>();
@@ -27,24 +27,33 @@ const transaction: nest.NestInterceptor = {
   },
 };
 
-const controllers = Object.entries(ROUTES).map(([name, options]) => {
-  const idempotency = idempotentInterceptor(locks, { user: (req) => req.get("X-User"), ...options });
-
+function controller(name: string, ...adapters: nest.NestInterceptor[]) {
   @nest.Controller(name)
   class Payments {
     @nest.Post()
     @nest.UseGuards(permission)
-    @nest.UseInterceptors(timeout, transaction, FileInterceptor("file"), idempotency)
+    @nest.UseInterceptors(timeout, transaction, FileInterceptor("file"), ...adapters)
     async pay(@nest.Req() req: Request, @nest.Res({ passthrough: true }) res: Response) {
       const { action, body } = await work(req, res);
       res.locals.action = action;
+      if (action in DIRECT_ACTIONS) return void (await DIRECT_ACTIONS[action](res, body));
+      if (action === "empty") return;
+      if (action === "json") {
+        res.removeHeader("Content-Type");
+        return { price: "5 €" };
+      }
       if (action === "throw") throw new nest.HttpException("refused", res.statusCode);
       if (action === "break-stream") return new nest.StreamableFile(brokenStream(body));
       return new nest.StreamableFile(body);
     }
   }
   return Payments;
-});
+}
+
+const controllers = [controller("plain")];
+for (const [name, options] of Object.entries(ROUTES)) {
+  controllers.push(controller(name, idempotentInterceptor(locks, { user: (req) => req.get("X-User"), ...options })));
+}
 
 @nest.Module({ controllers })
 class AppModule {}

@@ -2,6 +2,7 @@
 
 import { once } from "node:events";
 import { Readable } from "node:stream";
+import { pipeline } from "node:stream/promises";
 import { setImmediate } from "node:timers/promises";
 import type { Request, RequestHandler, Response } from "express";
 import { currentRun } from "holdfast-client/express";
@@ -21,14 +22,50 @@ export async function call(service: string, query = {}) {
 
 /** Sets the status and the headers. Resolves to the action that the test has chosen, and the response's body. */
 export async function work(req: Request & { file?: { buffer: Buffer } }, res: Response) {
-  const run = req.get("Idempotency-Key") ? currentRun(req) : undefined;
+  const run = req.get("Idempotency-Key") && req.path !== "/plain" ? currentRun(req) : undefined;
   const query = { key: run?.key, interruptions: run?.lease.interruptions, upload: req.file?.buffer, pid: process.pid };
   const [action, status, receipt] = (await call("work", query)).split(" ");
   if (action === "await-loss" && run?.lease.valid) await once(run.lease.signal, "abort");
-  if (action === "fail-provider") throw Object.assign(new Error("rate limited"), { statusCode: Number(status) });
   res.status(Number(status)).type("png").location("/payments/7").cookie("a", "1").cookie("b", "2");
   return { action, body: Buffer.from(`\x00\xff${receipt}`, "latin1") };
 }
+
+/** The actions that write to the response themselves. */
+export const DIRECT_ACTIONS: Record<string, (res: Response, body: Buffer) => unknown> = {
+  redirect: (res) => res.redirect(res.statusCode, "/payments/7"),
+  stream: (res, body) => pipeline(Readable.from([body, body]), res),
+  file: (res) => new Promise((resolve) => res.download("work.mts", resolve)),
+  "unusual-headers"(res, body) {
+    res.removeHeader("Content-Type");
+    res.writeHead(res.statusCode, "Paid", ["Link", ["</a>", "</b>"], "Location", "/payments/8"]).end(body);
+  },
+  "fail-later"(res, body) {
+    res.send(body);
+    throw new Error("the mail server is down");
+  },
+  "respond-twice"(res, body) {
+    res.send(body);
+    res.status(500).json({ error: "the mail server is down" });
+  },
+  "keep-working"(res, body) {
+    res.send(body);
+    return new Promise(() => {});
+  },
+  // This is how middleware for sessions sets its cookie.
+  hook(res, body) {
+    const writeHead = res.writeHead.bind(res);
+    res.writeHead = (status: number) => {
+      res.cookie("session", "1");
+      return writeHead(status);
+    };
+    res.send(body);
+  },
+  trailer(res, body) {
+    res.set("Trailer", "X-Checksum").write(body);
+    res.addTrailers({ "X-Checksum": "7" });
+    res.end();
+  },
+};
 
 export async function failCommit() {
   await setImmediate();

@@ -27,7 +27,8 @@ type Next = (error?: unknown) => void;
  * if the key was used for another request, and 503 in an outage. A retry runs the handler again after a status of 401,
  * 408, 409, 423, 425, 429 or 5xx.
  *
- * @throws `TypeError` or `RangeError` for an invalid argument.
+ * @throws `TypeError` or `RangeError` for an invalid argument. With `atMostOnce`, a request fails with a `TypeError`
+ * before the handler runs if it is already inside an adapter without that option.
  */
 export function idempotent<Req extends IncomingMessage = Request, Res extends ServerResponse = Response>(
   client: Client,

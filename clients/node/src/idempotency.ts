@@ -34,7 +34,7 @@ export interface IdempotentRun {
   readonly lease: Lease;
 }
 
-const runs = new WeakMap<IncomingMessage, IdempotentRun>();
+const runs = new WeakMap<IncomingMessage, { run: IdempotentRun; atMostOnce: boolean }>();
 
 /**
  * Returns the key and the lease of a request to an idempotent handler.
@@ -42,7 +42,7 @@ const runs = new WeakMap<IncomingMessage, IdempotentRun>();
  * @throws `TypeError` if the request has passed through, or its handler is not idempotent.
  */
 export function currentRun(req: IncomingMessage): IdempotentRun {
-  const run = runs.get(req);
+  const run = runs.get(req)?.run;
   if (run) return run;
   throw new TypeError("this request has no idempotent run: it needs an Idempotency-Key and an idempotent handler");
 }
@@ -77,8 +77,13 @@ export class Idempotency<Req extends IncomingMessage> {
     this.#onceOptions = { ...onceOptions, waitMs: 0 };
   }
 
+  /** Whether the handler needs no run of its own. Throws if an outer adapter's run would not protect it as asked. */
   passesThrough(req: Req): boolean {
-    if (SAFE_METHODS.includes(req.method!) || runs.has(req)) return true; // one handler may call another
+    const outer = runs.get(req);
+    if (outer && this.#onceOptions.atMostOnce && !outer.atMostOnce) {
+      throw new TypeError("atMostOnce would be ignored: set it on this route's outer adapter too, or remove that one");
+    }
+    if (SAFE_METHODS.includes(req.method!) || outer) return true; // one handler may call another
     if (req.headers["idempotency-key"]) return false;
     return this.#optional || !["POST", "PATCH"].includes(req.method!);
   }
@@ -113,7 +118,7 @@ export class Idempotency<Req extends IncomingMessage> {
     try {
       const stored = await this.#client.once(key, options, async (_, lease) => {
         if (res.headersSent) throw new NoEffectError(); // the request has timed out already
-        runs.set(req, { key, lease });
+        runs.set(req, { run: { key, lease }, atMostOnce: Boolean(options.atMostOnce) });
         recorder = new Recorder(res);
         const handled = invoke(() => recorder?.discard());
         fresh = await recorder.ended(handled);

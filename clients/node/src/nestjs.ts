@@ -10,6 +10,12 @@ import { Idempotency, type IdempotentOptions } from "./idempotency.js";
 export { currentRun, type IdempotentOptions, type IdempotentRun } from "./idempotency.js";
 
 type ExecutionContext = { getType(): string; getArgs(): unknown[] };
+type ResolverArgs = [
+  parent: unknown,
+  args: unknown,
+  context?: { req?: Partial<IncomingMessage> },
+  info?: { operation?: { operation: string }; path?: { prev?: unknown } },
+];
 type CallHandler = { handle(): Observable<unknown> };
 
 /**
@@ -19,6 +25,9 @@ type CallHandler = { handle(): Observable<unknown> };
  * A retry passes through the guards before it gets the first response. List this interceptor last: it needs the
  * uploads from `FileInterceptor`, and behind a later timeout, it could not see that the handler is still running.
  * Earlier interceptors get `undefined` as the result of a request whose handler did not run.
+ *
+ * It protects only HTTP controllers. A GraphQL mutation whose request has the header fails with a `TypeError` before it
+ * runs. Other GraphQL operations, and the messages of microservices and WebSockets, pass through.
  *
  * @throws `TypeError` or `RangeError` for an invalid argument.
  */
@@ -52,6 +61,9 @@ export function idempotentInterceptor<Req extends IncomingMessage = Request>(
 
   return {
     intercept(context, next) {
+      if (isMutationWithKey(context)) {
+        throw new TypeError("idempotentInterceptor cannot protect a GraphQL mutation: remove it there, and call once");
+      }
       const [req, res] = context.getArgs() as [Req, ServerResponse];
       if (context.getType() !== "http" || idempotency.passesThrough(req)) return next.handle();
       if (typeof res.writeHead !== "function") {
@@ -62,4 +74,12 @@ export function idempotentInterceptor<Req extends IncomingMessage = Request>(
       });
     },
   };
+}
+
+function isMutationWithKey(context: ExecutionContext): boolean {
+  if (context.getType() !== "graphql") return false;
+  const [, , resolverContext, info] = context.getArgs() as ResolverArgs;
+  // The fields of a mutation's result are resolved after its work, when it is too late to refuse.
+  const isMutation = info?.operation?.operation === "mutation" && !info.path?.prev;
+  return isMutation && Boolean(resolverContext?.req?.headers?.["idempotency-key"]);
 }

@@ -1,4 +1,4 @@
-// The adapter for Express, on the fake client. integration/clients/http_test.go runs it in the real frameworks.
+// The adapters, on the fake client. integration/clients/http_test.go runs them in the real frameworks.
 
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
@@ -7,13 +7,14 @@ import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { currentRun, idempotent } from "holdfast-client/express";
+import { idempotentInterceptor } from "holdfast-client/nestjs";
 import { FakeClient } from "holdfast-client/testing";
 
 const KEY = "0123456789abcdef";
 
 /** Returns a function that sends a request to the handler, and resolves to a summary once the run has ended. */
-async function serve(t, handler, { locks = new FakeClient(), user = () => 7, onError = () => {} } = {}) {
-  const route = idempotent(locks, { user }, handler);
+async function serve(t, handler, { locks = new FakeClient(), user = () => 7, onError = () => {}, ...options } = {}) {
+  const route = idempotent(locks, { user, ...options }, handler);
   let served;
   const server = createServer((req, res) => {
     // This is what Express does after the last handler.
@@ -106,4 +107,31 @@ test("mistakes fail closed", async (t) => {
   assert.throws(() => idempotent(locks, { user: String }), /invalid handler/);
   assert.throws(() => idempotent(locks, { user: String, ttl: 5 }, handler), /unknown option/);
   assert.throws(() => idempotent(locks, { user: String, retentionMs: -1 }, handler), /invalid retentionMs/);
+});
+
+test("atMostOnce is refused inside an adapter that lacks it", async (t) => {
+  const handler = t.mock.fn((req, res) => res.end("paid"));
+  const inner = idempotent(new FakeClient(), { user: () => 7, atMostOnce: true }, handler);
+  const postToOrdinary = await serve(t, inner);
+  assert.equal(await postToOrdinary(), "500 TypeError");
+  assert.equal(handler.mock.callCount(), 0);
+
+  const post = await serve(t, inner, { atMostOnce: true });
+  assert.equal(await post(), "200 paid");
+});
+
+test("outside HTTP, the interceptor refuses only a GraphQL mutation that has a key", () => {
+  const interceptor = idempotentInterceptor(new FakeClient(), { user: () => 7 });
+  const intercept = (type, ...args) =>
+    interceptor.intercept({ getType: () => type, getArgs: () => args }, { handle: () => "handled" });
+  const resolve = (operation, context, path = {}) =>
+    intercept("graphql", undefined, {}, context, { operation: { operation }, path });
+  const withKey = { req: { headers: { "idempotency-key": KEY } } };
+
+  assert.throws(() => resolve("mutation", withKey), /call once/);
+  assert.equal(resolve("mutation", withKey, { prev: {} }), "handled"); // a field of the result
+  assert.equal(resolve("mutation", { req: { headers: {} } }), "handled");
+  assert.equal(resolve("mutation", {}), "handled");
+  assert.equal(resolve("query", withKey), "handled");
+  assert.equal(intercept("rpc", "message"), "handled");
 });

@@ -1,6 +1,6 @@
 """The adapter on the fake client. integration/clients/http_test.go runs it in real servers."""
 
-# REST framework can be imported only once Django has its settings.
+# Ninja and REST framework can be imported only once Django has its settings.
 # ruff: noqa: E402
 
 import io
@@ -23,10 +23,12 @@ settings.configure(
     TIME_ZONE=None,
 )
 django.setup()
+pytest.importorskip("ninja")
 
 from django.core.exceptions import ImproperlyConfigured
 from django.test import Client, override_settings
 from django.urls import path
+from ninja import NinjaAPI, Router, Schema
 from rest_framework.decorators import api_view, parser_classes, permission_classes
 from rest_framework.parsers import FileUploadParser
 from rest_framework.permissions import BasePermission
@@ -85,3 +87,36 @@ def test_missing_middleware():
 def test_refuses_to_precede_permission_checks(view):
     with pytest.raises(TypeError, match="below @api_view"):
         idempotent(FakeClient())(view)
+
+
+def test_refuses_at_most_once_inside_an_ordinary_view():
+    ordinary = idempotent(FakeClient(), user=lambda request: 7)
+    at_most_once = idempotent(FakeClient(), user=lambda request: 7, at_most_once=True)
+    with pytest.raises(ImproperlyConfigured, match="outer"):
+        serve(ordinary(at_most_once(pay))).post("/")
+    assert serve(at_most_once(ordinary(at_most_once(pay)))).post("/").status_code == 200
+
+
+class Order(Schema):
+    amount: int
+
+
+def test_ninja():
+    api = NinjaAPI()
+
+    @api.post("/")
+    @idempotent(FakeClient(), user=lambda request: 7)
+    def checkout(request, order: "Order"):  # as with "from __future__ import annotations"
+        return order.amount
+
+    urlpatterns[:] = [path("", api.urls)]
+    for replayed in False, True:
+        response = Client(headers={"Idempotency-Key": KEY}).post("/", {"amount": 5}, "application/json")
+        assert response.json() == 5
+        assert response.has_header("Idempotent-Replayed") == replayed
+
+
+def test_refuses_to_precede_a_ninja_route():
+    registered = Router().post("/")(lambda request: None)
+    with pytest.raises(TypeError, match="below the route"):
+        idempotent(FakeClient())(registered)

@@ -118,6 +118,7 @@ class Exchange:
 
     def __init__(self) -> None:
         self.current: IdempotentRun[Any] | None = None  # set between begin and end
+        self.at_most_once = False
 
     async def begin(
         self, client: BaseClient[Any], options: Options, user: UserID, header: str, request: object
@@ -137,7 +138,7 @@ class Exchange:
 
         key = f"http/{quote(str(user), safe='')}/{header}"
         self._logger = client._logger
-        self._at_most_once = options.get("at_most_once", False)
+        self.at_most_once = options.get("at_most_once", False)
         once_options = cast(OnceOptions, {**options, "wait": 0, "payload": json.dumps(request)})
         self._run = ManualRun(client, key, once_options)
         try:
@@ -178,7 +179,7 @@ class Exchange:
 
     def _is_stored(self, status: int) -> bool:
         if status in _CONFLICT_STATUSES:  # clients retry a conflict, but the handler may have met it after an effect
-            return self._at_most_once
+            return self.at_most_once
         return status < 500 and status not in _TEMPORARY_STATUSES
 
     async def _interrupt(self) -> None:

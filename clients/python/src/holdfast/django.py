@@ -1,7 +1,9 @@
-"""Support for the Idempotency-Key header in Django and Django REST framework."""
+"""Support for the Idempotency-Key header in Django 4.2 or later, Django REST framework and Django Ninja."""
 
 import functools
+import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeVar, Unpack, cast
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
@@ -39,8 +41,8 @@ def idempotent(
     """Return a decorator that runs a view once per user and Idempotency-Key header, and replays its response.
 
     Decorate a function, or a method such as `post` or `create`, below every decorator that checks the caller,
-    including `api_view`. GET, HEAD, OPTIONS and TRACE requests pass through. The response is sent once it is stored,
-    which in an outage can take as long as in Client.once.
+    including `api_view` and Ninja's `api.post`. GET, HEAD, OPTIONS and TRACE requests pass through. The response is
+    sent once it is stored, which in an outage can take as long as in Client.once.
 
     It follows the IETF draft "The Idempotency-Key HTTP Header Field", and answers with RFC 9457 problem details: 400
     for a missing or invalid key, 401 without a user, 409 while the key is running, 422 if it was used for another
@@ -53,8 +55,10 @@ def idempotent(
         options: `ttl`, `retention` and `at_most_once`, as in Client.once.
 
     Raises:
-        TypeError, ValueError: An argument is invalid, or the decorator is applied to a whole class-based view.
-        ImproperlyConfigured: Raised by the view if IdempotencyMiddleware is missing.
+        TypeError, ValueError: An argument is invalid, or the decorator is applied to a whole class-based view or
+            above a Ninja route.
+        ImproperlyConfigured: Raised by the view if IdempotencyMiddleware is missing, or if it has `at_most_once` and is
+            called by an idempotent view that does not.
     """
     check_settings(client, Client, user, options)
 
@@ -62,6 +66,8 @@ def idempotent(
         """Return the response to send, or None if the view should run."""
         request = args[0] if hasattr(args[0], "META") else args[1]  # a method's first argument is self
         exchange = _exchange_of(request)
+        if exchange.current and options.get("at_most_once") and not exchange.at_most_once:
+            raise ImproperlyConfigured("at_most_once would be ignored: set it on the outer @idempotent too")
         header = request.headers.get("Idempotency-Key", "")
         if exchange.current or not needs_key(request.method, header, optional):  # one view may call another
             return None
@@ -70,6 +76,8 @@ def idempotent(
         return _response(reply) if reply else None
 
     def decorate(view: View) -> View:
+        if hasattr(view, "_ninja_operation"):
+            raise TypeError(f"Django Ninja would call {view!r} directly: put @idempotent below the route's decorator")
         from_as_view = hasattr(view, "view_class") or hasattr(view, "cls")
         if from_as_view or isinstance(view, type) or getattr(view, "__name__", "") == "dispatch":
             raise TypeError(
@@ -85,7 +93,11 @@ def idempotent(
             response = await sync_to_async(begin)(args)
             return response or await view(*args, **kwargs)
 
-        return cast(View, functools.wraps(view)(guarded_async if iscoroutinefunction(view) else guarded))
+        wrapper = functools.wraps(view)(guarded_async if iscoroutinefunction(view) else guarded)
+        # Ninja would look for the names in string annotations in this module, instead of in the view's.
+        with suppress(Exception):  # other views may have annotations that only a type checker can evaluate
+            vars(wrapper)["__signature__"] = inspect.signature(view, eval_str=True)
+        return cast(View, wrapper)
 
     return decorate
 

@@ -13,9 +13,10 @@ from holdfast.testing import AsyncFakeClient, FakeClient
 pytest.importorskip("fastapi")
 
 from fastapi import APIRouter, FastAPI, Request
+from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
-from holdfast.fastapi import current_run, idempotent_route
+from holdfast.fastapi import IdempotentRouter, current_run
 
 KEY = "0123456789abcdef"
 
@@ -30,8 +31,8 @@ def pay(order: Order, request: Request) -> Order:
     return order
 
 
-def application(endpoint=pay, user=lambda: 7):
-    router = APIRouter(route_class=idempotent_route(AsyncFakeClient(), user=user))
+def application(endpoint=pay, user=lambda: 7, **settings):
+    router = IdempotentRouter(AsyncFakeClient(), user=user, **settings)
     router.post("/")(endpoint)
     app = FastAPI()
     app.include_router(router)
@@ -66,7 +67,7 @@ def test_schema_gains_only_the_header():
 def test_unprotected_route_has_no_run():
     app = FastAPI()
     app.post("/")(pay)
-    with pytest.raises(LookupError, match="route_class"):
+    with pytest.raises(LookupError, match="IdempotentRouter"):
         post(app)
 
 
@@ -83,8 +84,50 @@ def test_mistakes_are_reported_at_startup():
     with pytest.raises(TypeError, match="streams"):
         application(stream)
     with pytest.raises(TypeError, match="AsyncClient"):
-        idempotent_route(FakeClient(), user=str)
+        IdempotentRouter(FakeClient(), user=str)
     with pytest.raises(TypeError, match="wait"):
-        idempotent_route(AsyncFakeClient(), user=str, wait=5)
+        IdempotentRouter(AsyncFakeClient(), user=str, wait=5)
     with pytest.raises(ValueError, match="retention"):
-        idempotent_route(AsyncFakeClient(), user=str, retention=-1)
+        IdempotentRouter(AsyncFakeClient(), user=str, retention=-1)
+
+
+def test_refuses_what_it_would_not_protect():
+    router = IdempotentRouter(AsyncFakeClient(), user=str, at_most_once=True)
+    with pytest.raises(TypeError, match="make it an IdempotentRouter"):
+        router.include_router(APIRouter())
+    with pytest.raises(TypeError, match="at_most_once"):
+        router.include_router(IdempotentRouter(AsyncFakeClient(), user=str))
+    with pytest.raises(TypeError, match="cannot protect"):
+        router.add_route("/", pay, methods=["POST"])
+    with pytest.raises(TypeError, match="cannot protect"):
+        router.mount("/shop", FastAPI())
+    with pytest.raises(TypeError, match="cannot protect"):
+        IdempotentRouter(AsyncFakeClient(), user=str, routes=[APIRoute("/", pay, methods=["POST"])])
+
+
+@pytest.mark.parametrize("version", ["0.95.2", "0.107.0"])
+def test_refuses_an_old_fastapi(monkeypatch, version):
+    monkeypatch.setattr("fastapi.__version__", version)
+    with pytest.raises(RuntimeError, match=r"install 0\.108"):
+        application()
+
+
+def test_included_router_keeps_at_most_once():
+    child = IdempotentRouter(AsyncFakeClient(), user=lambda: 7, at_most_once=True)
+    child.post("/", status_code=502)(pay)
+    parent = IdempotentRouter(AsyncFakeClient(), user=lambda: 7)
+    parent.include_router(child)
+    app = FastAPI()
+    app.include_router(parent)
+    assert post(app) == (502, False)
+    assert post(app) == (500, False)
+
+
+def test_keeps_the_applications_route_class():
+    class CreatedRoute(APIRoute):
+        def __init__(self, *args, **settings):
+            super().__init__(*args, **settings | {"status_code": 201})
+
+    app = application(route_class=CreatedRoute, tags=["payments"])
+    assert post(app) == (201, False)
+    assert post(app) == (201, True)

@@ -5,10 +5,11 @@ import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Unpack
+from typing import Any, NoReturn, cast
 
+import fastapi
 from anyio import CancelScope
-from fastapi import Depends, Header, Request, Response
+from fastapi import APIRouter, Depends, Header, Request, Response
 from fastapi.concurrency import run_in_threadpool
 from fastapi.routing import APIRoute
 from starlette.types import Message, Receive, Scope, Send
@@ -27,7 +28,7 @@ from ._idempotency import (
     needs_key,
 )
 
-__all__ = ["IdempotentRun", "current_run", "idempotent_route"]
+__all__ = ["IdempotentRouter", "IdempotentRun", "current_run"]
 
 # Keys in the ASGI scope.
 _EXCHANGE = "holdfast.exchange"
@@ -36,15 +37,14 @@ _TASKS = "holdfast.tasks"
 _Begin = Callable[[], Awaitable[Reply | None]]
 
 
-def idempotent_route(
-    client: AsyncClient, *, user: Callable[..., Any], optional: bool = False, **options: Unpack[Options]
-) -> type[APIRoute]:
-    """Return a `route_class` for an APIRouter, whose endpoints then run once per user and Idempotency-Key header.
+class IdempotentRouter(APIRouter):
+    """An APIRouter whose endpoints run once per user and Idempotency-Key header.
 
     A retry passes through validation and all dependencies before it gets the first response. That response is buffered
     until the dependencies with `yield` have ended and it is stored, which in an outage can take as long as in
-    Client.once. Background tasks run after that. GET, HEAD, OPTIONS and TRACE requests pass through. FastAPI does not
-    apply a router's `route_class` to the routers that it includes.
+    Client.once. Background tasks run after that. GET, HEAD, OPTIONS and TRACE requests pass through.
+
+    It can include only other IdempotentRouters, whose endpoints keep their own settings.
 
     It follows the IETF draft "The Idempotency-Key HTTP Header Field", and answers with RFC 9457 problem details: 400
     for a missing or invalid key, 401 without a user, 409 while the key is running, 422 if it was used for another
@@ -55,12 +55,65 @@ def idempotent_route(
         client: An AsyncClient, even for endpoints that are not `async def`.
         user: A dependency that returns the caller's ID as a string, an integer or a UUID, or else None.
         optional: Lets POST and PATCH requests without a key pass through, as PUT and DELETE requests always do.
-        options: `ttl`, `retention` and `at_most_once`, as in Client.once.
+        route_class: As in APIRouter. The router derives its own class from this one.
+        settings: `ttl`, `retention` and `at_most_once`, as in Client.once, and any other argument of APIRouter.
 
     Raises:
-        TypeError, ValueError: An argument is invalid, or an endpoint is a generator.
+        TypeError, ValueError: An argument is invalid, or something is added that the router cannot protect: an
+            endpoint that is a generator, an ordinary router, a Starlette route or a mounted application.
+        RuntimeError: FastAPI is older than 0.108.
     """
-    check_settings(client, AsyncClient, user, options)
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        *,
+        user: Callable[..., Any],
+        optional: bool = False,
+        route_class: type[APIRoute] = APIRoute,
+        **settings: Any,
+    ) -> None:
+        _check_version()
+        options = cast(Options, {name: settings.pop(name) for name in settings.keys() & Options.__optional_keys__})
+        check_settings(client, AsyncClient, user, options)
+        if settings.get("routes"):
+            _refuse("existing routes")
+        self._at_most_once = options.get("at_most_once", False)
+        bases = (_route_class(client, user, optional, options), route_class)
+        super().__init__(route_class=type("IdempotentRoute", bases, {}), **settings)
+
+    def include_router(self, router: APIRouter, **settings: Any) -> None:
+        """Like APIRouter.include_router, but raise TypeError if `router` protects its endpoints less than this one."""
+        if not isinstance(router, IdempotentRouter):
+            raise TypeError(
+                "the included router's endpoints would run on every retry: "
+                "make it an IdempotentRouter, or include it in an ordinary router"
+            )
+        if self._at_most_once and not router._at_most_once:
+            raise TypeError("at_most_once would be ignored: set it on the included router too")
+        super().include_router(router, **settings)
+
+    def add_route(self, path: str, *args: Any, **kwargs: Any) -> None:
+        """Raise TypeError. Use `add_api_route`, or a decorator such as `post`."""
+        _refuse(f"the Starlette route {path!r}")
+
+    def mount(self, path: str, *args: Any, **kwargs: Any) -> None:
+        """Raise TypeError. Give the other application its own IdempotentRouter."""
+        _refuse(f"the application at {path!r}")
+
+
+def _refuse(what: str) -> NoReturn:
+    raise TypeError(f"IdempotentRouter cannot protect {what}: declare each endpoint with a decorator such as post")
+
+
+def _check_version() -> None:
+    """Refuse the versions that end dependencies or handle exceptions outside the route, where it cannot see them."""
+    major, minor = fastapi.__version__.split(".")[:2]
+    if (int(major), int(minor)) < (0, 108):
+        raise RuntimeError(f"FastAPI {fastapi.__version__} is too old for IdempotentRouter: install 0.108 or later")
+
+
+def _route_class(client: AsyncClient, user: Callable[..., Any], optional: bool, options: Options) -> type[APIRoute]:
     caller = Depends(user)
 
     async def prepare(request: Request, user_id: Any = caller, idempotency_key: str = Header("")) -> _Begin:
@@ -87,13 +140,13 @@ def idempotent_route(
 def current_run(request: Request) -> IdempotentRun[AsyncLease]:
     """Return the key and the lease of a request. Call it in the endpoint, since dependencies come before the run.
 
-    Raises LookupError if the request has passed through, or its route is not from `idempotent_route`.
+    Raises LookupError if the request has passed through, or its router is not an IdempotentRouter.
     """
     exchange: Exchange | None = request.scope.get(_EXCHANGE)
     if not exchange or not exchange.current:
         raise LookupError(
             "this request has no idempotent run: it needs an Idempotency-Key, and current_run must be called inside "
-            "an endpoint whose own router has route_class=idempotent_route(...)"
+            "an endpoint of an IdempotentRouter"
         )
     return exchange.current
 

@@ -2,12 +2,12 @@ import asyncio
 from typing import Annotated
 
 from anyio import from_thread
-from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI, HTTPException, Request, Response, UploadFile
+from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Request, Response, UploadFile
 from fastapi.responses import FileResponse, RedirectResponse, StreamingResponse
 from work import ROUTES, broken_stream, call, with_headers, work
 
 import holdfast
-from holdfast.fastapi import current_run, idempotent_route
+from holdfast.fastapi import IdempotentRouter, current_run
 
 locks = holdfast.AsyncClient()
 app = FastAPI()
@@ -84,7 +84,7 @@ def pay_in_thread(request: Request, response: Response, tasks: BackgroundTasks):
 
 app.post("/plain", dependencies=[Depends(transaction)])(pay)
 for name, options in ROUTES.items():
-    router = APIRouter(route_class=idempotent_route(locks, user=user_id, **options))
+    router = IdempotentRouter(locks, user=user_id, **options)
     router.post("/" + name)(pay_in_thread if name == "optional" else pay)
     app.include_router(router, dependencies=[Depends(transaction)])
 

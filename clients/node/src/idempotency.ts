@@ -28,8 +28,10 @@ export interface IdempotentOptions<Req> extends Pick<OnceOptions, "ttlMs" | "ret
 
 /** The run that a handler is part of. */
 export interface IdempotentRun {
-  /** The same in every retry: `http/USER/KEY`, with USER percent-encoded. Pass it to a provider, or to `forget`. */
+  /** The same in every retry: `http/USER/KEY`, with USER percent-encoded. Pass it to `forget`. */
   readonly key: string;
+  /** The idempotency key for a payment provider: the first 32 lowercase hexadecimal digits of the SHA-256 of `key`. */
+  readonly providerKey: string;
   /** The lease of the key's lock. Its `interruptions` counts the earlier runs that may have had their effect. */
   readonly lease: Lease;
 }
@@ -118,7 +120,8 @@ export class Idempotency<Req extends IncomingMessage> {
     try {
       const stored = await this.#client.once(key, options, async (_, lease) => {
         if (res.headersSent) throw new NoEffectError(); // the request has timed out already
-        runs.set(req, { run: { key, lease }, atMostOnce: Boolean(options.atMostOnce) });
+        const providerKey = createHash("sha256").update(key).digest("hex").slice(0, 32);
+        runs.set(req, { run: { key, providerKey, lease }, atMostOnce: Boolean(options.atMostOnce) });
         recorder = new Recorder(res);
         const handled = invoke(() => recorder?.discard());
         fresh = await recorder.ended(handled);

@@ -44,9 +44,14 @@ class IdempotentRun(Generic[L]):
     """The run that a handler is part of. A later release may add fields."""
 
     key: str
-    """The same in every retry: "http/USER/KEY", with USER percent-encoded. Pass it to a provider, or to `forget`."""
+    """The same in every retry: "http/USER/KEY", with USER percent-encoded. Pass it to `forget`."""
     lease: L
     """The lease of the key's lock. Its `interruptions` counts the earlier runs that may have had their effect."""
+
+    @property
+    def provider_key(self) -> str:
+        """The idempotency key for a payment provider: the first 32 lowercase hexadecimal digits of `key`'s SHA-256."""
+        return hashlib.sha256(self.key.encode()).hexdigest()[:32]
 
 
 class Reply(NamedTuple):

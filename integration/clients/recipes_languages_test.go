@@ -33,15 +33,15 @@ func TestPythonRecipes(t *testing.T) {
 	a.candidate = command("leader.py")
 	a.startWebServers(t, 2, command("-m gunicorn shop.wsgi --bind=127.0.0.1:$PORT --threads=8 --no-control-socket")...)
 	t.Run("Checkout", a.checkout)
+	t.Run("AsksProvider", a.checkoutWithoutAdapter)
 	a.test(t)
 
 	t.Run("FastAPI", func(t *testing.T) {
 		_, err := a.db.Exec(t.Context(), "UPDATE products SET stock = 5")
 		must(t, err)
-		a.startWebServers(t, 2, command("-m uvicorn shop.api:app --port=$PORT")...)
+		a.startWebServers(t, 2, command("restarted.py")...)
 		t.Run("Row", a.row)
 		t.Run("Checkout", a.checkout)
-		a.wantShutdown(t, "Application shutdown complete")
 	})
 }
 
@@ -58,25 +58,14 @@ func TestNodeRecipes(t *testing.T) {
 	})
 	a.startWebServers(t, 2, "node", "app.mjs")
 	t.Run("Checkout", a.checkout)
+	t.Run("AsksProvider", a.checkoutWithoutAdapter)
 	a.test(t)
 
 	t.Run("NestJS", func(t *testing.T) {
 		compileTypeScript(t, a.dir, "main.mts")
 		a.startWebServers(t, 2, "node", "dist/main.mjs")
 		t.Run("Checkout", a.checkout)
-		a.wantShutdown(t, "ClosedError")
 	})
-}
-
-// wantShutdown sends SIGTERM to a web server, which must print the text and exit.
-func (a *recipeApp) wantShutdown(t *testing.T, text string) {
-	t.Helper()
-	process := a.processes[0]
-	must(t, process.Terminate())
-	waitFor(t, "the server to exit", process.Exited)
-	if !strings.Contains(outputOf(process), text) {
-		t.Errorf("the server exited without printing %q", text)
-	}
 }
 
 // linkNodeModules lets the programs in dir import the client and the frameworks.

@@ -4,6 +4,8 @@ package clients_test
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"net/http"
 	"strings"
 	"testing"
@@ -25,26 +27,44 @@ func (a *recipeApp) idempotencyKey(t *testing.T) {
 
 // checkout tests a guide's example of an adapter. TestIdempotencyKey tests the adapters themselves.
 func (a *recipeApp) checkout(t *testing.T) {
+	a.wantProviderAsked(t, "/checkout", "http/", http.StatusInternalServerError, http.StatusCreated)
+}
+
+func (a *recipeApp) checkoutWithoutAdapter(t *testing.T) {
+	a.wantProviderAsked(t, "/payments", "payments/", http.StatusServiceUnavailable, http.StatusOK)
+}
+
+// wantProviderAsked checks that an endpoint charges with the provider key, and that only a retry looks for that charge.
+// The endpoint's keys begin with scope, and it answers with one of the two statuses.
+func (a *recipeApp) wantProviderAsked(t *testing.T, path, scope string, failure, success int) {
 	p := newPayment()
-	send := func(i int) pendingRequest { return a.sendWith(t, i, http.MethodPost, "/checkout", p.header(), p.body) }
+	key := providerKey(scope + p.user + "/" + p.key)
+	send := func(i int) pendingRequest { return a.sendWith(t, i, http.MethodPost, path, p.header(), p.body) }
 	charges, searches := len(a.callsOf("charge")), len(a.callsOf("find"))
 
-	first := send(0)
-	a.awaitCall(t, "charge", charges+1).result <- ""
-	first(http.StatusInternalServerError, "")
+	for i := range 2 {
+		request := send(i)
+		charge := a.awaitCall(t, "charge", charges+i+1)
+		charge.result <- ""
+		request(failure, "")
+		a.wantCalls(t, "find", searches+i)
+		if got := charge.query.Get("key"); got != key {
+			t.Fatalf("the provider got the key %q, want %q", got, key)
+		}
+	}
 
-	second := send(1)
-	a.awaitCall(t, "find", searches+1).result <- "none"
-	a.awaitCall(t, "charge", charges+2).result <- ""
-	second(http.StatusInternalServerError, "")
-
-	third := send(0)
-	a.awaitCall(t, "find", searches+2).result <- "receipt-2"
-	third(http.StatusCreated, "receipt-2")
-	wantHeader(t, send(1)(http.StatusCreated, "receipt-2"), "Idempotent-Replayed", "true")
+	a.receipts.Store(key, "receipt-2")
+	send(0)(success, "receipt-2")
+	wantHeader(t, send(1)(success, "receipt-2"), "Idempotent-Replayed", "true")
 
 	p.user = ""
 	send(0)(http.StatusUnauthorized, "")
+}
+
+// providerKey follows the formula in docs/guides/idempotency.md.
+func providerKey(onceKey string) string {
+	digest := sha256.Sum256([]byte(onceKey))
+	return hex.EncodeToString(digest[:])[:32]
 }
 
 // A payment is a request to that recipe's endpoint.

@@ -73,6 +73,8 @@ type recipeApp struct {
 
 	mu    sync.Mutex
 	calls map[string][]serviceCall // by service, in order of arrival
+
+	receipts sync.Map // what the service "find" returns at once, by provider key
 }
 
 // A serviceCall is a request from the application's own code. It blocks until it gets a result, or "" for a failure.
@@ -113,6 +115,12 @@ func (a *recipeApp) serveCall(w http.ResponseWriter, r *http.Request) {
 	a.calls[service] = append(a.calls[service], call)
 	a.mu.Unlock()
 	if service == "outbox" { // the leader calls this in a loop
+		return
+	}
+	if service == "find" {
+		if receipt, ok := a.receipts.Load(call.query.Get("key")); ok {
+			_, _ = io.WriteString(w, receipt.(string))
+		}
 		return
 	}
 	select {

@@ -24,12 +24,11 @@ def ship_order(event):
 
 
 def find_charge(key):
-    receipt = call("find")
-    return None if receipt == "none" else receipt
+    return call(f"find?key={key}") or None
 
 
 def charge(order, key):
-    return call("charge")
+    return call(f"charge?key={key}")
 
 
 def publish_outbox():

@@ -87,6 +87,7 @@ func payInGo(w http.ResponseWriter, r *http.Request) {
 	query.Set("pid", strconv.Itoa(os.Getpid()))
 	if lease := holdfast.FromContext(r.Context()); lease != nil {
 		query.Set("key", strings.TrimPrefix(lease.Name(), once.LockPrefix))
+		query.Set("provider_key", once.ProviderKey(r.Context()))
 	}
 	if file, _, err := r.FormFile("file"); err == nil {
 		content, _ := io.ReadAll(file) // the test checks it

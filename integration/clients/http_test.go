@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 )
@@ -55,43 +56,51 @@ var httpCases = []struct {
 	{name: "LastingOutage", run: (*purchase).lastingOutage},
 }
 
+const gunicornArgs = "-m gunicorn django_app:wsgi --bind=127.0.0.1:$PORT --threads=4 --timeout=0 --no-control-socket"
+
+var httpApps = map[string]httpAppCommand{
+	"Go":         goHTTPApp,
+	"FastAPI":    pythonHTTPApp("-m uvicorn fastapi_app:app --port=$PORT"),
+	"Django":     pythonHTTPApp(gunicornArgs, "VIEW=function"),
+	"DjangoASGI": pythonHTTPApp("-m uvicorn django_app:asgi --port=$PORT", "VIEW=async"),
+	"DRF":        pythonHTTPApp(gunicornArgs, "VIEW=rest"),
+	"Ninja":      pythonHTTPApp(gunicornArgs, "VIEW=ninja"),
+	"Express":    nodeHTTPApp("express"),
+	"NestJS":     nodeHTTPApp("nestjs"),
+}
+
 func TestIdempotencyKey(t *testing.T) {
 	t.Parallel()
-	const gunicorn = "-m gunicorn django_app:wsgi --bind=127.0.0.1:$PORT --threads=4 --timeout=0 --no-control-socket"
-	for _, framework := range []struct {
-		name    string
-		command httpAppCommand
-	}{
-		{"Go", goHTTPApp},
-		{"FastAPI", pythonHTTPApp("-m uvicorn fastapi_app:app --port=$PORT")},
-		{"Django", pythonHTTPApp(gunicorn, "VIEW=function")},
-		{"DjangoASGI", pythonHTTPApp("-m uvicorn django_app:asgi --port=$PORT", "VIEW=async")},
-		{"DRF", pythonHTTPApp(gunicorn, "VIEW=rest")},
-		{"Express", nodeHTTPApp("express")},
-		{"NestJS", nodeHTTPApp("nestjs")},
-	} {
-		t.Run(framework.name, func(t *testing.T) {
-			t.Parallel()
-			a := newRecipeApp(t, t.TempDir())
-			must(t, os.CopyFS(a.dir, os.DirFS("testdata/http")))
-			store, err := testserver.NewRelay(a.postgres.Addr())
-			must(t, err)
-			t.Cleanup(store.Close)
-			a.env = append(a.env, "HOLDFAST_STORE="+strings.Replace(a.postgres.URL(), a.postgres.Addr(), store.Addr(), 1))
-			a.startWebServers(t, 2, framework.command(t, a.dir)...)
-
-			for _, c := range httpCases {
-				if c.only != nil && !slices.Contains(c.only, framework.name) {
-					continue
-				}
-				t.Run(c.name, func(t *testing.T) {
-					p := newPayment()
-					c.run(&purchase{
-						T: t, app: a, store: store, framework: framework.name,
-						path: "/default", header: p.header(), body: p.body,
-					})
-				})
+	for framework, command := range httpApps {
+		t.Run(framework, func(t *testing.T) {
+			if framework == "Ninja" {
+				tier.Long(t) // it repeats Django, and the client's own tests cover what differs
 			}
+			t.Parallel()
+			testHTTPCases(t, framework, command)
+		})
+	}
+}
+
+func testHTTPCases(t *testing.T, framework string, command httpAppCommand) {
+	a := newRecipeApp(t, t.TempDir())
+	must(t, os.CopyFS(a.dir, os.DirFS("testdata/http")))
+	store, err := testserver.NewRelay(a.postgres.Addr())
+	must(t, err)
+	t.Cleanup(store.Close)
+	a.env = append(a.env, "HOLDFAST_STORE="+strings.Replace(a.postgres.URL(), a.postgres.Addr(), store.Addr(), 1))
+	a.startWebServers(t, 2, command(t, a.dir)...)
+
+	for _, c := range httpCases {
+		if c.only != nil && !slices.Contains(c.only, framework) {
+			continue
+		}
+		t.Run(c.name, func(t *testing.T) {
+			p := newPayment()
+			c.run(&purchase{
+				T: t, app: a, store: store, framework: framework,
+				path: "/default", header: p.header(), body: p.body,
+			})
 		})
 	}
 }
@@ -169,6 +178,7 @@ func (p *purchase) wantSuccess(i, interruptions int) (receipt string) {
 	p.Helper()
 	request, work := p.begin(i)
 	p.wantQuery(work, "key", p.onceKey())
+	p.wantQuery(work, "provider_key", providerKey(p.onceKey()))
 	p.wantQuery(work, "interruptions", strconv.Itoa(interruptions))
 	receipt = rand.Text()
 	work.result <- "respond 201 " + receipt

@@ -23,7 +23,13 @@ export async function call(service: string, query = {}) {
 /** Sets the status and the headers. Resolves to the action that the test has chosen, and the response's body. */
 export async function work(req: Request & { file?: { buffer: Buffer } }, res: Response) {
   const run = req.get("Idempotency-Key") && req.path !== "/plain" ? currentRun(req) : undefined;
-  const query = { key: run?.key, interruptions: run?.lease.interruptions, upload: req.file?.buffer, pid: process.pid };
+  const query = {
+    key: run?.key,
+    provider_key: run?.providerKey,
+    interruptions: run?.lease.interruptions,
+    upload: req.file?.buffer,
+    pid: process.pid,
+  };
   const [action, status, receipt] = (await call("work", query)).split(" ");
   if (action === "await-loss" && run?.lease.valid) await once(run.lease.signal, "abort");
   res.status(Number(status)).type("png").location("/payments/7").cookie("a", "1").cookie("b", "2");

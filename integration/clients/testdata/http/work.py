@@ -14,7 +14,7 @@ def call(service, **query):
 
 def work(run, upload):
     """Return the action that the test has chosen, and the status and body of the response."""
-    query = {"key": run.key, "interruptions": run.lease.interruptions} if run else {}
+    query = {"key": run.key, "provider_key": run.provider_key, "interruptions": run.lease.interruptions} if run else {}
     action, status, receipt = call("work", upload=upload, pid=os.getpid(), **query).split()
     return action, int(status), b"\x00\xff" + receipt.encode()
 

@@ -1,0 +1,57 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
+)
+
+// TestIdempotencyKeyOnOlderFrameworks installs the oldest versions that the guides name.
+func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	for _, c := range []struct{ framework, packages string }{
+		{"FastAPI", "fastapi==0.108.0 starlette==0.32.0.post1"},
+		{"FastAPI", "fastapi==0.115.14 starlette==0.46.2"},
+		{"Django", "Django==4.2"},
+		{"DjangoASGI", "Django==4.2"},
+		{"DRF", "djangorestframework==3.15.1 Django==4.2"},
+		{"Ninja", "django-ninja==1.4.5 Django==4.2"},
+		{"Express", "express@4.16.4 multer@2.5.0"},
+		{"NestJS", "@nestjs/core@10.4.15 @nestjs/common@10.4.15 @nestjs/platform-express@10.4.15"},
+	} {
+		packages := strings.Fields(c.packages)
+		t.Run(c.framework+"/"+filepath.Base(packages[0]), func(t *testing.T) {
+			t.Parallel()
+			testHTTPCases(t, c.framework, func(t *testing.T, dir string) []string {
+				argv := httpApps[c.framework](t, dir)
+				if slices.Contains(nodeFrameworks, c.framework) {
+					overrideNodePackages(t, dir, packages)
+				} else {
+					overridePythonPackages(t, dir, packages)
+				}
+				return argv
+			})
+		})
+	}
+}
+
+// overridePythonPackages installs packages into dir, which is first on the import path of a server that runs there.
+func overridePythonPackages(t *testing.T, dir string, packages []string) {
+	t.Helper()
+	argv, err := pythonCommand("-m", "pip", "install", "--no-deps", "--no-compile", "--target=.")
+	must(t, err)
+	must(t, run(dir, append(argv, packages...)...))
+}
+
+// overrideNodePackages installs packages beside the compiled application, where Node.js looks first.
+func overrideNodePackages(t *testing.T, dir string, packages []string) {
+	t.Helper()
+	argv := []string{"npm", "install", "--ignore-scripts", "--no-audit", "--prefix=dist"}
+	must(t, run(dir, append(argv, packages...)...))
+}

@@ -26,6 +26,7 @@ django.setup()
 pytest.importorskip("ninja")
 
 from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpResponse
 from django.test import Client, override_settings
 from django.urls import path
 from ninja import NinjaAPI, Router, Schema
@@ -120,3 +121,9 @@ def test_refuses_to_precede_a_ninja_route():
     registered = Router().post("/")(lambda request: None)
     with pytest.raises(TypeError, match="below the route"):
         idempotent(FakeClient())(registered)
+
+
+def test_view_can_read_the_raw_body_of_a_form():
+    view = idempotent(FakeClient(), user=lambda request: 7)(lambda request: HttpResponse(request.body))
+    urlpatterns[:] = [path("", view)]
+    assert b"signed" in Client(headers={"Idempotency-Key": KEY}).post("/", {"event": "signed"}).content

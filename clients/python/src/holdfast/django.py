@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any, TypeVar, Unpack, cast
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest, HttpResponse, RawPostDataException
 
@@ -167,6 +168,7 @@ def _describe_content(request: Any) -> object:
     content_type = request.headers.get("Content-Type", "")
     # Uploads may be too large for request.body. Django parses them only for POST, and REST framework for any method.
     if content_type.startswith("multipart/form-data") and (request.method == "POST" or hasattr(request, "data")):
+        _keep_small_body(request)
         return _describe_fields(request.POST, request.FILES)
     try:
         return describe_body(request.body, content_type)
@@ -175,6 +177,15 @@ def _describe_content(request: Any) -> object:
             raise
         # REST framework has parsed the body for a permission or the CSRF check.
         return [repr(request.data), _describe_fields(request.FILES)]
+
+
+def _keep_small_body(request: Any) -> None:
+    """Make Django cache the raw body, which the view could not otherwise read once the form is parsed."""
+    size = int(request.headers.get("Content-Length") or 0)
+    limits = settings.FILE_UPLOAD_MAX_MEMORY_SIZE, settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    if size and all(limit is None or size <= limit for limit in limits):
+        with suppress(RawPostDataException):  # earlier middleware has parsed the form
+            _ = request.body
 
 
 def _describe_fields(*forms: Any) -> object:

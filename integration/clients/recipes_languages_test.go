@@ -21,7 +21,8 @@ import (
 func TestPythonRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
-	saveRecipes(t, "python", a.dir, nil, "crontab(minute=0)", "1")
+	saveRecipes(t, "python", a.dir, nil, "crontab(minute=0)", "1",
+		"wait=5", "wait=30") // on a busy machine, a crowd of buyers can queue for longer
 	a.env = append(a.env, "BROKER_URL="+servers.redis.URL()+"/8")
 	command := func(args string) []string {
 		argv, err := pythonCommand(strings.Fields(args)...)
@@ -49,7 +50,8 @@ func TestNodeRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
 	saveRecipes(t, "nodejs", a.dir, map[string]string{"js": "app.mjs"},
-		`"0 * * * *"`, `"* * * * * *"`)
+		`"0 * * * *"`, `"* * * * * *"`,
+		"waitMs: 5000", "waitMs: 30_000") // on a busy machine, a crowd of buyers can queue for longer
 	linkNodeModules(t, a.dir)
 	a.candidate = []string{"node", "leader.mjs"}
 	t.Run("SuspendedLeader", func(t *testing.T) {

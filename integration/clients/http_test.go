@@ -48,7 +48,8 @@ var httpCases = []struct {
 	{name: "ConflictAtMostOnce", run: (*purchase).conflictAtMostOnce},
 	{name: "BackgroundTask", run: (*purchase).backgroundTask, only: []string{"FastAPI"}},
 	{name: "Timeout", run: (*purchase).timeout, only: []string{"FastAPI", "Express", "NestJS"}},
-	{name: "Disconnect", run: (*purchase).disconnect},
+	{name: "Disconnect", run: func(p *purchase) { p.disconnect("json 201 price", "price") }},
+	{name: "DisconnectBeforeBinaryBody", run: func(p *purchase) { p.disconnect("respond 201 paid", "paid") }},
 	{name: "LostLease", run: (*purchase).lostLease},
 	{name: "Superseded", run: (*purchase).superseded},
 	{name: "OutageAroundTheWork", run: (*purchase).briefOutage},
@@ -82,7 +83,7 @@ func TestIdempotencyKey(t *testing.T) {
 	}
 }
 
-func testHTTPCases(t *testing.T, framework string, command httpAppCommand) {
+func testHTTPCases(t *testing.T, framework string, command httpAppCommand, except ...string) {
 	a := newRecipeApp(t, t.TempDir())
 	must(t, os.CopyFS(a.dir, os.DirFS("testdata/http")))
 	store, err := testserver.NewRelay(a.postgres.Addr())
@@ -92,7 +93,8 @@ func testHTTPCases(t *testing.T, framework string, command httpAppCommand) {
 	a.startWebServers(t, 2, command(t, a.dir)...)
 
 	for _, c := range httpCases {
-		if c.only != nil && !slices.Contains(c.only, framework) {
+		applies := c.only == nil || slices.Contains(c.only, framework)
+		if !applies || slices.Contains(except, c.name) {
 			continue
 		}
 		t.Run(c.name, func(t *testing.T) {
@@ -413,7 +415,8 @@ func (p *purchase) timeout() {
 	p.wantSuccess(1, 1)
 }
 
-func (p *purchase) disconnect() {
+// The work has the given result once the client has gone, and the replay must contain the text.
+func (p *purchase) disconnect(result, text string) {
 	addr := p.app.processes[0].Addr()
 	request, err := http.NewRequest(http.MethodPost, "http://"+addr+p.path, strings.NewReader(p.body))
 	must(p.T, err)
@@ -427,9 +430,9 @@ func (p *purchase) disconnect() {
 
 	p.wantProblem(0, http.StatusConflict) // by now, this process has seen the connection close
 	p.wantProblem(1, http.StatusConflict)
-	work.result <- "respond 201 paid"
+	work.result <- result
 	p.awaitFreeLock()
-	p.wantReplay(1, http.StatusCreated, "paid")
+	p.wantReplay(1, http.StatusCreated, text)
 }
 
 // The handler is left to end. Its success is stored, but not an error, which the loss may have caused.

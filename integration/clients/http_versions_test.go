@@ -28,6 +28,12 @@ func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
 		packages := strings.Fields(c.packages)
 		t.Run(c.framework+"/"+filepath.Base(packages[0]), func(t *testing.T) {
 			t.Parallel()
+			var except []string
+			if c.framework == "NestJS" {
+				// NestJS 10 sends a StreamableFile with pipeline, which closes the connection if the stream breaks,
+				// and never ends the response if the client has gone. The guides describe both.
+				except = []string{"BrokenStream", "DisconnectBeforeBinaryBody"}
+			}
 			testHTTPCases(t, c.framework, func(t *testing.T, dir string) []string {
 				argv := httpApps[c.framework](t, dir)
 				if slices.Contains(nodeFrameworks, c.framework) {
@@ -36,7 +42,7 @@ func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
 					overridePythonPackages(t, dir, packages)
 				}
 				return argv
-			})
+			}, except...)
 		})
 	}
 }

@@ -89,11 +89,11 @@ for name, options in ROUTES.items():
     app.include_router(router, dependencies=[Depends(transaction)])
 
 
-def timeout(inner):
+def timeout(app):
     async def middleware(scope, receive, send):
         if b"x-timeout" not in dict(scope.get("headers", ())):
-            return await inner(scope, receive, send)
-        task = asyncio.create_task(inner(scope, receive, send))
+            return await app(scope, receive, send)
+        task = asyncio.create_task(app(scope, receive, send))
         await asyncio.to_thread(call, "timeout")
         task.cancel()
         await Response("timed out", 408)(scope, receive, send)

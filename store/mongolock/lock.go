@@ -197,10 +197,24 @@ func capacity(limit int) int {
 	return min(limit, maxHolders)
 }
 
+// isRenewed tests whether the holder $$this is alive and among $$holds, each of which is [name, owner, token or 0].
+const isRenewed = `{"$and": [{"$gt": ["$$this.expires", "$$NOW"]}, {"$or": [
+	{"$in": [["$_id", "$$this.owner", "$$this.token"], "$$holds"]},
+	{"$in": [["$_id", "$$this.owner", 0], "$$holds"]}
+]}]}`
+
+const renewedCount = `{"$size": {"$filter": {"input": "$holders", "cond": ` + isRenewed + `}}}`
+
+// These filters test whether a lock still has any, or all, of its holders in $$holds.
+var (
+	hasAnyHold  = parsed(`{"$gt": [` + renewedCount + `, 0]}`)
+	hasAllHolds = parsed(`{"$eq": [` + renewedCount + `,
+		{"$size": {"$filter": {"input": "$$holds", "cond": {"$eq": [{"$first": "$$this"}, "$_id"]}}}}
+	]}`)
+)
+
 var renewUpdate = parsed(`[{"$set": {
-	"holders": {"$map": {"input": "$holders", "in": {
-		"$cond": [{"$eq": ["$$this.owner", "$$owner"]}, ` + extendedHolder + `, "$$this"]
-	}}},
+	"holders": {"$map": {"input": "$holders", "in": {"$cond": [` + isRenewed + `, ` + extendedHolder + `, "$$this"]}}},
 	"counter": {"$add": ["$counter", 1]}
 }}, ` + endStage + `]`)
 
@@ -212,23 +226,7 @@ func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	admit := func(ctx context.Context, request func(context.Context) error) error {
 		return s.gate.Renew(ctx, holds[0].TTL, request)
 	}
-	// The server reports only how many holds it has renewed. If that is too few, drop the lost ones and try again.
-	remaining := holds
-	var err error
-	for len(remaining) > 0 {
-		var renewed int
-		renewed, err = s.extend(ctx, admit, remaining)
-		if err != nil || renewed == len(remaining) {
-			break
-		}
-		var found []*driver.Hold
-		found, err = s.existing(ctx, admit, remaining)
-		if err != nil {
-			break
-		}
-		remaining = found
-	}
-
+	remaining, err := s.renewExisting(ctx, admit, holds)
 	errs := make([]error, len(holds))
 	for i, h := range holds {
 		errs[i] = driver.ErrLost
@@ -239,35 +237,77 @@ func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	return errs
 }
 
-// extend renews those of holds that exist, and returns their number.
-func (s *store) extend(ctx context.Context, admit admitFunc, holds []*driver.Hold) (int, error) {
-	var updates []bson.M
-	for _, h := range holds {
-		isHolder := bson.A{
-			bson.M{"$eq": bson.A{"$$this.owner", bson.M{"$literal": h.Owner}}},
-			bson.M{"$gt": bson.A{"$$this.expires", "$$NOW"}},
+// renewExisting returns those of holds that it has not found lost. If the error is nil, they have all been renewed.
+//
+// The server reports only how many documents a write has matched. If that is too few, a read finds out which holds are
+// left, and the write is repeated for them. While others in the batch keep being released, every write falls short, so
+// the expiry that the next read returns counts as proof too.
+//
+// It would be unsafe to compare the write's count with the read's. If the clocks of two routers differ, a hold can look
+// expired to the write and alive to the read.
+func (s *store) renewExisting(ctx context.Context, admit admitFunc, holds []*driver.Hold) ([]*driver.Hold, error) {
+	ttl := holds[0].TTL
+	var previousRead time.Time // by the server's clock; the caller counts the TTL from before this
+	for len(holds) > 0 {
+		all, err := s.extend(ctx, admit, holds)
+		if err != nil || all {
+			return holds, err
 		}
-		if h.Token != 0 {
-			isHolder = append(isHolder, bson.M{"$eq": bson.A{"$$this.token", int64(h.Token)}})
+		found, err := s.existing(ctx, admit, holds)
+		if err != nil {
+			return holds, err
 		}
-		matches := bson.M{"$map": bson.M{"input": "$holders", "in": bson.M{"$and": isHolder}}}
-		updates = append(updates, bson.M{
-			"q": bson.M{"_id": h.Name, "$expr": bson.M{"$anyElementTrue": matches}},
-			"u": renewUpdate(),
-			"c": bson.M{"owner": h.Owner, "ttl": millis(h.TTL)},
-		})
+		holds = found.holds
+		if !previousRead.IsZero() && found.firstExpiry.Sub(previousRead) >= ttl {
+			break
+		}
+		previousRead = found.now
 	}
-	var reply struct{ N int }
-	cmd := command("update", locksCollection, bson.M{"updates": updates, "writeConcern": patientMajority})
-	err := s.run(ctx, admit, cmd, &reply)
-	return reply.N, err
+	return holds, nil
 }
 
-var existingProjection = parsed(`{"holders": {"$map": {
+// extend renews those of holds that exist, and reports whether all of them did.
+//
+// It sends at most two statements. Each takes a kilobyte and must be compiled by the server, so one for each hold would
+// cost a large batch much CPU time, and several round trips of TCP's slow start.
+func (s *store) extend(ctx context.Context, admit admitFunc, holds []*driver.Hold) (all bool, _ error) {
+	var keys bson.A
+	var names, repeatedNames []string
+	seen := map[string]int{}
+	for _, h := range holds {
+		keys = append(keys, bson.A{h.Name, h.Owner, int64(h.Token)})
+		seen[h.Name]++
+		switch seen[h.Name] {
+		case 1:
+			names = append(names, h.Name)
+		case 2:
+			repeatedNames = append(repeatedNames, h.Name)
+		}
+	}
+	updates := []bson.M{renewStatement(names, hasAnyHold())}
+	if len(repeatedNames) > 0 {
+		// The first statement counts a lock even if it has renewed only some of its holders.
+		updates = append(updates, renewStatement(repeatedNames, hasAllHolds()))
+	}
+	cmd := command("update", locksCollection, bson.M{
+		"updates": updates, "writeConcern": patientMajority,
+		"let": literals(bson.M{"holds": keys, "ttl": millis(holds[0].TTL)}),
+	})
+	var reply struct{ N int }
+	err := s.run(ctx, admit, cmd, &reply)
+	return reply.N == len(names)+len(repeatedNames), err
+}
+
+// renewStatement applies renewUpdate to those of the named locks that pass the filter.
+func renewStatement(names []string, filter bson.RawValue) bson.M {
+	return bson.M{"q": bson.M{"_id": bson.M{"$in": names}, "$expr": filter}, "u": renewUpdate(), "multi": true}
+}
+
+var existingProjection = parsed(`{"now": "$$NOW", "holders": {"$map": {
 	"input": {"$filter": {"input": "$holders", "cond": {
 		"$and": [{"$in": ["$$this.owner", "$$owners"]}, {"$gt": ["$$this.expires", "$$NOW"]}]
 	}}},
-	"in": {"owner": "$$this.owner", "token": "$$this.token"}
+	"in": {"owner": "$$this.owner", "token": "$$this.token", "expires": "$$this.expires"}
 }}}`)
 
 // A lock is the part of a lock's document that a query has asked for.
@@ -279,8 +319,15 @@ type lock struct {
 	Now     time.Time // the server's time
 }
 
+// survivors are the holds that a read has found. The times are by the server's clock.
+type survivors struct {
+	holds       []*driver.Hold
+	firstExpiry time.Time
+	now         time.Time
+}
+
 // existing returns those of holds that the current primary has.
-func (s *store) existing(ctx context.Context, admit admitFunc, holds []*driver.Hold) ([]*driver.Hold, error) {
+func (s *store) existing(ctx context.Context, admit admitFunc, holds []*driver.Hold) (survivors, error) {
 	var names, owners []string
 	for _, h := range holds {
 		names = append(names, h.Name)
@@ -290,15 +337,25 @@ func (s *store) existing(ctx context.Context, admit admitFunc, holds []*driver.H
 		"filter": bson.M{"_id": bson.M{"$in": names}}, "readConcern": s.authoritative(),
 		"projection": existingProjection(), "let": literals(bson.M{"owners": owners}),
 	})
+	var found survivors
 	holders := map[string][]entry{}
 	for _, l := range locks {
 		holders[l.Name] = l.Holders
+		found.now = l.Now
 	}
-	return slices.DeleteFunc(slices.Clone(holds), func(h *driver.Hold) bool {
-		return !slices.ContainsFunc(holders[h.Name], func(e entry) bool {
+	for _, h := range holds {
+		i := slices.IndexFunc(holders[h.Name], func(e entry) bool {
 			return e.Owner == h.Owner && (h.Token == 0 || h.Token == uint64(e.Token))
 		})
-	}), err
+		if i < 0 {
+			continue
+		}
+		if expiry := holders[h.Name][i].Expires; found.holds == nil || expiry.Before(found.firstExpiry) {
+			found.firstExpiry = expiry
+		}
+		found.holds = append(found.holds, h)
+	}
+	return found, err
 }
 
 // isReleased tests whether the holder $$this is the one to release.

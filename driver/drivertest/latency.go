@@ -118,6 +118,42 @@ func singleAttemptSurvivesStaleConnection(t *test) {
 	}
 }
 
+// churnedBatch is the number of holds in releasesDoNotDelayRenewal, which lasts for half as many round trips.
+const churnedBatch = 60
+
+// releasesDoNotDelayRenewal releases two members of a batch during each round trip of its renewal. A driver that starts
+// over whenever a hold is missing confirms nothing until the releases end.
+func releasesDoNotDelayRenewal(t *test) {
+	near := t.client()
+	holds := make([]*driver.Hold, churnedBatch)
+	for i := range holds {
+		holds[i] = t.acquireDetached(near, strconv.Itoa(i), driver.ExclusiveLimit, t.requestTTL)
+	}
+	l := t.link()
+	distant := t.clientAt(l.url, t.requestTTL)
+	distant.Renew(t.ctx, holds) // opens the connections
+	l.setRoundTrip(distantRoundTrip)
+	defer l.setRoundTrip(0)
+
+	last := len(holds) - 1
+	t.mustRelease(near, holds[0])
+	results := make(chan []error, 1)
+	t.Go(func() { results <- distant.Renew(t.ctx, holds) })
+	for _, h := range holds[1:last] {
+		if len(results) == 0 {
+			t.sleep(distantRoundTrip / 2)
+		}
+		t.mustRelease(near, h)
+	}
+	if len(results) == 0 {
+		t.Errorf("Renew had not returned after %d round trips, during which others in its batch were released", last/2)
+	}
+	errs := <-results
+	t.wantLost("Renew of a released hold", errs[0])
+	t.check("Renew of the remaining hold", errs[last])
+	t.mustRelease(near, holds[last])
+}
+
 // impatientCallersDoNotDisturbOthers makes calls whose deadline is shorter than a round trip, beside ordinary ones.
 //
 // A call that has to connect must fit its whole handshake into one request timeout. Busy neighbors add their delay to

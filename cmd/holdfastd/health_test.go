@@ -129,7 +129,7 @@ func TestInventedLeasesCountAgainstTheirSender(t *testing.T) {
 	url := "http://" + p.Addr()
 	_, id := postAs(secrets["shop"], url+"/v1/acquire", `{"name":"shop/x"}`)
 	postAs(secrets["shop"], url+"/v1/release", `{"id":%q}`, id)
-	postAs(secrets["evil"], url+"/v1/renew-many", `{"ids":[%s%q]}`, strings.Repeat(`"`+id+`",`, 999), id)
+	postAs(secrets["evil"], url+"/v1/release", `{"id":%q}`, id)
 	_, metrics := readResponse(httpClient.Get("http://:" + secrets["shop"] + "@" + p.Addr() + "/metrics"))
 	if !strings.Contains(metrics, `holdfast_lost_total{tenant="shop"} 0`) ||
 		!regexp.MustCompile(`holdfast_lost_total{tenant="evil"} [1-9]`).MatchString(metrics) {

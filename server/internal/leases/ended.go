@@ -11,7 +11,7 @@ import (
 const maxEnded = 50_000
 
 // An endedSet remembers the grants that this daemon has recently released or found lost, so that it counts no loss for
-// a repeated request, or for a renewal that its own release has overtaken. The zero value is an empty set.
+// a repeated request. The zero value is an empty set.
 type endedSet struct {
 	mu           sync.Mutex
 	newer, older map[uint64]struct{}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // A pooledStore renews over as many connections as a private daemon has, and records the batches.
@@ -56,8 +58,8 @@ func (s *pooledStore) sortedBatches() string {
 	return strings.Join(slices.Sorted(slices.Values(s.batches)), ", ")
 }
 
-// holdSeparately takes locks over ten seconds, and keeps each for a minute with requests of its own, as the client
-// libraries do. It returns how many it has lost.
+// holdSeparately takes locks over ten seconds, and keeps each for a minute with requests of its own, as Node.js
+// and Java do. It returns how many it has lost.
 func (d *daemon) holdSeparately(locks int) int64 {
 	var lost atomic.Int64
 	var wg sync.WaitGroup
@@ -163,4 +165,104 @@ func TestBatchOutlivesTheCallerThatBeganIt(t *testing.T) {
 			wg.Wait()
 		})
 	}
+}
+
+// A batchLimitedStore renews at most size holds in one call.
+type batchLimitedStore struct {
+	driver.Store
+	size int
+}
+
+func (s batchLimitedStore) Info() driver.Info {
+	info := s.Store.Info()
+	info.MaxRenewBatch = s.size
+	return info
+}
+
+// acquireBatch takes the named locks, and returns the body of a request that renews them all.
+func (d *daemon) acquireBatch(names ...string) string {
+	var request wire.RenewManyRequest
+	for _, name := range names {
+		request.IDs = append(request.IDs, d.post(200, "/v1/acquire", `{"name":%q}`, name).ID)
+	}
+	body, err := json.Marshal(request)
+	must(d.t, err)
+	return string(body)
+}
+
+// startBatch is like startRenewal for a request to /v1/renew-many.
+func (d *daemon) startBatch(wg *sync.WaitGroup, body string, wantStatuses ...int) {
+	wg.Go(func() {
+		var statuses []int
+		for _, renewal := range d.postAny("/v1/renew-many", "%s", body).Locks {
+			statuses = append(statuses, renewal.Status)
+		}
+		if !slices.Equal(statuses, wantStatuses) {
+			d.t.Errorf("statuses %v, want %v", statuses, wantStatuses)
+		}
+	})
+	synctest.Wait()
+}
+
+func TestSmallBatchesSurviveSlowStore(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		d := newDaemon(t, pooled(1500*time.Millisecond), nil)
+		var bodies []string
+		for client := range 100 {
+			bodies = append(bodies, d.acquireBatch(fmt.Sprint(client, "/a"), fmt.Sprint(client, "/b")))
+		}
+		time.Sleep(driver.DefaultTTL / 3)
+		var wg sync.WaitGroup
+		for _, body := range bodies {
+			d.startBatch(&wg, body, 200, 200)
+		}
+		wg.Wait()
+	})
+}
+
+func TestSmallBatchesShareCallsUpToTheStoresLimit(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		store := pooled(100 * time.Millisecond)
+		d := newDaemon(t, batchLimitedStore{store, 5}, nil)
+		released := d.post(200, "/v1/acquire", `{"name":"e"}`).ID
+		d.post(204, "/v1/release", `{"id":%q}`, released)
+		held := d.post(200, "/v1/acquire", `{"name":"f"}`).ID
+		hedged := d.acquireBatch("c", "d")
+
+		var wg sync.WaitGroup
+		d.startBatch(&wg, d.acquireBatch("a", "b"), 200, 200)
+		d.startBatch(&wg, hedged, 200, 200)
+		d.startBatch(&wg, fmt.Sprintf(`{"ids":[%q,%q]}`, released, held), 410, 200)
+		d.startBatch(&wg, hedged, 200, 200)
+		d.startBatch(&wg, d.acquireBatch("g", "h"), 200, 200)
+		d.startBatch(&wg, d.acquireBatch("i"), 200)
+		wg.Wait()
+		equal(t, "batches", store.sortedBatches(), "a b, c d e f i, g h")
+	})
+}
+
+func TestUnansweredSmallBatchDelaysAnotherOnlyBriefly(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		d := newDaemon(t, &laggingStore{Store: newStore(), delay: func(_ int32, h *driver.Hold) time.Duration {
+			if h.Name == "blocked" {
+				return forever
+			}
+			return 0
+		}}, nil)
+		d.start("/v1/renew-many", d.acquireBatch("blocked", "a"))
+		r := d.post(200, "/v1/renew-many", "%s", d.acquireBatch("b", "c"))
+		equal(t, "status", r.Locks[0].Status, 200)
+		equal(t, "waited", r.Waited, 1000)
+	})
+}
+
+func TestBatchSaysWhenToRenewEachLease(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		d := newDaemon(t, graceStore{resultsStore: newStore()}, nil)
+		short := d.post(200, "/v1/acquire", `{"name":"short","ttl_ms":3000}`)
+		long := d.post(200, "/v1/acquire", `{"name":"long","ttl_ms":300000}`)
+		r := d.post(200, "/v1/renew-many", `{"ids":[%q,%q]}`, short.ID, long.ID)
+		equal(t, "interval within the grace period", r.Locks[0].RenewIn, short.RenewIn)
+		equal(t, "interval above the grace period", r.Locks[1].RenewIn, 3000)
+	})
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // A batcher combines the renewals that arrive while an earlier call to the store is in flight, like a database's group
-// commit. The client libraries renew each lease separately, so without it, the slower the store became, the more
-// connections they would need. It is safe for concurrent use.
+// commit. Most requests renew only a few leases, so without it, the slower the store became, the more connections they
+// would need. It is safe for concurrent use.
 type batcher struct {
 	callStore func(ctx context.Context, holds []*driver.Hold, timeout time.Duration) answer
 
@@ -43,17 +43,20 @@ type sharedBatch struct {
 	answer answer // valid once done is closed
 }
 
-// renew renews h in a batch of at most size holds, which is sent after this call begins. It blocks until the store has
-// answered or ctx is done.
-func (b *batcher) renew(ctx context.Context, h *driver.Hold, size int) answer {
+// renew renews holds, which share a TTL, in one batch of at most the given size. The batch is sent after this call
+// begins. It blocks until the store has answered or ctx is done.
+func (b *batcher) renew(ctx context.Context, holds []*driver.Hold, size int) answer {
 	// A driver gives up on a slow shard soon after a fast one has responded; see renewal.InGroups. If the caller retried
-	// that failure, the hold would join the fast shard's renewals again. Here it joins only those that fared alike.
-	for key := (batchKey{tenant: tenancy.Of(ctx), ttl: h.TTL}); ; key.retries++ {
-		batch, index := b.join(ctx, key, h, size)
+	// that failure, the holds would join the fast shard's renewals again. Here they join only those that fared alike.
+	for key := (batchKey{tenant: tenancy.Of(ctx), ttl: holds[0].TTL}); ; key.retries++ {
+		batch := b.join(ctx, key, holds, size)
 		if err := b.wait(ctx, batch); err != nil {
-			return answer{errs: []error{err}}
+			return answer{errs: slices.Repeat([]error{err}, len(holds))}
 		}
-		own := answer{sent: batch.answer.sent, errs: []error{batch.answer.errs[index]}}
+		own := answer{sent: batch.answer.sent}
+		for _, h := range holds {
+			own.errs = append(own.errs, batch.answer.errs[batch.indexes[h.ID()]])
+		}
 		leftBehind := !own.conclusive() && batch.answer.conclusive()
 		if !leftBehind || ctx.Err() != nil {
 			return own
@@ -61,22 +64,22 @@ func (b *batcher) renew(ctx context.Context, h *driver.Hold, size int) answer {
 	}
 }
 
-// join adds h to a pending batch, and returns that with the hold's index in it.
-func (b *batcher) join(ctx context.Context, key batchKey, h *driver.Hold, size int) (*sharedBatch, int) {
+// join adds holds to a pending batch, and returns that.
+func (b *batcher) join(ctx context.Context, key batchKey, holds []*driver.Hold, size int) *sharedBatch {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	batches, dispatching := b.pending[key]
 	if !dispatching {
 		go b.dispatch(key)
 	}
-	i := slices.IndexFunc(batches, func(batch *sharedBatch) bool { return batch.accepts(h, size) })
+	i := slices.IndexFunc(batches, func(batch *sharedBatch) bool { return batch.accepts(holds, size) })
 	if i < 0 {
 		i = len(batches)
 		batches = append(batches, newSharedBatch(ctx))
 		b.pending[key] = batches
 	}
-	index := batches[i].add(h)
-	return batches[i], index
+	batches[i].add(holds)
+	return batches[i]
 }
 
 // newSharedBatch returns an empty batch, whose call has the values of ctx but does not end with it.
@@ -86,27 +89,35 @@ func newSharedBatch(ctx context.Context) *sharedBatch {
 	return batch
 }
 
-// accepts reports whether h may join the batch.
-func (s *sharedBatch) accepts(h *driver.Hold, size int) bool {
+// accepts reports whether holds may join the batch.
+func (s *sharedBatch) accepts(holds []*driver.Hold, size int) bool {
 	if s.isAbandoned() {
 		return false
 	}
-	index, found := s.indexes[h.ID()]
-	if !found {
-		return len(s.holds) < size
+	total := len(s.holds)
+	for _, h := range holds {
+		index, found := s.indexes[h.ID()]
+		if !found {
+			total++
+			continue
+		}
+		// A batch must not name an owner's lock twice. A hedge can share the verdict, but a stale or edited ID cannot.
+		if s.holds[index].Request != h.Request || s.holds[index].Token != h.Token {
+			return false
+		}
 	}
-	// A batch must not name an owner's lock twice. A hedge can share the verdict, but a stale or edited lease ID cannot.
-	return s.holds[index].Request == h.Request && s.holds[index].Token == h.Token
+	return total <= size
 }
 
-// add registers a caller that wants h renewed, and returns the hold's index.
-func (s *sharedBatch) add(h *driver.Hold) int {
+// add registers a caller that wants holds renewed.
+func (s *sharedBatch) add(holds []*driver.Hold) {
 	s.callers++
-	if _, found := s.indexes[h.ID()]; !found {
-		s.indexes[h.ID()] = len(s.holds)
-		s.holds = append(s.holds, new(*h)) // the batch may outlive this caller, which then modifies h
+	for _, h := range holds {
+		if _, found := s.indexes[h.ID()]; !found {
+			s.indexes[h.ID()] = len(s.holds)
+			s.holds = append(s.holds, new(*h)) // the batch may outlive this caller, which then modifies h
+		}
 	}
-	return s.indexes[h.ID()]
 }
 
 func (s *sharedBatch) isAbandoned() bool { return s.callers == 0 }

@@ -11,6 +11,7 @@ from test_async import in_event_loop
 from test_overload import FINISH, Daemon, work
 
 import holdfast
+from holdfast._hold import _renew
 from holdfast._io import ASYNCIO, now
 
 
@@ -30,8 +31,8 @@ class FailingFinish(Daemon):
 
     async def _skip(self, seconds):
         self.elapsed += max(seconds, 0)
-        for hold in self.client._session.holds.copy():
-            await hold._renew()  # its timer's thread would not keep up
+        session = self.client._session
+        await _renew(session, list(session.active))  # its timer's thread would not keep up
         await asyncio.sleep(0)
 
     async def _intercept(self, path, fields):

@@ -15,7 +15,6 @@ AnyLogger = Logger | LoggerAdapter[Any]
 Job = Callable[[], Coroutine[Any, Any, None]]  # uses BLOCKING
 
 MAX_SLEEP = 1.0  # seconds; timers stop during system suspend, so the clock is read at least this often
-MAX_THREADS = 256  # for one Workers, including those that have been overtaken
 
 
 class Timers:
@@ -113,14 +112,10 @@ class Workers:
     def busy(self) -> bool:
         return self._threads > 0
 
-    def submit(self, job: Job, *, overtake: bool = False) -> None:
-        """Queue a job. With overtake, it goes first and adds a thread in place of one that is known to be stuck."""
+    def submit(self, job: Job) -> None:
         with self._mutex:
-            if overtake:
-                self._jobs.appendleft(job)
-            else:
-                self._jobs.append(job)
-            if self._threads >= (MAX_THREADS if overtake else self._limit):
+            self._jobs.append(job)
+            if self._threads >= self._limit:
                 return
             self._threads += 1
         started = start_thread(self._work)

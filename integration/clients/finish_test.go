@@ -77,6 +77,20 @@ func finishOutlastsFailures(s *scenario) {
 	}
 }
 
+// The work outlasts the close, and ends while the shared daemon is away.
+func finishOutlastsRestartAfterClose(s *scenario) {
+	only := startDaemon(s.T, sharedStoreURL())
+	d := s.connect(only.url())
+	s.begin(d, fields{"ttl_ms": defaultTTL.Milliseconds()})
+	d.as("closer").call(success, "close")
+	only.Kill()
+	d.send("return", paidResult)
+	<-time.After(5 * time.Second)
+	must(s.T, only.Start())
+	d.expect(success)
+	s.equal("replay", s.replay(), "paid")
+}
+
 // The retries go on only while the lease is held.
 func finishGivesUpAfterLoss(s *scenario) {
 	d := s.connect(s.proxy(onEvery("/v1/once/finish", overloaded)))

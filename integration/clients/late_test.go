@@ -6,7 +6,6 @@ package clients_test
 // run, because any run keeps the daemon for all the others.
 
 import (
-	"fmt"
 	"maps"
 	"syscall"
 	"time"
@@ -100,7 +99,7 @@ func supersededOnceEndsAfterClose(s *scenario) {
 	s.equal("replay", s.replay(), "second")
 }
 
-// The daemon must outlast the retries of a report, whether the call makes them or leaves them to the background.
+// The call retries its finish although the client is closed, and the daemon must outlast that.
 func onceEndsDuringOutageAfterClose(s *scenario) {
 	relay := storetest.NewRelay(s.T, servers.redis.Addr())
 	app := s.startPrivateApp("redis://" + relay.Addr() + "?grace=0")
@@ -110,9 +109,7 @@ func onceEndsDuringOutageAfterClose(s *scenario) {
 	app.send("return", fields{"result": "paid"})
 	<-time.After(3 * time.Second) // if no attempt has failed by then, the test is merely weaker
 	resume()
-	if r := app.receive(); r.Error != success && r.Error != "not_recorded" {
-		s.Errorf("reply = %+v, want success or not_recorded", r)
-	}
+	app.expect(success)
 	app.awaitExit(pid)
 	s.equal("replay", s.replay(), "paid")
 }
@@ -140,12 +137,12 @@ func releasedJobEndsAfterClose(s *scenario) {
 // Runs that have ended in any way, before the close or because of it, leave it to end the daemon as usual.
 func runsEndDuringClose(s *scenario) {
 	app := s.startPrivateApp(sharedStoreURL())
-	for i, ending := range []string{"return", "return_unencodable", "throw"} {
-		s.begin(app.driver, fields{"key": fmt.Sprint(s.id, i)})
-		app.send(ending)
-		app.receive()
+	outcomes := map[string]string{"return": success, "return_unencodable": "conflict", "throw": "thrown"}
+	for ending, outcome := range outcomes {
+		s.begin(app.driver, fields{"key": s.id + ending})
+		app.call(outcome, ending)
 	}
-	app.call(success, "once", fields{"key": s.id + "0"}) // a replay
+	app.call(success, "once", fields{"key": s.id + "return"}) // a replay
 
 	job := s.other("/job")
 	s.begin(app.driver)

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mongotest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
@@ -32,7 +33,7 @@ import (
 // The holders use the default TTL and, outside Go, a private daemon.
 type renewalCase struct {
 	name    string
-	stores  []string // "postgres" or "mysql", both with TLS, or "redis-cluster"
+	stores  []string // keys of renewalStores
 	holders []string // the name of a language, "go", or "go-daemon" for Go with a shared daemon
 	locks   int      // for each holder
 
@@ -80,23 +81,57 @@ func TestThousandsOfLocksSurviveDistantStore(t *testing.T) {
 	runRenewalCases(t, c)
 }
 
-// runRenewalCases runs the cases side by side. No fault begins before all holders have their locks, so that no renewal
-// has to compete for CPU time with the start of a process.
+// runRenewalCases runs the cases side by side.
 func runRenewalCases(t *testing.T, cases ...renewalCase) {
 	stores := map[string]*renewalStore{}
 	var holders []*renewalHolder
+	var faults []renewalFault
 	for _, c := range cases {
 		for _, store := range c.stores {
 			if stores[store] == nil {
 				stores[store] = renewalStores[store](t)
 			}
 			for _, kind := range c.holders {
-				h := &renewalHolder{renewalCase: c, id: c.name + "/" + store + "/" + kind, store: stores[store]}
-				h.start(t, kind)
+				url, relay := stores[store].newLink()
+				if kind == "go" && c.goPoolSize > 0 {
+					url += fmt.Sprint("&max_conns=", c.goPoolSize)
+				}
+				h := startHolder(t, c.name+"/"+store, kind, url, c.locks)
 				holders = append(holders, h)
+				faults = append(faults, slowLink(relay, c.roundTrip))
+				if c.lockRow {
+					faults = append(faults, lockedRows(stores[store], h, 1))
+				}
 			}
 		}
 	}
+	holdDuring(t, holders, faults...)
+}
+
+// A renewalFault begins a fault, and returns the function that ends it.
+type renewalFault func() (end func())
+
+func slowLink(relay *testserver.Relay, roundTrip time.Duration) renewalFault {
+	return func() func() {
+		relay.SetLatency(roundTrip / 2)
+		return func() { relay.SetLatency(0) }
+	}
+}
+
+// lockedRows has a transaction lock the rows of a holder's first n locks.
+func lockedRows(store *renewalStore, h *renewalHolder, n int) renewalFault {
+	return func() func() {
+		for i := range n {
+			store.lockRow(h.lockName(i))
+			h.mustLose[i] = true
+		}
+		return store.unlockRows
+	}
+}
+
+// holdDuring has the holders keep their locks during faults that last a minute. No fault begins before all holders have
+// their locks, so that no renewal has to compete for CPU time with the start of a process.
+func holdDuring(t *testing.T, holders []*renewalHolder, faults ...renewalFault) {
 	inParallel := func(step func(*renewalHolder, *testing.T)) {
 		var wg sync.WaitGroup
 		for _, h := range holders {
@@ -109,25 +144,22 @@ func runRenewalCases(t *testing.T, cases ...renewalCase) {
 	if t.Failed() {
 		return
 	}
-	for _, h := range holders {
-		h.relay.SetLatency(h.roundTrip / 2)
-		if h.lockRow {
-			h.store.lockRow(h.lockName(0))
-		}
+	var ends []func()
+	for _, begin := range faults {
+		ends = append(ends, begin())
 	}
 	testserver.Sleep(time.Minute)
-	for _, h := range holders {
-		h.relay.SetLatency(0)
+	for _, end := range ends {
+		end()
 	}
 	inParallel((*renewalHolder).checkAll)
 }
 
-// A renewalHolder is one client in a renewalCase.
+// A renewalHolder is a client that holds many locks.
 type renewalHolder struct {
-	renewalCase
-	id    string
-	store *renewalStore
-	relay *testserver.Relay
+	id       string
+	locks    int
+	mustLose map[int]bool // the locks that a fault makes impossible to renew; all others must be kept
 
 	acquire func(name string) error
 	pop     func() error // releases the latest lease, and returns an error if that was no longer valid
@@ -135,14 +167,11 @@ type renewalHolder struct {
 
 func (h *renewalHolder) lockName(i int) string { return fmt.Sprint(h.id, "/", i) }
 
-func (h *renewalHolder) start(t *testing.T, kind string) {
-	var url string
-	url, h.relay = h.store.newLink()
+// startHolder starts a client of a store or a daemon. The kind is as in renewalCase.holders.
+func startHolder(t *testing.T, prefix, kind, url string, locks int) *renewalHolder {
+	h := &renewalHolder{id: prefix + "/" + kind, locks: locks, mustLose: map[int]bool{}}
 	switch kind {
 	case "go":
-		if h.goPoolSize > 0 {
-			url += fmt.Sprint("&max_conns=", h.goPoolSize)
-		}
 		h.startInGo(t, url)
 	case "go-daemon":
 		h.startInGo(t, "holdfast://"+startDaemon(t, url).Addr())
@@ -150,6 +179,7 @@ func (h *renewalHolder) start(t *testing.T, kind string) {
 		i := slices.IndexFunc(languages, func(l *language) bool { return l.name == kind })
 		h.startInLanguage(t, languages[i], url)
 	}
+	return h
 }
 
 func (h *renewalHolder) startInGo(t *testing.T, url string) {
@@ -186,7 +216,7 @@ func (h *renewalHolder) startInLanguage(t *testing.T, lang *language, url string
 }
 
 func (h *renewalHolder) acquireAll(t *testing.T) {
-	pace := time.NewTicker(10 * time.Second / time.Duration(h.locks))
+	pace := time.NewTicker(min(10*time.Second/time.Duration(h.locks), time.Second)) // a few locks must share a batch
 	defer pace.Stop()
 	for i := range h.locks {
 		if err := h.acquire(h.lockName(i)); err != nil {
@@ -201,27 +231,32 @@ func (h *renewalHolder) checkAll(t *testing.T) {
 	var losses []error
 	for i := h.locks - 1; i >= 0; i-- {
 		err := h.pop()
-		mustBeLost := h.lockRow && i == 0
 		switch {
-		case mustBeLost && err == nil:
-			t.Errorf("%s: the lock whose row is locked was not lost", h.id)
-		case !mustBeLost && err != nil:
+		case h.mustLose[i] && err == nil:
+			t.Errorf("%s: not lost, although it could not be renewed", h.lockName(i))
+		case !h.mustLose[i] && err != nil:
 			losses = append(losses, err)
 		}
 	}
 	if len(losses) > 0 {
-		t.Errorf("%s: lost %d of %d locks, such as: %v", h.id, len(losses), h.locks, losses[0])
+		t.Errorf("%s: lost %d of %d healthy locks, such as: %v", h.id, len(losses), h.locks-len(h.mustLose), losses[0])
 	}
 }
 
 // A renewalStore is a server that several cases share.
 type renewalStore struct {
 	newLink func() (url string, _ *testserver.Relay)
-	lockRow func(name string) // until the end of the test
+
+	// On SQL, these use one transaction, which the first call of unlockRows ends.
+	lockRow    func(name string)
+	unlockRows func()
+
+	distantShard *redistest.Server // of a cluster, the one behind the relay
 }
 
 var renewalStores = map[string]func(*testing.T) *renewalStore{
-	"postgres": startRenewalPostgres, "mysql": startRenewalMySQL, "redis-cluster": startRenewalCluster,
+	"postgres": startRenewalPostgres, "mysql": startRenewalMySQL, "mongodb": startRenewalMongoDB,
+	"redis": startRenewalRedis, "redis-cluster": startRenewalCluster,
 }
 
 // separateLinks returns a newLink function that gives each holder a relay of its own.
@@ -254,6 +289,7 @@ func startRenewalPostgres(t *testing.T) *renewalStore {
 			_, err := tx.Exec(t.Context(), "DELETE FROM holdfast_locks WHERE name = $1", name)
 			must(t, err)
 		},
+		unlockRows: func() { tx.Rollback(t.Context()) },
 	}
 }
 
@@ -275,7 +311,22 @@ func startRenewalMySQL(t *testing.T) *renewalStore {
 			_, err := tx.ExecContext(t.Context(), "DELETE FROM holdfast_queue WHERE name = ?", name)
 			must(t, err)
 		},
+		unlockRows: func() { tx.Rollback() },
 	}
+}
+
+func startRenewalMongoDB(t *testing.T) *renewalStore {
+	server, err := mongotest.Start()
+	must(t, err)
+	t.Cleanup(server.Close)
+	return &renewalStore{newLink: separateLinks(t, server.URL(), server.Addr())}
+}
+
+func startRenewalRedis(t *testing.T) *renewalStore {
+	server, err := redistest.Start()
+	must(t, err)
+	t.Cleanup(server.Close)
+	return &renewalStore{newLink: separateLinks(t, server.URL(), server.Addr())}
 }
 
 // startRenewalCluster starts a Redis Cluster whose last shard tells all clients to reach it through one relay.
@@ -295,5 +346,8 @@ func startRenewalCluster(t *testing.T) *renewalStore {
 		})
 	}
 	url := "redis+cluster://" + cluster.Primaries[0].Addr()
-	return &renewalStore{newLink: func() (string, *testserver.Relay) { return url, relay }}
+	return &renewalStore{
+		newLink:      func() (string, *testserver.Relay) { return url, relay },
+		distantShard: cluster.Primaries[2],
+	}
 }

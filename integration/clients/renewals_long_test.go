@@ -22,6 +22,8 @@ func TestHealthyLocksSurvive(t *testing.T) {
 		{name: "SlowShard", stores: []string{"redis-cluster"}, locks: 300, roundTrip: 3 * time.Second},
 		{name: "DistantRedis", stores: []string{"redis"}, locks: 600, roundTrip: 500 * time.Millisecond},
 		{name: "DistantMongoDB", stores: []string{"mongodb"}, locks: 100, roundTrip: 3 * time.Second},
+		// A handshake takes too long here, so the holders depend on the connections that they already have.
+		{name: "DistantPostgres", stores: []string{"postgres"}, locks: 100, roundTrip: 3 * time.Second},
 	} {
 		c.holders = allHolders
 		t.Run(c.name, func(t *testing.T) { runRenewalCases(t, c) })

@@ -10,16 +10,18 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.OptionalDouble;
+import java.util.OptionalInt;
+import java.util.OptionalLong;
 import java.util.Set;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.context.expression.BeanFactoryResolver;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ParameterNameDiscoverer;
-import org.springframework.core.convert.ConversionException;
-import org.springframework.core.convert.ConversionService;
 import org.springframework.core.convert.TypeDescriptor;
-import org.springframework.core.convert.support.DefaultConversionService;
 import org.springframework.expression.AccessException;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.EvaluationException;
@@ -37,13 +39,14 @@ import org.springframework.util.ClassUtils;
 /**
  * A SpEL expression over a method's arguments that yields a name, a key or a payload.
  *
- * <p>It rejects the values that would silently become {@linkplain KeyParts wrong text}. It checks
- * them at the step that turns them into text, which is a "+", a method call or the end. An
- * expression may therefore test or replace a null, but cannot hide one by hashing the text.
+ * <p>It rejects the values that would silently become wrong text: an absent value, with which
+ * unrelated calls would share a key, and an object's identity, with which related calls would not.
+ * It checks them at the step that turns them into text, which is a "+", a method call or the end.
+ * An expression may therefore test or replace a null, but cannot hide one by hashing the text.
  */
 final class KeyExpression {
   enum Purpose {
-    /** It may have an empty part, since calls that share a lock only wait for each other. */
+    /** It may have an empty part or a null field, since calls that share a lock only wait. */
     NAME,
     /** It may not, since a client that sends an empty header would get another's result. */
     KEY,
@@ -52,11 +55,21 @@ final class KeyExpression {
   }
 
   private static final ParameterNameDiscoverer PARAMETERS = new DefaultParameterNameDiscoverer();
-  private static final ConversionService CONVERTER = DefaultConversionService.getSharedInstance();
 
   /** The methods of strings that do the work of "+". */
   private static final Set<String> JOINING_METHODS =
       Set.of("append", "concat", "format", "formatted", "join");
+
+  private static final List<Object> EMPTY_OPTIONALS =
+      List.of(Optional.empty(), OptionalInt.empty(), OptionalLong.empty(), OptionalDouble.empty());
+
+  /** How Java prints an absent value. */
+  private static final String ABSENT = "(null|Optional\\w*\\.empty)";
+
+  private static final Pattern ABSENT_WORD = Pattern.compile("(?<![a-z])" + ABSENT + "(?![a-z])");
+
+  /** Matches the text of maps, records, and the data classes of Lombok and Kotlin. */
+  private static final Pattern ABSENT_FIELD = Pattern.compile("=" + ABSENT + "[,)}\\]]");
 
   private static final String SUPPLY_VALUE =
       "require a value from the caller, or write a default with ?: or orElse";
@@ -105,8 +118,8 @@ final class KeyExpression {
 
   private String toText(Object value) {
     String text = String.valueOf(value);
-    requireMeaningful(value, text, "the value");
-    requireNotEmpty(value, expression.getAST(), "the value");
+    requirePresent(value, expression.getAST(), "the value");
+    requireNoIdentity(value, text, "the value");
     return text;
   }
 
@@ -146,8 +159,9 @@ final class KeyExpression {
     public TypedValue getValueInternal(ExpressionState state) {
       TypedValue result = operand.getValueInternal(state);
       Object value = result.getValue();
-      requireMeaningful(value, operandText(value), source);
-      requireNotEmpty(value, operand, source);
+      requirePresent(value, operand, source);
+      // Unlike String.valueOf, a "+" prints the elements of an array.
+      requireNoIdentity(value, Arrays.deepToString(new Object[] {value}), source);
       return result;
     }
 
@@ -179,57 +193,83 @@ final class KeyExpression {
 
   private void checkCall(Object target, String name, List<Object> inputs, Object result) {
     String description = "the input of " + name + "()";
-    // A method may well handle a null, so in general only its result shows that it did not.
-    if (result instanceof CharSequence text) {
-      requireMeaningful(inputs, text.toString(), description);
-    }
-
-    // These are known not to handle one, and their result need not show it.
-    boolean joins =
-        (target == String.class || target instanceof CharSequence)
-            && JOINING_METHODS.contains(name);
+    boolean isOfString = target == String.class || target instanceof CharSequence;
+    boolean joins = isOfString && JOINING_METHODS.contains(name);
     boolean hashes = name.equals("hashCode") || (target == Objects.class && name.equals("hash"));
-    if ((joins || hashes) && purpose != Purpose.PAYLOAD) {
-      for (Object input : inputs) {
-        refuse(description, KeyParts.findAbsent(input, operandText(input)), SUPPLY_VALUE);
-        requireNotEmpty(input, expression.getAST(), description);
+    // Any other method may well handle a null, so only its result can show that it did not.
+    boolean printedNull = saysNull(result) && flatten(inputs).noneMatch(KeyExpression::saysNull);
+    if (joins || hashes || printedNull) {
+      requirePresent(inputs, expression.getAST(), description);
+    }
+    if (result instanceof CharSequence text) {
+      requireNoIdentity(inputs, text.toString(), description);
+    }
+  }
+
+  private static boolean saysNull(Object value) {
+    return value instanceof CharSequence text && ABSENT_WORD.matcher(text).find();
+  }
+
+  /** Throws if the value, which the node has produced, lacks a part that the purpose requires. */
+  private void requirePresent(Object value, SpelNode node, String description) {
+    if (purpose == Purpose.PAYLOAD && value != null) {
+      return;
+    }
+    for (Object part : flatten(value).toList()) {
+      String subject = description + (part == value ? " is " : " contains ");
+      if (part == null) {
+        throw invalid(subject + "null", SUPPLY_VALUE, null);
+      }
+      if (EMPTY_OPTIONALS.contains(part)) {
+        throw invalid(subject + "an empty Optional", SUPPLY_VALUE, null);
+      }
+      if (purpose != Purpose.KEY) {
+        continue;
+      }
+      boolean isEmpty = "".equals(part) || (part instanceof Collection<?> list && list.isEmpty());
+      // The node may ask for an empty part, as in "#suffix ?: ''".
+      if (isEmpty && !node.toStringAST().contains("''")) {
+        throw invalid(subject + "an empty value", SUPPLY_VALUE, null);
+      }
+      if (hasAbsentField(part)) {
+        String remedy = "build the key from the fields that always have a value";
+        throw invalid(subject + "an object with an absent field", remedy, null);
       }
     }
   }
 
-  /** Returns the text that "+" makes of a value. */
-  private static String operandText(Object value) {
-    if (value != null && CONVERTER.canConvert(value.getClass(), String.class)) {
-      try {
-        return String.valueOf(CONVERTER.convert(value, String.class));
-      } catch (ConversionException e) {
-        // It is a collection of objects that have no converter.
+  private static boolean hasAbsentField(Object part) {
+    if (part instanceof CharSequence || part instanceof Collection || part instanceof Optional) {
+      return false; // a string may contain anything, and elements are checked one by one
+    }
+    return ABSENT_FIELD.matcher(part.toString()).find();
+  }
+
+  /** Throws if a part of the value appears in the text as a class name and a hash code. */
+  private void requireNoIdentity(Object value, String text, String description) {
+    if (!text.contains("@")) {
+      return;
+    }
+    for (Object part : flatten(value).filter(Objects::nonNull).toList()) {
+      // An entity's hashCode may load its associations, so look for the class first.
+      String start = part.getClass().getName() + "@";
+      if (text.contains(start) && text.contains(start + Integer.toHexString(part.hashCode()))) {
+        throw invalid(description + " has no toString", "use one of its properties", null);
       }
     }
-    return String.valueOf(value);
   }
 
-  private void requireMeaningful(Object value, String text, String description) {
-    refuse(description, KeyParts.findIdentity(value, text), "use one of its properties");
-    if (purpose != Purpose.PAYLOAD || value == null) {
-      refuse(description, KeyParts.findAbsent(value, text), SUPPLY_VALUE);
+  /** Returns the value, and everything in it if it is a collection, an array or an Optional. */
+  private static Stream<Object> flatten(Object value) {
+    Stream<?> elements = Stream.empty();
+    if (value instanceof Collection<?> collection) {
+      elements = collection.stream();
+    } else if (value instanceof Object[] array) {
+      elements = Arrays.stream(array);
+    } else if (value instanceof Optional<?> optional) {
+      elements = optional.stream();
     }
-  }
-
-  /** Refuses an empty part of a key, unless the node asks for one, as in {@code #suffix ?: ''}. */
-  private void requireNotEmpty(Object value, SpelNode node, String description) {
-    Object content = value instanceof Optional<?> optional ? optional.orElse(null) : value;
-    boolean isEmpty =
-        "".equals(content) || (content instanceof Collection<?> list && list.isEmpty());
-    if (purpose == Purpose.KEY && isEmpty && !node.toStringAST().contains("''")) {
-      throw invalid(description + " is empty", SUPPLY_VALUE, null);
-    }
-  }
-
-  private void refuse(String description, Optional<String> problem, String remedy) {
-    if (problem.isPresent()) {
-      throw invalid(description + " " + problem.get(), remedy, null);
-    }
+    return Stream.concat(Stream.of(value), elements.flatMap(KeyExpression::flatten));
   }
 
   private IllegalArgumentException invalid(String problem, String remedy, Throwable cause) {

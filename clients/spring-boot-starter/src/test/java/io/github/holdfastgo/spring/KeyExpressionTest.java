@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.function.Consumer;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -77,7 +78,6 @@ class KeyExpressionTest {
         "'o/' + #p0.map['id']",
         "'o/' + #p0.list",
         "'o/' + #p0.array",
-        "'o/' + #p0.order",
         "'o/%s'.formatted(#p0.missing)",
         "'o/%S'.formatted(#p0.empty)",
         "'%s/%s'.formatted(#p0.word, #p0.missing)",
@@ -130,13 +130,28 @@ class KeyExpressionTest {
 
   @ParameterizedTest
   @ValueSource(
-      strings = {"'o/' + #p0.blank", "'o/%s'.formatted(#p0.blank)", "'o/'.concat(#p0.blank)"})
+      strings = {
+        "'o/' + #p0.blank",
+        "'o/%s'.formatted(#p0.blank)",
+        "'o/'.concat(#p0.blank)",
+        "T(String).join('/', {'o', #p0.blank})"
+      })
   void refusesEmptyTextOnlyInAKey(String expression) {
     withService(
         expression,
         service -> {
           assertRefused(() -> service.key(new Input()));
           assertThat(service.name(new Input())).isEqualTo("o/");
+        });
+  }
+
+  @Test
+  void refusesANullFieldOnlyInAKey() {
+    withService(
+        "'o/' + #p0.order",
+        service -> {
+          assertRefused(() -> service.key(new Input()));
+          assertThat(service.name(new Input())).isEqualTo("o/Order[status=annulled, id=null]");
         });
   }
 

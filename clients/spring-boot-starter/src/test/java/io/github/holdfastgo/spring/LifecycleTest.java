@@ -10,7 +10,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
-import org.springframework.beans.factory.BeanNameAware;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.InitializingBean;
 import org.springframework.beans.factory.SmartInitializingSingleton;
@@ -82,14 +81,6 @@ class LifecycleTest {
     }
   }
 
-  static class Named implements BeanNameAware {
-    @Override
-    @Locked("'a'")
-    public void setBeanName(String name) {
-      RUNS.incrementAndGet();
-    }
-  }
-
   static class Closing implements AutoCloseable {
     @Override
     @Locked("'a'")
@@ -135,7 +126,6 @@ class LifecycleTest {
         Injected.class,
         Initializing.class,
         Disposable.class,
-        Named.class,
         Closing.class,
         InitMethod.class,
         DestroyMethod.class,

@@ -11,6 +11,7 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.math.BigDecimal;
 import java.time.Instant;
+import java.time.OffsetDateTime;
 import java.util.Date;
 import java.util.List;
 import java.util.Map;
@@ -46,6 +47,18 @@ class Orders {
   record Envelope<T>(T data) {}
 
   record Receipt(Date paidAt, Instant sentAt, BigDecimal amount, Optional<String> note) {}
+
+  record Reply(@JsonView(Summary.class) Object data) {}
+
+  record Booking(OffsetDateTime startsAt) {}
+
+  record Quote(int cents, @JsonIgnore int margin) {}
+
+  record Line(int price, int quantity) {
+    public int getTotal() {
+      return price * quantity;
+    }
+  }
 
   sealed interface Outcome {}
 
@@ -133,6 +146,37 @@ class Orders {
   @JsonView(Summary.class)
   User view(String key) {
     return write(key, ANN);
+  }
+
+  @Once
+  @PostMapping("/viewOfObject")
+  @JsonView(Summary.class)
+  Reply viewOfObject(String key) {
+    return write(key, new Reply(ANN));
+  }
+
+  @Once
+  @PostMapping("/offset")
+  Booking offset(String key) {
+    return write(key, new Booking(OffsetDateTime.parse("2026-03-01T08:00:00+09:00")));
+  }
+
+  @Once
+  @PostMapping("/untypedDecimal")
+  Map<String, Object> untypedDecimal(String key) {
+    return write(key, Map.of("amount", new BigDecimal("1.000000000000000010")));
+  }
+
+  @Once
+  @PostMapping("/ignoredPrimitive")
+  Quote ignoredPrimitive(String key) {
+    return write(key, new Quote(5, 2));
+  }
+
+  @Once
+  @PostMapping("/computedProperty")
+  Line computedProperty(String key) {
+    return write(key, new Line(5, 2));
   }
 
   @Once

@@ -35,7 +35,9 @@ class ResponsesTest {
   @Nested
   class DefaultJackson extends Comparison {
     DefaultJackson() {
-      super("spring.jackson.property-naming-strategy=SNAKE_CASE");
+      super(
+          "spring.jackson.property-naming-strategy=SNAKE_CASE",
+          "spring.jackson.deserialization.fail-on-unknown-properties=true");
     }
   }
 
@@ -44,6 +46,7 @@ class ResponsesTest {
     Jackson2() {
       super(
           "spring.jackson2.property-naming-strategy=KEBAB_CASE",
+          "spring.jackson2.deserialization.fail-on-unknown-properties=true",
           "spring.http.converters.preferred-json-mapper=" + nameOfJackson2());
     }
   }
@@ -85,6 +88,11 @@ class ResponsesTest {
           "values",
           "polymorphic",
           "view",
+          "viewOfObject",
+          "offset",
+          "untypedDecimal",
+          "ignoredPrimitive",
+          "computedProperty",
           "optional",
           "text",
           "bytes",

@@ -215,11 +215,12 @@ final class Call implements AutoCloseable {
   /** Encodes the result now, because the caller may change it before the commit. */
   private void keep(Object value) {
     ResultType type = method.once.result();
+    Object stored = type.unwrap(value, method.client.internalCodec());
     try {
-      run.setResult(type.unwrap(value), type.stored());
+      run.setResult(stored, type.stored());
       unencodable = null;
     } catch (ConflictException e) {
-      unencodable = type.unwrap(value);
+      unencodable = stored;
       throw e;
     }
   }

@@ -2,28 +2,38 @@ package io.github.holdfastgo.spring;
 
 import io.github.holdfastgo.ResultCodec;
 import java.lang.reflect.Type;
+import tools.jackson.databind.DeserializationFeature;
 import tools.jackson.databind.JavaType;
+import tools.jackson.databind.ObjectWriter;
+import tools.jackson.databind.cfg.DateTimeFeature;
 import tools.jackson.databind.json.JsonMapper;
 
 /** Encodes results with the application's mapper from Jackson 3. */
-record Jackson3Codec(JsonMapper mapper) implements ResultCodec {
+record Jackson3Codec(JsonMapper mapper) implements JacksonCodec {
   /** Takes an Object, so that the calling class can be loaded without this version of Jackson. */
   static ResultCodec of(Object bean) {
     return new Jackson3Codec((JsonMapper) bean);
   }
 
   @Override
-  public String encode(Object value, Type type) {
+  public String encode(Object value, Type type, Class<?> view) {
+    ObjectWriter writer = view == null ? mapper.writer() : mapper.writerWithView(view);
     // Only the declared type has the type arguments, but it would hide a subclass's annotations.
     JavaType declared = mapper.constructType(type);
     if (declared.isContainerType() || declared.hasRawClass(value.getClass())) {
-      return mapper.writerFor(declared).writeValueAsString(value);
+      writer = writer.forType(declared);
     }
-    return mapper.writeValueAsString(value);
+    return writer.writeValueAsString(value);
   }
 
   @Override
   public Object decode(String json, Type type) {
-    return mapper.readValue(json, mapper.constructType(type));
+    return mapper
+        .readerFor(mapper.constructType(type))
+        .with(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+        .without(DateTimeFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
+        .without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
+        .without(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES)
+        .readValue(json);
   }
 }

@@ -2,6 +2,7 @@ package io.github.holdfastgo.spring;
 
 import com.google.gson.reflect.TypeToken;
 import io.github.holdfastgo.IdempotentRun;
+import io.github.holdfastgo.ResultCodec;
 import java.io.InputStream;
 import java.io.Reader;
 import java.lang.reflect.Method;
@@ -20,9 +21,9 @@ import org.springframework.util.ClassUtils;
 
 /**
  * The return type of an idempotent method. Not every codec can encode an Optional, so its content
- * is stored instead.
+ * is stored instead. The view is the method's JsonView, or null.
  */
-record ResultType(Type stored, boolean optional) {
+record ResultType(Type stored, boolean optional, Class<?> view) {
   private static final List<Class<?>> STREAMS =
       List.of(
           BaseStream.class,
@@ -42,21 +43,20 @@ record ResultType(Type stored, boolean optional) {
           "storing a stream would consume it; return a list or a byte array");
     }
     if (declared.toClass() == void.class) {
-      return new ResultType(Object.class, false);
+      return new ResultType(Object.class, false, null);
     }
     boolean optional = declared.toClass() == Optional.class;
     Type stored = concrete(optional ? declared.getGeneric() : declared);
-    // An Object is replayed as a map, to which Jackson applies no view.
-    if (hasJsonView(method) && stored.getTypeName().contains(Object.class.getName())) {
-      throw new IllegalArgumentException(
-          "a replay of an Object would ignore @JsonView; return a concrete type");
-    }
-    return new ResultType(stored, optional);
+    return new ResultType(stored, optional, jsonView(method));
   }
 
-  private static boolean hasJsonView(Method method) {
-    return MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY)
-        .isPresent("com.fasterxml.jackson.annotation.JsonView");
+  private static Class<?> jsonView(Method method) {
+    Class<?>[] views =
+        MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY)
+            .get("com.fasterxml.jackson.annotation.JsonView")
+            .getValue("value", Class[].class)
+            .orElse(new Class<?>[0]);
+    return views.length == 1 ? views[0] : null; // Spring MVC accepts only one
   }
 
   /** Replaces each type variable with the type that the bean's class gives it. */
@@ -87,8 +87,13 @@ record ResultType(Type stored, boolean optional) {
   }
 
   /** Returns the part of a return value that is stored. */
-  Object unwrap(Object value) {
-    return optional && value instanceof Optional<?> wrapper ? wrapper.orElse(null) : value;
+  Object unwrap(Object value, ResultCodec codec) {
+    Object content =
+        optional && value instanceof Optional<?> wrapper ? wrapper.orElse(null) : value;
+    if (content != null && view != null && codec instanceof JacksonCodec) {
+      return new JacksonCodec.WithView(content, view);
+    }
+    return content;
   }
 
   /** Returns a new copy of the run's result as a return value. */

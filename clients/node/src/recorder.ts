@@ -32,15 +32,16 @@ export class Recorder {
   readonly #ended = new Promise<Reply>((resolve) => (this.#wake = resolve));
 
   constructor(res: ServerResponse) {
-    const { writeHead, flushHeaders, write, end } = res;
+    const { writeHead, flushHeaders, write, end, destroy } = res;
     this.#res = res;
-    this.#methods = { writeHead, flushHeaders, write, end };
+    this.#methods = { writeHead, flushHeaders, write, end, destroy };
     this.#outerHeaders = JSON.parse(JSON.stringify(res.getHeaders())); // jsdom has no structuredClone
     Object.assign(res, {
       writeHead: this.#writeHead.bind(this),
       flushHeaders() {},
       write: this.#write.bind(this),
       end: this.#end.bind(this),
+      destroy: this.#destroy.bind(this),
     });
     // Otherwise, a handler that responds and then calls next would get Express's 404.
     for (const name of ["headersSent", "writableEnded"]) {
@@ -114,6 +115,13 @@ export class Recorder {
       this.#wake(this.#reply);
     }
     return this.#res;
+  }
+
+  /** `pipeline` calls this when its source fails. The rest of the body will never come, so record a server error. */
+  #destroy(error?: Error): ServerResponse {
+    this.discard();
+    if (this.#discarded) this.#end();
+    return this.#methods.destroy!.call(this.#res, error);
   }
 
   #append(chunk: unknown, encoding: unknown): void {

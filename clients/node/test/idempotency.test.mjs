@@ -6,6 +6,7 @@ import { createServer } from "node:http";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { currentRun, idempotent } from "holdfast-client/express";
 import { idempotentInterceptor } from "holdfast-client/nestjs";
 import { FakeClient } from "holdfast-client/testing";
@@ -75,6 +76,26 @@ test("a handler can wait for the delivery of a server error", async (t) => {
   assert.equal(await post(), "502 run 0");
   assert.equal(await post(), "502 run 1");
 });
+
+for (const [style, onFailure] of Object.entries({
+  "ends the response": (res) => res.end(),
+  "only logs the error": () => {},
+})) {
+  test(`a broken pipeline interrupts the run of a handler that ${style}`, async (t) => {
+    async function* chunks(interruptions) {
+      yield "pa";
+      await setImmediate();
+      if (interruptions === 0) throw new Error("the stream broke");
+      yield "id";
+    }
+    const post = await serve(t, (req, res) => {
+      const source = Readable.from(chunks(currentRun(req).lease.interruptions));
+      return pipeline(source, res).catch(() => onFailure(res));
+    });
+    await assert.rejects(post());
+    assert.equal(await post(), "200 paid");
+  });
+}
 
 test("the daemon's status does not reach the caller", async (t) => {
   const locks = new FakeClient();

@@ -123,11 +123,23 @@ def test_included_router_keeps_at_most_once():
     assert post(app) == (500, False)
 
 
-def test_keeps_the_applications_route_class():
-    class CreatedRoute(APIRoute):
-        def __init__(self, *args, **settings):
-            super().__init__(*args, **settings | {"status_code": 201})
+class CreatedRoute(APIRoute):
+    def __init__(self, *args, **settings):
+        super().__init__(*args, **settings | {"status_code": 201})
 
+
+@pytest.mark.parametrize(("assigned", "override"), [(CreatedRoute, None), (APIRoute, CreatedRoute)])
+def test_protects_a_route_class_that_is_chosen_later(assigned, override):
+    router = IdempotentRouter(AsyncFakeClient(), user=lambda: 7)
+    router.route_class = assigned
+    router.add_api_route("/", lambda: "paid", methods=["POST"], route_class_override=override)
+    app = FastAPI()
+    app.include_router(router)
+    assert post(app) == (201, False)
+    assert post(app) == (201, True)
+
+
+def test_keeps_the_applications_route_class():
     app = application(route_class=CreatedRoute, tags=["payments"])
     assert post(app) == (201, False)
     assert post(app) == (201, True)

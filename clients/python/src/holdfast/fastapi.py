@@ -55,7 +55,6 @@ class IdempotentRouter(APIRouter):
         client: An AsyncClient, even for endpoints that are not `async def`.
         user: A dependency that returns the caller's ID as a string, an integer or a UUID, or else None.
         optional: Lets POST and PATCH requests without a key pass through, as PUT and DELETE requests always do.
-        route_class: As in APIRouter. The router derives its own class from this one.
         settings: `ttl`, `retention` and `at_most_once`, as in Client.once, and any other argument of APIRouter.
 
     Raises:
@@ -65,13 +64,7 @@ class IdempotentRouter(APIRouter):
     """
 
     def __init__(
-        self,
-        client: AsyncClient,
-        *,
-        user: Callable[..., Any],
-        optional: bool = False,
-        route_class: type[APIRoute] = APIRoute,
-        **settings: Any,
+        self, client: AsyncClient, *, user: Callable[..., Any], optional: bool = False, **settings: Any
     ) -> None:
         _check_version()
         options = cast(Options, {name: settings.pop(name) for name in settings.keys() & Options.__optional_keys__})
@@ -79,8 +72,15 @@ class IdempotentRouter(APIRouter):
         if settings.get("routes"):
             _refuse("existing routes")
         self._at_most_once = options.get("at_most_once", False)
-        bases = (_route_class(client, user, optional, options), route_class)
-        super().__init__(route_class=type("IdempotentRoute", bases, {}), **settings)
+        self._route_mixin = _route_class(client, user, optional, options)
+        super().__init__(**settings)
+
+    def add_api_route(self, path: str, endpoint: Callable[..., Any], **settings: Any) -> None:
+        """Like APIRouter.add_api_route, but protect the endpoint, whichever route class the application has chosen."""
+        route_class = settings.pop("route_class_override", None) or self.route_class
+        if not issubclass(route_class, _RecordingRoute):  # include_router may add a protected route again
+            route_class = type("IdempotentRoute", (self._route_mixin, route_class), {})
+        super().add_api_route(path, endpoint, route_class_override=route_class, **settings)
 
     def include_router(self, router: APIRouter, **settings: Any) -> None:
         """Like APIRouter.include_router, but raise TypeError if `router` protects its endpoints less than this one."""

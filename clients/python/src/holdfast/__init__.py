@@ -3,7 +3,7 @@
 Use Client in blocking code and AsyncClient with asyncio. The module holdfast.testing has a fake of each.
 
     locks = holdfast.Client("holdfast://127.0.0.1:4653")
-    with locks.lock("orders/42", wait=10) as lease:
+    with locks.lock("orders/42", wait=5) as lease:
         save(order, fencing_token=lease.token)
 
 The API consists of the names in `__all__`, here and in holdfast.testing and holdfast.otel. Modules and members whose

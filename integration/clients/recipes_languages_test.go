@@ -21,7 +21,8 @@ import (
 func TestPythonRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
-	saveRecipes(t, "python", a.dir, nil, "crontab(minute=0)", "1",
+	recipes := readReadme(t, "python").sections(t, "Recipes")
+	saveRecipes(t, "python", recipes, a.dir, nil, "crontab(minute=0)", "1",
 		"wait=5", "wait=30") // on a busy machine, a crowd of buyers can queue for longer
 	a.env = append(a.env, "BROKER_URL="+servers.redis.URL()+"/8")
 	command := func(args string) []string {
@@ -49,7 +50,8 @@ func TestPythonRecipes(t *testing.T) {
 func TestNodeRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
-	saveRecipes(t, "nodejs", a.dir, map[string]string{"js": "app.mjs"},
+	recipes := readReadme(t, "node").sections(t, "Recipes")
+	saveRecipes(t, "nodejs", recipes, a.dir, map[string]string{"js": "app.mjs"},
 		`"0 * * * *"`, `"* * * * * *"`,
 		"waitMs: 5000", "waitMs: 30_000") // on a busy machine, a crowd of buyers can queue for longer
 	linkNodeModules(t, a.dir)
@@ -97,7 +99,8 @@ func TestPHPRecipes(t *testing.T) {
 	_, err := php.build()
 	must(t, err)
 	a := newRecipeApp(t, t.TempDir())
-	saveRecipes(t, "php", a.dir, nil, "release(15)", "release(0)",
+	recipes := readReadme(t, "php").sections(t, "Recipes")
+	saveRecipes(t, "php", recipes, a.dir, nil, "release(15)", "release(0)",
 		"wait: 5", "wait: 30") // doctrineRow keeps one buyer waiting until another has queued
 	must(t, os.CopyFS(filepath.Join(a.dir, "config"), os.DirFS(filepath.Join(checkout, "examples/laravel-shop/config"))))
 	must(t, os.MkdirAll(filepath.Join(a.dir, "bootstrap/cache"), 0o755))
@@ -244,7 +247,8 @@ func saveJavaRecipes(t *testing.T, dir string) {
 		"properties": "application.properties",
 	}
 	// On a busy machine, a crowd of buyers can queue for longer than the recipes wait, while the JVM warms up.
-	saveRecipes(t, "java", dir, files, `"0 0 * * * *"`, `"* * * * * *"`, `"5s"`, `"30s"`,
+	recipes := readReadme(t, "spring-boot-starter").sections(t, "Recipes")
+	saveRecipes(t, "java", recipes, dir, files, `"0 0 * * * *"`, `"* * * * * *"`, `"5s"`, `"30s"`,
 		"ofSeconds(5)", "ofMinutes(5)") // so that only a cancellation can end the wait in abandonsLock
 
 	properties := firstExample(t, "spring-boot-starter", "Keep the locks in your database")
@@ -266,10 +270,7 @@ func saveJavaRecipes(t *testing.T, dir string) {
 // firstExample returns the first code block after a heading in a client's README.
 func firstExample(t *testing.T, client, heading string) string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(checkout, "clients", client, "README.md"))
-	must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	block := codeBlock.FindStringSubmatch(section)
+	block := codeBlock.FindStringSubmatch(readReadme(t, client).sections(t, heading))
 	if block == nil {
 		t.Fatalf("clients/%s/README.md has no code under the heading %q", client, heading)
 	}

@@ -35,22 +35,19 @@ CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sl
 CREATE CONSTRAINT TRIGGER delay AFTER UPDATE OF stock ON products INITIALLY DEFERRED
 FOR EACH ROW EXECUTE FUNCTION delay();`
 
-// saveRecipes copies testdata/recipes/NAME to dir, and appends each code block of the guide of that name to a file
-// there. That is the file that the guide names, or else the one for the block's syntax in files. The edits are pairs of
-// old and new text.
-func saveRecipes(t *testing.T, name, dir string, files map[string]string, edits ...string) {
+// saveRecipes copies testdata/recipes/NAME to dir, and appends each code block of text to a file there. That is the
+// file that the text names, or else the one for the block's syntax in files. The edits are pairs of old and new text.
+func saveRecipes(t *testing.T, name, text, dir string, files map[string]string, edits ...string) {
 	t.Helper()
 	must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata/recipes", name))))
-	guide, err := os.ReadFile(filepath.Join(checkout, "docs/guides", name+".md"))
-	must(t, err)
-	text := strings.NewReplacer(edits...).Replace(string(guide))
+	text = strings.NewReplacer(edits...).Replace(text)
 	for _, block := range codeBlock.FindAllStringSubmatch(text, -1) {
 		file, syntax, code := block[1], block[2], block[3]
 		if file == "" {
 			file = files[syntax]
 		}
 		if file == "" {
-			t.Fatalf("no file for this block of %s.md:\n%s", name, code)
+			t.Fatalf("no file for this block of the recipes for %s:\n%s", name, code)
 		}
 		path := filepath.Join(dir, file)
 		must(t, os.MkdirAll(filepath.Dir(path), 0o755))

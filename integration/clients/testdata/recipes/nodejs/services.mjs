@@ -1,4 +1,4 @@
-// The application's own code in docs/guides/nodejs.md. See ../../../recipes_test.go.
+// The application's own code in clients/node/README.md. See ../../../recipes_test.go.
 
 async function call(service, signal) {
   const response = await fetch(`${process.env.SERVICES_URL}/${service}`, { signal });

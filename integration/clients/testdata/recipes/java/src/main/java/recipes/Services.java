@@ -9,7 +9,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Optional;
 import org.springframework.stereotype.Service;
 
-/** The application's own code in docs/guides/java.md. See integration/clients/recipes_test.go. */
+/** The application's own code in clients/spring-boot-starter/README.md. See integration/clients/recipes_test.go. */
 @Service
 class Services {
   PaymentEvent verifyEvent(HttpServletRequest request) {

@@ -25,6 +25,14 @@ func ExampleRegistry_Do() {
 	}
 }
 
+func ExampleRegistry_DoOnce() {
+	// Schedule this on every host, several times a day.
+	err := jobs.New(locks, nil).DoOnce(ctx, "report", jobs.Period{Unit: jobs.Day, Zone: time.UTC}, sendReport)
+	if err != nil && !errors.Is(err, jobs.ErrDone) && !errors.Is(err, holdfast.ErrHeld) {
+		log.Print(err)
+	}
+}
+
 func ExampleRegistry_List() {
 	for job, err := range jobs.New(locks, nil).List(ctx, "") {
 		if err != nil {

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+	_ "time/tzdata" // container images often lack the zone database
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// currentPeriod returns the period that --once-per and --zone select now, and checks the flags that go with them.
+func (o *cronOptions) currentPeriod(cmd *cobra.Command) (jobs.Period, error) {
+	period := jobs.Period{Unit: jobs.Unit(o.oncePer), At: time.Now(), Expect: o.expect}
+	if !cmd.Flags().Changed("once-per") {
+		return period, errors.New("--zone applies only to --once-per; add that, or remove --zone")
+	}
+	_, unitErr := jobs.Period{Unit: period.Unit}.Key("")
+	problems := []error{unitErr, o.checkExpect()}
+	if cmd.Flags().Changed("zone") {
+		var err error
+		period.Zone, err = time.LoadLocation(o.zone)
+		if err != nil || o.zone == "" { // an unset variable must not select UTC
+			problems = append(problems, fmt.Errorf("invalid --zone %q: expected a name such as Europe/London or UTC", o.zone))
+		}
+	}
+	for _, flag := range []string{"at-least", "shared", "limit", "fallback", "fail-open"} {
+		if cmd.Flags().Changed(flag) {
+			problems = append(problems, fmt.Errorf("--%s cannot be combined with --once-per; remove one of them", flag))
+		}
+	}
+	return period, errors.Join(problems...)
+}
+
+// cronOnce runs a job unless it has succeeded in the current period.
+func (a *app) cronOnce(cmd *cobra.Command, args []string, o *cronOptions, storeErr error) error {
+	if !cmd.Flags().Changed("wait") {
+		o.wait = jobs.PeriodWait
+	}
+	if !a.storeIsNamed(cmd) {
+		storeErr = errors.New("--once-per needs a store, because a reboot empties the default directory; " +
+			"pass --store or set HOLDFAST_STORE, to file:///DIRECTORY with --one-host if only this host schedules the job")
+	}
+	period, periodErr := o.currentPeriod(cmd) // before connecting, which may take until the next period
+	c, err := a.prepareJob(cmd, &o.jobOptions, o.parse(cmd, args), storeErr, periodErr)
+	if err != nil {
+		return err
+	}
+	defer c.disconnect()
+	name := o.names[0]
+
+	// A signal cancels ctx, except while the command is running. Then the command handles it.
+	ctx, cancel := context.WithCancel(withinEnclosingRun(context.Background()))
+	defer cancel()
+	stopCanceling := context.AfterFunc(a.ctx, cancel)
+	stopWatching := func() {}
+	var lease *holdfast.Lease // set if the job runs here
+	var runErr error
+	err = jobs.New(c.Client, nil).DoOnce(ctx, name, period, func(ctx context.Context) error {
+		stopCanceling()
+		defer context.AfterFunc(a.ctx, cancel)
+		lease = holdfast.FromContext(ctx)
+		o.env = []string{fmt.Sprint("HOLDFAST_INTERRUPTIONS=", once.Interruptions(ctx))}
+		runErr = a.runToCompletion(c, &o.jobOptions, lease)
+		stopWatching = a.watchFinish(c, name)
+		return cmp.Or(runErr, a.commandFailure())
+	}, append(c.acquireOptions(), holdfast.Wait(c.remainingWait()))...)
+	stopWatching()
+
+	switch {
+	case lease == nil:
+		return a.reportNoRun(c, o, err)
+	case errors.Is(err, once.ErrNotRecorded):
+		text := "the command succeeded, but may run again in this period: " + errorText(err)
+		return &message{Exit: exitNotRecorded, Event: "unrecorded", Name: name, Text: text}
+	case runErr == nil && errors.Is(err, holdfast.ErrLost): // only the release noticed
+		return c.lostError(lease)
+	}
+	return runErr // if it is nil, a.result has the exit status
+}
+
+// runToCompletion is like runJob, but also returns an error if the command was told to stop. Many commands then exit 0
+// with their work unfinished.
+func (a *app) runToCompletion(c *client, o *jobOptions, lease *holdfast.Lease) error {
+	leases := []*holdfast.Lease{lease}
+	if err := a.runJob(o, leases); err != nil {
+		return err
+	}
+	if c.knownLoss(leases) != nil {
+		return c.reportLoss(lease)
+	}
+	if a.result.Code() != 0 {
+		return nil // the command's own status already shows the failure
+	}
+	return context.Cause(a.ctx)
+}
+
+// reportNoRun handles the error with which DoOnce declined to run a job. It returns nil for a skip.
+func (a *app) reportNoRun(c *client, o *cronOptions, err error) error {
+	switch {
+	case a.ctx.Err() != nil:
+		return context.Cause(a.ctx)
+	case errors.Is(err, jobs.ErrDone):
+		a.inform(&message{Event: "skipped", Name: o.names[0], Text: printable(err.Error()) + "; skipped"})
+		return nil
+	case errors.Is(err, holdfast.ErrHeld):
+		return a.applyOnBusy(&o.runOptions, c.busyError(err))
+	}
+	return err
+}

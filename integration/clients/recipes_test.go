@@ -18,6 +18,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -40,6 +41,7 @@ FOR EACH ROW EXECUTE FUNCTION delay();`
 func saveRecipes(t *testing.T, name, text, dir string, files map[string]string, edits ...string) {
 	t.Helper()
 	must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata/recipes", name))))
+	edits = append(edits, "Europe/London", storetest.MiddayZone())
 	text = strings.NewReplacer(edits...).Replace(text)
 	for _, block := range codeBlock.FindAllStringSubmatch(text, -1) {
 		file, syntax, code := block[1], block[2], block[3]
@@ -259,12 +261,13 @@ func (a *recipeApp) test(t *testing.T) {
 	t.Run("Leader", a.leader)
 }
 
-// The tests edit the schedule, so that the job is due every second.
+// The tests edit the schedule, so that both jobs are due every second.
 func (a *recipeApp) scheduledJob(t *testing.T) {
 	schedulers := a.processes
 	if a.scheduler != nil {
 		schedulers = a.start(t, 2, a.scheduler...)
 	}
+	t.Run("DailyJob", func(t *testing.T) { a.dailyJob(t, schedulers) })
 	skips := func() int { return strings.Count(outputOf(schedulers...), "skipped the report") }
 
 	run := a.awaitCall(t, "report", 1)
@@ -277,6 +280,15 @@ func (a *recipeApp) scheduledJob(t *testing.T) {
 	before := skips()
 	waitFor(t, "skips after the run", func() bool { return skips() >= before+2 })
 	a.wantCalls(t, "report", 1)
+}
+
+func (a *recipeApp) dailyJob(t *testing.T, schedulers []*testserver.Server) {
+	skips := func() int { return strings.Count(outputOf(schedulers...), "skipped the statements") }
+	a.awaitCall(t, "statements", 1).result <- ""
+	a.awaitCall(t, "statements", 2).result <- "sent"
+	before := skips()
+	waitFor(t, "skips after the success", func() bool { return skips() >= before+2 })
+	a.wantCalls(t, "statements", 2)
 }
 
 func (a *recipeApp) row(t *testing.T) {

@@ -26,10 +26,12 @@ const ProbePrefix = "holdfast doctor "
 // megabytes long.
 const RequestTimeout = 10 * time.Second
 
-// FinishWait is how long the last step of a run queues before it is refused and has to queue again. A run loses nothing
-// by that, whereas other calls may wait for no more than [driver.RequestTimeout]. They must be served however many runs
-// are waiting to end, and behind a daemon that can take twice FinishWait: first the finishes that are ahead in the
-// client's queue have to give up, and then one that has a permit has to be refused by the daemon.
+// FinishWait is how long the write that finishes a run may wait in the result store's queue. It is then refused, and
+// joins the queue again, which does the run no harm.
+//
+// The limit protects other calls, which may give up after [driver.RequestTimeout], from being stuck behind a crowd of
+// finishes. Through a daemon, such a call can be delayed by FinishWait twice: once in the client's queue, and once
+// while the finish ahead of it waits in the daemon's. That leaves it the last third of its timeout.
 const FinishWait = driver.RequestTimeout / 3
 
 // These times apply to a lock holder that retries the last step of its run.

@@ -104,10 +104,10 @@ func (a *Attempt) replace(ctx context.Context, old string, next *Record) (swappe
 	}
 	a.seen = nil
 	if swapped && err == nil {
-		a.swapped = true
+		a.hasWritten = true
 		a.seen = &value
 	}
 	// Even a mismatch proves nothing, because the store's client may have repeated a write whose response was lost.
-	a.wrote = a.wrote || !errors.Is(err, ErrFull)
+	a.mayHaveWritten = a.mayHaveWritten || !errors.Is(err, ErrFull)
 	return swapped, err
 }

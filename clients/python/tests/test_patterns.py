@@ -53,6 +53,23 @@ def test_token_is_refreshed_once(locks, stored, cache):
     services.refresh_token.assert_called_once()
 
 
+def test_old_value_is_served_during_a_refresh(locks):
+    values = {}
+    cache = SimpleNamespace(get=values.get, set=lambda key, value, ttl: values.update({key: value}))
+    services = SimpleNamespace(cache=cache, fetch_rates=Mock(side_effect=["old"]))
+    get_rates = load("guides/patterns.md", "get_rates", locks=locks, services=services)
+    assert [get_rates(), get_rates()] == ["old", "old"]
+
+    def fetch_rates():
+        with ThreadPoolExecutor() as other_worker:
+            assert other_worker.submit(get_rates).result() == "old"
+        return "new"
+
+    services.fetch_rates = fetch_rates
+    del values["rates/fresh"]
+    assert get_rates() == "new"
+
+
 def test_workers_share_periodic_work(locks, stored):
     tenants = [f"{stored.key}/{i}" for i in range(3)]
     all_working = threading.Barrier(len(tenants))

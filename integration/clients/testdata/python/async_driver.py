@@ -89,6 +89,9 @@ class Caller:
     async def run_job(self, name, **options):
         return {"result": await self.client.run_job(name, self.work, **options)}
 
+    async def period(self, **args):
+        return protocol.period_reply(**args)
+
     async def once(self, key, **options):
         return {"result": await self.client.once(key, self.work, **options)}
 

@@ -9,6 +9,7 @@ import ssl
 import threading
 
 import holdfast
+from holdfast._period import period_name
 
 BLOCK_ENDINGS = ("return", "return_unencodable", "throw")
 
@@ -103,6 +104,10 @@ def error_reply(error):
 
 def lease_reply(lease):
     return {"token": str(lease.leases[0].token), "interruptions": lease.interruptions}
+
+
+def period_reply(once_per, at, zone=None):
+    return {"result": period_name(once_per, zone, at)}
 
 
 def lock_reply(holders, waiters=(), paused=None):

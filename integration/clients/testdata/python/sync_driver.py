@@ -88,6 +88,9 @@ class Caller:
     def run_job(self, name, **options):
         return {"result": self.client.run_job(name, self.work, **options)}
 
+    def period(self, **args):
+        return protocol.period_reply(**args)
+
     def once(self, key, **options):
         return {"result": self.client.once(key, self.work, **options)}
 

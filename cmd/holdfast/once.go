@@ -23,6 +23,8 @@ type onceOptions struct {
 	runner   once.Runner
 	forget   bool
 	repeated bool
+	list     bool
+	show     bool
 }
 
 func (a *app) onceCommand() *cobra.Command {
@@ -40,17 +42,28 @@ or files. There is no default store, because every host would run COMMAND. If on
 one host does, pass --store file:///DIRECTORY.
 
 If the record of a run expires or the store loses it, COMMAND runs again, even
-with --at-most-once.`,
+with --at-most-once. For a scheduled job, use holdfast cron --once-per instead.
+
+--list [PREFIX] prints the state of each key that begins with PREFIX, and
+--show KEY prints one key's state and result. They work for the keys of any
+language, take no lock and change nothing. If the application that wrote the keys
+has a prefix, pass that as --prefix.`,
 		Example: `  export HOLDFAST_STORE=redis://locks.internal
-  holdfast once "report/$(TZ=Europe/London date +%F)" -- ./send-report
+  holdfast once announce/v2.4.0 -- ./send-announcement v2.4.0
   holdfast once --at-most-once --retention 720h payout/42 -- ./pay 42
+  holdfast once --list payout/
+  holdfast once --show payout/42
   holdfast once --forget payout/42
   holdfast once --repeated`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if o.repeated {
+			switch {
+			case o.list:
+				return a.listKeys(cmd, args, &o)
+			case o.show:
+				return a.showKey(cmd, args, &o)
+			case o.repeated:
 				return a.listRepeated(cmd, args, &o)
-			}
-			if o.forget {
+			case o.forget:
 				return a.forget(cmd, args, &o)
 			}
 			return a.once(cmd, args, &o)
@@ -64,6 +77,9 @@ with --at-most-once.`,
 	flags.BoolVar(&o.runner.AtMostOnce, "at-most-once", false, "never repeat an interrupted run; exit 78 instead")
 	flags.BoolVar(&o.forget, "forget", false, "erase the record of KEY so that it can run again")
 	flags.BoolVar(&o.repeated, "repeated", false, "list the keys that ran again after an interruption")
+	flags.BoolVar(&o.list, "list", false, "list the keys that begin with PREFIX, or all keys, without their results")
+	flags.BoolVar(&o.show, "show", false, "print the state and the stored result of KEY")
+	cmd.MarkFlagsMutuallyExclusive("forget", "repeated", "list", "show")
 	return cmd
 }
 
@@ -215,17 +231,11 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *onceOptions) error {
 		return errors.New("once --forget takes one KEY")
 	}
 	key, runner := args[0], &o.runner
-	if err := a.validate(cmd, a.checkNames(once.LockPrefix+key), a.requireNamedStore(cmd)); err != nil {
-		return err
-	}
-	c, err := a.connectExisting()
+	c, err := a.connectRecords(cmd, runner, key)
 	if err != nil {
 		return err
 	}
 	defer c.disconnect()
-	if err := a.bindRunner(c, runner); err != nil {
-		return err
-	}
 	run, err := runner.Forget(a.ctx, key)
 	if run.Key != "" || runrecord.Uncertain(err) {
 		c.auditDeletion(&audit.Record{Action: audit.ActionForget, Name: once.LockPrefix + key, Unconfirmed: err != nil})
@@ -234,7 +244,7 @@ func (a *app) forget(cmd *cobra.Command, args []string, o *onceOptions) error {
 		return err
 	}
 	if run.Key == "" {
-		return &message{Exit: exitFailure, Event: "unknown", Name: key, Text: "no run is recorded for key " + printable(key)}
+		return a.unknownKeyError(key)
 	}
 	if lock, held := c.currentHolders(a.ctx, once.LockPrefix+key); held {
 		text := printable(key) + " is still running; its result will not be stored"
@@ -253,20 +263,14 @@ type repeatedRun struct {
 
 // listRepeated prints the keys under the prefix whose work began more than once, oldest first.
 func (a *app) listRepeated(cmd *cobra.Command, args []string, o *onceOptions) error {
-	if len(args) > 0 || o.forget {
+	if len(args) > 0 {
 		return errors.New("once --repeated takes neither a KEY nor --forget")
 	}
-	if err := a.validate(cmd, a.requireNamedStore(cmd)); err != nil {
-		return err
-	}
-	c, err := a.connectExisting()
+	c, err := a.connectRecords(cmd, &o.runner, "")
 	if err != nil {
 		return err
 	}
 	defer c.disconnect()
-	if err := a.bindRunner(c, &o.runner); err != nil {
-		return err
-	}
 	var runs []repeatedRun
 	for run, err := range once.Runs(a.ctx, o.runner.Results) {
 		if err != nil {
@@ -295,6 +299,23 @@ func (a *app) printRepeated(run repeatedRun) {
 	}
 	fmt.Fprintf(a.out, "%s  %-10s  began %d times  %s\n",
 		formatTime(run.UpdatedAt), state, run.Interruptions+1, printable(run.Key))
+}
+
+// connectRecords validates the command line, including a key or the beginning of one, and binds runner to a store that
+// already exists. The caller must disconnect the client.
+func (a *app) connectRecords(cmd *cobra.Command, runner *once.Runner, key string) (*client, error) {
+	if err := a.validate(cmd, a.checkNames(once.LockPrefix+key), a.requireNamedStore(cmd)); err != nil {
+		return nil, err
+	}
+	c, err := a.connectExisting()
+	if err != nil {
+		return nil, err
+	}
+	if err := a.bindRunner(c, runner); err != nil {
+		c.disconnect()
+		return nil, err
+	}
+	return c, nil
 }
 
 // bindRunner makes runner keep both its locks and its results in c's store.

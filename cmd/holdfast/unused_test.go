@@ -12,7 +12,8 @@ func testUnusedStore(e *env) {
 	e.Helper()
 	// Each command also shows that those before it have created nothing.
 	for _, command := range []string{
-		"ls", "show L", "watch", "jobs", "break L --token 1", "once --forget k", "purge --all", "ls",
+		"ls", "show L", "watch", "jobs", "break L --token 1", "once --forget k", "once --list", "once --show k",
+		"purge --all", "ls",
 	} {
 		e.start(strings.Fields(command)...).wantExit(exitUnavailable, "Holdfast has not been used in")
 	}

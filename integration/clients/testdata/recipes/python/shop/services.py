@@ -1,3 +1,4 @@
+import asyncio
 import os
 from urllib.request import urlopen
 
@@ -17,6 +18,18 @@ def export_account(account_id):
 
 def send_report():
     call("report")
+
+
+def accounts_without_statement():
+    return [7]
+
+
+def send_statement(account):
+    call("statements")
+
+
+async def send_digest():
+    await asyncio.to_thread(call, "digest")
 
 
 def ship_order(event):

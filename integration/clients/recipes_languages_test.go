@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -22,7 +23,8 @@ func TestPythonRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
 	recipes := readReadme(t, "python").sections(t, "Recipes")
-	saveRecipes(t, "python", recipes, a.dir, nil, "crontab(minute=0)", "1",
+	saveRecipes(t, "python", recipes, a.dir, nil, "crontab(minute=0)", "1", `crontab(minute="*/15", hour="3-5")`, "1",
+		`"cron", minute=0`, `"cron", second="*"`,
 		"wait=5", "wait=30") // on a busy machine, a crowd of buyers can queue for longer
 	a.env = append(a.env, "BROKER_URL="+servers.redis.URL()+"/8")
 	command := func(args string) []string {
@@ -44,6 +46,15 @@ func TestPythonRecipes(t *testing.T) {
 		a.startWebServers(t, 2, command("restarted.py")...)
 		t.Run("Row", a.row)
 		t.Run("Checkout", a.checkout)
+	})
+	t.Run("APScheduler", func(t *testing.T) {
+		tier.Long(t)
+		workers := a.start(t, 2, command("scheduled.py")...)
+		a.awaitCall(t, "digest", 1).result <- "sent"
+		for _, worker := range workers {
+			waitFor(t, "a skip", func() bool { return strings.Contains(outputOf(worker), "skipped the digest") })
+		}
+		a.wantCalls(t, "digest", 1)
 	})
 }
 

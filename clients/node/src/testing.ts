@@ -5,7 +5,7 @@ import type { ClientOptions } from "./types.js";
 /**
  * A `Client` whose locks and idempotency records are in memory, for tests. It is the real client on a simulated daemon,
  * so every method and option works. Each instance has its own locks. It does not detect deadlocks between callers,
- * expire idempotency records or keep job records.
+ * expire idempotency records or keep job records. It does remember in which periods a job has succeeded.
  */
 export class FakeClient extends Client {
   readonly #daemon: MemoryDaemon;

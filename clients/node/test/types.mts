@@ -52,3 +52,7 @@ typeOf(locks.withLock("name", work<Date>)).is<Date>(true);
 
 // A recursive type must not exceed the compiler's limits.
 (await locks.once("key", work<Nested>)) satisfies Json;
+
+await locks.runJob("report", { oncePer: "day", zone: "Europe/London", waitMs: 0 }, work);
+// @ts-expect-error: there is no such period.
+await locks.runJob("report", { oncePer: "year" }, work);

@@ -54,6 +54,9 @@ func TestPHPScenariosWithAutoRenew(t *testing.T) {
 	rows := []scenarioRow{
 		{name: "EveryMethodOutlastsBlockingCall", run: everyMethodOutlastsBlockingCall},
 		{name: "SetIsRenewedDuringItsWait", run: setIsRenewedDuringItsWait},
+		{name: "PeriodIsRenewed", run: periodOutlastsTTL},
+		{name: "PeriodIsRefreshedByHand", run: periodIsRefreshedByHand},
+		{name: "PeriodStaysOpenWhenScriptEnds", run: periodStaysOpenWhenScriptEnds},
 		{name: "DaemonsRestartDuringBlockingCall", run: daemonsRestartDuringBlockingCall},
 		{name: "ParentFollowsFailover", run: parentFollowsFailover},
 		{name: "CheckSendsNoRequest", run: checkSendsNoRequest},
@@ -184,6 +187,62 @@ func everyMethodOutlastsBlockingCall(s *scenario) {
 		d.call(success, "release") // which would report a loss
 	}
 	d.expectNoChild("at the end")
+}
+
+// The period's lock has to last through the wait for the job's lock, and then through the work.
+func periodOutlastsTTL(s *scenario) {
+	d := s.connect()
+	_, release := s.rival(1)
+	s.startDaily(d, withShortTTL)
+	s.awaitContenders(1, 1)
+	time.Sleep(shortTTL)
+	release()
+	s.expectRun(d, 0)
+
+	d.keepHolding(shortTTL + time.Second)
+	s.periodLock().expectContenders(1, 0)
+	d.call(success, "return")
+	s.startDaily(d)
+	s.expectSkip(d)
+	d.expectNoChild("at the end")
+}
+
+func periodIsRefreshedByHand(s *scenario) { periodOutlastsTTL(newScenario(s.T, php)) }
+
+func periodStaysOpenWhenScriptEnds(s *scenario) {
+	// An exit during the wait for the job's lock is no interruption.
+	d := s.connect()
+	d.eval(`pcntl_async_signals(true); pcntl_signal(SIGTERM, fn () => exit());`)
+	_, release := s.rival(1)
+	s.startDaily(d)
+	s.awaitContenders(1, 1)
+	must(s.T, d.process.Signal(syscall.SIGTERM))
+	awaitProcessEnd(s.T, d.process.Pid)
+	release()
+
+	endings := []string{
+		`exit(0);`,
+		`ini_set('memory_limit', '8M'); for ($list = null;;) $list = [$list, random_bytes(100)];`,
+	}
+	for interruptions, ending := range endings {
+		d = s.connect()
+		s.startDaily(d, noWait) // so that a lock that was left behind would make it skip
+		s.expectRun(d, interruptions)
+		d.send("eval", fields{"code": "error_reporting(0);" + ending})
+		awaitProcessEnd(s.T, d.process.Pid)
+	}
+
+	// Neither does a forked child complete the period by returning from the work.
+	d = s.connect()
+	d.eval(fmt.Sprintf(`
+		$work = fn () => pcntl_fork() === 0 ? null : throw new DomainException('child ' . pcntl_wait($status));
+		try {
+			$this->client->runJob(%q, $work, ttl: 300, oncePer: 'day', zone: %q, wait: 0);
+			exit;
+		} catch (DomainException) {
+		}`, s.name, daily["zone"]))
+	s.startDaily(d, noWait)
+	s.expectRun(d, len(endings)+1)
 }
 
 func setIsRenewedDuringItsWait(s *scenario) {

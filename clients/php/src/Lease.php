@@ -23,7 +23,8 @@ final class Lease
     public readonly int $token;
 
     /**
-     * In once(), how many earlier runs of the key began but recorded no outcome. For any other lease, it is 0.
+     * In once(), how many earlier runs of the key began but recorded no outcome. In a job with oncePer, how many
+     * earlier runs in this period began but recorded no success. For any other lease, it is 0.
      *
      * Each may have had its effect, or may still be running, so look for that effect before causing it again. The count
      * starts over if the key is forgotten, or if its record expires or is lost by the store.
@@ -37,7 +38,7 @@ final class Lease
     {
         $this->name = $hold->name;
         $this->token = $hold->token;
-        $this->interruptions = $hold->interruptions;
+        $this->interruptions = ($hold->period ?? $hold)->interruptions;
         $hold->leases++;
     }
 
@@ -52,7 +53,7 @@ final class Lease
      * before the TTL elapses. It ends autoRenew, and sends no request.
      *
      * @throws LockLostException Unless the lease is valid.
-     * @throws \LogicException If the lease is reentered, belongs to once() or has a hold time.
+     * @throws \LogicException If the lease is reentered, belongs to once() or a job, or has a hold time.
      */
     public function detach(): string
     {
@@ -64,13 +65,13 @@ final class Lease
     /** Returns the seconds until the deadline, or 0 if the lease is not valid. Sends no request. */
     public function remaining(): float
     {
-        return $this->isValid() ? $this->hold->remaining() : 0.0;
+        return $this->isValid() ? min($this->hold->remaining(), $this->hold->period?->remaining() ?? INF) : 0.0;
     }
 
     /** Reports whether check() would succeed. Sends no request. */
     public function isValid(): bool
     {
-        return !$this->released && $this->hold->problem() === null;
+        return !$this->released && $this->hold->problem() === null && $this->hold->period?->problem() === null;
     }
 
     /**
@@ -85,6 +86,7 @@ final class Lease
             throw new LockLostException("lock $this->name was released");
         }
         $this->hold->check();
+        $this->hold->period?->check();
     }
 
     /**
@@ -95,6 +97,7 @@ final class Lease
     {
         if ($this->isValid()) {
             $this->hold->verify();
+            $this->hold->period?->verify();
         }
 
         return $this->isValid();
@@ -112,6 +115,7 @@ final class Lease
     {
         $this->check();
         $this->hold->refresh($ttl);
+        $this->hold->period?->refresh($ttl);
     }
 
     /**

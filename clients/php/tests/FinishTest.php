@@ -15,22 +15,9 @@ use Psr\Log\AbstractLogger;
 /** Covers the retries with which once() records a run. Slow requests advance the client's clock instead of sleeping. */
 final class FinishTest extends TestCase
 {
+    use SkipsTime;
+
     private const FINISH = '/v1/once/finish';
-
-    private float $skipped = 0.0;
-
-    protected function tearDown(): void
-    {
-        $this->skip(-$this->skipped);
-    }
-
-    /** Advances the clock as a system suspend would. */
-    private function skip(float $seconds): void
-    {
-        $suspended = new \ReflectionProperty(Time::class, 'suspended');
-        $suspended->setValue(null, $suspended->getValue() + $seconds);
-        $this->skipped += $seconds;
-    }
 
     /** @return list<\Closure(): HoldfastException> Failures that each take the given time. */
     private function slowFailures(int $count, float $seconds, ?HoldfastException $failure = null): array

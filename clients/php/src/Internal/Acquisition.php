@@ -39,6 +39,7 @@ final class Acquisition
      * @param string $name Includes the client's prefix.
      * @param array<string, mixed> $body The fields that are the same in every request.
      * @param \Closure(): list<string> $holding Returns the IDs of the caller's leases, for deadlock detection.
+     * @param ?Hold $period As in Hold. It is renewed during the wait, and its loss ends the wait.
      */
     public function __construct(
         private readonly Transport $transport,
@@ -47,13 +48,15 @@ final class Acquisition
         private readonly string $path,
         private array $body,
         private readonly \Closure $holding,
+        private readonly ?Hold $period,
     ) {
         $this->requestId = bin2hex(random_bytes(16));
         $this->body['request_id'] = $this->requestId;
         $this->body['ttl_ms'] = Time::positiveMillis('ttl', $options->ttl);
         $this->waitUntil = Time::now() + $options->wait;
         // After half of a job's minimum, another host could have run it and released the lock.
-        $this->retryUntil = isset($body['job']) ? Time::now() + $options->holdAtLeast / 2 : $this->waitUntil;
+        $isPlainJob = isset($body['job']) && $period === null;
+        $this->retryUntil = $isPlainJob ? Time::now() + $options->holdAtLeast / 2 : $this->waitUntil;
         $this->earlierUncertainAttempts = $transport->uncertainAttempts();
     }
 
@@ -110,7 +113,12 @@ final class Acquisition
     private function attempt(float $timeout): array
     {
         $this->transport->checkOpen();
+        $this->period?->renewIfDue(0.0);
+        $this->period?->check();
         $wait = min(Time::until($this->waitUntil), $this->longestPoll());
+        if ($this->period !== null) {
+            $wait = min($wait, $this->period->remaining() / 3); // this process cannot renew during a request
+        }
         $this->skipWait = false;
         $body = $this->body;
         $body['wait_ms'] = Time::millis('wait', $wait);

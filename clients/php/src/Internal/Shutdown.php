@@ -63,6 +63,33 @@ final class Shutdown
         }
     }
 
+    /**
+     * Calls $work and then $finally, like a finally block that also runs when the script ends. Unlike in guard(), what
+     * $finally throws replaces the outcome of $work. A forked child does not call it.
+     *
+     * @template T
+     * @param callable(): T $work
+     * @param callable(): void $finally
+     * @return T
+     */
+    public static function ensure(callable $work, callable $finally): mixed
+    {
+        $pid = getmypid();
+        $failure = null;
+        $result = self::guard(function () use ($work, &$failure): mixed {
+            try {
+                return $work();
+            } catch (\Throwable $failure) {
+                return null; // so that guard() calls $finally only if the script ends
+            }
+        }, $finally);
+        if (getmypid() === $pid) {
+            $finally();
+        }
+
+        return $failure === null ? $result : throw $failure;
+    }
+
     private function __construct()
     {
         register_shutdown_function(function (): void {

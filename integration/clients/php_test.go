@@ -225,7 +225,10 @@ func TestPHPQuickStart(t *testing.T) {
 	// The client has no dependencies, so Composer needs no registry.
 	t.Setenv("COMPOSER_HOME", t.TempDir())
 	must(t, run(t.TempDir(), "composer", "--no-interaction", "config", "--global", "repositories.packagist", "false"))
-	loadReadme(t, "php").followQuickStart(t)
+	project := loadReadme(t, "php").followQuickStart(t)
+
+	must(t, os.WriteFile(filepath.Join(project, "ImportTest.php"), []byte(firstExample(t, "php", "Testing")), 0o644))
+	must(t, run(project, "phpunit", "--bootstrap", "vendor/autoload.php", "ImportTest.php"))
 }
 
 func TestPHPFormat(t *testing.T) {

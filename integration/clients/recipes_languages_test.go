@@ -64,6 +64,7 @@ func TestNodeRecipes(t *testing.T) {
 	recipes := readReadme(t, "node").sections(t, "Recipes")
 	saveRecipes(t, "nodejs", recipes, a.dir, map[string]string{"js": "app.mjs"},
 		`"0 * * * *"`, `"* * * * * *"`,
+		`"*/15 3-5 * * *"`, `"* * * * * *"`,
 		"waitMs: 5000", "waitMs: 30_000") // on a busy machine, a crowd of buyers can queue for longer
 	linkNodeModules(t, a.dir)
 	a.candidate = []string{"node", "leader.mjs"}
@@ -116,7 +117,8 @@ func TestPHPRecipes(t *testing.T) {
 	must(t, os.CopyFS(filepath.Join(a.dir, "config"), os.DirFS(filepath.Join(checkout, "examples/laravel-shop/config"))))
 	must(t, os.MkdirAll(filepath.Join(a.dir, "bootstrap/cache"), 0o755))
 	a.env = append(a.env, "AUTOLOAD="+phpAutoloader(), "HOLDFAST_STORE=holdfast://"+a.daemon.Addr(), "HOLDFAST_PREFIX=")
-	a.scheduler = []string{"sh", "-c", "while php main.php report:send; do sleep 0.5; done"}
+	const bothJobs = "while php main.php statements:send; php main.php report:send; do sleep 0.5; done"
+	a.scheduler = []string{"sh", "-c", bothJobs}
 	a.candidate = []string{"php", "main.php", "outbox:publish"}
 	a.startWebServers(t, 4, "php", "-S", "127.0.0.1:$PORT", "main.php")
 	t.Run("AsksProvider", a.paymentThatProviderFinds)

@@ -9,6 +9,9 @@ async function call(service, signal) {
 export const verifyEvent = (req) => ({ id: req.query.id });
 export const exportAccount = (accountId, signal) => call("export", signal);
 export const sendReport = (signal) => call("report", signal);
+export const unsentStatements = async () => ["the only batch"];
+export const sendStatements = (batch, signal) => call("statements", signal);
+export const syncCustomer = ({ customerId }, signal) => call(`sync-${customerId}`, signal);
 export const shipOrder = () => call("ship");
 export const authenticate = (req, res, next) => next();
 export const userId = (req) => req.get("X-User");

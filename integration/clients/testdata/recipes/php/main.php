@@ -17,6 +17,15 @@ class_alias(Facades\Artisan::class, 'Artisan');
 class_alias(Facades\DB::class, 'DB');
 class_alias(Facades\Route::class, 'Route');
 
+// Laravel has this facade only since version 11.
+$schedule = new class extends Facades\Facade {
+    protected static function getFacadeAccessor(): string
+    {
+        return Illuminate\Console\Scheduling\Schedule::class;
+    }
+};
+class_alias($schedule::class, 'Schedule');
+
 $app = new Foundation\Application(__DIR__);
 $app->singleton(Contracts\Debug\ExceptionHandler::class, Foundation\Exceptions\Handler::class);
 $app->singleton(Contracts\Console\Kernel::class, Foundation\Console\Kernel::class);

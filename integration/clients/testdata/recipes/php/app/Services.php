@@ -22,6 +22,16 @@ final class Services
         self::call('report');
     }
 
+    public static function unsentStatements(): array
+    {
+        return ['the only batch'];
+    }
+
+    public static function sendStatements(string $batch): void
+    {
+        self::call('statements');
+    }
+
     public static function shipOrder(array $event): string
     {
         return self::call('ship');

@@ -93,6 +93,7 @@ func periodNamesAndOptions(s *scenario) {
 		}
 	}
 	d.call("invalid", "run_job", s.lock, daily, fields{"zone": ""})
+	d.call("invalid", "run_job", s.lock, daily, fields{"zone": "BST"}) // which some libraries take for Bangladesh
 	d.call("invalid", "run_job", s.lock, daily, fields{"hold_at_least_ms": 60_000})
 }
 

@@ -8,6 +8,11 @@ const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const DAY_MS = 24 * HOUR_MS;
 
+// Intl accepts zones that the other clients refuse: offsets, in newer versions of Node.js, and ICU's own abbreviations,
+// in which "BST" is Bangladesh and "AST" is Alaska. These are the only three-letter names in the IANA database.
+const SHORT_ZONES = ["CET", "EET", "EST", "GMT", "HST", "MET", "MST", "PRC", "ROC", "ROK", "UCT", "UTC", "WET"];
+const OFFSET_OR_ABBREVIATION = /^[+-]|^[a-z]{3}$/i;
+
 /** The nominal length of each period. A month counts as the longest one. */
 export const PERIOD_MS = { minute: MINUTE_MS, hour: HOUR_MS, day: DAY_MS, week: 7 * DAY_MS, month: 31 * DAY_MS };
 
@@ -48,13 +53,18 @@ function wallClock(instant: number, zone: string | undefined): { date: number; m
 }
 
 function formatIn(timeZone: string | undefined): Intl.DateTimeFormat {
+  if (timeZone && OFFSET_OR_ABBREVIATION.test(timeZone) && !SHORT_ZONES.includes(timeZone)) throw invalidZone(timeZone);
   const fields = { year: "numeric", month: "numeric", day: "numeric", minute: "numeric" } as const;
   try {
     return new Intl.DateTimeFormat("en-US", { ...fields, timeZone });
   } catch (cause) {
-    const remedy = 'expected an IANA time zone such as "Europe/London", or no zone for local time';
-    throw new RangeError(`invalid zone ${inspect(timeZone)}: ${remedy}`, { cause });
+    throw invalidZone(timeZone, { cause });
   }
+}
+
+function invalidZone(zone: string | undefined, options?: ErrorOptions): RangeError {
+  const remedy = 'expected an IANA time zone such as "Europe/London", or no zone for local time';
+  return new RangeError(`invalid zone ${inspect(zone)}: ${remedy}`, options);
 }
 
 function formatDate(instant: number): string {

@@ -66,6 +66,15 @@ test("invalid options are rejected before any request", async () => {
   assert.deepEqual(events, []);
 });
 
+test("a zone that Intl accepts must also be in the IANA database", async () => {
+  for (const zone of ["BST", "bst", "AST", "IST", "PST", "+01:00", "-0500"]) {
+    await assert.rejects(locks.runJob("report", { ...daily, zone }, mustNotRun), /invalid zone .*IANA/);
+  }
+  for (const zone of ["UTC", "GMT", "CET", "EST", "Japan", "Asia/Kolkata", "Etc/GMT+5"]) {
+    assert.ok(await locks.runJob(zone, { ...daily, zone }, () => {}));
+  }
+});
+
 for (const absent of [null, undefined]) {
   test(`an option that is ${absent} is absent`, async () => {
     const options = { oncePer: absent, zone: absent, waitMs: absent, holdAtLeastMs: absent, expectMs: absent };

@@ -70,6 +70,17 @@ def test_old_value_is_served_during_a_refresh(locks):
     assert get_rates() == "new"
 
 
+def test_old_value_is_served_during_an_outage():
+    cache = {"rates": "old"}
+    locks = SimpleNamespace(lock=Mock(side_effect=holdfast.UnavailableError("the store is down")))
+    get_rates = load("guides/patterns.md", "get_rates", locks=locks, services=SimpleNamespace(cache=cache))
+    assert get_rates() == "old"
+
+    cache.clear()
+    with pytest.raises(holdfast.UnavailableError):
+        get_rates()
+
+
 def test_workers_share_periodic_work(locks, stored):
     tenants = [f"{stored.key}/{i}" for i in range(3)]
     all_working = threading.Barrier(len(tenants))

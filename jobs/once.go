@@ -35,8 +35,9 @@ var errRunFailed = errors.New("the run failed")
 // for a job that is safe to try again after it has done part of its work.
 //
 // The job succeeds if fn returns nil, so fn must return an error if it stops early, as when its context is canceled.
-// The success counts even if the lock was lost, which DoOnce still reports. It is remembered under [Period.Key] for two
-// periods and an hour. Within fn, [once.Interruptions] returns the number of earlier runs in the period.
+// If the lock was lost, DoOnce reports that, but the success counts unless another call has taken over. It is
+// remembered under [Period.Key] for two periods and an hour. Within fn, [once.Interruptions] returns the number of
+// earlier runs in the period.
 //
 // DoOnce takes the period's lock and then the job's. It blocks for up to [PeriodWait] for each, while another host has
 // it or the store is unavailable or paused. With a longer TTL, pass a longer [holdfast.Wait]. If fn hangs, the period's

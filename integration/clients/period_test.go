@@ -145,8 +145,22 @@ func periodWaitsForOtherRun(s *scenario) {
 	s.awaitContenders(1, 1)
 	release()
 	s.expectRun(d, 0)
+	d.call("invalid", "detach")
+	d.call(success, "return")
+}
 
-	// Finished work counts even if it has lost its locks.
+func periodLosesItsLocks(s *scenario) {
+	// Without the period's lock, another host can take over and the success would not count. So the work must stop.
+	d := s.connect()
+	s.startDaily(d, withShortTTL)
+	s.expectRun(d, 0)
+	s.periodLock().breakLock()
+	d.awaitLoss()
+	d.call("thrown", "throw")
+
+	// Work that finishes regardless counts, as long as no host has taken over.
+	s.startDaily(d)
+	s.expectRun(d, 1)
 	s.breakLock()
 	s.periodLock().breakLock()
 	d.call("lost", "return")

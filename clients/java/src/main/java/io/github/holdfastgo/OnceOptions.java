@@ -22,7 +22,11 @@ public final class OnceOptions {
 
   /** Returns options that wait without limit and repeat an interrupted run. */
   public static OnceOptions defaults() {
-    return new OnceOptions(LockOptions.defaults(), null, 0, false);
+    return of(LockOptions.defaults());
+  }
+
+  static OnceOptions of(LockOptions lock) {
+    return new OnceOptions(lock, null, 0, false);
   }
 
   /** See {@link LockOptions#withWait}. */

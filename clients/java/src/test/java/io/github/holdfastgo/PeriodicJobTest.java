@@ -1,0 +1,220 @@
+package io.github.holdfastgo;
+
+import static java.time.temporal.ChronoUnit.DAYS;
+import static java.time.temporal.ChronoUnit.MONTHS;
+import static java.time.temporal.ChronoUnit.YEARS;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatIllegalArgumentException;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import io.github.holdfastgo.HoldfastClient.Job;
+import io.github.holdfastgo.testing.FakeClient;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.LocalDate;
+import java.time.LocalTime;
+import java.time.ZoneOffset;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.FutureTask;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Covers what the shared scenarios do not, such as the interruption of a thread. */
+@Timeout(60)
+class PeriodicJobTest {
+  private static final String NAME = "report";
+  private static final Job<RuntimeException> MUST_NOT_RUN = lease -> fail("the job ran");
+
+  /** It is midday in this zone, so that the day cannot end during a test. */
+  private final ZoneOffset zone = ZoneOffset.ofHours(12 - LocalTime.now(ZoneOffset.UTC).getHour());
+
+  private final JobOptions daily = JobOptions.oncePer(DAYS, zone);
+  private final String key = "jobs/report/" + LocalDate.now(zone);
+  private final RecordingLogger log = new RecordingLogger();
+  private final FakeClient locks =
+      new FakeClient(HoldfastClient.builder().prefix("staging/").logger(log));
+  private final Map<String, JsonObject> stubRequests = new ConcurrentHashMap<>(); // by path
+  private final FutureTask<Boolean> standby =
+      new FutureTask<>(() -> locks.runJob(NAME, daily, MUST_NOT_RUN));
+
+  @AfterEach
+  void closeClient() {
+    locks.close();
+  }
+
+  @Test
+  void skipLogsTheKeyThatForgetTakes() throws Exception {
+    assertRuns(0);
+    assertDone();
+    locks.forget(key);
+    assertRuns(0);
+  }
+
+  @Test
+  void exceptionsOfTheJobPropagateAndLeaveThePeriodOpen() throws Exception {
+    List<Exception> failures =
+        List.of(
+            new IOException(),
+            new InterruptedException(),
+            new LockHeldException("nested"),
+            new LockLostException("nested"),
+            new NoEffectException("nested"));
+    for (Exception failure : failures) {
+      Job<Exception> job =
+          lease -> {
+            throw failure;
+          };
+      assertThatThrownBy(() -> locks.runJob(NAME, daily, job)).isSameAs(failure);
+    }
+    assertThrows(AssertionError.class, () -> locks.runJob(NAME, daily, MUST_NOT_RUN));
+    assertRuns(failures.size() + 1);
+  }
+
+  @Test
+  void finishedJobCountsDespiteLossAndInterrupt() throws Exception {
+    Job<RuntimeException> job =
+        lease -> {
+          locks.lose(NAME);
+          locks.lose("once/" + key);
+          Thread.currentThread().interrupt();
+        };
+    assertThrows(LockLostException.class, () -> locks.runJob(NAME, daily, job));
+    assertThat(Thread.interrupted()).isTrue();
+    assertDone();
+  }
+
+  @Test
+  void finishedJobCountsDespiteEarlyRelease() throws Exception {
+    assertThat(locks.runJob(NAME, daily, Lease::release)).isTrue();
+    assertDone();
+  }
+
+  @Test
+  void jobCannotDetachItsLease() {
+    assertThrows(IllegalStateException.class, () -> locks.runJob(NAME, daily, Lease::detach));
+  }
+
+  @Test
+  void interruptedWaitIsNoInterruptedRun() throws Exception {
+    try (Lease earlierRun = locks.acquire(NAME)) {
+      startStandby().interrupt();
+      assertThatThrownBy(standby::get).hasCauseInstanceOf(InterruptedException.class);
+    }
+    assertRuns(0);
+  }
+
+  @Test
+  void closeEndsTheWait() throws Exception {
+    locks.acquire(NAME).detach();
+    startStandby();
+    locks.close();
+    assertThatThrownBy(standby::get).hasCauseInstanceOf(ClosedException.class);
+    assertThat(log.messages).isEmpty(); // a lock that was left to expire would have a warning
+  }
+
+  @Test
+  void jobDoesNotStartIfThePeriodWasLostDuringTheWait() throws Exception {
+    try (Lease earlierRun = locks.acquire(NAME)) {
+      startStandby();
+      locks.lose("once/" + key);
+      locks.once(key, Void.class, lease -> null); // another host completes the period
+    }
+    assertThatThrownBy(standby::get).hasCauseInstanceOf(LockLostException.class);
+    assertDone();
+  }
+
+  @Test
+  void maximumHoldTimeAppliesToBothLocks() throws Exception {
+    JobOptions options = daily.withHoldAtMost(Duration.ofMillis(1));
+    Job<InterruptedException> job =
+        lease -> {
+          List<Lease> leases = lease.hold.session.leasesOfCurrentThread();
+          assertThat(leases).hasSize(2);
+          for (Lease each : leases) {
+            assertThat(each.awaitLoss(Duration.ofSeconds(20))).isTrue();
+          }
+        };
+    assertThrows(HeldTooLongException.class, () -> locks.runJob(NAME, options, job));
+    assertDone();
+  }
+
+  /** The Spring Boot starter's supplier throws if the application has several mappers. */
+  @Test
+  void needsNoCodec() throws Exception {
+    locks.internalSetDefaultCodec(() -> fail("the job asked for a codec"));
+    assertRuns(0);
+  }
+
+  @Test
+  void retentionAndExpectationFollowThePeriod() throws Exception {
+    try (var stub = newStub("{}")) {
+      stub.runJob(NAME, JobOptions.oncePer(MONTHS).withExpect(Duration.ZERO), lease -> {});
+    }
+    assertThat(stubRequests.get("/v1/once/begin").get("retention_ms").getAsLong())
+        .isEqualTo(Duration.ofDays(62).plusHours(1).toMillis());
+    assertThat(stubRequests.get("/v1/acquire").getAsJsonObject("job").get("expect_ms").getAsLong())
+        .isEqualTo(Duration.ofDays(31).toMillis());
+  }
+
+  @Test
+  void unrecordedSuccessIsReported() {
+    try (var stub = newStub("{status: 422}")) {
+      assertThrows(NotRecordedException.class, () -> stub.runJob(NAME, daily, lease -> {}));
+    }
+  }
+
+  @Test
+  void invalidArgumentsAreRejected() {
+    assertThatIllegalArgumentException()
+        .isThrownBy(() -> JobOptions.oncePer(YEARS))
+        .withMessageContainingAll("YEARS", "MONTHS");
+    assertThatIllegalArgumentException()
+        .isThrownBy(() -> JobOptions.holdAtLeast(Duration.ofMinutes(1)).withWait(Duration.ZERO))
+        .withMessageContaining("oncePer");
+    assertThatIllegalArgumentException().isThrownBy(() -> locks.runJob("", daily, MUST_NOT_RUN));
+  }
+
+  private void assertRuns(int interruptions) throws InterruptedException {
+    Job<RuntimeException> job = lease -> assertThat(lease.interruptions()).isEqualTo(interruptions);
+    assertThat(locks.runJob(NAME, daily, job)).isTrue();
+  }
+
+  private void assertDone() throws InterruptedException {
+    assertThat(locks.runJob(NAME, daily, MUST_NOT_RUN)).isFalse();
+    assertThat(log.messages).endsWith(key + " has already succeeded; skipped");
+  }
+
+  /** Returns the standby's thread once it has the period's lock and is waiting for the job's. */
+  private Thread startStandby() throws InterruptedException {
+    var thread = new Thread(standby);
+    thread.start();
+    while (locks.inspect(NAME).waiters().isEmpty()) {
+      Thread.sleep(1);
+    }
+    return thread;
+  }
+
+  /** Returns a client whose daemon grants every lock, and gives this response to a finish. */
+  private HoldfastClient newStub(String finishResponse) {
+    String lease = "{id: id, token: 1, ttl_ms: 30000, waited_ms: 0}";
+    return new StubClient(
+        HoldfastClient.builder(),
+        (path, body) -> {
+          stubRequests.put(path, body);
+          String response =
+              switch (path) {
+                case "/v1/once/begin" -> "{state: started, lease: " + lease + "}";
+                case "/v1/once/finish" -> finishResponse;
+                default -> lease;
+              };
+          return JsonParser.parseString(response).getAsJsonObject();
+        });
+  }
+}

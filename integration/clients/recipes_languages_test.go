@@ -197,7 +197,7 @@ func (a *recipeApp) laravelJobs(t *testing.T) {
 	waitFor(t, "a job that throws to fail without a retry", isEmpty)
 }
 
-// javaRecipeImports begins the one file that has all of the guide's classes.
+// javaRecipeImports begins the one file that has all of the recipes' classes.
 const javaRecipeImports = `package recipes;
 import io.github.holdfastgo.*;
 import io.github.holdfastgo.spring.*;
@@ -205,6 +205,8 @@ import jakarta.servlet.http.HttpServletRequest;
 import java.nio.charset.StandardCharsets;
 import java.security.MessageDigest;
 import java.time.Duration;
+import java.time.ZoneId;
+import java.time.temporal.ChronoUnit;
 import java.util.HexFormat;
 import java.util.Map;
 import java.util.Objects;
@@ -224,7 +226,7 @@ import reactor.core.publisher.Mono;
 import reactor.core.scheduler.Schedulers;
 `
 
-// shedLockImports begins the file for the example on the Java client's page. It is compiled, but Spring does not scan
+// shedLockImports begins the file for the example on the starter's page. It is compiled, but Spring does not scan
 // its package.
 const shedLockImports = `package shedlock;
 import io.github.holdfastgo.HoldfastClient;
@@ -260,8 +262,10 @@ func saveJavaRecipes(t *testing.T, dir string) {
 		"properties": "application.properties",
 	}
 	// On a busy machine, a crowd of buyers can queue for longer than the recipes wait, while the JVM warms up.
-	recipes := readReadme(t, "spring-boot-starter").sections(t, "Recipes")
+	recipes := readReadme(t, "spring-boot-starter").sections(t, "Recipes") +
+		readReadme(t, "java").sections(t, "Kotlin, Reactor and futures")
 	saveRecipes(t, "java", recipes, dir, files, `"0 0 * * * *"`, `"* * * * * *"`, `"5s"`, `"30s"`,
+		`"0 */15 3-5 * * *"`, `"* * * * * *"`,
 		"ofSeconds(5)", "ofMinutes(5)") // so that only a cancellation can end the wait in abandonsLock
 
 	properties := firstExample(t, "spring-boot-starter", "Keep the locks in your database")
@@ -272,7 +276,7 @@ func saveJavaRecipes(t *testing.T, dir string) {
 	must(t, err)
 	must(t, os.WriteFile(path, append(fromGuide, properties...), 0o644))
 
-	example := shedLockImports + firstExample(t, "java", "ShedLock")
+	example := shedLockImports + firstExample(t, "spring-boot-starter", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
 	example = javaReadmeImports + firstExample(t, "java", "Metrics and events") +
 		firstExample(t, "spring-boot-starter", "Use your own codec") +

@@ -16,4 +16,4 @@ class Coroutines(private val locks: HoldfastClient) {
     }
 }
 
-// The test appends the guide's code.
+// The test appends the code from clients/java/README.md.

@@ -6,10 +6,14 @@ import java.io.InputStream;
 import java.io.UncheckedIOException;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
+import java.util.List;
 import java.util.Optional;
 import org.springframework.stereotype.Service;
 
-/** The application's own code in clients/spring-boot-starter/README.md. See integration/clients/recipes_test.go. */
+/**
+ * The application's own code in clients/spring-boot-starter/README.md. See
+ * integration/clients/recipes_test.go.
+ */
 @Service
 class Services {
   PaymentEvent verifyEvent(HttpServletRequest request) {
@@ -22,6 +26,14 @@ class Services {
 
   void sendReport() {
     call("report");
+  }
+
+  List<String> accountsWithoutStatement() {
+    return List.of("7");
+  }
+
+  void sendStatement(String accountId) {
+    call("statements");
   }
 
   String shipOrder(PaymentEvent event) {

@@ -1,0 +1,109 @@
+package readme;
+
+import static org.junit.jupiter.api.Assertions.*;
+
+import io.github.holdfastgo.*;
+import io.github.holdfastgo.testing.*;
+import java.time.*;
+import java.time.temporal.*;
+import java.util.*;
+import java.util.concurrent.*;
+import java.util.function.*;
+import java.util.logging.*;
+import org.junit.jupiter.api.*;
+
+/** The application's own code. */
+class Services {
+  final List<String> calls = new ArrayList<>();
+  Runnable onCall = () -> {};
+
+  void sendReport() {
+    call("report");
+  }
+
+  List<String> accountsWithoutStatement() {
+    return List.of("a", "b");
+  }
+
+  void sendStatement(String accountId) {
+    call(accountId);
+  }
+
+  String shipOrder(String eventId) {
+    call("ship");
+    return "parcel-" + eventId;
+  }
+
+  private void call(String name) {
+    calls.add(name);
+    onCall.run();
+  }
+}
+
+/** Keeps its task, for the test to run. */
+class ManualScheduler extends ScheduledThreadPoolExecutor {
+  Runnable task;
+
+  ManualScheduler() {
+    super(0);
+  }
+
+  @Override
+  public ScheduledFuture<?> scheduleAtFixedRate(
+      Runnable task, long first, long next, TimeUnit unit) {
+    this.task = task;
+    return null;
+  }
+
+  @Override
+  public ScheduledFuture<?> scheduleWithFixedDelay(
+      Runnable task, long first, long next, TimeUnit unit) {
+    return scheduleAtFixedRate(task, first, next, unit);
+  }
+}
+
+class RecipesTest {
+  final FakeClient locks = new FakeClient();
+  final Services services = new Services();
+  final ManualScheduler scheduler = new ManualScheduler();
+
+  @Test
+  void reportIsSentOnce() {
+    new Reports(locks, services).schedule(scheduler);
+    scheduler.task.run();
+    scheduler.task.run();
+    assertEquals(List.of("report"), services.calls);
+  }
+
+  @Test
+  void statementsAreRetriedAfterALossAndAnInterrupt() {
+    new Statements(locks, services).schedule(scheduler);
+    services.onCall = () -> locks.lose("statements");
+    scheduler.task.run();
+    services.onCall = Thread.currentThread()::interrupt;
+    scheduler.task.run();
+    assertTrue(Thread.interrupted());
+    assertEquals(List.of("a", "a"), services.calls);
+
+    services.calls.clear();
+    services.onCall = () -> {};
+    scheduler.task.run();
+    scheduler.task.run();
+    assertEquals(List.of("a", "b"), services.calls);
+  }
+
+  @Test
+  void webhookShipsOnce() throws InterruptedException {
+    var webhooks = new Webhooks(locks, services);
+    try (IdempotentRun other = locks.begin("webhooks/7", OnceOptions.defaults())) {
+      other.lease().disown();
+      assertEquals(409, webhooks.receive("7").status());
+    }
+    var shipped = new Webhooks.Reply(200, "parcel-7");
+    assertEquals(shipped, webhooks.receive("7"));
+    assertEquals(shipped, webhooks.receive("7"));
+    assertEquals(List.of("ship"), services.calls);
+  }
+}
+
+// TestJava appends the samples of clients/java/README.md.

@@ -70,6 +70,13 @@
             <sourceDir>src/main/kotlin</sourceDir>
           </sourceDirs>
         </configuration>
+        <executions>
+          <!-- The parent's execution would compile the same sources again, as tests. -->
+          <execution>
+            <id>test-compile</id>
+            <phase>none</phase>
+          </execution>
+        </executions>
       </plugin>
       <plugin>
         <groupId>org.springframework.boot</groupId>

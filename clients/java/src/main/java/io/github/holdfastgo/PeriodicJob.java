@@ -64,6 +64,7 @@ final class PeriodicJob<E extends Exception> {
     // A hung job must give up both locks, or no other host could retry it.
     periodLease.hold.startHoldTime();
     jobLease.hold.interruptions = periodLease.interruptions();
+    jobLease.hold.dependOn(periodLease);
     started = true;
     job.run(jobLease);
     returned = true;
@@ -71,7 +72,7 @@ final class PeriodicJob<E extends Exception> {
 
   private void recordOutcome(IdempotentRun period) {
     if (returned) {
-      period.finish(); // finished work counts even if it has lost its lock
+      period.finish(); // counts even after a loss, unless another host has taken over
     } else if (!started) {
       try {
         period.noEffect();

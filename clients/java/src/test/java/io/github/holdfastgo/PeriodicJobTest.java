@@ -6,6 +6,7 @@ import static java.time.temporal.ChronoUnit.YEARS;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatIllegalArgumentException;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.fail;
 
@@ -21,6 +22,7 @@ import java.time.ZoneOffset;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -88,6 +90,24 @@ class PeriodicJobTest {
     assertThrows(LockLostException.class, () -> locks.runJob(NAME, daily, job));
     assertThat(Thread.interrupted()).isTrue();
     assertDone();
+  }
+
+  @Test
+  void losingThePeriodStopsTheJobButKeepsItsLock() throws Exception {
+    Job<InterruptedException> job =
+        lease -> {
+          var notified = new CountDownLatch(1);
+          lease.onLoss(notified::countDown);
+          locks.lose("once/" + key);
+          assertThat(lease.isValid()).isFalse();
+          notified.await();
+          assertDoesNotThrow(() -> lease.renew(Duration.ofMinutes(1)));
+          lease.check();
+        };
+    assertThatThrownBy(() -> locks.runJob(NAME, daily, job))
+        .isInstanceOf(LockLostException.class)
+        .hasMessageContaining(key);
+    assertRuns(1);
   }
 
   @Test

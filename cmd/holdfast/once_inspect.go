@@ -92,13 +92,15 @@ func (r keyReader) resolve(ctx context.Context, info *keyInfo) (*keyInfo, error)
 	for info != nil && info.State == keyUnfinished {
 		lock, err := r.Locks.Inspect(ctx, once.LockPrefix+info.Key)
 		switch {
-		case len(lock.Holders) > 0:
-			info.State = keyRunning
-			return info, nil
-		case lock.Pause != nil, errors.Is(err, holdfast.ErrUnsupported):
+		case errors.Is(err, holdfast.ErrUnsupported):
 			return info, nil
 		case err != nil:
 			return nil, err
+		case len(lock.Holders) > 0:
+			info.State = keyRunning
+			return info, nil
+		case lock.Pause != nil:
+			return info, nil
 		}
 		// The lock is also free if the run has ended normally since its record was read.
 		latest, err := r.load(ctx, info.Key)

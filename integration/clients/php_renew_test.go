@@ -195,7 +195,7 @@ func periodOutlastsTTL(s *scenario) {
 	_, release := s.rival(1)
 	s.startDaily(d, withShortTTL)
 	s.awaitContenders(1, 1)
-	time.Sleep(shortTTL)
+	<-time.After(shortTTL) // the period's lock would expire now unless it is renewed
 	release()
 	s.expectRun(d, 0)
 

@@ -91,16 +91,18 @@ func (r keyReader) load(ctx context.Context, key string) (*keyInfo, error) {
 func (r keyReader) resolve(ctx context.Context, info *keyInfo) (*keyInfo, error) {
 	for info != nil && info.State == keyUnfinished {
 		lock, err := r.Locks.Inspect(ctx, once.LockPrefix+info.Key)
-		switch {
-		case errors.Is(err, holdfast.ErrUnsupported):
+		if errors.Is(err, holdfast.ErrUnsupported) {
 			return info, nil
-		case err != nil:
+		}
+		if err != nil {
 			return nil, err
-		case len(lock.Holders) > 0:
+		}
+		if len(lock.Holders) > 0 {
 			info.State = keyRunning
 			return info, nil
-		case lock.Pause != nil:
-			return info, nil
+		}
+		if lock.Pause != nil {
+			return info, nil //nolint:nilerr // during a pause, the holder of a lost lock may still be running
 		}
 		// The lock is also free if the run has ended normally since its record was read.
 		latest, err := r.load(ctx, info.Key)

@@ -38,7 +38,9 @@ func Run(t *testing.T, open func(t *testing.T) once.ResultStore) {
 		"Scan":           (*suite).testScan,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			if name != "Expiry" { // which has to begin alone
+				t.Parallel()
+			}
 			test(&suite{T: t, open: open, store: open(t), prefix: rand.Text() + "/"})
 		})
 	}
@@ -242,21 +244,18 @@ func (s *suite) testLargeValues() {
 
 func (s *suite) testExpiry() {
 	const ttl = 3 * time.Second
+	// These writes must follow each other within the TTL, so they must not queue behind the other subtests' writers.
 	s.wantSwap("extended", "", "a", ttl, true)
 	s.wantSwap("extended", "a", "b", time.Hour, true)
 	s.wantSwap("extended", "a", "c", ttl, false)
+	s.wantSwap("unchanged", "", "a", ttl, true)
+	s.wantSwap("unchanged", "", "b", time.Hour, false)
+	s.Parallel()
+
 	s.wantSwap("shortened", "", "a", time.Hour, true)
 	start := time.Now()
 	s.wantSwap("shortened", "a", "b", ttl, true)
-	s.wantSwap("shortened", "", "c", time.Hour, false)
-
-	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
-	defer cancel()
-	for s.load("shortened") != "" {
-		if !retry.SleepJitter(ctx, 100*time.Millisecond) {
-			s.Fatalf("a key with a TTL of %v did not expire", ttl)
-		}
-	}
+	s.awaitExpiry("shortened")
 	if elapsed := time.Since(start); elapsed < ttl-ttl/50 {
 		s.Errorf("a key with a TTL of %v expired after %v", ttl, elapsed)
 	}
@@ -267,7 +266,19 @@ func (s *suite) testExpiry() {
 	s.wantDelete("shortened", "b", false)
 	s.wantSwap("shortened", "", "d", time.Hour, true)
 	s.wantValue("shortened", "d")
+	s.awaitExpiry("unchanged")
 	s.wantValue("extended", "b")
+}
+
+func (s *suite) awaitExpiry(key string) {
+	s.Helper()
+	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+	defer cancel()
+	for s.load(key) != "" {
+		if !retry.SleepJitter(ctx, 100*time.Millisecond) {
+			s.Fatalf("the key %q did not expire", key)
+		}
+	}
 }
 
 func (s *suite) testOutlivesClient() {

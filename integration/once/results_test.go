@@ -34,6 +34,17 @@ func TestResultStore(t *testing.T) {
 	})
 }
 
+func TestResultStoreBehindPooler(t *testing.T) {
+	forServers(t, func(t *testing.T, a *app) {
+		pooler, err := a.server.(*pgtest.Server).StartPooler()
+		must(t, err)
+		t.Cleanup(pooler.Close)
+		a.exec(t, "CREATE SCHEMA conformance")
+		url := strings.Replace(a.url, a.server.Addr(), pooler.Addr(), 1) + "?schema=conformance"
+		oncetest.Run(t, func(t *testing.T) once.ResultStore { return newApp(t, url).Results })
+	}, "PostgreSQL")
+}
+
 func TestResultStoreWithUnusualSettings(t *testing.T) {
 	forServers(t, func(t *testing.T, a *app) {
 		oncetest.Run(t, func(t *testing.T) once.ResultStore {

@@ -97,8 +97,17 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 	awaitSQL(t, s.URL(), "count(*) = 1 FROM public.holdfast_once")
 
 	execute(t, s.URL(), "CREATE SCHEMA conformance")
-	oncetest.Run(t, func(t *testing.T) once.ResultStore { return openRunner(t, pooler+"?schema=conformance").Results })
+	oncetest.Run(t, func(t *testing.T) once.ResultStore {
+		return smallResults{openRunner(t, pooler+"?schema=conformance").Results}
+	})
 }
+
+// smallResults limits the size of the suite's values. With the simple protocol, pgx encodes a value in hexadecimal and
+// copies it several times. Under the race detector, that can take a request's whole timeout for the largest value.
+// TestResultStoreBehindPooler in integration/once, which runs without the detector, covers the full size.
+type smallResults struct{ once.ResultStore }
+
+func (smallResults) MaxValueSize() int { return 256 << 10 }
 
 func TestScriptLeavesPoolersSearchPathAlone(t *testing.T) {
 	t.Parallel()

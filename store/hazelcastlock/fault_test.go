@@ -19,13 +19,18 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
-// TestFaultsAndConformance uses one cluster with the settings that docs/stores/hazelcast.md recommends.
+// startRecommendedCluster starts a cluster with the settings that docs/stores/hazelcast.md recommends.
+func startRecommendedCluster(t *testing.T) hazelcasttest.Cluster {
+	t.Helper()
+	return startCluster(t, driver.DefaultTTL,
+		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5",
+		"-Dhazelcast.io.output.thread.count=32")
+}
+
 func TestFaultsAndConformance(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
-	c := startCluster(t, driver.DefaultTTL,
-		"-Dhazelcast.heartbeat.interval.seconds=1", "-Dhazelcast.max.no.heartbeat.seconds=5",
-		"-Dhazelcast.io.output.thread.count=32")
+	c := startRecommendedCluster(t)
 	t.Run("Conformance", func(t *testing.T) {
 		drivertest.Run(t, drivertest.Server{
 			URL:     c.URL(0),
@@ -49,7 +54,6 @@ func TestFaultsAndConformance(t *testing.T) {
 			})
 		}
 	})
-	t.Run("MemberLoss", func(t *testing.T) { testMemberLoss(t, c) })
 }
 
 func testSessionTTL(t *testing.T, c hazelcasttest.Cluster) {
@@ -158,7 +162,13 @@ func testUnresponsiveMember(t *testing.T, c hazelcasttest.Cluster) {
 }
 
 // Locks survive a leader that stops responding. When a second member fails, the last neither grants nor confirms.
-func testMemberLoss(t *testing.T, c hazelcasttest.Cluster) {
+//
+// This test needs a new cluster. In Hazelcast 5.4.0, an output thread spins when it reconnects to a paused member, and
+// starves its other connections. A member assigns connections to its threads in turn, so once it has had more
+// connections than threads, the one between the healthy members can be among those that starve.
+func TestMemberLoss(t *testing.T) {
+	tier.Slow(t)
+	c := startRecommendedCluster(t)
 	leader, err := c.Leader()
 	storetest.Check(t, err)
 	a, b := openStore(t, c.URL(leader)), openStore(t, c.URL(leader+1))

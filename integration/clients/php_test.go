@@ -4,6 +4,7 @@ package clients_test
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -96,8 +97,8 @@ pm.max_children = 1
 		return cmd
 	}
 	fpm.Ready = func() bool {
-		_, err := os.Stat(socket)
-		return err == nil
+		conn, err := net.Dial("unix", socket) // the file exists before the server listens
+		return err == nil && conn.Close() == nil
 	}
 	must(t, fpm.Start())
 	return socket

@@ -55,7 +55,7 @@ var errRunFailed = errors.New("the run failed")
 func (r *Registry) DoOnce(
 	ctx context.Context, name string, p Period, fn func(context.Context) error, opts ...holdfast.AcquireOption,
 ) error {
-	opts = append([]holdfast.AcquireOption{holdfast.Wait(PeriodWait)}, opts...)
+	opts = append([]holdfast.AcquireOption{holdfast.Wait(PeriodWait), asJob}, opts...)
 	var options acquireopts.Options
 	for _, opt := range opts {
 		opt(&options)

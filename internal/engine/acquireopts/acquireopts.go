@@ -24,5 +24,9 @@ type Options struct {
 	Reentrant bool
 	Scheduled bool
 
+	// Job keeps a long outage from shortening the retries, because nobody repeats a run that was skipped. Only package
+	// jobs sets it.
+	Job bool
+
 	Claimed []deadlock.Lease // see [deadlock.Wait]; only the CLI sets it, for the locks of enclosing runs
 }

@@ -1,0 +1,226 @@
+package holdfast_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/once"
+)
+
+// beginLongOutage takes the store down, and returns once c has been failing for three seconds.
+func beginLongOutage(t *testing.T, s *holdfasttest.Store, c *holdfast.Client) {
+	t.Helper()
+	s.SetDown(true)
+	wantFailure(t, c, "first", 3*time.Second)
+}
+
+// wantFailure checks that a single attempt fails with ErrUnavailable after the given time.
+func wantFailure(t *testing.T, c *holdfast.Client, name string, after time.Duration) {
+	t.Helper()
+	wantDuration(t, after, func() {
+		_, err := c.TryAcquire(t.Context(), name)
+		wantErr(t, err, holdfast.ErrUnavailable)
+	})
+}
+
+// withReplica gives a store the attempt timeout of a Redis server that has a replica.
+func withReplica(s driver.Store) driver.Store {
+	return &hookStore{Store: s, onInfo: func(i *driver.Info) { i.AttemptTimeout = 10 * time.Second }}
+}
+
+func TestCallsEndWithTheirWaitInLongOutage(t *testing.T) {
+	type call func(context.Context, *holdfast.Client, holdfast.AcquireOption) error
+	calls := map[string]call{
+		"Exclusive": func(ctx context.Context, c *holdfast.Client, wait holdfast.AcquireOption) error {
+			return c.Do(ctx, "a", noWork, wait)
+		},
+		"Shared": func(ctx context.Context, c *holdfast.Client, wait holdfast.AcquireOption) error {
+			return c.Do(ctx, "a", noWork, wait, holdfast.Shared())
+		},
+		"Semaphore": func(ctx context.Context, c *holdfast.Client, wait holdfast.AcquireOption) error {
+			return c.Do(ctx, "a", noWork, wait, holdfast.Limit(3))
+		},
+		"All": func(ctx context.Context, c *holdfast.Client, wait holdfast.AcquireOption) error {
+			_, err := c.AcquireAll(ctx, []string{"a", "b"}, wait)
+			return err
+		},
+		"Once": func(ctx context.Context, c *holdfast.Client, wait holdfast.AcquireOption) error {
+			runner := &once.Runner{Locks: c, Results: once.NewMemoryStore()}
+			_, err := once.Do(ctx, runner, "a", func(context.Context) (int, error) { return 1, nil }, wait)
+			return err
+		},
+	}
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+				c := newClient(t, withReplica(s), &holdfast.Options{})
+				s.SetDown(true)
+				start := time.Now()
+				wantErr(t, call(t.Context(), c, holdfast.Wait(0)), holdfast.ErrUnavailable)
+				if took := time.Since(start); took < 3*time.Second || took > 3300*time.Millisecond {
+					t.Errorf("the first call took %v, want 3s", took)
+				}
+
+				var crowd sync.WaitGroup
+				for _, wait := range []time.Duration{0, 0, time.Millisecond, time.Second, 5 * time.Second, time.Minute} {
+					crowd.Go(func() {
+						wantDuration(t, wait, func() {
+							if err := call(t.Context(), c, holdfast.Wait(wait)); !holdfast.IsOutage(err) {
+								t.Errorf("error %v, want an outage", err)
+							}
+						})
+					})
+				}
+				crowd.Wait()
+			})
+		})
+	}
+}
+
+func TestCallsShareTheRetriesOfAnOutage(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, &holdfast.Options{})
+		s.SetDown(true)
+		start := time.Now()
+		var callers sync.WaitGroup
+		for i := range 3 {
+			callers.Go(func() {
+				time.Sleep(time.Duration(i) * time.Second)
+				wantErr(t, c.Do(t.Context(), "a", noWork, holdfast.Wait(0)), holdfast.ErrUnavailable)
+				if age := time.Since(start); age < 3*time.Second || age > 3300*time.Millisecond {
+					t.Errorf("call %d ended %v into the outage, want 3s", i, age)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}
+
+func TestEveryCallInLongOutageAsksStore(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, &holdfast.Options{})
+		beginLongOutage(t, s, c)
+		time.AfterFunc(500*time.Millisecond, func() { s.SetDown(false) })
+		wantErr(t, c.Do(t.Context(), "a", noWork, holdfast.Wait(time.Second)))
+
+		beginLongOutage(t, s, c)
+		s.SetDown(false)
+		wantErr(t, c.Do(t.Context(), "a", noWork, holdfast.Wait(0)))
+	})
+}
+
+func TestEveryCallInLongOutageTriesToOpenStore(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		var up atomic.Bool
+		c := newClient(t, openLater(t, s, &up), &holdfast.Options{})
+		wantFailure(t, c, "a", 3*time.Second)
+		wantFailure(t, c, "a", 0)
+		up.Store(true)
+		wantErr(t, c.Do(t.Context(), "a", noWork, holdfast.Wait(0)))
+	})
+}
+
+func TestOutageIsRememberedBetweenRareCalls(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, s, &holdfast.Options{})
+		beginLongOutage(t, s, c)
+		for range 5 {
+			time.Sleep(30 * time.Second)
+			wantFailure(t, c, "a", 0)
+		}
+	})
+}
+
+func TestRestartAfterLongOutageFailsNoCall(t *testing.T) {
+	meanwhile := map[string]func(*testing.T, *holdfast.Client){
+		"Success": func(t *testing.T, c *holdfast.Client) { wantErr(t, c.Do(t.Context(), "a", noWork)) },
+		"NoCalls": func(*testing.T, *holdfast.Client) { time.Sleep(time.Minute) },
+	}
+	for name, step := range meanwhile {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+				c := newClient(t, s, &holdfast.Options{})
+				beginLongOutage(t, s, c)
+				s.SetDown(false)
+				step(t, c)
+				s.SetDown(true)
+				time.AfterFunc(300*time.Millisecond, func() { s.SetDown(false) })
+				wantErr(t, c.Do(t.Context(), "a", noWork, holdfast.Wait(0)))
+			})
+		})
+	}
+}
+
+func TestRefusalsDoNotCountTowardOutage(t *testing.T) {
+	for _, refusal := range []error{driver.ErrDenied, driver.ErrOverloaded, &driver.PausedError{}} {
+		overLink(t, func(t *testing.T, l *link, c *holdfast.Client) {
+			for _, failure := range []error{refusal, refusal, driver.ErrUnavailable, refusal, refusal} {
+				l.set(conditions{err: failure})
+				wantFailure(t, c, "a", 3*time.Second)
+			}
+		})
+	}
+}
+
+// A deadShard is a store that cannot serve the names that begin with "dead/".
+type deadShard struct{ driver.Store }
+
+func (s deadShard) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+	if strings.HasPrefix(r.Name, "dead/") {
+		return nil, driver.ErrUnavailable
+	}
+	return s.Store.Acquire(ctx, r)
+}
+
+func TestDeadShardAmongHealthyOnesKeepsItsRetries(t *testing.T) {
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, withReplica(deadShard{s}), &holdfast.Options{})
+		var healthy sync.WaitGroup
+		healthy.Go(func() {
+			for i := range 20 {
+				wantErr(t, c.Do(t.Context(), strconv.Itoa(i), noWork, holdfast.Wait(0)))
+				time.Sleep(time.Second)
+			}
+		})
+		wantFailure(t, c, "dead/a", 10*time.Second)
+		wantFailure(t, c, "dead/a", 10*time.Second)
+		healthy.Wait()
+	})
+}
+
+func TestJobsKeepRetryingInLongOutage(t *testing.T) {
+	type job func(context.Context, *jobs.Registry, func(context.Context) error) error
+	kinds := map[string]job{
+		"Scheduled": func(ctx context.Context, r *jobs.Registry, fn func(context.Context) error) error {
+			return r.Do(ctx, "job", 0, fn, holdfast.Scheduled(0))
+		},
+		"NoWait": func(ctx context.Context, r *jobs.Registry, fn func(context.Context) error) error {
+			return r.Do(ctx, "job", 0, fn, holdfast.Wait(0))
+		},
+		"Period": func(ctx context.Context, r *jobs.Registry, fn func(context.Context) error) error {
+			return r.DoOnce(ctx, "job", jobs.Period{Unit: jobs.Day}, fn, holdfast.Wait(0))
+		},
+	}
+	for name, run := range kinds {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+				c := newClient(t, s, &holdfast.Options{})
+				registry := jobs.New(c, &jobs.Options{Results: once.NewMemoryStore()})
+				beginLongOutage(t, s, c)
+				time.AfterFunc(2*time.Second, func() { s.SetDown(false) })
+				ran := errors.New("the job has run")
+				wantErr(t, run(t.Context(), registry, func(context.Context) error { return ran }), ran)
+			})
+		})
+	}
+}

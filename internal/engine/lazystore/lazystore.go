@@ -13,15 +13,13 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-const reopenInterval = time.Second
-
 // Open implements holdfast.OpenLazy, for the packages that holdfast depends on and those that do not depend on it.
 func Open(ctx context.Context, open func(context.Context) (driver.Store, error)) (driver.Store, error) {
 	s, err := open(ctx)
 	if !errors.Is(err, driver.ErrUnavailable) {
 		return s, err
 	}
-	l := &lazyStore{open: open, err: err, retryAt: driver.Now().Add(reopenInterval)}
+	l := &lazyStore{open: open, err: err}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l, nil
 }
@@ -53,9 +51,8 @@ type lazyStore struct {
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
-	opening chan struct{} // closed when the call to open in progress ends; nil if there is none
+	opening chan struct{} // closed when the latest call to open ends; nil once that has failed
 	err     error         // from the latest call to open that failed
-	retryAt driver.Instant
 }
 
 // get returns the store, opening it if necessary.
@@ -63,11 +60,9 @@ func (l *lazyStore) get(ctx context.Context) (driver.Store, error) {
 	if s := l.store.Load(); s != nil {
 		return *s, nil
 	}
-	if opening := l.startOpening(); opening != nil {
-		select {
-		case <-opening:
-		case <-ctx.Done():
-		}
+	select {
+	case <-l.startOpening():
+	case <-ctx.Done():
 	}
 	if s := l.store.Load(); s != nil {
 		return *s, nil
@@ -77,13 +72,12 @@ func (l *lazyStore) get(ctx context.Context) (driver.Store, error) {
 	return nil, l.err
 }
 
-// startOpening returns the channel of the call to open in progress, starting one if it is due.
+// startOpening returns the channel of the call to open in progress, starting one if necessary.
 func (l *lazyStore) startOpening() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.opening == nil && driver.Now() >= l.retryAt {
+	if l.opening == nil {
 		l.opening = make(chan struct{})
-		l.retryAt = driver.Never
 		l.wg.Go(l.reopen)
 	}
 	return l.opening
@@ -93,14 +87,13 @@ func (l *lazyStore) reopen() {
 	s, err := l.open(l.ctx)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err == nil {
-		l.store.Store(&s)
-	} else {
+	defer close(l.opening)
+	if err != nil {
 		l.err = err
-		l.retryAt = driver.Now().Add(reopenInterval)
+		l.opening = nil
+		return
 	}
-	close(l.opening)
-	l.opening = nil
+	l.store.Store(&s)
 }
 
 func (l *lazyStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {

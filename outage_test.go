@@ -2,6 +2,7 @@ package holdfast_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"strconv"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 )
@@ -195,6 +198,19 @@ func TestDeadShardAmongHealthyOnesKeepsItsRetries(t *testing.T) {
 		wantFailure(t, c, "dead/a", 10*time.Second)
 		wantFailure(t, c, "dead/a", 10*time.Second)
 		healthy.Wait()
+	})
+}
+
+func TestFailingCallsLeaveMemoryLevel(t *testing.T) {
+	tier.Long(t)
+	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
+		c := newClient(t, storetest.SlowReleases(s), &holdfast.Options{})
+		held := acquire(t, c, "held", holdfast.TTL(10*time.Minute))
+		failingCall := func() {
+			_, err := c.TryAcquire(t.Context(), "orders/"+rand.Text())
+			wantErr(t, err, holdfast.ErrUnavailable)
+		}
+		storetest.WantBoundedCleanups(t, s.SetDown, failingCall, func() { wantErr(t, held.Release()) })
 	})
 }
 

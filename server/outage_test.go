@@ -1,12 +1,18 @@
 package server
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 // wantUnavailable checks that a request fails with an outage after the given time, or up to 0.3 s later.
@@ -80,4 +86,52 @@ func TestPauseAfterLongOutageIsStillRetried(t *testing.T) {
 		store.Pause(2 * time.Second)
 		d.post(http.StatusOK, "/v1/acquire", `{"name":"a"}`)
 	})
+}
+
+// failingCall makes a request that fails, and withdraws it as the client libraries do.
+func (d *daemon) failingCall() {
+	request := fmt.Sprintf(`"name":"orders/%[1]s","request_id":%[1]q`, rand.Text())
+	d.postAny("/v1/acquire", `{%s}`, request)
+	d.postAny("/v1/release", `{%s,"unanswered":true}`, request)
+}
+
+func TestOutageLeavesBoundedCancellations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		d := newDaemon(t, store, nil)
+		store.SetDown(true)
+		for i := range 1100 {
+			d.post(http.StatusServiceUnavailable, "/v1/release", `{"name":"a","request_id":"%d","unanswered":true}`, i)
+		}
+		markers := 0
+		for entry := range store.results.Scan(t.Context(), "") {
+			if strings.Contains(entry.Key, "/canceled/") {
+				markers++
+			}
+		}
+		equal(t, "markers", markers, 1000)
+	})
+}
+
+func TestFailingCallsLeaveMemoryLevel(t *testing.T) {
+	tier.Long(t)
+	servers := map[string]func(driver.Store) (*Server, error){
+		"Shared":  func(store driver.Store) (*Server, error) { return New(store, nil) },
+		"Private": NewPrivate,
+	}
+	for name, newServer := range servers {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := newStore()
+				s, err := newServer(storetest.SlowReleases(store))
+				must(t, err)
+				defer s.Close()
+				d := &daemon{s, t, http.Header{"Host": {"localhost"}}}
+				held := d.post(http.StatusOK, "/v1/acquire", `{"name":"held","ttl_ms":300000}`)
+				storetest.WantBoundedCleanups(t, store.SetDown, d.failingCall, func() {
+					d.post(http.StatusNoContent, "/v1/release", `{"id":%q}`, held.ID)
+				})
+			})
+		})
+	}
 }

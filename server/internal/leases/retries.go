@@ -92,6 +92,12 @@ func (q *retryQueue) has(t task) bool {
 	return q.pending[t] != nil
 }
 
+func (q *retryQueue) len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.pending)
+}
+
 func (q *retryQueue) remove(t task) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -39,6 +39,7 @@ func TestReplicaSet(t *testing.T) {
 	t.Run("CallersTransactionDoesNotApply", d.testCallersTransaction)
 	t.Run("WaiterIsWokenByChangeStream", d.testChangeStream)
 	t.Run("PrimaryWithoutMajorityConfirmsNothing", d.testPrimaryWithoutMajority)
+	t.Run("WritesWaitForJournal", d.testWritesWaitForJournal)
 	t.Run("ChangeStreamLeavesStaleMember", d.testStaleStream)
 	t.Run("ElectionLosesNoLock", d.testElection)
 }

@@ -51,7 +51,8 @@ func startReplicaSet(t *testing.T) *deployment {
 	tier.Slow(t)
 	keyFile := filepath.Join(t.TempDir(), "key")
 	check(t, os.WriteFile(keyFile, []byte("sharedsecret"), 0o600))
-	d := startMembers(t, 3, "--replSet=rs", "--oplogSize=200", "--keyFile", keyFile)
+	d := startMembers(t, 3, "--replSet=rs", "--oplogSize=200", "--keyFile", keyFile,
+		"--setParameter=enableTestCommands=1")
 	var members []bson.M
 	for i, m := range d.members {
 		members = append(members, bson.M{"_id": i, "host": m.Addr()})

@@ -290,7 +290,7 @@ func (s *store) extend(ctx context.Context, admit admitFunc, holds []*driver.Hol
 		updates = append(updates, renewStatement(repeatedNames, hasAllHolds()))
 	}
 	cmd := command("update", locksCollection, bson.M{
-		"updates": updates, "writeConcern": patientMajority,
+		"updates": updates, "writeConcern": s.durable(patientMajority),
 		"let": literals(bson.M{"holds": keys, "ttl": millis(holds[0].TTL)}),
 	})
 	var reply struct{ N int }

@@ -163,6 +163,27 @@ func (s *unconfirmedResults) CompareAndDelete(ctx context.Context, key, old stri
 	return s.confirm(key, deleted, err)
 }
 
+func TestRunStartsOnlyOnceReplicasConfirmIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		results := &unconfirmedResults{ResultStore: store.results}
+		store.results = results
+		d := newDaemon(t, store, nil)
+		d.post(200, "/v1/once/begin", `{"key":"other"}`) // lets the daemon write its own records
+		const begin = `{"key":"k","at_most_once":true}`
+
+		// Every write takes effect, so the key is free afterward only if the daemon undoes them all.
+		results.lagging.Store(true)
+		d.post(503, "/v1/once/begin", begin)
+
+		time.AfterFunc(time.Second, func() { results.lagging.Store(false) })
+		started := d.post(200, "/v1/once/begin", begin)
+		equal(t, "replicas are lagging at the start", results.lagging.Load(), false)
+		equal(t, "interruptions", started.Interruptions, 0)
+		d.post(204, "/v1/once/finish", `{"id":%q,"result":1}`, started.Run.ID)
+	})
+}
+
 func TestDeletionThatReplicasDoNotConfirmIsAudited(t *testing.T) {
 	for action, send := range map[string]func(*daemon){
 		audit.ActionForget: func(d *daemon) { d.post(503, "/v1/once/forget", `{"key":"k"}`) },

@@ -10,7 +10,10 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 )
 
@@ -111,4 +114,47 @@ func (d *deployment) testWritesWaitForJournal(t *testing.T) {
 		wg.Go(func() { wantErr(t, name, write(ctx), driver.ErrUnavailable) })
 	}
 	wg.Wait()
+}
+
+// hookedResults calls a function before each swap.
+type hookedResults struct {
+	once.ResultStore
+	beforeSwap func()
+}
+
+func (r hookedResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	r.beforeSwap()
+	return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+}
+
+// testRunWaitsForJournal stalls the journal until the write that begins a run has timed out. A read finds the record
+// at once, although the server has not flushed it.
+func (d *deployment) testRunWaitsForJournal(t *testing.T) {
+	s := openStore(t, d.url())
+	// The locks are elsewhere, or the stall would hold up the grant instead.
+	locks, err := holdfast.New(memlock.New(), nil)
+	check(t, err)
+	defer locks.Close()
+
+	resume := sync.OnceFunc(d.pauseJournal(t))
+	defer resume()
+	swaps := 0
+	stalled := true
+	results := hookedResults{resultsOf(t, s), func() {
+		swaps++
+		if swaps == 2 {
+			resume()
+			stalled = false
+		}
+	}}
+	runner := &once.Runner{Locks: locks, Results: results, AtMostOnce: true}
+	check(t, persist(func() error {
+		_, err := once.Do(t.Context(), runner, "stalled", func(context.Context) (int, error) {
+			if stalled {
+				t.Error("the work began while its record was not in the journal")
+			}
+			return 1, nil
+		})
+		return err
+	}))
 }

@@ -28,11 +28,14 @@ import (
 // ErrStale means that the resource has already seen a larger token, so the caller has lost its lock.
 var ErrStale = errors.New("stale fencing token: the lock has a newer holder")
 
-// Statements that create the table used by [Check], which holds one row per name.
+// Statements that create the table used by [Check], which holds one row per name. On PostgreSQL, Supabase's roles
+// anon and authenticated get no privileges on a new table.
 const (
 	MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_fence (name VARBINARY(1024) PRIMARY KEY, token BIGINT NOT NULL) " +
 		"ENGINE=InnoDB ROW_FORMAT=DYNAMIC;\n"
-	PostgresSchema = "CREATE TABLE IF NOT EXISTS holdfast_fence (name TEXT PRIMARY KEY, token BIGINT NOT NULL);\n"
+	PostgresSchema = sqldialect.BeginCreate +
+		"CREATE TABLE IF NOT EXISTS holdfast_fence (name TEXT PRIMARY KEY, token BIGINT NOT NULL);" +
+		sqldialect.EndCreate
 )
 
 // Check records token as the latest for the named resource, or returns [ErrStale] if a larger one has been committed.

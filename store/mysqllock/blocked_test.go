@@ -82,7 +82,8 @@ func testBlockedStatementsEnd(t *testing.T, s *server) {
 	waitFor(t, "the server to be idle", func() bool { return s.count(t, runningSQL) == 0 })
 }
 
-// While commits wait for a replica that is missing, further acquires do not leave more threads in the server.
+// While commits wait for a replica that is missing, further acquires do not leave more threads in the server, and
+// no renewal is confirmed.
 func TestStalledCommitsDoNotPileUp(t *testing.T) {
 	tier.Slow(t)
 	forEachFlavor(t, func(t *testing.T, f flavor) {
@@ -109,6 +110,15 @@ func TestStalledCommitsDoNotPileUp(t *testing.T) {
 
 		s.exec(t, prefix+"enabled = OFF")
 		waitFor(t, "the commit to finish", func() bool { return s.count(t, runningSQL) == 0 })
-		acquire(t, store, request("last"))
+		h := acquire(t, store, request("last"))
+
+		// An entry that lasts long enough already is no proof, because InnoDB shows a commit before it has flushed it.
+		h.TTL /= 2
+		check(t, renew(t, store, h))
+		s.exec(t, prefix+"enabled = ON")
+		defer s.exec(t, prefix+"enabled = OFF")
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		wantError(t, store.Renew(ctx, []*driver.Hold{h})[0], driver.ErrUnavailable, "")
 	})
 }

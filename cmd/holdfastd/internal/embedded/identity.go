@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -15,6 +16,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/ioutil"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
 	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.uber.org/zap"
 )
 
 // An incarnation identifies a data directory. A member that loses its disk comes back as a new incarnation.
@@ -183,13 +186,18 @@ func (id *identity) origin() types.ID {
 // recovery, so a crash cannot leave a data directory that looks new.
 func nextDir(dir string) string { return filepath.Join(dir, "etcd.next") }
 
+// asideDir returns a new path for data that the daemon no longer uses.
+func asideDir(c *Config) string {
+	return c.etcdDir() + ".before-" + time.Now().UTC().Format("20060102T150405.000Z")
+}
+
 // switchToNextDir moves the directory at [nextDir] into place if there is one. It keeps the directory that it replaces,
 // and returns its new path or "".
 func switchToNextDir(c *Config) (previous string, err error) {
 	if _, err := os.Stat(nextDir(c.Dir)); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	previous = c.etcdDir() + ".before-" + time.Now().UTC().Format("20060102T150405.000Z")
+	previous = asideDir(c)
 	err = os.Rename(c.etcdDir(), previous)
 	if errors.Is(err, fs.ErrNotExist) {
 		previous = ""
@@ -201,6 +209,40 @@ func switchToNextDir(c *Config) (previous string, err error) {
 	}
 	syncDir(c.Dir)
 	return previous, nil
+}
+
+// hasEmptyRaftLog reports whether etcd has created its log, but has not written the first entry. A log that cannot be
+// read does not count: etcd reports any damage, and the start of a long log has been deleted.
+func hasEmptyRaftLog(etcdDir string) bool {
+	state, err := wal.Verify(zap.NewNop(), datadir.ToWALDir(etcdDir), walpb.Snapshot{})
+	return err == nil && state.Term == 0
+}
+
+// undoFirstStart sets etcd's database and log aside if a standalone store was stopped before the log's first entry.
+// That entry names the only member, so etcd would wait forever for a leader. A cluster member gets the entry from its
+// peers instead.
+//
+// The identity and the seed of a recovery stay in place, because the next attempt needs them.
+func undoFirstStart(c *Config, id *identity) error {
+	etcdDir := c.etcdDir()
+	if c.clustered() || !hasEmptyRaftLog(etcdDir) {
+		return nil
+	}
+	previous := asideDir(c)
+	if err := id.save(previous); err != nil { // makes it a complete data directory
+		return err
+	}
+	// The log goes last, so that the next start finishes this if it is cut short too.
+	err := os.Rename(datadir.ToSnapDir(etcdDir), datadir.ToSnapDir(previous))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := os.Rename(datadir.ToWALDir(etcdDir), datadir.ToWALDir(previous)); err != nil {
+		return err
+	}
+	slog.Warn("set the data of an unfinished first start aside; delete it once the store is healthy",
+		"directory", previous)
+	return nil
 }
 
 // syncDir makes the renames in dir durable, on the systems that can sync a directory.

@@ -109,6 +109,9 @@ func (s *Store) init(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := undoFirstStart(&s.config, id); err != nil {
+		return err
+	}
 	if err := checkSeedFits(&s.config, id); err != nil {
 		return err
 	}

@@ -9,12 +9,15 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mongotest"
 )
 
 // BenchmarkStandalone measures an acquire and a release, each of which waits for the journal. The workers have a lock
 // each, and share the flushes.
 func BenchmarkStandalone(b *testing.B) {
+	defer func(root string) { testserver.DataRoot = root }(testserver.DataRoot)
+	testserver.DataRoot = b.TempDir() // a flush is free in memory
 	server, err := mongotest.Start()
 	check(b, err)
 	defer server.Close()

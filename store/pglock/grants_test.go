@@ -84,7 +84,8 @@ func TestSupabaseRolesGetNoPrivileges(t *testing.T) {
 	wantPrivate("migration", "holdfast_fence", "holdfast_once")
 
 	// The grants on existing tables may be deliberate, so they outlast an upgrade by a client or by the script.
-	execute(t, owner, "GRANT SELECT ON ALL TABLES IN SCHEMA client TO anon", "GRANT USAGE ON client.holdfast_tokens TO anon")
+	execute(t, owner, "GRANT SELECT ON ALL TABLES IN SCHEMA client TO anon",
+		"GRANT USAGE ON client.holdfast_tokens TO anon")
 	installOtherRevision(t, owner+"?search_path=client", "")
 	openRunner(t, owner+"?schema=client")
 	applyScript(owner+"?schema=client", owner)

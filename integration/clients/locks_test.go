@@ -4,6 +4,7 @@ package clients_test
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"time"
 
@@ -128,12 +129,13 @@ func accessTokenAndTLS(s *scenario) {
 	options := fields{
 		"urls": []string{"https://" + servers.secure.Addr()}, "access_token": accessToken, "prefix": tokenPrefix,
 	}
+	maps.Copy(options, patient) // a JVM's first handshake is slow, and a timeout would be an outage
 	d := startDriver(s.T, s.lang, options)
-	d.call("unavailable", "acquire", s.lock, noWait) // unknown authority
+	s.equal("outage with an unknown authority", d.call("unavailable", "acquire", s.lock, noWait).Outage, false)
 
 	options["ca_file"] = servers.ca.File("ca.crt")
 	d.call(success, "open", options, fields{"urls": []string{fmt.Sprint("https://localhost:", servers.secure.Port)}})
-	d.call("unavailable", "acquire", s.lock, noWait) // wrong host name
+	s.equal("outage with a wrong host name", d.call("unavailable", "acquire", s.lock, noWait).Outage, false)
 
 	d.call(success, "open", options, fields{"access_token": "wrong"})
 	s.equal("status", d.call("rejected", "acquire", s.lock).Status, http.StatusUnauthorized)
@@ -148,8 +150,11 @@ func accessTokenAndTLS(s *scenario) {
 
 func clientCertificate(s *scenario) {
 	options := fields{"urls": []string{startMutualTLSProxy(s.T, &servers.first)}, "ca_file": servers.ca.File("ca.crt")}
+	maps.Copy(options, patient)
 	d := startDriver(s.T, s.lang, options)
-	d.call("unavailable", "acquire", s.lock, noWait)
+	if r := d.call("unavailable", "acquire", s.lock, noWait); r.Outage {
+		s.Errorf("%q counts as an outage", r.Message)
+	}
 
 	identity := fields{"cert_file": servers.ca.File("client.crt"), "key_file": servers.ca.File("client.key")}
 	d.call(success, "open", options, identity)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -22,12 +23,18 @@ type fault func(w http.ResponseWriter, r *http.Request, daemon http.Handler)
 // startProxy starts a reverse proxy for d and returns its URL, which has a path.
 func startProxy(t *testing.T, d *daemon, f fault) string {
 	t.Helper()
-	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.Addr()})
-	forward.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
+	forward := forwardTo(d)
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f(w, r, forward) })
 	proxy := httptest.NewServer(http.StripPrefix("/locks", handler))
 	t.Cleanup(proxy.Close)
 	return proxy.URL + "/locks/"
+}
+
+// forwardTo returns a handler that passes requests on to d.
+func forwardTo(d *daemon) http.Handler {
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.Addr()})
+	forward.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
+	return forward
 }
 
 // startMutualTLSProxy starts a reverse proxy for d that requires a client certificate, and returns its URL.
@@ -38,9 +45,32 @@ func startMutualTLSProxy(t *testing.T, d *daemon) string {
 	proxy := httptest.NewUnstartedServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.Addr()}))
 	proxy.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert}
 	proxy.Config.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.Listener = lingeringListener{proxy.Listener}
 	proxy.StartTLS()
 	t.Cleanup(proxy.Close)
 	return proxy.URL
+}
+
+// A lingeringListener's connections read on after they are closed. In TLS 1.3, a client sends its
+// request before it learns that its certificate was rejected, and a reset could overtake the alert that says so.
+type lingeringListener struct{ net.Listener }
+
+func (l lingeringListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return lingeringConn{conn.(*net.TCPConn)}, nil
+}
+
+type lingeringConn struct{ *net.TCPConn }
+
+func (c lingeringConn) Close() error {
+	go func() {
+		io.Copy(io.Discard, c.TCPConn)
+		c.TCPConn.Close()
+	}()
+	return c.CloseWrite()
 }
 
 // onFirst applies f to the first request for path. The test fails if there is none.

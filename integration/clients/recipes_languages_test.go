@@ -35,7 +35,8 @@ func TestPythonRecipes(t *testing.T) {
 	a.scheduler = command("-m celery --app=shop.tasks worker --beat --schedule=beat-$PORT --concurrency=2 " +
 		"--hostname=worker-$PORT --loglevel=info --without-mingle --without-gossip")
 	a.candidate = command("leader.py")
-	a.startWebServers(t, 2, command("-m gunicorn shop.wsgi --bind=127.0.0.1:$PORT --threads=8 --no-control-socket")...)
+	gunicorn := command("-m gunicorn shop.wsgi --bind=127.0.0.1:$PORT --threads=8 --no-control-socket")
+	a.startWebServers(t, 2, gunicorn...)
 	t.Run("Checkout", a.checkout)
 	t.Run("AsksProvider", a.checkoutWithoutAdapter)
 	a.test(t)
@@ -56,6 +57,7 @@ func TestPythonRecipes(t *testing.T) {
 		}
 		a.wantCalls(t, "digest", 1)
 	})
+	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, gunicorn...) })
 }
 
 func TestNodeRecipes(t *testing.T) {
@@ -82,6 +84,7 @@ func TestNodeRecipes(t *testing.T) {
 		a.startWebServers(t, 2, "node", "dist/main.mjs")
 		t.Run("Checkout", a.checkout)
 	})
+	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, "node", "app.mjs") })
 }
 
 // linkNodeModules lets the programs in dir import the client and the frameworks.
@@ -125,6 +128,7 @@ func TestPHPRecipes(t *testing.T) {
 	a.test(t)
 	t.Run("QueuedJobs", a.laravelJobs)
 	t.Run("Doctrine", a.doctrineRow)
+	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, "php", "-S", "127.0.0.1:$PORT", "main.php") })
 }
 
 // doctrineRow replaces the web servers, and has two buyers load the last item before either of them gets the lock.

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -341,6 +342,38 @@ func (a *recipeApp) limit(t *testing.T) {
 		call.result <- "%PDF"
 		admitted[i](http.StatusOK, "%PDF")
 	}
+}
+
+// withoutLock replaces the web servers with one whose store can be made to fail.
+func (a *recipeApp) withoutLock(t *testing.T, argv ...string) {
+	var failure atomic.Pointer[fault]
+	url := startProxy(t, a.daemon, onEvery("/v1/acquire", func(w http.ResponseWriter, r *http.Request, d http.Handler) {
+		if f := failure.Load(); f != nil {
+			(*f)(w, r, d)
+		} else {
+			d.ServeHTTP(w, r)
+		}
+	}))
+	a.env = append(a.env, "HOLDFAST_STORE="+url)
+	a.startWebServers(t, 1, argv...)
+
+	// This result makes the work itself report an outage, as a nested call would.
+	failed := a.send(t, 0, http.MethodPost, "/previews/7")
+	call := a.awaitCall(t, "preview", 1)
+	if len(a.daemon.inspect(t, "previews/7").Holders) != 1 {
+		t.Error("the work runs without its lock, although the store is up")
+	}
+	call.result <- "outage"
+	failed(http.StatusInternalServerError, "")
+
+	failure.Store(&storePaused)
+	a.send(t, 0, http.MethodPost, "/previews/7")(http.StatusInternalServerError, "")
+	a.wantCalls(t, "preview", 1)
+
+	failure.Store(&storeDown)
+	unlocked := a.send(t, 0, http.MethodPost, "/previews/7")
+	a.awaitCall(t, "preview", 2).result <- "done"
+	unlocked(http.StatusOK, "updated")
 }
 
 func (a *recipeApp) fencing(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 
 // startStub starts a fake daemon for a client's own tests and returns its URL. It grants every lock with the largest
 // possible token. The first path segment selects how other requests fail: stalled, misdirected or gone.
+// Under /overloaded, it refuses every request.
 func startStub(t *testing.T) string {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -32,6 +33,7 @@ func startStub(t *testing.T) string {
 			json.NewEncoder(w).Encode(wire.Lease{ID: "id", Name: "stub", Token: math.MaxInt64, TTL: ttl})
 		})
 	}
+	mux.Handle("/overloaded/", respondWithProblem(http.StatusTooManyRequests))
 	stub := httptest.NewServer(mux)
 	t.Cleanup(stub.Close)
 	return stub.URL

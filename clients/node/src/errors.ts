@@ -33,21 +33,27 @@ export class LockHeldError extends HoldfastError {
 /** The reason for an {@link UnavailableError} that is no outage. Later versions may add others. */
 export type UnavailableCode = "refused" | "full" | "paused" | "denied" | (string & {});
 
-/**
- * No daemon could serve the request. The lock may be free or held.
- *
- * It is no outage if there is a `code`, or if `daemonStatus` is 429. Other callers may then still be getting locks.
- */
+/** No daemon could serve the request. The lock may be free or held. */
 export class UnavailableError extends HoldfastError {
   override name = "UnavailableError";
-  /** Why the daemon or the client's own queue declined the request, if that is known. */
+  /**
+   * Why the request was refused, if that is known. The client itself reports `refused` if this process has too many
+   * requests in flight, and `denied` if it cannot agree with the daemon on TLS.
+   */
   readonly code: UnavailableCode | undefined;
+  /**
+   * Whether the daemon or its store did not respond or cannot accept writes, as opposed to refusing this caller. It is
+   * false if there is a `code`, or if `daemonStatus` is 429. Others may then hold the lock, so only an outage can
+   * justify going ahead without it.
+   */
+  readonly isOutage: boolean;
   /** Whether `code` is `paused`: the store withholds grants, as it does after a restart or failover. */
   readonly paused: boolean;
 
   constructor(message?: string, details: Details & { code?: UnavailableCode } = {}) {
     super(message, details);
     this.code = details.code;
+    this.isOutage = !details.code && details.daemonStatus !== 429;
     this.paused = details.code === "paused";
   }
 }

@@ -111,6 +111,29 @@ async def test_call_queues_for_its_wait_or_the_timeout(wait, timeout):
     assert time.monotonic() - start > 0.29
 
 
+@pytest.mark.parametrize(
+    ("statuses", "outage"), [([503], True), ([503, 429], False), ([503, None], False), ([], False)]
+)
+@in_event_loop
+async def test_full_queue_is_an_outage_only_if_the_calls_ahead_meet_nothing_else(statuses, outage):
+    pending = list(statuses)
+
+    async def intercept(path, fields):
+        if path != "/v1/acquire":
+            return None
+        if not pending:
+            await asyncio.Event().wait()
+        return pending.pop()
+
+    client = Daemon(intercept, timeout=3600).client
+    burst = [asyncio.create_task(client.acquire(f"burst/{n}")) for n in range(2 * MAX_REQUESTS)]
+    await asyncio.sleep(0)
+    with pytest.raises(holdfast.UnavailableError, match=f"{MAX_REQUESTS} requests") as raised:
+        await client.run_job("job", work, hold_at_least=6)  # only a job leaves the queue before the timeout
+    assert raised.value.is_outage == outage
+    assert burst
+
+
 @in_event_loop
 async def test_time_in_a_moving_queue_is_not_an_outage():
     ttl = 2

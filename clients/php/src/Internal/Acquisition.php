@@ -35,6 +35,9 @@ final class Acquisition
     /** When the current outage began, or INF if there is none. */
     private float $outageStart = INF;
 
+    /** Why the latest round of attempts failed, unless it met an outage. */
+    private ?HoldfastException $lastAnswer = null;
+
     /**
      * @param string $name Includes the client's prefix.
      * @param array<string, mixed> $body The fields that are the same in every request.
@@ -79,7 +82,7 @@ final class Acquisition
     {
         while (true) {
             try {
-                return $this->transport->withFailover($this->attempt(...));
+                return $this->tryDaemons();
             } catch (LockHeldException $e) {
                 $this->outageStart = INF;
                 if (Time::now() >= $this->waitUntil) {
@@ -108,6 +111,23 @@ final class Acquisition
         $scheduled = $this->options->wait == 0 && $this->options->holdAtLeast > 0;
 
         return $scheduled && $e->paused ? INF : $this->retryUntil;
+    }
+
+    /**
+     * Makes a round of attempts. If the wait ends before a response, it throws the previous reason for waiting.
+     * Otherwise one unanswered request would make a held lock or a pause pass for an outage.
+     */
+    private function tryDaemons(): array
+    {
+        $previous = $this->lastAnswer;
+        try {
+            return $this->transport->withFailover($this->attempt(...));
+        } catch (LockHeldException | UnavailableException $e) {
+            $outage = $e instanceof UnavailableException && $e->isOutage();
+            $this->lastAnswer = $outage ? null : $e;
+            $cutShort = $outage && $e->getCode() === 0 && $this->options->wait > 0 && Time::now() >= $this->waitUntil;
+            throw $cutShort ? $previous ?? $e : $e;
+        }
     }
 
     private function attempt(float $timeout): array

@@ -110,8 +110,9 @@ final class CurlChannel implements Channel
         $info = curl_getinfo($curl);
         if ($result !== CURLE_OK) {
             $exchange->deliveries = $info['request_size'] > 0 ? 1 : 0;
-            $reason = curl_error($curl) ?: curl_strerror($result);
-            $exchange->outcome = new UnavailableException("$exchange->daemon: $reason");
+            $message = curl_error($curl) ?: curl_strerror($result);
+            $reason = self::isTlsRejection($result, $message) ? 'denied' : null;
+            $exchange->outcome = new UnavailableException("$exchange->daemon: $message", reason: $reason);
 
             return;
         }
@@ -125,6 +126,18 @@ final class CurlChannel implements Channel
         } catch (HoldfastException $e) {
             $exchange->outcome = $e;
         }
+    }
+
+    /** Reports whether one side does not accept the other's certificate or protocol. */
+    private static function isTlsRejection(int $result, string $message): bool
+    {
+        if (in_array($result, [CURLE_SSL_CACERT, CURLE_SSL_CACERT_BADFILE, CURLE_SSL_CERTPROBLEM], true)) {
+            return true;
+        }
+        // curl gives the other rejections the same results as a broken connection.
+        $ambiguous = in_array($result, [CURLE_SSL_CONNECT_ERROR, CURLE_SEND_ERROR, CURLE_RECV_ERROR], true);
+
+        return $ambiguous && preg_match('/\balert\b|wrong version|unsupported protocol|length too long/', $message);
     }
 
     private function pool(): \CurlMultiHandle

@@ -25,18 +25,26 @@ class LockHeldError(HoldfastError):
 class UnavailableError(HoldfastError):
     """No daemon could serve the request. The lock may be free or held.
 
-    If there is a `code`, or `status` is 429, this is a refusal and not an outage. Other callers may still be getting
-    locks, so never proceed without the lock. `code` is None or one of these, to which a later release may add:
+    `is_outage` tells an outage from a refusal. `code` is None or one of these, to which a later release may add:
 
-    - "refused": the store, the daemon or the client's own queue declines the request for now.
+    - "refused": the store or the daemon declines the request for now, or this process has too many in flight.
     - "full": the store has no room for new results of `once`.
     - "paused": the store withholds grants, as it does after a restart or failover.
-    - "denied": the store rejects the daemon's credentials.
+    - "denied": the store rejects the daemon's credentials, or this client and the daemon cannot agree on TLS.
     """
 
     def __init__(self, message: str = "", status: int | None = None, code: str | None = None) -> None:
         super().__init__(message, status)
         self.code = code
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether the daemon or its store did not respond or cannot accept writes, as opposed to refusing this caller.
+
+        It is false if there is a `code`, or `status` is 429. Others may then hold the lock, so only an outage can
+        justify going ahead without it.
+        """
+        return self.code is None and self.status != 429
 
     @property
     def paused(self) -> bool:

@@ -55,7 +55,7 @@ class Finisher:
                 self._interval = min(2 * self._interval, MAX_RETRY_INTERVAL)
                 if isinstance(error, UnavailableError):
                     raise
-                raise UnavailableError(str(error), error.status) from error
+                raise UnavailableError(str(error), error.status, "refused") from error
 
         await transport.queue_release(io, attempt, PATH, min_attempts)
 

@@ -97,6 +97,8 @@ def write(caller, reply):
 
 def error_reply(error):
     reply = {"error": ERROR_KINDS[type(error)], "message": str(error), **vars(error)}
+    if isinstance(error, holdfast.UnavailableError):
+        reply["outage"] = error.is_outage
     if isinstance(error, holdfast.DeadlockError):
         reply["cycle"] = [lock.name for lock in error.cycle]
     return reply

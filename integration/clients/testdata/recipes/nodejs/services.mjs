@@ -1,5 +1,7 @@
 // The application's own code in clients/node/README.md. See ../../../recipes_test.go.
 
+import { UnavailableError } from "holdfast-client";
+
 async function call(service, signal) {
   const response = await fetch(`${process.env.SERVICES_URL}/${service}`, { signal });
   if (!response.ok) throw new Error(`${service} failed`);
@@ -20,3 +22,7 @@ export const findCharge = (key) => call(`find?key=${key}`).then((receipt) => rec
 export const publishOutbox = (signal) => call("outbox", signal);
 export const renderInvoice = () => call("render");
 export const fetchPrice = async () => Number(await call("price"));
+
+export async function updatePreview() {
+  if ((await call("preview")) === "outage") throw new UnavailableError("from the work");
+}

@@ -34,6 +34,10 @@ class Services {
     return "parcel-" + eventId;
   }
 
+  void updatePreview(String documentId) {
+    call("preview");
+  }
+
   private void call(String name) {
     calls.add(name);
     onCall.run();
@@ -103,6 +107,30 @@ class RecipesTest {
     assertEquals(shipped, webhooks.receive("7"));
     assertEquals(shipped, webhooks.receive("7"));
     assertEquals(List.of("ship"), services.calls);
+  }
+
+  @Test
+  void previewGoesAheadOnlyInAnOutage() throws InterruptedException {
+    String overloaded = System.getenv("HOLDFAST_TEST_STUB_URL") + "/overloaded";
+    try (var refused = HoldfastClient.builder().urls(overloaded).build()) {
+      assertThrows(UnavailableException.class, () -> new Previews(refused, services).update("7"));
+    }
+    assertEquals(List.of(), services.calls);
+
+    try (var unreachable = HoldfastClient.builder().urls("http://127.0.0.1:1").build()) {
+      new Previews(unreachable, services).update("7");
+    }
+    assertEquals(List.of("preview"), services.calls);
+  }
+
+  @Test
+  void previewIsNotRepeatedAfterItsOwnOutage() {
+    services.onCall =
+        () -> {
+          throw new UnavailableException("from the work");
+        };
+    assertThrows(UnavailableException.class, () -> new Previews(locks, services).update("7"));
+    assertEquals(List.of("preview"), services.calls);
   }
 }
 

@@ -2,6 +2,7 @@
 
 namespace App;
 
+use Holdfast\Exception\UnavailableException;
 use Illuminate\Http\Request;
 
 /** The application's own code in clients/php/README.md. See ../../../../recipes_test.go. */
@@ -70,6 +71,13 @@ final class Services
     public static function fetchPrice(string $sku): int
     {
         return (int) self::call('price');
+    }
+
+    public static function updatePreview(string $id): void
+    {
+        if (self::call('preview') === 'outage') {
+            throw new UnavailableException('from the work');
+        }
     }
 
     /** Laravel turns the warning about a failed request into an exception. */

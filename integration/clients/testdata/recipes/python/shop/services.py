@@ -2,6 +2,8 @@ import asyncio
 import os
 from urllib.request import urlopen
 
+import holdfast
+
 
 def call(service):
     with urlopen(f"{os.environ['SERVICES_URL']}/{service}") as response:
@@ -50,6 +52,11 @@ def publish_outbox():
 
 def render_invoice(invoice_id):
     return call("render")
+
+
+def update_preview(document_id):
+    if call("preview") == "outage":
+        raise holdfast.UnavailableError("from the work")
 
 
 def fetch_price(sku):

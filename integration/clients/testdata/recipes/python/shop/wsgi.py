@@ -46,4 +46,5 @@ urlpatterns = [
     path("checkout", views.checkout),
     path("invoices/<invoice_id>", views.invoice),
     path("prices/<sku>", views.refresh_price),
+    path("previews/<document_id>", views.preview),
 ]

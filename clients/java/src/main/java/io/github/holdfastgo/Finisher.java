@@ -117,9 +117,7 @@ final class Finisher {
         }
         retryAt += ThreadLocalRandom.current().nextLong(interval * 3 / 4, interval * 5 / 4);
         interval = Math.min(2 * interval, MAX_RETRY_INTERVAL_MILLIS);
-        throw e instanceof UnavailableException
-            ? e
-            : new UnavailableException(e.getMessage(), e.status(), e);
+        throw UnavailableException.retryable(e);
       }
     }
   }

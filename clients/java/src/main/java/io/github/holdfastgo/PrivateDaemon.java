@@ -39,6 +39,19 @@ final class PrivateDaemon {
     String socket;
     String error;
     boolean unavailable;
+    String code;
+  }
+
+  /** The store is up, but has declined the daemon for now, as at its limit of connections. */
+  static final class StartRefusedException extends ConnectException {
+    private static final long serialVersionUID = 1;
+
+    final String code; // as in UnavailableException
+
+    StartRefusedException(String message, String code) {
+      super(message);
+      this.code = code;
+    }
   }
 
   private final CompletableFuture<Process> process = new CompletableFuture<>();
@@ -117,6 +130,9 @@ final class PrivateDaemon {
 
   /** Only a failure that can pass counts as an outage, because an unlimited wait retries those. */
   private static Exception startFailure(Throwable cause) {
+    if (cause instanceof StartRefusedException refusal) {
+      return refusal;
+    }
     // The JVM also reports a shortage of threads as one of memory.
     if (cause instanceof IOException || cause instanceof OutOfMemoryError) {
       return new ConnectException(cause.getMessage());
@@ -150,6 +166,9 @@ final class PrivateDaemon {
       throw new IOException("holdfastd exited; check its version");
     }
     Greeting greeting = new Gson().fromJson(line, Greeting.class);
+    if (greeting.unavailable && greeting.code != null) {
+      throw new StartRefusedException(greeting.error, greeting.code);
+    }
     if (greeting.unavailable) {
       throw new IOException(greeting.error);
     }

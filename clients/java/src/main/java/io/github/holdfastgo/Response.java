@@ -55,7 +55,7 @@ record Response(JsonObject body, long sent, long received) {
               message + "; check that the URL points to holdfastd", status, null);
     }
     if (TEMPORARY.contains(status)) {
-      return new UnavailableException(status, message + ": " + problem.detail, problem.code);
+      return new UnavailableException(message + ": " + problem.detail, status, null, problem.code);
     }
     if ("deadlock".equals(problem.code)) {
       return new DeadlockException(

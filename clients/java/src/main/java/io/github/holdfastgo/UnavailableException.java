@@ -3,15 +3,13 @@ package io.github.holdfastgo;
 import java.util.Optional;
 
 /**
- * No daemon could serve the request. The lock may be free or held.
- *
- * <p>It shows an outage only if it has no {@link #code} and its {@link #status} is not 429.
- * Otherwise the request was refused, and other callers may still be getting locks.
+ * No daemon could serve the request. The lock may be free or held. {@link #isOutage} tells an
+ * outage from a refusal.
  */
 public final class UnavailableException extends HoldfastException {
   private static final long serialVersionUID = 1;
 
-  private final String code; // from the daemon's response, or null
+  private final String code; // or null
 
   /** Creates an exception for a request that got no response. */
   public UnavailableException(String message) {
@@ -20,27 +18,38 @@ public final class UnavailableException extends HoldfastException {
 
   /** Creates an exception with an HTTP status and a cause, which may be null. */
   public UnavailableException(String message, int status, Throwable cause) {
-    super(message, status, cause);
-    this.code = null;
+    this(message, status, cause, null);
   }
 
-  UnavailableException(int status, String message, String code) {
-    super(message, status, null);
+  UnavailableException(String message, int status, Throwable cause, String code) {
+    super(message, status, cause);
     this.code = code;
   }
 
+  /** Returns a rejection as a failure that is worth a retry, but is no outage. */
+  static UnavailableException retryable(HoldfastException e) {
+    return e instanceof UnavailableException unavailable
+        ? unavailable
+        : new UnavailableException(e.getMessage(), e.status(), e, "refused");
+  }
+
   /**
-   * Returns why the daemon refused the request, if it said so: "refused" (it or the store declines
-   * for now), "full" (there is no room for a result), "paused" (see {@link #isPaused}) or "denied"
-   * (the store rejects the daemon's credentials). A later release may add codes.
+   * Returns why the request was refused, if that is known: "refused" (the daemon or the store
+   * declines for now, or this process is out of file descriptors), "full" (there is no room for a
+   * result), "paused" (see {@link #isPaused}) or "denied" (the store rejects the daemon's
+   * credentials, or this client and the daemon cannot agree on TLS). A later release may add codes.
    */
   public Optional<String> code() {
     return Optional.ofNullable(code);
   }
 
-  /** Reports whether a daemon has declined the request, as opposed to an outage. */
-  boolean isRefusal() {
-    return code != null || status() == 429;
+  /**
+   * Returns whether the daemon or its store did not respond or cannot accept writes, as opposed to
+   * refusing this caller. It is false if there is a {@link #code}, or if {@link #status} is 429.
+   * Others may then hold the lock, so only an outage can justify going ahead without it.
+   */
+  public boolean isOutage() {
+    return code == null && status() != 429;
   }
 
   /** Reports whether the daemon refused the request because the caller has reached a limit. */

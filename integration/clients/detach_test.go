@@ -36,7 +36,7 @@ func detachAndAdopt(s *scenario, d *driver) {
 	d.call(success, "adopt", d.detach())
 	d.enter("with_lock", s.other("/inner").lock)
 	d.call(success, "return")
-	if s.lang != node { // where a lease from adopt, like one from acquire, has no caller
+	if s.lang.name != node.name { // where a lease from adopt, like one from acquire, has no caller
 		d.call("self_deadlock", "acquire", s.lock, reentrant, noWait)
 	}
 	d.call(success, "release")

@@ -3,15 +3,14 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
-import { createConnection, createServer, Socket } from "node:net";
+import http from "node:http";
+import { createConnection, createServer } from "node:net";
 import os from "node:os";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { UnavailableError } from "holdfast-client";
 import { HttpNetwork, mayHaveTakenEffect } from "../dist/network.js";
-import { ResponseReader } from "../dist/response.js";
 import { Signal } from "../dist/signals.js";
-import { SocketPool } from "../dist/socket.js";
 
 const OK = "HTTP/1.1 200 OK\r\n";
 const CHUNKED = `${OK}Transfer-Encoding: chunked\r\n\r\n`;
@@ -21,81 +20,16 @@ const CONTENT = '{"a":"é€🔒"\r\n\r\n}';
 const withLength = (content, head = OK) => `${head}Content-Length: ${Buffer.byteLength(content)}\r\n\r\n${content}`;
 const chunk = (content) => `${Buffer.byteLength(content).toString(16)}\r\n${content}\r\n`;
 
-// Each has its text, and how its result differs from the usual one.
-const VALID = {
-  "a length": [withLength(CONTENT)],
-  "an empty body": [withLength(""), { content: "" }],
-  "no body": [NO_CONTENT, { status: 204, content: "" }],
-  chunks: [`${CHUNKED}${chunk(CONTENT.slice(0, 3))}${chunk(CONTENT.slice(3))}0\r\n\r\n`],
-  "a trailer": [`${CHUNKED}${chunk(CONTENT)}0;name=value\r\nTrailing: yes\r\n\r\n`],
-  "a character in two chunks": [
-    Buffer.from(`${CHUNKED}1\r\n\xc3\r\n1\r\n\xa9\r\n0\r\n\r\n`, "latin1"),
-    { content: "é" },
-  ],
-  "Connection: close": [withLength(CONTENT, `${OK}Connection: close\r\n`), { keepAlive: false }],
-  headers: [
-    withLength(CONTENT, "HTTP/1.1 423 Locked\r\ncontent-type:text/plain\r\nHoldfast-Warning: é: b\r\n"),
-    { status: 423, contentType: "text/plain", warning: "é: b" },
-  ],
-};
-
 const MALFORMED = [
   "SSH-2.0-OpenSSH\r\n",
-  "\r\n",
+  "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n",
   "HTTP/1.1 2000 OK\r\n\r\n",
-  "HTTP/1.1 200 OK\n\n",
   `${OK}no colon\r\n\r\n`,
   ...["", "-1", "1e3", "0x2", "2, 2", "9".repeat(20)].map((length) => `${OK}Content-Length: ${length}\r\n\r\n{}`),
   `${OK}Content-Length: 2\r\nContent-Length: 3\r\n\r\n{}`,
-  `${OK}Transfer-Encoding: gzip\r\n\r\n`,
   ...["", "-2", "2x"].map((size) => `${CHUNKED}${size}\r\n{}\r\n0\r\n\r\n`),
   `${CHUNKED}1\r\n{}\r\n0\r\n\r\n`,
 ];
-
-/** Yields the text as single bytes, and then in two pieces for every place where it can be split. */
-function* splits(text) {
-  const bytes = Buffer.from(text);
-  yield [...bytes].map((byte) => Buffer.of(byte));
-  for (let i = 0; i < bytes.length; i++) yield [bytes.subarray(0, i), bytes.subarray(i)];
-}
-
-for (const [name, [text, differences]] of Object.entries(VALID)) {
-  test(`a response with ${name} can be split anywhere`, () => {
-    const usual = { status: 200, contentType: undefined, warning: undefined, content: CONTENT, keepAlive: true };
-    for (const pieces of splits(text)) {
-      const reader = new ResponseReader();
-      for (const piece of pieces.slice(0, -1)) assert.equal(reader.feed(piece), undefined);
-      const response = reader.feed(pieces.at(-1));
-      assert.deepEqual({ ...response, keepAlive: reader.keepAlive }, { ...usual, ...differences });
-    }
-  });
-
-  test(`a response with ${name} is an error if it is cut short anywhere`, () => {
-    for (const [start] of splits(text)) {
-      const reader = new ResponseReader();
-      reader.feed(start);
-      assert.throws(() => reader.end(), /without a complete response/);
-    }
-  });
-}
-
-test("a response without a length ends with its connection", () => {
-  for (const pieces of splits(`${OK}\r\n${CONTENT}`)) {
-    const reader = new ResponseReader();
-    for (const piece of pieces) assert.equal(reader.feed(piece), undefined);
-    assert.equal(reader.end().content, CONTENT);
-    assert.equal(reader.keepAlive, false);
-  }
-});
-
-test("a malformed response is an error wherever it is split", () => {
-  for (const text of MALFORMED) {
-    for (const pieces of splits(text)) {
-      const reader = new ResponseReader();
-      assert.throws(() => pieces.forEach((piece) => reader.feed(piece)), /malformed response/, text);
-    }
-  }
-});
 
 /** Starts a server that calls the result's `respond` with the socket of each request, and a network that uses it. */
 async function start(t) {
@@ -108,11 +42,11 @@ async function start(t) {
   });
   await once(server.listen(path), "listening");
 
-  const connect = (options) => {
-    daemon.dialed.push(daemon.dial(options));
+  const connect = (socketPath) => {
+    daemon.dialed.push(daemon.dial(socketPath));
     return daemon.dialed.at(-1);
   };
-  daemon.network = new HttpNetwork({ urls: [path], hint: "" }, () => new SocketPool(connect));
+  daemon.network = new HttpNetwork({ urls: [path], secret: () => "", hint: "" }, connect);
   daemon.send = (exchange) => daemon.network.send(path, { path: "/", body: {}, timeoutMs: 60_000, ...exchange });
   daemon.nextRequest = () => new Promise((resolve) => (daemon.respond = resolve));
   t.after(async () => {
@@ -143,32 +77,53 @@ test("a broken response fails without waiting for the timeout", async (t) => {
   ]) {
     daemon.respond = respond;
     const error = await daemon.send().catch((error) => error);
-    assert.match(error.message, /malformed response|without a complete response/);
+    assert.doesNotMatch(error.message, /no response within/);
     assert.ok(mayHaveTakenEffect(error));
     assert.ok(daemon.dialed.at(-1).destroyed);
   }
 });
 
-test("a connection is not reused after Connection: close or surplus bytes", async (t) => {
+test("a response that never ends fails by the timeout", async (t) => {
   const daemon = await start(t);
-  for (const text of [withLength("{}", `${OK}Connection: close\r\n`), NO_CONTENT + OK]) {
+  for (const text of [
+    "\r\n",
+    OK,
+    "HTTP/1.1 100 Continue\r\n\r\n",
+    `${OK}Transfer-Encoding: gzip\r\n\r\n`,
+    withLength(CONTENT).slice(0, -1),
+  ]) {
     daemon.respond = (socket) => socket.write(text);
-    assert.deepEqual(await daemon.send(), {});
+    const error = await daemon.send({ timeoutMs: 50 }).catch((error) => error);
+    assert.match(error.message, /no response within 50 ms/);
+    assert.ok(mayHaveTakenEffect(error));
     assert.ok(daemon.dialed.at(-1).destroyed);
   }
 });
 
-test("an idle connection that the daemon has closed or written to fails no request", async (t) => {
+test("a warning is UTF-8", async (t) => {
+  const daemon = await start(t);
+  daemon.respond = (socket) => socket.write(withLength("{}", `${OK}Holdfast-Warning: é: 订单\r\n`));
+  const warnings = [];
+  await daemon.send({ onWarning: (warning) => warnings.push(warning) });
+  assert.deepEqual(warnings, ["é: 订单"]);
+});
+
+test("requests bypass the application's agent and its wrapper of http.request", async (t) => {
+  t.mock.method(http.globalAgent, "addRequest", () => assert.fail("the global agent was used"));
+  t.mock.method(http, "request", () => assert.fail("http.request was used"));
   const daemon = await start(t);
   await daemon.send();
-  for (const spoil of [(socket) => socket.end(), (socket) => socket.write(NO_CONTENT)]) {
-    spoil(daemon.accepted.at(-1));
-    await once(daemon.dialed.at(-1), "close");
-    await daemon.send();
-  }
+});
+
+test("an idle connection that the daemon has closed fails no request", async (t) => {
+  const daemon = await start(t);
+  await daemon.send();
+  daemon.accepted.at(-1).end();
+  await once(daemon.dialed.at(-1), "close");
+  await daemon.send();
   daemon.accepted.at(-1).destroy(); // the client gets no chance to notice this
   await daemon.send();
-  assert.equal(daemon.dialed.length, 4);
+  assert.equal(daemon.dialed.length, 3);
 });
 
 test("a timeout, an abort and a disconnect each end a request and its connection", async (t) => {
@@ -222,9 +177,10 @@ test("only a request in the foreground keeps the process alive", async (t) => {
 test("a renewal that finds no file descriptor takes one from a wait", async (t) => {
   const daemon = await start(t);
   const wait = () => daemon.send({ body: { request_id: "a", wait_ms: 10_000 } });
-  const evicted = assert.rejects(wait(), /out of file descriptors/);
+  const evicted = assert.rejects(wait(), { message: /out of file descriptors/, isOutage: false });
   await daemon.nextRequest();
-  daemon.dial = () => new Socket().destroy(Object.assign(new Error("EMFILE"), { code: "EMFILE" }));
+  const emfile = { code: "EMFILE", message: "EMFILE" };
+  daemon.dial = (path) => createConnection(`${path}-missing`).once("error", (error) => Object.assign(error, emfile));
   await assert.rejects(daemon.send({ path: "/v1/renew" }), /EMFILE/);
   await evicted;
 

@@ -44,6 +44,8 @@ use Symfony\Component\Console\Output\NullOutput;
  */
 final class LaravelTest extends TestCase
 {
+    use SkipsTime;
+
     private string $prefix;
 
     protected function setUp(): void
@@ -442,6 +444,41 @@ final class LaravelTest extends TestCase
         $runs = new \ArrayObject();
         $this->runScheduler($restriction, fn () => $runs[] = 'run', $client);
         $this->assertCount(1, $runs);
+    }
+
+    /**
+     * In an old outage, the daemon fails each request at once.
+     *
+     * @testWith ["onOneServer", "/v1/acquire"]
+     *           ["withoutOverlapping", "/v1/acquire"]
+     *           ["withoutOverlapping", "/v1/lock"]
+     */
+    public function testScheduledTaskOutlastsABriefOutage(string $restriction, string $path): void
+    {
+        $client = new ScriptedClient($this->outage(seconds: 2), $path);
+        $runs = new \ArrayObject();
+        $this->runScheduler($restriction, fn () => $runs[] = 'run', $client);
+        $this->assertCount(1, $runs);
+        $this->assertSame([], $client->failures);
+    }
+
+    public function testSchedulerGivesUpInALongOutage(): void
+    {
+        $client = new ScriptedClient($this->outage(seconds: 10));
+        $this->expectException(UnavailableException::class);
+        $this->runScheduler('onOneServer', fn () => $this->fail('the task has run'), $client);
+    }
+
+    /** @return list<\Closure(): UnavailableException> Failures that together advance the clock by the given time. */
+    private function outage(int $seconds): array
+    {
+        $failure = function (): UnavailableException {
+            $this->skip(0.5);
+
+            return new UnavailableException('the store is down', 503);
+        };
+
+        return array_fill(0, 2 * $seconds, $failure);
     }
 
     /** Runs "artisan schedule:run" in a new application. */

@@ -15,6 +15,9 @@ use Holdfast\Exception\UnavailableException;
  */
 final class Acquisition
 {
+    /** How long even a job with a short minimum hold time, or none, retries an outage. */
+    public const MIN_JOB_RETRY_SECONDS = 3.0;
+
     /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
     private const MAX_POLL_SECONDS = 10.0;
 
@@ -58,8 +61,8 @@ final class Acquisition
         $this->body['ttl_ms'] = Time::positiveMillis('ttl', $options->ttl);
         $this->waitUntil = Time::now() + $options->wait;
         // After half of a job's minimum, another host could have run it and released the lock.
-        $isPlainJob = isset($body['job']) && $period === null;
-        $this->retryUntil = $isPlainJob ? Time::now() + $options->holdAtLeast / 2 : $this->waitUntil;
+        $retryFor = $options->scheduled ? max($options->holdAtLeast / 2, self::MIN_JOB_RETRY_SECONDS) : 0.0;
+        $this->retryUntil = max($this->waitUntil, Time::now() + $retryFor);
         $this->earlierUncertainAttempts = $transport->uncertainAttempts();
     }
 

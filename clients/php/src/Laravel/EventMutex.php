@@ -24,7 +24,7 @@ final class EventMutex extends CacheEventMutex
 
     public function exists(Event $event): bool
     {
-        return $this->lock($event)?->isLocked() ?? parent::exists($event);
+        return $this->lock($event)?->isLockedForSchedule() ?? parent::exists($event);
     }
 
     public function forget(Event $event): void

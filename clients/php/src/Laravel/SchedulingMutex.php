@@ -21,7 +21,7 @@ final class SchedulingMutex extends CacheSchedulingMutex
 
     public function exists(Event $event, \DateTimeInterface $time): bool
     {
-        return $this->lock($event, $time)?->isLocked() ?? parent::exists($event, $time);
+        return $this->lock($event, $time)?->isLockedForSchedule() ?? parent::exists($event, $time);
     }
 
     private function lock(Event $event, \DateTimeInterface $time): ?HoldfastLock

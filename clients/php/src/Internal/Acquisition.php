@@ -99,6 +99,8 @@ final class Acquisition
                 if ($e->reason === 'full' || Time::now() >= $until) {
                     throw $e;
                 }
+                // The daemon may answer at once, so the next request must wait there, or this loop would poll it.
+                $this->queued = $this->queued || Transport::isStoreDown($e);
                 Time::backOff($until);
             }
         }

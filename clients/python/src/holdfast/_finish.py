@@ -57,7 +57,7 @@ class Finisher:
                     raise
                 raise UnavailableError(str(error), error.status, "refused") from error
 
-        await transport.queue_release(io, attempt, PATH, min_attempts)
+        await transport.queue_release(io, attempt, "finish", min_attempts)
 
     def warn_if_slow(self, error: UnavailableError) -> None:
         """Log a failure that will be retried, once the finish has taken a while. It logs only one."""

@@ -57,6 +57,11 @@ public final class UnavailableException extends HoldfastException {
     return status() == 429 && !isFull();
   }
 
+  /** Reports whether a daemon has answered that it cannot reach its store. */
+  boolean isStoreDown() {
+    return status() == 503 && code == null;
+  }
+
   /** Reports whether there is no room for another run's record, which a retry would not change. */
   boolean isFull() {
     return "full".equals(code);

@@ -468,6 +468,7 @@ func (p *purchase) briefOutage() {
 	work.result <- "respond 201 paid"
 	p.newKey()
 	p.wantProblem(0, http.StatusServiceUnavailable)
+	expectOnTime(p.T, "a later request", 0, func() { p.wantProblem(0, http.StatusServiceUnavailable) })
 
 	resume()
 	request(http.StatusCreated, "paid")

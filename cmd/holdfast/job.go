@@ -26,6 +26,8 @@ type jobOptions struct {
 	killAfter time.Duration
 	onLost    string
 
+	offersLeave bool // the command has the flag --leave-descendants
+
 	names   []string
 	command []string
 	env     []string // added to the command's environment
@@ -39,6 +41,29 @@ func (o *jobOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&o.onLost, "on-lost", "term", "`signal` to send if the lock is lost: term or kill")
 	cmd.Flags().BoolVar(&o.waitDescendants, "wait-descendants", false,
 		"keep the lock until background processes exit, instead of terminating them")
+}
+
+// descendants returns what should become of the processes that outlive the command.
+func (o *jobOptions) descendants() supervise.Descendants {
+	switch {
+	case o.waitDescendants:
+		return supervise.WaitDescendants
+	case o.leaveDescendants:
+		return supervise.LeaveDescendants
+	}
+	return supervise.TerminateDescendants
+}
+
+// leftoverAdvice returns the end of the message about terminated processes.
+func (o *jobOptions) leftoverAdvice() string {
+	if o.descendants() != supervise.TerminateDescendants {
+		return ""
+	}
+	advice := "; to let them finish, pass --wait-descendants"
+	if o.offersLeave && supervise.CanLeaveDescendants {
+		advice += ", or --leave-descendants if they do not need the lock"
+	}
+	return advice
 }
 
 // parseArgs parses "NAME... -- COMMAND" and prepends namePrefix to each name. A name that begins with a hyphen must be
@@ -110,7 +135,8 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 }
 
 // runJob runs the command, terminates it if a lease is lost, and stores its status in a.result. When runJob returns,
-// the command and all of its descendants have exited. An error means that the command was not started.
+// the command and all of its descendants have exited, except for --leave-descendants. An error means that the command
+// was not started.
 func (a *app) runJob(o *jobOptions, leases []*holdfast.Lease) error {
 	a.stderr.flush()
 	if a.ctx.Err() != nil {
@@ -145,7 +171,7 @@ func (a *app) runJob(o *jobOptions, leases []*holdfast.Lease) error {
 
 func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervise.Command {
 	command := supervise.Command{
-		Args: o.command, KillAfter: o.killAfter, WaitDescendants: o.waitDescendants, Stdout: o.stdout, Stderr: o.stderr,
+		Args: o.command, KillAfter: o.killAfter, Descendants: o.descendants(), Stdout: o.stdout, Stderr: o.stderr,
 	}
 	_, command.Deadline = firstToExpire(leases)
 	if o.onLost == "kill" {
@@ -175,8 +201,8 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 		command.Env = append(command.Env, "HOLDFAST_EVENT_LOG="+a.absoluteEventLog())
 	}
 	command.Notify = func(event, text string) {
-		if event == "leftover" && !o.waitDescendants && a.ctx.Err() == nil {
-			text += "; to let them finish, pass --wait-descendants"
+		if event == "leftover" && a.ctx.Err() == nil {
+			text += o.leftoverAdvice()
 		}
 		a.report(&message{Event: event, Text: text, Name: name})
 	}

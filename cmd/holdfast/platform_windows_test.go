@@ -44,3 +44,8 @@ func TestHoldfastAndGuardKilled(t *testing.T) {
 	e.waitFor("the work to stop", e.workHasStopped)
 	e.startHelper("run L", "exit", "0").wantExit(0)
 }
+
+func TestLeaveDescendantsIsRefused(t *testing.T) {
+	e := newFileEnv(t)
+	e.startHelper("run --leave-descendants L", "exit", "3").wantExit(exitUsage, "does not work on Windows")
+}

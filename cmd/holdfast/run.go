@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
 )
 
 type runOptions struct {
@@ -23,10 +24,19 @@ func (o *runOptions) addFlags(cmd *cobra.Command, defaultWait time.Duration, def
 	o.addOutageFlags(cmd)
 	o.addAtMostFlag(cmd)
 	cmd.Flags().StringVar(&o.onBusy, "on-busy", defaultOnBusy, "`action` if the lock stays held: fail, or skip to exit 0")
+	o.offersLeave = true
+	cmd.Flags().BoolVar(&o.leaveDescendants, "leave-descendants", false,
+		"let background processes run on without the lock, instead of terminating them")
+	cmd.MarkFlagsMutuallyExclusive("wait-descendants", "leave-descendants")
 }
 
 func (o *runOptions) parse(cmd *cobra.Command, args []string) error {
-	return errors.Join(o.parseArgs(cmd, args, ""), checkChoice("on-busy", o.onBusy, "fail", "skip"))
+	var platformErr error
+	if o.leaveDescendants && !supervise.CanLeaveDescendants {
+		platformErr = errors.New("--leave-descendants does not work on Windows; start the background process " +
+			"before holdfast, or as a service")
+	}
+	return errors.Join(o.parseArgs(cmd, args, ""), checkChoice("on-busy", o.onBusy, "fail", "skip"), platformErr)
 }
 
 func (a *app) runCommand() *cobra.Command {
@@ -38,7 +48,7 @@ func (a *app) runCommand() *cobra.Command {
 renewed while it runs and released once it and all of its descendants have
 exited. If a lock is lost, they are terminated and the exit code is 77.
 Descendants that outlive COMMAND are terminated too, unless --wait-descendants
-is set.
+or --leave-descendants is set.
 
 COMMAND receives the fencing token in $HOLDFAST_FENCING_TOKEN.`,
 		Example: `  holdfast run deploy -- ./deploy.sh

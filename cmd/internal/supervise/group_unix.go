@@ -209,8 +209,11 @@ func (c *child) signalParentGroup(s syscall.Signal) {
 	}
 }
 
-// finish returns the terminal and kills the whole group, including the guard and any process that the scans missed.
-func (c *child) finish() {
+// finish returns the terminal. Unless the descendants are to be left running, it then kills the whole group, including
+// the guard and any process that the scans missed.
+func (c *child) finish(leaveDescendants bool) {
 	moveTerminal(c.tree.guard, c.parentGroup)
-	c.signalGroup(syscall.SIGKILL)
+	if !leaveDescendants {
+		c.signalGroup(syscall.SIGKILL)
+	}
 }

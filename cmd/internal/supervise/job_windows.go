@@ -175,4 +175,7 @@ func (c *child) forward(syscall.Signal) { c.tree.terminate() }
 
 func (*child) control(syscall.Signal) {}
 
-func (*child) finish() {}
+func (*child) finish(bool) {}
+
+// withhold is never called, because only LeaveDescendants needs it.
+func withhold([]uintptr) {}

@@ -157,6 +157,13 @@ func openPipe(fd uintptr) *os.File {
 	return os.NewFile(fd, "pipe")
 }
 
+// withhold keeps the command from inheriting descriptors that the guard has inherited.
+func withhold(descriptors []uintptr) {
+	for _, fd := range descriptors {
+		syscall.CloseOnExec(int(fd))
+	}
+}
+
 func resultOf(status syscall.WaitStatus) Result {
 	if status.Signaled() {
 		return Result{Signal: status.Signal()}

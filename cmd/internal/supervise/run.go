@@ -92,7 +92,7 @@ func (r *Run) startGuard(path string) (err error) {
 		name, _, _ := strings.Cut(old, "=")
 		return slices.ContainsFunc(r.Env, func(v string) bool { return strings.HasPrefix(v, name+"=") })
 	})
-	args := append([]string{r.KillAfter.String(), strconv.FormatBool(r.WaitDescendants), path}, r.Args...)
+	args := append([]string{r.KillAfter.String(), strconv.Itoa(int(r.Descendants)), path}, r.Args...)
 	return r.tree.startGuard(inherit, args, &syscall.ProcAttr{
 		Env:   append(env, r.Env...),
 		Files: []uintptr{os.Stdin.Fd(), cmp.Or(r.Stdout, os.Stdout).Fd(), cmp.Or(r.Stderr, os.Stderr).Fd()},
@@ -111,7 +111,8 @@ func (r *Run) Extend(d time.Duration) { r.send("deadline", int64(now()+d)) }
 // deadline, whichever comes first. It does not block. On Windows, Ctrl-Break takes the place of SIGTERM.
 func (r *Run) Terminate() { r.send("terminate", 0) }
 
-// Wait blocks until the command and all of its descendants have exited. It must be called exactly once.
+// Wait blocks until the command and all of its descendants have exited, or have been left by [LeaveDescendants]. It
+// must be called exactly once.
 func (r *Run) Wait() Result {
 	defer r.close()
 	notify := r.Notify

@@ -139,4 +139,4 @@ func (c *child) forward(s syscall.Signal) { _ = syscall.Kill(c.pid, s) }
 // control does nothing, because job control signals reach the command directly.
 func (*child) control(syscall.Signal) {}
 
-func (*child) finish() {}
+func (*child) finish(bool) {}

@@ -2,7 +2,7 @@
 //
 // The command is the child of a guard process, which is a second instance of the current executable. The guard
 // terminates all descendants when the command exits, when the lock is lost, and when this process dies, even by
-// SIGKILL. See [Command.WaitDescendants] for an exception to the first.
+// SIGKILL. See [Descendants] for the exceptions to the first.
 //
 // The guard's protocol and deadlines are the same everywhere. Each platform supplies a tree, which finds and kills the
 // descendants, and a child, which starts the command and passes signals to it. Linux uses a subreaper, Windows a job
@@ -20,6 +20,7 @@ package supervise
 
 import (
 	"os"
+	"runtime"
 	"syscall"
 	"time"
 )
@@ -28,12 +29,10 @@ import (
 type Command struct {
 	Args      []string      // the program, resolved as by Check, and its arguments
 	Env       []string      // NAME=value entries that extend or override the environment
-	Files     []*os.File    // lock files to keep open in the guard and the command
+	Files     []*os.File    // lock files to keep open in the guard and, except with LeaveDescendants, the command
 	KillAfter time.Duration // time between SIGTERM and SIGKILL
 
-	// WaitDescendants lets descendants run on after the command has exited, instead of terminating them. Terminate and
-	// the deadline still apply to them, and SIGINT or SIGTERM to this process turns the option off.
-	WaitDescendants bool
+	Descendants Descendants
 
 	Deadline       time.Time // the lock's initial deadline, or zero if it has none; see Run.Extend
 	Stdout, Stderr *os.File  // nil selects this process's own
@@ -43,6 +42,26 @@ type Command struct {
 	// "guard" (the guard was killed, so the command is being killed too).
 	Notify func(event, text string)
 }
+
+// Descendants says what becomes of the processes that are still running when the command has exited.
+type Descendants int
+
+const (
+	// TerminateDescendants terminates them, and is the default.
+	TerminateDescendants Descendants = iota
+
+	// WaitDescendants lets them run on under the lock. Terminate and the deadline still apply to them, and after SIGINT
+	// or SIGTERM to this process they are terminated.
+	WaitDescendants
+
+	// LeaveDescendants lets them run on without the lock. They are terminated all the same if the command is killed by a
+	// signal, or exits only after Terminate, the deadline or a forwarded signal. It requires [CanLeaveDescendants].
+	LeaveDescendants
+)
+
+// CanLeaveDescendants reports whether this platform supports [LeaveDescendants]. On Windows, the processes of a job
+// object end with it.
+const CanLeaveDescendants = runtime.GOOS != "windows"
 
 // Exit statuses for a command that cannot be started.
 const (

@@ -107,6 +107,7 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 	if err := a.validate(cmd, problems...); err != nil {
 		return nil, err
 	}
+	a.warnOfDefaultStoreInPod(cmd)
 	if err := supervise.Check(o.command); err != nil {
 		return nil, err
 	}

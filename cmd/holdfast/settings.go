@@ -96,6 +96,17 @@ func (a *app) requireNamedStore(cmd *cobra.Command) error {
 		"pass --store or set HOLDFAST_STORE, to file:///DIRECTORY if only this host takes part", cmd.Name())
 }
 
+// warnOfDefaultStoreInPod warns if the command would use local files by default in Kubernetes, where each container has
+// its own. It leaves that to an enclosing run from which the store is inherited.
+func (a *app) warnOfDefaultStoreInPod(cmd *cobra.Command) {
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" || a.storeIsNamed(cmd) || a.parent.stillHas(storeVariable) {
+		return
+	}
+	a.report(&message{Event: "warning", Text: "warning: no store is named, so this lock is a local file and does not " +
+		"exclude other pods; pass --store or set HOLDFAST_STORE. If only this container takes the lock, " +
+		"that is harmless, and naming file:///DIRECTORY silences this warning"})
+}
+
 // withAccessToken adds the token from the environment to a daemon's URL, if it applies.
 func (a *app) withAccessToken(storeURL string) string {
 	if a.withholdsAccessToken(storeURL) {

@@ -159,6 +159,23 @@ func TestParentsAccessTokenStaysWithItsDaemon(t *testing.T) {
 		'env; holdfast ls 2>&1' | tee output; ! grep -F -e "$0" output`, secret, own).wantExit(0, "access token")
 }
 
+func TestDefaultStoreInPodIsReported(t *testing.T) {
+	e := newFileEnv(t)
+	const run = "holdfast run --quiet --shared holdfast-test -- " // other test processes use the default store too
+	const pod = "export KUBERNETES_SERVICE_HOST=10.0.0.1; "
+	for script, want := range map[string]int{
+		pod + run:                          1,
+		pod + run + run:                    1,
+		pod + `HOLDFAST_STORE="$A" ` + run: 0,
+		run:                                0,
+	} {
+		output := e.script(script+"echo STARTED").wantExit(0, "STARTED")
+		if got := strings.Count(output, "does not exclude other pods"); got != want {
+			t.Errorf("%s gave %d warnings, want %d: %s", script, got, want, output)
+		}
+	}
+}
+
 func TestElectAndOnceNeedANamedStore(t *testing.T) {
 	e := newFileEnv(t)
 	const parent = "holdfast run --shared holdfast-test -- " // other test processes use the default store too

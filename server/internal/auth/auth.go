@@ -147,6 +147,7 @@ func (a *Authenticator) CheckHost(header string) error {
 	if isAddress || isLocal || slices.Contains(a.allowedHosts, host) {
 		return nil
 	}
-	return fmt.Errorf("%w: unknown host %.100q; use localhost or an IP address, or add the name to --allowed-host",
-		wire.ErrForbidden, header)
+	// The usual cause is a proxy. Advising --allowed-host would make each of its visitors an administrator.
+	return fmt.Errorf("%w: unknown host %.100q; start the daemon with --tokens to serve it under a name "+
+		"or behind a proxy, or else use localhost", wire.ErrForbidden, header)
 }

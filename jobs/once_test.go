@@ -407,3 +407,13 @@ func TestDoOnceWithTheTestDouble(t *testing.T) {
 		a.call(jobs.ErrDone, succeed)
 	})
 }
+
+func TestDailyAndWeeklyJobsCanShareAName(t *testing.T) {
+	simulateFleet(t, func(f *fleet, daily, weekly *member) {
+		weekly.period.Unit = jobs.Week
+		time.Sleep(48 * time.Hour) // until Monday
+		daily.call(nil, succeed)
+		weekly.call(nil, succeed)
+		f.wantRuns(0, 0)
+	})
+}

@@ -47,8 +47,9 @@ type Period struct {
 	Expect time.Duration
 }
 
-// Key returns the idempotency key that records the named job's success in p, such as "jobs/report/2027-03-28". The CLI
-// and all client libraries derive the same key. The error matches [holdfast.ErrInvalid] if a field of p is invalid.
+// Key returns the idempotency key that records the named job's success in p, such as "jobs/report/2027-03-28", or
+// "jobs/report/week-2027-03-22" for the week that begins on that Monday. The CLI and all client libraries derive the
+// same key. The error matches [holdfast.ErrInvalid] if a field of p is invalid.
 func (p Period) Key(name string) (string, error) {
 	if err := validate.Expect(p.Expect, 0); err != nil {
 		return "", err
@@ -72,7 +73,7 @@ func (p Period) Key(name string) (string, error) {
 	case Week:
 		daysSinceMonday := (int(local.Weekday()) + 6) % 7
 		monday := time.Date(local.Year(), local.Month(), local.Day()-daysSinceMonday, 0, 0, 0, 0, time.UTC)
-		period = monday.Format(time.DateOnly)
+		period = "week-" + monday.Format(time.DateOnly) // a daily job of the same name has the Monday's key
 	case Month:
 		period = local.Format("2006-01")
 	default:

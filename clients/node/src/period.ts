@@ -36,7 +36,7 @@ export function periodName(unit: PeriodUnit, zone: string | undefined, atMs: num
       return formatDate(date);
     case "week": {
       const daysSinceMonday = (new Date(date).getUTCDay() + 6) % 7;
-      return formatDate(date - daysSinceMonday * DAY_MS);
+      return `week-${formatDate(date - daysSinceMonday * DAY_MS)}`;
     }
     case "month":
       return formatDate(date).slice(0, "YYYY-MM".length);

@@ -49,7 +49,7 @@ final class Period
             'minute' => gmdate(self::MINUTE_FORMAT, $instant),
             'hour' => gmdate(self::MINUTE_FORMAT, $instant - $minute * self::SECONDS['minute']),
             'day' => gmdate('Y-m-d', $local),
-            'week' => gmdate('Y-m-d', $local - $daysSinceMonday * self::SECONDS['day']),
+            'week' => 'week-' . gmdate('Y-m-d', $local - $daysSinceMonday * self::SECONDS['day']),
             'month' => gmdate('Y-m', $local),
         };
     }

@@ -26,7 +26,7 @@ def period_name(unit: Unit, zone: str | tzinfo | None, timestamp: float) -> str:
             return local.date().isoformat()
         case "week":
             monday = local.date() - timedelta(days=local.weekday())
-            return monday.isoformat()
+            return f"week-{monday.isoformat()}"
         case "month":
             return local.strftime("%Y-%m")
     raise ValueError(f"invalid once_per {unit!r}: expected one of {', '.join(LENGTHS)}")

@@ -59,7 +59,7 @@ record JobPeriod(ChronoUnit unit, ZoneId zone) {
       case MINUTES -> UTC_MINUTE.format(local);
       case HOURS -> UTC_MINUTE.format(local.minusMinutes(local.getMinute()));
       case DAYS -> local.toLocalDate().toString();
-      case WEEKS -> local.toLocalDate().with(DayOfWeek.MONDAY).toString();
+      case WEEKS -> "week-" + local.toLocalDate().with(DayOfWeek.MONDAY);
       case MONTHS -> YearMonth.from(local).toString();
       default -> throw new AssertionError(unit);
     };

@@ -138,7 +138,7 @@ func (run *periodRun) do(ctx context.Context) (any, error) {
 		run.recording = run.registry.Start(holdfast.FromContext(ctx), run.name, run.expect)
 		err := run.recording.Run(func() error { return run.fn(ctx) })
 		run.succeeded = err == nil
-		return err
+		return asFailure(err)
 	}, run.opts...)
 
 	if run.succeeded {

@@ -417,3 +417,21 @@ func TestDailyAndWeeklyJobsCanShareAName(t *testing.T) {
 		f.wantRuns(0, 0)
 	})
 }
+
+func TestFailureDoesNotLookLikeSkip(t *testing.T) {
+	simulateFleet(t, func(_ *fleet, m, _ *member) {
+		for _, skip := range []error{holdfast.ErrHeld, driver.HeldError("web1"), jobs.ErrDone} {
+			work := func(context.Context) error { return errors.Join(errBroken, &holdfast.Error{Err: skip}) }
+			for _, err := range []error{
+				m.Do(m.fleet.t.Context(), "export", 0, work, holdfast.Scheduled(0)),
+				m.DoOnce(m.fleet.t.Context(), "report", m.period, work),
+			} {
+				_, hasDetails := errors.AsType[*holdfast.Error](err)
+				isSkip := errors.Is(err, holdfast.ErrHeld) || errors.Is(err, jobs.ErrDone)
+				if isSkip || !errors.Is(err, errBroken) || !hasDetails {
+					t.Errorf("a job that fails with %q returns %v; want its error, but no skip", skip, err)
+				}
+			}
+		}
+	})
+}

@@ -1,11 +1,9 @@
 package once
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -74,8 +72,7 @@ func (r *Runner) slowFinishWarning(ctx context.Context) func(error) {
 			return
 		}
 		warned = true
-		log := cmp.Or(r.Locks.Logger(), slog.Default())
-		log.WarnContext(ctx, "cannot record the outcome of a run yet; retrying",
+		r.logger().WarnContext(ctx, "cannot record the outcome of a run yet; retrying",
 			"name", holdfast.FromContext(ctx).Name(), "error", err)
 	}
 }

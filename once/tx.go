@@ -29,7 +29,7 @@ var errClaimLost = errors.New("the key's record changed during the transaction, 
 func Tx[T any](
 	ctx context.Context, r *Runner, tx sqlrow.Conn, key string, fn func(ctx context.Context) (T, error),
 ) (T, error) {
-	return runJSON(key, fn, func(work workFunc) ([]byte, error) {
+	return runJSON(r, key, fn, func(work workFunc) ([]byte, error) {
 		attempt, err := r.newAttempt(key)
 		if err := errors.Join(err, tx.RequireTx()); err != nil {
 			return nil, err

@@ -33,6 +33,7 @@ var httpCases = []struct {
 	{name: "InvalidKey", run: (*purchase).invalidKey},
 	{name: "OptionalKey", run: (*purchase).optionalKey},
 	{name: "TwoUsers", run: (*purchase).twoUsers},
+	{name: "PunctuationInUser", run: (*purchase).punctuationInUser},
 	{name: "RevokedOrAnonymousCaller", run: (*purchase).revokedCaller},
 	{name: "ConcurrentDuplicate", run: (*purchase).concurrentDuplicate},
 	{name: "ChangedRequest", run: (*purchase).changedRequest},
@@ -294,6 +295,18 @@ func (p *purchase) twoUsers() {
 	p.header.Set("X-User", "7/a")
 	p.header.Set("Idempotency-Key", key)
 	p.wantRun(0, "respond 201 -", http.StatusCreated)
+}
+
+// A retry may reach a service in another language, which must derive the same keys.
+func (p *purchase) punctuationInUser() {
+	p.header.Set("X-User", "aZ9-._~ !\"#$%&'()*+,/:;<=>?@[\\]^`{|}")
+	key := "http/aZ9-._~%20%21%22%23%24%25%26%27%28%29%2A%2B%2C%2F%3A%3B%3C%3D%3E%3F%40%5B%5C%5D%5E%60%7B%7C%7D/" +
+		p.header.Get("Idempotency-Key")
+	request, work := p.begin(0)
+	p.wantQuery(work, "key", key)
+	p.wantQuery(work, "provider_key", providerKey(key))
+	work.result <- "respond 201 -"
+	request(http.StatusCreated, "")
 }
 
 func (p *purchase) revokedCaller() {

@@ -108,7 +108,7 @@ export class Idempotency<Req extends IncomingMessage> {
     if (hasUnparsedBody(req)) {
       return send(res, problem(415, "no body parser has read this request, so it cannot be compared with its retries"));
     }
-    const key = `http/${encodeURIComponent(String(user))}/${header}`;
+    const key = `http/${escapeUser(String(user))}/${header}`;
     await this.#runOrReplay(key, req, res, invoke);
   }
 
@@ -219,4 +219,10 @@ function problem(status: number, detail: string): Reply {
   const headers: Reply["headers"] = { "content-type": "application/problem+json" };
   if (status === 409 || status === 503) headers["retry-after"] = "1";
   return { status, headers, body: Buffer.from(JSON.stringify({ status, title: STATUS_CODES[status], detail })) };
+}
+
+/** Percent-encodes all but the unreserved characters of RFC 3986, as the adapters for other languages do. */
+function escapeUser(user: string): string {
+  const escape = (character: string) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
+  return encodeURIComponent(user).replace(/[!'()*]/g, escape);
 }

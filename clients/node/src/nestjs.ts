@@ -62,7 +62,10 @@ export function idempotentInterceptor<Req extends IncomingMessage = Request>(
   return {
     intercept(context, next) {
       if (isMutationWithKey(context)) {
-        throw new TypeError("idempotentInterceptor cannot protect a GraphQL mutation: remove it there, and call once");
+        throw new TypeError(
+          "idempotentInterceptor cannot protect a GraphQL mutation: apply it to your controllers instead of globally " +
+            "or to a resolver, and call once in the resolver",
+        );
       }
       const [req, res] = context.getArgs() as [Req, ServerResponse];
       if (context.getType() !== "http" || idempotency.passesThrough(req)) return next.handle();

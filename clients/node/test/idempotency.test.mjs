@@ -149,7 +149,7 @@ test("outside HTTP, the interceptor refuses only a GraphQL mutation that has a k
     intercept("graphql", undefined, {}, context, { operation: { operation }, path });
   const withKey = { req: { headers: { "idempotency-key": KEY } } };
 
-  assert.throws(() => resolve("mutation", withKey), /call once/);
+  assert.throws(() => resolve("mutation", withKey), /apply it to your controllers.*call once/);
   assert.equal(resolve("mutation", withKey, { prev: {} }), "handled"); // a field of the result
   assert.equal(resolve("mutation", { req: { headers: {} } }), "handled");
   assert.equal(resolve("mutation", {}), "handled");

@@ -119,6 +119,7 @@ export class Recorder {
 
   /** `pipeline` calls this when its source fails. The rest of the body will never come, so record a server error. */
   #destroy(error?: Error): ServerResponse {
+    this.#status ||= 500; // `discard` ignores a response that has not begun
     this.discard();
     if (this.#discarded) this.#end();
     return this.#methods.destroy!.call(this.#res, error);

@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
+import { createReadStream } from "node:fs";
 import { createServer } from "node:http";
-import { Readable } from "node:stream";
+import { pipeline as pipelineWithCallback, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
@@ -96,6 +97,15 @@ for (const [style, onFailure] of Object.entries({
     assert.equal(await post(), "200 paid");
   });
 }
+
+test("a pipeline that breaks before its first byte frees the key", async (t) => {
+  const post = await serve(t, (req, res) => {
+    const missing = currentRun(req).lease.interruptions === 0;
+    pipelineWithCallback(missing ? createReadStream("missing") : Readable.from(["paid"]), res, () => {});
+  });
+  await assert.rejects(post());
+  assert.equal(await post(), "200 paid");
+});
 
 test("the daemon's status does not reach the caller", async (t) => {
   const locks = new FakeClient();

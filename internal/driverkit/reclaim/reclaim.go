@@ -1,5 +1,6 @@
 // Package reclaim lets a caller tell a store that no earlier lease on the requested lock can be in use, as when a
-// quorum already holds the lock through its other members. The store may then grant a free lock during a pause.
+// quorum already holds the lock through its other members. The store may then grant a free lock during a pause,
+// which driver.Store otherwise forbids.
 package reclaim
 
 import "context"

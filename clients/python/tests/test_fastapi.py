@@ -4,6 +4,7 @@ from __future__ import annotations  # the adapter must resolve an endpoint's ann
 
 import asyncio
 import json
+import sys
 
 import pytest
 
@@ -12,7 +13,7 @@ from holdfast.testing import AsyncFakeClient, FakeClient
 
 pytest.importorskip("fastapi")
 
-from fastapi import APIRouter, FastAPI, Request
+from fastapi import APIRouter, Depends, FastAPI, Request
 from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
@@ -143,3 +144,13 @@ def test_keeps_the_applications_route_class():
     app = application(route_class=CreatedRoute, tags=["payments"])
     assert post(app) == (201, False)
     assert post(app) == (201, True)
+
+
+def test_an_endpoint_can_name_a_type_that_is_imported_only_for_checking():
+    # Before Python 3.14, such a name needs quotes. This module's future import would add them too.
+    annotation = "Session" if sys.version_info >= (3, 14) else "'Session'"
+    source = f"def endpoint(order: Order, session: {annotation} = Depends(lambda: None)): return order"
+    module = {"Order": Order, "Depends": Depends}
+    exec(compile(source, "endpoint.py", "exec", dont_inherit=True), module)
+    app = application(module["endpoint"])
+    assert [post(app), post(app)] == [(200, False), (200, True)]

@@ -106,18 +106,18 @@ class KeyExpressionTest {
       quoteCharacter = '"',
       textBlock =
           """
-          'o/' + #p0.word                                               | o/null
-          #p0.word + (#p0.missing ?: '/none')                           | null/none
-          'o' + (#p0.blank ?: '')                                       | o
-          'o%s'.formatted(#p0.empty.orElse(''))                         | o
-          #p0.missing == null ? 'null' : 'o/' + #p0.missing             | null
-          #p0.empty.isPresent() ? 'o/' + #p0.empty : #p0.word           | null
-          #p0.empty.orElse(#p0.word)                                    | null
-          #p0.present.orElse(null) + #p0.word                           | 7null
-          #p0.word + T(java.util.Objects).toString(#p0.missing, 'null') | nullnull
-          #p0.careful('annulled', #p0.missing)                          | annulled
-          #p0.order.status() + #p0.list.get(0)                          | annulledannulled
-          'null/' + #p0.count() + '/' + (#p0.count() + 1)               | null/1/3
+          'o/' + #p0.word                                                 | o/null
+          "#p0.word + (#p0.missing ?: '/none')"                           | null/none
+          'o' + (#p0.blank ?: '')                                         | o
+          'o%s'.formatted(#p0.empty.orElse(''))                           | o
+          "#p0.missing == null ? 'null' : 'o/' + #p0.missing"             | null
+          "#p0.empty.isPresent() ? 'o/' + #p0.empty : #p0.word"           | null
+          "#p0.empty.orElse(#p0.word)"                                    | null
+          "#p0.present.orElse(null) + #p0.word"                           | 7null
+          "#p0.word + T(java.util.Objects).toString(#p0.missing, 'null')" | nullnull
+          "#p0.careful('annulled', #p0.missing)"                          | annulled
+          "#p0.order.status() + #p0.list.get(0)"                          | annulledannulled
+          'null/' + #p0.count() + '/' + (#p0.count() + 1)                 | null/1/3
           """)
   void acceptsAnExpressionThatHandlesAbsence(String expression, String text) {
     withService(

@@ -56,6 +56,7 @@ final class Call implements AutoCloseable {
   private Object unencodable; // the method's result, if the run refused it
 
   private TransactionExecution ownTransaction; // the latest that Spring began for the method
+  private boolean anyTransactionBegan; // whether one of those got far enough to enter the body
   private Outcome ownOutcome; // null while that transaction is open, or if there is none
 
   Call(GuardedMethod method) {
@@ -120,7 +121,7 @@ final class Call implements AutoCloseable {
     if (earlier.returned) {
       return earlier.run;
     }
-    if (method.once.atMostOnce()) {
+    if (method.once.atMostOnce() || earlier.method.once.atMostOnce()) {
       throw conflict("was interrupted", "interrupted");
     }
     run = earlier.run;
@@ -248,7 +249,7 @@ final class Call implements AutoCloseable {
       return;
     }
     if (ownOutcome == Outcome.ROLLED_BACK) {
-      withdrawRun(); // to the method's savepoint
+      rollBack(); // to the method's savepoint
     }
     if (CallerTransaction.isActive() && !method.suspendsTransaction) {
       CallerTransaction.join(this);
@@ -295,8 +296,26 @@ final class Call implements AutoCloseable {
     return held;
   }
 
+  /**
+   * Takes note that the method's changes to the database were undone. That frees the key, unless
+   * the method must run at most once: a rollback does not undo a payment or an email.
+   */
+  void rollBack() {
+    if (run == null) {
+      return;
+    }
+    boolean failedToBegin = ownTransaction != null && !anyTransactionBegan;
+    if (!method.once.atMostOnce() || failedToBegin) {
+      withdrawRun();
+      return;
+    }
+    // Without a result, the run is neither replayed nor recorded, and ends as interrupted.
+    returned = false;
+    unencodable = null;
+  }
+
   /** Frees the key to run again, because the method's work was undone or never began. */
-  void withdrawRun() {
+  private void withdrawRun() {
     if (run == null) {
       return;
     }
@@ -327,7 +346,7 @@ final class Call implements AutoCloseable {
 
   private void end(Outcome outcome) {
     if (outcome == Outcome.ROLLED_BACK) {
-      withdrawRun();
+      rollBack();
     }
     // Closing a run that has not finished leaves it interrupted.
     try (Leases held = leases;
@@ -358,6 +377,7 @@ final class Call implements AutoCloseable {
       // Retry advice may begin several in sequence, but a nested one is not the method's own.
       if (call.ownTransaction == null || call.ownOutcome != null) {
         call.ownTransaction = transaction;
+        call.anyTransactionBegan |= failure == null;
         call.ownOutcome = failure == null ? null : Outcome.ROLLED_BACK;
       }
     }

@@ -69,12 +69,12 @@ final class CallerTransaction implements TransactionSynchronization {
     callsBeforeSavepoint.put(savepoint, calls.size());
   }
 
-  /** Frees the keys of the undone calls. Their locks stay, since the caller may use their reads. */
+  /** Rolls the undone calls back. Their locks stay, since the caller may use their reads. */
   @Override
   public void savepointRollback(Object savepoint) {
     // An unknown savepoint is older than the first call.
     int firstUndone = callsBeforeSavepoint.getOrDefault(savepoint, 0);
-    calls.subList(firstUndone, calls.size()).forEach(Call::withdrawRun);
+    calls.subList(firstUndone, calls.size()).forEach(Call::rollBack);
   }
 
   /** Covers a transaction manager that is not a bean, and so has no {@link Call.Listener}. */

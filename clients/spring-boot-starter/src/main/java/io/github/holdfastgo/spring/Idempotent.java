@@ -18,9 +18,9 @@ import java.lang.annotation.Target;
  * io.github.holdfastgo.HoldfastException} without running the method.
  *
  * <p>The result is recorded after the method's transaction commits, even if the caller began that
- * transaction. A rollback leaves the key free to run again. In any other case where the method
- * throws, or if the outcome of the commit is unknown, the run counts as interrupted; see {@link
- * #atMostOnce}. The record is not part of the transaction, so a crash just after the commit also
+ * transaction. A rollback leaves the key free to run again, except with {@link #atMostOnce}. In any
+ * other case where the method throws, or if the outcome of the commit is unknown, the run counts as
+ * interrupted. The record is not part of the transaction, so a crash just after the commit also
  * leaves the run interrupted. The next run learns of it from {@link CurrentLease#interruptions}.
  *
  * <p>If the store fails after the method has returned, the call blocks and retries as {@link
@@ -61,6 +61,11 @@ public @interface Idempotent {
 
   /**
    * Whether to throw {@link ConflictException} instead of repeating an interrupted run.
+   *
+   * <p>With it, a rollback interrupts the run too, because it does not undo a payment or an email.
+   * A validation error or an optimistic locking failure therefore uses up the key. The key stays
+   * free only if the method throws {@link io.github.holdfastgo.NoEffectException}, or if its
+   * transaction cannot begin.
    *
    * <p>If the store loses the record of that run, the method runs again regardless.
    */

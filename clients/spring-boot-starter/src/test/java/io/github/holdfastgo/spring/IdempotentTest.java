@@ -37,6 +37,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.TransactionSystemException;
@@ -47,42 +48,59 @@ import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Most methods have atMostOnce, so that an interrupted run shows as a conflict. */
 class IdempotentTest {
   record Receipt(long number, Instant time) {}
 
   static class Service {
-    @Idempotent("#key")
-    @Transactional
-    void repeatable(String key, Body body) throws Exception {
-      body.run();
-    }
-
     @Idempotent(value = "#key", atMostOnce = true)
     @Transactional
-    void required(String key, Body body) throws Exception {
-      body.run();
-    }
-
-    @Idempotent(value = "#key", atMostOnce = true)
-    @Transactional(propagation = Propagation.REQUIRES_NEW)
-    void requiresNew(String key, Body body) throws Exception {
+    void charge(String key, Body body) throws Exception {
       body.run();
     }
 
     @Idempotent(value = "#key", atMostOnce = true)
     @Transactional(propagation = Propagation.NESTED)
-    void nested(String key, Body body) throws Exception {
+    void chargeInSavepoint(String key, Body body) throws Exception {
       body.run();
     }
 
     @Idempotent(value = "#key", atMostOnce = true)
+    @Transactional(propagation = Propagation.REQUIRES_NEW)
+    void chargeInNewTransaction(String key, Body body) throws Exception {
+      body.run();
+    }
+
+    @Idempotent(value = "#key", atMostOnce = true)
+    @Transactional
+    Object chargeAndReturn(String key, Object result) {
+      return result;
+    }
+
+    @Idempotent("#key")
+    @Transactional
+    void required(String key, Body body) throws Exception {
+      body.run();
+    }
+
+    @Idempotent("#key")
+    @Transactional(propagation = Propagation.REQUIRES_NEW)
+    void requiresNew(String key, Body body) throws Exception {
+      body.run();
+    }
+
+    @Idempotent("#key")
+    @Transactional(propagation = Propagation.NESTED)
+    void nested(String key, Body body) throws Exception {
+      body.run();
+    }
+
+    @Idempotent("#key")
     @Transactional(propagation = Propagation.NOT_SUPPORTED)
     void notSupported(String key, Body body) throws Exception {
       body.run();
     }
 
-    @Idempotent(value = "#key", atMostOnce = true)
+    @Idempotent("#key")
     @Transactional("otherManager")
     void inOtherDatabase(String key, Body body) throws Exception {
       body.run();
@@ -186,7 +204,7 @@ class IdempotentTest {
     INTERRUPTED
   }
 
-  /** Delivers the key again and reports what it found. */
+  /** Delivers the key again, with atMostOnce so that an interrupted run shows as a conflict. */
   private State redeliver() {
     var ran = new CompletableFuture<State>();
     try {
@@ -213,6 +231,58 @@ class IdempotentTest {
 
     owner.run(() -> service.required(key, write));
     owner.run(() -> service.required(key, write));
+    assertThat(rows(key)).isOne();
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void aRollbackInterruptsAnAtMostOnceRun(Owner owner) {
+    Body fail = () -> service.charge(key, writeAndThrow(new IllegalStateException()));
+    assertThatThrownBy(() -> owner.run(fail)).isInstanceOf(IllegalStateException.class);
+    assertConflict(() -> owner.run(() -> service.charge(key, write)), "interrupted");
+    assertThat(rows(key)).isZero();
+  }
+
+  @Test
+  void aRollbackInterruptsAnAtMostOnceRunThatHasReturned() throws Exception {
+    service.charge(key + "/own", thenRollBack(write));
+    inTransactionThatRollsBack(() -> service.charge(key + "/caller", write));
+    inTransaction(() -> service.chargeInNewTransaction(key + "/new", thenRollBack(write)));
+    for (String suffix : List.of("/own", "/caller", "/new")) {
+      assertConflict(() -> service.charge(key + suffix, write), "interrupted");
+    }
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aSavepointRollbackInterruptsAnAtMostOnceRun(boolean ownSavepoint) {
+    inTransaction(
+        () -> {
+          if (ownSavepoint) {
+            service.chargeInSavepoint(key, thenRollBack(write));
+          } else {
+            service.inSavepoint(thenRollBack(() -> service.charge(key, write)));
+          }
+          assertConflict(() -> service.charge(key, write), "interrupted");
+          assertConflict(() -> service.required(key, write), "interrupted");
+        });
+    assertThat(redeliver()).isEqualTo(State.INTERRUPTED);
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void anUnencodableResultInterruptsAnAtMostOnceRun(Owner owner) {
+    assertConflict(() -> owner.run(() -> service.chargeAndReturn(key, Double.NaN)), "unencodable");
+    assertThat(redeliver()).isEqualTo(State.INTERRUPTED);
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void noEffectFreesAnAtMostOnceKeyDespiteTheRollback(Owner owner) {
+    Body refuse = () -> service.charge(key, writeAndThrow(new NoEffectException("invalid")));
+    assertThatThrownBy(() -> owner.run(refuse)).isInstanceOf(NoEffectException.class);
+    owner.run(() -> service.charge(key, write));
+    assertThat(redeliver()).isEqualTo(State.DONE);
     assertThat(rows(key)).isOne();
   }
 
@@ -277,6 +347,8 @@ class IdempotentTest {
           throw new CannotCreateTransactionException("no connection");
         };
     assertThatThrownBy(() -> service.required(key, write))
+        .isInstanceOf(CannotCreateTransactionException.class);
+    assertThatThrownBy(() -> service.charge(key, write))
         .isInstanceOf(CannotCreateTransactionException.class);
     assertThat(redeliver()).isEqualTo(State.FREE);
   }
@@ -359,10 +431,10 @@ class IdempotentTest {
         };
     inTransaction(
         () -> {
-          assertThatThrownBy(() -> service.repeatable(key, fail)).isInstanceOf(IOException.class);
-          assertConflict(() -> service.required(key, write), "interrupted");
-          service.repeatable(key, write);
-          service.repeatable(key, write);
+          assertThatThrownBy(() -> service.required(key, fail)).isInstanceOf(IOException.class);
+          assertConflict(() -> service.charge(key, write), "interrupted");
+          service.required(key, write);
+          service.required(key, write);
         });
     assertThat(rows(key)).isOne();
     assertThat(redeliver()).isEqualTo(State.DONE);
@@ -381,11 +453,11 @@ class IdempotentTest {
       assertThatThrownBy(() -> service.lockedAndRepeatable(key, fail))
           .isInstanceOf(IOException.class);
     }
-    inTransactionThatRollsBack(() -> service.repeatable(key, count));
+    inTransactionThatRollsBack(() -> service.required(key, count));
     inTransaction(
         () -> {
-          assertThatThrownBy(() -> service.repeatable(key, fail)).isInstanceOf(IOException.class);
-          service.repeatable(key, () -> service.onlyLocked(key, count));
+          assertThatThrownBy(() -> service.required(key, fail)).isInstanceOf(IOException.class);
+          service.required(key, () -> service.onlyLocked(key, count));
         });
     assertThat(counts).containsExactly(0, 1, 2, 2, 3);
     assertThatThrownBy(() -> service.onlyLocked(key, count)).hasMessageContaining("@Idempotent");

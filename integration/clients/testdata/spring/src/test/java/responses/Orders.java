@@ -12,6 +12,7 @@ import java.lang.annotation.RetentionPolicy;
 import java.math.BigDecimal;
 import java.time.Instant;
 import java.time.OffsetDateTime;
+import java.util.ArrayList;
 import java.util.Date;
 import java.util.List;
 import java.util.Map;
@@ -99,6 +100,60 @@ class Orders {
     @JsonIgnore
     public String getPin() {
       return pin;
+    }
+  }
+
+  static class Cart {
+    private final List<String> lines = new ArrayList<>();
+
+    public List<String> getLines() {
+      return lines;
+    }
+  }
+
+  static class Invoice {
+    private final long id;
+
+    Invoice() {
+      this(System.nanoTime());
+    }
+
+    private Invoice(long id) {
+      this.id = id;
+    }
+
+    public long getId() {
+      return id;
+    }
+  }
+
+  /** What Lombok's Value generates. Jackson writes "paid", but reads "isPaid". */
+  static final class Status {
+    private final int order;
+    private final boolean isPaid;
+
+    public Status(int order, boolean isPaid) {
+      this.order = order;
+      this.isPaid = isPaid;
+    }
+
+    public int getOrder() {
+      return order;
+    }
+
+    public boolean isPaid() {
+      return isPaid;
+    }
+  }
+
+  static class Shipment {
+    @JsonProperty(access = JsonProperty.Access.READ_ONLY)
+    public Integer id;
+  }
+
+  record Price(@JsonIgnore int cents) {
+    public BigDecimal getAmount() {
+      return BigDecimal.valueOf(cents, 2);
     }
   }
 
@@ -226,6 +281,40 @@ class Orders {
   @PostMapping("/subclass")
   Account subclass(String key) {
     return write(key, new SharedAccount());
+  }
+
+  @Once
+  @PostMapping("/finalList")
+  Cart finalList(String key) {
+    var cart = new Cart();
+    cart.getLines().add("book");
+    return write(key, cart);
+  }
+
+  @Once
+  @PostMapping("/generatedId")
+  Invoice generatedId(String key) {
+    return write(key, new Invoice(42));
+  }
+
+  @Once
+  @PostMapping("/booleanWithPrefix")
+  Status booleanWithPrefix(String key) {
+    return write(key, new Status(7, true));
+  }
+
+  @Once
+  @PostMapping("/readOnlyProperty")
+  Shipment readOnlyProperty(String key) {
+    var shipment = new Shipment();
+    shipment.id = 42;
+    return write(key, shipment);
+  }
+
+  @Once
+  @PostMapping("/computedFromIgnored")
+  Price computedFromIgnored(String key) {
+    return write(key, new Price(1999));
   }
 
   @Once

@@ -2,6 +2,9 @@ package responses;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
+import ch.qos.logback.classic.Logger;
+import ch.qos.logback.classic.spi.ILoggingEvent;
+import ch.qos.logback.core.read.ListAppender;
 import io.github.holdfastgo.spring.HoldfastAutoConfiguration;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -18,6 +21,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.slf4j.LoggerFactory;
 import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -60,6 +64,7 @@ class ResponsesTest {
     private final ConfigurableApplicationContext plain;
     private final ConfigurableApplicationContext guarded;
     private String key;
+    private ListAppender<ILoggingEvent> log; // what the starter has logged during the test
 
     Comparison(String... properties) {
       plain =
@@ -80,6 +85,16 @@ class ResponsesTest {
       key = UUID.randomUUID().toString();
     }
 
+    @BeforeEach
+    void captureLog() {
+      log = new ListAppender<>();
+      log.start();
+      var logger =
+          (Logger) LoggerFactory.getLogger(HoldfastAutoConfiguration.class.getPackageName());
+      logger.detachAndStopAllAppenders();
+      logger.addAppender(log);
+    }
+
     @ParameterizedTest
     @ValueSource(
         strings = {
@@ -93,6 +108,8 @@ class ResponsesTest {
           "untypedDecimal",
           "ignoredPrimitive",
           "computedProperty",
+          "finalList",
+          "generatedId",
           "optional",
           "text",
           "bytes",
@@ -103,12 +120,32 @@ class ResponsesTest {
       Answer own = compareFirstAnswers(path);
       assertThat(own.status()).isBetween(200, 201);
       assertThat(post(guarded, path)).isEqualTo(own);
+      assertThat(log.list).isEmpty();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"booleanWithPrefix", "readOnlyProperty", "computedFromIgnored"})
+    void firstCallLogsThatTheReplayDiffers(String path) throws Exception {
+      Answer own = compareFirstAnswers(path);
+      assertOneError("Orders." + path + " changes when it is stored");
+      Answer replay = post(guarded, path);
+      assertThat(replay.status()).isEqualTo(200);
+      assertThat(replay.body()).isNotEqualTo(own.body());
+
+      chooseKey();
+      post(guarded, path);
+      assertThat(log.list).hasSize(1);
+    }
+
+    private void assertOneError(String text) {
+      assertThat(log.list).singleElement().asString().contains("ERROR", text);
     }
 
     @ParameterizedTest
     @ValueSource(strings = {"sealedInterface", "noConstructor"})
     void undecodableResultFailsOnlyTheReplay(String path) throws Exception {
       assertThat(compareFirstAnswers(path).status()).isEqualTo(200);
+      assertOneError("Orders." + path + " cannot be decoded");
       Answer replay = post(guarded, path);
       assertThat(replay.status()).isEqualTo(500);
       assertThat(replay.effects()).isOne();
@@ -117,6 +154,7 @@ class ResponsesTest {
     @Test
     void subclassIsReplayedAsTheDeclaredClass() throws Exception {
       assertThat(compareFirstAnswers("subclass").body()).contains("members");
+      assertOneError("Orders.subclass changes when it is stored");
       Answer replay = post(guarded, "subclass");
       assertThat(replay.body()).contains("family").doesNotContain("members", "secret");
       assertThat(replay.effects()).isOne();

@@ -8,6 +8,7 @@ import io.github.holdfastgo.Leases;
 import io.github.holdfastgo.NoEffectException;
 import io.github.holdfastgo.NotRecordedException;
 import io.github.holdfastgo.OnceOptions;
+import io.github.holdfastgo.ResultCodec;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashSet;
@@ -40,6 +41,17 @@ final class Call implements AutoCloseable {
           + " anything, the method can see stale data and overwrite a concurrent update despite"
           + " its lock. Put @Locked on the method that begins the transaction. This warning is"
           + " logged once for each method.";
+
+  private static final String FAILING_REPLAY =
+      "The result of %s cannot be decoded, so later calls with key %s will fail. Return a type that"
+          + " your JSON mapper can read, such as a record. This is harmless only if no call is ever"
+          + " repeated, and is logged once for each method.";
+
+  private static final String DIFFERENT_REPLAY =
+      "The result of %s changes when it is stored, so later calls with key %s will get another"
+          + " answer than the first. Return a record of plain values, all of which your JSON mapper"
+          + " reads back. This is harmless if only the order of a set differs, and is logged once"
+          + " for each method.";
 
   /** The innermost call whose method is running on this thread. */
   private static final ThreadLocal<Call> RUNNING = new ThreadLocal<>();
@@ -77,7 +89,7 @@ final class Call implements AutoCloseable {
       Object value = proceed(invocation);
       if (run != null) {
         keep(value);
-        logIfUndecodable();
+        logIfReplayDiffers(value);
       }
       return value;
     }
@@ -227,15 +239,33 @@ final class Call implements AutoCloseable {
   }
 
   /** Tells the developer now, since otherwise only a retry in production would reveal it. */
-  private void logIfUndecodable() {
-    try {
-      method.once.result().read(run);
-    } catch (HoldfastException e) {
-      String problem =
-          "The result of %s cannot be decoded, so later calls with key %s will fail. Return a"
-              + " type that your JSON mapper can read, such as a record.";
-      LOG.error(problem.formatted(method.name, key), e);
+  private void logIfReplayDiffers(Object value) {
+    if (method.warnedOfReplay.get()) {
+      return;
     }
+    try {
+      Object replay = method.once.result().read(run);
+      if (!encode(replay).equals(encode(value))) {
+        logOfReplay(DIFFERENT_REPLAY, null);
+      }
+    } catch (Exception e) {
+      logOfReplay(FAILING_REPLAY, e);
+    }
+  }
+
+  private void logOfReplay(String message, Exception cause) {
+    boolean isFirst = method.warnedOfReplay.compareAndSet(false, true);
+    if (isFirst) {
+      LOG.error(message.formatted(method.name, key), cause);
+    }
+  }
+
+  /** Returns the JSON that would be stored for a return value. */
+  private String encode(Object value) throws Exception {
+    ResultType type = method.once.result();
+    ResultCodec codec = method.client.internalCodec();
+    Object stored = type.unwrap(value, codec);
+    return stored == null ? "null" : codec.encode(stored, type.stored());
   }
 
   /** Ends the call, or leaves that to the caller's transaction. */

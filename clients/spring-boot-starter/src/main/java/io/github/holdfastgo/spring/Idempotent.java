@@ -14,8 +14,9 @@ import java.lang.annotation.Target;
  *
  * <p>The first call returns the method's own object. Later calls return a copy, which has only what
  * the application's JSON mapper or {@link io.github.holdfastgo.ResultCodec} reads back. If that
- * cannot decode the result, the first call logs an error, and later calls throw {@link
- * io.github.holdfastgo.HoldfastException} without running the method.
+ * copy would differ, or cannot be decoded, the first call logs an error, once for each method. In
+ * the latter case, later calls throw {@link io.github.holdfastgo.HoldfastException} without running
+ * the method.
  *
  * <p>The result is recorded after the method's transaction commits, even if the caller began that
  * transaction. A rollback leaves the key free to run again, except with {@link #atMostOnce}. In any

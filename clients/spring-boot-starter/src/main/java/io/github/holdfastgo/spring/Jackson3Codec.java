@@ -4,6 +4,7 @@ import io.github.holdfastgo.ResultCodec;
 import java.lang.reflect.Type;
 import tools.jackson.databind.DeserializationFeature;
 import tools.jackson.databind.JavaType;
+import tools.jackson.databind.MapperFeature;
 import tools.jackson.databind.ObjectWriter;
 import tools.jackson.databind.cfg.DateTimeFeature;
 import tools.jackson.databind.json.JsonMapper;
@@ -12,7 +13,9 @@ import tools.jackson.databind.json.JsonMapper;
 record Jackson3Codec(JsonMapper mapper) implements JacksonCodec {
   /** Takes an Object, so that the calling class can be loaded without this version of Jackson. */
   static ResultCodec of(Object bean) {
-    return new Jackson3Codec((JsonMapper) bean);
+    // Jackson 3 would otherwise leave a final field, such as a list of lines, at its initial value.
+    var builder = ((JsonMapper) bean).rebuild();
+    return new Jackson3Codec(builder.enable(MapperFeature.ALLOW_FINAL_FIELDS_AS_MUTATORS).build());
   }
 
   @Override

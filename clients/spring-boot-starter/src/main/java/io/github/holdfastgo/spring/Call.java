@@ -56,6 +56,9 @@ final class Call implements AutoCloseable {
   /** The innermost call whose method is running on this thread. */
   private static final ThreadLocal<Call> RUNNING = new ThreadLocal<>();
 
+  /** Whether this thread is releasing what a call holds. */
+  private static final ThreadLocal<Boolean> ENDING = new ThreadLocal<>();
+
   private final GuardedMethod method;
   private final Call enclosing = RUNNING.get();
 
@@ -378,6 +381,7 @@ final class Call implements AutoCloseable {
     if (outcome == Outcome.ROLLED_BACK) {
       rollBack();
     }
+    ENDING.set(true);
     // Closing a run that has not finished leaves it interrupted.
     try (Leases held = leases;
         IdempotentRun open = run) {
@@ -393,7 +397,17 @@ final class Call implements AutoCloseable {
       // The caller would take an exception for a failure of the method, and repeat the work.
       LOG.error(
           "Cannot record the result of " + method.name + ", so key " + key + " may run again", e);
+    } finally {
+      ENDING.remove();
     }
+  }
+
+  /**
+   * Reports whether a release on this thread is an annotation's own. A transaction that is open
+   * then is not the one in which the method ran.
+   */
+  static boolean isEnding() {
+    return ENDING.get() != null;
   }
 
   /** Watches the transactions that begin while an annotated method is running. */

@@ -46,6 +46,7 @@ final class HoldfastPostProcessor
   private final Map<Class<?>, Set<Method>> methodsByClass = new ConcurrentHashMap<>();
   private final Map<MethodClassKey, GuardedMethod> guardedMethods = new ConcurrentHashMap<>();
   private final OpenInViewWarning openInViewWarning = new OpenInViewWarning();
+  private final EarlyReleaseWarning earlyReleaseWarning = new EarlyReleaseWarning();
 
   /** This is lazy because the beans that configure a mapper may depend on a client. */
   private final Supplier<Optional<ResultCodec>> codec;
@@ -87,6 +88,7 @@ final class HoldfastPostProcessor
     }
     if (bean instanceof HoldfastClient client) {
       client.internalSetDefaultCodec(codec);
+      client.internalBeforeRelease(earlyReleaseWarning::check);
     }
     Class<?> type = targetClass(bean);
     for (Method method : annotatedMethods(type)) {

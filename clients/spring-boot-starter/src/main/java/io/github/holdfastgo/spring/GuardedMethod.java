@@ -10,6 +10,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.KotlinDetector;
@@ -102,6 +104,13 @@ final class GuardedMethod {
     } catch (RuntimeException e) {
       throw refusal(method, type, e.getMessage(), e);
     }
+  }
+
+  /** Returns the qualified name with the parameters' types, which tells overloads apart. */
+  String signature() {
+    return Stream.of(method.getParameterTypes())
+        .map(Class::getSimpleName)
+        .collect(Collectors.joining(", ", name + "(", ")"));
   }
 
   /** Returns the error for an annotation that cannot work. The cause may be null. */

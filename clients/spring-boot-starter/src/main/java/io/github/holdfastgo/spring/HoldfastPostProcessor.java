@@ -6,10 +6,14 @@ import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.support.AopUtils;
@@ -41,6 +45,14 @@ final class HoldfastPostProcessor
    * inside Spring Security's, so that a replay is authorized like any other call.
    */
   private static final int ADVICE_ORDER = Ordered.LOWEST_PRECEDENCE - 100;
+
+  private static final Log LOG = LogFactory.getLog(HoldfastPostProcessor.class.getPackageName());
+
+  private static final String SHARED_KEYS =
+      "%s have the same key, @Idempotent(\"%s\"). Once one of them has run, the others get its"
+          + " result and do not run. Begin each key with its purpose, as in \"'receipts/' +"
+          + " #event.id\". This is harmless if they are ways to do the same work, or never get the"
+          + " same key.";
 
   private final ConfigurableListableBeanFactory beans;
   private final Map<Class<?>, Set<Method>> methodsByClass = new ConcurrentHashMap<>();
@@ -97,14 +109,26 @@ final class HoldfastPostProcessor
     return bean;
   }
 
-  /** Fails the startup if an idempotent method has no codec. Locks alone need none. */
+  /**
+   * Checks the idempotent methods, and fails the startup if they have no codec. Locks need none.
+   */
   @Override
   public void afterSingletonsInstantiated() {
+    var methodsByKey = new TreeMap<String, Set<String>>();
     for (GuardedMethod method : guardedMethods.values()) {
       if (method.once != null) {
         method.client.internalCodec();
+        String key = method.once.key().source();
+        methodsByKey.computeIfAbsent(key, unused -> new TreeSet<>()).add(method.signature());
       }
     }
+    // Adding the method's name to its key would be no cure: renaming it would then repeat payments.
+    methodsByKey.forEach(
+        (key, methods) -> {
+          if (methods.size() > 1) {
+            LOG.warn(SHARED_KEYS.formatted(String.join(" and ", methods), key));
+          }
+        });
   }
 
   private Set<Method> annotatedMethods(Class<?> type) {

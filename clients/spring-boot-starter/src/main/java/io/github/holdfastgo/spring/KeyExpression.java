@@ -87,6 +87,11 @@ final class KeyExpression {
     wrapOperands(expression.getAST());
   }
 
+  /** Returns the expression as it was written, after its placeholders were resolved. */
+  String source() {
+    return expression.getExpressionString();
+  }
+
   String text(Object[] arguments) {
     return toText(evaluate(arguments));
   }

@@ -170,6 +170,7 @@ func (a *recipeApp) start(t *testing.T, n int, argv ...string) (processes []*tes
 		must(t, process.Process.Start(cmd))
 		t.Cleanup(func() {
 			defer process.Close()
+			wantNoHazard(t, outputOf(process))
 			if t.Failed() {
 				t.Logf("output of %v:\n%s", cmd.Args, outputOf(process))
 			}
@@ -180,6 +181,16 @@ func (a *recipeApp) start(t *testing.T, n int, argv ...string) (processes []*tes
 		processes = append(processes, process)
 	}
 	return processes
+}
+
+// wantNoHazard fails if a sample's output has a warning about a likely mistake. Each of those says when it is harmless.
+func wantNoHazard(t *testing.T, output string) {
+	t.Helper()
+	for line := range strings.Lines(output) {
+		if strings.Contains(line, "harmless") {
+			t.Errorf("the sample gets a warning: %s", line)
+		}
+	}
 }
 
 func outputOf(processes ...*testserver.Server) string {

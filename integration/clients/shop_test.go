@@ -98,8 +98,9 @@ func startShop(t *testing.T, dir string, command func(port int) *exec.Cmd) *shop
 			return status == http.StatusOK
 		}
 		t.Cleanup(func() {
+			output := outputOf(process)
+			wantNoHazard(t, output)
 			if t.Failed() {
-				output, _ := os.ReadFile(process.Log)
 				t.Logf("output of %s:\n%s", process.Addr(), output)
 			}
 			process.Close()

@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/autocreate"
+	"github.com/holdfast-go/holdfast/internal/driverkit/inspectonly"
 	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/once"
@@ -53,12 +53,12 @@ func (p *probe) checkResults(ctx context.Context) (_ resultsState, reason error)
 	key := p.client.Prefix() + p.tokenPrefix() + "doctor/" + rand.Text()
 	const first, second = runrecord.ProbePrefix + "1", runrecord.ProbePrefix + "2"
 
-	results, err := once.ResultsOf(autocreate.DryRun(ctx), p.client.Store())
+	results, err := once.ResultsOf(inspectonly.DryRun(ctx), p.client.Store())
 	if err == nil {
 		err = confirmWrite(results.CompareAndSwap(ctx, key, "", first, probeRecordTTL))
 	}
 	switch {
-	case errors.Is(err, autocreate.ErrUnused):
+	case errors.Is(err, inspectonly.ErrUnused):
 		return resultsOK, errors.New("their table will be created on first use")
 	case errors.Is(err, driver.ErrUnsupported) && !errors.Is(err, sqldialect.ErrNewerSchema):
 		return resultsUnsupported, err

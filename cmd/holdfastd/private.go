@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
 	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
@@ -30,6 +31,7 @@ type greeting struct {
 	Socket      string `json:"socket,omitempty"`
 	Error       string `json:"error,omitempty"`
 	Unavailable bool   `json:"unavailable,omitempty"` // another start may succeed
+	Code        string `json:"code,omitempty"`        // as in a problem; it shows that the store is not down
 }
 
 // runPrivate serves the client library that started this process, until standard input is closed. Its only setting is
@@ -57,7 +59,8 @@ func runPrivate(ctx context.Context) error {
 	greet := func(g greeting) { _ = json.NewEncoder(os.Stdout).Encode(g) }
 	srv, err := newPrivateServer(ctx, os.Getenv("HOLDFASTD_STORE"))
 	if err != nil {
-		greet(greeting{Error: err.Error(), Unavailable: errors.Is(err, driver.ErrUnavailable)})
+		unavailable := errors.Is(err, driver.ErrUnavailable)
+		greet(greeting{Error: err.Error(), Unavailable: unavailable, Code: wire.ProblemOf(err).Code})
 		return nil
 	}
 	l, err := listenPrivately(ctx)

@@ -18,6 +18,7 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 class ShedLockOutageTest {
   private final RecordingLogger log = new RecordingLogger();
   private long outageEnd;
+  private boolean daemonIsUp = true; // during the outage
 
   @Test
   void taskWithoutMinimumRetriesForThreeSeconds() {
@@ -30,6 +31,13 @@ class ShedLockOutageTest {
     assertOutlasts(Duration.ofMillis(3500), Duration.ofMinutes(1));
   }
 
+  // A private daemon cannot start during an outage, so it cannot report the minimum TTL either.
+  @Test
+  void firstTaskRetriesWithoutDaemon() {
+    daemonIsUp = false;
+    assertOutlasts(Duration.ofSeconds(2), Duration.ZERO);
+  }
+
   private void assertOutlasts(Duration outage, Duration atLeast) {
     try (var client = new StubClient(HoldfastClient.builder().logger(log), this::respond)) {
       var config = new LockConfiguration(Instant.now(), "report", Duration.ofMinutes(10), atLeast);
@@ -40,9 +48,10 @@ class ShedLockOutageTest {
 
   private JsonObject respond(String path, JsonObject request) {
     var response = new JsonObject();
-    if (path.equals("/v1/store")) {
+    boolean down = Time.now() < outageEnd;
+    if (path.equals("/v1/store") && (daemonIsUp || !down)) {
       response.addProperty("min_ttl_ms", 1);
-    } else if (Time.now() < outageEnd) {
+    } else if (down) {
       response.addProperty("status", 503);
     } else {
       response.addProperty("id", "id");

@@ -93,6 +93,15 @@ final class HoldfastPostProcessor
     return new RootBeanDefinition();
   }
 
+  /** This gets the client itself. The next step may also get a proxy, whose fields are null. */
+  @Override
+  public Object postProcessBeforeInitialization(Object bean, String name) {
+    if (bean instanceof HoldfastClient client) {
+      client.internalBeforeRelease(earlyReleaseWarning::check);
+    }
+    return bean;
+  }
+
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
     if (bean instanceof ConfigurableTransactionManager manager) {
@@ -100,7 +109,6 @@ final class HoldfastPostProcessor
     }
     if (bean instanceof HoldfastClient client) {
       client.internalSetDefaultCodec(codec);
-      client.internalBeforeRelease(earlyReleaseWarning::check);
     }
     Class<?> type = targetClass(bean);
     for (Method method : annotatedMethods(type)) {

@@ -29,6 +29,9 @@ import org.springframework.boot.autoconfigure.aop.AopAutoConfiguration;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Scope;
+import org.springframework.context.annotation.ScopedProxyMode;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -105,6 +108,28 @@ class EarlyReleaseWarningTest {
           inTransaction(sales::pay);
         });
     assertThat(warnings(output)).isEmpty();
+  }
+
+  /** Spring Cloud's RefreshScope puts such a proxy, whose fields are null, in front of a bean. */
+  static class ProxiedClient {
+    @Bean
+    @Scope(proxyMode = ScopedProxyMode.TARGET_CLASS)
+    HoldfastClient locks() {
+      return HoldfastClient.builder().urls(TestApplication.DAEMON).build();
+    }
+  }
+
+  @Test
+  void coversAClientBehindAScopedProxy(CapturedOutput output) {
+    new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(HoldfastAutoConfiguration.class))
+        .withUserConfiguration(ProxiedClient.class)
+        .run(
+            context -> {
+              HoldfastClient proxy = context.getBean(HoldfastClient.class);
+              inTransaction(() -> Use.WITH_LOCK.run(proxy, "proxied"));
+            });
+    assertThat(warnings(output)).hasSize(1);
   }
 
   private void finishAfterCommit() throws InterruptedException {

@@ -13,6 +13,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashSet;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.aopalliance.intercept.MethodInvocation;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -243,21 +244,21 @@ final class Call implements AutoCloseable {
 
   /** Tells the developer now, since otherwise only a retry in production would reveal it. */
   private void logIfReplayDiffers(Object value) {
-    if (method.warnedOfReplay.get()) {
+    if (method.warnedOfFailingReplay.get()) {
       return;
     }
     try {
       Object replay = method.once.result().read(run);
       if (!encode(replay).equals(encode(value))) {
-        logOfReplay(DIFFERENT_REPLAY, null);
+        logOnce(method.warnedOfDifferentReplay, DIFFERENT_REPLAY, null);
       }
     } catch (Exception e) {
-      logOfReplay(FAILING_REPLAY, e);
+      logOnce(method.warnedOfFailingReplay, FAILING_REPLAY, e);
     }
   }
 
-  private void logOfReplay(String message, Exception cause) {
-    boolean isFirst = method.warnedOfReplay.compareAndSet(false, true);
+  private void logOnce(AtomicBoolean logged, String message, Exception cause) {
+    boolean isFirst = logged.compareAndSet(false, true);
     if (isFirst) {
       LOG.error(message.formatted(method.name, key), cause);
     }

@@ -66,8 +66,11 @@ final class GuardedMethod {
   /** Whether a call has logged that it took the lock inside its caller's transaction. */
   final AtomicBoolean warnedOfTransaction = new AtomicBoolean();
 
-  /** Whether a call has logged that its replay would fail or differ. */
-  final AtomicBoolean warnedOfReplay = new AtomicBoolean();
+  /** Whether a call has logged that its replay would differ. */
+  final AtomicBoolean warnedOfDifferentReplay = new AtomicBoolean();
+
+  /** Whether a call has logged that its replay would fail, which a difference must not hide. */
+  final AtomicBoolean warnedOfFailingReplay = new AtomicBoolean();
 
   private final ConfigurableListableBeanFactory beans;
   private final HoldfastProperties defaults;

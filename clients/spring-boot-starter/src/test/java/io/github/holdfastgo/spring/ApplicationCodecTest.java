@@ -13,6 +13,7 @@ import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.ResultCodec;
 import io.github.holdfastgo.testing.FakeClient;
 import java.lang.reflect.Type;
+import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
@@ -32,6 +33,12 @@ class ApplicationCodecTest {
 
   record User(String firstName, @JsonIgnore String hash) implements Person {}
 
+  record Team(@JsonIgnore int size, Person leader) {
+    public boolean isEmpty() {
+      return size == 0;
+    }
+  }
+
   private static final User ANN = new User("Ann", "secret");
 
   static class Users {
@@ -43,6 +50,11 @@ class ApplicationCodecTest {
     @Idempotent("'undecodable'")
     Person undecodable() {
       return ANN;
+    }
+
+    @Idempotent("'teams/' + #key")
+    Team team(String key, Team team) {
+      return team;
     }
   }
 
@@ -163,5 +175,23 @@ class ApplicationCodecTest {
               assertThat(output).containsOnlyOnce("Users.undecodable cannot be decoded");
               assertThatThrownBy(users::undecodable).hasMessageContaining("cannot decode");
             });
+  }
+
+  @Test
+  void aReplayThatDiffersDoesNotHideOneThatWillFail(CapturedOutput output) {
+    withFake
+        .withBean(JsonMapper.class, () -> new JsonMapper())
+        .withBean(Users.class)
+        .run(
+            context -> {
+              Users users = context.getBean(Users.class);
+              for (String round : List.of("1", "2")) {
+                users.team("differs/" + round, new Team(3, null));
+                users.team("fails/" + round, new Team(3, ANN));
+              }
+            });
+    assertThat(output)
+        .containsOnlyOnce("Users.team changes when it is stored")
+        .containsOnlyOnce("Users.team cannot be decoded");
   }
 }

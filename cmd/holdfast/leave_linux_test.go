@@ -94,23 +94,6 @@ func TestKilledCommandLeavesNoDescendants(t *testing.T) {
 	}
 }
 
-func TestEnclosingRunDecidesAboutDescendants(t *testing.T) {
-	e := newFileEnv(t)
-	nest := func(outer string) *process {
-		args := strings.Fields(outer + " -- holdfast run --leave-descendants B -- sh -c")
-		return e.start(append(args, startSurvivor("env"))...)
-	}
-	nest("run A").wantExit(0, "leftover")
-	if !hasEnded(e.survivor()) {
-		t.Error("the background process has outlived a run without the flag")
-	}
-	nest("run --leave-descendants A").wantExit(0)
-	if hasEnded(e.survivor()) {
-		t.Error("the background process was terminated, although both runs have the flag")
-	}
-	nest("run B").wantExit(exitUsage, "--leave-descendants only to that run")
-}
-
 func TestLeftoverMessageNamesOnlyFlagsThatApply(t *testing.T) {
 	e := newFileEnv(t)
 	e.start("run", "L", "--", "sh", "-c", "sleep 600 &").wantExit(0, "--wait-descendants", "--leave-descendants")

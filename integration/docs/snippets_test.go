@@ -1,6 +1,7 @@
 package docs_test
 
 import (
+	"bytes"
 	"fmt"
 	"go/ast"
 	"go/importer"
@@ -8,22 +9,28 @@ import (
 	"go/token"
 	"go/types"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 const preludeFile = "testdata/prelude.go"
 
 var (
-	snippetPattern = regexp.MustCompile("(?s)```go\n(.*?)```")
-	unusedPattern  = regexp.MustCompile(`(declared|imported.*) and not used`)
+	snippetPattern   = regexp.MustCompile("(?s)```go\n(.*?)```")
+	savedFilePattern = regexp.MustCompile("(?s)`(\\w+\\.go)`:\n\n```go\n(.*?)```")
+	unusedPattern    = regexp.MustCompile(`(declared|imported.*) and not used`)
 )
 
 // TestSnippets type-checks every Go code block. A block is a complete file, a list of declarations, or the body of a
-// function that returns an error. The last two kinds can use the imports and variables in the prelude.
+// function that returns an error. A complete file can use the page's earlier files, and the other two kinds can use the
+// imports and variables in the prelude.
 func TestSnippets(t *testing.T) {
 	prelude, err := os.ReadFile(preludeFile)
 	if err != nil {
@@ -32,6 +39,7 @@ func TestSnippets(t *testing.T) {
 	fset := token.NewFileSet()
 	packages := newImporter(t, fset)
 	for name, page := range readFiles(t, ".md") {
+		var pageFiles []*ast.File
 		for _, match := range snippetPattern.FindAllStringSubmatchIndex(page, -1) {
 			line := 1 + strings.Count(page[:match[2]], "\n")
 			code := fmt.Sprintf("\n//line %s:%d\n%s", name, line, page[match[2]:match[3]])
@@ -52,8 +60,35 @@ func TestSnippets(t *testing.T) {
 					t.Error(err)
 				}
 			}}
-			_, _ = config.Check(name, fset, []*ast.File{file}, nil)
+			files := []*ast.File{file}
+			if !isFragment {
+				pageFiles = append(pageFiles, file)
+				files = pageFiles
+			}
+			_, _ = config.Check(name, fset, files, nil)
 		}
+	}
+}
+
+// TestGoPageTest runs the test that Go's page shows, on the files that the page has its reader save.
+func TestGoPageTest(t *testing.T) {
+	tier.Slow(t)
+	page, err := fs.ReadFile(repository, "docs/go.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	args := []string{"test", "-v", "-vet=off"}
+	for _, match := range savedFilePattern.FindAllSubmatch(page, -1) {
+		path := filepath.Join(dir, string(match[1]))
+		if err := os.WriteFile(path, match[2], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args = append(args, path)
+	}
+	output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
+	if err != nil || !bytes.Contains(output, []byte("--- PASS")) {
+		t.Errorf("go test: %v\n%s", err, output)
 	}
 }
 

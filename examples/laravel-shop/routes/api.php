@@ -11,7 +11,7 @@ use Illuminate\Support\Facades\Route;
 Route::get('/up', fn () => response()->json('up'));
 
 Route::post('/orders/{sku}', function (string $sku) {
-    $lock = Cache::lock("stock/$sku", 60);
+    $lock = Cache::lock("stock/$sku", 30);
     $sell = function () use ($lock, $sku): bool {
         $quantity = DB::table('stock')->where('sku', $sku)->value('quantity');
         if ($quantity < 1) {
@@ -44,7 +44,7 @@ Route::post('/messages/{id}', function (Request $request, Client $locks, string 
     // The key is recorded only after the commit. After a rollback, a redelivery runs the work again.
     $payInTransaction = fn (Lease $lease) => DB::transaction(fn () => $pay($lease));
     try {
-        $payment = $locks->once("messages/$id", $payInTransaction, ttl: 60, wait: 5);
+        $payment = $locks->once("messages/$id", $payInTransaction, ttl: 30, wait: 5);
     } catch (NotRecordedException $e) { // the payment has committed, and an error would cause a redelivery
         logger()->error("message $id was not recorded", ['exception' => $e]);
         $payment = $e->result;

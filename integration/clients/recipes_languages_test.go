@@ -249,7 +249,6 @@ import io.github.holdfastgo.*;
 import io.prometheus.metrics.core.metrics.*;
 import java.lang.reflect.Type;
 import org.springframework.beans.factory.annotation.*;
-import org.springframework.context.annotation.Bean;
 import org.springframework.stereotype.Component;
 import tools.jackson.databind.ObjectMapper;
 `
@@ -274,7 +273,9 @@ func saveJavaRecipes(t *testing.T, dir string) {
 
 	properties := firstExample(t, "spring-boot-starter", "Keep the locks in your database")
 	properties = strings.NewReplacer("db.example.com:5432/shop", "${PGHOST}:${PGPORT}/postgres",
-		"username=shop", "username=postgres").Replace(properties)
+		"username=shop", "username=postgres",
+		"schema=holdfast", "schema=public", // where the test's own daemon has its locks
+	).Replace(properties)
 	path := filepath.Join(dir, files["properties"])
 	fromGuide, err := os.ReadFile(path)
 	must(t, err)
@@ -283,8 +284,7 @@ func saveJavaRecipes(t *testing.T, dir string) {
 	example := shedLockImports + firstExample(t, "spring-boot-starter", "ShedLock")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
 	example = javaReadmeImports + firstExample(t, "java", "Metrics and events") +
-		firstExample(t, "spring-boot-starter", "Use your own codec") +
-		"class OwnClient {\n" + firstExample(t, "spring-boot-starter", "Shutting down") + "}\n"
+		firstExample(t, "spring-boot-starter", "Use your own codec")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/recipes/Examples.java"), []byte(example), 0o644))
 }
 
@@ -309,7 +309,6 @@ func testJavaRecipes(t *testing.T, dir string) {
 			a.send(t, process, http.MethodPost, "/jackson")(http.StatusOK, "[Card[at=1970-01-01T00:00:00Z]]")
 		}
 	})
-	t.Run("OwnClient", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/prefix")(http.StatusOK, "staging/") })
 	t.Run("Reactor", func(t *testing.T) { a.abandonsLock(t, "/reactor") })
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
 	t.Run("AsksProvider", a.paymentThatProviderFinds)

@@ -97,6 +97,15 @@ class RecipesTest {
   }
 
   @Test
+  void jobsRunWithoutAScheduler() throws InterruptedException {
+    new Reports(locks, services).send();
+    try (Lease lease = locks.acquire("statements")) {
+      new Statements(locks, services).send(lease);
+    }
+    assertEquals(List.of("report", "a", "b"), services.calls);
+  }
+
+  @Test
   void webhookShipsOnce() throws InterruptedException {
     var webhooks = new Webhooks(locks, services);
     try (IdempotentRun other = locks.begin("webhooks/7", OnceOptions.defaults())) {

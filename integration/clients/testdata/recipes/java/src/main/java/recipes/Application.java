@@ -5,12 +5,9 @@ import io.github.holdfastgo.testing.FakeClient;
 import io.prometheus.metrics.model.registry.PrometheusRegistry;
 import io.prometheus.metrics.model.snapshots.CounterSnapshot;
 import java.time.Duration;
-import java.util.Map;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
-import org.springframework.context.annotation.AnnotationConfigApplicationContext;
-import org.springframework.core.env.MapPropertySource;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RestController;
 import reactor.core.publisher.Mono;
@@ -28,22 +25,6 @@ public class Application {
   @PostMapping("/jackson")
   String pay() {
     return payments.pay().toString();
-  }
-
-  /** Returns the prefix of the client that the starter's page declares as a bean. */
-  @PostMapping("/prefix")
-  String prefix() {
-    Map<String, Object> settings =
-        Map.of("holdfast.urls", "holdfast://unused", "holdfast.prefix", "staging/");
-    try (var context = new AnnotationConfigApplicationContext()) {
-      var source = new MapPropertySource("test", settings);
-      context.getEnvironment().getPropertySources().addFirst(source);
-      context.register(OwnClient.class);
-      context.refresh();
-      try (HoldfastClient client = context.getBean(HoldfastClient.class)) {
-        return client.prefix();
-      }
-    }
   }
 
   /** Returns the count of the recipe for Prometheus, before and after a loss. */

@@ -30,7 +30,7 @@ func TestNodeBullMQRecipe(t *testing.T) {
 	t.Cleanup(redis.Close)
 	a := newRecipeApp(t, t.TempDir())
 	a.env = append(a.env, "REDIS_URL="+redis.URL())
-	recipe := readReadme(t, "node").sections(t, "Run one BullMQ job at a time for each customer")
+	recipe := readReadme(t, "node").sections(t, "Setup", "Run one BullMQ job at a time for each customer")
 	saveRecipes(t, "nodejs", recipe, a.dir, nil)
 	installWithNodeClient(t, a.dir, "bullmq@6.9.0", "ioredis@6.2.0")
 

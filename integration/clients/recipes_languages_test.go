@@ -5,6 +5,7 @@ package clients_test
 import (
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -24,7 +25,7 @@ func TestPythonRecipes(t *testing.T) {
 	a := newRecipeApp(t, t.TempDir())
 	recipes := readReadme(t, "python").sections(t, "Recipes")
 	saveRecipes(t, "python", recipes, a.dir, nil, "crontab(minute=0)", "1", `crontab(minute="*/15", hour="3-5")`, "1",
-		`"cron", minute=0`, `"cron", second="*"`,
+		`"cron", minute=0`, `"cron", second="*"`, "asyncio.sleep(5)", "asyncio.sleep(0)",
 		"wait=5", "wait=30") // on a busy machine, a crowd of buyers can queue for longer
 	a.env = append(a.env, "BROKER_URL="+servers.redis.URL()+"/8")
 	command := func(args string) []string {
@@ -57,14 +58,55 @@ func TestPythonRecipes(t *testing.T) {
 		}
 		a.wantCalls(t, "digest", 1)
 	})
+	t.Run("LeaderInFastAPI", func(t *testing.T) {
+		tier.Long(t)
+		worker := a.start(t, 1, command("-m uvicorn shop.outbox:app --port=$PORT")...)[0]
+		a.awaitCall(t, "async-outbox", 1).result <- ""
+		a.awaitCall(t, "async-outbox", 2) // the only worker has campaigned again
+		must(t, worker.Terminate())
+		waitFor(t, "the leader to exit", worker.Exited)
+		if holders := a.daemon.inspect(t, "leader/outbox").Holders; len(holders) > 0 {
+			t.Error("the leader exited without resigning")
+		}
+	})
 	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, gunicorn...) })
+	t.Run("Testing", func(t *testing.T) {
+		dir := saveSampleTests(t, "python", "python", nil)
+		output, err := runSampleTests(dir, command("-m django test --settings=shop.test_settings"))
+		if err != nil || !strings.Contains(output, "Ran 2 tests") {
+			t.Errorf("want 2 tests to pass: %v\n%s", err, output)
+		}
+	})
+}
+
+// saveSampleTests is like saveRecipes, but returns a new directory that also has the files of the section "Testing".
+// Those replace the recipes' files of the same name.
+func saveSampleTests(t *testing.T, client, name string, files map[string]string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	page := readReadme(t, client)
+	saveRecipes(t, name, page.sections(t, "Recipes"), dir, files)
+	for _, block := range codeBlock.FindAllStringSubmatch(page.sections(t, "Testing"), -1) {
+		must(t, os.WriteFile(filepath.Join(dir, block[1]), []byte(block[3]), 0o644))
+	}
+	return dir
+}
+
+// runSampleTests runs a command with an invalid URL for the store, so that only a fake client works.
+func runSampleTests(dir string, argv []string) (output string, err error) {
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "HOLDFAST_STORE=holdfast://:x:x:x", "BROKER_URL=memory://")
+	bytes, err := cmd.CombinedOutput()
+	return string(bytes), err
 }
 
 func TestNodeRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
 	recipes := readReadme(t, "node").sections(t, "Recipes")
-	saveRecipes(t, "nodejs", recipes, a.dir, map[string]string{"js": "app.mjs"},
+	files := map[string]string{"js": "app.mjs"}
+	saveRecipes(t, "nodejs", recipes, a.dir, files,
 		`"0 * * * *"`, `"* * * * * *"`,
 		`"*/15 3-5 * * *"`, `"* * * * * *"`,
 		"waitMs: 5000", "waitMs: 30_000") // on a busy machine, a crowd of buyers can queue for longer
@@ -74,7 +116,7 @@ func TestNodeRecipes(t *testing.T) {
 		must(t, run(a.dir, "env", "HOLDFAST_STORE="+a.daemon.url(), "HOLDFAST_PREFIX=suspended/",
 			"node", "--import=./suspend.mjs", "leader.mjs"))
 	})
-	a.startWebServers(t, 2, "node", "app.mjs")
+	a.startWebServers(t, 2, "node", "server.mjs")
 	t.Run("Checkout", a.checkout)
 	t.Run("AsksProvider", a.checkoutWithoutAdapter)
 	a.test(t)
@@ -84,7 +126,15 @@ func TestNodeRecipes(t *testing.T) {
 		a.startWebServers(t, 2, "node", "dist/main.mjs")
 		t.Run("Checkout", a.checkout)
 	})
-	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, "node", "app.mjs") })
+	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, "node", "server.mjs") })
+	t.Run("Testing", func(t *testing.T) {
+		dir := saveSampleTests(t, "node", "nodejs", files)
+		linkNodeModules(t, dir)
+		output, err := runSampleTests(dir, []string{"env", "NODE_ENV=test", "node", "--test"})
+		if err != nil || !strings.Contains(output, " pass 2\n") {
+			t.Errorf("want 2 tests to pass: %v\n%s", err, output)
+		}
+	})
 }
 
 // linkNodeModules lets the programs in dir import the client and the frameworks.

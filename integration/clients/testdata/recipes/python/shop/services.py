@@ -50,6 +50,10 @@ def publish_outbox():
     call("outbox")
 
 
+async def publish_outbox_async():
+    await asyncio.to_thread(call, "async-outbox")
+
+
 def render_invoice(invoice_id):
     return call("render")
 

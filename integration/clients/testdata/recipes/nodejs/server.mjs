@@ -1,0 +1,6 @@
+// Starts the routes and the jobs in clients/node/README.md.
+
+import { app } from "./app.mjs";
+import "./jobs.mjs";
+
+app.listen(process.env.PORT);

@@ -29,6 +29,7 @@ type jobOptions struct {
 	offersLeave bool // the command has the flag --leave-descendants
 
 	names   []string
+	reused  []grant // the locks that were removed from names because enclosing runs hold them
 	command []string
 	env     []string // added to the command's environment
 
@@ -123,14 +124,14 @@ func (a *app) prepareJob(cmd *cobra.Command, o *jobOptions, problems ...error) (
 	if err != nil {
 		return nil, err
 	}
-	if o.names, err = c.withoutEnclosingLocks(o.names); err != nil {
+	if o.names, o.reused, err = c.withoutEnclosingLocks(o.names); err != nil {
 		c.disconnect()
 		return nil, err
 	}
 	if len(o.names) == 0 {
 		c.disconnect()
 		a.stderr.flush()
-		return nil, supervise.Exec(o.command)
+		return nil, execUnder(o.reused, o.command)
 	}
 	return c, nil
 }
@@ -178,25 +179,20 @@ func (a *app) supervisedCommand(o *jobOptions, leases []*holdfast.Lease) supervi
 	if o.onLost == "kill" {
 		command.KillAfter = 0
 	}
-	var names, tokens, owners []string
+	var names []string
+	grants := slices.Clone(o.reused)
 	for _, lease := range leases {
 		command.Files = append(command.Files, lease.Files()...)
 		names = append(names, lease.Name())
-		tokens = append(tokens, strconv.FormatUint(lease.Token(), 10))
-		owners = append(owners, lease.Owner())
+		token := strconv.FormatUint(lease.Token(), 10)
+		grants = append(grants, grant{name: lease.Name(), owner: lease.Owner(), token: token})
 	}
 	if o.atMost > 0 && len(command.Files) > 0 {
 		// A file lock's only deadline is one TTL after --at-most, and the guard sends SIGTERM up to KillAfter before it.
 		command.KillAfter = min(command.KillAfter, leases[0].TTL()/2)
 	}
 	name := strings.Join(names, " ")
-	command.Env = []string{
-		"HOLDFAST_NAME=" + name,
-		"HOLDFAST_FENCING_TOKEN=" + strings.Join(tokens, " "),
-		"HOLDFAST_OWNER=" + strings.Join(owners, " "),
-		"HOLDFAST_OUTER=" + strings.Join(enclosingOwners(), " "),
-		heldVariable + "=" + a.formatHeld(&o.lockOptions, leases),
-	}
+	command.Env = append(grantVariables(grants), heldVariable+"="+a.formatHeld(&o.lockOptions, leases))
 	command.Env = append(command.Env, o.env...)
 	if a.eventLog != "" {
 		command.Env = append(command.Env, "HOLDFAST_EVENT_LOG="+a.absoluteEventLog())

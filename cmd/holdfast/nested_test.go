@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"testing"
 
@@ -30,6 +31,28 @@ func TestNestedRunIsNotNewWork(t *testing.T) {
 	for name, nested := range map[string]bool{"outer": false, "inner": true} {
 		if group, _ := store.groups.Load(name); (group != "") != nested || group == nil {
 			t.Errorf("lock %s was requested in the group %q", name, group)
+		}
+	}
+}
+
+func TestNestedRunDescribesTheLocksThatItNames(t *testing.T) {
+	const report = "printenv HOLDFAST_NAME HOLDFAST_FENCING_TOKEN HOLDFAST_OWNER"
+	e := newDaemonEnv(t)
+	for _, tt := range []struct{ inner, names string }{
+		{"holdfast run M", "M"},
+		{"holdfast run N -- holdfast run M", "M"},
+		{"holdfast run N M", "M N"},
+	} {
+		output := e.start("run", "L", "M", "--", "sh", "-c", report+"; "+tt.inner+" -- "+report).wantExit(0)
+		lines := strings.Split(output, "\n")
+		outer, inner := lines[:3], lines[3:6]
+		if inner[0] != tt.names {
+			t.Errorf("%s: HOLDFAST_NAME = %q, want %q", tt.inner, inner[0], tt.names)
+		}
+		for i := range outer { // M is second in the outer run's lists, and first in the inner run's
+			if got, want := strings.Fields(inner[i])[0], strings.Fields(outer[i])[1]; got != want {
+				t.Errorf("%s: got %q for M, want %q", tt.inner, got, want)
+			}
 		}
 	}
 }

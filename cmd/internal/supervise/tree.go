@@ -42,7 +42,7 @@ func (k *killer) sweep() {
 	names := describe(k.tree.kill())
 	if names != "" && !k.stuck && now()-k.startedAt > time.Second {
 		k.stuck = true
-		k.notify("stuck", "cannot kill "+names+"; keeping the lock until they exit")
+		k.notify("stuck", "cannot kill "+names+"; waiting for them, but they may outlast the lock")
 	}
 }
 

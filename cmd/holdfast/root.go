@@ -51,7 +51,7 @@ func (a *app) rootCommand() *cobra.Command {
 		Long:  rootHelp,
 		Example: `  holdfast run demo -- sleep 30
   holdfast show demo
-  holdfast cron --store redis://locks.internal --expect 24h report -- ./report.sh`,
+  holdfast cron --store 'redis://locks.internal?grace=30s' --expect 24h report -- ./report.sh`,
 		Version: version.String(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.Println(cmd.UsageString())

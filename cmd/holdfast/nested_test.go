@@ -56,3 +56,12 @@ func TestNestedRunDescribesTheLocksThatItNames(t *testing.T) {
 		}
 	}
 }
+
+func TestGuideScriptLocksItself(t *testing.T) {
+	e := newFileEnv(t)
+	line := findInGuide(t, "migrating.md", `(?m)^(.* exec holdfast run .*)$`)
+	script := "#!/bin/sh\n" + line + "\n" + `echo "got $1"; holdfast show sync` + "\n"
+	e.launch("sh", "-ec", `printf %s "$0" >script; chmod +x script`, script).wantExit(0)
+	e.launch("sh", "-c", "./script 'a b'").wantExit(0, "got a b\nsync is held")
+	e.start("run", "deploy", "sync", "--", "./script", "a b").wantExit(0, "got a b\nsync is held")
+}

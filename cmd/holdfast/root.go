@@ -23,9 +23,12 @@ Store URLs (--store or $HOLDFAST_STORE):
   hazelcast://HOST[,HOST...]
   kubernetes://[?namespace=NAME]   uses the kubeconfig or service account
   s3://BUCKET[/PREFIX]             uses the usual AWS credentials
-  memcached://HOST
+  memcached://HOST[:PORT]
   holdfast://HOST[,HOST...]        the holdfastd daemon; its access token may be
                                    in $HOLDFAST_ACCESS_TOKEN
+
+In production, add ?grace=30s to a URL for Redis or memcached. Otherwise a
+restart of the server can give a lock to two processes.
 
 Exit codes (otherwise the command's own):
   1    no such lock, key or job, or doctor, status or jobs found a problem

@@ -15,6 +15,7 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -45,7 +46,8 @@ func run(ctx context.Context, url string, report func(strategy string, sold int,
 	defer db.Close() //nolint:errcheck // the program is exiting
 	db.SetMaxOpenConns(20)
 	db.SetMaxIdleConns(20)
-	locks, err := pglock.Open(ctx, url, nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := pglock.Open(ctx, url, opts)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
@@ -11,7 +12,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := daemonlock.Open(ctx, "holdfasts://locks1,locks2,locks3?password_env=HOLDFAST_ACCESS_TOKEN", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := daemonlock.Open(ctx, "holdfasts://locks1,locks2,locks3?password_env=HOLDFAST_ACCESS_TOKEN", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package etcdlock_test
 import (
 	"context"
 	"log"
+	"os"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -12,7 +13,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := etcdlock.Open(ctx, "etcd://10.0.0.1,10.0.0.2,10.0.0.3", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := etcdlock.Open(ctx, "etcd://10.0.0.1,10.0.0.2,10.0.0.3", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

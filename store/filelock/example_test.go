@@ -3,6 +3,7 @@ package filelock_test
 import (
 	"context"
 	"log"
+	"os"
 	"os/exec"
 
 	"github.com/holdfast-go/holdfast"
@@ -11,7 +12,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := filelock.Open(ctx, "file:///var/lib/shop/locks", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := filelock.Open(ctx, "file:///var/lib/shop/locks", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

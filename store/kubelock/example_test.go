@@ -3,6 +3,7 @@ package kubelock_test
 import (
 	"context"
 	"log"
+	"os"
 
 	"k8s.io/client-go/rest"
 
@@ -12,7 +13,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := kubelock.Open(ctx, "kubernetes://", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := kubelock.Open(ctx, "kubernetes://", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

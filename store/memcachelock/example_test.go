@@ -3,6 +3,7 @@ package memcachelock_test
 import (
 	"context"
 	"log"
+	"os"
 
 	"github.com/bradfitz/gomemcache/memcache"
 
@@ -12,7 +13,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := memcachelock.Open(ctx, "memcached://localhost", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := memcachelock.Open(ctx, "memcached://localhost", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

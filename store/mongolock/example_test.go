@@ -3,6 +3,7 @@ package mongolock_test
 import (
 	"context"
 	"log"
+	"os"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
@@ -12,7 +13,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := mongolock.Open(ctx, "mongodb://db1,db2,db3/shop?replicaSet=rs0", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := mongolock.Open(ctx, "mongodb://db1,db2,db3/shop?replicaSet=rs0", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"log"
+	"os"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
@@ -11,7 +12,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := mysqllock.Open(ctx, "mysql://locker:secret@db.example.com/locks?ssl-mode=VERIFY_IDENTITY", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := mysqllock.Open(ctx, "mysql://locker:secret@db.example.com/locks?ssl-mode=VERIFY_IDENTITY", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package redislock_test
 import (
 	"context"
 	"log"
+	"os"
 
 	"github.com/redis/rueidis"
 
@@ -12,7 +13,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package s3lock_test
 import (
 	"context"
 	"log"
+	"os"
 
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -13,7 +14,8 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	locks, err := s3lock.Open(ctx, "s3://my-bucket/holdfast", nil)
+	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
+	locks, err := s3lock.Open(ctx, "s3://my-bucket/holdfast", opts)
 	if err != nil {
 		log.Fatal(err)
 	}

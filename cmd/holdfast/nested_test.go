@@ -59,9 +59,11 @@ func TestNestedRunDescribesTheLocksThatItNames(t *testing.T) {
 
 func TestGuideScriptLocksItself(t *testing.T) {
 	e := newFileEnv(t)
-	line := findInGuide(t, "migrating.md", `(?m)^(.* exec holdfast run .*)$`)
+	line := findInGuide(t, "migrating.md", `(?m)^(lock=.*\n.* exec .*holdfast run .*)$`)
+	line = strings.Replace(line, "/usr/local/bin/", "", 1)
 	script := "#!/bin/sh\n" + line + "\n" + `echo "got $1"; holdfast show sync` + "\n"
 	e.launch("sh", "-ec", `printf %s "$0" >script; chmod +x script`, script).wantExit(0)
 	e.launch("sh", "-c", "./script 'a b'").wantExit(0, "got a b\nsync is held")
+	e.launch("sh", "script", "a b").wantExit(0, "got a b\nsync is held") // $0 has no slash
 	e.start("run", "deploy", "sync", "--", "./script", "a b").wantExit(0, "got a b\nsync is held")
 }

@@ -453,9 +453,9 @@ final class LaravelTest extends TestCase
      *           ["withoutOverlapping", "/v1/acquire"]
      *           ["withoutOverlapping", "/v1/lock"]
      */
-    public function testScheduledTaskOutlastsABriefOutage(string $restriction, string $path): void
+    public function testScheduledTaskOutlastsARestart(string $restriction, string $path): void
     {
-        $client = new ScriptedClient($this->outage(seconds: 2), $path);
+        $client = new ScriptedClient($this->outage(seconds: 20), $path);
         $runs = new \ArrayObject();
         $this->runScheduler($restriction, fn () => $runs[] = 'run', $client);
         $this->assertCount(1, $runs);
@@ -464,7 +464,7 @@ final class LaravelTest extends TestCase
 
     public function testSchedulerGivesUpInALongOutage(): void
     {
-        $client = new ScriptedClient($this->outage(seconds: 10));
+        $client = new ScriptedClient($this->outage(seconds: 40));
         $this->expectException(UnavailableException::class);
         $this->runScheduler('onOneServer', fn () => $this->fail('the task has run'), $client);
     }
@@ -473,12 +473,12 @@ final class LaravelTest extends TestCase
     private function outage(int $seconds): array
     {
         $failure = function (): UnavailableException {
-            $this->skip(0.5);
+            $this->skip(5);
 
             return new UnavailableException('the store is down', 503);
         };
 
-        return array_fill(0, 2 * $seconds, $failure);
+        return array_fill(0, intdiv($seconds, 5), $failure);
     }
 
     /** Runs "artisan schedule:run" in a new application. */

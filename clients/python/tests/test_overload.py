@@ -1,6 +1,7 @@
 """The client's own queues, on an in-memory daemon that the tests can slow down."""
 
 import asyncio
+import gc
 import json
 import time
 
@@ -9,8 +10,8 @@ from test_async import in_event_loop
 
 import holdfast
 from holdfast import _session, _transport
+from holdfast._limiter import MAX_REQUESTS
 from holdfast._response import Response
-from holdfast._transport import MAX_REQUESTS
 from holdfast.testing import AsyncFakeClient, FakeClient
 
 FINISH = "/v1/once/finish"
@@ -58,16 +59,41 @@ async def work(lease):
     return "paid"
 
 
+async def fill_queue_of_jobs(client):
+    jobs = [client.run_job(f"burst/{n}", work, hold_at_least=3600) for n in range(2 * MAX_REQUESTS)]
+    tasks = [asyncio.create_task(job) for job in jobs]
+    await asyncio.sleep(0)
+    return tasks
+
+
 @in_event_loop
-async def test_job_does_not_queue_behind_other_calls():
+async def test_call_in_a_hurry_does_not_queue_behind_unlimited_waits():
     burst = Burst()
     await burst.start()
-    job = asyncio.create_task(burst.client.run_job("job", work, hold_at_least=60))
+    calls = [asyncio.create_task(burst.client.acquire(str(wait), wait=wait)) for wait in (0, 60)]
     await asyncio.sleep(0.05)
-    assert not job.done(), "the job has bypassed the limit"
-    burst.answer(2)
-    assert await job
+    assert not any(call.done() for call in calls), "a call has bypassed the limit"
+    burst.answer(3)
+    await asyncio.gather(*calls)
     await burst.client.close()
+
+
+@in_event_loop
+async def test_wait_does_not_collect_its_errors():
+    polls = 200
+    counts = []
+    requests = 0
+
+    async def intercept(path, fields):
+        nonlocal requests
+        requests += 1
+        if requests in (polls // 2, polls):
+            gc.collect()
+            counts.append(sum(type(each) is holdfast.LockHeldError for each in gc.get_objects()))
+        return 423 if requests < polls else None
+
+    await Daemon(intercept).client.acquire("leader")
+    assert counts[1] <= counts[0]
 
 
 @in_event_loop
@@ -126,8 +152,7 @@ async def test_full_queue_is_an_outage_only_if_the_calls_ahead_meet_nothing_else
         return pending.pop()
 
     client = Daemon(intercept, timeout=3600).client
-    burst = [asyncio.create_task(client.acquire(f"burst/{n}")) for n in range(2 * MAX_REQUESTS)]
-    await asyncio.sleep(0)
+    burst = await fill_queue_of_jobs(client)
     with pytest.raises(holdfast.UnavailableError, match=f"{MAX_REQUESTS} requests") as raised:
         await client.run_job("job", work, hold_at_least=6)  # only a job leaves the queue before the timeout
     assert raised.value.is_outage == outage
@@ -201,7 +226,7 @@ async def test_rejected_result_is_reported_after_overload():
 @in_event_loop
 async def test_job_leaves_the_queue_before_another_host_can_have_run_it():
     burst = Burst(timeout=3600)
-    await burst.start()
+    burst.calls = await fill_queue_of_jobs(burst.client)
     with pytest.raises(holdfast.UnavailableError, match="fewer calls"):
         await asyncio.wait_for(burst.client.run_job("job", work, hold_at_least=6), 30)
 
@@ -284,7 +309,7 @@ def test_exit_waits_for_canceled_finish():
     ],
 )
 def test_refusal_names_only_a_setting_of_its_store(url, settings, monkeypatch):
-    monkeypatch.setattr("holdfast._transport.MAX_REQUESTS", 0)
+    monkeypatch.setattr("holdfast._limiter.MAX_REQUESTS", 0)
     with pytest.raises(holdfast.UnavailableError, match="fewer calls") as raised:
         holdfast.Client(url, timeout=0.001).inspect("a")
     assert [setting for setting in ("max_conns", "maxPoolSize") if setting in str(raised.value)] == settings

@@ -21,6 +21,8 @@ test("a daemon that keeps exiting is reported once, even during a limited wait",
   while ((await readFile(`${directory}/starts`)).length < 3) await sleep(20);
   await locks.close();
   await wait;
-  assert.equal(warnings.length, 1);
-  assert.match(warnings[0], /replacing the private daemon, which exited with status 3/);
+  // The wait logs a warning of its own if the three starts take more than 5 seconds.
+  const reports = warnings.filter((warning) => !warning.includes("is unavailable, retrying"));
+  assert.equal(reports.length, 1);
+  assert.match(reports[0], /replacing the private daemon, which exited with status 3/);
 });

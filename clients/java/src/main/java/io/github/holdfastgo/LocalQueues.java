@@ -22,6 +22,9 @@ final class LocalQueues {
   // Guarded by this. Each set is in arrival order and is never empty.
   private final Map<Key, Set<Place>> queues = new HashMap<>();
 
+  // Guarded by this. For each queue, why its threads are waiting, if that is known.
+  private final Map<Key, HoldfastException> reasons = new HashMap<>();
+
   /** Adds a place at the back. The caller must {@link Place#leave} it. */
   synchronized Place join(String name, int limit, boolean nested, String label) {
     var place = new Place(new Key(name, limit, nested), label);
@@ -51,7 +54,6 @@ final class LocalQueues {
     private final String label;
     private final long arrived = Time.now();
     private final CountDownLatch atFront = new CountDownLatch(1);
-    private volatile HoldfastException failure;
 
     private Place(Key key, String label) {
       this.key = key;
@@ -63,15 +65,17 @@ final class LocalQueues {
       return atFront.await(Time.until(deadline), MILLISECONDS);
     }
 
-    /** Records why the latest request from this place did not get the lock. */
-    void setFailure(HoldfastException failure) {
-      this.failure = failure;
+    /** Records why the threads in this queue cannot have the lock, or null if that is unknown. */
+    void setReason(HoldfastException reason) {
+      synchronized (LocalQueues.this) {
+        reasons.put(key, reason);
+      }
     }
 
-    /** Returns why the first place is still waiting, or null if it has had no response. */
-    HoldfastException failureOfFirst() {
+    /** Returns the latest argument of {@link #setReason} from any place in this queue, or null. */
+    HoldfastException reason() {
       synchronized (LocalQueues.this) {
-        return first(key).failure;
+        return reasons.get(key);
       }
     }
 
@@ -81,6 +85,7 @@ final class LocalQueues {
         queue.remove(this);
         if (queue.isEmpty()) {
           queues.remove(key);
+          reasons.remove(key);
         } else {
           first(key).atFront.countDown();
         }

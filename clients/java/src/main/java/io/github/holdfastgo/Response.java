@@ -95,12 +95,15 @@ record Response(JsonObject body, long sent, long received) {
     return new Response(get(field).getAsJsonObject(), sent, received);
   }
 
-  /** Returns this response, unless the lease that it describes has already expired. */
-  Response unexpired() {
-    if (Time.now() >= deadline()) {
+  /**
+   * Returns this response, unless its lease has only a third of its TTL left. Such a lease would
+   * expire before an equally slow renewal is confirmed.
+   */
+  Response timely() {
+    if (Time.until(deadline()) <= get("ttl_ms").getAsLong() / 3) {
       throw new UnavailableException(
-          "the grant expired in transit: either this process was paused, or the response was too"
-              + " slow for the TTL");
+          "the grant arrived too late to be renewed: either this process was paused, or the"
+              + " response was too slow for the TTL");
     }
     return this;
   }

@@ -4,7 +4,6 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
 /** The daemon threads that all clients share. They exit when idle. */
@@ -41,17 +40,6 @@ final class Threads {
       TIMER.schedule(() -> {}, 1, TimeUnit.SECONDS);
     }
     return TIMER.schedule(() -> WORKERS.execute(task), delay, TimeUnit.MILLISECONDS);
-  }
-
-  /** Returns a step that sleeps between two rounds of attempts, but not past the deadline. */
-  static Blocking<Void> backOff(long deadline) {
-    return backOff(250, deadline);
-  }
-
-  /** Like {@link #backOff(long)}, for a random time with the given mean in milliseconds. */
-  static Blocking<Void> backOff(long mean, long deadline) {
-    long delay = ThreadLocalRandom.current().nextLong(mean / 2, mean * 3 / 2);
-    return sleepUntil(Math.min(Time.now() + delay, deadline));
   }
 
   /** Returns a step that sleeps until the given reading of {@link Time#now}. */

@@ -5,6 +5,7 @@ import java.io.FileInputStream;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
 
 /** The monotonic clock, and conversion to the API's unit of time. */
@@ -67,6 +68,16 @@ final class Time {
   /** Returns the milliseconds left until a time, or 0 if it has passed. */
   static long until(long time) {
     return Math.max(time - now(), 0);
+  }
+
+  /**
+   * Returns a random delay in milliseconds before a retry, given the number of earlier retries. It
+   * grows from at most 500 to at most 2,000, but stays within a quarter of the time until the
+   * deadline.
+   */
+  static long retryDelay(long deadline, int retries) {
+    long delay = ThreadLocalRandom.current().nextLong(100, 500) * Math.min(retries + 1, 4);
+    return Math.min(delay, Math.max(until(deadline) / 4, 10));
   }
 
   /** Converts the named argument to milliseconds, rounding up. */

@@ -26,6 +26,11 @@ public final class UnavailableException extends HoldfastException {
     this.code = code;
   }
 
+  /** Returns the same failure for another thread to throw, with that thread's stack trace. */
+  UnavailableException copy() {
+    return new UnavailableException(getMessage(), status(), getCause(), code);
+  }
+
   /** Returns a rejection as a failure that is worth a retry, but is no outage. */
   static UnavailableException retryable(HoldfastException e) {
     return e instanceof UnavailableException unavailable
@@ -35,9 +40,10 @@ public final class UnavailableException extends HoldfastException {
 
   /**
    * Returns why the request was refused, if that is known: "refused" (the daemon or the store
-   * declines for now, or this process is out of file descriptors), "full" (there is no room for a
-   * result), "paused" (see {@link #isPaused}) or "denied" (the store rejects the daemon's
-   * credentials, or this client and the daemon cannot agree on TLS). A later release may add codes.
+   * declines for now, or this process has too many requests in flight or is out of file
+   * descriptors), "full" (there is no room for a result), "paused" (see {@link #isPaused}) or
+   * "denied" (the store rejects the daemon's credentials, or this client and the daemon cannot
+   * agree on TLS). A later release may add codes.
    */
   public Optional<String> code() {
     return Optional.ofNullable(code);
@@ -55,11 +61,6 @@ public final class UnavailableException extends HoldfastException {
   /** Reports whether the daemon refused the request because the caller has reached a limit. */
   boolean isOverLimit() {
     return status() == 429 && !isFull();
-  }
-
-  /** Reports whether a daemon has answered that it cannot reach its store. */
-  boolean isStoreDown() {
-    return status() == 503 && code == null;
   }
 
   /** Reports whether there is no room for another run's record, which a retry would not change. */

@@ -111,9 +111,7 @@ func shortWaitsInOutage(s *scenario) {
 	d.call(success, "open", fields{"urls": urls})
 	s.expectShortWaits(d, &requests)
 	logs := d.call(success, "logs").Logs
-	if s.lang.manualRenewal {
-		s.equal("number of log lines", len(logs), 2) // PHP logs the first failure of each of the two clients
-	} else if len(logs) > 0 {
+	if len(logs) > 0 {
 		s.Errorf("logs = %q, want none", logs)
 	}
 

@@ -16,30 +16,34 @@ use Holdfast\Exception\UnavailableException;
 final class Acquisition
 {
     /** How long even a job with a short minimum hold time, or none, retries an outage. */
-    public const MIN_JOB_RETRY_SECONDS = 3.0;
+    private const MIN_JOB_RETRY_SECONDS = 3.0;
 
     /** Limits each request, so that proxies do not time out and a hung daemon is noticed. */
-    private const MAX_POLL_SECONDS = 10.0;
+    private const LONG_POLL_SECONDS = 10.0;
+    private const SHORT_POLL_SECONDS = 0.5;
 
-    /** Limits the first request after a failover. If that did not wait at all, it would give up the queue position. */
-    private const FIRST_POLL_SECONDS = 0.5;
+    /** How long a call retries before it logs a warning. */
+    private const QUIET_SECONDS = 5.0;
 
     private readonly string $requestId;
     private readonly float $waitUntil;
-    private readonly float $retryUntil;
     private readonly int $earlierUncertainAttempts;
+
+    /** How long a job retries even if its wait has ended. It is 0 for any other call. */
+    private readonly float $retryFor;
 
     /** Whether a request may have left a queue entry or a grant. */
     private bool $queued = false;
 
-    /** Whether the next request must not wait. The first does not, since a free lock then costs the daemon less. */
-    private bool $skipWait = true;
-
     /** When the current outage began, or INF if there is none. */
     private float $outageStart = INF;
 
-    /** Why the latest round of attempts failed, unless it met an outage. */
-    private ?HoldfastException $lastAnswer = null;
+    // Only prepareRetry() changes these.
+    private WaitState $state = WaitState::Trying;
+    private ?HoldfastException $lastFailure = null; // of the latest round
+    private float $giveUpAt; // unless the lock is held
+    private int $retries = 0;
+    private float $warnAt;
 
     /**
      * @param string $name Includes the client's prefix.
@@ -61,8 +65,9 @@ final class Acquisition
         $this->body['ttl_ms'] = Time::positiveMillis('ttl', $options->ttl);
         $this->waitUntil = Time::now() + $options->wait;
         // After half of a job's minimum, another host could have run it and released the lock.
-        $retryFor = $options->scheduled ? max($options->holdAtLeast / 2, self::MIN_JOB_RETRY_SECONDS) : 0.0;
-        $this->retryUntil = max($this->waitUntil, Time::now() + $retryFor);
+        $this->retryFor = $options->scheduled ? max($options->holdAtLeast / 2, self::MIN_JOB_RETRY_SECONDS) : 0.0;
+        $this->giveUpAt = max($this->waitUntil, Time::now() + $this->retryFor);
+        $this->warnAt = Time::now() + self::QUIET_SECONDS;
         $this->earlierUncertainAttempts = $transport->uncertainAttempts();
     }
 
@@ -85,54 +90,72 @@ final class Acquisition
     {
         while (true) {
             try {
-                return $this->tryDaemons();
-            } catch (LockHeldException $e) {
-                $this->outageStart = INF;
-                if (Time::now() >= $this->waitUntil) {
-                    throw $e;
-                }
-            } catch (UnavailableException $e) {
-                if ($e->paused || Transport::isOverload($e)) {
-                    $this->outageStart = INF;
-                }
-                $until = $this->retryDeadline($e);
-                if ($e->reason === 'full' || Time::now() >= $until) {
-                    throw $e;
-                }
-                // The daemon may answer at once, so the next request must wait there, or this loop would poll it.
-                $this->queued = $this->queued || Transport::isStoreDown($e);
-                Time::backOff($until);
+                return $this->makeRound();
+            } catch (LockHeldException | UnavailableException $e) {
+                $this->prepareRetry($e);
             }
         }
     }
 
-    /** Returns when to stop retrying after the given failure. */
-    private function retryDeadline(UnavailableException $e): float
+    /** Asks one daemon after another, until one of them grants the lock or reports it as held. */
+    private function makeRound(): array
     {
-        if ($this->options->failsInOutage) {
-            return min($this->retryUntil, $this->outageStart + $this->transport->timeout);
-        }
-        // No host can run a scheduled job during a pause, so giving up would skip the run.
-        $scheduled = $this->options->wait == 0 && $this->options->holdAtLeast > 0;
+        // A job gets all attempts in every round, because it skips a run if its last round fails.
+        $minAttempts = match ($this->state) {
+            WaitState::Trying => Transport::MIN_ATTEMPTS,
+            WaitState::Waiting => 1,
+            WaitState::Retrying => $this->options->scheduled ? Transport::MIN_ATTEMPTS : 1,
+        };
 
-        return $scheduled && $e->paused ? INF : $this->retryUntil;
+        return $this->transport->withFailover($this->attempt(...), $minAttempts);
     }
 
-    /**
-     * Makes a round of attempts. If the wait ends before a response, it throws the previous reason for waiting.
-     * Otherwise one unanswered request would make a held lock or a pause pass for an outage.
-     */
-    private function tryDaemons(): array
+    /** Waits until the next round is due, or throws if there should be none. */
+    private function prepareRetry(LockHeldException | UnavailableException $failure): void
     {
-        $previous = $this->lastAnswer;
-        try {
-            return $this->transport->withFailover($this->attempt(...));
-        } catch (LockHeldException | UnavailableException $e) {
-            $outage = $e instanceof UnavailableException && $e->isOutage();
-            $this->lastAnswer = $outage ? null : $e;
-            $cutShort = $outage && $e->getCode() === 0 && $this->options->wait > 0 && Time::now() >= $this->waitUntil;
-            throw $cutShort ? $previous ?? $e : $e;
+        $previous = $this->lastFailure;
+        $this->lastFailure = $failure;
+        if ($failure instanceof LockHeldException && Time::now() < $this->waitUntil) {
+            $this->state = WaitState::Waiting;
+            $this->outageStart = INF;
+
+            return;
         }
+        if ($failure instanceof LockHeldException || $failure->reason === 'full') {
+            throw $failure;
+        }
+
+        if ($failure->paused && $this->options->wait == 0 && $this->options->holdAtLeast > 0) {
+            // No host can run a scheduled job during a pause, so giving up would skip the run.
+            $this->giveUpAt = Time::now() + max($this->retryFor, self::MIN_JOB_RETRY_SECONDS);
+        }
+        if (Time::now() >= $this->giveUpAt) {
+            // One unanswered round must not make a held lock or a refusal pass for an outage.
+            $unanswered = $failure->isOutage() && $failure->getCode() === 0;
+            $wasOutage = $previous instanceof UnavailableException && $previous->isOutage();
+            throw $unanswered && $previous !== null && !$wasOutage ? $previous : $failure;
+        }
+        $deadline = $this->options->failsInOutage ? $this->limitOutage($failure) : $this->giveUpAt;
+
+        $this->state = Transport::isOverload($failure) ? WaitState::Trying : WaitState::Retrying;
+        if (Time::now() >= $this->warnAt) { // otherwise a wrong URL would look like a held lock
+            $this->warnAt = INF;
+            $this->transport->warn("lock $this->name is unavailable, retrying: {$failure->getMessage()}");
+        }
+        Time::backOff($deadline, $this->retries);
+        $this->retries++;
+    }
+
+    /** Returns when an outage will have lasted for the client's timeout, or throws the failure if it already has. */
+    private function limitOutage(UnavailableException $failure): float
+    {
+        // A pause or a limit passes by itself, but a rejected password or certificate does not.
+        if (!$failure->isOutage() && $failure->reason !== 'denied') {
+            $this->outageStart = INF;
+        }
+        $deadline = $this->outageStart + $this->transport->timeout;
+
+        return Time::now() < $deadline ? $deadline : throw $failure;
     }
 
     private function attempt(float $timeout): array
@@ -144,7 +167,6 @@ final class Acquisition
         if ($this->period !== null) {
             $wait = min($wait, $this->period->remaining() / 3); // this process cannot renew during a request
         }
-        $this->skipWait = false;
         $body = $this->body;
         $body['wait_ms'] = Time::millis('wait', $wait);
         if ($wait > 0) {
@@ -158,16 +180,9 @@ final class Acquisition
         try {
             $response = $this->transport->attempt($this->path, $body, $timeout, $wait);
         } catch (UnavailableException $e) {
-            if (!Transport::isOverload($e) || $wait === 0.0) {
-                // The time in a long poll does not count, because all may have been well until its last moment.
-                $this->outageStart = min($this->outageStart, $responseDue, Time::now());
-                throw $e;
-            }
-            // A daemon that has too many waiters refuses another even if the lock is free, so poll instead.
-            Time::backOff($this->waitUntil);
-            $this->skipWait = true;
-
-            return $this->attempt($timeout);
+            // The time in a long poll does not count, because all may have been well until its last moment.
+            $this->outageStart = min($this->outageStart, $responseDue, Time::now());
+            throw $e;
         }
         if (isset($body['key'])) {
             if ($response->get('state') === 'done') {
@@ -176,22 +191,20 @@ final class Acquisition
             $lease = ['interruptions' => $response->optional('interruptions')] + $response->get('lease');
             $response = new Response($lease, $response->sent, $response->received);
         }
-        $this->queued = true; // in case the grant has expired on its way here, but not yet in the store
+        $this->queued = true; // in case the grant has come too late to be used
 
-        return [$response->unexpired(), null];
+        return [$response->timely(), null];
     }
 
     private function longestPoll(): float
     {
-        if ($this->skipWait) {
+        if ($this->state === WaitState::Trying) {
             return 0.0;
         }
-        if ($this->transport->isResponsive()) {
-            return self::MAX_POLL_SECONDS;
-        }
-
         // In a long poll, a hung daemon would look like a held lock.
-        return $this->queued ? self::FIRST_POLL_SECONDS : 0.0;
+        $isLong = $this->state === WaitState::Waiting && $this->transport->isResponsive();
+
+        return $isLong ? self::LONG_POLL_SECONDS : self::SHORT_POLL_SECONDS;
     }
 
     /** Reports whether a request got no response, and so may still reach a daemon. */

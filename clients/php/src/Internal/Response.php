@@ -93,13 +93,17 @@ final class Response
         return $this->confirmedAt() + ($this->body['renew_in_ms'] ?? $this->get('ttl_ms') / 3) / 1000;
     }
 
-    /** Returns this response, unless the lease that it describes has already expired. */
-    public function unexpired(): self
+    /**
+     * Returns this response, unless its lease has only a third of its TTL left. Such a lease would expire before an
+     * equally slow renewal is confirmed.
+     */
+    public function timely(): self
     {
-        if (Time::now() >= $this->deadline()) {
+        $ttl = $this->get('ttl_ms') / 1000;
+        if (Time::until($this->deadline()) <= $ttl / 3) {
             throw new UnavailableException(
-                'the grant expired in transit: either this process was paused, or the response was too slow for '
-                . 'the TTL',
+                'the grant arrived too late to be renewed: either this process was paused, or the response was too '
+                . 'slow for the TTL',
             );
         }
 

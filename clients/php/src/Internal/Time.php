@@ -82,15 +82,20 @@ final class Time
         return self::millis($name, $seconds);
     }
 
-    /** Returns a random time to leave between two rounds of attempts. */
-    public static function retryDelay(): float
+    /**
+     * Returns a random delay before a retry, given the number of earlier retries. It grows from at most 0.5 to at most
+     * 2 seconds, but stays within a quarter of the time until the deadline.
+     */
+    public static function retryDelay(float $deadline, int $retries = 0): float
     {
-        return random_int(100, 400) / 1000;
+        $delay = random_int(100, 500) / 1000 * min($retries + 1, 4);
+
+        return min($delay, max(self::until($deadline) / 4, 0.01));
     }
 
-    /** Sleeps between two rounds of attempts, but not past the deadline. */
-    public static function backOff(float $deadline): void
+    /** Sleeps for retryDelay(). */
+    public static function backOff(float $deadline, int $retries = 0): void
     {
-        usleep((int) (min(self::retryDelay(), self::until($deadline)) * 1e6));
+        usleep((int) (self::retryDelay($deadline, $retries) * 1e6));
     }
 }

@@ -13,13 +13,17 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
+// reopenInterval separates the attempts to open a store that rejects this client, so that it does not get a login for
+// every request. There is no such delay in an outage, because a stale error would then cause a needless fallback.
+const reopenInterval = time.Second
+
 // Open implements holdfast.OpenLazy, for the packages that holdfast depends on and those that do not depend on it.
 func Open(ctx context.Context, open func(context.Context) (driver.Store, error)) (driver.Store, error) {
 	s, err := open(ctx)
 	if !errors.Is(err, driver.ErrUnavailable) {
 		return s, err
 	}
-	l := &lazyStore{open: open, err: err}
+	l := &lazyStore{open: open, err: err, retryAt: driver.Now()}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l, nil
 }
@@ -51,8 +55,9 @@ type lazyStore struct {
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
-	opening chan struct{} // closed when the latest call to open ends; nil once that has failed
-	err     error         // from the latest call to open that failed
+	opening chan struct{}  // closed when the latest call to open ends
+	err     error          // from the latest call to open that failed
+	retryAt driver.Instant // when the next call to open is due; never, unless the latest one has failed
 }
 
 // get returns the store, opening it if necessary.
@@ -72,11 +77,12 @@ func (l *lazyStore) get(ctx context.Context) (driver.Store, error) {
 	return nil, l.err
 }
 
-// startOpening returns the channel of the call to open in progress, starting one if necessary.
+// startOpening returns the channel of the latest call to open, after starting one if it is due.
 func (l *lazyStore) startOpening() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.opening == nil {
+	if driver.Now() >= l.retryAt {
+		l.retryAt = driver.Never
 		l.opening = make(chan struct{})
 		l.wg.Go(l.reopen)
 	}
@@ -90,7 +96,10 @@ func (l *lazyStore) reopen() {
 	defer close(l.opening)
 	if err != nil {
 		l.err = err
-		l.opening = nil
+		l.retryAt = driver.Now()
+		if !driver.IsOutage(err) {
+			l.retryAt = l.retryAt.Add(reopenInterval)
+		}
 		return
 	}
 	l.store.Store(&s)

@@ -261,3 +261,27 @@ func TestRotatedPasswordIsDeniedUntilFileIsUpdated(t *testing.T) {
 	time.AfterFunc(100*time.Millisecond, func() { _ = os.WriteFile(password, []byte("new"), 0o600) })
 	storetest.Check(t, locks.Do(t.Context(), "job", func(context.Context) error { return nil }))
 }
+
+func TestConnectionLimitIsRefusal(t *testing.T) {
+	t.Parallel()
+	const limit = 40
+	args := []string{"--threads=1", fmt.Sprint("--conn-limit=", limit)}
+	socket := filepath.Join(t.TempDir(), "socket")
+	start(t, append(args, "-s", socket)...)
+	for _, server := range []struct{ scheme, network, addr string }{
+		{"memcached", "tcp", start(t, args...).Addr()},
+		{"memcached+unix", "unix", socket},
+	} {
+		for range limit {
+			conn, err := net.Dial(server.network, server.addr)
+			storetest.Check(t, err)
+			t.Cleanup(func() { conn.Close() })
+		}
+		url := server.scheme + "://" + server.addr
+		for range 200 { // the server's hang-up races with the client's first request
+			if _, err := memcachelock.OpenStore(t.Context(), url); !errors.Is(err, driver.ErrRefused) {
+				t.Fatalf("OpenStore(%q) = %v, want ErrRefused", url, err)
+			}
+		}
+	}
+}

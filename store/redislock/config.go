@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
+	"github.com/holdfast-go/holdfast/store/redislock/internal/connlimit"
 )
 
 type topology int
@@ -236,7 +237,11 @@ func (c *config) dial(ctx context.Context, addr string) (net.Conn, error) {
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return dsn.Dial(ctx, new(net.Dialer), network, addr, c.tls)
 	}
-	return socket.DiscardOnClose(dial)(ctx, c.network, addr)
+	conn, err := socket.DiscardOnClose(dial)(ctx, c.network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return connlimit.Detect(conn), nil
 }
 
 // clientOptions returns the rueidis options that servers and sentinels have in common.

@@ -123,3 +123,13 @@ func TestDoctorTellsWhenRedisPauses(t *testing.T) {
 		}
 	}
 }
+
+// Each shard has a pause of its own, which begins with the first call to it.
+func TestDoctorPassesOnNewRedisCluster(t *testing.T) {
+	e := newFileEnv(t)
+	cluster, err := redistest.StartCluster(false)
+	noError(t, err)
+	t.Cleanup(cluster.Close)
+	e.store = cluster.URL() + "?grace=3s"
+	e.start("doctor", "--ttl", "30s").wantExit(0, "an abandoned lock expires", resultsWork)
+}

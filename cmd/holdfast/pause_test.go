@@ -68,3 +68,22 @@ func TestPausedWaiterIsNotToldThatItHoldsTheLock(t *testing.T) {
 		t.Errorf("the waiter was told %q", m.Text)
 	}
 }
+
+func TestDoctorWaitsForShortPause(t *testing.T) {
+	store := holdfasttest.New()
+	e := serveStore(t, store, nil)
+	store.Pause(50 * time.Second)
+	asJSON := e.start("doctor", "--json")
+	doctor := e.start("doctor")
+	doctor.waitForOutput("waiting   " + pausedText)
+	asJSON.wantExit(exitUnavailable, `"paused":"`+pausedText)
+	store.Pause(0)
+	doctor.wantExit(0, "the test simulates a failover", "fencing tokens increase")
+}
+
+func TestDoctorDoesNotWaitForLongPause(t *testing.T) {
+	store := holdfasttest.New()
+	e := serveStore(t, store, nil)
+	store.Pause(time.Hour)
+	e.wantWithout(e.start("doctor").wantExit(exitUnavailable, pausedText), "waiting")
+}

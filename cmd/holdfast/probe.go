@@ -15,6 +15,7 @@ const (
 	probeTimeout    = 10 * time.Second       // how long a lock may take to become free
 	probeTTL        = 2 * time.Second        // of the lock that is left to expire
 	probeQueueDelay = 100 * time.Millisecond // time for a waiter to join the queue
+	probeMaxPause   = time.Minute            // a longer pause is reported, but not waited for
 )
 
 // A probe runs doctor's checks against a live store.
@@ -30,7 +31,7 @@ func checkFailed(text string) error {
 
 func (p *probe) run(ctx context.Context) error {
 	name := p.tokenPrefix() + "doctor/" + rand.Text()
-	held, err := p.client.TryAcquire(ctx, name)
+	held, err := p.acquireAfterPause(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -52,6 +53,24 @@ func (p *probe) run(ctx context.Context) error {
 		return nil
 	}
 	return p.checkExpiry(ctx, name+"/expiry")
+}
+
+// acquireAfterPause acquires a free lock. If the store is in a short pause, as a new Redis with a grace period is, it
+// prints that and waits for the pause to end. It does not wait with --json, whose reader could not be told why.
+func (p *probe) acquireAfterPause(ctx context.Context, name string) (*holdfast.Lease, error) {
+	untilPause, cancel := context.WithCancel(ctx)
+	defer cancel()
+	p.client.onPause = cancel // otherwise TryAcquire would retry in silence for several seconds
+	lease, err := p.client.TryAcquire(untilPause, name)
+	pause, paused := errors.AsType[*holdfast.PausedError](err)
+	if !paused {
+		return lease, err
+	}
+	if p.client.app.json || pause.Remaining <= 0 || pause.Remaining >= probeMaxPause {
+		return p.client.TryAcquire(ctx, name) // its usual retries may still outlast the pause
+	}
+	p.client.app.printField("waiting", pause.Error())
+	return p.client.Acquire(ctx, name, holdfast.Wait(pause.Remaining+probeTimeout))
 }
 
 // tokenPrefix returns what must follow --prefix for a daemon to accept a name from this client's access token.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 const modelDir = "../../docs/development/decisions/009-failovers"
@@ -38,6 +39,10 @@ func TestModels(t *testing.T) {
 		}
 		for _, c := range configurations {
 			t.Run(model+"/"+c[2], func(t *testing.T) {
+				// No change to the code affects a model, so CI checks only the smallest, to keep this test working.
+				if model != "sql.pml" {
+					tier.Long(t)
+				}
 				t.Parallel()
 				output := verify(t, model, strings.Fields(c[3]), maxDepth)
 				if got := verdict(output); got != c[1] {

@@ -49,7 +49,7 @@ func (s *sqlStore) withConn(ctx context.Context, fn connFunc) error {
 		// would give up on storing its result although a new connection works.
 		pooling.DiscardIdle(s.db)
 	}
-	return sqldialect.Classify(err)
+	return sqldialect.RefuseMissing(sqldialect.Classify(err))
 }
 
 // silentSince reports whether the server has completed no request since start, and that is too long ago to blame an

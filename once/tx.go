@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/internal/format/label"
 	"github.com/holdfast-go/holdfast/sqlrow"
@@ -54,7 +55,7 @@ func runInTx(
 	started := attempt.Started()
 	_, err := s.exec(ctx, tx, s.insertOrLock, attempt.Name, []byte(started.Encode()), ceilSeconds(started.TTL()))
 	if err != nil {
-		return nil, err
+		return nil, sqldialect.RefuseMissing(err)
 	}
 	var data []byte
 	err = tx.QueryRowContext(ctx, s.bind(s.loadQuery()+" FOR UPDATE"), attempt.Name).Scan(&data)

@@ -22,8 +22,6 @@ const (
 	untranslatableCharacter = "22P05"
 	readOnlyTransaction     = "25006"
 	insufficientPrivilege   = "42501"
-	undefinedFunction       = "42883"
-	undefinedTable          = "42P01"
 	lockNotAvailable        = "55P03"
 )
 

@@ -113,6 +113,7 @@ func TestTokensIncreaseAfterDataLoss(t *testing.T) {
 	} {
 		check(t, store.Release(t.Context(), previous, 0))
 		execute(t, s.URL(), statement)
+		openStore(t, s.URL()) // creates what is missing
 		next := acquire(t, store, "job")
 		wantLaterToken(t, next, previous)
 		previous = next

@@ -91,7 +91,7 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 		awaitSQL(t, s.URL(), "count(*) = 4 FROM "+quoted+".holdfast_once")
 
 		execute(t, s.URL(), "COMMENT ON TABLE "+quoted+".holdfast_once IS 'holdfast schema version 2'")
-		_, err = once.ResultsOf(t.Context(), pooled.Locks.Store())
+		_, err = once.ResultsOf(t.Context(), openStore(t, pooler+query))
 		wantError(t, err, "upgrade Holdfast")
 	}
 	awaitSQL(t, s.URL(), "count(*) = 1 FROM public.holdfast_once")

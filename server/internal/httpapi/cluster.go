@@ -11,6 +11,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -49,6 +50,9 @@ func (h *handler) checkCluster(ctx context.Context) (wire.Cluster, error) {
 		// The store's error may contain addresses or user names, which a viewer need not know.
 		cluster.Healthy = false
 		cluster.Problem = "cannot acquire a probe lock; see the daemon's log"
+		if errors.Is(err, sqldialect.ErrMissing) {
+			cluster.Problem = sqldialect.ErrMissing.Error()
+		}
 	}
 	return cluster, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/engine/audit"
 	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -149,8 +150,11 @@ func (h *handler) readiness(context.Context, *auth.Caller, *noContent) (*message
 		body := health{Status: "paused", Reason: pause.Reason, Remaining: wire.WholeMillis(pause.Remaining)}
 		return &message[health]{body}, nil
 	}
-	if err != nil && !errors.Is(err, service.ErrShuttingDown) {
-		// The endpoint is public, and the store's error may contain addresses or user names.
+	// The endpoint is public, and the store's error may contain addresses or user names.
+	switch {
+	case errors.Is(err, sqldialect.ErrMissing):
+		err = sqldialect.ErrMissing
+	case err != nil && !errors.Is(err, service.ErrShuttingDown):
 		err = fmt.Errorf("%w: cannot acquire a probe lock; see the daemon's log", driver.ErrUnavailable)
 	}
 	return &message[health]{health{Status: "ok"}}, err

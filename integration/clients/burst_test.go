@@ -160,16 +160,23 @@ func retriesLeaveRoomForOthers(s *scenario) {
 
 // Some of these jobs reach their time limit in the client's queue, and so must learn of the pause from the others.
 func queuedJobsWaitForPause(s *scenario) {
-	const responseTime = 1200 * time.Millisecond // so that a round takes longer than that limit
+	const pause = 6 * time.Second // longer than that limit
+	pauseEnd := sync.OnceValue(func() time.Time { return time.Now().Add(pause) })
 	var refusals gauge
 	url := s.proxy(onEvery("/v1/acquire", func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
-		if refusals.arrivals() < attemptsPerRound*maxInFlight {
-			refusals.delay(responseTime, storePaused)(w, r, daemon)
-		} else {
+		var request wire.AcquireOptions
+		readRequest(r, &request)
+		remaining := time.Until(pauseEnd())
+		switch {
+		case remaining <= 0:
 			daemon.ServeHTTP(w, r)
+		case request.Unanswered: // a job's second attempt, which keeps its permit for the rest of the pause
+			refusals.delay(remaining, storePaused)(w, r, daemon)
+		default:
+			storePaused(w, r, daemon)
 		}
 	}))
-	d := s.connect(url)
+	d := startDriver(s.T, s.lang, fields{"urls": url, "timeout_ms": 60_000})
 	d.call(success, "inspect", named(s.name)) // the jobs' time must not be spent on loading code
 	for _, caller := range s.startBurst(d, maxInFlight+5, "job", "run_job", shortJob) {
 		s.equal("the job has run", caller.expect(success).Token != 0, true)

@@ -53,6 +53,21 @@ func requestsFollowTheLastFailure(s *scenario) {
 	d.call(success, "acquire", s.lock)
 }
 
+// A daemon that has too many waiters refuses each poll, but has said in between that the lock is held.
+func refusedPollKeepsItsReason(s *scenario) {
+	d := s.connect(s.proxy(onEvery("/v1/acquire", func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
+		var request wire.AcquireOptions
+		readRequest(r, &request)
+		if request.Wait == 0 {
+			lockHeld(w, r, daemon)
+			return
+		}
+		<-time.After(request.Wait.Duration()) // so that the wait ends with the refusal
+		overloaded(w, r, daemon)
+	})))
+	d.call("held", "acquire", s.lock, fields{"wait_ms": 1000})
+}
+
 // A pause does not use up the time for which a job retries an outage.
 func jobRetriesOutageAfterPause(s *scenario) {
 	const pause = 3500 * time.Millisecond // longer than that time

@@ -37,7 +37,7 @@ export class Limiter {
   #servedAt = -Infinity; // when an attempt last ended without UnavailableError
   #outageAt = -Infinity; // when one last met an outage
   #answeredAt = -Infinity; // when one last met anything else
-  #pause: UnavailableError | undefined; // the latest such answer, if it was a pause
+  #pause: { error: UnavailableError; at: number } | undefined; // the latest that one has met
 
   constructor(timeoutMs: number, poolSetting: string | undefined) {
     this.#timeoutMs = timeoutMs;
@@ -80,15 +80,15 @@ export class Limiter {
     }
     const refused = error instanceof UnavailableError;
     this.#answeredAt = now();
-    this.#pause = refused && error.paused ? error : undefined;
+    if (refused && error.paused) this.#pause = { error, at: now() };
     if (!refused) this.#servedAt = this.#answeredAt;
   }
 
   /** Returns the error of a call that got no permit. It is an outage only if the calls ahead met nothing else. */
   #notAdmitted(waitedMs: number): UnavailableError {
     const recently = now() - this.#timeoutMs;
-    if (this.#answeredAt >= recently) return this.#pause ?? this.refusal(waitedMs);
-    if (this.#outageAt < recently) return this.refusal(waitedMs);
+    if (this.#pause && this.#pause.at >= recently) return this.#pause.error;
+    if (this.#answeredAt >= recently || this.#outageAt < recently) return this.refusal(waitedMs);
     return new UnavailableError(`the ${MAX_IN_FLIGHT} requests ahead of this one are failing or get no response`);
   }
 

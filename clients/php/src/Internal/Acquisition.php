@@ -130,10 +130,10 @@ final class Acquisition
             $this->giveUpAt = Time::now() + max($this->retryFor, self::MIN_JOB_RETRY_SECONDS);
         }
         if (Time::now() >= $this->giveUpAt) {
-            // One unanswered round must not make a held lock or a refusal pass for an outage.
-            $unanswered = $failure->isOutage() && $failure->getCode() === 0;
+            // A last round that went unanswered or hit a limit does not show that the holder or the pause is gone.
+            $inconclusive = ($failure->isOutage() && $failure->getCode() === 0) || Transport::isOverload($failure);
             $wasOutage = $previous instanceof UnavailableException && $previous->isOutage();
-            throw $unanswered && $previous !== null && !$wasOutage ? $previous : $failure;
+            throw $inconclusive && $previous !== null && !$wasOutage ? $previous : $failure;
         }
         $deadline = $this->options->failsInOutage ? $this->limitOutage($failure) : $this->giveUpAt;
 

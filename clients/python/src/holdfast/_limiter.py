@@ -40,7 +40,8 @@ class CallLimiter:
         self._served_at = -math.inf  # when an attempt last ended without UnavailableError
         self._outage_at = -math.inf  # when one last met an outage
         self._answered_at = -math.inf  # when one last met anything else
-        self._pause: UnavailableError | None = None  # the latest such answer, if it was a pause
+        self._paused_at = -math.inf  # when one last met a pause
+        self._pause: UnavailableError | None = None
 
     async def run(self, io: IO, admission: Admission, call: Callable[[], Awaitable[T]]) -> T:
         """Make the call once it has a permit, or raise UnavailableError if none comes in time."""
@@ -69,19 +70,20 @@ class CallLimiter:
         """Note how an admitted call's attempt has ended, for the calls that are queued behind it."""
         if not isinstance(error, UnavailableError):
             self._served_at = self._answered_at = now()
-            self._pause = None
         elif error.is_outage:
             self._outage_at = now()
         else:
             self._answered_at = now()
-            self._pause = copy.copy(error) if error.paused else None  # the traceback would keep the call in memory
+            if error.paused:
+                self._paused_at = now()
+                self._pause = copy.copy(error)  # the original's traceback would keep the call in memory
 
     def _not_admitted(self) -> UnavailableError:
         """Return the error of a call that got no permit. It is an outage only if the calls ahead met nothing else."""
         recently = now() - self._timeout
-        if self._answered_at >= recently:
-            return copy.copy(self._pause) or self._refusal()
-        if self._outage_at < recently:
+        if self._pause and self._paused_at >= recently:
+            return copy.copy(self._pause)
+        if self._answered_at >= recently or self._outage_at < recently:
             return self._refusal()
         return UnavailableError(f"the {MAX_REQUESTS} requests ahead of this one are failing or get no response")
 

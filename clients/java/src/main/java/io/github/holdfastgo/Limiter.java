@@ -56,7 +56,8 @@ final class Limiter {
   private long servedAt = Long.MIN_VALUE; // when an attempt last ended without being unavailable
   private long outageAt = Long.MIN_VALUE; // when one last met an outage
   private long answeredAt = Long.MIN_VALUE; // when one last met anything else
-  private UnavailableException pause; // the latest such answer, if it was a pause
+  private long pausedAt = Long.MIN_VALUE; // when one last met a pause
+  private UnavailableException pause;
 
   Limiter(long timeout) {
     this.timeout = timeout;
@@ -89,12 +90,14 @@ final class Limiter {
     if (!(failure instanceof UnavailableException unavailable)) {
       servedAt = now;
       answeredAt = now;
-      pause = null;
     } else if (unavailable.isOutage()) {
       outageAt = now;
     } else {
       answeredAt = now;
-      pause = unavailable.isPaused() ? unavailable : null;
+      if (unavailable.isPaused()) {
+        pausedAt = now;
+        pause = unavailable;
+      }
     }
   }
 
@@ -114,10 +117,10 @@ final class Limiter {
    */
   private synchronized UnavailableException notAdmitted() {
     long recently = Time.now() - timeout;
-    if (answeredAt >= recently) {
-      return pause == null ? refusal() : pause.copy();
+    if (pausedAt >= recently) {
+      return pause.copy();
     }
-    if (outageAt < recently) {
+    if (answeredAt >= recently || outageAt < recently) {
       return refusal();
     }
     return new UnavailableException(

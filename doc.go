@@ -1,8 +1,7 @@
 // Package holdfast provides distributed locks, semaphores and leader election on top of Redis, etcd, SQL databases
 // and other stores.
 //
-//	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")} // the CLI and other languages read it too
-//	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", opts)
+//	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", nil)
 //	if err != nil {
 //		return err
 //	}

@@ -64,3 +64,23 @@ func TestStoreThatIsDown(t *testing.T) {
 		}
 	})
 }
+
+func TestLoseWithPrefixFromEnvironment(t *testing.T) {
+	t.Setenv("HOLDFAST_PREFIX", "staging/")
+	store := holdfasttest.New()
+	locks, err := holdfast.New(store, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer locks.Close()
+
+	for _, name := range []string{"orders/42", "staging/orders/42"} {
+		err := locks.Do(t.Context(), "orders/42", func(context.Context) error {
+			store.Lose(name)
+			return nil
+		})
+		if !errors.Is(err, holdfast.ErrLost) {
+			t.Errorf("after Lose(%q): got %v, want ErrLost", name, err)
+		}
+	}
+}

@@ -57,7 +57,8 @@ func (p *probe) checkHosts(ctx context.Context, name string) error {
 func (p *probe) tryThrough(ctx context.Context, url, name string) error {
 	ctx, cancel := netcall.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	c, err := anystore.Open(ctx, url, &holdfast.Options{TTL: p.client.opts.ttl, Prefix: p.client.app.prefix})
+	prefix := p.client.Prefix()
+	c, err := anystore.Open(ctx, url, &holdfast.Options{TTL: p.client.opts.ttl, Prefix: prefix, NoPrefix: prefix == ""})
 	if err != nil {
 		return err
 	}

@@ -10,12 +10,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast/cmd/internal/accesstoken"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
 // Applications read these variables and accesstoken.Variable too, so holdfast never changes them for its command.
 const (
 	storeVariable  = "HOLDFAST_STORE"
-	prefixVariable = "HOLDFAST_PREFIX"
+	prefixVariable = validate.PrefixVariable
 )
 
 // parentVariable passes the settings of a run to the holdfast processes under it. Its value is a parentRun, encoded

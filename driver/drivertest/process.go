@@ -82,7 +82,7 @@ func (j *job) holdWithMinimum() error {
 	if err != nil {
 		return err
 	}
-	locks, err := holdfast.New(store, &holdfast.Options{TTL: j.TTL})
+	locks, err := holdfast.New(store, &holdfast.Options{TTL: j.TTL, NoPrefix: true})
 	if err != nil {
 		return err
 	}

@@ -28,6 +28,7 @@ func (t *test) publicClientAt(url string, opts holdfast.Options) *holdfast.Clien
 func (t *test) publicClientOf(store driver.Store, opts holdfast.Options) *holdfast.Client {
 	t.Helper()
 	opts.TTL = nearestTTL(store, opts.TTL)
+	opts.NoPrefix = true // the cases also pass their names straight to the store
 	locks, err := holdfast.New(store, &opts)
 	t.check("New", err)
 	t.addCleanup(func() { _ = locks.Close() })

@@ -32,7 +32,7 @@ func run(url string) error {
 	// A deployment sends SIGTERM. A process that it kills releases nothing, and others may have to wait out the TTL.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	locks, err := redislock.Open(ctx, url, &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")})
+	locks, err := redislock.Open(ctx, url, nil)
 	if err != nil {
 		return err
 	}

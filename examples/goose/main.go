@@ -82,7 +82,7 @@ func openLocks(ctx context.Context, db *sql.DB, databaseURL string) (*holdfast.C
 
 	// This fails if another copy creates the schema at the same moment, so the error matters only if Open fails too.
 	_, createErr := db.ExecContext(ctx, "CREATE SCHEMA IF NOT EXISTS holdfast")
-	locks, err := pglock.Open(ctx, lockURL.String(), &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")})
+	locks, err := pglock.Open(ctx, lockURL.String(), nil)
 	if err != nil {
 		return nil, errors.Join(createErr, err)
 	}

@@ -41,7 +41,7 @@ func main() {
 
 // run serves until ctx is done, and then lets the requests in progress finish.
 func run(ctx context.Context, addr, dir string) error {
-	locks, err := filelock.Open(ctx, "file://"+dir, &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")})
+	locks, err := filelock.Open(ctx, "file://"+dir, nil)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/sqlrow"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -46,8 +45,7 @@ func run(ctx context.Context, url string, report func(strategy string, sold int,
 	defer db.Close() //nolint:errcheck // the program is exiting
 	db.SetMaxOpenConns(20)
 	db.SetMaxIdleConns(20)
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := pglock.Open(ctx, url, opts)
+	locks, err := pglock.Open(ctx, url, nil)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func main() {
 
 // campaign calls work once a second while this process is the leader, until ctx is done.
 func campaign(ctx context.Context, dir string, work func(token uint64)) error {
-	locks, err := filelock.Open(ctx, "file://"+dir, &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")})
+	locks, err := filelock.Open(ctx, "file://"+dir, nil)
 	if err != nil {
 		return err
 	}

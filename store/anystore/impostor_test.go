@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 )
@@ -24,6 +25,7 @@ import (
 var publicCA *certtest.Authority
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	dir, err := os.MkdirTemp("", "anystore")
 	if err != nil {
 		log.Fatal(err)

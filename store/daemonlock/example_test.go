@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"os"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
@@ -12,8 +11,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := daemonlock.Open(ctx, "holdfasts://locks1,locks2,locks3?password_env=HOLDFAST_ACCESS_TOKEN", opts)
+	locks, err := daemonlock.Open(ctx, "holdfasts://locks1,locks2,locks3?password_env=HOLDFAST_ACCESS_TOKEN", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -136,8 +136,9 @@ func TestWaiterSurvivesCertificateRotation(t *testing.T) {
 //
 // The test is not parallel, because the failover and the login must fit into one request's timeout.
 func TestLoginSurvivesDeadConnection(t *testing.T) {
+	t.Setenv("HOLDFAST_PREFIX", "shop/") // the user may write nowhere else, so Open must check this prefix
 	relay := storetest.NewRelay(t, startWithAuth(t))
-	locks := open(t, "etcd://shop:p%40ss@"+relay.Addr(), &holdfast.Options{Prefix: "shop/"})
+	locks := open(t, "etcd://shop:p%40ss@"+relay.Addr(), nil)
 	lease, loggedIn := must(locks.Acquire(t.Context(), "job")), time.Now()
 	relay.Blackhole()
 	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })

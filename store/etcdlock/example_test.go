@@ -3,7 +3,6 @@ package etcdlock_test
 import (
 	"context"
 	"log"
-	"os"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -13,8 +12,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := etcdlock.Open(ctx, "etcd://10.0.0.1,10.0.0.2,10.0.0.3", opts)
+	locks, err := etcdlock.Open(ctx, "etcd://10.0.0.1,10.0.0.2,10.0.0.3", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -14,12 +14,14 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		return etcdlock.OpenStore(context.Background(), url)
 	})

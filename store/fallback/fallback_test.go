@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -23,6 +24,7 @@ import (
 const down = "down"
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	primary, secondary, dead := memlock.New(), memlock.New(), holdfasttest.New()
 	dead.SetDown(true)
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {

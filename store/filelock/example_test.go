@@ -3,7 +3,6 @@ package filelock_test
 import (
 	"context"
 	"log"
-	"os"
 	"os/exec"
 
 	"github.com/holdfast-go/holdfast"
@@ -12,8 +11,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := filelock.Open(ctx, "file:///var/lib/shop/locks", opts)
+	locks, err := filelock.Open(ctx, "file:///var/lib/shop/locks", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

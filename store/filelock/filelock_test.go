@@ -13,9 +13,11 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		return OpenStore(context.Background(), url)
 	})

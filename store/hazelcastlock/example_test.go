@@ -3,7 +3,6 @@ package hazelcastlock_test
 import (
 	"context"
 	"log"
-	"os"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -13,7 +12,7 @@ import (
 func ExampleOpen() {
 	ctx := context.Background()
 	// All locks of the client share one session, so the TTL is chosen here.
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX"), TTL: 30 * time.Second}
+	opts := &holdfast.Options{TTL: 30 * time.Second}
 	locks, err := hazelcastlock.Open(ctx, "hazelcast://10.0.0.1,10.0.0.2,10.0.0.3", opts)
 	if err != nil {
 		log.Fatal(err)

@@ -9,10 +9,12 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	drivertest.Main(m, func(url string, ttl time.Duration) (driver.Store, error) {
 		return OpenStore(context.Background(), url, ttl)
 	})

@@ -3,7 +3,6 @@ package kubelock_test
 import (
 	"context"
 	"log"
-	"os"
 
 	"k8s.io/client-go/rest"
 
@@ -13,8 +12,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := kubelock.Open(ctx, "kubernetes://", opts)
+	locks, err := kubelock.Open(ctx, "kubernetes://", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package memcachelock_test
 import (
 	"context"
 	"log"
-	"os"
 
 	"github.com/bradfitz/gomemcache/memcache"
 
@@ -13,8 +12,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := memcachelock.Open(ctx, "memcached://localhost", opts)
+	locks, err := memcachelock.Open(ctx, "memcached://localhost", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/memcachedtest"
@@ -26,6 +27,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		return memcachelock.OpenStore(context.Background(), url)
 	})

@@ -3,7 +3,6 @@ package mongolock_test
 import (
 	"context"
 	"log"
-	"os"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
@@ -13,8 +12,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := mongolock.Open(ctx, "mongodb://db1,db2,db3/shop?replicaSet=rs0", opts)
+	locks, err := mongolock.Open(ctx, "mongodb://db1,db2,db3/shop?replicaSet=rs0", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"log"
-	"os"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
@@ -12,8 +11,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := mysqllock.Open(ctx, "mysql://locker:secret@db.example.com/locks?ssl-mode=VERIFY_IDENTITY", opts)
+	locks, err := mysqllock.Open(ctx, "mysql://locker:secret@db.example.com/locks?ssl-mode=VERIFY_IDENTITY", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

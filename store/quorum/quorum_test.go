@@ -15,11 +15,13 @@ import (
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/quorum"
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	members := []driver.Store{memlock.New(), memlock.New(), memlock.New()}
 	drivertest.Main(m, func(string, time.Duration) (driver.Store, error) {
 		return quorum.New(context.Background(), members...)

@@ -3,7 +3,6 @@ package redislock_test
 import (
 	"context"
 	"log"
-	"os"
 
 	"github.com/redis/rueidis"
 
@@ -13,8 +12,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", opts)
+	locks, err := redislock.Open(ctx, "redis://127.0.0.1:6379", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package s3lock_test
 import (
 	"context"
 	"log"
-	"os"
 
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -14,8 +13,7 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	opts := &holdfast.Options{Prefix: os.Getenv("HOLDFAST_PREFIX")}
-	locks, err := s3lock.Open(ctx, "s3://my-bucket/holdfast", opts)
+	locks, err := s3lock.Open(ctx, "s3://my-bucket/holdfast", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

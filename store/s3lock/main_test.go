@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/s3test"
 	"github.com/holdfast-go/holdfast/once"
@@ -20,6 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	proctest.ClearSettings()
 	s3test.Isolate()
 	drivertest.Main(m, func(url string, _ time.Duration) (driver.Store, error) {
 		return OpenStore(context.Background(), url)

@@ -1,0 +1,27 @@
+package server
+
+import (
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/store/daemonlock"
+	"github.com/holdfast-go/holdfast/store/memlock"
+)
+
+// A private daemon inherits the variable from its application, whose client has already applied it.
+func TestDaemonIgnoresPrefixVariable(t *testing.T) {
+	t.Setenv("HOLDFAST_PREFIX", "staging/")
+	d := newDaemon(t, memlock.New(), nil)
+	locks, err := daemonlock.Open(t.Context(), "holdfast://"+listen(t, d.Handler()), nil)
+	storetest.Check(t, err)
+	defer locks.Close()
+	lease, err := locks.Acquire(t.Context(), "a")
+	storetest.Check(t, err)
+	defer lease.Release()
+
+	d.post(423, "/v1/acquire", `{"name":"staging/a"}`)
+	lock, err := locks.Inspect(t.Context(), "a")
+	if err != nil || len(lock.Holders) != 1 {
+		t.Errorf("Inspect = %+v, %v; want one holder", lock, err)
+	}
+}

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/format/handle"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/fallback"
+	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 // A logLine is a decoded line of the event log.
@@ -212,7 +213,8 @@ func TestBreakIsLoggedAndAudited(t *testing.T) {
 }
 
 func TestBreakReportsThatItWasNotAudited(t *testing.T) {
-	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memlock.New() // which has no result store
 		l := acquire(t, newClient(t, store, nil), "a")
 		var event holdfast.Event
 		operator := newClient(t, store, &holdfast.Options{OnEvent: func(e holdfast.Event) { event = e }})

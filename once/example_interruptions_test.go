@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 type Provider interface {
@@ -45,9 +45,9 @@ func (p slowProvider) Find(_ context.Context, key string) (string, bool, error) 
 
 func ExampleInterruptions() {
 	ctx := context.Background()
-	locks, _ := holdfast.New(memlock.New(), nil)
+	locks, _ := holdfast.New(holdfasttest.New(), nil)
 	defer locks.Close()
-	runner := &once.Runner{Locks: locks, Results: once.NewMemoryStore()}
+	runner := &once.Runner{Locks: locks}
 	provider := slowProvider{}
 
 	_, err := pay(ctx, runner, provider, "payment/7")

@@ -9,16 +9,16 @@ import (
 	"net/http/httptest"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/sqlrow"
-	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
 func ExampleDo() {
 	ctx := context.Background()
-	locks, _ := holdfast.New(memlock.New(), nil)
+	locks, _ := holdfast.New(holdfasttest.New(), nil)
 	defer locks.Close()
-	draws := &once.Runner{Locks: locks, Results: once.NewMemoryStore()}
+	draws := &once.Runner{Locks: locks}
 
 	for range 3 {
 		winner, err := once.Do(ctx, draws, "draw/2026-12", func(context.Context) (string, error) {
@@ -35,11 +35,11 @@ func ExampleDo() {
 }
 
 func ExampleHandler() {
-	locks, _ := holdfast.New(memlock.New(), nil)
+	locks, _ := holdfast.New(holdfasttest.New(), nil)
 	defer locks.Close()
 	orders := 0
 	handler := &once.Handler{
-		Runner: &once.Runner{Locks: locks, Results: once.NewMemoryStore()},
+		Runner: &once.Runner{Locks: locks},
 		// This example has no login. A service that has one sets User instead.
 		SingleUser: true,
 		Next: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

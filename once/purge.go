@@ -3,7 +3,6 @@ package once
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/holdfast-go/holdfast"
@@ -28,15 +27,19 @@ type purger interface {
 // Purge works while the store is full. It blocks while it reads and deletes the records one by one, and after an error
 // it can be repeated. Through a daemon, it requires the admin role and is audited.
 func (r *Runner) Purge(ctx context.Context, prefix string) (Purged, error) {
-	if r.Locks == nil || r.Results == nil {
-		return Purged{}, fmt.Errorf("%w runner: Purge needs both Locks and Results", holdfast.ErrInvalid)
+	if r.Locks == nil {
+		return Purged{}, errNoLocks
+	}
+	results, err := r.results(ctx)
+	if err != nil {
+		return Purged{}, err
 	}
 	prefix = r.Locks.Prefix() + prefix
-	if remote, ok := r.Results.(purger); ok {
+	if remote, ok := results.(purger); ok {
 		return remote.Purge(ctx, prefix)
 	}
 	names := func(yield func(string, error) bool) {
-		for entry, err := range r.Results.Scan(ctx, prefix) {
+		for entry, err := range results.Scan(ctx, prefix) {
 			if strings.HasPrefix(entry.Key, runrecord.ReservedPrefix) {
 				continue
 			}
@@ -45,7 +48,7 @@ func (r *Runner) Purge(ctx context.Context, prefix string) (Purged, error) {
 			}
 		}
 	}
-	purged, err := runrecord.Purge(ctx, r.Results, names, func(name string) (bool, error) {
+	purged, err := runrecord.Purge(ctx, results, names, func(name string) (bool, error) {
 		lock, err := r.Locks.Inspect(ctx, strings.TrimPrefix(name, r.Locks.Prefix()))
 		if errors.Is(err, holdfast.ErrUnsupported) {
 			return true, nil // the run may be in progress

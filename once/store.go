@@ -34,6 +34,8 @@ type ResultProvider = driver.ResultProvider
 // reuse the result. For a store from [holdfast.OpenLazy] that cannot be opened yet, it returns
 // [holdfast.ErrUnavailable], and can be called again.
 //
+// A [Runner] does this by itself. Call ResultsOf for [Tx] or [Runs], or to find out at startup whether it works.
+//
 // It returns [holdfast.ErrUnsupported] if store has a fallback or does not implement [ResultProvider]. With an
 // in-memory lock store, use [NewMemoryStore] instead.
 func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
@@ -84,7 +83,6 @@ func TestResultsOfUnsupportedStore(t *testing.T) {
 			want  string
 		}{
 			"memlock":               {memlock.New(), "once.NewMemoryStore"},
-			"holdfasttest":          {holdfasttest.New(), "once.NewMemoryStore"},
 			"fallback":              {withFallback(newProvidingStore()), "two holders"},
 			"fallback in an outage": {withFallback(openDown(t)), "two holders"},
 			"fallback opened late":  {storetest.OpenLate(t, withFallback(newProvidingStore())), "two holders"},

@@ -23,6 +23,7 @@ var errClaimLost = errors.New("the key's record changed during the transaction, 
 // blocks until tx ends. Roll back after any error; [sqlrow.Tx] does so, and also retries after a deadlock.
 //
 // r.Results must be an SQL result store for the same database; any other kind fails with [holdfast.ErrUnsupported].
+// It has no default here, because the locks may be in another database.
 // On PostgreSQL, one from [ResultsOf] uses the table in the lock store's schema, whatever the search path of tx.
 // A store that wraps one can expose it with the method Unwrap() ResultStore.
 // r.Locks supplies only the key prefix and may be nil, and r.AtMostOnce is ignored. Tx returns [holdfast.ErrInvalid] if
@@ -31,6 +32,10 @@ func Tx[T any](
 	ctx context.Context, r *Runner, tx sqlrow.Conn, key string, fn func(ctx context.Context) (T, error),
 ) (T, error) {
 	return runJSON(r, key, fn, func(work workFunc) ([]byte, error) {
+		if r.Results == nil {
+			return nil, fmt.Errorf("%w runner: Results is nil; for Tx, set it with NewSQLStore on the transaction's database",
+				holdfast.ErrInvalid)
+		}
 		attempt, err := r.newAttempt(key)
 		if err := errors.Join(err, tx.RequireTx()); err != nil {
 			return nil, err

@@ -48,10 +48,7 @@ func run(ctx context.Context, addr, dir string) error {
 	// Close cancels the work under every lock, so it must come after Shutdown has waited for that work.
 	defer func() { _ = locks.Close() }()
 
-	handler, err := newHandler(ctx, locks)
-	if err != nil {
-		return err
-	}
+	handler := newHandler(locks)
 	server := &http.Server{Addr: addr, Handler: handler, ReadTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- server.ListenAndServe() }()
@@ -67,18 +64,14 @@ func run(ctx context.Context, addr, dir string) error {
 	return server.Shutdown(shutdownCtx)
 }
 
-func newHandler(ctx context.Context, locks *holdfast.Client) (http.Handler, error) {
-	results, err := once.ResultsOf(ctx, locks.Store())
-	if err != nil {
-		return nil, err
-	}
+func newHandler(locks *holdfast.Client) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST /payments", &once.Handler{
-		Runner: &once.Runner{Locks: locks, Results: results, AtMostOnce: true},
+		Runner: &once.Runner{Locks: locks, AtMostOnce: true},
 		Next:   http.HandlerFunc(pay),
 		User:   userOf,
 	})
-	return mux, nil
+	return mux
 }
 
 // userOf returns who sent a request, which keeps two users with the same key apart. It believes any name; a real

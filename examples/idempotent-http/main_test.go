@@ -18,10 +18,7 @@ func TestRetryAfterRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer locks.Close()
-		handler, err := newHandler(t.Context(), locks)
-		if err != nil {
-			t.Fatal(err)
-		}
+		handler := newHandler(locks)
 		r, w := httptest.NewRequest(http.MethodPost, "/payments", strings.NewReader(body)), httptest.NewRecorder()
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		r.Header.Set("Idempotency-Key", "order-7")

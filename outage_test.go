@@ -215,27 +215,19 @@ func TestFailingCallsLeaveMemoryLevel(t *testing.T) {
 }
 
 func TestJobsKeepRetryingInLongOutage(t *testing.T) {
-	type job func(context.Context, *jobs.Registry, func(context.Context) error) error
-	kinds := map[string]job{
-		"Scheduled": func(ctx context.Context, r *jobs.Registry, fn func(context.Context) error) error {
-			return r.Do(ctx, "job", 0, fn, holdfast.Scheduled(0))
-		},
-		"NoWait": func(ctx context.Context, r *jobs.Registry, fn func(context.Context) error) error {
-			return r.Do(ctx, "job", 0, fn, holdfast.Wait(0))
-		},
-		"Period": func(ctx context.Context, r *jobs.Registry, fn func(context.Context) error) error {
-			return r.DoOnce(ctx, "job", jobs.Period{Unit: jobs.Day}, fn, holdfast.Wait(0))
-		},
-	}
-	for name, run := range kinds {
+	for name, schedule := range map[string]jobs.Schedule{
+		"Scheduled": {HoldAtLeast: time.Millisecond},
+		"Period":    {OncePer: jobs.Day},
+	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, s *holdfasttest.Store) {
 				c := newClient(t, s, &holdfast.Options{})
-				registry := jobs.New(c, &jobs.Options{Results: once.NewMemoryStore()})
+				registry := jobs.New(c, nil)
 				beginLongOutage(t, s, c)
 				time.AfterFunc(2*time.Second, func() { s.SetDown(false) })
 				ran := errors.New("the job has run")
-				wantErr(t, run(t.Context(), registry, func(context.Context) error { return ran }), ran)
+				_, err := registry.Do(t.Context(), "job", func(context.Context) error { return ran }, schedule, holdfast.Wait(0))
+				wantErr(t, err, ran)
 			})
 		})
 	}

@@ -2,12 +2,12 @@ package jobs_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/jobs"
 )
 
@@ -18,17 +18,32 @@ var (
 )
 
 func ExampleRegistry_Do() {
-	registry := jobs.New(locks, nil)
-	err := registry.Do(ctx, "report", 24*time.Hour, sendReport, holdfast.Scheduled(time.Minute))
-	if err != nil && !errors.Is(err, holdfast.ErrHeld) { // with ErrHeld, another host runs it
-		log.Print(err)
+	store := holdfasttest.New()
+	hourly := jobs.Schedule{HoldAtLeast: 5 * time.Minute, Expect: time.Hour}
+
+	for _, host := range []string{"web-1", "web-2"} {
+		locks, _ := holdfast.New(store, &holdfast.Options{Label: host})
+		result, err := jobs.New(locks, nil).Do(context.Background(), "report", func(context.Context) error {
+			fmt.Println(host, "sends the report")
+			return nil
+		}, hourly)
+		if err != nil {
+			log.Print(err)
+		}
+		if result.Skipped == jobs.Held {
+			fmt.Println(host, "leaves it to", result.Holder)
+		}
+		locks.Close()
 	}
+	// Output:
+	// web-1 sends the report
+	// web-2 leaves it to web-1
 }
 
-func ExampleRegistry_DoOnce() {
+func ExampleRegistry_Do_oncePerDay() {
 	// Schedule this on every host, several times a day.
-	err := jobs.New(locks, nil).DoOnce(ctx, "report", jobs.Period{Unit: jobs.Day, Zone: time.UTC}, sendReport)
-	if err != nil && !errors.Is(err, jobs.ErrDone) && !errors.Is(err, holdfast.ErrHeld) {
+	_, err := jobs.New(locks, nil).Do(ctx, "report", sendReport, jobs.Schedule{OncePer: jobs.Day, Zone: time.UTC})
+	if err != nil {
 		log.Print(err)
 	}
 }

@@ -64,7 +64,7 @@ type member struct {
 	fleet  *fleet
 	link   link
 	locks  *holdfast.Client
-	period jobs.Period
+	period jobs.Schedule
 }
 
 func simulateFleet(t *testing.T, test func(f *fleet, a, b *member)) {
@@ -82,7 +82,7 @@ func (f *fleet) join() *member {
 	locks, err := holdfast.New(l, &holdfast.Options{Prefix: "shop/", Logger: slog.New(slog.DiscardHandler)})
 	f.must(err)
 	f.t.Cleanup(func() { locks.Close() })
-	return &member{jobs.New(locks, nil), f, l, locks, jobs.Period{Unit: jobs.Day, Zone: time.UTC}}
+	return &member{jobs.New(locks, nil), f, l, locks, jobs.Schedule{OncePer: jobs.Day, Zone: time.UTC}}
 }
 
 // cutOff keeps the host from reaching the store for the next d. To the others, that looks like a crash.
@@ -99,7 +99,9 @@ func (m *member) cutOff(d time.Duration) {
 func (m *member) call(want error, work func(context.Context) error, opts ...holdfast.AcquireOption) {
 	f := m.fleet
 	f.t.Helper()
-	err := m.DoOnce(f.t.Context(), "report", m.period, func(ctx context.Context) error {
+	ran := false
+	result, err := m.Do(f.t.Context(), "report", func(ctx context.Context) error {
+		ran = true
 		if f.busy.Swap(true) {
 			f.t.Error("two runs overlap")
 		}
@@ -108,9 +110,19 @@ func (m *member) call(want error, work func(context.Context) error, opts ...hold
 		f.interruptions = append(f.interruptions, once.Interruptions(ctx))
 		f.mu.Unlock()
 		return work(ctx)
-	}, opts...)
-	if !errors.Is(err, want) {
-		f.t.Errorf("at %v, DoOnce returned %v, want %v", time.Now().UTC(), err, want)
+	}, m.period, opts...)
+	if !errors.Is(err, want) || result != (jobs.Result{Ran: ran}) {
+		f.t.Errorf("at %v, Do = %+v, %v; want no skip and %v", time.Now().UTC(), result, err, want)
+	}
+}
+
+// skip starts the job, and checks that it is skipped for the given reason.
+func (m *member) skip(want jobs.SkipReason) {
+	t := m.fleet.t
+	t.Helper()
+	result, err := m.Do(t.Context(), "report", fail, m.period)
+	if err != nil || result.Ran || result.Skipped != want {
+		t.Errorf("at %v, Do = %+v, %v; want the skip %q", time.Now().UTC(), result, err, want)
 	}
 }
 
@@ -154,10 +166,10 @@ func TestLateHostSkipsUntilThePeriodEnds(t *testing.T) {
 	for unit, length := range lengths {
 		simulateFleet(t, func(f *fleet, a, b *member) {
 			time.Sleep(time.Until(time.Date(2000, time.May, 1, 0, 0, 0, 0, time.UTC))) // a Monday
-			a.period.Unit, b.period.Unit = unit, unit
+			a.period.OncePer, b.period.OncePer = unit, unit
 			a.call(nil, succeed)
 			time.Sleep(length - time.Second)
-			b.call(jobs.ErrDone, succeed)
+			b.skip(jobs.Done)
 			time.Sleep(time.Second)
 			b.call(nil, succeed)
 			f.wantRuns(0, 0)
@@ -171,8 +183,8 @@ func TestLateHostSkipsUntilThePeriodEnds(t *testing.T) {
 func TestStandbySkipsAfterAMinuteOrASuccess(t *testing.T) {
 	simulateFleet(t, func(f *fleet, a, b *member) {
 		a.begin(nil, workFor(61*time.Second))
-		b.call(holdfast.ErrHeld, succeed)
-		b.call(jobs.ErrDone, succeed)
+		b.skip(jobs.Held)
+		b.skip(jobs.Done)
 		f.wantRuns(0)
 	})
 }
@@ -185,7 +197,7 @@ func TestCrashedRunIsRepeated(t *testing.T) {
 			a.cutOff(day)
 			time.Sleep(delay)
 			b.begin(nil, workFor(time.Second))
-			f.join().call(jobs.ErrDone, succeed)
+			f.join().skip(jobs.Done)
 			f.wantRuns(0, 1)
 			f.want(jobs.OK, jobs.Succeeded)
 		})
@@ -198,7 +210,7 @@ func TestBrokenHostThatStartsFirstDoesNotBlockTheJob(t *testing.T) {
 			a.call(errBroken, fail)
 			f.want(jobs.Failing, jobs.Failed)
 			b.call(nil, succeed)
-			a.call(jobs.ErrDone, fail)
+			a.skip(jobs.Done)
 			time.Sleep(day)
 		}
 		f.wantRuns(0, 1, 0, 1)
@@ -250,7 +262,7 @@ func TestSuccessIsRecordedAfterAnOutageAtTheEnd(t *testing.T) {
 	simulateFleet(t, func(f *fleet, a, b *member) {
 		a.begin(nil, workFor(time.Second))
 		a.cutOff(15 * time.Second)
-		b.call(jobs.ErrDone, succeed)
+		b.skip(jobs.Done)
 		f.wantRuns(0)
 		f.want(jobs.OK, jobs.Succeeded)
 	})
@@ -273,7 +285,7 @@ func TestFinishedWorkCountsWithoutItsLocks(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			return nil
 		})
-		b.call(jobs.ErrDone, succeed)
+		b.skip(jobs.Done)
 		f.wantRuns(0)
 	})
 }
@@ -284,7 +296,7 @@ func TestMissedPeriodIsOverdueAndNotMadeUp(t *testing.T) {
 		time.Sleep(2*day + 5*time.Hour) // every host is down
 		f.want(jobs.Overdue, jobs.Succeeded)
 		a.call(nil, succeed)
-		b.call(jobs.ErrDone, succeed)
+		b.skip(jobs.Done)
 		f.wantRuns(0, 0)
 	})
 }
@@ -294,9 +306,9 @@ func TestHostInThePreviousPeriodSkips(t *testing.T) {
 		a.call(nil, succeed)
 		time.Sleep(day + time.Minute)
 		b.period.At = time.Now().Add(-5 * time.Minute)
-		b.call(jobs.ErrDone, succeed)
+		b.skip(jobs.Done)
 		a.call(nil, succeed)
-		b.call(jobs.ErrDone, succeed)
+		b.skip(jobs.Done)
 		f.wantRuns(0, 0)
 	})
 }
@@ -306,7 +318,7 @@ func TestRunAcrossMidnightDelaysTheNextPeriod(t *testing.T) {
 		time.Sleep(day - time.Minute)
 		a.begin(nil, workFor(170*time.Second))
 		time.Sleep(time.Minute)
-		b.call(holdfast.ErrHeld, succeed)
+		b.skip(jobs.Held)
 		// The wait of 50 seconds does not count toward the maximum.
 		b.call(nil, workFor(29*time.Second), holdfast.HoldAtMost(30*time.Second))
 		f.wantRuns(0, 0)
@@ -338,12 +350,12 @@ func TestHungJobFreesThePeriodAfterItsMaximum(t *testing.T) {
 
 func TestIntervalTimersRunTheJobOnceInEachPeriod(t *testing.T) {
 	simulateFleet(t, func(f *fleet, a, b *member) {
-		a.period.Unit, b.period.Unit = jobs.Hour, jobs.Hour
+		a.period.OncePer, b.period.OncePer = jobs.Hour, jobs.Hour
 		time.Sleep(7 * time.Minute)
 		for range 3 {
 			a.call(nil, succeed)
 			time.Sleep(41 * time.Minute)
-			b.call(jobs.ErrDone, succeed)
+			b.skip(jobs.Done)
 			time.Sleep(19 * time.Minute)
 		}
 		f.wantRuns(0, 0, 0)
@@ -361,7 +373,7 @@ func TestJobAtMidnightRunsOnEveryDayOfAYear(t *testing.T) {
 			time.Sleep(time.Until(time.Date(2000, time.January, 1+i, 0, 0, 0, 0, london)) - early)
 			a.call(nil, succeed)
 			time.Sleep(2 * time.Hour)
-			b.call(jobs.ErrDone, succeed)
+			b.skip(jobs.Done)
 		}
 	})
 }
@@ -377,19 +389,8 @@ func TestPlainRunAndForgottenSuccessDoNotCount(t *testing.T) {
 	})
 }
 
-func TestDoOnceRefusesBeforeAnyWork(t *testing.T) {
-	simulateFleet(t, func(f *fleet, a, b *member) {
-		conflicting := []holdfast.AcquireOption{
-			holdfast.Scheduled(time.Minute), holdfast.HoldAtLeast(time.Minute), holdfast.Shared(), holdfast.Limit(2),
-		}
-		for _, opt := range conflicting {
-			a.call(holdfast.ErrInvalid, fail, opt)
-		}
-		for _, period := range []jobs.Period{{}, {Unit: "daily"}, {Unit: jobs.Day, Expect: -1}} {
-			a.period = period
-			a.call(holdfast.ErrInvalid, fail)
-		}
-
+func TestPeriodNeedsResultsAndNoFallback(t *testing.T) {
+	simulateFleet(t, func(f *fleet, _, b *member) {
 		b.Registry = f.another(memlock.New(), "").Registry
 		b.call(holdfast.ErrUnsupported, fail)
 		failOpen := f.another(fallback.New(f.store, fallback.None), "").locks
@@ -400,38 +401,20 @@ func TestDoOnceRefusesBeforeAnyWork(t *testing.T) {
 	})
 }
 
-func TestDoOnceWithTheTestDouble(t *testing.T) {
+func TestPeriodWithTheTestDouble(t *testing.T) {
 	simulateFleet(t, func(f *fleet, a, _ *member) {
-		a.Registry = jobs.New(f.another(holdfasttest.New(), "").locks, &jobs.Options{Results: once.NewMemoryStore()})
+		a.Registry = f.another(holdfasttest.New(), "").Registry
 		a.call(nil, succeed)
-		a.call(jobs.ErrDone, succeed)
+		a.skip(jobs.Done)
 	})
 }
 
 func TestDailyAndWeeklyJobsCanShareAName(t *testing.T) {
 	simulateFleet(t, func(f *fleet, daily, weekly *member) {
-		weekly.period.Unit = jobs.Week
+		weekly.period.OncePer = jobs.Week
 		time.Sleep(48 * time.Hour) // until Monday
 		daily.call(nil, succeed)
 		weekly.call(nil, succeed)
 		f.wantRuns(0, 0)
-	})
-}
-
-func TestFailureDoesNotLookLikeSkip(t *testing.T) {
-	simulateFleet(t, func(_ *fleet, m, _ *member) {
-		for _, skip := range []error{holdfast.ErrHeld, driver.HeldError("web1"), jobs.ErrDone} {
-			work := func(context.Context) error { return errors.Join(errBroken, &holdfast.Error{Err: skip}) }
-			for _, err := range []error{
-				m.Do(m.fleet.t.Context(), "export", 0, work, holdfast.Scheduled(0)),
-				m.DoOnce(m.fleet.t.Context(), "report", m.period, work),
-			} {
-				_, hasDetails := errors.AsType[*holdfast.Error](err)
-				isSkip := errors.Is(err, holdfast.ErrHeld) || errors.Is(err, jobs.ErrDone)
-				if isSkip || !errors.Is(err, errBroken) || !hasDetails {
-					t.Errorf("a job that fails with %q returns %v; want its error, but no skip", skip, err)
-				}
-			}
-		}
 	})
 }

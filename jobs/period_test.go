@@ -24,7 +24,7 @@ func TestPeriodNames(t *testing.T) {
 		h.must(err)
 		at, err := time.Parse(time.RFC3339, row[2])
 		h.must(err)
-		key, err := jobs.Period{Unit: jobs.Unit(row[0]), Zone: zone, At: at}.Key("report")
+		key, err := jobs.Schedule{OncePer: jobs.Unit(row[0]), Zone: zone, At: at}.Key("report")
 		if key != "jobs/report/"+row[3] {
 			t.Errorf("%v: Key = %q, %v", row, key, err)
 		}

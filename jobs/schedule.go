@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/engine/acquireopts"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
-// Unit is the calendar unit of a [Period].
+// Unit is the length of a calendar period. See [Schedule.OncePer].
 type Unit string
 
 // The units. A week begins on Monday.
@@ -30,39 +32,91 @@ var unitLengths = map[Unit]time.Duration{
 	Month:  31 * 24 * time.Hour,
 }
 
-// Period is the calendar minute, hour, day, week or month in which a job should succeed once. See [Registry.DoOnce].
-type Period struct {
-	// Unit is required.
-	Unit Unit
+// Schedule tells [Registry.Do] which starts of a job belong together, so that only one of them runs it. Set either
+// HoldAtLeast or OncePer, and the same on every host. Starting the job is left to your scheduler.
+type Schedule struct {
+	// HoldAtLeast keeps the job's lock taken for this long after the start, even if the job ends sooner, so that a host
+	// whose clock is behind does not run it again. Choose more than twice the skew between the hosts' clocks, and less
+	// than half of the time between two starts.
+	HoldAtLeast time.Duration
 
-	// Zone is the time zone of the job's schedule, and must be the same on every host. The default is [time.Local].
+	// OncePer makes every start try the job until it has succeeded in the current calendar period. Use it only for a job
+	// that is safe to try again after it has done part of its work.
+	OncePer Unit
+
+	// Zone is the time zone of the periods, and requires OncePer. The default is [time.Local].
 	Zone *time.Location
 
-	// At is any time within the period. The default is now. It is rounded to the nearest second, because a timer for
-	// midnight can fire a few milliseconds early.
+	// At selects the period that contains it, and requires OncePer. The default is now. It is rounded to the nearest
+	// second, because a timer for midnight can fire a few milliseconds early.
 	At time.Time
 
-	// Expect is the job's expectation; see [Registry.Start]. The default is one Unit, so a schedule that leaves out
-	// some periods, such as weekends, needs a longer one.
+	// Expect is the longest time between two scheduled starts, after which the job is reported as overdue. It must
+	// exceed HoldAtLeast and be at most ten years. With OncePer, the default is one period, so a schedule that leaves out
+	// weekends needs more. Otherwise it is the previous run's value, and a job that never had one is never overdue.
 	Expect time.Duration
+
+	// HoldAtMost cancels the job's context after this long, and frees its lock one TTL later; see [holdfast.HoldAtMost].
+	// By default, a job that hangs keeps its lock, and every later start is skipped.
+	HoldAtMost time.Duration
 }
 
-// Key returns the idempotency key that records the named job's success in p, such as "jobs/report/2027-03-28", or
-// "jobs/report/week-2027-03-22" for the week that begins on that Monday. The CLI and all client libraries derive the
-// same key. The error matches [holdfast.ErrInvalid] if a field of p is invalid.
-func (p Period) Key(name string) (string, error) {
-	if err := validate.Expect(p.Expect, 0); err != nil {
-		return "", err
+// validate checks all but OncePer's value, which Key does, and the limits of the hold times, which depend on the store.
+func (s Schedule) validate() error {
+	hasPeriod := s.OncePer != ""
+	switch {
+	case !hasPeriod && s.HoldAtLeast <= 0:
+		return fmt.Errorf("%w HoldAtLeast %v: every host could run the job in turn; "+
+			"set it to more than twice the skew between the hosts' clocks, or set OncePer", holdfast.ErrInvalid, s.HoldAtLeast)
+	case hasPeriod && s.HoldAtLeast != 0:
+		return fmt.Errorf("%w HoldAtLeast %v: it would delay the retry of a failed run; remove it or OncePer",
+			holdfast.ErrInvalid, s.HoldAtLeast)
+	case !hasPeriod && s.Zone != nil:
+		return fmt.Errorf("%w Zone %v: it applies only to OncePer; remove it", holdfast.ErrInvalid, s.Zone)
+	case !hasPeriod && !s.At.IsZero():
+		return fmt.Errorf("%w At %v: it applies only to OncePer; remove it", holdfast.ErrInvalid, s.At)
 	}
-	if p.At.IsZero() {
-		p.At = time.Now()
+	return validate.Expect(s.Expect, s.HoldAtLeast)
+}
+
+// checkOptions rejects the acquire options that contradict s.
+func (s Schedule) checkOptions(opts []holdfast.AcquireOption) error {
+	o := applyOptions(opts)
+	switch {
+	case o.Retries == acquireopts.ScheduledRetries || o.HoldAtLeast != 0:
+		return fmt.Errorf("%w minimum hold time %v: a job has it in its Schedule; "+
+			"remove the options Scheduled and HoldAtLeast", holdfast.ErrInvalid, o.HoldAtLeast)
+	case o.Shared || o.Limit > driver.ExclusiveLimit:
+		return fmt.Errorf("%w lock mode: a job needs an exclusive lock; remove Shared and Limit", holdfast.ErrInvalid)
+	case o.Wait > 0 && s.OncePer == "":
+		return fmt.Errorf("%w wait %v: every host would run the job in turn; remove Wait, or use OncePer",
+			holdfast.ErrInvalid, o.Wait)
 	}
-	local := p.At.Round(time.Second).In(cmp.Or(p.Zone, time.Local))
+	return nil
+}
+
+func applyOptions(opts []holdfast.AcquireOption) *acquireopts.Options {
+	o := &acquireopts.Options{}
+	for _, opt := range opts {
+		opt(o)
+	}
+	return o
+}
+
+// Key returns the idempotency key that records the named job's success in the period, such as "jobs/report/2027-03-28",
+// or "jobs/report/week-2027-03-22" for the week that begins on that Monday. The CLI and all client libraries derive the
+// same key. To run a period again, pass its key to [once.Runner.Forget]. The error matches [holdfast.ErrInvalid] unless
+// OncePer is one of the units.
+func (s Schedule) Key(name string) (string, error) {
+	if s.At.IsZero() {
+		s.At = time.Now()
+	}
+	local := s.At.Round(time.Second).In(cmp.Or(s.Zone, time.Local))
 
 	// Minutes and hours are named in UTC, because a local time occurs twice when daylight saving time ends.
 	const utcLayout = "2006-01-02T15:04Z"
 	var period string
-	switch p.Unit {
+	switch s.OncePer {
 	case Minute:
 		period = local.UTC().Format(utcLayout)
 	case Hour:
@@ -77,13 +131,13 @@ func (p Period) Key(name string) (string, error) {
 	case Month:
 		period = local.Format("2006-01")
 	default:
-		return "", fmt.Errorf("%w period %q: must be minute, hour, day, week or month", holdfast.ErrInvalid, p.Unit)
+		return "", fmt.Errorf("%w period %q: must be minute, hour, day, week or month", holdfast.ErrInvalid, s.OncePer)
 	}
 	return "jobs/" + name + "/" + period, nil
 }
 
 // retention returns how long a success is remembered. That covers the rest of its period, and hosts that are late.
-func (p Period) retention() time.Duration { return 2*unitLengths[p.Unit] + time.Hour }
+func (s Schedule) retention() time.Duration { return 2*unitLengths[s.OncePer] + time.Hour }
 
 // expectation returns Expect or its default.
-func (p Period) expectation() time.Duration { return cmp.Or(p.Expect, unitLengths[p.Unit]) }
+func (s Schedule) expectation() time.Duration { return cmp.Or(s.Expect, unitLengths[s.OncePer]) }

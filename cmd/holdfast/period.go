@@ -16,12 +16,12 @@ import (
 )
 
 // currentPeriod returns the period that --once-per and --zone select now, and checks the flags that go with them.
-func (o *cronOptions) currentPeriod(cmd *cobra.Command) (jobs.Period, error) {
-	period := jobs.Period{Unit: jobs.Unit(o.oncePer), At: time.Now(), Expect: o.expect}
+func (o *cronOptions) currentPeriod(cmd *cobra.Command) (jobs.Schedule, error) {
+	period := jobs.Schedule{OncePer: jobs.Unit(o.oncePer), At: time.Now(), Expect: o.expect}
 	if !cmd.Flags().Changed("once-per") {
 		return period, errors.New("--zone applies only to --once-per; add that, or remove --zone")
 	}
-	_, unitErr := jobs.Period{Unit: period.Unit}.Key("")
+	_, unitErr := period.Key("")
 	problems := []error{unitErr, o.checkExpect()}
 	if cmd.Flags().Changed("zone") {
 		var err error
@@ -62,7 +62,7 @@ func (a *app) cronOnce(cmd *cobra.Command, args []string, o *cronOptions, storeE
 	stopWatching := func() {}
 	var lease *holdfast.Lease // set if the job runs here
 	var runErr error
-	err = jobs.New(c.Client, nil).DoOnce(ctx, name, period, func(ctx context.Context) error {
+	result, err := jobs.New(c.Client, nil).Do(ctx, name, func(ctx context.Context) error {
 		stopCanceling()
 		defer context.AfterFunc(a.ctx, cancel)
 		lease = holdfast.FromContext(ctx)
@@ -70,12 +70,16 @@ func (a *app) cronOnce(cmd *cobra.Command, args []string, o *cronOptions, storeE
 		runErr = a.runToCompletion(c, &o.jobOptions, lease)
 		stopWatching = a.watchFinish(c, name)
 		return cmp.Or(runErr, a.commandFailure())
-	}, append(c.acquireOptions(), holdfast.Wait(c.remainingWait()))...)
+	}, period, append(c.acquireOptions(), holdfast.Wait(c.remainingWait()))...)
 	stopWatching()
 
 	switch {
-	case lease == nil:
-		return a.reportNoRun(c, o, err)
+	case !result.Ran && a.ctx.Err() != nil:
+		return context.Cause(a.ctx)
+	case result.Skipped != "":
+		return a.reportSkip(c, o, period, result)
+	case !result.Ran:
+		return err
 	case errors.Is(err, once.ErrNotRecorded):
 		text := "the command succeeded, but may run again in this period: " + errorText(err)
 		return &message{Exit: exitNotRecorded, Event: "unrecorded", Name: name, Text: text}
@@ -101,16 +105,13 @@ func (a *app) runToCompletion(c *client, o *jobOptions, lease *holdfast.Lease) e
 	return context.Cause(a.ctx)
 }
 
-// reportNoRun handles the error with which DoOnce declined to run a job. It returns nil for a skip.
-func (a *app) reportNoRun(c *client, o *cronOptions, err error) error {
-	switch {
-	case a.ctx.Err() != nil:
-		return context.Cause(a.ctx)
-	case errors.Is(err, jobs.ErrDone):
-		a.inform(&message{Event: "skipped", Name: o.names[0], Text: printable(err.Error()) + "; skipped"})
-		return nil
-	case errors.Is(err, holdfast.ErrHeld):
-		return a.applyOnBusy(&o.runOptions, c.busyError(err))
+// reportSkip says why a job was skipped. It returns nil unless --on-busy makes that an error.
+func (a *app) reportSkip(c *client, o *cronOptions, period jobs.Schedule, result jobs.Result) error {
+	if result.Skipped == jobs.Held {
+		held := &holdfast.Error{Name: result.Lock, Holder: result.Holder, Err: holdfast.ErrHeld}
+		return a.applyOnBusy(&o.runOptions, c.busyError(held))
 	}
-	return err
+	key, _ := period.Key(o.names[0]) // currentPeriod has checked the unit
+	a.inform(&message{Event: "skipped", Name: o.names[0], Text: printable(key+" has already succeeded") + "; skipped"})
+	return nil
 }

@@ -5,7 +5,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"log"
 	"os"
 	"os/signal"
@@ -58,9 +57,9 @@ func run(url string) error {
 // Each run is recorded with the expectation of one a minute, so "holdfast jobs" reports the job if it stops running.
 func exclusive(ctx context.Context, locks *holdfast.Client, name string, job func(context.Context) error) func() {
 	registry := jobs.New(locks, nil)
+	schedule := jobs.Schedule{HoldAtLeast: 20 * time.Second, HoldAtMost: time.Hour, Expect: time.Minute}
 	return func() {
-		err := registry.Do(ctx, name, time.Minute, job, holdfast.Scheduled(20*time.Second), holdfast.HoldAtMost(time.Hour))
-		if err != nil && !errors.Is(err, holdfast.ErrHeld) {
+		if _, err := registry.Do(ctx, name, job, schedule); err != nil {
 			log.Printf("%s: %v", name, err)
 		}
 	}

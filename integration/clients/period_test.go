@@ -28,7 +28,7 @@ func (s *scenario) periodKey() string {
 	s.Helper()
 	zone, err := time.LoadLocation(storetest.MiddayZone())
 	must(s.T, err)
-	key, err := jobs.Period{Unit: jobs.Day, Zone: zone}.Key(s.name)
+	key, err := jobs.Schedule{OncePer: jobs.Day, Zone: zone}.Key(s.name)
 	must(s.T, err)
 	return key
 }

@@ -113,8 +113,8 @@ func (s *site) stageStuckHolder(t *testing.T) func(*testing.T) {
 	}
 }
 
-// jobPeriod is how often the jobs are expected to run. They are hung or overdue soon after it.
-const jobPeriod = 2 * time.Second
+// jobSchedule makes a job hung or overdue within seconds.
+var jobSchedule = jobs.Schedule{HoldAtLeast: time.Millisecond, Expect: 2 * time.Second}
 
 func (s *site) stageHungJob(t *testing.T) func(*testing.T) {
 	t.Helper()
@@ -125,11 +125,15 @@ func (s *site) stageHungJob(t *testing.T) func(*testing.T) {
 		return nil
 	}
 	registry := jobs.New(s.program(t, "jobs-1/invoices"), nil)
-	go func() { started <- registry.Do(t.Context(), "invoices", jobPeriod, hang) }()
+	go func() {
+		_, err := registry.Do(t.Context(), "invoices", hang, jobSchedule)
+		started <- err
+	}()
 	storetest.Check(t, <-started)
-	err := jobs.New(s.program(t, "jobs-2/invoices"), nil).
-		Do(t.Context(), "invoices", jobPeriod, hang, holdfast.Scheduled(time.Minute))
-	storetest.WantError(t, "the run on another host", err, holdfast.ErrHeld)
+	result, err := jobs.New(s.program(t, "jobs-2/invoices"), nil).Do(t.Context(), "invoices", hang, jobSchedule)
+	if result.Skipped != jobs.Held {
+		t.Fatalf("the run on another host = %+v, %v; want a skip", result, err)
+	}
 	awaitRun(t, registry, "invoices", jobs.InProgress)
 	return func(t *testing.T) {
 		t.Helper()
@@ -142,7 +146,8 @@ func (s *site) stageHungJob(t *testing.T) func(*testing.T) {
 func (s *site) stageStoppedJob(t *testing.T) func(*testing.T) {
 	t.Helper()
 	registry := jobs.New(s.program(t, "jobs-3/backup"), nil)
-	storetest.Check(t, registry.Do(t.Context(), "backup", jobPeriod, func(context.Context) error { return nil }))
+	_, err := registry.Do(t.Context(), "backup", func(context.Context) error { return nil }, jobSchedule)
+	storetest.Check(t, err)
 	awaitRun(t, registry, "backup", jobs.Succeeded)
 	return func(t *testing.T) {
 		t.Helper()

@@ -1,5 +1,5 @@
-// Package acquireopts holds what a holdfast.AcquireOption sets. It is separate from package holdfast so that package
-// once can read the limit on a wait, which also applies to the queue for its result store.
+// Package acquireopts holds what a holdfast.AcquireOption sets. It is separate from package holdfast so that once, jobs
+// and the CLI can read the options that they pass on, and add their own.
 package acquireopts
 
 import (
@@ -22,11 +22,24 @@ type Options struct {
 	Limit     int
 	Shared    bool
 	Reentrant bool
-	Scheduled bool
+	Retries   Retries
 
-	// Job keeps a long outage from shortening the retries, because nobody repeats a run that was skipped. Only package
-	// jobs sets it.
-	Job bool
-
-	Claimed []deadlock.Lease // see [deadlock.Wait]; only the CLI sets it, for the locks of enclosing runs
+	// Claimed lists locks that another process keeps until this one exits, as an enclosing "holdfast run" does. Deadlock
+	// detection counts them as the caller's; see [deadlock.Wait].
+	Claimed []deadlock.Lease
 }
+
+// Retries says how long an acquire with a short wait keeps trying while the store is unavailable.
+type Retries int
+
+const (
+	// DefaultRetries go on for 3 seconds. Once an outage has lasted that long, they end with the wait instead, so that
+	// web requests fail quickly and do not pile up.
+	DefaultRetries Retries = iota
+
+	// FullRetries go on for 3 seconds, however old the outage is. That suits a job, whose next start may be far off.
+	FullRetries
+
+	// ScheduledRetries also go on for half of the minimum hold time, and through a pause; see holdfast.Scheduled.
+	ScheduledRetries
+)

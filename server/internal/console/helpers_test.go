@@ -159,13 +159,13 @@ func (f *fixture) client(label string) *holdfast.Client {
 func (f *fixture) startJob(label, name string, d time.Duration) {
 	registry := jobs.New(f.client(label), nil)
 	go func() {
-		_ = registry.Do(f.Context(), name, 2*time.Minute, func(ctx context.Context) error {
+		_, _ = registry.Do(f.Context(), name, func(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 			case <-time.After(d):
 			}
 			return nil
-		})
+		}, jobs.Schedule{HoldAtLeast: time.Millisecond, Expect: 2 * time.Minute})
 	}()
 	synctest.Wait()
 }

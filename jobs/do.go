@@ -1,0 +1,108 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/format/validate"
+)
+
+// SkipReason says why [Registry.Do] left a job to another run.
+type SkipReason string
+
+// The reasons for a skip.
+const (
+	// Held means that another run has the job's lock. It is still going, or started less than HoldAtLeast ago.
+	Held SkipReason = "held by another run"
+
+	// Done means that the job has already succeeded in this period.
+	Done SkipReason = "already succeeded"
+)
+
+// Result says what one call to [Registry.Do] did. It is the zero value if an error kept the job from starting.
+type Result struct {
+	// Ran reports that this call ran the job, whether or not that succeeded.
+	Ran bool
+
+	// Skipped is empty unless the job was skipped.
+	Skipped SkipReason
+
+	// If Skipped is Held, Lock is the name of the lock, and Holder is its holder's label if the store reports one.
+	// With OncePer, the lock can be the period's rather than the job's.
+	Lock, Holder string
+}
+
+// Do calls fn on only one of the hosts that start the named job, and records the run. Call it from the scheduler of
+// every host. The other hosts skip the job, which the result reports. A skip is neither an error nor a recorded run.
+//
+// The job holds the lock that has its name, so it is also skipped if its previous run has not finished. As with
+// [holdfast.Client.Do], fn's context is canceled if that lock is lost. The run fails if fn returns an error or panics.
+// Use opts for the lock's [holdfast.TTL] and [holdfast.Label].
+//
+// # With HoldAtLeast
+//
+// Do does not wait for a holder. It retries an unavailable store for half of HoldAtLeast, and for at least 3 seconds.
+// If grants are paused, it waits for the pause to end. A run that fails is not repeated.
+//
+// # With OncePer
+//
+// Do also skips the job if it has succeeded in this period, on any host. Call it several times in each period, so that
+// a later call makes up for a run that failed, crashed or could not start. Within fn, [once.Interruptions] returns the
+// number of earlier runs in the period.
+//
+// The job succeeds if fn returns nil, so fn must return an error if it stops early, as when its context is canceled.
+// If the lock was lost, Do reports that, but the success counts unless another call has taken over. It is remembered
+// under [Schedule.Key] for two periods and an hour.
+//
+// Do takes a lock for the period and then the job's. It blocks for up to [PeriodWait] for each, while another host has
+// it or the store is unavailable or paused. With a longer TTL, pass a longer [holdfast.Wait]. If fn hangs, the period's
+// lock outlasts HoldAtMost by up to that wait. After fn has returned, Do blocks as [once.Do] does, and for up to 20
+// seconds more if the run cannot be added to the job's record.
+//
+// # Errors
+//
+// Every error is a failure. Besides fn's own error and those of [holdfast.Client.Do], it can match:
+//
+//   - [holdfast.ErrInvalid] for an invalid schedule, or for an option that contradicts it: a shared lock, a
+//     semaphore, another minimum hold time, or a wait without OncePer. No lock is taken.
+//   - [once.ErrNotRecorded] if, with OncePer, fn succeeded but that could not be stored. A later call may repeat it.
+//   - [holdfast.ErrUnsupported] if, with OncePer, the store has a fallback or cannot keep results.
+func (r *Registry) Do(
+	ctx context.Context, name string, fn func(context.Context) error, s Schedule, opts ...holdfast.AcquireOption,
+) (Result, error) {
+	if s.HoldAtMost != 0 {
+		opts = append(slices.Clip(opts), holdfast.HoldAtMost(s.HoldAtMost))
+	}
+	err := errors.Join(validate.Name(name), s.validate(), s.checkOptions(opts))
+	if err != nil {
+		return Result{}, fmt.Errorf("job %.200q: %w", name, err)
+	}
+	if s.OncePer != "" {
+		return r.doInPeriod(ctx, name, fn, &s, opts)
+	}
+
+	ran := false
+	opts = append(slices.Clip(opts), holdfast.Scheduled(s.HoldAtLeast))
+	err = r.locks.Do(ctx, name, func(ctx context.Context) error {
+		ran = true
+		recording := r.Start(holdfast.FromContext(ctx), name, s.Expect)
+		return recording.Run(func() error { return fn(ctx) })
+	}, opts...)
+	if !ran {
+		return skipIfHeld(ctx, err)
+	}
+	return Result{Ran: true}, err
+}
+
+// skipIfHeld returns what Do reports after err has kept a job from starting. A wait that ctx has cut short is no skip,
+// because this host may have been about to take over from one that has crashed.
+func skipIfHeld(ctx context.Context, err error) (Result, error) {
+	lockErr, ok := errors.AsType[*holdfast.Error](err)
+	if !ok || !errors.Is(err, holdfast.ErrHeld) || errors.Is(err, ctx.Err()) {
+		return Result{}, err
+	}
+	return Result{Skipped: Held, Lock: lockErr.Name, Holder: lockErr.Holder}, nil
+}

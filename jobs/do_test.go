@@ -1,0 +1,96 @@
+package jobs_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/jobs"
+)
+
+var (
+	hourly = jobs.Schedule{HoldAtLeast: 5 * time.Minute, Expect: time.Hour}
+	daily  = jobs.Schedule{OncePer: jobs.Day}
+)
+
+func TestOneOfTwentyHostsRunsTheJob(t *testing.T) {
+	simulateFleet(t, func(f *fleet, first, _ *member) {
+		first.period = hourly
+		for range 2 {
+			first.call(nil, succeed, holdfast.Label("web-1"))
+			for range 19 {
+				time.Sleep(10 * time.Second)
+				result, err := f.join().Do(f.t.Context(), "report", fail, hourly)
+				if want := (jobs.Result{Skipped: jobs.Held, Lock: "report", Holder: "web-1"}); result != want || err != nil {
+					f.t.Errorf("Do = %+v, %v; want %+v", result, err, want)
+				}
+			}
+			time.Sleep(time.Hour)
+		}
+		f.wantRuns(0, 0)
+		time.Sleep(time.Hour)
+		f.want(jobs.Overdue, jobs.Succeeded)
+	})
+}
+
+func TestErrorIsAlwaysAFailure(t *testing.T) {
+	for _, schedule := range []jobs.Schedule{hourly, daily} {
+		simulateFleet(t, func(_ *fleet, m, _ *member) {
+			m.period = schedule
+			m.period.HoldAtMost = 10 * time.Minute
+			m.call(holdfast.ErrHeldTooLong, workFor(time.Hour))
+
+			anotherLockIsHeld := &holdfast.Error{Name: "export", Err: holdfast.ErrHeld}
+			m.call(anotherLockIsHeld, func(context.Context) error { return anotherLockIsHeld })
+
+			m.cutOff(10 * time.Minute)
+			m.call(holdfast.ErrUnavailable, succeed)
+		})
+	}
+}
+
+func TestInterruptedStandbyIsNoSkip(t *testing.T) {
+	simulateFleet(t, func(f *fleet, a, b *member) {
+		a.begin(nil, workFor(time.Hour))
+		ctx, cancel := context.WithTimeout(f.t.Context(), time.Second)
+		defer cancel()
+		_, err := b.Do(ctx, "report", fail, b.period)
+		storetest.WantError(f.t, "Do", err, context.DeadlineExceeded)
+	})
+}
+
+func TestInvalidJobTakesNoLock(t *testing.T) {
+	simulate(t, func(h *host) {
+		refuse := func(mention string, s jobs.Schedule, opts ...holdfast.AcquireOption) {
+			h.t.Helper()
+			result, err := h.Do(h.t.Context(), "report", succeed, s, opts...)
+			if !errors.Is(err, holdfast.ErrInvalid) || !strings.Contains(err.Error(), mention) || result.Ran {
+				h.t.Errorf("Do = %+v, %v; want ErrInvalid with %q", result, err, mention)
+			}
+		}
+		refuse("HoldAtLeast 0s", jobs.Schedule{Expect: time.Hour})
+		refuse("HoldAtLeast 1m0s", jobs.Schedule{HoldAtLeast: time.Minute, OncePer: jobs.Day})
+		refuse("Zone UTC", jobs.Schedule{HoldAtLeast: time.Minute, Zone: time.UTC})
+		refuse("At ", jobs.Schedule{HoldAtLeast: time.Minute, At: time.Now()})
+		refuse("maximum hold time 1s", jobs.Schedule{HoldAtLeast: time.Minute, HoldAtMost: time.Second})
+		refuse("expectation 1m0s", jobs.Schedule{HoldAtLeast: time.Minute, Expect: time.Minute})
+		refuse("expectation -1ns", jobs.Schedule{OncePer: jobs.Day, Expect: -1})
+		refuse(`"daily"`, jobs.Schedule{OncePer: "daily"})
+		refuse("wait 1s", hourly, holdfast.Wait(time.Second))
+		for _, schedule := range []jobs.Schedule{hourly, daily} {
+			refuse("Scheduled", schedule, holdfast.Scheduled(0))
+			refuse("HoldAtLeast", schedule, holdfast.HoldAtLeast(time.Minute))
+			refuse("Shared", schedule, holdfast.Shared())
+			refuse("Limit", schedule, holdfast.Limit(2))
+		}
+
+		valid := jobs.Schedule{HoldAtLeast: 59 * time.Second, Expect: time.Minute}
+		if result, err := h.Do(h.t.Context(), "report", succeed, valid); !result.Ran || err != nil {
+			h.t.Errorf("Do with a valid schedule = %+v, %v; want a run", result, err)
+		}
+	})
+}

@@ -51,6 +51,14 @@ type Request struct {
 	// expires after its TTL even if this client stays open. A store whose holds all work that way ignores the field.
 	// A store without Info.Detach returns ErrUnsupported.
 	Detached bool
+
+	// Reclaim allows the store to grant a free lock even during a pause. A pause protects holders whose locks the store
+	// has forgotten, and the caller knows that there is none: a quorum sets it to restore a lock that it still has on
+	// a majority of its members. A store may ignore the field.
+	//
+	// That knowledge is good for one call to Acquire only. A caller that sets the field must clear it in the Hold that it
+	// gets, so that a request made from that hold does not inherit it.
+	Reclaim bool
 }
 
 // NewOwner returns a random, unguessable value for [Request.Owner].

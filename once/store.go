@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+	"github.com/holdfast-go/holdfast/internal/resultstore"
 )
 
 // LockPrefix is prepended to a key to form the name of its lock. The key's record is stored under the full lock name,
@@ -15,7 +16,7 @@ const LockPrefix = "once/"
 
 // Size limits, in bytes.
 const (
-	MaxSize  = 8 << 20                 // the largest record in any result store
+	MaxSize  = resultstore.MaxSize     // the largest record in any result store: 8 MiB
 	HeadSize = runrecord.MaxHeaderSize // how much of each value Scan must return: 4 KiB
 )
 
@@ -58,6 +59,9 @@ func ResultsOf(ctx context.Context, store driver.Store) (ResultStore, error) {
 	}
 	return provider.Results(ctx)
 }
+
+// NewMemoryStore returns a result store that lives in this process's memory. It is intended for tests.
+func NewMemoryStore() ResultStore { return resultstore.NewMemory() }
 
 // CheckRoom is for a [ResultStore] that shares its capacity with locks, which have priority. It returns [ErrFull] if
 // replacing old with value would fill more than 70% of space for a new key, or 80% for a run that is under way. If

@@ -2,21 +2,16 @@ package once
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"sync"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
-	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/internal/format/label"
+	"github.com/holdfast-go/holdfast/internal/resultstore"
 	"github.com/holdfast-go/holdfast/sqlrow"
 )
-
-var errClaimLost = errors.New("the key's record changed during the transaction, which may have been rolled back")
 
 // Tx is like [Do] for work that changes only the database behind tx. The result commits together with fn's changes or
 // not at all, so the work takes effect exactly once even if the process crashes. A concurrent call for the same key
@@ -44,66 +39,13 @@ func Tx[T any](
 		if wrapper, ok := results.(interface{ Unwrap() ResultStore }); ok {
 			results = wrapper.Unwrap()
 		}
-		store, ok := results.(*sqlStore)
+		store, ok := results.(*resultstore.SQL)
 		if !ok {
 			return nil, fmt.Errorf("%w: Tx needs a result store from NewSQLStore", holdfast.ErrUnsupported)
 		}
 		attempt.Label = processLabel()
-		return runInTx(ctx, store, tx, attempt, work)
+		return store.RunInTx(ctx, tx, attempt, work)
 	})
-}
-
-// runInTx runs and records the work unless it finds a stored result. A row lock takes the place of the key's lease.
-func runInTx(
-	ctx context.Context, s *sqlStore, tx sqlrow.Conn, attempt *runrecord.Attempt, work workFunc,
-) ([]byte, error) {
-	started := attempt.Started()
-	_, err := s.exec(ctx, tx, s.insertOrLock, attempt.Name, []byte(started.Encode()), ceilSeconds(started.TTL()))
-	if err != nil {
-		return nil, sqldialect.RefuseMissing(err)
-	}
-	var data []byte
-	err = tx.QueryRowContext(ctx, s.bind(s.loadQuery()+" FOR UPDATE"), attempt.Name).Scan(&data)
-	if err != nil && !errors.Is(err, sql.ErrNoRows) {
-		return nil, err
-	}
-	value := string(data)
-	current, err := runrecord.Parse(value)
-	if err != nil {
-		return nil, err
-	}
-	if stored, err := attempt.Replay(current); stored != nil || err != nil {
-		return stored, err
-	}
-
-	// Writes are conditional even though the row is locked. If the work ignores a deadlock error, MySQL has rolled
-	// the transaction back and would commit the result on its own.
-	write := func(r runrecord.Record) error {
-		old := value
-		value = r.Encode()
-		if swapped, err := s.swap(ctx, tx, attempt.Name, old, value, r.TTL()); swapped || err != nil {
-			return err
-		}
-		return errClaimLost
-	}
-	if current.RunID == "" { // the row was expired or a tombstone
-		err = write(started)
-	} else if current.RunID != attempt.RunID {
-		err = ErrInterrupted
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	result, err := work(ctx)
-	if err != nil {
-		_ = write(runrecord.Record{}) // free the key in case the caller commits anyway
-		return nil, err
-	}
-	if rand.N(writesPerSweep) == 0 {
-		go s.sweep(context.WithoutCancel(ctx)) // needs another connection, which tx must not wait for
-	}
-	return nil, write(started.Finished(result, s))
 }
 
 // processLabel identifies this process in the same format as the default lock label.

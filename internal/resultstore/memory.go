@@ -1,4 +1,4 @@
-package once
+package resultstore
 
 import (
 	"context"
@@ -7,10 +7,12 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
-// NewMemoryStore returns a result store that lives in this process's memory. It is intended for tests.
-func NewMemoryStore() ResultStore { return &memoryStore{entries: map[string]memoryEntry{}} }
+// NewMemory returns a result store that lives in this process's memory.
+func NewMemory() driver.ResultStore { return &memoryStore{entries: map[string]memoryEntry{}} }
 
 type memoryStore struct {
 	mu        sync.Mutex
@@ -64,8 +66,8 @@ func (s *memoryStore) CompareAndDelete(ctx context.Context, key, old string) (bo
 	return true, nil
 }
 
-func (s *memoryStore) Scan(_ context.Context, prefix string) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
+func (s *memoryStore) Scan(_ context.Context, prefix string) iter.Seq2[driver.ResultEntry, error] {
+	return func(yield func(driver.ResultEntry, error) bool) {
 		s.mu.Lock()
 		entries := maps.Clone(s.entries)
 		s.mu.Unlock()
@@ -73,7 +75,7 @@ func (s *memoryStore) Scan(_ context.Context, prefix string) iter.Seq2[Entry, er
 			if !strings.HasPrefix(key, prefix) || e.current() == "" {
 				continue
 			}
-			if !yield(Entry{Key: key, Head: e.value, ExpiresIn: time.Until(e.expiry)}, nil) {
+			if !yield(driver.ResultEntry{Key: key, Head: e.value, ExpiresIn: time.Until(e.expiry)}, nil) {
 				return
 			}
 		}

@@ -1,4 +1,4 @@
-package once
+package resultstore
 
 import (
 	"context"
@@ -23,7 +23,7 @@ var errReadOnly = errors.New("the database server is read-only")
 type connFunc func(context.Context, sqlConn) error
 
 // withConn calls fn with a connection, retrying after deadlocks. It is up to fn to detect a read-only server.
-func (s *sqlStore) withConn(ctx context.Context, fn connFunc) error {
+func (s *SQL) withConn(ctx context.Context, fn connFunc) error {
 	ctx, cancel := netcall.WithTimeout(ctx, runrecord.RequestTimeout)
 	defer cancel()
 	start := driver.Now()
@@ -54,12 +54,12 @@ func (s *sqlStore) withConn(ctx context.Context, fn connFunc) error {
 
 // silentSince reports whether the server has completed no request since start, and that is too long ago to blame an
 // impatient caller.
-func (s *sqlStore) silentSince(start driver.Instant) bool {
+func (s *SQL) silentSince(start driver.Instant) bool {
 	return driver.Instant(s.answeredAt.Load()) < start && driver.Now().Sub(start) >= driver.RequestTimeout
 }
 
 // discard closes a connection on which err has occurred. It may lead to a demoted server or have a transaction open.
-func (s *sqlStore) discard(ctx context.Context, conn *sql.Conn, err error) {
+func (s *SQL) discard(ctx context.Context, conn *sql.Conn, err error) {
 	if s.dialect == postgresDialect && (errors.Is(err, errReadOnly) || sqldialect.IsReadOnlyTransaction(err)) {
 		// Closing the connection is not enough when it is borrowed from a pgx pool.
 		_, _ = s.exec(ctx, conn, "SELECT pg_terminate_backend(pg_backend_pid())")
@@ -68,7 +68,7 @@ func (s *sqlStore) discard(ctx context.Context, conn *sql.Conn, err error) {
 }
 
 // onPrimary is like withConn, but first spends a round trip to make sure that the server is not read-only.
-func (s *sqlStore) onPrimary(ctx context.Context, fn connFunc) error {
+func (s *SQL) onPrimary(ctx context.Context, fn connFunc) error {
 	return s.withConn(ctx, func(ctx context.Context, conn sqlConn) error {
 		var primary bool
 		if err := conn.QueryRowContext(ctx, s.bind("SELECT "+s.isPrimary)).Scan(&primary); err != nil {
@@ -86,7 +86,7 @@ func (s *sqlStore) onPrimary(ctx context.Context, fn connFunc) error {
 // A read-only PostgreSQL server rejects that statement, even if it matches no row. MySQL exempts privileged users, so
 // it has to be asked first. A condition in the statement would not do: with binlog_format=STATEMENT, a demoted primary
 // logs a write even if it has no effect there, and each replica evaluates the condition for itself.
-func (s *sqlStore) write(ctx context.Context, fn connFunc) error {
+func (s *SQL) write(ctx context.Context, fn connFunc) error {
 	if s.dialect == postgresDialect {
 		return s.withConn(ctx, fn)
 	}

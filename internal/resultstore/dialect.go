@@ -1,10 +1,8 @@
-package once
+package resultstore
 
 import "github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 
-// Statements that create the table used by [NewSQLStore], one per line, for applications that lack permission to create
-// it. The expires_at column is in Unix seconds by the server's clock. On PostgreSQL, Supabase's roles anon and
-// authenticated get no privileges on a new table.
+// The statements that create the table, one per line. Package once exports them.
 const (
 	MySQLSchema = "CREATE TABLE IF NOT EXISTS holdfast_once (name VARBINARY(1024) PRIMARY KEY, data LONGBLOB NOT NULL, " +
 		"expires_at BIGINT NOT NULL, INDEX holdfast_once_expires_at (expires_at)) ENGINE=InnoDB ROW_FORMAT=DYNAMIC " +

@@ -1,0 +1,325 @@
+package resultstore
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/driverkit/inspectonly"
+	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
+	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
+	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+	"github.com/holdfast-go/holdfast/sqlrow"
+)
+
+const (
+	scanPageSize   = 1000
+	writesPerSweep = 100 // on average
+	rowsPerSweep   = 200
+)
+
+// defaultConns is how many connections runs take from a pool that reports no maximum. Without a limit, a batch would
+// exhaust the server's connections, or time out in the queue of a pgx pool.
+const defaultConns = 8
+
+const schemaRemedy = "ask an administrator to run the output of holdfast schema"
+
+// NewSQL implements once.NewSQLStore, which describes it.
+func NewSQL(ctx context.Context, db *sql.DB) (driver.ResultStore, error) {
+	ctx, cancel := netcall.WithTimeout(ctx, runrecord.RequestTimeout)
+	defer cancel()
+	s := &SQL{db: db, dialect: postgresDialect, autocommit: true, maxValueSize: MaxSize}
+	if schema := sqldialect.SchemaOf(ctx); schema != "" {
+		s.useSchema(schema)
+	}
+	conns := cmp.Or(db.Stats().MaxOpenConnections, defaultConns)
+	s.Limiter = gate.NewResultLimiter(conns, pooling.Remedy+", or SetMaxOpenConns on a pool that you supplied")
+	if err := s.detectServer(ctx); err != nil {
+		return nil, netcall.OpenError(sqldialect.Classify(err))
+	}
+	err := s.ensureTable(ctx)
+	if errors.Is(err, inspectonly.ErrUnused) && !inspectonly.IsDryRun(ctx) {
+		return NewMemory(), nil // the caller only reads or deletes, and there are no records
+	}
+	if err != nil {
+		return nil, netcall.OpenError(err)
+	}
+	return s, nil
+}
+
+// SQL is a result store in the table holdfast_once.
+type SQL struct {
+	*dialect
+	*gate.Limiter
+
+	db           *sql.DB
+	autocommit   bool
+	maxValueSize int
+	answeredAt   atomic.Int64 // the driver.Instant at which a request last succeeded
+
+	// These are set if the table is in a given PostgreSQL schema, rather than on the search path.
+	qualifier    *strings.Replacer // adds the schema to the table's name
+	createPrefix string            // precedes each statement of dialect.schema
+}
+
+// useSchema makes the store use the table in the given PostgreSQL schema.
+func (s *SQL) useSchema(schema string) {
+	quoted := `"` + strings.ReplaceAll(schema, `"`, `""`) + `"`
+	table := quoted + ".holdfast_once"
+	literal := "'" + strings.ReplaceAll(table, "'", "''") + "'"
+	s.qualifier = strings.NewReplacer("'holdfast_once'", literal, "holdfast_once", table)
+	s.createPrefix = "SET LOCAL search_path = " + quoted + "; " // the statements of one message form a transaction
+}
+
+// bind turns a query with question marks into the text to send.
+func (s *SQL) bind(query string) string {
+	query = s.translate(query) // first, because a schema's name may contain a question mark
+	if s.qualifier == nil {
+		return query
+	}
+	return s.qualifier.Replace(query)
+}
+
+func (s *SQL) detectServer(ctx context.Context) error {
+	var version string
+	err := s.db.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version)
+	if err != nil || strings.Contains(version, "PostgreSQL") {
+		return err
+	}
+	var maxPacket int
+	err = s.db.QueryRowContext(ctx, "SELECT @@autocommit, @@max_allowed_packet").Scan(&s.autocommit, &maxPacket)
+	s.dialect = mysqlDialect
+	s.maxValueSize = min(MaxSize, maxPacket/2-2*driver.MaxNameLen) // escaping can double the size of the arguments
+	return err
+}
+
+func (s *SQL) ensureTable(ctx context.Context) error {
+	if err := s.checkVersion(ctx); err != nil {
+		return err
+	}
+	_, err := s.Load(ctx, "")
+	if errors.Is(err, driver.ErrDenied) {
+		return fmt.Errorf("%w (%s)", err, schemaRemedy)
+	}
+	if !sqldialect.IsMissingTable(err) {
+		return err
+	}
+	if inspectonly.IsDryRun(ctx) {
+		if err := s.checkCreatePrivilege(ctx); err != nil {
+			return fmt.Errorf("create result table: %w (%s)", sqldialect.Classify(err), schemaRemedy)
+		}
+	}
+	if inspectonly.Requested(ctx) {
+		return inspectonly.ErrUnused
+	}
+	var createErr error
+	for statement := range strings.Lines(s.schema) {
+		_, err := s.db.ExecContext(ctx, s.createPrefix+statement)
+		createErr = cmp.Or(createErr, sqldialect.Classify(err))
+	}
+	// Creation can fail because another client won the race, so check again.
+	if _, err := s.Load(ctx, ""); err != nil {
+		return fmt.Errorf("create result table: %w (%s)", cmp.Or(createErr, err), schemaRemedy)
+	}
+	return nil
+}
+
+// checkCreatePrivilege returns an error if the user may not create the table. It changes nothing.
+func (s *SQL) checkCreatePrivilege(ctx context.Context) error {
+	if s.dialect == mysqlDialect { // which checks the privileges when it prepares a statement
+		statement, err := s.db.PrepareContext(ctx, s.schema)
+		if err != nil {
+			return err
+		}
+		return statement.Close()
+	}
+	query := s.bind("SELECT has_schema_privilege(coalesce(nullif(?, ''), current_schema()), 'CREATE')")
+	var allowed bool
+	if err := s.db.QueryRowContext(ctx, query, sqldialect.SchemaOf(ctx)).Scan(&allowed); err != nil || allowed {
+		return err
+	}
+	return fmt.Errorf("%w: the user lacks the privilege CREATE on the schema", driver.ErrDenied)
+}
+
+// checkVersion rejects a table whose format is newer than this program.
+func (s *SQL) checkVersion(ctx context.Context) error {
+	var comment string
+	err := s.onPrimary(ctx, func(ctx context.Context, conn sqlConn) error {
+		return conn.QueryRowContext(ctx, s.bind(s.tableComment)).Scan(&comment)
+	})
+	if err != nil {
+		return err
+	}
+	return sqldialect.CheckVersion("holdfast_once", comment)
+}
+
+// MaxValueSize implements [driver.ResultStore].
+func (s *SQL) MaxValueSize() int { return s.maxValueSize }
+
+// Load implements [driver.ResultStore].
+func (s *SQL) Load(ctx context.Context, key string) (string, error) {
+	query := s.bind(fmt.Sprintf("SELECT %s, (%s)", s.isPrimary, s.loadQuery()))
+	var value []byte
+	err := s.withConn(ctx, func(ctx context.Context, conn sqlConn) error {
+		var primary bool
+		if err := conn.QueryRowContext(ctx, query, key).Scan(&primary, &value); err != nil || primary {
+			return err
+		}
+		return errReadOnly
+	})
+	if err != nil {
+		return "", err
+	}
+	return string(value), nil
+}
+
+func (s *SQL) loadQuery() string {
+	return "SELECT data FROM holdfast_once WHERE name = ? AND expires_at >= " + s.now
+}
+
+// CompareAndSwap implements [driver.ResultStore].
+func (s *SQL) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+	var swapped bool
+	err := s.write(ctx, func(ctx context.Context, conn sqlConn) (err error) {
+		swapped, err = s.swap(ctx, conn, key, old, value, ttl)
+		return err
+	})
+	if sqldialect.IsOutOfSpace(err) {
+		return false, fmt.Errorf(`%w: %w (delete results with "holdfast purge", or add space)`, runrecord.ErrFull, err)
+	}
+	if err != nil {
+		return false, err
+	}
+	if rand.N(writesPerSweep) == 0 {
+		s.sweep(ctx)
+	}
+	return swapped, nil
+}
+
+// CompareAndDelete implements [driver.ResultStore].
+func (s *SQL) CompareAndDelete(ctx context.Context, key, old string) (bool, error) {
+	statement := fmt.Sprintf("DELETE FROM holdfast_once WHERE name = ? AND %s = ? AND expires_at >= %s", s.dataHash, s.now)
+	var deleted bool
+	err := s.write(ctx, func(ctx context.Context, conn sqlConn) (err error) {
+		deleted, err = s.exec(ctx, conn, statement, key, digest(old))
+		return err
+	})
+	return deleted && err == nil, err
+}
+
+// digest returns the value that dialect.dataHash has for a row that contains value.
+func digest(value string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(value))) }
+
+// swap implements CompareAndSwap on a connection or transaction.
+func (s *SQL) swap(
+	ctx context.Context, db sqlrow.Execer, key, old, value string, ttl time.Duration,
+) (bool, error) {
+	if old != "" {
+		// Comparing digests avoids sending two large values in one packet.
+		update := fmt.Sprintf("UPDATE holdfast_once SET data = ?, expires_at = ? + %s "+
+			"WHERE name = ? AND %s = ? AND expires_at >= %[1]s", s.now, s.dataHash)
+		return s.exec(ctx, db, update, []byte(value), ceilSeconds(ttl), key, digest(old))
+	}
+	row := []any{key, []byte(value), ceilSeconds(ttl)}
+	if inserted, err := s.exec(ctx, db, s.insertOrIgnore, row...); inserted || err != nil {
+		return inserted, err
+	}
+	if err := s.deleteExpired(ctx, db, key); err != nil {
+		return false, err
+	}
+	return s.exec(ctx, db, s.insertOrIgnore, row...)
+}
+
+// exec executes a statement and reports whether it affected a row.
+func (s *SQL) exec(ctx context.Context, db sqlrow.Execer, statement string, args ...any) (bool, error) {
+	err := sqlrow.Update(ctx, db, s.bind(statement), args...)
+	if errors.Is(err, sqlrow.ErrConflict) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func ceilSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
+
+// Scan implements [driver.ResultStore].
+func (s *SQL) Scan(ctx context.Context, prefix string) iter.Seq2[driver.ResultEntry, error] {
+	clauses := fmt.Sprintf("WHERE name >= ? AND expires_at >= %s ORDER BY name LIMIT %d", s.now, scanPageSize)
+	return func(yield func(driver.ResultEntry, error) bool) {
+		for from := prefix; ; {
+			var page []driver.ResultEntry
+			err := s.onPrimary(ctx, func(ctx context.Context, conn sqlConn) (err error) {
+				page, err = s.selectEntries(ctx, conn, clauses, from)
+				return err
+			})
+			if err != nil {
+				yield(driver.ResultEntry{}, err)
+				return
+			}
+			for _, e := range page {
+				if !strings.HasPrefix(e.Key, prefix) || !yield(e, nil) {
+					return
+				}
+			}
+			if len(page) < scanPageSize {
+				return
+			}
+			from = page[len(page)-1].Key + "\x01" // sorts before every later key, since keys have no control characters
+		}
+	}
+}
+
+func (s *SQL) selectEntries(ctx context.Context, conn sqlConn, clauses string, args ...any) ([]driver.ResultEntry, error) {
+	query := fmt.Sprintf("SELECT name, SUBSTRING(data, 1, %d), expires_at - %s FROM holdfast_once ",
+		runrecord.MaxHeaderSize, s.now)
+	rows, err := conn.QueryContext(ctx, s.bind(query+clauses), args...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close() //nolint:errcheck // reported by rows.Err
+	var entries []driver.ResultEntry
+	for rows.Next() {
+		var e driver.ResultEntry
+		var seconds int64
+		if err := rows.Scan(&e.Key, &e.Head, &seconds); err != nil {
+			return nil, err
+		}
+		e.ExpiresIn = time.Duration(seconds) * time.Second
+		entries = append(entries, e)
+	}
+	return entries, rows.Err()
+}
+
+// sweep deletes a batch of expired rows, leaving failures to a later sweep. It deletes by primary key, because a range
+// delete would take gap locks that block the application's transactions.
+func (s *SQL) sweep(ctx context.Context) {
+	ctx, cancel := netcall.WithRequestTimeout(ctx)
+	defer cancel()
+	_ = s.onPrimary(ctx, func(ctx context.Context, conn sqlConn) error {
+		expired, err := s.selectEntries(ctx, conn, fmt.Sprintf("WHERE expires_at < %s LIMIT %d", s.now, rowsPerSweep))
+		if err != nil || len(expired) == 0 {
+			return err
+		}
+		keys := make([]any, len(expired))
+		for i, e := range expired {
+			keys[i] = e.Key
+		}
+		return s.deleteExpired(ctx, conn, keys...)
+	})
+}
+
+func (s *SQL) deleteExpired(ctx context.Context, db sqlrow.Execer, keys ...any) error {
+	list := "?" + strings.Repeat(", ?", len(keys)-1)
+	_, err := s.exec(ctx, db, s.deleteByKey+" WHERE name IN ("+list+") AND expires_at < "+s.now, keys...)
+	return err
+}

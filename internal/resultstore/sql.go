@@ -36,12 +36,15 @@ const defaultConns = 8
 const schemaRemedy = "ask an administrator to run the output of holdfast schema"
 
 // NewSQL implements once.NewSQLStore, which describes it.
-func NewSQL(ctx context.Context, db *sql.DB) (driver.ResultStore, error) {
+//
+// If pgSchema is not empty, the store uses the table in that PostgreSQL schema instead of following the search path.
+// The pool must then use the simple protocol, and have standard_conforming_strings on.
+func NewSQL(ctx context.Context, db *sql.DB, pgSchema string) (driver.ResultStore, error) {
 	ctx, cancel := netcall.WithTimeout(ctx, runrecord.RequestTimeout)
 	defer cancel()
 	s := &SQL{db: db, dialect: postgresDialect, autocommit: true, maxValueSize: MaxSize}
-	if schema := sqldialect.SchemaOf(ctx); schema != "" {
-		s.useSchema(schema)
+	if pgSchema != "" {
+		s.useSchema(pgSchema)
 	}
 	conns := cmp.Or(db.Stats().MaxOpenConnections, defaultConns)
 	s.Limiter = gate.NewResultLimiter(conns, pooling.Remedy+", or SetMaxOpenConns on a pool that you supplied")
@@ -69,12 +72,14 @@ type SQL struct {
 	answeredAt   atomic.Int64 // the driver.Instant at which a request last succeeded
 
 	// These are set if the table is in a given PostgreSQL schema, rather than on the search path.
+	pgSchema     string
 	qualifier    *strings.Replacer // adds the schema to the table's name
 	createPrefix string            // precedes each statement of dialect.schema
 }
 
 // useSchema makes the store use the table in the given PostgreSQL schema.
 func (s *SQL) useSchema(schema string) {
+	s.pgSchema = schema
 	quoted := `"` + strings.ReplaceAll(schema, `"`, `""`) + `"`
 	table := quoted + ".holdfast_once"
 	literal := "'" + strings.ReplaceAll(table, "'", "''") + "'"
@@ -146,7 +151,7 @@ func (s *SQL) checkCreatePrivilege(ctx context.Context) error {
 	}
 	query := s.bind("SELECT has_schema_privilege(coalesce(nullif(?, ''), current_schema()), 'CREATE')")
 	var allowed bool
-	if err := s.db.QueryRowContext(ctx, query, sqldialect.SchemaOf(ctx)).Scan(&allowed); err != nil || allowed {
+	if err := s.db.QueryRowContext(ctx, query, s.pgSchema).Scan(&allowed); err != nil || allowed {
 		return err
 	}
 	return fmt.Errorf("%w: the user lacks the privilege CREATE on the schema", driver.ErrDenied)

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -20,7 +20,7 @@ type groupStore struct {
 }
 
 func (s *groupStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	s.groups.Store(r.Name, admission.GroupOf(ctx))
+	s.groups.Store(r.Name, callinfo.GroupOf(ctx))
 	return s.Store.Acquire(ctx, r)
 }
 

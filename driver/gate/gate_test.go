@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 const roundTrip = 80 * time.Millisecond
@@ -66,8 +66,8 @@ func TestGateAdmitsRenewalsAndReleasesDuringFlood(t *testing.T) {
 func TestGateServesTenantsRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := gate.New(16, nil)
-		busy := tenancy.With(t.Context(), "busy")
-		quiet := tenancy.With(t.Context(), "quiet")
+		busy := callinfo.WithTenant(t.Context(), "busy")
+		quiet := callinfo.WithTenant(t.Context(), "quiet")
 		for _, call := range []func(context.Context) error{
 			func(ctx context.Context) error { return g.Do(ctx, takes(roundTrip)) },
 			func(ctx context.Context) error { return g.Release(ctx, takes(roundTrip)) },
@@ -85,14 +85,14 @@ func TestGateServesTenantsRoundRobin(t *testing.T) {
 }
 
 func TestGateCapsEachTenantsRequestsInFlight(t *testing.T) {
-	for name, want := range map[string]int32{"shop": 16, tenancy.Local: 128, "": 128} {
+	for name, want := range map[string]int32{"shop": 16, callinfo.LocalTenant: 128, "": 128} {
 		synctest.Test(t, func(t *testing.T) {
 			g := gate.New(256, nil)
 			var flood sync.WaitGroup
 			var started atomic.Int32
 			for range 500 {
 				flood.Go(func() {
-					g.Do(tenancy.With(t.Context(), name), func(ctx context.Context) error {
+					g.Do(callinfo.WithTenant(t.Context(), name), func(ctx context.Context) error {
 						started.Add(1)
 						return takes(roundTrip)(ctx)
 					})

@@ -13,8 +13,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
-	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 const forever = math.MaxInt64
@@ -42,7 +41,7 @@ func TestGateAndLimiterHaveSameOrder(t *testing.T) {
 			// Each call is written as its tenant, its group and a number.
 			for call := range strings.FieldsSeq("a//0 a//1 a//2 a//3 a/job/1 a/job/2 a/job/3 a/run/1 b//1 b//2") {
 				parts := strings.Split(call, "/")
-				ctx := admission.WithGroup(tenancy.With(t.Context(), parts[0]), parts[1])
+				ctx := callinfo.WithGroup(callinfo.WithTenant(t.Context(), parts[0]), parts[1])
 				wg.Go(func() {
 					admit(ctx, func() error {
 						time.Sleep(roundTrip)
@@ -80,7 +79,7 @@ func TestLimiterTellsOverloadFromOutage(t *testing.T) {
 				}
 				synctest.Wait()
 				err := limiter.Admit(t.Context(), time.Second, endsWith(nil))
-				if errors.Is(err, admission.ErrShed) != overloaded || driver.IsOutage(err) == overloaded {
+				if errors.Is(err, callinfo.ErrShed) != overloaded || driver.IsOutage(err) == overloaded {
 					t.Errorf("Admit = %v; overloaded: %v", err, overloaded)
 				}
 				// Neither the failures nor the call that gave up have kept a permit.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/engine/deadlock"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/internal/format/label"
@@ -48,7 +48,7 @@ var statuses = []struct {
 	{ErrUnauthenticated, http.StatusUnauthorized},
 	{ErrForbidden, http.StatusForbidden},
 	{ErrQuota, http.StatusTooManyRequests},
-	{admission.ErrShed, http.StatusTooManyRequests}, // after a 503, the caller would have to clean up
+	{callinfo.ErrShed, http.StatusTooManyRequests}, // after a 503, the caller would have to clean up
 	{ErrMisdirected, http.StatusMisdirectedRequest},
 	{ErrOtherStore, http.StatusMisdirectedRequest},
 	{driver.ErrLost, http.StatusGone},
@@ -124,7 +124,7 @@ func ProblemOf(err error) *Problem {
 		p.Cycle = found.Cycle
 	case errors.Is(err, runrecord.ErrFull):
 		p.Code = CodeFull
-	case errors.Is(err, admission.ErrShed):
+	case errors.Is(err, callinfo.ErrShed):
 		p.Code = CodeRefused
 	case p.Status != http.StatusServiceUnavailable:
 	case paused:

@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -148,7 +148,7 @@ func (c *client) do(ctx context.Context, call *call) error {
 	}
 	switch call.kind {
 	case waitingCall:
-		admission.Record(ctx, true)
+		callinfo.RecordAdmission(ctx, true)
 		return perform(ctx)
 	case releaseCall:
 		return c.gate.Release(ctx, perform)

@@ -9,7 +9,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/renewal"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 // This file has the updates of a lock's document, on which mutual exclusion rests. Its fields are:
@@ -221,7 +221,7 @@ var renewUpdate = parsed(`[{"$set": {
 // Renew implements [driver.Store].
 func (s *store) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	if s.cfg == nil {
-		renewal.Explain(ctx, renewal.ErrSharedPool)
+		callinfo.ExplainDelay(ctx, callinfo.ErrSharedPool)
 	}
 	admit := func(ctx context.Context, request func(context.Context) error) error {
 		return s.gate.Renew(ctx, holds[0].TTL, request)

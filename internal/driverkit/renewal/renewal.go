@@ -1,4 +1,4 @@
-// Package renewal helps a driver to renew a batch in several requests, and to say what a renewal is waiting for.
+// Package renewal helps a driver to renew a batch in several requests.
 package renewal
 
 import (

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 // ReservedPrefix begins the names of the locks and records that Holdfast keeps for itself, such as the audit log.
@@ -115,6 +115,6 @@ func IsRetryable(err error) bool {
 // Uncertain reports whether a write that failed with err may have taken effect all the same. That is true of most
 // refusals too: a store whose replicas do not confirm a write reports [driver.ErrRefused], but does not undo it.
 func Uncertain(err error) bool {
-	rejected := errors.Is(err, ErrFull) || errors.Is(err, driver.ErrDenied) || errors.Is(err, admission.ErrShed)
+	rejected := errors.Is(err, ErrFull) || errors.Is(err, driver.ErrDenied) || errors.Is(err, callinfo.ErrShed)
 	return errors.Is(err, driver.ErrUnavailable) && !rejected
 }

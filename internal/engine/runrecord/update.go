@@ -7,7 +7,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 // An editFunc returns the record that should replace current, or nil to leave it unchanged. It may be called several
@@ -99,7 +99,7 @@ func applyEdit(value string, edit editFunc) (*Record, error) {
 func (a *Attempt) replace(ctx context.Context, old string, next *Record) (swapped bool, err error) {
 	value := next.Encode()
 	swapped, err = swap(ctx, a.Store, a.Name, old, value, next.TTL())
-	if errors.Is(err, admission.ErrShed) {
+	if errors.Is(err, callinfo.ErrShed) {
 		return false, err // the store has not seen the request
 	}
 	a.seen = nil

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/admission"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -48,10 +48,10 @@ func (h *handler) resultsFor(ctx context.Context, caller *auth.Caller, key strin
 func asStep(
 	ctx context.Context, results once.ResultStore, group string, wait time.Duration, request func(context.Context) error,
 ) error {
-	ctx = admission.WithGroup(ctx, group)
+	ctx = callinfo.WithGroup(ctx, group)
 	return results.Admit(ctx, wait, func() error {
 		// The store's gate may refuse the request too, and the driver must not take that for an outage either.
-		ctx, receipt := admission.WithReceipt(ctx)
+		ctx, receipt := callinfo.WithReceipt(ctx)
 		return receipt.Mark(request(ctx))
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 // A batcher combines the renewals that arrive while an earlier call to the store is in flight, like a database's group
@@ -48,7 +48,7 @@ type sharedBatch struct {
 func (b *batcher) renew(ctx context.Context, holds []*driver.Hold, size int) answer {
 	// A driver gives up on a slow shard soon after a fast one has responded; see renewal.InGroups. If the caller retried
 	// that failure, the holds would join the fast shard's renewals again. Here they join only those that fared alike.
-	for key := (batchKey{tenant: tenancy.Of(ctx), ttl: holds[0].TTL}); ; key.retries++ {
+	for key := (batchKey{tenant: callinfo.TenantOf(ctx), ttl: holds[0].TTL}); ; key.retries++ {
 		batch := b.join(ctx, key, holds, size)
 		if err := b.wait(ctx, batch); err != nil {
 			return answer{errs: slices.Repeat([]error{err}, len(holds))}

@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/driverkit/tenancy"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 )
@@ -138,7 +138,7 @@ func (q *retryQueue) runDue(ctx context.Context, at driver.Instant) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			err := s.run(tenancy.With(ctx, q.tenant))
+			err := s.run(callinfo.WithTenant(ctx, q.tenant))
 			q.finish(t, s, cmp.Or(netcall.Classify(ctx.Err()), err))
 		})
 	}

@@ -1,4 +1,4 @@
-package renewal
+package callinfo
 
 import (
 	"context"
@@ -15,30 +15,30 @@ var errNoResponse = fmt.Errorf("%w: no response to a renewal", driver.ErrUnavail
 var ErrSharedPool = fmt.Errorf("%w, which may still be waiting for a connection from the application's pool",
 	errNoResponse)
 
-// A Reason says why one renewal has not completed. The client sends another renewal long before the first one fails, so
+// A DelayReason says why one renewal has not completed. The client sends another renewal long before the first one fails, so
 // without it the client would blame the server for every delay. Its zero value is ready, and it is safe for concurrent
 // use.
-type Reason struct{ explanation atomic.Pointer[error] }
+type DelayReason struct{ explanation atomic.Pointer[error] }
 
 // Err returns the latest explanation, or else an error that says that the store has not responded.
-func (r *Reason) Err() error {
+func (r *DelayReason) Err() error {
 	if err := r.explanation.Load(); err != nil && *err != nil {
 		return *err
 	}
 	return errNoResponse
 }
 
-type key struct{}
+type delayKey struct{}
 
-// WithReason returns a context in which [Explain] sets r.
-func WithReason(ctx context.Context, r *Reason) context.Context {
-	return context.WithValue(ctx, key{}, r)
+// WithDelayReason returns a context in which [ExplainDelay] sets r.
+func WithDelayReason(ctx context.Context, r *DelayReason) context.Context {
+	return context.WithValue(ctx, delayKey{}, r)
 }
 
-// Explain sets the error to report if the renewal that ctx belongs to becomes overdue. The error must match
-// [driver.ErrUnavailable], or be nil to restore the default. For any other request, Explain does nothing.
-func Explain(ctx context.Context, err error) {
-	if r, ok := ctx.Value(key{}).(*Reason); ok {
+// ExplainDelay sets the error to report if the renewal that ctx belongs to becomes overdue. The error must match
+// [driver.ErrUnavailable], or be nil to restore the default. For any other request, ExplainDelay does nothing.
+func ExplainDelay(ctx context.Context, err error) {
+	if r, ok := ctx.Value(delayKey{}).(*DelayReason); ok {
 		r.explanation.Store(&err)
 	}
 }

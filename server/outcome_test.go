@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
@@ -38,7 +38,8 @@ func runnerBehindProxy(t *testing.T, intercept func(*http.Request) int) *once.Ru
 	t.Cleanup(func() { proxy.Close() })
 
 	dial := func(context.Context, string, string) (net.Conn, error) { return listener.dial(), nil }
-	store, err := daemonlock.OpenStore(socket.WithDialer(t.Context(), dial), "holdfast://localhost")
+	inMemory := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{Dial: dial})
+	store, err := daemonlock.OpenStore(inMemory, "holdfast://localhost")
 	must(t, err)
 	locks, err := holdfast.New(store, nil)
 	must(t, err)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/inspectonly"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/once"
@@ -53,12 +53,13 @@ func (p *probe) checkResults(ctx context.Context) (_ resultsState, reason error)
 	key := p.client.Prefix() + p.tokenPrefix() + "doctor/" + rand.Text()
 	const first, second = runrecord.ProbePrefix + "1", runrecord.ProbePrefix + "2"
 
-	results, err := once.ResultsOf(inspectonly.DryRun(ctx), p.client.Store())
+	dryRun := callinfo.WithOpenOptions(ctx, callinfo.OpenOptions{InspectOnly: true, DryRun: true})
+	results, err := once.ResultsOf(dryRun, p.client.Store())
 	if err == nil {
 		err = confirmWrite(results.CompareAndSwap(ctx, key, "", first, probeRecordTTL))
 	}
 	switch {
-	case errors.Is(err, inspectonly.ErrUnused):
+	case errors.Is(err, callinfo.ErrUnused):
 		return resultsOK, errors.New("their table will be created on first use")
 	case errors.Is(err, driver.ErrUnsupported) && !errors.Is(err, sqldialect.ErrNewerSchema):
 		return resultsUnsupported, err

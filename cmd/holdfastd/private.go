@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/format/storeurl"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server"
@@ -89,7 +89,8 @@ func newPrivateServer(ctx context.Context, url string) (*server.Server, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	store, err := anystore.OpenStore(pooling.Smallest(ctx), url, 0)
+	smallest := callinfo.WithOpenOptions(ctx, callinfo.OpenOptions{SmallestPool: true})
+	store, err := anystore.OpenStore(smallest, url, 0)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the store: %w; check the address and credentials in its URL", err)
 	}

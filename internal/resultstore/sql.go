@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/inspectonly"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
 	"github.com/holdfast-go/holdfast/internal/driverkit/sqldialect"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
@@ -52,7 +52,7 @@ func NewSQL(ctx context.Context, db *sql.DB, pgSchema string) (driver.ResultStor
 		return nil, netcall.OpenError(sqldialect.Classify(err))
 	}
 	err := s.ensureTable(ctx)
-	if errors.Is(err, inspectonly.ErrUnused) && !inspectonly.IsDryRun(ctx) {
+	if errors.Is(err, callinfo.ErrUnused) && !callinfo.OpenOptionsOf(ctx).DryRun {
 		return NewMemory(), nil // the caller only reads or deletes, and there are no records
 	}
 	if err != nil {
@@ -120,13 +120,13 @@ func (s *SQL) ensureTable(ctx context.Context) error {
 	if !sqldialect.IsMissingTable(err) {
 		return err
 	}
-	if inspectonly.IsDryRun(ctx) {
+	if callinfo.OpenOptionsOf(ctx).DryRun {
 		if err := s.checkCreatePrivilege(ctx); err != nil {
 			return fmt.Errorf("create result table: %w (%s)", sqldialect.Classify(err), schemaRemedy)
 		}
 	}
-	if inspectonly.Requested(ctx) {
-		return inspectonly.ErrUnused
+	if callinfo.InspectOnly(ctx) {
+		return callinfo.ErrUnused
 	}
 	var createErr error
 	for statement := range strings.Lines(s.schema) {

@@ -6,14 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
 
 func testSmallestPool(t *testing.T, s *server) {
 	relay := s.relay(t)
-	store, err := mysqllock.OpenStore(pooling.Smallest(t.Context()), "mysql://root@"+relay.Addr()+"/"+s.database)
+	smallest := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{SmallestPool: true})
+	store, err := mysqllock.OpenStore(smallest, "mysql://root@"+relay.Addr()+"/"+s.database)
 	check(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	storetest.Burst(t, store)

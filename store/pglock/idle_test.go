@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/pooling"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/once"
@@ -25,7 +25,8 @@ func TestSmallestPool(t *testing.T) {
 	for query, want := range map[string]int{"": 4 + 1 + 2, "&max_conns=2": 2 + 1 + 1} {
 		relay := startRelay(t, s)
 		url := urlFor("postgres", relay.Addr()) + "?sslmode=disable" + query
-		store, err := pglock.OpenStore(pooling.Smallest(t.Context()), url)
+		smallest := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{SmallestPool: true})
+		store, err := pglock.OpenStore(smallest, url)
 		check(t, err)
 		storetest.Burst(t, store)
 		check(t, store.Close())

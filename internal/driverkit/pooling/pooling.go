@@ -6,6 +6,8 @@ import (
 	"database/sql"
 	sqldriver "database/sql/driver"
 	"time"
+
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 const (
@@ -19,15 +21,9 @@ const (
 	Remedy = "raise max_conns in the store's URL"
 )
 
-type key struct{}
-
-// Smallest returns a context in which a store is opened with a pool of [SmallestSize], unless its URL sets a size. It
-// is for a private daemon, of which a database may have to serve dozens.
-func Smallest(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, true) }
-
 // DefaultSize returns the number of concurrent requests that a store allows for if its URL does not say.
 func DefaultSize(ctx context.Context, usual int) int {
-	if ctx.Value(key{}) == true {
+	if callinfo.OpenOptionsOf(ctx).SmallestPool {
 		return SmallestSize
 	}
 	return usual

@@ -11,20 +11,6 @@ import (
 // DialFunc has the signature of [net.Dialer.DialContext].
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-type dialerKey struct{}
-
-// WithDialer returns a context in which package daemonlock opens a store that connects with dial. It lets a test put a
-// client and a daemon on an in-memory network, which simulated time requires.
-func WithDialer(ctx context.Context, dial DialFunc) context.Context {
-	return context.WithValue(ctx, dialerKey{}, dial)
-}
-
-// DialerOf returns the function that was passed to [WithDialer], or nil if there is none.
-func DialerOf(ctx context.Context) DialFunc {
-	dial, _ := ctx.Value(dialerKey{}).(DialFunc)
-	return dial
-}
-
 // DiscardOnClose wraps dial so that closing a TCP or TLS connection discards its unacknowledged data.
 //
 // By default, the kernel keeps retransmitting for a minute or more after Close. An acquire that was abandoned during a

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/inspectonly"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 )
 
 // ErrMissing is the refusal of an open store whose tables have gone, or have not been restored completely. The store
@@ -68,7 +68,7 @@ func (c *ResultCache) Get(
 	if err != nil {
 		return nil, RefuseMissing(err)
 	}
-	if !inspectonly.Requested(ctx) { // such a caller may have got an empty store in place of the table
+	if !callinfo.InspectOnly(ctx) { // such a caller may have got an empty store in place of the table
 		c.opened.Store(&results)
 	}
 	return results, nil

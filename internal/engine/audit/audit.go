@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/inspectonly"
+	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
 	"github.com/holdfast-go/holdfast/internal/engine/deadlock"
 	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
@@ -80,7 +80,8 @@ func Write(ctx context.Context, results driver.ResultStore, r *Record) error {
 // WriteDirect is like [Write] for a client of store. It does nothing if store is a [Daemon], which has made the record
 // itself, and returns an error matching [driver.ErrUnsupported] if the store has no result store.
 func WriteDirect(ctx context.Context, store driver.Store, r *Record) error {
-	ctx = inspectonly.Without(ctx) // the first record may need a table
+	// Undo any InspectOnly, because the first record may need a table.
+	ctx = callinfo.WithOpenOptions(ctx, callinfo.OpenOptions{})
 	ctx, cancel := netcall.WithRequestTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	store, err := lazystore.Underlying(ctx, store)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/format/auxlock"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
@@ -114,7 +114,7 @@ func TestOnlyLeasesCauseLongTTLWarning(t *testing.T) {
 	d.post(http.StatusNoContent, "/v1/release", `{"id":%q,"delay_ms":300000}`, lease.ID)
 	d.postAny("/v1/release", `{"name":"canceled","request_id":"r","unanswered":true}`)
 	d.post(http.StatusOK, "/v1/acquire", `{"name":%q,"owner":%q,"ttl_ms":300000}`,
-		auxlock.Name("a", "guard"), driver.NewOwner())
+		format.AuxLockName("a", "guard"), driver.NewOwner())
 
 	c, err := daemonlock.Open(t.Context(), "holdfast://"+listen(t, d.Handler()), nil)
 	must(t, err)

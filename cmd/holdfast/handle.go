@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
-	"github.com/holdfast-go/holdfast/internal/format/token"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -32,7 +32,7 @@ func (a *app) printDetached(lockHandle string, deadline time.Time) error {
 	lock := detachedLock{
 		Name:      strings.TrimPrefix(hold.Name, a.prefix),
 		Handle:    lockHandle,
-		Token:     token.Pack(hold.Token, handOffs),
+		Token:     format.PackToken(hold.Token, handOffs),
 		ExpiresIn: wire.WholeMillis(time.Until(deadline)),
 	}
 	if a.json {

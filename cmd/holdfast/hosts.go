@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 // daemonURLs returns one URL for each host in a valid URL of several daemons, and nil for any other store.
 func daemonURLs(url string) []string {
-	if scheme := storeurl.Scheme(url); scheme != "holdfast" && scheme != "holdfasts" {
+	if scheme := format.StoreScheme(url); scheme != "holdfast" && scheme != "holdfasts" {
 		return nil
 	}
 	scheme, rest, _ := strings.Cut(url, "://")

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-go/holdfast/internal/driverkit/kuberole"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
@@ -33,7 +33,7 @@ needs no password. The output is safe to apply repeatedly.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var schema string
 			var err error
-			scheme := storeurl.Scheme(a.store)
+			scheme := format.StoreScheme(a.store)
 			switch {
 			case strings.HasPrefix(scheme, "mysql"), strings.HasPrefix(scheme, "mariadb"):
 				schema = mysqllock.Script(a.store)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
@@ -84,11 +84,11 @@ func (o *statusOptions) validate() error {
 }
 
 func checkDaemonURL(url string) error {
-	if strings.HasPrefix(storeurl.Scheme(url), "holdfast") {
+	if strings.HasPrefix(format.StoreScheme(url), "holdfast") {
 		return nil
 	}
 	return fmt.Errorf("status describes holdfastd, but the store is %s: pass --store holdfast://HOST, "+
-		"or check this store with holdfast doctor", cmp.Or(storeurl.Scheme(url), "local files"))
+		"or check this store with holdfast doctor", cmp.Or(format.StoreScheme(url), "local files"))
 }
 
 // check returns an error with exit code 1 unless the cluster is as healthy as the options require.

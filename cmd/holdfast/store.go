@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/cmd/internal/accesstoken"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/fallback"
 )
@@ -20,7 +20,7 @@ import (
 const openTimeout = 5 * time.Second
 
 // isFileStore reports whether url selects file locks, which are the default.
-func isFileStore(url string) bool { return url == "" || storeurl.Scheme(url) == "file" }
+func isFileStore(url string) bool { return url == "" || format.StoreScheme(url) == "file" }
 
 func (a *app) openURL(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
 	ctx, cancel := netcall.WithTimeout(ctx, openTimeout)

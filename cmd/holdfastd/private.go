@@ -16,7 +16,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/anystore"
@@ -84,7 +84,7 @@ func newPrivateServer(ctx context.Context, url string) (*server.Server, error) {
 	if runtime.GOOS == "windows" {
 		return nil, errors.New("a store's URL works only on Unix; " + useShared)
 	}
-	if storeurl.Scheme(url) == "memory" {
+	if format.StoreScheme(url) == "memory" {
 		return nil, errors.New("on memory://, each process would grant every lock; in tests, use FakeClient")
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 	"github.com/holdfast-go/holdfast/store/etcdlock"
 	"github.com/holdfast-go/holdfast/store/filelock"
@@ -95,7 +95,7 @@ func Open(ctx context.Context, url string, opts *holdfast.Options) (*holdfast.Cl
 // The ttl is the client's default TTL, which ZooKeeper and Hazelcast use for their session and the remaining stores
 // ignore. Zero selects [driver.DefaultTTL] or the nearest value that the server allows.
 func OpenStore(ctx context.Context, url string, ttl time.Duration) (driver.Store, error) {
-	scheme := storeurl.Scheme(url)
+	scheme := format.StoreScheme(url)
 	open := openers[scheme]
 	if open == nil {
 		open = openers[strings.TrimSuffix(scheme, "s")]
@@ -123,7 +123,7 @@ func Redact(url string) string {
 	location = location[strings.LastIndex(location, "@")+1:]
 	isURL := ok && !strings.ContainsAny(strings.TrimPrefix(scheme, "jdbc:"), "=:@")
 	if !isURL || strings.Contains(query, "@") || !plainLocation.MatchString(location) {
-		return storeurl.Scheme(url)
+		return format.StoreScheme(url)
 	}
 	return scheme + "://" + location
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
@@ -366,7 +366,7 @@ func (c *tlsClient) protection(stranger *certtest.Authority) protection {
 
 // fallsBack reports whether the client logs in to a server without TLS. Only the SQL protocols negotiate that.
 func (c *tlsClient) fallsBack() bool {
-	if !regexp.MustCompile(`^(postgres|mysql|mariadb)`).MatchString(storeurl.Scheme(c.template)) {
+	if !regexp.MustCompile(`^(postgres|mysql|mariadb)`).MatchString(format.StoreScheme(c.template)) {
 		return false
 	}
 	_, err := c.connect("127.0.0.1", nil, "")
@@ -376,7 +376,7 @@ func (c *tlsClient) fallsBack() bool {
 // connect points the client at a server with the named certificate of ca. It returns the error with which the client
 // refuses to log in, or else reports whether it would have used TLS.
 func (c *tlsClient) connect(host string, ca *certtest.Authority, name string) (encrypted bool, err error) {
-	server := newImpostor(c.T, storeurl.Scheme(c.template), ca, name)
+	server := newImpostor(c.T, format.StoreScheme(c.template), ca, name)
 	// MongoDB's driver reports a rejection only at its deadline, so the first is short. On a busy machine, any client may
 	// time out before it has decided.
 	timeout := time.Second

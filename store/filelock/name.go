@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"regexp"
 
-	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
+	"github.com/holdfast-go/holdfast/internal/format"
 )
 
 // deviceName matches the file names that Windows reserves, whatever their extension.
@@ -14,7 +14,7 @@ var deviceName = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)\.`)
 // distinct on file systems that ignore case or normalize Unicode.
 func fileName(name, extension string) string {
 	const maxLen = 255 - 2 // leaves room to escape one more byte
-	escaped := escape.Name(name, maxLen-len(extension)) + extension
+	escaped := format.EscapeName(name, maxLen-len(extension)) + extension
 	if deviceName.MatchString(escaped) {
 		return fmt.Sprintf("%%%x%s", escaped[0], escaped[1:])
 	}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
+	"github.com/holdfast-go/holdfast/internal/format"
 )
 
 // A locker is a kind of server lock that belongs to a connection.
@@ -39,7 +39,7 @@ func (a lockAttempt) verifySQL() string {
 }
 
 // waitTag returns the SQL comment that identifies the statement of r in the process list.
-func waitTag(r *driver.Request) string { return "/* holdfast " + escape.Name(r.ID(), 64) + " */" }
+func waitTag(r *driver.Request) string { return "/* holdfast " + format.EscapeName(r.ID(), 64) + " */" }
 
 // runLock runs statements that set @holdfast to 1 if they obtain a lock. It returns the fencing token, or ErrHeld if
 // they did not. The clock and the server's role are fixed when a statement starts, so a final statement in the same
@@ -68,11 +68,11 @@ func (namedLocker) lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uin
 		settings = a.settings + "; SET " + waitTag(a.Request) // statement timeouts take effect from the next statement
 	}
 	return runLock(ctx, conn, a.verifySQL()+fmt.Sprintf("SET %s @holdfast = IF(@holdfast_current, GET_LOCK('%s', %d), 0)",
-		settings, escape.Name(a.Name, 64), a.waitSeconds))
+		settings, format.EscapeName(a.Name, 64), a.waitSeconds))
 }
 
 func (namedLocker) unlockSQL(name string) string {
-	return "SET @holdfast = RELEASE_LOCK('" + escape.Name(name, 64) + "'), wait_timeout = DEFAULT"
+	return "SET @holdfast = RELEASE_LOCK('" + format.EscapeName(name, 64) + "'), wait_timeout = DEFAULT"
 }
 
 func (namedLocker) checkBlocking(context.Context, *sql.Conn) error { return nil }

@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/expiry"
 	"github.com/holdfast-go/holdfast/driver/retry"
-	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
+	"github.com/holdfast-go/holdfast/internal/format"
 )
 
 // formatVersion is stored in every object. Raise it for any change that an older client would misread.
@@ -70,9 +70,9 @@ type object struct {
 
 // key returns the key for a lock or result. A long name keeps its beginning, so that listing by prefix still works.
 func (b *bucket) key(dir, name string) string {
-	escaped := escape.Name(name, math.MaxInt)
+	escaped := format.EscapeName(name, math.MaxInt)
 	if len(escaped) > maxKeyHead {
-		escaped = escaped[:maxKeyHead] + escape.Name(name, 64)
+		escaped = escaped[:maxKeyHead] + format.EscapeName(name, 64)
 	}
 	return b.prefix + dir + escaped
 }
@@ -257,7 +257,7 @@ func (b *bucket) scan(ctx context.Context, dir, prefix, byteRange string) iter.S
 // occupiedKeys yields in small batches the keys that scan must read.
 func (b *bucket) occupiedKeys(ctx context.Context, dir, prefix string) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
-		escaped := escape.Name(prefix, math.MaxInt)
+		escaped := format.EscapeName(prefix, math.MaxInt)
 		input := &s3.ListObjectsV2Input{Prefix: new(b.prefix + dir + escaped[:min(len(escaped), maxKeyHead)])}
 		for {
 			var page *s3.ListObjectsV2Output

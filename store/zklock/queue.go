@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/driverkit/escape"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
 
@@ -27,7 +27,7 @@ const (
 	sequenceLen = 10
 )
 
-func nodeName(name string) string { return escape.Name(name, 3*driver.MaxNameLen) }
+func nodeName(name string) string { return format.EscapeName(name, 3*driver.MaxNameLen) }
 
 // dir returns the parent of a lock's nodes. If the escaped name is long, it is cut short and followed by a 128-bit
 // hash. The directory's data is the lock's name.

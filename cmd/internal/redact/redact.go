@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/holdfast-go/holdfast/internal/format/storeurl"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
@@ -19,7 +19,7 @@ func Args(text string, args []string) string {
 		if strings.HasPrefix(arg, "-") {
 			_, arg, _ = strings.Cut(arg, "=")
 		}
-		if storeurl.Scheme(arg) == "" || !credentialsPattern.MatchString(arg) {
+		if format.StoreScheme(arg) == "" || !credentialsPattern.MatchString(arg) {
 			continue
 		}
 		// The message may have escaped the argument as %q does, with or without escaping its quotation marks.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
-	"github.com/holdfast-go/holdfast/internal/format/auxlock"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
 	"github.com/holdfast-go/holdfast/internal/format/label"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
@@ -37,13 +37,13 @@ type note struct{ lock, text string }
 // notesName returns the name of the shared lock whose holds are the notes about a lock.
 func notesName(lock string) string {
 	head := strings.ToValidUTF8(lock[:min(len(lock), driver.MaxNameLen-64)], "") // leaves room for both suffixes
-	return auxlock.Name(head+notesMarker, lock)
+	return format.AuxLockName(head+notesMarker, lock)
 }
 
 // IsNotes reports whether the holds of the named lock are notes.
 func IsNotes(name string) bool {
 	i := strings.LastIndexByte(name, '#')
-	return i >= 0 && strings.HasSuffix(name[:i], notesMarker) && auxlock.Is(name)
+	return i >= 0 && strings.HasSuffix(name[:i], notesMarker) && format.IsAuxLock(name)
 }
 
 // StaysWithin reports whether the note with the given label concerns only locks that begin with prefix, provided that

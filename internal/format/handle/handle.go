@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/format/token"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
 
@@ -25,7 +25,7 @@ type payload struct {
 
 // Format returns the handle for h after the given number of local hand-offs.
 func Format(h *driver.Hold, handOffs uint8) string {
-	data, _ := json.Marshal(payload{h.Name, h.Owner, h.Limit, token.Pack(h.Token, handOffs), h.TTL, h.Label})
+	data, _ := json.Marshal(payload{h.Name, h.Owner, h.Limit, format.PackToken(h.Token, handOffs), h.TTL, h.Label})
 	return base64.RawURLEncoding.EncodeToString(data)
 }
 
@@ -44,6 +44,6 @@ func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
 	if err != nil || validate.Request(&h.Request) != nil || h.TTL <= 0 {
 		return nil, 0, fmt.Errorf("%w handle: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
 	}
-	h.Token, handOffs = token.Unpack(p.Token)
+	h.Token, handOffs = format.UnpackToken(p.Token)
 	return h, handOffs, nil
 }

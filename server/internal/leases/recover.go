@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
 	"github.com/holdfast-go/holdfast/internal/format/label"
-	"github.com/holdfast-go/holdfast/internal/format/token"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -37,7 +37,7 @@ func (m *Manager) Recover(
 		h := &driver.Hold{Request: driver.Request{
 			Name: name, Owner: holder.Owner, Label: holder.Label, Limit: holder.Limit, TTL: m.svc.Locks.TTL(),
 		}}
-		h.Token, _ = token.Unpack(holder.Token)
+		h.Token, _ = format.UnpackToken(holder.Token)
 		l := &Lease{hold: h, origin: handle.Origin{Store: m.svc.StoreID.Await(ctx)}}
 		l, err := m.Renew(ctx, caller, l.ID(), cmp.Or(ttl, h.TTL))
 		if errors.Is(err, driver.ErrLost) && m.svc.SessionBound() {

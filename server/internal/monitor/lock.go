@@ -9,8 +9,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/format/label"
-	"github.com/holdfast-go/holdfast/internal/format/token"
 )
 
 const (
@@ -170,7 +170,7 @@ func newIndex(list []Contender) index {
 	for i := range list {
 		c := &list[i]
 		if c.Token != 0 {
-			grant, _ := token.Unpack(c.Token)
+			grant, _ := format.UnpackToken(c.Token)
 			x.byGrant[grant] = c
 		}
 		if c.Owner != "" {
@@ -184,7 +184,7 @@ func newIndex(list []Contender) index {
 
 // find returns the entry for the same acquisition as c, or nil.
 func (x index) find(c *Contender) *Contender {
-	grant, _ := token.Unpack(c.Token)
+	grant, _ := format.UnpackToken(c.Token)
 	for _, candidate := range []*Contender{x.byGrant[grant], x.byOwner[c.Owner]} {
 		if candidate != nil && c.sameAcquisition(candidate) {
 			return candidate
@@ -228,8 +228,8 @@ func (c *Contender) RenewalOverdue(now time.Time) bool {
 
 // SameGrant reports whether two fencing tokens are equal apart from hand-offs within a process.
 func SameGrant(a, b uint64) bool {
-	a, _ = token.Unpack(a)
-	b, _ = token.Unpack(b)
+	a, _ = format.UnpackToken(a)
+	b, _ = format.UnpackToken(b)
 	return a == b
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/internal/format/token"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/service"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -107,7 +107,7 @@ func TestUnwatchedScansTakeOnePercentOfTheTime(t *testing.T) {
 func sharedLock(first, last int) *holdfast.LockInfo {
 	info := &holdfast.LockInfo{Name: "doc"}
 	for i := first; i <= last; i++ {
-		reader := holdfast.Contender{Owner: strconv.Itoa(i), Limit: -1, Token: token.Pack(uint64(i), 0)}
+		reader := holdfast.Contender{Owner: strconv.Itoa(i), Limit: -1, Token: format.PackToken(uint64(i), 0)}
 		info.Holders = append(info.Holders, reader)
 	}
 	return info
@@ -121,7 +121,7 @@ func TestManyHoldersAreMatchedBetweenSnapshots(t *testing.T) {
 		next := sharedLock(4, 103)
 		next.Holders[0].Owner = driver.NewRetiredOwner() // still matches by token, but has finished
 		next.Holders[1].Token = 0                        // still matches by owner
-		next.Holders[2].Token = token.Pack(200, 0)       // a new grant to the same owner
+		next.Holders[2].Token = format.PackToken(200, 0) // a new grant to the same owner
 		granted := 0
 		for _, h := range m.observe(next).Holders {
 			if h.Since.After(first.SeenAt) {

@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
-	"github.com/holdfast-go/holdfast/internal/format/token"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -128,9 +128,9 @@ func heldWith(info *holdfast.LockInfo, fencingToken uint64) bool {
 	if fencingToken == 0 {
 		return len(info.Holders) == 0
 	}
-	want, _ := token.Unpack(fencingToken)
+	want, _ := format.UnpackToken(fencingToken)
 	return slices.ContainsFunc(info.Holders, func(holder holdfast.Contender) bool {
-		got, _ := token.Unpack(holder.Token)
+		got, _ := format.UnpackToken(holder.Token)
 		return got == want
 	})
 }

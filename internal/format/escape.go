@@ -1,5 +1,4 @@
-// Package escape turns lock names into keys that a store accepts.
-package escape
+package format
 
 import (
 	"crypto/sha256"
@@ -7,11 +6,11 @@ import (
 	"strings"
 )
 
-// Name encodes a lock name for stores that restrict the characters or length of keys. It keeps a-z, 0-9, "_", "-"
+// EscapeName encodes a lock name for stores that restrict the characters or length of keys. It keeps a-z, 0-9, "_", "-"
 // and any "." but a leading one, and writes every other byte as %xx, which url.PathUnescape reverses. If the result is
 // longer than limit, which must be at least 64, it returns "~" followed by the hexadecimal SHA-256 of the name,
 // truncated to fit. A store that rejects "_", "%" or "~" needs its own encoding.
-func Name(name string, limit int) string {
+func EscapeName(name string, limit int) string {
 	var b strings.Builder
 	for i := range len(name) {
 		c := name[i]

@@ -1,5 +1,4 @@
-// Package storeurl tells which kind of store a URL or a connection string is for.
-package storeurl
+package format
 
 import (
 	"regexp"
@@ -12,9 +11,9 @@ var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)
 // mysqlDataSource matches a go-sql-driver/mysql data source name such as "user:password@tcp(db:3306)/shop".
 var mysqlDataSource = regexp.MustCompile(`(^|@)(tcp[46]?|unix)\(|@/`)
 
-// Scheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
+// StoreScheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
 // URL, it returns the scheme of the store that accepts it, or "" if there is none.
-func Scheme(url string) string {
+func StoreScheme(url string) string {
 	if libpqKeywords.MatchString(url) {
 		return "postgres"
 	}

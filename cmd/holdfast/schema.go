@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-go/holdfast/internal/driverkit/kuberole"
 	"github.com/holdfast-go/holdfast/internal/format"
+	"github.com/holdfast-go/holdfast/store/kubelock"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 	"github.com/holdfast-go/holdfast/store/pglock"
@@ -42,7 +42,7 @@ needs no password. The output is safe to apply repeatedly.`,
 			case scheme == "mongodb":
 				schema = mongolock.Schema()
 			case scheme == "kubernetes":
-				schema = kuberole.Manifest
+				schema = kubelock.Role
 			case scheme == "s3":
 				schema, err = s3lock.Policy(a.store)
 			default:

@@ -19,7 +19,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/driverkit/kuberole"
 	"github.com/holdfast-go/holdfast/internal/engine/claim"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
@@ -31,7 +30,7 @@ func roleMatchesTestUser(e *env) {
 	}
 	var printed, tested role
 	roles := "/apis/rbac.authorization.k8s.io/v1/namespaces/" + e.user.Namespace + "/roles"
-	e.check(e.admin.Do(http.MethodPost, roles+"?fieldValidation=Strict", kuberole.Manifest, &printed))
+	e.check(e.admin.Do(http.MethodPost, roles+"?fieldValidation=Strict", Role, &printed))
 	e.check(e.admin.Do(http.MethodGet, roles+"/"+e.user.Name, "", &tested))
 	if !reflect.DeepEqual(printed, tested) {
 		e.Errorf("Role grants %v, but the tests use %v", printed, tested)

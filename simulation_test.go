@@ -302,7 +302,7 @@ func (w *worker) acquireOne(ctx context.Context, name string) {
 	w.hold(lease)
 	switch {
 	case w.oneIn(5) && w.kind == oneServer && !p.timed:
-		w.passOn(u)
+		w.sendHandle(u)
 	case w.oneIn(8):
 		_ = lease.ReleaseAfter(upTo(w.random, 2*ttl) - ttl/2)
 	default:
@@ -342,8 +342,8 @@ func (w *worker) reenter(outer *use, p plan) {
 	})
 }
 
-// passOn detaches a lease and delivers its handle, sometimes twice.
-func (w *worker) passOn(u *use) {
+// sendHandle detaches a lease and delivers its handle, sometimes twice.
+func (w *worker) sendHandle(u *use) {
 	handle, err := u.Detach(context.Background())
 	if err != nil {
 		w.release(u.Lease)

@@ -11,13 +11,13 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// A view is what one contender knows about the entries ahead of it. Its size depends on the contender's limit, but
+// A queueView is what one contender knows about the entries ahead of it. Its size depends on the contender's limit, but
 // not on the length of the queue.
 //
 // Near the front of the queue, a view is complete: it has every entry that could block the contender. Further back it
 // is partial, and has just enough entries to prove that the contender must wait. Entries join only at the back, so
 // either statement stays true as long as deletions are applied to the view.
-type view struct {
+type queueView struct {
 	position
 
 	blockers queue
@@ -182,8 +182,8 @@ func chooseForSemaphore(pages []*pb.ResponseOp) (blockers queue, complete bool) 
 func hasMore(page *pb.ResponseOp) bool { return page.GetResponseRange().GetMore() }
 
 // view interprets the responses to s.reads, for the entry e that s was made for.
-func (s survey) view(e *entry, responses []*pb.ResponseOp) *view {
-	v := new(view)
+func (s survey) queueView(e *entry, responses []*pb.ResponseOp) *queueView {
+	v := new(queueView)
 	v.blockers, v.complete = s.choose(responses[1:len(s.reads)])
 	queueLength := responses[1].GetResponseRange().GetCount()
 	waitsForOneWriter := e.shared() && v.complete && len(v.blockers) == 1
@@ -203,20 +203,20 @@ func (s survey) view(e *entry, responses []*pb.ResponseOp) *view {
 }
 
 // blocks reports whether v proves that a contender with the given limit must wait.
-func (v *view) blocks(limit int) bool { return !v.blockers.admits(limit) }
+func (v *queueView) blocks(limit int) bool { return !v.blockers.admits(limit) }
 
 // grants reports whether v proves that a contender with the given limit holds the lock.
-func (v *view) grants(limit int) bool { return v.complete && v.blockers.admits(limit) }
+func (v *queueView) grants(limit int) bool { return v.complete && v.blockers.admits(limit) }
 
 // decides reports whether v, which may be nil, proves one or the other.
-func (v *view) decides(limit int) bool { return v != nil && (v.complete || v.blocks(limit)) }
+func (v *queueView) decides(limit int) bool { return v != nil && (v.complete || v.blocks(limit)) }
 
 // maxProofLength keeps a transaction within etcd's default limit of 128 operations, even as part of a full batch.
 const maxProofLength = 24
 
 // proof returns a few entries whose existence shows that a contender with the given limit must wait. It returns nil if
 // there are none, or if it takes too many, as for a large semaphore.
-func (v *view) proof(limit int) queue {
+func (v *queueView) proof(limit int) queue {
 	ahead := v.blockers
 	// When a crowd gives up, the holder is the likeliest to stay.
 	if v.holder != nil && (len(ahead) == 0 || v.holder.token < ahead[0].token) {
@@ -231,7 +231,7 @@ func (v *view) proof(limit int) queue {
 }
 
 // apply removes a deleted entry from v.
-func (v *view) apply(deletion *clientv3.Event) {
+func (v *queueView) apply(deletion *clientv3.Event) {
 	v.blockers = slices.DeleteFunc(v.blockers, func(e *entry) bool { return e.deletedBy(deletion) })
 	if v.holder != nil && v.holder.deletedBy(deletion) {
 		v.holder = nil
@@ -239,7 +239,7 @@ func (v *view) apply(deletion *clientv3.Event) {
 }
 
 // heldError returns the [holdfast.ErrHeld] for a contender that v blocks.
-func (v *view) heldError() error {
+func (v *queueView) heldError() error {
 	switch {
 	case v.holder != nil:
 		return driver.HeldError(v.holder.label)
@@ -251,14 +251,14 @@ func (v *view) heldError() error {
 
 // survey returns a view that decides whether e holds the lock, and the revision at which it was read. It returns
 // ErrLost if e no longer exists.
-func (s *store) survey(ctx context.Context, e *entry) (v *view, revision int64, err error) {
+func (s *store) survey(ctx context.Context, e *entry) (v *queueView, revision int64, err error) {
 	for _, next := range []func(*entry) survey{newSurvey, newFullSurvey} {
 		survey := next(e)
 		response, err := s.readIfExists(ctx, e, survey.reads)
 		if err != nil {
 			return nil, 0, err
 		}
-		v = survey.view(e, response.Responses)
+		v = survey.queueView(e, response.Responses)
 		revision = response.Header.GetRevision()
 		if v.decides(e.limit) {
 			break

@@ -87,7 +87,7 @@ func (a *acquisition) attempt(ctx context.Context, reread bool) (*driver.Hold, e
 		return nil, err
 	}
 	defer a.group.unlock()
-	v := &a.group.view
+	v := &a.group.cachedLock
 	if reread {
 		v.record = nil
 	}
@@ -111,7 +111,7 @@ func (a *acquisition) attempt(ctx context.Context, reread bool) (*driver.Hold, e
 }
 
 // enqueue ensures that the owner has a recently confirmed entry.
-func (a *acquisition) enqueue(ctx context.Context, v *view) error {
+func (a *acquisition) enqueue(ctx context.Context, v *cachedLock) error {
 	now := v.api.clock.Now()
 	live, expired := v.record.queue.partition(v.observer, now)
 	if e := live.find(a.Owner, 0); e != nil {
@@ -168,7 +168,7 @@ func (a *acquisition) standIns(now *expiry.Reading) queue {
 	var standIns queue
 	holders := last.queue.admitted()
 	for i, holder := range holders {
-		remaining := a.group.view.observer.Remaining(holder.expiry, now)
+		remaining := a.group.cachedLock.observer.Remaining(holder.expiry, now)
 		if !driver.IsRetired(holder.owner) { // it may have been renewed since the snapshot
 			remaining = max(remaining, holder.expiry.TTL())
 		}
@@ -184,7 +184,7 @@ func (a *acquisition) standIns(now *expiry.Reading) queue {
 }
 
 // advance obtains a token for the owner's entry and removes any expired entries that block it.
-func (a *acquisition) advance(ctx context.Context, v *view) (*driver.Hold, error) {
+func (a *acquisition) advance(ctx context.Context, v *cachedLock) (*driver.Hold, error) {
 	for {
 		r := v.record
 		if h := a.grant(r); h != nil {
@@ -262,8 +262,8 @@ func (a *acquisition) wait(ctx context.Context) (h *driver.Hold, reread bool) {
 		e := r.queue.find(a.Owner, 0)
 		if a.confirmation(e) != nil && r.version != a.outdated {
 			a.queuedIn = r
-			now := a.group.view.api.clock.Now()
-			o := a.group.view.observer
+			now := a.group.cachedLock.api.clock.Now()
+			o := a.group.cachedLock.observer
 			ahead, gone := r.queue[:slices.Index(r.queue, e)].partition(o, now)
 			if len(gone) > 0 && ahead.wouldAdmit(e.limit) {
 				a.outdated = r.version

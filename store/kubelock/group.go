@@ -18,8 +18,8 @@ type group struct {
 	members []*acquisition // guarded by store.mu
 	watch   *watch
 
-	mutex chan struct{} // a cancelable mutex, held while using view.record
-	view  view
+	mutex      chan struct{} // a cancelable mutex, held while using cachedLock.record
+	cachedLock cachedLock
 }
 
 func (s *store) enterGroup(a *acquisition) *group {
@@ -28,9 +28,9 @@ func (s *store) enterGroup(a *acquisition) *group {
 	g := s.groups[a.Name]
 	if g == nil {
 		g = &group{
-			store: s, mutex: make(chan struct{}, 1), view: view{api: s.api, name: a.Name, observer: &expiry.Observer{}},
+			store: s, mutex: make(chan struct{}, 1), cachedLock: cachedLock{api: s.api, name: a.Name, observer: &expiry.Observer{}},
 		}
-		g.watch = s.newWatch(a.Name, g.view.observer)
+		g.watch = s.newWatch(a.Name, g.cachedLock.observer)
 		s.groups[a.Name] = g
 	}
 	g.members = append(g.members, a)
@@ -54,7 +54,7 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *expiry.Re
 	members := slices.Clone(g.members)
 	g.store.mu.Unlock()
 
-	v := &g.view
+	v := &g.cachedLock
 	c := newChange(v.record)
 	confirmations := map[*acquisition]*confirmation{}
 	for _, a := range members {
@@ -77,7 +77,7 @@ func (g *group) refresh(ctx context.Context, caller *acquisition, now *expiry.Re
 // lock waits until no other member is sending requests, for as long as the API server keeps responding. Unless it
 // fails, the caller must call unlock.
 func (g *group) lock(ctx context.Context) error {
-	api := g.view.api
+	api := g.cachedLock.api
 	for {
 		start := driver.Now()
 		select {

@@ -23,13 +23,13 @@ func newHoldState(r *record) *holdState {
 	return state
 }
 
-// viewOf returns a view of h's lock and the state in which to save it.
-func (s *store) viewOf(h *driver.Hold, p priority) (*view, *holdState) {
+// cachedLockOf returns a cachedLock of h's lock and the state in which to save it.
+func (s *store) cachedLockOf(h *driver.Hold, p priority) (*cachedLock, *holdState) {
 	state, ok := h.State.(*holdState)
 	if !ok {
 		state = &holdState{}
 	}
-	v := &view{api: s.api, name: h.Name, observer: &state.observer, priority: p, record: state.record.Swap(nil)}
+	v := &cachedLock{api: s.api, name: h.Name, observer: &state.observer, priority: p, record: state.record.Swap(nil)}
 	if s.api.silentSince(driver.Now().Add(-expiry.MaxSampleAge)) {
 		v.record = nil
 	}
@@ -52,7 +52,7 @@ func (s *store) renew(ctx context.Context, h *driver.Hold) error {
 	if err := s.info.CheckTTL(h.TTL); err != nil {
 		return err
 	}
-	v, state := s.viewOf(h, renewalPriority)
+	v, state := s.cachedLockOf(h, renewalPriority)
 	renewal := state.renewals.Add(1)
 	err := v.renew(ctx, h, func() bool { return state.renewals.Load() != renewal })
 	if err == nil {
@@ -64,7 +64,7 @@ func (s *store) renew(ctx context.Context, h *driver.Hold) error {
 // Release implements [driver.Store].
 func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	return s.api.gate.Release(ctx, func(context.Context) error { // see api.admit for the choice of context
-		v, _ := s.viewOf(h, releasePriority)
+		v, _ := s.cachedLockOf(h, releasePriority)
 		return v.release(ctx, h, delay)
 	})
 }
@@ -73,7 +73,7 @@ func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
 	return s.api.admit(ctx, func() error {
 		h := r.Hold()
-		v, _ := s.viewOf(h, normalPriority)
+		v, _ := s.cachedLockOf(h, normalPriority)
 		return v.release(ctx, h, 0)
 	})
 }

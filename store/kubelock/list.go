@@ -30,7 +30,7 @@ func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 		}
 		var err error
 		if exact {
-			v := &view{api: s.api, name: prefix, observer: &expiry.Observer{}}
+			v := &cachedLock{api: s.api, name: prefix, observer: &expiry.Observer{}}
 			err = s.api.admit(ctx, func() error { return v.read(ctx) })
 			if err == nil {
 				visit(v.record, s.api.clock.Now())
@@ -94,7 +94,7 @@ func (s *store) sweep(ctx context.Context) error {
 		if len(describe(r, now).Holders) > 0 {
 			return true
 		}
-		v := &view{api: s.api, name: r.name, record: r}
+		v := &cachedLock{api: s.api, name: r.name, record: r}
 		err := s.api.admit(ctx, func() error { return v.deleteLease(ctx) })
 		return !errors.Is(err, driver.ErrUnavailable)
 	})

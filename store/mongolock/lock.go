@@ -133,8 +133,8 @@ type entry struct {
 	Now     time.Time // the server's time, if the query asks for it
 }
 
-// A verdict is the result of a claim.
-type verdict struct {
+// A claimResult is the result of a claim.
+type claimResult struct {
 	Outcome   string
 	Counter   int64   // a new ticket
 	Own       []entry // the claimant, if it holds the lock
@@ -145,7 +145,7 @@ type verdict struct {
 }
 
 // heldError returns the error for a claim that has failed.
-func (v *verdict) heldError() error {
+func (v *claimResult) heldError() error {
 	if v.Label == "" {
 		return driver.ErrHeld
 	}
@@ -153,7 +153,7 @@ func (v *verdict) heldError() error {
 }
 
 // claim makes the owner a holder if there is room for it and for the waiters ahead of it.
-func (s *store) claim(ctx context.Context, enter admitFunc, r *driver.Request, pos position) (*verdict, error) {
+func (s *store) claim(ctx context.Context, enter admitFunc, r *driver.Request, pos position) (*claimResult, error) {
 	room := capacity(r.Limit)
 	ahead := []string{}
 	for _, waiter := range pos.ahead {
@@ -178,7 +178,7 @@ func (s *store) claim(ctx context.Context, enter admitFunc, r *driver.Request, p
 			return request(ctx)
 		})
 	}
-	v, err := modify[verdict](ctx, s.conn, admit, locksCollection, bson.M{
+	v, err := modify[claimResult](ctx, s.conn, admit, locksCollection, bson.M{
 		"query": bson.M{"_id": r.Name}, "upsert": true, "new": true,
 		"update": claimUpdate(), "fields": claimProjection(), "let": literals(variables),
 	})
@@ -433,8 +433,8 @@ func (s *store) remove(ctx context.Context, admit admitFunc, h *driver.Hold, del
 	}
 	s.listener.anticipate(before.Next.Address)
 	if granted := before.Holders[0].Ticket; granted != 0 {
-		// This usually finds nothing. But passOn may not have got that far, and the lock must be free on return.
-		_ = s.leave(ctx, admit, &h.Request, granted) // on failure, passOn is still trying
+		// This usually finds nothing. But dequeueHolder may not have got that far, and the lock must be free on return.
+		_ = s.leave(ctx, admit, &h.Request, granted) // on failure, dequeueHolder is still trying
 	}
 	return nil
 }

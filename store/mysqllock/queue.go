@@ -55,11 +55,11 @@ func micros(d time.Duration) int64 { return (d + time.Microsecond - 1).Microseco
 // A front is a snapshot of the first entries of a queue, in arrival order.
 type front struct {
 	live, expired []entry
-	complete      bool   // the queue has no other entries
-	lastToken     uint64 // of the last entry, live or expired
-	holders       int    // how many of the live entries hold the lock
-	eligible      int    // how many would hold it if the expired entries were evicted
-	view          *view  // the one that the read verified, if any
+	complete      bool       // the queue has no other entries
+	lastToken     uint64     // of the last entry, live or expired
+	holders       int        // how many of the live entries hold the lock
+	eligible      int        // how many would hold it if the expired entries were evicted
+	view          *epochView // the one that the read verified, if any
 }
 
 func newFront(entries []entry, complete bool) *front {

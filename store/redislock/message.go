@@ -37,8 +37,8 @@ func (v verdict) String() string {
 	return v.key + " " + v.id + " " + replicas
 }
 
-// A view is what the client knows of an epoch when it sends a request. Every script takes it as its first argument.
-type view struct {
+// An epochView is what the client knows of an epoch when it sends a request. Every script takes it as its first argument.
+type epochView struct {
 	epoch   *epoch // nil if the server is unknown
 	verdict verdict
 	seen    int64         // see epoch.seen
@@ -55,7 +55,7 @@ const (
 )
 
 // writeTo replaces the placeholder in an EVAL or EVALSHA command with the view.
-func (v *view) writeTo(command []string) {
+func (v *epochView) writeTo(command []string) {
 	grace := "default"
 	if v.graceOff {
 		grace = "off"
@@ -69,8 +69,8 @@ func (v *view) writeTo(command []string) {
 	command[firstArg] = strings.Join(fields, " ")
 }
 
-// A receipt is the reply of a script that includes lua/epoch.lua.
-type receipt struct {
+// A scriptReply is the reply of a script that includes lua/epoch.lua.
+type scriptReply struct {
 	result      any
 	count       int64  // identifies the call within the epoch
 	status      status // zero if the server used its cached verdict
@@ -97,9 +97,9 @@ func (s *status) pausedError() error {
 	return &driver.PausedError{Reason: pauseReasons[s.cause], Remaining: s.paused}
 }
 
-// parseReceipt decodes RESULT and COUNT, which are followed by nothing, by ERROR, or by the fields of a status.
-func parseReceipt(fields []any) *receipt {
-	r := &receipt{result: fields[0]}
+// parseScriptReply decodes RESULT and COUNT, which are followed by nothing, by ERROR, or by the fields of a status.
+func parseScriptReply(fields []any) *scriptReply {
+	r := &scriptReply{result: fields[0]}
 	r.count, _ = fields[1].(int64)
 	switch rest := fields[2:]; len(rest) {
 	case 0:

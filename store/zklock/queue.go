@@ -190,18 +190,18 @@ func (q queue) window() *window {
 	return w
 }
 
-// A verdict is what a waiter concludes from the deletions in its window.
-type verdict int
+// A waitOutcome is what a waiter concludes from the deletions in its window.
+type waitOutcome int
 
 const (
-	blocked verdict = iota
+	blocked waitOutcome = iota
 	granted
 	mustReread // the queue
 )
 
-// judge returns the verdict once only the remaining entries are left. If released is true, at least one of the others
+// judge returns the outcome once only the remaining entries are left. If released is true, at least one of the others
 // was released by its holder.
-func (w *window) judge(remaining queue, released bool) verdict {
+func (w *window) judge(remaining queue, released bool) waitOutcome {
 	unblocked := remaining.lastHolds()
 	switch {
 	case unblocked && w.complete, released && w.grantsOnRelease:

@@ -11,9 +11,9 @@ import (
 	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
-// view reads and writes one lock, and remembers the latest response so that most writes need no read. It is not safe
+// cachedLock reads and writes one lock, and remembers the latest response so that most writes need no read. It is not safe
 // for concurrent use.
-type view struct {
+type cachedLock struct {
 	api      *api
 	name     string
 	observer *expiry.Observer
@@ -24,7 +24,7 @@ type view struct {
 var errContended = fmt.Errorf("%w: the Lease keeps changing", driver.ErrRefused)
 
 // retry calls attempt, which may use v.record, until it does not conflict with another write.
-func (v *view) retry(ctx context.Context, attempt func() error) error {
+func (v *cachedLock) retry(ctx context.Context, attempt func() error) error {
 	const maxConflicts = 20
 	for conflicts := 0; ; conflicts++ {
 		if v.record == nil {
@@ -45,7 +45,7 @@ func (v *view) retry(ctx context.Context, attempt func() error) error {
 	}
 }
 
-func (v *view) read(ctx context.Context) error {
+func (v *cachedLock) read(ctx context.Context) error {
 	err := v.exchange(ctx, &request{verb: "get", name: leaseName(v.name)})
 	if errors.Is(err, errNotFound) {
 		v.record = &record{name: v.name}
@@ -55,7 +55,7 @@ func (v *view) read(ctx context.Context) error {
 }
 
 // write applies c. It returns errConflict if one of its tests fails.
-func (v *view) write(ctx context.Context, c *change) error {
+func (v *cachedLock) write(ctx context.Context, c *change) error {
 	err := v.exchange(ctx, c.request())
 	if errors.Is(err, errNotFound) && c.base.exists() {
 		v.record = &record{name: v.name}
@@ -65,7 +65,7 @@ func (v *view) write(ctx context.Context, c *change) error {
 }
 
 // exchange sends a request whose response is the lock's Lease.
-func (v *view) exchange(ctx context.Context, r *request) error {
+func (v *cachedLock) exchange(ctx context.Context, r *request) error {
 	v.record = nil
 	r.priority = v.priority
 	var l lease
@@ -82,7 +82,7 @@ func (v *view) exchange(ctx context.Context, r *request) error {
 }
 
 // deleteLease deletes the Lease. It returns errConflict if the Lease differs from v.record in any way.
-func (v *view) deleteLease(ctx context.Context) error {
+func (v *cachedLock) deleteLease(ctx context.Context) error {
 	options := map[string]version{"preconditions": v.record.version}
 	v.record = nil
 	r := &request{verb: "delete", name: leaseName(v.name), body: options, priority: v.priority}
@@ -95,7 +95,7 @@ func (v *view) deleteLease(ctx context.Context) error {
 
 // tidy follows a removal, whose result may differ from the expected one. It deletes the Lease if it is unused, or
 // corrects the holder shown in its spec. If it fails, a sweep or the next renewal does the same.
-func (v *view) tidy(ctx context.Context) {
+func (v *cachedLock) tidy(ctx context.Context) {
 	r := v.record
 	if live, _ := r.queue.partition(v.observer, v.api.clock.Now()); len(live) == 0 {
 		_ = v.deleteLease(ctx)
@@ -107,7 +107,7 @@ func (v *view) tidy(ctx context.Context) {
 }
 
 // findLive returns h's entry, or ErrLost. It removes an expired entry first, so that no other client can renew it.
-func (v *view) findLive(ctx context.Context, h *driver.Hold, now *expiry.Reading) (*entry, error) {
+func (v *cachedLock) findLive(ctx context.Context, h *driver.Hold, now *expiry.Reading) (*entry, error) {
 	e := v.record.queue.find(h.Owner, h.Token)
 	if e == nil {
 		return nil, driver.ErrLost
@@ -126,7 +126,7 @@ func (v *view) findLive(ctx context.Context, h *driver.Hold, now *expiry.Reading
 
 // renew extends h. It gives up once superseded reports that a later renewal has begun, because on a slow network its
 // writes would keep defeating those whose confirmations are worth more.
-func (v *view) renew(ctx context.Context, h *driver.Hold, superseded func() bool) error {
+func (v *cachedLock) renew(ctx context.Context, h *driver.Hold, superseded func() bool) error {
 	attempts := 0
 	return v.retry(ctx, func() error {
 		attempts++
@@ -147,7 +147,7 @@ func (v *view) renew(ctx context.Context, h *driver.Hold, superseded func() bool
 	})
 }
 
-func (v *view) release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+func (v *cachedLock) release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 	triedDelete := false
 	return v.retry(ctx, func() error {
 		now := v.api.clock.Now()

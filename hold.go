@@ -33,8 +33,8 @@ type hold struct {
 
 	// The remaining fields are guarded by client.mu.
 	leases    []*Lease
-	handOffs  uint8
-	noHandOff bool           // the hold has something that must not pass to another goroutine
+	handOffs  uint8          // how often it has passed between goroutines; part of the fencing token
+	noHandOff bool           // another goroutine must not inherit its hold times, open files or handle
 	detaching bool           // Detach has asked the store to detach the hold
 	ended     bool           // released, detached or lost
 	cleanupAt driver.Instant // for a lost hold, when to release what remains of it
@@ -222,7 +222,7 @@ type pendingRelease struct {
 	client    *Client
 	grant     *driver.Hold
 	keepUntil driver.Instant
-	queue     *queue // if not nil, its store call ends with the release
+	queue     *queue // if not nil, its next waiter is held back until the release is done
 	adoption  *hold
 	logEntry  *eventlog.Entry // if not nil, the caller writes it once the outcome is known
 }

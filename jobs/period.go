@@ -18,11 +18,12 @@ import (
 // that has just crashed.
 const PeriodWait = time.Minute
 
-// recordWait is how long Do waits for the job's record, so that its caller can exit. It outlasts the delay before
-// a retry, because no later run corrects the record of a period that is done.
+// recordWait is how long Do waits for the job's record, so that its caller can exit. It leaves time for a retry: the
+// period's later starts are skipped, so a success that is not recorded now would show as interrupted until the next.
 const recordWait = 2 * maxRetryDelay
 
-// errRunFailed tells [once.Do] to leave a period open. The job's own error might match [once.ErrNoEffect].
+// errRunFailed tells [once.Do] that a run has failed, so that a later start tries again. It stands in for the job's own
+// error, which might match [once.ErrNoEffect] and so keep the run from being counted.
 var errRunFailed = errors.New("the run failed")
 
 // doInPeriod implements Do for a schedule with OncePer. It runs the job inside [once.Do], with a key for the period.

@@ -18,7 +18,8 @@ type verdict struct {
 	blind    bool   // INFO is denied, so the replicas are unknown
 }
 
-// firstVerdict is that of a client that has not heard from the server. Outside a Cluster, its key is right.
+// firstVerdict is what a client sends before it has heard from the server. Its ID matches no epoch. Its key is the one
+// that every server uses, except in a Cluster.
 var firstVerdict = verdict{key: "holdfast:{00}:epoch", id: "-"}
 
 const unknownReplicas = "?"

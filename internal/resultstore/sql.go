@@ -284,7 +284,9 @@ func (s *SQL) Scan(ctx context.Context, prefix string) iter.Seq2[driver.ResultEn
 	}
 }
 
-func (s *SQL) selectEntries(ctx context.Context, conn sqlConn, clauses string, args ...any) ([]driver.ResultEntry, error) {
+func (s *SQL) selectEntries(
+	ctx context.Context, conn sqlConn, clauses string, args ...any,
+) ([]driver.ResultEntry, error) {
 	query := fmt.Sprintf("SELECT name, SUBSTRING(data, 1, %d), expires_at - %s FROM holdfast_once ",
 		runrecord.MaxHeaderSize, s.now)
 	rows, err := conn.QueryContext(ctx, s.bind(query+clauses), args...)

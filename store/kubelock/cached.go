@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver/retry"
 )
 
-// cachedLock reads and writes one lock, and remembers the latest response so that most writes need no read. It is not safe
-// for concurrent use.
+// A cachedLock reads and writes one lock, and remembers the latest response so that most writes need no read. It is not
+// safe for concurrent use.
 type cachedLock struct {
 	api      *api
 	name     string

@@ -28,7 +28,8 @@ func (s *store) enterGroup(a *acquisition) *group {
 	g := s.groups[a.Name]
 	if g == nil {
 		g = &group{
-			store: s, mutex: make(chan struct{}, 1), cachedLock: cachedLock{api: s.api, name: a.Name, observer: &expiry.Observer{}},
+			store: s, mutex: make(chan struct{}, 1),
+			cachedLock: cachedLock{api: s.api, name: a.Name, observer: &expiry.Observer{}},
 		}
 		g.watch = s.newWatch(a.Name, g.cachedLock.observer)
 		s.groups[a.Name] = g

@@ -133,7 +133,7 @@ type entry struct {
 	Now     time.Time // the server's time, if the query asks for it
 }
 
-// A claimResult is the result of a claim.
+// A claimResult is the server's answer to one attempt to take a lock.
 type claimResult struct {
 	Outcome   string
 	Counter   int64   // a new ticket

@@ -38,7 +38,8 @@ func (v verdict) String() string {
 	return v.key + " " + v.id + " " + replicas
 }
 
-// An epochView is what the client knows of an epoch when it sends a request. Every script takes it as its first argument.
+// An epochView is what the client knows of an epoch when it sends a request. Every script takes it as its first
+// argument.
 type epochView struct {
 	epoch   *epoch // nil if the server is unknown
 	verdict verdict

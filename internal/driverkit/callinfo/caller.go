@@ -5,9 +5,9 @@ import "context"
 // LocalTenant is the only tenant of a server that does not tell its callers apart.
 const LocalTenant = "local"
 
-// MaxInFlightPerTenant limits a tenant's requests in a store's gate, apart from renewals and releases. Round-robin order is
-// not enough, because a server that works through its requests in order keeps another tenant waiting for all those that
-// are already in flight.
+// MaxInFlightPerTenant limits a tenant's requests in a store's gate, apart from renewals and releases. Round-robin
+// order is not enough, because a server that works through its requests in order keeps another tenant waiting for all
+// those that are already in flight.
 const MaxInFlightPerTenant = 16
 
 // IsLimitedTenant reports whether [MaxInFlightPerTenant] applies to a result of [TenantOf].
@@ -15,8 +15,8 @@ func IsLimitedTenant(name string) bool { return name != "" && name != LocalTenan
 
 type tenantKey struct{}
 
-// WithTenant returns a context for calls that a server makes to its store on behalf of the named tenant. A gate.Gate serves
-// tenants in round-robin order.
+// WithTenant returns a context for calls that a server makes to its store on behalf of the named tenant. A gate.Gate
+// serves tenants in round-robin order.
 func WithTenant(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, tenantKey{}, name)
 }

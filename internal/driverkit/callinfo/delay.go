@@ -15,9 +15,9 @@ var errNoResponse = fmt.Errorf("%w: no response to a renewal", driver.ErrUnavail
 var ErrSharedPool = fmt.Errorf("%w, which may still be waiting for a connection from the application's pool",
 	errNoResponse)
 
-// A DelayReason says why one renewal has not completed. The client sends another renewal long before the first one fails, so
-// without it the client would blame the server for every delay. Its zero value is ready, and it is safe for concurrent
-// use.
+// A DelayReason says why one renewal has not completed. The client sends another renewal long before the first one
+// fails, so without it the client would blame the server for every delay. Its zero value is ready, and it is safe for
+// concurrent use.
 type DelayReason struct{ explanation atomic.Pointer[error] }
 
 // Err returns the latest explanation, or else an error that says that the store has not responded.

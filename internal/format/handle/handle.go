@@ -18,7 +18,7 @@ type payload struct {
 	Name  string        `json:"n"`
 	Owner string        `json:"o"`
 	Limit int           `json:"l"`
-	Token uint64        `json:"t,string"` // packed; see package token
+	Token uint64        `json:"t,string"` // see format.PackToken
 	TTL   time.Duration `json:"d"`
 	Label string        `json:"b"`
 }

@@ -7,6 +7,7 @@ require (
 	github.com/holdfast-go/holdfast v0.1.0
 	github.com/holdfast-go/holdfast/server v0.1.0
 	github.com/holdfast-go/holdfast/store/etcdlock v0.1.0
+	github.com/holdfast-go/holdfast/store/kubelock v0.1.0
 	github.com/holdfast-go/holdfast/store/mongolock v0.1.0
 	github.com/holdfast-go/holdfast/store/mysqllock v0.1.0
 	github.com/holdfast-go/holdfast/store/pglock v0.1.0
@@ -44,7 +45,6 @@ require (
 	github.com/cpuguy83/go-md2man/v2 v2.0.6 // indirect
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
 	github.com/fxamacker/cbor/v2 v2.9.6 // indirect
-	github.com/holdfast-go/holdfast/store/kubelock v0.1.0 // indirect
 	github.com/holdfast-go/holdfast/store/memcachelock v0.1.0 // indirect
 	github.com/holdfast-go/holdfast/store/redislock v0.1.0 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect

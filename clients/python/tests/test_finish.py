@@ -6,8 +6,7 @@ import sys
 import time
 
 import pytest
-from conftest import wait_until
-from test_async import in_event_loop
+from conftest import in_event_loop, wait_until
 from test_overload import FINISH, Daemon, work
 
 import holdfast

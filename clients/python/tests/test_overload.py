@@ -6,7 +6,7 @@ import json
 import time
 
 import pytest
-from test_async import in_event_loop
+from conftest import in_event_loop
 
 import holdfast
 from holdfast import _session, _transport

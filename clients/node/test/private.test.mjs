@@ -1,6 +1,7 @@
 // These tests add to the scenarios about the private daemon in integration/clients.
 
 import assert from "node:assert/strict";
+import childProcess from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import os from "node:os";
@@ -25,4 +26,13 @@ test("a daemon that keeps exiting is reported once, even during a limited wait",
   const reports = warnings.filter((warning) => !warning.includes("is unavailable, retrying"));
   assert.equal(reports.length, 1);
   assert.match(reports[0], /replacing the private daemon, which exited with status 3/);
+});
+
+test("an application's mock of spawn does not replace the daemon", async (t) => {
+  const spawn = t.mock.method(childProcess, "spawn", () => assert.fail("mocked"));
+  process.env.PATH = "/nonexistent";
+  const locks = new Client(`redis://${randomUUID()}`);
+  await assert.rejects(locks.inspect("a"), /holdfastd/); // only the real function finds the program missing
+  await locks.close();
+  assert.equal(spawn.mock.callCount(), 0);
 });

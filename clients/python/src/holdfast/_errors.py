@@ -61,7 +61,11 @@ class HeldTooLongError(LockLostError):
 
 
 class SelfDeadlockError(HoldfastError):
-    """The caller asked for a lock that it already holds, and cannot reenter it."""
+    """The caller asked for a lock that it already holds, and cannot reenter it.
+
+    An asyncio task counts as holding the locks of the block that started it. If its `wait` is limited and above 0, it
+    gets this error only if that block still has the lock when the wait ends.
+    """
 
 
 class HeldLock(NamedTuple):

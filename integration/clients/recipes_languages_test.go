@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -24,8 +25,9 @@ func TestPythonRecipes(t *testing.T) {
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
 	recipes := readReadme(t, "python").sections(t, "Recipes")
+	zone := storetest.MiddayZone()
 	saveRecipes(t, "python", recipes, a.dir, nil, "crontab(minute=0)", "1", `crontab(minute="*/15", hour="3-5")`, "1",
-		`"cron", minute=0`, `"cron", second="*"`, "asyncio.sleep(5)", "asyncio.sleep(0)",
+		`"cron", minute=0`, `"cron", second="*"`, "asyncio.sleep(5)", "asyncio.sleep(0)", "Europe/London", zone,
 		"wait=5", "wait=30") // on a busy machine, a crowd of buyers can queue for longer
 	a.env = append(a.env, "BROKER_URL="+servers.redis.URL()+"/8")
 	command := func(args string) []string {
@@ -35,6 +37,9 @@ func TestPythonRecipes(t *testing.T) {
 	}
 	a.scheduler = command("-m celery --app=shop.tasks worker --beat --schedule=beat-$PORT --concurrency=2 " +
 		"--hostname=worker-$PORT --loglevel=info --without-mingle --without-gossip")
+	a.skipMessages = map[string]string{
+		"report": "skipped job 'report'", "digest": "skipped job 'digest'", "statements": "has already succeeded; skipped",
+	}
 	a.candidate = command("leader.py")
 	gunicorn := command("-m gunicorn shop.wsgi --bind=127.0.0.1:$PORT --threads=8 --no-control-socket")
 	a.startWebServers(t, 2, gunicorn...)
@@ -42,6 +47,16 @@ func TestPythonRecipes(t *testing.T) {
 	t.Run("AsksProvider", a.checkoutWithoutAdapter)
 	a.test(t)
 
+	t.Run("JobsAreSharedWithCLI", func(t *testing.T) {
+		s := &scenario{T: t}
+		// Celery has run both jobs, so the CLI must skip a command that would fail.
+		s.cli(a.env, 0, "cron", "--at-least=5m", "report", "--", "false")
+		s.cli(a.env, 0, "cron", "--once-per=day", "--zone="+zone, "statements", "--", "false")
+		list := string(s.cli(a.env, 0, "jobs"))
+		if !strings.Contains(list, "report") || !strings.Contains(list, "statements") {
+			t.Errorf("holdfast jobs does not list both jobs:\n%s", list)
+		}
+	})
 	t.Run("FastAPI", func(t *testing.T) {
 		_, err := a.db.Exec(t.Context(), "UPDATE products SET stock = 5")
 		must(t, err)
@@ -54,7 +69,7 @@ func TestPythonRecipes(t *testing.T) {
 		workers := a.start(t, 2, command("scheduled.py")...)
 		a.awaitCall(t, "digest", 1).result <- "sent"
 		for _, worker := range workers {
-			waitFor(t, "a skip", func() bool { return strings.Contains(outputOf(worker), "skipped the digest") })
+			waitFor(t, "a skip", func() bool { return a.countSkips("digest", worker) > 0 })
 		}
 		a.wantCalls(t, "digest", 1)
 	})

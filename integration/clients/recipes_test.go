@@ -3,6 +3,7 @@
 package clients_test
 
 import (
+	"cmp"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -70,6 +71,9 @@ type recipeApp struct {
 
 	// These are the command lines that schedule the job and run the leader. Nil means that the web servers do that.
 	scheduler, candidate []string
+
+	// skipMessages has what the client logs when it skips each job, if the recipe has no message of its own.
+	skipMessages map[string]string
 
 	mu    sync.Mutex
 	calls map[string][]serviceCall // by service, in order of arrival
@@ -280,7 +284,7 @@ func (a *recipeApp) scheduledJob(t *testing.T) {
 		schedulers = a.start(t, 2, a.scheduler...)
 	}
 	t.Run("DailyJob", func(t *testing.T) { a.dailyJob(t, schedulers) })
-	skips := func() int { return strings.Count(outputOf(schedulers...), "skipped the report") }
+	skips := func() int { return a.countSkips("report", schedulers...) }
 
 	run := a.awaitCall(t, "report", 1)
 	waitFor(t, "a skip during the run", func() bool { return skips() > 0 })
@@ -295,12 +299,16 @@ func (a *recipeApp) scheduledJob(t *testing.T) {
 }
 
 func (a *recipeApp) dailyJob(t *testing.T, schedulers []*testserver.Server) {
-	skips := func() int { return strings.Count(outputOf(schedulers...), "skipped the statements") }
+	skips := func() int { return a.countSkips("statements", schedulers...) }
 	a.awaitCall(t, "statements", 1).result <- ""
 	a.awaitCall(t, "statements", 2).result <- "sent"
 	before := skips()
 	waitFor(t, "skips after the success", func() bool { return skips() >= before+2 })
 	a.wantCalls(t, "statements", 2)
+}
+
+func (a *recipeApp) countSkips(job string, schedulers ...*testserver.Server) int {
+	return strings.Count(outputOf(schedulers...), cmp.Or(a.skipMessages[job], "skipped the "+job))
 }
 
 func (a *recipeApp) row(t *testing.T) {

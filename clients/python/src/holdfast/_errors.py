@@ -104,7 +104,7 @@ class ConflictError(HoldfastError):
 class NotRecordedError(HoldfastError):
     """The function passed to `once` ran, but that could not be recorded. Another call with the key may run it again.
 
-    `run_job` with `once_per` raises this too, and `result` is then None.
+    A job with `once_per` raises this too, and `result` is then None.
 
     Do not retry the call. Log the error and go on with `result`, which is what the call would have returned, or the
     function's own value if that cannot be encoded. `__cause__` is the last failure.

@@ -1,0 +1,114 @@
+"""The decorator `job`. The shared scenarios cover `run_job`, and the recipes' tests run it under real schedulers."""
+
+import asyncio
+import functools
+import inspect
+import logging
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+from conftest import TIMEOUT, require_modules
+
+import holdfast
+from holdfast import _options
+from holdfast.testing import AsyncFakeClient, FakeClient
+
+
+@pytest.fixture(params=[holdfast.Client, holdfast.AsyncClient, FakeClient, AsyncFakeClient])
+def client(request, stored):
+    return request.param(stored.url, prefix=stored.key + "/")
+
+
+def make_job(client, name, function, **options):
+    """Decorate a blocking function with either kind of client, and return a blocking function."""
+    if isinstance(client, holdfast.Client):
+        return client.job(name, **options)(function)
+
+    @client.job(name, **options)
+    @functools.wraps(function)
+    async def job(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    assert inspect.iscoroutinefunction(job)  # otherwise APScheduler would not await it
+    return lambda *args, **kwargs: asyncio.run(job(*args, **kwargs))
+
+
+@pytest.mark.parametrize("name", ["report/{tenant}", lambda tenant, **_: f"report/{tenant}"])
+def test_calls_with_the_same_name_are_one_job(client, name, caplog):
+    def report(tenant, *, name="daily"):
+        return holdfast.current_lease().name, name
+
+    caplog.set_level(logging.INFO, "holdfast")
+    job = make_job(client, name, report, hold_at_least=60)
+    assert job("a", name="weekly") == ("report/a", "weekly")
+    assert job("a") is None
+    assert "skipped job 'report/a': lock 'report/a' is held" in caplog.text
+    assert job(tenant="b") == ("report/b", "daily")
+
+
+def test_held_lock_inside_the_job_is_no_skip(client):
+    def report():
+        raise holdfast.LockHeldError("another lock")
+
+    with pytest.raises(holdfast.LockHeldError, match="another lock"):
+        make_job(client, "report", report, hold_at_least=60)()
+
+
+@pytest.mark.parametrize("fake", [FakeClient, AsyncFakeClient])
+def test_each_call_selects_its_period(fake, monkeypatch):
+    job = make_job(fake(), "report", lambda: holdfast.current_lease().name, once_per="day", zone="UTC")
+    for day in (1, 2):
+        monkeypatch.setattr(_options, "time", SimpleNamespace(time=lambda day=day: day * 86400))
+        assert [job(), job()] == ["report", None]
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "message"),
+    [
+        ("report", {}, "hold_at_least or once_per"),
+        ("report", {"once_per": "daily"}, "'daily'"),
+        ("report", {"once_per": "day", "zone": "Europe"}, "'Europe'"),
+        ("report", {"hold_at_least": 5, "shared": True}, "'shared'"),
+        ("report/{tenant}", {"hold_at_least": 5}, "{tenant}"),
+        (["a", "b"], {"hold_at_least": 5}, "expected a string"),
+        ("", {"hold_at_least": 5}, "empty"),
+    ],
+)
+def test_invalid_arguments_fail_before_the_first_call(client, name, options, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        make_job(client, name, lambda: None, **options)
+
+
+def test_wrong_kind_of_function(client):
+    def generator():
+        yield
+
+    async def async_generator():
+        yield
+
+    other_kind = asyncio.sleep if isinstance(client, holdfast.Client) else lambda: None
+    for function in (generator, async_generator, other_kind, functools.partial(other_kind), classmethod(print)):
+        with pytest.raises(TypeError):
+            client.job("report", hold_at_least=60)(function)
+    with pytest.raises(TypeError, match="would run after the release"):
+        make_job(client, "report", lambda: generator(), hold_at_least=60)()
+
+
+def test_decorators_go_below_celerys():
+    require_modules("celery")
+    code = """
+import celery, holdfast.testing, unittest
+app = celery.Celery()
+locks = holdfast.testing.FakeClient()
+def report(self, tenant):
+    return tenant
+for decorator in locks.job("report", hold_at_least=60), locks.lock("report"):
+    for task in app.task, celery.shared_task, app.task(lazy=False):
+        with unittest.TestCase().assertRaisesRegex(TypeError, "below @app.task"):
+            decorator(task(report))
+task = app.task(bind=True, name="bound")(locks.job("report/{tenant}", hold_at_least=60)(report))
+assert [task.apply(["a"]).get(), task.apply(["a"]).get()] == ["a", None]
+"""
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=TIMEOUT)

@@ -55,6 +55,7 @@ final class Acquisition
         private readonly Transport $transport,
         private readonly string $name,
         private readonly LockOptions $options,
+        private readonly RetryPolicy $retry,
         private readonly string $path,
         private array $body,
         private readonly \Closure $holding,
@@ -65,7 +66,9 @@ final class Acquisition
         $this->body['ttl_ms'] = Time::positiveMillis('ttl', $options->ttl);
         $this->waitUntil = Time::now() + $options->wait;
         // After half of a job's minimum, another host could have run it and released the lock.
-        $this->retryFor = $options->scheduled ? max($options->holdAtLeast / 2, self::MIN_JOB_RETRY_SECONDS) : 0.0;
+        $this->retryFor = $retry === RetryPolicy::ScheduledJob
+            ? max($options->holdAtLeast / 2, self::MIN_JOB_RETRY_SECONDS)
+            : 0.0;
         $this->giveUpAt = max($this->waitUntil, Time::now() + $this->retryFor);
         $this->warnAt = Time::now() + self::QUIET_SECONDS;
         $this->earlierUncertainAttempts = $transport->uncertainAttempts();
@@ -104,7 +107,7 @@ final class Acquisition
         $minAttempts = match ($this->state) {
             WaitState::Trying => Transport::MIN_ATTEMPTS,
             WaitState::Waiting => 1,
-            WaitState::Retrying => $this->options->scheduled ? Transport::MIN_ATTEMPTS : 1,
+            WaitState::Retrying => $this->retry === RetryPolicy::ScheduledJob ? Transport::MIN_ATTEMPTS : 1,
         };
 
         return $this->transport->withFailover($this->attempt(...), $minAttempts);
@@ -135,7 +138,7 @@ final class Acquisition
             $wasOutage = $previous instanceof UnavailableException && $previous->isOutage();
             throw $inconclusive && $previous !== null && !$wasOutage ? $previous : $failure;
         }
-        $deadline = $this->options->failsInOutage ? $this->limitOutage($failure) : $this->giveUpAt;
+        $deadline = $this->retry === RetryPolicy::FailInOutage ? $this->limitOutage($failure) : $this->giveUpAt;
 
         $this->state = Transport::isOverload($failure) ? WaitState::Trying : WaitState::Retrying;
         if (Time::now() >= $this->warnAt) { // otherwise a wrong URL would look like a held lock

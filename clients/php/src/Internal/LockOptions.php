@@ -17,10 +17,6 @@ final class LockOptions
     /** The API's "limit": EXCLUSIVE, SHARED or the size of a semaphore. */
     public readonly int $mode;
 
-    /**
-     * @param bool $failsInOutage Set only by Client::acquireUnlessDown().
-     * @param bool $scheduled Set only by Client::runJob().
-     */
     public function __construct(
         public readonly float $ttl,
         public readonly float $wait,
@@ -32,8 +28,6 @@ final class LockOptions
         public readonly bool $reentrant = false,
         public readonly bool $tracked = true,
         public readonly bool $autoRenew = false,
-        public readonly bool $failsInOutage = false,
-        public readonly bool $scheduled = false,
     ) {
         Time::positiveMillis('ttl', $ttl);
         Time::millis('holdAtLeast', $holdAtLeast);

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Literal, NamedTuple, TypeVar, get_args
 
 from ._errors import UnavailableError
-from ._io import IO, Limiter, Mutex, Signal, now
+from ._io import IO, FairSemaphore, Mutex, Signal, now
 
 T = TypeVar("T")
 
@@ -32,11 +32,11 @@ class Admission(NamedTuple):
     strict: bool = False  # give up at the deadline even if the calls ahead are being served
 
 
-class CallLimiter:
+class Limiter:
     def __init__(self, timeout: float, pool_setting: str | None, mutex: Mutex) -> None:
         self._timeout = timeout
         self._pool_setting = pool_setting
-        self._queues = {name: Limiter(MAX_REQUESTS, mutex) for name in get_args(QueueName)}
+        self._queues = {name: FairSemaphore(MAX_REQUESTS, mutex) for name in get_args(QueueName)}
         self._served_at = -math.inf  # when an attempt last ended without UnavailableError
         self._outage_at = -math.inf  # when one last met an outage
         self._answered_at = -math.inf  # when one last met anything else

@@ -16,7 +16,7 @@ const MAX_EXTENSION_MS = 60_000;
 /** Where a call queues, and for how long. */
 export interface Admission {
   /** Each queue has its own permits. In an outage, retries keep theirs for long, and a job cannot wait for one. */
-  queue?: keyof Limiter["queues"];
+  queue?: "ordinary" | "retries" | "jobs";
   /** A queue serves its groups round-robin, so a call does not wait for the whole backlog of another group. */
   group?: string;
   /** When to give up, as a reading of `now()`. The default is the client's timeout from now. */
@@ -27,7 +27,7 @@ export interface Admission {
 }
 
 export class Limiter {
-  readonly queues = {
+  readonly #queues = {
     ordinary: new Queue(MAX_IN_FLIGHT),
     retries: new Queue(MAX_IN_FLIGHT),
     jobs: new Queue(MAX_IN_FLIGHT),
@@ -53,12 +53,12 @@ export class Limiter {
       const movedAt = Math.min(Math.max(this.#servedAt, entered), entered + MAX_EXTENSION_MS);
       return Math.max(deadline, movedAt + this.#timeoutMs);
     };
-    const admitted = await this.queues[queue].enter(currentDeadline, signal, { group });
+    const admitted = await this.#queues[queue].enter(currentDeadline, signal, { group });
     if (!admitted) {
       signal?.throwIfAborted();
       throw this.#notAdmitted(Math.round(now() - entered));
     }
-    return { [Symbol.dispose]: () => this.queues[queue].leave() };
+    return { [Symbol.dispose]: () => this.#queues[queue].leave() };
   }
 
   /** Notes how an admitted call's attempt ends, for the calls that are queued behind it. */

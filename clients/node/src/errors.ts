@@ -69,9 +69,9 @@ export class HeldTooLongError extends LockLostError {
 }
 
 /**
- * The caller asked for a lock that it already holds, and would have waited for itself. Everything that a callback starts
- * counts as holding its lock. A call with a finite `waitMs` above 0 gets this error only if the callback still has the
- * lock after that time.
+ * The caller asked for a lock that it already holds, and would have waited for itself. Everything that a callback
+ * starts counts as holding its lock. A call with a finite `waitMs` above 0 gets this error only if the callback still
+ * has the lock after that time.
  */
 export class SelfDeadlockError extends HoldfastError {
   override name = "SelfDeadlockError";

@@ -29,8 +29,9 @@ func (r *Runner) results(ctx context.Context) (ResultStore, error) {
 	if !known {
 		runtime.AddCleanup(r.Locks, defaultResults.Delete, any(key))
 	}
+	shared, _ := entry.(*lazystore.Value[ResultStore])
 	open := func(ctx context.Context) (ResultStore, error) { return ResultsOf(ctx, r.Locks.Store()) }
-	return entry.(*lazystore.Value[ResultStore]).Get(ctx, runrecord.RequestTimeout, open)
+	return shared.Get(ctx, runrecord.RequestTimeout, open)
 }
 
 // awaitResults is like results, but retries an unavailable store for as long as any other step of a run would.

@@ -3,6 +3,7 @@ package memlock
 import (
 	"context"
 	"errors"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	_ = os.Setenv("HOLDFAST_PREFIX", "staging/") // which the conformance suite must ignore
 	store := New()
 	drivertest.Main(m, func(string, time.Duration) (driver.Store, error) { return store, nil })
 }

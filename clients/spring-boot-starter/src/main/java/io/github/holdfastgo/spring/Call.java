@@ -17,6 +17,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.aopalliance.intercept.MethodInvocation;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.util.ReflectionUtils;
@@ -60,6 +61,9 @@ final class Call implements AutoCloseable {
   /** Whether this thread is releasing what a call holds. */
   private static final ThreadLocal<Boolean> ENDING = new ThreadLocal<>();
 
+  /** The attribute under which an invocation carries its call, even to another thread. */
+  private static final String ATTRIBUTE = Call.class.getName();
+
   private final GuardedMethod method;
   private final Call enclosing = RUNNING.get();
 
@@ -71,8 +75,11 @@ final class Call implements AutoCloseable {
   private boolean returned; // whether the method returned instead of throwing
   private Object unencodable; // the method's result, if the run refused it
 
+  // Advice such as a time limiter runs the body on another thread, so the monitor guards these.
+  private boolean entered; // whether the call got past all advice and into the method's body
+  private boolean tooLateToEnter;
+
   private TransactionExecution ownTransaction; // the latest that Spring began for the method
-  private boolean anyTransactionBegan; // whether one of those got far enough to enter the body
   private Outcome ownOutcome; // null while that transaction is open, or if there is none
 
   Call(GuardedMethod method) {
@@ -196,6 +203,7 @@ final class Call implements AutoCloseable {
   }
 
   private Object proceed(MethodInvocation invocation) throws Throwable {
+    ((ProxyMethodInvocation) invocation).setUserAttribute(ATTRIBUTE, this);
     RUNNING.set(this);
     try {
       Object value = invocation.proceed();
@@ -209,23 +217,64 @@ final class Call implements AutoCloseable {
       throw e;
     } finally {
       RUNNING.set(enclosing);
+      refuseLateEntry();
+      // A value that advice returns in place of the body is stored, since a fallback can have
+      // effects.
+      if (!returned && !wasEntered()) {
+        withdrawRun();
+      }
+    }
+  }
+
+  /** Keeps a body that advice has queued on another thread from running without its lock or key. */
+  private synchronized void refuseLateEntry() {
+    // If the key is about to be marked as done, no other call will do the work.
+    boolean keepsKey = returned && run != null;
+    tooLateToEnter = leases != null || !keepsKey;
+  }
+
+  private synchronized void enter() {
+    if (tooLateToEnter) {
+      throw new IllegalStateException(
+          "the call of "
+              + method.name
+              + " has already ended and given up its lock or key, so its body cannot begin; advice"
+              + " that switches threads must wait for the method");
+    }
+    entered = true;
+  }
+
+  private synchronized boolean wasEntered() {
+    return entered;
+  }
+
+  /** Implements {@link BodyInterceptor}. */
+  static Object invokeBody(MethodInvocation invocation) throws Throwable {
+    var call = (Call) ((ProxyMethodInvocation) invocation).getUserAttribute(ATTRIBUTE);
+    call.enter();
+    Call previous = RUNNING.get(); // the same call, unless advice has switched threads
+    boolean inOwnTransaction = previous == call && call.ownTransaction != null;
+    RUNNING.set(call);
+    try {
+      return inOwnTransaction ? call.keepBeforeCommit(invocation) : invocation.proceed();
+    } finally {
+      RUNNING.set(previous);
     }
   }
 
   /**
-   * Runs inside the transaction advice, and keeps the result before the method's own transaction
-   * commits. A result that cannot be stored then causes a rollback, and an afterCommit callback
-   * that throws cannot hide the result of committed work.
+   * Runs the body, and encodes its result before the method's own transaction commits. A result
+   * that cannot be stored then causes a rollback, and an afterCommit callback that throws cannot
+   * hide the result of committed work.
    */
-  static Object keepBeforeCommit(MethodInvocation invocation) throws Throwable {
-    Call call = RUNNING.get();
-    if (call == null || call.run == null || call.ownTransaction == null) {
+  private Object keepBeforeCommit(MethodInvocation invocation) throws Throwable {
+    if (run == null) {
       return invocation.proceed();
     }
-    call.returned = false; // retry advice may have been here before
+    returned = false; // retry advice may have been here before
     Object value = invocation.proceed();
-    call.returned = true;
-    call.keep(value);
+    returned = true;
+    keep(value);
     return value;
   }
 
@@ -338,8 +387,7 @@ final class Call implements AutoCloseable {
     if (run == null) {
       return;
     }
-    boolean failedToBegin = ownTransaction != null && !anyTransactionBegan;
-    if (!method.once.atMostOnce() || failedToBegin) {
+    if (!method.once.atMostOnce() || !wasEntered()) {
       withdrawRun();
       return;
     }
@@ -422,7 +470,6 @@ final class Call implements AutoCloseable {
       // Retry advice may begin several in sequence, but a nested one is not the method's own.
       if (call.ownTransaction == null || call.ownOutcome != null) {
         call.ownTransaction = transaction;
-        call.anyTransactionBegan |= failure == null;
         call.ownOutcome = failure == null ? null : Outcome.ROLLED_BACK;
       }
     }

@@ -111,6 +111,12 @@ public final class HoldfastAutoConfiguration {
     return postProcessor.resultAdvisor();
   }
 
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static BodyInterceptor.MoveInnermost holdfastAdviceOrderPostProcessor() {
+    return new BodyInterceptor.MoveInnermost();
+  }
+
   /** Enables proxies even with {@code spring.aop.auto=false}, as Spring's own annotations do. */
   static final class ProxyRegistrar implements ImportBeanDefinitionRegistrar {
     @Override

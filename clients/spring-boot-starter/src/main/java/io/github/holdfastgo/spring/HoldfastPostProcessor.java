@@ -149,7 +149,7 @@ final class HoldfastPostProcessor
 
   /** The order ties with the transaction advice's default, so the later bean is the inner one. */
   Advisor resultAdvisor() {
-    return advisor(Call::keepBeforeCommit, Ordered.LOWEST_PRECEDENCE);
+    return advisor(new BodyInterceptor(), Ordered.LOWEST_PRECEDENCE);
   }
 
   private static Advisor advisor(MethodInterceptor interceptor, int order) {

@@ -64,9 +64,11 @@ public @interface Idempotent {
    * Whether to throw {@link ConflictException} instead of repeating an interrupted run.
    *
    * <p>With it, a rollback interrupts the run too, because it does not undo a payment or an email.
-   * A validation error or an optimistic locking failure therefore uses up the key. The key stays
-   * free only if the method throws {@link io.github.holdfastgo.NoEffectException}, or if its
-   * transaction cannot begin.
+   * A validation error inside the method or an optimistic locking failure therefore uses up the
+   * key. The key stays free only if the method throws {@link
+   * io.github.holdfastgo.NoEffectException}, or if the call fails before the method's body begins,
+   * as when a circuit breaker is open or the transaction cannot begin. A value that such advice
+   * returns from a fallback is stored as the result.
    *
    * <p>If the store loses the record of that run, the method runs again regardless.
    */

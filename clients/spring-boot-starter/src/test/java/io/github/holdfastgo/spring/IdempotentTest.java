@@ -53,6 +53,12 @@ class IdempotentTest {
 
   static class Service {
     @Idempotent(value = "#key", atMostOnce = true)
+    @Transactional(propagation = Propagation.MANDATORY)
+    void chargeInCallersTransaction(String key) {
+      insert(key);
+    }
+
+    @Idempotent(value = "#key", atMostOnce = true)
     @Transactional
     void charge(String key, Body body) throws Exception {
       body.run();
@@ -592,5 +598,13 @@ class IdempotentTest {
     assertThatThrownBy(() -> owner.run(() -> service.required(key, body)))
         .hasMessage("the broker is down");
     assertThat(redeliver()).isEqualTo(State.DONE);
+  }
+
+  @Test
+  void missingMandatoryTransactionLeavesTheKeyFree() {
+    assertThatThrownBy(() -> service.chargeInCallersTransaction(key))
+        .hasMessageContaining("mandatory");
+    inTransaction(() -> service.chargeInCallersTransaction(key));
+    assertThat(rows(key)).isOne();
   }
 }

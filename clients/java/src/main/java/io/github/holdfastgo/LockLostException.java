@@ -1,6 +1,8 @@
 package io.github.holdfastgo;
 
-/** The lease has ended. Another process may have acquired the lock. */
+/**
+ * The lease has ended, for the reason in the message. Another process may have acquired the lock.
+ */
 public class LockLostException extends HoldfastException {
   private static final long serialVersionUID = 1;
 

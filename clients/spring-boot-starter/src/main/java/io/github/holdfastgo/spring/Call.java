@@ -52,8 +52,7 @@ final class Call implements AutoCloseable {
   private static final String DIFFERENT_REPLAY =
       "The result of %s changes when it is stored, so later calls with key %s will get another"
           + " answer than the first. Return a record of plain values, all of which your JSON mapper"
-          + " reads back. This is harmless if only the order of a set differs, and is logged once"
-          + " for each method.";
+          + " reads back. This is logged once for each method.";
 
   /** The innermost call whose method is running on this thread. */
   private static final ThreadLocal<Call> RUNNING = new ThreadLocal<>();
@@ -298,7 +297,7 @@ final class Call implements AutoCloseable {
     }
     try {
       Object replay = method.once.result().read(run);
-      if (!encode(replay).equals(encode(value))) {
+      if (!UnorderedJson.equal(encode(replay), encode(value))) {
         logOnce(method.warnedOfDifferentReplay, DIFFERENT_REPLAY, null);
       }
     } catch (Exception e) {

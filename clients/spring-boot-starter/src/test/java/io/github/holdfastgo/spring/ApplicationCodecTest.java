@@ -15,6 +15,9 @@ import io.github.holdfastgo.testing.FakeClient;
 import java.lang.reflect.Type;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.SortedMap;
+import java.util.TreeMap;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
@@ -193,5 +196,29 @@ class ApplicationCodecTest {
     assertThat(output)
         .containsOnlyOnce("Users.team changes when it is stored")
         .containsOnlyOnce("Users.team cannot be decoded");
+  }
+
+  record Tags(Set<String> names, SortedMap<String, Integer> counts) {}
+
+  static class Tagger {
+    @Idempotent("'tags'")
+    List<Tags> tag() {
+      var descending = new TreeMap<>(Map.of("a", 1, "b", 2, "c", 3)).descendingMap();
+      return List.of(new Tags(descending.keySet(), descending));
+    }
+  }
+
+  @Test
+  void orderOfASetOrAMapIsNoDifference(CapturedOutput output) {
+    withFake
+        .withBean(JsonMapper.class, () -> new JsonMapper())
+        .withBean(Tagger.class)
+        .run(
+            context -> {
+              List<Tags> first = context.getBean(Tagger.class).tag();
+              List<Tags> replay = context.getBean(Tagger.class).tag();
+              assertThat(replay).isEqualTo(first).doesNotHaveToString(first.toString());
+            });
+    assertThat(output).doesNotContain("Tagger.tag");
   }
 }

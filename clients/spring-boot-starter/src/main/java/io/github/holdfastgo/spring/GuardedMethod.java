@@ -7,15 +7,12 @@ import io.github.holdfastgo.spring.KeyExpression.Purpose;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.time.Duration;
-import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
-import org.springframework.core.KotlinDetector;
-import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
@@ -32,18 +29,6 @@ final class GuardedMethod {
       OnceOptions options,
       boolean atMostOnce,
       ResultType result) {}
-
-  /** In addition to the reactive types that Spring knows. */
-  private static final List<String> ASYNCHRONOUS_TYPES =
-      List.of(
-          "java.util.concurrent.Callable",
-          "java.util.concurrent.CompletionStage",
-          "java.util.concurrent.Flow$Publisher",
-          "java.util.concurrent.Future",
-          "org.springframework.web.context.request.async.DeferredResult",
-          "org.springframework.web.context.request.async.WebAsyncTask",
-          "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
-          "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody");
 
   final HoldfastClient client;
   final Method method;
@@ -101,7 +86,11 @@ final class GuardedMethod {
     var idempotent = AnnotatedElementUtils.findMergedAnnotation(method, Idempotent.class);
     try {
       requireInterceptable(method);
-      requireSynchronous(method);
+      var returnType = new ReturnTypeCheck(method, type);
+      returnType.requireFinishedWork();
+      if (idempotent != null) {
+        returnType.requireFailureByException();
+      }
       lock = locked == null ? null : parse(locked);
       once = idempotent == null ? null : parse(idempotent, ResultType.of(method, type));
     } catch (RuntimeException e) {
@@ -130,22 +119,9 @@ final class GuardedMethod {
     int forbidden = method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL);
     if (forbidden != 0) {
       throw new IllegalArgumentException(
-          "a proxy cannot intercept a %s method; remove the modifier"
+          "a proxy cannot intercept a %s method; remove the modifier, or in Kotlin make the method open"
               .formatted(Modifier.toString(forbidden)));
     }
-  }
-
-  private static void requireSynchronous(Method method) {
-    if (KotlinDetector.isSuspendingFunction(method) || isAsynchronous(method.getReturnType())) {
-      throw new IllegalArgumentException(
-          "it is asynchronous, so its work would outlast the lock; annotate a blocking method"
-              + " that it calls instead");
-    }
-  }
-
-  private static boolean isAsynchronous(Class<?> type) {
-    return ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null
-        || ASYNCHRONOUS_TYPES.stream().anyMatch(name -> ResultType.isSubtype(type, name));
   }
 
   private LockSpec parse(Locked locked) {

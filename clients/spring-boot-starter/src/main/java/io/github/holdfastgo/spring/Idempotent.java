@@ -28,8 +28,9 @@ import java.lang.annotation.Target;
  * io.github.holdfastgo.IdempotentRun#finish(Object)} does. If it has to give up, it logs an error
  * and still returns the method's result. The run may then count as interrupted.
  *
- * <p>The rules of {@link Locked} for callers, JPA, return types and durations apply. On a method
- * with both annotations, the key is claimed first, and a replay takes no lock.
+ * <p>The rules of {@link Locked} for callers, JPA, return types and durations apply. The method
+ * must report a failure by throwing, so a return type such as {@code kotlin.Result} is rejected
+ * too. On a method with both annotations, the key is claimed first, and a replay takes no lock.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)

@@ -21,8 +21,9 @@ import java.lang.annotation.Target;
  * loaded before the call stays cached, and the method can miss the previous holder's changes.
  *
  * <p>As with {@code Transactional}, the call must come from another bean. The method must finish
- * its work before it returns, so futures and reactive types are rejected at startup. So are
- * lifecycle callbacks such as {@code PostConstruct}, which Spring calls without the proxy.
+ * its work before it returns, so asynchronous and lazy return types, such as futures, streams and
+ * lambdas, and suspending functions are rejected at startup. So are lifecycle callbacks such as
+ * {@code PostConstruct}, which Spring calls without the proxy.
  *
  * <p>Durations have Spring Boot's format, such as {@code "10s"}, and may contain {@code ${...}}
  * placeholders.

@@ -8,10 +8,8 @@ import java.io.Reader;
 import java.lang.reflect.Method;
 import java.lang.reflect.Type;
 import java.lang.reflect.TypeVariable;
-import java.util.Iterator;
 import java.util.List;
 import java.util.Optional;
-import java.util.stream.BaseStream;
 import java.util.stream.Stream;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.MergedAnnotations;
@@ -25,12 +23,7 @@ import org.springframework.util.ClassUtils;
  */
 record ResultType(Type stored, boolean optional, Class<?> view) {
   private static final List<Class<?>> STREAMS =
-      List.of(
-          BaseStream.class,
-          Iterator.class,
-          InputStream.class,
-          InputStreamSource.class,
-          Reader.class);
+      List.of(InputStream.class, InputStreamSource.class, Reader.class);
 
   /** Throws IllegalArgumentException if a stored result could not be decoded as the method's. */
   static ResultType of(Method method, Class<?> beanClass) {

@@ -68,6 +68,7 @@ final class Call implements AutoCloseable {
 
   private Leases leases; // null if the call holds no lock
   private IdempotentRun run; // null if the call has no run to end
+  private Lease jobLease; // null unless the method is a job; runJob releases it
   private String key;
   private byte[] payload;
   private int interruptions; // of the key, including earlier calls in the caller's transaction
@@ -76,6 +77,7 @@ final class Call implements AutoCloseable {
 
   // Advice such as a time limiter runs the body on another thread, so the monitor guards these.
   private boolean entered; // whether the call got past all advice and into the method's body
+  private boolean bodyReturned; // unlike "returned", this ignores what advice made of the outcome
   private boolean tooLateToEnter;
 
   private TransactionExecution ownTransaction; // the latest that Spring began for the method
@@ -103,6 +105,18 @@ final class Call implements AutoCloseable {
       }
       return value;
     }
+  }
+
+  /** Runs the method under a job's lease, which the caller releases. */
+  void invokeAsJob(MethodInvocation invocation, Lease lease) throws Throwable {
+    jobLease = lease;
+    interruptions = lease.interruptions();
+    proceed(invocation);
+  }
+
+  /** Returns how the method's own transaction ended, or null if it had none. */
+  Outcome ownOutcome() {
+    return ownOutcome;
   }
 
   /** Begins this call's run and returns null, or else returns a run that has the key's result. */
@@ -193,7 +207,7 @@ final class Call implements AutoCloseable {
   }
 
   /** Throws the exception if the method declares it. Otherwise it preserves the interrupt. */
-  private HoldfastException rethrowOrWrap(InterruptedException e) throws InterruptedException {
+  HoldfastException rethrowOrWrap(InterruptedException e) throws InterruptedException {
     if (ReflectionUtils.declaresException(method.method, InterruptedException.class)) {
       throw e;
     }
@@ -241,9 +255,18 @@ final class Call implements AutoCloseable {
               + " that switches threads must wait for the method");
     }
     entered = true;
+    bodyReturned = false; // retry advice may enter again
   }
 
-  private synchronized boolean wasEntered() {
+  private synchronized void noteReturn() {
+    bodyReturned = true;
+  }
+
+  synchronized boolean bodyReturned() {
+    return bodyReturned;
+  }
+
+  synchronized boolean wasEntered() {
     return entered;
   }
 
@@ -255,7 +278,9 @@ final class Call implements AutoCloseable {
     boolean inOwnTransaction = previous == call && call.ownTransaction != null;
     RUNNING.set(call);
     try {
-      return inOwnTransaction ? call.keepBeforeCommit(invocation) : invocation.proceed();
+      Object value = inOwnTransaction ? call.keepBeforeCommit(invocation) : invocation.proceed();
+      call.noteReturn();
+      return value;
     } finally {
       RUNNING.set(previous);
     }
@@ -358,13 +383,13 @@ final class Call implements AutoCloseable {
   /** See {@link CurrentLease#interruptions}. */
   static int runningInterruptions() {
     for (Call call = RUNNING.get(); call != null; call = call.enclosing) {
-      if (call.method.once != null) {
+      if (call.method.once != null || call.method.job != null) {
         return call.interruptions;
       }
     }
     throw new IllegalStateException(
-        "this thread is not in an @Idempotent method; call such a method from another bean,"
-            + " because a call from the same object bypasses the proxy");
+        "this thread is not in an @Idempotent or @ScheduledJob method; call such a method from"
+            + " another bean, because a call from the same object bypasses the proxy");
   }
 
   private List<Lease> held() {
@@ -374,6 +399,9 @@ final class Call implements AutoCloseable {
     }
     if (run != null) {
       held.add(run.lease());
+    }
+    if (jobLease != null) {
+      held.add(jobLease);
     }
     return held;
   }

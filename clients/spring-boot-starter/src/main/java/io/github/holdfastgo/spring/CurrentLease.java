@@ -19,15 +19,17 @@ public final class CurrentLease {
     List<Lease> leases = all();
     if (leases.isEmpty()) {
       throw new IllegalStateException(
-          "this thread holds no lease of a @Locked or @Idempotent method; call such a method"
-              + " from another bean, because a call from the same object bypasses the proxy");
+          "this thread holds no lease of a @Locked, @Idempotent or @ScheduledJob method; call such"
+              + " a method from another bean, because a call from the same object bypasses the"
+              + " proxy");
     }
     return leases.get(0);
   }
 
   /**
    * Returns the leases of the innermost annotated method on this thread: those of {@link Locked},
-   * sorted by name, and then that of {@link Idempotent}. Outside such a method, it is empty.
+   * sorted by name, and then that of {@link Idempotent}. A {@link ScheduledJob} has one lease.
+   * Outside such a method, it is empty.
    */
   public static List<Lease> all() {
     return Call.runningLeases();
@@ -40,6 +42,9 @@ public final class CurrentLease {
    *
    * <p>A run that was rolled back does not count. A method whose effect survives a rollback, such
    * as a payment, should therefore run outside any transaction.
+   *
+   * <p>In a {@link ScheduledJob} with {@code oncePer}, it returns how many runs of the current
+   * period have failed or crashed, including those that were rolled back.
    *
    * @throws IllegalStateException if there is no such method
    */

@@ -19,9 +19,9 @@ final class EarlyReleaseWarning {
   private static final String MESSAGE =
       "Lock %s ended before transaction %s did. The next holder can read old data, and a key or a"
           + " period stays done even if the transaction rolls back. Begin the transaction inside"
-          + " the work that you pass to the client, or use @Locked or @Idempotent. This is harmless"
-          + " if the work writes nothing in that transaction, or in a test. It is logged at most"
-          + " once a minute.";
+          + " the work that you pass to the client, or use @Locked, @Idempotent or @ScheduledJob."
+          + " This is harmless if the work writes nothing in that transaction, or in a test. It is"
+          + " logged at most once a minute.";
 
   private final AtomicLong dueAt = new AtomicLong(System.nanoTime());
 

@@ -4,21 +4,24 @@ import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.LockOptions;
 import io.github.holdfastgo.OnceOptions;
 import io.github.holdfastgo.spring.KeyExpression.Purpose;
+import java.lang.annotation.Annotation;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
-import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
 import org.springframework.util.ClassUtils;
 
-/** A method with {@link Locked}, {@link Idempotent} or both, with its annotations parsed. */
+/**
+ * A method with {@link Locked}, {@link Idempotent} or {@link ScheduledJob}, with its annotations
+ * parsed.
+ */
 final class GuardedMethod {
   record LockSpec(KeyExpression names, LockOptions options) {}
 
@@ -29,6 +32,9 @@ final class GuardedMethod {
       OnceOptions options,
       boolean atMostOnce,
       ResultType result) {}
+
+  private static final List<Class<? extends Annotation>> ANNOTATIONS =
+      List.of(ScheduledJob.class, Idempotent.class, Locked.class);
 
   final HoldfastClient client;
   final Method method;
@@ -41,6 +47,9 @@ final class GuardedMethod {
 
   /** Null without {@link Idempotent}. */
   final OnceSpec once;
+
+  /** Null without {@link ScheduledJob}. */
+  final JobSpec job;
 
   /** Whether the method runs without a transaction even if its caller has one. */
   final boolean suspendsTransaction;
@@ -58,6 +67,7 @@ final class GuardedMethod {
   final AtomicBoolean warnedOfFailingReplay = new AtomicBoolean();
 
   private final ConfigurableListableBeanFactory beans;
+  private final Attributes attributes;
   private final HoldfastProperties defaults;
 
   /**
@@ -68,6 +78,7 @@ final class GuardedMethod {
   GuardedMethod(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
     this.method = method;
     this.beans = beans;
+    attributes = new Attributes(beans);
     name = ClassUtils.getQualifiedMethodName(method, type);
     client = beans.getBean(HoldfastClient.class);
     defaults = beans.getBean(HoldfastProperties.class);
@@ -84,6 +95,7 @@ final class GuardedMethod {
 
     var locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
     var idempotent = AnnotatedElementUtils.findMergedAnnotation(method, Idempotent.class);
+    var scheduledJob = AnnotatedElementUtils.findMergedAnnotation(method, ScheduledJob.class);
     try {
       requireInterceptable(method);
       var returnType = new ReturnTypeCheck(method, type);
@@ -91,6 +103,10 @@ final class GuardedMethod {
       if (idempotent != null) {
         returnType.requireFailureByException();
       }
+      job =
+          scheduledJob == null
+              ? null
+              : JobSpec.parse(scheduledJob, method, attributes, defaults.ttl());
       lock = locked == null ? null : parse(locked);
       once = idempotent == null ? null : parse(idempotent, ResultType.of(method, type));
     } catch (RuntimeException e) {
@@ -105,11 +121,17 @@ final class GuardedMethod {
         .collect(Collectors.joining(", ", name + "(", ")"));
   }
 
+  /** Returns one of the starter's annotations that the method has, if any. */
+  static Optional<Class<? extends Annotation>> annotationOf(Method method) {
+    return ANNOTATIONS.stream()
+        .filter(annotation -> AnnotatedElementUtils.hasAnnotation(method, annotation))
+        .findFirst();
+  }
+
   /** Returns the error for an annotation that cannot work. The cause may be null. */
   static IllegalStateException refusal(
       Method method, Class<?> type, String problem, Throwable cause) {
-    boolean idempotent = AnnotatedElementUtils.hasAnnotation(method, Idempotent.class);
-    String annotation = idempotent ? "@Idempotent" : "@Locked";
+    String annotation = "@" + annotationOf(method).orElseThrow().getSimpleName();
     String name = ClassUtils.getQualifiedMethodName(method, type);
     return new IllegalStateException(
         "cannot apply " + annotation + " to " + name + ": " + problem, cause);
@@ -125,12 +147,34 @@ final class GuardedMethod {
   }
 
   private LockSpec parse(Locked locked) {
+    boolean isScheduled = !JobSpec.schedules(method).isEmpty();
+    if (isScheduled && attributes.text(locked.waitTime()).isEmpty()) {
+      throw new IllegalArgumentException(
+          "it is @Scheduled, so every instance would wait for the lock and then run it; use"
+              + " @ScheduledJob to run it on one instance, or set waitTime on @Locked if they"
+              + " should take turns");
+    }
     var options = LockOptions.defaults().withReentrant();
     options =
-        duration(locked.waitTime(), defaults.waitTime()).map(options::withWait).orElse(options);
-    options = duration(locked.ttl(), defaults.ttl()).map(options::withTtl).orElse(options);
-    options = duration(locked.holdAtLeast(), null).map(options::withHoldAtLeast).orElse(options);
-    options = duration(locked.holdAtMost(), null).map(options::withHoldAtMost).orElse(options);
+        attributes
+            .duration("waitTime", locked.waitTime(), defaults.waitTime())
+            .map(options::withWait)
+            .orElse(options);
+    options =
+        attributes
+            .duration("ttl", locked.ttl(), defaults.ttl())
+            .map(options::withTtl)
+            .orElse(options);
+    options =
+        attributes
+            .duration("holdAtLeast", locked.holdAtLeast(), null)
+            .map(options::withHoldAtLeast)
+            .orElse(options);
+    options =
+        attributes
+            .duration("holdAtMost", locked.holdAtMost(), null)
+            .map(options::withHoldAtMost)
+            .orElse(options);
     if (locked.shared() && locked.limit() != 1) {
       throw new IllegalArgumentException("a lock cannot be shared and have a limit; remove one");
     }
@@ -145,9 +189,21 @@ final class GuardedMethod {
 
   private OnceSpec parse(Idempotent once, ResultType result) {
     var options = OnceOptions.defaults();
-    options = duration(once.waitTime(), defaults.waitTime()).map(options::withWait).orElse(options);
-    options = duration(once.ttl(), defaults.ttl()).map(options::withTtl).orElse(options);
-    options = duration(once.retention(), null).map(options::withRetention).orElse(options);
+    options =
+        attributes
+            .duration("waitTime", once.waitTime(), defaults.waitTime())
+            .map(options::withWait)
+            .orElse(options);
+    options =
+        attributes
+            .duration("ttl", once.ttl(), defaults.ttl())
+            .map(options::withTtl)
+            .orElse(options);
+    options =
+        attributes
+            .duration("retention", once.retention(), null)
+            .map(options::withRetention)
+            .orElse(options);
     if (once.atMostOnce()) {
       options = options.withAtMostOnce();
     }
@@ -158,14 +214,6 @@ final class GuardedMethod {
   }
 
   private KeyExpression expression(String source, Purpose purpose) {
-    return new KeyExpression(beans.resolveEmbeddedValue(source), purpose, method, beans);
-  }
-
-  private Optional<Duration> duration(String attribute, Duration fallback) {
-    String text = beans.resolveEmbeddedValue(attribute);
-    if (text == null || text.isEmpty()) {
-      return Optional.ofNullable(fallback);
-    }
-    return Optional.of(DurationStyle.detectAndParse(text));
+    return new KeyExpression(attributes.text(source), purpose, method, beans);
   }
 }

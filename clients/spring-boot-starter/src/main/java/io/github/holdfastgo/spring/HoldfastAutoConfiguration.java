@@ -32,9 +32,10 @@ import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.util.StringUtils;
 
 /**
- * Provides a {@link HoldfastClient} and enables {@link Locked} and {@link Idempotent}. It adds a
- * health indicator, a ShedLock provider and a Spring Integration lock registry if their libraries
- * are present. The application's own bean replaces any of these. Startup contacts no daemon.
+ * Provides a {@link HoldfastClient} and enables {@link Locked}, {@link Idempotent} and {@link
+ * ScheduledJob}. It adds a health indicator, a ShedLock provider and a Spring Integration lock
+ * registry if their libraries are present. The application's own bean replaces any of these.
+ * Startup contacts no daemon.
  *
  * <p>The client that it provides reports its events to each {@link LockListener} bean. Every client
  * bean without a codec of its own uses the {@link ResultCodec} bean, or else the application's JSON

@@ -28,7 +28,6 @@ import org.springframework.core.MethodClassKey;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.Ordered;
 import org.springframework.core.PriorityOrdered;
-import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils.MethodFilter;
@@ -168,6 +167,10 @@ final class HoldfastPostProcessor
   private Object intercept(MethodInvocation invocation) throws Throwable {
     GuardedMethod method = guarded(invocation.getMethod(), targetClass(invocation.getThis()));
     openInViewWarning.check(method);
+    if (method.job != null) {
+      new JobStart(method, invocation).run();
+      return null;
+    }
     return new Call(method).invoke(invocation);
   }
 
@@ -192,7 +195,6 @@ final class HoldfastPostProcessor
   }
 
   private static boolean isAnnotated(Method method) {
-    return AnnotatedElementUtils.hasAnnotation(method, Locked.class)
-        || AnnotatedElementUtils.hasAnnotation(method, Idempotent.class);
+    return GuardedMethod.annotationOf(method).isPresent();
   }
 }

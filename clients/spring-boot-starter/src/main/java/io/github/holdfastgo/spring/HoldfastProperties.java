@@ -20,7 +20,7 @@ import org.springframework.boot.context.properties.ConfigurationProperties;
  * @param timeout Time allowed for one request, in addition to any wait. Defaults to 5 seconds.
  * @param ttl How long a lock of an annotated method or the LockRegistry outlives a crashed process.
  *     Defaults to the daemon's TTL.
- * @param waitTime How long an annotated method waits for its lock. Unlimited by default.
+ * @param waitTime How long a Locked or Idempotent method waits for its lock. Unlimited by default.
  */
 @ConfigurationProperties("holdfast")
 public record HoldfastProperties(

@@ -25,6 +25,9 @@ import java.lang.annotation.Target;
  * lambdas, and suspending functions are rejected at startup. So are lifecycle callbacks such as
  * {@code PostConstruct}, which Spring calls without the proxy.
  *
+ * <p>To run a {@code Scheduled} method on one instance, use {@link ScheduledJob}. This annotation
+ * makes the instances take turns, so it is rejected there unless it sets {@link #waitTime}.
+ *
  * <p>Durations have Spring Boot's format, such as {@code "10s"}, and may contain {@code ${...}}
  * placeholders.
  */

@@ -374,6 +374,7 @@ func testJavaRecipes(t *testing.T, dir string) {
 	})
 	t.Run("Reactor", func(t *testing.T) { a.abandonsLock(t, "/reactor") })
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
+	t.Run("KotlinChild", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/kotlin/child")(http.StatusOK, "1 holder") })
 	t.Run("AsksProvider", a.paymentThatProviderFinds)
 	a.test(t)
 }

@@ -1,6 +1,7 @@
 package recipes
 
 import io.github.holdfastgo.HoldfastClient
+import io.github.holdfastgo.Lease
 import io.github.holdfastgo.LockOptions
 import java.time.Duration
 import kotlinx.coroutines.*
@@ -13,6 +14,19 @@ class Coroutines(private val locks: HoldfastClient) {
     @PostMapping("/kotlin")
     fun abandon(): String = runBlocking {
         withTimeoutOrNull(500) { locks.locked<String>("abandoned") { awaitCancellation() } } ?: "timed out"
+    }
+
+    /** Counts the lock's holders from a coroutine that the work launches and does not join. */
+    @PostMapping("/kotlin/child")
+    fun child(): String = runBlocking {
+        val holders = CompletableDeferred<Int>()
+        locks.locked("parent") {
+            launch {
+                delay(200)
+                holders.complete(locks.inspect("parent").holders().size)
+            }
+        }
+        "${holders.await()} holder"
     }
 }
 

@@ -5,6 +5,7 @@ module io.github.holdfastgo {
   requires static net.javacrumbs.shedlock.core; // if transitive, every user would need it
 
   exports io.github.holdfastgo;
+  exports io.github.holdfastgo.internal; // for the starter, which may be on the class path
   exports io.github.holdfastgo.shedlock;
   exports io.github.holdfastgo.testing;
 

@@ -13,6 +13,7 @@ import static org.junit.jupiter.api.Assertions.fail;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.github.holdfastgo.HoldfastClient.Job;
+import io.github.holdfastgo.internal.ClientAccess;
 import io.github.holdfastgo.testing.FakeClient;
 import java.io.IOException;
 import java.time.Duration;
@@ -168,7 +169,7 @@ class PeriodicJobTest {
   /** The Spring Boot starter's supplier throws if the application has several mappers. */
   @Test
   void needsNoCodec() throws Exception {
-    locks.internalSetDefaultCodec(() -> fail("the job asked for a codec"));
+    ClientAccess.get().setDefaultCodec(locks, () -> fail("the job asked for a codec"));
     assertRuns(0);
   }
 

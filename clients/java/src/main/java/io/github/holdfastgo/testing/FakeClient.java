@@ -1,6 +1,7 @@
 package io.github.holdfastgo.testing;
 
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.internal.ClientAccess;
 
 /**
  * A client for tests, which keeps its locks and results in memory and needs no daemon.
@@ -36,7 +37,7 @@ public final class FakeClient extends HoldfastClient {
     // The monitor keeps a waiter from being granted the lock in between, and losing it too.
     synchronized (daemon) {
       daemon.removeHolders(prefix() + name);
-      reportEvents = internalLoseLeases(name);
+      reportEvents = ClientAccess.get().loseLeases(this, name);
     }
     reportEvents.run();
   }

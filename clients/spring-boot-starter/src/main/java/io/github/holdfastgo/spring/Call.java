@@ -9,6 +9,7 @@ import io.github.holdfastgo.NoEffectException;
 import io.github.holdfastgo.NotRecordedException;
 import io.github.holdfastgo.OnceOptions;
 import io.github.holdfastgo.ResultCodec;
+import io.github.holdfastgo.internal.ClientAccess;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashSet;
@@ -223,7 +224,7 @@ final class Call implements AutoCloseable {
       returned = true;
       return value;
     } catch (NoEffectException e) {
-      boolean isOwn = run != null && run.internalClaim(e);
+      boolean isOwn = run != null && ClientAccess.get().claim(run, e);
       if (isOwn) {
         withdrawRun();
       }
@@ -305,7 +306,7 @@ final class Call implements AutoCloseable {
   /** Encodes the result now, because the caller may change it before the commit. */
   private void keep(Object value) {
     ResultType type = method.once.result();
-    Object stored = type.unwrap(value, method.client.internalCodec());
+    Object stored = type.unwrap(value, ClientAccess.get().codec(method.client));
     try {
       run.setResult(stored, type.stored());
       unencodable = null;
@@ -340,7 +341,7 @@ final class Call implements AutoCloseable {
   /** Returns the JSON that would be stored for a return value. */
   private String encode(Object value) throws Exception {
     ResultType type = method.once.result();
-    ResultCodec codec = method.client.internalCodec();
+    ResultCodec codec = ClientAccess.get().codec(method.client);
     Object stored = type.unwrap(value, codec);
     return stored == null ? "null" : codec.encode(stored, type.stored());
   }

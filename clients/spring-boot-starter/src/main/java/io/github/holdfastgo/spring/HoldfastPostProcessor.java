@@ -2,6 +2,7 @@ package io.github.holdfastgo.spring;
 
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.ResultCodec;
+import io.github.holdfastgo.internal.ClientAccess;
 import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Optional;
@@ -96,7 +97,7 @@ final class HoldfastPostProcessor
   @Override
   public Object postProcessBeforeInitialization(Object bean, String name) {
     if (bean instanceof HoldfastClient client) {
-      client.internalBeforeRelease(earlyReleaseWarning::check);
+      ClientAccess.get().setBeforeRelease(client, earlyReleaseWarning::check);
     }
     return bean;
   }
@@ -107,7 +108,7 @@ final class HoldfastPostProcessor
       manager.addListener(new Call.Listener());
     }
     if (bean instanceof HoldfastClient client) {
-      client.internalSetDefaultCodec(codec);
+      ClientAccess.get().setDefaultCodec(client, codec);
     }
     Class<?> type = targetClass(bean);
     for (Method method : annotatedMethods(type)) {
@@ -124,7 +125,7 @@ final class HoldfastPostProcessor
     var methodsByKey = new TreeMap<String, Set<String>>();
     for (GuardedMethod method : guardedMethods.values()) {
       if (method.once != null) {
-        method.client.internalCodec();
+        ClientAccess.get().codec(method.client);
         String key = method.once.key().source();
         methodsByKey.computeIfAbsent(key, unused -> new TreeSet<>()).add(method.signature());
       }

@@ -3,6 +3,7 @@ package io.github.holdfastgo.spring;
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.LockEvent;
 import io.github.holdfastgo.LockListener;
+import io.github.holdfastgo.internal.ClientAccess;
 import io.micrometer.core.instrument.MeterRegistry;
 import java.util.ArrayList;
 import java.util.List;
@@ -36,7 +37,7 @@ final class MetricsPostProcessor
   @Override
   public Object postProcessBeforeInitialization(Object bean, String name) {
     if (bean instanceof HoldfastClient client) {
-      client.internalAddListener(this::onEvent);
+      ClientAccess.get().addListener(client, this::onEvent);
     }
     return bean;
   }

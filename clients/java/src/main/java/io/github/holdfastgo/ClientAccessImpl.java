@@ -1,0 +1,39 @@
+package io.github.holdfastgo;
+
+import io.github.holdfastgo.internal.ClientAccess;
+import java.util.Optional;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+
+/** Implements {@link ClientAccess} in the package whose private members it needs. */
+final class ClientAccessImpl extends ClientAccess {
+  @Override
+  public void addListener(HoldfastClient client, LockListener listener) {
+    client.addListener(listener);
+  }
+
+  @Override
+  public void setBeforeRelease(HoldfastClient client, Consumer<String> action) {
+    client.setBeforeRelease(action);
+  }
+
+  @Override
+  public void setDefaultCodec(HoldfastClient client, Supplier<Optional<ResultCodec>> supplier) {
+    client.setDefaultCodec(supplier);
+  }
+
+  @Override
+  public ResultCodec codec(HoldfastClient client) {
+    return client.codec();
+  }
+
+  @Override
+  public boolean claim(IdempotentRun run, NoEffectException exception) {
+    return run.claim(exception);
+  }
+
+  @Override
+  public Runnable loseLeases(HoldfastClient client, String name) {
+    return client.loseLeases(name);
+  }
+}

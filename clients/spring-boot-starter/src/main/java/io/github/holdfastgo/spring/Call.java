@@ -101,7 +101,7 @@ final class Call implements AutoCloseable {
       acquire(names);
       Object value = proceed(invocation);
       if (run != null) {
-        keep(value);
+        setResult(value);
         logIfReplayDiffers(value);
       }
       return value;
@@ -179,10 +179,10 @@ final class Call implements AutoCloseable {
     try {
       leases = method.client.acquireAll(names, method.lock.options());
     } catch (InterruptedException e) {
-      withdrawRun();
+      freeKey();
       throw rethrowOrWrap(e);
     } catch (RuntimeException e) {
-      withdrawRun();
+      freeKey();
       throw e;
     }
   }
@@ -226,7 +226,7 @@ final class Call implements AutoCloseable {
     } catch (NoEffectException e) {
       boolean isOwn = run != null && ClientAccess.get().claim(run, e);
       if (isOwn) {
-        withdrawRun();
+        freeKey();
       }
       throw e;
     } finally {
@@ -235,7 +235,7 @@ final class Call implements AutoCloseable {
       // A value that advice returns in place of the body is stored, since a fallback can have
       // effects.
       if (!returned && !wasEntered()) {
-        withdrawRun();
+        freeKey();
       }
     }
   }
@@ -279,7 +279,7 @@ final class Call implements AutoCloseable {
     boolean inOwnTransaction = previous == call && call.ownTransaction != null;
     RUNNING.set(call);
     try {
-      Object value = inOwnTransaction ? call.keepBeforeCommit(invocation) : invocation.proceed();
+      Object value = inOwnTransaction ? call.encodeBeforeCommit(invocation) : invocation.proceed();
       call.noteReturn();
       return value;
     } finally {
@@ -292,19 +292,19 @@ final class Call implements AutoCloseable {
    * that cannot be stored then causes a rollback, and an afterCommit callback that throws cannot
    * hide the result of committed work.
    */
-  private Object keepBeforeCommit(MethodInvocation invocation) throws Throwable {
+  private Object encodeBeforeCommit(MethodInvocation invocation) throws Throwable {
     if (run == null) {
       return invocation.proceed();
     }
     returned = false; // retry advice may have been here before
     Object value = invocation.proceed();
     returned = true;
-    keep(value);
+    setResult(value);
     return value;
   }
 
   /** Encodes the result now, because the caller may change it before the commit. */
-  private void keep(Object value) {
+  private void setResult(Object value) {
     ResultType type = method.once.result();
     Object stored = type.unwrap(value, ClientAccess.get().codec(method.client));
     try {
@@ -416,7 +416,7 @@ final class Call implements AutoCloseable {
       return;
     }
     if (!method.once.atMostOnce() || !wasEntered()) {
-      withdrawRun();
+      freeKey();
       return;
     }
     // Without a result, the run is neither replayed nor recorded, and ends as interrupted.
@@ -425,7 +425,7 @@ final class Call implements AutoCloseable {
   }
 
   /** Frees the key to run again, because the method's work was undone or never began. */
-  private void withdrawRun() {
+  private void freeKey() {
     if (run == null) {
       return;
     }

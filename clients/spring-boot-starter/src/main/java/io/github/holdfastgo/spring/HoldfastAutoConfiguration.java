@@ -109,7 +109,7 @@ public final class HoldfastAutoConfiguration {
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor holdfastResultAdvisor(HoldfastPostProcessor postProcessor) {
-    return postProcessor.resultAdvisor();
+    return postProcessor.bodyAdvisor();
   }
 
   @Bean

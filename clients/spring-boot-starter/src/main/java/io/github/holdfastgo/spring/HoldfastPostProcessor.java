@@ -148,7 +148,7 @@ final class HoldfastPostProcessor
   }
 
   /** The order ties with the transaction advice's default, so the later bean is the inner one. */
-  Advisor resultAdvisor() {
+  Advisor bodyAdvisor() {
     return advisor(new BodyInterceptor(), Ordered.LOWEST_PRECEDENCE);
   }
 

@@ -60,9 +60,9 @@ final class LocalQueues {
       this.label = label;
     }
 
-    /** Blocks until this place is the first or the deadline passes, and reports which. */
-    boolean awaitFront(long deadline) throws InterruptedException {
-      return atFront.await(Time.until(deadline), MILLISECONDS);
+    /** Blocks until this place is the first or the deadline passes. */
+    void awaitFront(long deadline) throws InterruptedException {
+      atFront.await(Time.until(deadline), MILLISECONDS);
     }
 
     /** Records why the threads in this queue cannot have the lock, or null if that is unknown. */

@@ -16,7 +16,7 @@ final class PeriodicJob<E extends Exception> {
   private final Job<E> job;
   private final String key;
 
-  // An exception cannot tell how far the job got, because it may come from a call inside the job.
+  // How far the job got. An exception's type does not show that, since the job may use locks too.
   private boolean started;
   private boolean returned;
 

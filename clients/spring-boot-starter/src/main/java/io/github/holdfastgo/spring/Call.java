@@ -73,8 +73,8 @@ final class Call implements AutoCloseable {
   private String key;
   private byte[] payload;
   private int interruptions; // of the key, including earlier calls in the caller's transaction
-  private boolean returned; // whether the method returned instead of throwing
-  private Object unencodable; // the method's result, if the run refused it
+  private boolean returned; // whether the method, or advice in its place, returned a value
+  private Object unencodable; // the method's result, if it could not be encoded as JSON
 
   // Advice such as a time limiter runs the body on another thread, so the monitor guards these.
   private boolean entered; // whether the call got past all advice and into the method's body
@@ -147,7 +147,11 @@ final class Call implements AutoCloseable {
     return null;
   }
 
-  /** Applies the daemon's rules to a key that this transaction has used but not yet recorded. */
+  /**
+   * Handles a second call with the same key in one transaction. The daemon learns the first call's
+   * outcome only after the commit, so this decides as the daemon would: it returns the earlier run
+   * for a replay, throws, or takes that run over and returns null.
+   */
   private IdempotentRun continueFrom(Call earlier) {
     if (payload != null && earlier.payload != null && !Arrays.equals(payload, earlier.payload)) {
       throw conflict("was used with another payload", "mismatch");
@@ -187,7 +191,10 @@ final class Call implements AutoCloseable {
     }
   }
 
-  /** Only warns, because the transaction may not have read anything yet. */
+  /**
+   * Warns if the caller's transaction began before the lock is taken, and so may have read stale
+   * data. It is no error, because the transaction may not have read anything yet.
+   */
   private void warnIfTransactionIsOlder(List<String> names) {
     if (!method.joinsTransaction || !CallerTransaction.isActive() || isReentry(names)) {
       return;
@@ -316,7 +323,10 @@ final class Call implements AutoCloseable {
     }
   }
 
-  /** Tells the developer now, since otherwise only a retry in production would reveal it. */
+  /**
+   * Decodes the result as a later call would, and logs an error if that fails or gives another
+   * value. Otherwise only a retry in production would reveal the problem.
+   */
   private void logIfReplayDiffers(Object value) {
     if (method.warnedOfFailingReplay.get()) {
       return;
@@ -439,7 +449,8 @@ final class Call implements AutoCloseable {
   }
 
   /**
-   * Only logs a failure: the caller would take an exception for a rollback, and repeat the work.
+   * Records the outcome and releases the locks. A failure is logged and not thrown, because the
+   * caller would assume a rollback, and repeat work that has committed.
    */
   void endAfterTransaction(Outcome outcome) {
     try {
@@ -480,8 +491,9 @@ final class Call implements AutoCloseable {
   }
 
   /**
-   * Reports whether a release on this thread is an annotation's own. A transaction that is open
-   * then is not the one in which the method ran.
+   * Reports whether this thread is releasing an annotation's locks, which {@link
+   * EarlyReleaseWarning} ignores. The method's transaction has ended by then, so one that is still
+   * open belongs to a caller.
    */
   static boolean isEnding() {
     return ENDING.get() != null;

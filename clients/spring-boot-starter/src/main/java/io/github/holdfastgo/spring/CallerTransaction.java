@@ -20,7 +20,9 @@ final class CallerTransaction implements TransactionSynchronization {
 
   /** Reports whether this thread is in a transaction whose end can be observed. */
   static boolean isActive() {
-    // SUPPORTS has only the second, and an afterCompletion callback has only the first.
+    // Neither is enough alone. With SUPPORTS, synchronization is active without a transaction. In
+    // an
+    // afterCompletion callback, the transaction still looks active, but synchronization is not.
     return TransactionSynchronizationManager.isActualTransactionActive()
         && TransactionSynchronizationManager.isSynchronizationActive();
   }

@@ -18,7 +18,8 @@ import org.springframework.core.PriorityOrdered;
  * <p>Spring itself would close a client too early: a thread pool may wait for its tasks in its own
  * destroy method, and does not depend on the beans that they call. Beans are destroyed in the
  * reverse order of their creation, and a post-processor with priority is among the first to be
- * created. This class must therefore depend on no other bean, which would take it along.
+ * created. This class must therefore depend on no other bean, because Spring would destroy it
+ * early, just before that bean.
  */
 final class ClientCloser
     implements MergedBeanDefinitionPostProcessor, PriorityOrdered, DisposableBean {

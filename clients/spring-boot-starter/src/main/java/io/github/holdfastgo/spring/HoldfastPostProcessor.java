@@ -68,13 +68,20 @@ final class HoldfastPostProcessor
     codec = SingletonSupplier.of(new ApplicationCodec(beans)::find);
   }
 
-  /** Registers this among the first, since other post-processors may need a transaction manager. */
+  /**
+   * Any order will do. What matters is PriorityOrdered, which makes Spring create this before
+   * ordinary post-processors. One of those may depend on a transaction manager, which would
+   * otherwise be created too early to get our listener.
+   */
   @Override
   public int getOrder() {
     return Ordered.LOWEST_PRECEDENCE;
   }
 
-  /** Runs just after the constructor, and so before any callback could do unprotected work. */
+  /**
+   * Refuses an annotation on a lifecycle callback such as PostConstruct. Spring calls this just
+   * after the bean's constructor, so startup fails before that callback can run without its lock.
+   */
   @Override
   public boolean postProcessAfterInstantiation(Object bean, String name) {
     Class<?> type = ClassUtils.getUserClass(bean);
@@ -93,7 +100,11 @@ final class HoldfastPostProcessor
     return new RootBeanDefinition();
   }
 
-  /** This gets the client itself. The next step may also get a proxy, whose fields are null. */
+  /**
+   * Installs the warning about early releases in each client. That must precede initialization,
+   * after which Spring may wrap the client in a proxy. A proxy does not forward the client's final
+   * methods, and its own fields are null.
+   */
   @Override
   public Object postProcessBeforeInitialization(Object bean, String name) {
     if (bean instanceof HoldfastClient client) {
@@ -118,7 +129,8 @@ final class HoldfastPostProcessor
   }
 
   /**
-   * Checks the idempotent methods, and fails the startup if they have no codec. Locks need none.
+   * Warns of idempotent methods that share a key. If there is any idempotent method, it also looks
+   * up the codec, so that an ambiguous JSON mapper fails the startup instead of the first call.
    */
   @Override
   public void afterSingletonsInstantiated() {
@@ -130,7 +142,8 @@ final class HoldfastPostProcessor
         methodsByKey.computeIfAbsent(key, unused -> new TreeSet<>()).add(method.signature());
       }
     }
-    // Adding the method's name to its key would be no cure: renaming it would then repeat payments.
+    // We cannot make the keys distinct by adding each method's name. Renaming a method would then
+    // change its keys, and work that is already done would run again.
     methodsByKey.forEach(
         (key, methods) -> {
           if (methods.size() > 1) {
@@ -143,11 +156,12 @@ final class HoldfastPostProcessor
     return methodsByClass.computeIfAbsent(type, HoldfastPostProcessor::annotated);
   }
 
+  /** Returns the advice that takes the lock or the key, outside the transaction. */
   Advisor callAdvisor() {
     return advisor(this::intercept, ADVICE_ORDER);
   }
 
-  /** The order ties with the transaction advice's default, so the later bean is the inner one. */
+  /** Returns the advice that runs inside the transaction; see {@link BodyInterceptor}. */
   Advisor bodyAdvisor() {
     return advisor(new BodyInterceptor(), Ordered.LOWEST_PRECEDENCE);
   }

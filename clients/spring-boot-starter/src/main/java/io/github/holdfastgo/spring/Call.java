@@ -239,8 +239,7 @@ final class Call implements AutoCloseable {
     } finally {
       RUNNING.set(enclosing);
       refuseLateEntry();
-      // A value that advice returns in place of the body is stored, since a fallback can have
-      // effects.
+      // If advice returned a value instead, that is stored, because a fallback can have effects.
       if (!returned && !wasEntered()) {
         freeKey();
       }

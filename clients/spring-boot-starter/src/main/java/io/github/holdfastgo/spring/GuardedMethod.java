@@ -141,8 +141,9 @@ final class GuardedMethod {
     int forbidden = method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL);
     if (forbidden != 0) {
       throw new IllegalArgumentException(
-          "a proxy cannot intercept a %s method; remove the modifier, or in Kotlin make the method open"
-              .formatted(Modifier.toString(forbidden)));
+          "a proxy cannot intercept a "
+              + Modifier.toString(forbidden)
+              + " method; remove the modifier, or in Kotlin make the method open");
     }
   }
 

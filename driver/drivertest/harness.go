@@ -286,23 +286,25 @@ func (t *test) countWaiters(c *client, name string) int {
 	return waiting
 }
 
-// list calls List, retrying while the store is unavailable.
+// list returns the locks that List reports. It ignores a pause, such as that of a server that has just started.
 func (t *test) list(c *client, prefix string, exact bool) []driver.LockInfo {
 	t.Helper()
+	all, err := t.tryList(c, prefix, exact)
+	t.check("List", err)
+	return slices.DeleteFunc(all, isPause)
+}
+
+// tryList calls List, retrying while the store is unavailable.
+func (t *test) tryList(c *client, prefix string, exact bool) ([]driver.LockInfo, error) {
 	for {
 		var all []driver.LockInfo
 		var failed error
 		for r, err := range c.List(t.ctx, prefix, exact) {
-			if r.Pause == nil { // as on a server that has just started
-				all = append(all, r)
-			}
+			all = append(all, r)
 			failed = cmp.Or(failed, err)
 		}
-		if failed == nil {
-			return all
-		}
 		if !errors.Is(failed, driver.ErrUnavailable) || !retry.SleepJitter(t.ctx, 20*time.Millisecond) {
-			t.Fatalf("List: %v", failed)
+			return all, failed
 		}
 	}
 }

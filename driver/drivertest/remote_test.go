@@ -21,7 +21,7 @@ import (
 
 // remote serves an in-memory store over a network, so that the whole suite can run without a real server.
 type remote struct {
-	store   driver.Store
+	store   *pausableStore
 	network testserver.Network
 	gate    sync.RWMutex // locked while the server is paused
 	addr    string
@@ -61,7 +61,7 @@ func serve(t *testing.T, network testserver.Network) *remote {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = listener.Close() })
-	r := &remote{store: memlock.New(), network: network, addr: listener.Addr().String()}
+	r := &remote{store: &pausableStore{Store: memlock.New()}, network: network, addr: listener.Addr().String()}
 	server := rpc.NewServer()
 	if err := server.RegisterName("Store", r); err != nil {
 		t.Fatal(err)
@@ -91,6 +91,7 @@ func (r *remote) simulatedServer(fault string) Server {
 	url := r.addr + "#" + fault
 	return Server{
 		URL: url, OneProcess: true, Reroute: ReplaceAddrs(url, r.addr), Crowds: true, Work: r.work.Load,
+		PauseGrants: func() (string, func()) { return url, r.store.pauseGrants() },
 		NewLogin: func() Login {
 			return Login{
 				URL: "user@" + url,
@@ -365,7 +366,7 @@ func decodeError(text string) error {
 		return driver.HeldError(by)
 	}
 	for _, err := range []error{
-		driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrDenied, driver.ErrInvalid,
+		driver.ErrHeld, driver.ErrLost, driver.ErrUnavailable, driver.ErrDenied, driver.ErrInvalid, errPaused,
 	} {
 		if strings.HasPrefix(text, err.Error()) {
 			return err

@@ -45,7 +45,11 @@ func start(t *testing.T, args ...string) *memcachedtest.Server {
 
 func TestConformance(t *testing.T) {
 	s := start(t)
-	drivertest.Run(t, drivertest.Server{URL: s.URL(), Pause: s.Pause, Reroute: drivertest.ReplaceAddrs(s.URL(), s.Addr())})
+	drivertest.Run(t, drivertest.Server{
+		URL: s.URL(), Pause: s.Pause, Reroute: drivertest.ReplaceAddrs(s.URL(), s.Addr()),
+		// The server started less than an hour ago, so a client with this grace period is paused already.
+		PauseGrants: func() (string, func()) { return s.URL() + "?grace=1h", func() {} },
+	})
 }
 
 func open(t *testing.T, url string) *holdfast.Client {

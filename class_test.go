@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/quorum"
 )
@@ -21,10 +22,10 @@ const (
 
 // evicting makes a store of the given class report a setting that calls for class D.
 func evicting(s driver.Store, class driver.Class) driver.Store {
-	return &hookStore{Store: s, onInfo: func(i *driver.Info) {
+	return storetest.WithInfo(s, func(i *driver.Info) {
 		i.Class = class
 		i.Lower(evictionWarning)
-	}}
+	})
 }
 
 func TestLoweredClassIsAnnouncedOnce(t *testing.T) {

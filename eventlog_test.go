@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/engine/audit"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/fallback"
@@ -173,19 +174,12 @@ func TestDetachedHoldIsLoggedUntilItsRelease(t *testing.T) {
 	})
 }
 
-type auditedStore struct {
-	driver.Store
-	results once.ResultStore
-}
-
-func (s auditedStore) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
-
 func TestBreakIsLoggedAndAudited(t *testing.T) {
 	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
 		var log eventLog
 		results := once.NewMemoryStore()
 		l := acquire(t, log.client(t, store, "web"), "a")
-		operator := log.client(t, auditedStore{store, results}, "mia@ops")
+		operator := log.client(t, storetest.WithResults(store, results), "mia@ops")
 		wantErr(t, operator.Break(t.Context(), "a", "nobody", "typo"), holdfast.ErrLost)
 		wantErr(t, operator.Break(t.Context(), "a", l.Owner(), "stuck"))
 		owner := handle.Fingerprint(l.Owner())
@@ -230,7 +224,7 @@ func TestBreakThroughFallbackIsAuditedInPrimary(t *testing.T) {
 	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
 		results := once.NewMemoryStore()
 		l := acquire(t, newClient(t, store, nil), "a")
-		operator := newClient(t, fallback.New(auditedStore{store, results}, fallback.None), nil)
+		operator := newClient(t, fallback.New(storetest.WithResults(store, results), fallback.None), nil)
 		wantErr(t, operator.Break(t.Context(), "a", l.Owner(), "stuck"))
 
 		records := map[string]audit.Record{}

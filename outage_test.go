@@ -38,7 +38,7 @@ func wantFailure(t *testing.T, c *holdfast.Client, name string, after time.Durat
 
 // withReplica gives a store the attempt timeout of a Redis server that has a replica.
 func withReplica(s driver.Store) driver.Store {
-	return &hookStore{Store: s, onInfo: func(i *driver.Info) { i.AttemptTimeout = 10 * time.Second }}
+	return storetest.WithInfo(s, func(i *driver.Info) { i.AttemptTimeout = 10 * time.Second })
 }
 
 func TestCallsEndWithTheirWaitInLongOutage(t *testing.T) {
@@ -175,19 +175,15 @@ func TestRefusalsDoNotCountTowardOutage(t *testing.T) {
 	}
 }
 
-// A deadShard is a store that cannot serve the names that begin with "dead/".
-type deadShard struct{ driver.Store }
-
-func (s deadShard) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if strings.HasPrefix(r.Name, "dead/") {
-		return nil, driver.ErrUnavailable
-	}
-	return s.Store.Acquire(ctx, r)
-}
-
 func TestDeadShardAmongHealthyOnesKeepsItsRetries(t *testing.T) {
 	bubble(t, func(t *testing.T, s *holdfasttest.Store) {
-		c := newClient(t, withReplica(deadShard{s}), &holdfast.Options{})
+		sharded := storetest.BeforeAcquire(s, func(_ context.Context, r *driver.Request) error {
+			if strings.HasPrefix(r.Name, "dead/") {
+				return driver.ErrUnavailable
+			}
+			return nil
+		})
+		c := newClient(t, withReplica(sharded), &holdfast.Options{})
 		var healthy sync.WaitGroup
 		healthy.Go(func() {
 			for i := range 20 {

@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,36 +14,26 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
-
-// A narrowStore serves two acquires at a time, over a slow network.
-type narrowStore struct {
-	driver.Store
-	gate           *gate.Gate
-	sent, releases atomic.Int64
-}
-
-func (s *narrowStore) Acquire(ctx context.Context, r *driver.Request) (h *driver.Hold, err error) {
-	err = s.gate.Do(ctx, func(ctx context.Context) error {
-		s.sent.Add(1)
-		time.Sleep(70 * time.Millisecond)
-		h, err = s.Store.Acquire(ctx, r)
-		return err
-	})
-	return h, err
-}
-
-func (s *narrowStore) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	s.releases.Add(1)
-	return s.Store.Release(ctx, h, delay)
-}
 
 // Otherwise a crowd's cleanups would take the connections from the calls that can still succeed.
 func TestAcquireThatSentNothingIsNotCleanedUp(t *testing.T) {
 	// In Go 1.26, the race detector can crash when several threads run the timers of one bubble.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
-		store := &narrowStore{Store: holdfasttest.New(), gate: gate.New(4, nil)}
+		// The store serves two acquires at a time, over a slow network.
+		slots := gate.New(4, nil)
+		server := &storetest.Fake{Store: holdfasttest.New()}
+		store := &storetest.Fake{Store: server}
+		store.AcquireFunc = func(ctx context.Context, r *driver.Request) (h *driver.Hold, err error) {
+			err = slots.Do(ctx, func(ctx context.Context) error {
+				time.Sleep(70 * time.Millisecond)
+				h, err = server.Acquire(ctx, r)
+				return err
+			})
+			return h, err
+		}
 		c, err := holdfast.New(store, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +52,7 @@ func TestAcquireThatSentNothingIsNotCleanedUp(t *testing.T) {
 		crowd.Wait()
 		time.Sleep(time.Minute)
 		const cutShort = 2 // each is cleaned up twice
-		if sent, releases := store.sent.Load(), store.releases.Load(); releases > sent+cutShort {
+		if sent, releases := server.Acquires.Load(), server.Releases.Load(); releases > sent+cutShort {
 			t.Errorf("%d acquires were sent, and %d releases", sent, releases)
 		}
 	})

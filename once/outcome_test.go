@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -178,23 +179,21 @@ func TestFailedWriteIsRepeatedWithoutRead(t *testing.T) {
 	})
 }
 
-// A stuckWrites is a store on which each write of a result exceeds the server's statement timeout.
-type stuckWrites struct{ pooledStore }
-
-func (s stuckWrites) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	if runrecord.IsRun(old) {
-		time.Sleep(2 * time.Second)
-		return false, context.DeadlineExceeded
-	}
-	return s.pooledStore.CompareAndSwap(ctx, key, old, value, ttl)
-}
-
 // The replays get through, so the limiter reports overload to the finishes in its queue.
 func TestWritesThatAlwaysTimeOutEnd(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		const runs = 20
 		f.want(1, nil, succeed)
-		f.Results = stuckWrites{pooledStore{f.results, gate.NewResultLimiter(connections, "")}}
+		// Each write of a result exceeds the server's statement timeout.
+		stuck := storetest.BeforeSwap(f.results, func(_ context.Context, _, old string) error {
+			if runrecord.IsRun(old) {
+				time.Sleep(2 * time.Second)
+				return context.DeadlineExceeded
+			}
+			return nil
+		})
+		stuck.AdmitFunc = gate.NewResultLimiter(connections, "").Admit
+		f.Results = stuck
 		var begun, calls sync.WaitGroup
 		var unrecorded atomic.Int64
 		begun.Add(runs)

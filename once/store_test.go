@@ -42,15 +42,7 @@ func TestCheckRoomReservesSpaceForLocks(t *testing.T) {
 	}
 }
 
-// A providingStore is a lock store that can keep results.
-type providingStore struct {
-	driver.Store
-	results once.ResultStore
-}
-
-func newProvidingStore() providingStore { return providingStore{memlock.New(), once.NewMemoryStore()} }
-
-func (s providingStore) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
+func newProvidingStore() driver.Store { return storetest.WithMemoryResults(memlock.New()) }
 
 // openDown returns a store that stays unavailable.
 func openDown(t *testing.T) driver.Store {
@@ -67,9 +59,10 @@ func TestResultsOfStoreOpenedDuringOutage(t *testing.T) {
 		_, err := once.ResultsOf(t.Context(), openDown(t))
 		storetest.WantError(t, "ResultsOf during the outage", err, holdfast.ErrUnavailable)
 
-		store := newProvidingStore()
+		want := once.NewMemoryStore()
+		store := storetest.WithResults(memlock.New(), want)
 		results, err := once.ResultsOf(t.Context(), storetest.OpenLate(t, store))
-		if err != nil || results != store.results {
+		if err != nil || results != want {
 			t.Errorf("ResultsOf after the outage = %v, %v, want the store's results", results, err)
 		}
 	})

@@ -10,16 +10,8 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
-
-// evictingStore has a grace period and a lowered class.
-type evictingStore struct{ graceStore }
-
-func (s evictingStore) Info() driver.Info {
-	info := s.graceStore.Info()
-	info.Lower("The server evicts locks.")
-	return info
-}
 
 func TestLoweredClassIsAnnounced(t *testing.T) {
 	const classWarning = "the store's class is lowered to D: The server evicts locks."
@@ -27,7 +19,8 @@ func TestLoweredClassIsAnnounced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				store, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
-					return evictingStore{graceStore{resultsStore: newStore()}}, openErr
+					evicting := storetest.WithInfo(newGraceStore(), func(i *driver.Info) { i.Lower("The server evicts locks.") })
+					return storetest.WithMemoryResults(evicting), openErr
 				})
 				must(t, err)
 				openErr = nil

@@ -12,21 +12,21 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
-// graceStore has a grace period of 9 seconds.
-type graceStore struct {
-	resultsStore
-	lossless bool
+// newGraceStore returns a store with results and a grace period of 9 seconds.
+func newGraceStore() driver.Store {
+	store := storetest.WithInfo(newStore(), func(i *driver.Info) { i.Grace = 9 * time.Second })
+	return storetest.WithMemoryResults(store)
 }
 
-func (s graceStore) Info() driver.Info {
-	info := s.Store.Info()
-	info.Grace = 9 * time.Second
-	info.Lossless = s.lossless
-	return info
+// withLossless sets whether a store claims that it cannot lose a lock.
+func withLossless(s driver.Store, lossless bool) driver.Store {
+	store := storetest.WithInfo(s, func(i *driver.Info) { i.Lossless = lossless })
+	return storetest.WithMemoryResults(store)
 }
 
 const longTTLWarning = "the TTL of 5m0s exceeds the grace period of 9s"
@@ -37,7 +37,7 @@ func TestGracePeriodShortensDefaultTTLOfLazyStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		openErr := driver.ErrUnavailable
 		store, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
-			return graceStore{resultsStore: newStore()}, openErr
+			return newGraceStore(), openErr
 		})
 		must(t, err)
 		openErr = nil
@@ -57,7 +57,7 @@ func TestLeaseSaysWhenToRenew(t *testing.T) {
 		lease := newDaemon(t, newStore(), nil).post(http.StatusOK, "/v1/acquire", request)
 		equal(t, "renew_in_ms without a grace period", lease.RenewIn, 97_983)
 
-		d := newDaemon(t, graceStore{newStore(), true}, nil)
+		d := newDaemon(t, withLossless(newGraceStore(), true), nil)
 		lease = d.post(http.StatusOK, "/v1/acquire", request)
 		equal(t, "renew_in_ms", lease.RenewIn, 3000)
 		equal(t, "ttl_ms", lease.TTL, 293_950)
@@ -89,7 +89,7 @@ func TestLongTTLWarning(t *testing.T) {
 				var logged bytes.Buffer
 				opts := tenants()
 				opts.Logger = textLogger(&logged)
-				d := newDaemon(t, graceStore{resultsStore: newStore()}, opts)
+				d := newDaemon(t, newGraceStore(), opts)
 				for _, lock := range []string{"shop/1", "shop/2", "bank/1"} {
 					tenant, _, _ := strings.Cut(lock, "/")
 					if warning := use(d.as(tenant), lock); !strings.Contains(warning, longTTLWarning) {
@@ -108,7 +108,7 @@ type withoutResults struct{ driver.Store }
 
 func TestOnlyLeasesCauseLongTTLWarning(t *testing.T) {
 	var logged bytes.Buffer
-	d := newDaemon(t, withoutResults{graceStore{resultsStore: newStore()}}, &Options{Logger: textLogger(&logged)})
+	d := newDaemon(t, withoutResults{newGraceStore()}, &Options{Logger: textLogger(&logged)})
 	lease := d.post(http.StatusOK, "/v1/acquire", `{"name":"a","hold_at_least_ms":300000}`)
 	equal(t, "warning", lease.Warning, "")
 	d.post(http.StatusNoContent, "/v1/release", `{"id":%q,"delay_ms":300000}`, lease.ID)
@@ -128,7 +128,7 @@ func TestOnlyLeasesCauseLongTTLWarning(t *testing.T) {
 
 func TestDriverLearnsGracePeriod(t *testing.T) {
 	for _, lossless := range []bool{false, true} {
-		d := newDaemon(t, graceStore{newStore(), lossless}, nil)
+		d := newDaemon(t, withLossless(newGraceStore(), lossless), nil)
 		var logged bytes.Buffer
 		url := "holdfast://" + listen(t, d.Handler())
 		c, err := daemonlock.Open(t.Context(), url, &holdfast.Options{Logger: textLogger(&logged)})

@@ -1,14 +1,12 @@
 package server
 
 import (
-	"context"
-	"iter"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 func TestIdleDaemonNoticesOutage(t *testing.T) {
@@ -25,35 +23,13 @@ func TestIdleDaemonNoticesOutage(t *testing.T) {
 	})
 }
 
-// A costlyStore counts the calls that a store such as S3 would charge for.
-type costlyStore struct {
-	resultsStore
-	acquires, listings atomic.Int64
-}
-
-func (s *costlyStore) Info() driver.Info {
-	info := s.resultsStore.Info()
-	info.CostlyRequests = true
-	return info
-}
-
-func (s *costlyStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	s.acquires.Add(1)
-	return s.resultsStore.Acquire(ctx, r)
-}
-
-func (s *costlyStore) List(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
-	s.listings.Add(1)
-	return s.resultsStore.List(ctx, prefix, exact)
-}
-
 func TestDaemonSparesCostlyStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := &costlyStore{resultsStore: newStore()}
-		d := newDaemon(t, store, nil)
+		store := storetest.WithInfo(newStore(), func(i *driver.Info) { i.CostlyRequests = true })
+		d := newDaemon(t, storetest.WithMemoryResults(store), nil)
 		time.Sleep(time.Hour + time.Second)
-		equal(t, "probes in an idle hour", store.acquires.Swap(0), 72)
-		if n := store.listings.Load(); n > 300 {
+		equal(t, "probes in an idle hour", store.Acquires.Swap(0), 72)
+		if n := store.Listings.Load(); n > 300 {
 			t.Errorf("%d listings and inspections in an idle hour, want at most 300", n)
 		}
 
@@ -61,7 +37,7 @@ func TestDaemonSparesCostlyStore(t *testing.T) {
 			time.Sleep(time.Second)
 			d.get(200, "/healthz")
 		}
-		equal(t, "probes for 100 readiness checks", store.acquires.Load(), 10)
+		equal(t, "probes for 100 readiness checks", store.Acquires.Load(), 10)
 	})
 }
 

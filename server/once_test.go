@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/audit"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
@@ -109,26 +110,19 @@ func TestOnceUnencodable(t *testing.T) {
 	equal(t, "code", d.post(409, "/v1/once/begin", `{"key":"k"}`).Code, "unencodable")
 }
 
-// stallingResults applies the first write of a run but does not respond to it.
-type stallingResults struct {
-	once.ResultStore
-	stalled atomic.Bool
-}
-
-func (s *stallingResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	swapped, err := s.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
-	if strings.HasPrefix(key, once.LockPrefix) && !s.stalled.Swap(true) {
-		<-ctx.Done()
-		return false, driver.ErrUnavailable
-	}
-	return swapped, err
-}
-
 func TestFailedBeginDoesNotUndoItsRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := newStore()
-		store.results = &stallingResults{ResultStore: store.results}
-		d := newDaemon(t, store, nil)
+		// The first write of the run is applied, but gets no response.
+		var stalled atomic.Bool
+		results := &storetest.FakeResults{ResultStore: once.NewMemoryStore()}
+		results.CompareAndSwapFunc = func(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
+			swapped, err := results.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
+			if strings.HasPrefix(key, once.LockPrefix) && !stalled.Swap(true) {
+				return false, storetest.Hang(ctx)
+			}
+			return swapped, err
+		}
+		d := newDaemon(t, storetest.WithResults(newStore(), results), nil)
 		const begin = `{"key":"k","request_id":"r"}`
 		first, _ := d.start("/v1/once/begin", begin)
 		id := d.post(200, "/v1/once/begin", begin).Run.ID
@@ -207,37 +201,15 @@ func TestDeletionThatReplicasDoNotConfirmIsAudited(t *testing.T) {
 	}
 }
 
-// unreachableResults fails every read and write at once while down is set.
-type unreachableResults struct {
-	once.ResultStore
-	down atomic.Bool
-}
-
-func (s *unreachableResults) Load(ctx context.Context, key string) (string, error) {
-	if s.down.Load() {
-		return "", driver.ErrUnavailable
-	}
-	return s.ResultStore.Load(ctx, key)
-}
-
-func (s *unreachableResults) CompareAndSwap(
-	ctx context.Context, key, old, value string, ttl time.Duration,
-) (bool, error) {
-	if s.down.Load() {
-		return false, driver.ErrUnavailable
-	}
-	return s.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
-}
-
 // A client that timed out instead would blame the daemon.
 func TestFinishReportsOutageBeforeClientsTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newStore()
-		results := &unreachableResults{ResultStore: store.results}
-		store.results = results
+		var down atomic.Bool
+		store.results = storetest.FailWhile(store.results, &down)
 		d := newDaemon(t, store, nil)
 		id := d.post(200, "/v1/once/begin", `{"key":"k"}`).Run.ID
-		results.down.Store(true)
+		down.Store(true)
 		start := time.Now()
 		d.post(503, "/v1/once/finish", `{"id":%q,"result":1}`, id)
 		if took := time.Since(start); took > 9*time.Second {

@@ -29,7 +29,7 @@ func (d *daemon) wantUnavailable(after time.Duration, path, body string) {
 func TestRequestsEndWithTheirWaitInLongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newStore()
-		d := newDaemon(t, replicatedStore{store}, nil)
+		d := newDaemon(t, withReplica(store), nil)
 		withResults := newDaemon(t, store, nil)
 		store.SetDown(true)
 		d.wantUnavailable(3*time.Second, "/v1/acquire", `{"name":"a"}`)

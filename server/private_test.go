@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"net/http"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,25 +10,10 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 )
-
-// A meteredStore counts its acquires, and the times that its results are opened.
-type meteredStore struct {
-	resultsStore
-	acquires, opens atomic.Int64
-}
-
-func (s *meteredStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	s.acquires.Add(1)
-	return s.resultsStore.Acquire(ctx, r)
-}
-
-func (s *meteredStore) Results(ctx context.Context) (once.ResultStore, error) {
-	s.opens.Add(1)
-	return s.resultsStore.Results(ctx)
-}
 
 func newPrivateDaemon(t *testing.T, store driver.Store) *daemon {
 	t.Helper()
@@ -41,16 +25,19 @@ func newPrivateDaemon(t *testing.T, store driver.Store) *daemon {
 
 func TestPrivateDaemonDoesOnlyWhatItIsAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := &meteredStore{resultsStore: newStore()}
-		d := newPrivateDaemon(t, store)
+		store := &storetest.Fake{Store: newStore()}
+		openResults := func(context.Context) (driver.ResultStore, error) {
+			t.Error("the daemon has opened the result store")
+			return once.NewMemoryStore(), nil
+		}
+		d := newPrivateDaemon(t, storetest.WithResultsFunc(store, openResults))
 		start := time.Now()
 		lease := d.post(200, "/v1/acquire", `{"name":"a","request_id":"r"}`)
 		equal(t, "time to acquire", time.Since(start), 0)
 		time.Sleep(10 * time.Second)
 		d.post(204, "/v1/release", `{"id":%q}`, lease.ID)
 		time.Sleep(time.Hour)
-		equal(t, "acquires", store.acquires.Load(), 1)
-		equal(t, "uses of the result store", store.opens.Load(), 0)
+		equal(t, "acquires", store.Acquires.Load(), 1)
 	})
 }
 
@@ -63,20 +50,17 @@ func TestPrivateDaemonUndoesLateAcquire(t *testing.T) {
 	})
 }
 
-// A distantStore takes longer than one request to open its results, as a SQL store does at their first use.
-type distantStore struct{ resultsStore }
-
-func (s distantStore) Results(ctx context.Context) (once.ResultStore, error) {
-	if !retry.Sleep(ctx, driver.RequestTimeout+time.Second) {
-		return nil, netcall.Classify(ctx.Err())
-	}
-	return s.resultsStore.Results(ctx)
-}
-
 func TestFirstJobOnDistantStoreIsRecordedBeforeClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newStore()
-		d := newPrivateDaemon(t, distantStore{store})
+		// Opening the results takes longer than one request, as at their first use in a SQL store.
+		distant := storetest.WithResultsFunc(store, func(ctx context.Context) (driver.ResultStore, error) {
+			if !retry.Sleep(ctx, driver.RequestTimeout+time.Second) {
+				return nil, netcall.Classify(ctx.Err())
+			}
+			return store.results, nil
+		})
+		d := newPrivateDaemon(t, distant)
 		lease := d.post(200, "/v1/acquire", `{"name":"a","job":{}}`)
 		d.post(204, "/v1/release", `{"id":%q,"job":{"outcome":"succeeded"}}`, lease.ID)
 		must(t, d.Close())

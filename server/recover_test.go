@@ -37,7 +37,7 @@ func TestRecoverRequiresConsentAndTheSameAccessToken(t *testing.T) {
 }
 
 func TestRecoverFindsTheGrantingDaemon(t *testing.T) {
-	store := sessionStore{Store: newStore()}
+	store := sessionBound(newStore())
 	granting, other := newDaemon(t, store, nil), newDaemon(t, store, nil)
 	granting.post(200, "/v1/acquire", recoverableLock)
 	other.post(421, "/v1/recover", `{"name":"shop/1"}`)

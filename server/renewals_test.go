@@ -167,16 +167,9 @@ func TestBatchOutlivesTheCallerThatBeganIt(t *testing.T) {
 	}
 }
 
-// A batchLimitedStore renews at most size holds in one call.
-type batchLimitedStore struct {
-	driver.Store
-	size int
-}
-
-func (s batchLimitedStore) Info() driver.Info {
-	info := s.Store.Info()
-	info.MaxRenewBatch = s.size
-	return info
+// withBatchLimit makes a store renew at most size holds in one call.
+func withBatchLimit(s driver.Store, size int) driver.Store {
+	return storetest.WithInfo(s, func(i *driver.Info) { i.MaxRenewBatch = size })
 }
 
 // acquireBatch takes the named locks, and returns the body of a request that renews them all.
@@ -223,7 +216,7 @@ func TestSmallBatchesSurviveSlowStore(t *testing.T) {
 func TestSmallBatchesShareCallsUpToTheStoresLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		store := pooled(100 * time.Millisecond)
-		d := newDaemon(t, batchLimitedStore{store, 5}, nil)
+		d := newDaemon(t, withBatchLimit(store, 5), nil)
 		released := d.post(200, "/v1/acquire", `{"name":"e"}`).ID
 		d.post(204, "/v1/release", `{"id":%q}`, released)
 		held := d.post(200, "/v1/acquire", `{"name":"f"}`).ID
@@ -258,7 +251,7 @@ func TestUnansweredSmallBatchDelaysAnotherOnlyBriefly(t *testing.T) {
 
 func TestBatchSaysWhenToRenewEachLease(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		d := newDaemon(t, graceStore{resultsStore: newStore()}, nil)
+		d := newDaemon(t, newGraceStore(), nil)
 		short := d.post(200, "/v1/acquire", `{"name":"short","ttl_ms":3000}`)
 		long := d.post(200, "/v1/acquire", `{"name":"long","ttl_ms":300000}`)
 		r := d.post(200, "/v1/renew-many", `{"ids":[%q,%q]}`, short.ID, long.ID)

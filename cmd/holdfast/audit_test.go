@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/engine/audit"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/anystore"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -60,5 +61,5 @@ func TestDirectDeletionsAreAudited(t *testing.T) {
 
 func TestDeletionsThroughDaemonAreAuditedOnce(t *testing.T) {
 	results := once.NewMemoryStore()
-	testDeletionsAreAudited(serveStore(t, storeWithResults{memlock.New(), results}, nil), results, false)
+	testDeletionsAreAudited(serveStore(t, storetest.WithResults(memlock.New(), results), nil), results, false)
 }

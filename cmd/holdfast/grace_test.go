@@ -8,21 +8,13 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// graceStore has the default grace period.
-type graceStore struct{ driver.Store }
-
-func (s graceStore) Info() driver.Info {
-	info := s.Store.Info()
-	info.Grace = driver.DefaultGrace
-	return info
-}
-
 func TestLongTTLWarning(t *testing.T) {
-	e := serveStore(t, storeWithResults{graceStore{memlock.New()}, once.NewMemoryStore()}, nil)
+	store := storetest.WithInfo(memlock.New(), func(i *driver.Info) { i.Grace = driver.DefaultGrace })
+	e := serveStore(t, storetest.WithMemoryResults(store), nil)
 	const warning = "the TTL of 5m0s exceeds the grace period of 30s"
 	eventLog := filepath.Join(t.TempDir(), "events")
 	for script, want := range map[string]string{

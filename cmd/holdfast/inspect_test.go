@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -47,36 +48,26 @@ func TestDoctor(t *testing.T) {
 	forEachStore(t, func(e *env) { e.start("doctor").wantExit(0, "200ms to 24h", "fencing tokens increase") })
 }
 
-// nonExpiringStore keeps locks for much longer than requested.
-type nonExpiringStore struct{ driver.Store }
-
-func (s nonExpiringStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	extended := *r
-	extended.TTL = driver.MaxTTL
-	return s.Store.Acquire(ctx, &extended)
-}
-
-// copiedStore has the same ID as its original.
-type copiedStore struct{ driver.Store }
-
-func (s copiedStore) Info() driver.Info {
-	info := s.Store.Info()
-	info.ID = "original"
-	return info
-}
-
 func TestDoctorChecksEveryDaemon(t *testing.T) {
-	store := copiedStore{memlock.New()}
+	sameID := func(i *driver.Info) { i.ID = "original" }
+	store := storetest.WithInfo(memlock.New(), sameID)
+	copied := storetest.WithInfo(memlock.New(), sameID)
 	e := serveStore(t, store, nil)
 	with := func(other driver.Store) string {
 		return e.store + "," + strings.TrimPrefix(startDaemon(t, other, nil), "holdfast://")
 	}
 	e.start("doctor", "--store", with(memlock.New())).wantExit(1, "different stores")
-	e.start("doctor", "--store", with(copiedStore{memlock.New()})).wantExit(1, "different stores")
+	e.start("doctor", "--store", with(copied)).wantExit(1, "different stores")
 	e.start("doctor", "--store", with(store)+",127.0.0.1:1").
 		wantExit(0, "original", e.store+" shares its locks", "127.0.0.1:1 could not be checked")
 }
 
 func TestDoctorDetectsMissingExpiry(t *testing.T) {
-	serveStore(t, nonExpiringStore{memlock.New()}, nil).start("doctor").wantExit(1, "did not expire")
+	store := &storetest.Fake{Store: memlock.New()}
+	store.AcquireFunc = func(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+		extended := *r
+		extended.TTL = driver.MaxTTL
+		return store.Store.Acquire(ctx, &extended)
+	}
+	serveStore(t, store, nil).start("doctor").wantExit(1, "did not expire")
 }

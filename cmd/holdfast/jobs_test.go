@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
-	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -77,7 +77,7 @@ func TestJobRecordsWithPrefixedTokens(t *testing.T) {
 		hash := fmt.Sprintf("%x", sha256.Sum256([]byte(id.Name)))
 		opts.AccessTokens = append(opts.AccessTokens, server.AccessToken{Identity: id, Hash: hash})
 	}
-	e := serveStore(t, storeWithResults{memlock.New(), once.NewMemoryStore()}, opts)
+	e := serveStore(t, storetest.WithMemoryResults(memlock.New()), opts)
 	as := func(secret string) *env {
 		return &env{t, strings.Replace(e.store, "://", "://:"+secret+"@", 1), e.dir}
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"net/http/httptest"
@@ -17,7 +16,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -76,15 +74,8 @@ func newFileEnv(t *testing.T) *env {
 }
 
 func newDaemonEnv(t *testing.T) *env {
-	return serveStore(t, storeWithResults{memlock.New(), once.NewMemoryStore()}, nil)
+	return serveStore(t, storetest.WithMemoryResults(memlock.New()), nil)
 }
-
-type storeWithResults struct {
-	driver.Store
-	results once.ResultStore
-}
-
-func (s storeWithResults) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
 
 // serveStore exposes store through an in-process daemon.
 func serveStore(t *testing.T, store driver.Store, opts *server.Options) *env {

@@ -3,9 +3,7 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
-	"iter"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,9 +13,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -87,7 +85,7 @@ func TestOnceInspectsUnusualRecords(t *testing.T) {
 		"once/too-large":   runrecord.Record{RunID: "1", Done: true, TooLarge: true}.Encode(),
 		"once/unencodable": runrecord.Record{RunID: "1", Done: true, Unencodable: true}.Encode(),
 	})
-	e := serveStore(t, storeWithResults{memlock.New(), results}, nil)
+	e := serveStore(t, storetest.WithResults(memlock.New(), results), nil)
 	e.wantKeys("bad-header=corrupt bad-result=done large=done too-large=done unencodable=done")
 	e.start("once", "--show", "bad-header").wantExit(0, "corrupt")
 	e.start("once", "--show", "bad-result", "--json").wantExit(0, `"state":"corrupt"`)
@@ -115,7 +113,7 @@ func TestOnceShowsAnyResult(t *testing.T) {
 	request.Header.Set("Idempotency-Key", "k")
 	handler.ServeHTTP(httptest.NewRecorder(), request)
 
-	e := serveStore(t, storeWithResults{memlock.New(), results}, nil)
+	e := serveStore(t, storetest.WithResults(memlock.New(), results), nil)
 	for key, want := range map[string]string{
 		"null":     "result         null",
 		"number":   "result         [12345678901234567890]",
@@ -135,7 +133,7 @@ func TestOnceEscapesControlCharacters(t *testing.T) {
 	noError(t, err)
 	record := runrecord.Record{RunID: "1", Done: true, Label: hostile, Result: result}.Encode()
 	results := storeRecords(t, map[string]string{"once/" + key: record, "once/" + key + hostile: record})
-	e := serveStore(t, storeWithResults{memlock.New(), results}, nil)
+	e := serveStore(t, storetest.WithResults(memlock.New(), results), nil)
 
 	isUnsafe := func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }
 	for _, action := range []string{"--list", "--show"} {
@@ -158,7 +156,7 @@ func TestOnceInspectionNeedsAccessToTheKey(t *testing.T) {
 	noError(t, err)
 	record := doneRecord("1")
 	results := storeRecords(t, map[string]string{"once/k": record, "shop/once/k": record, "mail/once/k": record})
-	e := serveStore(t, storeWithResults{memlock.New(), results}, &server.Options{AccessTokens: tokens})
+	e := serveStore(t, storetest.WithResults(memlock.New(), results), &server.Options{AccessTokens: tokens})
 
 	for _, action := range []string{"--list", "--show"} {
 		start := func(secret, prefix string) *process {
@@ -172,22 +170,13 @@ func TestOnceInspectionNeedsAccessToTheKey(t *testing.T) {
 	}
 }
 
-// A staleScans is a result store whose scans show an earlier state.
-type staleScans struct {
-	once.ResultStore
-	earlier once.ResultStore
-}
-
-func (s staleScans) Scan(ctx context.Context, prefix string) iter.Seq2[driver.ResultEntry, error] {
-	return s.earlier.Scan(ctx, prefix)
-}
-
 func TestFreeLockDoesNotProveAnInterruption(t *testing.T) {
 	begun := runrecord.Record{RunID: "1"}.Encode()
 	earlier := storeRecords(t, map[string]string{"once/crashed": begun, "once/finished": begun, "once/purged": begun})
 	current := storeRecords(t, map[string]string{"once/crashed": begun, "once/finished": doneRecord("1")})
 	store := holdfasttest.New()
-	e := serveStore(t, storeWithResults{store, staleScans{current, earlier}}, nil)
+	staleScans := &storetest.FakeResults{ResultStore: current, ScanFunc: earlier.Scan}
+	e := serveStore(t, storetest.WithResults(store, staleScans), nil)
 	e.wantKeys("crashed=interrupted finished=done")
 
 	store.Pause(time.Hour)

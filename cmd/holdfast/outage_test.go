@@ -15,19 +15,19 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
-	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-type failingRenewals struct{ driver.Store }
-
-func (failingRenewals) Renew(_ context.Context, holds []*driver.Hold) []error {
-	return slices.Repeat([]error{errors.Join(driver.ErrUnavailable, errors.New("disk full"))}, len(holds))
+func failingRenewals() *storetest.Fake {
+	return &storetest.Fake{Store: memlock.New(), RenewFunc: func(_ context.Context, holds []*driver.Hold) []error {
+		return slices.Repeat([]error{errors.Join(driver.ErrUnavailable, errors.New("disk full"))}, len(holds))
+	}}
 }
 
 func TestLossShowsStoreError(t *testing.T) {
-	e := serveStore(t, failingRenewals{memlock.New()}, nil)
+	e := serveStore(t, failingRenewals(), nil)
 	e.start("run", "--quiet", "--ttl", "6s", "L", "--", "sleep", "1000").wantExit(77, "lost lock L", "disk full")
 }
 
@@ -103,31 +103,22 @@ func TestBlockedStderr(t *testing.T) {
 	e.launch("sh", "-c", "exec holdfast run --fallback redis://127.0.0.1:1 L -- echo ran 2>full").wantExit(0, "ran")
 }
 
-// A releaseWatcher calls onRelease before it releases the lock L or once/L.
-type releaseWatcher struct {
-	driver.Store
-	onRelease func()
-}
-
-func (s releaseWatcher) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	if strings.HasSuffix(h.Name, "L") {
-		s.onRelease()
-	}
-	return s.Store.Release(ctx, h, delay)
-}
-
 // The release may hang for as long as the store does, so the explanation must not wait for it.
 func TestLossIsReportedBeforeRelease(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"run", "cron", "once"} {
 		t.Run(command, func(t *testing.T) {
 			var p atomic.Pointer[process]
-			store := releaseWatcher{failingRenewals{memlock.New()}, func() {
-				if text := p.Load().text(); !strings.Contains(text, "lost lock") {
-					t.Errorf("the output at the release is %q, want the loss", text)
+			store := failingRenewals()
+			store.ReleaseFunc = func(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+				if strings.HasSuffix(h.Name, "L") { // L or once/L
+					if text := p.Load().text(); !strings.Contains(text, "lost lock") {
+						t.Errorf("the output at the release is %q, want the loss", text)
+					}
 				}
-			}}
-			e := serveStore(t, storeWithResults{store, once.NewMemoryStore()}, nil)
+				return store.Store.Release(ctx, h, delay)
+			}
+			e := serveStore(t, storetest.WithMemoryResults(store), nil)
 			args := []string{command, "--ttl", "6s", "L", "--", "sleep", "1000"}
 			if command == "cron" {
 				args = slices.Insert(args, 1, "--at-least", "1s") // within the TTL, so that it takes no renewal

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -92,26 +93,19 @@ func TestOutageAtEndOfJobKeepsMinimum(t *testing.T) {
 	}
 }
 
-// A refusingStore declines every acquire until it is told to accept them.
-type refusingStore struct {
-	driver.Store
-	accepts atomic.Bool
-}
-
-func (s *refusingStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !s.accepts.Load() {
-		return nil, fmt.Errorf("%w: over quota", driver.ErrRefused)
-	}
-	return s.Store.Acquire(ctx, r)
-}
-
 func TestRefusalIsRetriedWithoutFallback(t *testing.T) {
-	store := &refusingStore{Store: memlock.New()}
+	var accepts atomic.Bool
+	store := storetest.BeforeAcquire(memlock.New(), func(context.Context, *driver.Request) error {
+		if !accepts.Load() {
+			return fmt.Errorf("%w: over quota", driver.ErrRefused)
+		}
+		return nil
+	})
 	e := serveStore(t, store, nil)
 	scheduled := e.start("cron", "--at-least", "5m", "A", "--", "echo", "ran")
 	waiter := e.start("run", "--fail-open", "B", "--", "echo", "ran")
 	e.start("cron", "--fail-open", "--at-least", "16s", "C", "--", "true").wantExit(69, "over quota")
-	store.accepts.Store(true)
+	accepts.Store(true)
 	for _, p := range []*process{scheduled, waiter} {
 		if out := p.wantExit(0, "ran"); strings.Contains(out, "WITHOUT") {
 			t.Errorf("%q ran without the lock: %s", p.Args[1:], out)

@@ -3,8 +3,6 @@
 package main
 
 import (
-	"context"
-	"iter"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
@@ -14,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -75,21 +73,8 @@ func TestNestedCallSharesItsParentsLock(t *testing.T) {
 		wantExit(exitUsage, "store URL is empty")
 }
 
-// An opaqueStore cannot tell who holds a lock.
-type opaqueStore struct{ driver.Store }
-
-func (s opaqueStore) Info() driver.Info {
-	info := s.Store.Info()
-	info.List = false
-	return info
-}
-
-func (opaqueStore) List(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
-	return func(yield func(driver.LockInfo, error) bool) { yield(driver.LockInfo{}, driver.ErrUnsupported) }
-}
-
 func TestNestedCallRecognizesItsParentsLockBySettings(t *testing.T) {
-	e := serveStore(t, opaqueStore{memlock.New()}, nil)
+	e := serveStore(t, storetest.WithoutList(memlock.New()), nil)
 	const outer = `holdfast run --store "$0" --prefix p/ L -- `
 	e.script(outer+"holdfast run L -- true", e.store).wantExit(exitUsage, "cannot confirm its owner")
 	e.script(outer+"holdfast run --prefix q/ L -- true", e.store).wantExit(0)

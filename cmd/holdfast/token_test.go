@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -18,7 +18,7 @@ func serveTenant(t *testing.T) string {
 	noError(t, err)
 	tokens, err := server.ParseAccessTokens(line)
 	noError(t, err)
-	url := startDaemon(t, storeWithResults{memlock.New(), once.NewMemoryStore()}, &server.Options{AccessTokens: tokens})
+	url := startDaemon(t, storetest.WithMemoryResults(memlock.New()), &server.Options{AccessTokens: tokens})
 	return strings.Replace(url, "://", "://:"+secret+"@", 1)
 }
 

@@ -4,7 +4,6 @@ package console_test
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -126,17 +125,6 @@ func (h *history) crash(l *holdfast.Lease) {
 	storetest.Check(h, err)
 }
 
-// unfencedStore hides a store's fencing tokens.
-type unfencedStore struct{ driver.Store }
-
-func (s unfencedStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	hold, err := s.Store.Acquire(ctx, r)
-	if hold != nil {
-		hold.Token = 0
-	}
-	return hold, err
-}
-
 func TestGuideFindsWhoHeldTheLock(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -204,7 +192,7 @@ func TestGuideFindsWhoHeldTheLock(t *testing.T) {
 		}, "crashed unknown "},
 
 		"no fencing": {func(h *history) {
-			h.store = unfencedStore{h.store}
+			h.store = storetest.OnGrant(h.store, func(hold *driver.Hold) { hold.Token = 0 })
 			h.crash(h.acquire("14:00:00", "crashed"))
 			h.release("14:04:00", h.acquire("14:02:00", "next"))
 		}, "next released 14:04:00"},

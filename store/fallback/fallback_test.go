@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -256,22 +257,17 @@ func (s slowStore) Release(ctx context.Context, h *driver.Hold, delay time.Durat
 	return s.Store.Release(ctx, h, delay)
 }
 
-// releaseLog records the owners passed to Release.
-type releaseLog struct {
-	*holdfasttest.Store
-	owners sync.Map
-}
-
-func (s *releaseLog) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	s.owners.Store(h.Owner, true)
-	return s.Store.Release(ctx, h, delay)
-}
-
 // A store such as ZooKeeper keeps a queue entry alive until Release is called, so an outage must not skip that call.
 func TestWaitAbandonedDuringOutageIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		primary := &releaseLog{Store: holdfasttest.New()}
-		c := open(t, primary, fallback.None)
+		primary := holdfasttest.New()
+		var released sync.Map // by owner
+		watched := &storetest.Fake{Store: primary}
+		watched.ReleaseFunc = func(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+			released.Store(h.Owner, true)
+			return primary.Release(ctx, h, delay)
+		}
+		c := open(t, watched, fallback.None)
 		defer c.Close()
 		defer acquire(t, c, driver.ClassB).Release()
 		r := driver.Request{
@@ -289,7 +285,7 @@ func TestWaitAbandonedDuringOutageIsReleased(t *testing.T) {
 		}
 		_ = c.Store().Release(t.Context(), &driver.Hold{Request: r}, 0)
 		synctest.Wait()
-		if _, ok := primary.owners.Load(r.Owner); !ok {
+		if _, ok := released.Load(r.Owner); !ok {
 			t.Error("the queue entry was not released in the primary store")
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -32,27 +33,14 @@ func (s *lossyStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
 	return s.Store.Renew(ctx, holds)
 }
 
-// boundStore is connection-bound, and counts its renewals.
-type boundStore struct {
-	driver.Store
-	renewals atomic.Int32
-}
-
-func (s *boundStore) Info() driver.Info {
-	info := s.Store.Info()
-	info.ConnectionBound = true
-	return info
-}
-
-func (s *boundStore) Renew(ctx context.Context, holds []*driver.Hold) []error {
-	s.renewals.Add(1)
-	return s.Store.Renew(ctx, holds)
+func connectionBound(s driver.Store) *storetest.Fake {
+	return storetest.WithInfo(s, func(i *driver.Info) { i.ConnectionBound = true })
 }
 
 func TestOnlyConnectionBoundHoldsGoWithoutHedges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		primary := &lossyStore{Store: memlock.New()}
-		c := open(t, primary, &boundStore{Store: memlock.New()})
+		c := open(t, primary, connectionBound(memlock.New()))
 		defer c.Close()
 		l := acquire(t, c, driver.ClassB)
 		primary.drop.Store(true)
@@ -63,13 +51,13 @@ func TestOnlyConnectionBoundHoldsGoWithoutHedges(t *testing.T) {
 	})
 	synctest.Test(t, func(t *testing.T) {
 		lossy := &lossyStore{Store: memlock.New()}
-		primary := &boundStore{Store: lossy}
+		primary := connectionBound(lossy)
 		c := open(t, primary, memlock.New())
 		defer c.Close()
 		l := acquire(t, c, driver.ClassB)
 		lossy.drop.Store(true)
 		<-l.Context().Done()
-		if n := primary.renewals.Load(); n != 1 {
+		if n := primary.Renewals.Load(); n != 1 {
 			t.Errorf("a connection-bound hold had %d renewals in flight", n)
 		}
 	})

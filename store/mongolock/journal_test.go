@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/mongolock"
@@ -116,17 +117,6 @@ func (d *deployment) testWritesWaitForJournal(t *testing.T) {
 	wg.Wait()
 }
 
-// hookedResults calls a function before each swap.
-type hookedResults struct {
-	once.ResultStore
-	beforeSwap func()
-}
-
-func (r hookedResults) CompareAndSwap(ctx context.Context, key, old, value string, ttl time.Duration) (bool, error) {
-	r.beforeSwap()
-	return r.ResultStore.CompareAndSwap(ctx, key, old, value, ttl)
-}
-
 // testRunWaitsForJournal stalls the journal until the write that begins a run has timed out. A read finds the record
 // at once, although the server has not flushed it.
 func (d *deployment) testRunWaitsForJournal(t *testing.T) {
@@ -140,13 +130,14 @@ func (d *deployment) testRunWaitsForJournal(t *testing.T) {
 	defer resume()
 	swaps := 0
 	stalled := true
-	results := hookedResults{resultsOf(t, s), func() {
+	results := storetest.BeforeSwap(resultsOf(t, s), func(context.Context, string, string) error {
 		swaps++
 		if swaps == 2 {
 			resume()
 			stalled = false
 		}
-	}}
+		return nil
+	})
 	runner := &once.Runner{Locks: locks, Results: results, AtMostOnce: true}
 	check(t, persist(func() error {
 		_, err := once.Do(t.Context(), runner, "stalled", func(context.Context) (int, error) {

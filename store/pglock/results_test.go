@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
@@ -98,16 +99,13 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 
 	execute(t, s.URL(), "CREATE SCHEMA conformance")
 	oncetest.Run(t, func(t *testing.T) once.ResultStore {
-		return smallResults{openRunner(t, pooler+"?schema=conformance").Results}
+		results := openRunner(t, pooler+"?schema=conformance").Results
+		// With the simple protocol, pgx encodes a value in hexadecimal and copies it several times. Under the race
+		// detector, that can take a request's whole timeout for the largest value. TestResultStoreBehindPooler in
+		// integration/once, which runs without the detector, covers the full size.
+		return &storetest.FakeResults{ResultStore: results, MaxValueSizeFunc: func() int { return 256 << 10 }}
 	})
 }
-
-// smallResults limits the size of the suite's values. With the simple protocol, pgx encodes a value in hexadecimal and
-// copies it several times. Under the race detector, that can take a request's whole timeout for the largest value.
-// TestResultStoreBehindPooler in integration/once, which runs without the detector, covers the full size.
-type smallResults struct{ once.ResultStore }
-
-func (smallResults) MaxValueSize() int { return 256 << 10 }
 
 func TestScriptLeavesPoolersSearchPathAlone(t *testing.T) {
 	t.Parallel()

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/quorum"
 )
@@ -83,13 +84,10 @@ func TestDuplicateMemberIsRejected(t *testing.T) {
 	}
 }
 
-// described is a member with the given Info.
-type described struct {
-	driver.Store
-	info driver.Info
+// described returns a member with the given Info.
+func described(info driver.Info) driver.Store {
+	return &storetest.Fake{Store: memlock.New(), InfoFunc: func() driver.Info { return info }}
 }
-
-func (d described) Info() driver.Info { return d.info }
 
 func TestInfoFollowsWeakestMember(t *testing.T) {
 	durable := driver.Info{Grace: time.Minute, Lossless: true}
@@ -101,7 +99,7 @@ func TestInfoFollowsWeakestMember(t *testing.T) {
 		"Replicated": {driver.Info{AttemptTimeout: time.Hour}, driver.Info{Grace: time.Minute, AttemptTimeout: time.Hour}},
 	} {
 		locks := open(t,
-			described{memlock.New(), durable}, described{memlock.New(), durable}, described{memlock.New(), c.third})
+			described(durable), described(durable), described(c.third))
 		got := locks.Info()
 		if got.Grace != c.want.Grace || got.Lossless != c.want.Lossless || got.AttemptTimeout != c.want.AttemptTimeout {
 			t.Errorf("%s: Info = %+v, want the Grace, Lossless and AttemptTimeout of %+v", name, got, c.want)
@@ -112,8 +110,8 @@ func TestInfoFollowsWeakestMember(t *testing.T) {
 
 func TestTTLRangeSuitsEveryMember(t *testing.T) {
 	locks := open(t,
-		described{memlock.New(), driver.Info{MinTTL: 2 * time.Second}},
-		described{memlock.New(), driver.Info{MaxTTL: time.Minute}},
+		described(driver.Info{MinTTL: 2 * time.Second}),
+		described(driver.Info{MaxTTL: time.Minute}),
 		memlock.New())
 	if got := locks.Info(); got.MinTTL != 2*time.Second || got.MaxTTL != time.Minute {
 		t.Errorf("Info gives TTLs from %v to %v, want from 2s to 1m", got.MinTTL, got.MaxTTL)
@@ -246,34 +244,17 @@ func TestFailedRequestIsNotAVote(t *testing.T) {
 	})
 }
 
-// connectionBound is a store whose locks would end if it were closed.
-type connectionBound struct {
-	driver.Store
-	closed bool
-}
-
-func (s *connectionBound) Info() driver.Info {
-	info := s.Store.Info()
-	info.ConnectionBound = true
-	return info
-}
-
-func (s *connectionBound) Close() error {
-	s.closed = true
-	return nil
-}
-
 func TestCloseKeepsConnectionBoundMemberOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		member := &connectionBound{Store: memlock.New()}
+		member := storetest.WithInfo(memlock.New(), func(i *driver.Info) { i.ConnectionBound = true })
 		c := open(t, memlock.New(), member, memlock.New())
 		lease := acquire(t, c)
 		c.Close()
-		if member.closed {
+		if member.Closes.Load() > 0 {
 			t.Error("the member was closed while its lock was in use")
 		}
 		lease.Release()
-		if !member.closed {
+		if member.Closes.Load() == 0 {
 			t.Error("the member is still open after the last release")
 		}
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/releaser"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // releaseLog is a store that counts releases by lock name.
@@ -113,18 +114,15 @@ func TestReleaserBoundsItsBacklog(t *testing.T) {
 	})
 }
 
-// slowReleases is a store whose releases take a second.
-type slowReleases struct{ *releaseLog }
-
-func (s slowReleases) Release(ctx context.Context, h *driver.Hold, delay time.Duration) error {
-	time.Sleep(time.Second)
-	return s.releaseLog.Release(ctx, h, delay)
-}
-
 func TestReleaserServesGrantedHoldsFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newReleaseLog(false)
-		r := releaser.New(slowReleases{s})
+		slow := &storetest.Fake{Store: s}
+		slow.ReleaseFunc = func(ctx context.Context, h *driver.Hold, delay time.Duration) error {
+			time.Sleep(time.Second)
+			return s.Release(ctx, h, delay)
+		}
+		r := releaser.New(slow)
 		for i := range 200 {
 			r.Abandon(newRequest(strconv.Itoa(i)), nil, driver.ErrUnavailable)
 		}

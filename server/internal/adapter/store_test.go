@@ -7,20 +7,18 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// slowResponses applies each acquire a second before it returns.
-type slowResponses struct{ driver.Store }
-
-func (s slowResponses) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	defer time.Sleep(time.Second)
-	return s.Store.Acquire(ctx, r)
-}
-
 func TestRetryRecoversInterruptedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(slowResponses{memlock.New()})
+		slow := &storetest.Fake{Store: memlock.New()}
+		slow.AcquireFunc = func(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
+			defer time.Sleep(time.Second) // delays only the response
+			return slow.Store.Acquire(ctx, r)
+		}
+		s := New(slow)
 		defer s.Close()
 		r := &driver.Request{Name: "job", Owner: driver.NewOwner(), TTL: time.Minute, Limit: 1}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 const ttl = 3 * time.Second
@@ -25,12 +26,7 @@ func newClient(t *testing.T, s driver.Store, o *holdfast.Options) *holdfast.Clie
 	if o == nil {
 		o = &holdfast.Options{TTL: ttl, Label: "me"}
 	}
-	c, err := holdfast.New(s, o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
+	return storetest.NewClient(t, s, o)
 }
 
 func acquire(t *testing.T, c *holdfast.Client, name string, opts ...holdfast.AcquireOption) *holdfast.Lease {

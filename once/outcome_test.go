@@ -38,11 +38,7 @@ func (f *fixture) failingAfterWork(workErr error, failure func(elapsed time.Dura
 
 // useOptions replaces the fixture's client.
 func (f *fixture) useOptions(opts *holdfast.Options) {
-	locks, err := holdfast.New(f.lockStore, opts)
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Cleanup(func() { locks.Close() })
+	locks := storetest.NewClient(f, f.lockStore, opts)
 	f.Locks = locks
 }
 

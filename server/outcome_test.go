@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
@@ -41,9 +41,7 @@ func runnerBehindProxy(t *testing.T, intercept func(*http.Request) int) *once.Ru
 	inMemory := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{Dial: dial})
 	store, err := daemonlock.OpenStore(inMemory, "holdfast://localhost")
 	must(t, err)
-	locks, err := holdfast.New(store, nil)
-	must(t, err)
-	t.Cleanup(func() { locks.Close() })
+	locks := storetest.NewClient(t, store, nil)
 	results, err := once.ResultsOf(t.Context(), store)
 	must(t, err)
 	return &once.Runner{Locks: locks, Results: results}

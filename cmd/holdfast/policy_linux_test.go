@@ -8,7 +8,6 @@ import (
 	"io"
 	"log"
 	"maps"
-	"net"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -24,6 +23,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
@@ -273,30 +273,7 @@ func secureS3(e *env, ca *certtest.Authority) []policyURLs {
 
 // startTLSProxy returns the address of a proxy for target that requires TLS and a client certificate.
 func startTLSProxy(e *env, ca *certtest.Authority, target string) string {
-	listener, err := tls.Listen("tcp", testserver.Addr(0), mutualTLS(e, ca))
-	noError(e.T, err)
-	e.Cleanup(func() { _ = listener.Close() })
-	go func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go forward(client, target)
-		}
-	}()
-	return listener.Addr().String()
-}
-
-func forward(client net.Conn, addr string) {
-	defer client.Close()
-	upstream, err := net.Dial("tcp", addr)
-	if err != nil {
-		return
-	}
-	defer upstream.Close()
-	go func() { _, _ = io.Copy(client, upstream) }()
-	_, _ = io.Copy(upstream, client)
+	return storetest.NewTLSRelay(e.T, target, mutualTLS(e, ca)).Addr()
 }
 
 func secureMemcached(e *env, ca *certtest.Authority) []policyURLs {

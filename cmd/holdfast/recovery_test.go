@@ -21,9 +21,7 @@ import (
 // newRelayedRedisEnv returns an env whose store is a Redis server behind a relay.
 func newRelayedRedisEnv(t *testing.T) (*env, *testserver.Relay) {
 	e, redis := newRedisEnv(t)
-	relay, err := testserver.NewRelay(redis.Addr())
-	noError(t, err)
-	t.Cleanup(relay.Close)
+	relay := storetest.NewRelay(t, redis.Addr())
 	e.store = "redis://" + relay.Addr()
 	return e, relay
 }

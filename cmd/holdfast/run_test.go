@@ -3,7 +3,6 @@
 package main
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // hold starts a run that prints its token and holds the lock until release is called.
@@ -159,12 +160,8 @@ func TestFallback(t *testing.T) {
 	e.start("run", "--fallback", e.store, "--fail-open", "M", "--", "true").wantExit(64, "[fail-open fallback]")
 	e.start("run", "--fallback", down, "M", "--", "echo", "ran").wantExit(0, "connection refused", "ran")
 
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	e.start("run", "--store", "redis://"+silent.Addr().String(), "--fallback", e.store, "--wait", "2s", "M", "--",
+	silent := storetest.SilentServer(t, "")
+	e.start("run", "--store", "redis://"+silent, "--fallback", e.store, "--wait", "2s", "M", "--",
 		"echo", "ran").wantExit(0, "using the fallback store for M", "ran")
 }
 

@@ -66,18 +66,12 @@ func serve(t *testing.T, network testserver.Network) *remote {
 	if err := server.RegisterName("Store", r); err != nil {
 		t.Fatal(err)
 	}
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			r.mu.Lock()
-			r.conns = append(r.conns, conn)
-			r.mu.Unlock()
-			go server.ServeConn(conn)
-		}
-	}()
+	go testserver.Serve(listener, func(conn net.Conn) {
+		r.mu.Lock()
+		r.conns = append(r.conns, conn)
+		r.mu.Unlock()
+		server.ServeConn(conn)
+	})
 	return r
 }
 

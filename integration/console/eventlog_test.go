@@ -103,10 +103,7 @@ func (h *history) program(label string, skew time.Duration) *holdfast.Client {
 		return a
 	}
 	logger := slog.New(slog.NewJSONHandler(file, &slog.HandlerOptions{ReplaceAttr: shift}))
-	locks, err := holdfast.New(h.store, &holdfast.Options{Label: label, Logger: logger})
-	storetest.Check(h, err)
-	h.Cleanup(func() { _ = locks.Close() })
-	return locks
+	return storetest.NewClient(h, h.store, &holdfast.Options{Label: label, Logger: logger})
 }
 
 func (h *history) acquire(clock, label string, opts ...holdfast.AcquireOption) *holdfast.Lease {

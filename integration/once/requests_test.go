@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/once"
 )
@@ -41,9 +42,7 @@ func (c *requestCounter) fewest(calls int, call func(i int)) int64 {
 
 // throughRelay returns another client of a's database, with parameters for the store's URL. Its db is a's own.
 func (a *app) throughRelay(t *testing.T, params string) (*app, *testserver.Relay, *requestCounter) {
-	relay, err := testserver.NewRelay(a.server.Addr())
-	must(t, err)
-	t.Cleanup(relay.Close)
+	relay := storetest.NewRelay(t, a.server.Addr())
 	counter := &requestCounter{}
 	relay.SetTap(func() io.Writer { return counter })
 	distant := *a

@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 )
 
@@ -84,16 +85,10 @@ func (s *impostor) listen(ctx context.Context, t *testing.T) (port string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	storetest.Check(t, err)
 	context.AfterFunc(ctx, func() { listener.Close() })
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			context.AfterFunc(ctx, func() { conn.Close() })
-			go s.serve(bufferedConn{conn, bufio.NewReader(conn)})
-		}
-	}()
+	go testserver.Serve(listener, func(conn net.Conn) {
+		context.AfterFunc(ctx, func() { conn.Close() })
+		s.serve(bufferedConn{conn, bufio.NewReader(conn)})
+	})
 	_, port, _ = net.SplitHostPort(listener.Addr().String())
 	return port
 }

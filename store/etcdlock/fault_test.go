@@ -27,7 +27,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/once"
@@ -94,8 +94,7 @@ func TestFailoverBehindLoadBalancer(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	leader, followers := roles(t, start(t, 3))
-	balancer := must(testserver.NewRelay(followers[0].Addr()))
-	t.Cleanup(balancer.Close)
+	balancer := storetest.NewRelay(t, followers[0].Addr())
 	lease := must(open(t, "etcd://"+balancer.Addr()+"?keepalive-time=1h", nil).Acquire(t.Context(), "job"))
 	balancer.SetTarget(leader.Addr())
 	defer followers[0].Pause()()

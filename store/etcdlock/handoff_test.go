@@ -30,7 +30,8 @@ func TestHandOff(t *testing.T) {
 		RemoveAll: func(t *testing.T, name string) {
 			oldestFirst := clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend)
 			var deletes []clientv3.Op
-			for _, kv := range must(operator.Get(t.Context(), "holdfast/"+name+"\n", clientv3.WithPrefix(), oldestFirst)).Kvs {
+			entries := must(operator.Get(t.Context(), "holdfast/"+name+"\n", clientv3.WithPrefix(), oldestFirst))
+			for _, kv := range entries.Kvs {
 				deletes = append(deletes, clientv3.OpDelete(string(kv.Key)))
 			}
 			must(operator.Txn(t.Context()).Then(deletes...).Commit())

@@ -61,9 +61,7 @@ func newStore(tb testing.TB, client *clientv3.Client) driver.Store {
 	return store
 }
 
-func newRequest(name string) *driver.Request {
-	return &driver.Request{Name: name, Owner: driver.NewOwner(), TTL: 5 * time.Minute, Limit: 1}
-}
+func newRequest(name string) *driver.Request { return storetest.Request(name, 5*time.Minute) }
 
 func renew(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Duration) error {
 	changed := *h

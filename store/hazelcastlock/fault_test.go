@@ -4,8 +4,8 @@ package hazelcastlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"net"
 	"sync"
 	"testing"
 	"time"
@@ -77,7 +77,12 @@ func openRelayed(t *testing.T, c hazelcasttest.Cluster) (driver.Store, *testserv
 	s := openStore(t, "hazelcast://"+relay.Addr()+"/locks")
 	kept := storetest.Acquire(t, s, storetest.WaitRequest(t, "kept"))
 	t.Cleanup(func() {
-		storetest.Check(t, storetest.Retry(func() error { return s.Release(context.Background(), kept, 0) }))
+		var err error
+		storetest.WaitFor(t, "a response to the release", func() bool { // Retry gives up once the test has ended
+			err = s.Release(context.Background(), kept, 0)
+			return !errors.Is(err, driver.ErrUnavailable)
+		})
+		storetest.Check(t, err)
 	})
 	return s, relay
 }
@@ -96,7 +101,7 @@ func testFailedRelease(t *testing.T, c hazelcasttest.Cluster) {
 // enqueue leaves r waiting for a lock that is held.
 func enqueue(t *testing.T, s driver.Store, r *driver.Request) {
 	t.Helper()
-	storetest.WantError(t, "Acquire", storetest.Retry(func() error {
+	storetest.WantError(t, "Acquire", storetest.Retry(t, func() error {
 		_, err := s.Acquire(storetest.ShortContext(t), r)
 		return err
 	}), driver.ErrHeld)
@@ -114,7 +119,7 @@ func testLostGrant(t *testing.T, c hazelcasttest.Cluster) {
 	relay.SetLatency(0)
 	_ = a.Release(storetest.ShortContext(t), &driver.Hold{Request: *r}, 0)
 	relay.Disconnect()
-	_ = storetest.Retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
+	_ = storetest.RetryRelease(t, a, &driver.Hold{Request: *r})
 	storetest.Acquire(t, b, storetest.WaitRequest(t, "job"))
 }
 
@@ -132,7 +137,7 @@ func testLateRequest(t *testing.T, c hazelcasttest.Cluster) {
 	store.mu.Unlock()
 	relay.Disconnect()
 	relay.SetLatency(0)
-	_ = storetest.Retry(func() error { return a.Release(t.Context(), &driver.Hold{Request: *r}, 0) })
+	_ = storetest.RetryRelease(t, a, &driver.Hold{Request: *r})
 
 	// Replay the request, as a member would after a pause.
 	response, err := store.invoke(t.Context(), sess, late, driver.RequestTimeout)
@@ -151,14 +156,12 @@ func renewOnce(t *testing.T, s driver.Store, h *driver.Hold) error {
 
 // A client skips a member that never responds, and leaves one that stops responding.
 func testUnresponsiveMember(t *testing.T, c hazelcasttest.Cluster) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	storetest.Check(t, err)
-	defer silent.Close()
+	silent := storetest.SilentServer(t, "")
 	relay := storetest.NewRelay(t, c[0].Addr())
-	s := openStore(t, fmt.Sprintf("hazelcast://%s,%s,%s/locks", silent.Addr(), relay.Addr(), c[1].Addr()))
+	s := openStore(t, fmt.Sprintf("hazelcast://%s,%s,%s/locks", silent, relay.Addr(), c[1].Addr()))
 	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "job"))
 	relay.SetLatency(2 * time.Second)
-	storetest.Check(t, storetest.Retry(func() error { return renewOnce(t, s, h) }))
+	storetest.Check(t, storetest.Retry(t, func() error { return renewOnce(t, s, h) }))
 }
 
 // Locks survive a leader that stops responding. When a second member fails, the last neither grants nor confirms.
@@ -177,7 +180,7 @@ func TestMemberLoss(t *testing.T) {
 
 	start := time.Now()
 	c[leader].Pause()
-	storetest.Check(t, storetest.Retry(func() error { return renewOnce(t, a, h) }))
+	storetest.Check(t, storetest.Retry(t, func() error { return renewOnce(t, a, h) }))
 	storetest.Check(t, a.Release(t.Context(), h, 0))
 	next := storetest.Acquire(t, b, waiter)
 	if next.Token <= h.Token {

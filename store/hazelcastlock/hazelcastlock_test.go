@@ -7,8 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os"
 	"strings"
 	"testing"
@@ -28,7 +26,7 @@ func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) h
 	storetest.Check(tb, err)
 	tb.Cleanup(c.Close)
 	// The first client creates the CP group, which is slow on a cold JVM.
-	storetest.Check(tb, storetest.Retry(func() error {
+	storetest.Check(tb, storetest.Retry(tb, func() error {
 		s, err := OpenStore(tb.Context(), c.URL(0), sessionTTL)
 		if err != nil {
 			return err
@@ -52,7 +50,7 @@ func TestConformance(t *testing.T) {
 	const ttl = 2 * time.Second
 	c := startCluster(t, ttl)
 	var locks *holdfast.Client
-	storetest.Check(t, storetest.Retry(func() (err error) {
+	storetest.Check(t, storetest.Retry(t, func() (err error) {
 		locks, err = Open(t.Context(), c.URL(0), nil)
 		return err
 	}))
@@ -110,7 +108,7 @@ func TestOpenErrors(t *testing.T) {
 		tlsURL + "?ca=" + ca.File("ca.crt"):     "cp-member-count",
 		tlsURL + "?tls=skip-verify":             "cp-member-count",
 	} {
-		err := storetest.Retry(func() error {
+		err := storetest.Retry(t, func() error {
 			_, err := OpenStore(t.Context(), url, 0)
 			return err
 		})
@@ -139,22 +137,5 @@ func proxyTLS(t *testing.T, addr string, ca, clientCA *certtest.Authority) strin
 		config.ClientCAs = x509.NewCertPool()
 		config.ClientCAs.AppendCertsFromPEM(pem)
 	}
-	l, err := tls.Listen("tcp", "127.0.0.1:0", config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			if out, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", addr); err == nil {
-				go func() { _, _ = io.Copy(out, in); _ = out.Close() }()
-				go func() { _, _ = io.Copy(in, out); _ = in.Close() }()
-			}
-		}
-	}()
-	return l.Addr().String()
+	return storetest.NewTLSRelay(t, addr, config).Addr()
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/engine/claim"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 )
 
@@ -234,9 +234,7 @@ func deadConnectionIsReplaced(e *env) {
 }
 
 func watchResumesAfterDisconnect(e *env) {
-	relay, err := testserver.NewRelay(e.user.Addr)
-	e.check(err)
-	e.Cleanup(relay.Close)
+	relay := storetest.NewRelay(e, e.user.Addr)
 	config := configOf(e.user)
 	config.Host = relay.Addr()
 	holder, waiter := e.client(), e.clientWith(config)

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/store/mongolock"
 )
@@ -55,13 +56,13 @@ func (d *deployment) testCallersTransaction(t *testing.T) {
 	abort := errors.New("abort")
 	r := request("transaction")
 	_, err = session.WithTransaction(t.Context(), func(ctx context.Context) (any, error) {
-		return nil, errors.Join(abort, persist(func() error {
+		return nil, errors.Join(abort, storetest.Retry(t, func() error {
 			_, err := s.Acquire(ctx, r)
 			return err
 		}))
 	})
 	wantErr(t, "the transaction", err, abort)
-	_, err = acquire(t, s, request("transaction"))
+	_, err = storetest.RetryAcquire(t, s, request("transaction"))
 	wantErr(t, "Acquire after the holder's transaction was aborted", err, driver.ErrHeld)
 
 	check(t, s.Close())
@@ -72,13 +73,13 @@ func (d *deployment) testCallersTransaction(t *testing.T) {
 func (d *deployment) testChangeStream(t *testing.T) {
 	holder := openStore(t, d.url())
 	waiter := openStore(t, d.urlOf(0)+"&appName=waiter")
-	h := mustAcquire(t, holder, request("stream"))
+	h := storetest.AwaitGrant(t, holder, request("stream"))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
 		r := request("stream")
 		r.Wait = true
-		if _, err := acquire(t, waiter, r); err != nil {
+		if _, err := storetest.RetryAcquire(t, waiter, r); err != nil {
 			t.Error(err)
 		}
 	})
@@ -100,7 +101,7 @@ func (d *deployment) awaitStream(t *testing.T, member int, app string) {
 // testStaleStream has a former primary that responds to clients but does not replicate, as if it were cut off from the
 // other members.
 func (d *deployment) testStaleStream(t *testing.T) {
-	mustAcquire(t, openStore(t, d.url()), request("stale-stream"))
+	storetest.AwaitGrant(t, openStore(t, d.url()), request("stale-stream"))
 	waiter := openStore(t, strings.Replace(d.url(), "appName=test", "appName=follower", 1))
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -127,10 +128,10 @@ func (d *deployment) testStaleStream(t *testing.T) {
 func (d *deployment) testPrimaryWithoutMajority(t *testing.T) {
 	s := openStore(t, d.url()+"&w=1&journal=false&readPreference=secondary")
 	results := resultsOf(t, s)
-	h := mustAcquire(t, s, request("stale"))
+	h := storetest.AwaitGrant(t, s, request("stale"))
 	short := *h
 	short.TTL = time.Minute
-	check(t, renew(t, s, &short))
+	check(t, storetest.RetryRenew(t, s, &short))
 	unknown := &driver.Hold{Request: *request("unknown"), Token: 1}
 
 	for name, call := range map[string]func(context.Context) error{
@@ -177,10 +178,7 @@ func (d *deployment) testPrimaryWithoutMajority(t *testing.T) {
 func (d *deployment) testElection(t *testing.T) {
 	opts := &holdfast.Options{TTL: 2 * testserver.WaitTimeout}
 	newClient := func() *holdfast.Client {
-		locks, err := holdfast.New(openStore(t, d.url()), opts)
-		check(t, err)
-		t.Cleanup(func() { _ = locks.Close() })
-		return locks
+		return storetest.NewClient(t, openStore(t, d.url()), opts)
 	}
 	kept, err := newClient().Acquire(t.Context(), "kept")
 	check(t, err)
@@ -194,7 +192,7 @@ func (d *deployment) testElection(t *testing.T) {
 			t.Errorf("token %d after %d", lease.Token(), previous)
 		}
 		testserver.Sleep(20 * time.Millisecond)
-		if err := persist(func() error { return lease.Renew(t.Context()) }); err != nil {
+		if err := storetest.Retry(t, func() error { return lease.Renew(t.Context()) }); err != nil {
 			t.Errorf("a holder lost its lock: %v", err)
 		}
 		inside.Add(-1)
@@ -237,13 +235,13 @@ func (d *deployment) testElection(t *testing.T) {
 	d.start(d.members[1:]...)
 	d.elect(1, 2)
 	awaitGrants()
-	mustAcquire(t, s, request("rolled-back"))
+	storetest.AwaitGrant(t, s, request("rolled-back"))
 
 	// The old primary rolls back, and takes over again without a failure.
 	d.start(d.members[0])
 	d.elect(0)
 	awaitGrants()
-	check(t, persist(func() error { return kept.Renew(t.Context()) }))
-	_, err = acquire(t, s, request("kept"))
+	check(t, storetest.Retry(t, func() error { return kept.Renew(t.Context()) }))
+	_, err = storetest.RetryAcquire(t, s, request("kept"))
 	wantErr(t, "Acquire of the lock that was kept", err, driver.ErrHeld)
 }

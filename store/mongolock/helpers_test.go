@@ -239,7 +239,7 @@ func (d *deployment) start(members ...*mongotest.Server) {
 func openStore(t testing.TB, url string) driver.Store {
 	t.Helper()
 	var s driver.Store
-	check(t, persist(func() (err error) {
+	check(t, storetest.Retry(t, func() (err error) {
 		s, err = mongolock.OpenStore(t.Context(), url)
 		return err
 	}))
@@ -247,46 +247,6 @@ func openStore(t testing.TB, url string) driver.Store {
 	return s
 }
 
-// persist repeats a call while the store is unavailable, as the core would, and returns its last error.
-func persist(call func() error) error {
-	var err error
-	_ = testserver.WaitFor("the store", func() bool {
-		err = call()
-		return !errors.Is(err, driver.ErrUnavailable)
-	})
-	return err
-}
-
 func request(name string) *driver.Request {
 	return &driver.Request{Name: name, Owner: driver.NewOwner(), Label: "test", Limit: 1, TTL: time.Hour}
-}
-
-func acquire(t testing.TB, s driver.Store, r *driver.Request) (h *driver.Hold, err error) {
-	err = persist(func() error {
-		h, err = s.Acquire(t.Context(), r)
-		return err
-	})
-	return h, err
-}
-
-func mustAcquire(t testing.TB, s driver.Store, r *driver.Request) *driver.Hold {
-	t.Helper()
-	h, err := acquire(t, s, r)
-	check(t, err)
-	return h
-}
-
-func renew(t testing.TB, s driver.Store, h *driver.Hold) error {
-	return persist(func() error { return s.Renew(t.Context(), []*driver.Hold{h})[0] })
-}
-
-// awaitWaiters waits until a lock has n waiters.
-func awaitWaiters(t testing.TB, s driver.Store, name string, n int) {
-	t.Helper()
-	check(t, testserver.WaitFor("the waiters", func() bool {
-		for info := range s.List(t.Context(), name, true) {
-			return len(info.Waiters) == n
-		}
-		return false
-	}))
 }

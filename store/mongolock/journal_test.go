@@ -59,10 +59,10 @@ func (d *deployment) testWritesWaitForJournal(t *testing.T) {
 	waiting.Wait = true
 	holds := map[string]*driver.Hold{}
 	for _, name := range []string{"repeated", "renewed", "released", "delayed", "broken"} {
-		holds[name] = mustAcquire(t, s, request(prefix+name))
+		holds[name] = storetest.AwaitGrant(t, s, request(prefix+name))
 	}
 	for _, key := range []string{"replaced", "deleted"} {
-		check(t, persist(func() error {
+		check(t, storetest.Retry(t, func() error {
 			_, err := results.CompareAndSwap(t.Context(), prefix+key, "", "old", time.Hour)
 			return err
 		}))
@@ -139,7 +139,7 @@ func (d *deployment) testRunWaitsForJournal(t *testing.T) {
 		return nil
 	})
 	runner := &once.Runner{Locks: locks, Results: results, AtMostOnce: true}
-	check(t, persist(func() error {
+	check(t, storetest.Retry(t, func() error {
 		_, err := once.Do(t.Context(), runner, "stalled", func(context.Context) (int, error) {
 			if stalled {
 				t.Error("the work began while its record was not in the journal")

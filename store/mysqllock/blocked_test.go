@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
@@ -27,7 +28,7 @@ func (s *server) leaveUncommitted(t *testing.T, statements ...string) {
 
 // An uncommitted DELETE costs a client only the lock that it names.
 func testBlockedRowLosesOneLock(t *testing.T, s *server) {
-	client := newClient(t, open(t, s.url("lease")))
+	client := storetest.NewClient(t, open(t, s.url("lease")), nil)
 	leases := make([]*holdfast.Lease, 20)
 	for i := range leases {
 		var err error
@@ -59,7 +60,7 @@ func testBlockedRowAmongThousand(t *testing.T, s *server) {
 	defer cancel()
 	for i, err := range store.Renew(ctx, holds) {
 		if i == 9 {
-			wantError(t, err, driver.ErrUnavailable, "uncommitted transaction")
+			storetest.WantErrorText(t, err, driver.ErrUnavailable, "uncommitted transaction")
 		} else {
 			check(t, err)
 		}
@@ -76,7 +77,7 @@ func testBlockedStatementsEnd(t *testing.T, s *server) {
 	s.leaveUncommitted(t, "DELETE FROM holdfast_locks WHERE name = 'job'")
 	for _, store := range stores {
 		_, err := store.Acquire(t.Context(), request("job"))
-		wantError(t, err, driver.ErrRefused, "uncommitted transaction")
+		storetest.WantErrorText(t, err, driver.ErrRefused, "uncommitted transaction")
 		check(t, store.Release(t.Context(), acquire(t, store, request("other")), 0))
 	}
 	waitFor(t, "the server to be idle", func() bool { return s.count(t, runningSQL) == 0 })
@@ -97,12 +98,12 @@ func TestStalledCommitsDoNotPileUp(t *testing.T) {
 		s.exec(t, prefix+"timeout = 3600000", prefix+"enabled = ON")
 
 		_, err := store.Acquire(t.Context(), request("first"))
-		wantError(t, err, driver.ErrUnavailable, "")
+		storetest.WantErrorText(t, err, driver.ErrUnavailable, "")
 		// On a busy machine, the call may have spent much of its timeout on the way to its commit.
 		waitFor(t, "the commit to count as stalled", func() bool { return s.count(t, runningSQL+" AND time >= 2") > 0 })
 		for i := range 20 {
 			_, err := store.Acquire(t.Context(), request(fmt.Sprint("job", i)))
-			wantError(t, err, driver.ErrRefused, "not completing commits")
+			storetest.WantErrorText(t, err, driver.ErrRefused, "not completing commits")
 		}
 		// The server lists a statement for a moment after sending its result, so the last check for stalled commits may
 		// still be there. Waiting cannot hide a second commit, which would never end.
@@ -114,11 +115,11 @@ func TestStalledCommitsDoNotPileUp(t *testing.T) {
 
 		// An entry that lasts long enough already is no proof, because InnoDB shows a commit before it has flushed it.
 		h.TTL /= 2
-		check(t, renew(t, store, h))
+		check(t, storetest.Renew(t, store, h))
 		s.exec(t, prefix+"enabled = ON")
 		defer s.exec(t, prefix+"enabled = OFF")
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
-		wantError(t, store.Renew(ctx, []*driver.Hold{h})[0], driver.ErrUnavailable, "")
+		storetest.WantErrorText(t, store.Renew(ctx, []*driver.Hold{h})[0], driver.ErrUnavailable, "")
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
@@ -75,7 +76,7 @@ func TestLockSurvivesIsolationOfGaleraMember(t *testing.T) {
 	t.Parallel()
 	members := startGalera(t, 3)
 	url := "mysql://root@" + members[0].Addr() + "," + members[1].Addr() + "," + members[2].Addr() + "/test"
-	lease, err := newClient(t, open(t, url)).Acquire(t.Context(), "job")
+	lease, err := storetest.NewClient(t, open(t, url), nil).Acquire(t.Context(), "job")
 	check(t, err)
 
 	members[0].exec(t, "SET GLOBAL wsrep_provider_options = 'gmcast.isolate=1'")
@@ -85,7 +86,7 @@ func TestLockSurvivesIsolationOfGaleraMember(t *testing.T) {
 
 	rival := open(t, url)
 	_, err = tryAcquire(t, rival, request("job"))
-	wantError(t, err, driver.ErrHeld, "")
+	storetest.WantErrorText(t, err, driver.ErrHeld, "")
 	check(t, lease.Release())
 	_, err = tryAcquire(t, rival, request("job")) // without a pause, because the cluster has lost nothing
 	check(t, err)

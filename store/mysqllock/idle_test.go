@@ -12,7 +12,7 @@ import (
 )
 
 func testSmallestPool(t *testing.T, s *server) {
-	relay := s.relay(t)
+	relay := storetest.NewRelay(t, s.Addr())
 	smallest := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{SmallestPool: true})
 	store, err := mysqllock.OpenStore(smallest, "mysql://root@"+relay.Addr()+"/"+s.database)
 	check(t, err)
@@ -24,7 +24,7 @@ func testSmallestPool(t *testing.T, s *server) {
 }
 
 func testIdleClient(t *testing.T, s *server) {
-	relay := s.relay(t)
+	relay := storetest.NewRelay(t, s.Addr())
 	store, err := mysqllock.OpenWithIdleTime(t.Context(), "mysql://root@"+relay.Addr()+"/"+s.database, time.Second)
 	check(t, err)
 	t.Cleanup(func() { _ = store.Close() })

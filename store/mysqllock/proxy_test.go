@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
@@ -46,8 +47,8 @@ func testHandOffThroughHAProxy(t *testing.T, s *server) {
 		h := acquire(t, store, request(s.database))
 		next := request(s.database)
 		_, err := store.Acquire(t.Context(), next)
-		wantError(t, err, driver.ErrHeld, "")
-		check(t, renew(t, store, h))
+		storetest.WantErrorText(t, err, driver.ErrHeld, "")
+		check(t, storetest.Renew(t, store, h))
 		released := make(chan error, 1)
 		go func() { released <- store.Release(t.Context(), h, 0) }()
 		next.Wait = true

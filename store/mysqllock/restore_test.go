@@ -16,7 +16,7 @@ import (
 func wantMissing(t *testing.T, store driver.Store) {
 	t.Helper()
 	_, err := store.Acquire(t.Context(), request(t.Name()))
-	wantError(t, err, driver.ErrRefused, "holdfast schema")
+	storetest.WantErrorText(t, err, driver.ErrRefused, "holdfast schema")
 }
 
 // Only a client that opens the store creates a table.
@@ -68,10 +68,10 @@ func testDroppedProcedure(t *testing.T, s *server) {
 		held := acquire(t, store, request(user))
 		s.exec(t, "DROP PROCEDURE "+mysqllock.JoinProcedure, "RENAME TABLE holdfast_queue TO saved")
 		wantMissing(t, store)
-		wantError(t, renew(t, store, held), driver.ErrRefused, "holdfast schema")
+		storetest.WantErrorText(t, storetest.Renew(t, store, held), driver.ErrRefused, "holdfast schema")
 
 		s.exec(t, "RENAME TABLE saved TO holdfast_queue")
-		check(t, renew(t, store, held))
+		check(t, storetest.Renew(t, store, held))
 		wantMissing(t, bystander)
 		storetest.Acquire(t, store, request(user+"/after"))
 		storetest.Acquire(t, bystander, request(user+"/bystander"))

@@ -13,15 +13,10 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
-
-func requestWithTTL(name string, ttl time.Duration) *driver.Request {
-	r := newRequest(name)
-	r.TTL = ttl
-	return r
-}
 
 func awaitStalledCommits(t *testing.T, s *pgtest.Server, n int) {
 	t.Helper()
@@ -34,7 +29,7 @@ func TestCommitsForDifferentLocksOverlap(t *testing.T) {
 	const names = 3
 	type operation func(ctx context.Context, store driver.Store, h *driver.Hold)
 	acquireAnother := func(ctx context.Context, store driver.Store, h *driver.Hold) {
-		_, _ = store.Acquire(ctx, requestWithTTL(h.Name+"/other", h.TTL))
+		_, _ = store.Acquire(ctx, storetest.Request(h.Name+"/other", h.TTL))
 	}
 	renew := func(ctx context.Context, store driver.Store, h *driver.Hold) { store.Renew(ctx, []*driver.Hold{h}) }
 	release := func(ctx context.Context, store driver.Store, h *driver.Hold) { _ = store.Release(ctx, h, 0) }
@@ -60,8 +55,8 @@ func TestCommitsForDifferentLocksOverlap(t *testing.T) {
 			store := openStore(t, s.URL())
 			var holds []*driver.Hold
 			for i := range names {
-				holds = append(holds, startWaiter(t, store, requestWithTTL(fmt.Sprint(i), tt.ttl))())
-				startWaiter(t, store, newRequest(fmt.Sprint(i)))
+				holds = append(holds, storetest.StartWaiter(t, store, storetest.Request(fmt.Sprint(i), tt.ttl)).Await())
+				storetest.StartWaiter(t, store, newRequest(fmt.Sprint(i)))
 			}
 			awaitSQL(t, s.URL(), fmt.Sprintf("count(*) = %d FROM holdfast_locks WHERE NOT granted", names))
 			awaitIdleWaiters(t, s)
@@ -97,15 +92,15 @@ func TestOnlyGrantsWaitForTheStandby(t *testing.T) {
 	t.Parallel()
 	s, standby := startReplicated(t)
 	store := openStore(t, s.URL())
-	alone := startWaiter(t, store, requestWithTTL("alone", driver.DefaultTTL))()
-	h := startWaiter(t, store, requestWithTTL("job", driver.DefaultTTL))()
+	alone := storetest.StartWaiter(t, store, storetest.Request("alone", driver.DefaultTTL)).Await()
+	h := storetest.StartWaiter(t, store, storetest.Request("job", driver.DefaultTTL)).Await()
 	resume := sync.OnceFunc(standby.PauseRequests())
 	defer resume()
 
-	leaver := requestWithTTL("job", driver.DefaultTTL)
+	leaver := storetest.Request("job", driver.DefaultTTL)
 	enqueue(t, store, leaver)
 	enqueue(t, store, leaver)
-	await := startWaiter(t, store, newRequest("job"))
+	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitSQL(t, s.URL(), "count(*) = 3 FROM holdfast_locks WHERE name = 'job'")
 	check(t, store.Release(t.Context(), &driver.Hold{Request: *leaver}, 0))
 	check(t, store.Release(t.Context(), alone, 0))
@@ -113,7 +108,7 @@ func TestOnlyGrantsWaitForTheStandby(t *testing.T) {
 
 	awaitStalledCommits(t, s, 1)
 	resume()
-	await()
+	waiter.Await()
 }
 
 // enqueue creates or refreshes the queue entry for r, and leaves it behind.
@@ -134,12 +129,12 @@ func TestGrantDoesNotRelyOnLostRefresh(t *testing.T) {
 	s := startServer(t)
 	store := openStore(t, s.URL())
 	h := acquire(t, store, "job")
-	await := startWaiter(t, store, newRequest("job"))
+	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitIdleWaiters(t, s)
 	execute(t, s.URL(), "UPDATE holdfast_locks SET expires_at = now() + '10 min' WHERE NOT granted")
 	check(t, store.Release(t.Context(), h, 0))
 
-	granted := await()
+	granted := waiter.Await()
 	var seconds float64
 	const query = "SELECT date_part('epoch', expires_at - now()) FROM holdfast_locks"
 	check(t, connect(t, s.URL()).QueryRow(t.Context(), query).Scan(&seconds))
@@ -153,7 +148,7 @@ func TestGrantDoesNotRelyOnLostRefresh(t *testing.T) {
 func TestEachRequestIsOneMessage(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	relay := startRelay(t, s)
+	relay := storetest.NewRelay(t, s.Addr())
 	var tap messageTap
 	relay.SetTap(func() io.Writer { return &tap })
 	store := openStore(t, urlFor("postgres", relay.Addr())+"?sslmode=disable")

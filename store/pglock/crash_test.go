@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/once"
@@ -43,10 +43,10 @@ var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver
 	},
 	"HandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		eventually(t, "the client to listen", func() bool { return pglock.Listen(store) })
-		await := startWaiter(t, store, newRequest("job"))
+		waiter := storetest.StartWaiter(t, store, newRequest("job"))
 		eventually(t, "the waiter to join", func() bool { return len(queueOf(t, store)) == 2 })
 		check(t, store.Release(t.Context(), h, 0))
-		next := await()
+		next := waiter.Await()
 		wantSoleHolder(t, fail(), next, h)
 	},
 	"UnconfirmedHandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
@@ -63,7 +63,7 @@ var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver
 		enqueue(t, store, r)
 		check(t, store.Release(t.Context(), h, time.Millisecond))
 		eventually(t, "the delay to end", func() bool { return len(queueOf(t, store)) == 1 })
-		next := startWaiter(t, store, r)()
+		next := storetest.StartWaiter(t, store, r).Await()
 		wantSoleHolder(t, fail(), next, h)
 	},
 	"ReleaseAfterLongRenewal": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
@@ -127,7 +127,8 @@ func TestCrashLosesOnlyPlainReleases(t *testing.T) {
 			t.Run(setting.name+"/"+name, func(t *testing.T) {
 				url, fail := setting.start(t)
 				store := openStore(t, url)
-				scenario(t, store, startWaiter(t, store, requestWithTTL("job", driver.DefaultTTL))(), fail)
+				h := storetest.StartWaiter(t, store, storetest.Request("job", driver.DefaultTTL)).Await()
+				scenario(t, store, h, fail)
 			})
 		}
 	}
@@ -145,7 +146,7 @@ func TestCrashPausesIfWaiterFirstNoticedLazyCommits(t *testing.T) {
 
 	enqueue(t, store, newRequest("job"))
 	acquire(t, store, "other")
-	wantPaused(t, fail(), newRequest("other"), "restarted")
+	storetest.WantPaused(t, fail(), newRequest("other"), "restarted")
 }
 
 // These settings leave the WAL writer as the only process that flushes in the background.
@@ -244,9 +245,7 @@ func wantSoleHolder(t *testing.T, store driver.Store, h, previous *driver.Hold) 
 
 func newRunner(t *testing.T, store driver.Store) *once.Runner {
 	t.Helper()
-	locks, err := holdfast.New(store, nil)
-	check(t, err)
-	t.Cleanup(func() { _ = locks.Close() })
+	locks := storetest.NewClient(t, store, nil)
 	results, err := once.ResultsOf(t.Context(), store)
 	check(t, err)
 	return &once.Runner{Locks: locks, Results: results}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -31,14 +32,14 @@ func TestFailover(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			primary := startServer(t)
-			standby, relay := startStandby(t, primary), startRelay(t, primary)
+			standby, relay := startStandby(t, primary), storetest.NewRelay(t, primary.Addr())
 			url := urlFor("postgres", relay.Addr())
 			if tt.multiHost {
 				url = urlFor("postgres", primary.Addr()+","+standby.Addr())
 			}
 			store := openFromPool(t, url)
 			h := acquire(t, store, "job")
-			await := startWaiter(t, openStore(t, url), newRequest("job"))
+			waiter := storetest.StartWaiter(t, openStore(t, url), newRequest("job"))
 			awaitListeners(t, primary, 1)
 			awaitSQL(t, primary.URL(), "count(*) = 1 FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_lsn()")
 
@@ -53,9 +54,9 @@ func TestFailover(t *testing.T) {
 
 			check(t, renew(t, store, h))
 			check(t, store.Release(t.Context(), h, 0))
-			wantPaused(t, store, newRequest("free"), "promoted")
+			storetest.WantPaused(t, store, newRequest("free"), "promoted")
 			endPause(t, standby)
-			wantLaterToken(t, await(), h)
+			wantLaterToken(t, waiter.Await(), h)
 		})
 	}
 }

@@ -23,7 +23,7 @@ func TestSmallestPool(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	for query, want := range map[string]int{"": 4 + 1 + 2, "&max_conns=2": 2 + 1 + 1} {
-		relay := startRelay(t, s)
+		relay := storetest.NewRelay(t, s.Addr())
 		url := urlFor("postgres", relay.Addr()) + "?sslmode=disable" + query
 		smallest := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{SmallestPool: true})
 		store, err := pglock.OpenStore(smallest, url)
@@ -39,17 +39,17 @@ func TestSmallestPool(t *testing.T) {
 func TestIdleClient(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	relay := startRelay(t, s)
+	relay := storetest.NewRelay(t, s.Addr())
 	store, err := pglock.OpenWithInterval(t.Context(), urlFor("postgres", relay.Addr()), testInterval)
 	check(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 
 	for range 2 { // the second round finds the client idle
 		h := acquire(t, store, "job")
-		await := startWaiter(t, store, newRequest("job"))
+		waiter := storetest.StartWaiter(t, store, newRequest("job"))
 		awaitListeners(t, s, 1)
 		check(t, store.Release(t.Context(), h, 0))
-		h = await()
+		h = waiter.Await()
 
 		// A client that has a lease sweeps.
 		check(t, store.Release(t.Context(), acquire(t, store, "delayed"), testInterval))
@@ -72,7 +72,7 @@ func TestIdleClient(t *testing.T) {
 func TestSilenceRetiresConnectionsForResults(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
-	relay := startRelay(t, startServer(t))
+	relay := storetest.NewRelay(t, startServer(t).Addr())
 	store := openStore(t, urlFor("postgres", relay.Addr()))
 	results, err := once.ResultsOf(t.Context(), store)
 	check(t, err)

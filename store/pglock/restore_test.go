@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
@@ -49,8 +50,8 @@ func TestRestoreInStages(t *testing.T) {
 	results, err := once.ResultsOf(ctx, store)
 	check(t, err)
 	held := acquire(t, store, "job")
-	waiter := newRequest("job")
-	await := startWaiter(t, store, waiter)
+	queued := newRequest("job")
+	waiter := storetest.StartWaiter(t, store, queued)
 	awaitListeners(t, s, 1)
 	dump := filepath.Join(s.Dir, "dump")
 	check(t, s.Run("pg_dump", "-Fc", "-f", dump, s.URL()))
@@ -69,7 +70,7 @@ func TestRestoreInStages(t *testing.T) {
 	wantMissing(t, "OpenStore", err)
 	for _, table := range []string{"holdfast_alive", "holdfast_epoch", "holdfast_locks", "holdfast_once"} {
 		// The dump has the waiter's row, so a second one would keep the primary key from being restored.
-		_, err := store.Acquire(ctx, waiter)
+		_, err := store.Acquire(ctx, queued)
 		wantMissing(t, "Acquire before the rows of "+table, err)
 		_, err = results.CompareAndSwap(ctx, "key", "", "value", time.Hour)
 		wantMissing(t, "CompareAndSwap before the rows of "+table, err)
@@ -79,7 +80,7 @@ func TestRestoreInStages(t *testing.T) {
 
 	check(t, renew(t, store, held))
 	check(t, store.Release(ctx, held, 0))
-	wantLaterToken(t, acquire(t, store, "other"), await())
+	wantLaterToken(t, acquire(t, store, "other"), waiter.Await())
 }
 
 // With --clean and --single-transaction, a restore replaces the functions that the blocked requests are running.
@@ -90,9 +91,9 @@ func TestFunctionsReplacedDuringRequest(t *testing.T) {
 	restore := connect(t, s.URL())
 	_, err := restore.Exec(t.Context(), "BEGIN; DROP SCHEMA public CASCADE; CREATE SCHEMA public;"+pglock.Schema())
 	check(t, err)
-	await := startWaiter(t, store, newRequest("job"))
+	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitSQL(t, s.URL(), "count(*) > 0 FROM pg_locks WHERE NOT granted")
 	_, err = restore.Exec(t.Context(), "COMMIT")
 	check(t, err)
-	await()
+	waiter.Await()
 }

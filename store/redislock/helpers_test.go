@@ -16,10 +16,8 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
-	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -119,18 +117,9 @@ func mustDo(t *testing.T, s *redistest.Server, args ...string) string {
 	return reply
 }
 
-// whileUnavailable repeats call while it returns ErrUnavailable, and returns its final result.
-func whileUnavailable(t *testing.T, call func() error) (err error) {
-	_ = testserver.WaitFor("the store", func() bool {
-		err = call()
-		return !errors.Is(err, driver.ErrUnavailable) || !retry.SleepJitter(t.Context(), 50*time.Millisecond)
-	})
-	return err
-}
-
 func mustOpen(t *testing.T, url string) (s driver.Store) {
 	t.Helper()
-	must(t, whileUnavailable(t, func() (err error) {
+	must(t, storetest.Retry(t, func() (err error) {
 		s, err = open(url, 0)
 		return err
 	}))
@@ -145,24 +134,7 @@ func request(owner string) *driver.Request {
 
 func mustAcquire(t *testing.T, s driver.Store, owner string) *driver.Hold {
 	t.Helper()
-	return mustGrant(t, s, request(owner))
-}
-
-func mustGrant(t *testing.T, s driver.Store, r *driver.Request) (h *driver.Hold) {
-	t.Helper()
-	must(t, whileUnavailable(t, func() (err error) {
-		h, err = s.Acquire(t.Context(), r)
-		return err
-	}))
-	return h
-}
-
-func renew(t *testing.T, s driver.Store, h *driver.Hold) error {
-	return whileUnavailable(t, func() error { return s.Renew(t.Context(), []*driver.Hold{h})[0] })
-}
-
-func release(t *testing.T, s driver.Store, h *driver.Hold) error {
-	return whileUnavailable(t, func() error { return s.Release(t.Context(), h, 0) })
+	return storetest.AwaitGrant(t, s, request(owner))
 }
 
 // inspect returns the state of the lock "job", or the zero value after an error.
@@ -173,35 +145,21 @@ func inspect(t *testing.T, s driver.Store) driver.LockInfo {
 	return driver.LockInfo{}
 }
 
-// enqueue starts a waiter and returns once it is queued. The channel receives its hold, or nil on failure.
-func enqueue(t *testing.T, s driver.Store, owner string) <-chan *driver.Hold {
+// enqueue starts a waiter and returns once it is queued.
+func enqueue(t *testing.T, s driver.Store, owner string) *storetest.Waiter {
 	t.Helper()
-	granted := make(chan *driver.Hold, 1)
-	var wg sync.WaitGroup
-	t.Cleanup(wg.Wait)
-	wg.Go(func() {
-		ctx, cancel := context.WithTimeout(t.Context(), testserver.WaitTimeout)
-		defer cancel()
-		r := request(owner)
-		r.Wait = true
-		var h *driver.Hold
-		_ = whileUnavailable(t, func() (err error) {
-			h, err = s.Acquire(ctx, r)
-			return err
-		})
-		granted <- h
-	})
-	must(t, testserver.WaitFor("the waiter to queue", func() bool { return len(inspect(t, s).Waiters) == 1 }))
-	return granted
+	waiter := storetest.StartWaiter(t, s, request(owner))
+	storetest.AwaitWaiters(t, s, "job", 1)
+	return waiter
 }
 
 // wantHandOff releases h and checks that the waiter gets a real hold with a higher token.
-func wantHandOff(t *testing.T, s driver.Store, h *driver.Hold, waiter <-chan *driver.Hold) {
+func wantHandOff(t *testing.T, s driver.Store, h *driver.Hold, waiter *storetest.Waiter) {
 	t.Helper()
-	must(t, release(t, s, h))
-	next := <-waiter
-	if next == nil || next.Token <= h.Token {
+	must(t, storetest.RetryRelease(t, s, h))
+	next := waiter.Await()
+	if next.Token <= h.Token {
 		t.Fatalf("the waiter got %+v after token %d", next, h.Token)
 	}
-	wantError(t, "Renew of the waiter's hold", renew(t, s, next), nil)
+	wantError(t, "Renew of the waiter's hold", storetest.RetryRenew(t, s, next), nil)
 }

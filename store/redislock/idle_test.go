@@ -19,9 +19,9 @@ func TestIdleClientSendsOnlyPings(t *testing.T) {
 		r.TTL = 2 * time.Second
 		return r
 	}
-	mustGrant(t, s, short("a")) // it is left to expire
+	storetest.AwaitGrant(t, s, short("a")) // it is left to expire
 	waiter := short("b")
 	waiter.Wait = true
-	mustGrant(t, s, waiter)
+	storetest.AwaitGrant(t, s, waiter)
 	storetest.WantSilence(t, 3*time.Second, server.Commands)
 }

@@ -65,7 +65,7 @@ func TestListReportsPauseWithoutWriting(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
 	s := mustOpen(t, server.URL())
-	must(t, release(t, s, mustGrant(t, s, lease("a"))))
+	must(t, storetest.RetryRelease(t, s, storetest.AwaitGrant(t, s, lease("a"))))
 	storetest.WantListedPause(t, s, "job", false)
 	stranger, err := open(goRedis+server.URL(), 0) // has made no call, and so has no loss to report
 	must(t, err)
@@ -101,7 +101,7 @@ func TestListReportsPauseOfAnyShard(t *testing.T) {
 		r := lease("holder")
 		r.Name = name
 		if h, err := s.Acquire(t.Context(), r); err == nil {
-			must(t, release(t, s, h))
+			must(t, storetest.RetryRelease(t, s, h))
 		}
 	}
 	must(t, testserver.WaitFor("the first pause to end", func() bool { return !paused("", false) }))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
@@ -52,27 +53,27 @@ func TestRedlockRollingRestart(t *testing.T) {
 		for _, server := range servers {
 			member := mustOpen(t, server.URL())
 			must(t, testserver.WaitFor("the hold to be repaired", func() bool {
-				must(t, renew(t, s, h))
+				must(t, storetest.RetryRenew(t, s, h))
 				return len(inspect(t, member).Holders) == 1
 			}))
 		}
 		for _, server := range minority {
 			server.Kill()
 		}
-		must(t, renew(t, s, h))
+		must(t, storetest.RetryRenew(t, s, h))
 		_, err := mustOpen(t, url).Acquire(t.Context(), request("b"))
 		wantError(t, "Acquire by another client", err, driver.ErrHeld)
 		for _, server := range minority {
 			must(t, server.Start())
 		}
 	}
-	must(t, release(t, s, h))
+	must(t, storetest.RetryRelease(t, s, h))
 }
 
 func TestRedlockRejectsDependentMembers(t *testing.T) {
 	t.Parallel()
 	servers, url := startRedlock(t, 1)
-	alias := started[*testserver.Relay](t)(testserver.NewRelay(servers[0].Addr()))
+	alias := storetest.NewRelay(t, servers[0].Addr())
 	for _, addr := range []string{alias.Addr(), startReplica(t, servers[0]).Addr()} {
 		_, err := open(url+",127.0.0.1:1,"+addr, 0)
 		wantError(t, "OpenStore", err, driver.ErrInvalid)

@@ -53,7 +53,7 @@ func testFailover(t *testing.T, e zktest.Ensemble, fault func()) {
 	_, _ = b.Acquire(storetest.ShortContext(t), waiter)
 	start := time.Now()
 	fault()
-	storetest.Check(t, storetest.Retry(func() error { return storetest.Renew(t, a, h) }))
+	storetest.Check(t, storetest.RetryRenew(t, a, h))
 	storetest.Check(t, a.Release(t.Context(), h, 0))
 	if next := storetest.Acquire(t, b, waiter); next.Token <= h.Token {
 		t.Errorf("token %d follows %d", next.Token, h.Token)
@@ -124,12 +124,12 @@ func TestRestore(t *testing.T) {
 	if after := storetest.Acquire(t, other, storetest.WaitRequest(t, "job")); after.Token <= before.Token {
 		t.Errorf("token %#x after the restore follows %#x", after.Token, before.Token)
 	}
-	err = storetest.Retry(func() error { return storetest.Renew(t, client, before) })
+	err = storetest.RetryRenew(t, client, before)
 	storetest.WantError(t, "Renew after the restore", err, driver.ErrLost)
 	storetest.Acquire(t, other, storetest.WaitRequest(t, "released")) // the backup revived its node
 
 	restore(driver.MaxToken >> 32)
-	err = storetest.Retry(func() error {
+	err = storetest.Retry(t, func() error {
 		_, err := OpenStore(t.Context(), e.URL(), 0)
 		return err
 	})

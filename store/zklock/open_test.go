@@ -3,12 +3,12 @@ package zklock
 import (
 	"context"
 	"errors"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 func TestInvalidURL(t *testing.T) {
@@ -28,14 +28,10 @@ func TestInvalidURL(t *testing.T) {
 }
 
 func TestConnectTimeoutIgnoresTTL(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
+	silent := storetest.SilentServer(t, "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, err = OpenStore(ctx, "zk://"+silent.Addr().String()+"?connect_timeout=50ms", time.Hour)
+	_, err := OpenStore(ctx, "zk://"+silent+"?connect_timeout=50ms", time.Hour)
 	if !errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil {
 		t.Errorf("OpenStore = %v, want ErrUnavailable before the context expires", err)
 	}

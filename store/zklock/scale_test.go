@@ -102,7 +102,7 @@ func TestServerSurvivesFullSessions(t *testing.T) {
 	storetest.Check(t, s.Start())
 	t.Run("DefaultTTLFollowsServer", func(t *testing.T) {
 		var locks *holdfast.Client
-		storetest.Check(t, storetest.Retry(func() (err error) {
+		storetest.Check(t, storetest.Retry(t, func() (err error) {
 			locks, err = Open(t.Context(), s.URL(), nil)
 			return err
 		}))

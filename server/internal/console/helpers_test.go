@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
@@ -149,10 +150,7 @@ func (f *fixture) hold(label, name string, d time.Duration) {
 
 // client returns a client that bypasses the daemon.
 func (f *fixture) client(label string) *holdfast.Client {
-	client, err := holdfast.New(f.store, &holdfast.Options{Label: label})
-	f.check(err)
-	f.Cleanup(func() { _ = client.Close() })
-	return client
+	return storetest.NewClient(f, f.store, &holdfast.Options{Label: label})
 }
 
 // startJob starts a recorded run of a job that takes d.

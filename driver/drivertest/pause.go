@@ -66,13 +66,29 @@ func pauseKeepsQueue(t *test) {
 	if !errors.Is(err, driver.ErrHeld) {
 		t.wantPaused("a newcomer", err)
 	}
-	t.wantPausedListing(paused, "job", 0, 3)
 
 	resume()
 	t.wantHeld(c, "job", driver.ExclusiveLimit)
 	for _, r := range []*driver.Request{first, second, third} {
 		t.mustRelease(c, t.acquireUntracked(c, r))
 	}
+}
+
+// pausedWaiterIsNoHolder checks how List reports the waiter that would have the lock if there were no pause. It joins
+// during the pause, because a store that records no grants, such as MySQL, cannot tell an earlier one from a holder.
+func pausedWaiterIsNoHolder(t *test) {
+	c := t.client()
+	h := t.acquireDetached(c, "job", driver.ExclusiveLimit, longTTL)
+	paused, _ := t.pauseGrants(c)
+	waiter := paused.request(h.Name, driver.ExclusiveLimit, true)
+	waited := make(chan error, 1)
+	t.Go(func() { waited <- t.attempt(paused, waiter) })
+	t.awaitWaiters(paused, "job", 1)
+
+	t.mustRelease(paused, h)
+	t.wantPaused("the waiter", <-waited)
+	t.wantPausedListing(paused, "job", 0, 1)
+	t.mustRelease(paused, &driver.Hold{Request: *waiter})
 }
 
 // pauseGrants starts a pause, and returns a client that is subject to it. That is c itself if the store allows.
@@ -100,6 +116,8 @@ func (t *test) leaveWaiter(c *client, name string, position int) *driver.Request
 	defer cancel()
 	wg.Go(func() { _ = acquireDespiteOutage(ctx, c, r) })
 	t.awaitWaiters(c, name, position)
+	cancel()
+	t.sleep(50 * time.Millisecond) // a wait that is still running in the server could restore the entry after its release
 	return r
 }
 

@@ -15,15 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast/gocronlock"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/jobs"
-	"github.com/holdfast-go/holdfast/once"
 )
-
-type storeWithResults struct {
-	*holdfasttest.Store
-	results once.ResultStore
-}
-
-func (s storeWithResults) Results(context.Context) (once.ResultStore, error) { return s.results, nil }
 
 type taskFunc func(job string, expect time.Duration, fn func(context.Context) error) gocron.Task
 
@@ -45,7 +37,7 @@ func TestRunsAreRecorded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fleet{t: t}
-				store := storeWithResults{holdfasttest.New(), once.NewMemoryStore()}
+				store := holdfasttest.New()
 				locks, err := holdfast.New(store, &holdfast.Options{Prefix: "shop/"})
 				f.check(err)
 				t.Cleanup(func() { locks.Close() })
@@ -93,7 +85,7 @@ func TestRunsAreRecorded(t *testing.T) {
 func TestExpectationMustExceedMinimum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{t: t}
-		locks, err := holdfast.New(storeWithResults{holdfasttest.New(), once.NewMemoryStore()}, nil)
+		locks, err := holdfast.New(holdfasttest.New(), nil)
 		f.check(err)
 		defer locks.Close()
 		locker := gocronlock.NewLocker(locks, 10*period)

@@ -30,7 +30,7 @@ type fleet struct {
 	runs []int // the host of each run
 }
 
-func (f *fleet) check(err error) {
+func (f *fleet) must(err error) {
 	f.t.Helper()
 	if err != nil {
 		f.t.Fatal(err)
@@ -39,7 +39,7 @@ func (f *fleet) check(err error) {
 
 func (f *fleet) client() *holdfast.Client {
 	client, err := holdfast.New(f.store, nil)
-	f.check(err)
+	f.must(err)
 	f.t.Cleanup(func() { client.Close() })
 	return client
 }
@@ -47,7 +47,7 @@ func (f *fleet) client() *holdfast.Client {
 // start starts a scheduler with the named jobs. Its ticks are later than those of the previous host.
 func (f *fleet) start(host int, option gocron.SchedulerOption, work func(), jobs ...string) {
 	scheduler, err := gocron.NewScheduler(option, gocron.WithStopTimeout(time.Hour))
-	f.check(err)
+	f.must(err)
 	task := gocron.NewTask(func() {
 		f.mu.Lock()
 		f.runs = append(f.runs, host)
@@ -57,10 +57,10 @@ func (f *fleet) start(host int, option gocron.SchedulerOption, work func(), jobs
 	firstTick := gocron.WithStartAt(gocron.WithStartDateTime(time.Now().Add(time.Duration(host+1) * skew)))
 	for _, job := range jobs {
 		_, err = scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName(job), firstTick)
-		f.check(err)
+		f.must(err)
 	}
 	scheduler.Start()
-	f.t.Cleanup(func() { f.check(scheduler.Shutdown()) })
+	f.t.Cleanup(func() { f.must(scheduler.Shutdown()) })
 }
 
 // wantRuns checks which hosts run a job during the next ticks.
@@ -104,7 +104,7 @@ func TestPauseDelaysRuns(t *testing.T) {
 		},
 		"elector": func(f *fleet) gocron.SchedulerOption {
 			elector := gocronlock.NewElector(f.client(), "scheduler")
-			f.t.Cleanup(func() { f.check(elector.Close()) })
+			f.t.Cleanup(func() { f.must(elector.Close()) })
 			return gocron.WithDistributedElector(elector)
 		},
 	} {
@@ -168,13 +168,13 @@ func TestElector(t *testing.T) {
 		var electors []*gocronlock.Elector
 		for host := range 3 {
 			elector := gocronlock.NewElector(f.client(), "scheduler")
-			t.Cleanup(func() { f.check(elector.Close()) })
+			t.Cleanup(func() { f.must(elector.Close()) })
 			f.start(host, gocron.WithDistributedElector(elector), func() {}, "a", "b")
 			electors = append(electors, elector)
 		}
 		f.wantRuns(5, make([]int, 10)...)
 
-		f.check(electors[0].Close())
+		f.must(electors[0].Close())
 		f.wantRuns(1, 1, 1)
 
 		f.store.SetDown(true)

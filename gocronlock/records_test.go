@@ -39,11 +39,11 @@ func TestRunsAreRecorded(t *testing.T) {
 				f := &fleet{t: t}
 				store := holdfasttest.New()
 				locks, err := holdfast.New(store, &holdfast.Options{Prefix: "shop/"})
-				f.check(err)
+				f.must(err)
 				t.Cleanup(func() { locks.Close() })
 				option, newTask := tt.setUp(t, locks)
 				scheduler, err := gocron.NewScheduler(option)
-				f.check(err)
+				f.must(err)
 				for job, task := range map[string]gocron.Task{
 					"plain": gocron.NewTask(func() {}),
 					"good":  newTask("good", period, func(context.Context) error { return nil }),
@@ -54,7 +54,7 @@ func TestRunsAreRecorded(t *testing.T) {
 					}),
 				} {
 					_, err := scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName(job))
-					f.check(err)
+					f.must(err)
 				}
 				want := func(name, want string) {
 					t.Helper()
@@ -73,7 +73,7 @@ func TestRunsAreRecorded(t *testing.T) {
 				want("good", "ok succeeded")
 				want("bad", "failing failed")
 				want("stuck", "hung running")
-				f.check(scheduler.Shutdown())
+				f.must(scheduler.Shutdown())
 				time.Sleep(2 * period)
 				want("good", "overdue succeeded")
 				want("stuck", "overdue failed")
@@ -86,20 +86,20 @@ func TestExpectationMustExceedMinimum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{t: t}
 		locks, err := holdfast.New(holdfasttest.New(), nil)
-		f.check(err)
+		f.must(err)
 		defer locks.Close()
 		locker := gocronlock.NewLocker(locks, 10*period)
 		scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
-		f.check(err)
+		f.must(err)
 		task := locker.Task("job", period, func(context.Context) error { return nil })
 		_, err = scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName("job"))
-		f.check(err)
+		f.must(err)
 		scheduler.Start()
 		time.Sleep(period + time.Second)
-		f.check(scheduler.Shutdown())
+		f.must(scheduler.Shutdown())
 
 		job, err := jobs.New(locks, nil).Get(t.Context(), "job")
-		f.check(err)
+		f.must(err)
 		if run := job.Runs[0]; !strings.Contains(run.Detail, "must exceed the minimum hold time") {
 			t.Errorf("recorded %+v, want a failure that names the minimum", run)
 		}

@@ -33,7 +33,7 @@ func (s *slowOpener) Results(ctx context.Context) (once.ResultStore, error) {
 // useDefaultResults gives the fixture a runner that has only a new client of store.
 func (f *fixture) useDefaultResults(store driver.Store) {
 	locks, err := holdfast.New(store, nil)
-	storetest.Check(f.T, err)
+	storetest.Must(f.T, err)
 	f.Cleanup(func() { locks.Close() })
 	f.Runner = &once.Runner{Locks: locks}
 }
@@ -71,11 +71,11 @@ func TestEveryMethodUsesDefaultResults(t *testing.T) {
 		f.want(1, nil, succeed)
 
 		_, err := f.Forget(f.Context(), "k")
-		storetest.Check(f.T, err)
+		storetest.Must(f.T, err)
 		f.want(2, nil, succeed)
 
 		_, err = f.Purge(f.Context(), "")
-		storetest.Check(f.T, err)
+		storetest.Must(f.T, err)
 		f.want(3, nil, succeed)
 	})
 }
@@ -90,7 +90,7 @@ func TestFirstCallWaitsOutOutage(t *testing.T) {
 
 		f.useDefaultResults(f.lockStore)
 		f.lockStore.SetDown(true)
-		storetest.Check(f.T, f.Locks.Close())
+		storetest.Must(f.T, f.Locks.Close())
 		f.want(0, holdfast.ErrClosed, succeed)
 	})
 }

@@ -50,7 +50,7 @@ func openDown(t *testing.T) driver.Store {
 	store, err := holdfast.OpenLazy(t.Context(), func(context.Context) (driver.Store, error) {
 		return nil, driver.ErrUnavailable
 	})
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	return store
 }
 
@@ -84,7 +84,7 @@ func TestResultsOfUnsupportedStore(t *testing.T) {
 			if !errors.Is(err, holdfast.ErrUnsupported) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("%s: ResultsOf = %v, want ErrUnsupported that mentions %q", name, err, tt.want)
 			}
-			storetest.Check(t, tt.store.Close())
+			storetest.Must(t, tt.store.Close())
 		}
 	})
 }

@@ -13,10 +13,10 @@ func TestDaemonIgnoresPrefixVariable(t *testing.T) {
 	t.Setenv("HOLDFAST_PREFIX", "staging/")
 	d := newDaemon(t, memlock.New(), nil)
 	locks, err := daemonlock.Open(t.Context(), "holdfast://"+listen(t, d.Handler()), nil)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	defer locks.Close()
 	lease, err := locks.Acquire(t.Context(), "a")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	defer lease.Release()
 
 	d.post(423, "/v1/acquire", `{"name":"staging/a"}`)

@@ -31,7 +31,7 @@ func testDeletionsAreAudited(e *env, results once.ResultStore, direct bool) {
 	}
 
 	records := map[string]audit.Record{}
-	noError(e.T, audit.Read(e.Context(), results, records))
+	must(e.T, audit.Read(e.Context(), results, records))
 	var got []string
 	for _, r := range records {
 		got = append(got, fmt.Sprint(r.Action, " ", r.Name, " ", r.Deleted))
@@ -52,10 +52,10 @@ func testDeletionsAreAudited(e *env, results once.ResultStore, direct bool) {
 func TestDirectDeletionsAreAudited(t *testing.T) {
 	e := newFileEnv(t)
 	store, err := anystore.OpenStore(t.Context(), e.store, 0)
-	noError(t, err)
+	must(t, err)
 	defer store.Close()
 	results, err := once.ResultsOf(t.Context(), store)
-	noError(t, err)
+	must(t, err)
 	testDeletionsAreAudited(e, results, true)
 }
 

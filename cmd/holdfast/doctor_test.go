@@ -48,7 +48,7 @@ func TestDoctorChecksResults(t *testing.T) {
 			e := serveStore(t, storetest.WithResults(memlock.New(), results), nil)
 			e.start("doctor").wantExit(tt.exit, tt.want)
 			for entry, err := range results.Scan(t.Context(), "") {
-				noError(t, err)
+				must(t, err)
 				if entry.Key != runrecord.ReservedPrefix+"store-id" { // which is the daemon's own
 					t.Errorf("doctor has left the record %s", entry.Key)
 				}
@@ -75,7 +75,7 @@ func TestDoctorNotesDaemonThatIsLimitedToLocks(t *testing.T) {
 func TestDoctorLeavesNoResultFile(t *testing.T) {
 	e := newFileEnv(t)
 	e.start("doctor", "--json").wantExit(0, `"results":"ok"`)
-	noError(t, filepath.WalkDir(strings.TrimPrefix(e.store, "file://"), func(path string, _ fs.DirEntry, err error) error {
+	must(t, filepath.WalkDir(strings.TrimPrefix(e.store, "file://"), func(path string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(path, "result") {
 			t.Errorf("doctor has left %s", path)
 		}

@@ -45,11 +45,11 @@ func TestStandbySurvivesReload(t *testing.T) {
 	e.waitForWaiters("leader/E", 1)
 
 	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2} {
-		noError(t, standby.Process.Signal(s))
+		must(t, standby.Process.Signal(s))
 	}
-	noError(t, leader.Process.Signal(syscall.SIGHUP))
+	must(t, leader.Process.Signal(syscall.SIGHUP))
 	leader.waitForOutput("reloaded")
-	noError(t, leader.Process.Signal(syscall.SIGTERM))
+	must(t, leader.Process.Signal(syscall.SIGTERM))
 	leader.wantExit(0)
 	standby.wantExit(0, "leads")
 }
@@ -58,6 +58,6 @@ func TestCommandKilledByReloadIsRestarted(t *testing.T) {
 	e := newFileEnv(t)
 	leader := e.startCandidate(nil, "echo leads; exec sleep 600")
 	leader.waitForOutput("leads")
-	noError(t, leader.Process.Signal(syscall.SIGHUP))
+	must(t, leader.Process.Signal(syscall.SIGHUP))
 	leader.waitForOutput("status 129; campaigning again")
 }

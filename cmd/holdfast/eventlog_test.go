@@ -14,7 +14,7 @@ func TestEventLogIsAppendedToFile(t *testing.T) {
 			e.startHelper("run --event-log events.log --label "+label+" L", "exit", "0").wantExit(0)
 		}
 		text, err := os.ReadFile(filepath.Join(e.dir, "events.log"))
-		noError(e.T, err)
+		must(e.T, err)
 		var got []string
 		pattern := regexp.MustCompile(`"event":"(\w+)".*"lock":"L".*"holder":"(\w+)"`)
 		for _, m := range pattern.FindAllStringSubmatch(string(text), -1) {

@@ -58,15 +58,15 @@ func TestDefaultTTLFitsStore(t *testing.T) {
 func TestHandleCommandsDoNotAdopt(t *testing.T) {
 	e := newDaemonEnv(t)
 	var lock, renewed detachedLock
-	noError(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "p/", "L").wantExit(0)), &lock))
+	must(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "p/", "L").wantExit(0)), &lock))
 	locks, err := anystore.Open(t.Context(), e.store, &holdfast.Options{Prefix: "p/"})
-	noError(t, err)
+	must(t, err)
 	defer locks.Close()
 	lease, err := locks.Adopt(t.Context(), lock.Handle)
-	noError(t, err)
+	must(t, err)
 	defer lease.Release()
 
-	noError(t, json.Unmarshal([]byte(e.start("renew", "--json", "--prefix", "p/", lock.Handle).wantExit(0)), &renewed))
+	must(t, json.Unmarshal([]byte(e.start("renew", "--json", "--prefix", "p/", lock.Handle).wantExit(0)), &renewed))
 	if renewed.Name != "L" || renewed.Token != lease.Token() {
 		t.Errorf("renew printed %+v, want L with token %d", renewed, lease.Token())
 	}
@@ -78,15 +78,15 @@ func TestHandleWorksWithAnyPrefix(t *testing.T) {
 	e := newDaemonEnv(t)
 	response, err := http.Post("http"+strings.TrimPrefix(e.store, "holdfast")+"/v1/acquire", "application/json",
 		strings.NewReader(`{"name": "shop/L", "ttl_ms": 600000}`))
-	noError(t, err)
+	must(t, err)
 	defer response.Body.Close()
 	var lease wire.Lease
-	noError(t, json.NewDecoder(response.Body).Decode(&lease))
+	must(t, json.NewDecoder(response.Body).Decode(&lease))
 
 	lock := detachedLock{Handle: lease.ID}
 	for prefix, want := range map[string]string{"shop/": "L", "other/": "shop/L", "": "shop/L"} {
 		output := e.start("renew", "--json", "--prefix", prefix, lock.Handle).wantExit(0)
-		noError(t, json.Unmarshal([]byte(output), &lock))
+		must(t, json.Unmarshal([]byte(output), &lock))
 		if lock.Name != want {
 			t.Errorf("with the prefix %q, renew printed the name %q, want %q", prefix, lock.Name, want)
 		}
@@ -94,7 +94,7 @@ func TestHandleWorksWithAnyPrefix(t *testing.T) {
 	e.start("release", "--prefix", "shop/", lock.Handle).wantExit(0)
 	e.start("release", "--prefix", "other/", lock.Handle).wantExit(77, "no longer holds shop/L:")
 
-	noError(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "shop/", "L").wantExit(0)), &lock))
+	must(t, json.Unmarshal([]byte(e.start("acquire", "--json", "--prefix", "shop/", "L").wantExit(0)), &lock))
 	e.start("release", lock.Handle).wantExit(0)
 	e.start("show", "--exit-code", "shop/L").wantExit(0)
 }

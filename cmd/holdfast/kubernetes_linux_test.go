@@ -16,7 +16,7 @@ import (
 func TestKubernetes(t *testing.T) {
 	t.Parallel()
 	cluster, err := kubetest.Start()
-	noError(t, err)
+	must(t, err)
 	t.Cleanup(cluster.Close)
 	for name, test := range map[string]func(*env, *kubetest.Server){
 		"Handles": func(e *env, _ *kubetest.Server) { testHandles(e) },
@@ -34,17 +34,17 @@ func TestKubernetes(t *testing.T) {
 
 func testKubernetesSchema(e *env, cluster *kubetest.Server) {
 	user, err := cluster.Admin.AddUser("schema", "holdfast", "get", "list", "watch", "create")
-	noError(e.T, err)
+	must(e.T, err)
 	e.store = user.URL()
 	e.start("run", "L", "--", "true").wantExit(69, "no permission to patch, delete leases", "holdfast schema")
 	role := e.start("schema", "--store", "kubernetes://").wantExit(0)
 	const path = "/apis/rbac.authorization.k8s.io/v1/namespaces/schema/roles/holdfast"
-	noError(e.T, cluster.Admin.Do(http.MethodPut, path, role, nil))
+	must(e.T, cluster.Admin.Do(http.MethodPut, path, role, nil))
 	e.waitFor("the Role to take effect", func() bool { return user.Can("patch") })
 	e.start("doctor").wantExit(0, "kubernetes", "namespace schema", "A: consensus")
 
 	manifest, err := os.ReadFile("../../deploy/kubernetes/replicas.yaml")
-	noError(e.T, err)
+	must(e.T, err)
 	if _, rules, _ := strings.Cut(role, "\nrules:"); !strings.Contains(string(manifest), "\nrules:"+rules+"---") {
 		e.Errorf("the daemon's Role differs from these rules:%s", rules)
 	}
@@ -75,7 +75,7 @@ func testCronAfterExpiry(e *env) {
 // testKubernetesPod gives each candidate the files and variables that a kubelet would, in a private mount namespace.
 func testKubernetesPod(e *env, cluster *kubetest.Server) {
 	user, err := cluster.Admin.AddUser("shop", "app", kubetest.Verbs...)
-	noError(e.T, err)
+	must(e.T, err)
 	startPod := func() *process {
 		return e.launch("unshare", "--mount", "sh", "-ec", `mount -n -t tmpfs tmpfs /var/run
 			mkdir -p $0; cp "$1" $0/ca.crt; printf $2 >$0/token; printf shop >$0/namespace

@@ -20,12 +20,12 @@ func (e *env) survivor() int {
 	e.Helper()
 	file := filepath.Join(e.dir, "pid")
 	text, err := os.ReadFile(file)
-	noError(e, err)
-	noError(e, os.Remove(file))
+	must(e, err)
+	must(e, os.Remove(file))
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	noError(e, err)
+	must(e, err)
 	survivor, err := os.FindProcess(pid) // which goes on referring to that process if its ID is reused
-	noError(e, err)
+	must(e, err)
 	e.Cleanup(func() { _ = survivor.Kill() })
 	return pid
 }
@@ -57,7 +57,7 @@ func TestInterruptedRunLeavesNoDescendants(t *testing.T) {
 	work := "trap '' TERM;" + startSurvivor("env") +
 		"trap 'exit 0' TERM USR1; echo $HOLDFAST_FENCING_TOKEN up; sleep 600 & wait"
 	send := func(s syscall.Signal) func(*env, *process) {
-		return func(e *env, p *process) { noError(e, p.Process.Signal(s)) }
+		return func(e *env, p *process) { must(e, p.Process.Signal(s)) }
 	}
 	tests := map[string]struct {
 		flags     string

@@ -85,7 +85,7 @@ func serveStore(t *testing.T, store driver.Store, opts *server.Options) *env {
 
 func startDaemon(t *testing.T, store driver.Store, opts *server.Options) (url string) {
 	daemon, err := server.New(store, opts)
-	noError(t, err)
+	must(t, err)
 	listener := httptest.NewServer(daemon.Handler())
 	t.Cleanup(func() {
 		daemon.Close()
@@ -104,7 +104,7 @@ func forEachStore(t *testing.T, test func(*env)) {
 	}
 }
 
-var noError = storetest.Check
+var must = storetest.Must
 
 // A process is a program started by a test.
 type process struct {

@@ -28,7 +28,7 @@ func (e *env) wantKeys(want string, args ...string) {
 	var states []string
 	for line := range strings.Lines(output) {
 		var info keyInfo
-		noError(e.T, json.Unmarshal([]byte(line), &info))
+		must(e.T, json.Unmarshal([]byte(line), &info))
 		if info.Result != nil {
 			e.Errorf("the list has a result: %s", line)
 		}
@@ -48,7 +48,7 @@ func storeRecords(t *testing.T, values map[string]string) once.ResultStore {
 	results := once.NewMemoryStore()
 	for name, value := range values {
 		_, err := results.CompareAndSwap(t.Context(), name, "", value, time.Hour)
-		noError(t, err)
+		must(t, err)
 	}
 	return results
 }
@@ -103,7 +103,7 @@ func TestOnceShowsAnyResult(t *testing.T) {
 		"once/adapter": doneRecord(`{"status":201,"headers":[["a","b"]],"body":"cGFpZA=="}`), // Python and Node.js
 	})
 	locks, err := holdfast.New(memlock.New(), nil)
-	noError(t, err)
+	must(t, err)
 	defer locks.Close()
 	handler := &once.Handler{
 		Runner: &once.Runner{Locks: locks, Results: results}, Next: http.NotFoundHandler(),
@@ -130,7 +130,7 @@ func TestOnceShowsAnyResult(t *testing.T) {
 func TestOnceEscapesControlCharacters(t *testing.T) {
 	const key, hostile = "k\u202e", "\x1b[2J\r\t\x7f\u009b\u202e\U000e0001"
 	result, err := json.Marshal(map[string]any{"status": 0, "stdout": []byte(hostile + "\x9b"), "note": hostile})
-	noError(t, err)
+	must(t, err)
 	record := runrecord.Record{RunID: "1", Done: true, Label: hostile, Result: result}.Encode()
 	results := storeRecords(t, map[string]string{"once/" + key: record, "once/" + key + hostile: record})
 	e := serveStore(t, storetest.WithResults(memlock.New(), results), nil)
@@ -149,11 +149,11 @@ func TestOnceEscapesControlCharacters(t *testing.T) {
 
 func TestOnceInspectionNeedsAccessToTheKey(t *testing.T) {
 	user, userLine, err := server.NewAccessToken("shop", server.RoleUser, "shop/")
-	noError(t, err)
+	must(t, err)
 	viewer, viewerLine, err := server.NewAccessToken("viewer", server.RoleViewer, "")
-	noError(t, err)
+	must(t, err)
 	tokens, err := server.ParseAccessTokens(userLine + "\n" + viewerLine)
-	noError(t, err)
+	must(t, err)
 	record := doneRecord("1")
 	results := storeRecords(t, map[string]string{"once/k": record, "shop/once/k": record, "mail/once/k": record})
 	e := serveStore(t, storetest.WithResults(memlock.New(), results), &server.Options{AccessTokens: tokens})

@@ -34,7 +34,7 @@ func TestLossShowsStoreError(t *testing.T) {
 func TestStartDuringOutage(t *testing.T) {
 	e := newDaemonEnv(t)
 	relay, err := testserver.NewRelay("127.0.0.1:1")
-	noError(t, err)
+	must(t, err)
 	defer relay.Close()
 	daemonAddr := strings.TrimPrefix(e.store, "holdfast://")
 	e.store = "holdfast://" + relay.Addr()
@@ -92,9 +92,9 @@ func TestCronWaitsForPause(t *testing.T) {
 func TestBlockedStderr(t *testing.T) {
 	e := newFileEnv(t)
 	path := filepath.Join(e.dir, "full")
-	noError(t, syscall.Mkfifo(path, 0o600))
+	must(t, syscall.Mkfifo(path, 0o600))
 	fd, err := syscall.Open(path, syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
-	noError(t, err)
+	must(t, err)
 	defer syscall.Close(fd)
 	for err == nil {
 		_, err = syscall.Write(fd, make([]byte, 4096))

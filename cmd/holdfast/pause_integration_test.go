@@ -16,7 +16,7 @@ import (
 // throughDaemon returns an env whose commands reach the store of e through a daemon.
 func (e *env) throughDaemon() *env {
 	store, err := anystore.OpenStore(e.Context(), e.store, 0)
-	noError(e.T, err)
+	must(e.T, err)
 	return &env{e.T, startDaemon(e.T, store, nil), e.dir}
 }
 
@@ -64,10 +64,10 @@ func TestPauseOnRedis(t *testing.T) {
 func TestPauseOnPostgres(t *testing.T) {
 	e := newFileEnv(t)
 	server, err := pgtest.Start()
-	noError(t, err)
+	must(t, err)
 	t.Cleanup(server.Close)
 	bin, err := pgtest.BinDir()
-	noError(t, err)
+	must(t, err)
 	e.store = server.URL() + "?grace=10m"
 	e.acquireKept(e.store)
 	const promote = "UPDATE holdfast_epoch SET lost_at = now(), cause = 'promoted'"
@@ -78,7 +78,7 @@ func TestPauseOnPostgres(t *testing.T) {
 func TestPauseOnMariaDB(t *testing.T) {
 	e := newFileEnv(t)
 	server, err := mysqltest.StartMariaDB()
-	noError(t, err)
+	must(t, err)
 	t.Cleanup(server.Close)
 	e.store = server.URL() + "?grace=10m"
 	e.acquireKept(e.store)
@@ -98,11 +98,11 @@ func TestPauseOnMariaDB(t *testing.T) {
 func TestDoctorTellsWhenRedisPauses(t *testing.T) {
 	e, server := newRedisEnv(t)
 	_, err := server.Do("CONFIG", "SET", "appendonly", "yes") // which must not silence the advice
-	noError(t, err)
+	must(t, err)
 	redlock := "redlock://" + server.Addr()
 	for range 2 {
 		member, err := redistest.Start()
-		noError(t, err)
+		must(t, err)
 		t.Cleanup(member.Close)
 		redlock += "," + member.Addr()
 	}
@@ -128,7 +128,7 @@ func TestDoctorTellsWhenRedisPauses(t *testing.T) {
 func TestDoctorPassesOnNewRedisCluster(t *testing.T) {
 	e := newFileEnv(t)
 	cluster, err := redistest.StartCluster(false)
-	noError(t, err)
+	must(t, err)
 	t.Cleanup(cluster.Close)
 	e.store = cluster.URL() + "?grace=3s"
 	e.start("doctor", "--ttl", "30s").wantExit(0, "an abandoned lock expires", resultsWork)

@@ -54,10 +54,10 @@ func TestListingsReportPause(t *testing.T) {
 func TestPausedWaiterIsNotToldThatItHoldsTheLock(t *testing.T) {
 	store := holdfasttest.New()
 	locks, err := holdfast.New(store, &holdfast.Options{Label: "WAITER"})
-	noError(t, err)
+	must(t, err)
 	defer locks.Close()
 	lease, err := locks.Acquire(t.Context(), "job")
-	noError(t, err)
+	must(t, err)
 	defer lease.Release()
 	store.Pause(time.Hour)
 

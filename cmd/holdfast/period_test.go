@@ -25,7 +25,7 @@ func (e *env) startDaily(script string, flags ...string) *process {
 func (e *env) wantRuns(want ...jobs.Outcome) {
 	e.Helper()
 	var job jobs.Job
-	noError(e.T, json.Unmarshal([]byte(e.start("jobs", "--json", "report").wantExit(0)), &job))
+	must(e.T, json.Unmarshal([]byte(e.start("jobs", "--json", "report").wantExit(0)), &job))
 	if !slices.EqualFunc(job.Runs, want, func(run jobs.Run, o jobs.Outcome) bool { return run.Outcome == o }) {
 		e.Errorf("the runs are %+v, want %v", job.Runs, want)
 	}
@@ -53,7 +53,7 @@ func TestOncePerSurvivesKilledRunner(t *testing.T) {
 	e.startDaily("exit 3", "--wait", "0", "--on-busy", "fail").wantExit(75)
 
 	standby := e.startDaily(printInterruptions)
-	noError(t, runner.Process.Kill())
+	must(t, runner.Process.Kill())
 	standby.wantExit(0, "ran after 1")
 	e.wantRuns(jobs.Succeeded, jobs.Interrupted)
 }
@@ -63,7 +63,7 @@ func TestOncePerDistrustsCommandThatWasToldToStop(t *testing.T) {
 	const script = "trap 'exit 0' TERM; echo started; sleep 600 & wait"
 	p := e.startDaily(script)
 	p.waitForOutput("started")
-	noError(t, p.Process.Signal(syscall.SIGTERM))
+	must(t, p.Process.Signal(syscall.SIGTERM))
 	p.wantExit(143)
 	e.startDaily(script, "--at-most", "200ms").wantExit(79)
 	e.startDaily(printInterruptions).wantExit(0, "ran after 2")

@@ -80,9 +80,9 @@ func (e *env) startWork(args string) (p *process, guard *os.Process) {
 	p = e.startHelper(args, "spawn")
 	p.waitForOutput("working")
 	pid, err := strconv.Atoi(strings.Fields(p.text())[0])
-	noError(e.T, err)
+	must(e.T, err)
 	guard, err = os.FindProcess(pid)
-	noError(e.T, err)
+	must(e.T, err)
 	return p, guard
 }
 
@@ -116,7 +116,7 @@ func TestWaitDescendantsKeepsLock(t *testing.T) {
 	p := e.startHelper("run --quiet --wait 0 --wait-descendants L", "background")
 	p.waitForOutput("outlived the command")
 	e.startHelper("run --wait 0 L", "exit", "0").wantExit(75)
-	noError(t, os.WriteFile(filepath.Join(e.dir, "finish"), nil, 0o600))
+	must(t, os.WriteFile(filepath.Join(e.dir, "finish"), nil, 0o600))
 	p.wantExit(3, "finished")
 	e.startHelper("run --wait 0 L", "exit", "0").wantExit(0)
 }
@@ -124,7 +124,7 @@ func TestWaitDescendantsKeepsLock(t *testing.T) {
 func TestDescendantsDieWithHoldfast(t *testing.T) {
 	e := newFileEnv(t)
 	p, _ := e.startWork("run L")
-	noError(t, p.Process.Kill())
+	must(t, p.Process.Kill())
 	e.waitFor("the work to stop", e.workHasStopped)
 	e.startHelper("run L", "exit", "0").wantExit(0)
 }
@@ -132,7 +132,7 @@ func TestDescendantsDieWithHoldfast(t *testing.T) {
 func TestDescendantsDieWithGuard(t *testing.T) {
 	e := newFileEnv(t)
 	p, guard := e.startWork("run L")
-	noError(t, guard.Kill())
+	must(t, guard.Kill())
 	p.wantExit(137, "the guard process was killed")
 	e.waitFor("the work to stop", e.workHasStopped)
 }
@@ -140,7 +140,7 @@ func TestDescendantsDieWithGuard(t *testing.T) {
 func TestDescendantsDieWhileHoldfastIsPaused(t *testing.T) {
 	e := newDaemonEnv(t)
 	p, _ := e.startWork("run --quiet --ttl 6s L")
-	noError(t, proctest.Pause(p.Process))
+	must(t, proctest.Pause(p.Process))
 	e.waitFor("the work to stop", e.workHasStopped)
 	proctest.Resume(p.Process) // on Unix, the guard has already done so
 	p.wantExit(77)
@@ -149,6 +149,6 @@ func TestDescendantsDieWhileHoldfastIsPaused(t *testing.T) {
 func TestTerminationReachesCommand(t *testing.T) {
 	p := newFileEnv(t).startHelper("run L", "graceful")
 	p.waitForOutput("working")
-	noError(t, proctest.Terminate(p.Process))
+	must(t, proctest.Terminate(p.Process))
 	p.wantExit(0, "cleaned up")
 }

@@ -77,7 +77,7 @@ func TestErrorPolicy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := newFileEnv(t)
 			ca, err := certtest.New(t.TempDir(), "server", "client")
-			noError(t, err)
+			must(t, err)
 			for _, urls := range start(e, ca) {
 				t.Run(urls.name, func(t *testing.T) { testErrorPolicy(&env{t, e.store, e.dir}, &urls) })
 			}
@@ -156,13 +156,13 @@ func securedURLs(name, format string, ca *certtest.Authority, addrs ...string) p
 
 func readFile(e *env, path string) []byte {
 	data, err := os.ReadFile(path)
-	noError(e.T, err)
+	must(e.T, err)
 	return data
 }
 
 func mutualTLS(e *env, ca *certtest.Authority) *tls.Config {
 	pair, err := tls.LoadX509KeyPair(ca.File("server.crt"), ca.File("server.key"))
-	noError(e.T, err)
+	must(e.T, err)
 	clients := x509.NewCertPool()
 	clients.AppendCertsFromPEM(readFile(e, ca.File("ca.crt")))
 	return &tls.Config{
@@ -176,22 +176,22 @@ func redisTLS(ca *certtest.Authority) *redistest.TLS {
 
 func startSecuredRedis(e *env, ca *certtest.Authority, args ...string) *redistest.Server {
 	s, err := redistest.StartTLS(redisTLS(ca), args...)
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(s.Close)
 	_, err = s.Do("ACL", "SETUSER", "locker", "on", ">"+lockerPassword, "~*", "&*", "+@all")
-	noError(e.T, err)
+	must(e.T, err)
 	return s
 }
 
 func secureRedis(e *env, ca *certtest.Authority) []policyURLs {
 	primary := startSecuredRedis(e, ca)
 	sentinel, err := redistest.StartSentinel(redisTLS(ca), primary)
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(sentinel.Close)
 	shard := startSecuredRedis(e, ca,
 		"--cluster-enabled", "yes", "--tls-cluster", "yes", "--cluster-announce-ip", "127.0.0.1")
 	_, err = shard.Do("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-	noError(e.T, err)
+	must(e.T, err)
 	return []policyURLs{
 		securedURLs("standalone", "rediss://locker:SECRET@HOSTS?", ca, primary.TLSAddr()),
 		securedURLs("sentinel", "rediss+sentinel://locker:SECRET@HOSTS/"+redistest.MasterName+"?", ca, sentinel.TLSAddr()),
@@ -210,17 +210,17 @@ func secureRedlock(e *env, ca *certtest.Authority) []policyURLs {
 func secureEtcd(e *env, ca *certtest.Authority) []policyURLs {
 	cluster, err := etcdtest.Start(1, "--bcrypt-cost=4", "--client-cert-auth", "--trusted-ca-file="+ca.File("ca.crt"),
 		"--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key"))
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(cluster.Close)
 	admin, err := clientv3.NewFromURL(cluster.Nodes[0].Addr())
-	noError(e.T, err)
+	must(e.T, err)
 	defer admin.Close()
 	_, err = admin.UserAdd(e.Context(), "root", lockerPassword)
-	noError(e.T, err)
+	must(e.T, err)
 	_, err = admin.UserGrantRole(e.Context(), "root", "root")
-	noError(e.T, err)
+	must(e.T, err)
 	_, err = admin.AuthEnable(e.Context())
-	noError(e.T, err)
+	must(e.T, err)
 	return []policyURLs{securedURLs("standalone", "etcds://root:SECRET@HOSTS?", ca, cluster.Nodes[0].TLSAddr)}
 }
 
@@ -228,9 +228,9 @@ func secureEtcd(e *env, ca *certtest.Authority) []policyURLs {
 func secureZooKeeper(e *env, ca *certtest.Authority) []policyURLs {
 	keyStore := filepath.Join(e.dir, "server.pem")
 	keyAndCertificate := slices.Concat(readFile(e, ca.File("server.key")), readFile(e, ca.File("server.crt")))
-	noError(e.T, os.WriteFile(keyStore, keyAndCertificate, 0o600))
+	must(e.T, os.WriteFile(keyStore, keyAndCertificate, 0o600))
 	s, err := zktest.New()
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(s.Close)
 	port := testserver.FreePort()
 	s.Config = []string{
@@ -239,7 +239,7 @@ func secureZooKeeper(e *env, ca *certtest.Authority) []policyURLs {
 		"ssl.keyStore.location=" + keyStore, "ssl.keyStore.type=PEM",
 		"ssl.trustStore.location=" + ca.File("ca.crt"), "ssl.trustStore.type=PEM",
 	}
-	noError(e.T, s.Start())
+	must(e.T, s.Start())
 	urls := securedURLs("standalone", "zookeepers://locker:SECRET@HOSTS/locks?", ca, testserver.Addr(port))
 	// The owner of the root node is also known by its certificate.
 	urls.wrongSecret = strings.ReplaceAll(urls.wrongSecret, ca.File("client"), ca.File("server"))
@@ -249,7 +249,7 @@ func secureZooKeeper(e *env, ca *certtest.Authority) []policyURLs {
 // The open-source edition of Hazelcast has no TLS, so a proxy adds it. The cluster name serves as the password.
 func secureHazelcast(e *env, ca *certtest.Authority) []policyURLs {
 	cluster, err := hazelcasttest.StartWithoutCP() // the CP Subsystem would take three JVMs
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(cluster.Close)
 	urls := securedURLs("proxy", "hazelcasts://HOSTS/locks?", ca, startTLSProxy(e, ca, cluster[0].Addr()))
 	urls.wrongSecret = strings.Replace(urls.valid, "/locks?", "/wrong?", 1)
@@ -260,7 +260,7 @@ func secureHazelcast(e *env, ca *certtest.Authority) []policyURLs {
 // MinIO cannot insist on a client certificate, so a proxy does.
 func secureS3(e *env, ca *certtest.Authority) []policyURLs {
 	minio, err := s3test.Start()
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(minio.Close)
 	format := "s3://" + s3test.RootKey + ":SECRET@" + s3test.Bucket + "?endpoint=https://HOSTS&"
 	urls := securedURLs("proxy", format, ca, startTLSProxy(e, ca, minio.Addr()))
@@ -278,10 +278,10 @@ func startTLSProxy(e *env, ca *certtest.Authority, target string) string {
 
 func secureMemcached(e *env, ca *certtest.Authority) []policyURLs {
 	users := filepath.Join(e.dir, "users")
-	noError(e.T, os.WriteFile(users, []byte("locker:"+lockerPassword+"\n"), 0o600))
+	must(e.T, os.WriteFile(users, []byte("locker:"+lockerPassword+"\n"), 0o600))
 	s, err := memcachedtest.Start("-Y", users, "-Z", "-o", "ssl_verify_mode=2,ssl_ca_cert="+ca.File("ca.crt")+
 		",ssl_chain_cert="+ca.File("server.crt")+",ssl_key="+ca.File("server.key"))
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(s.Close)
 	return []policyURLs{securedURLs("standalone", "memcacheds://locker:SECRET@HOSTS?", ca, s.Addr())}
 }
@@ -289,16 +289,16 @@ func secureMemcached(e *env, ca *certtest.Authority) []policyURLs {
 func secureMongoDB(e *env, ca *certtest.Authority) []policyURLs {
 	keyFile := filepath.Join(e.dir, "server.pem")
 	keyAndCertificate := slices.Concat(readFile(e, ca.File("server.key")), readFile(e, ca.File("server.crt")))
-	noError(e.T, os.WriteFile(keyFile, keyAndCertificate, 0o600))
+	must(e.T, os.WriteFile(keyFile, keyAndCertificate, 0o600))
 	// A plain connection creates the user. The server still requires a certificate of every TLS client.
 	s, err := mongotest.Start("--auth", "--tlsMode=preferTLS", "--tlsCertificateKeyFile", keyFile,
 		"--tlsCAFile", ca.File("ca.crt"))
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(s.Close)
 	client, err := mongo.Connect(options.Client().ApplyURI(s.URL()))
-	noError(e.T, err)
+	must(e.T, err)
 	defer client.Disconnect(e.Context())
-	noError(e.T, client.Database("admin").RunCommand(e.Context(), bson.D{
+	must(e.T, client.Database("admin").RunCommand(e.Context(), bson.D{
 		{Key: "createUser", Value: "locker"}, {Key: "pwd", Value: lockerPassword}, {Key: "roles", Value: bson.A{"root"}},
 	}).Err())
 	return []policyURLs{securedURLs("standalone", "mongodb://locker:SECRET@HOSTS/?", ca, s.Addr())}
@@ -322,19 +322,19 @@ func startSecuredMySQL(e *env, ca *certtest.Authority, start func(...string) (*m
 	script := filepath.Join(e.dir, "init.sql")
 	statements := "CREATE USER locker@'127.0.0.1' IDENTIFIED BY '" + lockerPassword + "' REQUIRE X509;\n" +
 		"GRANT ALL ON *.* TO locker@'127.0.0.1';\n"
-	noError(e.T, os.WriteFile(script, []byte(statements), 0o600))
+	must(e.T, os.WriteFile(script, []byte(statements), 0o600))
 	s, err := start("--init-file="+script,
 		"--ssl-ca="+ca.File("ca.crt"), "--ssl-cert="+ca.File("server.crt"), "--ssl-key="+ca.File("server.key"))
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(s.Close)
 	return s.Addr()
 }
 
 func securePostgres(e *env, ca *certtest.Authority) []policyURLs {
 	s, err := pgtest.Start()
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(s.Close)
-	noError(e.T, s.Run("psql", "-X", s.URL(), "-c", "CREATE ROLE locker SUPERUSER LOGIN PASSWORD '"+lockerPassword+"'",
+	must(e.T, s.Run("psql", "-X", s.URL(), "-c", "CREATE ROLE locker SUPERUSER LOGIN PASSWORD '"+lockerPassword+"'",
 		"-c", "ALTER SYSTEM SET ssl = on", "-c", "ALTER SYSTEM SET ssl_ca_file = 'ca.crt'"))
 	files := map[string][]byte{"pg_hba.conf": []byte("hostssl all locker all scram-sha-256 clientcert=verify-ca\n")}
 	for _, name := range []string{"ca.crt", "server.crt", "server.key"} {
@@ -342,22 +342,22 @@ func securePostgres(e *env, ca *certtest.Authority) []policyURLs {
 	}
 	for name, content := range files {
 		path := filepath.Join(s.DataDir(), name)
-		noError(e.T, os.WriteFile(path, content, 0o600))
+		must(e.T, os.WriteFile(path, content, 0o600))
 		if os.Getuid() == 0 {
-			noError(e.T, os.Chown(path, pgtest.UID, pgtest.UID))
+			must(e.T, os.Chown(path, pgtest.UID, pgtest.UID))
 		}
 	}
-	noError(e.T, s.Restart())
+	must(e.T, s.Restart())
 	return []policyURLs{securedURLs("postgres", "postgres://locker:SECRET@HOSTS/postgres?", ca, s.Addr())}
 }
 
 func secureDaemon(e *env, ca *certtest.Authority) []policyURLs {
 	secret, line, err := server.NewAccessToken("locker", server.RoleUser, "")
-	noError(e.T, err)
+	must(e.T, err)
 	tokens, err := server.ParseAccessTokens(line)
-	noError(e.T, err)
+	must(e.T, err)
 	daemon, err := server.New(memlock.New(), &server.Options{AccessTokens: tokens})
-	noError(e.T, err)
+	must(e.T, err)
 	listener := httptest.NewUnstartedServer(daemon.Handler())
 	listener.TLS = mutualTLS(e, ca)
 	listener.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -374,13 +374,13 @@ func secureDaemon(e *env, ca *certtest.Authority) []policyURLs {
 // An API server accepts a token in place of a client certificate, so the client without a certificate has neither.
 func secureKubernetes(e *env, ca *certtest.Authority) []policyURLs {
 	cluster, err := kubetest.Start()
-	noError(e.T, err)
+	must(e.T, err)
 	e.Cleanup(cluster.Close)
 	variant := func(change func(*kubetest.User)) string {
 		user := *cluster.User
 		change(&user)
 		configured, err := user.Via(user.Addr)
-		noError(e.T, err)
+		must(e.T, err)
 		return configured.URL()
 	}
 	return []policyURLs{{
@@ -399,13 +399,13 @@ func TestWaitersSurvivePasswordRotation(t *testing.T) {
 	file := filepath.Join(e.dir, "password")
 	setPassword := func(password string) {
 		_, err := redis.Do("ACL", "SETUSER", "locker", "on", "resetpass", ">"+password, "~*", "&*", "+@all")
-		noError(t, err)
+		must(t, err)
 	}
 	setPassword("old")
-	noError(t, os.WriteFile(file, []byte("old"), 0o600))
+	must(t, os.WriteFile(file, []byte("old"), 0o600))
 	e.store = "redis://locker@" + redis.Addr() + "?password_file=" + file
 	store, err := anystore.OpenStore(t.Context(), e.store, 0)
-	noError(t, err)
+	must(t, err)
 	defer store.Close()
 	daemonURL := startDaemon(t, store, nil)
 
@@ -421,16 +421,16 @@ func TestWaitersSurvivePasswordRotation(t *testing.T) {
 
 	setPassword("new")
 	_, err = redis.Do("CLIENT", "KILL", "USER", "locker")
-	noError(t, err)
+	must(t, err)
 	lag := time.After(11 * time.Second)
 	for _, p := range waiters {
 		p.waitForOutput("WRONGPASS")
 	}
 	<-lag
-	noError(t, os.WriteFile(file, []byte("new"), 0o600))
+	must(t, os.WriteFile(file, []byte("new"), 0o600))
 
 	e.waitForWaiters("leader/E", len(waiters))
-	noError(t, leader.Process.Signal(syscall.SIGTERM))
+	must(t, leader.Process.Signal(syscall.SIGTERM))
 	if out := leader.wantExit(0); strings.Count(out, "leads") != 1 {
 		t.Errorf("the leader lost its term: %s", out)
 	}

@@ -79,7 +79,7 @@ func TestOutageAtEndOfJobKeepsMinimum(t *testing.T) {
 	first := e.start(cron...)
 	first.waitForOutput("ran")
 	resume := relay.Refuse()
-	noError(t, os.WriteFile(filepath.Join(e.dir, "finish"), nil, 0o600))
+	must(t, os.WriteFile(filepath.Join(e.dir, "finish"), nil, 0o600))
 	afterTTL := time.After(20 * time.Second)
 	<-time.After(8 * time.Second)
 	resume()

@@ -176,7 +176,7 @@ func TestRunLeavesNoLockFiles(t *testing.T) {
 
 func TestFailedRunReleasesLocks(t *testing.T) {
 	e := newDaemonEnv(t)
-	noError(t, os.WriteFile(filepath.Join(e.dir, "job"), []byte("#!/missing\n"), 0o700))
+	must(t, os.WriteFile(filepath.Join(e.dir, "job"), []byte("#!/missing\n"), 0o700))
 	for _, command := range []string{"run", "elect", "once"} {
 		e.start(command, "--ttl", "1h", command, "--", "./job").wantExit(127)
 	}
@@ -201,7 +201,7 @@ func TestInterruptedDescendantsFailRun(t *testing.T) {
 	const script = `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; echo up; exec sleep 600) &`
 	p := e.start("run", "--wait-descendants", "L", "--", "sh", "-c", script)
 	p.waitForOutput("up")
-	noError(t, p.Process.Signal(syscall.SIGTERM))
+	must(t, p.Process.Signal(syscall.SIGTERM))
 	p.wantExit(143)
 	e.start("run", "--wait", "0", "--wait-descendants", "--at-most", "200ms", "L", "--", "sh", "-c", script).wantExit(79)
 	e.start("run", "L", "--", "holdfast", "run", "--wait-descendants", "L", "--", "true").wantExit(64, "only to that run")

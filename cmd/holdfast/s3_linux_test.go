@@ -12,11 +12,11 @@ import (
 func TestS3(t *testing.T) {
 	t.Parallel()
 	minio, err := s3test.Start()
-	noError(t, err)
+	must(t, err)
 	t.Cleanup(minio.Close)
 	e := &env{t, minio.URL(), t.TempDir()}
 	policy := e.start("schema", "--store", "s3://"+s3test.Bucket+"/holdfast").wantExit(0)
-	noError(t, s3test.AddUser(minio.Addr(), "deployer", "deployer-secret", policy))
+	must(t, s3test.AddUser(minio.Addr(), "deployer", "deployer-secret", policy))
 	url := s3test.URL(minio.Addr(), "deployer", "deployer-secret")
 
 	testUnusedStore(e)

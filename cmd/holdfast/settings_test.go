@@ -90,7 +90,7 @@ func TestAccessTokenInEnvironment(t *testing.T) {
 	e := newFileEnv(t)
 	withSecret := serveTenant(t)
 	plain, secret := splitSecret(withSecret)
-	noError(t, os.WriteFile(filepath.Join(e.dir, "secret"), []byte(secret), 0o600))
+	must(t, os.WriteFile(filepath.Join(e.dir, "secret"), []byte(secret), 0o600))
 	const run = `HOLDFAST_ACCESS_TOKEN="$0" holdfast run --store "$1" shop/L -- holdfast run shop/M -- holdfast ls`
 
 	e.script(run, secret, plain).wantExit(0, "shop/M")
@@ -105,7 +105,7 @@ func TestParentsAccessTokenStaysWithItsDaemon(t *testing.T) {
 	e := newFileEnv(t)
 	own, secret := splitSecret(serveTenant(t))
 	target, err := url.Parse(strings.Replace(own, "holdfast", "http", 1))
-	noError(t, err)
+	must(t, err)
 	var sawToken atomic.Bool
 	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(target)

@@ -15,9 +15,9 @@ import (
 func serveTenant(t *testing.T) string {
 	t.Helper()
 	secret, line, err := server.NewAccessToken("shop", server.RoleUser, "shop/")
-	noError(t, err)
+	must(t, err)
 	tokens, err := server.ParseAccessTokens(line)
-	noError(t, err)
+	must(t, err)
 	url := startDaemon(t, storetest.WithMemoryResults(memlock.New()), &server.Options{AccessTokens: tokens})
 	return strings.Replace(url, "://", "://:"+secret+"@", 1)
 }

@@ -236,6 +236,6 @@ func writeFile(t *testing.T, path, content string) {
 }
 
 var (
-	must    = storetest.Check
+	must    = storetest.Must
 	waitFor = storetest.WaitFor
 )

@@ -71,8 +71,8 @@ const offsetFile = sandbox.Dir + "/clock-offset"
 
 func setClockOffset(t *testing.T, offset time.Duration) {
 	t.Helper()
-	check(t, os.WriteFile(offsetFile+".new", fmt.Appendf(nil, "%+.0f\n", offset.Seconds()), 0o644))
-	check(t, os.Rename(offsetFile+".new", offsetFile))
+	must(t, os.WriteFile(offsetFile+".new", fmt.Appendf(nil, "%+.0f\n", offset.Seconds()), 0o644))
+	must(t, os.Rename(offsetFile+".new", offsetFile))
 }
 
 // startWithFakeClock starts a topology whose servers obey setClockOffset, and returns its URL.
@@ -82,7 +82,7 @@ func startWithFakeClock(t *testing.T, name string) string {
 		t.Fatal(testserver.All.Missing("libfaketime"))
 	}
 	network, err := sandbox.Init()
-	check(t, err)
+	must(t, err)
 	network.Env = []string{
 		"LD_PRELOAD=" + libraries[0] + ":libc.so.6", // libc's malloc replaces jemalloc, which deadlocks with libfaketime
 		"FAKETIME_TIMESTAMP_FILE=" + offsetFile,
@@ -90,10 +90,10 @@ func startWithFakeClock(t *testing.T, name string) string {
 	}
 	setClockOffset(t, 0)
 	deployment, err := topology.Find(name)
-	check(t, err)
+	must(t, err)
 	cluster, err := deployment.New(topology.Config{Network: network})
-	check(t, err)
-	check(t, cluster.Repair())
+	must(t, err)
+	must(t, cluster.Repair())
 	return cluster.URL()
 }
 
@@ -102,19 +102,19 @@ func stepClock(t *testing.T, url string) (effects clockEffects) {
 	open := func() *holdfast.Client {
 		// With this TTL no lease is renewed before it has been checked. The sandbox disposes of the client.
 		client, err := worker.Open(t.Context(), url, &holdfast.Options{TTL: 15 * time.Minute})
-		check(t, err)
+		must(t, err)
 		return client
 	}
 	holder, rival := open(), open()
 	acquire := func(name string) *holdfast.Lease {
 		lease, err := holder.Acquire(t.Context(), name)
-		check(t, err)
+		must(t, err)
 		return lease
 	}
 	freeWithin := func(name string, wait time.Duration) bool {
 		_, err := rival.Acquire(t.Context(), name, holdfast.Wait(wait))
 		if !errors.Is(err, holdfast.ErrHeld) {
-			check(t, err)
+			must(t, err)
 		}
 		return err == nil
 	}
@@ -127,17 +127,17 @@ func stepClock(t *testing.T, url string) (effects clockEffects) {
 	const expiry = 3 * time.Second
 	held = acquire("backward")
 	before := acquire("token")
-	check(t, before.Release())
+	must(t, before.Release())
 	if holder.Info().Detach {
-		check(t, acquire("abandoned").ReleaseAfter(expiry))
+		must(t, acquire("abandoned").ReleaseAfter(expiry))
 	}
 	setClockOffset(t, 0)
 	effects.BackwardFreesLock = freeWithin("backward", tick) && held.Valid()
 	effects.BackwardDelaysExpiry = !freeWithin("abandoned", 2*expiry)
 	after, err := rival.Acquire(t.Context(), "token")
-	check(t, err)
+	must(t, err)
 	effects.BackwardLowersToken = holder.Info().Fencing && after.Token() <= before.Token()
 	return effects
 }
 
-var check = storetest.Check
+var must = storetest.Must

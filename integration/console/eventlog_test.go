@@ -47,7 +47,7 @@ type answer struct {
 func guideQuery(t *testing.T, heading, dir, at string) *exec.Cmd {
 	t.Helper()
 	guide, err := os.ReadFile("../../docs/guides/event-log.md")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	query := regexp.MustCompile("(?s)## " + regexp.QuoteMeta(heading) + "\n.*?```sh\n(.*?)```").FindSubmatch(guide)
 	if query == nil {
 		t.Fatalf("the guide has no query under %q", heading)
@@ -70,7 +70,7 @@ func askGuide(t *testing.T, heading, dir, at string) []answer {
 	var answers []answer
 	for line := range bytes.Lines(output) {
 		var a answer
-		storetest.Check(t, json.Unmarshal(line, &a))
+		storetest.Must(t, json.Unmarshal(line, &a))
 		answers = append(answers, a)
 	}
 	return answers
@@ -86,14 +86,14 @@ type history struct {
 // sleepUntil advances the clock to a time of day such as "14:02:30".
 func (h *history) sleepUntil(clock string) {
 	at, err := time.Parse(time.DateTime, "2026-12-22 "+clock)
-	storetest.Check(h, err)
+	storetest.Must(h, err)
 	<-time.After(time.Until(at))
 }
 
 // program returns a client whose clock is ahead by skew.
 func (h *history) program(label string, skew time.Duration) *holdfast.Client {
 	file, err := os.Create(filepath.Join(h.dir, label+".log"))
-	storetest.Check(h, err)
+	storetest.Must(h, err)
 	h.Cleanup(func() { _ = file.Close() })
 	fmt.Fprintln(file, "starting\n42\n{\"msg\":\"other output\",\"lock\":\"orders/42\"}")
 	shift := func(_ []string, a slog.Attr) slog.Attr {
@@ -113,13 +113,13 @@ func (h *history) acquire(clock, label string, opts ...holdfast.AcquireOption) *
 
 func (h *history) release(clock string, l *holdfast.Lease) {
 	h.sleepUntil(clock)
-	storetest.Check(h, l.Release())
+	storetest.Must(h, l.Release())
 }
 
 // crash stops the renewals of a lease without logging anything.
 func (h *history) crash(l *holdfast.Lease) {
 	_, err := l.Detach(h.Context())
-	storetest.Check(h, err)
+	storetest.Must(h, err)
 }
 
 func TestGuideFindsWhoHeldTheLock(t *testing.T) {
@@ -170,7 +170,7 @@ func TestGuideFindsWhoHeldTheLock(t *testing.T) {
 		"broken": {func(h *history) {
 			stuck := h.acquire("14:00:00", "stuck")
 			h.sleepUntil("14:03:01")
-			storetest.Check(h, h.program("mia", 0).Break(h.Context(), "orders/42", stuck.Owner(), "hangs"))
+			storetest.Must(h, h.program("mia", 0).Break(h.Context(), "orders/42", stuck.Owner(), "hangs"))
 			h.release("14:04:00", h.acquire("14:03:02", "next"))
 		}, "stuck broken 14:03:01, next released 14:04:00"},
 
@@ -218,7 +218,7 @@ func TestGuideFindsWhoHeldTheLock(t *testing.T) {
 func TestGuideRejectsOtherFormsOfTime(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	storetest.Check(t, os.WriteFile(filepath.Join(dir, "empty.log"), nil, 0o600))
+	storetest.Must(t, os.WriteFile(filepath.Join(dir, "empty.log"), nil, 0o600))
 	for _, at := range []string{"14:03", "'2026-12-22 14:03'", "2026-12-22T14:03Z", "2026-12-22T15:03:00+01:00"} {
 		output, err := guideQuery(t, whoHeldIt, dir, at).CombinedOutput()
 		if err == nil || !strings.Contains(string(output), "in UTC") {
@@ -232,7 +232,7 @@ func TestGuidePrefersTheLineThatNamesTheCaller(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	const grant = `{"event":"acquired","at":"2026-12-22T14:02:00.000000Z","lock":"orders/42","owner":"a","token":"1"`
-	storetest.Check(t, os.WriteFile(filepath.Join(dir, "all.log"), []byte(grant+"}\n"+grant+`,"caller":"shop"}`), 0o600))
+	storetest.Must(t, os.WriteFile(filepath.Join(dir, "all.log"), []byte(grant+"}\n"+grant+`,"caller":"shop"}`), 0o600))
 	if got := askGuide(t, whoHeldIt, dir, guideTime); len(got) != 1 || got[0].Caller != "shop" {
 		t.Errorf("holds = %+v, want one by shop", got)
 	}

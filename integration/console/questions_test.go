@@ -129,7 +129,7 @@ func (s *site) stageHungJob(t *testing.T) func(*testing.T) {
 		_, err := registry.Do(t.Context(), "invoices", hang, jobSchedule)
 		started <- err
 	}()
-	storetest.Check(t, <-started)
+	storetest.Must(t, <-started)
 	result, err := jobs.New(s.program(t, "jobs-2/invoices"), nil).Do(t.Context(), "invoices", hang, jobSchedule)
 	if result.Skipped != jobs.Held {
 		t.Fatalf("the run on another host = %+v, %v; want a skip", result, err)
@@ -147,7 +147,7 @@ func (s *site) stageStoppedJob(t *testing.T) func(*testing.T) {
 	t.Helper()
 	registry := jobs.New(s.program(t, "jobs-3/backup"), nil)
 	_, err := registry.Do(t.Context(), "backup", func(context.Context) error { return nil }, jobSchedule)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	awaitRun(t, registry, "backup", jobs.Succeeded)
 	return func(t *testing.T) {
 		t.Helper()
@@ -159,7 +159,7 @@ func (s *site) stageStoppedJob(t *testing.T) func(*testing.T) {
 // awaitRun waits for a job's record, which is written in the background.
 func awaitRun(t *testing.T, registry *jobs.Registry, name string, outcome jobs.Outcome) {
 	t.Helper()
-	storetest.Check(t, testserver.WaitFor("the record of "+name, func() bool {
+	storetest.Must(t, testserver.WaitFor("the record of "+name, func() bool {
 		job, err := registry.Get(t.Context(), name)
 		return err == nil && job.Runs[0].Outcome == outcome
 	}))
@@ -315,7 +315,7 @@ func newSite(t *testing.T, cli string, replicas int, direct bool) *site {
 	t.Helper()
 	t.Parallel()
 	redis, err := redistest.Start()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(redis.Close)
 	s := &site{
 		direct: direct, cli: cli, redis: redis, secrets: map[string]string{},
@@ -327,11 +327,11 @@ func newSite(t *testing.T, cli string, replicas int, direct bool) *site {
 	var lines string
 	for name, role := range map[string]server.Role{"mia": server.RoleAdmin, "shop": server.RoleUser} {
 		secret, line, err := server.NewAccessToken(name, role, "")
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		s.secrets[name] = secret
 		lines += line + "\n"
 	}
-	storetest.Check(t, os.WriteFile(s.tokenFile, []byte(lines), 0o600))
+	storetest.Must(t, os.WriteFile(s.tokenFile, []byte(lines), 0o600))
 	// Registered first, so that the programs can still release their locks when the test ends.
 	t.Cleanup(func() {
 		for _, d := range s.daemons {
@@ -353,10 +353,10 @@ func (s *site) startDaemons(t *testing.T) {
 	t.Helper()
 	for _, address := range s.addresses {
 		d := &testserver.Process{Log: filepath.Join(s.daemonLogs, fmt.Sprint(len(s.daemons), ".log"))}
-		storetest.Check(t, d.Start(exec.Command(daemonPath, "--store", s.redis.URL(), "--listen", address,
+		storetest.Must(t, d.Start(exec.Command(daemonPath, "--store", s.redis.URL(), "--listen", address,
 			"--tokens", s.tokenFile, "--long-wait", "2s", "--log-events", "--log-format", "json")))
 		s.daemons = append(s.daemons, d)
-		storetest.Check(t, d.WaitReady(func() bool {
+		storetest.Must(t, d.WaitReady(func() bool {
 			return exec.Command("curl", "-sf", "http://"+address+"/healthz").Run() == nil
 		}))
 	}
@@ -379,13 +379,13 @@ func (s *site) program(t *testing.T, label string) *holdfast.Client {
 func (s *site) programWithHook(t *testing.T, label string, onEvent func(holdfast.Event)) *holdfast.Client {
 	t.Helper()
 	log, err := os.CreateTemp(s.programLogs, "*.log")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(func() { _ = log.Close() })
 	locks, err := anystore.Open(t.Context(), s.storeURL("shop"), &holdfast.Options{
 		Label: label, Logger: slog.New(slog.NewJSONHandler(log, nil)), OnEvent: onEvent,
 		TTL: 5 * time.Minute, // outlasts a restart on a busy machine
 	})
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(func() { _ = locks.Close() })
 	return locks
 }
@@ -395,27 +395,27 @@ func (s *site) hold(t *testing.T, label, name string) (release func()) {
 	t.Helper()
 	if s.direct {
 		lease := acquire(t, s.program(t, label), name)
-		return func() { storetest.Check(t, lease.Release()) }
+		return func() { storetest.Must(t, lease.Release()) }
 	}
 	var lease struct {
 		ID string `json:"id"`
 	}
 	granted := s.post(t, "/v1/acquire", map[string]any{"name": name, "label": label, "wait_ms": 60_000})
-	storetest.Check(t, json.Unmarshal(granted, &lease))
+	storetest.Must(t, json.Unmarshal(granted, &lease))
 	return func() { s.post(t, "/v1/release", lease) }
 }
 
 func (s *site) post(t *testing.T, path string, body any) []byte {
 	t.Helper()
 	data, err := json.Marshal(body)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	target := "http://" + s.nextAddress() + path
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, target, bytes.NewReader(data))
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	r.Header.Set("Authorization", "Bearer "+s.secrets["shop"])
 	r.Header.Set("Content-Type", "application/json")
 	response, err := http.DefaultClient.Do(r)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	defer response.Body.Close()
 	data, err = io.ReadAll(response.Body)
 	if err != nil || response.StatusCode >= http.StatusMultipleChoices {
@@ -451,10 +451,10 @@ func (s *site) awaitPage(t *testing.T, path, pattern string) {
 	t.Helper()
 	for _, address := range s.addresses {
 		jar, err := cookiejar.New(nil)
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		client := &http.Client{Jar: jar}
 		response, err := client.PostForm("http://"+address+"/signin", url.Values{"token": {s.secrets["mia"]}})
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		_ = response.Body.Close()
 		awaitMatch(t, pattern, func() string { return pageText(t, client, "http://"+address+path) })
 	}
@@ -463,10 +463,10 @@ func (s *site) awaitPage(t *testing.T, path, pattern string) {
 func pageText(t *testing.T, client *http.Client, page string) string {
 	t.Helper()
 	response, err := client.Get(page)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	text := allTags.ReplaceAllString(blockTags.ReplaceAllString(string(body), " "), "")
 	return strings.Join(strings.Fields(html.UnescapeString(text)), " ")
 }

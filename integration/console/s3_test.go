@@ -16,11 +16,11 @@ import (
 
 func TestS3(t *testing.T) {
 	minio, err := s3test.Start()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(minio.Close)
 	worker := func(label string) *holdfast.Client {
 		locks, err := s3lock.Open(t.Context(), minio.URL(), &holdfast.Options{Label: label})
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		t.Cleanup(func() { _ = locks.Close() })
 		return locks
 	}

@@ -28,7 +28,7 @@ const (
 	nobody   = 65534 // the user's ID, and the group's
 )
 
-var must = storetest.Check
+var must = storetest.Must
 
 // These are set by TestMain.
 var (

@@ -79,4 +79,4 @@ func writeFile(t *testing.T, path, content string) {
 	must(t, os.WriteFile(path, []byte(content), 0o700))
 }
 
-var must = storetest.Check
+var must = storetest.Must

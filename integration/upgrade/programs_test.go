@@ -49,7 +49,7 @@ func buildCheckout(t *testing.T) *version {
 func checkoutRoot(t *testing.T) string {
 	t.Helper()
 	root, err := testserver.CheckoutRoot()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	return root
 }
 
@@ -78,7 +78,7 @@ func (d daemon) url() string { return "holdfast://" + d.Addr() }
 func (v *version) newDaemon(t *testing.T, args ...string) daemon {
 	t.Helper()
 	s, err := testserver.NewServer("holdfastd")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(s.Close)
 	s.Command = func() *exec.Cmd {
 		return exec.Command(filepath.Join(v.dir, "holdfastd"), append(args, "--listen", s.Addr())...)
@@ -93,7 +93,7 @@ func (v *version) newDaemon(t *testing.T, args ...string) daemon {
 func (v *version) startDaemon(t *testing.T, args ...string) daemon {
 	t.Helper()
 	d := v.newDaemon(t, args...)
-	storetest.Check(t, d.Start())
+	storetest.Must(t, d.Start())
 	return d
 }
 
@@ -159,7 +159,7 @@ func (c *client) start(t *testing.T, args ...string) *process {
 	p := &process{client: c, cmd: c.command(t, args...)}
 	p.cmd.Stdout = &p.stdout
 	p.cmd.Stderr = &p.stderr
-	storetest.Check(t, p.cmd.Start())
+	storetest.Must(t, p.cmd.Start())
 	return p
 }
 
@@ -183,7 +183,7 @@ func (c *client) features(t *testing.T) []string {
 	t.Helper()
 	output, _ := c.command(t, "--json", "doctor").Output() // it fails on the settings of most test servers
 	var diagnosis struct{ Supported, Unsupported []string }
-	storetest.Check(t, json.Unmarshal(output, &diagnosis))
+	storetest.Must(t, json.Unmarshal(output, &diagnosis))
 	known := slices.Concat(diagnosis.Supported, diagnosis.Unsupported)
 	for _, name := range []string{sharedLocks, semaphores, fairQueuing, fencingTokens, detachedHolds, listing} {
 		if !slices.Contains(known, name) {
@@ -209,7 +209,7 @@ func (c *client) hold(t *testing.T, lock string, flags ...string) (release func(
 	}
 	return func() {
 		t.Helper()
-		storetest.Check(t, os.Remove(marker))
+		storetest.Must(t, os.Remove(marker))
 		p.wait(t, 0)
 	}
 }
@@ -224,7 +224,7 @@ func (c *client) wantHeld(t *testing.T, lock string, flags ...string) {
 func (c *client) listsHolderAndWaiter(t *testing.T, lock string) bool {
 	t.Helper()
 	var info struct{ Holders, Waiters []any }
-	storetest.Check(t, json.Unmarshal([]byte(c.run(t, 0, "--json", "show", lock)), &info))
+	storetest.Must(t, json.Unmarshal([]byte(c.run(t, 0, "--json", "show", lock)), &info))
 	return len(info.Holders) == 1 && len(info.Waiters) == 1
 }
 
@@ -232,7 +232,7 @@ func (c *client) listsHolderAndWaiter(t *testing.T, lock string) bool {
 func (c *client) detach(t *testing.T, lock string) string {
 	t.Helper()
 	var result struct{ Handle string }
-	storetest.Check(t, json.Unmarshal([]byte(c.run(t, 0, "--json", "acquire", lock)), &result))
+	storetest.Must(t, json.Unmarshal([]byte(c.run(t, 0, "--json", "acquire", lock)), &result))
 	return result.Handle
 }
 

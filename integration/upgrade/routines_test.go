@@ -31,7 +31,7 @@ var databases = map[string]func(*testing.T) *database{
 
 func startPostgres(t *testing.T) *database {
 	s, err := pgtest.Start()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(s.Close)
 	return &database{
 		adminURL: s.URL(),
@@ -44,7 +44,7 @@ func startPostgres(t *testing.T) *database {
 
 func startMySQL(t *testing.T, start func(...string) (*mysqltest.Server, error)) *database {
 	s, err := start()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(s.Close)
 	return &database{
 		adminURL: s.URL(),

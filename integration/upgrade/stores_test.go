@@ -56,7 +56,7 @@ func starter[S server](start func(...string) (S, error)) func(*testing.T) string
 	return func(t *testing.T) string {
 		t.Helper()
 		s, err := start()
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		t.Cleanup(s.Close)
 		return s.URL()
 	}
@@ -80,7 +80,7 @@ func mysqlInMode(mode string) func(*testing.T) string {
 
 func startHazelcast(t *testing.T) string {
 	cluster, err := hazelcasttest.Start(driver.DefaultTTL)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(cluster.Close)
 	return cluster.URL(0)
 }

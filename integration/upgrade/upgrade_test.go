@@ -197,10 +197,10 @@ func testContention(t *testing.T, features []string, clients []*client) {
 		})
 	}
 	wg.Wait()
-	storetest.Check(t, errors.Join(errs...))
+	storetest.Must(t, errors.Join(errs...))
 
 	log, err := os.ReadFile(filepath.Join(dir, "tokens"))
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	tokens := strings.Fields(string(log))
 	if want := rounds * len(contenders); len(tokens) != want {
 		t.Fatalf("found %d tokens, want %d", len(tokens), want)

@@ -74,7 +74,7 @@ func newImpostor(t *testing.T, scheme string, ca *certtest.Authority, name strin
 	s := &impostor{scheme: scheme, fooled: make(chan bool, 1)}
 	if ca != nil {
 		pair, err := tls.LoadX509KeyPair(ca.File(name+".crt"), ca.File(name+".key"))
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		s.config = &tls.Config{Certificates: []tls.Certificate{pair}, NextProtos: []string{"h2", "http/1.1", "postgresql"}}
 	}
 	return s
@@ -83,7 +83,7 @@ func newImpostor(t *testing.T, scheme string, ca *certtest.Authority, name strin
 // listen serves clients on the returned port of 127.0.0.1 until ctx is done.
 func (s *impostor) listen(ctx context.Context, t *testing.T) (port string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	context.AfterFunc(ctx, func() { listener.Close() })
 	go testserver.Serve(listener, func(conn net.Conn) {
 		context.AfterFunc(ctx, func() { conn.Close() })

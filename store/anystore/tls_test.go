@@ -302,9 +302,9 @@ func TestWhatEachSpellingOfTLSVerifies(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	privateCA, err := certtest.New(t.TempDir(), "server", "client")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	stranger, err := certtest.New(t.TempDir())
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 
 	// Some clients keep trying after a rejection, so more cases must run at once than t.Parallel allows.
 	var wg sync.WaitGroup
@@ -424,6 +424,6 @@ func (c *tlsClient) expand(host string, listen func() (port string)) string {
 	const kubeconfig = "{current-context: c, contexts: [{name: c, context: {cluster: c}}], " +
 		"clusters: [{name: c, cluster: {%s}}]}"
 	path := filepath.Join(c.TempDir(), "kubeconfig")
-	storetest.Check(c.T, os.WriteFile(path, fmt.Appendf(nil, kubeconfig, cluster), 0o600))
+	storetest.Must(c.T, os.WriteFile(path, fmt.Appendf(nil, kubeconfig, cluster), 0o600))
 	return "kubernetes://?namespace=shop&kubeconfig=" + url.QueryEscape(path)
 }

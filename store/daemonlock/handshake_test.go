@@ -18,7 +18,7 @@ import (
 func floodHungDaemon(t *testing.T) (*Store, *atomic.Int32) {
 	t.Helper()
 	c, err := newClient("holdfasts://a")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	var dials atomic.Int32
 	c.dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		dials.Add(1)

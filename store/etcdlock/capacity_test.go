@@ -25,7 +25,7 @@ func TestBurstOfResultsCannotFillTheQuota(t *testing.T) {
 	var writers sync.WaitGroup
 	begin := make(chan struct{})
 	for range clients {
-		results := must(once.ResultsOf(t.Context(), open(t, c.URL(), nil).Store()))
+		results := orPanic(once.ResultsOf(t.Context(), open(t, c.URL(), nil).Store()))
 		record := strings.Repeat("x", results.MaxValueSize())
 		for range writersPerClient {
 			writers.Go(func() {

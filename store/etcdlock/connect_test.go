@@ -28,7 +28,7 @@ import (
 func TestUnixSocket(t *testing.T) {
 	t.Parallel()
 	socket := start(t, 1).Nodes[0].Socket()
-	check(t, must(open(t, "etcd+unix://"+socket, nil).Acquire(t.Context(), "job")).Release())
+	must(t, orPanic(open(t, "etcd+unix://"+socket, nil).Acquire(t.Context(), "job")).Release())
 	if _, err := etcdlock.OpenStore(t.Context(), "etcd+unix://"+socket+"?tls=skip-verify&dial-timeout=2s"); err == nil {
 		t.Error("connected to a plaintext socket although the URL requires TLS")
 	}
@@ -38,7 +38,7 @@ func TestUnixSocket(t *testing.T) {
 func TestEndpointsChangeWhileStoreDials(t *testing.T) {
 	t.Parallel()
 	node := start(t, 1).Nodes[0]
-	client := must(clientv3.New(clientv3.Config{
+	client := orPanic(clientv3.New(clientv3.Config{
 		Endpoints: []string{node.Addr()}, AutoSyncInterval: 5 * time.Millisecond, Logger: zap.NewNop(),
 	}))
 	t.Cleanup(func() { _ = client.Close() })
@@ -54,13 +54,13 @@ func TestEndpointsChangeWhileStoreDials(t *testing.T) {
 			t.Errorf("List: %v", err)
 		}
 		wg.Wait()
-		check(t, store.Close())
+		must(t, store.Close())
 	}
 }
 
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	ca := must(certtest.New(t.TempDir(), "server", "client"))
+	ca := orPanic(certtest.New(t.TempDir(), "server", "client"))
 	addr := start(t, 1, "--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key"),
 		"--trusted-ca-file="+ca.File("ca.crt"), "--client-cert-auth").Nodes[0].TLSAddr
 	identity, trust := "?cert="+ca.File("client.crt")+"&key="+ca.File("client.key"), "&cacert="+ca.File("ca.crt")
@@ -70,7 +70,7 @@ func TestTLS(t *testing.T) {
 		wrongHost + trust + "&tls=verify-ca",
 		wrongHost + "&insecure-skip-tls-verify=true",
 	} {
-		check(t, must(open(t, url, nil).Acquire(t.Context(), "job")).Release())
+		must(t, orPanic(open(t, url, nil).Acquire(t.Context(), "job")).Release())
 	}
 	for url, want := range map[string]string{
 		wrongHost + trust:               "tls=verify-ca",
@@ -91,7 +91,7 @@ func isPermanentDenial(err error) bool {
 
 func TestSilentMemberDoesNotHideUntrustedCertificate(t *testing.T) {
 	t.Parallel()
-	ca := must(certtest.New(t.TempDir(), "server"))
+	ca := orPanic(certtest.New(t.TempDir(), "server"))
 	addr := start(t, 1, "--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key")).Nodes[0].TLSAddr
 	silent := storetest.NewRelay(t, addr)
 	defer silent.Freeze()()
@@ -105,20 +105,20 @@ func TestSilentMemberDoesNotHideUntrustedCertificate(t *testing.T) {
 // The client's certificate is replaced by one that the server does not trust, and later by a good one.
 func TestWaiterSurvivesCertificateRotation(t *testing.T) {
 	t.Parallel()
-	ca, other := must(certtest.New(t.TempDir(), "server", "client")), must(certtest.New(t.TempDir(), "client"))
+	ca, other := orPanic(certtest.New(t.TempDir(), "server", "client")), orPanic(certtest.New(t.TempDir(), "client"))
 	c := start(t, 1, "--cert-file="+ca.File("server.crt"), "--key-file="+ca.File("server.key"),
 		"--trusted-ca-file="+ca.File("ca.crt"), "--client-cert-auth")
 	dir := t.TempDir()
 	install := func(from *certtest.Authority) {
 		for _, file := range []string{"client.crt", "client.key"} {
-			check(t, os.WriteFile(filepath.Join(dir, file), must(os.ReadFile(from.File(file))), 0o600))
+			must(t, os.WriteFile(filepath.Join(dir, file), orPanic(os.ReadFile(from.File(file))), 0o600))
 		}
 	}
 	install(ca)
 	relay := storetest.NewRelay(t, c.Nodes[0].TLSAddr)
 	url := fmt.Sprintf("etcds://%s?ca=%s&cert=%s/client.crt&key=%[3]s/client.key", relay.Addr(), ca.File("ca.crt"), dir)
 	locks := open(t, url, nil)
-	lease := must(open(t, c.URL(), nil).Acquire(t.Context(), "job"))
+	lease := orPanic(open(t, c.URL(), nil).Acquire(t.Context(), "job"))
 	waiter := startWaiter(t, locks, "job")
 
 	install(other)
@@ -127,9 +127,9 @@ func TestWaiterSurvivesCertificateRotation(t *testing.T) {
 		_, err := locks.Inspect(t.Context(), "job")
 		return errors.Is(err, driver.ErrDenied) && errors.Is(err, driver.ErrUnavailable)
 	})
-	check(t, lease.Release())
+	must(t, lease.Release())
 	install(ca)
-	check(t, <-waiter)
+	must(t, <-waiter)
 }
 
 // Only the connection for requests is tested by health checks, so a login must not depend on the other one.
@@ -139,24 +139,24 @@ func TestLoginSurvivesDeadConnection(t *testing.T) {
 	t.Setenv("HOLDFAST_PREFIX", "shop/") // the user may write nowhere else, so Open must check this prefix
 	relay := storetest.NewRelay(t, startWithAuth(t))
 	locks := open(t, "etcd://shop:p%40ss@"+relay.Addr(), nil)
-	lease, loggedIn := must(locks.Acquire(t.Context(), "job")), time.Now()
+	lease, loggedIn := orPanic(locks.Acquire(t.Context(), "job")), time.Now()
 	relay.Blackhole()
 	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
-	check(t, lease.Renew(t.Context()))
+	must(t, lease.Renew(t.Context()))
 }
 
 // The application's connection may be dead too, or be waiting for up to two minutes to reconnect after an outage.
 func TestLoginDoesNotUseApplicationsConnection(t *testing.T) {
 	t.Parallel()
-	client := must(clientv3.New(clientv3.Config{
+	client := orPanic(clientv3.New(clientv3.Config{
 		Endpoints: []string{startWithAuth(t)}, Username: "shop", Password: "p@ss", Logger: zap.NewNop(),
 	}))
 	loggedIn := time.Now()
 	t.Cleanup(func() { _ = client.Close() })
-	check(t, client.ActiveConnection().Close())
+	must(t, client.ActiveConnection().Close())
 	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
 	_, err := newStore(t, client).Acquire(t.Context(), newRequest("shop/job"))
-	check(t, err)
+	must(t, err)
 }
 
 // startWithAuth starts a server on which the user shop, with the password p@ss, may use locks that begin with "shop/",
@@ -164,19 +164,19 @@ func TestLoginDoesNotUseApplicationsConnection(t *testing.T) {
 func startWithAuth(t *testing.T, keyPrefixes ...string) (addr string) {
 	t.Helper()
 	signingKey := filepath.Join(t.TempDir(), "key")
-	check(t, os.WriteFile(signingKey, []byte(rand.Text()), 0o600))
+	must(t, os.WriteFile(signingKey, []byte(rand.Text()), 0o600))
 	c := start(t, 1, "--bcrypt-cost=4", "--auth-token=jwt,sign-method=HS256,ttl=2s,priv-key="+signingKey)
 	admin, ctx := newClient(t, c), t.Context()
 	for _, user := range []string{"root", "shop"} {
-		must(admin.RoleAdd(ctx, user))
-		must(admin.UserAdd(ctx, user, "p@ss"))
-		must(admin.UserGrantRole(ctx, user, user))
+		orPanic(admin.RoleAdd(ctx, user))
+		orPanic(admin.UserAdd(ctx, user, "p@ss"))
+		orPanic(admin.UserGrantRole(ctx, user, user))
 	}
 	for _, prefix := range append(keyPrefixes, "holdfast/shop/") {
-		must(admin.RoleGrantPermission(ctx, "shop", prefix,
+		orPanic(admin.RoleGrantPermission(ctx, "shop", prefix,
 			clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)))
 	}
-	must(admin.AuthEnable(ctx))
+	orPanic(admin.AuthEnable(ctx))
 	return c.Nodes[0].Addr()
 }
 
@@ -197,7 +197,7 @@ func TestOpenChecksCredentials(t *testing.T) {
 
 func TestDocumentedPermissionsAreEnough(t *testing.T) {
 	t.Parallel()
-	page := string(must(os.ReadFile("../../docs/stores/etcd.md")))
+	page := string(orPanic(os.ReadFile("../../docs/stores/etcd.md")))
 	command := regexp.MustCompile(`grant-permission locker --prefix=true readwrite (\S+)`)
 	var prefixes []string
 	for _, match := range command.FindAllStringSubmatch(page, -1) {
@@ -206,10 +206,10 @@ func TestDocumentedPermissionsAreEnough(t *testing.T) {
 
 	url, ctx := "etcd://shop:p%40ss@"+startWithAuth(t, prefixes...), t.Context()
 	a, b := open(t, url, nil), open(t, url, nil)
-	lease := must(a.Acquire(ctx, "job"))
+	lease := orPanic(a.Acquire(ctx, "job"))
 	waiter := startWaiter(t, b, "job")
-	check(t, errors.Join(lease.Renew(ctx), lease.Release(), <-waiter))
-	must(must(once.ResultsOf(ctx, a.Store())).CompareAndSwap(ctx, "key", "", "value", time.Hour))
+	must(t, errors.Join(lease.Renew(ctx), lease.Release(), <-waiter))
+	orPanic(orPanic(once.ResultsOf(ctx, a.Store())).CompareAndSwap(ctx, "key", "", "value", time.Hour))
 	if info := a.Info(); info.Class != driver.ClassA || len(info.Warnings) > 0 {
 		t.Errorf("class %s with the warnings %q, want class A and none", info.Class, info.Warnings)
 	}
@@ -220,11 +220,11 @@ func TestAuthTokenExpiry(t *testing.T) {
 	t.Parallel()
 	url, ctx := "etcd://shop:p%40ss@"+startWithAuth(t), t.Context()
 	a, b := open(t, url, &holdfast.Options{Prefix: "shop/"}), open(t, url, &holdfast.Options{Prefix: "shop/"})
-	first, second := must(a.Acquire(ctx, "first")), must(a.Acquire(ctx, "second"))
+	first, second := orPanic(a.Acquire(ctx, "first")), orPanic(a.Acquire(ctx, "second"))
 	firstWaiter, loggedIn := startWaiter(t, b, "first"), time.Now()
 	waitFor(t, "the token to expire", func() bool { return time.Since(loggedIn) > 3*time.Second })
 	secondWaiter, queued := startWaiter(t, b, "second"), time.Now()
-	check(t, errors.Join(first.Renew(ctx), first.Release(), second.Release(), <-firstWaiter, <-secondWaiter))
+	must(t, errors.Join(first.Renew(ctx), first.Release(), second.Release(), <-firstWaiter, <-secondWaiter))
 	if elapsed := time.Since(queued); elapsed > b.TTL()/4 {
 		t.Errorf("the waiters took %v, so they were not woken by their watches", elapsed)
 	}

@@ -23,15 +23,15 @@ import (
 func cpuTime(b *testing.B, n *etcdtest.Node) time.Duration {
 	b.Helper()
 	var usage syscall.Rusage
-	check(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
 	var metrics string
-	check(b, testserver.WaitFor("the server's metrics", func() bool {
+	must(b, testserver.WaitFor("the server's metrics", func() bool {
 		var err error
 		metrics, err = n.Get("/metrics")
 		return err == nil
 	}))
 	_, rest, _ := strings.Cut(metrics, "\nprocess_cpu_seconds_total ")
-	seconds := must(strconv.ParseFloat(strings.Fields(rest)[0], 64))
+	seconds := orPanic(strconv.ParseFloat(strings.Fields(rest)[0], 64))
 	return time.Duration(usage.Utime.Nano()+usage.Stime.Nano()) + time.Duration(seconds*float64(time.Second))
 }
 
@@ -67,7 +67,7 @@ func BenchmarkIdleWaiters(b *testing.B) {
 		c := start(b, 1, defaultTimeouts...)
 		client := newClient(b, c)
 		lock := func(ctx context.Context) {
-			session := must(concurrency.NewSession(client, concurrency.WithTTL(int(driver.DefaultTTL/time.Second))))
+			session := orPanic(concurrency.NewSession(client, concurrency.WithTTL(int(driver.DefaultTTL/time.Second))))
 			_ = concurrency.NewMutex(session, "holdfast/job\n").Lock(ctx)
 		}
 		lock(b.Context())
@@ -81,7 +81,7 @@ func BenchmarkIdleWaiters(b *testing.B) {
 				client := newClient(b, c)
 				store := newStore(b, client)
 				for _, limit := range mode.holders {
-					must(store.Acquire(b.Context(), limitedRequest("job", limit)))
+					orPanic(store.Acquire(b.Context(), limitedRequest("job", limit)))
 				}
 				callTime := time.Hour
 				if retried {

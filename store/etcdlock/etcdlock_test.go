@@ -31,14 +31,14 @@ func TestConformance(t *testing.T) {
 	c := start(t, 1, "--bcrypt-cost=4")
 	addr, ctx := c.Nodes[0].Addr(), t.Context()
 	setup := newClient(t, c)
-	must(setup.RoleAdd(ctx, "root"))
+	orPanic(setup.RoleAdd(ctx, "root"))
 	addUser := func(admin *clientv3.Client, name, password string) {
-		must(admin.UserAdd(ctx, name, password))
-		must(admin.UserGrantRole(ctx, name, "root"))
+		orPanic(admin.UserAdd(ctx, name, password))
+		orPanic(admin.UserGrantRole(ctx, name, "root"))
 	}
 	addUser(setup, "root", "secret")
-	must(setup.AuthEnable(ctx))
-	admin := must(clientv3.New(clientv3.Config{
+	orPanic(setup.AuthEnable(ctx))
+	admin := orPanic(clientv3.New(clientv3.Config{
 		Endpoints: []string{addr}, Username: "root", Password: "secret", Logger: zap.NewNop(),
 	}))
 	t.Cleanup(func() { _ = admin.Close() })
@@ -57,11 +57,11 @@ func TestConformance(t *testing.T) {
 		NewLogin: func() drivertest.Login {
 			user, file := rand.Text(), filepath.Join(t.TempDir(), "password")
 			addUser(admin, user, "old")
-			check(t, os.WriteFile(file, []byte("old"), 0o600))
+			must(t, os.WriteFile(file, []byte("old"), 0o600))
 			return drivertest.Login{
 				URL:    "etcd://" + user + "@" + addr + "?password_file=" + file,
-				Rotate: func() { must(admin.UserChangePassword(ctx, user, "new")) }, // also revokes the user's tokens
-				Update: func() { check(t, os.WriteFile(file, []byte("new"), 0o600)) },
+				Rotate: func() { orPanic(admin.UserChangePassword(ctx, user, "new")) }, // also revokes the user's tokens
+				Update: func() { must(t, os.WriteFile(file, []byte("new"), 0o600)) },
 			}
 		},
 	})
@@ -72,7 +72,7 @@ func TestResults(t *testing.T) {
 	c := start(t, 1)
 	openResults := func(t *testing.T) once.ResultStore {
 		t.Helper()
-		return must(once.ResultsOf(t.Context(), open(t, c.URL(), nil).Store()))
+		return orPanic(once.ResultsOf(t.Context(), open(t, c.URL(), nil).Store()))
 	}
 	oncetest.Run(t, openResults)
 	storetest.WantLimitedSteps(t, openResults(t))
@@ -82,15 +82,15 @@ func TestDuplicateReleaseSparesNextHolder(t *testing.T) {
 	t.Parallel()
 	client, ctx := newClient(t, start(t, 1)), t.Context()
 	a, b := newStore(t, client), newStore(t, client)
-	first := must(a.Acquire(ctx, newRequest("job")))
+	first := orPanic(a.Acquire(ctx, newRequest("job")))
 	adopted := &driver.Hold{Request: first.Request, Token: first.Token}
-	check(t, renew(ctx, b, adopted, adopted.TTL))
-	check(t, a.Release(ctx, first, 0))
-	second := must(a.Acquire(ctx, newRequest("job")))
+	must(t, renew(ctx, b, adopted, adopted.TTL))
+	must(t, a.Release(ctx, first, 0))
+	second := orPanic(a.Acquire(ctx, newRequest("job")))
 	if err := b.Release(ctx, adopted, 0); !errors.Is(err, driver.ErrLost) {
 		t.Errorf("duplicate Release = %v, want ErrLost", err)
 	}
-	check(t, renew(ctx, a, second, second.TTL))
+	must(t, renew(ctx, a, second, second.TTL))
 }
 
 // The delayed hold still occupies the owner's default key.
@@ -100,16 +100,16 @@ func TestReacquireDuringDelayedRelease(t *testing.T) {
 	r := newRequest("job")
 	r.Limit = driver.SharedLimit
 	r.Wait = true
-	first := must(store.Acquire(ctx, r))
-	check(t, store.Release(ctx, first, time.Hour))
-	second := must(store.Acquire(ctx, r))
-	if retry := must(store.Acquire(ctx, r)); second.Token <= first.Token || retry.Token != second.Token {
+	first := orPanic(store.Acquire(ctx, r))
+	must(t, store.Release(ctx, first, time.Hour))
+	second := orPanic(store.Acquire(ctx, r))
+	if retry := orPanic(store.Acquire(ctx, r)); second.Token <= first.Token || retry.Token != second.Token {
 		t.Errorf("got tokens %d and %d, and %d on retry", first.Token, second.Token, retry.Token)
 	}
 	if err := store.Release(ctx, first, 0); !errors.Is(err, driver.ErrLost) {
 		t.Errorf("Release of the first hold = %v, want ErrLost", err)
 	}
-	check(t, store.Release(ctx, second, 0))
+	must(t, store.Release(ctx, second, 0))
 	if _, err := store.Acquire(ctx, newRequest("job")); !errors.Is(err, driver.ErrHeld) {
 		t.Errorf("Acquire during the delay = %v, want ErrHeld", err)
 	}
@@ -120,28 +120,28 @@ func TestRevokedLeases(t *testing.T) {
 	t.Parallel()
 	c, ctx := start(t, 1), t.Context()
 	operator := newClient(t, c)
-	lease := must(open(t, c.URL(), nil).Acquire(ctx, "job"))
+	lease := orPanic(open(t, c.URL(), nil).Acquire(ctx, "job"))
 	waiter := startWaiter(t, open(t, c.URL(), nil), "job")
 	newestFirst := clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortDescend)
-	for _, kv := range must(operator.Get(ctx, "holdfast/job\n", clientv3.WithPrefix(), newestFirst)).Kvs {
-		must(operator.Revoke(ctx, clientv3.LeaseID(kv.Lease)))
+	for _, kv := range orPanic(operator.Get(ctx, "holdfast/job\n", clientv3.WithPrefix(), newestFirst)).Kvs {
+		orPanic(operator.Revoke(ctx, clientv3.LeaseID(kv.Lease)))
 	}
 	if err := lease.Renew(ctx); !errors.Is(err, holdfast.ErrLost) {
 		t.Errorf("Renew = %v, want ErrLost", err)
 	}
-	check(t, <-waiter)
+	must(t, <-waiter)
 }
 
 func TestCloseLeavesClientUsable(t *testing.T) {
 	client, ctx := newClient(t, start(t, 1)), t.Context()
-	must(client.Get(ctx, "key"))
+	orPanic(client.Get(ctx, "key"))
 	before := runtime.NumGoroutine()
-	locks := must(holdfast.New(etcdlock.New(client), nil))
-	lease := must(locks.Acquire(ctx, "job", holdfast.Shared()))
+	locks := orPanic(holdfast.New(etcdlock.New(client), nil))
+	lease := orPanic(locks.Acquire(ctx, "job", holdfast.Shared()))
 	waiter := startWaiter(t, locks, "job")
-	check(t, errors.Join(lease.Release(), <-waiter, locks.Close()))
+	must(t, errors.Join(lease.Release(), <-waiter, locks.Close()))
 	waitFor(t, "the store's goroutines to exit", func() bool { return runtime.NumGoroutine() <= before })
-	must(client.Get(ctx, "key"))
+	orPanic(client.Get(ctx, "key"))
 }
 
 func TestNamespacedClient(t *testing.T) {
@@ -149,13 +149,13 @@ func TestNamespacedClient(t *testing.T) {
 	c, ctx := start(t, 1), t.Context()
 	client := newClient(t, c)
 	client.KV, client.Watcher = namespace.NewKV(client.KV, "app/"), namespace.NewWatcher(client.Watcher, "app/")
-	locks := must(holdfast.New(etcdlock.New(client), nil))
-	lease := must(locks.Acquire(ctx, "job", holdfast.Shared()))
+	locks := orPanic(holdfast.New(etcdlock.New(client), nil))
+	lease := orPanic(locks.Acquire(ctx, "job", holdfast.Shared()))
 	waiter := startWaiter(t, locks, "job")
-	if n := must(newClient(t, c).Get(ctx, "app/holdfast/job\n", clientv3.WithPrefix())).Count; n != 2 {
+	if n := orPanic(newClient(t, c).Get(ctx, "app/holdfast/job\n", clientv3.WithPrefix())).Count; n != 2 {
 		t.Errorf("found %d keys in the namespace, want 2", n)
 	}
-	check(t, errors.Join(lease.Renew(ctx), lease.Release(), <-waiter, locks.Close()))
+	must(t, errors.Join(lease.Renew(ctx), lease.Release(), <-waiter, locks.Close()))
 }
 
 // BenchmarkRenew renews 10,000 holds per iteration.
@@ -166,13 +166,13 @@ func BenchmarkRenew(b *testing.B) {
 	for chunk := range slices.Chunk(holds, 100) {
 		wg.Go(func() {
 			for i := range chunk {
-				chunk[i] = must(store.Acquire(b.Context(), newRequest(rand.Text())))
+				chunk[i] = orPanic(store.Acquire(b.Context(), newRequest(rand.Text())))
 			}
 		})
 	}
 	wg.Wait()
 	for b.Loop() {
-		check(b, errors.Join(store.Renew(b.Context(), holds)...))
+		must(b, errors.Join(store.Renew(b.Context(), holds)...))
 	}
 }
 
@@ -186,14 +186,14 @@ func BenchmarkUncompactedHistory(b *testing.B) {
 				for i := range puts {
 					puts[i] = clientv3.OpPut("holdfast/job\n"+rand.Text(), "")
 				}
-				must(client.Txn(ctx).Then(puts...).Commit())
+				orPanic(client.Txn(ctx).Then(puts...).Commit())
 			}
-			must(client.Delete(ctx, "holdfast/", clientv3.WithPrefix()))
+			orPanic(client.Delete(ctx, "holdfast/", clientv3.WithPrefix()))
 			store := newStore(b, client)
 			for b.Loop() {
 				r := newRequest("job")
 				r.Wait = true
-				check(b, store.Release(ctx, must(store.Acquire(ctx, r)), 0))
+				must(b, store.Release(ctx, orPanic(store.Acquire(ctx, r)), 0))
 			}
 		})
 	}

@@ -28,7 +28,7 @@ func connectInMemory(t *testing.T, intercept grpc.UnaryClientInterceptor) (drive
 	listener := bufconn.Listen(1 << 16)
 	new(fakeServer).serve(t, listener)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
-	client := must(clientv3.New(clientv3.Config{
+	client := orPanic(clientv3.New(clientv3.Config{
 		Endpoints:   []string{"memory"},
 		Logger:      zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithChainUnaryInterceptor(intercept)},

@@ -49,9 +49,9 @@ func openThrough(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node) *holdfast.
 	t.Helper()
 	client := newClient(t, c)
 	client.SetEndpoints(n.Addr())
-	locks := must(holdfast.New(etcdlock.New(client), nil))
+	locks := orPanic(holdfast.New(etcdlock.New(client), nil))
 	t.Cleanup(func() { _ = locks.Close() })
-	must(locks.Inspect(t.Context(), "connect"))
+	orPanic(locks.Inspect(t.Context(), "connect"))
 	client.SetEndpoints(c.Nodes[0].Addr(), c.Nodes[1].Addr(), c.Nodes[2].Addr())
 	return locks
 }
@@ -68,7 +68,7 @@ func TestMemberFailure(t *testing.T) {
 				victim = followers[0]
 			}
 			locks := openThrough(t, c, victim)
-			lease := must(locks.Acquire(ctx, "job"))
+			lease := orPanic(locks.Acquire(ctx, "job"))
 			waiter := startWaiter(t, openThrough(t, c, victim), "job")
 			if fault == "KilledLeader" {
 				victim.Kill()
@@ -80,10 +80,10 @@ func TestMemberFailure(t *testing.T) {
 			waitFor(t, "a renewal", func() bool { return lease.Renew(ctx) == nil })
 			for range 20 {
 				other, err := locks.TryAcquire(ctx, "other")
-				check(t, err)
-				check(t, other.Release())
+				must(t, err)
+				must(t, other.Release())
 			}
-			check(t, errors.Join(lease.Release(), <-waiter))
+			must(t, errors.Join(lease.Release(), <-waiter))
 			open(t, c.URL(), nil)
 		})
 	}
@@ -95,11 +95,11 @@ func TestFailoverBehindLoadBalancer(t *testing.T) {
 	t.Parallel()
 	leader, followers := roles(t, start(t, 3))
 	balancer := storetest.NewRelay(t, followers[0].Addr())
-	lease := must(open(t, "etcd://"+balancer.Addr()+"?keepalive-time=1h", nil).Acquire(t.Context(), "job"))
+	lease := orPanic(open(t, "etcd://"+balancer.Addr()+"?keepalive-time=1h", nil).Acquire(t.Context(), "job"))
 	balancer.SetTarget(leader.Addr())
 	defer followers[0].Pause()()
 	waitFor(t, "a renewal", func() bool { return lease.Renew(t.Context()) == nil })
-	check(t, lease.Release())
+	must(t, lease.Release())
 }
 
 // A leader that loses its majority keeps acknowledging keep-alives until its election timeout.
@@ -108,7 +108,7 @@ func TestLeaderWithoutMajorityConfirmsNothing(t *testing.T) {
 	t.Parallel()
 	leader, followers := roles(t, start(t, 3))
 	store := open(t, "etcd://"+leader.Addr(), nil).Store()
-	h := must(store.Acquire(t.Context(), newRequest("job")))
+	h := orPanic(store.Acquire(t.Context(), newRequest("job")))
 	for _, n := range followers {
 		n.Kill()
 	}
@@ -163,11 +163,11 @@ func TestLostResponses(t *testing.T) {
 	trap, ctx := &txnTrap{deliver: true}, t.Context()
 	store := newStore(t, newClient(t, start(t, 1), grpc.WithChainUnaryInterceptor(trap.intercept)))
 	trap.armed.Store(true)
-	h := must(store.Acquire(ctx, newRequest("job")))
+	h := orPanic(store.Acquire(ctx, newRequest("job")))
 	trap.armed.Store(true)
-	check(t, renew(ctx, store, h, h.TTL))
+	must(t, renew(ctx, store, h, h.TTL))
 	trap.armed.Store(true)
-	check(t, store.Release(ctx, h, 0))
+	must(t, store.Release(ctx, h, 0))
 	for info, err := range store.List(ctx, "", false) {
 		t.Errorf("List after Release yields %v, %v", info, err)
 	}
@@ -179,13 +179,13 @@ func TestDelayedAcquireDoesNotBlockLock(t *testing.T) {
 	client := newClient(t, start(t, 1), grpc.WithChainUnaryInterceptor(trap.intercept))
 	store := newStore(t, client)
 	trap.armed.Store(true)
-	check(t, store.Release(ctx, must(store.Acquire(ctx, newRequest("job"))), 0))
+	must(t, store.Release(ctx, orPanic(store.Acquire(ctx, newRequest("job"))), 0))
 	waitFor(t, "the cancel marker", func() bool {
-		return must(client.Get(ctx, "holdfast/job\t", clientv3.WithPrefix())).Count > 0
+		return orPanic(client.Get(ctx, "holdfast/job\t", clientv3.WithPrefix())).Count > 0
 	})
-	must(pb.NewKVClient(client.ActiveConnection()).Txn(ctx, trap.request))
+	orPanic(pb.NewKVClient(client.ActiveConnection()).Txn(ctx, trap.request))
 	_, err := store.Acquire(ctx, newRequest("job"))
-	check(t, err)
+	must(t, err)
 }
 
 func TestRenewalNeverShortens(t *testing.T) {
@@ -195,25 +195,25 @@ func TestRenewalNeverShortens(t *testing.T) {
 	store := newStore(t, client)
 	checkLease := func(after string) clientv3.LeaseID {
 		t.Helper()
-		id := clientv3.LeaseID(must(client.Get(ctx, "holdfast/job\n", clientv3.WithPrefix())).Kvs[0].Lease)
-		if seconds := must(client.TimeToLive(ctx, id)).TTL; seconds < 3000 {
+		id := clientv3.LeaseID(orPanic(client.Get(ctx, "holdfast/job\n", clientv3.WithPrefix())).Kvs[0].Lease)
+		if seconds := orPanic(client.TimeToLive(ctx, id)).TTL; seconds < 3000 {
 			t.Errorf("after %s, the hold expires in %d s, want about an hour", after, seconds)
 		}
 		return id
 	}
-	h := must(store.Acquire(ctx, newRequest("job")))
+	h := orPanic(store.Acquire(ctx, newRequest("job")))
 	trap.armed.Store(true)
-	check(t, renew(ctx, store, h, h.TTL))
-	check(t, renew(ctx, newStore(t, client), &driver.Hold{Request: h.Request}, time.Hour))
-	must(pb.NewKVClient(client.ActiveConnection()).Txn(ctx, trap.request))
+	must(t, renew(ctx, store, h, h.TTL))
+	must(t, renew(ctx, newStore(t, client), &driver.Hold{Request: h.Request}, time.Hour))
+	orPanic(pb.NewKVClient(client.ActiveConnection()).Txn(ctx, trap.request))
 	original := checkLease("a delayed renewal")
 
-	check(t, renew(ctx, store, h, h.TTL))
+	must(t, renew(ctx, store, h, h.TTL))
 	if checkLease("a shorter renewal") != original {
 		t.Error("a shorter renewal replaced the lease")
 	}
-	check(t, c.Restart())
-	check(t, renew(ctx, store, h, h.TTL))
+	must(t, c.Restart())
+	must(t, renew(ctx, store, h, h.TTL))
 	if checkLease("an election") == original {
 		t.Error("the hold still depends on a lease from the previous term")
 	}
@@ -226,24 +226,24 @@ func TestSnapshotRestore(t *testing.T) {
 	c, ctx := start(t, 1), t.Context()
 	operator := newClient(t, c)
 	store := newStore(t, operator)
-	restored := must(store.Acquire(ctx, newRequest("job")))
-	snapshot, stream := filepath.Join(t.TempDir(), "snapshot.db"), must(operator.SnapshotWithVersion(ctx)).Snapshot
-	check(t, errors.Join(os.WriteFile(snapshot, must(io.ReadAll(stream)), 0o600), stream.Close()))
+	restored := orPanic(store.Acquire(ctx, newRequest("job")))
+	snapshot, stream := filepath.Join(t.TempDir(), "snapshot.db"), orPanic(operator.SnapshotWithVersion(ctx)).Snapshot
+	must(t, errors.Join(os.WriteFile(snapshot, orPanic(io.ReadAll(stream)), 0o600), stream.Close()))
 	last := restored
 	for range 5 {
-		check(t, store.Release(ctx, last, 0))
-		last = must(store.Acquire(ctx, newRequest("job")))
+		must(t, store.Release(ctx, last, 0))
+		last = orPanic(store.Acquire(ctx, newRequest("job")))
 	}
 
 	tokenAfterRestore := func(args ...string) uint64 {
-		check(t, c.Restore(snapshot, args...))
-		must(operator.Delete(ctx, "holdfast/", clientv3.WithPrefix()))
+		must(t, c.Restore(snapshot, args...))
+		orPanic(operator.Delete(ctx, "holdfast/", clientv3.WithPrefix()))
 		for _, h := range []*driver.Hold{restored, last} {
 			if err := renew(ctx, store, h, h.TTL); !errors.Is(err, driver.ErrLost) {
 				t.Errorf("Renew after the restore = %v, want ErrLost", err)
 			}
 		}
-		return must(store.Acquire(ctx, newRequest("job"))).Token
+		return orPanic(store.Acquire(ctx, newRequest("job"))).Token
 	}
 	if token := tokenAfterRestore(); token > last.Token {
 		t.Errorf("token after a plain restore = %d, want at most %d", token, last.Token)
@@ -257,16 +257,16 @@ func TestFullDatabaseIsNotAnOutage(t *testing.T) {
 	t.Parallel()
 	c, ctx := start(t, 1), t.Context()
 	operator := newClient(t, c)
-	h := must(newStore(t, operator).Acquire(ctx, newRequest("job")))
-	must(pb.NewMaintenanceClient(operator.ActiveConnection()).Alarm(ctx, &pb.AlarmRequest{
+	h := orPanic(newStore(t, operator).Acquire(ctx, newRequest("job")))
+	orPanic(pb.NewMaintenanceClient(operator.ActiveConnection()).Alarm(ctx, &pb.AlarmRequest{
 		Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE,
-		MemberID: must(operator.Get(ctx, "key")).Header.MemberId,
+		MemberID: orPanic(operator.Get(ctx, "key")).Header.MemberId,
 	}))
 	store := open(t, c.URL(), nil).Store()
 	if _, err := store.Acquire(ctx, newRequest("other")); !errors.Is(err, driver.ErrRefused) {
 		t.Errorf("Acquire = %v, want ErrRefused", err)
 	}
-	check(t, store.Release(ctx, h, 0))
+	must(t, store.Release(ctx, h, 0))
 }
 
 // A stallingConn stops sending for good at its first large write, like a link that large records have saturated.
@@ -302,9 +302,9 @@ func TestResultsDoNotDelayRenewals(t *testing.T) {
 		return invoke(ctx, method, request, response, conn, opts...)
 	}
 	store := newStore(t, newClient(t, start(t, 1), grpc.WithContextDialer(dial), grpc.WithChainUnaryInterceptor(spy)))
-	h := must(store.Acquire(ctx, newRequest("job")))
+	h := orPanic(store.Acquire(ctx, newRequest("job")))
 	original := lockConn.Load()
-	results := must(once.ResultsOf(ctx, store))
+	results := orPanic(once.ResultsOf(ctx, store))
 	record := strings.Repeat("x", results.MaxValueSize())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -313,7 +313,7 @@ func TestResultsDoNotDelayRenewals(t *testing.T) {
 		wg.Go(func() { _, _ = results.CompareAndSwap(ctx, strconv.Itoa(i), "", record, time.Minute) })
 	}
 	waitFor(t, "a large write", stalled.Load)
-	check(t, errors.Join(renew(ctx, store, h, h.TTL), store.Release(ctx, h, 0)))
+	must(t, errors.Join(renew(ctx, store, h, h.TTL), store.Release(ctx, h, 0)))
 	if lockConn.Load() != original {
 		t.Error("the renewal had to wait for a new connection")
 	}
@@ -331,7 +331,7 @@ func TestUnansweredJoinsLeaveFewGoroutines(t *testing.T) {
 		return invoke(ctx, method, request, response, conn, opts...)
 	}
 	store := newStore(t, newClient(t, start(t, 1), grpc.WithChainUnaryInterceptor(dropTxns)))
-	must(store.Acquire(t.Context(), newRequest("job")))
+	orPanic(store.Acquire(t.Context(), newRequest("job")))
 	silent.Store(true)
 	before := runtime.NumGoroutine()
 	var wg sync.WaitGroup

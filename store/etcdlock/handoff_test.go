@@ -30,15 +30,15 @@ func TestHandOff(t *testing.T) {
 		RemoveAll: func(t *testing.T, name string) {
 			oldestFirst := clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend)
 			var deletes []clientv3.Op
-			entries := must(operator.Get(t.Context(), "holdfast/"+name+"\n", clientv3.WithPrefix(), oldestFirst))
+			entries := orPanic(operator.Get(t.Context(), "holdfast/"+name+"\n", clientv3.WithPrefix(), oldestFirst))
 			for _, kv := range entries.Kvs {
 				deletes = append(deletes, clientv3.OpDelete(string(kv.Key)))
 			}
-			must(operator.Txn(t.Context()).Then(deletes...).Commit())
+			orPanic(operator.Txn(t.Context()).Then(deletes...).Commit())
 		},
 		Compact: func(t *testing.T) {
-			revision := must(operator.Put(t.Context(), "unrelated", "")).Header.Revision
-			must(operator.Compact(t.Context(), revision, clientv3.WithCompactPhysical()))
+			revision := orPanic(operator.Put(t.Context(), "unrelated", "")).Header.Revision
+			orPanic(operator.Compact(t.Context(), revision, clientv3.WithCompactPhysical()))
 		},
 	})
 }
@@ -59,11 +59,11 @@ func TestRemovalBeforeWatchStarts(t *testing.T) {
 		result <- err
 	}()
 	waitFor(t, "the read", spy.hasRead.Load)
-	check(t, a.Release(ctx, &driver.Hold{Request: *r}, 0))
+	must(t, a.Release(ctx, &driver.Hold{Request: *r}, 0))
 	close(spy.gate)
 	waitFor(t, "the watch", spy.watching.Load)
-	check(t, a.Release(ctx, holder, 0))
-	check(t, <-result)
+	must(t, a.Release(ctx, holder, 0))
+	must(t, <-result)
 }
 
 // A watchSpy observes a waiter as it starts to watch a queue.
@@ -73,7 +73,7 @@ type watchSpy struct {
 }
 
 func (s *watchSpy) open(t *testing.T, addr string) driver.Store {
-	client := must(clientv3.New(clientv3.Config{
+	client := orPanic(clientv3.New(clientv3.Config{
 		Endpoints: []string{addr}, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(s.unary), grpc.WithChainStreamInterceptor(s.stream)},
 	}))

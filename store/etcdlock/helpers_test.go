@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 func start(tb testing.TB, size int, args ...string) *etcdtest.Cluster {
 	tb.Helper()
 	c, err := etcdtest.Start(size, args...)
-	check(tb, err)
+	must(tb, err)
 	tb.Cleanup(c.Close)
 	return c
 }
@@ -38,7 +38,7 @@ func start(tb testing.TB, size int, args ...string) *etcdtest.Cluster {
 func open(tb testing.TB, url string, o *holdfast.Options) *holdfast.Client {
 	tb.Helper()
 	locks, err := etcdlock.Open(tb.Context(), url, o)
-	check(tb, err)
+	must(tb, err)
 	tb.Cleanup(func() { _ = locks.Close() })
 	return locks
 }
@@ -49,7 +49,7 @@ func newClient(tb testing.TB, c *etcdtest.Cluster, opts ...grpc.DialOption) *cli
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{c.Nodes[0].Addr()}, Logger: zap.NewNop(), DialOptions: opts,
 	})
-	check(tb, err)
+	must(tb, err)
 	tb.Cleanup(func() { _ = client.Close() })
 	return client
 }
@@ -82,6 +82,6 @@ func startWaiter(t *testing.T, locks *holdfast.Client, name string) <-chan error
 }
 
 var (
-	check   = storetest.Check
+	must    = storetest.Must
 	waitFor = storetest.WaitFor
 )

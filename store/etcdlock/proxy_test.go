@@ -21,10 +21,10 @@ import (
 // startProxy runs "etcd grpc-proxy" or "etcd gateway" in front of c.
 func startProxy(t *testing.T, c *etcdtest.Cluster, command string, args ...string) (addr string) {
 	t.Helper()
-	server := must(testserver.NewServer("etcdproxy"))
+	server := orPanic(testserver.NewServer("etcdproxy"))
 	t.Cleanup(func() {
 		if server.Exited() {
-			t.Errorf("%s exited: %s", command, must(os.ReadFile(server.Log)))
+			t.Errorf("%s exited: %s", command, orPanic(os.ReadFile(server.Log)))
 		}
 		server.Close()
 	})
@@ -34,10 +34,10 @@ func startProxy(t *testing.T, c *etcdtest.Cluster, command string, args ...strin
 	if command == "grpc-proxy" { // it exits if it cannot reach itself at this address
 		args = append(args, "--advertise-client-url="+server.Addr())
 	}
-	cmd := exec.Command(must(testserver.Group("etcd").Tool("etcd-v"+etcdtest.Version)), args...)
+	cmd := exec.Command(orPanic(testserver.Group("etcd").Tool("etcd-v"+etcdtest.Version)), args...)
 	cmd.Dir = server.Dir
-	check(t, server.Process.Start(cmd))
-	check(t, server.WaitReady(func() bool {
+	must(t, server.Process.Start(cmd))
+	must(t, server.WaitReady(func() bool {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", server.Addr())
 		return err == nil && conn.Close() == nil
 	}))

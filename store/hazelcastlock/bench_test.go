@@ -15,7 +15,7 @@ func BenchmarkStore(b *testing.B) {
 	s := openStore(b, startCluster(b, driver.DefaultTTL).URL(0))
 	b.Run("AcquireRelease", func(b *testing.B) {
 		for b.Loop() {
-			storetest.Check(b, s.Release(b.Context(), storetest.Acquire(b, s, storetest.WaitRequest(b, "job")), 0))
+			storetest.Must(b, s.Release(b.Context(), storetest.Acquire(b, s, storetest.WaitRequest(b, "job")), 0))
 		}
 	})
 	b.Run("Renew10000", func(b *testing.B) {
@@ -24,7 +24,7 @@ func BenchmarkStore(b *testing.B) {
 			holds[i] = storetest.Acquire(b, s, storetest.WaitRequest(b, strconv.Itoa(i)))
 		}
 		for b.Loop() {
-			storetest.Check(b, errors.Join(s.Renew(b.Context(), holds)...))
+			storetest.Must(b, errors.Join(s.Renew(b.Context(), holds)...))
 		}
 	})
 }

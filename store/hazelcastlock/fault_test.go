@@ -61,11 +61,11 @@ func testSessionTTL(t *testing.T, c hazelcasttest.Cluster) {
 	storetest.WantError(t, "OpenStore with a longer TTL than the members'", err, driver.ErrInvalid)
 	for ttl, want := range map[time.Duration]int{10 * time.Second: 1, driver.DefaultTTL: 0} {
 		s, err := OpenStore(t.Context(), c.URL(0), ttl)
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		if got := s.Info().Warnings; len(got) != want {
 			t.Errorf("TTL %v: got warnings %q, want %d", ttl, got, want)
 		}
-		storetest.Check(t, s.Close())
+		storetest.Must(t, s.Close())
 	}
 }
 
@@ -82,7 +82,7 @@ func openRelayed(t *testing.T, c hazelcasttest.Cluster) (driver.Store, *testserv
 			err = s.Release(context.Background(), kept, 0)
 			return !errors.Is(err, driver.ErrUnavailable)
 		})
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 	})
 	return s, relay
 }
@@ -114,7 +114,7 @@ func testLostGrant(t *testing.T, c hazelcasttest.Cluster) {
 	first, r := storetest.Acquire(t, b, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
 	enqueue(t, a, r)
 	relay.SetLatency(2 * time.Second)
-	storetest.Check(t, b.Release(t.Context(), first, 0))
+	storetest.Must(t, b.Release(t.Context(), first, 0))
 	enqueue(t, b, storetest.WaitRequest(t, "kept")) // a round trip, during which the relay holds back the grant
 	relay.SetLatency(0)
 	_ = a.Release(storetest.ShortContext(t), &driver.Hold{Request: *r}, 0)
@@ -161,7 +161,7 @@ func testUnresponsiveMember(t *testing.T, c hazelcasttest.Cluster) {
 	s := openStore(t, fmt.Sprintf("hazelcast://%s,%s,%s/locks", silent, relay.Addr(), c[1].Addr()))
 	h := storetest.Acquire(t, s, storetest.WaitRequest(t, "job"))
 	relay.SetLatency(2 * time.Second)
-	storetest.Check(t, storetest.Retry(t, func() error { return renewOnce(t, s, h) }))
+	storetest.Must(t, storetest.Retry(t, func() error { return renewOnce(t, s, h) }))
 }
 
 // Locks survive a leader that stops responding. When a second member fails, the last neither grants nor confirms.
@@ -173,15 +173,15 @@ func TestMemberLoss(t *testing.T) {
 	tier.Slow(t)
 	c := startRecommendedCluster(t)
 	leader, err := c.Leader()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	a, b := openStore(t, c.URL(leader)), openStore(t, c.URL(leader+1))
 	h, waiter := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
 	enqueue(t, b, waiter)
 
 	start := time.Now()
 	c[leader].Pause()
-	storetest.Check(t, storetest.Retry(t, func() error { return renewOnce(t, a, h) }))
-	storetest.Check(t, a.Release(t.Context(), h, 0))
+	storetest.Must(t, storetest.Retry(t, func() error { return renewOnce(t, a, h) }))
+	storetest.Must(t, a.Release(t.Context(), h, 0))
 	next := storetest.Acquire(t, b, waiter)
 	if next.Token <= h.Token {
 		t.Errorf("token %d follows %d", next.Token, h.Token)

@@ -23,10 +23,10 @@ import (
 func startCluster(tb testing.TB, sessionTTL time.Duration, jvmFlags ...string) hazelcasttest.Cluster {
 	tb.Helper()
 	c, err := hazelcasttest.Start(sessionTTL, jvmFlags...)
-	storetest.Check(tb, err)
+	storetest.Must(tb, err)
 	tb.Cleanup(c.Close)
 	// The first client creates the CP group, which is slow on a cold JVM.
-	storetest.Check(tb, storetest.Retry(tb, func() error {
+	storetest.Must(tb, storetest.Retry(tb, func() error {
 		s, err := OpenStore(tb.Context(), c.URL(0), sessionTTL)
 		if err != nil {
 			return err
@@ -50,14 +50,14 @@ func TestConformance(t *testing.T) {
 	const ttl = 2 * time.Second
 	c := startCluster(t, ttl)
 	var locks *holdfast.Client
-	storetest.Check(t, storetest.Retry(t, func() (err error) {
+	storetest.Must(t, storetest.Retry(t, func() (err error) {
 		locks, err = Open(t.Context(), c.URL(0), nil)
 		return err
 	}))
 	if got := locks.TTL(); got != ttl {
 		t.Errorf("the default TTL is %v, want the members' %v", got, ttl)
 	}
-	storetest.Check(t, locks.Close())
+	storetest.Must(t, locks.Close())
 	if a, b := openStore(t, c.URL(0)).Info().ID, openStore(t, c.URL(1)).Info().ID; a == "" || a != b {
 		t.Errorf("two members report the IDs %q and %q, want the cluster's", a, b)
 	}
@@ -72,9 +72,9 @@ func TestConformance(t *testing.T) {
 // newLogin rotates a client certificate, because only the Enterprise Edition has passwords.
 func newLogin(t *testing.T, addr string) drivertest.Login {
 	current, err := certtest.New(t.TempDir(), "server", "client")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	next, err := certtest.New(t.TempDir(), "client")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	nextProxy := proxyTLS(t, addr, current, next)
 	relay := storetest.NewRelay(t, proxyTLS(t, addr, current, current))
 	return drivertest.Login{
@@ -97,10 +97,10 @@ func newLogin(t *testing.T, addr string) drivertest.Login {
 func TestOpenErrors(t *testing.T) {
 	t.Parallel()
 	c, err := hazelcasttest.StartWithoutCP()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(c.Close)
 	ca, err := certtest.New(t.TempDir(), "server")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	tlsURL := "hazelcasts://" + proxyTLS(t, c[0].Addr(), ca, nil) + "/locks"
 	for url, want := range map[string]string{
 		"hazelcast://ann:secret@" + c[0].Addr(): `cluster name ("dev")`,
@@ -132,7 +132,7 @@ func proxyTLS(t *testing.T, addr string, ca, clientCA *certtest.Authority) strin
 	config := &tls.Config{Certificates: []tls.Certificate{pair}}
 	if clientCA != nil {
 		pem, err := os.ReadFile(clientCA.File("ca.crt"))
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 		config.ClientCAs = x509.NewCertPool()
 		config.ClientCAs.AppendCertsFromPEM(pem)

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 // openStore opens a store with the default TTL for the duration of the test.
 func openStore(tb testing.TB, url string) (s driver.Store) {
 	tb.Helper()
-	storetest.Check(tb, storetest.Retry(tb, func() (err error) {
+	storetest.Must(tb, storetest.Retry(tb, func() (err error) {
 		s, err = OpenStore(tb.Context(), url, 0)
 		return err
 	}))

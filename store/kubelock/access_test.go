@@ -30,8 +30,8 @@ func roleMatchesTestUser(e *env) {
 	}
 	var printed, tested role
 	roles := "/apis/rbac.authorization.k8s.io/v1/namespaces/" + e.user.Namespace + "/roles"
-	e.check(e.admin.Do(http.MethodPost, roles+"?fieldValidation=Strict", Role, &printed))
-	e.check(e.admin.Do(http.MethodGet, roles+"/"+e.user.Name, "", &tested))
+	e.must(e.admin.Do(http.MethodPost, roles+"?fieldValidation=Strict", Role, &printed))
+	e.must(e.admin.Do(http.MethodGet, roles+"/"+e.user.Name, "", &tested))
 	if !reflect.DeepEqual(printed, tested) {
 		e.Errorf("Role grants %v, but the tests use %v", printed, tested)
 	}
@@ -39,17 +39,17 @@ func roleMatchesTestUser(e *env) {
 
 func guideCronJobIsValid(e *env) {
 	guide, err := os.ReadFile("../../docs/guides/cron-jobs.md")
-	e.check(err)
+	e.must(err)
 	_, manifest, _ := strings.Cut(string(guide), "```yaml\n")
 	manifest, _, _ = strings.Cut(manifest, "```")
 	cronJobs := "/apis/batch/v1/namespaces/" + e.user.Namespace + "/cronjobs"
-	e.check(e.admin.Do(http.MethodPost, cronJobs+"?fieldValidation=Strict&dryRun=All", manifest, nil))
+	e.must(e.admin.Do(http.MethodPost, cronJobs+"?fieldValidation=Strict&dryRun=All", manifest, nil))
 }
 
 func missingVerbIsNamed(e *env) {
 	for i, verb := range kubetest.Verbs {
 		user, err := e.admin.AddUser(e.user.Namespace, verb, slices.Delete(slices.Clone(kubetest.Verbs), i, i+1)...)
-		e.check(err)
+		e.must(err)
 		_, err = OpenStore(e.Context(), user.URL())
 		e.wantError(err, nil, "no permission to "+verb+" leases.coordination.k8s.io")
 	}
@@ -62,12 +62,12 @@ func laterDenialIsTemporary(e *env) {
 	c := e.client()
 	h := c.hold("job", longTTL)
 	_, err := e.admin.AddUser(e.user.Namespace, e.user.Name, "get")
-	e.check(err)
+	e.must(err)
 	e.eventually("the Role to change", func() bool { return !e.user.Can("patch") })
 	e.wantError(c.renew(h), driver.ErrDenied, `cannot patch resource "leases"`)
 	_, err = e.admin.AddUser(e.user.Namespace, e.user.Name, kubetest.Verbs...)
-	e.check(err)
-	e.check(c.renew(h))
+	e.must(err)
+	e.must(c.renew(h))
 }
 
 func openClassifiesErrors(e *env) {
@@ -115,12 +115,12 @@ func openClassifiesErrors(e *env) {
 func rotatedTokenIsReread(e *env) {
 	config := configOf(e.user)
 	config.BearerTokenFile = filepath.Join(e.TempDir(), "token")
-	e.check(os.WriteFile(config.BearerTokenFile, []byte(e.user.Token), 0o600))
+	e.must(os.WriteFile(config.BearerTokenFile, []byte(e.user.Token), 0o600))
 	c := e.clientWith(config)
 	h := c.hold("job", longTTL)
 	rotated, err := e.admin.AddUser(e.user.Namespace, e.user.Name, kubetest.Verbs...)
-	e.check(err)
-	e.check(os.WriteFile(config.BearerTokenFile, []byte(rotated.Token), 0o600))
+	e.must(err)
+	e.must(os.WriteFile(config.BearerTokenFile, []byte(rotated.Token), 0o600))
 	c.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
 		if strings.HasSuffix(r.Header.Get("Authorization"), e.user.Token) {
 			return respond(http.StatusUnauthorized, nil, "")
@@ -128,7 +128,7 @@ func rotatedTokenIsReread(e *env) {
 		return next(r)
 	})
 	e.wantError(c.renew(h), driver.ErrDenied, "401")
-	e.check(c.renew(h))
+	e.must(c.renew(h))
 }
 
 func retryAfterIsHonored(e *env) {
@@ -146,7 +146,7 @@ func retryAfterIsHonored(e *env) {
 	}
 	throttleOnce("1")
 	start := time.Now()
-	e.check(c.renew(h))
+	e.must(c.renew(h))
 	if took := time.Since(start); took < time.Second {
 		e.Errorf("retried after %v, want at least 1s", took)
 	}
@@ -157,8 +157,8 @@ func retryAfterIsHonored(e *env) {
 	defer cancel()
 	_, err := c.Acquire(ctx, newRequest("third", 1, longTTL))
 	e.wantError(err, driver.ErrUnavailable, "")
-	e.check(c.renew(h)) // a throttled acquire does not delay it
-	e.check(c.release(h))
+	e.must(c.renew(h)) // a throttled acquire does not delay it
+	e.must(c.release(h))
 	if n := requests.Load(); n != 3 {
 		e.Errorf("sent %d requests, want the throttled one, the renewal and the release", n)
 	}
@@ -168,9 +168,9 @@ func quotaIsNotAnOutage(e *env) {
 	c := e.client()
 	h := c.hold("job", longTTL)
 	// No controller runs, so the test has to fill in the status.
-	e.check(e.admin.Do(http.MethodPost, "/api/v1/namespaces/"+e.user.Namespace+"/resourcequotas",
+	e.must(e.admin.Do(http.MethodPost, "/api/v1/namespaces/"+e.user.Namespace+"/resourcequotas",
 		`{"metadata": {"name": "leases"}, "spec": {"hard": {"count/leases.coordination.k8s.io": "2"}}}`, nil))
-	e.check(e.admin.Do(http.MethodPut, "/api/v1/namespaces/"+e.user.Namespace+"/resourcequotas/leases/status",
+	e.must(e.admin.Do(http.MethodPut, "/api/v1/namespaces/"+e.user.Namespace+"/resourcequotas/leases/status",
 		`{"metadata": {"name": "leases"}, "status": {"hard": {"count/leases.coordination.k8s.io": "2"},
 			"used": {"count/leases.coordination.k8s.io": "2"}}}`, nil))
 	var err error
@@ -179,7 +179,7 @@ func quotaIsNotAnOutage(e *env) {
 		return err != nil
 	})
 	e.wantError(err, driver.ErrRefused, "exceeded quota")
-	e.check(e.client().renew(h))
+	e.must(e.client().renew(h))
 }
 
 func proxyErrorIsNotALoss(e *env) {
@@ -247,7 +247,7 @@ func watchResumesAfterDisconnect(e *env) {
 	granted := waiter.wait(newRequest("job", 1, longTTL))
 	e.eventually("the watch", watching.Load)
 	relay.Disconnect()
-	e.check(holder.release(h))
+	e.must(holder.release(h))
 	granted()
 }
 

@@ -17,7 +17,7 @@ func withWrongClock(test func(e *env, holder, contender *client, setWrong func(b
 			for _, skew := range []time.Duration{time.Hour, -time.Hour} {
 				e.run(fmt.Sprintf("%s%+.0fh", which, skew.Hours()), func(e *env) {
 					holder, contender := e.client(), e.client()
-					e.check(holder.release(holder.hold("creates the counter", longTTL)))
+					e.must(holder.release(holder.hold("creates the counter", longTTL)))
 					offset := &e.serverSkew
 					if c := map[string]*client{"holder": holder, "contender": contender}[which]; c != nil {
 						offset = &c.skew
@@ -38,10 +38,10 @@ func wrongClockKeepsHolds(e *env, holder, contender *client, setWrong func(bool)
 	for i, wrong := range []bool{false, true, false} {
 		setWrong(wrong)
 		holds = append(holds, holder.hold(fmt.Sprint(i), longTTL))
-		e.check(contender.sweep(e.Context()))
+		e.must(contender.sweep(e.Context()))
 		for _, h := range holds {
 			e.wantError(contender.try(h.Name), driver.ErrHeld, "")
-			e.check(holder.renew(h))
+			e.must(holder.renew(h))
 			e.wantError(contender.try(h.Name), driver.ErrHeld, "")
 		}
 		if warned := len(holder.Info().Warnings)+len(contender.Info().Warnings) > 0; warned != wrong {
@@ -86,7 +86,7 @@ func wrongClockFreesExpiredHolds(e *env, holder, contender *client, setWrong fun
 	granted()
 	e.wantError(holder.renew(awaited), driver.ErrLost, "")
 	e.eventually("the abandoned Lease to be deleted", func() bool {
-		e.check(contender.sweep(e.Context()))
+		e.must(contender.sweep(e.Context()))
 		return e.leases()[leaseName("swept")] == nil
 	})
 }
@@ -130,8 +130,8 @@ func erraticClockKeepsHolds(e *env) {
 		for _, skew := range []time.Duration{time.Hour, -time.Hour, time.Minute, -time.Minute, time.Hour, 0, 0} {
 			set(int64(skew))
 			e.wantError(contender.try("job"), driver.ErrHeld, "")
-			e.check(contender.sweep(e.Context()))
-			e.check(holder.renew(h))
+			e.must(contender.sweep(e.Context()))
+			e.must(holder.renew(h))
 		}
 	}
 }

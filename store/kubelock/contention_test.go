@@ -21,11 +21,11 @@ import (
 
 func requestCounts(e *env) {
 	holder, waiter := e.client(), e.client()
-	e.check(holder.release(holder.hold("job", longTTL)))
+	e.must(holder.release(holder.hold("job", longTTL)))
 	holderSent, waiterSent := holder.logRequests(), waiter.logRequests()
 	h := holder.hold("job", longTTL)
-	e.check(holder.renew(h))
-	e.check(holder.release(h))
+	e.must(holder.renew(h))
+	e.must(holder.release(h))
 	if got, want := holderSent(), "GET POST GET PATCH PATCH PATCH DELETE"; got != want {
 		e.Errorf("acquire, renew and release sent %s, want %s", got, want)
 	}
@@ -33,7 +33,7 @@ func requestCounts(e *env) {
 	e.wantError(waiter.try("job"), driver.ErrHeld, "web-1")
 	granted := waiter.wait(newRequest("job", 1, longTTL))
 	holder.awaitWaiters("job", 1)
-	e.check(holder.release(h))
+	e.must(holder.release(h))
 	granted()
 	if got, want := waiterSent(), "GET GET PATCH PATCH GET"; got != want {
 		e.Errorf("a failed attempt and a wait sent %s, want %s", got, want)
@@ -64,33 +64,33 @@ func slowClientIsNeverStarved(e *env) {
 	interfere := func() {
 		previous := reader
 		reader = fast.mustAcquire(newRequest("job", -1, longTTL))
-		e.check(fast.release(previous))
+		e.must(fast.release(previous))
 		fast.hold("other/"+reader.Owner, longTTL) // raises the counter
 	}
 	requests := 0
 	slow.intercept(func(r *http.Request, next roundTripper) (*http.Response, error) {
 		requests++
 		interfere()
-		e.check(fast.renew(reader))
+		e.must(fast.renew(reader))
 		return next(r)
 	})
 	slow.hold("new", longTTL)
 	h := slow.mustAcquire(newRequest("job", -1, longTTL))
 
 	requests = 0
-	e.check(slow.renew(h))
+	e.must(slow.renew(h))
 	waiters := 0
 	interfere = func() {
 		waiters++
 		fast.wait(newRequest("job", 1, longTTL))
 		fast.awaitWaiters("job", waiters)
 	}
-	e.check(slow.renew(h))
-	e.check(slow.renew(h))
+	e.must(slow.renew(h))
+	e.must(slow.renew(h))
 	if requests != 3 {
 		e.Errorf("3 renewals took %d requests", requests)
 	}
-	e.check(slow.release(h))
+	e.must(slow.release(h))
 }
 
 func lateAcquireIsHarmless(e *env) {
@@ -124,7 +124,7 @@ func lateCreateGetsNewToken(e *env) {
 	_, err := c.Acquire(e.Context(), r)
 	e.wantError(err, driver.ErrUnavailable, "withheld")
 	other := c.hold("job", longTTL)
-	e.check(c.release(other))
+	e.must(c.release(other))
 	deliver()
 	if h := c.mustAcquire(r); h.Token <= other.Token {
 		e.Errorf("token %d follows %d", h.Token, other.Token)
@@ -141,10 +141,10 @@ func lateRenewalIsHarmless(e *env) {
 	withholdRenewal()() // takes effect without the client's knowledge
 	beforeLongerRenewal := withholdRenewal()
 	h.TTL = time.Hour
-	e.check(c.renew(h))
+	e.must(c.renew(h))
 	e.wantNoEffect(beforeLongerRenewal)
 	beforeRelease := withholdRenewal()
-	e.check(c.release(h))
+	e.must(c.release(h))
 	e.wantNoEffect(beforeRelease)
 }
 
@@ -154,7 +154,7 @@ func lateReleaseIsHarmless(e *env) {
 		h := c.mustAcquire(newRequest("job", -1, longTTL))
 		deliver := c.withhold(method, "")
 		e.wantError(c.release(h), driver.ErrUnavailable, "withheld")
-		e.check(c.release(h))
+		e.must(c.release(h))
 		c.mustAcquire(&h.Request)
 		e.wantNoEffect(deliver)
 	}
@@ -170,7 +170,7 @@ func renewalBeatsRemoval(e *env) {
 	e.serverSkew.Store(int64(time.Hour))
 	deliver := contender.withhold(http.MethodPatch, "remove")
 	e.wantError(contender.try("job"), driver.ErrUnavailable, "withheld")
-	e.check(holder.renew(h))
+	e.must(holder.renew(h))
 	e.wantNoEffect(deliver)
 }
 
@@ -185,7 +185,7 @@ func failedAttemptSparesGrant(e *env) {
 	deliver := retrier.withhold(http.MethodPatch, "remove")
 	_, err := retrier.Acquire(e.Context(), &retry)
 	e.wantError(err, driver.ErrUnavailable, "withheld")
-	e.check(c.release(first))
+	e.must(c.release(first))
 	granted()
 	e.wantNoEffect(deliver)
 }
@@ -221,18 +221,18 @@ func staleGrantIsIgnored(e *env) {
 			paused.Lock()
 			resume := sync.OnceFunc(paused.Unlock)
 			defer resume()
-			e.check(other.release(first))
+			e.must(other.release(first))
 			stale := e.leases()[leaseName("job")]
-			e.check(other.release(&driver.Hold{Request: *r}))
+			e.must(other.release(&driver.Hold{Request: *r}))
 			second := other.hold("job", longTTL)
 			if how == "duplicated" {
-				e.check(other.api.do(e.Context(), &request{verb: "patch", name: leaseName("job"), body: <-firstWrite}, nil))
+				e.must(other.api.do(e.Context(), &request{verb: "patch", name: leaseName("job"), body: <-firstWrite}, nil))
 			}
 			resume()
 			other.awaitWaiters("job", 1)
 
-			e.check(json.NewEncoder(watch).Encode(map[string]any{"type": "MODIFIED", "object": stale}))
-			e.check(other.release(second))
+			e.must(json.NewEncoder(watch).Encode(map[string]any{"type": "MODIFIED", "object": stale}))
+			e.must(other.release(second))
 			if h := granted(); h.Token <= second.Token {
 				e.Errorf("token %d follows %d", h.Token, second.Token)
 			}
@@ -261,8 +261,8 @@ func burstIsLimited(e *env) {
 		wg.Go(func() { _, _ = c.Acquire(blocked, newRequest(fmt.Sprint("burst", i), 1, longTTL)) })
 	}
 	e.eventually("the burst", func() bool { return inFlight.Load() >= maxAcquisitions })
-	e.check(c.renew(h))
-	e.check(c.release(h))
+	e.must(c.renew(h))
+	e.must(c.release(h))
 	if n := inFlight.Load(); n != maxAcquisitions {
 		e.Errorf("%d requests are in flight, want %d", n, maxAcquisitions)
 	}

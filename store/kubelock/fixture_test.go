@@ -39,14 +39,14 @@ func (e *env) run(name string, test func(*env)) {
 	e.Run(name, func(t *testing.T) {
 		t.Parallel()
 		user, err := e.admin.AddUser("test-"+strings.ToLower(rand.Text()), "app", kubetest.Verbs...)
-		check(t, err)
+		must(t, err)
 		test(&env{T: t, admin: e.admin, user: user})
 	})
 }
 
-func (e *env) check(err error) {
+func (e *env) must(err error) {
 	e.Helper()
-	check(e.T, err)
+	must(e.T, err)
 }
 
 func (e *env) wantError(err, want error, text string) {
@@ -61,7 +61,7 @@ func (e *env) wantError(err, want error, text string) {
 
 func (e *env) eventually(what string, ok func() bool) {
 	e.Helper()
-	e.check(testserver.WaitFor(what, func() bool {
+	e.must(testserver.WaitFor(what, func() bool {
 		return retry.SleepJitter(e.Context(), 100*time.Millisecond) && ok()
 	}))
 }
@@ -73,7 +73,7 @@ func (e *env) path(name string) string {
 // leases returns the namespace's Leases by name.
 func (e *env) leases() map[string]*lease {
 	var list struct{ Items []*lease }
-	e.check(e.admin.Do(http.MethodGet, e.path(""), "", &list))
+	e.must(e.admin.Do(http.MethodGet, e.path(""), "", &list))
 	byName := map[string]*lease{}
 	for _, l := range list.Items {
 		byName[l.Metadata.Name] = l
@@ -82,7 +82,7 @@ func (e *env) leases() map[string]*lease {
 }
 
 // deleteLease deletes a Lease as kubectl would, or all of them if name is empty.
-func (e *env) deleteLease(name string) { e.check(e.admin.Do(http.MethodDelete, e.path(name), "", nil)) }
+func (e *env) deleteLease(name string) { e.must(e.admin.Do(http.MethodDelete, e.path(name), "", nil)) }
 
 type roundTripper func(*http.Request) (*http.Response, error)
 
@@ -130,7 +130,7 @@ func (e *env) clientWith(config *rest.Config) *client {
 	})
 	wall := func() time.Time { return time.Now().Add(time.Duration(c.skew.Load())) }
 	s, err := newStore(e.Context(), config, e.user.Namespace, wall, defaultSweepInterval)
-	e.check(err)
+	e.must(err)
 	e.Cleanup(func() { s.Close() })
 	c.store = s.(*store)
 	return c
@@ -169,7 +169,7 @@ func (c *client) withhold(method, text string) (deliver func()) {
 		c.interceptor.Store(nil)
 		send = func() {
 			response, err := next(r)
-			c.env.check(err)
+			c.env.must(err)
 			response.Body.Close()
 		}
 		return nil, errors.New("withheld")
@@ -184,7 +184,7 @@ func newRequest(name string, limit int, ttl time.Duration) *driver.Request {
 func (c *client) mustAcquire(r *driver.Request) *driver.Hold {
 	c.env.Helper()
 	h, err := c.Acquire(c.env.Context(), r)
-	c.env.check(err)
+	c.env.must(err)
 	return h
 }
 
@@ -216,14 +216,14 @@ func (c *client) wait(r *driver.Request) (granted func() *driver.Hold) {
 	return func() *driver.Hold {
 		c.env.Helper()
 		wg.Wait()
-		c.env.check(err)
+		c.env.must(err)
 		return h
 	}
 }
 
 func (c *client) inspect(name string) (info driver.LockInfo) {
 	for found, err := range c.List(c.env.Context(), name, true) {
-		c.env.check(err)
+		c.env.must(err)
 		info = found
 	}
 	return info

@@ -226,7 +226,7 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 	pool := memcache.NewFromSelector(servers)
 	pool.Timeout = time.Minute
 	store, err := memcachelock.New(pool, servers)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	defer store.Close()
 	direct := open(t, healthy.URL())
 	holds := make([]*driver.Hold, 2) // one on each server
@@ -252,20 +252,20 @@ func TestRotatedPasswordIsDeniedUntilFileIsUpdated(t *testing.T) {
 	t.Parallel()
 	users := filepath.Join(t.TempDir(), "users")
 	password := filepath.Join(t.TempDir(), "password")
-	write := func(file, text string) { storetest.Check(t, os.WriteFile(file, []byte(text), 0o600)) }
+	write := func(file, text string) { storetest.Must(t, os.WriteFile(file, []byte(text), 0o600)) }
 	write(users, "app:old\n")
 	write(password, "old")
 	s := start(t, "-Y", users)
 	locks := open(t, "memcached://app@"+s.Addr()+"?password_file="+password)
 
 	write(users, "app:new\n")
-	storetest.Check(t, s.Restart())
+	storetest.Must(t, s.Restart())
 	_, err := locks.TryAcquire(t.Context(), "job")
 	storetest.WantError(t, "TryAcquire with the old password", err, driver.ErrDenied)
 	storetest.WantError(t, "TryAcquire with the old password", err, driver.ErrUnavailable)
 
 	time.AfterFunc(100*time.Millisecond, func() { _ = os.WriteFile(password, []byte("new"), 0o600) })
-	storetest.Check(t, locks.Do(t.Context(), "job", func(context.Context) error { return nil }))
+	storetest.Must(t, locks.Do(t.Context(), "job", func(context.Context) error { return nil }))
 }
 
 func TestConnectionLimitIsRefusal(t *testing.T) {
@@ -280,7 +280,7 @@ func TestConnectionLimitIsRefusal(t *testing.T) {
 	} {
 		for range limit {
 			conn, err := net.Dial(server.network, server.addr)
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 			t.Cleanup(func() { conn.Close() })
 		}
 		url := server.scheme + "://" + server.addr

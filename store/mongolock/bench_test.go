@@ -19,7 +19,7 @@ func BenchmarkStandalone(b *testing.B) {
 	defer func(root string) { testserver.DataRoot = root }(testserver.DataRoot)
 	testserver.DataRoot = b.TempDir() // a flush is free in memory
 	server, err := mongotest.Start()
-	check(b, err)
+	must(b, err)
 	defer server.Close()
 	s := openStore(b, server.URL())
 	for _, workers := range []int64{1, 12} {

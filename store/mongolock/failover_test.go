@@ -48,9 +48,9 @@ func TestReplicaSet(t *testing.T) {
 func (d *deployment) testCallersTransaction(t *testing.T) {
 	client := d.connect(d.url())
 	s, err := mongolock.New(t.Context(), client.Database("shop"))
-	check(t, err)
+	must(t, err)
 	session, err := client.StartSession()
-	check(t, err)
+	must(t, err)
 	defer session.EndSession(t.Context())
 
 	abort := errors.New("abort")
@@ -61,12 +61,12 @@ func (d *deployment) testCallersTransaction(t *testing.T) {
 			return err
 		}))
 	})
-	wantErr(t, "the transaction", err, abort)
+	wantError(t, "the transaction", err, abort)
 	_, err = storetest.RetryAcquire(t, s, request("transaction"))
-	wantErr(t, "Acquire after the holder's transaction was aborted", err, driver.ErrHeld)
+	wantError(t, "Acquire after the holder's transaction was aborted", err, driver.ErrHeld)
 
-	check(t, s.Close())
-	check(t, client.Ping(t.Context(), nil))
+	must(t, s.Close())
+	must(t, client.Ping(t.Context(), nil))
 }
 
 // testChangeStream would also pass by polling, were it not for the count of open change streams.
@@ -84,16 +84,16 @@ func (d *deployment) testChangeStream(t *testing.T) {
 		}
 	})
 	d.awaitStream(t, 0, "waiter")
-	check(t, holder.Release(t.Context(), h, 0))
+	must(t, holder.Release(t.Context(), h, 0))
 }
 
 // awaitStream waits until the named application is reading a change stream from the given member.
 func (d *deployment) awaitStream(t *testing.T, member int, app string) {
 	t.Helper()
-	check(t, testserver.WaitFor("a change stream", func() bool {
+	must(t, testserver.WaitFor("a change stream", func() bool {
 		cmd := bson.D{{Key: "currentOp", Value: 1}, {Key: "appName", Value: app}, {Key: "op", Value: "getmore"}}
 		var reply struct{ Inprog []bson.Raw }
-		check(t, d.direct[member].Database("admin").RunCommand(t.Context(), cmd).Decode(&reply))
+		must(t, d.direct[member].Database("admin").RunCommand(t.Context(), cmd).Decode(&reply))
 		return len(reply.Inprog) > 0
 	}))
 }
@@ -118,8 +118,8 @@ func (d *deployment) testStaleStream(t *testing.T) {
 
 	d.elect(1)
 	defer d.elect(0)
-	check(t, run(d.direct[0], "admin", "fsync", 1, bson.M{"lock": true}))
-	defer func() { check(t, run(d.direct[0], "admin", "fsyncUnlock", 1, nil)) }()
+	must(t, run(d.direct[0], "admin", "fsync", 1, bson.M{"lock": true}))
+	defer func() { must(t, run(d.direct[0], "admin", "fsyncUnlock", 1, nil)) }()
 	d.awaitStream(t, 1, "follower")
 }
 
@@ -131,7 +131,7 @@ func (d *deployment) testPrimaryWithoutMajority(t *testing.T) {
 	h := storetest.AwaitGrant(t, s, request("stale"))
 	short := *h
 	short.TTL = time.Minute
-	check(t, storetest.RetryRenew(t, s, &short))
+	must(t, storetest.RetryRenew(t, s, &short))
 	unknown := &driver.Hold{Request: *request("unknown"), Token: 1}
 
 	for name, call := range map[string]func(context.Context) error{
@@ -160,16 +160,16 @@ func (d *deployment) testPrimaryWithoutMajority(t *testing.T) {
 		d.awaitReplication()
 		resume := pause(d.members[1:]...)
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		wantErr(t, name, call(ctx), driver.ErrUnavailable)
+		wantError(t, name, call(ctx), driver.ErrUnavailable)
 		cancel()
 		resume()
 	}
 
 	// The primary responds, so this is no reason for a fallback. On a busy machine, the response can be too late.
 	defer pause(d.members[1:]...)()
-	check(t, testserver.WaitFor("a refusal", func() bool {
+	must(t, testserver.WaitFor("a refusal", func() bool {
 		_, err := s.Acquire(t.Context(), request("unconfirmed/"+driver.NewOwner()))
-		wantErr(t, "Acquire", err, driver.ErrUnavailable)
+		wantError(t, "Acquire", err, driver.ErrUnavailable)
 		return errors.Is(err, driver.ErrRefused)
 	}))
 }
@@ -181,7 +181,7 @@ func (d *deployment) testElection(t *testing.T) {
 		return storetest.NewClient(t, openStore(t, d.url()), opts)
 	}
 	kept, err := newClient().Acquire(t.Context(), "kept")
-	check(t, err)
+	must(t, err)
 
 	var inside, grants, lastToken atomic.Int64
 	work := func(lease *holdfast.Lease) {
@@ -216,7 +216,7 @@ func (d *deployment) testElection(t *testing.T) {
 	}
 	awaitGrants := func() {
 		want := grants.Load() + 8
-		check(t, testserver.WaitFor("more grants", func() bool { return grants.Load() >= want }))
+		must(t, testserver.WaitFor("more grants", func() bool { return grants.Load() >= want }))
 	}
 	awaitGrants()
 
@@ -224,11 +224,11 @@ func (d *deployment) testElection(t *testing.T) {
 	s := openStore(t, d.url())
 	d.members[1].Kill()
 	d.members[2].Kill()
-	check(t, testserver.WaitFor("an unconfirmed grant", func() bool {
+	must(t, testserver.WaitFor("an unconfirmed grant", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		_, err := s.Acquire(ctx, request("rolled-back"))
-		wantErr(t, "Acquire without a majority", err, driver.ErrUnavailable)
+		wantError(t, "Acquire without a majority", err, driver.ErrUnavailable)
 		return d.collection("holdfast_locks").FindOne(t.Context(), bson.M{"_id": "rolled-back"}).Err() == nil
 	}))
 	d.members[0].Kill()
@@ -241,7 +241,7 @@ func (d *deployment) testElection(t *testing.T) {
 	d.start(d.members[0])
 	d.elect(0)
 	awaitGrants()
-	check(t, storetest.Retry(t, func() error { return kept.Renew(t.Context()) }))
+	must(t, storetest.Retry(t, func() error { return kept.Renew(t.Context()) }))
 	_, err = storetest.RetryAcquire(t, s, request("kept"))
-	wantErr(t, "Acquire of the lock that was kept", err, driver.ErrHeld)
+	wantError(t, "Acquire of the lock that was kept", err, driver.ErrHeld)
 }

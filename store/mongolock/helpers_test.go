@@ -25,8 +25,8 @@ import (
 )
 
 var (
-	check   = storetest.Check
-	wantErr = storetest.WantError
+	must      = storetest.Must
+	wantError = storetest.WantError
 )
 
 // A deployment is a replica set or a standalone server that requires authentication. Its user "app" has only the role
@@ -50,7 +50,7 @@ func startReplicaSet(t *testing.T) *deployment {
 	t.Helper()
 	tier.Slow(t)
 	keyFile := filepath.Join(t.TempDir(), "key")
-	check(t, os.WriteFile(keyFile, []byte("sharedsecret"), 0o600))
+	must(t, os.WriteFile(keyFile, []byte("sharedsecret"), 0o600))
 	d := startMembers(t, 3, "--replSet=rs", "--oplogSize=200", "--keyFile", keyFile,
 		"--setParameter=enableTestCommands=1")
 	var members []bson.M
@@ -62,14 +62,14 @@ func startReplicaSet(t *testing.T) *deployment {
 	settings := bson.M{"electionTimeoutMillis": 300_000, "heartbeatIntervalMillis": 500, "chainingAllowed": false}
 	config := bson.M{"_id": "rs", "members": members[:1], "settings": settings}
 	anonymous := d.connect("mongodb://" + d.members[0].Addr() + "/?directConnection=true")
-	check(t, run(anonymous, "admin", "replSetInitiate", config, nil))
-	check(t, testserver.WaitFor("a primary", func() bool { return isPrimary(t, anonymous) }))
+	must(t, run(anonymous, "admin", "replSetInitiate", config, nil))
+	must(t, testserver.WaitFor("a primary", func() bool { return isPrimary(t, anonymous) }))
 	d.createUsers(anonymous)
 
 	// Only a forced reconfiguration can add two voters at once.
 	config["members"] = members
 	config["version"] = 100
-	check(t, run(d.direct[0], "admin", "replSetReconfig", config, bson.M{"force": true}))
+	must(t, run(d.direct[0], "admin", "replSetReconfig", config, bson.M{"force": true}))
 	d.awaitReplication()
 	return d
 }
@@ -100,14 +100,14 @@ func startMembers(t *testing.T, n int, args ...string) *deployment {
 		})
 	}
 	wg.Wait()
-	check(t, errors.Join(errs...))
+	must(t, errors.Join(errs...))
 	return d
 }
 
 // createUsers uses the exception that lets a local client create the first user.
 func (d *deployment) createUsers(anonymous *mongo.Client) {
 	d.t.Helper()
-	check(d.t, run(anonymous, "admin", "createUser", "root", bson.M{"pwd": "root", "roles": bson.A{"root"}}))
+	must(d.t, run(anonymous, "admin", "createUser", "root", bson.M{"pwd": "root", "roles": bson.A{"root"}}))
 	d.admin = d.connect("mongodb://root:root@" + d.members[0].Addr())
 	for _, m := range d.members {
 		d.direct = append(d.direct, d.connect("mongodb://root:root@"+m.Addr()+"/?directConnection=true"))
@@ -134,7 +134,7 @@ func (d *deployment) urlOf(member int) string {
 func (d *deployment) connect(url string, opts ...*options.ClientOptions) *mongo.Client {
 	d.t.Helper()
 	client, err := mongo.Connect(append(opts, options.Client().ApplyURI(url))...)
-	check(d.t, err)
+	must(d.t, err)
 	d.t.Cleanup(func() { disconnect(client) })
 	return client
 }
@@ -239,7 +239,7 @@ func (d *deployment) start(members ...*mongotest.Server) {
 func openStore(t testing.TB, url string) driver.Store {
 	t.Helper()
 	var s driver.Store
-	check(t, storetest.Retry(t, func() (err error) {
+	must(t, storetest.Retry(t, func() (err error) {
 		s, err = mongolock.OpenStore(t.Context(), url)
 		return err
 	}))

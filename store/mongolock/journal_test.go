@@ -26,13 +26,13 @@ func (d *deployment) pauseJournal(t *testing.T) (resume func()) {
 	for _, member := range d.direct {
 		var before struct{ Count int64 }
 		enable := bson.D{{Key: "configureFailPoint", Value: failPoint}, {Key: "mode", Value: "alwaysOn"}}
-		check(t, member.Database("admin").RunCommand(t.Context(), enable).Decode(&before))
+		must(t, member.Database("admin").RunCommand(t.Context(), enable).Decode(&before))
 		// A flush that is under way could still cover the next write.
-		check(t, run(member, "admin", "waitForFailPoint", failPoint, bson.M{"timesEntered": before.Count + 1}))
+		must(t, run(member, "admin", "waitForFailPoint", failPoint, bson.M{"timesEntered": before.Count + 1}))
 	}
 	return func() {
 		for _, member := range d.direct {
-			check(t, run(member, "admin", "configureFailPoint", failPoint, bson.M{"mode": "off"}))
+			must(t, run(member, "admin", "configureFailPoint", failPoint, bson.M{"mode": "off"}))
 		}
 		// A member that had not noticed the end of this pause would not count the next one.
 		flushed := bson.M{"w": len(d.members), "j": true}
@@ -62,7 +62,7 @@ func (d *deployment) testWritesWaitForJournal(t *testing.T) {
 		holds[name] = storetest.AwaitGrant(t, s, request(prefix+name))
 	}
 	for _, key := range []string{"replaced", "deleted"} {
-		check(t, storetest.Retry(t, func() error {
+		must(t, storetest.Retry(t, func() error {
 			_, err := results.CompareAndSwap(t.Context(), prefix+key, "", "old", time.Hour)
 			return err
 		}))
@@ -71,7 +71,7 @@ func (d *deployment) testWritesWaitForJournal(t *testing.T) {
 	newStoreURL := "mongodb://root:root@" + d.hosts() + "/journal?authSource=admin"
 	openStore(t, newStoreURL)
 	_, err := d.admin.Database("journal").Collection("holdfast_meta").DeleteOne(t.Context(), bson.M{})
-	check(t, err)
+	must(t, err)
 
 	writes := map[string]func(context.Context) error{
 		"exclusive grant":   grant(withLimit("exclusive", driver.ExclusiveLimit)),
@@ -112,7 +112,7 @@ func (d *deployment) testWritesWaitForJournal(t *testing.T) {
 	defer cancel()
 	var wg sync.WaitGroup
 	for name, write := range writes {
-		wg.Go(func() { wantErr(t, name, write(ctx), driver.ErrUnavailable) })
+		wg.Go(func() { wantError(t, name, write(ctx), driver.ErrUnavailable) })
 	}
 	wg.Wait()
 }
@@ -123,7 +123,7 @@ func (d *deployment) testRunWaitsForJournal(t *testing.T) {
 	s := openStore(t, d.url())
 	// The locks are elsewhere, or the stall would hold up the grant instead.
 	locks, err := holdfast.New(memlock.New(), nil)
-	check(t, err)
+	must(t, err)
 	defer locks.Close()
 
 	resume := sync.OnceFunc(d.pauseJournal(t))
@@ -139,7 +139,7 @@ func (d *deployment) testRunWaitsForJournal(t *testing.T) {
 		return nil
 	})
 	runner := &once.Runner{Locks: locks, Results: results, AtMostOnce: true}
-	check(t, storetest.Retry(t, func() error {
+	must(t, storetest.Retry(t, func() error {
 		_, err := once.Do(t.Context(), runner, "stalled", func(context.Context) (int, error) {
 			if stalled {
 				t.Error("the work began while its record was not in the journal")

@@ -18,11 +18,11 @@ import (
 func (s *server) leaveUncommitted(t *testing.T, statements ...string) {
 	t.Helper()
 	tx, err := s.admin.BeginTx(t.Context(), nil)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = tx.Rollback() })
 	for _, statement := range statements {
 		_, err := tx.ExecContext(t.Context(), statement)
-		check(t, err)
+		must(t, err)
 	}
 }
 
@@ -33,7 +33,7 @@ func testBlockedRowLosesOneLock(t *testing.T, s *server) {
 	for i := range leases {
 		var err error
 		leases[i], err = client.Acquire(t.Context(), fmt.Sprint("job", i), holdfast.TTL(5*time.Second))
-		check(t, err)
+		must(t, err)
 	}
 	acquire(t, open(t, s.url("lease")), request("k")) // bounds the gap in which the DELETE also blocks new entries
 	s.leaveUncommitted(t, "DELETE FROM holdfast_locks WHERE name = 'job9'",
@@ -42,7 +42,7 @@ func testBlockedRowLosesOneLock(t *testing.T, s *server) {
 	outlast(t, s, 2*time.Second)
 	for i, lease := range leases {
 		if i != 9 {
-			check(t, lease.Release())
+			must(t, lease.Release())
 		}
 	}
 }
@@ -53,7 +53,7 @@ func testBlockedRowAmongThousand(t *testing.T, s *server) {
 	for i := range holds {
 		var err error
 		holds[i], err = store.Acquire(t.Context(), request(fmt.Sprint("job", i)))
-		check(t, err)
+		must(t, err)
 	}
 	s.leaveUncommitted(t, "DELETE FROM holdfast_queue WHERE name = 'job9'")
 	ctx, cancel := context.WithTimeout(t.Context(), driver.DefaultTTL)
@@ -62,7 +62,7 @@ func testBlockedRowAmongThousand(t *testing.T, s *server) {
 		if i == 9 {
 			storetest.WantErrorText(t, err, driver.ErrUnavailable, "uncommitted transaction")
 		} else {
-			check(t, err)
+			must(t, err)
 		}
 	}
 }
@@ -73,12 +73,12 @@ const runningSQL = "information_schema.processlist WHERE db = DATABASE() AND id 
 // The server gives up on a blocked acquire before the client does, even on a pool with the default timeouts.
 func testBlockedStatementsEnd(t *testing.T, s *server) {
 	stores := []driver.Store{open(t, s.url("lease")), wrap(t, s.admin)}
-	check(t, stores[0].Release(t.Context(), acquire(t, stores[0], request("job")), 0))
+	must(t, stores[0].Release(t.Context(), acquire(t, stores[0], request("job")), 0))
 	s.leaveUncommitted(t, "DELETE FROM holdfast_locks WHERE name = 'job'")
 	for _, store := range stores {
 		_, err := store.Acquire(t.Context(), request("job"))
 		storetest.WantErrorText(t, err, driver.ErrRefused, "uncommitted transaction")
-		check(t, store.Release(t.Context(), acquire(t, store, request("other")), 0))
+		must(t, store.Release(t.Context(), acquire(t, store, request("other")), 0))
 	}
 	waitFor(t, "the server to be idle", func() bool { return s.count(t, runningSQL) == 0 })
 }
@@ -115,7 +115,7 @@ func TestStalledCommitsDoNotPileUp(t *testing.T) {
 
 		// An entry that lasts long enough already is no proof, because InnoDB shows a commit before it has flushed it.
 		h.TTL /= 2
-		check(t, storetest.Renew(t, store, h))
+		must(t, storetest.Renew(t, store, h))
 		s.exec(t, prefix+"enabled = ON")
 		defer s.exec(t, prefix+"enabled = OFF")
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)

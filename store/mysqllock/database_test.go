@@ -32,11 +32,11 @@ func TestSlowProcessDiscardsEverySuspectConnection(t *testing.T) {
 		var conns []*sql.Conn
 		for range size {
 			conn, err := db.Conn(t.Context())
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 			conns = append(conns, conn)
 		}
 		for _, conn := range conns {
-			storetest.Check(t, conn.Close())
+			storetest.Must(t, conn.Close())
 		}
 
 		d := &database{db: db}
@@ -72,7 +72,7 @@ func TestRenewalTakesFirstFreeConnection(t *testing.T) {
 			go d.withConn(ctx, noWork)
 			<-time.After(distantHandshake / 2)
 
-			storetest.Check(t, d.withFirstConn(t.Context(), noWork))
+			storetest.Must(t, d.withFirstConn(t.Context(), noWork))
 			if at := time.Since(start); at != distantHandshake {
 				t.Errorf("the renewal ran after %v, want it on the connection of the %s request", at, name)
 			}

@@ -19,7 +19,7 @@ import (
 func startGalera(t *testing.T, size int) (members []*server) {
 	t.Helper()
 	servers, err := mysqltest.StartGalera(size, "--performance-schema=OFF")
-	check(t, err)
+	must(t, err)
 	for _, s := range servers {
 		t.Cleanup(s.Close)
 		members = append(members, &server{s, "test", connect(t, s.DSN())})
@@ -77,17 +77,17 @@ func TestLockSurvivesIsolationOfGaleraMember(t *testing.T) {
 	members := startGalera(t, 3)
 	url := "mysql://root@" + members[0].Addr() + "," + members[1].Addr() + "," + members[2].Addr() + "/test"
 	lease, err := storetest.NewClient(t, open(t, url), nil).Acquire(t.Context(), "job")
-	check(t, err)
+	must(t, err)
 
 	members[0].exec(t, "SET GLOBAL wsrep_provider_options = 'gmcast.isolate=1'")
 	members[0].awaitRejection(t)
 	retry.Sleep(lease.Context(), driver.DefaultTTL) // so that only a renewal on another member can keep the lock
-	check(t, context.Cause(lease.Context()))
+	must(t, context.Cause(lease.Context()))
 
 	rival := open(t, url)
 	_, err = tryAcquire(t, rival, request("job"))
 	storetest.WantErrorText(t, err, driver.ErrHeld, "")
-	check(t, lease.Release())
+	must(t, lease.Release())
 	_, err = tryAcquire(t, rival, request("job")) // without a pause, because the cluster has lost nothing
-	check(t, err)
+	must(t, err)
 }

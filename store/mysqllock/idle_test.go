@@ -15,7 +15,7 @@ func testSmallestPool(t *testing.T, s *server) {
 	relay := storetest.NewRelay(t, s.Addr())
 	smallest := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{SmallestPool: true})
 	store, err := mysqllock.OpenStore(smallest, "mysql://root@"+relay.Addr()+"/"+s.database)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	storetest.Burst(t, store)
 	if n := relay.MostConnections(); n > 5+2 {
@@ -26,7 +26,7 @@ func testSmallestPool(t *testing.T, s *server) {
 func testIdleClient(t *testing.T, s *server) {
 	relay := storetest.NewRelay(t, s.Addr())
 	store, err := mysqllock.OpenWithIdleTime(t.Context(), "mysql://root@"+relay.Addr()+"/"+s.database, time.Second)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	storetest.Burst(t, store)
 	waitFor(t, "the connections to be closed", func() bool { return relay.OpenConnections() == 0 })

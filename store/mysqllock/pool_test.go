@@ -20,12 +20,12 @@ func TestLossBlamesExhaustedPool(t *testing.T) {
 		var conns []*sql.Conn
 		for range poolSize {
 			conn, err := db.Conn(t.Context())
-			check(t, err)
+			must(t, err)
 			conns = append(conns, conn)
 		}
 		return func() {
 			for _, conn := range conns {
-				check(t, conn.Close())
+				must(t, conn.Close())
 			}
 		}
 	})

@@ -28,19 +28,19 @@ const haproxyConfig = `listen mysql
 func testHandOffThroughHAProxy(t *testing.T, s *server) {
 	tier.Slow(t)
 	proxy, err := testserver.NewServer("haproxy")
-	check(t, err)
+	must(t, err)
 	t.Cleanup(proxy.Close)
 	config := filepath.Join(proxy.Dir, "haproxy.cfg")
 	url := func() string { return "mysql://root@" + proxy.Addr() + "/" + s.database }
 	proxy.Command = func() *exec.Cmd {
-		check(t, os.WriteFile(config, fmt.Appendf(nil, haproxyConfig, proxy.Addr(), s.Addr()), 0o600))
+		must(t, os.WriteFile(config, fmt.Appendf(nil, haproxyConfig, proxy.Addr(), s.Addr()), 0o600))
 		return testserver.All.Command("haproxy", "-db", "-f", config)
 	}
 	proxy.Ready = func() bool {
 		store, err := mysqllock.OpenStore(t.Context(), url())
 		return err == nil && store.Close() == nil
 	}
-	check(t, proxy.Start())
+	must(t, proxy.Start())
 
 	for _, mode := range modes {
 		store := open(t, url()+"?mode="+mode)
@@ -48,11 +48,11 @@ func testHandOffThroughHAProxy(t *testing.T, s *server) {
 		next := request(s.database)
 		_, err := store.Acquire(t.Context(), next)
 		storetest.WantErrorText(t, err, driver.ErrHeld, "")
-		check(t, storetest.Renew(t, store, h))
+		must(t, storetest.Renew(t, store, h))
 		released := make(chan error, 1)
 		go func() { released <- store.Release(t.Context(), h, 0) }()
 		next.Wait = true
 		acquire(t, store, next)
-		check(t, <-released)
+		must(t, <-released)
 	}
 }

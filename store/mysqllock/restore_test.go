@@ -27,7 +27,7 @@ func testDroppedTable(t *testing.T, s *server) {
 		store := open(t, s.url(mode))
 		previous := acquire(t, store, request(s.database))
 		for _, table := range tables {
-			check(t, store.Release(t.Context(), previous, 0))
+			must(t, store.Release(t.Context(), previous, 0))
 			s.exec(t, "DROP TABLE holdfast_"+table)
 			wantMissing(t, store)
 			open(t, s.url(mode))
@@ -71,7 +71,7 @@ func testDroppedProcedure(t *testing.T, s *server) {
 		storetest.WantErrorText(t, storetest.Renew(t, store, held), driver.ErrRefused, "holdfast schema")
 
 		s.exec(t, "RENAME TABLE saved TO holdfast_queue")
-		check(t, storetest.Renew(t, store, held))
+		must(t, storetest.Renew(t, store, held))
 		wantMissing(t, bystander)
 		storetest.Acquire(t, store, request(user+"/after"))
 		storetest.Acquire(t, bystander, request(user+"/bystander"))

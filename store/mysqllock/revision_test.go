@@ -14,7 +14,7 @@ func TestChangedSchemaHasNewRevision(t *testing.T) {
 		t.Fatalf("schema.sql does not create %s: give joinProcedure the name that it does create", joinProcedure)
 	}
 	revision, err := strconv.Atoi(strings.TrimPrefix(joinProcedure, "holdfast_join_"))
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	storetest.WantRevision(t, createLeaseSQL, revision, map[int]string{
 		2: "2968cd72ae3302ab",
 	})

@@ -52,7 +52,7 @@ func testStaleSnapshot(t *testing.T, s *server) {
 	}
 	s.applyScript(t, before+"START TRANSACTION WITH CONSISTENT SNAPSHOT; DO SLEEP(0.05);"+after)
 	stores := []driver.Store{open(t, s.url("lease")), open(t, s.url("lease"))}
-	check(t, stores[0].Release(t.Context(), acquire(t, stores[0], request("used")), 0))
+	must(t, stores[0].Release(t.Context(), acquire(t, stores[0], request("used")), 0))
 	for _, name := range []string{"new", "used"} {
 		wantOneWinner(t, stores, name, time.Millisecond)
 	}

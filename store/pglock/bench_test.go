@@ -28,7 +28,7 @@ func BenchmarkDistantStandby(b *testing.B) {
 			// Start with a brief stall behind the token function's lock. A convoy must not outlast it.
 			stall := connect(b, s.URL())
 			_, err := stall.Exec(b.Context(), "SELECT pg_advisory_lock(1752132708, 1), pg_sleep(0.1)")
-			check(b, err)
+			must(b, err)
 			time.AfterFunc(100*time.Millisecond, func() { _ = stall.PgConn().Conn().Close() })
 			b.ResetTimer()
 			cycleLocks(b, stores, contenders, b.N)
@@ -70,7 +70,7 @@ func BenchmarkRenewal(b *testing.B) {
 	before := sessionCPU(b, s)
 	for b.Loop() {
 		for batch := range slices.Chunk(holds, 1000) {
-			check(b, errors.Join(store.Renew(b.Context(), batch)...))
+			must(b, errors.Join(store.Renew(b.Context(), batch)...))
 		}
 	}
 	b.ReportMetric(float64(sessionCPU(b, s)-before)/float64(b.N*len(holds)), "server-ns/hold")
@@ -83,8 +83,8 @@ func BenchmarkCycle(b *testing.B) {
 	before := sessionCPU(b, s)
 	for b.Loop() {
 		h, err := store.Acquire(b.Context(), newRequest("job"))
-		check(b, err)
-		check(b, store.Release(b.Context(), h, 0))
+		must(b, err)
+		must(b, store.Release(b.Context(), h, 0))
 	}
 	b.ReportMetric(float64(sessionCPU(b, s)-before)/float64(b.N), "server-ns/op")
 }
@@ -93,13 +93,13 @@ func BenchmarkCycle(b *testing.B) {
 func sessionCPU(b *testing.B, s *pgtest.Server) (total time.Duration) {
 	var pids []int
 	const query = "SELECT array_agg(pid) FROM pg_stat_activity WHERE application_name = 'holdfast'"
-	check(b, connect(b, s.URL()).QueryRow(b.Context(), query).Scan(&pids))
+	must(b, connect(b, s.URL()).QueryRow(b.Context(), query).Scan(&pids))
 	for _, pid := range pids {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
-		check(b, err)
+		must(b, err)
 		var spent time.Duration
 		_, err = fmt.Sscan(string(stat), &spent)
-		check(b, err)
+		must(b, err)
 		total += spent
 	}
 	return total

@@ -102,9 +102,9 @@ func TestOnlyGrantsWaitForTheStandby(t *testing.T) {
 	enqueue(t, store, leaver)
 	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitSQL(t, s.URL(), "count(*) = 3 FROM holdfast_locks WHERE name = 'job'")
-	check(t, store.Release(t.Context(), &driver.Hold{Request: *leaver}, 0))
-	check(t, store.Release(t.Context(), alone, 0))
-	check(t, store.Release(t.Context(), h, 0))
+	must(t, store.Release(t.Context(), &driver.Hold{Request: *leaver}, 0))
+	must(t, store.Release(t.Context(), alone, 0))
+	must(t, store.Release(t.Context(), h, 0))
 
 	awaitStalledCommits(t, s, 1)
 	resume()
@@ -117,7 +117,7 @@ func enqueue(t *testing.T, store driver.Store, r *driver.Request) {
 	waiting := *r
 	waiting.Wait = true
 	granted, err := pglock.Enqueue(t.Context(), store, &waiting)
-	check(t, err)
+	must(t, err)
 	if granted {
 		t.Fatalf("%q was granted despite a conflicting hold", r.Name)
 	}
@@ -132,12 +132,12 @@ func TestGrantDoesNotRelyOnLostRefresh(t *testing.T) {
 	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitIdleWaiters(t, s)
 	execute(t, s.URL(), "UPDATE holdfast_locks SET expires_at = now() + '10 min' WHERE NOT granted")
-	check(t, store.Release(t.Context(), h, 0))
+	must(t, store.Release(t.Context(), h, 0))
 
 	granted := waiter.Await()
 	var seconds float64
 	const query = "SELECT date_part('epoch', expires_at - now()) FROM holdfast_locks"
-	check(t, connect(t, s.URL()).QueryRow(t.Context(), query).Scan(&seconds))
+	must(t, connect(t, s.URL()).QueryRow(t.Context(), query).Scan(&seconds))
 	if trusted := granted.Deadline(granted.ValidFrom).Sub(driver.Now()); trusted.Seconds() > seconds {
 		t.Errorf("the hold is trusted for %v but expires in %.0fs", trusted, seconds)
 	}
@@ -155,8 +155,8 @@ func TestEachRequestIsOneMessage(t *testing.T) {
 	tap.take()
 	for cycle := range 2 {
 		h, err := store.Acquire(t.Context(), newRequest("job"))
-		check(t, err)
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, err)
+		must(t, store.Release(t.Context(), h, 0))
 
 		sent := tap.take()
 		var kinds string
@@ -175,7 +175,7 @@ func TestEachRequestIsOneMessage(t *testing.T) {
 // On PGlite, all connections share one session, and so its prepared statements.
 func TestStatementIsAlreadyPrepared(t *testing.T) {
 	t.Parallel()
-	check(t, pglock.PrepareTwice(t.Context(), openStore(t, startServer(t).URL())))
+	must(t, pglock.PrepareTwice(t.Context(), openStore(t, startServer(t).URL())))
 }
 
 // A messageTap collects what a client sends.

@@ -27,32 +27,32 @@ type fault func() driver.Store
 // fault.
 var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver.Hold, fail fault){
 	"Release": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		store = fail()
 		// This also shows that the fault does lose what it can.
 		if entries := queueOf(t, store); len(entries) != 1 || entries[0].ExpiresIn > driver.DefaultTTL {
 			t.Fatalf("the queue is %+v, want the released entry, which expires within the default TTL", entries)
 		}
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		wantLaterToken(t, acquire(t, store, "job"), h)
 	},
 	"ReleaseAndGrant": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		next := acquire(t, store, "job")
 		wantSoleHolder(t, fail(), next, h)
 	},
 	"HandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
-		eventually(t, "the client to listen", func() bool { return pglock.Listen(store) })
+		waitFor(t, "the client to listen", func() bool { return pglock.Listen(store) })
 		waiter := storetest.StartWaiter(t, store, newRequest("job"))
-		eventually(t, "the waiter to join", func() bool { return len(queueOf(t, store)) == 2 })
-		check(t, store.Release(t.Context(), h, 0))
+		waitFor(t, "the waiter to join", func() bool { return len(queueOf(t, store)) == 2 })
+		must(t, store.Release(t.Context(), h, 0))
 		next := waiter.Await()
 		wantSoleHolder(t, fail(), next, h)
 	},
 	"UnconfirmedHandOff": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		r := newRequest("job")
 		enqueue(t, store, r)
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		store = fail()
 		if _, err := store.Acquire(t.Context(), r); !errors.Is(err, driver.ErrHeld) {
 			t.Errorf("the waiter's Acquire = %v, want ErrHeld, because its grant was lost", err)
@@ -61,31 +61,31 @@ var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver
 	"GrantThatNotifies": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		r := newRequest("job")
 		enqueue(t, store, r)
-		check(t, store.Release(t.Context(), h, time.Millisecond))
-		eventually(t, "the delay to end", func() bool { return len(queueOf(t, store)) == 1 })
+		must(t, store.Release(t.Context(), h, time.Millisecond))
+		waitFor(t, "the delay to end", func() bool { return len(queueOf(t, store)) == 1 })
 		next := storetest.StartWaiter(t, store, r).Await()
 		wantSoleHolder(t, fail(), next, h)
 	},
 	"ReleaseAfterLongRenewal": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		adopted := *h
 		adopted.TTL = 24 * time.Hour
-		check(t, renew(t, store, &adopted))
+		must(t, renew(t, store, &adopted))
 		enqueue(t, store, newRequest("job"))
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		wantLost(t, fail(), h)
 	},
 	"CanceledWaitWithLongTTL": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		r := newRequest("job")
 		enqueue(t, store, r)
-		check(t, renew(t, store, h)) // makes the waiter's entry durable
-		check(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
+		must(t, renew(t, store, h)) // makes the waiter's entry durable
+		must(t, store.Release(t.Context(), &driver.Hold{Request: *r}, 0))
 		if entries := queueOf(t, fail()); len(entries) != 1 {
 			t.Errorf("the queue is %+v, want only the holder", entries)
 		}
 	},
 	"DelayedRelease": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		enqueue(t, store, newRequest("job"))
-		check(t, store.Release(t.Context(), h, time.Hour))
+		must(t, store.Release(t.Context(), h, time.Hour))
 		store = fail()
 		wantLost(t, store, h)
 		if entries := queueOf(t, store); len(entries) == 0 || entries[0].ExpiresIn < 30*time.Minute {
@@ -94,11 +94,11 @@ var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver
 	},
 	"Break": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
 		enqueue(t, store, newRequest("job"))
-		check(t, breakHold(t.Context(), store, h))
+		must(t, breakHold(t.Context(), store, h))
 		wantLost(t, fail(), h)
 	},
 	"Result": func(t *testing.T, store driver.Store, h *driver.Hold, fail fault) {
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		runs := 0
 		run := func(store driver.Store) {
 			runner := newRunner(t, store)
@@ -106,7 +106,7 @@ var crashScenarios = map[string]func(t *testing.T, store driver.Store, h *driver
 				runs++
 				return runs, nil
 			})
-			check(t, err)
+			must(t, err)
 		}
 		run(store)
 		run(fail())
@@ -166,7 +166,7 @@ func crashOf(t *testing.T, s *pgtest.Server) fault {
 	kill := stopWALWriter(t, s)
 	return func() driver.Store {
 		kill()
-		check(t, s.Restart())
+		must(t, s.Restart())
 		return openStore(t, s.URL())
 	}
 }
@@ -178,7 +178,7 @@ func startFailingOver(t *testing.T) (url string, fail fault) {
 	kill := stopWALWriter(t, p.primary)
 	return p.primary.URL(), func() driver.Store {
 		kill()
-		check(t, p.standby.Promote())
+		must(t, p.standby.Promote())
 		return openStore(t, p.standby.URL())
 	}
 }
@@ -194,21 +194,21 @@ func stopWALWriter(t *testing.T, s *pgtest.Server) (kill func()) {
 		return conn.QueryRow(t.Context(), query).Scan(&pid) == nil
 	}
 	// While it is awake, the writer may hold a lock that every commit needs.
-	eventually(t, "the WAL writer to stop in its sleep", func() bool {
+	waitFor(t, "the WAL writer to stop in its sleep", func() bool {
 		if !isAsleep() {
 			return false
 		}
-		check(t, syscall.Kill(pid, syscall.SIGSTOP))
+		must(t, syscall.Kill(pid, syscall.SIGSTOP))
 		if isAsleep() {
 			return true
 		}
-		check(t, syscall.Kill(pid, syscall.SIGCONT))
+		must(t, syscall.Kill(pid, syscall.SIGCONT))
 		return false
 	})
 	kill = sync.OnceFunc(func() {
-		check(t, s.Signal(syscall.SIGQUIT))
+		must(t, s.Signal(syscall.SIGQUIT))
 		_ = syscall.Kill(pid, syscall.SIGKILL)
-		eventually(t, "the server to exit", s.Exited)
+		waitFor(t, "the server to exit", s.Exited)
 	})
 	t.Cleanup(kill)
 	return kill
@@ -218,7 +218,7 @@ func stopWALWriter(t *testing.T, s *pgtest.Server) (kill func()) {
 func queueOf(t *testing.T, store driver.Store) (entries []driver.Contender) {
 	t.Helper()
 	for lock, err := range store.List(t.Context(), "job", true) {
-		check(t, err)
+		must(t, err)
 		entries = slices.Concat(lock.Holders, lock.Waiters)
 	}
 	return entries
@@ -236,10 +236,10 @@ func wantSoleHolder(t *testing.T, store driver.Store, h, previous *driver.Hold) 
 	t.Helper()
 	wantLaterToken(t, h, previous)
 	// This comes first, because any acquire would repeat a lost grant to an entry that is still in the queue.
-	check(t, renew(t, store, h))
+	must(t, renew(t, store, h))
 	wantLost(t, store, previous)
 	wantHeld(t, store, "job")
-	check(t, store.Release(t.Context(), h, 0))
+	must(t, store.Release(t.Context(), h, 0))
 	wantLaterToken(t, acquire(t, store, "job"), h)
 }
 
@@ -247,6 +247,6 @@ func newRunner(t *testing.T, store driver.Store) *once.Runner {
 	t.Helper()
 	locks := storetest.NewClient(t, store, nil)
 	results, err := once.ResultsOf(t.Context(), store)
-	check(t, err)
+	must(t, err)
 	return &once.Runner{Locks: locks, Results: results}
 }

@@ -24,7 +24,7 @@ func TestFailover(t *testing.T) {
 		multiHost bool // list both servers instead of moving one address
 		demote    func(*testing.T, *pgtest.Server)
 	}{
-		{"RestartedAsStandby", false, func(t *testing.T, s *pgtest.Server) { check(t, s.Demote()) }},
+		{"RestartedAsStandby", false, func(t *testing.T, s *pgtest.Server) { must(t, s.Demote()) }},
 		{"ReadOnly", false, makeReadOnly},
 		{"Frozen", false, freeze},
 		{"FrozenFirstHost", true, freeze},
@@ -49,11 +49,11 @@ func TestFailover(t *testing.T) {
 			if err := store.Renew(ctx, []*driver.Hold{h})[0]; !errors.Is(err, driver.ErrUnavailable) {
 				t.Fatalf("Renew without a primary = %v, want ErrUnavailable", err)
 			}
-			check(t, standby.Promote())
+			must(t, standby.Promote())
 			relay.SetTarget(standby.Addr())
 
-			check(t, renew(t, store, h))
-			check(t, store.Release(t.Context(), h, 0))
+			must(t, renew(t, store, h))
+			must(t, store.Release(t.Context(), h, 0))
 			storetest.WantPaused(t, store, newRequest("free"), "promoted")
 			endPause(t, standby)
 			wantLaterToken(t, waiter.Await(), h)
@@ -77,13 +77,13 @@ func wantLaterToken(t *testing.T, next, previous *driver.Hold) {
 func openFromPool(t *testing.T, url string) driver.Store {
 	t.Helper()
 	pool, err := pgxpool.New(t.Context(), url+"?pool_max_conns=1&default_query_exec_mode=simple_protocol")
-	check(t, err)
+	must(t, err)
 	t.Cleanup(pool.Close)
 	conn, err := pool.Acquire(t.Context())
-	check(t, err)
+	must(t, err)
 	t.Cleanup(conn.Release)
 	store, err := pglock.New(t.Context(), pool)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	return store
 }
@@ -112,7 +112,7 @@ func TestTokensIncreaseAfterDataLoss(t *testing.T) {
 		"ALTER SEQUENCE holdfast_tokens RESTART", // as after a move by logical replication
 		"DROP TABLE holdfast_locks; DROP SEQUENCE holdfast_tokens",
 	} {
-		check(t, store.Release(t.Context(), previous, 0))
+		must(t, store.Release(t.Context(), previous, 0))
 		execute(t, s.URL(), statement)
 		openStore(t, s.URL()) // creates what is missing
 		next := acquire(t, store, "job")
@@ -134,5 +134,5 @@ func TestTerminatedConnections(t *testing.T) {
 	if _, err := store.Acquire(t.Context(), newRequest("other")); err != nil {
 		t.Errorf("Acquire on a stale connection: %v", err)
 	}
-	check(t, renew(t, store, h))
+	must(t, renew(t, store, h))
 }

@@ -20,7 +20,7 @@ func wantPrivileges(t *testing.T, url, schema, role string, want ...string) {
 	const query = `SELECT coalesce(string_agg(DISTINCT relname, ' ' ORDER BY relname), '')
 		FROM pg_class, aclexplode(relacl) WHERE relnamespace = $1::text::regnamespace AND grantee = $2::text::regrole`
 	var got string
-	check(t, connect(t, url).QueryRow(t.Context(), query, schema, role).Scan(&got))
+	must(t, connect(t, url).QueryRow(t.Context(), query, schema, role).Scan(&got))
 	if got != strings.Join(want, " ") {
 		t.Errorf("in schema %s, %s has privileges on %q, want %q", schema, role, got, want)
 	}
@@ -51,10 +51,10 @@ func TestSupabaseRolesGetNoPrivileges(t *testing.T) {
 	}
 	applyScript := func(url, connectAs string) {
 		script, err := pglock.Script(url)
-		check(t, err)
+		must(t, err)
 		file := filepath.Join(s.Dir, "script.sql")
-		check(t, os.WriteFile(file, []byte(script), 0o644))
-		check(t, s.Run("psql", "--set=ON_ERROR_STOP=1", "--file="+file, connectAs))
+		must(t, os.WriteFile(file, []byte(script), 0o644))
+		must(t, s.Run("psql", "--set=ON_ERROR_STOP=1", "--file="+file, connectAs))
 	}
 	ofClient := []string{"holdfast_alive", "holdfast_epoch", "holdfast_locks", "holdfast_once", "holdfast_tokens"}
 	ofScript := slices.Insert(slices.Clone(ofClient), 2, "holdfast_fence")
@@ -79,7 +79,7 @@ func TestSupabaseRolesGetNoPrivileges(t *testing.T) {
 
 	newSchema("migration")
 	_, err := once.NewSQLStore(t.Context(), openDB(t, owner+"?search_path=migration"))
-	check(t, err)
+	must(t, err)
 	execute(t, owner+"?search_path=migration", fence.PostgresSchema)
 	wantPrivate("migration", "holdfast_fence", "holdfast_once")
 

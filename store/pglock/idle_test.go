@@ -27,9 +27,9 @@ func TestSmallestPool(t *testing.T) {
 		url := urlFor("postgres", relay.Addr()) + "?sslmode=disable" + query
 		smallest := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{SmallestPool: true})
 		store, err := pglock.OpenStore(smallest, url)
-		check(t, err)
+		must(t, err)
 		storetest.Burst(t, store)
-		check(t, store.Close())
+		must(t, store.Close())
 		if n := relay.MostConnections(); n > want {
 			t.Errorf("had %d connections at once with %q, want at most %d", n, query, want)
 		}
@@ -41,26 +41,26 @@ func TestIdleClient(t *testing.T) {
 	s := startServer(t)
 	relay := storetest.NewRelay(t, s.Addr())
 	store, err := pglock.OpenWithInterval(t.Context(), urlFor("postgres", relay.Addr()), testInterval)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 
 	for range 2 { // the second round finds the client idle
 		h := acquire(t, store, "job")
 		waiter := storetest.StartWaiter(t, store, newRequest("job"))
 		awaitListeners(t, s, 1)
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		h = waiter.Await()
 
 		// A client that has a lease sweeps.
-		check(t, store.Release(t.Context(), acquire(t, store, "delayed"), testInterval))
+		must(t, store.Release(t.Context(), acquire(t, store, "delayed"), testInterval))
 		conn := connect(t, s.URL())
-		eventually(t, "a sweep", func() (swept bool) {
-			check(t, store.Renew(t.Context(), []*driver.Hold{h})[0])
+		waitFor(t, "a sweep", func() (swept bool) {
+			must(t, store.Renew(t.Context(), []*driver.Hold{h})[0])
 			const query = "SELECT count(*) = 0 FROM holdfast_locks WHERE name = 'delayed'"
-			check(t, conn.QueryRow(t.Context(), query).Scan(&swept))
+			must(t, conn.QueryRow(t.Context(), query).Scan(&swept))
 			return swept
 		})
-		check(t, store.Release(t.Context(), h, 0))
+		must(t, store.Release(t.Context(), h, 0))
 		storetest.Burst(t, store)
 
 		awaitSQL(t, s.URL(), "count(*) = 0 "+ownSessions)
@@ -75,12 +75,12 @@ func TestSilenceRetiresConnectionsForResults(t *testing.T) {
 	relay := storetest.NewRelay(t, startServer(t).Addr())
 	store := openStore(t, urlFor("postgres", relay.Addr()))
 	results, err := once.ResultsOf(t.Context(), store)
-	check(t, err)
+	must(t, err)
 	storetest.FillPool(t, results, relay)
 
 	relay.Blackhole()
 	defer relay.Disconnect() // or closing the store would wait for the dead connections
 	acquire(t, store, "job")
 	_, err = results.Load(t.Context(), "record")
-	check(t, err)
+	must(t, err)
 }

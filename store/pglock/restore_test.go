@@ -48,15 +48,15 @@ func TestRestoreInStages(t *testing.T) {
 	store := openStore(t, url)
 	withoutResults := openStore(t, url)
 	results, err := once.ResultsOf(ctx, store)
-	check(t, err)
+	must(t, err)
 	held := acquire(t, store, "job")
 	queued := newRequest("job")
 	waiter := storetest.StartWaiter(t, store, queued)
 	awaitListeners(t, s, 1)
 	dump := filepath.Join(s.Dir, "dump")
-	check(t, s.Run("pg_dump", "-Fc", "-f", dump, s.URL()))
+	must(t, s.Run("pg_dump", "-Fc", "-f", dump, s.URL()))
 	restore := func(args ...string) {
-		check(t, s.Run("pg_restore", append(args, "--exit-on-error", "-d", s.URL(), dump)...))
+		must(t, s.Run("pg_restore", append(args, "--exit-on-error", "-d", s.URL(), dump)...))
 	}
 
 	execute(t, s.URL(), "DROP SCHEMA holdfast CASCADE")
@@ -78,8 +78,8 @@ func TestRestoreInStages(t *testing.T) {
 	}
 	restore("--section=post-data")
 
-	check(t, renew(t, store, held))
-	check(t, store.Release(ctx, held, 0))
+	must(t, renew(t, store, held))
+	must(t, store.Release(ctx, held, 0))
 	wantLaterToken(t, acquire(t, store, "other"), waiter.Await())
 }
 
@@ -90,10 +90,10 @@ func TestFunctionsReplacedDuringRequest(t *testing.T) {
 	store := openStore(t, s.URL())
 	restore := connect(t, s.URL())
 	_, err := restore.Exec(t.Context(), "BEGIN; DROP SCHEMA public CASCADE; CREATE SCHEMA public;"+pglock.Schema())
-	check(t, err)
+	must(t, err)
 	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitSQL(t, s.URL(), "count(*) > 0 FROM pg_locks WHERE NOT granted")
 	_, err = restore.Exec(t.Context(), "COMMIT")
-	check(t, err)
+	must(t, err)
 	waiter.Await()
 }

@@ -28,17 +28,17 @@ const simpleProtocol = "?default_query_exec_mode=simple_protocol" // which any p
 func openRunner(t *testing.T, url string) *once.Runner {
 	t.Helper()
 	locks, err := pglock.Open(t.Context(), url, nil)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = locks.Close() })
 	results, err := once.ResultsOf(t.Context(), locks.Store())
-	check(t, err)
+	must(t, err)
 	return &once.Runner{Locks: locks, Results: results}
 }
 
 func openDB(t *testing.T, url string) *sql.DB {
 	t.Helper()
 	db, err := sql.Open("pgx", url)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return db
 }
@@ -63,7 +63,7 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 	// This store follows the search path, so its table is a decoy that no other may use.
 	appDB := openDB(t, pooler+simpleProtocol)
 	appResults, err := once.NewSQLStore(t.Context(), appDB)
-	check(t, err)
+	must(t, err)
 	wantResult(t, &once.Runner{Locks: openRunner(t, pooler).Locks, Results: appResults}, "key", "public", "public")
 	wantResult(t, openRunner(t, pooler), "key", "again", "public")
 
@@ -79,16 +79,16 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 		wantResult(t, pooled, "direct", "again", schema)
 
 		// The application's transaction has its own search path.
-		check(t, sqlrow.Tx(t.Context(), appDB, nil, func(tx *sql.Tx) error {
+		must(t, sqlrow.Tx(t.Context(), appDB, nil, func(tx *sql.Tx) error {
 			_, err := once.Tx(t.Context(), pooled, sqlrow.Postgres(tx), "tx", returning(schema))
 			return err
 		}))
 		wantResult(t, direct, "tx", "again", schema)
 
 		run := jobs.Run{ID: "1", Started: time.Now(), Outcome: jobs.InProgress}
-		check(t, jobs.New(pooled.Locks, nil).Save(t.Context(), "report", run))
+		must(t, jobs.New(pooled.Locks, nil).Save(t.Context(), "report", run))
 		_, err := jobs.New(direct.Locks, nil).Get(t.Context(), "report")
-		check(t, err)
+		must(t, err)
 		awaitSQL(t, s.URL(), "count(*) = 4 FROM "+quoted+".holdfast_once")
 
 		execute(t, s.URL(), "COMMENT ON TABLE "+quoted+".holdfast_once IS 'holdfast schema version 2'")
@@ -113,9 +113,9 @@ func TestScriptLeavesPoolersSearchPathAlone(t *testing.T) {
 	pooler := startPooler(t, s).URL()
 	execute(t, s.URL(), "CREATE SCHEMA holdfast")
 	script, err := pglock.Script(pooler + "?schema=holdfast")
-	check(t, err)
+	must(t, err)
 	bin, err := pgtest.BinDir()
-	check(t, err)
+	must(t, err)
 
 	psql := exec.Command(filepath.Join(bin, "psql"), "-XAtq", "-v", "ON_ERROR_STOP=1", pooler)
 	psql.Stdin = strings.NewReader(script)
@@ -123,7 +123,7 @@ func TestScriptLeavesPoolersSearchPathAlone(t *testing.T) {
 		t.Fatalf("psql: %v: %s", err, output)
 	}
 	var schema string
-	check(t, connect(t, pooler+simpleProtocol).QueryRow(t.Context(), "SELECT current_schema()").Scan(&schema))
+	must(t, connect(t, pooler+simpleProtocol).QueryRow(t.Context(), "SELECT current_schema()").Scan(&schema))
 	if schema != "public" {
 		t.Errorf("the pooler's next client would create its tables in schema %q", schema)
 	}

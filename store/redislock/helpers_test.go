@@ -74,7 +74,7 @@ func documentedRules(user string) string {
 func asDocumentedUser(url string) string { return strings.Replace(url, "//", "//locker:p%40ss@", 1) }
 
 var (
-	must      = storetest.Check
+	must      = storetest.Must
 	wantError = storetest.WantError
 )
 

@@ -45,9 +45,9 @@ func inEachMode(test func(e *env, limit int)) func(*env) {
 	}
 }
 
-func (e *env) check(err error) {
+func (e *env) must(err error) {
 	e.Helper()
-	storetest.Check(e, err)
+	storetest.Must(e, err)
 }
 
 func (e *env) wantError(what string, err, want error) {
@@ -59,7 +59,7 @@ func (e *env) wantError(what string, err, want error) {
 func (e *env) admin(stdin string, args ...string) string {
 	e.Helper()
 	output, err := s3test.Admin(e.server.Addr(), stdin, args...)
-	e.check(err)
+	e.must(err)
 	return output
 }
 
@@ -82,7 +82,7 @@ type client struct {
 func (e *env) client() *client {
 	e.Helper()
 	c, err := e.open(nil)
-	e.check(err)
+	e.must(err)
 	return c
 }
 
@@ -167,7 +167,7 @@ func (c *client) try(name string, limit int) (*driver.Hold, error) {
 func (c *client) mustAcquire(name string, limit int) *driver.Hold {
 	c.e.Helper()
 	h, err := c.try(name, limit)
-	c.e.check(err)
+	c.e.must(err)
 	return h
 }
 
@@ -185,13 +185,13 @@ func (c *client) renewFor(h *driver.Hold, ttl time.Duration) error {
 
 func (c *client) mustRelease(h *driver.Hold) {
 	c.e.Helper()
-	c.e.check(c.Release(c.e.Context(), h, 0))
+	c.e.must(c.Release(c.e.Context(), h, 0))
 }
 
 func (c *client) names() (names []string) {
 	c.e.Helper()
 	for info, err := range c.List(c.e.Context(), "", false) {
-		c.e.check(err)
+		c.e.must(err)
 		names = append(names, info.Name)
 	}
 	return names

@@ -33,7 +33,7 @@ const userSecret = "user-secret"
 func startServer(t *testing.T, env ...string) *s3test.Server {
 	t.Helper()
 	server, err := s3test.Start(env...)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(server.Close)
 	return server
 }
@@ -42,8 +42,8 @@ func startServer(t *testing.T, env ...string) *s3test.Server {
 func addUser(t *testing.T, server *s3test.Server, key string) string {
 	t.Helper()
 	policy, err := Policy(server.URL())
-	storetest.Check(t, err)
-	storetest.Check(t, s3test.AddUser(server.Addr(), key, userSecret, policy))
+	storetest.Must(t, err)
+	storetest.Must(t, s3test.AddUser(server.Addr(), key, userSecret, policy))
 	return s3test.URL(server.Addr(), key, userSecret)
 }
 
@@ -79,14 +79,14 @@ func newLogin(t *testing.T, server *s3test.Server) drivertest.Login {
 	t.Helper()
 	const key, newSecret = "rotated", "another-secret"
 	file := filepath.Join(t.TempDir(), "secret")
-	storetest.Check(t, os.WriteFile(file, []byte(userSecret), 0o600))
+	storetest.Must(t, os.WriteFile(file, []byte(userSecret), 0o600))
 	return drivertest.Login{
 		URL: strings.Replace(addUser(t, server, key), ":"+userSecret, "", 1) + "&password_file=" + file,
 		Rotate: func() {
 			_, err := s3test.Admin(server.Addr(), "", "admin", "user", "add", "local", key, newSecret)
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 		},
-		Update: func() { storetest.Check(t, os.WriteFile(file, []byte(newSecret), 0o600)) },
+		Update: func() { storetest.Must(t, os.WriteFile(file, []byte(newSecret), 0o600)) },
 	}
 }
 
@@ -94,10 +94,10 @@ func TestResults(t *testing.T) {
 	url := addUser(t, startServer(t), "locker")
 	openResults := func(t *testing.T) once.ResultStore {
 		store, err := OpenStore(t.Context(), url)
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		t.Cleanup(func() { _ = store.Close() })
 		results, err := once.ResultsOf(t.Context(), store)
-		storetest.Check(t, err)
+		storetest.Must(t, err)
 		return results
 	}
 	oncetest.Run(t, openResults)

@@ -67,7 +67,7 @@ func (e *env) openAndUse(url, name string) error {
 func locksWork(e *env, server interceptor) {
 	url := e.relay(server)
 	for range 2 { // the probe and the lock exist the second time
-		e.check(e.openAndUse(url, "deploy"))
+		e.must(e.openAndUse(url, "deploy"))
 	}
 }
 
@@ -143,7 +143,7 @@ func openThatLosesEveryRaceSucceeds(e *env, server interceptor) {
 		}
 		return server(r, send)
 	})
-	e.check(e.openAndUse(url, "deploy"))
+	e.must(e.openAndUse(url, "deploy"))
 }
 
 // writeInFlightIsNotAMismatch has Amazon's response to a write that overlaps with another, after which a read can still
@@ -156,5 +156,5 @@ func writeInFlightIsNotAMismatch(e *env, server interceptor) {
 	url := e.relay(func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
 		return overlap(r, func() (*http.Response, error) { return server(r, send) })
 	})
-	e.check(e.openAndUse(url, "deploy"))
+	e.must(e.openAndUse(url, "deploy"))
 }

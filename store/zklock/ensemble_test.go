@@ -24,13 +24,13 @@ func TestEnsembleFaults(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	e, err := zktest.StartEnsemble("-Dreadonlymode.enabled=true")
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(e.Close)
 	run := func(name string, test func(t *testing.T, leader *zktest.Server, followers []*zktest.Server)) {
 		t.Run(name, func(t *testing.T) {
-			storetest.Check(t, e.Start())
+			storetest.Must(t, e.Start())
 			leader, followers, err := e.Leader()
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 			test(t, leader, followers)
 		})
 	}
@@ -53,8 +53,8 @@ func testFailover(t *testing.T, e zktest.Ensemble, fault func()) {
 	_, _ = b.Acquire(storetest.ShortContext(t), waiter)
 	start := time.Now()
 	fault()
-	storetest.Check(t, storetest.RetryRenew(t, a, h))
-	storetest.Check(t, a.Release(t.Context(), h, 0))
+	storetest.Must(t, storetest.RetryRenew(t, a, h))
+	storetest.Must(t, a.Release(t.Context(), h, 0))
 	if next := storetest.Acquire(t, b, waiter); next.Token <= h.Token {
 		t.Errorf("token %d follows %d", next.Token, h.Token)
 	}
@@ -80,7 +80,7 @@ func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.S
 	}
 	defer pause(peers...)()
 	wantUnavailable()
-	storetest.Check(t, testserver.WaitFor("the server is read-only", func() bool {
+	storetest.Must(t, testserver.WaitFor("the server is read-only", func() bool {
 		return isolated.Mode() == "read-only"
 	}))
 	wantUnavailable()
@@ -93,14 +93,14 @@ func TestRestore(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	e, err := zktest.StartEnsemble()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(e.Close)
 	leader, _, err := e.Leader()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	client, backup := openStore(t, e.URL()), t.TempDir()
 	released := storetest.Acquire(t, client, storetest.WaitRequest(t, "released"))
-	storetest.Check(t, os.CopyFS(backup, os.DirFS(filepath.Join(leader.Dir, "version-2"))))
-	storetest.Check(t, client.Release(t.Context(), released, 0))
+	storetest.Must(t, os.CopyFS(backup, os.DirFS(filepath.Join(leader.Dir, "version-2"))))
+	storetest.Must(t, client.Release(t.Context(), released, 0))
 
 	// Without the procedure, the restored ensemble would reuse the epoch that this election starts.
 	leader.Kill()
@@ -113,11 +113,11 @@ func TestRestore(t *testing.T) {
 		kill(e...)
 		for _, s := range e {
 			dir := filepath.Join(s.Dir, "version-2")
-			storetest.Check(t, os.RemoveAll(dir))
-			storetest.Check(t, os.CopyFS(dir, os.DirFS(backup)))
-			storetest.Check(t, os.WriteFile(filepath.Join(dir, "acceptedEpoch"), fmt.Appendln(nil, epoch), 0o600))
+			storetest.Must(t, os.RemoveAll(dir))
+			storetest.Must(t, os.CopyFS(dir, os.DirFS(backup)))
+			storetest.Must(t, os.WriteFile(filepath.Join(dir, "acceptedEpoch"), fmt.Appendln(nil, epoch), 0o600))
 		}
-		storetest.Check(t, e.Start())
+		storetest.Must(t, e.Start())
 	}
 	restore(before.Token>>32 + 1000)
 	other := openStore(t, e.URL())

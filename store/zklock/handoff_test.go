@@ -25,9 +25,9 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 		},
 		RemoveAll: func(t *testing.T, name string) {
 			q, err := operator.readQueue(t.Context(), operator.currentSession(), operator.dir(name))
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 			_, err = operator.currentSession().Do(t.Context(), zk.Transaction(mapOps(q.paths(), zk.Delete)...))
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 		},
 	})
 }
@@ -35,9 +35,9 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 // pathOf returns the path of r's node.
 func pathOf(t *testing.T, store *store, r *driver.Request) string {
 	q, err := store.readQueue(t.Context(), store.currentSession(), store.dir(r.Name))
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	records, err := store.readRecords(t.Context(), store.currentSession(), q)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	for _, record := range records {
 		if record.Owner == r.Owner {
 			return record.path
@@ -59,16 +59,16 @@ func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
 		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
 		result <- err
 	}()
-	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, holder) }))
+	storetest.Must(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, holder) }))
 	_, err := a.currentSession().Do(t.Context(), zk.SetData(holder, nil))
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	select {
 	case err := <-result:
 		t.Fatalf("Acquire returned %v while the lock was held", err)
 	case <-storetest.ShortContext(t).Done():
 	}
-	storetest.Check(t, a.Release(t.Context(), h, 0))
-	storetest.Check(t, <-result)
+	storetest.Must(t, a.Release(t.Context(), h, 0))
+	storetest.Must(t, <-result)
 }
 
 // A waiter that leaves after an operator's write to its node causes the same two events as a release.
@@ -77,7 +77,7 @@ func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
 	h, r := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
 	first := &acquisition{store: a, request: r, session: a.currentSession()}
 	_, err := first.join(t.Context())
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	holder := pathOf(t, a, &h.Request)
 	waiter := pathOf(t, a, r)
 	result := make(chan error, 1)
@@ -85,16 +85,16 @@ func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
 		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
 		result <- err
 	}()
-	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, waiter) }))
+	storetest.Must(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, waiter) }))
 	_, err = first.session.Do(t.Context(), zk.SetData(waiter, nil), zk.Delete(waiter))
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	reacted := func() bool { return len(result) > 0 || isWatched(s, holder) }
-	storetest.Check(t, testserver.WaitFor("the next watch", reacted))
+	storetest.Must(t, testserver.WaitFor("the next watch", reacted))
 	if len(result) > 0 {
 		t.Fatalf("Acquire returned %v while the lock was held", <-result)
 	}
-	storetest.Check(t, a.Release(t.Context(), h, 0))
-	storetest.Check(t, <-result)
+	storetest.Must(t, a.Release(t.Context(), h, 0))
+	storetest.Must(t, <-result)
 }
 
 // Both nodes are removed after the waiter has read the queue but before its watches are registered.
@@ -104,9 +104,9 @@ func testRemovalBeforeWatchStarts(t *testing.T, s *zktest.Server) {
 	r := storetest.WaitRequest(t, "job")
 	a := &acquisition{store: store, request: r, session: store.currentSession()}
 	w, err := a.join(t.Context())
-	storetest.Check(t, err)
-	storetest.Check(t, store.Break(t.Context(), &driver.BreakRequest{Name: r.Name, Owner: r.Owner}))
-	storetest.Check(t, store.Release(t.Context(), h, 0))
+	storetest.Must(t, err)
+	storetest.Must(t, store.Break(t.Context(), &driver.BreakRequest{Name: r.Name, Owner: r.Owner}))
+	storetest.Must(t, store.Release(t.Context(), h, 0))
 	_, err = a.wait(t.Context(), w)
 	storetest.WantError(t, "wait", err, errDequeued)
 }
@@ -119,16 +119,16 @@ func testWithheldEvent(t *testing.T, s *zktest.Server) {
 	owner := openStore(t, "zk://ann:secret@"+s.Addr()).(*store)
 	hidden := storetest.WaitRequest(t, "job")
 	_, err := (&acquisition{store: owner, request: hidden, session: owner.currentSession()}).join(t.Context())
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	path := pathOf(t, owner, hidden)
 	result := make(chan error, 1)
 	go func() {
 		_, err := waiter.Acquire(t.Context(), r)
 		result <- err
 	}()
-	storetest.Check(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, path) }))
-	storetest.Check(t, waiter.Release(t.Context(), h, 0))
-	storetest.Check(t, owner.Release(t.Context(), &driver.Hold{Request: *hidden}, 0))
-	storetest.Check(t, testserver.WaitFor("the grant", func() bool { return len(result) > 0 }))
-	storetest.Check(t, <-result)
+	storetest.Must(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, path) }))
+	storetest.Must(t, waiter.Release(t.Context(), h, 0))
+	storetest.Must(t, owner.Release(t.Context(), &driver.Hold{Request: *hidden}, 0))
+	storetest.Must(t, testserver.WaitFor("the grant", func() bool { return len(result) > 0 }))
+	storetest.Must(t, <-result)
 }

@@ -28,7 +28,7 @@ func openStore(tb testing.TB, url string) driver.Store {
 
 func openStoreWithTTL(tb testing.TB, url string, ttl time.Duration) (s driver.Store) {
 	tb.Helper()
-	storetest.Check(tb, storetest.Retry(tb, func() (err error) {
+	storetest.Must(tb, storetest.Retry(tb, func() (err error) {
 		s, err = OpenStore(tb.Context(), url, ttl)
 		return err
 	}))

@@ -73,7 +73,7 @@ func testFullSessionsExpire(t *testing.T, servers zktest.Ensemble, start func() 
 			t.Errorf("acquired %d locks, want at least %d", acquired, client.expected)
 		}
 		t.Logf("acquired %d of %d locks with names of %d bytes", acquired, client.tries, len(client.name(1)))
-		storetest.Check(t, s.Close())
+		storetest.Must(t, s.Close())
 	}
 	wantFree := func() {
 		s := openStoreWithTTL(t, servers.URL(), ttl)
@@ -81,12 +81,12 @@ func testFullSessionsExpire(t *testing.T, servers zktest.Ensemble, start func() 
 			r := storetest.WaitRequest(t, "")
 			r.Name = name
 			r.TTL = ttl
-			storetest.Check(t, s.Release(t.Context(), storetest.Acquire(t, s, r), 0))
+			storetest.Must(t, s.Release(t.Context(), storetest.Acquire(t, s, r), 0))
 		}
 	}
 	wantFree()
 	kill(servers...)
-	storetest.Check(t, start())
+	storetest.Must(t, start())
 	wantFree()
 }
 
@@ -96,13 +96,13 @@ const noSnapshots = "-Dzookeeper.snapCount=100000000"
 func TestServerSurvivesFullSessions(t *testing.T) {
 	tier.Slow(t) // and not parallel, because it would starve the other tests' servers
 	s, err := zktest.New(noSnapshots)
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(s.Close)
 	s.Config = []string{"maxSessionTimeout=20000"}
-	storetest.Check(t, s.Start())
+	storetest.Must(t, s.Start())
 	t.Run("DefaultTTLFollowsServer", func(t *testing.T) {
 		var locks *holdfast.Client
-		storetest.Check(t, storetest.Retry(t, func() (err error) {
+		storetest.Must(t, storetest.Retry(t, func() (err error) {
 			locks, err = Open(t.Context(), s.URL(), nil)
 			return err
 		}))
@@ -129,7 +129,7 @@ func testFullSession(t *testing.T, s *zktest.Server) {
 		}
 	}
 	wantFull()
-	storetest.Check(t, storetest.Renew(t, store, h))
+	storetest.Must(t, storetest.Renew(t, store, h))
 
 	func() {
 		defer relay.PauseRequests()()
@@ -173,7 +173,7 @@ func testSemaphoreRequests(t *testing.T, s *zktest.Server) {
 		for i := range clients {
 			var err error
 			clients[i], err = holdfast.New(openStore(t, "zk://"+relay.Addr()), nil)
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 		}
 		requests.Store(0)
 
@@ -203,7 +203,7 @@ func testSemaphoreRequests(t *testing.T, s *zktest.Server) {
 			t.Errorf("%+v: too many requests per grant; want at most %d", test, maxRequestsPerGrant)
 		}
 		for _, c := range clients {
-			storetest.Check(t, c.Close())
+			storetest.Must(t, c.Close())
 		}
 	}
 }
@@ -222,7 +222,7 @@ func testUnusedDirectories(t *testing.T, s *zktest.Server) {
 		})
 	}
 	wg.Wait()
-	storetest.Check(t, testserver.WaitFor("the directories are deleted", func() bool {
+	storetest.Must(t, testserver.WaitFor("the directories are deleted", func() bool {
 		replies, err := store.currentSession().Do(t.Context(), zk.GetChildren(store.root))
 		if err != nil {
 			return false

@@ -16,7 +16,7 @@ import (
 // TestConformance uses an ensemble, where a client may read from a server that lags behind the leader.
 func TestConformance(t *testing.T) {
 	e, err := zktest.StartEnsemble()
-	storetest.Check(t, err)
+	storetest.Must(t, err)
 	t.Cleanup(e.Close)
 	url := strings.Replace(e.URL(), "://", "://ann:secret@", 1)
 	drivertest.Run(t, drivertest.Server{

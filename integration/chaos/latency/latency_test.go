@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/mongolock"
 )
 
-var must = storetest.Check
+var must = storetest.Must
 
 func TestLocksSurviveDistantMongoDB(t *testing.T) {
 	tier.Long(t)

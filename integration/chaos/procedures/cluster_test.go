@@ -57,7 +57,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-var must = storetest.Check
+var must = storetest.Must
 
 // try runs a program and returns its output and exit code.
 func try(t *testing.T, program string, args ...string) (output string, exit int) {

@@ -30,7 +30,7 @@ func TestBreakThroughDaemonLogsNoOwner(t *testing.T) {
 		for _, store := range []driver.Store{fakeDaemon{}, storetest.OpenLate(t, fakeDaemon{})} {
 			var log strings.Builder
 			_, err := request.Do(t.Context(), store, slog.New(slog.NewTextHandler(&log, nil)))
-			storetest.Check(t, err)
+			storetest.Must(t, err)
 			if line := log.String(); !strings.Contains(line, "job") || strings.Contains(line, "owner=") {
 				t.Errorf("%T logs %q, want a line without an owner", store, line)
 			}

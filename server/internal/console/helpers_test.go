@@ -91,9 +91,9 @@ func run(t *testing.T, test func(*fixture), identities ...auth.Identity) {
 		f.jar, _ = cookiejar.New(nil)
 		for _, id := range identities {
 			secret, line, err := auth.NewAccessToken(id.Name, id.Role, id.Prefix)
-			f.check(err)
+			f.must(err)
 			tokens, err := auth.ParseAccessTokens(line)
-			f.check(err)
+			f.must(err)
 			f.tokens, f.secrets[id.Name] = append(f.tokens, tokens...), secret
 		}
 		f.startReplica()
@@ -106,7 +106,7 @@ var (
 	viewer = auth.Identity{Name: "tom", Role: auth.RoleViewer, Prefix: "orders/"}
 )
 
-func (f *fixture) check(err error) {
+func (f *fixture) must(err error) {
 	f.Helper()
 	if err != nil {
 		f.Fatal(err)
@@ -116,7 +116,7 @@ func (f *fixture) check(err error) {
 func (f *fixture) startReplica() {
 	logger := slog.New(slog.NewTextHandler(&f.log, nil))
 	svc, err := service.New(f.store, &service.Options{Auth: auth.New(f.tokens, nil), Logger: logger})
-	f.check(err)
+	f.must(err)
 	f.Cleanup(func() { _ = svc.Close() })
 	m := monitor.New(svc, 0)
 	svc.Go(m.Run)
@@ -135,7 +135,7 @@ func advance(d time.Duration) {
 // hold starts a client that bypasses the daemon. The client waits for or holds a lock until d has elapsed.
 func (f *fixture) hold(label, name string, d time.Duration) {
 	client, err := holdfast.New(f.store, &holdfast.Options{Label: label})
-	f.check(err)
+	f.must(err)
 	go func() {
 		defer client.Close()
 		ctx, cancel := context.WithTimeout(f.Context(), d)
@@ -172,14 +172,14 @@ func (f *fixture) startJob(label, name string, d time.Duration) {
 func (f *fixture) acquire(label, name string) string {
 	f.Helper()
 	l, err := leases.New(f.svc).Acquire(f.Context(), auth.Local, &leases.Request{Name: name, Label: label})
-	f.check(err)
+	f.must(err)
 	return l.ID()
 }
 
 func (f *fixture) release(id string, delay time.Duration) {
 	f.Helper()
 	_, err := leases.New(f.svc).Release(f.Context(), auth.Local, id, leases.ReleaseOptions{Delay: delay})
-	f.check(err)
+	f.must(err)
 }
 
 func (f *fixture) send(ctx context.Context, method, path string, form url.Values) *response {

@@ -61,7 +61,7 @@ func TestTokenFileCannotForgeLogin(t *testing.T) {
 		// The attacker has the viewer's secret, and runs the daemon's own code on a copy of the file.
 		forger := auth.New(f.tokens, nil)
 		adminCaller, err := forger.Authenticate(f.secrets[admin.Name])
-		f.check(err)
+		f.must(err)
 		for _, guess := range []string{"", f.tokens[0].Hash, f.secrets[viewer.Name]} {
 			f.header.Set("Cookie", loginCookie+"="+adminCaller.NewLogin(guess, time.Now().Add(time.Hour)))
 			f.get("").want(303)

@@ -32,9 +32,7 @@ func newClient(t *testing.T, s driver.Store, o *holdfast.Options) *holdfast.Clie
 func acquire(t *testing.T, c *holdfast.Client, name string, opts ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	l, err := c.Acquire(t.Context(), name, opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return l
 }
 

@@ -35,9 +35,7 @@ func TestAcquireThatSentNothingIsNotCleanedUp(t *testing.T) {
 			return h, err
 		}
 		c, err := holdfast.New(store, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		defer c.Close()
 		var crowd sync.WaitGroup
 		for i := range 1024 {

@@ -159,10 +159,10 @@ func (s *site) stageStoppedJob(t *testing.T) func(*testing.T) {
 // awaitRun waits for a job's record, which is written in the background.
 func awaitRun(t *testing.T, registry *jobs.Registry, name string, outcome jobs.Outcome) {
 	t.Helper()
-	storetest.Must(t, testserver.WaitFor("the record of "+name, func() bool {
+	storetest.WaitFor(t, "the record of "+name, func() bool {
 		job, err := registry.Get(t.Context(), name)
 		return err == nil && job.Runs[0].Outcome == outcome
-	}))
+	})
 }
 
 func (s *site) stageDeadlock(t *testing.T) func(*testing.T) {

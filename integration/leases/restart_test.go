@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -23,10 +23,10 @@ func TestRedisRestartsEmpty(t *testing.T) {
 	t.Cleanup(redis.Close)
 	testRestart(t, redislock.OpenStore, redis.URL(), func() {
 		must(t, redis.Restart())
-		must(t, testserver.WaitFor("the daemon to report the loss", func() bool {
+		storetest.WaitFor(t, "the daemon to report the loss", func() bool {
 			record, _ := redis.Do("HGET", "holdfast:{00}:epoch", "record")
 			return strings.Contains(record, "lost")
-		}))
+		})
 	})
 }
 
@@ -38,7 +38,7 @@ func testRestart(t *testing.T, open openFunc, url string, restart func()) {
 	restart()
 
 	rival := startDaemon(t, open, url)
-	must(t, testserver.WaitFor("a pause that outlasts the lease", func() bool {
+	storetest.WaitFor(t, "a pause that outlasts the lease", func() bool {
 		r := rival.send(t.Context(), "/v1/acquire", `{"name":"job"}`)
 		if r.status == 200 {
 			t.Fatalf("two holders: the first lease is valid for another %v", time.Until(lease.deadline))
@@ -48,12 +48,12 @@ func testRestart(t *testing.T, open openFunc, url string, restart func()) {
 		}
 		must(t, json.Unmarshal([]byte(r.text), &pause))
 		return pause.Remaining > 0 && pause.Remaining.Duration() >= time.Until(lease.deadline)
-	}))
-	must(t, testserver.WaitFor("the health check to explain the pause", func() bool {
+	})
+	storetest.WaitFor(t, "the health check to explain the pause", func() bool {
 		r := rival.send(t.Context(), "/healthz", "")
 		return r.status == 200 && strings.Contains(r.text, "locks granted before may still be in use")
-	}))
-	must(t, testserver.WaitFor("the holder to learn of its loss", func() bool {
+	})
+	storetest.WaitFor(t, "the holder to learn of its loss", func() bool {
 		return holder.send(t.Context(), "/v1/renew", fmt.Sprintf(`{"id":%q}`, lease.ID)).status == 410
-	}))
+	})
 }

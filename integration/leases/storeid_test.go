@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -27,10 +27,10 @@ func (d daemon) storeID() string { return d.expect(200, "/v1/store?refresh=true"
 // awaitOneStoreID waits until the daemons agree on their store's ID, and returns it.
 func awaitOneStoreID(a, b daemon) (id string) {
 	a.t.Helper()
-	must(a.t, testserver.WaitFor("the daemons to agree on a store ID", func() bool {
+	storetest.WaitFor(a.t, "the daemons to agree on a store ID", func() bool {
 		id = a.storeID()
 		return id != "" && id == b.storeID()
-	}))
+	})
 	return id
 }
 

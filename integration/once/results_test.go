@@ -202,7 +202,7 @@ func TestResultStoreFollowsSwitchover(t *testing.T) {
 			must(t, err)
 		case *pgtest.Server:
 			must(t, old.Demote())
-			must(t, testserver.WaitFor("the standby", func() bool { return client.db.Ping() == nil }))
+			storetest.WaitFor(t, "the standby", func() bool { return client.db.Ping() == nil })
 			if client.transact(ctx, func(tx sqlrow.Conn) error { return sqlrow.Lock(ctx, tx, "k") }) == nil {
 				t.Error("sqlrow.Lock succeeded on a standby")
 			}
@@ -229,10 +229,10 @@ func TestResultStoreFollowsSwitchover(t *testing.T) {
 		}
 
 		relay.SetTarget(a.server.Addr())
-		must(t, testserver.WaitFor("the new primary", func() bool {
+		storetest.WaitFor(t, "the new primary", func() bool {
 			value, _ := client.Results.Load(ctx, key)
 			return value == "current"
-		}))
+		})
 	})
 }
 

@@ -43,18 +43,14 @@ func TestConformanceDuringOutage(t *testing.T) {
 
 func open(t *testing.T, primary, secondary driver.Store) *holdfast.Client {
 	c, err := holdfast.New(fallback.New(primary, secondary), &holdfast.Options{TTL: 3 * time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return c
 }
 
 func acquire(t *testing.T, c *holdfast.Client, class driver.Class) *holdfast.Lease {
 	t.Helper()
 	l, err := c.Acquire(t.Context(), "job", holdfast.Wait(0))
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	if l.Class() != class || l.Token() != 0 {
 		t.Errorf("class %s, want %s; token %d", l.Class(), class, l.Token())
 	}
@@ -157,9 +153,7 @@ func TestRenewAfterOpenLazy(t *testing.T) {
 			}
 			return primary, nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		c := open(t, later, secondary)
 		defer c.Close()
 		kept := acquire(t, c, driver.ClassB) // in the secondary store
@@ -280,9 +274,7 @@ func TestWaitAbandonedDuringOutageIsReleased(t *testing.T) {
 		}
 
 		primary.SetDown(true)
-		if err := c.Do(t.Context(), "detect outage", func(context.Context) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, c.Do(t.Context(), "detect outage", func(context.Context) error { return nil }))
 		_ = c.Store().Release(t.Context(), &driver.Hold{Request: r}, 0)
 		synctest.Wait()
 		if _, ok := released.Load(r.Owner); !ok {

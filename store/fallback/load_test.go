@@ -71,9 +71,7 @@ func TestSilentStoreDoesNotCostTheOthersLocks(t *testing.T) {
 		acquireMany := func(prefix string) (leases []*holdfast.Lease) {
 			for i := range 200 {
 				l, err := c.TryAcquire(t.Context(), prefix+strconv.Itoa(i))
-				if err != nil {
-					t.Fatal(err)
-				}
+				storetest.Must(t, err)
 				leases = append(leases, l)
 			}
 			return leases

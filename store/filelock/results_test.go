@@ -16,14 +16,10 @@ import (
 func openResults(t *testing.T, url string) once.ResultStore {
 	t.Helper()
 	store, err := filelock.OpenStore(t.Context(), url)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(func() { store.Close() })
 	results, err := once.ResultsOf(t.Context(), store)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return results
 }
 
@@ -38,9 +34,7 @@ func TestResultsSurviveCopy(t *testing.T) {
 	if _, err := openResults(t, "file://"+dir+"/a%20b").CompareAndSwap(t.Context(), "k", "", "v", time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.CopyFS(copied, os.DirFS(dir+"/a b")); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.CopyFS(copied, os.DirFS(dir+"/a b")))
 	if value, err := openResults(t, "file://"+copied).Load(t.Context(), "k"); value != "v" {
 		t.Errorf("Load = %q, %v; want v", value, err)
 	}

@@ -126,9 +126,7 @@ func TestOpenErrors(t *testing.T) {
 // clientCA is nil, it requires a client certificate.
 func proxyTLS(t *testing.T, addr string, ca, clientCA *certtest.Authority) string {
 	pair, err := tls.LoadX509KeyPair(ca.File("server.crt"), ca.File("server.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	config := &tls.Config{Certificates: []tls.Certificate{pair}}
 	if clientCA != nil {
 		pem, err := os.ReadFile(clientCA.File("ca.crt"))

@@ -36,9 +36,7 @@ func TestMain(m *testing.M) {
 func start(t *testing.T, args ...string) *memcachedtest.Server {
 	t.Helper()
 	s, err := memcachedtest.Start(args...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(s.Close)
 	return s
 }
@@ -55,9 +53,7 @@ func TestConformance(t *testing.T) {
 func open(t *testing.T, url string) *holdfast.Client {
 	t.Helper()
 	c, err := memcachelock.Open(t.Context(), url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -73,16 +69,12 @@ func TestDataLoss(t *testing.T) {
 			s := start(t, "-m", "2")
 			a, b := open(t, s.URL()), open(t, s.URL())
 			old, err := a.Acquire(t.Context(), "job")
-			if err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, err)
 			if err = loseData(s); err != nil {
 				t.Fatal(err)
 			}
 			next, err := b.Acquire(t.Context(), "job")
-			if err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, err)
 			if err = old.Renew(t.Context()); !errors.Is(err, holdfast.ErrLost) || old.Valid() {
 				t.Errorf("Renew = %v, want ErrLost", err)
 			}
@@ -116,9 +108,7 @@ func TestInspectAndBreak(t *testing.T) {
 	s := start(t)
 	a, b := open(t, s.URL()), open(t, s.URL())
 	lease, err := a.Acquire(t.Context(), "job", holdfast.Label("a b"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	if _, err = b.Acquire(t.Context(), "job", holdfast.Wait(0)); !strings.Contains(fmt.Sprint(err), "held by a b") {
 		t.Error(err)
 	}
@@ -160,13 +150,9 @@ func checkConnections(t *testing.T, url string) {
 	t.Helper()
 	locks := open(t, url)
 	lease, err := locks.Acquire(t.Context(), "job", holdfast.TTL(time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	handle, err := lease.Detach(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	if lease, err = locks.Adopt(t.Context(), handle, holdfast.TTL(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
@@ -185,9 +171,7 @@ func TestUnixSocket(t *testing.T) {
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	ca, err := certtest.New(t.TempDir(), "server")
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	s := start(t, "-Z", "-o", "ssl_chain_cert="+ca.File("server.crt")+",ssl_key="+ca.File("server.key"))
 	wrongHost := fmt.Sprintf("memcacheds://localhost:%d?ca=%s", s.Port, ca.File("ca.crt"))
 	checkConnections(t, s.URL()+"?tls=true&ca="+ca.File("ca.crt"))
@@ -203,9 +187,7 @@ func TestTLS(t *testing.T) {
 func TestAuthentication(t *testing.T) {
 	t.Parallel()
 	users := filepath.Join(t.TempDir(), "users")
-	if err := os.WriteFile(users, []byte("app:s3cret\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.WriteFile(users, []byte("app:s3cret\n"), 0o600))
 	s := start(t, "-Y", users)
 	checkConnections(t, "memcached://app:s3cret@"+s.Addr())
 	for _, url := range []string{s.URL(), "memcached://app:wrong@" + s.Addr()} {
@@ -220,9 +202,7 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 	t.Parallel()
 	paused, healthy := start(t), start(t)
 	servers := new(memcache.ServerList)
-	if err := servers.SetServers(paused.Addr(), healthy.Addr()); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, servers.SetServers(paused.Addr(), healthy.Addr()))
 	pool := memcache.NewFromSelector(servers)
 	pool.Timeout = time.Minute
 	store, err := memcachelock.New(pool, servers)
@@ -236,9 +216,7 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 		}
 		h, acquireErr := store.Acquire(t.Context(), r)
 		info, inspectErr := direct.Inspect(t.Context(), r.Name)
-		if err := errors.Join(acquireErr, inspectErr); err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, errors.Join(acquireErr, inspectErr))
 		holds[len(info.Holders)] = h
 	}
 	defer paused.Pause()()

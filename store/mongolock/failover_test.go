@@ -90,12 +90,12 @@ func (d *deployment) testChangeStream(t *testing.T) {
 // awaitStream waits until the named application is reading a change stream from the given member.
 func (d *deployment) awaitStream(t *testing.T, member int, app string) {
 	t.Helper()
-	must(t, testserver.WaitFor("a change stream", func() bool {
+	storetest.WaitFor(t, "a change stream", func() bool {
 		cmd := bson.D{{Key: "currentOp", Value: 1}, {Key: "appName", Value: app}, {Key: "op", Value: "getmore"}}
 		var reply struct{ Inprog []bson.Raw }
 		must(t, d.direct[member].Database("admin").RunCommand(t.Context(), cmd).Decode(&reply))
 		return len(reply.Inprog) > 0
-	}))
+	})
 }
 
 // testStaleStream has a former primary that responds to clients but does not replicate, as if it were cut off from the
@@ -167,11 +167,11 @@ func (d *deployment) testPrimaryWithoutMajority(t *testing.T) {
 
 	// The primary responds, so this is no reason for a fallback. On a busy machine, the response can be too late.
 	defer pause(d.members[1:]...)()
-	must(t, testserver.WaitFor("a refusal", func() bool {
+	storetest.WaitFor(t, "a refusal", func() bool {
 		_, err := s.Acquire(t.Context(), request("unconfirmed/"+driver.NewOwner()))
 		wantError(t, "Acquire", err, driver.ErrUnavailable)
 		return errors.Is(err, driver.ErrRefused)
-	}))
+	})
 }
 
 // testElection kills a primary that has writes of its own, while clients hold one lock and contend for another.
@@ -216,7 +216,7 @@ func (d *deployment) testElection(t *testing.T) {
 	}
 	awaitGrants := func() {
 		want := grants.Load() + 8
-		must(t, testserver.WaitFor("more grants", func() bool { return grants.Load() >= want }))
+		storetest.WaitFor(t, "more grants", func() bool { return grants.Load() >= want })
 	}
 	awaitGrants()
 
@@ -224,13 +224,13 @@ func (d *deployment) testElection(t *testing.T) {
 	s := openStore(t, d.url())
 	d.members[1].Kill()
 	d.members[2].Kill()
-	must(t, testserver.WaitFor("an unconfirmed grant", func() bool {
+	storetest.WaitFor(t, "an unconfirmed grant", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		_, err := s.Acquire(ctx, request("rolled-back"))
 		wantError(t, "Acquire without a majority", err, driver.ErrUnavailable)
 		return d.collection("holdfast_locks").FindOne(t.Context(), bson.M{"_id": "rolled-back"}).Err() == nil
-	}))
+	})
 	d.members[0].Kill()
 	d.start(d.members[1:]...)
 	d.elect(1, 2)

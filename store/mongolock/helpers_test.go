@@ -63,7 +63,7 @@ func startReplicaSet(t *testing.T) *deployment {
 	config := bson.M{"_id": "rs", "members": members[:1], "settings": settings}
 	anonymous := d.connect("mongodb://" + d.members[0].Addr() + "/?directConnection=true")
 	must(t, run(anonymous, "admin", "replSetInitiate", config, nil))
-	must(t, testserver.WaitFor("a primary", func() bool { return isPrimary(t, anonymous) }))
+	storetest.WaitFor(t, "a primary", func() bool { return isPrimary(t, anonymous) })
 	d.createUsers(anonymous)
 
 	// Only a forced reconfiguration can add two voters at once.

@@ -35,22 +35,16 @@ func TestConformance(t *testing.T) {
 
 func open(t *testing.T, members ...driver.Store) *holdfast.Client {
 	store, err := quorum.New(t.Context(), members...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	c, err := holdfast.New(store, &holdfast.Options{TTL: 10 * time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return c
 }
 
 func acquire(t *testing.T, c *holdfast.Client) *holdfast.Lease {
 	t.Helper()
 	l, err := c.TryAcquire(t.Context(), "job")
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return l
 }
 
@@ -230,9 +224,7 @@ func TestFailedRequestIsNotAVote(t *testing.T) {
 		var held []*holdfast.Lease
 		for _, member := range []*holdfasttest.Store{one, three} {
 			direct, err := holdfast.New(member, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, err)
 			defer direct.Close()
 			held = append(held, acquire(t, direct))
 		}

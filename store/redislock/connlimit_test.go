@@ -11,7 +11,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
@@ -21,7 +20,7 @@ func occupy(t *testing.T, s *redistest.Server) *redis.Client {
 	t.Helper()
 	c := redis.NewClient(&redis.Options{Addr: s.Addr(), PoolSize: 1})
 	t.Cleanup(func() { c.Close() })
-	must(t, testserver.WaitFor("a connection", func() bool { return c.Ping(t.Context()).Err() == nil }))
+	storetest.WaitFor(t, "a connection", func() bool { return c.Ping(t.Context()).Err() == nil })
 	return c
 }
 

@@ -23,9 +23,7 @@ func eachClient(t *testing.T, test func(t *testing.T, s driver.Store)) {
 		name, _, _ := strings.Cut(url, ":")
 		t.Run(name, func(t *testing.T) {
 			store, err := open(url, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, err)
 			t.Cleanup(func() { _ = store.Close() })
 			if c, ok := store.(goRedisStore); ok {
 				store = c.Store

@@ -10,7 +10,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
@@ -104,7 +103,7 @@ func TestListReportsPauseOfAnyShard(t *testing.T) {
 			must(t, storetest.RetryRelease(t, s, h))
 		}
 	}
-	must(t, testserver.WaitFor("the first pause to end", func() bool { return !paused("", false) }))
+	storetest.WaitFor(t, "the first pause to end", func() bool { return !paused("", false) })
 
 	mustDo(t, c.Primaries[1], "FLUSHALL")
 	if !paused("", false) {

@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
@@ -52,10 +51,10 @@ func TestRedlockRollingRestart(t *testing.T) {
 	for minority := range slices.Chunk(servers, 2) {
 		for _, server := range servers {
 			member := mustOpen(t, server.URL())
-			must(t, testserver.WaitFor("the hold to be repaired", func() bool {
+			storetest.WaitFor(t, "the hold to be repaired", func() bool {
 				must(t, storetest.RetryRenew(t, s, h))
 				return len(inspect(t, member).Holders) == 1
-			}))
+			})
 		}
 		for _, server := range minority {
 			server.Kill()

@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
@@ -80,9 +79,9 @@ func testIsolatedServer(t *testing.T, isolated *zktest.Server, peers []*zktest.S
 	}
 	defer pause(peers...)()
 	wantUnavailable()
-	storetest.Must(t, testserver.WaitFor("the server is read-only", func() bool {
+	storetest.WaitFor(t, "the server is read-only", func() bool {
 		return isolated.Mode() == "read-only"
-	}))
+	})
 	wantUnavailable()
 	_, err := OpenStore(t.Context(), isolated.URL(), 0)
 	storetest.WantError(t, "OpenStore", err, driver.ErrUnavailable)

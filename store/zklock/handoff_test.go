@@ -9,7 +9,6 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
 )
@@ -59,7 +58,7 @@ func testModifiedNodeIsNotReleased(t *testing.T, s *zktest.Server) {
 		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
 		result <- err
 	}()
-	storetest.Must(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, holder) }))
+	storetest.WaitFor(t, "the watch", func() bool { return isWatched(s, holder) })
 	_, err := a.currentSession().Do(t.Context(), zk.SetData(holder, nil))
 	storetest.Must(t, err)
 	select {
@@ -85,11 +84,11 @@ func testModifiedWaiterIsNotAHolder(t *testing.T, s *zktest.Server) {
 		_, err := b.Acquire(t.Context(), storetest.WaitRequest(t, "job"))
 		result <- err
 	}()
-	storetest.Must(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, waiter) }))
+	storetest.WaitFor(t, "the watch", func() bool { return isWatched(s, waiter) })
 	_, err = first.session.Do(t.Context(), zk.SetData(waiter, nil), zk.Delete(waiter))
 	storetest.Must(t, err)
 	reacted := func() bool { return len(result) > 0 || isWatched(s, holder) }
-	storetest.Must(t, testserver.WaitFor("the next watch", reacted))
+	storetest.WaitFor(t, "the next watch", reacted)
 	if len(result) > 0 {
 		t.Fatalf("Acquire returned %v while the lock was held", <-result)
 	}
@@ -126,9 +125,9 @@ func testWithheldEvent(t *testing.T, s *zktest.Server) {
 		_, err := waiter.Acquire(t.Context(), r)
 		result <- err
 	}()
-	storetest.Must(t, testserver.WaitFor("the watch", func() bool { return isWatched(s, path) }))
+	storetest.WaitFor(t, "the watch", func() bool { return isWatched(s, path) })
 	storetest.Must(t, waiter.Release(t.Context(), h, 0))
 	storetest.Must(t, owner.Release(t.Context(), &driver.Hold{Request: *hidden}, 0))
-	storetest.Must(t, testserver.WaitFor("the grant", func() bool { return len(result) > 0 }))
+	storetest.WaitFor(t, "the grant", func() bool { return len(result) > 0 })
 	storetest.Must(t, <-result)
 }

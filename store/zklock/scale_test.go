@@ -18,7 +18,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/zklock/internal/zk"
@@ -222,12 +221,12 @@ func testUnusedDirectories(t *testing.T, s *zktest.Server) {
 		})
 	}
 	wg.Wait()
-	storetest.Must(t, testserver.WaitFor("the directories are deleted", func() bool {
+	storetest.WaitFor(t, "the directories are deleted", func() bool {
 		replies, err := store.currentSession().Do(t.Context(), zk.GetChildren(store.root))
 		if err != nil {
 			return false
 		}
 		dirs, err := replies[0].List()
 		return err == nil && len(dirs) == 0
-	}))
+	})
 }

@@ -81,13 +81,13 @@ func run(t *testing.T, wantExit int, program string, args ...string) string {
 // waitFor polls at a rate that suits a condition which runs a program.
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	must(t, testserver.WaitFor(what, func() bool {
+	storetest.WaitFor(t, what, func() bool {
 		if ok() {
 			return true
 		}
 		testserver.Sleep(200 * time.Millisecond)
 		return false
-	}))
+	})
 }
 
 func wantText(t *testing.T, text, want string) {

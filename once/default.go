@@ -2,19 +2,11 @@ package once
 
 import (
 	"context"
-	"runtime"
-	"sync"
-	"weak"
 
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 )
-
-// defaultResults has the result store of each client that a runner without Results has used. It is not kept in the
-// runner, because programs create one for each request. The keys are weak pointers to the clients, so that an entry
-// does not outlive its client.
-var defaultResults sync.Map
 
 // results returns r.Results or its default, which it opens if no runner of the same client has done so yet.
 func (r *Runner) results(ctx context.Context) (ResultStore, error) {
@@ -24,12 +16,8 @@ func (r *Runner) results(ctx context.Context) (ResultStore, error) {
 	if r.Locks == nil {
 		return nil, errNoLocks
 	}
-	key := weak.Make(r.Locks)
-	entry, known := defaultResults.LoadOrStore(key, new(lazystore.Value[ResultStore]))
-	if !known {
-		runtime.AddCleanup(r.Locks, defaultResults.Delete, any(key))
-	}
-	shared, _ := entry.(*lazystore.Value[ResultStore])
+	// The client keeps the store, because programs create a runner for each request.
+	shared := lazystore.ClientResults(r.Locks)
 	open := func(ctx context.Context) (ResultStore, error) { return ResultsOf(ctx, r.Locks.Store()) }
 	return shared.Get(ctx, runrecord.RequestTimeout, open)
 }

@@ -41,7 +41,8 @@ func (c *Client) Leader(ctx context.Context, name string) (Contender, error) {
 		return Contender{}, err
 	}
 	leader := info.Holders[0]
-	leader.Label = label.Text(leader.Label) // an address is useless with the name of an access token appended
+	// A daemon appends the name of the holder's access token to the label. Remove it, since the label may be an address.
+	leader.Label = label.Text(leader.Label)
 	return leader, nil
 }
 

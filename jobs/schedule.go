@@ -61,7 +61,8 @@ type Schedule struct {
 	HoldAtMost time.Duration
 }
 
-// validate checks all but OncePer's value, which Key does, and the limits of the hold times, which depend on the store.
+// validate checks that the fields fit together. Key checks the unit in OncePer, and the acquire checks the hold times
+// against the store's limits.
 func (s Schedule) validate() error {
 	hasPeriod := s.OncePer != ""
 	switch {

@@ -3,8 +3,10 @@ package recipes
 import io.github.holdfastgo.HoldfastClient
 import io.github.holdfastgo.Lease
 import io.github.holdfastgo.LockOptions
+import io.github.holdfastgo.spring.Locked
 import java.time.Duration
 import kotlinx.coroutines.*
+import org.springframework.stereotype.Service
 import org.springframework.web.bind.annotation.PostMapping
 import org.springframework.web.bind.annotation.RestController
 
@@ -28,6 +30,17 @@ class Coroutines(private val locks: HoldfastClient) {
         }
         "${holders.await()} holder"
     }
+}
+
+interface Priced {
+    fun total(): Long
+}
+
+/** The application would not start if the starter took every interface with one method for a lambda. */
+@Service
+open class Quotes {
+    @Locked("'quotes'")
+    open fun latest(): Priced? = null
 }
 
 // The test appends the code from clients/java/README.md.

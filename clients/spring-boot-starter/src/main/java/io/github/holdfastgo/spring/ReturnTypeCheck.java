@@ -61,8 +61,9 @@ final class ReturnTypeCheck {
           + " throw on failure";
 
   private final Method method;
-  private final List<Class<?>> classes =
-      new ArrayList<>(); // the return type and its type arguments
+
+  /** The return type and its type arguments. */
+  private final List<Class<?>> classes = new ArrayList<>();
 
   ReturnTypeCheck(Method method, Class<?> beanClass) {
     this.method = method;
@@ -142,10 +143,22 @@ final class ReturnTypeCheck {
     if (methods.size() != 1) {
       return false;
     }
-    Method only = methods.get(0);
-    if (KotlinDetector.isKotlinType(type)) { // a "fun interface" has no annotation
-      return !only.getName().matches("(get|is)[A-Z].*");
+    Class<?> declarer = methods.get(0).getDeclaringClass();
+    return declarer.isAnnotationPresent(FunctionalInterface.class) || isKotlinFunInterface(type);
+  }
+
+  /** Evaluates {@code type.kotlin.isFun}, by reflection because Kotlin is not a dependency. */
+  private static boolean isKotlinFunInterface(Class<?> type) {
+    if (!KotlinDetector.isKotlinType(type) || !KotlinDetector.isKotlinReflectPresent()) {
+      return false;
     }
-    return only.getDeclaringClass().isAnnotationPresent(FunctionalInterface.class);
+    try {
+      Method getKotlinClass =
+          Class.forName("kotlin.jvm.JvmClassMappingKt").getMethod("getKotlinClass", Class.class);
+      Method isFun = Class.forName("kotlin.reflect.KClass").getMethod("isFun");
+      return (boolean) isFun.invoke(getKotlinClass.invoke(null, type));
+    } catch (ReflectiveOperationException e) {
+      return false; // a type that cannot be inspected may well be data
+    }
   }
 }

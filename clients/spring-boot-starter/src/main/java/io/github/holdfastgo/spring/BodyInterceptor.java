@@ -5,7 +5,7 @@ import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
-import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
 
 /**
  * The innermost advice of an annotated method. It tells the {@link Call} when the method's body
@@ -23,7 +23,13 @@ final class BodyInterceptor implements MethodInterceptor {
    *
    * <p>This post-processor has no order, so it runs after those that create proxies and add advice.
    */
-  static final class MoveInnermost implements BeanPostProcessor {
+  static final class MoveInnermost implements SmartInstantiationAwareBeanPostProcessor {
+    /** In a circular reference, this is the only callback that gets the proxy. */
+    @Override
+    public Object getEarlyBeanReference(Object bean, String name) {
+      return postProcessAfterInitialization(bean, name);
+    }
+
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
       if (bean instanceof Advised proxy && !proxy.isFrozen()) {

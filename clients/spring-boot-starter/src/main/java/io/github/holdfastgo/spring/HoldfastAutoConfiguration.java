@@ -108,7 +108,7 @@ public final class HoldfastAutoConfiguration {
 
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  static Advisor holdfastResultAdvisor(HoldfastPostProcessor postProcessor) {
+  static Advisor holdfastBodyAdvisor(HoldfastPostProcessor postProcessor) {
     return postProcessor.bodyAdvisor();
   }
 

@@ -14,6 +14,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
+import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 
@@ -31,6 +32,10 @@ class InnerAdviceTest {
     }
   }
 
+  static class CircularService extends Service {
+    @Autowired CircularService self;
+  }
+
   private final AnnotationConfigApplicationContext context =
       new AnnotationConfigApplicationContext();
   private final AtomicInteger runs = new AtomicInteger();
@@ -46,7 +51,7 @@ class InnerAdviceTest {
     MethodInterceptor current = invocation -> advice.invoke(invocation);
     var advisor = new NameMatchMethodPointcutAdvisor(current);
     advisor.setMappedName("*");
-    advisor.setClassFilter(Service.class::equals);
+    advisor.setClassFilter(Service.class::isAssignableFrom);
     context.registerBean(FakeClient.class, () -> new FakeClient());
     context.register(HoldfastAutoConfiguration.class, Service.class);
     context.addBeanFactoryPostProcessor(
@@ -88,6 +93,13 @@ class InnerAdviceTest {
     advice = MethodInvocation::proceed;
     service.charge(runs::incrementAndGet);
     assertThat(runs).hasValue(1);
+  }
+
+  @Test
+  void refusedCallLeavesItsKeyFreeInACircularReference() {
+    context.registerBean(CircularService.class);
+    service = context.getBean(CircularService.class);
+    refusedCallLeavesItsKeyFree();
   }
 
   @Test

@@ -23,7 +23,7 @@ import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcher;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.beans.factory.config.InstantiationAwareBeanPostProcessor;
+import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
 import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.core.MethodClassKey;
 import org.springframework.core.MethodIntrospector;
@@ -39,7 +39,9 @@ import org.springframework.util.function.SingletonSupplier;
  * the application's codec.
  */
 final class HoldfastPostProcessor
-    implements InstantiationAwareBeanPostProcessor, PriorityOrdered, SmartInitializingSingleton {
+    implements SmartInstantiationAwareBeanPostProcessor,
+        PriorityOrdered,
+        SmartInitializingSingleton {
   /**
    * Outside the transaction advice, so that a waiting call occupies no database connection, and
    * inside Spring Security's, so that a replay is authorized like any other call.
@@ -89,6 +91,16 @@ final class HoldfastPostProcessor
       LifecycleCheck.requireNoCallback(method, type, definition(name));
     }
     return true;
+  }
+
+  /** Spring calls this only to resolve a circular reference. */
+  @Override
+  public Object getEarlyBeanReference(Object bean, String name) {
+    Class<?> type = targetClass(bean);
+    for (Method method : annotatedMethods(type)) {
+      LifecycleCheck.requireProxyInCircularReference(method, type);
+    }
+    return bean;
   }
 
   /** Returns an empty definition for an object that is not registered, such as an inner bean. */

@@ -10,8 +10,8 @@ import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
 import org.springframework.util.ObjectUtils;
 
 /**
- * Refuses an annotation on a method that Spring calls while it creates or destroys the bean. Those
- * calls bypass the proxy, so they would take no lock.
+ * Refuses an annotation on a method that Spring calls without the proxy, as it does while it
+ * creates or destroys the bean. Those calls would take no lock.
  */
 final class LifecycleCheck {
   /** These are names because the application may not have them all. */
@@ -24,6 +24,10 @@ final class LifecycleCheck {
           "javax.annotation.PreDestroy",
           "org.springframework.beans.factory.annotation.Autowired");
 
+  /** The meta-annotation of JmsListener and its counterparts for other brokers. */
+  private static final String MESSAGE_MAPPING =
+      "org.springframework.messaging.handler.annotation.MessageMapping";
+
   private LifecycleCheck() {}
 
   /** Throws IllegalStateException if the annotated method is a callback of the bean. */
@@ -34,6 +38,25 @@ final class LifecycleCheck {
           type,
           "Spring calls it without the proxy when it creates or destroys the bean; move the"
               + " annotation to a method of another bean, and call that from here",
+          null);
+    }
+  }
+
+  /**
+   * Throws IllegalStateException if the annotated method is scheduled or a message listener. The
+   * post-processors that register those get the bean without its proxy if that was created early,
+   * for a circular reference.
+   */
+  static void requireProxyInCircularReference(Method method, Class<?> type) {
+    var annotations = MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY);
+    boolean isListener = annotations.get(MESSAGE_MAPPING).isMetaPresent();
+    boolean isScheduled = !JobSpec.schedules(method).isEmpty();
+    if (isListener || isScheduled) {
+      throw GuardedMethod.refusal(
+          method,
+          type,
+          "its bean is part of a circular reference, so Spring would call it without the proxy; add"
+              + " @Lazy where the bean is injected, or move the method to another bean",
           null);
     }
   }

@@ -117,7 +117,9 @@ func (t *test) leaveWaiter(c *client, name string, position int) *driver.Request
 	wg.Go(func() { _ = acquireDespiteOutage(ctx, c, r) })
 	t.awaitWaiters(c, name, position)
 	cancel()
-	t.sleep(50 * time.Millisecond) // a wait that is still running in the server could restore the entry after its release
+	wg.Wait()
+	// A canceled request may still be in flight. If it arrived after the entry's release, it would join again.
+	t.sleep(50 * time.Millisecond)
 	return r
 }
 

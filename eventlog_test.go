@@ -17,9 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/engine/audit"
-	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
-	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -177,9 +175,10 @@ func TestDetachedHoldIsLoggedUntilItsRelease(t *testing.T) {
 func TestBreakIsLoggedAndAudited(t *testing.T) {
 	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
 		var log eventLog
-		results := once.NewMemoryStore()
+		results, err := store.Results(t.Context())
+		wantErr(t, err)
 		l := acquire(t, log.client(t, store, "web"), "a")
-		operator := log.client(t, storetest.WithResults(store, results), "mia@ops")
+		operator := log.client(t, store, "mia@ops")
 		wantErr(t, operator.Break(t.Context(), "a", "nobody", "typo"), holdfast.ErrLost)
 		wantErr(t, operator.Break(t.Context(), "a", l.Owner(), "stuck"))
 		owner := handle.Fingerprint(l.Owner())
@@ -222,9 +221,10 @@ func TestBreakReportsThatItWasNotAudited(t *testing.T) {
 
 func TestBreakThroughFallbackIsAuditedInPrimary(t *testing.T) {
 	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
-		results := once.NewMemoryStore()
+		results, err := store.Results(t.Context())
+		wantErr(t, err)
 		l := acquire(t, newClient(t, store, nil), "a")
-		operator := newClient(t, fallback.New(storetest.WithResults(store, results), fallback.None), nil)
+		operator := newClient(t, fallback.New(store, fallback.None), nil)
 		wantErr(t, operator.Break(t.Context(), "a", l.Owner(), "stuck"))
 
 		records := map[string]audit.Record{}

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/gocronlock"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 const (
@@ -32,16 +33,11 @@ type fleet struct {
 
 func (f *fleet) must(err error) {
 	f.t.Helper()
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	storetest.Must(f.t, err)
 }
 
 func (f *fleet) client() *holdfast.Client {
-	client, err := holdfast.New(f.store, nil)
-	f.must(err)
-	f.t.Cleanup(func() { client.Close() })
-	return client
+	return storetest.NewClient(f.t, f.store, nil)
 }
 
 // start starts a scheduler with the named jobs. Its ticks are later than those of the previous host.

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/gocronlock"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 )
 
@@ -38,9 +39,7 @@ func TestRunsAreRecorded(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fleet{t: t}
 				store := holdfasttest.New()
-				locks, err := holdfast.New(store, &holdfast.Options{Prefix: "shop/"})
-				f.must(err)
-				t.Cleanup(func() { locks.Close() })
+				locks := storetest.NewClient(t, store, &holdfast.Options{Prefix: "shop/"})
 				option, newTask := tt.setUp(t, locks)
 				scheduler, err := gocron.NewScheduler(option)
 				f.must(err)

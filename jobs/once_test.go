@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/fallback"
@@ -79,9 +80,7 @@ func simulateFleet(t *testing.T, test func(f *fleet, a, b *member)) {
 func (f *fleet) join() *member {
 	l := link{holdfasttest.New(), &linkResults{faultyResults{ResultStore: f.store.results}}}
 	l.Store.Store = f.store
-	locks, err := holdfast.New(l, &holdfast.Options{Prefix: "shop/", Logger: slog.New(slog.DiscardHandler)})
-	f.must(err)
-	f.t.Cleanup(func() { locks.Close() })
+	locks := storetest.NewClient(f.t, l, &holdfast.Options{Prefix: "shop/", Logger: slog.New(slog.DiscardHandler)})
 	return &member{jobs.New(locks, nil), f, l, locks, jobs.Schedule{OncePer: jobs.Day, Zone: time.UTC}}
 }
 

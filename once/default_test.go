@@ -10,7 +10,6 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
@@ -18,29 +17,21 @@ import (
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// A slowOpener is a lock store whose result store takes a second to open, as a database's can.
-type slowOpener struct {
-	*holdfasttest.Store
-	opens atomic.Int32
-}
-
-func (s *slowOpener) Results(ctx context.Context) (once.ResultStore, error) {
-	s.opens.Add(1)
-	time.Sleep(time.Second)
-	return s.Store.Results(ctx)
-}
-
 // useDefaultResults gives the fixture a runner that has only a new client of store.
 func (f *fixture) useDefaultResults(store driver.Store) {
-	locks, err := holdfast.New(store, nil)
-	storetest.Must(f.T, err)
-	f.Cleanup(func() { locks.Close() })
+	locks := storetest.NewClient(f, store, nil)
 	f.Runner = &once.Runner{Locks: locks}
 }
 
 func TestDefaultResultsAreOpenedOnceForEachClient(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		store := &slowOpener{Store: f.lockStore}
+		// The result store takes a second to open, as a database's can.
+		var opens atomic.Int32
+		store := storetest.WithResultsFunc(f.lockStore, func(ctx context.Context) (driver.ResultStore, error) {
+			opens.Add(1)
+			time.Sleep(time.Second)
+			return f.lockStore.Results(ctx)
+		})
 		f.useDefaultResults(store)
 		var requests sync.WaitGroup
 		for i := range 100 {
@@ -54,7 +45,7 @@ func TestDefaultResultsAreOpenedOnceForEachClient(t *testing.T) {
 			})
 		}
 		requests.Wait()
-		if n := store.opens.Load(); n != 1 {
+		if n := opens.Load(); n != 1 {
 			f.Errorf("the result store was opened %d times, want once", n)
 		}
 	})

@@ -38,8 +38,7 @@ func (f *fixture) failingAfterWork(workErr error, failure func(elapsed time.Dura
 
 // useOptions replaces the fixture's client.
 func (f *fixture) useOptions(opts *holdfast.Options) {
-	locks := storetest.NewClient(f, f.lockStore, opts)
-	f.Locks = locks
+	f.Locks = storetest.NewClient(f, f.lockStore, opts)
 }
 
 func TestAnyFailureToRecordIsRetried(t *testing.T) {

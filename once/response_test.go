@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -60,9 +61,7 @@ var delicateResponses = map[string]func(http.ResponseWriter){
 
 func TestHandlerLeavesResponseUnchanged(t *testing.T) {
 	locks, err := holdfast.New(memlock.New(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	defer locks.Close()
 	for name, write := range delicateResponses {
 		t.Run(name, func(t *testing.T) {
@@ -89,14 +88,10 @@ func describeResponse(t *testing.T, handler http.Handler) string {
 	}))
 	defer server.Close()
 	response, err := server.Client().Post(server.URL, "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	for _, name := range []string{"Content-Length", "Date", "Idempotent-Replayed"} {
 		response.Header.Del(name)
 	}

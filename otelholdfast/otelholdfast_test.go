@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/otelholdfast"
 )
 
@@ -29,9 +30,7 @@ func key(name string, attributes attribute.Set) string {
 func read(t *testing.T, r *metric.ManualReader) map[string]string {
 	t.Helper()
 	var all metricdata.ResourceMetrics
-	if err := r.Collect(t.Context(), &all); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, r.Collect(t.Context(), &all))
 	points := map[string]string{}
 	for _, scope := range all.ScopeMetrics {
 		for _, m := range scope.Metrics {
@@ -68,21 +67,15 @@ func TestMetricsAndSpans(t *testing.T) {
 		observe, err := otelholdfast.OnEvent(&otelholdfast.Options{
 			Meters: metric.NewMeterProvider(metric.WithReader(reader)), Tracers: tracers,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		store := holdfasttest.New()
 		locks, err := holdfast.New(store, &holdfast.Options{OnEvent: observe})
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		want(t, reader, map[string]string{"lost": "0", "store.outages": "0"})
 
 		ctx, root := tracers.Tracer("test").Start(t.Context(), "request")
 		first, err := locks.Acquire(ctx, "orders/1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		go locks.Do(t.Context(), "orders/1", func(ctx context.Context) error {
 			<-ctx.Done() // until it is lost
 			return nil
@@ -135,19 +128,13 @@ func TestGroup(t *testing.T) {
 		Meters: metric.NewMeterProvider(metric.WithReader(reader)),
 		Group:  func(name string) string { group, _, _ := strings.Cut(name, "/"); return group },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	locks, err := holdfast.New(holdfasttest.New(), &holdfast.Options{OnEvent: observe})
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	defer locks.Close()
 	for _, name := range []string{"orders/1", "orders/2", "mail/1"} {
 		lease, err := locks.Acquire(t.Context(), name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		defer lease.Release()
 	}
 	want(t, reader, map[string]string{"held holdfast.group=orders": "2", "held holdfast.group=mail": "1"})
@@ -160,13 +147,9 @@ func TestDeadlockIsCounted(t *testing.T) {
 		observe, err := otelholdfast.OnEvent(&otelholdfast.Options{
 			Meters: metric.NewMeterProvider(metric.WithReader(reader)),
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		locks, err := holdfast.New(holdfasttest.New(), &holdfast.Options{OnEvent: observe})
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		defer locks.Close()
 		want(t, reader, map[string]string{"deadlocks": "0"})
 		for outer, inner := range map[string]string{"a": "b", "b": "a"} {

@@ -12,21 +12,15 @@ import (
 // BenchmarkAcquireRelease measures an uncontended acquire and release over loopback HTTP, with an in-memory store.
 func BenchmarkAcquireRelease(b *testing.B) {
 	s, err := New(memlock.New(), nil)
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	defer s.Close()
 	web := httptest.NewServer(s.Handler())
 	defer web.Close()
 	locks, err := daemonlock.Open(b.Context(), "holdfast://"+web.Listener.Addr().String(), nil)
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	defer locks.Close()
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := locks.Do(b.Context(), "orders/42", func(context.Context) error { return nil }); err != nil {
-			b.Fatal(err)
-		}
+		must(b, locks.Do(b.Context(), "orders/42", func(context.Context) error { return nil }))
 	}
 }

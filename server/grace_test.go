@@ -103,12 +103,10 @@ func TestLongTTLWarning(t *testing.T) {
 	}
 }
 
-// withoutResults hides a result store, so that the daemon keeps its ID and its markers in locks with long TTLs.
-type withoutResults struct{ driver.Store }
-
+// Without a result store, the daemon keeps its ID and its markers in locks with long TTLs.
 func TestOnlyLeasesCauseLongTTLWarning(t *testing.T) {
 	var logged bytes.Buffer
-	d := newDaemon(t, withoutResults{newGraceStore()}, &Options{Logger: textLogger(&logged)})
+	d := newDaemon(t, storetest.WithoutResults(newGraceStore()), &Options{Logger: textLogger(&logged)})
 	lease := d.post(http.StatusOK, "/v1/acquire", `{"name":"a","hold_at_least_ms":300000}`)
 	equal(t, "warning", lease.Warning, "")
 	d.post(http.StatusNoContent, "/v1/release", `{"id":%q,"delay_ms":300000}`, lease.ID)

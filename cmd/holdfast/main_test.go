@@ -128,16 +128,12 @@ func (e *env) launch(name string, args ...string) *process {
 func (e *env) launchCommand(cmd *exec.Cmd) *process {
 	e.Helper()
 	output, err := os.CreateTemp(e.TempDir(), "")
-	if err != nil {
-		e.Fatal(err)
-	}
+	must(e, err)
 	p := &process{Cmd: cmd, env: e, output: output}
 	path := filepath.Dir(binary) + string(os.PathListSeparator) + os.Getenv("PATH")
 	p.Env = append(os.Environ(), "PATH="+path, "HOLDFAST_STORE="+e.store)
 	p.Dir, p.Stdout, p.Stderr = e.dir, output, output
-	if err := p.Start(); err != nil {
-		e.Fatal(err)
-	}
+	must(e, p.Start())
 	e.Cleanup(func() {
 		_ = p.Process.Kill()
 		_ = p.Wait()

@@ -16,7 +16,6 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -33,9 +32,7 @@ func TestLossShowsStoreError(t *testing.T) {
 
 func TestStartDuringOutage(t *testing.T) {
 	e := newDaemonEnv(t)
-	relay, err := testserver.NewRelay("127.0.0.1:1")
-	must(t, err)
-	defer relay.Close()
+	relay := storetest.NewRelay(t, "127.0.0.1:1")
 	daemonAddr := strings.TrimPrefix(e.store, "holdfast://")
 	e.store = "holdfast://" + relay.Addr()
 

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -87,9 +88,7 @@ func TestIdempotencyKey(t *testing.T) {
 func testHTTPCases(t *testing.T, framework string, command httpAppCommand, except ...string) {
 	a := newRecipeApp(t, t.TempDir())
 	must(t, os.CopyFS(a.dir, os.DirFS("testdata/http")))
-	store, err := testserver.NewRelay(a.postgres.Addr())
-	must(t, err)
-	t.Cleanup(store.Close)
+	store := storetest.NewRelay(t, a.postgres.Addr())
 	a.env = append(a.env, "HOLDFAST_STORE="+strings.Replace(a.postgres.URL(), a.postgres.Addr(), store.Addr(), 1))
 	a.startWebServers(t, 2, command(t, a.dir)...)
 

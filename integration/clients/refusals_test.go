@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	storedriver "github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/store/daemonlock"
@@ -101,16 +102,10 @@ func (s *scenario) startDeadEnd() string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(s.T, err)
 	s.Cleanup(func() { listener.Close() })
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			conn.Read(make([]byte, 1<<16))
-			conn.Close()
-		}
-	}()
+	go testserver.Serve(listener, func(conn net.Conn) {
+		conn.Read(make([]byte, 1<<16))
+		conn.Close()
+	})
 	return listener.Addr().String()
 }
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/store/redislock"
@@ -73,9 +74,7 @@ type daemon struct {
 func startDaemon(t testing.TB, args ...string) *daemon {
 	t.Helper()
 	store, err := redistest.Start()
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(store.Close)
 	d := &daemon{store: store, Process: &testserver.Process{Log: filepath.Join(t.TempDir(), "log")}}
 	lines := ""
@@ -83,17 +82,13 @@ func startDaemon(t testing.TB, args ...string) *daemon {
 		var line, stderr strings.Builder
 		cmd := exec.Command(daemonPath, append([]string{"token"}, args...)...)
 		cmd.Stdout, cmd.Stderr = &line, &stderr
-		if err := cmd.Run(); err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, cmd.Run())
 		lines += line.String()
 		return regexp.MustCompile(`hf_\w+`).FindString(stderr.String())
 	}
 	d.adminToken, d.viewerToken = token("mia", "--role", "admin"), token("tom", "--role", "viewer")
 	file, address := filepath.Join(t.TempDir(), "tokens"), testserver.Addr(testserver.FreePort())
-	if err := os.WriteFile(file, []byte(lines), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.WriteFile(file, []byte(lines), 0o600))
 	d.url = "http://" + address
 	d.launch = func() error {
 		baseArgs := []string{"--store", store.URL(), "--listen", address, "--tokens", file}
@@ -102,9 +97,7 @@ func startDaemon(t testing.TB, args ...string) *daemon {
 			return exec.Command("curl", "-sf", d.url+"/healthz").Run() == nil
 		}))
 	}
-	if err := d.launch(); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, d.launch())
 	t.Cleanup(d.Kill)
 	return d
 }
@@ -113,9 +106,7 @@ func startDaemon(t testing.TB, args ...string) *daemon {
 func (d *daemon) worker(t *testing.T, label string) *holdfast.Client {
 	t.Helper()
 	locks, err := redislock.Open(t.Context(), d.store.URL(), &holdfast.Options{Label: label})
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(func() { _ = locks.Close() })
 	return locks
 }
@@ -134,9 +125,7 @@ func enqueue(t *testing.T, locks *holdfast.Client, name string) {
 func acquire(t *testing.T, locks *holdfast.Client, name string, o ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	lease, err := locks.Acquire(t.Context(), name, o...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(func() { _ = lease.Release() })
 	return lease
 }
@@ -195,9 +184,7 @@ func (b *tab) do(steps ...cdp.Action[cdp.Void]) {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, testserver.WaitTimeout)
 	defer cancel()
-	if err := cdp.Do(ctx, steps...); err != nil {
-		b.Fatal(err)
-	}
+	storetest.Must(b, cdp.Do(ctx, steps...))
 }
 
 func (b *tab) visit(path string) {

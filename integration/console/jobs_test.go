@@ -11,6 +11,7 @@ import (
 	cdp "github.com/chromedp/chromedp"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
 )
 
@@ -43,9 +44,7 @@ func recordJobs(t *testing.T, locks *holdfast.Client) {
 			if run.Outcome == jobs.Failed {
 				run.Detail = "upload " + strings.Repeat("invoices-", 8) + "2026.csv: connection refused"
 			}
-			if err := registry.Save(t.Context(), name, run); err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, registry.Save(t.Context(), name, run))
 		}
 	}
 }

@@ -9,21 +9,18 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/kubetest"
 	"github.com/holdfast-go/holdfast/store/kubelock"
 )
 
 func TestKubernetes(t *testing.T) {
 	cluster, err := kubetest.Start()
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(cluster.Close)
 	worker := func(label string) *holdfast.Client {
 		locks, err := kubelock.Open(t.Context(), cluster.URL(), &holdfast.Options{Label: label})
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		t.Cleanup(func() { _ = locks.Close() })
 		return locks
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/mysqltest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/pgtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
@@ -26,9 +27,7 @@ func TestIdempotencyKeys(t *testing.T) {
 	redis, err1 := redistest.Start()
 	mariadb, err2 := mysqltest.StartMariaDB()
 	postgres, err3 := pgtest.Start()
-	if err := errors.Join(err1, err2, err3); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, errors.Join(err1, err2, err3))
 	t.Cleanup(redis.Close) // after the subtests
 	t.Cleanup(mariadb.Close)
 	t.Cleanup(postgres.Close)
@@ -38,13 +37,9 @@ func TestIdempotencyKeys(t *testing.T) {
 		t.Run(url[:5], func(t *testing.T) {
 			t.Parallel()
 			store, err := open(t.Context(), url)
-			if err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, err)
 			locks, err := holdfast.New(store, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			storetest.Must(t, err)
 			defer locks.Close()
 			runner := &once.Runner{Locks: locks, Results: resultsOf(t, store), AtMostOnce: true}
 			checkKeyListing(t, startDaemon(t, "--store", url), runner)
@@ -55,9 +50,7 @@ func TestIdempotencyKeys(t *testing.T) {
 func resultsOf(t *testing.T, store driver.Store) once.ResultStore {
 	t.Helper()
 	results, err := once.ResultsOf(t.Context(), store)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return results
 }
 

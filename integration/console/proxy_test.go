@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	cdp "github.com/chromedp/chromedp"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // The console works under a sub-path, through a proxy that rewrites the Host header and adds no headers. The proxy
@@ -18,9 +20,7 @@ import (
 func TestBehindProxy(t *testing.T) {
 	d := startDaemon(t)
 	target, err := url.Parse(d.url)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	forward := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }}
 	proxy := httptest.NewServer(http.StripPrefix("/locks", forward))
 	t.Cleanup(proxy.Close)

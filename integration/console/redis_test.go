@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
@@ -58,14 +59,10 @@ func startSimulatedRedis(t *testing.T) *simulatedRedis {
 	socket := filepath.Join(dir, "redis") // faster than TCP
 	server, err := redistest.Start("--unixsocket", socket)
 	_ = os.Unsetenv("LD_PRELOAD")
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(server.Close)
 	store, err := redislock.OpenStore(t.Context(), server.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	s.info = store.Info()
 	_ = store.Close()
 	for _, l := range []*redisConn{&s.calls, &s.events} {

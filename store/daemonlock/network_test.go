@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -82,9 +83,7 @@ func connect(t *testing.T, daemons ...*fakeDaemon) *Store {
 	t.Helper()
 	hosts := []string{"a", "b", "c"}[:len(daemons)]
 	c, err := newClient("holdfast://" + strings.Join(hosts, ","))
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	c.dial = func(ctx context.Context, _, address string) (net.Conn, error) {
 		return daemons[slices.Index(hosts, address[:1])].dial(ctx)
 	}
@@ -241,9 +240,7 @@ func TestResultSurvivesDroppedConnections(t *testing.T) {
 		}}
 		results := &resultStore{client: connect(t, d).client, maxValueSize: once.MaxSize}
 		locks, err := holdfast.New(memlock.New(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		defer locks.Close()
 		_, err = once.Do(t.Context(), &once.Runner{Locks: locks, Results: results}, "k", func(context.Context) (int, error) {
 			var wg sync.WaitGroup

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // childWith returns a command that keeps files open until its standard input is closed.
@@ -24,9 +25,7 @@ func TestRemovedFileIsALostLock(t *testing.T) {
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
 	lease := acquire(t, a)
-	if err := os.Remove(filepath.Join(dir, "job.lock")); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.Remove(filepath.Join(dir, "job.lock")))
 	next := acquire(t, b)
 	if err := lease.Renew(t.Context()); !errors.Is(err, holdfast.ErrLost) {
 		t.Errorf("renewal: %v, want %v", err, holdfast.ErrLost)
@@ -39,9 +38,7 @@ func TestRemovedFileIsALostLock(t *testing.T) {
 func TestDirectories(t *testing.T) {
 	dir := t.TempDir()
 	open := filepath.Join(dir, "open")
-	if err := errors.Join(os.Mkdir(open, 0o700), os.Chmod(open, 0o777)); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, errors.Join(os.Mkdir(open, 0o700), os.Chmod(open, 0o777)))
 	for url, want := range map[string]string{
 		"file://":                   "missing directory",
 		"file://host/dir":           "not a host",
@@ -65,9 +62,7 @@ func TestIdleFileIsNotReusedAfterRename(t *testing.T) {
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
 	path := filepath.Join(dir, "job.lock")
-	if err := errors.Join(acquire(t, a).Release(), os.Rename(path, path+".old")); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, errors.Join(acquire(t, a).Release(), os.Rename(path, path+".old")))
 	defer acquire(t, b).Release()
 	if _, err := a.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
 		t.Errorf("Acquire = %v, want %v", err, holdfast.ErrHeld)

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 func TestMain(m *testing.M) {
@@ -30,9 +31,7 @@ func TestConformance(t *testing.T) {
 func openDir(t *testing.T, dir string) *holdfast.Client {
 	t.Helper()
 	c, err := Open(t.Context(), "file://"+dir, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -40,9 +39,7 @@ func openDir(t *testing.T, dir string) *holdfast.Client {
 func acquire(t *testing.T, c *holdfast.Client, opts ...holdfast.AcquireOption) *holdfast.Lease {
 	t.Helper()
 	lease, err := c.Acquire(t.Context(), "job", opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	return lease
 }
 
@@ -153,13 +150,9 @@ func TestNoFilesAreLeft(t *testing.T) {
 	dir := t.TempDir()
 	c := openDir(t, dir)
 	for _, name := range []string{"a", "b", strings.Repeat("long", 200)} {
-		if err := c.Do(t.Context(), name, func(context.Context) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, c.Do(t.Context(), name, func(context.Context) error { return nil }))
 	}
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, c.Close())
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 		t.Error(files, err)
 	}
@@ -169,9 +162,7 @@ func TestInheritedFileIsRemovedOnRelease(t *testing.T) {
 	dir := t.TempDir()
 	lease := acquire(t, openDir(t, dir))
 	lease.Files()
-	if err := lease.Release(); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, lease.Release())
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 		t.Errorf("ReadDir = %v, %v; want an empty directory", files, err)
 	}
@@ -182,9 +173,7 @@ func TestNamesThatFileSystemsConfuse(t *testing.T) {
 	names := []string{"a", "A", "a.", "a:b", `a\b`, "\u00e9", "e\u0301", "nul", "%6eul", "con", "com1", "aux.x"}
 	for _, name := range append(names, "nul."+strings.Repeat("x", 244)) {
 		lease, err := c.Acquire(t.Context(), name, holdfast.Wait(0))
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		defer lease.Release()
 		if info, err := c.Inspect(t.Context(), name); err != nil || len(info.Holders) != 1 {
 			t.Errorf("Inspect(%q) = %v, %v; want one holder", name, info, err)
@@ -217,9 +206,7 @@ func TestReaderIgnoresLimitOfPreviousHolder(t *testing.T) {
 	var files [3]*file
 	for i := range files {
 		f, err := s.open("job")
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		defer f.Close()
 		files[i] = f
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -24,12 +25,8 @@ func mountTmpfs(t *testing.T, dir string, flags uintptr) {
 	if err := syscall.Unshare(syscall.CLONE_NEWNS); err != nil {
 		t.Fatalf("create a mount namespace (requires root): %v", err)
 	}
-	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", flags, "size=80k,mode=1777"); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""))
+	storetest.Must(t, syscall.Mount("tmpfs", dir, "tmpfs", flags, "size=80k,mode=1777"))
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 }
 
@@ -41,18 +38,12 @@ func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
 	dir := t.TempDir()
 	mountTmpfs(t, dir, 0)
 	foreign := filepath.Join(dir, "another-program.lock")
-	if err := os.WriteFile(foreign, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.WriteFile(foreign, nil, 0o600))
 	s, err := New(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	for i := range 100 {
 		h, err := s.Acquire(t.Context(), exclusive(strconv.Itoa(i)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		h.State.(*file).Close() // as the kernel does when a process dies
 	}
 	if _, err := os.Stat(foreign); err != nil {
@@ -63,13 +54,9 @@ func TestFilesOfCrashedHoldersAreSweptWhenDiskIsFull(t *testing.T) {
 func TestFullDiskRefusesAcquires(t *testing.T) {
 	dir := t.TempDir()
 	mountTmpfs(t, dir, 0)
-	if err := os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 80<<10), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 80<<10), 0o600))
 	s, err := New(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	if _, err := s.Acquire(t.Context(), exclusive("job")); !errors.Is(err, driver.ErrRefused) {
 		t.Errorf("Acquire on a full disk = %v, want %v", err, driver.ErrRefused)
 	}
@@ -79,9 +66,7 @@ func TestLocksHavePriorityOverResults(t *testing.T) {
 	dir := t.TempDir()
 	mountTmpfs(t, dir, 0)
 	s, err := New(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	results, _ := once.ResultsOf(t.Context(), s)
 	for i := 0; err == nil; i++ {
 		_, err = results.CompareAndSwap(t.Context(), strconv.Itoa(i), "", "result", time.Hour)

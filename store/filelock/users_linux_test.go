@@ -11,14 +11,13 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // A lock file gets the directory's permissions only after it has been created with those that the umask allows.
 func TestSecondUserWaitsForPermissionsOfNewFile(t *testing.T) {
 	t.Chdir(t.TempDir()) // the second user has no access to its parent
-	if err := errors.Join(os.Chmod(".", 0o777), os.WriteFile("job.lock", nil, 0o444)); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, errors.Join(os.Chmod(".", 0o777), os.WriteFile("job.lock", nil, 0o444)))
 	s := &store{dir: ".", perm: 0o666, idle: map[string]*file{}}
 	defer s.Close()
 
@@ -35,9 +34,7 @@ func TestSecondUserWaitsForPermissionsOfNewFile(t *testing.T) {
 		}
 		time.AfterFunc(50*time.Millisecond, func() { os.Chmod("job.lock", 0o666) })
 		h, err := s.Acquire(t.Context(), r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		s.Release(t.Context(), h, 0)
 	})
 }

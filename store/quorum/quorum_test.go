@@ -92,8 +92,7 @@ func TestInfoFollowsWeakestMember(t *testing.T) {
 		"Unopened":   {driver.Info{Unopened: true}, driver.Info{Grace: time.Minute}},
 		"Replicated": {driver.Info{AttemptTimeout: time.Hour}, driver.Info{Grace: time.Minute, AttemptTimeout: time.Hour}},
 	} {
-		locks := open(t,
-			described(durable), described(durable), described(c.third))
+		locks := open(t, described(durable), described(durable), described(c.third))
 		got := locks.Info()
 		if got.Grace != c.want.Grace || got.Lossless != c.want.Lossless || got.AttemptTimeout != c.want.AttemptTimeout {
 			t.Errorf("%s: Info = %+v, want the Grace, Lossless and AttemptTimeout of %+v", name, got, c.want)

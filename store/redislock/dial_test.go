@@ -5,23 +5,18 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // A reset shows that the kernel has discarded the connection's unsent requests.
 func TestCloseResetsConnection(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	defer listener.Close()
 	client, err := (&config{network: "tcp"}).dial(t.Context(), listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	server, err := listener.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	defer server.Close()
 	client.Close()
 	if _, err := server.Read(make([]byte, 1)); !socket.IsReset(err) {

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // A job is a program started by a test.
@@ -32,9 +34,7 @@ func launch(t *testing.T, terminal *os.File, name string, args ...string) *job {
 	t.Helper()
 	j := &job{Cmd: exec.Command(name, args...), t: t, dir: t.TempDir()}
 	output, err := os.Create(filepath.Join(j.dir, "output"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	defer output.Close()
 	j.Env = append(os.Environ(), "RUN="+os.Args[0]+" run", "LOCK="+filepath.Join(j.dir, "lock"),
 		"SETSID="+os.Args[0]+" setsid",
@@ -45,9 +45,7 @@ func launch(t *testing.T, terminal *os.File, name string, args ...string) *job {
 		j.Stdin, j.Stdout, j.Stderr = terminal, terminal, terminal
 		j.SysProcAttr.Setctty = true
 	}
-	if err := j.Start(); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, j.Start())
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("output: %q", j.read("output"))
@@ -124,9 +122,7 @@ func (j *job) wantExit(code int) (output string) {
 
 func (j *job) lockIsFree() bool {
 	f, err := os.OpenFile(filepath.Join(j.dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	storetest.Must(j.t, err)
 	defer f.Close()
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
 }

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 func TestStatus(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, os.WriteFile(path, []byte(text), 0o700))
 		return path
 	}
 	for _, c := range []struct {
@@ -166,9 +166,7 @@ func TestUnsearchableDirectoryInPath(t *testing.T) {
 		os.WriteFile(filepath.Join(dir, "text"), nil, 0o600),
 		os.WriteFile(filepath.Join(dir, "program"), nil, 0o700),
 	)
-	if err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, err)
 	t.Setenv("PATH", private+":"+loop+":"+dir)
 	for name, want := range map[string]int{
 		"program":         0,

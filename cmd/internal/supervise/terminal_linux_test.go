@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // A Ctrl-C that kills the command also aborts the enclosing script.
@@ -73,9 +75,7 @@ func TestBackgroundJob(t *testing.T) {
 	term.waitForOutput("script")
 	term.send("\x1c")
 	term.waitForOutput("script")
-	if err := os.WriteFile(filepath.Join(term.dir, "lock.go"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	storetest.Must(t, os.WriteFile(filepath.Join(term.dir, "lock.go"), nil, 0o600))
 	term.waitForOutput("survived")
 	term.wantExit(0)
 }

@@ -108,9 +108,7 @@ var (
 
 func (f *fixture) must(err error) {
 	f.Helper()
-	if err != nil {
-		f.Fatal(err)
-	}
+	storetest.Must(f, err)
 }
 
 func (f *fixture) startReplica() {

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 // translators matches the methods that take English messages.
@@ -24,9 +26,7 @@ func TestEveryMessageIsTranslated(t *testing.T) {
 	sources, _ := filepath.Glob("*.go")
 	for _, file := range sources {
 		tree, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		storetest.Must(t, err)
 		ast.Inspect(tree, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok {
 				f := types.ExprString(call.Fun)

@@ -81,13 +81,24 @@ func (namedLocker) checkBlocking(context.Context, *sql.Conn) error { return nil 
 const rollbackSQL = "ROLLBACK AND NO CHAIN NO RELEASE"
 
 // rowLocker uses SELECT FOR UPDATE on a row per lock, in a transaction that lasts as long as the hold.
-type rowLocker struct{}
+type rowLocker struct{ database *database }
 
-func (rowLocker) lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uint64, error) {
-	// A locking read of a missing row would lock the gap around it until the rollback, and so block the first use of
-	// other names. READ COMMITTED has no gap locks, but a server with binlog_format=STATEMENT rejects the read there.
+// isolationSQL returns a statement that sets the isolation level of the next transaction.
+//
+// That is READ COMMITTED, which has no gap locks. At REPEATABLE READ, a locked row gets one when its page splits, and
+// then blocks the first use of the neighboring names for as long as it is held. Only a server with
+// binlog_format=STATEMENT has to live with that, because it rejects a locking read at READ COMMITTED.
+func (l rowLocker) isolationSQL() string {
+	return "SET @@" + l.database.isolationVariable +
+		" = IF(@@log_bin AND @@binlog_format = 'STATEMENT', 'REPEATABLE-READ', 'READ-COMMITTED'); "
+}
+
+func (l rowLocker) lock(ctx context.Context, conn *sql.Conn, a lockAttempt) (uint64, error) {
+	// First find out whether the row exists. At REPEATABLE READ, a locking read of a missing row would lock the gap
+	// around it until the rollback, and so block the first use of other names.
 	row := "FROM holdfast_rows WHERE name = " + literal(a.Name)
 	statements := a.verifySQL() + "SELECT COUNT(*) INTO @holdfast_exists " + row + "; "
+	statements += l.isolationSQL()
 	statements += fmt.Sprintf("SET %s, innodb_lock_wait_timeout = %d, @holdfast = 0; START TRANSACTION; "+
 		"SELECT %s 1 INTO @holdfast %s AND @holdfast_exists AND @holdfast_current FOR UPDATE",
 		a.settings, max(a.waitSeconds, 1), waitTag(a.Request), row)

@@ -6,6 +6,7 @@ import inspect
 import logging
 import subprocess
 import sys
+from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -94,6 +95,20 @@ def test_wrong_kind_of_function(client):
             client.job("report", hold_at_least=60)(function)
     with pytest.raises(TypeError, match="would run after the release"):
         make_job(client, "report", lambda: generator(), hold_at_least=60)()
+
+
+def test_context_managers_are_rejected(client):
+    @contextmanager
+    def manager():
+        yield
+
+    @asynccontextmanager
+    async def async_manager():
+        yield
+
+    for function in manager, async_manager:
+        with pytest.raises(TypeError, match="would run after the release"):
+            make_job(client, function.__name__, function, hold_at_least=60)()
 
 
 def test_decorators_go_below_celerys():

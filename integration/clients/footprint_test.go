@@ -27,7 +27,7 @@ func TestPrivateDaemonOnPostgres(t *testing.T) {
 	// The connections are the daemon's business, so one language is enough.
 	t.Run("Connections", func(t *testing.T) { p.connectionsOfOneProcess(newScenario(t, python)) })
 	t.Run("Workers", func(t *testing.T) { p.workersLeaveRoom(newScenario(t, python)) })
-	runInEveryLanguage(t, []scenarioRow{
+	runInEveryLanguage(t, concurrencyPerLanguage, []scenarioRow{
 		{name: "DatabaseCanBeDroppedAfterClose", run: p.dropAfterClose, needsPrivateDaemon: true},
 		{name: "JobRecordSurvivesClose", run: p.jobRecordSurvives(closeApp), needsPrivateDaemon: true},
 		{name: "JobRecordSurvivesExit", run: p.jobRecordSurvives((*privateApp).exit), needsPrivateDaemon: true},

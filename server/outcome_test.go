@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,34 +14,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
-	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
-	"github.com/holdfast-go/holdfast/store/daemonlock"
 )
 
 // runnerBehindProxy returns a runner whose requests reach a daemon only if intercept returns 0. Otherwise they get the
 // status that it returns. It must be called in a bubble.
 func runnerBehindProxy(t *testing.T, intercept func(*http.Request) int) *once.Runner {
-	daemon := newDaemon(t, newStore(), nil).Handler()
-	listener := newPipeListener()
-	proxy := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if status := intercept(r); status != 0 {
-			io.Copy(io.Discard, r.Body)
-			w.WriteHeader(status)
-			return
-		}
-		daemon.ServeHTTP(w, r)
-	})}
-	go proxy.Serve(listener)
-	t.Cleanup(func() { proxy.Close() })
-
-	dial := func(context.Context, string, string) (net.Conn, error) { return listener.dial(), nil }
-	inMemory := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{Dial: dial})
-	store, err := daemonlock.OpenStore(inMemory, "holdfast://localhost")
-	must(t, err)
-	locks := storetest.NewClient(t, store, nil)
-	results, err := once.ResultsOf(t.Context(), store)
+	locks := clientInBubble(t, behindProxy(newDaemon(t, newStore(), nil), intercept))
+	results, err := once.ResultsOf(t.Context(), locks.Store())
 	must(t, err)
 	return &once.Runner{Locks: locks, Results: results}
 }

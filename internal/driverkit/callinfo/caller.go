@@ -1,6 +1,9 @@
 package callinfo
 
-import "context"
+import (
+	"context"
+	"strings"
+)
 
 // LocalTenant is the only tenant of a server that does not tell its callers apart.
 const LocalTenant = "local"
@@ -43,3 +46,18 @@ func GroupOf(ctx context.Context) string {
 	id, _ := ctx.Value(groupKey{}).(string)
 	return id
 }
+
+// jobPrefix begins the groups of the calls that start scheduled jobs.
+const jobPrefix = "job/"
+
+// AsJob returns a context for the calls that start a scheduled job. They get a group apart from the one in ctx, because
+// a job that queued behind a burst of other calls would miss its run. The job's work is in its lease's group as usual.
+func AsJob(ctx context.Context) context.Context {
+	if IsJob(ctx) {
+		return ctx
+	}
+	return WithGroup(ctx, jobPrefix+GroupOf(ctx))
+}
+
+// IsJob reports whether the group of ctx is from [AsJob], or has such a group's ID at the start of its own.
+func IsJob(ctx context.Context) bool { return strings.HasPrefix(GroupOf(ctx), jobPrefix) }

@@ -11,7 +11,7 @@
 //   - The tenant ([WithTenant]) is the application on whose behalf the daemon calls. One busy tenant cannot starve the
 //     others.
 //   - The group ([WithGroup]) identifies the lease under which the call is made. Work that already holds a lock does
-//     not wait behind a crowd of new calls.
+//     not wait behind a crowd of new calls, and neither does a scheduled job ([AsJob]).
 //
 // # What became of the call
 //

@@ -1,7 +1,10 @@
 package server
 
 import (
+	"bytes"
 	"context"
+	"io"
+	"net/http"
 	"strconv"
 	"strings"
 	"sync"
@@ -68,5 +71,38 @@ func TestJobDoesNotQueueBehindBurst(t *testing.T) {
 		startBurst(t, locks, 1500) // the client needs 24 seconds for these
 		time.Sleep(100 * time.Millisecond)
 		must(t, start(t.Context(), locks))
+	})
+}
+
+func TestJobRunsWhileOtherCallsHangOnDeadShard(t *testing.T) {
+	forEachKindOfJob(t, func(t *testing.T, start startJob) {
+		// The proxy keeps these requests for longer than the daemon would.
+		hangBurst := func(r *http.Request) int {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			if r.URL.Path == "/v1/acquire" && bytes.Contains(body, []byte("burst/")) {
+				<-r.Context().Done()
+				return http.StatusGatewayTimeout
+			}
+			return 0
+		}
+		locks := clientInBubble(t, behindProxy(newDaemon(t, newStore(), nil), hangBurst))
+		startBurst(t, locks, 300)
+		time.Sleep(100 * time.Millisecond)
+		must(t, start(t.Context(), locks))
+	})
+}
+
+func TestJobOnSilentStoreMeetsOutage(t *testing.T) {
+	forEachKindOfJob(t, func(t *testing.T, start startJob) {
+		store := storetest.BeforeAcquire(newStore(), func(ctx context.Context, _ *driver.Request) error {
+			return storetest.Hang(ctx)
+		})
+		locks := clientInBubble(t, newDaemon(t, storetest.WithMemoryResults(store), nil).Handler())
+		startBurst(t, locks, 300)
+		time.Sleep(100 * time.Millisecond)
+		if err := start(t.Context(), locks); !holdfast.IsOutage(err) {
+			t.Errorf("got %v, want an outage", err)
+		}
 	})
 }

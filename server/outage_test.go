@@ -1,16 +1,19 @@
 package server
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
@@ -134,4 +137,35 @@ func TestFailingCallsLeaveMemoryLevel(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The daemon allows a driver's attempt less time than the store's gate allows a request.
+func TestFirstTryLockOnSilentStoreIsOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		slots := gate.New(256, nil)
+		var silent atomic.Bool
+		store := storetest.BeforeAcquire(newStore(), func(ctx context.Context, _ *driver.Request) error {
+			return slots.Do(ctx, func(ctx context.Context) error {
+				if silent.Load() {
+					return storetest.Hang(ctx)
+				}
+				return nil
+			})
+		})
+		locks := clientInBubble(t, newDaemon(t, store, nil).Handler())
+		time.Sleep(time.Second)
+		must(t, locks.Do(t.Context(), "a", func(context.Context) error { return nil }))
+
+		silent.Store(true)
+		var calls sync.WaitGroup
+		for _, name := range []string{"a", "b", "c"} {
+			calls.Go(func() {
+				if _, err := locks.TryAcquire(t.Context(), name); !driver.IsOutage(err) {
+					t.Errorf("got %v, want an outage", err)
+				}
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		calls.Wait()
+	})
 }

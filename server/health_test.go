@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,5 +77,24 @@ func TestLoadsByTenant(t *testing.T) {
 		store.SetDown(true)
 		time.Sleep(8 * time.Second)
 		equal(t, "loads during an outage", len(d.Stats(t.Context()).Loads), 0)
+	})
+}
+
+func TestDeadShardDoesNotFloodTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log logRecorder
+		store := storetest.BeforeAcquire(newStore(), func(_ context.Context, r *driver.Request) error {
+			if r.Name == "dead" {
+				return driver.ErrUnavailable
+			}
+			return nil
+		})
+		d := newDaemon(t, store, &Options{Logger: log.logger()})
+		for i := range 100 {
+			d.post(503, "/v1/acquire", `{"name":"dead","owner":%q}`, driver.NewOwner())
+			d.post(200, "/v1/acquire", `{"name":"healthy/%d"}`, i)
+		}
+		equal(t, "outages", log.count("lock store unavailable"), 1)
+		equal(t, "recoveries", log.count("lock store available again"), 1)
 	})
 }

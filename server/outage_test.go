@@ -12,10 +12,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
+	"github.com/holdfast-go/holdfast/once"
 )
 
 // wantUnavailable checks that a request fails with an outage after the given time, or up to 0.3 s later.
@@ -167,5 +170,27 @@ func TestFirstTryLockOnSilentStoreIsOutage(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		calls.Wait()
+	})
+}
+
+func TestGoClientsOnceEndsWithItsWaitInLongOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		store := holdfasttest.New() // whose results share its outages
+		locks := clientInBubble(t, newDaemon(t, store, nil).Handler(), newDaemon(t, store, nil).Handler())
+		timeToFail := func(wait time.Duration) time.Duration {
+			start := time.Now()
+			work := func(context.Context) (bool, error) { return true, nil }
+			_, err := once.Do(t.Context(), &once.Runner{Locks: locks}, "k", work, holdfast.Wait(wait))
+			equal(t, "outage", driver.IsOutage(err), true)
+			return time.Since(start)
+		}
+		store.SetDown(true)
+		equal(t, "time for the first call", timeToFail(0), driver.RequestTimeout)
+		for range 3 {
+			time.Sleep(10 * time.Second)
+			equal(t, "time without a wait", timeToFail(0), 0)
+			equal(t, "time with a short wait", timeToFail(time.Second), time.Second)
+		}
+		store.SetDown(false)
 	})
 }

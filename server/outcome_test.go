@@ -14,6 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -52,6 +54,41 @@ func TestFinishOutlastsErrorsOfProxy(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only the first daemon recovers from the overload, which lasts for longer than the TTL.
+func TestRunWithoutEffectKeepsItsLockDuringOverload(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		var overloaded, down atomic.Bool
+		failSwaps := func(failing *atomic.Bool, status int) http.Handler {
+			return behindProxy(d, func(r *http.Request) int {
+				if failing.Load() && r.URL.Path == "/v1/results/swap" {
+					return status
+				}
+				return 0
+			})
+		}
+		locks := clientInBubble(t, failSwaps(&overloaded, 429), failSwaps(&down, 503), failSwaps(&down, 503))
+		runner := &once.Runner{Locks: locks, AtMostOnce: true}
+		done := make(chan error)
+		go func() {
+			_, err := once.Do(t.Context(), runner, "k", func(context.Context) (bool, error) {
+				overloaded.Store(true)
+				down.Store(true)
+				return false, once.ErrNoEffect
+			})
+			done <- err
+		}()
+
+		time.Sleep(2*driver.DefaultTTL + time.Second)
+		holders := d.get(200, "/v1/lock?name=once/k").Holders
+		overloaded.Store(false)
+		storetest.WantError(t, "Do", <-done, once.ErrNoEffect)
+		equal(t, "holders during the overload", len(holders), 1)
+		_, err := once.Do(t.Context(), runner, "k", func(context.Context) (bool, error) { return true, nil })
+		must(t, err)
+	})
 }
 
 func TestRunWhoseResultIsRejectedByProxyIsNotRepeated(t *testing.T) {

@@ -173,6 +173,40 @@ func TestFirstTryLockOnSilentStoreIsOutage(t *testing.T) {
 	})
 }
 
+// A run that has waited for its lookup need not wait for the same store again.
+func TestGoClientsOnceAsksSilentStoreOnceInLongOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var silent atomic.Bool
+		hang := func(ctx context.Context) error {
+			if !silent.Load() {
+				return nil
+			}
+			ctx, cancel := context.WithTimeout(ctx, 2500*time.Millisecond)
+			defer cancel()
+			return storetest.Hang(ctx)
+		}
+		locks := storetest.BeforeAcquire(newStore(), func(ctx context.Context, _ *driver.Request) error { return hang(ctx) })
+		results := storetest.BeforeLoad(once.NewMemoryStore(), func(ctx context.Context, _ string) error { return hang(ctx) })
+		d := newDaemon(t, storetest.WithResults(locks, results), nil)
+		runner := &once.Runner{Locks: clientInBubble(t, d.Handler())}
+		work := func(context.Context) (bool, error) { return true, nil }
+		run := func() error {
+			_, err := once.Do(t.Context(), runner, "k", work, holdfast.Wait(0))
+			return err
+		}
+		silent.Store(true)
+		for i := range 5 {
+			start := time.Now()
+			equal(t, "outage", driver.IsOutage(run()), true)
+			if took := time.Since(start); i >= 2 && took > driver.RequestTimeout {
+				t.Errorf("call %d took %v, want no longer than a try-lock", i, took)
+			}
+		}
+		silent.Store(false)
+		must(t, run())
+	})
+}
+
 func TestGoClientsOnceEndsWithItsWaitInLongOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		store := holdfasttest.New() // whose results share its outages

@@ -17,6 +17,8 @@ func TestInvalidURL(t *testing.T) {
 		"hazelcast://ann:secret@h?tsl=true": "tsl",
 		"hazelcast://h?tls=maybe":           "tls",
 		"hazelcast://h?timeout=soon":        "timeout",
+		"hazelcast://h?ttl=soon":            "ttl=soon",
+		"hazelcast://h?ttl=500ms":           "TTL 500ms",
 	} {
 		_, err := OpenStore(t.Context(), url, 0)
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) ||

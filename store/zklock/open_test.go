@@ -17,6 +17,8 @@ func TestInvalidURL(t *testing.T) {
 		"zk://ann:secret@h?tsl=true": "tsl",
 		"zk://h?tls=maybe":           "tls",
 		"zk://h?timeout=soon":        "timeout",
+		"zk://h?ttl=soon":            "ttl=soon",
+		"zk://h?ttl=500ms":           "TTL 500ms",
 		"zk://h/a//b":                "root path",
 	} {
 		_, err := OpenStore(t.Context(), url, 0)

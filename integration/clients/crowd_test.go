@@ -86,8 +86,7 @@ func crowdAtDescriptorLimit(s *scenario) { outlastDescriptorLimit(s, s.connect(s
 
 func outlastDescriptorLimit(s *scenario, d *driver) {
 	serveAll := outlastCrowd(s, d, func() {
-		files, _ := d.descriptors()
-		must(s.T, run("", "prlimit", fmt.Sprint("--pid=", d.process.Pid), fmt.Sprintf("--nofile=%d:", files+20)))
+		limitDescriptors(s.T, len(openFiles(s.T, d.process.Pid))+20, d.process.Pid)
 	})
 	serveAll()
 }

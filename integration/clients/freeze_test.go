@@ -56,7 +56,7 @@ func testFreeze[S pausableServer](t *testing.T, start func(...string) (S, error)
 		if !lang.privateDaemon {
 			url = startDaemon(t, url).url()
 		}
-		d := startDriver(t, lang, fields{"urls": url}, pathWithDaemon())
+		d := startDriver(t, lang, fields{"urls": url})
 		d.call(success, "acquire", named(lang.name), withTTL)
 		d.call(success, "release")
 		drivers[lang.name] = d

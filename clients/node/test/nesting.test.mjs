@@ -105,6 +105,7 @@ test("the call has only the rest of its wait", async (t) => {
     const lease = await locks.acquire("a", { ttlMs: 120_000, holdAtLeastMs: 30_000 });
     const later = lease.run(() => locks.withLock(names, { waitMs: 20_000 }, () => {}));
     skippedMs += 19_950;
+    await locks.inspect("a"); // shows the helper process that the clock has jumped
     await lease.release();
     await assert.rejects(later, LockHeldError);
   }

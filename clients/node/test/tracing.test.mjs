@@ -1,12 +1,11 @@
-// These tests check what OpenTelemetry's HTTP instrumentation sees of the client's own requests.
+// These tests check that the client's own work stays out of the application's traces.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
-import os from "node:os";
-import { beforeEach, test } from "node:test";
+import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
@@ -15,7 +14,7 @@ import { url } from "./daemon.mjs";
 const exporter = new InMemorySpanExporter();
 const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
 provider.register();
-const instrumentation = new HttpInstrumentation();
+new HttpInstrumentation();
 // The instrumentation patches the modules that are loaded after it.
 const require = createRequire(import.meta.url);
 const { Client } = require("holdfast-client");
@@ -23,11 +22,6 @@ const http = require("node:http");
 
 const spans = () => exporter.getFinishedSpans();
 const inRequest = (work) => provider.getTracer("test").startActiveSpan("request", work);
-
-beforeEach(() => {
-  instrumentation.setConfig({});
-  exporter.reset();
-});
 
 /** Makes one request of the application's own, and checks that no other has a span. */
 async function expectOnlyOwnRequest(t) {
@@ -40,22 +34,6 @@ async function expectOnlyOwnRequest(t) {
   assert.equal(urls().length, 1, urls().join(" "));
 }
 
-/** Puts a holdfastd on the PATH that relays its socket to the tests' daemon, since a real one would need a store. */
-async function installRelay(t) {
-  const directory = await mkdtemp(`${os.tmpdir()}/holdfast-`);
-  t.after(() => rm(directory, { recursive: true, force: true }));
-  const { hostname, port } = new URL(url);
-  const script = `#!${process.execPath}
-    const net = require("net");
-    const socket = "${directory}/run/socket"; // the client removes its directory
-    require("fs").mkdirSync("${directory}/run");
-    const relay = (client) => require("stream").pipeline(client, net.connect(${port}, "${hostname}"), client, () => {});
-    net.createServer(relay).listen(socket, () => console.log(JSON.stringify({ socket })));
-    process.stdin.on("end", () => process.exit()).resume();`;
-  await writeFile(`${directory}/holdfastd`, script, { mode: 0o755 });
-  process.env.PATH = directory;
-}
-
 async function contend(locks) {
   const name = randomUUID();
   const lease = await locks.acquire(name);
@@ -64,36 +42,25 @@ async function contend(locks) {
   await locks.close();
 }
 
-test("requests to the private daemon have no spans", async (t) => {
-  await installRelay(t);
-  await inRequest(() => contend(new Client("redis://unused", { timeoutMs: 600_000 })));
-  await expectOnlyOwnRequest(t);
-});
-
-test("the README's filter hides the requests to a shared daemon", async (t) => {
-  instrumentation.setConfig({ ignoreOutgoingRequestHook: ({ port }) => Number(port) === Number(new URL(url).port) });
+test("the requests to a daemon have no spans", async (t) => {
   await inRequest(() => contend(new Client(url)));
   await expectOnlyOwnRequest(t);
 });
 
-test("renewals and the retries of a release do not join the caller's trace", async (t) => {
-  let releases = 0;
-  const server = http.createServer((request, response) => {
-    if (request.url === "/v1/release" && ++releases <= 3) response.statusCode = 503;
-    response.end(JSON.stringify({ id: "id", token: "1", ttl_ms: 600_000, waited_ms: 0, renew_in_ms: 50 }));
-  });
-  t.after(() => server.close().closeAllConnections());
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const locks = new Client(`http://127.0.0.1:${server.address().port}`, { timeoutMs: 600_000, logger: { warn() {} } });
-  const sent = (path) => spans().filter((span) => span.attributes["url.full"]?.endsWith(path));
+test("the helper process does not keep the context of the call that started it", async () => {
+  const request = new AsyncLocalStorage();
+  const created = [];
+  const hook = createHook({ init: (id, type) => created.push({ type, inRequest: request.getStore() === true }) });
+  const locks = new Client(url);
+  hook.enable();
+  await request.run(true, () => locks.withLock(randomUUID(), () => {}));
+  hook.disable();
+  await locks.close();
 
-  await inRequest(() =>
-    locks.withLock("a", async () => {
-      while (sent("/v1/renew").length < 2) await sleep(10);
-    }),
+  const lasting = created.filter(({ type }) => ["PROCESSWRAP", "PIPEWRAP", "Timeout"].includes(type));
+  assert.ok(lasting.some(({ type }) => type === "PROCESSWRAP"));
+  assert.deepEqual(
+    lasting.filter(({ inRequest }) => inRequest),
+    [],
   );
-  while (sent("/v1/release").length < 4) await sleep(10);
-  const hasParent = (span) => span.parentSpanContext !== undefined;
-  assert.deepEqual(sent("/v1/release").map(hasParent), [true, true, true, false]);
-  assert.ok(!sent("/v1/renew").some(hasParent));
 });

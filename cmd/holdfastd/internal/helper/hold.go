@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/wire"
+	"github.com/holdfast-go/holdfast/jobs"
 )
 
 // errWorkFailed matches the error of the application's own work, which is not sent back to it.
@@ -28,6 +29,12 @@ type hold struct {
 	id    int64
 	lease atomic.Pointer[holdfast.Lease] // nil until the grant
 	end   chan *request                  // for a "once" or a "job", receives the message that ends the work
+
+	// These are set before lease is.
+	extendLease func(context.Context, time.Duration) error
+	recording   *jobs.Recording // nil unless the request has "record"
+
+	limitCleared atomic.Bool // see clearRecordedLimit
 
 	// These are guarded by call.mu.
 	working      bool        // granted, and not ended yet
@@ -115,23 +122,26 @@ func (h *hold) receive(r *request) {
 	h.stopWatching()
 	h.call.client.session.busy.Add(1)
 
-	switch {
-	case h.end == nil:
+	if r.Op == "cancel" {
+		r.Error = new("the caller gave up before the work began")
+		r.NoEffect = true
+	}
+	if h.end == nil {
 		go h.release(r)
-	case r.Op == "cancel":
-		h.end <- &request{Error: new("the caller gave up before the work began"), NoEffect: true}
-	default:
+	} else {
 		h.end <- r
 	}
 }
 
 // release ends a plain lock after the given "end" or "cancel".
 func (h *hold) release(r *request) {
-	end := (*holdfast.Lease).Release
+	h.finishRecording(r)
+	var err error
 	if r.Op == "cancel" {
-		end = h.call.giveBack
+		err = h.call.giveBack(h.lease.Load())
+	} else {
+		err = h.lease.Load().ReleaseAfter(r.Delay.Duration())
 	}
-	err := end(h.lease.Load())
 	if errors.Is(err, holdfast.ErrReleased) {
 		err = nil // it was detached
 	}

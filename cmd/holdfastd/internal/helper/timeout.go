@@ -21,7 +21,7 @@ var errStillOpening = fmt.Errorf("%w: the client's timeout elapsed while it was 
 // hasTimeout reports whether a timeout applies to r.
 func (c *client) hasTimeout(r *request) bool {
 	switch {
-	case c.settings.Timeout <= 0, r.Op == "job", r.Op == "detach":
+	case c.settings.Timeout <= 0, r.isJob(), r.Op == "detach", r.Op == "renew":
 		return false
 	case r.Op == "lock", r.Op == "lock_all", r.Op == "once":
 		return r.Wait != nil

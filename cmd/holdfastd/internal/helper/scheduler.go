@@ -1,0 +1,69 @@
+package helper
+
+// This file serves schedulers such as ShedLock, which take and release a job's lock in separate calls, and extend it
+// by themselves.
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/jobs"
+)
+
+const (
+	minRecordDelay = 200 * time.Millisecond
+	maxRecordDelay = time.Minute
+)
+
+// renew performs "renew".
+func (c *client) renew(ctx context.Context, b *backend, r *request) error {
+	h := c.session.find(r.Lease)
+	if h == nil || h.lease.Load() == nil {
+		return holdfast.ErrReleased
+	}
+	if err := h.extendLease(ctx, r.TTL.Duration()); err != nil {
+		return err
+	}
+	recordsTTL := h.recording != nil && h.call.request.Manual && h.call.request.HoldAtMost == 0
+	if recordsTTL && !h.limitCleared.Swap(true) {
+		go clearRecordedLimit(b.jobs, h.lease.Load())
+	}
+	return nil
+}
+
+// clearRecordedLimit removes the maximum hold time from the record of a run that has extended its lease. The run would
+// otherwise count as hung after its first TTL. Its start may not be recorded yet, so this tries until the lease ends.
+func clearRecordedLimit(registry *jobs.Registry, lease *holdfast.Lease) {
+	isOwn := func(run jobs.Run) bool { return run.Token == lease.Token() && run.Outcome == jobs.InProgress }
+	for delay := minRecordDelay; retry.SleepJitter(lease.Context(), delay); delay = min(2*delay, maxRecordDelay) {
+		// Canceling a request can cost a connection, so these do not end with the lease.
+		job, err := registry.Get(context.Background(), lease.Name())
+		if errors.Is(err, holdfast.ErrUnsupported) {
+			return
+		}
+		i := slices.IndexFunc(job.Runs, isOwn)
+		if i < 0 {
+			continue
+		}
+		run := job.Runs[i]
+		run.HoldAtMost = 0
+		if registry.Save(context.Background(), lease.Name(), run) == nil {
+			return
+		}
+	}
+}
+
+// finishRecording records the end of the run, if the lock is recorded as one.
+func (h *hold) finishRecording(end *request) {
+	switch {
+	case h.recording == nil:
+	case end.Error == nil:
+		h.recording.Finish(jobs.ErrNoOutcome)
+	default:
+		h.recording.Finish(workError(*end.Error))
+	}
+}

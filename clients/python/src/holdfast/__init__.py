@@ -1,8 +1,8 @@
-"""Distributed locks, semaphores, leader election and idempotent execution through the Holdfast daemon.
+"""Distributed locks, semaphores, leader election and idempotent execution on Redis, PostgreSQL and other stores.
 
 Use Client in blocking code and AsyncClient with asyncio. The module holdfast.testing has a fake of each.
 
-    locks = holdfast.Client("holdfast://127.0.0.1:4653")
+    locks = holdfast.Client("redis://127.0.0.1:6379")
     with locks.lock("orders/42", wait=5) as lease:
         save(order, fencing_token=lease.token)
 

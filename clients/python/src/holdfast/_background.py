@@ -1,150 +1,164 @@
-"""Threads for renewals and cleanups. They end when there is no work, so an idle client is safe to fork."""
+"""The client's threads, and the pipes that they use. Under gevent or eventlet, they are greenlets.
 
-import math
+Threads exist only while there is work for them, so that an idle client is safe to fork.
+"""
+
+import _thread
 import os
+import select
+import sys
 import threading
-import weakref
 from collections import deque
-from collections.abc import Callable, Coroutine
-from logging import Logger, LoggerAdapter
-from typing import Any
+from collections.abc import Callable
+from contextlib import suppress
 
-from ._io import BLOCKING, Mutex, Signal, now, run, start_thread
+from ._io import Alarm, now
 
-AnyLogger = Logger | LoggerAdapter[Any]
-Job = Callable[[], Coroutine[Any, Any, None]]  # uses BLOCKING
-
-MAX_SLEEP = 1.0  # seconds; timers stop during system suspend, so the clock is read at least this often
+_serving: set[tuple[int, int]] = set()  # the process and thread IDs of the threads from start_thread
 
 
-class Timers:
-    """Calls functions, which must not block, at given readings of now().
+def start_thread(target: Callable[[], object]) -> None:
+    """Call target, which must not call the application's code, on a new daemon thread. Raises RuntimeError."""
 
-    Most timers are canceled within milliseconds, and starting a thread for each would be a large part of a lock's cost.
-    The thread therefore ends only when it next wakes and finds no timer, which takes at most MAX_SLEEP.
-    """
-
-    def __init__(self, mutex: Mutex, logger: AnyLogger) -> None:
-        self._logger = logger
-        self._mutex = mutex
-        self._due: dict[Callable[[], None], float] = {}
-        self._running = False
-        self._thread: threading.Thread | None = None  # the latest
-        self._wake = Signal()
-        self._wake_at = math.inf
-        self._pid = os.getpid()
-        _all_timers.add(weakref.ref(self, _all_timers.discard))
-
-    def set(self, function: Callable[[], None], when: float) -> None:
-        """Schedule a call. If one to the same function is already scheduled, the earlier time applies."""
-        with self._mutex:
-            self._due[function] = min(when, self._due.get(function, math.inf))
-            if when < self._wake_at:
-                self._wake.set()
-            if self._running:
-                return
-            self._running = True
-        thread = None
+    def serve() -> None:
+        identity = os.getpid(), _thread.get_ident()
+        _serving.add(identity)
         try:
-            thread = start_thread(self._run)
-            self._thread = thread
+            target()
         finally:
-            if not thread:
-                self._running = False
-        if not thread:
-            self._logger.warning("cannot start a thread, so leases are not being renewed")
+            _serving.discard(identity)
 
-    def cancel(self, function: Callable[[], None]) -> None:
-        with self._mutex:
-            self._due.pop(function, None)
-
-    def wake(self) -> None:
-        """Make the thread look at the timers now, and so end if there are none."""
-        self._wake.set()
-
-    def end_idle_thread(self) -> None:
-        """If there is no timer, block until the thread has ended. A later timer starts another."""
-        thread = self._thread
-        if not thread or self._pid != os.getpid() or thread.ident == threading.get_ident():
-            return
-        give_up_at = now() + MAX_SLEEP  # a signal handler may have interrupted the caller while it held the mutex
-        while thread.is_alive() and not self._due and now() < give_up_at:
-            self.wake()
-            thread.join(0.01)  # briefly, because it goes on if another thread sets a timer meanwhile
-
-    def _run(self) -> None:
-        # The thread must refer to no canceled timer while it sleeps, or that would keep a dropped client's connections.
-        while self._call_due():
-            run(BLOCKING.wait([self._wake], self._wake_at - now()))
-
-    def _call_due(self) -> bool:
-        """Call the functions that are due, and schedule the next wake-up. Return False if the thread must end."""
-        with self._mutex:
-            if not self._due:
-                self._running = False
-                return False
-            time = now()
-            timers = self._due.copy()  # a finalizer that releases a lease can run during any allocation
-            due = [function for function, when in timers.items() if when <= time]
-            for function in due:
-                self._due.pop(function, None)
-            self._wake = Signal()
-            self._wake_at = min(min(timers.values()), time + MAX_SLEEP)
-        for function in due:
-            try:
-                function()
-            except Exception:
-                self._logger.exception("a timer failed")
-        return True
+    # Thread.start would block, and take mutexes that an exception from a signal handler can leave locked.
+    _thread.start_new_thread(serve, ())
 
 
-class Workers:
-    """Executes jobs in order on a limited number of threads."""
+def can_wait() -> bool:
+    """Whether the caller can get an answer. A finalizer may be running on a thread that would have to deliver it."""
+    return not sys.is_finalizing() and (os.getpid(), _thread.get_ident()) not in _serving
 
-    def __init__(self, limit: int, mutex: Mutex, logger: AnyLogger) -> None:
-        self._limit = limit
-        self._logger = logger
-        self._mutex = mutex
-        self._jobs: deque[Job] = deque()
-        self._threads = 0
+
+def uses_greenlets() -> bool:
+    return _thread.start_new_thread.__module__ != "_thread"
+
+
+class Worker:
+    """Calls `work` for as long as `has_work` is true, on one thread at a time."""
+
+    def __init__(
+        self,
+        has_work: Callable[[], bool],
+        work: Callable[[], None],
+        start: Callable[[Callable[[], None]], None] = start_thread,
+    ) -> None:
+        self._has_work = has_work
+        self._work = work
+        self._start = start
+        self._running = threading.Lock()  # only the worker takes it, so an interrupted caller cannot leave it locked
+
+    @property
+    def running(self) -> bool:
+        return self._running.locked()
 
     @property
     def busy(self) -> bool:
-        return self._threads > 0
+        return self.running or self._has_work()
 
-    def submit(self, job: Job) -> None:
-        with self._mutex:
-            self._jobs.append(job)
-            if self._threads >= self._limit:
-                return
-            self._threads += 1
-        started = start_thread(self._work)
-        if not started:
-            self._work()
+    def wake(self) -> None:
+        """Call this after adding work. Raises RuntimeError if a thread is needed and cannot be started."""
+        if not self._running.locked():
+            self._start(self._run)
 
-    def _work(self) -> None:
-        while True:
-            with self._mutex:
-                if not self._jobs:
-                    self._threads -= 1
-                    return
-                job = self._jobs.popleft()
+    def join(self, timeout: float) -> None:
+        """Block until the thread has ended, or for timeout seconds."""
+        end = now() + timeout
+        if not self.busy:
+            return
+        while self.busy and now() < end:
+            Alarm().sleep(0.001)  # a test may have mocked time.sleep
+        Alarm().sleep(0.001)  # for the thread's last steps
+
+    def _run(self) -> None:
+        # The work is checked again after each release, because `wake` may have found this thread still running.
+        while self._has_work() and self._running.acquire(blocking=False):
             try:
-                run(job())
-            except Exception:
-                self._logger.exception("a background request failed")
+                self._work()
+            finally:
+                self._running.release()
 
 
-_all_timers: set[weakref.ref[Timers]] = set()  # unlike a WeakSet, it can be copied while threads change it
+class Notifier:
+    """Calls the application's hooks and loggers when no caller is there to do so.
+
+    They get a thread of their own, so that a slow one delays neither the heartbeat nor the news of a renewal.
+    """
+
+    def __init__(self) -> None:
+        self._queue: deque[Callable[[], object]] = deque()
+        self.worker = Worker(lambda: bool(self._queue), self._call_all, self._start)
+
+    def submit(self, function: Callable[[], object]) -> None:
+        self._queue.append(function)
+        with suppress(RuntimeError):  # without a thread, the function waits for the next one
+            self.worker.wake()
+
+    def _start(self, target: Callable[[], None]) -> None:
+        if not sys.is_finalizing():  # Python 3.11 would wait forever for the thread to start
+            threading.Thread(target=target, name="holdfast", daemon=True).start()
+
+    def _call_all(self) -> None:
+        while self._queue:
+            with suppress(BaseException):  # even sys.exit() must not drop the other notifications
+                self._queue.popleft()()
 
 
-def _end_idle_threads() -> None:
-    """Python 3.12 and later warn of a fork while another thread runs, and gevent would resume it in the child."""
-    for reference in _all_timers.copy():
-        timers = reference()
-        if timers:
-            timers.end_idle_thread()
+_notifiers: dict[int, Notifier] = {}  # by process ID, because a fork must not repeat its parent's notifications
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_end_idle_threads)
+def notifier() -> Notifier:
+    return _notifiers.setdefault(os.getpid(), Notifier())
+
+
+class Pipe:
+    """One end of a pipe. Unlike a file, it has no buffer or mutex that a fork could inherit in mid-use."""
+
+    def __init__(self, descriptor: int = -1) -> None:
+        self._descriptor = descriptor
+
+    def adapt(self) -> None:
+        """Keep the pipe from blocking other greenlets. gevent may have patched the process since the last call."""
+        if uses_greenlets():
+            os.set_blocking(self._descriptor, False)
+
+    def read(self) -> bytes:
+        """Block until there is data, and return it. The result is empty at the end."""
+        while True:
+            try:
+                return os.read(self._descriptor, 1 << 16)
+            except BlockingIOError:
+                self._yield_until_ready(write=False)
+
+    def write(self, data: bytes) -> None:
+        rest = memoryview(data)
+        while rest:
+            try:
+                rest = rest[os.write(self._descriptor, rest) :]
+            except BlockingIOError:
+                self._yield_until_ready(write=True)
+
+    def close(self) -> None:
+        """Close the pipe, if it is open. Any later use raises OSError, even if its number has been reused."""
+        descriptor = self._descriptor
+        self._descriptor = -1
+        if descriptor >= 0:
+            with suppress(OSError):  # a fork may have closed all of its descriptors
+                os.close(descriptor)
+
+    def _yield_until_ready(self, write: bool) -> None:
+        if hasattr(select, "poll"):  # select fails on descriptors above 1023, but eventlet has nothing else
+            poller = select.poll()
+            poller.register(self._descriptor, select.POLLOUT if write else select.POLLIN)
+            poller.poll()
+        elif write:
+            select.select([], [self._descriptor], [])
+        else:
+            select.select([self._descriptor], [], [])

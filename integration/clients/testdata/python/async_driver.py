@@ -1,6 +1,7 @@
 import asyncio
 import contextvars
 import functools
+import time
 from contextlib import suppress
 
 import protocol
@@ -33,6 +34,10 @@ class Caller:
             if op == "exit":
                 return None
             await despite_signal(functools.partial(asyncio.sleep, 0))  # absorbs a cancellation that is on its way
+            if op == "block":
+                protocol.write(self.name, {})
+                time.sleep(args["for"])
+                continue
             try:
                 reply = await getattr(self, op)(**args) or {}
             except protocol.ERRORS as error:
@@ -67,6 +72,9 @@ class Caller:
     async def check(self):
         self.leases[-1].check()
 
+    async def remaining(self):
+        return {"remaining_ms": self.leases[-1].remaining * 1000}
+
     async def await_loss(self):
         await despite_signal(self.leases[-1].wait_lost)
 
@@ -74,7 +82,7 @@ class Caller:
         await self.leases.pop().release()
 
     async def detach(self):
-        return {"handle": self.leases[-1].detach()}
+        return {"handle": await self.leases[-1].detach()}
 
     async def adopt(self, handle):
         return self.push(await self.client.adopt(handle))
@@ -92,8 +100,13 @@ class Caller:
     async def period(self, **args):
         return protocol.period_reply(**args)
 
-    async def once(self, key, **options):
-        return {"result": await self.client.once(key, self.work, **options)}
+    async def once(self, key, cancel_after=None, **options):
+        async def work(lease):
+            timeout.reschedule(None)
+            return await self.work(lease)
+
+        async with asyncio.timeout(cancel_after) as timeout:
+            return {"result": await self.client.once(key, work, **options)}
 
     async def forget(self, key):
         await self.client.forget(key)
@@ -112,10 +125,10 @@ class Caller:
         self.client.lose(name)
 
     async def logs(self):
-        return {"logs": protocol.logs}
+        return {"logs": protocol.recorded(protocol.logs)}
 
     async def events(self):
-        return {"events": protocol.events.copy()}
+        return {"events": protocol.recorded(protocol.events)}
 
     async def close(self):
         closing = asyncio.create_task(self.client.close())  # it cancels the block that calls it

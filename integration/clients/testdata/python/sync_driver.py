@@ -3,6 +3,7 @@ import queue
 import signal
 import sys
 import threading
+import time
 
 import protocol
 
@@ -20,6 +21,17 @@ def interrupt_after(seconds):
     threading.Timer(seconds, ctypes.pythonapi.PyThreadState_SetAsyncExc, args).start()
 
 
+def interrupt_client(_, frame):
+    """Raise KeyboardInterrupt, unless the client has already handed over its lease."""
+    if frame.f_code.co_filename != __file__:
+        raise KeyboardInterrupt
+
+
+def cancel_interruption():
+    if threading.current_thread() is threading.main_thread():
+        signal.setitimer(signal.ITIMER_REAL, 0)
+
+
 class Caller:
     client = None
 
@@ -33,6 +45,10 @@ class Caller:
             op, args = self.commands.get()
             if op in protocol.BLOCK_ENDINGS:
                 return protocol.end_block(op, args)
+            if op == "block":
+                protocol.write(self.name, {})
+                time.sleep(args["for"])
+                continue
             try:
                 reply = getattr(self, op)(**args) or {}
             except protocol.ERRORS as error:
@@ -48,6 +64,7 @@ class Caller:
             self.leases = outer
 
     def push(self, lease):
+        cancel_interruption()
         self.leases.append(lease)
         return protocol.lease_reply(lease)
 
@@ -65,6 +82,9 @@ class Caller:
 
     def check(self):
         self.leases[-1].check()
+
+    def remaining(self):
+        return {"remaining_ms": self.leases[-1].remaining * 1000}
 
     def await_loss(self):
         self.leases[-1].wait_lost()
@@ -91,7 +111,9 @@ class Caller:
     def period(self, **args):
         return protocol.period_reply(**args)
 
-    def once(self, key, **options):
+    def once(self, key, cancel_after=None, **options):
+        if cancel_after:
+            interrupt_after(cancel_after)
         return {"result": self.client.once(key, self.work, **options)}
 
     def forget(self, key):
@@ -111,10 +133,10 @@ class Caller:
         self.client.lose(name)
 
     def logs(self):
-        return {"logs": protocol.logs}
+        return {"logs": protocol.recorded(protocol.logs)}
 
     def events(self):
-        return {"events": protocol.events.copy()}
+        return {"events": protocol.recorded(protocol.events)}
 
     def close(self):
         self.client.close()
@@ -131,6 +153,6 @@ def dispatch(name, op, args):
 
 
 callers = {None: Caller(None)}
-signal.signal(signal.SIGALRM, signal.default_int_handler)
+signal.signal(signal.SIGALRM, interrupt_client)
 protocol.start_reading(dispatch)
 callers[None].serve()

@@ -31,7 +31,7 @@ def query(request):
 
 
 def query_under_lock(request):
-    with views.locks.lock(NAME, wait=30, ttl=15) as lease:
+    with views.locks.lock(NAME, wait=30, ttl=5) as lease:
         # Wait for a renewal, which moves the deadline.
         deadline = time.monotonic() + lease.remaining if "renew" in request.GET else 0
         while deadline and time.monotonic() + lease.remaining < deadline + 1:

@@ -1,0 +1,73 @@
+"""Finds and starts holdfastd. scripts/pack builds a wheel of it for each platform, and makes that a dependency."""
+
+import errno
+import importlib.util
+import os
+import subprocess
+import sys
+import sysconfig
+
+from ._errors import HoldfastError
+from ._protocol import Failure, refusal
+
+_FILE_NAME = "holdfastd.exe" if sys.platform == "win32" else "holdfastd"
+# These mean that the host is short of something, so that a later attempt may succeed.
+_TEMPORARY_ERRORS = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+
+
+class Process(subprocess.Popen[bytes]):
+    """A run of `holdfastd --stdio`. As a subclass, it is unaffected if an application's tests mock Popen later on."""
+
+    def __init__(self, program: str, stdin: int, stdout: int) -> None:
+        # In a process group of its own, the helper outlasts a Ctrl-C, so that the application can release its locks.
+        argv = [program, "--stdio"]
+        if sys.platform == "win32":
+            flags = subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW
+            super().__init__(argv, stdin=stdin, stdout=stdout, creationflags=flags)
+        else:
+            super().__init__(argv, stdin=stdin, stdout=stdout, start_new_session=True)
+
+    def __del__(self) -> None:
+        """Omit Popen's warning about a process that is still running. The helper exits after its parent."""
+
+
+def find_program() -> str:
+    """Return the path of holdfastd: in its wheel, among the environment's scripts, or on the PATH, in that order."""
+    directories = [sysconfig.get_path("scripts"), *os.get_exec_path()]
+    # This avoids shutil.which, which on Windows would also search the working directory.
+    candidates = [os.path.join(directory, _FILE_NAME) for directory in directories]
+    wheel = importlib.util.find_spec("holdfastd")
+    if wheel and wheel.origin:  # a mere directory of that name has no origin
+        packaged = os.path.join(os.path.dirname(wheel.origin), _FILE_NAME)
+        if os.path.isfile(packaged):
+            candidates = [packaged]  # searching on could find the wheel's script, which only runs this file
+    files = [path for path in candidates if os.path.isfile(path)]
+    for path in files:
+        if os.access(path, os.X_OK):
+            return path
+    if files:
+        raise HoldfastError(
+            f"the client needs holdfastd, but {files[0]} is not executable, as happens when packages are zipped or "
+            "copied. Run 'chmod +x' on it"
+        )
+    raise HoldfastError(
+        f"the client needs holdfastd, and its wheel for {sysconfig.get_platform()} is missing. That happens if the "
+        "client was installed from a checkout or without dependencies (see 'Installing holdfastd without Go' in its "
+        "README), if the application is bundled (with PyInstaller, pass --collect-all holdfastd), or if this platform "
+        "has no wheel. You can also put holdfastd on the PATH ('go install ./cmd/holdfastd' in a checkout of Holdfast)"
+    )
+
+
+def start_failure(program: str, error: Exception) -> Failure:
+    """Return the failure for an error from find_program or Process."""
+    if isinstance(error, HoldfastError):
+        return {"kind": "other", "message": str(error)}
+    if isinstance(error, OSError) and error.errno not in _TEMPORARY_ERRORS:
+        return wrong_program(program, f"could not be started ({error})")
+    return refusal(f"the helper process could not be started: {error}", "died")
+
+
+def wrong_program(program: str, problem: str) -> Failure:
+    """Return the failure for a program that exists, but does not act as a helper process."""
+    remedy = "install holdfastd for this platform, from the same release as holdfast-client"
+    return {"kind": "other", "message": f'the helper process "{program} --stdio" {problem}: {remedy}'}

@@ -1,0 +1,205 @@
+"""The helper process in whole applications. The shared scenarios and test_servers.py cover the rest."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from conftest import TIMEOUT, require_modules
+
+from holdfast import _session
+from holdfast.testing import FakeClient
+
+GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
+PRELUDE = """
+import logging, os, pathlib, signal, sys, threading, time, unittest, holdfast
+locks = holdfast.Client(os.environ["HOLDFAST_TEST_URL"])
+name = sys.argv[1]
+raises = unittest.TestCase().assertRaises
+logging.getLogger("holdfast").setLevel(logging.ERROR)
+def children():
+    lists = pathlib.Path("/proc/self/task").glob("*/children")
+    return [int(pid) for each in lists for pid in each.read_text().split()]
+def wait_until(condition):
+    while not condition():
+        time.sleep(0.01)
+"""
+
+
+@contextmanager
+def application(stored, code, first=""):
+    """Run a program, which must print no warning. The helper shares its standard error, so that must exit too."""
+    argv = [sys.executable, "-X", "dev", "-W", "ignore::DeprecationWarning", "-u", "-c", first + PRELUDE + code]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen([*argv, stored.name], start_new_session=True, **pipes) as process:
+        try:
+            yield process
+            assert process.communicate(timeout=TIMEOUT) == (b"done\n", b"")
+        finally:
+            process.kill()
+
+
+def run(stored, code, first=""):
+    with application(stored, code + "\nprint('done')", first):
+        pass
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_to_the_group(stored, number):
+    code = """
+signals = {signal.SIGINT, signal.SIGTERM}
+signal.pthread_sigmask(signal.SIG_BLOCK, signals)
+with locks.lock(name, ttl=600):
+    signal.sigwait(signals)
+print("done")
+"""
+    with application(stored, code) as process:
+        stored.wait_for(holders=1)
+        os.killpg(process.pid, number)
+
+
+def test_clients_share_the_helper_and_leave_nothing_behind(stored):
+    code = """
+locks.inspect(name)
+[helper] = children()
+def usage():
+    return [len(os.listdir(f"/proc/{each}")) for each in ("self/fd", f"{helper}/fd")]
+before = usage()
+for _ in range(10):
+    with holdfast.without_leases(), holdfast.Client(os.environ["HOLDFAST_TEST_URL"]).lock(name):
+        pass
+wait_until(lambda: usage() == before)
+assert children() == [helper]
+"""
+    run(stored, code)
+
+
+@pytest.mark.parametrize("first", ["", GEVENT])
+def test_fork_does_not_keep_its_parents_helper(stored, first):
+    if "gevent" in first:
+        require_modules("gevent")
+    code = """
+locks.inspect(name)
+status = pathlib.Path(f"/proc/{children()[0]}/status")
+if os.fork():
+    sys.exit()
+def is_gone():
+    try:
+        return "zombie" in status.read_text()
+    except OSError:
+        return True
+wait_until(is_gone)
+locks.acquire(name).release()
+"""
+    run(stored, code, first)
+
+
+def test_idle_client_has_no_threads(stored):
+    code = """
+for _ in range(2):
+    with locks.lock(name):
+        helpers = children()
+    wait_until(lambda: len(os.listdir("/proc/self/task")) == 1)
+    assert children() == helpers
+"""
+    run(stored, code)
+
+
+@pytest.mark.parametrize("first", ["", GEVENT])
+def test_fork_ends_idle_threads_and_spares_busy_ones(stored, first):
+    if "gevent" in first:
+        require_modules("gevent")
+    code = """
+holdfast._helper.MAX_FORK_DELAY = 3600
+def fork():
+    if os.fork() == 0:
+        with locks.lock(name + "/child", ttl=3600):
+            time.sleep(0.01)
+        os._exit(0)
+    threads = len(holdfast._background._serving)
+    assert os.wait()[1] == 0
+    return threads
+locks.acquire(name).release()
+assert fork() == 0
+with locks.lock(name, ttl=3600):
+    assert fork() == 3
+"""
+    run(stored, code, first)
+
+
+def test_helper_that_died_while_idle_fails_no_call(stored):
+    code = """
+signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+locks.inspect(name)
+wait_until(lambda: len(os.listdir("/proc/self/task")) == 1)
+[helper] = children()
+os.kill(helper, signal.SIGKILL)
+os.waitid(os.P_PID, helper, os.WEXITED | os.WNOWAIT)
+locks.try_acquire(name).release()
+"""
+    run(stored, code)
+
+
+@pytest.mark.parametrize("first", ["", GEVENT])
+def test_close_ends_the_helper_and_fails_no_other_clients_call(stored, first):
+    if "gevent" in first:
+        require_modules("gevent")
+    code = """
+def use_clients(number):
+    for _ in range(5):
+        with holdfast.Client(os.environ["HOLDFAST_TEST_URL"]) as client:
+            client.try_acquire(f"{name}/{number}").release()
+threads = [threading.Thread(target=use_clients, args=[number]) for number in range(3)]
+for thread in threads:
+    thread.start()
+for thread in threads:
+    thread.join()
+wait_until(lambda: not children())
+"""
+    run(stored, code, first)
+
+
+def test_missing_program_names_the_way_out(stored, tmp_path):
+    code = f"""
+import sysconfig
+sysconfig.get_path = lambda _: {str(tmp_path)!r}
+path = os.environ.pop("PATH")
+with raises(holdfast.HoldfastError) as raised:
+    locks.acquire(name)
+assert "put holdfastd on the PATH" in str(raised.exception)
+pathlib.Path({str(tmp_path)!r}, "holdfastd").touch()
+with raises(holdfast.HoldfastError) as raised:
+    locks.acquire(name)
+assert "chmod +x" in str(raised.exception)
+os.environ["PATH"] = path
+locks.acquire(name).release()
+"""
+    run(stored, code)
+
+
+def test_mocks_of_other_programs_do_not_affect_the_helper(stored):
+    code = """
+from unittest.mock import patch
+with patch("subprocess.Popen"), patch("shutil.which"), patch("time.sleep"):
+    with locks, locks.lock(name, wait=0) as lease:
+        assert not lease.wait_lost(0.1)
+"""
+    run(stored, code)
+
+
+@pytest.mark.parametrize("take", ["acquire", "enter"])
+def test_request_lists_few_of_many_leases(take, monkeypatch):
+    locks = FakeClient()
+    lists = []
+    to_line = _session.to_line
+    monkeypatch.setattr(_session, "to_line", lambda line: lists.append(line.get("within", ())) or to_line(line))
+    with ExitStack() as stack:
+        for number in range(200):
+            if take == "acquire":
+                stack.callback(locks.acquire(str(number)).release)
+            else:
+                stack.enter_context(locks.lock(str(number)))
+        with locks.lock("0", reentrant=True, wait=0):  # the oldest is still known
+            assert max(map(len, lists)) == 9

@@ -1,15 +1,12 @@
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.Lease;
-import java.io.IOException;
 import java.lang.management.ManagementFactory;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.concurrent.locks.Lock;
 
 /**
- * Has 300 virtual threads wait for one lock, and prints how many platform threads and sockets that
- * adds. The arguments are the daemon's URL and the lock name. It runs on Java 21 or later.
+ * Has 300 virtual threads wait for one lock, and prints how many platform threads that adds. The
+ * arguments are the daemon's URL and the lock name. It runs on Java 21 or later.
  */
 public final class Crowd {
   private static final int WAITERS = 300;
@@ -19,7 +16,6 @@ public final class Crowd {
     String name = args[1];
     Lease lease = client.acquire(name);
     int threads = platformThreads();
-    int sockets = sockets();
 
     Lock lock = client.getLock(name);
     Runnable lockAndUnlock =
@@ -36,7 +32,7 @@ public final class Crowd {
     while (client.inspect(name).waiters().size() < WAITERS) {
       Thread.sleep(100);
     }
-    String added = (platformThreads() - threads) + " " + (sockets() - sockets);
+    int added = platformThreads() - threads;
 
     lease.release();
     for (Thread waiter : waiters) {
@@ -47,19 +43,5 @@ public final class Crowd {
 
   private static int platformThreads() {
     return ManagementFactory.getThreadMXBean().getThreadCount();
-  }
-
-  private static int sockets() throws IOException {
-    int count = 0;
-    try (var descriptors = Files.newDirectoryStream(Path.of("/proc/self/fd"))) {
-      for (Path descriptor : descriptors) {
-        try {
-          count += Files.readSymbolicLink(descriptor).toString().startsWith("socket:") ? 1 : 0;
-        } catch (IOException e) {
-          // It has been closed since.
-        }
-      }
-    }
-    return count;
   }
 }

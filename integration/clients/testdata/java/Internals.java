@@ -6,7 +6,9 @@ import java.time.Instant;
 public final class Internals {
   private Internals() {}
 
-  public static String periodName(JobOptions options, Instant at) {
-    return options.period.nameAt(at);
+  /** Starts a job that does nothing, as if the wall clock showed the given time. */
+  public static void runJobAt(HoldfastClient client, String name, JobOptions options, Instant at)
+      throws InterruptedException {
+    client.runJob(options.request(name, at), lease -> {});
   }
 }

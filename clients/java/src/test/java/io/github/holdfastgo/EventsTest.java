@@ -23,7 +23,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -39,6 +41,26 @@ class EventsTest {
 
   private long count(Type... wanted) {
     return types().stream().filter(List.of(wanted)::contains).count();
+  }
+
+  @Test
+  void fakeHasReportedALossWhenLoseReturns() throws Exception {
+    var losses = new AtomicInteger();
+    LockListener slowListener =
+        event -> {
+          if (event.type() == Type.LOST) {
+            LockSupport.parkNanos(5_000_000);
+            losses.incrementAndGet();
+          }
+        };
+    var quiet = HoldfastClient.builder().logger(new RecordingLogger());
+    try (var fake = new FakeClient(quiet.onEvent(slowListener))) {
+      for (int round = 1; round <= 50; round++) {
+        fake.acquire("a");
+        fake.lose("a");
+        assertThat(losses).hasValue(round);
+      }
+    }
   }
 
   @Test
@@ -69,19 +91,17 @@ class EventsTest {
   }
 
   @Test
-  void expiryIsReportedWithoutTheHoldsMonitor() throws Exception {
-    var lease = new CompletableFuture<Lease>();
-    var hadMonitor = new CompletableFuture<Boolean>();
+  void expiryIsReportedWithoutARelease() throws Exception {
+    var lost = new CompletableFuture<Void>();
     builder.onEvent(
         event -> {
           if (event.type() == LOST) {
-            Lease lost = lease.getNow(null);
-            hadMonitor.complete(lost != null && Thread.holdsLock(lost.hold));
+            lost.complete(null);
           }
         });
-    var options = LockOptions.defaults().withManualRenewal().withTtl(Duration.ofMillis(300));
-    lease.complete(new FakeClient(builder).acquire("a", options));
-    assertThat(hadMonitor.get()).isFalse();
+    var options = LockOptions.defaults().withManualRenewal().withTtl(Duration.ofSeconds(1));
+    new FakeClient(builder).acquire("a", options);
+    lost.get();
     assertThat(types()).containsExactly(WAITING, ACQUIRED, LOST);
   }
 

@@ -148,8 +148,8 @@ final class Call implements AutoCloseable {
   }
 
   /**
-   * Handles a second call with the same key in one transaction. The daemon learns the first call's
-   * outcome only after the commit, so this decides as the daemon would: it returns the earlier run
+   * Handles a second call with the same key in one transaction. The store learns the first call's
+   * outcome only after the commit, so this decides as the client would: it returns the earlier run
    * for a replay, throws, or takes that run over and returns null.
    */
   private IdempotentRun continueFrom(Call earlier) {

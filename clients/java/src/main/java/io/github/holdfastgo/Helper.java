@@ -1,0 +1,364 @@
+package io.github.holdfastgo;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import com.google.gson.JsonParseException;
+import io.github.holdfastgo.Protocol.Failure;
+import io.github.holdfastgo.Protocol.Message;
+import java.io.BufferedReader;
+import java.io.File;
+import java.io.FileInputStream;
+import java.io.FilterInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.InputStreamReader;
+import java.io.UncheckedIOException;
+import java.io.Writer;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.LinkedTransferQueue;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.regex.Pattern;
+
+/**
+ * One run of the helper process, {@code holdfastd --stdio}, which waits for locks, renews them and
+ * talks to the store for all clients in this JVM.
+ *
+ * <p>Three daemon threads serve it: one reads, one writes, and one watches the time. None of them
+ * runs the application's code. The application's threads only add lines to a queue without a lock,
+ * so an interrupt cannot tear a line, and a starved virtual thread cannot delay the heartbeat.
+ *
+ * <p>The process exits at the end of its input: after the last client is closed, or however the JVM
+ * ends. No shutdown hook is involved, so it serves the application's hooks until the last is done.
+ */
+final class Helper {
+  private static final long HEARTBEAT_MILLIS = 500;
+  private static final long MAX_SILENCE_MILLIS = 10_000;
+  private static final long MAX_START_MILLIS = 60_000;
+
+  /** How long the reader gets after a pause of the JVM, to find the renewals in the pipe. */
+  private static final long CATCH_UP_MILLIS = 250;
+
+  /** Matches how the JDK reports EAGAIN, ENOMEM, ENFILE and EMFILE, which may pass. */
+  private static final Pattern TEMPORARY_ERROR = Pattern.compile("error(=|: )(11|12|23|24)\\b");
+
+  /** The JDK needs up to five pipes to start a process. */
+  private static final int SPARE_DESCRIPTORS = 10;
+
+  private static final String END_OF_INPUT = "";
+  private static final AtomicLong NEXT_CALL_ID = new AtomicLong(1);
+  private static volatile Helper current; // changed only under the monitor of the class
+
+  private final Program program;
+  private final Map<Long, Session> clients = new ConcurrentHashMap<>(); // by their numbers
+  private final Map<Long, Call> calls = new ConcurrentHashMap<>(); // those that are not done
+  private final BlockingQueue<String> unsent = new LinkedTransferQueue<>();
+  private final AtomicLong silenceMillis = new AtomicLong();
+  private final AtomicReference<Failure> failure = new AtomicReference<>(); // set when it is gone
+  private final CountDownLatch exited = new CountDownLatch(1);
+  private volatile Process process;
+  private volatile boolean ready; // its first line has arrived
+
+  private Helper(Program program) {
+    this.program = program;
+    Threads.start("holdfast-reader", this::run);
+  }
+
+  /**
+   * Adds a client to the running helper, or to a new one. It does not block, and a failure to start
+   * fails the calls later.
+   */
+  static synchronized Helper addClient(Session session, Program program) {
+    if (current == null) {
+      current = new Helper(program);
+    }
+    current.clients.put(session.number, session);
+    return current;
+  }
+
+  /** Removes a client. If that is the last, it blocks until the process has exited. */
+  void removeClient(Session session) {
+    synchronized (Helper.class) {
+      clients.remove(session.number);
+      if (!clients.isEmpty()) {
+        return;
+      }
+      retire();
+    }
+    Threads.await(exited, Time.FOREVER);
+  }
+
+  /** Reports whether the helper takes further calls. */
+  boolean isRunning() {
+    return current == this;
+  }
+
+  /**
+   * Sends a request that the application made at the given reading of Time.now, and returns its
+   * calls. Only "lock_all" has more than one. Does not block.
+   */
+  List<Call> start(Session session, Message request, long madeAt, int count) {
+    long firstId = NEXT_CALL_ID.getAndAdd(count);
+    var started = new ArrayList<Call>(count);
+    for (int i = 0; i < count; i++) {
+      var call = new Call(this, session, firstId + i, request);
+      calls.put(call.id, call);
+      started.add(call);
+    }
+    send(request.with("client", session.number).with("id", firstId).with("now_ms", madeAt));
+    if (failure.get() != null) { // stop may have missed these
+      started.forEach(call -> fail(call, failure.get()));
+    }
+    return started;
+  }
+
+  /** Returns a client's calls that are not done. */
+  List<Call> callsOf(Session session) {
+    return calls.values().stream().filter(call -> call.session == session).toList();
+  }
+
+  /** Sends a message. Does not block. */
+  void send(Message message) {
+    unsent.add(Protocol.toLine(message));
+  }
+
+  /** Ends a call on the helper's behalf, unless it is done. */
+  void fail(Call call, Failure reason) {
+    Message done = Message.EMPTY.with("event", "done").with("error", reason.details().fields());
+    dispatch(done.with("id", call.id));
+  }
+
+  /** Starts the process, and reads from it until it is gone. */
+  private void run() {
+    try {
+      Threads.start("holdfast-watchdog", this::watch);
+      checkSpareDescriptors();
+      process = program.start();
+      read();
+      onExit(Threads.uninterruptibly(process::waitFor));
+    } catch (JsonParseException | IllegalStateException e) {
+      stop(wrongProgram("wrote a line that is not JSON"));
+    } catch (IOException e) {
+      if (process == null && !TEMPORARY_ERROR.matcher(e.toString()).find()) {
+        stop(Failure.of("other", e.getMessage())); // which has the remedy
+      } else {
+        onDeath("has failed: " + e);
+      }
+    } catch (RuntimeException | Error e) {
+      onDeath("has failed: " + e);
+    } finally {
+      kill();
+      exited.countDown();
+    }
+  }
+
+  /**
+   * Throws unless there are enough descriptors to start a process. If JDK 17 runs out of them while
+   * it creates the pipes, it closes descriptor 0, which by the second time may be any connection.
+   */
+  private static void checkSpareDescriptors() throws IOException {
+    var device = new File("/dev/null");
+    var opened = new ArrayList<InputStream>();
+    try {
+      while (opened.size() < SPARE_DESCRIPTORS && device.canRead()) {
+        opened.add(new FileInputStream(device));
+      }
+    } catch (IOException e) {
+      throw new UncheckedIOException("this process is out of file descriptors", e);
+    } finally {
+      for (InputStream stream : opened) {
+        stream.close();
+      }
+    }
+  }
+
+  private void read() throws IOException {
+    InputStream bytes =
+        new FilterInputStream(process.getInputStream()) {
+          @Override
+          public int read(byte[] buffer, int offset, int length) throws IOException {
+            int count = super.read(buffer, offset, length);
+            silenceMillis.set(0); // even a part of a line is a sign of life
+            return count;
+          }
+        };
+    try (var lines = new BufferedReader(new InputStreamReader(bytes, UTF_8))) {
+      for (String line = lines.readLine(); line != null; line = lines.readLine()) {
+        Message message = parse(line, lines);
+        if (!ready) {
+          ready = true;
+          Threads.start("holdfast-writer", this::write);
+        }
+        dispatch(message);
+      }
+    }
+  }
+
+  private Message parse(String line, BufferedReader rest) throws IOException {
+    try {
+      return Protocol.parse(line);
+    } catch (JsonParseException e) {
+      if (ready && rest.read() < 0) {
+        return Message.EMPTY; // the helper has died in the middle of the line
+      }
+      throw e;
+    }
+  }
+
+  private void dispatch(Message message) {
+    String event = message.text("event");
+    if (event.equals("log")) {
+      Session session = clients.get(message.number("client"));
+      if (session != null) {
+        session.warnLater(Protocol.withOwnRemedy(message.text("message")));
+      }
+      return;
+    }
+    long id = message.number("id");
+    Call call = event.equals("done") ? calls.remove(id) : calls.get(id);
+    if (call != null) {
+      call.receive(message);
+    }
+  }
+
+  /** Writes the queued lines and the heartbeat, and closes the helper's input after the last. */
+  private void write() {
+    try (Writer out = process.outputWriter(UTF_8)) {
+      // The helper computes the first deadlines from this reading of the clock.
+      ping(out);
+      long nextPing = Time.now() + HEARTBEAT_MILLIS;
+      while (true) {
+        String line = unsent.poll();
+        if (line == null) {
+          out.flush(); // the lines that were queued together share a write
+          long timeout = Time.until(nextPing);
+          line = Threads.uninterruptibly(() -> unsent.poll(timeout, MILLISECONDS));
+        }
+        if (END_OF_INPUT.equals(line)) {
+          return;
+        }
+        if (line != null) {
+          out.append(line).append('\n');
+        }
+        if (Time.now() >= nextPing) {
+          nextPing = Time.now() + HEARTBEAT_MILLIS;
+          if (!calls.isEmpty()) {
+            ping(out);
+          }
+        }
+      }
+    } catch (IOException e) {
+      // The helper has died, which the reader reports.
+    }
+  }
+
+  private static void ping(Writer out) throws IOException {
+    out.append("{\"op\":\"ping\",\"now_ms\":").append(Long.toString(Time.now())).append("}\n");
+    out.flush();
+  }
+
+  /** Enforces the deadlines of the leases, and the limit on the helper's silence. */
+  private void watch() {
+    long nextTick = Time.now() + HEARTBEAT_MILLIS;
+    long wakeAt = nextTick;
+    while (!Threads.await(exited, wakeAt)) {
+      long time = Time.now();
+      boolean wasPaused = time - wakeAt > CATCH_UP_MILLIS;
+      if (wasPaused) {
+        Threads.await(exited, time + CATCH_UP_MILLIS);
+      }
+      long nextDeadline = Time.FOREVER;
+      for (Call call : calls.values()) {
+        if (call.lease != null && call.lease.isLiveAt(time)) {
+          nextDeadline = Math.min(nextDeadline, call.deadline);
+        }
+      }
+      if (time >= nextTick) {
+        nextTick = Time.now() + HEARTBEAT_MILLIS;
+        tick(time);
+      }
+      wakeAt = Math.min(nextTick, nextDeadline);
+    }
+  }
+
+  private void tick(long time) {
+    if (calls.isEmpty()) {
+      return;
+    }
+    // Counting ticks, unlike reading the clock, does not blame the helper for a pause of the JVM.
+    long limit = ready ? MAX_SILENCE_MILLIS : MAX_START_MILLIS;
+    if (silenceMillis.addAndGet(HEARTBEAT_MILLIS) <= limit) {
+      return;
+    }
+    // The helper may yet recover, so it is killed only if no call has anything to lose.
+    String message = "the helper process has not responded for " + limit / 1000 + " seconds";
+    Failure silence = Failure.ofHelper("silent", message);
+    if (calls.values().stream().anyMatch(call -> call.hasValidLease(time))) {
+      calls.values().forEach(call -> call.failUnlessHolding(silence, time));
+      return;
+    }
+    stop(silence);
+    kill();
+    warn(message + ", and was killed");
+  }
+
+  private void onExit(int status) {
+    // That is how the JDK reports a signal on Unix.
+    int signal = status - 128;
+    if (signal > 0 && signal < 128) {
+      onDeath("was killed by signal " + signal);
+    } else if (ready) {
+      onDeath("exited with status " + status);
+    } else {
+      stop(wrongProgram("exited with status " + status + " before it was ready"));
+    }
+  }
+
+  private void onDeath(String how) {
+    boolean wasExpected = !isRunning();
+    String message = "the helper process " + how;
+    stop(Failure.ofHelper("died", message));
+    if (!wasExpected) {
+      warn(message);
+    }
+  }
+
+  private Failure wrongProgram(String problem) {
+    return Failure.of(
+        "other",
+        program + " " + problem + "; install the client and holdfastd from the same release");
+  }
+
+  private void warn(String message) {
+    clients.values().forEach(session -> session.warnLater(message));
+  }
+
+  /** Makes the helper exit, and the next call start another. */
+  private void retire() {
+    synchronized (Helper.class) {
+      if (current == this) {
+        current = null;
+        unsent.add(END_OF_INPUT);
+      }
+    }
+  }
+
+  /** Fails the open calls, and any later ones. Only the first reason counts. */
+  private void stop(Failure reason) {
+    retire();
+    failure.compareAndSet(null, reason);
+    calls.values().forEach(call -> fail(call, failure.get()));
+  }
+
+  private void kill() {
+    if (process != null) {
+      process.toHandle().destroyForcibly(); // Process's own method would wait for a blocked writer
+    }
+  }
+}

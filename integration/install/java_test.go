@@ -11,9 +11,10 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
-	"strings"
+	"runtime"
 	"testing"
 )
 
@@ -62,12 +63,19 @@ func acceptBundle(r *http.Request, dir string) error {
 	return os.CopyFS(dir, bundle)
 }
 
-// publishToCentral uploads the release to a stand-in for Maven Central, which becomes the user's only repository.
+var mavenArtifacts = []string{
+	"holdfast-client", "holdfast-spring-boot-starter", "holdfastd-linux-amd64", "holdfastd-linux-arm64",
+	"holdfastd-darwin-amd64", "holdfastd-darwin-arm64", "holdfastd-windows-amd64",
+}
+
+// publishToCentral uploads the release to a stand-in for Maven Central, which becomes the user's only repository. The
+// variable CENTRAL has its URL.
 func publishToCentral(t *testing.T, u *user) {
 	dir := filepath.Join(u.home, "central")
 	address := startCentral(t, dir)
 	u.write(t, ".m2/settings.xml", "<settings><mirrors><mirror><id>loopback</id><mirrorOf>*</mirrorOf><url>"+
 		address+"/maven2</url></mirror></mirrors></settings>")
+	u.setenv("CENTRAL", address+"/maven2")
 	u.setenv("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home="+u.home) // Java ignores HOME
 
 	u.run(t, `trap 'gpgconf --kill all' EXIT
@@ -76,11 +84,12 @@ gpg --quick-generate-key rehearsal@example.com rsa3072 sign
 gpg --armor --export-secret-keys >key.asc`)
 	publish := `MAVEN_CENTRAL_USERNAME=name MAVEN_CENTRAL_PASSWORD=secret MAVEN_GPG_KEY=$(cat key.asc) \
 MAVEN_GPG_PASSPHRASE=secret "$PUBLISH" maven "$DIST" ` + address
+	u.expectFailure(t, `mkdir partial && cp "$DIST"/holdfast-* partial && DIST=partial && `+publish, "is missing")
 	u.run(t, publish)
 	u.run(t, publish) // which must upload nothing
 
 	// See https://central.sonatype.org/publish/requirements/.
-	for _, artifact := range []string{"holdfast-client", "holdfast-spring-boot-starter"} {
+	for _, artifact := range mavenArtifacts {
 		for _, suffix := range []string{".pom", ".jar", "-sources.jar", "-javadoc.jar"} {
 			u.run(t, fmt.Sprintf(`cd central/%s/%s/$VERSION && file=%[2]s-$VERSION%s
 cmp $file "$DIST/$file"
@@ -90,7 +99,7 @@ test -s $file.sha1`, mavenGroupPath, artifact, suffix))
 		}
 		checkPOM(t, filepath.Join(release, "dist", artifact+"-"+version+".pom"))
 	}
-	if others := u.run(t, `find central -type f ! -name "holdfast-*-$VERSION*"`); others != "" {
+	if others := u.run(t, `find central -type f ! -name "holdfast*-$VERSION*"`); others != "" {
 		t.Errorf("the upload also has these files:\n%s", others)
 	}
 }
@@ -115,7 +124,20 @@ func checkPOM(t *testing.T, path string) {
 	}
 }
 
-const mavenProject = `<project>
+// The projects have the program for a developer's Mac beside that for the server.
+const programDependencies = `
+    <dependency>
+      <groupId>io.github.holdfast-go</groupId>
+      <artifactId>holdfastd-linux-` + runtime.GOARCH + `</artifactId>
+      <version>${env.VERSION}</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.holdfast-go</groupId>
+      <artifactId>holdfastd-darwin-arm64</artifactId>
+      <version>${env.VERSION}</version>
+    </dependency>`
+
+const javaProject = `<project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.example</groupId>
   <artifactId>shop</artifactId>
@@ -123,9 +145,9 @@ const mavenProject = `<project>
   <dependencies>
     <dependency>
       <groupId>io.github.holdfast-go</groupId>
-      <artifactId>ARTIFACT</artifactId>
+      <artifactId>holdfast-client</artifactId>
       <version>${env.VERSION}</version>
-    </dependency>
+    </dependency>` + programDependencies + `
   </dependencies>
 </project>`
 
@@ -133,11 +155,43 @@ const javaApplication = `package shop;
 
 public class Main {
   public static void main(String[] args) throws Exception {
-    var builder = io.github.holdfastgo.HoldfastClient.builder().timeout(java.time.Duration.ofMinutes(1));
-    try (var lease = builder.urls(System.getenv("STORE_URL")).build().acquire("java")) {
+    var locks = io.github.holdfastgo.HoldfastClient.builder().urls(System.getenv("STORE_URL")).build();
+    try (var lease = locks.acquire("java")) {
       System.out.println("token " + lease.token());
     }
   }
+}`
+
+const springProject = `<project>
+  <modelVersion>4.0.0</modelVersion>
+  <parent>
+    <groupId>org.springframework.boot</groupId>
+    <artifactId>spring-boot-starter-parent</artifactId>
+    <version>4.2.0</version>
+  </parent>
+  <artifactId>shop</artifactId>
+  <dependencies>
+    <dependency>
+      <groupId>io.github.holdfast-go</groupId>
+      <artifactId>holdfast-spring-boot-starter</artifactId>
+      <version>${env.VERSION}</version>
+    </dependency>` + programDependencies + `
+  </dependencies>
+</project>`
+
+// This takes Spring's plugin from Maven Central, so that the test needs no other registry.
+const gradleProject = `buildscript {
+  repositories.maven { url = System.getenv("CENTRAL"); allowInsecureProtocol = true }
+  dependencies { classpath "org.springframework.boot:spring-boot-gradle-plugin:4.2.0" }
+}
+apply plugin: "java"
+apply plugin: "org.springframework.boot"
+repositories.maven { url = System.getenv("CENTRAL"); allowInsecureProtocol = true }
+dependencies {
+  def version = System.getenv("VERSION")
+  implementation "io.github.holdfast-go:holdfast-spring-boot-starter:$version"
+  runtimeOnly "io.github.holdfast-go:holdfastd-linux-` + runtime.GOARCH + `:$version"
+  runtimeOnly "io.github.holdfast-go:holdfastd-darwin-arm64:$version"
 }`
 
 const springApplication = `package shop;
@@ -150,25 +204,40 @@ public class Main {
   }
 
   public static void main(String[] args) {
-    String[] settings = {"--holdfast.urls=" + System.getenv("STORE_URL"), "--holdfast.timeout=60s"};
-    org.springframework.boot.SpringApplication.run(Main.class, settings).getBean(Main.class).work();
+    String setting = "--holdfast.urls=" + System.getenv("STORE_URL");
+    org.springframework.boot.SpringApplication.run(Main.class, setting).getBean(Main.class).work();
   }
 }`
 
+// TestJava has no holdfastd on the PATH. Each application extracts the program into a directory of its own.
 func TestJava(t *testing.T) {
 	u := newUser(t)
 	publishToCentral(t, u)
-	u.installArchive(t)
-	for artifact, source := range map[string]string{
-		"holdfast-client": javaApplication, "holdfast-spring-boot-starter": springApplication,
-	} {
-		t.Run(artifact, func(t *testing.T) {
-			u.write(t, artifact+"/pom.xml", strings.Replace(mavenProject, "ARTIFACT", artifact, 1))
-			u.write(t, artifact+"/Main.java", source)
-			u.expectLock(t, "cd "+artifact+`
+	const java = "java -XX:TieredStopAtLevel=1 -Dholdfast.tmpdir=extracted "
+
+	t.Run("class path", func(t *testing.T) {
+		u.write(t, "plain/pom.xml", javaProject)
+		u.write(t, "plain/Main.java", javaApplication)
+		u.expectLock(t, `cd plain
 mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies
 javac -cp 'target/dependency/*' -d classes Main.java
-java -XX:TieredStopAtLevel=1 -cp 'target/dependency/*:classes' shop.Main`)
-		})
-	}
+`+java+`-cp 'target/dependency/*:classes' shop.Main`)
+	})
+	t.Run("fat jar from Maven", func(t *testing.T) {
+		u.write(t, "maven/pom.xml", springProject)
+		u.write(t, "maven/src/main/java/shop/Main.java", springApplication)
+		u.expectLock(t, `cd maven
+mvn --batch-mode --quiet compile jar:jar spring-boot:repackage
+`+java+`-jar target/shop-*.jar`)
+	})
+	t.Run("fat jar from Gradle", func(t *testing.T) {
+		// The user may not be allowed into the checkout.
+		must(t, exec.Command("cp", "-r", checkout+"/.tools/gradle-9.3", u.home).Run())
+		u.write(t, "gradle/settings.gradle", `rootProject.name = "shop"`)
+		u.write(t, "gradle/build.gradle", gradleProject)
+		u.write(t, "gradle/src/main/java/shop/Main.java", springApplication)
+		u.expectLock(t, `cd gradle
+~/gradle-9.3/bin/gradle --gradle-user-home ~/.gradle --no-daemon --quiet bootJar
+`+java+`-jar build/libs/shop.jar`)
+	})
 }

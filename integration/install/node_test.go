@@ -128,11 +128,11 @@ func publishToNPM(t *testing.T, u *user) {
 	u.run(t, publish) // which must skip what the first attempt uploaded
 
 	uploads, documents := registry.state()
-	if len(uploads) != 5 || uploads[4] != "holdfast-client" {
-		t.Fatalf("uploads = %q, want the daemon for four platforms, and then the client", uploads)
+	if len(uploads) != 6 || uploads[5] != "holdfast-client" {
+		t.Fatalf("uploads = %q, want holdfastd for five platforms, and then the client", uploads)
 	}
 	pins, _ := documents["holdfast-client"].Versions[version]["optionalDependencies"].(map[string]any)
-	for _, name := range uploads[:4] {
+	for _, name := range uploads[:5] {
 		if pins[name] != version {
 			t.Errorf("the client requires version %v of %s, want %s", pins[name], name, version)
 		}

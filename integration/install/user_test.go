@@ -46,15 +46,16 @@ func TestMain(m *testing.M) {
 }
 
 // copyRelease takes only the files that have a checksum, as those are what a GitHub release has. A snapshot for one
-// platform lacks the daemon's other packages, so it adds stand-ins, whose program fails.
+// platform lacks the other packages of holdfastd, so it adds stand-ins, whose program fails.
 const copyRelease = `
 chmod 755 "$1"
 mkdir "$1/dist"
 install -D -m 755 scripts/publish "$1/scripts/publish"
 install -m 644 VERSION "$1"
-for platform in linux_amd64 linux_arm64 darwin_amd64 darwin_arm64; do
-	scripts/pack wheel "$1/dist" $platform /bin/false LICENSE
-	scripts/pack npm "$1/dist" $platform /bin/false LICENSE
+for platform in linux_amd64 linux_arm64 darwin_amd64 darwin_arm64 windows_amd64; do
+	for format in wheel npm jar; do
+		scripts/pack $format "$1/dist" $platform /bin/false LICENSE
+	done
 done >/dev/null
 cd dist
 sha256sum --quiet --check checksums.txt

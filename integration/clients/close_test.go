@@ -8,7 +8,7 @@ import (
 
 func closeClient(s *scenario) {
 	d := s.connect()
-	if !s.lang.manualRenewal {
+	if !s.lang.isPHP() {
 		closeInterruptsOtherCallers(s, d)
 		d.call(success, "open", fields{"urls": []string{servers.first.url()}})
 	}
@@ -53,7 +53,7 @@ func exit(s *scenario) {
 	}
 	// In PHP, exit skips the ends of blocks, and a lease from acquire may have been handed to another process.
 	op := "acquire"
-	if s.lang.manualRenewal {
+	if s.lang.isPHP() {
 		op = "with_lock"
 	}
 	d := s.connect()

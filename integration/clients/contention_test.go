@@ -11,6 +11,7 @@ import (
 // Every language contends for one lock through both daemons. The lock protects a counter that is read and written in
 // separate steps, so overlapping holders would lose an update.
 func TestMixedLanguages(t *testing.T) {
+	t.Parallel()
 	const increments = 25
 	s := newScenario(t, nil)
 	var counter, lastToken, workers atomic.Uint64

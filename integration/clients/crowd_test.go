@@ -70,7 +70,7 @@ func crowd(s *scenario) {
 func crowdAtConnectionLimit(s *scenario) {
 	small := startDaemon(s.T, servers.redis.URL(), "--max-connections", "20")
 	d := s.connect(small.url())
-	serveAll := outlastCrowd(s, d, func() {})
+	serveAll := outlastCrowd(s, d)
 
 	// The daemon refuses further waits, but that must not keep a waiter from a lock that has become free.
 	late := s.other("/late")
@@ -82,18 +82,9 @@ func crowdAtConnectionLimit(s *scenario) {
 	serveAll()
 }
 
-func crowdAtDescriptorLimit(s *scenario) { outlastDescriptorLimit(s, s.connect(servers.first.url())) }
-
-func outlastDescriptorLimit(s *scenario, d *driver) {
-	serveAll := outlastCrowd(s, d, func() {
-		limitDescriptors(s.T, len(openFiles(s.T, d.process.Pid))+20, d.process.Pid)
-	})
-	serveAll()
-}
-
-// outlastCrowd acquires a lock and calls restrict. The lease must then survive 60 waiters for one other lock and 60
-// for different ones. The result frees their locks, and expects all of them to be served.
-func outlastCrowd(s *scenario, d *driver, restrict func()) (serveAll func()) {
+// outlastCrowd acquires a lock, whose lease must survive 60 waiters for one other lock and 60 for different ones.
+// The result frees their locks, and expects all of them to be served.
+func outlastCrowd(s *scenario, d *driver) (serveAll func()) {
 	const waiters, ttl = 60, 12 * time.Second
 	var wanted []*scenario
 	var releases []func()
@@ -103,9 +94,7 @@ func outlastCrowd(s *scenario, d *driver, restrict func()) (serveAll func()) {
 		wanted = append(wanted, lock)
 		releases = append(releases, release)
 	}
-	d.call("held", "acquire", wanted[0].lock, fields{"wait_ms": 100}) // loads the code for waiting
 	d.call(success, "acquire", s.lock, fields{"ttl_ms": ttl.Milliseconds()})
-	restrict()
 
 	callers := d.crowd("waiter", 2*waiters)
 	for i, caller := range callers {

@@ -17,20 +17,19 @@ import (
 	"github.com/holdfast-go/holdfast/store/pglock"
 )
 
-// TestPrivateDaemonOnPostgres checks what a store's URL costs a server with the default limit on connections.
-func TestPrivateDaemonOnPostgres(t *testing.T) {
+// TestHelperOnPostgres checks what a store's URL costs a server with the default limit on connections.
+func TestHelperOnPostgres(t *testing.T) {
 	server, err := pgtest.Start("-c", "fsync=off", "-c", "max_connections=100")
 	must(t, err)
 	t.Cleanup(server.Close)
 	p := postgres{server}
 
-	// The connections are the daemon's business, so one language is enough.
-	t.Run("Connections", func(t *testing.T) { p.connectionsOfOneProcess(newScenario(t, python)) })
-	t.Run("Workers", func(t *testing.T) { p.workersLeaveRoom(newScenario(t, python)) })
-	runInEveryLanguage(t, concurrencyPerLanguage, []scenarioRow{
-		{name: "DatabaseCanBeDroppedAfterClose", run: p.dropAfterClose, needsPrivateDaemon: true},
-		{name: "JobRecordSurvivesClose", run: p.jobRecordSurvives(closeApp), needsPrivateDaemon: true},
-		{name: "JobRecordSurvivesExit", run: p.jobRecordSurvives((*privateApp).exit), needsPrivateDaemon: true},
+	t.Run("Connections", func(t *testing.T) { inOneHelperLanguage(t, p.connectionsOfOneProcess) })
+	t.Run("Workers", func(t *testing.T) { inOneHelperLanguage(t, p.workersLeaveRoom) })
+	runTable(t, concurrency, helperLanguages(), []scenarioRow{
+		{name: "DatabaseCanBeDroppedAfterClose", run: p.dropAfterClose},
+		{name: "JobRecordSurvivesClose", run: p.jobRecordSurvives(closeApp)},
+		{name: "JobRecordSurvivesExit", run: p.jobRecordSurvives((*application).exit)},
 	})
 }
 
@@ -69,7 +68,7 @@ func (p postgres) connections(s *scenario) (n int) {
 func (p postgres) connectionsOfOneProcess(s *scenario) {
 	p.createDatabase(s)
 	relay := storetest.NewRelay(s.T, p.Addr())
-	app := s.startPrivateApp(s.databaseURL(relay.Addr()) + "?sslmode=disable")
+	app := s.startApp(s.databaseURL(relay.Addr()) + "?sslmode=disable")
 	app.call(success, "acquire", s.lock)
 	app.keepHolding(2 * time.Second) // a shared daemon would look for a cancellation by now
 	app.call(success, "release")
@@ -96,10 +95,10 @@ func (p postgres) connectionsOfOneProcess(s *scenario) {
 
 func (p postgres) workersLeaveRoom(s *scenario) {
 	url := p.createDatabase(s)
-	var workers []*privateApp
+	var workers []*application
 	for range 36 {
-		worker := s.startPrivateApp(url)
-		worker.call(success, "inspect", named(s.name)) // one daemon at a time, so that each starts promptly
+		worker := s.startApp(url)
+		worker.call(success, "inspect", named(s.name)) // one helper at a time, so that each starts promptly
 		workers = append(workers, worker)
 	}
 	for _, worker := range workers {
@@ -123,10 +122,10 @@ func (p postgres) workersLeaveRoom(s *scenario) {
 	}
 }
 
-func closeApp(app *privateApp) { app.call(success, "close") }
+func closeApp(app *application) { app.call(success, "close") }
 
 func (p postgres) dropAfterClose(s *scenario) {
-	app := s.startPrivateApp(p.createDatabase(s))
+	app := s.startApp(p.createDatabase(s))
 	s.begin(app.driver)
 	app.as("waiter").send("acquire", s.lock)
 	app.awaitContenders(s.name, 1, 1)
@@ -134,21 +133,21 @@ func (p postgres) dropAfterClose(s *scenario) {
 	app.as("waiter").expect(success)
 	app.as("waiter").call(success, "release")
 	closeApp(app)
-	s.equal("daemons", len(app.daemons()), 0)
+	s.equal("helpers", len(app.helpers()), 0)
 	p.query(s, "DROP DATABASE "+s.database())
 }
 
 // jobRecordSurvives runs a short job as the first use of a distant database, and then ends the application at once.
-func (p postgres) jobRecordSurvives(end func(*privateApp)) func(*scenario) {
+func (p postgres) jobRecordSurvives(end func(*application)) func(*scenario) {
 	return func(s *scenario) {
 		url := p.createDatabase(s)
 		relay := storetest.NewRelay(s.T, p.Addr())
 		relay.SetLatency(70 * time.Millisecond)
-		app := s.startPrivateApp(s.databaseURL(relay.Addr()))
+		app := s.startApp(s.databaseURL(relay.Addr()))
 		app.enter("run_job", s.lock, fields{"hold_at_least_ms": 1000})
 		app.call(success, "return")
 		end(app)
-		app.awaitNothingLeft()
+		app.awaitNoHelper()
 
 		locks, err := pglock.Open(s.Context(), url, nil)
 		must(s.T, err)
@@ -159,13 +158,13 @@ func (p postgres) jobRecordSurvives(end func(*privateApp)) func(*scenario) {
 	}
 }
 
-func TestIdlePrivateDaemonIsSilent(t *testing.T) {
+func TestIdleHelperIsSilent(t *testing.T) {
 	t.Parallel()
 	redis, err := redistest.Start()
 	must(t, err)
 	t.Cleanup(redis.Close)
-	s := newScenario(t, python)
-	app := s.startPrivateApp(redis.URL())
+	s := newScenario(t, oneHelperLanguage())
+	app := s.startApp(redis.URL())
 	app.call(success, "acquire", s.lock, withShortTTL)
 	app.detach()
 	storetest.WantSilence(t, 7*time.Second, redis.Commands) // a shared daemon probes its store every 5 seconds

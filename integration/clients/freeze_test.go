@@ -51,9 +51,9 @@ func testFreeze[S pausableServer](t *testing.T, start func(...string) (S, error)
 	names := []string{"go"}
 	drivers := map[string]*driver{}
 	withTTL := fields{"ttl_ms": defaultTTL.Milliseconds()} // PHP has no default
-	for _, lang := range languages {
+	for _, lang := range wireLanguages() {
 		url := server.URL()
-		if !lang.privateDaemon {
+		if lang.isPHP() {
 			url = startDaemon(t, url).url()
 		}
 		d := startDriver(t, lang, fields{"urls": url})

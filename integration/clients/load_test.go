@@ -61,7 +61,7 @@ func (d *driver) manyActors(ctx context.Context, n int) []*actor {
 }
 
 // startLoad returns n callers, whose calls fail once the test has taken too long.
-func (s *scenario) startLoad(app *privateApp, n int) []*actor {
+func (s *scenario) startLoad(app *application, n int) []*actor {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), loadTimeout)
 	s.Cleanup(cancel)
@@ -139,10 +139,10 @@ func (a *actor) lockAndRelease(options fields) reply {
 func TestFrozenShardDoesNotDelayHealthyOnes(t *testing.T) {
 	tier.Long(t)
 	const callsPerSecond, seconds = 100, 30
-	forEachHelperLanguage(t, func(s *scenario) {
+	inOneHelperLanguage(t, func(s *scenario) {
 		store := startRenewalCluster(s.T)
 		url, relay := store.newLink()
-		callers := s.startLoad(s.startHelperApp(url), callsPerSecond*seconds)
+		callers := s.startLoad(s.startOpenApp(url), callsPerSecond*seconds)
 
 		// While all the locks are held, the shard's keys show which of them it has.
 		s.expectSuccess("acquires", callEach(callers, 0, func(a *actor) reply { return a.try("acquire", named(a.name)) }))
@@ -178,12 +178,12 @@ func TestOverloadRefusesCallsByTheirWait(t *testing.T) {
 		// At this distance, such a pool serves about 150 calls a second.
 		poolSize, roundTrip = 4, 6 * time.Millisecond
 	)
-	forEachHelperLanguage(t, func(s *scenario) {
+	inOneHelperLanguage(t, func(s *scenario) {
 		server, err := pgtest.Start("-c", "fsync=off")
 		must(s.T, err)
 		s.Cleanup(server.Close)
 		relay := storetest.NewRelay(s.T, server.Addr())
-		app := s.startHelperApp(withPoolSize(strings.Replace(server.URL(), server.Addr(), relay.Addr(), 1), poolSize))
+		app := s.startOpenApp(withPoolSize(strings.Replace(server.URL(), server.Addr(), relay.Addr(), 1), poolSize))
 		callers := s.startLoad(app, callsPerSecond*seconds)
 		relay.SetLatency(roundTrip / 2)
 
@@ -205,19 +205,16 @@ func TestOverloadRefusesCallsByTheirWait(t *testing.T) {
 // The application and its helper may each have 1,024 descriptors, and the store freezes when the renewals are due.
 func TestThousandsOfLocksSurviveShortFreeze(t *testing.T) {
 	tier.Long(t)
-	for _, locks := range []int{2000, 5000} {
-		t.Run(fmt.Sprint(locks), func(t *testing.T) {
-			forEachHelperLanguage(t, func(s *scenario) { holdThroughFreeze(s, locks) })
-		})
-	}
+	inTurn(t, helperLanguages(), holdThroughFreeze)
 }
 
-func holdThroughFreeze(s *scenario, locks int) {
+func holdThroughFreeze(s *scenario) {
+	const locks = 5000
 	const maxDescriptors = 512 // of both processes together
 	redis, err := redistest.Start()
 	must(s.T, err)
 	s.Cleanup(redis.Close)
-	app := s.startHelperApp(redis.URL() + "?grace=0")
+	app := s.startOpenApp(redis.URL() + "?grace=0")
 	pids := []int{app.process.Pid, app.helper()}
 	limitDescriptors(s.T, 1024, pids...)
 	callers := s.startLoad(app, locks)
@@ -247,8 +244,8 @@ func holdThroughFreeze(s *scenario, locks int) {
 func TestHoldersQueueForCommonLock(t *testing.T) {
 	tier.Long(t)
 	const tasks = 1500
-	forEachHelperLanguage(t, func(s *scenario) {
-		callers := s.startLoad(s.startHelperApp(sharedStoreURL()), tasks)
+	inTurn(t, helperLanguages(), func(s *scenario) {
+		callers := s.startLoad(s.startOpenApp(sharedStoreURL()), tasks)
 		own := func(a *actor) reply { return a.try("with_lock", named(s.id+a.name)) }
 		s.expectSuccess("the tasks' own locks", callEach(callers, 0, own))
 		replies := callEach(callers, 0, func(a *actor) reply {

@@ -100,7 +100,7 @@ func finishOutlastsOverload(s *scenario) {
 	}
 	first := s.connect(urls...)
 	second, third := first.as("second"), first.as("third")
-	if s.lang.manualRenewal {
+	if s.lang.isPHP() {
 		second, third = s.connect(urls...), s.connect(urls...)
 	}
 	paid, withdrawn, unencodable := s, s.withKey("/withdrawn"), s.withKey("/unencodable")

@@ -72,7 +72,7 @@ func (s *scenario) awaitDailyRuns(client *holdfast.Client, want ...jobs.Outcome)
 }
 
 func periodNamesAndOptions(s *scenario) {
-	d := s.connect(unreachableURL) // none of this needs a request
+	d := s.connect(unreachableURL) // none of this needs a daemon
 	table, err := os.ReadFile(filepath.Join(checkout, "jobs/testdata/periods.csv"))
 	must(s.T, err)
 	reader := csv.NewReader(bytes.NewReader(table))
@@ -177,7 +177,10 @@ func TestPeriodAcrossLanguages(t *testing.T) {
 	ring := []*language{python, node, java, php, python, node}
 	for store, url := range map[string]string{"Redis": sharedStoreURL(), "PostgreSQL": postgres.URL()} {
 		for i := range len(ring) - 2 {
-			t.Run(store+"/"+ring[i].name, func(t *testing.T) { killOneOfThree(t, url, ring[i:i+3]) })
+			t.Run(store+"/"+ring[i].name, func(t *testing.T) {
+				t.Parallel() // each waits for a TTL
+				killOneOfThree(t, url, ring[i:i+3])
+			})
 		}
 	}
 }
@@ -189,11 +192,7 @@ func killOneOfThree(t *testing.T, storeURL string, langs []*language) {
 	defer client.Close()
 	var hosts []*driver
 	for _, lang := range langs {
-		if lang.privateDaemon {
-			hosts = append(hosts, newScenario(t, lang).startPrivateApp(storeURL).driver)
-		} else {
-			hosts = append(hosts, newScenario(t, lang).connect(sidecar.url()))
-		}
+		hosts = append(hosts, newScenario(t, lang).connectDirectly(storeURL, sidecar))
 	}
 
 	s := newScenario(t, langs[0])

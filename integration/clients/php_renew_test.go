@@ -41,10 +41,10 @@ func renewingPHP(settings ...string) *language {
 // openBasedir is a setting that allows only the files that the driver needs.
 func openBasedir() string { return "open_basedir=" + buildDir + ":" + checkout + ":/usr/share/php" }
 
-// renewalScenarios names the rows of the shared table in which a lease is renewed, or must no longer be.
+// renewalScenarios names the rows of PHP's tables in which a lease is renewed, or must no longer be.
 var renewalScenarios = []string{
-	"TTLAboveGracePeriod", "Nesting", "DetachAndAdopt", "HandleCrossesLanguages", "Close", "Exit", "HoldAtMost",
-	"Election", "Fake", "PausedHolder", "ForcedRelease", "LateRenewal", "SlowRenewals", "HedgedRenewal", "DaemonKilled",
+	"Nesting", "DetachAndAdopt", "HandleCrossesLanguages", "Close", "Exit", "HoldAtMost",
+	"Election", "Fake", "PausedHolder", "ForcedRelease", "LateRenewal", "SlowRenewals", "DaemonKilled",
 	"DaemonHangs", "Outage", "SessionBoundStore", "RejectedRenewal", "OnceWaits", "OnceLostLease",
 	"FinishOutlastsOverload", "FinishGivesUpInOutage", "FinishGivesUpAfterLoss", "RenewalAfterFinishIsNoLoss",
 	"DaemonCountsLosses",
@@ -53,6 +53,8 @@ var renewalScenarios = []string{
 func TestPHPScenariosWithAutoRenew(t *testing.T) {
 	rows := []scenarioRow{
 		{name: "EveryMethodOutlastsBlockingCall", run: everyMethodOutlastsBlockingCall},
+		{name: "HedgedRenewal", run: hedgedRenewal},
+		{name: "TTLAboveGracePeriod", run: ttlAboveGracePeriod},
 		{name: "SetIsRenewedDuringItsWait", run: setIsRenewedDuringItsWait},
 		{name: "PeriodIsRenewed", run: periodOutlastsTTL},
 		{name: "PeriodIsRefreshedByHand", run: periodIsRefreshedByHand},
@@ -74,15 +76,12 @@ func TestPHPScenariosWithAutoRenew(t *testing.T) {
 		{name: "InPharWithoutExtension", run: renewsInPharWithoutExtension},
 		{name: "UnderFPM", run: daemonKilledUnderFPM},
 	}
-	for _, row := range scenarios {
-		if slices.Contains(renewalScenarios, row.name) {
-			row.needsThreads = false // only for the renewals
-			rows = append(rows, row)
-		} else if tier.IsLong() {
+	for _, row := range scenariosOf(php) {
+		if slices.Contains(renewalScenarios, row.name) || tier.IsLong() {
 			rows = append(rows, row)
 		}
 	}
-	runScenarios(t, renewingPHP(), rows, concurrencyAlone)
+	runTable(t, phpConcurrency, []*language{renewingPHP()}, rows)
 }
 
 // eval runs PHP statements in the driver, where $this is the driver, and returns what they return.
@@ -91,15 +90,22 @@ func (d *driver) eval(code string) any {
 	return d.call(success, "eval", fields{"code": code}).Result
 }
 
-// childProcesses returns the children of a process that has one thread, including zombies.
+// childProcesses returns the children of a process, including zombies.
 func childProcesses(t *testing.T, pid int) (children []int) {
 	t.Helper()
-	list, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", pid))
+	// Linux lists a child under the thread that started it.
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	must(t, err)
-	for field := range strings.FieldsSeq(string(list)) {
-		child, err := strconv.Atoi(field)
-		must(t, err)
-		children = append(children, child)
+	for _, thread := range threads {
+		list, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/children", pid, thread.Name()))
+		if err != nil {
+			continue // The thread has ended.
+		}
+		for field := range strings.FieldsSeq(string(list)) {
+			child, err := strconv.Atoi(field)
+			must(t, err)
+			children = append(children, child)
+		}
 	}
 	return children
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-var php = register(&language{name: "php", manualRenewal: true, build: buildPHPDriver})
+var php = register(&language{name: "php", build: buildPHPDriver})
 
 func phpDir() string { return filepath.Join(buildDir, "clients", "php") }
 
@@ -182,7 +182,7 @@ func TestPHPRequestsAvoidHungDaemon(t *testing.T) {
 	s.equal("requests to the hung daemon", requests.Load(), int32(1))
 }
 
-// The rows with a crowd, which cover this in other languages, need threads.
+// CrowdAtConnectionLimit, which covers this for the helper process, needs threads.
 func TestPHPPollsDaemonThatRefusesWaits(t *testing.T) {
 	t.Parallel()
 	s := newScenario(t, php)

@@ -18,19 +18,26 @@ import (
 
 func TestHealthyLocksSurvive(t *testing.T) {
 	tier.Long(t)
+	// These cases sleep for a minute each. They run beside each other, but beside no other test.
+	runCase := func(name string, test func(*testing.T)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t)
+		})
+	}
 	for _, c := range []renewalCase{
 		{name: "SlowShard", stores: []string{"redis-cluster"}, locks: 300, roundTrip: 3 * time.Second},
 		{name: "DistantRedis", stores: []string{"redis"}, locks: 600, roundTrip: 500 * time.Millisecond},
 		{name: "DistantMongoDB", stores: []string{"mongodb"}, locks: 100, roundTrip: 3 * time.Second},
 	} {
 		c.holders = allHolders
-		t.Run(c.name, func(t *testing.T) { runRenewalCases(t, c) })
+		runCase(c.name, func(t *testing.T) { runRenewalCases(t, c) })
 	}
-	t.Run("DistantPostgres", testDistantPostgres)
-	t.Run("SilentShard", testSilentShard)
-	t.Run("NeighborsLockedRows", testNeighborsLockedRows)
-	t.Run("HungDaemon", testHungDaemon)
-	t.Run("ManySmallClients", testManySmallClients)
+	runCase("DistantPostgres", testDistantPostgres)
+	runCase("SilentShard", testSilentShard)
+	runCase("NeighborsLockedRows", testNeighborsLockedRows)
+	runCase("HungDaemon", testHungDaemon)
+	runCase("ManySmallClients", testManySmallClients)
 	t.Run("ReleasesOnMongoDB", testReleasesOnMongoDB)
 }
 
@@ -42,11 +49,11 @@ func startAllHolders(t *testing.T, url string, locks int) (holders []*renewalHol
 	return holders
 }
 
-// A handshake takes too long at this distance, so the daemon must keep the connections that it has. Go is left out,
+// A handshake takes too long at this distance, so the helper must keep the connections that it has. Go is left out,
 // because it does not reliably keep its locks here; see docs/concepts/leases-and-ttl.md.
 func testDistantPostgres(t *testing.T) {
 	runRenewalCases(t, renewalCase{
-		name: "DistantPostgres", stores: []string{"postgres"}, holders: []string{"python", "node", "java"}, locks: 100,
+		name: "DistantPostgres", stores: []string{"postgres"}, holders: []string{"helper"}, locks: 100,
 		roundTrip: 3 * time.Second,
 	})
 }
@@ -56,8 +63,7 @@ func testSilentShard(t *testing.T) {
 	store := startRenewalCluster(t)
 	url, relay := store.newLink()
 	holders := startAllHolders(t, url, 300)
-	// With a thread for each renewal, 300 locks are only just too many for Python.
-	holders = append(holders, startHolder(t, "larger", "python", url, 900))
+	holders = append(holders, startHolder(t, "larger", "helper", url, 900))
 	holdDuring(t, holders, func() func() {
 		keys, err := store.distantShard.Do("KEYS", "*")
 		must(t, err)
@@ -77,7 +83,7 @@ func testNeighborsLockedRows(t *testing.T) {
 	store := startRenewalPostgres(t)
 	storeURL, _ := store.newLink()
 	url := "holdfast://" + startDaemon(t, storeURL).Addr()
-	neighbor := startHolder(t, "neighbor", "node", url, 10)
+	neighbor := startHolder(t, "neighbor", "helper", url, 10)
 	holders := append(startAllHolders(t, url, 500), neighbor)
 	holdDuring(t, holders, lockedRows(store, neighbor, neighbor.locks))
 }
@@ -94,17 +100,13 @@ func testHungDaemon(t *testing.T) {
 func testManySmallClients(t *testing.T) {
 	const clients = 100
 	store := startRenewalPostgres(t)
+	storeURL, relay := store.newLink()
+	url := "holdfast://" + startDaemon(t, storeURL).Addr()
 	var holders []*renewalHolder
-	var faults []renewalFault
-	for _, kind := range []string{"go", "python"} {
-		storeURL, relay := store.newLink()
-		url := "holdfast://" + startDaemon(t, storeURL).Addr()
-		for i := range clients {
-			holders = append(holders, startHolder(t, strconv.Itoa(i), kind, url, 2))
-		}
-		faults = append(faults, slowLink(relay, 2*time.Second))
+	for i := range clients {
+		holders = append(holders, startHolder(t, strconv.Itoa(i), "go", url, 2))
 	}
-	holdDuring(t, holders, faults...)
+	holdDuring(t, holders, slowLink(relay, 2*time.Second))
 }
 
 // Ten members of a batch are released each second, so every write to the store finds some of them missing.

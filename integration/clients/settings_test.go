@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/holdfast-go/holdfast"
@@ -49,13 +50,13 @@ func sameSettingsSameLocks(s *scenario) {
 	s.shareLocks(startDriver(s.T, s.lang, patient, env...), env)
 }
 
-// The private daemon inherits the variables, and must not apply the prefix again. The access token is not for Redis.
+// The helper inherits the variables, and must not apply the prefix again. The access token is not for Redis.
 func sameSettingsSameLocksWithStoreURL(s *scenario) {
 	env := []string{
 		"HOLDFAST_STORE=" + sharedStoreURL(), "HOLDFAST_PREFIX=" + tokenPrefix, "HOLDFAST_ACCESS_TOKEN=" + accessToken,
 	}
-	d := s.startPrivateApp(sharedStoreURL(), env...).driver
-	d.call(success, "inspect", named(s.name)) // a single attempt must not be spent on the daemon's start
+	d := s.startApp(sharedStoreURL(), env...).driver
+	d.call(success, "inspect", named(s.name)) // a single attempt must not be spent on the helper's start
 	s.shareLocks(d, env)
 
 	d.call(success, "open", patient, fields{"prefix": ""})
@@ -145,4 +146,41 @@ func explicitSettingsWin(s *scenario) {
 	d.call(success, "open", patient, fields{"urls": servers.first.url(), "access_token": ""})
 	token := d.call(success, "acquire", s.lock).Token
 	s.equal("token", token, servers.second.inspect(s.T, "bank/"+s.name).Holders[0].Token)
+}
+
+// A client must not ignore the variable and lock somewhere else.
+func storeInEnvironment(s *scenario) {
+	d := startDriver(s.T, s.lang, nil, "HOLDFAST_STORE="+servers.first.url())
+	s.equal("token", d.call(success, "acquire", s.lock, noWait).Token, s.holder().Token)
+}
+
+// PHP needs a daemon.
+func storeURLIsRefused(s *scenario) {
+	d := startDriver(s.T, s.lang, fields{"fake": true}, "HOLDFAST_STORE=redis://:"+accessToken+"@127.0.0.1")
+	for _, options := range []fields{nil, {"urls": "host=db password=" + accessToken}} {
+		s.expectRemedy(d.call("invalid", "open", options), "deployment.md#sidecars")
+	}
+}
+
+// Someone who has never run a daemon would otherwise wait forever for a port that means nothing to them.
+func noAddress(s *scenario) {
+	offline := *s.lang // in a network of its own, because this host may have a daemon at the default address
+	offline.build = func() ([]string, error) {
+		argv, err := s.lang.build()
+		return append([]string{"unshare", "--map-root-user", "--net"}, argv...), err
+	}
+	d := startDriver(s.T, &offline, nil)
+	d.as("waiter").send("acquire", s.lock)
+	waitFor(s.T, "a warning", func() bool { return len(d.call(success, "logs").Logs) > 0 })
+	warning := reply{Message: d.call(success, "logs").Logs[0]}
+	s.expectRemedy(warning, "no address was configured")
+	if s.lang == java {
+		s.expectRemedy(warning, "holdfast.urls") // for Spring, whose starter leaves the default to the client
+	}
+	s.expectRemedy(d.call("unavailable", "inspect", named(s.name)), "HOLDFAST_STORE")
+
+	d.call(success, "open", fields{"urls": "holdfast://127.0.0.1"})
+	if r := d.call("unavailable", "inspect", named(s.name)); strings.Contains(r.Message, "configured") {
+		s.Errorf("message = %q, although the client has an address", r.Message)
+	}
 }

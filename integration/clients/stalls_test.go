@@ -28,7 +28,7 @@ func leaseSurvivesLongSteps(s *scenario) {
 	if tier.IsLong() {
 		steps = 6
 	}
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	token := app.enter("with_lock", s.lock, withDefaultTTL)
 	for range steps {
 		app.send("block", blockFor(step))
@@ -44,7 +44,7 @@ func leaseSurvivesLongSteps(s *scenario) {
 // The result needs many turns to pass through the pipe, and the client's heartbeats are stuck behind it.
 func largeResultSurvivesSlowTurns(s *scenario) {
 	const size = 4 << 20
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	pid := app.helper()
 	s.begin(app.driver, withDefaultTTL)
 	busy := app.as("busy")
@@ -62,7 +62,7 @@ func largeResultSurvivesSlowTurns(s *scenario) {
 // The application stalls for 4.5 seconds in every 9. Its turn comes after 20, during a stall.
 func stallingWaiterKeepsItsPlace(s *scenario) {
 	const stall = 4500 * time.Millisecond
-	app, later := s.startHelperApp(sharedStoreURL()), s.startHelperApp(sharedStoreURL())
+	app, later := s.startOpenApp(sharedStoreURL()), s.startOpenApp(sharedStoreURL())
 	_, release := s.rival(1)
 	app.send("acquire", s.lock, withDefaultTTL)
 	s.awaitContenders(1, 1)
@@ -89,7 +89,7 @@ func stallingWaiterKeepsItsPlace(s *scenario) {
 // the client gave that grant back, the minimum hold time would keep every host from running the job.
 func jobRunsAfterLateGrant(s *scenario) {
 	g := newGate()
-	app := s.startHelperApp(s.proxy(onFirst(s.T, "/v1/acquire", g.withhold)))
+	app := s.startOpenApp(s.proxy(onFirst(s.T, "/v1/acquire", g.withhold)))
 	app.send("run_job", s.lock, withDefaultTTL, hourlyJob)
 	waitFor(s.T, "the grant", g.reached.Load)
 	app.as("first").block(21 * time.Second)
@@ -102,7 +102,7 @@ func jobRunsAfterLateGrant(s *scenario) {
 
 func jobOutlastsStallInOutage(s *scenario) {
 	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	app := s.startHelperApp(relayedStoreURL(relay))
+	app := s.startOpenApp(relayedStoreURL(relay))
 	resume := relay.Refuse()
 	app.send("run_job", s.lock, withDefaultTTL, hourlyJob)
 	s.awaitWarning(app.as("busy"), "unavailable")
@@ -119,12 +119,12 @@ func blockingItemsKeepTheirLeases(s *scenario) { s.runBlockingItems(60, withShor
 // This repeats blockingItemsKeepTheirLeases with the default TTL.
 func TestManyBlockingItemsKeepTheirLeases(t *testing.T) {
 	tier.Long(t)
-	forEachHelperLanguage(t, func(s *scenario) { s.runBlockingItems(200, withDefaultTTL) })
+	inLanguages(t, helperLanguages(), func(s *scenario) { s.runBlockingItems(200, withDefaultTTL) })
 }
 
 // runBlockingItems starts n try-locks at once, each of whose work blocks for a fifth of a second. All must succeed.
 func (s *scenario) runBlockingItems(n int, ttl fields) {
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	items := app.crowd("", n)
 	resume := app.pause() // so that it reads all the commands at once; they are short enough to fit into its pipe
 	for _, item := range items {
@@ -153,7 +153,7 @@ func healthyHolderKeepsVeryShortTTL(s *scenario) {
 	if tier.IsLong() {
 		ttl = 500 * time.Millisecond // which needs an idle machine
 	}
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	app.enter("with_lock", s.lock, fields{"ttl_ms": ttl.Milliseconds()})
 	testserver.Sleep(5 * time.Second) // a command would be a further sign of life
 	app.call(success, "return")
@@ -161,7 +161,7 @@ func healthyHolderKeepsVeryShortTTL(s *scenario) {
 
 // The helper renews the lease for one more TTL, and the last of those renewals lasts for another.
 func frozenHolderLosesItsLock(s *scenario) {
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	app.enter("with_lock", s.lock, withShortTTL)
 	resume := app.pause()
 	s.expectExpiryWithin(2 * shortTTL)
@@ -171,13 +171,13 @@ func frozenHolderLosesItsLock(s *scenario) {
 
 // The helper stops renewing at once. It releases nothing, because work that the application has started may go on.
 func crashedHolderLosesItsLock(s *scenario) {
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	kept := s.other("/kept")
 	token := app.enter("with_lock", kept.lock)
 	app.enter("with_lock", s.lock, withShortTTL)
 	must(s.T, app.process.Kill())
 	s.expectExpiryWithin(shortTTL)
-	app.awaitNothingLeft()
+	app.awaitNoHelper()
 	s.equal("token", kept.holder().Token, token)
 }
 
@@ -203,7 +203,7 @@ func (s *scenario) expectExpiryWithin(limit time.Duration) {
 // Otherwise each of the waiters would in turn win the lock, and keep it from every other host until it expires.
 func frozenApplicationStopsWaiting(s *scenario) {
 	const waiters = 50
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	lock, run, job := s.other("/lock"), s.withKey("/once"), s.other("/job")
 	all := []*scenario{lock, run, job}
 	var releases []func()
@@ -246,7 +246,7 @@ func frozenApplicationStopsWaiting(s *scenario) {
 
 // The grants arrive while the application is frozen, and have expired by the time that it reads them.
 func expiredGrantIsNotUsed(s *scenario) {
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	lock, run := s.other("/lock"), s.withKey("/once")
 	_, releaseLock := lock.rival(1)
 	_, releaseRun := run.rival(1)
@@ -272,7 +272,7 @@ func expiredGrantIsNotUsed(s *scenario) {
 
 // The client gives up on the calls that hold nothing, but must not kill a helper that could still store a result.
 func leasesSurviveStoppedHelper(s *scenario) {
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	pid := app.helper()
 	held, refused := s.other("/held"), s.other("/refused")
 	token := app.as("holder").enter("with_lock", held.lock, withDefaultTTL)
@@ -294,7 +294,7 @@ func leasesSurviveStoppedHelper(s *scenario) {
 }
 
 func stoppedHelperIsReplaced(s *scenario) {
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	pid := app.helper()
 	taken := s.other("/taken")
 	taken.rival(1)
@@ -319,7 +319,7 @@ func stoppedHelperIsReplaced(s *scenario) {
 // A try-lock still gets its attempt, and its lease counts from when the helper sent that to the store.
 func timeInPipeDoesNotShortenLease(s *scenario) {
 	const delay = 6 * time.Second // less than the client's patience
-	app := s.startHelperApp(sharedStoreURL())
+	app := s.startOpenApp(sharedStoreURL())
 	resume := app.stopHelper()
 	app.send("acquire", s.lock, withDefaultTTL, noWait)
 	testserver.Sleep(delay)

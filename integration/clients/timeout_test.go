@@ -17,7 +17,7 @@ import (
 func silentStoreIsOutage(s *scenario) {
 	relay := storetest.NewRelay(s.T, servers.redis.Addr())
 	url := relayedStoreURL(relay)
-	app := s.startHelperApp(startDaemon(s.T, url).url())
+	app := s.startOpenApp(startDaemon(s.T, url).url())
 	tryLock := func(what string) {
 		start := time.Now()
 		r := app.call("unavailable", "acquire", s.lock, noWait)
@@ -38,7 +38,7 @@ func silentStoreIsOutage(s *scenario) {
 func timeoutShortensOutage(s *scenario) {
 	const timeout = 500 * time.Millisecond
 	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	app := s.startHelperApp(relayedStoreURL(relay))
+	app := s.startOpenApp(relayedStoreURL(relay))
 	pid := app.helper()
 	held := s.other("/held")
 	options := fields{"timeout_ms": timeout.Milliseconds()}
@@ -76,7 +76,7 @@ func timeoutShortensOutage(s *scenario) {
 func timeoutSparesWorkReleasesAndJobs(s *scenario) {
 	const timeout = 100 * time.Millisecond
 	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	app := s.startHelperApp(relayedStoreURL(relay))
+	app := s.startOpenApp(relayedStoreURL(relay))
 	app.call(success, "open", fields{"timeout_ms": timeout.Milliseconds()})
 	s.begin(app.as("once")) // a wait without a limit has no end from which the timeout could count
 	relay.SetLatency(timeout)
@@ -93,8 +93,8 @@ func timeoutSparesWorkReleasesAndJobs(s *scenario) {
 
 // The helper's start takes longer than the timeout, and than the client would put up with its silence later on.
 func slowStartIsNoOutage(s *scenario) {
-	path, starts := s.wrapDaemon(s.TempDir(), "sleep 12")
-	app := s.startPrivateApp(sharedStoreURL(), path)
+	path, starts := s.wrapHelper(s.TempDir(), "sleep 12")
+	app := s.startApp(sharedStoreURL(), path)
 	app.call(success, "open", fields{"timeout_ms": 5000})
 	app.as("waiter").send("acquire", s.lock)
 	app.as("job").send("run_job", s.other("/job").lock, hourlyJob)
@@ -108,7 +108,7 @@ func slowStartIsNoOutage(s *scenario) {
 func timeoutInBurstIsNoOutage(s *scenario) {
 	const calls = 1000
 	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	app := s.startHelperApp(relayedStoreURL(relay))
+	app := s.startOpenApp(relayedStoreURL(relay))
 	app.call(success, "open", fields{"timeout_ms": 1000})
 	app.call(success, "acquire", s.lock) // opens the store
 	relay.SetLatency(100 * time.Millisecond)

@@ -1,0 +1,66 @@
+//go:build integration
+
+package clients_test
+
+import (
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+// buildQuickStart compiles the quick start's program as a module, which names neither Gson nor ShedLock. The directory
+// "client" gets its dependencies without holdfastd, and "tools" gets the only programs that the cases may find.
+const buildQuickStart = `mkdir shop client tools
+{ echo 'package shop;'; cat Main.java; } >shop/Main.java
+echo 'module shop { requires io.github.holdfastgo; }' >module-info.java
+javac --module-path target/dependency -d classes module-info.java shop/Main.java
+cp target/dependency/* client
+rm client/holdfastd-*
+for tool in chown cp java mount sh unshare; do
+	ln -s "$(command -v $tool)" tools
+done`
+
+// TestJavaQuickStart also checks where the client finds holdfastd, because the quick start has built its artifact.
+func TestJavaQuickStart(t *testing.T) {
+	configureMaven(t)
+	project := loadReadme(t, "java").followQuickStart(t)
+	must(t, run(project, "env", "JAVA_TOOL_OPTIONS="+jvmFlags, "sh", "-ec", buildQuickStart))
+
+	const (
+		withArtifact = `java -Djava.io.tmpdir="$DIR" -cp 'target/dependency/*:classes' shop.Main`
+		withoutIt    = `java -cp 'client/*:classes' shop.Main`
+		asModule     = `java -Djava.io.tmpdir="$DIR" --module-path target/dependency:classes `
+		onNoexec     = `unshare --mount sh -ec 'mount -t tmpfs -o noexec none "$DIR"; exec "$@"' - `
+		success      = "step 3"
+	)
+	realOnPath, decoyOnPath := `PATH="$PATH:`+buildDir+`" `, `PATH="$PATH:`+decoyDaemon(t)+`" `
+	for name, test := range map[string]struct{ script, output string }{
+		"ArtifactBeatsPath":  {decoyOnPath + withArtifact, success},
+		"PathWithoutIt":      {realOnPath + withoutIt, success},
+		"Missing":            {withoutIt, "add the dependency io.github.holdfast-go:holdfastd-linux-" + runtime.GOARCH},
+		"Module":             {asModule + "--add-modules ALL-MODULE-PATH --module shop/shop.Main", success},
+		"UnresolvedArtifact": {asModule + "--module shop/shop.Main", "--add-modules ALL-MODULE-PATH"},
+		"Noexec":             {onNoexec + withArtifact, "set the system property holdfast.tmpdir"},
+		"PathOnNoexec":       {realOnPath + onNoexec + withArtifact, success},
+
+		"OtherDirectoryOnNoexec": {
+			onNoexec + `java -Djava.io.tmpdir="$DIR" -Dholdfast.tmpdir=new/dir -cp 'target/dependency/*:classes' shop.Main`,
+			success,
+		},
+		"CopyOfOtherUser": {
+			withArtifact + ` >/dev/null; cp -f /bin/false "$DIR"/holdfastd-*; chown nobody "$DIR"/*; ` + withArtifact,
+			success,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cmd := exec.CommandContext(t.Context(), "sh", "-ec", test.script)
+			cmd.Dir = project
+			cmd.Env = []string{"PATH=" + project + "/tools", "DIR=" + t.TempDir(), "JAVA_TOOL_OPTIONS=" + jvmFlags}
+			output, err := cmd.CombinedOutput()
+			if !strings.Contains(string(output), test.output) || (err == nil) != (test.output == success) {
+				t.Errorf("%s\nerr = %v, want output that contains %q:\n%s", test.script, err, test.output, output)
+			}
+		})
+	}
+}

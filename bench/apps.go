@@ -258,7 +258,7 @@ func (b *testbed) startApp(ctx context.Context, lib appLibrary) (*app, error) {
 	return a, nil
 }
 
-// stop ends the application, and with it a private daemon.
+// stop ends the application, and with it its helper process.
 func (a *app) stop() {
 	_ = a.cmd.Process.Kill()
 	_ = a.cmd.Wait()

@@ -29,7 +29,7 @@ const runWait = 10 * time.Second
 // an error if it failed afterward.
 type runFunc func(key string) (ran bool, err error)
 
-// smallPool is the size of a private daemon's pool, as the end of a URL that has other parameters.
+// smallPool is the size of a helper process's pool, as the end of a URL that has other parameters.
 const smallPool = "&max_conns=4"
 
 // distant returns s behind a relay, with the Go library and a daemon as its clients. The addresses of the result are

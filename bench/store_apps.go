@@ -33,11 +33,11 @@ type appLibrary struct {
 const fastRetry = 2 * time.Millisecond
 
 var (
-	privateDaemonClient = &library{name: holdfastName, app: appLibrary{arg: "holdfast"}}
-	sharedDaemonClient  = &library{name: holdfastName + " (shared)", app: appLibrary{arg: "holdfast", sharedDaemon: true}}
-	redisPy             = &library{name: "redis-py", app: appLibrary{arg: "redis-py"}}
-	nodeRedlock         = &library{name: "redlock", app: appLibrary{arg: "redlock"}}
-	symfony             = &library{name: "Symfony", app: appLibrary{arg: "symfony"}}
+	storeClient  = &library{name: holdfastName, app: appLibrary{arg: "holdfast"}}
+	daemonClient = &library{name: holdfastName + " (shared)", app: appLibrary{arg: "holdfast", sharedDaemon: true}}
+	redisPy      = &library{name: "redis-py", app: appLibrary{arg: "redis-py"}}
+	nodeRedlock  = &library{name: "redlock", app: appLibrary{arg: "redlock"}}
+	symfony      = &library{name: "Symfony", app: appLibrary{arg: "symfony"}}
 )
 
 // pollingFast returns the variant of a library that retries after fastRetry.
@@ -62,25 +62,25 @@ var languages = []*store{
 		name: "python", title: "Python",
 		language: &language{dir: "python", command: []string{"venv/bin/python", "app.py", "threads"}, warmUp: time.Second},
 		libraries: []*library{
-			privateDaemonClient, redisPy, pollingFast(redisPy),
+			storeClient, redisPy, pollingFast(redisPy),
 			{name: "python-redis-lock", app: appLibrary{arg: "python-redis-lock"}},
 		},
 	},
 	{
 		name: "asyncio", title: "Python, asyncio",
 		language:  &language{dir: "python", command: []string{"venv/bin/python", "app.py", "asyncio"}, warmUp: time.Second},
-		libraries: []*library{privateDaemonClient, redisPy, pollingFast(redisPy)},
+		libraries: []*library{storeClient, redisPy, pollingFast(redisPy)},
 	},
 	{
 		name: "node", title: "Node.js",
 		language:  nodeJS,
-		libraries: []*library{privateDaemonClient, nodeRedlock, pollingFast(nodeRedlock)},
+		libraries: []*library{storeClient, nodeRedlock, pollingFast(nodeRedlock)},
 	},
 	{
 		name: "java", title: "Java",
 		language: &language{dir: "java", command: []string{"java", "-cp", ".:lib/*", "App"}, warmUp: 20 * time.Second},
 		libraries: []*library{
-			privateDaemonClient, sharedDaemonClient,
+			storeClient, daemonClient,
 			{name: "Redisson", app: appLibrary{arg: "redisson"}},
 			{name: "Redisson (fair)", app: appLibrary{arg: "redisson-fair", waitVariant: true}},
 		},
@@ -88,7 +88,7 @@ var languages = []*store{
 	{
 		name: "php", title: "PHP",
 		language:  &language{dir: "php", command: []string{"php", "app.php"}, warmUp: time.Second / 10, singleCaller: true},
-		libraries: []*library{sharedDaemonClient, symfony, pollingFast(symfony)},
+		libraries: []*library{daemonClient, symfony, pollingFast(symfony)},
 	},
 }
 

@@ -93,6 +93,23 @@ func TestJobRunsWhileOtherCallsHangOnDeadShard(t *testing.T) {
 	})
 }
 
+func TestRetriesOnDeadShardLeaveRoomForTryLocks(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		store := storetest.BeforeAcquire(newStore(), func(_ context.Context, r *driver.Request) error {
+			if strings.HasPrefix(r.Name, "burst/") {
+				return driver.ErrUnavailable
+			}
+			return nil
+		})
+		locks := clientInBubble(t, newDaemon(t, store, nil).Handler())
+		startBurst(t, locks, 300)
+		for range 5 {
+			time.Sleep(time.Second)
+			must(t, locks.Do(t.Context(), "healthy", func(context.Context) error { return nil }, holdfast.Wait(0)))
+		}
+	})
+}
+
 func TestJobOnSilentStoreMeetsOutage(t *testing.T) {
 	forEachKindOfJob(t, func(t *testing.T, start startJob) {
 		store := storetest.BeforeAcquire(newStore(), func(ctx context.Context, _ *driver.Request) error {

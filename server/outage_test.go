@@ -121,25 +121,30 @@ func TestOutageLeavesBoundedCancellations(t *testing.T) {
 
 func TestFailingCallsLeaveMemoryLevel(t *testing.T) {
 	tier.Long(t)
-	servers := map[string]func(driver.Store) (*Server, error){
-		"Shared":  func(store driver.Store) (*Server, error) { return New(store, nil) },
-		"Private": NewPrivate,
-	}
-	for name, newServer := range servers {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				store := newStore()
-				s, err := newServer(storetest.SlowReleases(store))
-				must(t, err)
-				defer s.Close()
-				d := &daemon{s, t, http.Header{"Host": {"localhost"}}}
-				held := d.post(http.StatusOK, "/v1/acquire", `{"name":"held","ttl_ms":300000}`)
-				storetest.WantBoundedCleanups(t, store.SetDown, d.failingCall, func() {
-					d.post(http.StatusNoContent, "/v1/release", `{"id":%q}`, held.ID)
-				})
-			})
+	synctest.Test(t, func(t *testing.T) {
+		store := newStore()
+		d := newDaemon(t, storetest.SlowReleases(store), nil)
+		held := d.post(http.StatusOK, "/v1/acquire", `{"name":"held","ttl_ms":300000}`)
+		storetest.WantBoundedCleanups(t, store.SetDown, d.failingCall, func() {
+			d.post(http.StatusNoContent, "/v1/release", `{"id":%q}`, held.ID)
 		})
-	}
+	})
+}
+
+// A standby leader may wait for months, and polls the daemon every 10 seconds.
+func TestLongWaitNeedsNoMemory(t *testing.T) {
+	tier.Long(t)
+	inBubble(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), nil)
+		leader, err := clientInBubble(t, d.Handler()).Acquire(t.Context(), "a")
+		must(t, err)
+		standby := clientInBubble(t, d.Handler())
+		done := make(chan error, 1)
+		go func() { done <- standby.Do(t.Context(), "a", func(context.Context) error { return nil }) }()
+		storetest.WantLevelHeap(t)
+		must(t, leader.Release())
+		must(t, <-done)
+	})
 }
 
 // The daemon allows a driver's attempt less time than the store's gate allows a request.

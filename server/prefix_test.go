@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
-// A private daemon inherits the variable from its application, whose client has already applied it.
+// A sidecar may share its environment with an application, whose client has already applied it.
 func TestDaemonIgnoresPrefixVariable(t *testing.T) {
 	t.Setenv("HOLDFAST_PREFIX", "staging/")
 	d := newDaemon(t, memlock.New(), nil)

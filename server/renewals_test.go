@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
-// A pooledStore renews over as many connections as a private daemon has, and records the batches.
+// A pooledStore renews over as many connections as the smallest pool has, and records the batches.
 type pooledStore struct {
 	driver.Store
 	gate *gate.Gate

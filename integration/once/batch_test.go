@@ -56,7 +56,7 @@ func TestBatchCompletesWorkThatHasBegun(t *testing.T) {
 	}
 }
 
-// distantDatabase starts a server behind a slow link, and returns its URL with the pool of a private daemon.
+// distantDatabase starts a server behind a slow link, and returns its URL with the pool of a helper process.
 func distantDatabase(t *testing.T, name string) string {
 	start, params := serverStarters[name], "?max_conns=4"
 	if name == "MongoDB" {

@@ -87,7 +87,7 @@ func TestIdleConnectionCostsNoRequest(t *testing.T) {
 	}, "PostgreSQL")
 }
 
-// With a private daemon's pool, this is several times as many calls as can begin in the 3 seconds that they have.
+// With a helper process's pool, this is several times as many calls as can begin in the 3 seconds that they have.
 func TestOverloadRefusesRunsBeforeTheyCostAnything(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		a, relay, counter := a.throughRelay(t, "?max_conns=4")

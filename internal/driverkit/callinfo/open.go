@@ -22,8 +22,8 @@ type OpenOptions struct {
 	// an empty store.
 	DryRun bool
 
-	// SmallestPool asks for as few connections as possible, unless the URL sets a number. It is for a helper process
-	// or a private daemon, because one database may have to serve dozens of those.
+	// SmallestPool asks for as few connections as possible, unless the URL sets a number. It is for a helper process,
+	// because one database may have to serve dozens of those.
 	SmallestPool bool
 
 	// AccessToken is the secret for a daemon whose URL has none. Other stores ignore it.

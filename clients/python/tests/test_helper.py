@@ -129,6 +129,34 @@ with locks.lock(name, ttl=3600):
     run(stored, code, first)
 
 
+def test_fork_while_the_helper_starts_inherits_no_pipe(stored):
+    code = """
+def pipes():
+    return {number for number in range(3, 64) if pathlib.Path(f"/proc/self/fd/{number}").is_fifo()}
+before = pipes()
+holdfast._helper.MAX_FORK_DELAY = 3600
+starting = threading.Event()
+pipe = os.pipe
+def slow_pipe():
+    ends = pipe()
+    starting.set()
+    time.sleep(0.05)
+    return ends
+os.pipe = slow_pipe
+caller = threading.Thread(target=locks.inspect, args=[name])
+caller.start()
+starting.wait()
+child = os.fork()
+if child == 0:
+    inherited = pipes() - before
+    locks.inspect(name)
+    os._exit(len(inherited))
+assert os.waitpid(child, 0)[1] == 0
+caller.join()
+"""
+    run(stored, code)
+
+
 def test_helper_that_died_while_idle_fails_no_call(stored):
     code = """
 signal.signal(signal.SIGPIPE, signal.SIG_DFL)

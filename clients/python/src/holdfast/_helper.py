@@ -35,6 +35,9 @@ _DECODER = JSONDecoder()
 _ids = count(1)
 _helpers: set["Helper"] = set()  # those whose pipes may be open
 _mutexes: dict[int, AbstractContextManager[object]] = {}  # by process ID, because a fork could leave one locked
+# Keeps a fork from copying the pipes of a helper that is starting: Popen would wait until that child has exited. It is
+# acquired only with a timeout, because a signal handler's exception in a fork's hook can leave it locked.
+_spawn_mutex = _thread.RLock()
 
 
 def mutex() -> AbstractContextManager[object]:
@@ -243,9 +246,10 @@ class Helper:
             ended.set()
 
     def _spawn(self) -> None:
-        self._program = find_program()
         stdin = stdout = -1
+        _spawn_mutex.acquire(timeout=MAX_FORK_DELAY)
         try:
+            self._program = find_program()
             stdin, descriptor = os.pipe()
             self._input = Pipe(descriptor)
             descriptor, stdout = os.pipe()
@@ -254,6 +258,7 @@ class Helper:
         finally:
             Pipe(stdin).close()
             Pipe(stdout).close()
+            _release_spawn_mutex()
 
     def _read(self) -> bool:
         """Handle the next lines. Return False if the helper has exited, or if the threads have nothing left to do."""
@@ -412,10 +417,16 @@ def _release_at_exit() -> None:
 
 
 def _before_fork() -> None:
-    """End an idle client's threads. Python 3.12 and later warn of a fork while another thread is running."""
+    # Python 3.12 and later warn of a fork while another thread is running.
     if can_wait():
         for helper in _helpers.copy():
             helper._end_idle_threads()
+    _spawn_mutex.acquire(timeout=MAX_FORK_DELAY)
+
+
+def _release_spawn_mutex() -> None:
+    with suppress(RuntimeError):  # the wait for it has timed out
+        _spawn_mutex.release()
 
 
 def _disown_inherited() -> None:
@@ -429,3 +440,4 @@ def _disown_inherited() -> None:
 
 if sys.platform != "win32":
     os.register_at_fork(before=_before_fork, after_in_child=_disown_inherited)
+    os.register_at_fork(after_in_parent=_release_spawn_mutex, after_in_child=_release_spawn_mutex)

@@ -96,6 +96,19 @@ locks.acquire(name).release()
     run(stored, code, first)
 
 
+def test_gevent_may_patch_after_the_import(stored):
+    """That is the order under gunicorn's --preload, where each worker patches itself."""
+    require_modules("gevent")
+    code = f"""
+import warnings
+warnings.filterwarnings("ignore", "Monkey-patching ssl")
+{GEVENT}
+with locks, locks.lock(name, wait=0):
+    pass
+"""
+    run(stored, code)
+
+
 def test_idle_client_has_no_threads(stored):
     code = """
 for _ in range(2):

@@ -20,7 +20,7 @@ from json import JSONDecoder
 from ._background import Pipe, Worker, can_wait, notifier, start_thread, uses_greenlets
 from ._call import Call
 from ._io import Alarm, Signal, block, now, run
-from ._program import Process, find_program, start_failure, wrong_program
+from ._program import find_program, start_failure, start_process, wrong_program
 from ._protocol import Failure, Json, refusal, to_line
 
 # These durations are in seconds.
@@ -60,7 +60,7 @@ class Helper:
         self._pid = os.getpid()
         self._loggers: dict[int, Callable[[str], None]] = {}  # of the open clients, by their numbers
         self._program = ""
-        self._process: Process | None = None
+        self._process: subprocess.Popen[bytes] | None = None
         self._input = Pipe()
         self._output = Pipe()
         self._ready = False  # its first line has arrived
@@ -254,7 +254,7 @@ class Helper:
             self._input = Pipe(descriptor)
             descriptor, stdout = os.pipe()
             self._output = Pipe(descriptor)
-            self._process = Process(self._program, stdin, stdout)
+            self._process = start_process(self._program, stdin, stdout)
         finally:
             Pipe(stdin).close()
             Pipe(stdout).close()

@@ -15,20 +15,25 @@ _FILE_NAME = "holdfastd.exe" if sys.platform == "win32" else "holdfastd"
 _TEMPORARY_ERRORS = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
-class Process(subprocess.Popen[bytes]):
-    """A run of `holdfastd --stdio`. As a subclass, it is unaffected if an application's tests mock Popen later on."""
-
-    def __init__(self, program: str, stdin: int, stdout: int) -> None:
-        # In a process group of its own, the helper outlasts a Ctrl-C, so that the application can release its locks.
-        argv = [program, "--stdio"]
-        if sys.platform == "win32":
-            flags = subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW
-            super().__init__(argv, stdin=stdin, stdout=stdout, creationflags=flags)
-        else:
-            super().__init__(argv, stdin=stdin, stdout=stdout, start_new_session=True)
+class _Popen(subprocess.Popen[bytes]):
+    """As a subclass, this is unaffected if an application's tests mock Popen later on."""
 
     def __del__(self) -> None:
         """Omit Popen's warning about a process that is still running. The helper exits after its parent."""
+
+
+def start_process(program: str, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
+    """Start `holdfastd --stdio` on the given descriptors."""
+    # gevent's patch breaks the original class. Under gunicorn's --preload, it comes after this module's import.
+    is_patched = getattr(subprocess.Popen, "__module__", "") == "gevent.subprocess"
+    popen = subprocess.Popen if is_patched else _Popen
+    # In a process group of its own, the helper outlasts a Ctrl-C, so that the application can release its locks.
+    argv = [program, "--stdio"]
+    if sys.platform == "win32":
+        flags = subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW
+        return popen(argv, stdin=stdin, stdout=stdout, creationflags=flags)
+    else:
+        return popen(argv, stdin=stdin, stdout=stdout, start_new_session=True)
 
 
 def find_program() -> str:
@@ -59,7 +64,7 @@ def find_program() -> str:
 
 
 def start_failure(program: str, error: Exception) -> Failure:
-    """Return the failure for an error from find_program or Process."""
+    """Return the failure for an error from find_program or start_process."""
     if isinstance(error, HoldfastError):
         return {"kind": "other", "message": str(error)}
     if isinstance(error, OSError) and error.errno not in _TEMPORARY_ERRORS:

@@ -51,6 +51,9 @@ final class Helper {
   /** The JDK needs up to five pipes to start a process. */
   private static final int SPARE_DESCRIPTORS = 10;
 
+  private static final int HEADROOM_BYTES = 1 << 18;
+  private static final long HEADROOM_RETRY_MILLIS = 100;
+
   private static final String END_OF_INPUT = "";
   private static final AtomicLong NEXT_CALL_ID = new AtomicLong(1);
   private static volatile Helper current; // changed only under the monitor of the class
@@ -67,7 +70,7 @@ final class Helper {
 
   private Helper(Program program) {
     this.program = program;
-    Threads.start("holdfast-reader", this::run);
+    startThread("holdfast-reader", this::run);
   }
 
   /**
@@ -137,7 +140,7 @@ final class Helper {
   /** Starts the process, and reads from it until it is gone. */
   private void run() {
     try {
-      Threads.start("holdfast-watchdog", this::watch);
+      startThread("holdfast-watchdog", this::watch);
       checkSpareDescriptors();
       process = program.start();
       read();
@@ -150,11 +153,41 @@ final class Helper {
       } else {
         onDeath("has failed: " + e);
       }
-    } catch (RuntimeException | Error e) {
-      onDeath("has failed: " + e);
     } finally {
       kill();
       exited.countDown();
+    }
+  }
+
+  private void startThread(String name, Runnable task) {
+    Threads.start(
+        name,
+        () -> {
+          try {
+            task.run();
+          } catch (RuntimeException | Error e) {
+            abort(e);
+          }
+        });
+  }
+
+  /**
+   * Gives up the process because one of its threads has failed. If the heap is full, this waits for
+   * the JVM to recover, because nothing else would end the calls or start another helper.
+   */
+  private void abort(Throwable cause) {
+    while (true) {
+      try {
+        onDeath("has failed: " + cause);
+        kill();
+        return;
+      } catch (OutOfMemoryError e) {
+        try {
+          Thread.sleep(HEADROOM_RETRY_MILLIS);
+        } catch (InterruptedException | OutOfMemoryError ignored) {
+          // The delay only spares the garbage collector.
+        }
+      }
     }
   }
 
@@ -193,7 +226,7 @@ final class Helper {
         Message message = parse(line, lines);
         if (!ready) {
           ready = true;
-          Threads.start("holdfast-writer", this::write);
+          startThread("holdfast-writer", this::write);
         }
         dispatch(message);
       }
@@ -351,9 +384,19 @@ final class Helper {
 
   /** Fails the open calls, and any later ones. Only the first reason counts. */
   private void stop(Failure reason) {
+    checkHeadroom();
     retire();
     failure.compareAndSet(null, reason);
     calls.values().forEach(call -> fail(call, failure.get()));
+  }
+
+  /**
+   * Throws OutOfMemoryError if the heap is nearly full, so that {@link #abort} tries again later.
+   * Running out of memory halfway through a call's "done" would leave its lease unaware of the
+   * loss.
+   */
+  private static void checkHeadroom() {
+    byte[] unused = new byte[HEADROOM_BYTES];
   }
 
   private void kill() {

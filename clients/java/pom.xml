@@ -7,7 +7,7 @@
   <version>0.1.0</version>
 
   <name>Holdfast client</name>
-  <description>Distributed locks through the Holdfast daemon, with a ShedLock provider</description>
+  <description>Distributed locks, scheduled jobs and idempotent execution, with a ShedLock provider</description>
   <url>https://github.com/holdfast-go/holdfast</url>
   <licenses>
     <license>

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/jobs"
 )
 
 func TestWorkStopsWhenTheLockIsLost(t *testing.T) {
@@ -27,6 +28,30 @@ func TestWorkStopsWhenTheLockIsLost(t *testing.T) {
 		})
 		if !errors.Is(err, holdfast.ErrLost) {
 			t.Errorf("got %v, want ErrLost", err)
+		}
+	})
+}
+
+func TestResetLetsJobsRunAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := holdfasttest.New()
+		locks, err := holdfast.New(store, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer locks.Close()
+
+		work := func(context.Context) error { return nil }
+		for _, schedule := range []jobs.Schedule{{HoldAtLeast: time.Hour}, {OncePer: jobs.Day}} {
+			for range 2 {
+				result, err := jobs.New(locks, nil).Do(t.Context(), "report", work, schedule)
+				if !result.Ran || err != nil {
+					t.Errorf("Do(%+v) = %+v, %v; want a run", schedule, result, err)
+				}
+				store.SetDown(true)
+				store.Pause(time.Hour)
+				store.Reset()
+			}
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -91,6 +92,15 @@ func TestLocker(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLockerRefusesMinimumThatNoStoreAccepts(t *testing.T) {
+	defer func() {
+		if err, _ := recover().(error); !errors.Is(err, holdfast.ErrInvalid) || !strings.Contains(err.Error(), "72h") {
+			t.Errorf("NewLocker panicked with %v, want ErrInvalid with the value", err)
+		}
+	}()
+	gocronlock.NewLocker(nil, 72*time.Hour)
 }
 
 func TestPauseDelaysRuns(t *testing.T) {

@@ -74,6 +74,7 @@ func TestInvalidJobTakesNoLock(t *testing.T) {
 		}
 		refuse("HoldAtLeast 0s", jobs.Schedule{Expect: time.Hour})
 		refuse("HoldAtLeast 1m0s", jobs.Schedule{HoldAtLeast: time.Minute, OncePer: jobs.Day})
+		refuse("72h0m0s: must be at most 24 hours", jobs.Schedule{HoldAtLeast: 72 * time.Hour})
 		refuse("Zone UTC", jobs.Schedule{HoldAtLeast: time.Minute, Zone: time.UTC})
 		refuse("At ", jobs.Schedule{HoldAtLeast: time.Minute, At: time.Now()})
 		refuse("maximum hold time 1s", jobs.Schedule{HoldAtLeast: time.Minute, HoldAtMost: time.Second})

@@ -37,7 +37,7 @@ var unitLengths = map[Unit]time.Duration{
 type Schedule struct {
 	// HoldAtLeast keeps the job's lock taken for this long after the start, even if the job ends sooner, so that a host
 	// whose clock is behind does not run it again. Choose more than twice the skew between the hosts' clocks, and less
-	// than half of the time between two starts.
+	// than half of the time between two starts. The limit is 24 hours.
 	HoldAtLeast time.Duration
 
 	// OncePer makes every start try the job until it has succeeded in the current calendar period. Use it only for a job
@@ -69,6 +69,9 @@ func (s Schedule) validate() error {
 	case !hasPeriod && s.HoldAtLeast <= 0:
 		return fmt.Errorf("%w HoldAtLeast %v: every host could run the job in turn; "+
 			"set it to more than twice the skew between the hosts' clocks, or set OncePer", holdfast.ErrInvalid, s.HoldAtLeast)
+	case !hasPeriod && s.HoldAtLeast > driver.MaxTTL:
+		return fmt.Errorf("%w HoldAtLeast %v: must be at most 24 hours; for a weekly or monthly job, use OncePer",
+			holdfast.ErrInvalid, s.HoldAtLeast)
 	case hasPeriod && s.HoldAtLeast != 0:
 		return fmt.Errorf("%w HoldAtLeast %v: it would delay the retry of a failed run; remove it or OncePer",
 			holdfast.ErrInvalid, s.HoldAtLeast)

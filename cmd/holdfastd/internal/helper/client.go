@@ -36,6 +36,7 @@ type client struct {
 	session  *session
 	settings *request // the message "open"
 	backend  lazystore.Value[*backend]
+	fake     *holdfasttest.Store // nil unless the settings ask for it
 
 	latestQueued <-chan struct{} // see call.queued; used only by the goroutine that reads
 	answers      atomic.Int64    // counts the signs that the store responds
@@ -56,6 +57,9 @@ type backend struct {
 
 func newClient(s *session, settings *request) *client {
 	c := &client{session: s, settings: settings}
+	if settings.Fake {
+		c.fake = holdfasttest.New()
+	}
 	c.openCtx, c.stopOpening = context.WithCancel(context.Background())
 	return c
 }
@@ -143,7 +147,7 @@ func (c *client) abandonCalls() {
 func (c *client) openStore(ctx context.Context) (holdfast.Store, error) {
 	o := c.settings
 	if o.Fake {
-		return holdfasttest.New(), nil
+		return c.fake, nil
 	}
 	address, err := storeURL(o)
 	if err != nil {

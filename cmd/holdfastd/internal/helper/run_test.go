@@ -119,6 +119,42 @@ func TestJobRunsOrIsSkipped(t *testing.T) {
 	})
 }
 
+func TestRetryOfAJobIsNoSkipAfterAFailure(t *testing.T) {
+	run(t, nil, func(a *app) {
+		retry := fields{"retry": true}
+		a.end(a.hold("job", "failed", hourly), fields{"error": "boom"})
+		a.fail(a.call("job", "failed", hourly, retry), "held/failed", `"failed"`)
+		a.fail(a.call("job", "failed", hourly), "held", "")
+
+		a.end(a.hold("job", "succeeded", hourly))
+		a.fail(a.call("job", "succeeded", hourly, retry), "held", "")
+
+		running := a.hold("job", "running", hourly)
+		a.fail(a.call("job", "running", hourly, retry), "held", "")
+
+		early := a.call("job", "running", hourly, retry)
+		time.Sleep(time.Second)
+		a.end(running, fields{"error": "boom"})
+		a.fail(early, "held/failed", "")
+	})
+}
+
+func TestResetEmptiesTheFake(t *testing.T) {
+	run(t, fields{"fake": true, "prefix": "shop/"}, func(a *app) {
+		for range 2 {
+			a.end(a.hold("job", "hourly", hourly))
+			a.end(a.hold("job", "daily", daily))
+			a.end(a.hold("once", "payment"), fields{"result": 1})
+			held := a.hold("lock", "leaked", fields{"wait_ms": 0})
+			a.succeed(a.call("reset", ""))
+			if events := a.pending(held); len(events) != 1 || !events[0].Lost {
+				a.Fatalf("events = %+v, want the loss before the end of the reset", events)
+			}
+			a.send("end", fields{"id": held})
+		}
+	})
+}
+
 func TestSlowRecordOfAJobSurvivesTheExit(t *testing.T) {
 	run(t, nil, func(a *app) {
 		a.results.LoadFunc = func(ctx context.Context, key string) (string, error) {

@@ -69,6 +69,12 @@ final class MemoryDaemon implements Channel
         $this->holds = array_diff_key($this->holds, $this->holdersOf($name));
     }
 
+    public function reset(): void
+    {
+        $this->holds = [];
+        $this->records = [];
+    }
+
     /** Treats a hold as if it were renewed all the time. The hold keeps its renewer alive, as a process would be. */
     public function renewAutomatically(string $owner, MemoryRenewer $renewer): void
     {

@@ -39,6 +39,16 @@ final class FakeClient extends Client
         $this->markLost($name);
     }
 
+    /**
+     * Empties the fake, so that tests can share it. Call it before each test. Otherwise a second test of a job is
+     * skipped, and one with the same idempotency key gets the first one's result. Any lock that is still held is lost.
+     */
+    public function reset(): void
+    {
+        $this->daemon->reset();
+        $this->markLost(null);
+    }
+
     protected function openChannel(Address $address, float $timeout): Channel
     {
         return $this->daemon;

@@ -22,3 +22,15 @@ def start_sending(**_):
 def send():
     for line in sys.stdin:
         app.send_task(**json.loads(line))
+
+
+@app.task(autoretry_for=(Exception,), max_retries=2, default_retry_delay=0.1)
+@locks.job("{name}", hold_at_least=300)
+def automatic_retries(name):
+    raise ConnectionError
+
+
+@app.task(bind=True)
+@locks.job("{name}", hold_at_least=300)
+def manual_retry(self, name):
+    self.retry(countdown=0)  # another worker may get the retry before this attempt has ended

@@ -1,7 +1,9 @@
 package io.github.holdfastgo.spring;
 
 import io.github.holdfastgo.JobOptions;
+import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Method;
+import java.nio.charset.StandardCharsets;
 import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.ZoneId;
@@ -16,8 +18,8 @@ import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.util.ClassUtils;
 
-/** A parsed {@link ScheduledJob}. It is periodic if it has {@code oncePer}. */
-record JobSpec(String name, JobOptions options, boolean periodic) {
+/** A parsed {@link ScheduledJob}. Its {@code holdAtLeast} is null if it has {@code oncePer}. */
+record JobSpec(String name, JobOptions options, Duration holdAtLeast) {
   private static final Set<String> VOID_TYPES = Set.of("void", "java.lang.Void", "kotlin.Unit");
 
   /** Each could skip or delay the method on the only instance that runs the job. */
@@ -27,18 +29,27 @@ record JobSpec(String name, JobOptions options, boolean periodic) {
           Idempotent.class.getName(),
           "net.javacrumbs.shedlock.spring.annotation.SchedulerLock");
 
+  /**
+   * Spring Framework puts this advice outside all other, so each retry is a new start of the job.
+   * That of the library Spring Retry is inside the job by default, where its retries do run.
+   */
+  private static final String RETRYABLE = "org.springframework.resilience.annotation.Retryable";
+
+  private static final int MAX_NAME_BYTES = 1024;
+
   /** Throws IllegalArgumentException if the job is invalid. The default TTL may be null. */
   static JobSpec parse(
-      ScheduledJob job, Method method, Attributes attributes, Duration defaultTtl) {
+      ScheduledJob job, Method method, Class<?> type, Attributes attributes, Duration defaultTtl) {
     checkMethod(method);
     String name = attributes.text(job.value());
-    // Quotes, as in @Locked, would silently make this another job than the CLI's of that name.
-    if (name.isBlank() || name.startsWith("'") || name.startsWith("#")) {
-      throw new IllegalArgumentException(
-          "the name is \"%s\"; write it as plain text, such as \"report\"".formatted(name));
-    }
+    checkName(name);
 
     boolean periodic = !attributes.text(job.oncePer()).isEmpty();
+    if (!periodic && (isRetryable(method) || isRetryable(type))) {
+      throw new IllegalArgumentException(
+          "holdAtLeast would skip each retry, and so hide the failure; use oncePer, or move"
+              + " @Retryable to a method of another bean that the job calls");
+    }
     JobOptions options = periodic ? oncePer(job, method, attributes) : holdAtLeast(job, attributes);
     options =
         attributes.duration("expect", job.expect(), null).map(options::withExpect).orElse(options);
@@ -53,7 +64,33 @@ record JobSpec(String name, JobOptions options, boolean periodic) {
     if (!label.isEmpty()) {
       options = options.withLabel(label);
     }
-    return new JobSpec(name, options, periodic);
+    Duration minimum = attributes.duration("holdAtLeast", job.holdAtLeast(), null).orElse(null);
+    return new JobSpec(name, options, minimum);
+  }
+
+  boolean periodic() {
+    return holdAtLeast == null;
+  }
+
+  private static void checkName(String name) {
+    // Quotes, as in @Locked, would silently make this another job than the CLI's of that name. An
+    // expression, as in ShedLock, would make one job of those for all regions or tenants.
+    if (name.isBlank() || name.startsWith("'") || name.startsWith("#") || name.contains("#{")) {
+      throw new IllegalArgumentException(
+          ("the name is \"%s\"; write it as plain text, such as \"report\" or \"sync-${region}\","
+                  + " or compute it and call HoldfastClient.runJob")
+              .formatted(name));
+    }
+    boolean isTooLong = name.getBytes(StandardCharsets.UTF_8).length > MAX_NAME_BYTES;
+    if (isTooLong || name.chars().anyMatch(Character::isISOControl)) {
+      throw new IllegalArgumentException(
+          "the name is \"%.64s\"; it must be at most %d bytes without control characters"
+              .formatted(name, MAX_NAME_BYTES));
+    }
+  }
+
+  private static boolean isRetryable(AnnotatedElement element) {
+    return MergedAnnotations.from(element, SearchStrategy.TYPE_HIERARCHY).isPresent(RETRYABLE);
   }
 
   private static void checkMethod(Method method) {

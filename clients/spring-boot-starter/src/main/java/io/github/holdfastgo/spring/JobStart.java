@@ -42,11 +42,19 @@ final class JobStart {
   /** Runs the method or skips it. It throws what the method or {@code runJob} throws. */
   void run() throws Exception {
     if (TransactionSynchronizationManager.isActualTransactionActive()) {
+      boolean isOwn =
+          method.name.equals(TransactionSynchronizationManager.getCurrentTransactionName());
+      String remedy =
+          isOwn
+              ? "its own transaction has begun first, so remove the order from"
+                  + " @EnableTransactionManagement, or move @Transactional to a method of another"
+                  + " bean that the job calls"
+              : "call it from outside any transaction";
       throw new IllegalStateException(
           "the @ScheduledJob "
               + method.name
-              + " was called inside a transaction, so it would count as done before the commit;"
-              + " call it from outside any transaction");
+              + " was called inside a transaction, so it would count as done before the commit; "
+              + remedy);
     }
     JobSpec job = method.job;
     try {

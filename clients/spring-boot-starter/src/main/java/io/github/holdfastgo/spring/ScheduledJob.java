@@ -22,7 +22,9 @@ import java.lang.annotation.Target;
  * object bypasses the annotation.
  *
  * <p>The application fails to start if an option is invalid, if the method returns a value, or if
- * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}.
+ * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}. Spring
+ * Framework's {@code Retryable} is allowed only with {@link #oncePer}, because {@link #holdAtLeast}
+ * would skip each retry.
  *
  * <p>Every attribute may contain {@code ${...}} placeholders. Durations have Spring Boot's format,
  * such as {@code "5m"}.
@@ -40,7 +42,7 @@ public @interface ScheduledJob {
   /**
    * How long after the start of a run other starts are skipped, even if the run ends sooner or
    * fails. Choose more than twice the skew between the hosts' clocks, and less than half of the
-   * time between runs.
+   * time between runs. The limit is 24 hours; for a weekly or monthly job, use {@link #oncePer}.
    */
   String holdAtLeast() default "";
 
@@ -75,7 +77,10 @@ public @interface ScheduledJob {
   /** See {@link Locked#holdAtMost}. The default is no limit. */
   String holdAtMost() default "";
 
-  /** How long the lock outlives a crashed process. The default is {@code holdfast.ttl}. */
+  /**
+   * How long the lock outlives a crashed process, from 200 ms to 24 hours. The default is {@code
+   * holdfast.ttl}.
+   */
   String ttl() default "";
 
   /** The human-readable name of the holder. The default is the client's. */

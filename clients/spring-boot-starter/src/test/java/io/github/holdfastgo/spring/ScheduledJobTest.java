@@ -47,6 +47,8 @@ import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.boot.test.util.TestPropertyValues;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.resilience.annotation.EnableResilientMethods;
+import org.springframework.resilience.annotation.Retryable;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.transaction.TransactionSystemException;
@@ -125,7 +127,10 @@ class ScheduledJobTest {
     context.registerBean(
         Advisor.class, () -> advisor, bean -> bean.setRole(BeanDefinition.ROLE_INFRASTRUCTURE));
     context.registerBean(Transactions.class, () -> transactions);
-    context.register(Transacted.class, HoldfastAutoConfiguration.class, type);
+    if (!type.isAnnotationPresent(EnableTransactionManagement.class)) {
+      context.register(Transacted.class);
+    }
+    context.register(HoldfastAutoConfiguration.class, type);
     context.refresh();
     return context.getBean(type);
   }
@@ -286,6 +291,25 @@ class ScheduledJobTest {
     @ScheduledJob(value = "'a'", holdAtLeast = "5m")
     void expression();
 
+    @ScheduledJob(value = "bill-#{#tenant}", holdAtLeast = "5m")
+    void template();
+
+    @ScheduledJob(value = "a\n", holdAtLeast = "5m")
+    void controlCharacter();
+
+    @ScheduledJob(value = "a", holdAtLeast = "14d")
+    void longMinimum();
+
+    @ScheduledJob(value = "a", oncePer = "day", ttl = "30")
+    void shortTtl();
+
+    @ScheduledJob(value = "a", holdAtLeast = "5m", ttl = "25h")
+    void longTtl();
+
+    @Retryable
+    @ScheduledJob(value = "a", holdAtLeast = "5m")
+    void retryable();
+
     @ScheduledJob(value = "a", oncePer = "daily")
     void badPeriod();
 
@@ -334,6 +358,12 @@ class ScheduledJobTest {
     "both, remove one",
     "noName, the name is",
     "expression, plain text",
+    "template, runJob",
+    "controlCharacter, without control characters",
+    "longMinimum, use oncePer",
+    "shortTtl, is 30 ms",
+    "longTtl, 24 hours",
+    "retryable, use oncePer",
     "badPeriod, daily",
     "badZone, such as Europe/London",
     "badDuration, holdAtLeast is \"soon\"",
@@ -351,6 +381,52 @@ class ScheduledJobTest {
     Method method = Invalid.class.getMethod(methodName);
     assertThatThrownBy(() -> new GuardedMethod(method, Invalid.class, CONTEXT.getBeanFactory()))
         .hasMessageContainingAll("@ScheduledJob", methodName, message);
+  }
+
+  @Retryable
+  static class RetryableClass {
+    @ScheduledJob(value = "a", holdAtLeast = "5m")
+    void run() {}
+  }
+
+  @Test
+  void retryableClassWithAMinimumHoldTimeStopsTheApplication() {
+    assertThatThrownBy(() -> start(RetryableClass.class)).hasMessageContaining("@Retryable");
+  }
+
+  @EnableResilientMethods
+  static class Retried {
+    @Retryable(maxRetries = 2, delay = 1)
+    @ScheduledJob(value = "${job}", oncePer = "day", zone = "${zone}")
+    void run(Body body) throws Exception {
+      body.run();
+    }
+  }
+
+  @Test
+  void retriesOfAPeriodicJobRunAndReportTheirFailure() {
+    Retried job = start(Retried.class);
+    var attempts = new AtomicInteger();
+    Body failing =
+        () -> {
+          attempts.incrementAndGet();
+          throw new IOException("disk full");
+        };
+    assertThatThrownBy(() -> job.run(failing)).hasMessageContaining("disk full");
+    assertThat(attempts).hasValue(3);
+  }
+
+  @EnableTransactionManagement(order = 0)
+  static class TransactionFirst {
+    @ScheduledJob(value = "${job}", holdAtLeast = "5m")
+    @Transactional
+    void run() {}
+  }
+
+  @Test
+  void ownTransactionAroundTheJobIsNotBlamedOnTheCaller() {
+    assertThatThrownBy(start(TransactionFirst.class)::run)
+        .hasMessageContaining("@EnableTransactionManagement");
   }
 
   static class FirstGuess {

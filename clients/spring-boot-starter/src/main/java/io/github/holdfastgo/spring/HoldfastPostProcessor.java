@@ -4,6 +4,7 @@ import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.ResultCodec;
 import io.github.holdfastgo.internal.ClientAccess;
 import java.lang.reflect.Method;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
@@ -162,6 +163,18 @@ final class HoldfastPostProcessor
             LOG.warn(SHARED_KEYS.formatted(String.join(" and ", methods), key));
           }
         });
+  }
+
+  /** Returns the jobs of the beans that exist so far. */
+  List<GuardedMethod> jobs() {
+    // A method is listed under its interface too, once it has been called through that.
+    var jobs = new TreeMap<String, GuardedMethod>();
+    for (GuardedMethod method : guardedMethods.values()) {
+      if (method.job != null) {
+        jobs.put(method.signature(), method);
+      }
+    }
+    return List.copyOf(jobs.values());
   }
 
   private Set<Method> annotatedMethods(Class<?> type) {

@@ -30,7 +30,12 @@ func TestMain(m *testing.M) {
 }
 
 func TestConformance(t *testing.T) {
-	drivertest.Run(t, drivertest.Server{OneProcess: true, ContentionTimeout: 64 * time.Millisecond})
+	drivertest.Run(t, drivertest.Server{
+		OneProcess: true, ContentionTimeout: 64 * time.Millisecond,
+
+		// A quorum gives each attempt a new owner, and cleans up after one that fails.
+		Include: func(name string) bool { return name != "Cleanup/RetryReturnsOwnHold" },
+	})
 }
 
 func open(t *testing.T, members ...driver.Store) *holdfast.Client {

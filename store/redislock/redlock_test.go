@@ -35,8 +35,13 @@ func TestConformanceRedlock(t *testing.T) {
 		Reroute:  drivertest.ReplaceAddrs(url, servers[1].Addr(), servers[2].Addr()),
 		NewLogin: newLogin(t, url, servers[1:]...),
 		Crowds:   true,
-		// With a member paused, that case takes most of a minute.
-		Include: func(name string) bool { return tier.IsLong() || name != "Outage/FailedAcquiresLeaveNothing" },
+		Include: func(name string) bool {
+			if name == "Cleanup/RetryReturnsOwnHold" {
+				return false // a quorum gives each attempt a new owner, and cleans up after one that fails
+			}
+			// With a member paused, this case takes most of a minute.
+			return tier.IsLong() || name != "Outage/FailedAcquiresLeaveNothing"
+		},
 
 		ContentionTimeout: 64 * time.Millisecond, // see maxBackoff in package quorum
 	})

@@ -41,6 +41,21 @@ func TestProductionURLsHaveGracePeriod(t *testing.T) {
 	}
 }
 
+func TestEveryLanguagesChecklistMakesRedisSafe(t *testing.T) {
+	for _, name := range []string{
+		"docs/go.md", "clients/python/README.md", "clients/node/README.md", "clients/java/README.md",
+		"clients/spring-boot-starter/README.md", "clients/php/README.md",
+	} {
+		_, checklist, _ := strings.Cut(readFile(t, name), "\n## Production\n")
+		checklist, _, _ = strings.Cut(checklist, "\n#")
+		for _, setting := range []string{"grace=30s", "noeviction"} {
+			if !strings.Contains(checklist, setting) {
+				t.Errorf("%s: the checklist under Production lacks %s", name, setting)
+			}
+		}
+	}
+}
+
 func TestURLsWithoutGrace(t *testing.T) {
 	const local = "redis://127.0.0.1:6379"
 	for _, test := range []struct {

@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -191,6 +192,39 @@ func TestRestoreIntoNewDatabase(t *testing.T) {
 		storetest.WaitFor(t, "the daemon to be healthy", func() bool { return strings.HasPrefix(health(), "200") })
 		newApp(t, a.url).wantInt(t, "SELECT COUNT(*) FROM orders", 1)
 	}, "MariaDB", "PostgreSQL")
+}
+
+// A dump without DROP TABLE stands for a restore in which a client creates each table, and writes each row, first.
+func TestDocumentedFilterLetsRestorePassExistingTables(t *testing.T) {
+	page, err := os.ReadFile("../../docs/stores/mysql.md")
+	must(t, err)
+	filter := regexp.MustCompile(`(?s)LC_ALL=C sed .*? shop\.sql`).FindString(string(page))
+	forServers(t, func(t *testing.T, a *app) {
+		run := a.shell(t)
+		runOnce(t, &a.Runner, "old", "original")
+		a.exec(t, "CREATE TABLE orders AS SELECT 1 AS id")
+		run("mysqldump --routines --skip-add-drop-table $db >shop.sql")
+		a.exec(t, "DROP TABLE orders")
+
+		run("if mysql $db <shop.sql; then exit 1; fi")
+		run(filter + " | mysql $db")
+		a.wantInt(t, "SELECT COUNT(*) FROM orders", 1)
+		if got := runOnce(t, &a.Runner, "old", "repeated"); got != "original" {
+			t.Errorf("the restored result is %q", got)
+		}
+	}, "MariaDB")
+}
+
+func TestDocumentedOptimisticUpdateAppliesOnce(t *testing.T) {
+	page, err := os.ReadFile("../../docs/guides/preventing-overselling.md")
+	must(t, err)
+	update := regexp.MustCompile(`UPDATE products .* version = 7`).FindString(string(page))
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		a.exec(t, "CREATE TABLE products AS SELECT 'book' AS sku, 5 AS stock, 7 AS version")
+		a.exec(t, update)
+		a.exec(t, update)
+		a.wantInt(t, "SELECT version FROM products WHERE stock = 4", 8)
+	})
 }
 
 // Every job registry and every audit record asks the lock store for its result store again.

@@ -25,6 +25,8 @@ use Illuminate\Contracts\Cache\Store;
 use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Contracts\Foundation\MaintenanceMode;
 use Illuminate\Contracts\Redis\Factory as RedisFactory;
+use Illuminate\Database\Connection;
+use Illuminate\Database\DatabaseTransactionsManager;
 use Illuminate\Filesystem\Filesystem;
 use Illuminate\Foundation\Application;
 use Illuminate\Queue\Middleware\WithoutOverlapping;
@@ -406,6 +408,20 @@ final class LaravelTest extends TestCase
         self::enter($web);
         UniqueJob::dispatch();
         $this->assertCount(2, $queue->pushed(UniqueJob::class));
+    }
+
+    public function testUniqueJobThatWaitsForACommitLeavesNoLockAfterARollback(): void
+    {
+        $this->boot();
+        $queue = Queue::fake();
+        $db = new Connection($this->createStub(\PDO::class));
+        $db->setTransactionManager(new DatabaseTransactionsManager());
+        foreach (['rollBack' => 0, 'commit' => 1] as $end => $pushed) {
+            $db->beginTransaction();
+            $db->afterCommit(fn () => UniqueJob::dispatch());
+            $db->$end();
+            $this->assertCount($pushed, $queue->pushed(UniqueJob::class));
+        }
     }
 
     public function testOnOneServer(): void

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from conftest import TIMEOUT, require_modules, require_results, require_variable
+from conftest import TIMEOUT, require_modules, require_results, require_variable, wait_until
 
 import holdfast
 
@@ -149,3 +149,37 @@ def test_prefix_separates_tests(stored, monkeypatch):
     with prefixed_locks() as first, prefixed_locks() as second:
         assert first.once("payment", lambda lease: 1) == 1
         assert second.once("payment", lambda lease: 2) == 2
+
+
+def test_last_change_is_rebuilt_and_runs_do_not_pile_up(locks):
+    changes, seen = [], []
+    started, proceed = threading.Event(), threading.Event()
+
+    def rebuild(lease):
+        seen.append(len(changes))
+        started.set()
+        assert proceed.wait(TIMEOUT)
+
+    services = SimpleNamespace(rebuild_index=rebuild)
+    rebuild_index = load("guides/patterns.md", "rebuild_index", locks=locks, services=services)
+    with ThreadPoolExecutor(2) as pool:
+        running = pool.submit(rebuild_index)
+        assert started.wait(TIMEOUT)
+        waiting = pool.submit(rebuild_index)
+        wait_until(lambda: locks.inspect("index/next").holders)
+        for change in range(60):
+            changes.append(change)
+            rebuild_index()
+        proceed.set()
+        running.result()
+        waiting.result()
+    assert seen == [0, 60]
+
+
+def test_health_names_the_leader(locks):
+    health = load("guides/leader-election.md", "health", locks=locks)
+    assert health() == {"leader": None}
+    assert locks.lead("scheduler", lambda lease: health(), label="web1") == {"leader": "web1"}
+
+    down = SimpleNamespace(leader=Mock(side_effect=holdfast.UnavailableError("down")))
+    assert load("guides/leader-election.md", "health", locks=down)() == {"leader": None}

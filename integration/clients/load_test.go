@@ -168,7 +168,8 @@ func TestFrozenShardDoesNotDelayHealthyOnes(t *testing.T) {
 	})
 }
 
-// Twice as many calls arrive as the store can serve.
+// Twice as many calls arrive as the store can serve. The times include the driver's own input and output. On two cores,
+// the driver for blocking Python falls behind with its thousands of threads, so choose asyncio instead.
 func TestOverloadRefusesCallsByTheirWait(t *testing.T) {
 	tier.Long(t)
 	const (

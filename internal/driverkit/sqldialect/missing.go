@@ -17,8 +17,8 @@ import (
 //
 // The text reveals no address or name, so the daemon's public health check can include it.
 var ErrMissing = fmt.Errorf("%w: Holdfast's tables are missing or incomplete "+
-	"(let any restore finish; if they were dropped, restart the application and any daemon, "+
-	"or run the output of `holdfast schema`)", driver.ErrRefused)
+	"(let any restore finish; if they were dropped, wait one TTL for their holders to stop, "+
+	"and then restart the application and any daemon, or run the output of `holdfast schema`)", driver.ErrRefused)
 
 // missingCodes are the errors that a client meets at the stages of a restore.
 var missingCodes = []string{

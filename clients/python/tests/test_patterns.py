@@ -15,6 +15,7 @@ import pytest
 from conftest import TIMEOUT, require_modules, require_results, require_variable, wait_until
 
 import holdfast
+from holdfast.testing import FakeClient
 
 DOCS = Path(__file__).parent / "../../../docs"
 
@@ -174,6 +175,20 @@ def test_last_change_is_rebuilt_and_runs_do_not_pile_up(locks):
         running.result()
         waiting.result()
     assert seen == [0, 60]
+
+
+def test_rebuild_frees_its_lock_after_losing_its_place_in_line():
+    with closing(FakeClient()) as fake:
+
+        def acquire_after_outage(name):
+            fake.lose("index/next")
+            return fake.acquire(name)
+
+        locks = SimpleNamespace(try_acquire=fake.try_acquire, acquire=acquire_after_outage)
+        services = Mock()
+        load("guides/patterns.md", "rebuild_index", locks=locks, services=services)()
+        services.rebuild_index.assert_called_once()
+        assert not fake.inspect("index").holders
 
 
 def test_health_names_the_leader(locks):

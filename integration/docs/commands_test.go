@@ -11,6 +11,9 @@ var (
 
 	// lockCommandPattern matches the commands that accept the default store, and then seem to have done their job.
 	lockCommandPattern = regexp.MustCompile(`\bholdfast (run|once|acquire|break|purge)\b`)
+
+	// instructionPattern matches a sentence that tells the reader to run a command, and captures the command.
+	instructionPattern = regexp.MustCompile("(?i)\\brun\\s+\\[?`(holdfast (?:doctor|jobs|show|ls|purge)\\b[^`]*)`")
 )
 
 // TestPastedCommandsNameTheirStore checks the commands that people paste into a new shell. Without a store, they use
@@ -24,6 +27,18 @@ func TestPastedCommandsNameTheirStore(t *testing.T) {
 			namesStore := strings.Contains(block, "--store") || strings.Contains(block, "HOLDFAST_STORE")
 			if lockCommandPattern.MatchString(block) && !namesStore {
 				t.Errorf("%s: these commands would use local files:\n%s", name, block)
+			}
+		}
+	}
+}
+
+// TestInstructionsNameTheirStore checks the commands in running text. On local files, doctor passes, a lock is free and
+// no job is overdue, whatever is wrong in the real store.
+func TestInstructionsNameTheirStore(t *testing.T) {
+	for name, page := range readFiles(t, ".md") {
+		for _, command := range submatches(instructionPattern, page) {
+			if !strings.Contains(command, "--store") {
+				t.Errorf("%s: %q would use local files", name, command)
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package sqldialect
 import (
 	"errors"
 	"io"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -50,5 +51,13 @@ func TestFailureKind(t *testing.T) {
 				t.Errorf("FailureKind(%q) = %v, want %v", err, got, kind)
 			}
 		}
+	}
+}
+
+// A process that restarts creates empty tables at once, and would be granted locks whose holders are still working.
+func TestMissingTablesErrorAdvisesWaitBeforeRestart(t *testing.T) {
+	before, _, found := strings.Cut(ErrMissing.Error(), "restart")
+	if !found || !strings.Contains(before, "wait one TTL") {
+		t.Errorf("error = %q, want the advice to wait one TTL, and then to restart", ErrMissing)
 	}
 }

@@ -27,6 +27,8 @@ var must = storetest.Must
 
 type fields map[string]any
 
+var defaultSettings = fields{"protocol": protocolVersion, "url": "redis://store", "label": "app"}
+
 // An app plays the application. It talks to a helper through pipes in memory, in simulated time.
 type app struct {
 	*testing.T
@@ -64,7 +66,7 @@ func run(t *testing.T, settings fields, test func(*app)) {
 			return storetest.WithResults(a.faults, a.results), nil
 		}
 		a.startHelper()
-		a.send("open", fields{"protocol": protocolVersion, "url": "redis://store", "label": "app"}, settings)
+		a.send("open", defaultSettings, settings)
 		defer time.Sleep(time.Hour) // lets the retries end that a real process would take with it
 		defer a.exit()
 		test(a)
@@ -78,7 +80,9 @@ func (a *app) startHelper() {
 	open := func(ctx context.Context, url string, ttl time.Duration) (holdfast.Store, error) {
 		return a.open(ctx, url, ttl)
 	}
+	running, stop := context.WithCancel(a.Context())
 	go func() {
+		defer stop()
 		a.exited <- serve(helperIn, helperOut, open)
 		close(a.exited)
 		_ = helperIn.Close()
@@ -86,13 +90,13 @@ func (a *app) startHelper() {
 	}()
 	go a.read(output)
 	go func() {
-		for a.Context().Err() == nil {
+		for running.Err() == nil {
 			if !a.frozen.Load() {
 				a.send("ping")
 			}
 			select {
 			case <-time.After(tick):
-			case <-a.Context().Done():
+			case <-running.Done():
 			}
 		}
 	}()

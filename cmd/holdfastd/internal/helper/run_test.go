@@ -16,8 +16,9 @@ import (
 )
 
 var (
-	hourly = fields{"hold_at_least_ms": 300_000}
-	daily  = fields{"once_per": "day", "at_ms": time.Date(2027, 3, 28, 23, 30, 0, 0, time.UTC).UnixMilli()}
+	hourly  = fields{"hold_at_least_ms": 300_000}
+	retried = fields{"retry": true}
+	daily   = fields{"once_per": "day", "at_ms": time.Date(2027, 3, 28, 23, 30, 0, 0, time.UTC).UnixMilli()}
 )
 
 func TestOnceStoresItsResultVerbatim(t *testing.T) {
@@ -121,21 +122,44 @@ func TestJobRunsOrIsSkipped(t *testing.T) {
 
 func TestRetryOfAJobIsNoSkipAfterAFailure(t *testing.T) {
 	run(t, nil, func(a *app) {
-		retry := fields{"retry": true}
 		a.end(a.hold("job", "failed", hourly), fields{"error": "boom"})
-		a.fail(a.call("job", "failed", hourly, retry), "held/failed", `"failed"`)
+		a.fail(a.call("job", "failed", hourly, retried), "held/failed", `"failed"`)
 		a.fail(a.call("job", "failed", hourly), "held", "")
 
 		a.end(a.hold("job", "succeeded", hourly))
-		a.fail(a.call("job", "succeeded", hourly, retry), "held", "")
+		a.fail(a.call("job", "succeeded", hourly, retried), "held", "")
 
 		running := a.hold("job", "running", hourly)
-		a.fail(a.call("job", "running", hourly, retry), "held", "")
+		a.fail(a.call("job", "running", hourly, retried), "held", "")
 
-		early := a.call("job", "running", hourly, retry)
+		early := a.call("job", "running", hourly, retried)
 		time.Sleep(time.Second)
 		a.end(running, fields{"error": "boom"})
 		a.fail(early, "held/failed", "")
+	})
+}
+
+func TestRetryWaitsForTheRecordOfTheRunThatHasTheLock(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.results.CompareAndSwapFunc = func(ctx context.Context, key, old, value string, d time.Duration) (bool, error) {
+			time.Sleep(time.Second)
+			return a.results.ResultStore.CompareAndSwap(ctx, key, old, value, d)
+		}
+		// At first the job has no record, and then it has that of an earlier failure.
+		for range 2 {
+			running := a.hold("job", "report", hourly)
+			a.fail(a.call("job", "report", hourly, retried), "held", "")
+			a.end(running, fields{"error": "boom"})
+			time.Sleep(6 * time.Minute)
+		}
+	})
+}
+
+func TestRetryIsNoSkipOnAStoreWithoutRecords(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.open = func(context.Context, string, time.Duration) (holdfast.Store, error) { return a.faults, nil }
+		a.holdElsewhere("report")
+		a.takes(0, func() { a.fail(a.call("job", "report", hourly, retried), "held/failed", "") })
 	})
 }
 

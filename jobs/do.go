@@ -7,8 +7,14 @@ import (
 	"slices"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/engine/acquireopts"
 	"github.com/holdfast-go/holdfast/internal/format/validate"
 )
+
+// ErrTooLate means that a job with HoldAtLeast was not started, because another host may have run it and released its
+// lock since [Schedule.At]. That is assumed after half of HoldAtLeast, or 3 seconds if that is longer. The error
+// matches [holdfast.ErrRefused].
+var ErrTooLate = acquireopts.ErrTooLate
 
 // SkipReason says why [Registry.Do] left a job to another run.
 type SkipReason string
@@ -68,6 +74,7 @@ type Result struct {
 //
 //   - [holdfast.ErrInvalid] for an invalid schedule, or for an option that contradicts it: a shared lock, a
 //     semaphore, another minimum hold time, or a wait without OncePer. No lock is taken.
+//   - [ErrTooLate] if, with HoldAtLeast, the time for retries has already passed since [Schedule.At].
 //   - [once.ErrNotRecorded] if, with OncePer, fn succeeded but that could not be stored. A later call may repeat it.
 //   - [holdfast.ErrUnsupported] if, with OncePer, the store has a fallback or cannot keep results.
 func (r *Registry) Do(
@@ -85,7 +92,7 @@ func (r *Registry) Do(
 	}
 
 	ran := false
-	opts = append(slices.Clip(opts), holdfast.Scheduled(s.HoldAtLeast))
+	opts = append(slices.Clip(opts), holdfast.Scheduled(s.HoldAtLeast), func(o *acquireopts.Options) { o.Due = s.At })
 	err = r.locks.Do(ctx, name, func(ctx context.Context) error {
 		ran = true
 		recording := r.Start(holdfast.FromContext(ctx), name, s.Expect)

@@ -53,6 +53,29 @@ func TestErrorIsAlwaysAFailure(t *testing.T) {
 	}
 }
 
+func TestLateStartDoesNotRepeatTheJob(t *testing.T) {
+	simulateFleet(t, func(f *fleet, a, b *member) {
+		a.period, b.period = hourly, hourly
+		b.period.At = time.Now()
+		a.call(nil, succeed)
+
+		// The outage ends after the minimum hold time, so the retries must have ended sooner.
+		time.Sleep(2 * time.Minute)
+		b.cutOff(3*time.Minute + time.Second)
+		b.call(holdfast.ErrUnavailable, succeed)
+		if took := time.Since(b.period.At); took > 151*time.Second {
+			f.t.Errorf("the retries ended %v after the start was due, want half of the minimum", took)
+		}
+
+		time.Sleep(5 * time.Minute)
+		b.call(jobs.ErrTooLate, succeed)
+		b.period.At = time.Now().Add(-151 * time.Second)
+		b.call(jobs.ErrTooLate, succeed)
+		b.period.At = time.Now().Add(-149 * time.Second)
+		b.call(nil, succeed)
+	})
+}
+
 func TestInterruptedStandbyIsNoSkip(t *testing.T) {
 	simulateFleet(t, func(f *fleet, a, b *member) {
 		a.begin(nil, workFor(time.Hour))
@@ -76,7 +99,6 @@ func TestInvalidJobTakesNoLock(t *testing.T) {
 		refuse("HoldAtLeast 1m0s", jobs.Schedule{HoldAtLeast: time.Minute, OncePer: jobs.Day})
 		refuse("72h0m0s: must be at most 24 hours", jobs.Schedule{HoldAtLeast: 72 * time.Hour})
 		refuse("Zone UTC", jobs.Schedule{HoldAtLeast: time.Minute, Zone: time.UTC})
-		refuse("At ", jobs.Schedule{HoldAtLeast: time.Minute, At: time.Now()})
 		refuse("maximum hold time 1s", jobs.Schedule{HoldAtLeast: time.Minute, HoldAtMost: time.Second})
 		refuse("expectation 1m0s", jobs.Schedule{HoldAtLeast: time.Minute, Expect: time.Minute})
 		refuse("expectation -1ns", jobs.Schedule{OncePer: jobs.Day, Expect: -1})

@@ -37,7 +37,8 @@ var unitLengths = map[Unit]time.Duration{
 type Schedule struct {
 	// HoldAtLeast keeps the job's lock taken for this long after the start, even if the job ends sooner, so that a host
 	// whose clock is behind does not run it again. Choose more than twice the skew between the hosts' clocks, and less
-	// than half of the time between two starts. The limit is 24 hours.
+	// than half of the time between two starts. At least 30 seconds leaves time for a slow first connection. The limit is
+	// 24 hours.
 	HoldAtLeast time.Duration
 
 	// OncePer makes every start try the job until it has succeeded in the current calendar period. Use it only for a job
@@ -47,8 +48,11 @@ type Schedule struct {
 	// Zone is the time zone of the periods, and requires OncePer. The default is [time.Local].
 	Zone *time.Location
 
-	// At selects the period that contains it, and requires OncePer. The default is now. It is rounded to the nearest
-	// second, because a timer for midnight can fire a few milliseconds early.
+	// At is when the start was due. The default is now.
+	//
+	// With OncePer, it selects the period that contains it. For that it is rounded to the nearest second, because a
+	// timer for midnight can fire a few milliseconds early. With HoldAtLeast, the time for retries counts from At, so
+	// set it if your program may be slow to start or to connect; see [ErrTooLate].
 	At time.Time
 
 	// Expect is the longest time between two scheduled starts, after which the job is reported as overdue. It must
@@ -77,8 +81,6 @@ func (s Schedule) validate() error {
 			holdfast.ErrInvalid, s.HoldAtLeast)
 	case !hasPeriod && s.Zone != nil:
 		return fmt.Errorf("%w Zone %v: it applies only to OncePer; remove it", holdfast.ErrInvalid, s.Zone)
-	case !hasPeriod && !s.At.IsZero():
-		return fmt.Errorf("%w At %v: it applies only to OncePer; remove it", holdfast.ErrInvalid, s.At)
 	}
 	return validate.Expect(s.Expect, s.HoldAtLeast)
 }

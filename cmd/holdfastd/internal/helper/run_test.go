@@ -163,6 +163,27 @@ func TestRetryIsNoSkipOnAStoreWithoutRecords(t *testing.T) {
 	})
 }
 
+func TestLateStartOfAJobIsRefused(t *testing.T) {
+	minimum := fields{"hold_at_least_ms": 8000}
+	for op, options := range map[string]fields{"job": nil, "lock": shedLock} {
+		run(t, nil, func(a *app) {
+			open := a.open
+			a.open = func(ctx context.Context, url string, ttl time.Duration) (holdfast.Store, error) {
+				time.Sleep(9 * time.Second)
+				return open(ctx, url, ttl)
+			}
+			f := a.fail(a.call(op, "report", options, minimum), "unavailable/refused", "too late: it was due 9s ago")
+			if !strings.Contains(f.Message, "raise the minimum hold time of 8s") {
+				a.Errorf("message = %q, want the remedy", f.Message)
+			}
+
+			// These were delayed in the application.
+			a.fail(a.call(op, "report", options, minimum, fields{"now_ms": a.now() - 9000}), "unavailable/refused", "too late")
+			a.end(a.hold(op, "report", options, minimum, fields{"now_ms": a.now() - 3900}))
+		})
+	}
+}
+
 func TestResetEmptiesTheFake(t *testing.T) {
 	run(t, fields{"fake": true, "prefix": "shop/"}, func(a *app) {
 		for range 2 {

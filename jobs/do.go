@@ -51,7 +51,8 @@ type Result struct {
 // # With HoldAtLeast
 //
 // Do does not wait for a holder. It retries an unavailable store for half of HoldAtLeast, and for at least 3 seconds.
-// If grants are paused, it waits for the pause to end. A run that fails is not repeated.
+// If grants are paused, it waits for the pause to end. A run that fails is not repeated, so put any
+// retries inside fn.
 //
 // # With OncePer
 //
@@ -74,6 +75,7 @@ type Result struct {
 //
 //   - [holdfast.ErrInvalid] for an invalid schedule, or for an option that contradicts it: a shared lock, a
 //     semaphore, another minimum hold time, or a wait without OncePer. No lock is taken.
+//   - [ErrRetryBlocked] instead of a skip, if this client's own failed run still has the lock.
 //   - [ErrTooLate] if, with HoldAtLeast, the time for retries has already passed since [Schedule.At].
 //   - [once.ErrNotRecorded] if, with OncePer, fn succeeded but that could not be stored. A later call may repeat it.
 //   - [holdfast.ErrUnsupported] if, with OncePer, the store has a fallback or cannot keep results.
@@ -90,18 +92,40 @@ func (r *Registry) Do(
 	if s.OncePer != "" {
 		return r.doInPeriod(ctx, name, fn, &s, opts)
 	}
+	return r.doWithMinimum(ctx, name, fn, &s, opts)
+}
 
-	ran := false
-	opts = append(slices.Clip(opts), holdfast.Scheduled(s.HoldAtLeast), func(o *acquireopts.Options) { o.Due = s.At })
-	err = r.locks.Do(ctx, name, func(ctx context.Context) error {
-		ran = true
-		recording := r.Start(holdfast.FromContext(ctx), name, s.Expect)
+// doWithMinimum implements Do for a schedule with HoldAtLeast.
+func (r *Registry) doWithMinimum(
+	ctx context.Context, name string, fn func(context.Context) error, s *Schedule, opts []holdfast.AcquireOption,
+) (Result, error) {
+	var recording *Recording // nil unless fn was called
+	outcome := errPanic
+	defer func() {
+		if recording != nil && outcome != nil {
+			r.rememberFailure(recording.run, outcome)
+		}
+	}()
+
+	due := func(o *acquireopts.Options) { o.Due = s.At }
+	opts = append(slices.Clip(opts), holdfast.Scheduled(s.HoldAtLeast), due)
+	outcome = r.locks.Do(ctx, name, func(ctx context.Context) error {
+		r.forgetFailure(name)
+		recording = r.Start(holdfast.FromContext(ctx), name, s.Expect)
 		return recording.Run(func() error { return fn(ctx) })
 	}, opts...)
-	if !ran {
-		return skipIfHeld(ctx, err)
+	if recording != nil {
+		return Result{Ran: true}, outcome
 	}
-	return Result{Ran: true}, err
+
+	skip, err := skipIfHeld(ctx, outcome)
+	if err == nil {
+		err = r.checkSkip(ctx, skip)
+	}
+	if err != nil {
+		return Result{}, err
+	}
+	return skip, nil
 }
 
 // skipIfHeld returns what Do reports after err has kept a job from starting. A wait that ctx has cut short is no skip,

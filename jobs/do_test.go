@@ -3,12 +3,15 @@ package jobs_test
 import (
 	"context"
 	"errors"
+	"iter"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/format/label"
 	"github.com/holdfast-go/holdfast/jobs"
 )
 
@@ -74,6 +77,91 @@ func TestLateStartDoesNotRepeatTheJob(t *testing.T) {
 		b.period.At = time.Now().Add(-149 * time.Second)
 		b.call(nil, succeed)
 	})
+}
+
+func TestRetryOutsideTheJobIsNoSkip(t *testing.T) {
+	simulateFleet(t, func(f *fleet, a, b *member) {
+		a.period, b.period = hourly, hourly
+		a.call(errBroken, fail)
+		for range 4 {
+			time.Sleep(time.Minute)
+			a.call(jobs.ErrRetryBlocked, succeed)
+			b.skip(jobs.Held)
+		}
+		_, err := jobs.New(a.locks, nil).Do(f.t.Context(), "report", succeed, hourly)
+		if !errors.Is(err, jobs.ErrRetryBlocked) || !strings.Contains(err.Error(), errBroken.Error()) {
+			f.t.Errorf("with a new registry, Do = %v; want a blocked retry that quotes the failure", err)
+		}
+
+		// The hosts have the same label, and the other one wins the next tick.
+		time.Sleep(time.Minute)
+		b.call(nil, succeed)
+		a.skip(jobs.Held)
+	})
+}
+
+func TestEveryKindOfFailureBlocksTheRetry(t *testing.T) {
+	simulateFleet(t, func(_ *fleet, m, _ *member) {
+		m.period = hourly
+		func() {
+			defer func() { _ = recover() }()
+			m.call(nil, func(context.Context) error { panic(errBroken) })
+		}()
+		m.call(jobs.ErrRetryBlocked, succeed)
+
+		time.Sleep(time.Hour)
+		m.call(holdfast.ErrLost, func(context.Context) error {
+			m.cutOff(time.Minute)
+			time.Sleep(time.Minute + time.Second)
+			return nil
+		})
+		m.call(jobs.ErrRetryBlocked, succeed)
+	})
+}
+
+func TestStartIsSkippedAfterAFailedRunWasRepeated(t *testing.T) {
+	simulateFleet(t, func(f *fleet, a, b *member) {
+		a.period, b.period = hourly, hourly
+		for _, repeater := range []*member{a, b} {
+			a.call(errBroken, fail)
+			f.store.Lose("shop/report") // an operator's forced release
+			repeater.call(nil, succeed)
+			a.skip(jobs.Held)
+			time.Sleep(time.Hour)
+		}
+	})
+}
+
+func TestBlockedRetryIsRecognizedByItsLabel(t *testing.T) {
+	withoutTokens := func(s driver.Store) driver.Store {
+		// A daemon with access tokens adds the caller's name to each label.
+		f := storetest.OnGrant(s, func(h *driver.Hold) { h.Token = 0 })
+		f.ListFunc = func(ctx context.Context, prefix string, exact bool) iter.Seq2[driver.LockInfo, error] {
+			return func(yield func(driver.LockInfo, error) bool) {
+				for lock, err := range s.List(ctx, prefix, exact) {
+					lock.Holders[0].Label = label.Join(lock.Holders[0].Label, "billing")
+					yield(lock, err)
+				}
+			}
+		}
+		return f
+	}
+	withoutLookups := func(s driver.Store) driver.Store { return storetest.WithoutList(s) }
+	for _, limit := range []func(driver.Store) driver.Store{withoutTokens, withoutLookups} {
+		simulate(t, func(h *host) {
+			a, b := h.another(limit(h.store), "shop/"), h.another(limit(h.store), "shop/")
+			start := func(h *host, label string, fn func(context.Context) error, want error) {
+				h.t.Helper()
+				_, err := h.Do(h.t.Context(), "report", fn, hourly, holdfast.Label(label))
+				storetest.WantError(h.t, "Do", err, want)
+			}
+			start(a, "web-1", fail, errBroken)
+			start(a, "web-1", succeed, jobs.ErrRetryBlocked)
+			h.store.Lose("shop/report")
+			start(b, "web-2", succeed, nil)
+			start(a, "web-1", fail, nil)
+		})
+	}
 }
 
 func TestInterruptedStandbyIsNoSkip(t *testing.T) {

@@ -157,6 +157,13 @@ func (a *app) newID() int64 {
 	return a.lastID
 }
 
+// openClient opens another client object, by default with the settings of the first, and returns its field for a call.
+func (a *app) openClient(number int, settings ...fields) fields {
+	client := fields{"client": number}
+	a.send("open", append([]fields{client, defaultSettings}, settings...)...)
+	return client
+}
+
 // call starts a call, and returns its ID.
 func (a *app) call(op, name string, args ...fields) int64 {
 	id := a.newID()

@@ -28,9 +28,6 @@ type heldLock struct {
 	Holder string `json:"holder"`
 }
 
-// errRetryBlocked marks the skip of a job's retry that must not count as a success.
-var errRetryBlocked = errors.New("the job's latest run failed")
-
 // kinds classifies errors. An error can match several rows, and the first one applies.
 var kinds = []struct {
 	err        error
@@ -40,7 +37,6 @@ var kinds = []struct {
 	{holdfast.ErrLost, "lost", ""},
 	{holdfast.ErrReleased, "lost", ""},
 	{once.ErrNotRecorded, "not_recorded", ""},
-	{errRetryBlocked, "held", "failed"},
 	{holdfast.ErrHeld, "held", ""},
 	{holdfast.ErrSelfDeadlock, "self_deadlock", ""},
 	{holdfast.ErrDeadlock, "deadlock", ""},

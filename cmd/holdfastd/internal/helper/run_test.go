@@ -103,7 +103,7 @@ func TestRunThatLosesItsLockBeforeItBegins(t *testing.T) {
 func TestJobRunsOrIsSkipped(t *testing.T) {
 	run(t, nil, func(a *app) {
 		a.end(a.hold("job", "hourly", hourly), fields{"error": "boom"})
-		a.fail(a.call("job", "hourly", hourly), "held", `"hourly"`)
+		a.fail(a.call("job", "hourly", hourly, a.openClient(2, fields{"label": "other"})), "held", `"hourly"`)
 		job, err := jobs.New(a.other, nil).Get(a.Context(), "hourly")
 		must(a, err)
 		if run := job.Runs[0]; run.Outcome != jobs.Failed || run.Detail != "boom" {
@@ -123,8 +123,10 @@ func TestJobRunsOrIsSkipped(t *testing.T) {
 func TestRetryOfAJobIsNoSkipAfterAFailure(t *testing.T) {
 	run(t, nil, func(a *app) {
 		a.end(a.hold("job", "failed", hourly), fields{"error": "boom"})
-		a.fail(a.call("job", "failed", hourly, retried), "held/failed", `"failed"`)
-		a.fail(a.call("job", "failed", hourly), "held", "")
+		a.fail(a.call("job", "failed", hourly), "other", "once per period instead; that run failed with: boom")
+		elsewhere := a.openClient(2, fields{"label": "other"})
+		a.fail(a.call("job", "failed", hourly, elsewhere, retried), "other", `job "failed": the minimum hold time`)
+		a.fail(a.call("job", "failed", hourly, elsewhere), "held", "")
 
 		a.end(a.hold("job", "succeeded", hourly))
 		a.fail(a.call("job", "succeeded", hourly, retried), "held", "")
@@ -135,7 +137,7 @@ func TestRetryOfAJobIsNoSkipAfterAFailure(t *testing.T) {
 		early := a.call("job", "running", hourly, retried)
 		time.Sleep(time.Second)
 		a.end(running, fields{"error": "boom"})
-		a.fail(early, "held/failed", "")
+		a.fail(early, "other", "blocks every retry")
 	})
 }
 
@@ -159,7 +161,7 @@ func TestRetryIsNoSkipOnAStoreWithoutRecords(t *testing.T) {
 	run(t, nil, func(a *app) {
 		a.open = func(context.Context, string, time.Duration) (holdfast.Store, error) { return a.faults, nil }
 		a.holdElsewhere("report")
-		a.takes(0, func() { a.fail(a.call("job", "report", hourly, retried), "held/failed", "") })
+		a.takes(0, func() { a.fail(a.call("job", "report", hourly, retried), "other", "blocks every retry") })
 	})
 }
 
@@ -197,6 +199,15 @@ func TestResetEmptiesTheFake(t *testing.T) {
 			}
 			a.send("end", fields{"id": held})
 		}
+	})
+}
+
+func TestResetForgetsAFailedJob(t *testing.T) {
+	run(t, fields{"fake": true}, func(a *app) {
+		a.end(a.hold("job", "report", hourly), fields{"error": "boom"})
+		a.succeed(a.call("reset", ""))
+		a.hold("lock", "report") // as a test of the skip would
+		a.fail(a.call("job", "report", hourly), "held", "")
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/engine/acquireopts"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/jobs"
 )
@@ -31,8 +32,8 @@ type hold struct {
 	end   chan *request                  // for a "once" or a "job", receives the message that ends the work
 
 	// These are set before lease is.
-	extendLease func(context.Context, time.Duration) error
-	recording   *jobs.Recording // nil unless the request has "record"
+	remote    acquireopts.RemoteLease
+	recording *jobs.Recording // nil unless the request has "record"
 
 	limitCleared atomic.Bool // see clearRecordedLimit
 
@@ -56,14 +57,14 @@ func (c *call) newHold(id int64) *hold {
 }
 
 // grant tells the application to begin its work. The caller must hold call.mu.
-func (h *hold) grant(lease *holdfast.Lease, ttl time.Duration, interruptions int) {
+func (h *hold) grant(lease *holdfast.Lease, interruptions int) {
 	s := h.call.client.session
 	h.lease.Store(lease)
 	h.working = true
 	h.deadline, _ = lease.Deadline() // only locks on connection-bound stores have none
 	s.out.send(&event{
 		Event: "granted", ID: h.id, Name: lease.Name(), Token: lease.Token(), Interruptions: interruptions,
-		TTL: wire.WholeMillis(ttl), Until: s.clock.convert(h.deadline),
+		TTL: wire.WholeMillis(h.remote.ShortestTTL()), Until: s.clock.convert(h.deadline),
 	})
 	h.stopWatching = context.AfterFunc(lease.Context(), h.stop)
 	s.busy.Done()

@@ -233,6 +233,24 @@ func (a *app) detachElsewhere(name string) string {
 	return handle
 }
 
+// A client waits until much of the TTL in the grant is left, so a TTL that the deadline cannot reach would hang it.
+func TestReentrantGrantHasTheTTLThatLimitsItsDeadline(t *testing.T) {
+	run(t, nil, func(a *app) {
+		for name, outer := range map[string]struct {
+			id  int64
+			ttl time.Duration
+		}{
+			"adopted": {a.hold("adopt", "", fields{"handle": a.detachElsewhere("adopted")}), ttl},
+			"long":    {a.hold("lock", "long", fields{"ttl_ms": 600_000}), 10 * time.Minute},
+		} {
+			id := a.call("lock", name, noWait, fields{"reentrant": true, "within": []int64{outer.id}})
+			if grant := a.expect(id, "granted"); grant.TTL.Duration() != outer.ttl || a.left(grant) < outer.ttl/2 {
+				a.Errorf("%s: grant = %+v with %v left, want a TTL of %v", name, grant, a.left(grant), outer.ttl)
+			}
+		}
+	})
+}
+
 func TestUnusedAdoptionLeavesTheHandleValid(t *testing.T) {
 	run(t, withTimeout, func(a *app) {
 		handle := fields{"handle": a.detachElsewhere("a")}

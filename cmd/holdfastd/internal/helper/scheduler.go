@@ -25,7 +25,7 @@ func (c *client) renew(ctx context.Context, b *backend, r *request) error {
 	if h == nil || h.lease.Load() == nil {
 		return holdfast.ErrReleased
 	}
-	if err := h.extendLease(ctx, r.TTL.Duration()); err != nil {
+	if err := h.remote.Extend(ctx, r.TTL.Duration()); err != nil {
 		return err
 	}
 	recordsTTL := h.recording != nil && h.call.request.Manual && h.call.request.HoldAtMost == 0

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver/netcall"
@@ -61,4 +62,16 @@ func (l remoteLease) beginExtension() error {
 	}
 	l.hold.noHandOff = true // no other goroutine should inherit the longer expiry
 	return nil
+}
+
+// errAbandoned matches errNotRenewed, after which a lock is left to expire.
+var errAbandoned = fmt.Errorf("%w, because its client was closed", errNotRenewed)
+
+// Abandon loses an active lease as if it had missed its deadline.
+func (l remoteLease) Abandon() {
+	l.client.mu.Lock()
+	defer l.client.mu.Unlock()
+	if l.stateErr() == nil { // otherwise the hold may have been handed off
+		l.hold.loseLocked(errAbandoned)
+	}
 }

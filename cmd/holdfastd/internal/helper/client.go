@@ -31,12 +31,15 @@ const (
 	flushTimeout = exitTimeout - time.Second
 )
 
-// A client stands for one client object of the application.
+// A client serves the application's client objects that have the same settings, which are its users.
 type client struct {
 	session  *session
-	settings *request // the message "open"
+	settings *request // the first user's "open"
 	backend  lazystore.Value[*backend]
 	fake     *holdfasttest.Store // nil unless the settings ask for it
+
+	users      []int64      // their numbers, oldest first; used only by the goroutine that reads
+	newestUser atomic.Int64 // gets the warnings
 
 	latestQueued <-chan struct{} // see call.queued; used only by the goroutine that reads
 	answers      atomic.Int64    // counts the signs that the store responds
@@ -96,7 +99,7 @@ func (c *client) newBackend(context.Context) (*backend, error) {
 	}
 	locks, err := holdfast.New(store, &holdfast.Options{
 		Prefix: o.Prefix, NoPrefix: o.Prefix == "", Label: o.Label,
-		Logger: slog.New(&logHandler{out: c.session.out, client: o.Client}),
+		Logger: slog.New(&logHandler{out: c.session.out, client: &c.newestUser}),
 	})
 	if err != nil {
 		return nil, err
@@ -132,15 +135,6 @@ func (c *client) close() {
 	// The application could do nothing about either error.
 	_ = c.opened.jobs.Flush(ctx)
 	_ = c.opened.locks.Close()
-}
-
-// abandonCalls ends the calls that are still at work after close. Their leases are lost, so this releases nothing.
-func (c *client) abandonCalls() {
-	for _, h := range c.session.allHolds() {
-		if h.call.client == c && h.lease.Load() != nil {
-			h.receive(&request{Op: "end", Error: new("the client was closed")})
-		}
-	}
 }
 
 // openStore opens the store in the client's settings, and refuses one whose locks would not be safe.

@@ -115,3 +115,26 @@ func TestCallsWithoutALeaseNeedNoMemory(t *testing.T) {
 		})
 	})
 }
+
+func TestClosedClientsNeedNoMemory(t *testing.T) {
+	tier.Slow(t)
+	run(t, nil, func(a *app) {
+		a.expectLevelHeap(func(i int) {
+			sharing, alone := a.openClient(2*i+2), a.openClient(2*i+3, fields{"label": fmt.Sprint(i)})
+			for _, client := range []fields{sharing, alone} {
+				a.end(a.hold("lock", "a", client))
+				a.succeed(a.call("close", "", client))
+			}
+		})
+	})
+}
+
+func TestUnclosedClientsNeedLittleMemory(t *testing.T) {
+	tier.Slow(t)
+	run(t, nil, func(a *app) {
+		growth := a.heapGrowth(func(i int) { a.end(a.hold("lock", "a", a.openClient(i+2))) })
+		if growth > 100*manyCalls {
+			a.Errorf("the heap grew by %d bytes for each client, want at most 100", growth/manyCalls)
+		}
+	})
+}

@@ -33,7 +33,8 @@ type hold struct {
 
 	// These are set before lease is.
 	remote    acquireopts.RemoteLease
-	recording *jobs.Recording // nil unless the request has "record"
+	period    acquireopts.RemoteLease // nil unless this is a job with a period, which has a lock of its own
+	recording *jobs.Recording         // nil unless the request has "record"
 
 	limitCleared atomic.Bool // see clearRecordedLimit
 
@@ -116,9 +117,13 @@ func (h *hold) receive(r *request) {
 		h.call.cancel(nil)
 		return
 	}
-	if !h.working {
-		return
+	if h.working {
+		h.endWork(r)
 	}
+}
+
+// endWork passes on the message that ends the work. The caller must hold call.mu.
+func (h *hold) endWork(r *request) {
 	h.working = false
 	h.stopWatching()
 	h.call.client.session.busy.Add(1)
@@ -132,6 +137,29 @@ func (h *hold) receive(r *request) {
 	} else {
 		h.end <- r
 	}
+}
+
+// cancelWait gives up a call whose client object is being closed, unless it has been granted its locks.
+func (h *hold) cancelWait() {
+	h.call.mu.Lock()
+	defer h.call.mu.Unlock()
+	if h.lease.Load() == nil {
+		h.call.cancel(holdfast.ErrClosed)
+	}
+}
+
+// abandon ends a call whose work has outlasted its client object. Its leases are lost first, so this releases nothing.
+func (h *hold) abandon() {
+	h.call.mu.Lock()
+	defer h.call.mu.Unlock()
+	if !h.working {
+		return
+	}
+	h.remote.Abandon()
+	if h.period != nil {
+		h.period.Abandon()
+	}
+	h.endWork(&request{Op: "end", Error: new("the client was closed")})
 }
 
 // release ends a plain lock after the given "end" or "cancel".

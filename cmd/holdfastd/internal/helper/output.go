@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	"github.com/holdfast-go/holdfast/internal/format/eventlog"
 )
@@ -83,7 +84,7 @@ func (o *output) run(w *bufio.Writer) {
 // A logHandler passes a client's warnings to the application. Go's client uses neither groups nor preset attributes.
 type logHandler struct {
 	out    *output
-	client int64
+	client *atomic.Int64 // the number of the client object that gets them
 }
 
 func (*logHandler) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
@@ -97,7 +98,7 @@ func (h *logHandler) Handle(_ context.Context, r slog.Record) error {
 		message += " " + a.String()
 		return true
 	})
-	h.out.send(&event{Event: "log", Client: h.client, Message: message})
+	h.out.send(&event{Event: "log", Client: h.client.Load(), Message: message})
 	return nil
 }
 

@@ -44,6 +44,7 @@ var kinds = []struct {
 	{once.ErrMismatch, "conflict", "mismatch"},
 	{once.ErrTooLarge, "conflict", "too_large"},
 	{once.ErrUnencodable, "conflict", "unencodable"},
+	{errBadResult, "conflict", "unencodable"},
 	{once.ErrFull, "unavailable", wire.CodeFull},
 	{holdfast.ErrPaused, "unavailable", wire.CodePaused},
 	{holdfast.ErrRefused, "unavailable", wire.CodeRefused},

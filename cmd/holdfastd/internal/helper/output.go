@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"log/slog"
 	"runtime"
@@ -71,11 +70,7 @@ func (o *output) run(w *bufio.Writer) {
 		closing = o.closing
 		o.mu.Unlock()
 		for _, e := range events {
-			err := encoder.Encode(e)
-			if err != nil && e.Result != nil {
-				err = fmt.Errorf("the stored result is not JSON (forget the key to let it run again): %w", err)
-				_ = encoder.Encode(&event{Event: "done", ID: e.ID, Error: describe(err, "")})
-			}
+			_ = encoder.Encode(e)
 		}
 		_ = w.Flush()
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/driverkit/callinfo"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/jobs"
 )
@@ -152,6 +153,18 @@ func TestRecordedLockIsNotRepeatedAfterAStall(t *testing.T) {
 		id := a.call("lock", "report", shedLock, hourly, fields{"wait_ms": 600_000})
 		a.stall(2 * time.Minute)
 		a.fail(id, "unavailable/refused", "paused or blocked")
+	})
+}
+
+func TestInfoAsksAStoreWithoutLookups(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.faults.ListFunc = storetest.WithoutList(a.store).List
+		a.succeed(a.call("info", ""))
+		a.expectLock(pingLock, 0, 0)
+		a.holdElsewhere(pingLock)
+		a.succeed(a.call("info", ""))
+		a.store.SetDown(true)
+		a.fail(a.call("info", ""), "unavailable", "")
 	})
 }
 

@@ -97,6 +97,15 @@ func (a *app) requireNamedStore(cmd *cobra.Command) error {
 		"pass --store or set HOLDFAST_STORE, to file:///DIRECTORY if only this host takes part", cmd.Name())
 }
 
+// noteDefaultStore explains a lookup that has found nothing, if it has read the default local files. The user may have
+// forgotten to name the application's store.
+func (a *app) noteDefaultStore(cmd *cobra.Command) {
+	if !a.storeIsNamed(cmd) {
+		a.inform(&message{Event: "warning", Text: "no store is named, so only this user's local files were read; " +
+			"to read another store, pass --store or set HOLDFAST_STORE"})
+	}
+}
+
 // warnOfDefaultStoreInPod warns if the command would use local files by default in Kubernetes, where each container has
 // its own. It leaves that to an enclosing run from which the store is inherited.
 func (a *app) warnOfDefaultStoreInPod(cmd *cobra.Command) {

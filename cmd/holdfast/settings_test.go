@@ -161,6 +161,18 @@ func TestDefaultStoreInPodIsReported(t *testing.T) {
 	}
 }
 
+func TestEmptyLookupNamesTheDefaultStore(t *testing.T) {
+	const note = "local files were read"
+	e := newFileEnv(t)
+	// Other test processes use the default store too.
+	const setup = `export HOLDFAST_PREFIX="holdfast-test/$$/"; holdfast run used -- true; mkdir -p a; `
+	for command, exit := range map[string]int{"ls": 0, "show L": 0, "jobs": 0, "jobs report": exitFailure} {
+		e.script(setup+"holdfast "+command).wantExit(exit, note)
+		e.wantWithout(e.script(setup+`holdfast --store "$A" `+command).wantExit(exit), note)
+	}
+	e.wantWithout(e.script(setup+"holdfast run L -- sh -c 'holdfast ls; holdfast show L'").wantExit(0), note)
+}
+
 func TestElectAndOnceNeedANamedStore(t *testing.T) {
 	e := newFileEnv(t)
 	const parent = "holdfast run --shared holdfast-test -- " // other test processes use the default store too

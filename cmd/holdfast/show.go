@@ -49,6 +49,9 @@ func (a *app) show(cmd *cobra.Command, name string, o *showOptions) error {
 	if err != nil {
 		return err
 	}
+	if len(lock.Holders) == 0 {
+		a.noteDefaultStore(cmd)
+	}
 	switch {
 	case o.exitCode && len(lock.Holders) > 0:
 		a.result = supervise.Exited(exitHeld)

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/integration/internal/stores"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
@@ -35,8 +36,8 @@ func TestUpgrade(t *testing.T) {
 	for _, versions := range [][2]*version{{old, current}, {current, old}} {
 		first, second := versions[0], versions[1]
 		t.Run(first.name+"First", func(t *testing.T) {
-			for _, s := range stores {
-				t.Run(s.name, func(t *testing.T) { testStore(t, s, first, second, old) })
+			for _, s := range stores.All {
+				t.Run(s.Name, func(t *testing.T) { testStore(t, s, first, second, old) })
 			}
 			t.Run("EmbeddedCluster", func(t *testing.T) { testMixedCluster(t, first, second, old) })
 			t.Run("EmbeddedData", func(t *testing.T) { testDataDirectory(t, first, second) })
@@ -45,17 +46,17 @@ func TestUpgrade(t *testing.T) {
 }
 
 // testStore has the two versions use a store directly and, if the daemon accepts it, through their daemons.
-func testStore(t *testing.T, s store, first, second, old *version) {
-	url := s.start(t)
+func testStore(t *testing.T, s stores.Store, first, second, old *version) {
+	url := s.Start(t)
 	a, b := &client{first, url}, &client{second, url}
 	a.run(t, 0, "run", "setup", "--", "true")
 	features := a.features(t)
-	if !s.lacksResults {
+	if !s.LacksResults {
 		features = append(features, idempotency)
 	}
 	testPair(t, "Direct", features, a, b)
 	clients := []*client{a, b}
-	if !s.connectionBound {
+	if !s.ConnectionBound {
 		// Daemons are upgraded before their clients, so both versions must serve an old client.
 		viaFirst := &client{old, first.startDaemon(t, "--store", url).url()}
 		viaSecond := &client{old, second.startDaemon(t, "--store", url).url()}

@@ -1,6 +1,5 @@
-//go:build upgrade && linux
-
-package upgrade_test
+// Package stores starts each store that Holdfast supports, for the tests that cover all of them.
+package stores
 
 import (
 	"strings"
@@ -20,30 +19,32 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/zktest"
 )
 
-type store struct {
-	name            string
-	start           func(*testing.T) (url string) // on new servers, which stop at the end of the test
-	connectionBound bool                          // the daemon refuses it
-	lacksResults    bool                          // it cannot keep the results of holdfast once
+// A Store is one way to run one of the stores.
+type Store struct {
+	Name            string
+	Start           func(*testing.T) (url string) // on new servers, which stop at the end of the test
+	ConnectionBound bool                          // the daemon and the helper process refuse it
+	LacksResults    bool                          // it cannot keep the results of holdfast once
 }
 
-var stores = []store{
-	{name: "Files", start: func(t *testing.T) string { return "file://" + t.TempDir() }, connectionBound: true},
-	{name: "Redis", start: starter(redistest.Start)},
-	{name: "RedisCluster", start: starter(startRedisCluster)},
-	{name: "Redlock", start: startRedlock, lacksResults: true},
-	{name: "PostgreSQL", start: starter(pgtest.Start)},
-	{name: "MySQL", start: starter(mysqltest.Start)},
-	{name: "MySQLSession", start: mysqlInMode("session"), connectionBound: true},
-	{name: "MySQLRow", start: mysqlInMode("row"), connectionBound: true},
-	{name: "MariaDB", start: starter(mysqltest.StartMariaDB)},
-	{name: "MongoDB", start: starter(mongotest.Start)},
-	{name: "etcd", start: starter(startEtcd)},
-	{name: "ZooKeeper", start: starter(zktest.Start), lacksResults: true},
-	{name: "Hazelcast", start: startHazelcast, lacksResults: true},
-	{name: "Kubernetes", start: starter(kubetest.Start), lacksResults: true},
-	{name: "S3", start: starter(s3test.Start)},
-	{name: "memcached", start: starter(memcachedtest.Start), lacksResults: true},
+// All lists the stores.
+var All = []Store{
+	{Name: "Files", Start: func(t *testing.T) string { return "file://" + t.TempDir() }, ConnectionBound: true},
+	{Name: "Redis", Start: starter(redistest.Start)},
+	{Name: "RedisCluster", Start: starter(startRedisCluster)},
+	{Name: "Redlock", Start: startRedlock, LacksResults: true},
+	{Name: "PostgreSQL", Start: starter(pgtest.Start)},
+	{Name: "MySQL", Start: starter(mysqltest.Start)},
+	{Name: "MySQLSession", Start: mysqlInMode("session"), ConnectionBound: true},
+	{Name: "MySQLRow", Start: mysqlInMode("row"), ConnectionBound: true},
+	{Name: "MariaDB", Start: starter(mysqltest.StartMariaDB)},
+	{Name: "MongoDB", Start: starter(mongotest.Start)},
+	{Name: "etcd", Start: starter(startEtcd)},
+	{Name: "ZooKeeper", Start: starter(zktest.Start), LacksResults: true},
+	{Name: "Hazelcast", Start: startHazelcast, LacksResults: true},
+	{Name: "Kubernetes", Start: starter(kubetest.Start), LacksResults: true},
+	{Name: "S3", Start: starter(s3test.Start)},
+	{Name: "memcached", Start: starter(memcachedtest.Start), LacksResults: true},
 }
 
 type server interface {

@@ -57,6 +57,19 @@ func detachAndAdopt(s *scenario, d *driver) {
 	}
 }
 
+// An adopted lease is trusted for much less than a long TTL, and a reentrant one must not wait for more.
+func reentrantLockInAdoptedLease(s *scenario) {
+	d := s.connect()
+	token := d.enter("acquire", s.lock, fields{"ttl_ms": 600_000})
+	handle := d.detach()
+	d.call(success, "release")
+	d.call(success, "adopt", handle)
+	if s.lang.name == node.name { // where a lease from adopt has no caller
+		d.enter("run")
+	}
+	s.equal("token", d.enter("with_lock", s.lock, reentrant, noWait), token)
+}
+
 // A handle is the daemon's lease ID, so a client that exchanges one with the daemon does so with every other client.
 func handleCrossesLanguages(s *scenario) {
 	giver := s.connectWithPrefix()

@@ -27,6 +27,7 @@ func TestHelperOnPostgres(t *testing.T) {
 	t.Run("Connections", func(t *testing.T) { inOneHelperLanguage(t, p.connectionsOfOneProcess) })
 	t.Run("Workers", func(t *testing.T) { inOneHelperLanguage(t, p.workersLeaveRoom) })
 	runTable(t, concurrency, helperLanguages(), []scenarioRow{
+		{name: "ClientForEachRequest", run: p.clientForEachRequest},
 		{name: "DatabaseCanBeDroppedAfterClose", run: p.dropAfterClose},
 		{name: "JobRecordSurvivesClose", run: p.jobRecordSurvives(closeApp)},
 		{name: "JobRecordSurvivesExit", run: p.jobRecordSurvives((*application).exit)},
@@ -119,6 +120,19 @@ func (p postgres) workersLeaveRoom(s *scenario) {
 	}
 	for _, worker := range workers {
 		closeApp(worker)
+	}
+}
+
+// clientForEachRequest is a handler that creates a client every time, and never closes it.
+func (p postgres) clientForEachRequest(s *scenario) {
+	app := s.startApp(p.createDatabase(s))
+	for range 150 { // more than the server has connections
+		app.call(success, "open", patient)
+		app.enter("with_lock", s.lock)
+		app.call(success, "return")
+	}
+	if n := p.connections(s); n > 5 {
+		s.Errorf("the process has %d connections, want at most the 5 of one client", n)
 	}
 }
 

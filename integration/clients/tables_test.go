@@ -79,6 +79,7 @@ var bindingScenarios = []scenarioRow{
 	{name: "OtherCallersQueue", run: withRealAndFake(otherCallersQueue)},
 	{name: "PausedCallerIsNoOutage", run: pausedCallerIsNoOutage},
 	{name: "AccessTokenAndTLS", run: accessTokenAndTLS("rejected")},
+	{name: "ReentrantLockInAdoptedLease", run: reentrantLockInAdoptedLease},
 	{name: "LargeResultIsReplayed", run: largeResultIsReplayed},
 
 	{name: "EventsOfLocks", run: withEvents(eventsOfLocks)},

@@ -116,6 +116,18 @@ type Hold struct {
 	// periodically, to detect a loss.
 	NoExpiry bool
 
+	// MinimumEnd is when the hold's minimum hold time ends, or 0 if it has none. The caller sets it only within the limits
+	// of [Info.MaxMinimumHold], in the copies that it passes to Renew and Release.
+	//
+	// The first Renew that confirms such a copy has also recorded the minimum. The lock then stays taken until that
+	// instant even if this client dies, and only Break or Release can free it sooner. The store may ignore the slightly
+	// later value that further calls carry.
+	//
+	// Release leaves the minimum in place if MinimumEnd is in the future, and List then reports the hold under a retired
+	// owner, as after a delayed release. Otherwise Release removes the minimum too, even one whose Renew seemed to fail.
+	// That is how the caller gives back a lock under which no work has begun.
+	MinimumEnd Instant
+
 	State any   // private to the driver, such as a connection
 	Class Class // set if this hold is weaker than Info.Class
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/format/handle"
 )
 
 // A store is an in-memory lock store. Clients created from the same store share its locks.
@@ -153,7 +154,7 @@ func (s *store) Release(_ context.Context, h *driver.Hold, delay time.Duration) 
 		s.advance(h.Name, now)
 		return nil
 	}
-	c.Owner, c.expiry = driver.NewRetiredOwner(), now.Add(delay)
+	c.Owner, c.expiry = handle.RetiredOwner(h), now.Add(delay)
 	for _, other := range s.queues[h.Name] {
 		other.wake()
 	}

@@ -21,3 +21,13 @@ func Fingerprint(owner string) string {
 	}
 	return hex.EncodeToString(sum[:driver.OwnerLen/2])
 }
+
+// RetiredOwner returns the owner that replaces h's in a delayed release. It is usually random, because a caller of the
+// daemon may use one owner twice. A store with delayed release sees a MinimumEnd only as a member of a quorum, which
+// never reuses an owner. All members must then choose the same one, or the quorum could not list or break the lock.
+func RetiredOwner(h *driver.Hold) string {
+	if h.MinimumEnd == 0 {
+		return driver.NewRetiredOwner()
+	}
+	return Fingerprint(RetiredPrefix + h.Owner)
+}

@@ -40,6 +40,7 @@ type acquisition struct {
 	session   *session
 	contender *contender
 	held      error // set once a waiting request has found the lock taken
+	sawMarker bool  // the latest look at the lock's directory showed a marker; see marker.go
 }
 
 // run joins the queue and, if the request waits, stays in it until the lock is granted or the node is lost.
@@ -47,9 +48,12 @@ func (a *acquisition) run(ctx context.Context) (*driver.Hold, error) {
 	w, err := a.join(ctx)
 	for err == nil && w != nil {
 		if !a.request.Wait {
-			return nil, a.withdraw(ctx, w)
+			return nil, a.withdraw(ctx, w.first)
 		}
 		w, err = a.wait(ctx, w)
+	}
+	if err == nil && a.sawMarker {
+		err = a.awaitMinimum(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -86,7 +90,7 @@ func (a *acquisition) join(ctx context.Context) (*window, error) {
 	if err != nil {
 		return nil, err
 	}
-	q, err := parseQueue(dir, children)
+	q, err := a.parseListing(dir, children)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +100,11 @@ func (a *acquisition) join(ctx context.Context) (*window, error) {
 // checkFree returns ErrHeld if the request would have to wait. Reading first means that most failed attempts create no
 // node and do not block each other.
 func (a *acquisition) checkFree(ctx context.Context, dir string) error {
-	q, err := a.readQueue(ctx, a.session, dir)
+	children, err := a.readChildren(ctx, a.session, dir)
+	if err != nil {
+		return err
+	}
+	q, err := a.parseListing(dir, children)
 	if err != nil {
 		return err
 	}
@@ -104,7 +112,22 @@ func (a *acquisition) checkFree(ctx context.Context, dir string) error {
 	if q.lastHolds() {
 		return nil
 	}
-	return a.describeHolder(ctx, q[0].path)
+	return a.describeHolder(ctx, a.holderPath(q[0].path))
+}
+
+// parseListing is like parseQueue, and also notes whether the lock has a marker.
+func (a *acquisition) parseListing(dir string, children *zk.Reply) (queue, error) {
+	a.sawMarker = listsMarker(children)
+	return parseQueue(dir, children)
+}
+
+// holderPath returns the node that has the holder's label, given the first in the queue. If the lock has a marker, that
+// first node may only be waiting for it.
+func (a *acquisition) holderPath(first string) string {
+	if a.sawMarker {
+		return markerPath(a.dir(a.request.Name))
+	}
+	return first
 }
 
 // describeHolder returns ErrHeld, with the label of the holder at path if that can be read.
@@ -270,7 +293,7 @@ func (a *acquisition) reread(ctx context.Context) (queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parseQueue(a.contender.dir, &replies[0])
+	return a.parseListing(a.contender.dir, &replies[0])
 }
 
 // dequeued gives up the contender, whose node is missing, and returns errDequeued. If a delayed request creates the
@@ -306,18 +329,20 @@ func (a *acquisition) resetSequence(ctx context.Context) error {
 		return err
 	}
 	dir := a.contender.dir
-	if _, err := a.do(ctx, a.session, zk.Delete(dir)); err != nil {
+	// No contender can reach the front to delete a marker any more, so that goes with the directory.
+	withMarker := zk.Transaction(zk.Delete(markerPath(dir)), zk.Delete(dir))
+	if _, err := a.do(ctx, a.session, zk.Delete(dir), withMarker); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: zookeeper: draining %s to reset its sequence counter", driver.ErrRefused, dir)
 }
 
-// withdraw removes a contender that does not want to wait, and returns ErrHeld.
-func (a *acquisition) withdraw(ctx context.Context, w *window) error {
+// withdraw removes a contender that does not want to wait for the node at first, and returns ErrHeld.
+func (a *acquisition) withdraw(ctx context.Context, first string) error {
 	if err := a.leave(ctx); err != nil {
 		return err
 	}
-	return a.describeHolder(ctx, w.first)
+	return a.describeHolder(ctx, a.holderPath(first))
 }
 
 // leave deletes the node of a contender that has not been granted the lock.
@@ -325,7 +350,7 @@ func (a *acquisition) leave(ctx context.Context) error {
 	if !a.contenders.retireWaiter(a.contender) {
 		return errDequeued
 	}
-	err := a.remove(ctx, a.contender, zk.Delete)
+	err := a.remove(ctx, a.contender, false)
 	if errors.Is(err, driver.ErrLost) {
 		return nil
 	}
@@ -359,7 +384,7 @@ func (a *acquisition) wait(ctx context.Context, w *window) (*window, error) {
 		}
 		switch w.judge(remaining, released) {
 		case granted:
-			return nil, a.verifyGrant(ctx, own, settled)
+			return nil, a.verifyGrant(ctx, own, settled, released)
 		case mustReread:
 			q, err := a.reread(ctx)
 			if err != nil {
@@ -391,15 +416,27 @@ func (a *acquisition) startWatch(ctx context.Context, w *window) (*zk.Watch, err
 }
 
 // verifyGrant checks whatever the events that unblocked the node at path leave in doubt. Usually that is nothing.
-func (a *acquisition) verifyGrant(ctx context.Context, path string, settled bool) error {
+func (a *acquisition) verifyGrant(ctx context.Context, path string, settled, released bool) error {
 	// The sweeper confirms the session more often than this, unless the process was paused or cut off. The events may
 	// then be out of date.
 	if age := driver.Now().Sub(a.session.validFrom()); age >= a.ttl/3 {
-		return a.confirmExists(ctx, path)
+		if err := a.confirmExists(ctx, path); err != nil {
+			return err
+		}
+		settled = true
 	}
-	if settled {
+	// A release shows that there is no marker. After any other deletion, one may have appeared since the queue was read.
+	if settled && released {
 		return nil
 	}
-	_, err := a.readOwn(ctx, path)
-	return err
+	replies, err := a.do(ctx, a.session, zk.GetAll(path, markerPath(a.contender.dir)))
+	if err != nil {
+		return err
+	}
+	nodes := replies[0].Split(2)
+	if errors.Is(nodes[0].Err, zk.ErrNoNode) {
+		return a.dequeued()
+	}
+	a.sawMarker = !errors.Is(nodes[1].Err, zk.ErrNoNode)
+	return nodes[0].Err
 }

@@ -32,6 +32,7 @@ type contender struct {
 	node    node
 	granted bool
 	window  *window // set while the contender is known to be waiting
+	marker  markerState
 }
 
 type state int
@@ -153,7 +154,8 @@ func (t *contenderTable) heldPath(h *driver.Hold, sess *session) string {
 }
 
 // retire prevents further grants and renewals for the contender that matches h. It returns the contender, or nil, and
-// whether it was granted the lock. The caller must then call forget or orphan.
+// whether it was granted the lock. The caller must then call forget or orphan. The contender's marker, if it has one,
+// is kept if h's minimum hold time is still running.
 func (t *contenderTable) retire(h *driver.Hold) (c *contender, granted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -163,6 +165,9 @@ func (t *contenderTable) retire(h *driver.Hold) (c *contender, granted bool) {
 	}
 	if c.state == active { // the sweeper may already be working on an orphan
 		c.state = releasing
+	}
+	if c.marker != noMarker && driver.Now() < h.MinimumEnd {
+		c.marker = markerKept
 	}
 	return c, c.granted
 }

@@ -45,11 +45,14 @@ func TestEnsembleFaults(t *testing.T) {
 	})
 }
 
-// A holder keeps its lock through a minority fault, and a waiter obtains it afterward.
+// A holder keeps its lock through a minority fault, and a waiter obtains it afterward. The minimum hold times of jobs
+// that have ended survive too, and the new leader ends them on time.
 func testFailover(t *testing.T, e zktest.Ensemble, fault func()) {
 	a, b := openStore(t, e.URL()), openStore(t, e.URL())
 	h, waiter := storetest.Acquire(t, a, storetest.WaitRequest(t, "job")), storetest.WaitRequest(t, "job")
 	_, _ = b.Acquire(storetest.ShortContext(t), waiter)
+	leaveMinimum(t, a, "long", time.Hour)
+	shortEnd := leaveMinimum(t, a, "short", 2*time.Second)
 	start := time.Now()
 	fault()
 	storetest.Must(t, storetest.RetryRenew(t, a, h))
@@ -58,6 +61,12 @@ func testFailover(t *testing.T, e zktest.Ensemble, fault func()) {
 		t.Errorf("token %d follows %d", next.Token, h.Token)
 	}
 	t.Logf("grants resumed after %v", time.Since(start))
+
+	wantHeldByScript(t, b, "long", 1)
+	storetest.Acquire(t, b, storetest.WaitRequest(t, "short"))
+	if early := shortEnd.Sub(driver.Now()); early > 50*time.Millisecond {
+		t.Errorf("the lock was granted %v before the end of the minimum", early)
+	}
 }
 
 // A server without a quorum neither grants nor confirms, before or after it switches to read-only mode.

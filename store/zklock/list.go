@@ -129,20 +129,43 @@ func (s *store) lockNames(ctx context.Context, sess *session, prefix string) ([]
 func (s *store) describeLock(
 	ctx context.Context, sess *session, name string, reply *zk.Reply,
 ) (driver.LockInfo, error) {
-	q, err := parseQueue(s.dir(name), reply)
+	records, m, err := s.readLock(ctx, sess, s.dir(name), reply)
 	if err != nil {
 		return driver.LockInfo{}, err
 	}
-	records, err := s.readRecords(ctx, sess, q)
-	if err != nil {
-		return driver.LockInfo{}, err
+	contenders := make([]driver.Contender, 0, len(records)+1)
+	// A marker stands in for its holder from the end of that node until the end of the minimum.
+	if m != nil && m.ExpiresIn > 0 && !m.belongsToAny(records) {
+		contenders = append(contenders, m.Contender)
 	}
-	contenders := make([]driver.Contender, len(records))
-	for i, r := range records {
-		contenders[i] = r.Contender
+	for _, r := range records {
+		contenders = append(contenders, r.Contender)
 	}
 	n := driver.CountHolders(contenders, func(c driver.Contender) int { return c.Limit })
 	return driver.LockInfo{Name: name, Holders: contenders[:n:n], Waiters: contenders[n:]}, nil
+}
+
+// readLock fetches the nodes listed in a reply to GetChildren for dir: the queue, and the marker or nil.
+func (s *store) readLock(
+	ctx context.Context, sess *session, dir string, children *zk.Reply,
+) ([]record, *marker, error) {
+	q, err := parseQueue(dir, children)
+	if err != nil {
+		return nil, nil, err
+	}
+	records, err := s.readRecords(ctx, sess, q)
+	if err != nil || !listsMarker(children) {
+		return records, nil, err
+	}
+	replies, err := s.do(ctx, sess, zk.GetData(markerPath(dir)))
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := parseMarker(&replies[0])
+	if errors.Is(err, zk.ErrNoNode) {
+		return records, nil, nil
+	}
+	return records, m, err
 }
 
 // A record is everything that a node says about its contender.

@@ -81,11 +81,20 @@ type queue []entry
 
 // readQueue reads a lock's queue, including every change that has been acknowledged.
 func (s *store) readQueue(ctx context.Context, sess *session, dir string) (queue, error) {
+	children, err := s.readChildren(ctx, sess, dir)
+	if err != nil {
+		return nil, err
+	}
+	return parseQueue(dir, children)
+}
+
+// readChildren is like readQueue, but returns the reply to GetChildren.
+func (s *store) readChildren(ctx context.Context, sess *session, dir string) (*zk.Reply, error) {
 	replies, err := s.do(ctx, sess, zk.Barrier(), zk.GetChildren(dir))
 	if err != nil {
 		return nil, err
 	}
-	return parseQueue(dir, &replies[1])
+	return &replies[1], nil
 }
 
 // parseQueue decodes the reply to GetChildren. A missing directory is an empty queue.

@@ -20,21 +20,16 @@ func (s *store) Release(ctx context.Context, h *driver.Hold, delay time.Duration
 		return err
 	}
 	c, granted := s.contenders.retire(h)
-	switch {
-	case c == nil:
+	if c == nil {
 		return driver.ErrLost
-	case granted:
-		// The mark tells the next waiter that the node held the lock, so no other deletion may use it.
-		return s.remove(ctx, c, zk.MarkAndDelete)
-	default:
-		return s.remove(ctx, c, zk.Delete)
 	}
+	return s.remove(ctx, c, granted)
 }
 
-// remove deletes a retired contender's node with the given kind of request, and returns ErrLost if there is no node.
-// After any other error, the sweeper takes over.
-func (s *store) remove(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
-	err := s.deleteNode(ctx, c, deletion)
+// remove deletes the node of a retired contender, which may have been granted the lock, and returns ErrLost if there is
+// no node. After any other error, the sweeper takes over.
+func (s *store) remove(ctx context.Context, c *contender, granted bool) error {
+	err := s.deleteNode(ctx, c, granted)
 	if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrExpired) {
 		s.contenders.forget(c)
 		return driver.ErrLost
@@ -52,7 +47,7 @@ func (s *store) remove(ctx context.Context, c *contender, deletion func(path str
 }
 
 // deleteNode deletes a contender's node, and returns [zk.ErrNoNode] if there is none.
-func (s *store) deleteNode(ctx context.Context, c *contender, deletion func(path string) zk.Op) error {
+func (s *store) deleteNode(ctx context.Context, c *contender, granted bool) error {
 	select {
 	case <-c.created:
 	case <-ctx.Done():
@@ -67,12 +62,23 @@ func (s *store) deleteNode(ctx context.Context, c *contender, deletion func(path
 			return err
 		}
 	}
+	var ops []zk.Op
+	marker := s.contenders.markerOf(path)
+	if marker.endsWithNode() {
+		ops = append(ops, deleteMarker(path))
+	}
+	// The mark tells the next waiter that the node held the lock and leaves no marker, so no other deletion may use it.
+	if granted && marker != markerKept {
+		ops = append(ops, zk.MarkAndDelete(path))
+	} else {
+		ops = append(ops, zk.Delete(path))
+	}
 	return s.gate.Release(ctx, func(ctx context.Context) error {
-		replies, err := c.session.Do(ctx, deletion(path))
+		replies, err := c.session.Do(ctx, ops...)
 		if err != nil {
 			return err
 		}
-		return replies[0].WriteErr()
+		return replies[len(replies)-1].WriteErr()
 	})
 }
 
@@ -101,20 +107,13 @@ func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
 }
 
 func (s *store) deleteByOwner(ctx context.Context, sess *session, r *driver.BreakRequest) error {
-	q, err := s.readQueue(ctx, sess, s.dir(r.Name))
-	if err != nil {
-		return err
-	}
-	records, err := s.readRecords(ctx, sess, q)
+	paths, err := s.findByOwner(ctx, sess, s.dir(r.Name), r.Owner)
 	if err != nil {
 		return err
 	}
 	result := driver.ErrLost
-	for _, record := range records {
-		if record.Owner != r.Owner {
-			continue
-		}
-		replies, err := s.do(ctx, sess, zk.Delete(record.path))
+	for _, path := range paths {
+		replies, err := s.do(ctx, sess, zk.Delete(path))
 		if err != nil {
 			return err
 		}
@@ -126,6 +125,27 @@ func (s *store) deleteByOwner(ctx context.Context, sess *session, r *driver.Brea
 		}
 	}
 	return result
+}
+
+// findByOwner returns the paths of the owner's nodes in dir, including a marker that one of them has written.
+func (s *store) findByOwner(ctx context.Context, sess *session, dir, owner string) ([]string, error) {
+	children, err := s.readChildren(ctx, sess, dir)
+	if err != nil {
+		return nil, err
+	}
+	records, m, err := s.readLock(ctx, sess, dir, children)
+	if err != nil {
+		return nil, err
+	}
+	owned := slices.DeleteFunc(records, func(r record) bool { return r.Owner != owner })
+	var paths []string
+	if m != nil && (m.Owner == owner || m.belongsToAny(owned)) {
+		paths = append(paths, markerPath(dir))
+	}
+	for _, r := range owned {
+		paths = append(paths, r.path)
+	}
+	return paths, nil
 }
 
 // sweepLoop sweeps after a failed release, and periodically in case a delayed request has created a node. The period
@@ -168,7 +188,14 @@ func (s *store) sweep(ctx context.Context) error {
 	}
 	unused := slices.DeleteFunc(paths, s.contenders.inUse)
 	for page := range slices.Chunk(unused, pageSize) {
-		replies, err := sess.Do(ctx, mapOps(page, zk.Delete)...)
+		var ops []zk.Op
+		for _, path := range page {
+			if s.contenders.markerOf(path).endsWithNode() {
+				ops = append(ops, deleteMarker(path))
+			}
+			ops = append(ops, zk.Delete(path))
+		}
+		replies, err := sess.Do(ctx, ops...)
 		if err != nil {
 			return err
 		}

@@ -92,14 +92,14 @@ func (a *app) runLocked(c *client, o *runOptions, run func([]*holdfast.Lease) er
 	if err := c.release(leases.All); err != nil {
 		return err
 	}
-	if remaining := time.Until(minimumEnd); remaining > 0 && !c.Info().Detach {
+	if remaining := time.Until(minimumEnd); remaining > 0 && !c.storeKeepsMinimum() {
 		a.awaitMinimum(strings.Join(o.names, " "), remaining)
 	}
 	return nil
 }
 
-// awaitMinimum waits for the rest of --at-least or for a signal. It is needed on stores that would free the lock when
-// this process exits.
+// awaitMinimum waits for the rest of --at-least or for a signal. It is needed where the store would free the lock
+// sooner if this process exited.
 func (a *app) awaitMinimum(name string, remaining time.Duration) {
 	if a.interactive() && a.ctx.Err() == nil {
 		text := fmt.Sprintf("keeping %s for another %s", printable(name), formatDuration(remaining))

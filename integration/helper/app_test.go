@@ -49,6 +49,8 @@ type app struct {
 	started  time.Time
 	lastID   int64
 
+	outputEnded chan struct{}
+
 	mu     sync.Mutex
 	events map[int64]chan event // by ID; warnings have none
 }
@@ -56,7 +58,8 @@ type app struct {
 // startApp starts a helper, and opens client 1 with the given settings.
 func startApp(t *testing.T, settings fields) *app {
 	t.Helper()
-	a := &app{T: t, settings: settings, started: time.Now(), events: map[int64]chan event{}}
+	a := &app{T: t, settings: settings, started: time.Now(), outputEnded: make(chan struct{})}
+	a.events = map[int64]chan event{}
 	a.helper = exec.Command(holdfastd, "--stdio")
 	a.helper.Stderr = t.Output()
 	var err error
@@ -79,6 +82,7 @@ func startApp(t *testing.T, settings fields) *app {
 }
 
 func (a *app) read(output io.Reader) {
+	defer close(a.outputEnded)
 	for decoder := json.NewDecoder(output); ; {
 		var e event
 		if decoder.Decode(&e) != nil {
@@ -166,6 +170,7 @@ func (a *app) fail(kind, op, name string, args ...fields) event {
 func (a *app) exit() {
 	a.Helper()
 	must(a, a.input.Close())
+	<-a.outputEnded // Wait would discard the rest
 	must(a, a.helper.Wait())
 }
 

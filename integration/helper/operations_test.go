@@ -3,6 +3,7 @@
 package helper_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -27,6 +28,9 @@ var operations = []struct {
 	{"Handle", handle},
 	{"Once", runOnce},
 	{"Job", job},
+	{"RetryOfFailedJob", retryOfFailedJob},
+	{"JobThatExits", jobThatExits},
+	{"JobThatCrashes", jobThatCrashes},
 	{"PeriodicJob", periodicJob},
 	{"Inspect", inspect},
 	{"Break", breakLock},
@@ -141,6 +145,58 @@ func job(t *test) {
 	t.b.fail("held", "job", "report", hourly)
 	t.a.end(running)
 	t.a.fail("held", "job", "report", hourly)
+	t.b.fail("held", "job", "report", hourly)
+}
+
+func retryOfFailedJob(t *test) {
+	t.a.end(t.a.hold("job", "report", hourly), fields{"error": "boom"})
+	if message := t.a.fail("other", "job", "report", hourly).Error.Message; !strings.HasSuffix(message, "boom") {
+		t.Errorf("message = %q, want one that quotes the failure", message)
+	}
+	t.b.fail("held", "job", "report", hourly)
+	t.b.fail("other", "job", "report", hourly, fields{"retry": true})
+
+	// An operator frees the lock, and the other host repeats the job. Without tokens, only a label tells the runs apart.
+	if !t.has("Break") {
+		return
+	}
+	var label fields
+	if !t.has("Fencing") {
+		label = fields{"label": "web-2"}
+	}
+	t.a.succeed("break", "report")
+	t.b.end(t.b.hold("job", "report", hourly, label))
+	t.a.fail("held", "job", "report", hourly)
+}
+
+// jobThatExits is a script that runs a short job.
+func jobThatExits(t *test) {
+	t.a.end(t.a.hold("job", "report", hourly))
+	t.a.exit()
+	if t.has("Minimum hold time") {
+		t.b.fail("held", "job", "report", hourly)
+		return
+	}
+	if warning := t.a.expect(0, "log", "").Message; !strings.Contains(warning, "holdfast cron") {
+		t.Errorf("warning = %q, want one that names the remedy", warning)
+	}
+	t.b.end(t.b.hold("job", "report", hourly))
+}
+
+func jobThatCrashes(t *test) {
+	if !t.has("Minimum hold time") {
+		return
+	}
+	const ttl = 5 * time.Second
+	crashing := t.a
+	if shortest := t.a.succeed("info", "").MinTTL; shortest.Duration() > ttl { // the TTL is that of the session
+		crashing = t.startHost(t.url + "?ttl=" + ttl.String())
+	}
+	brief := fields{"ttl_ms": ttl.Milliseconds()}
+	crashing.hold("job", "report", hourly, brief)
+	crashing.hold("lock", "ordinary", brief)
+	crashing.crash()
+	t.b.end(t.b.hold("lock", "ordinary")) // so only the minimum can still keep the job's lock
 	t.b.fail("held", "job", "report", hourly)
 }
 

@@ -127,3 +127,10 @@ def test_view_can_read_the_raw_body_of_a_form():
     view = idempotent(FakeClient(), user=lambda request: 7)(lambda request: HttpResponse(request.body))
     urlpatterns[:] = [path("", view)]
     assert b"signed" in Client(headers={"Idempotency-Key": KEY}).post("/", {"event": "signed"}).content
+
+
+def test_response_that_cannot_be_stored_ends_its_run():
+    locks = FakeClient()
+    client = serve(idempotent(locks, user=lambda _: 7)(lambda _: HttpResponse(headers={"Link": "a" * (9 << 20)})))
+    assert [client.post("/").status_code for _ in range(2)] == [200, 500]
+    assert not locks.inspect(f"once/http/7/{KEY}").holders

@@ -9,11 +9,12 @@ import sys
 import pytest
 
 import holdfast
+from holdfast._call import Call
 from holdfast.testing import AsyncFakeClient, FakeClient
 
 pytest.importorskip("fastapi")
 
-from fastapi import APIRouter, Depends, FastAPI, Request
+from fastapi import APIRouter, Depends, FastAPI, Request, Response
 from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
@@ -56,6 +57,20 @@ def test_invalid_order_leaves_the_key_unused():
     assert post(app, "many") == (422, False)
     assert post(app) == (200, False)
     assert post(app) == (200, True)
+
+
+def test_response_that_cannot_be_stored_ends_its_run():
+    app = application(lambda: Response(headers={"Link": "a" * (9 << 20)}))
+    assert [post(app), post(app)] == [(200, False), (500, False)]
+
+
+def test_stored_response_that_cannot_be_decoded_is_no_reason_to_retry(monkeypatch):
+    set_outcome = Call.set_outcome
+    monkeypatch.setattr(
+        Call, "set_outcome", lambda call, fields=None, result=None: set_outcome(call, fields, result and b"9" * 5000)
+    )
+    app = application()
+    assert [post(app), post(app)] == [(200, False), (500, False)]
 
 
 def test_schema_gains_only_the_header():

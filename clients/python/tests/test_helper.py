@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from conftest import TIMEOUT, require_modules
 
-from holdfast import _session
+from holdfast import _helper, _session
 from holdfast.testing import FakeClient
 
 GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
@@ -218,6 +218,28 @@ os.environ["PATH"] = path
 locks.acquire(name).release()
 """
     run(stored, code)
+
+
+def install(directory, script):
+    """Make a shell script the next helper process, and return the code that has a program use it."""
+    program = directory / "holdfastd"
+    program.write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    return f"holdfast._helper.find_program = lambda: {str(program)!r}"
+
+
+def test_line_that_the_helpers_death_cuts_short_is_no_result(stored, tmp_path):
+    script = r"""
+echo '{"event":"ping"}'
+id=$(sed -n '/"op":"once"/{s/.*"id":\([0-9]*\).*/\1/p;q}')
+printf '{"event":"done","id":%s,"replayed":true,"result":{"a":1}' "$id"
+kill -9 $$"""
+    code = """
+with raises(holdfast.UnavailableError) as raised:
+    locks.once(name, print)
+assert "killed by signal 9" in str(raised.exception)
+"""
+    run(stored, install(tmp_path, script) + code)
 
 
 def test_mocks_of_other_programs_do_not_affect_the_helper(stored):

@@ -1,13 +1,15 @@
 """One wait for a lock or a set of locks, from the application's call until its work can begin."""
 
+import json
 import math
 from asyncio import CancelledError
 from collections.abc import Sequence
+from typing import Any
 
 from . import _caller
 from ._background import notifier
 from ._call import Call, Observer
-from ._errors import SelfDeadlockError
+from ._errors import ConflictError, SelfDeadlockError
 from ._events import Reporter, redacted
 from ._io import Signal, block, current_task, in_event_loop, is_stranded, now, suspend
 from ._lease import HeldLease
@@ -28,9 +30,9 @@ LATE_GRANT = refusal(
 class AlreadyDone(Exception):
     """An idempotency key or a job's period has a stored result, so there is no lock to acquire."""
 
-    def __init__(self, done: Json) -> None:
-        self.key = done.get("name")
-        self.result = done.get("result")
+    def __init__(self, key: str | None, result: Any) -> None:
+        self.key = key
+        self.result = result
 
 
 class Acquisition(Observer):
@@ -70,7 +72,7 @@ class Acquisition(Observer):
 
         while done := await self._ask():
             if "error" not in done:
-                raise AlreadyDone(done)
+                raise AlreadyDone(done.get("name"), self._decode_result(done))
             if not self._may_repeat_after(done["error"]):
                 raise self._to_error(done["error"])
             await self._session.wait([self._session.closing], min(REPEAT_DELAY, self._wait_left()))
@@ -183,6 +185,13 @@ class Acquisition(Observer):
                 if not is_overdue or not _has_timely_grant(call):
                     return {"error": LATE_GRANT}
         return None
+
+    def _decode_result(self, done: Json) -> Any:
+        try:
+            return json.loads(done.get("result", "null"))
+        except (ValueError, RecursionError) as error:
+            message = f"{self._names[0]!r} has already run, but Python cannot decode its stored result: {error}"
+            raise ConflictError(message, code="unencodable") from error
 
     def _make_leases(self) -> None:
         for call in self.calls:

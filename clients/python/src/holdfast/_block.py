@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CLEANUP_TIMEOUT = 1.0  # the seconds for which an interrupted caller waits for its locks to be given back
-MAX_DETAIL_LENGTH = 200  # of the error in a job's record
+MAX_DETAIL_LENGTH = 200  # of an error's text, as in a job's record
 MAX_RESULT_BYTES = 8 << 20
 
 
@@ -142,7 +142,7 @@ class Block(_caller.Scope):
             self._result = json.loads(text)
         except Exception as error:
             remedy = "return only what JSON can represent, or pass json_default, a function that converts other values"
-            raise ConflictError(f"{problem}: {error}; {remedy}", code="unencodable") from error
+            raise ConflictError(f"{problem}: {_describe(error)}; {remedy}", code="unencodable") from error
         if len(encoded) > MAX_RESULT_BYTES:
             excess = f"{len(encoded)} bytes exceed the limit of {MAX_RESULT_BYTES}"
             raise ConflictError(f"{problem}: {excess}", code="unencodable")
@@ -166,7 +166,7 @@ class Block(_caller.Scope):
             lease.call.set_outcome()
             lease.succeeded = is_periodic
         else:
-            lease.call.set_outcome({"error": f"{type(failure).__name__}: {failure}"[:MAX_DETAIL_LENGTH]})
+            lease.call.set_outcome({"error": _describe(failure)})
 
     async def _await_cleanup(self, cause: BaseException) -> None:
         """Give abandoned calls a moment to end, since the caller may ask again at once, or exit without cleaning up."""
@@ -177,6 +177,15 @@ class Block(_caller.Scope):
         for call in self.acquisition.calls:
             if call.id in call.helper.calls and not call.helper.inherited:
                 await wait([call.finished], end - now())
+
+
+def _describe(error: BaseException) -> str:
+    """Return a short text for an error of the application's. The helper replaces any surrogates in it."""
+    name = type(error).__name__
+    try:
+        return f"{name}: {error}"[:MAX_DETAIL_LENGTH]
+    except Exception:  # its __str__ is broken
+        return name
 
 
 def _needs_end(lease: HeldLease) -> bool:

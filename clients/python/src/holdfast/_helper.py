@@ -15,13 +15,12 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from itertools import count, islice
-from json import JSONDecoder
 
 from ._background import Pipe, Worker, can_wait, notifier, start_thread, uses_greenlets
 from ._call import Call
 from ._io import Alarm, Signal, block, now, run
 from ._program import find_program, start_failure, start_process, wrong_program
-from ._protocol import Failure, Json, refusal, to_line
+from ._protocol import Failure, Json, from_line, refusal, to_line
 
 # These durations are in seconds.
 HEARTBEAT = 0.5
@@ -31,7 +30,6 @@ CATCH_UP = 0.25  # how long the reader gets after a stall of this process, since
 GRACE_PERIOD = 3.0  # how long `close` waits for holders and then for the helper, and how long exit waits for releases
 MAX_FORK_DELAY = 1.0
 
-_DECODER = JSONDecoder()
 _ids = count(1)
 _helpers: set["Helper"] = set()  # those whose pipes may be open
 _mutexes: dict[int, AbstractContextManager[object]] = {}  # by process ID, because a fork could leave one locked
@@ -275,7 +273,7 @@ class Helper:
         is_idle = False
         for line in lines:
             try:
-                message = _DECODER.decode(line.decode())
+                message = from_line(line)
                 # Ending with each last call would cost three new threads for every lock, so wait for the next `ping`.
                 is_idle = not self.calls
                 self._dispatch(message)

@@ -27,7 +27,8 @@ Json = dict[str, Any]
 # which is "died" or "silent".
 Failure = Json
 
-_ENCODER = json.JSONEncoder(separators=(",", ":"))
+_ENCODER = json.JSONEncoder(separators=(",", ":"), allow_nan=False)  # a line that is not JSON would end the helper
+_DECODER = json.JSONDecoder()
 _OPTION_NAMES = {
     "HoldAtLeast": "hold_at_least",
     "HoldAtMost": "hold_at_most",
@@ -40,6 +41,19 @@ _OPTION_NAMES = {
 
 def to_line(message: Json) -> bytes:
     return _ENCODER.encode(message).encode() + b"\n"
+
+
+def from_line(line: bytes | bytearray) -> Json:
+    """Decode a line from the helper, except for its `result`, which stays JSON.
+
+    A result is the application's data, and may be nested too deeply for Python, or have too long a number. That must
+    fail only the call that has asked for it.
+    """
+    head, has_result, result = line.partition(b',"result":')  # always the last field
+    if not has_result:
+        message: Json = _DECODER.decode(line.decode())
+        return message
+    return from_line(head + b"}") | {"result": result.removesuffix(b"}")}
 
 
 def refusal(message: str, helper: str | None = None) -> Failure:

@@ -69,6 +69,15 @@ test("a program that is no helper is named, and is not started again and again",
   }
 });
 
+test("a line that the helper's death cuts short is no result", async () => {
+  install(`
+    echo '{"event":"ping"}'
+    id=$(sed -n '/"op":"once"/{s/.*"id":\\([0-9]*\\).*/\\1/p;q}')
+    printf '{"event":"done","id":%s,"replayed":true,"result":{"a":1}' "$id"
+    kill -9 $$`);
+  await assert.rejects(locks.once("key", assert.fail), { name: "UnavailableError", message: /SIGKILL/ });
+});
+
 test("an application's mock of spawn does not replace the helper", async (t) => {
   const spawn = t.mock.method(childProcess, "spawn", () => assert.fail("mocked"));
   assert.equal(await locks.withLock("a", () => 7), 7);

@@ -17,6 +17,8 @@ const MAX_SILENCE_MS = 10_000;
 const MAX_START_MS = 60_000;
 // The errors of spawn that mean that the host is short of something, so that a later attempt may succeed.
 const TEMPORARY_ERRORS = ["EAGAIN", "EMFILE", "ENFILE", "ENOMEM"];
+// The exit status of a Go program that cannot get a thread or memory, which may pass too.
+const GO_RUNTIME_FAILURE = 2;
 
 let current: Helper | undefined;
 let lastCallId = 0;
@@ -203,7 +205,7 @@ export class Helper {
   #onExit(status: number | null, signal: string | null): void {
     if (signal) {
       this.#onDeath(`was killed by ${signal}`);
-    } else if (this.#ready) {
+    } else if (this.#ready || status === GO_RUNTIME_FAILURE) {
       this.#onDeath(`exited with status ${status}`);
     } else {
       this.#stop(wrongProgram(this.#program, `exited with status ${status} before it was ready`));

@@ -69,6 +69,13 @@ test("a program that is no helper is named, and is not started again and again",
   }
 });
 
+test("a program that lacks threads or memory is tried again", async () => {
+  const failTwice = [1, 2].map((n) => `mkdir ${directory}/${n} 2>&- && exit 2`).join("; ");
+  install(`${failTwice}; exec ${realProgram} "$@"`);
+  await assert.rejects(locks.tryAcquire("a"), { name: "UnavailableError", isOutage: false });
+  assert.equal(await locks.lead("a", () => "led"), "led");
+});
+
 test("a line that the helper's death cuts short is no result", async () => {
   install(`
     echo '{"event":"ping"}'

@@ -228,6 +228,17 @@ def install(directory, script):
     return f"holdfast._helper.find_program = lambda: {str(program)!r}"
 
 
+def test_program_that_lacks_threads_or_memory_is_tried_again(stored, tmp_path):
+    script = f'mkdir {tmp_path}/1 2>&- && exit 2; mkdir {tmp_path}/2 2>&- && exit 2; exec holdfastd "$@"'
+    code = """
+with raises(holdfast.UnavailableError) as raised:
+    locks.try_acquire(name)
+assert not raised.exception.is_outage
+assert locks.lead(name, lambda _: "led") == "led"
+"""
+    run(stored, install(tmp_path, script) + code)
+
+
 def test_line_that_the_helpers_death_cuts_short_is_no_result(stored, tmp_path):
     script = r"""
 echo '{"event":"ping"}'

@@ -30,6 +30,8 @@ CATCH_UP = 0.25  # how long the reader gets after a stall of this process, since
 GRACE_PERIOD = 3.0  # how long `close` waits for holders and then for the helper, and how long exit waits for releases
 MAX_FORK_DELAY = 1.0
 
+GO_RUNTIME_FAILURE = 2  # the exit status of a Go program that cannot get a thread or memory, which may pass
+
 _ids = count(1)
 _helpers: set["Helper"] = set()  # those whose pipes may be open
 _mutexes: dict[int, AbstractContextManager[object]] = {}  # by process ID, because a fork could leave one locked
@@ -359,7 +361,7 @@ class Helper:
             return
         if status is not None and status < 0:
             message = f"the helper process was killed by signal {-status}"
-        elif self._ready:
+        elif self._ready or status == GO_RUNTIME_FAILURE:
             message = f"the helper process exited with status {status}"
         else:
             self._stop(wrong_program(self._program, f"exited with status {status} before it was ready"))

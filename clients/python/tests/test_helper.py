@@ -253,6 +253,28 @@ assert "killed by signal 9" in str(raised.exception)
     run(stored, install(tmp_path, script) + code)
 
 
+@pytest.mark.parametrize("amount", [3, 3_000_000])
+def test_ids_are_consecutive_although_another_thread_takes_some(amount, monkeypatch):
+    """Without the GIL, that can happen between any two steps of an iterator."""
+    source = _helper._id_blocks
+    first = _helper.new_ids(1)[0]
+    others = []
+
+    def interleave():
+        yield next(source)
+        with monkeypatch.context() as patch:
+            patch.setattr(_helper, "_id_blocks", source)
+            others.extend(_helper.new_ids(1))
+        yield from source
+
+    monkeypatch.setattr(_helper, "_id_blocks", interleave())
+    ids = _helper.new_ids(amount)
+    others.extend(_helper.new_ids(1))
+    assert first < ids[0]
+    assert (len(ids), ids[-1] - ids[0]) == (amount, amount - 1)
+    assert not any(ids[0] <= other <= ids[-1] for other in others)
+
+
 def test_mocks_of_other_programs_do_not_affect_the_helper(stored):
     code = """
 from unittest.mock import patch

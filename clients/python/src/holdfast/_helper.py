@@ -14,7 +14,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
-from itertools import count, islice
+from itertools import count
 
 from ._background import Pipe, Worker, can_wait, notifier, start_thread, uses_greenlets
 from ._call import Call
@@ -32,7 +32,8 @@ MAX_FORK_DELAY = 1.0
 
 GO_RUNTIME_FAILURE = 2  # the exit status of a Go program that cannot get a thread or memory, which may pass
 
-_ids = count(1)
+_IDS_PER_BLOCK = 1 << 16  # at 10,000 calls a second, the helper's 64-bit IDs then last for centuries
+_id_blocks = count(1)
 _helpers: set["Helper"] = set()  # those whose pipes may be open
 _mutexes: dict[int, AbstractContextManager[object]] = {}  # by process ID, because a fork could leave one locked
 # Keeps a fork from copying the pipes of a helper that is starting: Popen would wait until that child has exited. It is
@@ -45,9 +46,17 @@ def mutex() -> AbstractContextManager[object]:
     return _mutexes.setdefault(os.getpid(), _thread.RLock())
 
 
-def new_ids(amount: int) -> list[int]:
-    """Return consecutive IDs for calls or clients. This is atomic."""
-    return list(islice(_ids, amount))
+def new_ids(amount: int) -> range:
+    """Return consecutive IDs for calls or clients. This takes no mutex, so finalizers and signal handlers can use it.
+
+    Without the GIL, only a single `next` is atomic, so that reserves a whole block of IDs. A set of locks that needs
+    several blocks starts over if another thread has taken one in between.
+    """
+    while True:
+        blocks = [next(_id_blocks) for _ in range(amount // _IDS_PER_BLOCK + 1)]
+        if blocks[-1] - blocks[0] == len(blocks) - 1:
+            first = blocks[0] * _IDS_PER_BLOCK
+            return range(first, first + amount)
 
 
 class Helper:
@@ -111,7 +120,7 @@ class Helper:
     def drop_client(self, number: int) -> None:
         """Close a client that has been garbage collected. The helper stays, since the next request may make another."""
         if self._loggers.pop(number, None):
-            self.send(to_line({"op": "close", "client": number, "id": next(_ids)}))
+            self.send(to_line({"op": "close", "client": number, "id": new_ids(1)[0]}))
 
     def begin(self, calls: Sequence[Call], line: bytes) -> None:
         """Send a request, whose answers go to the calls."""
@@ -396,7 +405,7 @@ class Helper:
         if self.calls or not self._worker.busy:
             return
         # The reader is waiting for a line. The helper answers this at once, because there is no such client.
-        self.send(to_line({"op": "close", "client": 0, "id": next(_ids)}))
+        self.send(to_line({"op": "close", "client": 0, "id": new_ids(1)[0]}))
         self._worker.join(MAX_FORK_DELAY)
 
 

@@ -142,6 +142,26 @@ with locks.lock(name, ttl=3600):
     run(stored, code, first)
 
 
+@pytest.mark.parametrize("first", ["", GEVENT])
+def test_fork_does_not_wait_for_threads_that_get_another_call(stored, first):
+    if "gevent" in first:
+        require_modules("gevent")
+    code = """
+holdfast._helper.MAX_FORK_DELAY = 3600
+locks.inspect(name)
+worker = locks._session._link.helper._worker
+join = worker.join
+def call_and_join(*args, **kwargs):
+    locks.acquire(name)  # as another thread would at this moment
+    join(*args, **kwargs)
+worker.join = call_and_join
+if os.fork() == 0:
+    os._exit(0)
+os.wait()
+"""
+    run(stored, code, first)
+
+
 def test_fork_while_the_helper_starts_inherits_no_pipe(stored):
     code = """
 def pipes():

@@ -68,12 +68,12 @@ class Worker:
         if not self._running.locked():
             self._start(self._run)
 
-    def join(self, timeout: float) -> None:
-        """Block until the thread has ended, or for timeout seconds."""
+    def join(self, timeout: float, give_up: Callable[[], bool] = lambda: False) -> None:
+        """Block until the thread has ended or `give_up` returns True, or for timeout seconds."""
         end = now() + timeout
         if not self.busy:
             return
-        while self.busy and now() < end:
+        while self.busy and now() < end and not give_up():
             Alarm().sleep(0.001)  # a test may have mocked time.sleep
         Alarm().sleep(0.001)  # for the thread's last steps
 

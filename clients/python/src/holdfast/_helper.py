@@ -74,6 +74,7 @@ class Helper:
         self._output = Pipe()
         self._ready = False  # its first line has arrived
         self._failure: Failure | None = None  # why it takes no further calls
+        self._latest_id = 0  # of the latest request that has calls
         self._silence = 0.0
         self._partial_line = bytearray()
         self._unsent: deque[bytes] = deque()
@@ -127,6 +128,7 @@ class Helper:
         try:
             for call in calls:
                 self.calls[call.id] = call
+            self._latest_id = calls[0].id
             self.send(line)
         except BaseException:
             # The request may not have been sent, and would then never get its `done`.
@@ -402,11 +404,13 @@ class Helper:
             self._fail(call, failure)
 
     def _end_idle_threads(self) -> None:
+        latest_id = self._latest_id  # first, so that no call falls between this and the next check
         if self.calls or not self._worker.busy:
             return
         # The reader is waiting for a line. The helper answers this at once, because there is no such client.
         self.send(to_line({"op": "close", "client": 0, "id": new_ids(1)[0]}))
-        self._worker.join(MAX_FORK_DELAY)
+        # A call from another thread keeps the threads running, even if it is over before this one looks again.
+        self._worker.join(MAX_FORK_DELAY, give_up=lambda: self._latest_id != latest_id)
 
 
 def _ping() -> bytes:

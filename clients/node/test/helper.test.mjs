@@ -193,6 +193,18 @@ test("a candidate and a leader both campaign again after the helper's death", as
   assert.equal(terms, 2);
 });
 
+test("the error of a leader that has been deposed is logged, unless it is the loss itself", async () => {
+  const terms = [(lease) => lease.check(), () => assert.fail("the outbox is broken")];
+  await locks.lead("a", (_, lease) => {
+    const term = terms.shift();
+    if (term) locks.lose("leader/a");
+    term?.(lease);
+  });
+  const failures = warnings.filter((warning) => warning.includes('the leader of "a" failed'));
+  assert.equal(failures.length, 1);
+  assert.match(failures[0], /the outbox is broken/);
+});
+
 test("a request lists the caller's newest leases, and any on the same lock", async () => {
   install(`tee ${directory}/lines | ${realProgram} "$@"`);
   const names = Array.from({ length: 1000 }, (_, i) => `item ${1000 + i}`);

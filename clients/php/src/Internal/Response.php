@@ -23,6 +23,9 @@ final class Response
     /** Exceeds the depth that json_encode() allows a result, which is nested in the response. */
     private const MAX_DEPTH = 1024;
 
+    /** The errors of json_decode() that do not come from the syntax. */
+    private const UNDECODABLE = [JSON_ERROR_DEPTH, JSON_ERROR_UTF8, JSON_ERROR_UTF16];
+
     /**
      * @param array<string, mixed> $body
      * @param ?string $warning The header Holdfast-Warning, if any.
@@ -41,6 +44,13 @@ final class Response
         $body = $status === 204 ? [] : json_decode($text, true, self::MAX_DEPTH, JSON_BIGINT_AS_STRING);
         if (is_array($body) && ($status === 200 || $status === 204)) {
             return new self($body, $exchange->sent, Time::now(), $exchange->warning);
+        }
+
+        // Another language may have stored a result that is nested more deeply, or that has an unpaired surrogate.
+        $isReplay = $status === 200 && $exchange->path === '/v1/once/begin';
+        if ($isReplay && in_array(json_last_error(), self::UNDECODABLE, true)) {
+            $message = 'the key has already run, but PHP cannot decode its stored result: ' . json_last_error_msg();
+            throw new ConflictException($message, 'unencodable');
         }
 
         $message = "$exchange->daemon responded with status $status";

@@ -10,7 +10,6 @@ use Holdfast\Exception\UnavailableException;
 use Holdfast\Internal\Time;
 use Holdfast\Lease;
 use PHPUnit\Framework\TestCase;
-use Psr\Log\AbstractLogger;
 
 /** Covers the retries with which once() records a run. Slow requests advance the client's clock instead of sleeping. */
 final class FinishTest extends TestCase
@@ -29,18 +28,6 @@ final class FinishTest extends TestCase
         });
     }
 
-    private static function newLogger(): AbstractLogger
-    {
-        return new class () extends AbstractLogger {
-            public array $lines = [];
-
-            public function log($level, $message, array $context = []): void
-            {
-                $this->lines[] = $message;
-            }
-        };
-    }
-
     private function assertGivesUpAfter(float $seconds, ScriptedClient $client, float $ttl): void
     {
         $start = Time::now();
@@ -55,7 +42,7 @@ final class FinishTest extends TestCase
 
     public function testAnyFailureIsRetriedWithOneWarning(): void
     {
-        $logger = self::newLogger();
+        $logger = new RecordingLogger();
         $failures = [
             ...$this->slowFailures(45, 2, new HoldfastException('no route', 404)),
             ...$this->slowFailures(45, 2, new UnavailableException('no room', 503, reason: 'full')),
@@ -104,7 +91,7 @@ final class FinishTest extends TestCase
     public function testBacksOffWhileOneOfTwoDaemonsIsDown(): void
     {
         $failures = array_fill(0, 5, new UnavailableException('the store is down', 503));
-        $logger = self::newLogger();
+        $logger = new RecordingLogger();
         $urls = ['http://fake', ScriptedClient::DEAD_URL];
         $client = new ScriptedClient($failures, self::FINISH, urls: $urls, logger: $logger);
         $start = Time::now();

@@ -2,7 +2,7 @@
 
 import json
 import math
-from asyncio import CancelledError
+from asyncio import CancelledError, Task
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,7 +11,8 @@ from ._background import notifier
 from ._call import Call, Observer
 from ._errors import ConflictError, SelfDeadlockError
 from ._events import Reporter, redacted
-from ._io import Signal, block, current_task, in_event_loop, is_stranded, now, suspend
+from ._helper import all_calls
+from ._io import Signal, block, current_task, in_event_loop, in_top_level_code, is_stranded, now, suspend
 from ._lease import HeldLease
 from ._protocol import Failure, Json, refusal, to_error
 from ._session import Session
@@ -109,11 +110,14 @@ class Acquisition(Observer):
             self.abandon()
             self.report_failure_later(CancelledError())
 
+    def task_on(self, name: str) -> Task[Any] | None:
+        return self._task if name in self._names else None
+
     def _wait_left(self) -> float:
         return self.start + self._max_wait - now()
 
     def _check_may_wait(self, name: str) -> None:
-        if self._max_wait and self._session.wait is block and in_event_loop():
+        if self._max_wait and self._session.wait is block and in_event_loop() and not _may_block_loop(name):
             raise RuntimeError(
                 f"waiting for lock {name!r} would block this thread's event loop, and with it any holder there: use "
                 "AsyncClient, another thread, or wait=0"
@@ -224,6 +228,16 @@ class Acquisition(Observer):
             f"{error} in another mode, which cannot be upgraded: release it, acquire it in the new mode, and read "
             "again what it protects"
         )
+
+
+def _may_block_loop(name: str) -> bool:
+    """Whether the caller may block its running event loop in order to wait for the named lock."""
+    task = current_task()
+    if not task or not in_top_level_code(task):
+        return False
+    # A rival on the same loop could never release the lock.
+    rivals = (call.observer.task_on(name) for call in all_calls())
+    return not any(rival and rival.get_loop() is task.get_loop() for rival in rivals)
 
 
 def _has_timely_grant(call: Call) -> bool:

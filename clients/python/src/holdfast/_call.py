@@ -1,7 +1,8 @@
 """One request to the helper process, and what the helper has said about it so far."""
 
+import asyncio
 import math
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ._io import Signal
 from ._protocol import Json, to_line
@@ -24,6 +25,10 @@ class Observer:
 
     def before_exit(self) -> None:
         """Is called when the program exits normally."""
+
+    def task_on(self, name: str) -> asyncio.Task[Any] | None:
+        """Return the task that holds or awaits the named lock through this call, if any."""
+        return None
 
 
 class Call:

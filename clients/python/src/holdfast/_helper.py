@@ -417,9 +417,14 @@ def _ping() -> bytes:
     return b'{"op":"ping","now_ms":%d}\n' % (now() * 1000)
 
 
+def all_calls() -> list[Call]:
+    """Return the open calls of all clients in this process."""
+    return [call for helper in _helpers.copy() if not helper.inherited for call in helper.calls.copy().values()]
+
+
 @atexit.register  # on import, so that it runs after the handlers that the application registers later
 def _release_at_exit() -> None:
-    calls = [call for helper in _helpers.copy() if not helper.inherited for call in helper.calls.copy().values()]
+    calls = all_calls()
     for call in calls:
         call.observer.before_exit()
     end = now() + GRACE_PERIOD

@@ -102,11 +102,12 @@ test("the call has only the rest of its wait", async (t) => {
   t.mock.method(performance, "now", () => now() + skippedMs);
   for (const names of ["a", ["a"]]) {
     const locks = newClient();
-    const lease = await locks.acquire("a", { ttlMs: 120_000, holdAtLeastMs: 30_000 });
-    const later = lease.run(() => locks.withLock(names, { waitMs: 20_000 }, () => {}));
-    skippedMs += 19_950;
+    const lease = await locks.acquire("a", { ttlMs: 600_000, holdAtLeastMs: 60_000 });
+    // A wait that started over would outlast the minimum, and get the lock.
+    const later = lease.run(() => locks.withLock(names, { waitMs: 120_000 }, () => {}));
+    skippedMs += 119_950;
     await locks.inspect("a"); // shows the helper process that the clock has jumped
-    await lease.release();
-    await assert.rejects(later, LockHeldError);
+    // The call may fail before the release has resolved, and must have its handler by then.
+    await Promise.all([lease.release(), assert.rejects(later, LockHeldError)]);
   }
 });

@@ -79,6 +79,8 @@ class Reporter:
     def end_hold(self, kind: str, error: BaseException | None) -> None:
         if self._open.pop("hold", False):
             self._report(kind, now() - self._since, error)
+            # The context has the caller's previous block, whose reporter would keep the one before that, and so on.
+            self._context = contextvars.Context()
 
     def _report(self, kind: str, duration: float, error: BaseException | None = None) -> None:
         if os.getpid() != self._pid:  # under gevent, the parent's greenlets go on running in a forked child

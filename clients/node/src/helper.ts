@@ -23,14 +23,22 @@ const GO_RUNTIME_FAILURE = 2;
 let current: Helper | undefined;
 let lastCallId = 0;
 
+/** A client, as far as the helper knows it. */
+interface Warner {
+  warn(message: string): void;
+}
+
 /** One run of the helper process, which all clients in this thread share. */
 export class Helper {
   /** Resolves when the process has exited. */
   readonly exited: Promise<void>;
   readonly #program = findProgram();
-  readonly #loggers = new Map<number, (message: string) => void>(); // of the open clients, by their numbers
+  // The open clients, by their numbers. An application may make one for each request, and never close it.
+  readonly #clients = new Map<number, WeakRef<Warner>>();
+  readonly #finalizer = new FinalizationRegistry((number: number) => this.#clients.delete(number));
   readonly #calls = new Map<number, Call>(); // those that have not had their `done`
   readonly #heartbeat = setInterval(() => this.#tick(), HEARTBEAT_MS).unref();
+  #openClients = 0; // including those that have been garbage collected, so that the next one finds a helper
   #process: childProcess.ChildProcess | undefined;
   #ready = false; // its first line has arrived
   #silenceMs = 0;
@@ -62,13 +70,16 @@ export class Helper {
     return current === this;
   }
 
-  /** Adds a client, which keeps the helper running until it is removed. `warn` gets its warnings. */
-  addClient(number: number, warn: (message: string) => void): void {
-    this.#loggers.set(number, warn);
+  /** Adds a client, which keeps the helper running until it is removed. It can still be garbage collected. */
+  addClient(number: number, client: Warner): void {
+    this.#openClients++;
+    this.#clients.set(number, new WeakRef(client));
+    this.#finalizer.register(client, number);
   }
 
   removeClient(number: number): void {
-    this.#loggers.delete(number);
+    this.#openClients--;
+    this.#clients.delete(number);
     this.#stopIfUnused();
   }
 
@@ -151,7 +162,7 @@ export class Helper {
 
   #dispatch(message: Message): void {
     if (message.event === "ping") return;
-    if (message.event === "log") return this.#loggers.get(message.client)?.(message.message);
+    if (message.event === "log") return this.#clients.get(message.client)?.deref()?.warn(message.message);
     const call = this.#calls.get(message.id);
     if (message.event === "done") this.#calls.delete(message.id);
     call?.receive(message);
@@ -224,7 +235,7 @@ export class Helper {
   };
 
   #warn(message: string): void {
-    for (const warn of this.#loggers.values()) warn(message);
+    for (const client of this.#clients.values()) client.deref()?.warn(message);
   }
 
   #fail(call: Call, error: Failure): void {
@@ -232,7 +243,7 @@ export class Helper {
   }
 
   #stopIfUnused(): void {
-    if (this.#loggers.size === 0 && this.#calls.size === 0) this.#stop();
+    if (this.#openClients === 0 && this.#calls.size === 0) this.#stop();
   }
 
   #kill(failure: Failure): void {

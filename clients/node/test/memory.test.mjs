@@ -25,6 +25,16 @@ async function expectFewSurvivors(references) {
   assert.ok(survivors <= FEW, `${survivors} of ${references.length} are still in memory`);
 }
 
+test("a client that is never closed is collected, and so is its logger", async () => {
+  const loggers = [];
+  for (let i = 0; i < ROUNDS; i++) {
+    const logger = { warn() {} };
+    loggers.push(new WeakRef(logger));
+    await new FakeClient({ logger }).withLock("a", () => {});
+  }
+  await expectFewSurvivors(loggers);
+});
+
 for (const [kind, onEvent] of Object.entries({ "without a hook": undefined, "with a hook": () => {} })) {
   test(`a lease does not keep the one that it has overlapped with, ${kind}`, async () => {
     const locks = new FakeClient({ onEvent });

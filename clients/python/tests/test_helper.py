@@ -273,6 +273,21 @@ assert "killed by signal 9" in str(raised.exception)
     run(stored, install(tmp_path, script) + code)
 
 
+def test_job_counts_the_start_of_the_helper(stored):
+    code = """
+find_program, clock_gettime = holdfast._helper.find_program, time.clock_gettime
+def find_slowly():
+    time.clock_gettime = lambda clock: clock_gettime(clock) + 40
+    return find_program()
+holdfast._helper.find_program = find_slowly
+with raises(holdfast.UnavailableError) as raised:
+    locks.run_job(name, print, hold_at_least=60)
+assert "too late" in str(raised.exception)
+assert locks.run_job(name, id, hold_at_least=60)
+"""
+    run(stored, code)
+
+
 @pytest.mark.parametrize("amount", [3, 3_000_000])
 def test_ids_are_consecutive_although_another_thread_takes_some(amount, monkeypatch):
     """Without the GIL, that can happen between any two steps of an iterator."""

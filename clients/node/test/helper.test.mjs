@@ -169,7 +169,7 @@ test("a run whose helper dies fails, whether that is noticed during its work or 
     assert.doesNotMatch(inspect(error), /paid/);
 
     await assert.rejects(locks.runJob("daily", { oncePer: "day" }, work), NotRecordedError);
-    await assert.rejects(locks.runJob("hourly", { holdAtLeastMs: 1000 }, work), LockLostError);
+    await assert.rejects(locks.runJob("hourly", { holdAtLeastMs: 60_000 }, work), LockLostError);
   }
 });
 

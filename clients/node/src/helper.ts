@@ -45,6 +45,7 @@ export class Helper {
   #partialLine = "";
   #unsent = "";
   #flushIsScheduled = false;
+  #pingIsDue = true;
 
   /** Returns the running helper, and starts one if there is none. A failure to start fails the calls later. */
   static get(): Helper {
@@ -130,7 +131,13 @@ export class Helper {
   }
 
   #flush(): void {
-    if (!this.#ready || !this.running || this.#unsent === "") return;
+    if (!this.#ready || !this.running) return;
+    // A fresh reading of the clock goes first. From it, the helper learns how long the requests have been delayed.
+    if (this.#pingIsDue && this.#calls.size > 0) {
+      this.#pingIsDue = false;
+      this.#unsent = toLine(ping()) + this.#unsent;
+    }
+    if (this.#unsent === "") return;
     this.#process!.stdin!.write(this.#unsent);
     this.#unsent = "";
   }
@@ -145,19 +152,12 @@ export class Helper {
     for (const line of lines) {
       const message = parseLine(line);
       if (!message) return this.#kill(wrongProgram(this.#program, "wrote a line that is not JSON"));
-      if (!this.#ready) this.#greet();
+      this.#ready = true;
       this.#dispatch(message);
     }
     // This runs after the callers that have just been resumed, so their next lines need not wait for another turn.
     this.#scheduleFlush();
     this.#stopIfUnused();
-  }
-
-  /** Answers the first line with a fresh reading of the clock, from which the helper computes the first deadlines. */
-  #greet(): void {
-    this.#ready = true;
-    this.#unsent = toLine(ping()) + this.#unsent;
-    this.#flush();
   }
 
   #dispatch(message: Message): void {
@@ -169,13 +169,11 @@ export class Helper {
   }
 
   #tick(): void {
+    this.#pingIsDue = true;
     if (this.#calls.size === 0) return;
     // Counting ticks, unlike reading the clock, does not blame the helper for a blocked event loop.
     this.#silenceMs += HEARTBEAT_MS;
-    if (this.#ready) {
-      this.#unsent += toLine(ping());
-      this.#flush();
-    }
+    this.#flush();
     const time = now();
     for (const call of this.#calls.values()) call.observer?.tick(time);
 

@@ -162,10 +162,21 @@ export class Helper {
 
   #dispatch(message: Message): void {
     if (message.event === "ping") return;
-    if (message.event === "log") return this.#clients.get(message.client)?.deref()?.warn(message.message);
+    if (message.event === "log") return this.#recipient(message.client)?.warn(message.message);
     const call = this.#calls.get(message.id);
     if (message.event === "done") this.#calls.delete(message.id);
     call?.receive(message);
+  }
+
+  /** Clients with equal settings share their warnings, and the one that the helper names may have been collected. */
+  #recipient(number: number): Warner | undefined {
+    const named = this.#clients.get(number)?.deref();
+    if (named) return named;
+    for (const reference of this.#clients.values()) {
+      const other = reference.deref();
+      if (other) return other;
+    }
+    return undefined;
   }
 
   #tick(): void {

@@ -85,6 +85,12 @@ test("a line that the helper's death cuts short is no result", async () => {
   await assert.rejects(locks.once("key", assert.fail), { name: "UnavailableError", message: /SIGKILL/ });
 });
 
+test("a warning for a client that has been garbage collected goes to another", async () => {
+  install(`echo '{"event":"log","client":-1,"message":"the store is down"}'; exec ${realProgram} "$@"`);
+  await locks.inspect("a");
+  assert.deepEqual(warnings, ["holdfast: the store is down"]);
+});
+
 test("an application's mock of spawn does not replace the helper", async (t) => {
   const spawn = t.mock.method(childProcess, "spawn", () => assert.fail("mocked"));
   assert.equal(await locks.withLock("a", () => 7), 7);

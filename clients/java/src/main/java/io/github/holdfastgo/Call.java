@@ -21,6 +21,14 @@ final class Call {
     ENDING
   }
 
+  static final Message CANCEL = Message.of("cancel");
+
+  /** How often a blocked thread checks whether the helper's threads are out of memory. */
+  private static final long MEMORY_CHECK_MILLIS = 500;
+
+  /** How long a wait for a grant outlasts a full heap, which is usually another thread's doing. */
+  private static final long MAX_STARVED_WAIT_MILLIS = 10_000;
+
   final Helper helper;
   final Session session;
   final long id;
@@ -34,8 +42,10 @@ final class Call {
 
   volatile Lease lease; // null until the application has one
 
+  private final boolean isRun;
   private final CountDownLatch finished = new CountDownLatch(1);
   private volatile Thread waiter; // the thread that is in await
+  private volatile Message deferredEnd; // see endLater
   private Phase phase = Phase.WAITING; // guarded by this
 
   Call(Helper helper, Session session, long id, Message request) {
@@ -43,12 +53,13 @@ final class Call {
     this.session = session;
     this.id = id;
     this.request = request;
+    String op = request.text("op");
+    isRun = op.equals("once") || op.equals("job");
   }
 
   /** Reports whether this is a "once" or a "job", which holds its lock until it has an outcome. */
   boolean isRun() {
-    String op = request.text("op");
-    return op.equals("once") || op.equals("job");
+    return isRun;
   }
 
   /** Reports whether the call leaves a record in the store. */
@@ -90,7 +101,8 @@ final class Call {
     waiter = Thread.currentThread();
     try {
       while (done == null && !session.isClosed() && !condition.getAsBoolean()) {
-        LockSupport.park(this);
+        helper.checkMemory(MAX_STARVED_WAIT_MILLIS);
+        LockSupport.parkNanos(this, MEMORY_CHECK_MILLIS * 1_000_000);
         if (Thread.interrupted()) {
           throw new InterruptedException();
         }
@@ -103,7 +115,10 @@ final class Call {
 
   /** Blocks until the call is done, despite interrupts, and returns its "done". */
   Message finished() {
-    Threads.await(finished, Time.FOREVER);
+    while (done == null) {
+      helper.checkMemory(0);
+      finishesBy(Time.now() + MEMORY_CHECK_MILLIS);
+    }
     return done;
   }
 
@@ -123,7 +138,7 @@ final class Call {
 
   /** Gives up a call whose work has not begun. The helper gives back any lock that it has. */
   void cancel() {
-    end(Message.of("cancel"));
+    end(CANCEL);
   }
 
   /** Sends the message that ends the call, unless one has been sent. */
@@ -132,6 +147,36 @@ final class Call {
       helper.send(message.with("id", id));
       phase = Phase.ENDING;
     }
+  }
+
+  /**
+   * Leaves it to the watchdog to end this call with the given message, unless it has been ended by
+   * then. Only the first message counts.
+   *
+   * <p>This is for a thread that is done with the lock, but may be out of memory or stack and so
+   * unable to say that. The helper would renew the lock forever. Nothing on the way here may
+   * allocate, so the message must be a constant, and the caller must not use a lambda or an
+   * iterator outside its try block.
+   */
+  void endLater(Message message) {
+    if (deferredEnd == null) {
+      deferredEnd = message;
+    }
+  }
+
+  /** Sends the message from {@link #endLater}, if there is one. Does not block. */
+  void sendDeferredEnd() {
+    if (deferredEnd == null || isEnding()) {
+      return;
+    }
+    if (lease != null) {
+      lease.endOnHoldersBehalf();
+    }
+    end(deferredEnd);
+  }
+
+  private synchronized boolean isEnding() {
+    return phase == Phase.ENDING;
   }
 
   /** Reports whether the helper's death would cost the call a lease or the outcome of its work. */

@@ -67,6 +67,8 @@ final class Helper {
   private final CountDownLatch exited = new CountDownLatch(1);
   private volatile Process process;
   private volatile boolean ready; // its first line has arrived
+  private volatile OutOfMemoryError starvation; // null unless abort has had to wait for memory
+  private volatile long starvedMillis; // for how long it has waited
 
   private Helper(Program program) {
     this.program = program;
@@ -108,13 +110,17 @@ final class Helper {
    */
   List<Call> start(Session session, Message request, long madeAt, int count) {
     long firstId = NEXT_CALL_ID.getAndAdd(count);
+    // This comes first, so that a failure to encode the request leaves no call open.
+    String line =
+        Protocol.toLine(
+            request.with("client", session.number).with("id", firstId).with("now_ms", madeAt));
     var started = new ArrayList<Call>(count);
     for (int i = 0; i < count; i++) {
       var call = new Call(this, session, firstId + i, request);
       calls.put(call.id, call);
       started.add(call);
     }
-    send(request.with("client", session.number).with("id", firstId).with("now_ms", madeAt));
+    unsent.add(line);
     if (failure.get() != null) { // stop may have missed these
       started.forEach(call -> fail(call, failure.get()));
     }
@@ -135,6 +141,16 @@ final class Helper {
   void fail(Call call, Failure reason) {
     Message done = Message.EMPTY.with("event", "done").with("error", reason.details().fields());
     dispatch(done.with("id", call.id));
+  }
+
+  /**
+   * Throws OutOfMemoryError if the calls have been unable to end for longer than the given time,
+   * because the heap is full. The caller may be the one that has the memory, and would wait forever.
+   */
+  void checkMemory(long toleranceMillis) {
+    if (starvedMillis > toleranceMillis) {
+      throw starvation;
+    }
   }
 
   /** Starts the process, and reads from it until it is gone. */
@@ -176,12 +192,15 @@ final class Helper {
    * the JVM to recover, because nothing else would end the calls or start another helper.
    */
   private void abort(Throwable cause) {
-    while (true) {
+    for (long waited = 0; ; waited += HEADROOM_RETRY_MILLIS) {
       try {
         onDeath("has failed: " + cause);
         kill();
+        exited.countDown();
         return;
       } catch (OutOfMemoryError e) {
+        starvation = e;
+        starvedMillis = waited;
         try {
           Thread.sleep(HEADROOM_RETRY_MILLIS);
         } catch (InterruptedException | OutOfMemoryError ignored) {
@@ -266,7 +285,8 @@ final class Helper {
       // The helper computes the first deadlines from this reading of the clock.
       ping(out);
       long nextPing = Time.now() + HEARTBEAT_MILLIS;
-      while (true) {
+      // If the heap never recovers, the end of the input lets the locks expire.
+      while (starvation == null) {
         String line = unsent.poll();
         if (line == null) {
           out.flush(); // the lines that were queued together share a write
@@ -296,7 +316,7 @@ final class Helper {
     out.flush();
   }
 
-  /** Enforces the deadlines of the leases, and the limit on the helper's silence. */
+  /** Sends deferred ends, and enforces the leases' deadlines and the limit on silence. */
   private void watch() {
     long nextTick = Time.now() + HEARTBEAT_MILLIS;
     long wakeAt = nextTick;
@@ -308,6 +328,7 @@ final class Helper {
       }
       long nextDeadline = Time.FOREVER;
       for (Call call : calls.values()) {
+        call.sendDeferredEnd();
         if (call.lease != null && call.lease.isLiveAt(time)) {
           nextDeadline = Math.min(nextDeadline, call.deadline);
         }

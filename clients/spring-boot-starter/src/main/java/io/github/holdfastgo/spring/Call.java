@@ -105,6 +105,11 @@ final class Call implements AutoCloseable {
         logIfReplayDiffers(value);
       }
       return value;
+    } catch (OutOfMemoryError e) {
+      // Spring needs memory to end a transaction, so the one that this call has joined may never
+      // end. Without the call's locks, it can no longer commit.
+      releaseAfterError();
+      throw e;
     }
   }
 
@@ -358,6 +363,28 @@ final class Call implements AutoCloseable {
   /** Ends the call, or leaves that to the caller's transaction. */
   @Override
   public void close() {
+    try {
+      endOrJoin();
+    } catch (Error e) {
+      releaseAfterError();
+      throw e;
+    }
+  }
+
+  /**
+   * Gives up what the call still holds, after an Error that may prevent its normal ending. The client
+   * can do that even if the heap is full.
+   */
+  void releaseAfterError() {
+    try (Leases held = leases;
+        IdempotentRun open = run) {
+      // Closing them is all.
+    } catch (RuntimeException | Error e) {
+      // The caller throws the first failure.
+    }
+  }
+
+  private void endOrJoin() {
     if (leases == null && run == null) {
       return;
     }

@@ -87,6 +87,17 @@ final class CallerTransaction implements TransactionSynchronization {
 
   @Override
   public void afterCompletion(int status) {
+    try {
+      endCalls(status);
+    } catch (Error e) {
+      for (int i = 0; i < calls.size(); i++) { // there may be no memory for an iterator
+        calls.get(i).releaseAfterError();
+      }
+      throw e;
+    }
+  }
+
+  private void endCalls(int status) {
     Outcome outcome =
         switch (status) {
           case STATUS_COMMITTED -> Outcome.COMMITTED;

@@ -127,6 +127,24 @@ class LockedTest {
     TRANSACTIONS.reset();
   }
 
+  /** With a full heap, Spring may never get to end the caller's transaction. */
+  @Test
+  void outOfMemoryErrorReleasesTheLockAndPreventsTheCommit() {
+    Body exhausting =
+        () -> {
+          insert(name);
+          throw new OutOfMemoryError();
+        };
+    Body caller =
+        () -> {
+          assertThatThrownBy(() -> service.plain(name, exhausting))
+              .isInstanceOf(OutOfMemoryError.class);
+          assertThat(isHeld(name)).isFalse();
+        };
+    assertThatThrownBy(() -> inTransaction(caller)).isInstanceOf(LockLostException.class);
+    assertThat(rows(name)).isZero();
+  }
+
   @ParameterizedTest
   @CsvSource({"METHOD, 0", "METHOD, 5", "CALLER, 0", "CALLER, 5"})
   void losesNoIncrements(Owner owner, int commitMillis) {

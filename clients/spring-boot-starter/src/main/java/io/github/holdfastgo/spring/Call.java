@@ -340,12 +340,12 @@ final class Call implements AutoCloseable {
       if (!UnorderedJson.equal(encode(replay), encode(value))) {
         logOnce(method.warnedOfDifferentReplay, DIFFERENT_REPLAY, null);
       }
-    } catch (Exception e) {
+    } catch (Exception | StackOverflowError e) {
       logOnce(method.warnedOfFailingReplay, FAILING_REPLAY, e);
     }
   }
 
-  private void logOnce(AtomicBoolean logged, String message, Exception cause) {
+  private void logOnce(AtomicBoolean logged, String message, Throwable cause) {
     boolean isFirst = logged.compareAndSet(false, true);
     if (isFirst) {
       LOG.error(message.formatted(method.name, key), cause);
@@ -372,8 +372,8 @@ final class Call implements AutoCloseable {
   }
 
   /**
-   * Gives up what the call still holds, after an Error that may prevent its normal ending. The client
-   * can do that even if the heap is full.
+   * Gives up what the call still holds, after an Error that may prevent its normal ending. The
+   * client can do that even if the heap is full.
    */
   void releaseAfterError() {
     try (Leases held = leases;

@@ -6,13 +6,17 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.SerializationFeature;
 import com.google.gson.FieldNamingPolicy;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
+import io.github.holdfastgo.ConflictException;
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.Lease;
 import io.github.holdfastgo.ResultCodec;
 import io.github.holdfastgo.testing.FakeClient;
 import java.lang.reflect.Type;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -196,6 +200,60 @@ class ApplicationCodecTest {
     assertThat(output)
         .containsOnlyOnce("Users.team changes when it is stored")
         .containsOnlyOnce("Users.team cannot be decoded");
+  }
+
+  static class Echo {
+    @Idempotent("#key")
+    Object echo(String key, Object value) {
+      return value;
+    }
+  }
+
+  static class EndlessDecoder extends Constant {
+    @Override
+    public Object decode(String json, Type type) {
+      return decode(json, type);
+    }
+  }
+
+  @Test
+  void unusualDataFailsOnlyItsOwnCallWithEitherJackson() {
+    String halfAnEmoji = "a\ud83d";
+    var cycle = new ArrayList<Object>();
+    cycle.add(cycle);
+    var pretty = new ObjectMapper().enable(SerializationFeature.INDENT_OUTPUT);
+    for (var application :
+        List.of(
+            withFake.withBean(JsonMapper.class, () -> new JsonMapper()),
+            withFake.withBean(ObjectMapper.class, () -> pretty))) {
+      application
+          .withBean(Echo.class)
+          .run(
+              context -> {
+                Echo service = context.getBean(Echo.class);
+                Lease bystander = context.getBean(HoldfastClient.class).acquire("bystander");
+                service.echo("text", Map.of("a", halfAnEmoji));
+                assertThat(service.echo("text", null)).isEqualTo(Map.of("a", halfAnEmoji));
+                assertThatThrownBy(() -> service.echo(halfAnEmoji, 1))
+                    .hasMessageContaining("unpaired surrogate");
+                assertThatThrownBy(() -> service.echo("cycle", cycle))
+                    .isInstanceOf(ConflictException.class);
+                bystander.release();
+              });
+    }
+  }
+
+  @Test
+  void stackOverflowInTheDecoderSparesTheFirstCall() {
+    withFake
+        .withBean(EndlessDecoder.class)
+        .withBean(Users.class)
+        .run(
+            context -> {
+              Users users = context.getBean(Users.class);
+              assertThat(users.untyped()).isSameAs(ANN);
+              assertThatThrownBy(users::untyped).hasMessageContaining("cannot decode");
+            });
   }
 
   record Tags(Set<String> names, SortedMap<String, Integer> counts) {}

@@ -7,6 +7,7 @@ import com.google.gson.JsonParseException;
 import io.github.holdfastgo.Protocol.Failure;
 import io.github.holdfastgo.Protocol.Message;
 import java.io.BufferedReader;
+import java.io.EOFException;
 import java.io.File;
 import java.io.FileInputStream;
 import java.io.FilterInputStream;
@@ -236,30 +237,24 @@ final class Helper {
           @Override
           public int read(byte[] buffer, int offset, int length) throws IOException {
             int count = super.read(buffer, offset, length);
+            if (count < 0) {
+              throw new EOFException(); // or readLine would return a line that was cut short
+            }
             silenceMillis.set(0); // even a part of a line is a sign of life
             return count;
           }
         };
     try (var lines = new BufferedReader(new InputStreamReader(bytes, UTF_8))) {
-      for (String line = lines.readLine(); line != null; line = lines.readLine()) {
-        Message message = parse(line, lines);
+      while (true) {
+        Message message = Protocol.parse(lines.readLine());
         if (!ready) {
           ready = true;
           startThread("holdfast-writer", this::write);
         }
         dispatch(message);
       }
-    }
-  }
-
-  private Message parse(String line, BufferedReader rest) throws IOException {
-    try {
-      return Protocol.parse(line);
-    } catch (JsonParseException e) {
-      if (ready && rest.read() < 0) {
-        return Message.EMPTY; // the helper has died in the middle of the line
-      }
-      throw e;
+    } catch (EOFException e) {
+      // The helper has exited, and its status says why.
     }
   }
 

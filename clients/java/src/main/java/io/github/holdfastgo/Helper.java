@@ -49,6 +49,9 @@ final class Helper {
   /** Matches how the JDK reports EAGAIN, ENOMEM, ENFILE and EMFILE, which may pass. */
   private static final Pattern TEMPORARY_ERROR = Pattern.compile("error(=|: )(11|12|23|24)\\b");
 
+  /** The exit status of a Go program that cannot get a thread or memory, which may pass too. */
+  private static final int GO_RUNTIME_FAILURE = 2;
+
   /** The JDK needs up to five pipes to start a process. */
   private static final int SPARE_DESCRIPTORS = 10;
 
@@ -362,7 +365,7 @@ final class Helper {
     int signal = status - 128;
     if (signal > 0 && signal < 128) {
       onDeath("was killed by signal " + signal);
-    } else if (ready) {
+    } else if (ready || status == GO_RUNTIME_FAILURE) {
       onDeath("exited with status " + status);
     } else {
       stop(wrongProgram("exited with status " + status + " before it was ready"));

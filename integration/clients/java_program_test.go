@@ -17,7 +17,7 @@ echo 'module shop { requires io.github.holdfastgo; }' >module-info.java
 javac --module-path target/dependency -d classes module-info.java shop/Main.java
 cp target/dependency/* client
 rm client/holdfastd-*
-for tool in chown cp java mount sh unshare; do
+for tool in chmod chown cp java ln mount mv sh stat unshare; do
 	ln -s "$(command -v $tool)" tools
 done`
 
@@ -33,6 +33,9 @@ func TestJavaQuickStart(t *testing.T) {
 		asModule     = `java -Djava.io.tmpdir="$DIR" --module-path target/dependency:classes `
 		onNoexec     = `unshare --mount sh -ec 'mount -t tmpfs -o noexec none "$DIR"; exec "$@"' - `
 		success      = "step 3"
+
+		// This leaves $copy naming the client's directory, in which the program now fails.
+		spoilCopy = withArtifact + ` >/dev/null; copy=$(echo "$DIR"/*); cp -f /bin/false "$copy/holdfastd"; `
 	)
 	realOnPath, decoyOnPath := `PATH="$PATH:`+buildDir+`" `, `PATH="$PATH:`+decoyDaemon(t)+`" `
 	for name, test := range map[string]struct{ script, output string }{
@@ -48,8 +51,15 @@ func TestJavaQuickStart(t *testing.T) {
 			onNoexec + `java -Djava.io.tmpdir="$DIR" -Dholdfast.tmpdir=new/dir -cp 'target/dependency/*:classes' shop.Main`,
 			success,
 		},
-		"CopyOfOtherUser": {
-			withArtifact + ` >/dev/null; cp -f /bin/false "$DIR"/holdfastd-*; chown nobody "$DIR"/*; ` + withArtifact,
+		"OwnCopyIsPrivateAndReused": {
+			spoilCopy + `test "$(stat -c %a "$copy")" = 700; ` + withArtifact,
+			"exited with status 1",
+		},
+		"CopiesThatOthersControl": {
+			spoilCopy + `cp -a "$copy" "$copy-other"; chown nobody "$copy-other"
+cp -a "$copy" "$copy-open"; chmod 777 "$copy-open"
+mv "$copy" "$DIR/target"; ln -s target "$copy-symlink"; ln "$DIR/target/holdfastd" "$copy"
+` + withArtifact,
 			success,
 		},
 	} {

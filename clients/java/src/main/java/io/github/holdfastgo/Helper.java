@@ -16,12 +16,18 @@ import java.io.InputStream;
 import java.io.InputStreamReader;
 import java.io.UncheckedIOException;
 import java.io.Writer;
+import java.lang.System.Logger.Level;
 import java.util.ArrayList;
+import java.util.Collections;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.WeakHashMap;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedTransferQueue;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
@@ -63,8 +69,15 @@ final class Helper {
   private static volatile Helper current; // changed only under the monitor of the class
 
   private final Program program;
-  private final Map<Long, Session> clients = new ConcurrentHashMap<>(); // by their numbers
+
+  /**
+   * The clients to log to. The keys are weak, because an application may never close its clients.
+   */
+  private final Set<Session> clients = Collections.newSetFromMap(new WeakHashMap<>());
+
+  private long openClients; // this and clients are guarded by the monitor of the class
   private final Map<Long, Call> calls = new ConcurrentHashMap<>(); // those that are not done
+  private final Executor strayWarnings = Threads.newSerialExecutor();
   private final BlockingQueue<String> unsent = new LinkedTransferQueue<>();
   private final AtomicLong silenceMillis = new AtomicLong();
   private final AtomicReference<Failure> failure = new AtomicReference<>(); // set when it is gone
@@ -87,15 +100,18 @@ final class Helper {
     if (current == null) {
       current = new Helper(program);
     }
-    current.clients.put(session.number, session);
+    if (current.clients.add(session)) {
+      current.openClients++;
+    }
     return current;
   }
 
   /** Removes a client. If that is the last, it blocks until the process has exited. */
   void removeClient(Session session) {
     synchronized (Helper.class) {
-      clients.remove(session.number);
-      if (!clients.isEmpty()) {
+      clients.remove(session);
+      openClients--;
+      if (openClients > 0) {
         return;
       }
       retire();
@@ -149,7 +165,8 @@ final class Helper {
 
   /**
    * Throws OutOfMemoryError if the calls have been unable to end for longer than the given time,
-   * because the heap is full. The caller may be the one that has the memory, and would wait forever.
+   * because the heap is full. The caller may be the one that has the memory, and would wait
+   * forever.
    */
   void checkMemory(long toleranceMillis) {
     if (starvedMillis > toleranceMillis) {
@@ -264,10 +281,7 @@ final class Helper {
   private void dispatch(Message message) {
     String event = message.text("event");
     if (event.equals("log")) {
-      Session session = clients.get(message.number("client"));
-      if (session != null) {
-        session.warnLater(Protocol.withOwnRemedy(message.text("message")));
-      }
+      log(message.number("client"), Protocol.withOwnRemedy(message.text("message")));
       return;
     }
     long id = message.number("id");
@@ -275,6 +289,17 @@ final class Helper {
     if (call != null) {
       call.receive(message);
     }
+  }
+
+  private void log(long client, String message) {
+    for (Session session : clients()) {
+      if (session.number == client) {
+        session.warnLater(message);
+        return;
+      }
+    }
+    // That client has been collected, but others may share the connections that this is about.
+    strayWarnings.execute(() -> Session.DEFAULT_LOGGER.log(Level.WARNING, message));
   }
 
   /** Writes the queued lines and the heartbeat, and closes the helper's input after the last. */
@@ -387,8 +412,22 @@ final class Helper {
         program + " " + problem + "; install the client and holdfastd from the same release");
   }
 
+  /**
+   * Warns each logger once. Thousands of clients may share one, and each warning takes a thread.
+   */
   private void warn(String message) {
-    clients.values().forEach(session -> session.warnLater(message));
+    Set<System.Logger> warned = Collections.newSetFromMap(new IdentityHashMap<>());
+    for (Session session : clients()) {
+      if (warned.add(session.logger)) {
+        session.warnLater(message);
+      }
+    }
+  }
+
+  private List<Session> clients() {
+    synchronized (Helper.class) {
+      return new ArrayList<>(clients);
+    }
   }
 
   /** Makes the helper exit, and the next call start another. */

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import io.github.holdfastgo.testing.FakeClient;
+import java.lang.ref.WeakReference;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -193,6 +194,33 @@ class HelperTest {
       if (handle != null) {
         locks.adopt(handle).release();
       }
+    }
+  }
+
+  @Test
+  void clientThatIsNeverClosedIsCollected() throws Exception {
+    var client = new FakeClient();
+    Lease lease = client.acquire("a");
+    lease.release();
+    var session = new WeakReference<>(lease.call.session);
+    client = null;
+    lease = null;
+    awaitCollection(session);
+  }
+
+  @Test
+  void leaseDoesNotKeepTheOneThatItOverlapped() throws Exception {
+    var first = new WeakReference<>(locks.acquire("a"));
+    try (Lease second = locks.acquire("b")) {
+      first.get().release();
+      awaitCollection(first);
+    }
+  }
+
+  private static void awaitCollection(WeakReference<?> reference) throws InterruptedException {
+    while (!reference.refersTo(null)) {
+      System.gc();
+      Thread.sleep(50);
     }
   }
 

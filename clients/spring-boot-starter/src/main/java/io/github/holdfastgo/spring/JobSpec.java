@@ -20,14 +20,13 @@ import org.springframework.util.ClassUtils;
 
 /** A parsed {@link ScheduledJob}. Its {@code holdAtLeast} is null if it has {@code oncePer}. */
 record JobSpec(String name, JobOptions options, Duration holdAtLeast) {
+  static final String SCHEDULER_LOCK = "net.javacrumbs.shedlock.spring.annotation.SchedulerLock";
+
   private static final Set<String> VOID_TYPES = Set.of("void", "java.lang.Void", "kotlin.Unit");
 
   /** Each could skip or delay the method on the only instance that runs the job. */
   private static final List<String> CONFLICTING_ANNOTATIONS =
-      List.of(
-          Locked.class.getName(),
-          Idempotent.class.getName(),
-          "net.javacrumbs.shedlock.spring.annotation.SchedulerLock");
+      List.of(Locked.class.getName(), Idempotent.class.getName(), SCHEDULER_LOCK);
 
   /**
    * Spring Framework puts this advice outside all other, so each retry is a new start of the job.

@@ -1,23 +1,33 @@
 package io.github.holdfastgo.spring;
 
+import io.github.holdfastgo.shedlock.HoldfastLockProvider;
+import java.lang.reflect.Method;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.TreeSet;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.event.ContextRefreshedEvent;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.scheduling.TaskScheduler;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskScheduler;
 import org.springframework.scheduling.config.ScheduledTaskHolder;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils.MethodFilter;
 
 /**
- * Warns at startup of a schedule that cannot give a {@link ScheduledJob} one run in each interval.
- * Spring schedules its tasks in an earlier listener for the same event.
+ * Warns at startup of a schedule that cannot give a {@link ScheduledJob}, or a task on the ShedLock
+ * provider, one run in each interval. Spring schedules its tasks in an earlier listener for the
+ * same event.
  */
 final class ScheduleWarnings implements ApplicationListener<ContextRefreshedEvent> {
   private static final Log LOG = LogFactory.getLog(ScheduleWarnings.class.getPackageName());
@@ -32,6 +42,8 @@ final class ScheduleWarnings implements ApplicationListener<ContextRefreshedEven
       "The job %s has a fixedRate or fixedDelay of %s, and a holdAtLeast of %s. Each instance"
           + " counts from its own start, so the job will not run once in each interval. Use cron,"
           + " or set holdAtLeast to the time between runs and the timer to a tenth of that.";
+
+  private static final String LOCK_PROVIDER = "net.javacrumbs.shedlock.core.LockProvider";
 
   private final ConfigurableListableBeanFactory beans;
   private final HoldfastPostProcessor postProcessor;
@@ -66,15 +78,35 @@ final class ScheduleWarnings implements ApplicationListener<ContextRefreshedEven
     for (GuardedMethod method : postProcessor.jobs()) {
       for (Scheduled schedule : JobSpec.schedules(method.method)) {
         warnOfTimer(method.job, schedule);
-        boolean isDisabled = attributes.evaluate(schedule.cron()).equals(Scheduled.CRON_DISABLED);
-        if (tasks > 1 && !isDisabled && sharesOneThread(schedule)) {
+        if (sharesOneThread(schedule)) {
           crowdedJobs.add(method.job.name());
         }
       }
     }
-    if (!crowdedJobs.isEmpty()) {
+    for (Method method : shedLockTasks()) {
+      if (JobSpec.schedules(method).stream().anyMatch(this::sharesOneThread)) {
+        crowdedJobs.add(ClassUtils.getQualifiedMethodName(method));
+      }
+    }
+    if (tasks > 1 && !crowdedJobs.isEmpty()) {
       LOG.warn(ONE_THREAD.formatted(crowdedJobs));
     }
+  }
+
+  /** Returns the methods with SchedulerLock, if Holdfast provides their locks. */
+  private List<Method> shedLockTasks() {
+    if (!ClassUtils.isPresent(LOCK_PROVIDER, getClass().getClassLoader())
+        || beans.getBeanNamesForType(HoldfastLockProvider.class, false, false).length == 0) {
+      return List.of();
+    }
+    MethodFilter hasLock =
+        method -> AnnotatedElementUtils.isAnnotated(method, JobSpec.SCHEDULER_LOCK);
+    var tasks = new ArrayList<Method>();
+    for (String name : beans.getSingletonNames()) {
+      Class<?> type = AopProxyUtils.ultimateTargetClass(beans.getSingleton(name));
+      tasks.addAll(MethodIntrospector.selectMethods(ClassUtils.getUserClass(type), hasLock));
+    }
+    return tasks;
   }
 
   /** A task's text names its method, so a method with several schedules counts once. */
@@ -87,6 +119,9 @@ final class ScheduleWarnings implements ApplicationListener<ContextRefreshedEven
   }
 
   private boolean sharesOneThread(Scheduled schedule) {
+    if (attributes.evaluate(schedule.cron()).equals(Scheduled.CRON_DISABLED)) {
+      return false;
+    }
     Map<String, TaskScheduler> schedulers = beans.getBeansOfType(TaskScheduler.class, false, false);
     String name = attributes.evaluate(schedule.scheduler());
     if (name.isEmpty()) {

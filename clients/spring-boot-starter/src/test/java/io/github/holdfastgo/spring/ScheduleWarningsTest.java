@@ -3,9 +3,14 @@ package io.github.holdfastgo.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.github.holdfastgo.HoldfastClient;
+import io.github.holdfastgo.shedlock.HoldfastLockProvider;
 import io.github.holdfastgo.testing.FakeClient;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
+import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
+import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -39,6 +44,15 @@ class ScheduleWarningsTest {
   static class Cleanup {
     @Scheduled(cron = "0 0 0 1 1 *")
     void run() {}
+  }
+
+  @EnableSchedulerLock(defaultLockAtMostFor = "10m")
+  static class ShedLockEnabled {}
+
+  static class ShedLockTask {
+    @Scheduled(cron = "0 0 0 1 1 *")
+    @SchedulerLock(name = "invoices")
+    public void send() {}
   }
 
   static class Timers {
@@ -84,6 +98,23 @@ class ScheduleWarningsTest {
   void warnsOfAJobThatSharesTheOnlyThread(CapturedOutput output) {
     start(application.withBean(Report.class).withBean(Cleanup.class));
     assertThat(warnings(output, ONE_THREAD)).singleElement().asString().contains("WARN", "report");
+  }
+
+  @Test
+  void warnsOfAShedLockTaskThatSharesTheOnlyThread(CapturedOutput output) {
+    var alone =
+        application.withUserConfiguration(ShedLockEnabled.class).withBean(ShedLockTask.class);
+    var both = alone.withBean(Cleanup.class);
+    start(alone);
+    start(both.withPropertyValues("spring.task.scheduling.pool.size=2"));
+    start(both.withBean(LockProvider.class, () -> config -> Optional.empty()));
+    assertThat(output).doesNotContain(ONE_THREAD);
+
+    start(both);
+    start(both.withBean(LockProvider.class, () -> new HoldfastLockProvider(new FakeClient())));
+    assertThat(warnings(output, ONE_THREAD))
+        .hasSize(2)
+        .allMatch(line -> line.contains("ShedLockTask.send"));
   }
 
   @Test

@@ -175,6 +175,9 @@ func TestInfoAsksTheStore(t *testing.T) {
 		if got := a.succeed(a.call("info", "")).MinTTL.Duration(); got != shortest {
 			a.Errorf("minimum TTL = %v, want %v", got, shortest)
 		}
+		if !a.succeed(a.call("info", "")).Detach {
+			a.Error("detach = false, want true")
+		}
 		a.store.SetDown(true)
 		a.fail(a.call("info", ""), "unavailable", "")
 

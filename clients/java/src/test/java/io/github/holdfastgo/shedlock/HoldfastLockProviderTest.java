@@ -138,6 +138,16 @@ class HoldfastLockProviderTest extends AbstractExtensibleLockProviderIntegration
   }
 
   @Test
+  void storeWithoutDetachedHoldsIsRefused() {
+    String url = TestEnvironment.require("HOLDFAST_TEST_REDLOCK_URL", "the URL of a Redlock store");
+    try (var client = HoldfastClient.builder().urls(url).build()) {
+      var redlock = new HoldfastLockProvider(client);
+      assertThatThrownBy(() -> redlock.lock(lockConfig(LOCK_NAME1)))
+          .hasMessageContainingAll("detached holds", "@ScheduledJob");
+    }
+  }
+
+  @Test
   void outageIsNotReportedAsContention() {
     var down =
         new HoldfastLockProvider(HoldfastClient.builder().urls("http://127.0.0.1:1").build());

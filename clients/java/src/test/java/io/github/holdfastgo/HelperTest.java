@@ -180,6 +180,17 @@ class HelperTest {
   }
 
   @Test
+  void reentryWithManualRenewalWaitsForNoRenewal() throws Exception {
+    var manual = LockOptions.defaults().withManualRenewal().withTtl(Duration.ofSeconds(6));
+    try (Lease outer = locks.acquire("a", manual)) {
+      Thread.sleep(outer.remaining().minusMillis(2300).toMillis()); // to less than 0.4 of the TTL
+      Lease inner = locks.acquire("a", manual.withReentrant());
+      outer.renew(Duration.ofSeconds(30));
+      inner.close();
+    }
+  }
+
+  @Test
   void releaseDoesNotOvertakeADetach() throws Exception {
     for (int i = 0; i < 100; i++) {
       Lease lease = locks.acquire("a");

@@ -106,7 +106,7 @@ final class GuardedMethod {
       job =
           scheduledJob == null
               ? null
-              : JobSpec.parse(scheduledJob, method, type, attributes, defaults.ttl());
+              : JobSpec.parse(scheduledJob, method, attributes, defaults.ttl());
       lock = locked == null ? null : parse(locked);
       once = idempotent == null ? null : parse(idempotent, ResultType.of(method, type));
     } catch (RuntimeException e) {

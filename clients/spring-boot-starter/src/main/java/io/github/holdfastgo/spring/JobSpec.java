@@ -1,7 +1,6 @@
 package io.github.holdfastgo.spring;
 
 import io.github.holdfastgo.JobOptions;
-import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Method;
 import java.nio.charset.StandardCharsets;
 import java.time.DateTimeException;
@@ -28,27 +27,16 @@ record JobSpec(String name, JobOptions options, Duration holdAtLeast) {
   private static final List<String> CONFLICTING_ANNOTATIONS =
       List.of(Locked.class.getName(), Idempotent.class.getName(), SCHEDULER_LOCK);
 
-  /**
-   * Spring Framework puts this advice outside all other, so each retry is a new start of the job.
-   * That of the library Spring Retry is inside the job by default, where its retries do run.
-   */
-  private static final String RETRYABLE = "org.springframework.resilience.annotation.Retryable";
-
   private static final int MAX_NAME_BYTES = 1024;
 
   /** Throws IllegalArgumentException if the job is invalid. The default TTL may be null. */
   static JobSpec parse(
-      ScheduledJob job, Method method, Class<?> type, Attributes attributes, Duration defaultTtl) {
+      ScheduledJob job, Method method, Attributes attributes, Duration defaultTtl) {
     checkMethod(method);
     String name = attributes.text(job.value());
     checkName(name);
 
     boolean periodic = !attributes.text(job.oncePer()).isEmpty();
-    if (!periodic && (isRetryable(method) || isRetryable(type))) {
-      throw new IllegalArgumentException(
-          "holdAtLeast would skip each retry, and so hide the failure; use oncePer, or move"
-              + " @Retryable to a method of another bean that the job calls");
-    }
     JobOptions options = periodic ? oncePer(job, method, attributes) : holdAtLeast(job, attributes);
     options =
         attributes.duration("expect", job.expect(), null).map(options::withExpect).orElse(options);
@@ -86,10 +74,6 @@ record JobSpec(String name, JobOptions options, Duration holdAtLeast) {
           "the name is \"%.64s\"; it must be at most %d bytes without control characters"
               .formatted(name, MAX_NAME_BYTES));
     }
-  }
-
-  private static boolean isRetryable(AnnotatedElement element) {
-    return MergedAnnotations.from(element, SearchStrategy.TYPE_HIERARCHY).isPresent(RETRYABLE);
   }
 
   private static void checkMethod(Method method) {

@@ -22,9 +22,10 @@ import java.lang.annotation.Target;
  * object bypasses the annotation.
  *
  * <p>The application fails to start if an option is invalid, if the method returns a value, or if
- * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}. Spring
- * Framework's {@code Retryable} is allowed only with {@link #oncePer}, because {@link #holdAtLeast}
- * would skip each retry.
+ * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}.
+ *
+ * <p>After a run has failed, this instance's starts throw instead of being skipped until {@link
+ * #holdAtLeast} is over. So Spring Framework's {@code Retryable} needs {@link #oncePer}.
  *
  * <p>Every attribute may contain {@code ${...}} placeholders. Durations have Spring Boot's format,
  * such as {@code "5m"}.

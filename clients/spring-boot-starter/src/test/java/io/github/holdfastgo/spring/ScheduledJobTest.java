@@ -38,6 +38,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
 import org.springframework.beans.factory.config.BeanDefinition;
@@ -306,10 +307,6 @@ class ScheduledJobTest {
     @ScheduledJob(value = "a", holdAtLeast = "5m", ttl = "25h")
     void longTtl();
 
-    @Retryable
-    @ScheduledJob(value = "a", holdAtLeast = "5m")
-    void retryable();
-
     @ScheduledJob(value = "a", oncePer = "daily")
     void badPeriod();
 
@@ -363,7 +360,6 @@ class ScheduledJobTest {
     "longMinimum, use oncePer",
     "shortTtl, is 30 ms",
     "longTtl, 24 hours",
-    "retryable, use oncePer",
     "badPeriod, daily",
     "badZone, such as Europe/London",
     "badDuration, holdAtLeast is \"soon\"",
@@ -383,15 +379,38 @@ class ScheduledJobTest {
         .hasMessageContainingAll("@ScheduledJob", methodName, message);
   }
 
-  @Retryable
-  static class RetryableClass {
-    @ScheduledJob(value = "a", holdAtLeast = "5m")
-    void run() {}
+  @EnableResilientMethods
+  static class RetriedWithMinimum {
+    @Retryable(maxRetries = 2, delay = 1)
+    @ScheduledJob(value = "${job}", holdAtLeast = "5m")
+    void retried(Body body) throws Exception {
+      body.run();
+    }
+
+    @ScheduledJob(value = "${job}", holdAtLeast = "5m")
+    void plain(Body body) throws Exception {
+      body.run();
+    }
+
+    @Retryable(maxRetries = 2, delay = 1)
+    void caller(Body job) throws Exception {
+      job.run();
+    }
   }
 
-  @Test
-  void retryableClassWithAMinimumHoldTimeStopsTheApplication() {
-    assertThatThrownBy(() -> start(RetryableClass.class)).hasMessageContaining("@Retryable");
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void retryThatItsOwnFailureBlocksIsAnError(boolean inCaller) {
+    RetriedWithMinimum job = start(RetriedWithMinimum.class);
+    var attempts = new AtomicInteger();
+    Body failing =
+        () -> {
+          attempts.incrementAndGet();
+          throw new IOException("disk full");
+        };
+    Body start = inCaller ? () -> job.caller(() -> job.plain(failing)) : () -> job.retried(failing);
+    assertThatThrownBy(start::run).hasMessageContainingAll("minimum hold time", "disk full");
+    assertThat(attempts).hasValue(1);
   }
 
   @EnableResilientMethods

@@ -61,8 +61,9 @@ func timeoutShortensOutage(s *scenario) {
 	expectOutage("a once", 0, "once", s.key, noWait)
 	expectOutage("an inspection", 0, "inspect", named(s.name))
 
-	// A first connection may take longer than the timeout even if the store is healthy.
-	app.call(success, "open", options)
+	// A first connection may take longer than the timeout even if the store is healthy. With equal settings, this client
+	// would not need one.
+	app.call(success, "open", options, fields{"prefix": "other/"})
 	s.expectRefusal(app.call("unavailable", "acquire", s.lock, noWait))
 
 	// The helper and its leases are unharmed, and it frees what the store grants late.

@@ -4,9 +4,11 @@ package helper
 // and never close it, without using up the store's connections.
 
 import (
+	"context"
 	"slices"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -94,8 +96,10 @@ func (s *session) holdsOf(user int64) (holds []*hold) {
 // awaitEnd blocks until all of the holds are done, or for closeGracePeriod.
 func (s *session) awaitEnd(holds []*hold) {
 	isOpen := func(h *hold) bool { return s.find(h.id) != nil }
-	start := time.Now()
-	for slices.ContainsFunc(holds, isOpen) && time.Since(start) < closeGracePeriod {
-		time.Sleep(closePollInterval)
+	// The end of the input does not cut this short, because an "end" may already be on its way to the store.
+	ctx, cancel := context.WithTimeout(context.Background(), closeGracePeriod)
+	defer cancel()
+	for slices.ContainsFunc(holds, isOpen) && ctx.Err() == nil {
+		retry.Sleep(ctx, closePollInterval)
 	}
 }

@@ -35,8 +35,13 @@ func TestOnlyClientsWithEqualSettingsShareTheStore(t *testing.T) {
 
 		daemon := fields{"url": "holdfast://daemon"} // only a daemon takes an access token
 		for i, difference := range []fields{
-			nil, {"url": "holdfast://other"}, {"prefix": "shop/"}, {"label": "other"}, {"timeout_ms": 1000},
-			{"access_token": "secret"}, {"default_access_token": "secret"},
+			{},
+			{"url": "holdfast://other"},
+			{"prefix": "shop/"},
+			{"label": "other"},
+			{"timeout_ms": 1000},
+			{"access_token": "secret"},
+			{"default_access_token": "secret"},
 		} {
 			a.end(a.hold("lock", "a", a.openClient(10+i, daemon, difference)))
 			expectStore(2+i, 1)

@@ -133,7 +133,7 @@ func (h *hold) endWork(r *request) {
 		r.NoEffect = true
 	}
 	if h.end == nil {
-		go h.release(r)
+		h.call.client.session.pool.start(func() { h.release(r) })
 	} else {
 		h.end <- r
 	}

@@ -158,7 +158,7 @@ func (p postgres) jobRecordSurvives(end func(*application)) func(*scenario) {
 		relay := storetest.NewRelay(s.T, p.Addr())
 		relay.SetLatency(70 * time.Millisecond)
 		app := s.startApp(s.databaseURL(relay.Addr()))
-		app.enter("run_job", s.lock, fields{"hold_at_least_ms": 1000})
+		app.enter("run_job", s.lock, hourlyJob)
 		app.call(success, "return")
 		end(app)
 		app.awaitNoHelper()

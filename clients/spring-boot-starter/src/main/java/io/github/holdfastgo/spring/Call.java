@@ -74,6 +74,7 @@ final class Call implements AutoCloseable {
   private byte[] payload;
   private int interruptions; // of the key, including earlier calls in the caller's transaction
   private boolean returned; // whether the method, or advice in its place, returned a value
+  private boolean endsAfterCommit; // whether the work had committed when the call began to end
   private Object unencodable; // the method's result, if it could not be encoded as JSON
 
   // Advice such as a time limiter runs the body on another thread, so the monitor guards these.
@@ -107,8 +108,8 @@ final class Call implements AutoCloseable {
       return value;
     } catch (OutOfMemoryError e) {
       // Spring needs memory to end a transaction, so the one that this call has joined may never
-      // end. Without the call's locks, it can no longer commit.
-      releaseAfterError();
+      // end. If the call has joined it, it can no longer commit without the call's locks.
+      releaseAfterError(false);
       throw e;
     }
   }
@@ -366,19 +367,22 @@ final class Call implements AutoCloseable {
     try {
       endOrJoin();
     } catch (Error e) {
-      releaseAfterError();
+      releaseAfterError(endsAfterCommit);
       throw e;
     }
   }
 
   /**
    * Gives up what the call still holds, after an Error that may prevent its normal ending. The
-   * client can do that even if the heap is full.
+   * client can do that even if the heap is full. Work that has committed is recorded as done, so
+   * that it does not run again.
    */
-  void releaseAfterError() {
+  void releaseAfterError(boolean committed) {
     try (Leases held = leases;
         IdempotentRun open = run) {
-      // Closing them is all.
+      if (committed) {
+        finishIfReturned(open);
+      }
     } catch (RuntimeException | Error e) {
       // The caller throws the first failure.
     }
@@ -492,6 +496,7 @@ final class Call implements AutoCloseable {
   }
 
   private void end(Outcome outcome) {
+    endsAfterCommit = outcome == Outcome.COMMITTED;
     if (outcome == Outcome.ROLLED_BACK) {
       rollBack();
     }
@@ -499,13 +504,8 @@ final class Call implements AutoCloseable {
     // Closing a run that has not finished leaves it interrupted.
     try (Leases held = leases;
         IdempotentRun open = run) {
-      if (open == null || outcome != Outcome.COMMITTED || !returned) {
-        return;
-      }
-      if (unencodable == null) {
-        open.finish();
-      } else {
-        open.finish(unencodable); // records that the work is done, and throws
+      if (outcome == Outcome.COMMITTED) {
+        finishIfReturned(open);
       }
     } catch (NotRecordedException e) {
       // The caller would take an exception for a failure of the method, and repeat the work.
@@ -513,6 +513,17 @@ final class Call implements AutoCloseable {
           "Cannot record the result of " + method.name + ", so key " + key + " may run again", e);
     } finally {
       ENDING.remove();
+    }
+  }
+
+  private void finishIfReturned(IdempotentRun open) {
+    if (open == null || !returned) {
+      return;
+    }
+    if (unencodable == null) {
+      open.finish();
+    } else {
+      open.finish(unencodable); // records that the work is done, and throws
     }
   }
 

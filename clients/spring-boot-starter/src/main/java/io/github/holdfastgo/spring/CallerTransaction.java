@@ -91,7 +91,7 @@ final class CallerTransaction implements TransactionSynchronization {
       endCalls(status);
     } catch (Error e) {
       for (int i = 0; i < calls.size(); i++) { // there may be no memory for an iterator
-        calls.get(i).releaseAfterError();
+        calls.get(i).releaseAfterError(status == STATUS_COMMITTED);
       }
       throw e;
     }

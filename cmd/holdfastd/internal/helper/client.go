@@ -77,8 +77,8 @@ func (b *backend) warnOfMinimum(r *request) {
 	if alreadyWarned := b.warnedOfMinimum.Swap(true); alreadyWarned {
 		return
 	}
-	b.locks.Logger().Warn(fmt.Sprintf("the store (%s) cannot keep the minimum hold time of %v after this process exits, "+
-		"so a script's job can run more than once; start it with \"holdfast cron\", or from a process that keeps running",
+	b.locks.Logger().Warn(fmt.Sprintf("the store (%s) cannot keep the minimum hold time of %v once the client is gone, "+
+		"so a script's job can run more than once; start it with \"holdfast cron\", or from a client that stays open",
 		info.Name, minimum))
 }
 

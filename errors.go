@@ -116,7 +116,7 @@ type Error struct {
 func (e *Error) Error() string {
 	s := "holdfast: " + e.Op
 	if e.Name != "" {
-		s += fmt.Sprintf(" %q", e.Name)
+		s += fmt.Sprintf(" %.*q", driver.MaxNameLen, e.Name) // an invalid one can have any length
 	}
 	return s + " on " + e.Store + ": " + strings.ReplaceAll(e.Err.Error(), "\n", ": ")
 }

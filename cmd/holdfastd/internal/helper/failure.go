@@ -104,7 +104,7 @@ func lockMessage(e *holdfast.Error) string {
 	case e.Name == "":
 		return e.Err.Error()
 	}
-	return fmt.Sprintf("cannot %s lock %q: %s", e.Op, e.Name, e.Err)
+	return fmt.Sprintf("cannot %s lock %.*q: %s", e.Op, driver.MaxNameLen, e.Name, e.Err) // it may be too long
 }
 
 // lossReason returns the text of a [holdfast.ErrLost] without the statement that the lock was lost.

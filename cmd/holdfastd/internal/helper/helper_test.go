@@ -97,6 +97,9 @@ func TestBadCallFailsAlone(t *testing.T) {
 	run(t, nil, func(a *app) {
 		held := a.hold("lock", "held")
 		a.fail(a.call("lock", ""), "invalid", "name")
+		if f := a.fail(a.call("lock", strings.Repeat("x", 1<<20)), "invalid", "name"); len(f.Message) > 2000 {
+			a.Errorf("the message for a huge name has %d bytes", len(f.Message))
+		}
 		a.fail(a.call("lock", "a", fields{"label": 5}), "invalid", "label: expected a value of type string, not number")
 		a.fail(a.call("lock", "a", fields{"ttl_ms": 1e300}), "invalid", "TTL")
 		a.fail(a.call("lock", "a", fields{"client": 2}), "other", "closed")

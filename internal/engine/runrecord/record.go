@@ -177,7 +177,3 @@ func Forget(ctx context.Context, store driver.ResultStore, name string) (Record,
 		}
 	}
 }
-
-// Encoded is a result that is JSON already, or nil if it cannot be encoded. If work returns this type, once.Do stores
-// it byte for byte. Do then returns the stored result for a replay, and nil if it has called the work.
-type Encoded []byte

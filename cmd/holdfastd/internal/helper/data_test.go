@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/internal/engine/runrecord"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -36,8 +35,9 @@ func TestStoredResultThatIsNotJSONFailsItsOwnCall(t *testing.T) {
 		held := a.hold("lock", "held")
 		for i, result := range []string{nested(10_001), "{", "\"\xff\""} {
 			key := fmt.Sprint("k", i)
-			work := func(context.Context) (runrecord.Encoded, error) { return runrecord.Encoded(result), nil }
-			_, err := once.Do(a.Context(), &once.Runner{Locks: a.other}, key, work)
+			work := func(context.Context) ([]byte, error) { return []byte(result), nil }
+			runner := &once.Runner{Locks: a.other}
+			_, err := runner.InternalDo(a.Context(), key, "", work)
 			must(a, err)
 			a.fail(a.call("once", key), "other", "forget the key")
 		}

@@ -75,11 +75,10 @@ func (h *hold) grant(lease *holdfast.Lease, interruptions int) {
 func (h *hold) extend() {
 	h.call.mu.Lock()
 	defer h.call.mu.Unlock()
-	lease := h.lease.Load()
-	if lease == nil {
+	if h.call.phase != phaseGranted {
 		return
 	}
-	deadline, _ := lease.Deadline()
+	deadline, _ := h.lease.Load().Deadline()
 	if deadline.Sub(h.deadline) < time.Millisecond {
 		return
 	}
@@ -113,7 +112,7 @@ func (h *hold) stop() {
 func (h *hold) receive(r *request) {
 	h.call.mu.Lock()
 	defer h.call.mu.Unlock()
-	if h.lease.Load() == nil {
+	if h.call.phase != phaseGranted {
 		h.call.cancel(nil)
 		return
 	}
@@ -143,7 +142,7 @@ func (h *hold) endWork(r *request) {
 func (h *hold) cancelWait() {
 	h.call.mu.Lock()
 	defer h.call.mu.Unlock()
-	if h.lease.Load() == nil {
+	if h.call.phase != phaseGranted {
 		h.call.cancel(holdfast.ErrClosed)
 	}
 }
@@ -192,8 +191,10 @@ func (h *hold) finish(done event, err error) {
 
 	h.call.mu.Lock()
 	defer h.call.mu.Unlock()
-	h.call.endAttempt = nil
-	if !h.call.timedOut {
+	if h.call.phase == phaseWaiting {
+		h.call.phase = phaseDone
+	}
+	if h.call.phase != phaseTimedOut {
 		h.call.client.sendDone(h.id, done, err)
 	}
 	s.busy.Done()

@@ -68,12 +68,12 @@ func (c *client) noteOutcome(err error) {
 func (c *call) expire(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.endAttempt == nil {
+	if c.phase != phaseWaiting {
 		return
 	}
-	c.timedOut = true
-	if c.obstacle != nil {
-		err = c.obstacle
+	c.phase = phaseTimedOut
+	if c.timeoutErr != nil {
+		err = c.timeoutErr
 		c.cancel(nil)
 	}
 	for _, h := range c.allHolds() {
@@ -86,11 +86,11 @@ func (c *call) Attempted(err error) {
 	c.client.noteOutcome(err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.obstacle = nil
+	c.timeoutErr = nil
 	if errors.Is(err, holdfast.ErrUnavailable) {
-		c.obstacle = err
+		c.timeoutErr = err
 	}
-	if c.timedOut {
+	if c.phase == phaseTimedOut {
 		c.cancel(nil)
 	}
 }

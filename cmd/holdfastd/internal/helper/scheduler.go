@@ -21,16 +21,16 @@ const (
 
 // renew performs "renew".
 func (c *client) renew(ctx context.Context, b *backend, r *request) error {
-	h := c.session.find(r.Lease)
-	if h == nil || h.lease.Load() == nil {
+	sub := c.session.find(r.Lease)
+	if sub == nil || sub.lease.Load() == nil {
 		return holdfast.ErrReleased
 	}
-	if err := h.remote.Extend(ctx, r.TTL.Duration()); err != nil {
+	if err := sub.remote.Extend(ctx, r.TTL.Duration()); err != nil {
 		return err
 	}
-	recordsTTL := h.recording != nil && h.call.request.Manual && h.call.request.HoldAtMost == 0
-	if recordsTTL && !h.limitCleared.Swap(true) {
-		go clearRecordedLimit(b.jobs, h.lease.Load())
+	recordsTTL := sub.recording != nil && sub.call.request.Manual && sub.call.request.HoldAtMost == 0
+	if recordsTTL && !sub.limitCleared.Swap(true) {
+		go clearRecordedLimit(b.jobs, sub.lease.Load())
 	}
 	return nil
 }
@@ -58,12 +58,12 @@ func clearRecordedLimit(registry *jobs.Registry, lease *holdfast.Lease) {
 }
 
 // finishRecording records the end of the run, if the lock is recorded as one.
-func (h *hold) finishRecording(end *request) {
+func (sub *subcall) finishRecording(end *request) {
 	switch {
-	case h.recording == nil:
+	case sub.recording == nil:
 	case end.Error == nil:
-		h.recording.Finish(jobs.ErrNoOutcome)
+		sub.recording.Finish(jobs.ErrNoOutcome)
 	default:
-		h.recording.Finish(workError(*end.Error))
+		sub.recording.Finish(workError(*end.Error))
 	}
 }

@@ -65,14 +65,14 @@ func (c *client) removeUser(r *request) {
 		c.newestUser.Store(c.users[len(c.users)-1])
 	}
 
-	holds := s.holdsOf(r.Client)
-	for _, h := range holds {
-		h.cancelWait()
+	subcalls := s.subcallsOf(r.Client)
+	for _, sub := range subcalls {
+		sub.cancelWait()
 	}
 	s.busy.Go(func() {
-		s.awaitEnd(holds)
-		for _, h := range holds {
-			h.abandon()
+		s.awaitEnd(subcalls)
+		for _, sub := range subcalls {
+			sub.abandon()
 		}
 		if wasLast {
 			c.close()
@@ -81,25 +81,25 @@ func (c *client) removeUser(r *request) {
 	})
 }
 
-// holdsOf returns the holds of the client object with the given number.
-func (s *session) holdsOf(user int64) (holds []*hold) {
+// subcallsOf returns the subcalls of the client object with the given number.
+func (s *session) subcallsOf(user int64) (subcalls []*subcall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, h := range s.holds {
-		if h.call.request.Client == user {
-			holds = append(holds, h)
+	for _, sub := range s.subcalls {
+		if sub.call.request.Client == user {
+			subcalls = append(subcalls, sub)
 		}
 	}
-	return holds
+	return subcalls
 }
 
-// awaitEnd blocks until all of the holds are done, or for closeGracePeriod.
-func (s *session) awaitEnd(holds []*hold) {
-	isOpen := func(h *hold) bool { return s.find(h.id) != nil }
+// awaitEnd blocks until all of the subcalls are done, or for closeGracePeriod.
+func (s *session) awaitEnd(subcalls []*subcall) {
+	isOpen := func(sub *subcall) bool { return s.find(sub.id) != nil }
 	// The end of the input does not cut this short, because an "end" may already be on its way to the store.
 	ctx, cancel := context.WithTimeout(context.Background(), closeGracePeriod)
 	defer cancel()
-	for slices.ContainsFunc(holds, isOpen) && ctx.Err() == nil {
+	for slices.ContainsFunc(subcalls, isOpen) && ctx.Err() == nil {
 		retry.Sleep(ctx, closePollInterval)
 	}
 }

@@ -86,8 +86,8 @@ func (s *session) endWaits() {
 		return // the application has just woken up
 	}
 	s.wakeUp = make(chan struct{})
-	for _, h := range s.holds {
-		h.call.interrupt(errStalled)
+	for _, sub := range s.subcalls {
+		sub.call.interrupt(errStalled)
 	}
 }
 

@@ -76,8 +76,8 @@ func (c *call) expire(err error) {
 		err = c.timeoutErr
 		c.cancel(nil)
 	}
-	for _, h := range c.allHolds() {
-		c.client.sendDone(h.id, event{}, err)
+	for _, sub := range c.allSubcalls() {
+		c.client.sendDone(sub.id, event{}, err)
 	}
 }
 

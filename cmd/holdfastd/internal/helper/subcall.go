@@ -23,9 +23,9 @@ func (e workError) Error() string { return string(e) }
 
 func (workError) Is(target error) bool { return target == errWorkFailed }
 
-// A hold is the part of a call that concerns one lock, and has an ID of its own. It waits, is granted, is ended by the
-// application, and is done. It counts as [session.busy] except between the grant and the end.
-type hold struct {
+// A subcall is the part of a call that concerns one lock, and has an ID of its own. It waits, is granted, is ended by
+// the application, and is done. It counts as [session.busy] except between the grant and the end.
+type subcall struct {
 	call  *call
 	id    int64
 	lease atomic.Pointer[holdfast.Lease] // nil until the grant
@@ -44,57 +44,57 @@ type hold struct {
 	stopWatching func() bool // keeps the end of the lease from sending "stop"
 }
 
-func (c *call) newHold(id int64) *hold {
-	h := &hold{call: c, id: id}
+func (c *call) newSubcall(id int64) *subcall {
+	sub := &subcall{call: c, id: id}
 	if c.request.isRun() {
-		h.end = make(chan *request, 1)
+		sub.end = make(chan *request, 1)
 	}
 	s := c.client.session
 	s.busy.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.holds[id] = h
-	return h
+	s.subcalls[id] = sub
+	return sub
 }
 
 // grant tells the application to begin its work. The caller must hold call.mu.
-func (h *hold) grant(lease *holdfast.Lease, interruptions int) {
-	s := h.call.client.session
-	h.lease.Store(lease)
-	h.working = true
-	h.deadline, _ = lease.Deadline() // only locks on connection-bound stores have none
+func (sub *subcall) grant(lease *holdfast.Lease, interruptions int) {
+	s := sub.call.client.session
+	sub.lease.Store(lease)
+	sub.working = true
+	sub.deadline, _ = lease.Deadline() // only locks on connection-bound stores have none
 	s.out.send(&event{
-		Event: "granted", ID: h.id, Name: lease.Name(), Token: lease.Token(), Interruptions: interruptions,
-		TTL: wire.WholeMillis(h.remote.ShortestTTL()), Until: s.clock.convert(h.deadline),
+		Event: "granted", ID: sub.id, Name: lease.Name(), Token: lease.Token(), Interruptions: interruptions,
+		TTL: wire.WholeMillis(sub.remote.ShortestTTL()), Until: s.clock.convert(sub.deadline),
 	})
-	h.stopWatching = context.AfterFunc(lease.Context(), h.stop)
+	sub.stopWatching = context.AfterFunc(lease.Context(), sub.stop)
 	s.busy.Done()
 }
 
 // extend tells the application of a later deadline, if there is one.
-func (h *hold) extend() {
-	h.call.mu.Lock()
-	defer h.call.mu.Unlock()
-	if h.call.phase != phaseGranted {
+func (sub *subcall) extend() {
+	sub.call.mu.Lock()
+	defer sub.call.mu.Unlock()
+	if sub.call.phase != phaseGranted {
 		return
 	}
-	deadline, _ := h.lease.Load().Deadline()
-	if deadline.Sub(h.deadline) < time.Millisecond {
+	deadline, _ := sub.lease.Load().Deadline()
+	if deadline.Sub(sub.deadline) < time.Millisecond {
 		return
 	}
-	h.deadline = deadline
-	s := h.call.client.session
-	s.out.send(&event{Event: "extended", ID: h.id, Until: s.clock.convert(deadline)})
+	sub.deadline = deadline
+	s := sub.call.client.session
+	s.out.send(&event{Event: "extended", ID: sub.id, Until: s.clock.convert(deadline)})
 }
 
 // stop tells the application why its work must stop, once the lease's context is done. Any other cause than a loss or
 // the maximum hold time is the application's own doing.
-func (h *hold) stop() {
-	h.call.mu.Lock()
-	defer h.call.mu.Unlock()
-	s, lease := h.call.client.session, h.lease.Load()
+func (sub *subcall) stop() {
+	sub.call.mu.Lock()
+	defer sub.call.mu.Unlock()
+	s, lease := sub.call.client.session, sub.lease.Load()
 	cause := context.Cause(lease.Context())
-	if !h.working || !errors.Is(cause, holdfast.ErrLost) && !errors.Is(cause, holdfast.ErrHeldTooLong) {
+	if !sub.working || !errors.Is(cause, holdfast.ErrLost) && !errors.Is(cause, holdfast.ErrHeldTooLong) {
 		return
 	}
 	if !s.responsive(lease.TTL()) {
@@ -105,97 +105,97 @@ func (h *hold) stop() {
 	if f.Kind == "lost" && !f.Lost {
 		f.Message = fmt.Sprintf("job %q has lost the lock of its period: %s", lease.Name(), lossReason(cause))
 	}
-	s.out.send(&event{Event: "stop", ID: h.id, Error: f, Lost: f.Lost})
+	s.out.send(&event{Event: "stop", ID: sub.id, Error: f, Lost: f.Lost})
 }
 
 // receive takes the message "end" or "cancel". It does not block.
-func (h *hold) receive(r *request) {
-	h.call.mu.Lock()
-	defer h.call.mu.Unlock()
-	if h.call.phase != phaseGranted {
-		h.call.cancel(nil)
+func (sub *subcall) receive(r *request) {
+	sub.call.mu.Lock()
+	defer sub.call.mu.Unlock()
+	if sub.call.phase != phaseGranted {
+		sub.call.cancel(nil)
 		return
 	}
-	if h.working {
-		h.endWork(r)
+	if sub.working {
+		sub.endWork(r)
 	}
 }
 
 // endWork passes on the message that ends the work. The caller must hold call.mu.
-func (h *hold) endWork(r *request) {
-	h.working = false
-	h.stopWatching()
-	h.call.client.session.busy.Add(1)
+func (sub *subcall) endWork(r *request) {
+	sub.working = false
+	sub.stopWatching()
+	sub.call.client.session.busy.Add(1)
 
 	if r.Op == "cancel" {
 		r.Error = new("the caller gave up before the work began")
 		r.NoEffect = true
 	}
-	if h.end == nil {
-		h.call.client.session.pool.start(func() { h.release(r) })
+	if sub.end == nil {
+		sub.call.client.session.pool.start(func() { sub.release(r) })
 	} else {
-		h.end <- r
+		sub.end <- r
 	}
 }
 
 // cancelWait gives up a call whose client object is being closed, unless it has been granted its locks.
-func (h *hold) cancelWait() {
-	h.call.mu.Lock()
-	defer h.call.mu.Unlock()
-	if h.call.phase != phaseGranted {
-		h.call.cancel(holdfast.ErrClosed)
+func (sub *subcall) cancelWait() {
+	sub.call.mu.Lock()
+	defer sub.call.mu.Unlock()
+	if sub.call.phase != phaseGranted {
+		sub.call.cancel(holdfast.ErrClosed)
 	}
 }
 
 // abandon ends a call whose work has outlasted its client object. Its leases are lost first, so this releases nothing.
-func (h *hold) abandon() {
-	h.call.mu.Lock()
-	defer h.call.mu.Unlock()
-	if !h.working {
+func (sub *subcall) abandon() {
+	sub.call.mu.Lock()
+	defer sub.call.mu.Unlock()
+	if !sub.working {
 		return
 	}
-	h.remote.Abandon()
-	if h.period != nil {
-		h.period.Abandon()
+	sub.remote.Abandon()
+	if sub.period != nil {
+		sub.period.Abandon()
 	}
-	h.endWork(&request{Op: "end", Error: new("the client was closed")})
+	sub.endWork(&request{Op: "end", Error: new("the client was closed")})
 }
 
 // release ends a plain lock after the given "end" or "cancel".
-func (h *hold) release(r *request) {
-	h.finishRecording(r)
+func (sub *subcall) release(r *request) {
+	sub.finishRecording(r)
 	var err error
 	if r.Op == "cancel" {
-		err = h.call.giveBack(h.lease.Load())
+		err = sub.call.giveBack(sub.lease.Load())
 	} else {
-		err = h.lease.Load().ReleaseAfter(r.Delay.Duration())
+		err = sub.lease.Load().ReleaseAfter(r.Delay.Duration())
 	}
 	if errors.Is(err, holdfast.ErrReleased) {
 		err = nil // it was detached
 	}
-	h.call.client.noteOutcome(err)
-	h.finish(event{}, err)
+	sub.call.client.noteOutcome(err)
+	sub.finish(event{}, err)
 }
 
-// finish forgets the hold, and sends "done" with the given fields and error.
-func (h *hold) finish(done event, err error) {
-	s := h.call.client.session
+// finish forgets the subcall, and sends "done" with the given fields and error.
+func (sub *subcall) finish(done event, err error) {
+	s := sub.call.client.session
 	select {
 	case <-s.exiting:
 		return // this is work that never had its "end", so it does not count as busy
 	default:
 	}
 	s.mu.Lock()
-	delete(s.holds, h.id)
+	delete(s.subcalls, sub.id)
 	s.mu.Unlock()
 
-	h.call.mu.Lock()
-	defer h.call.mu.Unlock()
-	if h.call.phase == phaseWaiting {
-		h.call.phase = phaseDone
+	sub.call.mu.Lock()
+	defer sub.call.mu.Unlock()
+	if sub.call.phase == phaseWaiting {
+		sub.call.phase = phaseDone
 	}
-	if h.call.phase != phaseTimedOut {
-		h.call.client.sendDone(h.id, done, err)
+	if sub.call.phase != phaseTimedOut {
+		sub.call.client.sendDone(sub.id, done, err)
 	}
 	s.busy.Done()
 }

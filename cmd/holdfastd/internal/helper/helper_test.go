@@ -64,6 +64,37 @@ func TestURLsOfDaemons(t *testing.T) {
 	}
 }
 
+// Without the warning, a wrong URL would look like a held lock.
+func TestStoreThatNeverRespondsIsAnOutageAndIsLoggedOnce(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.open = func(context.Context, string, time.Duration) (holdfast.Store, error) {
+			time.Sleep(driver.RequestTimeout)
+			return nil, fmt.Errorf("%w: dial store:6379: timeout", driver.ErrUnavailable)
+		}
+		a.fail(a.call("lock", "a", noWait), "unavailable", "store:6379")
+		if warning := a.expect(0, "log").Message; !strings.Contains(warning, "store:6379") {
+			a.Errorf("warning = %q, want one that names the store", warning)
+		}
+
+		a.fail(a.call("lock", "a", fields{"wait_ms": 30_000}), "unavailable", "store:6379")
+		for _, e := range a.pending(0) {
+			if e.Event == "log" {
+				a.Errorf("got a second warning, %q", e.Message)
+			}
+		}
+	})
+}
+
+// The store's other clients go on using it, so the application must not go ahead without its lock.
+func TestStoreAtItsConnectionLimitIsNoOutage(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.open = func(context.Context, string, time.Duration) (holdfast.Store, error) {
+			return nil, netcall.OpenError(fmt.Errorf("%w: too many connections", driver.ErrRefused))
+		}
+		a.fail(a.call("lock", "a", noWait), "unavailable/refused", "too many connections")
+	})
+}
+
 func TestStoreIsOpenedAgainAfterAFailure(t *testing.T) {
 	run(t, fields{"url": "", "default_access_token": "secret"}, func(a *app) {
 		errs := make(chan error, 1)

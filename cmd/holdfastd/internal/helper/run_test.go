@@ -66,6 +66,10 @@ func TestOnceOutcomes(t *testing.T) {
 		a.end(a.hold("once", "no effect", atMostOnce), fields{"error": "boom", "no_effect": true})
 		a.hold("once", "no effect", atMostOnce)
 
+		a.results.MaxValueSizeFunc = func() int { return 4096 }
+		a.end(a.hold("once", "large"), fields{"result": strings.Repeat("x", 8192)})
+		a.fail(a.call("once", "large"), "conflict/too_large", "")
+
 		a.end(a.hold("once", "unencodable"), fields{"unencodable": true})
 		a.fail(a.call("once", "unencodable"), "conflict/unencodable", "")
 	})

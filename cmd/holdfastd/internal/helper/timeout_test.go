@@ -182,7 +182,8 @@ func TestTimeoutSparesWorkReleasesAndJobs(t *testing.T) {
 		ids := []int64{a.hold("lock", "a", noWait), a.hold("once", "k", noWait)}
 		time.Sleep(time.Minute)
 		a.delayAcquires(time.Second)
-		ids = append(ids, a.hold("job", "hourly", hourly, noWait))
+		ids = append(ids, a.hold("job", "hourly", hourly, noWait), a.hold("job", "daily", daily, noWait))
+		ids = append(ids, a.hold("once", "unlimited")) // its wait has no end from which the timeout could count
 		a.faults.ReleaseFunc = func(ctx context.Context, h *driver.Hold, delay time.Duration) error {
 			time.Sleep(time.Second)
 			return a.store.Release(ctx, h, delay)

@@ -5,11 +5,9 @@ package clients_test
 // A scenario has one expected outcome, and its table decides which languages run it. See README.md.
 
 import (
-	"net/http"
 	"slices"
 	"sync"
 	"testing"
-	"time"
 )
 
 type scenarioRow struct {
@@ -143,39 +141,19 @@ var wireScenarios = []scenarioRow{
 	{name: "UnansweredWaitKeepsItsReason", run: unansweredWaitKeepsItsReason},
 }
 
-// goScenarios run in one helper language. They concern Go's code in the helper process, with real servers.
+// goScenarios run in one helper language. A rule of Go's code belongs here only if it cannot be simulated.
 var goScenarios = []scenarioRow{
-	{name: "ShortWaitsInOutage", run: shortWaitsInOutage},
-	{name: "OutageIsLoggedOnce", run: outageIsLoggedOnce},
-	{name: "EndedOutageIsNotReported", run: endedOutageIsNotReported},
-	{name: "SilentStoreIsOutage", run: silentStoreIsOutage},
-	{name: "FullStoreIsNoOutage", run: fullStoreIsNoOutage},
-	{name: "TimeoutSparesWorkReleasesAndJobs", run: timeoutSparesWorkReleasesAndJobs},
-	{name: "SlowDaemonIsUsed", run: slowDaemonIsUsed(2 * time.Second)},
-
-	{name: "CanceledAcquireArrivesLate", run: canceledAcquireArrivesLate},
-	{name: "CleanupIsRetried", run: cleanupIsRetried},
-	{name: "NestedCallExceedsHoldLimit", run: nestedCallExceedsHoldLimit},
-	{name: "TTLAboveGracePeriodIsLogged", run: ttlAboveGracePeriodIsLogged},
-	{name: "MinimumAboveMaxTTL", run: minimumAboveMaxTTL(0)},
 	{name: "ClientCertificate", run: clientCertificate("rejected")},
-	{name: "DaemonsOnDifferentStoresAreRefused", run: daemonsOnDifferentStoresAreRefused},
-	{name: "HelperAndStoreRestart", run: helperAndStoreRestart},
-	{name: "HelperServesRedlock", run: helperServesRedlock},
-
-	{name: "FinishOutlastsRestartAfterClose", run: finishOutlastsRestartAfterClose},
-	{name: "FinishRestoresLostRecord", run: finishRestoresLostRecord},
-	{name: "RejectedResultReachesFirstCaller", run: rejectedResultReachesFirstCaller},
 }
 
 // phpScenarios run only in PHP. They concern its own requests, or have another outcome with a helper process.
 var phpScenarios = []scenarioRow{
-	{name: "ShortWaitsInOutage", run: shortWaitsInOutageWithPHP},
+	{name: "ShortWaitsInOutage", run: shortWaitsInOutage},
 	{name: "RetriesAreLoggedOnce", run: retriesAreLoggedOnce},
 	{name: "OutageOrRefusal", run: outageOrRefusal},
 	{name: "RequestsFollowTheLastFailure", run: requestsFollowTheLastFailure},
 	{name: "FailedCallsCleanUpBeforeReturning", run: failedCallsCleanUpBeforeReturning},
-	{name: "SlowDaemonIsUsed", run: slowDaemonIsUsed(3 * time.Second)},
+	{name: "SlowDaemonIsUsed", run: slowDaemonIsUsed},
 
 	{name: "SlowRenewals", run: slowRenewals},
 	{name: "LateRenewal", run: lateRenewal},
@@ -184,7 +162,7 @@ var phpScenarios = []scenarioRow{
 	{name: "NearlyExpiredGrantIsRequestedAgain", run: nearlyExpiredGrantIsRequestedAgain},
 	{name: "DaemonOnOtherStoreEndsLease", run: daemonOnOtherStoreEndsLease},
 	{name: "MinimumHoldTimeWaitsForPause", run: minimumHoldTimeWaitsForPause},
-	{name: "MinimumAboveMaxTTL", run: minimumAboveMaxTTL(http.StatusUnprocessableEntity)},
+	{name: "MinimumAboveMaxTTL", run: minimumAboveMaxTTL},
 
 	{name: "AccessTokenAndTLS", run: accessTokenAndTLS("unavailable")},
 	{name: "ClientCertificate", run: clientCertificate("unavailable")},
@@ -231,11 +209,9 @@ var crowdScenarios = []scenarioRow{
 	{name: "NoDescriptorIsNoOutage", run: noDescriptorIsNoOutage},
 }
 
-// goCrowdScenarios run in one helper language.
+// goCrowdScenarios run in one helper language. This is CI's real overload of a daemon; package server simulates others.
 var goCrowdScenarios = []scenarioRow{
 	{name: "CrowdAtConnectionLimit", run: crowdAtConnectionLimit},
-	{name: "QueuedJobsWaitForPause", run: queuedJobsWaitForPause},
-	{name: "TimeoutInBurstIsNoOutage", run: timeoutInBurstIsNoOutage},
 }
 
 // These are the numbers of scenarios that run at once, in all languages together. Scenarios mostly wait, so that is

@@ -6,34 +6,10 @@ package clients_test
 // call's wait to its answer. Only a store that does not answer is an outage.
 
 import (
-	"context"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
-
-// Without a timeout, a try-lock gives the store 3 seconds, and as many again if the store has yet to be opened.
-func silentStoreIsOutage(s *scenario) {
-	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	url := relayedStoreURL(relay)
-	app := s.startOpenApp(startDaemon(s.T, url).url())
-	tryLock := func(what string) {
-		start := time.Now()
-		r := app.call("unavailable", "acquire", s.lock, noWait)
-		s.Logf("a try-lock on %s took %v", what, time.Since(start).Round(10*time.Millisecond))
-		s.equal("outage of "+what, r.Outage, true)
-	}
-
-	resume := relay.Freeze()
-	tryLock("a shared daemon's store")
-	app.call(success, "open", fields{"urls": url})
-	tryLock("a store that has never been opened")
-	resume()
-	app.call(success, "acquire", s.other("/opening").lock)
-	relay.Freeze()
-	tryLock("an open store")
-}
 
 func timeoutShortensOutage(s *scenario) {
 	const timeout = 500 * time.Millisecond
@@ -73,25 +49,6 @@ func timeoutShortensOutage(s *scenario) {
 	app.call(success, "acquire", s.lock)
 }
 
-// Every round trip takes longer than the timeout.
-func timeoutSparesWorkReleasesAndJobs(s *scenario) {
-	const timeout = 100 * time.Millisecond
-	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	app := s.startOpenApp(relayedStoreURL(relay))
-	app.call(success, "open", fields{"timeout_ms": timeout.Milliseconds()})
-	s.begin(app.as("once")) // a wait without a limit has no end from which the timeout could count
-	relay.SetLatency(timeout)
-
-	app.call(success, "acquire", s.lock, fields{"name": s.id, "wait_ms": 60_000})
-	app.keepHolding(10 * timeout)
-	app.call(success, "release")
-	s.equal("result", app.as("once").call(success, "return", paidResult).Result, "paid")
-	for name, options := range map[string]fields{"/minimum": hourlyJob, "/period": {"once_per": "day", "wait_ms": 0}} {
-		app.enter("run_job", s.other(name).lock, options)
-		s.equal("ran", app.call(success, "return").Result, true)
-	}
-}
-
 // The helper's start takes longer than the timeout, and than the client would put up with its silence later on.
 func slowStartIsNoOutage(s *scenario) {
 	path, starts := s.wrapHelper(s.TempDir(), "sleep 12")
@@ -103,24 +60,4 @@ func slowStartIsNoOutage(s *scenario) {
 	app.as("waiter").expect(success)
 	s.expectRun(app.as("job"), 0)
 	s.equal("starts", starts(), 1)
-}
-
-// The store answers each request well within the timeout, but the whole burst takes much longer.
-func timeoutInBurstIsNoOutage(s *scenario) {
-	const calls = 1000
-	relay := storetest.NewRelay(s.T, servers.redis.Addr())
-	app := s.startOpenApp(relayedStoreURL(relay))
-	app.call(success, "open", fields{"timeout_ms": 1000})
-	app.call(success, "acquire", s.lock) // opens the store
-	relay.SetLatency(100 * time.Millisecond)
-
-	ctx, cancel := context.WithTimeout(s.Context(), testserver.WaitTimeout)
-	defer cancel()
-	outcomes := countOutcomes(callEach(app.manyActors(ctx, calls), 0, func(a *actor) reply {
-		return a.try("acquire", named(s.id+a.name), noWait)
-	}))
-	s.Logf("outcomes: %v", outcomes)
-	if outcomes["success"] == 0 || outcomes["refusal"] == 0 || outcomes["success"]+outcomes["refusal"] != calls {
-		s.Error("want some successes, and only refusals besides")
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/memlock"
@@ -42,8 +43,12 @@ func TestBatchOnPoolOfApplication(t *testing.T) {
 	tier.Long(t)
 	start := func(t *testing.T) (url string) {
 		t.Parallel() // the slow link leaves the cores idle
-		url, _, _ = strings.Cut(distantDatabase(t, "PostgreSQL"), "?")
-		return url
+		s, err := serverStarters["PostgreSQL"]()
+		must(t, err)
+		t.Cleanup(s.Close)
+		relay := storetest.NewRelay(t, s.Addr())
+		relay.SetLatency(10 * time.Millisecond)
+		return strings.Replace(s.URL(), s.Addr(), relay.Addr(), 1)
 	}
 	noWork := func(context.Context) error { return nil }
 

@@ -179,28 +179,33 @@ var phpScenarios = []scenarioRow{
 	{name: "RejectedResultIsUnencodable", run: rejectedResultIsUnencodable},
 }
 
-// stallScenarios run in the helper languages. The application or its helper stalls or dies, for the real time. The
-// longest come first.
-var stallScenarios = []scenarioRow{
+// callerStallScenarios run in the helper languages. A caller blocks, is canceled or outlasts its client, which differs
+// between threads and an event loop. The longest come first.
+var callerStallScenarios = []scenarioRow{
 	{name: "LeaseSurvivesLongSteps", run: leaseSurvivesLongSteps},
 	{name: "LargeResultSurvivesSlowTurns", run: largeResultSurvivesSlowTurns},
 	{name: "StallingWaiterKeepsItsPlace", run: stallingWaiterKeepsItsPlace},
 	{name: "JobRunsAfterLateGrant", run: jobRunsAfterLateGrant},
+	{name: "BlockingItemsKeepTheirLeases", run: blockingItemsKeepTheirLeases},
+	{name: "JobOutlastsStallInOutage", run: jobOutlastsStallInOutage},
+	{name: "CloseLeavesRunningHoldersLocks", run: closeLeavesRunningHoldersLocks},
+	{name: "CancellationAtAnyMomentLeavesNoLock", run: cancellationAtAnyMomentLeavesNoLock},
+}
+
+// processStallScenarios run in the helper languages but asyncio, which shares this code with blocking Python. The
+// application or its helper is stopped or dies, for the real time. The longest come first.
+var processStallScenarios = []scenarioRow{
 	{name: "FrozenApplicationStopsWaiting", run: frozenApplicationStopsWaiting},
 	{name: "ExpiredGrantIsNotUsed", run: expiredGrantIsNotUsed},
-	{name: "BlockingItemsKeepTheirLeases", run: blockingItemsKeepTheirLeases},
 	{name: "LeasesSurviveStoppedHelper", run: leasesSurviveStoppedHelper},
 	{name: "StoppedHelperIsReplaced", run: stoppedHelperIsReplaced},
 	{name: "SlowStartIsNoOutage", run: slowStartIsNoOutage},
 	{name: "FrozenHolderLosesItsLock", run: frozenHolderLosesItsLock},
 	{name: "CrashedHolderLosesItsLock", run: crashedHolderLosesItsLock},
-	{name: "JobOutlastsStallInOutage", run: jobOutlastsStallInOutage},
 	{name: "TimeInPipeDoesNotShortenLease", run: timeInPipeDoesNotShortenLease},
-	{name: "CloseLeavesRunningHoldersLocks", run: closeLeavesRunningHoldersLocks},
 	{name: "HelperDeathLosesLeases", run: helperDeathLosesLeases},
 	{name: "HelperDeathFailsRunsAtWork", run: helperDeathFailsRunsAtWork},
 	{name: "HelperDeathRepeatsNoRun", run: helperDeathRepeatsNoRun},
-	{name: "CancellationAtAnyMomentLeavesNoLock", run: cancellationAtAnyMomentLeavesNoLock},
 }
 
 // crowdScenarios run in the helper languages. They keep the machine busy.
@@ -241,7 +246,12 @@ func scenariosOf(lang *language) []scenarioRow {
 }
 
 func TestScenariosWithStalls(t *testing.T) {
-	runTable(t, stallConcurrency, helperLanguages(), stallScenarios)
+	runTables(t, stallConcurrency, helperLanguages(), func(lang *language) []scenarioRow {
+		if lang == asyncio {
+			return callerStallScenarios
+		}
+		return slices.Concat(callerStallScenarios, processStallScenarios)
+	})
 }
 
 // This has a test of its own, so that its renewals need not compete with the start of other processes.

@@ -1,4 +1,4 @@
-//go:build linux && clientgo
+//go:build linux && integration && clientgo
 
 package main
 

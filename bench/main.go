@@ -1,23 +1,23 @@
-//go:build linux
+//go:build linux && integration
 
 // Bench compares Holdfast with other lock libraries on real servers. It generates results.txt, results.json and the
 // charts in docs/images. docs/reference/benchmarks.md describes the method, and its summary is written by hand.
 //
 // Usage:
 //
-//	go run ./bench [flags]
+//	go run -tags=integration ./bench [flags]
 //
 // For example:
 //
-//	go run ./bench -section handoff -store etcd,zookeeper -clients 16
-//	go run ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp/profiles
-//	go run ./bench -section apps,apps-contended -store node
-//	go run ./bench -out . -section crowd,commit
-//	go run ./bench -out . -render
+//	go run -tags=integration ./bench -section handoff -store etcd,zookeeper -clients 16
+//	go run -tags=integration ./bench -section loopback -store redis -library holdfast -clients 1 -cpuprofile /tmp
+//	go run -tags=integration ./bench -section apps,apps-contended -store node
+//	go run -tags=integration ./bench -out . -section crowd,commit
+//	go run -tags=integration ./bench -out . -render
 //
 // With -out, a filtered run replaces only its own cells in the saved results.
 //
-// The client-go peer is slow to compile, so it requires -tags=clientgo, which "make bench" sets.
+// The client-go peer is slow to compile, so it requires -tags=integration,clientgo, which "make bench" sets.
 //
 // Every sample is taken in a child process, so a library that hangs or crashes affects only its own cell.
 package main

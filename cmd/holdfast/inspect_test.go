@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -49,6 +50,7 @@ func TestDoctor(t *testing.T) {
 }
 
 func TestDoctorChecksEveryDaemon(t *testing.T) {
+	tier.Slow(t)
 	sameID := func(i *driver.Info) { i.ID = "original" }
 	store := storetest.WithInfo(memlock.New(), sameID)
 	copied := storetest.WithInfo(memlock.New(), sameID)
@@ -63,6 +65,7 @@ func TestDoctorChecksEveryDaemon(t *testing.T) {
 }
 
 func TestDoctorDetectsMissingExpiry(t *testing.T) {
+	tier.Slow(t)
 	store := &storetest.Fake{Store: memlock.New()}
 	store.AcquireFunc = func(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 		extended := *r

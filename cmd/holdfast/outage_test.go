@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
 
@@ -48,6 +49,7 @@ func TestStartDuringOutage(t *testing.T) {
 }
 
 func TestPauseIsExplained(t *testing.T) {
+	tier.Slow(t)
 	store := holdfasttest.New()
 	e := serveStore(t, store, nil)
 	store.Pause(time.Hour)
@@ -67,6 +69,7 @@ func TestPauseIsExplained(t *testing.T) {
 }
 
 func TestCronWaitsForPause(t *testing.T) {
+	tier.Slow(t)
 	store := holdfasttest.New()
 	e := serveStore(t, store, nil)
 	store.Pause(time.Hour)

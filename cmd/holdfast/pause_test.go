@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 const pausedText = "grants are paused for another"
@@ -70,6 +71,7 @@ func TestPausedWaiterIsNotToldThatItHoldsTheLock(t *testing.T) {
 }
 
 func TestDoctorWaitsForShortPause(t *testing.T) {
+	tier.Slow(t)
 	store := holdfasttest.New()
 	e := serveStore(t, store, nil)
 	store.Pause(50 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -46,6 +47,7 @@ func TestOncePerRetriesUntilASuccess(t *testing.T) {
 }
 
 func TestOncePerSurvivesKilledRunner(t *testing.T) {
+	tier.Slow(t)
 	e := newDaemonEnv(t)
 	runner := e.startDaily("sleep 600", "--ttl", "5s")
 	e.waitForJob("report", jobs.Running, jobs.InProgress)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/internal/driverkit/dirlock"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 // The tests in this file need no shell, so they run on every platform.
@@ -138,6 +139,7 @@ func TestDescendantsDieWithGuard(t *testing.T) {
 }
 
 func TestDescendantsDieWhileHoldfastIsPaused(t *testing.T) {
+	tier.Slow(t)
 	e := newDaemonEnv(t)
 	p, _ := e.startWork("run --quiet --ttl 6s L")
 	must(t, proctest.Pause(p.Process))

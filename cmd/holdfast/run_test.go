@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 // hold starts a run that prints its token and holds the lock until release is called.
@@ -144,6 +145,7 @@ func TestRunSeveralNames(t *testing.T) {
 }
 
 func TestFallback(t *testing.T) {
+	tier.Slow(t)
 	e := newFileEnv(t)
 	const down = "redis://127.0.0.1:1"
 	defer e.start("run", "--store", down, "--wait", "0", "L", "--", "echo", "ran").wantExit(69, "connection refused")

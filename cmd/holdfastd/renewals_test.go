@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // Every renewal is a write in etcd. These are as many as the locks would need in 30 seconds at a TTL of 10, and take
 // about a fifth of the quota.
 func TestSmallQuotaRefusesNoRenewal(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const locks, rounds = 500, 9
 	tokens := filepath.Join(t.TempDir(), "tokens")

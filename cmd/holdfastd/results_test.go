@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
@@ -39,6 +40,7 @@ func (p *process) purge() (body string) {
 }
 
 func TestResultsCannotFillTheQuota(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	p := startDaemon(t, "--quota-mib", "64")
 	lease := p.acquire("a")
@@ -64,6 +66,7 @@ func TestResultsCannotFillTheQuota(t *testing.T) {
 }
 
 func TestPurgeRecoversFullDatabase(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	p := startDaemon(t, "--quota-mib", "16")
 	id, _ := p.beginRun("k")

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/fallback"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -36,8 +37,13 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func TestConformance(t *testing.T) { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
+func TestConformance(t *testing.T) {
+	tier.Slow(t)
+	drivertest.Run(t, drivertest.Server{OneProcess: true})
+}
+
 func TestConformanceDuringOutage(t *testing.T) {
+	tier.Slow(t)
 	drivertest.Run(t, drivertest.Server{URL: down, OneProcess: true})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -18,7 +19,10 @@ func TestMain(m *testing.M) {
 	drivertest.Main(m, func(string, time.Duration) (driver.Store, error) { return store, nil })
 }
 
-func TestConformance(t *testing.T) { drivertest.Run(t, drivertest.Server{OneProcess: true}) }
+func TestConformance(t *testing.T) {
+	tier.Slow(t)
+	drivertest.Run(t, drivertest.Server{OneProcess: true})
+}
 
 // When a queued writer retries without Wait, it leaves the queue and unblocks the reader behind it.
 func TestRetryWithoutWaitLeavesQueue(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/memlock"
 	"github.com/holdfast-go/holdfast/store/quorum"
 )
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestConformance(t *testing.T) {
+	tier.Slow(t)
 	drivertest.Run(t, drivertest.Server{
 		OneProcess: true, ContentionTimeout: 64 * time.Millisecond,
 

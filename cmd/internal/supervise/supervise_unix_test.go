@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 func TestStatus(t *testing.T) {
@@ -80,6 +81,7 @@ func TestTerminate(t *testing.T) {
 
 // The deadline is enforced even if the parent is stopped.
 func TestDeadline(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, stop := range map[string]bool{"running": false, "stopped": true} {
 		t.Run(name, func(t *testing.T) {

@@ -26,6 +26,7 @@ const (
 )
 
 func TestDoctorChecksResults(t *testing.T) {
+	t.Parallel()
 	denied := fmt.Errorf("%w: no permission", driver.ErrDenied)
 	for name, tt := range map[string]struct {
 		insertErr, updateErr error // for the writes of new records, and of existing ones

@@ -53,6 +53,7 @@ func TestLeaveDescendants(t *testing.T) {
 }
 
 func TestInterruptedRunLeavesNoDescendants(t *testing.T) {
+	t.Parallel()
 	// The command exits normally when it is told to stop, and its child ignores the request.
 	work := "trap '' TERM;" + startSurvivor("env") +
 		"trap 'exit 0' TERM USR1; echo $HOLDFAST_FENCING_TOKEN up; sleep 600 & wait"

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	_ = flag.Set("test.parallel", "4") // most tests wait for a child process; -parallel overrides this
+	_ = flag.Set("test.parallel", "6") // most tests wait for a child process; -parallel overrides this
 	code := m.Run()
 	_ = os.RemoveAll(dir)
 	os.Exit(code)

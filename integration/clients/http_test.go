@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
@@ -74,24 +75,38 @@ var httpApps = map[string]httpAppCommand{
 
 func TestIdempotencyKey(t *testing.T) {
 	t.Parallel()
+	// Each framework spends most of its time waiting out an outage, so they share this test's slot.
+	var wg sync.WaitGroup
 	for framework, command := range httpApps {
-		t.Run(framework, func(t *testing.T) {
-			if framework == "Ninja" {
-				tier.Long(t) // it repeats Django, and the client's own tests cover what differs
-			}
-			t.Parallel()
-			testHTTPCases(t, framework, command)
+		wg.Go(func() {
+			t.Run(framework, func(t *testing.T) {
+				if framework == "Ninja" {
+					tier.Long(t) // it repeats Django, and the client's own tests cover what differs
+				}
+				testHTTPCases(t, framework, command)
+			})
 		})
 	}
+	wg.Wait()
 }
 
-func testHTTPCases(t *testing.T, framework string, command httpAppCommand, except ...string) {
+// httpAppStartup lets one application start at a time, so that the others can keep renewing their leases.
+var httpAppStartup sync.Mutex
+
+// startHTTPApp starts two web servers, and returns them with the relay to their store.
+func startHTTPApp(t *testing.T, command httpAppCommand) (*recipeApp, *testserver.Relay) {
+	httpAppStartup.Lock()
+	defer httpAppStartup.Unlock()
 	a := newRecipeApp(t, t.TempDir())
 	must(t, os.CopyFS(a.dir, os.DirFS("testdata/http")))
 	store := storetest.NewRelay(t, a.postgres.Addr())
 	a.env = append(a.env, "HOLDFAST_STORE="+strings.Replace(a.postgres.URL(), a.postgres.Addr(), store.Addr(), 1))
 	a.startWebServers(t, 2, command(t, a.dir)...)
+	return a, store
+}
 
+func testHTTPCases(t *testing.T, framework string, command httpAppCommand, except ...string) {
+	a, store := startHTTPApp(t, command)
 	for _, c := range httpCases {
 		applies := c.only == nil || slices.Contains(c.only, framework)
 		if !applies || slices.Contains(except, c.name) {

@@ -6,6 +6,7 @@ package console_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -34,6 +35,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	_ = flag.Set("test.parallel", "3") // the parallel tests mostly wait for a page to refresh; -parallel overrides this
 	proctest.ClearSettings()
 	os.Exit(run(m))
 }

@@ -22,6 +22,7 @@ func childWith(files []*os.File) *exec.Cmd {
 }
 
 func TestRemovedFileIsALostLock(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	a, b := openDir(t, dir), openDir(t, dir)
 	lease := acquire(t, a)

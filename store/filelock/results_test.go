@@ -24,6 +24,7 @@ func openResults(t *testing.T, url string) once.ResultStore {
 }
 
 func TestResultStore(t *testing.T) {
+	t.Parallel()
 	url := "file://" + t.TempDir()
 	oncetest.Run(t, func(t *testing.T) once.ResultStore { return openResults(t, url) })
 	storetest.WantLimitedSteps(t, openResults(t, url))

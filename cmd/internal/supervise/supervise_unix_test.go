@@ -107,6 +107,7 @@ const awaitCommandExit = `while kill -0 $$ 2>/dev/null; do sleep 0.01; done`
 
 // Whatever would terminate the command also terminates the descendants that it has left running.
 func TestWaitForDescendantsEnds(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		flags  string
 		signal syscall.Signal
@@ -132,6 +133,7 @@ func TestWaitForDescendantsEnds(t *testing.T) {
 
 // The command receives each signal exactly once, however it was sent.
 func TestSignalsOnce(t *testing.T) {
+	t.Parallel()
 	for how, targets := range map[string]func(run, guard, command int) []int{
 		"alone":        func(run, _, _ int) []int { return []int{run} },
 		"to the group": func(run, _, _ int) []int { return []int{-run} },

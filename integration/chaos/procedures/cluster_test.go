@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"log"
 	"os"
@@ -38,6 +39,7 @@ const scratchEnv = "HOLDFAST_TEST_SCRATCH"
 const commands = "github.com/holdfast-go/holdfast/cmd/"
 
 func TestMain(m *testing.M) {
+	_ = flag.Set("test.parallel", "3") // a cluster mostly waits for elections and pauses; -parallel overrides this
 	proctest.ClearSettings()
 	scratch = os.Getenv(scratchEnv)
 	if scratch == "" {

@@ -13,8 +13,10 @@ import (
 // the process group in place of the subreaper.
 func TestPortableBuild(t *testing.T) {
 	tier.Slow(t)
-	test := exec.CommandContext(t.Context(),
-		"go", "test", "-tags=portable", "-count=1", "-shuffle=on", "-p=1", "-vet=off", ".", "../../holdfast")
+	// These slow tests concern what happens before any command starts.
+	const unrelated = "^Test(Doctor|ListingsReportPause|PauseIsExplained|CronWaitsForPause|MessagesOmit|UsageErrors)"
+	test := exec.CommandContext(t.Context(), "go", "test", "-tags=portable", "-count=1", "-shuffle=on", "-p=1",
+		"-vet=off", "-skip="+unrelated, ".", "../../holdfast")
 	if output, err := test.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v\n%s", test, err, output)
 	}

@@ -30,14 +30,17 @@ type event struct {
 		Message string `json:"message"`
 	} `json:"error"`
 
-	Token    uint64           `json:"token,string"`
-	Replayed bool             `json:"replayed"`
-	Result   json.RawMessage  `json:"result"`
-	Handle   string           `json:"handle"`
-	Holders  []wire.Contender `json:"holders"`
-	Removed  int              `json:"removed"`
-	MinTTL   wire.Millis      `json:"min_ttl_ms"`
-	Message  string           `json:"message"`
+	Token    uint64                  `json:"token,string"`
+	Replayed bool                    `json:"replayed"`
+	Result   json.RawMessage         `json:"result"`
+	Handle   string                  `json:"handle"`
+	Holders  []wire.Contender        `json:"holders"`
+	Locks    []wire.Lock             `json:"locks"`
+	Jobs     []struct{ Name string } `json:"jobs"`
+	More     bool                    `json:"more"`
+	Removed  int                     `json:"removed"`
+	MinTTL   wire.Millis             `json:"min_ttl_ms"`
+	Message  string                  `json:"message"`
 }
 
 // An app plays an application with its own helper process. See docs/development/helper-protocol.md.

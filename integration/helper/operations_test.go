@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 var (
@@ -33,6 +35,8 @@ var operations = []struct {
 	{"JobThatCrashes", jobThatCrashes},
 	{"PeriodicJob", periodicJob},
 	{"Inspect", inspect},
+	{"ListLocks", listLocks},
+	{"ListJobs", listJobs},
 	{"Break", breakLock},
 	{"CloseUnderWork", closeUnderWork},
 }
@@ -224,6 +228,36 @@ func inspect(t *test) {
 		t.Errorf("holders = %+v, want the one with the token %d", holders, grant.Token)
 	}
 	t.a.end(grant)
+}
+
+func listLocks(t *test) {
+	if !t.has("List") {
+		t.b.fail("unsupported", "list_locks", "")
+		return
+	}
+	for _, name := range []string{"orders/2", "orders/1", "invoices/1"} {
+		defer t.a.end(t.a.hold("lock", name))
+	}
+	done := t.b.succeed("list_locks", "", fields{"prefix": "orders/", "limit": 1})
+	if len(done.Locks) != 1 || done.Locks[0].Name != "orders/1" || len(done.Locks[0].Holders) != 1 || !done.More {
+		t.Errorf("done = %+v, want the first of two orders", done)
+	}
+}
+
+func listJobs(t *test) {
+	if !t.has("Idempotency") {
+		if message := t.b.fail("unsupported", "list_jobs", "").Error.Message; !strings.Contains(message, "no job records") {
+			t.Errorf("message = %q, want one that says what the store lacks", message)
+		}
+		return
+	}
+	for _, name := range []string{"backup", "report"} {
+		t.a.end(t.a.hold("job", name, hourly))
+	}
+	storetest.WaitFor(t, "the job's record", func() bool {
+		listed := t.b.succeed("list_jobs", "", fields{"prefix": "rep"}).Jobs
+		return len(listed) == 1 && listed[0].Name == "report"
+	})
 }
 
 func breakLock(t *test) {

@@ -60,6 +60,8 @@ var fuzzedCalls = []fields{
 	{"op": "renew", "ttl_ms": 60_000},
 	{"op": "detach"},
 	{"op": "info"},
+	{"op": "list_locks"},
+	{"op": "list_jobs"},
 }
 
 // These are the fields whose values come from an application, by their types.

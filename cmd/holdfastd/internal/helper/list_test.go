@@ -1,0 +1,101 @@
+package helper
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/jobs"
+)
+
+// scanSlowly has the store list n locks in descending order, each twice and after the given delay, and then a pause.
+func (a *app) scanSlowly(n int, delay time.Duration) {
+	a.faults.ListFunc = func(ctx context.Context, _ string, _ bool) iter.Seq2[driver.LockInfo, error] {
+		return func(yield func(driver.LockInfo, error) bool) {
+			for i := 2*n - 1; i >= 0; i-- {
+				retry.Sleep(ctx, delay)
+				if !yield(driver.LockInfo{Name: fmt.Sprintf("%04d", i/2)}, ctx.Err()) {
+					return
+				}
+			}
+			yield(driver.LockInfo{Pause: &driver.PausedError{Reason: "a restart"}}, nil)
+		}
+	}
+}
+
+func TestListingHasTheFirstNamesAndThePause(t *testing.T) {
+	for held, more := range map[int]bool{1000: false, 1001: true, 5000: true} {
+		run(t, nil, func(a *app) {
+			a.scanSlowly(held, 0)
+			done := a.succeed(a.call("list_locks", ""))
+			if len(done.Locks) != 1000 || done.More != more || done.Paused == nil {
+				a.Fatalf("got %d of %d locks, more = %v, paused = %v", len(done.Locks), held, done.More, done.Paused)
+			}
+			for i, lock := range done.Locks {
+				if lock.Name != fmt.Sprintf("%04d", i) {
+					a.Fatalf("lock %d has the name %q", i, lock.Name)
+				}
+			}
+		})
+	}
+}
+
+func TestSlowListingDelaysNoRenewal(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.scanSlowly(60, time.Second)
+		held := a.hold("lock", "a")
+		listing := a.call("list_locks", "")
+		for range 9 {
+			if left := a.left(a.expect(held, "extended")); left < ttl-time.Second {
+				a.Errorf("a renewal arrived with %v left", left)
+			}
+		}
+		a.expectNothing(listing)
+		a.succeed(listing)
+		a.end(held)
+	})
+}
+
+func TestListingThatOutlastsTheTimeoutIsAnOutageOnlyIfTheStoreIsSilent(t *testing.T) {
+	for delay, want := range map[time.Duration]string{timeout / 3: "unavailable/refused", time.Hour: "unavailable"} {
+		run(t, withTimeout, func(a *app) {
+			a.scanSlowly(10, delay)
+			a.openStores()
+			a.fail(a.call("list_locks", ""), want, "timeout of 200ms")
+		})
+	}
+}
+
+func TestBadListingNamesTheValue(t *testing.T) {
+	run(t, nil, func(a *app) {
+		for _, op := range []string{"list_locks", "list_jobs"} {
+			a.fail(a.call(op, "", fields{"limit": 100_001}), "invalid", "limit 100001")
+			a.fail(a.call(op, "", fields{"prefix": "\n"}), "invalid", "prefix")
+		}
+	})
+}
+
+func TestListedJobHasItsLatestRunAndSuccess(t *testing.T) {
+	run(t, nil, func(a *app) {
+		a.end(a.hold("job", "report", hourly))
+		succeeded := time.Now()
+		time.Sleep(time.Hour)
+		id := a.hold("job", "report", hourly)
+		started := time.Now()
+		time.Sleep(time.Second)
+		a.end(id, fields{"error": "boom"})
+
+		want := []jobInfo{{
+			Name: "report", State: jobs.Failing, LastSuccess: succeeded.UnixMilli(),
+			Started: started.UnixMilli(), Duration: 1000, Outcome: jobs.Failed, Label: "app", Detail: "boom",
+		}}
+		if got := a.succeed(a.call("list_jobs", "")).Jobs; !slices.Equal(got, want) {
+			a.Errorf("jobs = %+v, want %+v", got, want)
+		}
+	})
+}

@@ -11,7 +11,6 @@ names begin with an underscore are internal, and so are the constructors of leas
 """
 
 from ._async import AsyncClient, AsyncLease, AsyncLock
-from ._base import Contender, LockInfo, Pause
 from ._caller import current_lease, without_leases
 from ._errors import (
     ClosedError,
@@ -28,6 +27,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._events import Event
+from ._info import Contender, JobInfo, JobList, JobRun, LockInfo, LockList, Pause
 from ._lease import BaseLease
 from ._options import JobOptions, LockOptions, OnceOptions
 from ._sync import Client, Lease, Lock
@@ -46,11 +46,15 @@ __all__ = [
     "HeldLock",
     "HeldTooLongError",
     "HoldfastError",
+    "JobInfo",
+    "JobList",
     "JobOptions",
+    "JobRun",
     "Lease",
     "Lock",
     "LockHeldError",
     "LockInfo",
+    "LockList",
     "LockLostError",
     "LockOptions",
     "NoEffectError",

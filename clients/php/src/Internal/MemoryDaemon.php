@@ -40,7 +40,8 @@ final class MemoryDaemon implements Channel
     {
         $this->holds = array_filter($this->holds, fn (array $hold) => self::expiry($hold) > Time::now());
         $this->records = array_filter($this->records, fn (array $record) => $record['until'] > Time::now());
-        [$path, $query] = explode('?name=', $exchange->path, 2) + [1 => ''];
+        [$path, $queryString] = explode('?', $exchange->path, 2) + [1 => ''];
+        parse_str($queryString, $query);
         $request = json_decode($exchange->body ?? '{}', true, 1024) + self::DEFAULTS;
         try {
             $body = match ($path) {
@@ -48,7 +49,9 @@ final class MemoryDaemon implements Channel
                 '/v1/renew' => $this->renew($request['id'], $request),
                 '/v1/recover' => $this->recover($request),
                 '/v1/release', '/v1/break' => $this->release($request['owner'] ?? $request['id'], $request),
-                '/v1/lock' => $this->inspect(rawurldecode($query)),
+                '/v1/lock' => $this->inspect($query['name']),
+                '/v1/locks' => $this->listLocks($query['prefix'], (int) $query['limit']),
+                '/v1/jobs' => throw new HoldfastException('test listJobs() with a daemon instead of FakeClient', 501),
                 '/v1/store' => ['min_ttl_ms' => 1, 'max_ttl_ms' => 86_400_000],
                 '/v1/once/begin' => $this->begin($request),
                 '/v1/once/finish' => $this->finish($request),
@@ -177,6 +180,18 @@ final class MemoryDaemon implements Channel
         }
 
         return ['holders' => $holders, 'waiters' => []];
+    }
+
+    private function listLocks(string $prefix, int $limit): array
+    {
+        $names = array_unique(array_column($this->holds, 'name'));
+        $names = array_filter($names, fn (string $name) => str_starts_with($name, $prefix));
+        sort($names, SORT_STRING);
+        $first = array_slice($names, 0, $limit);
+        $locks = array_map(fn (string $name) => ['name' => $name] + $this->inspect($name), $first);
+
+        // The client asks for no further page once it has reached its limit.
+        return ['locks' => $locks, 'next' => count($names) > $limit ? 'more' : null];
     }
 
     private function begin(array $request): array

@@ -115,6 +115,12 @@ class Caller:
         lock = await self.client.inspect(name)
         return protocol.lock_reply(lock.holders, lock.waiters, lock.paused)
 
+    async def list_locks(self, **args):
+        return protocol.locks_reply(await self.client.list_locks(**args))
+
+    async def list_jobs(self, **args):
+        return protocol.jobs_reply(await self.client.list_jobs(**args))
+
     async def leader(self, name):
         return protocol.lock_reply([await self.client.leader(name)])
 

@@ -123,6 +123,12 @@ class Caller:
         lock = self.client.inspect(name)
         return protocol.lock_reply(lock.holders, lock.waiters, lock.paused)
 
+    def list_locks(self, **args):
+        return protocol.locks_reply(self.client.list_locks(**args))
+
+    def list_jobs(self, **args):
+        return protocol.jobs_reply(self.client.list_jobs(**args))
+
     def leader(self, name):
         return protocol.lock_reply([self.client.leader(name)])
 

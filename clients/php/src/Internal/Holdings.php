@@ -52,7 +52,10 @@ final class Holdings
             );
         }
         if (!$options->reentrant) {
-            throw new SelfDeadlockException("this client already holds lock $name; release it or pass reentrant: true");
+            $advice = $options->mode > 1
+                ? 'a caller gets only one permit of a semaphore, which a reentrant call shares'
+                : 'release it or pass reentrant: true';
+            throw new SelfDeadlockException("this client already holds lock $name; $advice");
         }
         $holdTime = [$options->holdAtLeast, $options->holdAtMost];
         if ($holdTime !== [0.0, 0.0] && $holdTime !== [$outer->holdAtLeast, $outer->holdAtMost]) {

@@ -142,7 +142,9 @@ class Acquisition(Observer):
             "start work that the holder does not wait for under without_leases(), or in an asyncio task with a limited "
             "wait that outlasts the holder"
         )
-        if self._request["op"] == "lock":
+        if self._request.get("limit", 1) > 1:
+            remedy += "; a caller gets only one permit of a semaphore, which a reentrant call shares"
+        elif self._request["op"] == "lock":
             remedy += "; pass reentrant=True only for a call that the holder awaits or makes itself"
         return SelfDeadlockError(f"the caller already holds lock {name!r}: {remedy}")
 

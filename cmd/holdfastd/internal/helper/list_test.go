@@ -3,13 +3,16 @@ package helper
 import (
 	"context"
 	"fmt"
+	"io"
 	"iter"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/jobs"
 )
 
@@ -98,4 +101,27 @@ func TestListedJobHasItsLatestRunAndSuccess(t *testing.T) {
 			a.Errorf("jobs = %+v, want %+v", got, want)
 		}
 	})
+}
+
+// The application needs a while for each long line, so its leases could expire behind a backlog of them.
+func TestRenewalOvertakesQueuedListings(t *testing.T) {
+	reader, writer := io.Pipe()
+	out := newOutput(writer)
+	const listings = 10
+	for range listings {
+		out.send(&event{Event: "done", Locks: make([]wire.Lock, defaultListLimit)})
+	}
+	out.send(&event{Event: "extended"})
+	go func() {
+		out.close()
+		writer.Close()
+	}()
+
+	text, err := io.ReadAll(reader)
+	must(t, err)
+	lines := slices.Collect(strings.Lines(string(text)))
+	position := slices.Index(lines, `{"event":"extended"}`+"\n")
+	if position > 1 || len(lines) != listings+1 {
+		t.Errorf("the renewal is line %d of %d, want it behind at most one of the listings", position+1, len(lines))
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -22,9 +23,10 @@ type output struct {
 	wake   chan struct{}
 	closed chan struct{}
 
-	mu      sync.Mutex
-	queue   []*event
-	closing bool
+	mu       sync.Mutex
+	queue    []*event
+	listings []*event // their lines can be long, so the queue goes before each of them
+	closing  bool
 }
 
 func newOutput(w io.Writer) *output {
@@ -35,7 +37,11 @@ func newOutput(w io.Writer) *output {
 
 func (o *output) send(e *event) {
 	o.mu.Lock()
-	o.queue = append(o.queue, e)
+	if len(e.Locks)+len(e.Jobs) > 0 {
+		o.listings = append(o.listings, e)
+	} else {
+		o.queue = append(o.queue, e)
+	}
 	o.mu.Unlock()
 	o.wakeWriter()
 }
@@ -67,7 +73,12 @@ func (o *output) run(w *bufio.Writer) {
 		o.mu.Lock()
 		events := o.queue
 		o.queue = nil
-		closing = o.closing
+		if len(o.listings) > 0 {
+			events = append(events, o.listings[0])
+			o.listings = slices.Delete(o.listings, 0, 1)
+			o.wakeWriter()
+		}
+		closing = o.closing && len(o.listings) == 0
 		o.mu.Unlock()
 		for _, e := range events {
 			_ = encoder.Encode(e)

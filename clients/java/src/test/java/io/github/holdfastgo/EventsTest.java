@@ -155,6 +155,11 @@ class EventsTest {
         makeRandomCall(fake, threads, random);
       } catch (LockHeldException | LockLostException | NoEffectException | InterruptedException e) {
         // These are the outcomes that the calls provoke.
+      } catch (HoldfastException e) {
+        // So is this one, if a job starts within a millisecond of its failed run.
+        if (!e.getMessage().contains("the minimum hold time of a failed run")) {
+          done.completeExceptionally(e);
+        }
       } catch (RuntimeException | Error e) {
         done.completeExceptionally(e);
       }

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/cmd/internal/version"
 	"github.com/holdfast-go/holdfast/driver"
@@ -39,6 +41,7 @@ type client struct {
 	settings *request // the first user's "open"
 	backend  lazystore.Value[*backend]
 	fake     *holdfasttest.Store // nil unless the settings ask for it
+	scans    *semaphore.Weighted // see maxScans
 
 	users      []int64      // their numbers, oldest first; used only by the goroutine that reads
 	newestUser atomic.Int64 // gets the warnings
@@ -83,7 +86,7 @@ func (b *backend) warnOfMinimum(r *request) {
 }
 
 func newClient(s *session, settings *request) *client {
-	c := &client{session: s, settings: settings}
+	c := &client{session: s, settings: settings, scans: semaphore.NewWeighted(maxScans)}
 	if settings.Fake {
 		c.fake = holdfasttest.New()
 	}

@@ -19,6 +19,9 @@ const (
 
 	// maxListLimit bounds the line of a listing, behind which the application's news of its renewals has to wait.
 	maxListLimit = 100_000
+
+	// maxScans is how many listings of a client run at once. Its renewals may share a connection with them.
+	maxScans = 4
 )
 
 // A jobInfo is a row of "holdfast jobs". Its times are Unix times.
@@ -53,6 +56,10 @@ func (c *client) listLocks(ctx context.Context, b *backend, r *request, done *ev
 	if err != nil {
 		return err
 	}
+	if err := c.scans.Acquire(ctx, 1); err != nil {
+		return context.Cause(ctx)
+	}
+	defer c.scans.Release(1)
 	for info, err := range b.locks.List(ctx, r.Prefix) {
 		if pause, paused := errors.AsType[*holdfast.PausedError](err); paused {
 			done.Paused = wire.NewPause(pause)
@@ -75,6 +82,10 @@ func (c *client) listJobs(ctx context.Context, b *backend, r *request, done *eve
 	if err != nil {
 		return err
 	}
+	if err := c.scans.Acquire(ctx, 1); err != nil {
+		return context.Cause(ctx)
+	}
+	defer c.scans.Release(1)
 	for job, err := range b.jobs.List(ctx, r.Prefix) {
 		if errors.Is(err, holdfast.ErrUnsupported) {
 			return fmt.Errorf("this store keeps no job records: %w", err)

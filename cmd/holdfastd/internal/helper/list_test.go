@@ -64,6 +64,36 @@ func TestSlowListingDelaysNoRenewal(t *testing.T) {
 	})
 }
 
+// On Redis, a renewal shares its connection with the scans, and so waits for a page of each.
+func TestBurstOfListingsCostsNoLease(t *testing.T) {
+	run(t, nil, func(a *app) {
+		connection := make(chan struct{}, 1)
+		use := func(d time.Duration) {
+			connection <- struct{}{}
+			time.Sleep(d)
+			<-connection
+		}
+		a.faults.ListFunc = func(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
+			return func(func(driver.LockInfo, error) bool) { use(200 * time.Millisecond) }
+		}
+		a.faults.RenewFunc = func(ctx context.Context, holds []*driver.Hold) []error {
+			use(0)
+			return a.store.Renew(ctx, holds)
+		}
+
+		held := a.hold("lock", "a")
+		var listings []int64
+		for range 300 {
+			listings = append(listings, a.call("list_locks", ""))
+		}
+		time.Sleep(time.Minute)
+		for _, id := range listings {
+			a.succeed(id)
+		}
+		a.end(held)
+	})
+}
+
 func TestListingThatOutlastsTheTimeoutIsAnOutageOnlyIfTheStoreIsSilent(t *testing.T) {
 	for delay, want := range map[time.Duration]string{timeout / 3: "unavailable/refused", time.Hour: "unavailable"} {
 		run(t, withTimeout, func(a *app) {

@@ -18,7 +18,7 @@ const (
 	defaultListLimit = 1000
 
 	// maxListLimit bounds the line of a listing, behind which the application's news of its renewals has to wait.
-	maxListLimit = 100_000
+	maxListLimit = 10_000
 
 	// maxScans is how many listings of a client run at once. Its renewals may share a connection with them.
 	maxScans = 4

@@ -107,7 +107,7 @@ func TestListingThatOutlastsTheTimeoutIsAnOutageOnlyIfTheStoreIsSilent(t *testin
 func TestBadListingNamesTheValue(t *testing.T) {
 	run(t, nil, func(a *app) {
 		for _, op := range []string{"list_locks", "list_jobs"} {
-			a.fail(a.call(op, "", fields{"limit": 100_001}), "invalid", "limit 100001")
+			a.fail(a.call(op, "", fields{"limit": 10_001}), "invalid", "limit 10001")
 			a.fail(a.call(op, "", fields{"prefix": "\n"}), "invalid", "prefix")
 		}
 	})

@@ -76,6 +76,9 @@ func TestBurstOfListingsCostsNoLease(t *testing.T) {
 		a.faults.ListFunc = func(context.Context, string, bool) iter.Seq2[driver.LockInfo, error] {
 			return func(func(driver.LockInfo, error) bool) { use(200 * time.Millisecond) }
 		}
+		a.results.ScanFunc = func(context.Context, string) iter.Seq2[driver.ResultEntry, error] {
+			return func(func(driver.ResultEntry, error) bool) { use(200 * time.Millisecond) }
+		}
 		a.faults.RenewFunc = func(ctx context.Context, holds []*driver.Hold) []error {
 			use(0)
 			return a.store.Renew(ctx, holds)
@@ -84,9 +87,8 @@ func TestBurstOfListingsCostsNoLease(t *testing.T) {
 		held := a.hold("lock", "a")
 		var listings []int64
 		for range 300 {
-			listings = append(listings, a.call("list_locks", ""))
+			listings = append(listings, a.call("list_locks", ""), a.call("list_jobs", ""))
 		}
-		time.Sleep(time.Minute)
 		for _, id := range listings {
 			a.succeed(id)
 		}

@@ -19,9 +19,14 @@ locks = holdfast.Client(os.environ["HOLDFAST_TEST_URL"])
 name = sys.argv[1]
 raises = unittest.TestCase().assertRaises
 logging.getLogger("holdfast").setLevel(logging.ERROR)
+def parent_of(pid):
+    try:
+        return int(pathlib.Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2].split()[1])
+    except OSError:  # the process has ended
+        return None
 def children():
-    lists = pathlib.Path("/proc/self/task").glob("*/children")
-    return [int(pid) for each in lists for pid in each.read_text().split()]
+    # A scan of /proc/self/task/*/children would miss a child whose thread ends meanwhile.
+    return [int(pid) for pid in os.listdir("/proc") if pid.isdigit() and parent_of(pid) == os.getpid()]
 def wait_until(condition):
     while not condition():
         time.sleep(0.01)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -90,26 +91,6 @@ func (d *driver) eval(code string) any {
 	return d.call(success, "eval", fields{"code": code}).Result
 }
 
-// childProcesses returns the children of a process, including zombies.
-func childProcesses(t *testing.T, pid int) (children []int) {
-	t.Helper()
-	// Linux lists a child under the thread that started it.
-	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-	must(t, err)
-	for _, thread := range threads {
-		list, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/children", pid, thread.Name()))
-		if err != nil {
-			continue // The thread has ended.
-		}
-		for field := range strings.FieldsSeq(string(list)) {
-			child, err := strconv.Atoi(field)
-			must(t, err)
-			children = append(children, child)
-		}
-	}
-	return children
-}
-
 // processState returns the letter that ps shows for a process, or "X" if it is gone.
 func processState(pid int) string {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -129,7 +110,7 @@ func awaitProcessEnd(t *testing.T, pid int) {
 // stopChildren stops the children of a process, and returns them.
 func stopChildren(t *testing.T, pid int) []int {
 	t.Helper()
-	children := childProcesses(t, pid)
+	children := proctest.Children(pid)
 	for _, child := range children {
 		must(t, syscall.Kill(child, syscall.SIGSTOP))
 		waitFor(t, "the child to stop", func() bool { return strings.Contains("TZ", processState(child)) })
@@ -140,7 +121,7 @@ func stopChildren(t *testing.T, pid int) []int {
 // renewer returns the driver's only child.
 func (d *driver) renewer() int {
 	d.t.Helper()
-	children := childProcesses(d.t, d.process.Pid)
+	children := proctest.Children(d.process.Pid)
 	if len(children) != 1 {
 		d.t.Fatalf("children = %v, want one", children)
 	}
@@ -149,7 +130,7 @@ func (d *driver) renewer() int {
 
 func (d *driver) expectNoChild(when string) {
 	d.t.Helper()
-	if children := childProcesses(d.t, d.process.Pid); len(children) > 0 {
+	if children := proctest.Children(d.process.Pid); len(children) > 0 {
 		d.t.Fatalf("children %s = %v, want none", when, children)
 	}
 }
@@ -494,7 +475,7 @@ func childHasCredentials(s *scenario) {
 		d.call(success, "acquire", s.other(fmt.Sprint("/", i)).lock, withShortTTL)
 		secrets = append(secrets, d.eval(`return end($this->stack)->id();`).(string))
 	}
-	for _, child := range childProcesses(s.T, d.process.Pid) {
+	for _, child := range proctest.Children(d.process.Pid) {
 		for _, file := range []string{"cmdline", "environ"} {
 			text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", child, file))
 			must(s.T, err)
@@ -648,7 +629,7 @@ func TestPHPRequestLeavesNoRenewer(t *testing.T) {
 			s.equal("label of the next request", s.other("/next/acquired").holder().Label, label)
 			worker, err := strconv.Atoi(label[strings.LastIndex(label, "[")+1 : len(label)-1])
 			must(t, err)
-			s.equal("children of the worker", childProcesses(t, worker), []int(nil))
+			s.equal("children of the worker", proctest.Children(worker), []int(nil))
 		})
 	}
 }

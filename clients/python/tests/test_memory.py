@@ -62,18 +62,22 @@ async def test_lease_does_not_keep_those_of_the_tasks_that_started_its_own(hook)
     tasks = set()
     result = asyncio.Future()
 
-    async def work(acquired):
+    async def work(acquired, predecessor_released=None):
+        released = asyncio.Event()
         async with locks.lock(str(next(numbers))) as lease:
             acquired.set()
+            if predecessor_released:  # otherwise releases could lag, and any number of leases would be in use
+                await predecessor_released.wait()
             references.append(weakref.ref(lease._held[0]))
             if len(references) == ROUNDS:
                 result.set_result(survivors(references))
                 return
             successor_acquired = asyncio.Event()
-            task = asyncio.create_task(work(successor_acquired))
+            task = asyncio.create_task(work(successor_acquired, released))
             tasks.add(task)
             task.add_done_callback(tasks.discard)
             await successor_acquired.wait()
+        released.set()
 
     await work(asyncio.Event())
     assert await result <= FEW

@@ -151,7 +151,8 @@ func TestFrozenApplicationWinsNothing(t *testing.T) {
 		resumed = append(resumed, a.call("once", "k"), a.call("job", "daily", daily),
 			a.call("lock_all", "", fields{"names": []string{"y", "z"}}))
 		expired := a.call("lock", "0", fields{"wait_ms": 20_000})
-		canceled := a.call("lock", "0")
+		others = append(others, a.holdElsewhere("canceled"))
+		canceled := a.call("lock", "canceled")
 		a.expectLock("y", 1, 0)
 		a.store.Pause(20 * time.Second)
 		job := a.call("job", "hourly", hourly)
@@ -169,6 +170,8 @@ func TestFrozenApplicationWinsNothing(t *testing.T) {
 			a.Errorf("runs = %+v, want none", runs)
 		}
 
+		// The first byte of the "cancel" resumes the waits. If the lock were free, its grant could cross that message.
+		a.holdElsewhere("canceled")
 		a.send("cancel", fields{"id": canceled})
 		a.wake()
 		for _, id := range resumed {
@@ -177,6 +180,7 @@ func TestFrozenApplicationWinsNothing(t *testing.T) {
 			}
 		}
 		a.expect(canceled, "done")
+		a.expectLock("canceled", 1, 0)
 		a.fail(expired, "unavailable/refused", "paused or blocked")
 		a.fail(job, "unavailable/refused", "paused or blocked")
 	})

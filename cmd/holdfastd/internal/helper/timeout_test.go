@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -22,6 +23,7 @@ var (
 
 // delayAcquires makes each acquire take the given time.
 func (a *app) delayAcquires(d time.Duration) {
+	synctest.Wait() // earlier calls have read the field, and the race detector does not take a sleep as proof of that
 	a.faults.AcquireFunc = func(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
 		select {
 		case <-time.After(d):

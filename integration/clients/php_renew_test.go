@@ -394,13 +394,12 @@ func killedParentWithLivingFork(s *scenario) {
 func forksAndGroupSignalsDoNotStopRenewals(s *scenario) {
 	d := s.connect()
 	signals := []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR2}
-	d.eval(`posix_setpgid(0, 0);`)
 	for _, signal := range signals {
 		d.eval(fmt.Sprintf(`pcntl_signal(%d, fn () => null);`, signal))
 	}
 	d.enter("with_lock", s.lock, withShortTTL)
 	for _, signal := range signals {
-		d.eval(fmt.Sprintf(`posix_kill(0, %d);`, signal))
+		d.eval(fmt.Sprintf(`posix_kill(0, %d);`, signal)) // the driver has a process group of its own
 	}
 	// One fork exits at once. The other sees the renewals too, and takes none of them from its parent.
 	statuses := d.eval(`foreach ([0, 6] as $seconds) {

@@ -76,6 +76,10 @@ type child struct {
 
 // start starts the command in the parent's process group and then joins that group. This order ensures that any group
 // signal the guard receives has also reached the command.
+//
+// The order has a cost if the group has no shell with job control above it, as under cron, and one of its members is
+// stopped. A command that exits before the guard has joined then leaves the group newly orphaned, and the kernel sends
+// SIGHUP and SIGCONT. Joining first would instead lose a SIGINT or SIGTERM that arrives just before the command starts.
 func (c *child) start(path string, args []string, _ []uintptr) (failure *Error) {
 	runtime.LockOSThread() // Pdeathsig fires when the thread that started the command exits
 	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0)

@@ -96,7 +96,9 @@ type child struct {
 	sent        map[syscall.Signal]bool // signals that the guard has sent to its own group but not yet received
 }
 
-func (c *child) start(path string, args []string, _ []uintptr) (failure *Error) {
+// start keeps the signals that have arrived. The terminal may have sent a Ctrl-C to the guard's group alone, and then
+// only the guard can pass it on.
+func (c *child) start(path string, args []string, _ []uintptr, _ chan os.Signal) (failure *Error) {
 	c.tree.guard, c.parent, c.sent = os.Getpid(), os.Getppid(), map[syscall.Signal]bool{}
 	var err error
 	if c.parentGroup, err = syscall.Getpgid(c.parent); err != nil {

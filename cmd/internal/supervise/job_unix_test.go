@@ -85,7 +85,7 @@ func (j *job) waitForOutput(text string) {
 }
 
 // waitStarted waits for a command that writes its PID to $LOCK.pid and prints "up", and returns the process IDs. It
-// also waits for the guard to join the process group, because an earlier signal could be delivered twice.
+// also waits until the guard is ready, because an earlier signal could be delivered twice.
 func (j *job) waitStarted() (run, guard, command int) {
 	j.t.Helper()
 	j.waitForOutput("up")
@@ -97,9 +97,8 @@ func (j *job) waitStarted() (run, guard, command int) {
 	guard = parents[command]
 	run = parents[guard]
 	j.waitFor("the guard", func() bool {
-		group, err := syscall.Getpgid(guard)
-		want, _ := syscall.Getpgid(command)
-		return err == nil && group == want
+		isReady := func(p process) bool { return p.pid == guard && p.name == guardName }
+		return !subreaper || slices.ContainsFunc(processTable(), isReady)
 	})
 	return run, guard, command
 }

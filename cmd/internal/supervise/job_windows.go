@@ -124,7 +124,7 @@ type child struct {
 }
 
 // start creates the command suspended, so that it cannot start another process before it is in the job.
-func (c *child) start(path string, args []string, inherited []uintptr) *Error {
+func (c *child) start(path string, args []string, inherited []uintptr, _ chan os.Signal) *Error {
 	files := inherited[:len(inherited)-1]
 	c.tree.job = windows.Handle(inherited[len(files)])
 	// Only the guard has this outer job open, so the command dies with it even if the parent is suspended.

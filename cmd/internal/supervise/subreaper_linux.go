@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"os/signal"
 	"runtime"
 	"slices"
 	"syscall"
@@ -74,25 +75,39 @@ type child struct {
 	exited bool
 }
 
-// start starts the command in the parent's process group and then joins that group. This order ensures that any group
-// signal the guard receives has also reached the command.
-//
-// The order has a cost if the group has no shell with job control above it, as under cron, and one of its members is
-// stopped. A command that exits before the guard has joined then leaves the group newly orphaned, and the kernel sends
-// SIGHUP and SIGCONT. Joining first would instead lose a SIGINT or SIGTERM that arrives just before the command starts.
-func (c *child) start(path string, args []string, _ []uintptr) (failure *Error) {
+// start joins the parent's process group and then starts the command. In the other order, the command could exit as the
+// only member whose parent is outside the group, as it does at once if an exec fails. The kernel would then take the
+// group for newly orphaned, and if it had a stopped member, send SIGHUP to all of them.
+func (c *child) start(path string, args []string, _ []uintptr, signals chan os.Signal) (failure *Error) {
 	runtime.LockOSThread() // Pdeathsig fires when the thread that started the command exits
-	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0)
 	c.parent = os.Getppid()
-	group, err := syscall.Getpgid(c.parent)
-	if err := cmp.Or(err, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)); err != nil {
+	if err := cmp.Or(joinGroupOf(c.parent), unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)); err != nil {
 		return cannotExecute(path, err)
 	}
-	sys := &syscall.SysProcAttr{Setpgid: group != 0, Pgid: group, Pdeathsig: syscall.SIGKILL}
-	if c.pid, failure = forkCommand(path, args, sys); failure == nil && group != 0 {
-		_ = syscall.Setpgid(0, group)
-	}
+	c.pid, failure = forkCommand(path, args, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL})
+
+	// A signal to the group may have come before the command existed, so it must not count as delivered. The parent has
+	// received it too, and will ask for it to be forwarded.
+	discardPending(signals)
+	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // last, so that the name shows that the guard is ready
 	return failure
+}
+
+func joinGroupOf(pid int) error {
+	group, err := syscall.Getpgid(pid)
+	if err != nil || group == 0 { // the guard has never left a group that belongs to another PID namespace
+		return err
+	}
+	return syscall.Setpgid(0, group)
+}
+
+// discardPending drops the signals that have arrived for a channel from catchSignals.
+func discardPending(signals chan os.Signal) {
+	signal.Stop(signals) // returns once all of them are in the channel
+	for len(signals) > 0 {
+		<-signals
+	}
+	catchSignals(signals)
 }
 
 // wait reaps all children, sends the command's status changes, and closes the channel when no children remain. Orphans

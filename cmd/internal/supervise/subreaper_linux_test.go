@@ -52,3 +52,18 @@ func TestParentDoesNotStopAheadOfGuard(t *testing.T) {
 	term.send("\n")
 	term.wantExit(0)
 }
+
+// As under cron, the caller's process group has no shell with job control above it, and here it has a stopped member.
+// The kernel hangs up such a group when a member whose parent is outside it exits. A failed exec is such an exit, and
+// comes before the guard can do anything else.
+func TestCallerIsNotHungUp(t *testing.T) {
+	out := start(t, "sh", "-c", `
+		echo 'echo ran' >plain; echo '#!/missing' >broken; chmod +x plain broken
+		sh -c 'kill -STOP $$' &
+		until grep -q '^State:.T' /proc/$!/status; do sleep 0.01; done
+		$RUN ./plain; $RUN ./broken 2>/dev/null; echo status $?
+		kill -KILL $!`).wantExit(0)
+	if want := "ran\nstatus 127\n"; out != want {
+		t.Errorf("output %q, want %q", out, want)
+	}
+}

@@ -30,7 +30,8 @@ func TestNestedRunIsNotNewWork(t *testing.T) {
 }
 
 func TestNestedRunDescribesTheLocksThatItNames(t *testing.T) {
-	const report = "printenv HOLDFAST_NAME HOLDFAST_FENCING_TOKEN HOLDFAST_OWNER"
+	// The printenv of macOS takes only one name.
+	const report = "sh -c 'printenv HOLDFAST_NAME; printenv HOLDFAST_FENCING_TOKEN; printenv HOLDFAST_OWNER'"
 	e := newDaemonEnv(t)
 	for _, tt := range []struct{ inner, names string }{
 		{"holdfast run M", "M"},

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package stores starts each store that Holdfast supports, for the tests that cover all of them.
 package stores
 

@@ -31,6 +31,14 @@ jobs:
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: go test -shuffle=on -p=1 -timeout=20m work
+      # The runners' own Node.js, JDK and Maven will do, but the Python on Windows may be too old.
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        if: runner.os != 'Linux'
+        with:
+          python-version: "3.11"
+      - name: Run the clients for Python, Node.js and Java
+        if: runner.os != 'Linux' # test-all does that on Linux
+        run: go test -count=1 -tags integration ./integration/smoke
 
   modules:
     timeout-minutes: 5

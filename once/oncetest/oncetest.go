@@ -36,6 +36,7 @@ func Run(t *testing.T, open func(t *testing.T) once.ResultStore) {
 		"OutlivesClient": (*suite).testOutlivesClient,
 		"Admit":          (*suite).testAdmit,
 		"Scan":           (*suite).testScan,
+		"ScanPrefixes":   (*suite).testScanPrefixes,
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "Expiry" { // which has to begin alone
@@ -98,6 +99,15 @@ func (s *suite) scan(prefix string) map[string]once.Entry {
 		entries[key] = e
 	}
 	return entries
+}
+
+// wantKeys checks that a scan yields exactly those of the stored keys that begin with prefix. They must be sorted.
+func (s *suite) wantKeys(prefix string, stored []string) {
+	s.Helper()
+	want := slices.DeleteFunc(slices.Clone(stored), func(key string) bool { return !strings.HasPrefix(key, prefix) })
+	if got := slices.Sorted(maps.Keys(s.scan(prefix))); !slices.Equal(got, want) {
+		s.Errorf("Scan(%.40q) = %.40q, want %.40q", prefix, got, want)
+	}
 }
 
 func (s *suite) testCompareAndSwap() {
@@ -216,10 +226,7 @@ func (s *suite) testKeys() {
 	slices.Sort(keys)
 	for _, key := range keys {
 		s.wantValue(key, key)
-		want := slices.DeleteFunc(slices.Clone(keys), func(k string) bool { return !strings.HasPrefix(k, key) })
-		if got := slices.Sorted(maps.Keys(s.scan(key))); !slices.Equal(got, want) {
-			s.Errorf("Scan(%.40q) = %.40q, want %.40q", key, got, want)
-		}
+		s.wantKeys(key, keys)
 	}
 }
 
@@ -314,5 +321,25 @@ func (s *suite) testScan() {
 	for range s.store.Scan(s.Context(), s.prefix) {
 		s.wantValue("0/0", "0/0")
 		break // the runtime panics if Scan yields again
+	}
+}
+
+// testScanPrefixes uses prefixes that are special in a glob pattern, a regular expression or LIKE, or that end at the
+// edge of a range of characters.
+func (s *suite) testScanPrefixes() {
+	keys := []string{
+		"a", "ab", "a*b", "a?b", "a.b", "a%b", "a_b", "a[b]", "a[^b]", "a[a-c]", `a\b`, `a\\b`, `a\*b`, "a{b}c", "a(b|c)",
+		"a~b", "aäb", "a\U0010ffff\U0010ffff", "b",
+	}
+	prefixes := map[string]bool{}
+	for _, key := range keys {
+		s.wantSwap(key, "", key, time.Hour, true)
+		for i := range key {
+			prefixes[key[:i]] = true
+		}
+	}
+	slices.Sort(keys)
+	for prefix := range prefixes {
+		s.wantKeys(prefix, keys)
 	}
 }

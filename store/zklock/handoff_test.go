@@ -23,7 +23,9 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 			return openStoreWithTTL(t, "zk://"+addr, ttl), watching
 		},
 		RemoveAll: func(t *testing.T, name string) {
-			q, err := operator.readQueue(t.Context(), operator.currentSession(), operator.dir(name))
+			children, err := operator.readChildren(t.Context(), operator.currentSession(), operator.dir(name))
+			storetest.Must(t, err)
+			q, err := parseQueue(operator.dir(name), children)
 			storetest.Must(t, err)
 			_, err = operator.currentSession().Do(t.Context(), zk.Transaction(mapOps(q.paths(), zk.Delete)...))
 			storetest.Must(t, err)
@@ -33,11 +35,9 @@ func testHandOff(t *testing.T, s *zktest.Server) {
 
 // pathOf returns the path of r's node.
 func pathOf(t *testing.T, store *store, r *driver.Request) string {
-	q, err := store.readQueue(t.Context(), store.currentSession(), store.dir(r.Name))
+	states, err := store.readLocks(t.Context(), store.currentSession(), r.Name)
 	storetest.Must(t, err)
-	records, err := store.readRecords(t.Context(), store.currentSession(), q)
-	storetest.Must(t, err)
-	for _, record := range records {
+	for _, record := range states[0].records {
 		if record.Owner == r.Owner {
 			return record.path
 		}

@@ -60,19 +60,12 @@ func (s *store) list(
 		}
 	}
 	for page := range slices.Chunk(names, pageSize) {
-		ops := []zk.Op{zk.Barrier()}
-		for _, name := range page {
-			ops = append(ops, zk.GetChildren(s.dir(name)))
-		}
-		replies, err := s.do(ctx, sess, ops...)
+		states, err := s.readLocks(ctx, sess, page...)
 		if err != nil {
 			return err
 		}
 		for i, name := range page {
-			lock, err := s.describeLock(ctx, sess, name, &replies[i+1])
-			if err != nil {
-				return err
-			}
+			lock := states[i].describe(name)
 			if len(lock.Holders) == 0 {
 				continue
 			}
@@ -125,47 +118,10 @@ func (s *store) lockNames(ctx context.Context, sess *session, prefix string) ([]
 	return names, nil
 }
 
-// describeLock fetches the nodes listed in a reply to GetChildren.
-func (s *store) describeLock(
-	ctx context.Context, sess *session, name string, reply *zk.Reply,
-) (driver.LockInfo, error) {
-	records, m, err := s.readLock(ctx, sess, s.dir(name), reply)
-	if err != nil {
-		return driver.LockInfo{}, err
-	}
-	contenders := make([]driver.Contender, 0, len(records)+1)
-	// A marker stands in for its holder from the end of that node until the end of the minimum.
-	if m != nil && m.ExpiresIn > 0 && !m.belongsToAny(records) {
-		contenders = append(contenders, m.Contender)
-	}
-	for _, r := range records {
-		contenders = append(contenders, r.Contender)
-	}
-	n := driver.CountHolders(contenders, func(c driver.Contender) int { return c.Limit })
-	return driver.LockInfo{Name: name, Holders: contenders[:n:n], Waiters: contenders[n:]}, nil
-}
-
-// readLock fetches the nodes listed in a reply to GetChildren for dir: the queue, and the marker or nil.
-func (s *store) readLock(
-	ctx context.Context, sess *session, dir string, children *zk.Reply,
-) ([]record, *marker, error) {
-	q, err := parseQueue(dir, children)
-	if err != nil {
-		return nil, nil, err
-	}
-	records, err := s.readRecords(ctx, sess, q)
-	if err != nil || !listsMarker(children) {
-		return records, nil, err
-	}
-	replies, err := s.do(ctx, sess, zk.GetData(markerPath(dir)))
-	if err != nil {
-		return nil, nil, err
-	}
-	m, err := parseMarker(&replies[0])
-	if errors.Is(err, zk.ErrNoNode) {
-		return records, nil, nil
-	}
-	return records, m, err
+// A lockState is everything that a lock's nodes say about it.
+type lockState struct {
+	records []record // in arrival order
+	marker  *marker  // nil if there is none
 }
 
 // A record is everything that a node says about its contender.
@@ -174,23 +130,94 @@ type record struct {
 	path string
 }
 
-// readRecords fetches the nodes of q, omitting those that have been deleted in the meantime.
-func (s *store) readRecords(ctx context.Context, sess *session, q queue) ([]record, error) {
-	replies, err := s.readAll(ctx, sess, q.paths(), zk.GetData)
+// describe returns the holders and waiters of the lock, which has the given name.
+func (l lockState) describe(name string) driver.LockInfo {
+	contenders := make([]driver.Contender, 0, len(l.records)+1)
+	// A marker stands in for its holder from the end of that node until the end of the minimum.
+	if m := l.marker; m != nil && m.ExpiresIn > 0 && !m.belongsToAny(l.records) {
+		contenders = append(contenders, m.Contender)
+	}
+	for _, r := range l.records {
+		contenders = append(contenders, r.Contender)
+	}
+	n := driver.CountHolders(contenders, func(c driver.Contender) int { return c.Limit })
+	return driver.LockInfo{Name: name, Holders: contenders[:n:n], Waiters: contenders[n:]}
+}
+
+// readLocks returns the state of each of up to pageSize locks. It takes one round trip to list their nodes, and one to
+// read each page of those. The requests are pipelined rather than combined, so jute.maxbuffer applies to each alone.
+func (s *store) readLocks(ctx context.Context, sess *session, names ...string) ([]lockState, error) {
+	ops := []zk.Op{zk.Barrier()}
+	for _, name := range names {
+		ops = append(ops, zk.GetChildren(s.dir(name)))
+	}
+	replies, err := s.do(ctx, sess, ops...)
 	if err != nil {
 		return nil, err
 	}
-	var records []record
-	for i, e := range q {
-		contender, err := parseNode(&replies[i])
-		if errors.Is(err, zk.ErrNoNode) {
-			continue
-		}
+	children := replies[1:]
+
+	queues := make([]queue, len(names))
+	var paths []string
+	for i, name := range names {
+		dir := s.dir(name)
+		queues[i], err = parseQueue(dir, &children[i])
 		if err != nil {
 			return nil, err
 		}
-		contender.Limit = e.limit
-		records = append(records, record{contender, e.path})
+		paths = append(paths, queues[i].paths()...)
+		if listsMarker(&children[i]) {
+			paths = append(paths, markerPath(dir))
+		}
 	}
-	return records, nil
+	nodes, err := s.readNodes(ctx, sess, paths)
+	if err != nil {
+		return nil, err
+	}
+
+	states := make([]lockState, len(names))
+	for i, name := range names {
+		states[i], err = parseLock(s.dir(name), queues[i], nodes)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return states, nil
+}
+
+// readNodes returns the replies to GetData by path, omitting the nodes that have been deleted in the meantime.
+func (s *store) readNodes(ctx context.Context, sess *session, paths []string) (map[string]*zk.Reply, error) {
+	replies, err := s.readAll(ctx, sess, paths, zk.GetData)
+	if err != nil {
+		return nil, err
+	}
+	nodes := make(map[string]*zk.Reply, len(paths))
+	for i, path := range paths {
+		if !errors.Is(replies[i].Err, zk.ErrNoNode) {
+			nodes[path] = &replies[i]
+		}
+	}
+	return nodes, nil
+}
+
+// parseLock decodes those of the nodes that belong to the lock in dir, whose queue is q.
+func parseLock(dir string, q queue, nodes map[string]*zk.Reply) (lockState, error) {
+	var state lockState
+	for _, e := range q {
+		node := nodes[e.path]
+		if node == nil {
+			continue
+		}
+		contender, err := parseNode(node)
+		if err != nil {
+			return lockState{}, err
+		}
+		contender.Limit = e.limit
+		state.records = append(state.records, record{contender, e.path})
+	}
+	var err error
+	if node := nodes[markerPath(dir)]; node != nil {
+		state.marker, err = parseMarker(node)
+	}
+	return state, err
 }

@@ -79,16 +79,7 @@ type entry struct {
 // A queue is a lock's entries, or some of them, in arrival order.
 type queue []entry
 
-// readQueue reads a lock's queue, including every change that has been acknowledged.
-func (s *store) readQueue(ctx context.Context, sess *session, dir string) (queue, error) {
-	children, err := s.readChildren(ctx, sess, dir)
-	if err != nil {
-		return nil, err
-	}
-	return parseQueue(dir, children)
-}
-
-// readChildren is like readQueue, but returns the reply to GetChildren.
+// readChildren returns the reply to GetChildren for a lock, which includes every change that has been acknowledged.
 func (s *store) readChildren(ctx context.Context, sess *session, dir string) (*zk.Reply, error) {
 	replies, err := s.do(ctx, sess, zk.Barrier(), zk.GetChildren(dir))
 	if err != nil {

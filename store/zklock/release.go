@@ -107,7 +107,7 @@ func (s *store) Break(ctx context.Context, r *driver.BreakRequest) error {
 }
 
 func (s *store) deleteByOwner(ctx context.Context, sess *session, r *driver.BreakRequest) error {
-	paths, err := s.findByOwner(ctx, sess, s.dir(r.Name), r.Owner)
+	paths, err := s.findByOwner(ctx, sess, r.Name, r.Owner)
 	if err != nil {
 		return err
 	}
@@ -127,20 +127,17 @@ func (s *store) deleteByOwner(ctx context.Context, sess *session, r *driver.Brea
 	return result
 }
 
-// findByOwner returns the paths of the owner's nodes in dir, including a marker that one of them has written.
-func (s *store) findByOwner(ctx context.Context, sess *session, dir, owner string) ([]string, error) {
-	children, err := s.readChildren(ctx, sess, dir)
+// findByOwner returns the paths of the owner's nodes on a lock, including a marker that one of them has written.
+func (s *store) findByOwner(ctx context.Context, sess *session, name, owner string) ([]string, error) {
+	states, err := s.readLocks(ctx, sess, name)
 	if err != nil {
 		return nil, err
 	}
-	records, m, err := s.readLock(ctx, sess, dir, children)
-	if err != nil {
-		return nil, err
-	}
+	records, m := states[0].records, states[0].marker
 	owned := slices.DeleteFunc(records, func(r record) bool { return r.Owner != owner })
 	var paths []string
 	if m != nil && (m.Owner == owner || m.belongsToAny(owned)) {
-		paths = append(paths, markerPath(dir))
+		paths = append(paths, markerPath(s.dir(name)))
 	}
 	for _, r := range owned {
 		paths = append(paths, r.path)

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -204,6 +206,83 @@ func testSemaphoreRequests(t *testing.T, s *zktest.Server) {
 		for _, c := range clients {
 			storetest.Must(t, c.Close())
 		}
+	}
+}
+
+// A writeCounter counts the pieces in which a client's requests arrive. Each round trip takes at least one.
+type writeCounter struct{ atomic.Int64 }
+
+func (c *writeCounter) Write(data []byte) (int, error) {
+	c.Add(1)
+	return len(data), nil
+}
+
+// testListRoundTrips lists locks that are held, kept by the minimum of a process that has exited, or free since such a
+// minimum ended. One of them has a queue that is longer than a page.
+func testListRoundTrips(t *testing.T, s *zktest.Server) {
+	const locks, waiters, maxRoundTrips = 2000, 2 * pageSize, 50
+	operator := openStore(t, "zk://"+s.Addr()+"/listed").(*store)
+	var ops []zk.Op
+	create := func(path string, data []byte) { ops = append(ops, zk.Create(path, data, zk.Anyone, zk.Persistent)) }
+	want := map[string]int{} // the number of contenders, each of which is labeled with its lock's name
+	for i := range locks {
+		name := ordinaryName(i)
+		if i%5 == 0 {
+			name += strings.Repeat("X", maxDirLen)
+		}
+		dir := operator.dir(name)
+		create(dir, []byte(name))
+		enqueue := func() {
+			path := fmt.Sprintf("%s/%s%010d", dir, newNodePrefix(driver.ExclusiveLimit), want[name])
+			create(path, nodeData(&driver.Request{Owner: driver.NewOwner(), TTL: time.Hour, Label: name}))
+			want[name]++
+		}
+		leaveMarker := func(remaining time.Duration) {
+			h := &driver.Hold{Request: driver.Request{Label: name}, MinimumEnd: driver.Now().Add(remaining)}
+			create(markerPath(dir), markerData(h))
+		}
+		switch {
+		case i == 0:
+			for range 1 + waiters {
+				enqueue()
+			}
+		case i%3 == 0:
+			enqueue()
+		case i%3 == 1:
+			leaveMarker(time.Hour)
+			want[name]++
+		default:
+			leaveMarker(0)
+		}
+	}
+	for page := range slices.Chunk(ops, pageSize) {
+		replies, err := operator.currentSession().Do(t.Context(), zk.Transaction(page...))
+		storetest.Must(t, err)
+		storetest.Must(t, replies[0].WriteErr())
+	}
+
+	relay := storetest.NewRelay(t, s.Addr())
+	var writes writeCounter
+	relay.SetTap(func() io.Writer { return &writes })
+	lister := openStore(t, "zk://"+relay.Addr()+"/listed")
+	writes.Store(0)
+	got := map[string]int{}
+	for lock, err := range lister.List(t.Context(), "", false) {
+		storetest.Must(t, err)
+		for _, c := range slices.Concat(lock.Holders, lock.Waiters) {
+			if c.Label != lock.Name {
+				t.Fatalf("%s is listed with a contender for %s", lock.Name, c.Label)
+			}
+			got[lock.Name]++
+		}
+	}
+	roundTrips := writes.Load()
+	if !maps.Equal(got, want) {
+		t.Errorf("listed %d locks, want %d, or some have the wrong number of contenders", len(got), len(want))
+	}
+	t.Logf("%d round trips", roundTrips)
+	if roundTrips >= maxRoundTrips {
+		t.Errorf("too many round trips; want under %d", maxRoundTrips)
 	}
 }
 

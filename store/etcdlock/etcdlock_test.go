@@ -76,6 +76,9 @@ func TestResults(t *testing.T) {
 	}
 	oncetest.Run(t, openResults)
 	storetest.WantLimitedSteps(t, openResults(t))
+	t.Run("ScanOfSmallResults", func(t *testing.T) { testScanOfSmallResults(t, c) })
+	t.Run("ScanOfLargeResults", func(t *testing.T) { testScanOfLargeResults(t, c) })
+	t.Run("ScanWithReceiveLimit", func(t *testing.T) { testScanWithReceiveLimit(t, c) })
 }
 
 func TestDuplicateReleaseSparesNextHolder(t *testing.T) {

@@ -92,16 +92,25 @@ func (c *cluster) read(ctx context.Context, get clientv3.Op) (*pb.RangeResponse,
 	return (*pb.RangeResponse)(response.Get()), err
 }
 
-// scan yields the keys under prefix in order, reading pageSize of them at a time. Each page is admitted separately.
-func (c *cluster) scan(ctx context.Context, prefix string, pageSize int64) iter.Seq2[*mvccpb.KeyValue, error] {
+// targetPageBytes is the size of response that scan aims for.
+const targetPageBytes = 4 << 20
+
+// scan yields the keys under prefix in order, in pages of minPage to maxPage keys. Each page is admitted separately.
+//
+// etcd counts the rest of the range for every page, so small pages are slow. But it can limit a page only by the number
+// of keys, so scan estimates from each page how many fit in the next. Reading only the keys ahead would be no safer,
+// because the server loads the values all the same.
+func (c *cluster) scan(ctx context.Context, prefix string, minPage, maxPage int) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
+		limit, maxLimit := minPage, maxPage
 		for {
-			var page *pb.RangeResponse
-			err := c.admit(ctx, func(ctx context.Context) (err error) {
-				page, err = c.read(ctx, clientv3.OpGet(from, clientv3.WithRange(end), clientv3.WithLimit(pageSize)))
-				return err
-			})
+			page, err := c.readPage(ctx, from, end, limit)
+			if err != nil && limit > minPage {
+				// Large values may have followed small ones, and exceeded the request timeout or the client's receive limit.
+				limit, maxLimit = minPage, minPage
+				continue
+			}
 			if err != nil {
 				yield(nil, err)
 				return
@@ -115,6 +124,17 @@ func (c *cluster) scan(ctx context.Context, prefix string, pageSize int64) iter.
 			if !page.More {
 				return
 			}
+			fitting := int(int64(len(page.Kvs)) * targetPageBytes / int64(page.Size()))
+			limit = min(max(fitting, minPage), maxLimit)
 		}
 	}
+}
+
+// readPage reads up to limit keys, beginning at from and stopping before end.
+func (c *cluster) readPage(ctx context.Context, from, end string, limit int) (page *pb.RangeResponse, err error) {
+	err = c.admit(ctx, func(ctx context.Context) error {
+		page, err = c.read(ctx, clientv3.OpGet(from, clientv3.WithRange(end), clientv3.WithLimit(int64(limit))))
+		return err
+	})
+	return page, err
 }

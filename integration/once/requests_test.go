@@ -71,6 +71,27 @@ func TestRequestsPerRun(t *testing.T) {
 }
 
 // pgx would ping a connection that has been idle for a second.
+func TestScanReadsFewRowsBeyondItsPrefix(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		rows := []string{"('job', 'x', 4000000000)"}
+		value := strings.Repeat("x", 500)
+		for i := range 1000 {
+			rows = append(rows, fmt.Sprintf("('once/%d', '%s', 4000000000)", i, value))
+		}
+		a.exec(t, "INSERT INTO holdfast_once VALUES "+strings.Join(rows, ", "))
+		a, relay, _ := a.throughRelay(t, "")
+		before := relay.Bytes()
+		found := 0
+		for _, err := range a.Results.Scan(t.Context(), "job") {
+			must(t, err)
+			found++
+		}
+		if size := relay.Bytes() - before; found != 1 || size >= 100_000 {
+			t.Errorf("found %d records with %d bytes, want 1 with under 100 kB", found, size)
+		}
+	})
+}
+
 func TestIdleConnectionCostsNoRequest(t *testing.T) {
 	forServers(t, func(t *testing.T, a *app) {
 		a, relay, counter := a.throughRelay(t, "")

@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	scanPageSize   = 1000
+	minScanPage    = 16
+	maxScanPage    = 1000
 	writesPerSweep = 100 // on average
 	rowsPerSweep   = 200
 )
@@ -258,10 +259,14 @@ func (s *SQL) exec(ctx context.Context, db sqlrow.Execer, statement string, args
 func ceilSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
 // Scan implements [driver.ResultStore].
+//
+// The last page runs past the prefix, so pages start small and double. An upper bound on the name would be exact, but
+// if PostgreSQL then underestimates the range, it reads and sorts the whole rest of it for every page.
 func (s *SQL) Scan(ctx context.Context, prefix string) iter.Seq2[driver.ResultEntry, error] {
-	clauses := fmt.Sprintf("WHERE name >= ? AND expires_at >= %s ORDER BY name LIMIT %d", s.now, scanPageSize)
 	return func(yield func(driver.ResultEntry, error) bool) {
-		for from := prefix; ; {
+		from := prefix
+		for limit := minScanPage; ; limit = min(2*limit, maxScanPage) {
+			clauses := fmt.Sprintf("WHERE name >= ? AND expires_at >= %s ORDER BY name LIMIT %d", s.now, limit)
 			var page []driver.ResultEntry
 			err := s.onPrimary(ctx, func(ctx context.Context, conn sqlConn) (err error) {
 				page, err = s.selectEntries(ctx, conn, clauses, from)
@@ -276,7 +281,7 @@ func (s *SQL) Scan(ctx context.Context, prefix string) iter.Seq2[driver.ResultEn
 					return
 				}
 			}
-			if len(page) < scanPageSize {
+			if len(page) < limit {
 				return
 			}
 			from = page[len(page)-1].Key + "\x01" // sorts before every later key, since keys have no control characters

@@ -110,10 +110,11 @@ func TestHandlerRejections(t *testing.T) {
 		s.send(request("POST", "/", "", ""), 400, 0)
 		s.send(request("POST", "/", strings.Repeat("k", 2000), ""), 400, 0)
 		s.send(post(strings.Repeat("x", once.MaxSize+1)), 413, 0)
-		s.next = func(http.ResponseWriter, *http.Request) {
+		s.next = func(w http.ResponseWriter, _ *http.Request) {
 			if s.send(post("a"), 409, 1).Header().Get("Retry-After") == "" {
 				s.Error("409 without Retry-After")
 			}
+			w.WriteHeader(200)
 		}
 		s.send(post("a"), 200, 1)
 		s.send(post("b"), 422, 1)
@@ -289,7 +290,10 @@ func TestHandlerCanceled(t *testing.T) {
 func TestHandlerIgnoresDisconnect(t *testing.T) {
 	withService(t, func(s *service) {
 		ctx, disconnect := context.WithCancel(s.Context())
-		s.next = func(http.ResponseWriter, *http.Request) { disconnect() }
+		s.next = func(w http.ResponseWriter, _ *http.Request) {
+			disconnect()
+			w.WriteHeader(200)
+		}
 		s.send(post("").WithContext(ctx), 200, 1)
 		s.send(post(""), 200, 1)
 	})
@@ -297,7 +301,10 @@ func TestHandlerIgnoresDisconnect(t *testing.T) {
 
 func TestHandlerLogsOutage(t *testing.T) {
 	withService(t, func(s *service) {
-		s.next = func(http.ResponseWriter, *http.Request) { s.results.down.Store(true) }
+		s.next = func(w http.ResponseWriter, _ *http.Request) {
+			s.results.down.Store(true)
+			w.WriteHeader(200)
+		}
 		s.send(post(""), 200, 1)
 		s.send(post(""), 503, 1)
 		if log := s.log.String(); strings.Count(log, "store unavailable") != 2 {
@@ -327,11 +334,12 @@ func TestHandlerForms(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withService(t, func(s *service) {
 				s.middleware = middleware
-				s.next = func(_ http.ResponseWriter, r *http.Request) {
+				s.next = func(w http.ResponseWriter, r *http.Request) {
 					r.ParseMultipartForm(1 << 20)
 					if got := r.PostFormValue("amount"); got != "5" {
 						s.Errorf("amount = %q, want 5", got)
 					}
+					w.WriteHeader(200)
 				}
 				s.send(post("amount=5"), 200, 1)
 				s.send(post("amount=5"), 200, 1)

@@ -33,7 +33,9 @@ func (r *response) send(w http.ResponseWriter) {
 		_ = http.NewResponseController(w).Flush()
 		body = body[*r.FlushedAt:]
 	}
-	_, _ = w.Write(body)
+	if len(body) > 0 { // compression middleware takes even an empty write for a body
+		_, _ = w.Write(body)
+	}
 	applyChanges(w.Header(), r.LateHeader)
 }
 
@@ -54,6 +56,13 @@ func (r *response) forReplay(maxSize int) response {
 		deleteBodyHeaders(replay.Header)
 	}
 	return replay
+}
+
+// unknownResponse returns what is replayed for a handler that wrote nothing.
+func unknownResponse() response {
+	rec := &recorder{header: http.Header{}}
+	writeProblem(rec, http.StatusInternalServerError, "the request has been handled, but its response was not recorded")
+	return *rec.response()
 }
 
 func withoutCookies(header http.Header) http.Header {
@@ -99,8 +108,11 @@ func isConflict(status int) bool { return status == http.StatusConflict || statu
 
 // A recorder is an [http.ResponseWriter] that buffers the response.
 type recorder struct {
-	client http.ResponseWriter
-	header http.Header
+	client      http.ResponseWriter
+	outerHeader http.Header // the client's header before the handler ran
+	header      http.Header
+
+	passingThrough bool // see passThrough
 
 	responded      bool // whether the handler has called WriteHeader or Write, rather than only Flush
 	status         int  // 0 until the handler has called one of the three
@@ -109,9 +121,27 @@ type recorder struct {
 	flushedAt      *int
 }
 
+func newRecorder(client http.ResponseWriter) *recorder {
+	return &recorder{client: client, outerHeader: client.Header().Clone(), header: client.Header().Clone()}
+}
+
+// passThrough sends all later writes to the client, for a framework that answers after the handler has ended. It
+// discards any response that the handler has begun. If there is none, it keeps the headers that the handler has set.
+func (r *recorder) passThrough() {
+	if r.status == 0 {
+		applyChanges(r.client.Header(), headerChanges(r.outerHeader, r.header))
+	}
+	r.header = r.client.Header()
+	r.passingThrough = true
+}
+
 func (r *recorder) Header() http.Header { return r.header }
 
 func (r *recorder) WriteHeader(status int) {
+	if r.passingThrough {
+		r.client.WriteHeader(status)
+		return
+	}
 	// Nothing has been sent yet, so a commit that fails after the response was written can still replace it.
 	failed := status >= http.StatusInternalServerError || isConflict(status)
 	if failed && r.status != 0 && r.status < http.StatusInternalServerError {
@@ -136,6 +166,9 @@ func (r *recorder) setStatus(status int) {
 }
 
 func (r *recorder) Write(p []byte) (int, error) {
+	if r.passingThrough {
+		return r.client.Write(p)
+	}
 	r.WriteHeader(http.StatusOK)
 	r.body = append(r.body, p...)
 	return len(p), nil
@@ -143,6 +176,10 @@ func (r *recorder) Write(p []byte) (int, error) {
 
 // Flush implements [http.Flusher], but sends nothing yet.
 func (r *recorder) Flush() {
+	if r.passingThrough {
+		_ = http.NewResponseController(r.client).Flush()
+		return
+	}
 	r.setStatus(http.StatusOK)
 	if r.flushedAt == nil {
 		r.flushedAt = new(len(r.body))
@@ -156,10 +193,9 @@ func (r *recorder) SetWriteDeadline(deadline time.Time) error {
 
 // response returns what the handler wrote. It omits unchanged headers from outer middleware, such as a request ID.
 func (r *recorder) response() *response {
-	r.setStatus(http.StatusOK)
 	return &response{
 		Status:     r.status,
-		Header:     headerChanges(r.client.Header(), r.headerAtStatus),
+		Header:     headerChanges(r.outerHeader, r.headerAtStatus),
 		Body:       r.body,
 		LateHeader: headerChanges(r.headerAtStatus, r.header),
 		FlushedAt:  r.flushedAt,

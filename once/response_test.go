@@ -15,7 +15,8 @@ import (
 
 // These responses depend on the order of a handler's calls, or on what the server adds.
 var delicateResponses = map[string]func(http.ResponseWriter){
-	"nothing": func(http.ResponseWriter) {},
+	"only a flush":  func(w http.ResponseWriter) { w.(http.Flusher).Flush() },
+	"an empty body": func(w http.ResponseWriter) { w.Write(nil) },
 	"header after status": func(w http.ResponseWriter) {
 		w.WriteHeader(201)
 		w.Header().Set("X-Late", "1")

@@ -26,4 +26,9 @@
 //
 // No lock can stop a write that is already in flight. Where a late write would do harm, send [Lease.Token] with it
 // and have the resource reject any token lower than the highest it has seen. Package fence implements that check.
+//
+// # Strings
+//
+// Some web frameworks, such as Fiber, reuse the memory of a request's strings once its handler has returned. It is safe
+// to pass such a string as a name, label, key or handle: Holdfast's packages copy those that they keep after the call.
 package holdfast

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -60,6 +61,7 @@ const leaderPollInterval = time.Second
 // A result may be out of date by the time it arrives. Use it to route requests, and use [Client.Lead] to decide
 // whether this process may act as the leader.
 func (c *Client) WatchLeader(ctx context.Context, name string) iter.Seq2[Contender, error] {
+	name = strings.Clone(name) // the iterator keeps it
 	return func(yield func(Contender, error) bool) {
 		var last *Contender
 		for {

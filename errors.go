@@ -130,5 +130,5 @@ func (c *Client) wrap(op, name string, err error) error {
 		return nil
 	}
 	holder, _ := errors.AsType[driver.HeldError](err)
-	return &Error{Op: op, Name: name, Store: c.store.Info().Name, Holder: string(holder), Err: err}
+	return &Error{Op: op, Name: strings.Clone(name), Store: c.store.Info().Name, Holder: string(holder), Err: err}
 }

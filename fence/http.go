@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
@@ -46,7 +47,8 @@ func Handler(next http.Handler, name func(*http.Request) string) http.Handler {
 			return
 		}
 
-		value, _ := guards.LoadOrStore(name(r), &guard{active: map[*request]struct{}{}})
+		lock := strings.Clone(name(r)) // the map keeps it
+		value, _ := guards.LoadOrStore(lock, &guard{active: map[*request]struct{}{}})
 		g, _ := value.(*guard)
 		req := &request{
 			token: token, body: r.Body, controller: http.NewResponseController(w),

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/fence"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
 func TestHandler(t *testing.T) {
@@ -110,5 +111,23 @@ func TestHandlerInterruptsStalledUpload(t *testing.T) {
 				t.Errorf("status = %d, want 200", resp.StatusCode)
 			}
 		})
+	}
+}
+
+func TestHandlerSurvivesReuseOfName(t *testing.T) {
+	send := func(handler http.Handler, token string) int {
+		name, overwrite := storetest.ReusedString("items/7")
+		defer overwrite()
+		r := httptest.NewRequestWithContext(t.Context(), "PUT", "/", http.NoBody)
+		r.Header.Set(fence.Header, token)
+		r.Header.Set("Item", name)
+		w := httptest.NewRecorder()
+		handler.ServeHTTP(w, r)
+		return w.Code
+	}
+	handler := fence.Handler(http.NotFoundHandler(), func(r *http.Request) string { return r.Header.Get("Item") })
+	send(handler, "2")
+	if status := send(handler, "1"); status != http.StatusPreconditionFailed {
+		t.Errorf("a stale token got status %d, want 412", status)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -86,6 +87,7 @@ func (e *Elector) Lease() *holdfast.Lease { return e.lease.Load() }
 //
 // If the scheduler does not use this Elector, the task returns [holdfast.ErrInvalid] without calling fn.
 func (e *Elector) Task(job string, expect time.Duration, fn func(context.Context) error) gocron.Task {
+	job = strings.Clone(job) // the task keeps it
 	return gocron.NewTask(func(ctx context.Context) error {
 		lease := e.Lease()
 		if lease == nil {

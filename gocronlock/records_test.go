@@ -104,3 +104,35 @@ func TestExpectationMustExceedMinimum(t *testing.T) {
 		}
 	})
 }
+
+func TestTaskSurvivesReuseOfItsName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locks := storetest.NewClient(t, holdfasttest.New(), nil)
+		locker := gocronlock.NewLocker(locks, 10*time.Second)
+		elector := gocronlock.NewElector(locks, "scheduler")
+		defer elector.Close()
+		for job, c := range map[string]struct {
+			option  gocron.SchedulerOption
+			newTask taskFunc
+		}{
+			"locked":  {gocron.WithDistributedLocker(locker), locker.Task},
+			"elected": {gocron.WithDistributedElector(elector), elector.Task},
+		} {
+			name, overwrite := storetest.ReusedString(job)
+			task := c.newTask(name, period, func(context.Context) error { return nil })
+			overwrite()
+			scheduler, err := gocron.NewScheduler(c.option)
+			storetest.Must(t, err)
+			_, err = scheduler.NewJob(gocron.DurationJob(period), task, gocron.WithName(job))
+			storetest.Must(t, err)
+			scheduler.Start()
+			time.Sleep(period + time.Second)
+			storetest.Must(t, scheduler.Shutdown())
+
+			record, err := jobs.New(locks, nil).Get(t.Context(), job)
+			if err != nil || record.Runs[0].Outcome != jobs.Succeeded {
+				t.Errorf("the record of %s is %+v, %v; want a success", job, record, err)
+			}
+		}
+	})
+}

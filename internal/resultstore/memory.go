@@ -48,7 +48,7 @@ func (s *memoryStore) CompareAndSwap(ctx context.Context, key, old, value string
 	if err := ctx.Err(); err != nil || s.entries[key].current() != old {
 		return false, err
 	}
-	s.entries[key] = memoryEntry{value, time.Now().Add(ttl)}
+	s.entries[strings.Clone(key)] = memoryEntry{strings.Clone(value), time.Now().Add(ttl)}
 	if len(s.entries) > s.sweepSize {
 		maps.DeleteFunc(s.entries, func(_ string, e memoryEntry) bool { return e.current() == "" })
 		s.sweepSize = 2 * len(s.entries)

@@ -319,13 +319,10 @@ final class Call implements AutoCloseable {
   private void setResult(Object value) {
     ResultType type = method.once.result();
     Object stored = type.unwrap(value, ClientAccess.get().codec(method.client));
-    try {
-      run.setResult(stored, type.stored());
-      unencodable = null;
-    } catch (ConflictException e) {
-      unencodable = stored;
-      throw e;
-    }
+    // Assume the worst, so that no failure, not even an Error, lets the run finish with null.
+    unencodable = stored;
+    run.setResult(stored, type.stored());
+    unencodable = null;
   }
 
   /**

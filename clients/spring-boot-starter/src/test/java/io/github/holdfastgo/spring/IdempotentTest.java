@@ -28,6 +28,7 @@ import io.github.holdfastgo.spring.TestApplication.Body;
 import io.github.holdfastgo.spring.TestApplication.Owner;
 import java.io.IOException;
 import java.time.Instant;
+import java.util.AbstractList;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -50,6 +51,19 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 
 class IdempotentTest {
   record Receipt(long number, Instant time) {}
+
+  /** A result whose encoding throws an Error, as that of a huge one does when the heap is full. */
+  static class Huge extends AbstractList<String> {
+    @Override
+    public String get(int index) {
+      throw new OutOfMemoryError("simulated");
+    }
+
+    @Override
+    public int size() {
+      return 1;
+    }
+  }
 
   static class Service {
     @Idempotent(value = "#key", atMostOnce = true)
@@ -582,6 +596,23 @@ class IdempotentTest {
         });
     assertConflict(call, "unencodable");
     assertThat(rows(key)).isOne();
+  }
+
+  @Test
+  void anErrorWhileEncodingIsNotReplayedAsNull() {
+    Body call = () -> service.untransacted(key, new Huge());
+    assertThatThrownBy(call::run).isInstanceOf(OutOfMemoryError.class);
+    assertConflict(call, "unencodable");
+    assertThat(rows(key)).isOne();
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void anErrorWhileEncodingRollsBack(Owner owner) {
+    Body call = () -> service.anything(key, new Huge());
+    assertThatThrownBy(() -> owner.run(call)).isInstanceOf(OutOfMemoryError.class);
+    assertThat(rows(key)).isZero();
+    assertThat(service.anything(key, "small")).isEqualTo("small");
   }
 
   @ParameterizedTest

@@ -25,12 +25,16 @@ const preludeFile = "testdata/prelude.go"
 var (
 	snippetPattern   = regexp.MustCompile("(?s)```go\n(.*?)```")
 	savedFilePattern = regexp.MustCompile("(?s)`(\\w+\\.go)`:\n\n```go\n(.*?)```")
+	frameworkPattern = regexp.MustCompile(`\b(gin|echo|fiber|codes)\.[A-Z]`)
 	unusedPattern    = regexp.MustCompile(`(declared|imported.*) and not used`)
 )
 
 // TestSnippets type-checks every Go code block. A block is a complete file, a list of declarations, or the body of a
 // function that returns an error. A complete file can use the page's earlier files, and the other two kinds can use the
 // imports and variables in the prelude.
+//
+// It leaves out the blocks for web frameworks and gRPC, which are slow to compile. Package frameworks runs those for
+// Gin and Echo.
 func TestSnippets(t *testing.T) {
 	prelude, err := os.ReadFile(preludeFile)
 	if err != nil {
@@ -41,6 +45,9 @@ func TestSnippets(t *testing.T) {
 	for name, page := range readFiles(t, ".md") {
 		var pageFiles []*ast.File
 		for _, match := range snippetPattern.FindAllStringSubmatchIndex(page, -1) {
+			if frameworkPattern.MatchString(page[match[2]:match[3]]) {
+				continue
+			}
 			line := 1 + strings.Count(page[:match[2]], "\n")
 			code := fmt.Sprintf("\n//line %s:%d\n%s", name, line, page[match[2]:match[3]])
 			file, err := parser.ParseFile(fset, "", code, 0)

@@ -1,0 +1,53 @@
+//go:build integration
+
+// Package frameworks tests the recipes for Gin and Echo in docs/go.md.
+package frameworks
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+)
+
+// headings has the heading of the recipe for each package in testdata.
+var headings = map[string]string{"gin": "Gin", "echo4": "Echo 4", "echo5": "Echo"}
+
+var blockPattern = regexp.MustCompile("(?s)```go\n(.*?)```")
+
+// TestRecipes adds the code blocks of each recipe, unchanged, to its package in testdata, and runs that package's
+// tests. It adds them through an overlay, so that nothing is written into the checkout.
+func TestRecipes(t *testing.T) {
+	page, err := os.ReadFile("../../docs/go.md")
+	storetest.Must(t, err)
+	dir := t.TempDir()
+	overlayFile := filepath.Join(dir, "overlay.json")
+	// The tag nomsgpack drops a dependency of Gin that takes as long to compile as all of the rest.
+	args := []string{"test", "-count=1", "-p=1", "-vet=off", "-tags=nomsgpack", "-overlay=" + overlayFile}
+
+	overlay := map[string]string{}
+	for name, heading := range headings {
+		_, section, _ := strings.Cut(string(page), "\n### "+heading+"\n")
+		section, _, _ = strings.Cut(section, "\n#")
+		for i, block := range blockPattern.FindAllStringSubmatch(section, -1) {
+			file := fmt.Sprintf("%s_block%d.go", name, i+1)
+			storetest.Must(t, os.WriteFile(filepath.Join(dir, file), []byte(block[1]), 0o600))
+			overlay[filepath.Join("testdata", name, file)] = filepath.Join(dir, file)
+		}
+		args = append(args, "./testdata/"+name)
+	}
+	encoded, err := json.Marshal(map[string]any{"Replace": overlay})
+	storetest.Must(t, err)
+	storetest.Must(t, os.WriteFile(overlayFile, encoded, 0o600))
+
+	output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
+	if err != nil {
+		t.Errorf("go test: %v\n%s", err, output)
+	}
+}

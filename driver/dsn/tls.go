@@ -15,7 +15,7 @@ import (
 //	tls=verify-ca              verify only the certificate chain
 //	tls=skip-verify            encrypt without verifying the server
 //	tls=false                  do not use TLS
-//	ca=FILE                    PEM certificates to trust instead of the system's
+//	ca=FILE                    PEM certificates to trust instead of the system's, read only once
 //	cert=FILE, key=FILE        PEM client certificate and key, reread for every connection
 //
 // The caller sets ServerName unless its client library does.
@@ -46,9 +46,13 @@ func (u *URL) TLS() *tls.Config {
 	if cert+key != "" {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			pair, err := tls.LoadX509KeyPair(cert, key)
-			return &pair, err
+			if err != nil {
+				// These words make netcall.Classify report a denial, whatever the operating system calls the cause.
+				return nil, fmt.Errorf("tls: cannot load the client certificate: %w", err)
+			}
+			return &pair, nil
 		}
-		if _, err := config.GetClientCertificate(nil); err != nil {
+		if _, err := tls.LoadX509KeyPair(cert, key); err != nil {
 			u.Errorf("cert and key: %v", err)
 		}
 	}

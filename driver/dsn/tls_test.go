@@ -3,13 +3,19 @@ package dsn
 import (
 	"crypto/tls"
 	"encoding/pem"
+	"errors"
 	"io"
 	"log"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 )
 
 func TestTLSModes(t *testing.T) {
@@ -48,5 +54,22 @@ func TestTLSModes(t *testing.T) {
 		if (err == nil) != tt.connects {
 			t.Errorf("%+v: Dial returned %v", tt, err)
 		}
+	}
+}
+
+func TestUnreadableKeyIsDenial(t *testing.T) {
+	ca, err := certtest.New(t.TempDir(), "client")
+	if err != nil {
+		t.Fatal(err)
+	}
+	files := url.Values{"cert": {ca.File("client.crt")}, "key": {ca.File("client.key")}}
+	config := Parse("rediss://host?"+files.Encode(), "6379", "redis").TLS()
+	if err := os.Remove(ca.File("client.key")); err != nil {
+		t.Fatal(err)
+	}
+	_, err = config.GetClientCertificate(nil)
+	textOnly := errors.New(err.Error()) // as gRPC passes it on
+	if err := netcall.Classify(textOnly); !errors.Is(err, driver.ErrDenied) {
+		t.Errorf("Classify = %v, want a denial", err)
 	}
 }

@@ -1,12 +1,22 @@
 package kubelock
 
 import (
+	"crypto/tls"
 	"errors"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
+	"time"
+
+	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 )
 
 func TestInvalidURL(t *testing.T) {
@@ -25,6 +35,28 @@ func TestInvalidURL(t *testing.T) {
 			t.Errorf("OpenStore(%q) = %v, want ErrInvalid containing %q", url, err, want)
 		}
 	}
+}
+
+// The files of a client certificate are read again for a new connection.
+func TestUnreadableKeyIsDenial(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.TLS = &tls.Config{ClientAuth: tls.RequestClientCert}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	ca, err := certtest.New(t.TempDir(), "client")
+	storetest.Must(t, err)
+	a, err := newAPI(&rest.Config{Host: server.URL, TLSClientConfig: rest.TLSClientConfig{
+		Insecure: true, CertFile: ca.File("client.crt"), KeyFile: ca.File("client.key"),
+	}}, "default", time.Now)
+	storetest.Must(t, err)
+	defer a.link.close()
+
+	storetest.Must(t, os.Remove(ca.File("client.key")))
+	storetest.WaitFor(t, "a denial", func() bool { // client-go caches the files for a second
+		a.link.close()
+		return errors.Is(a.do(t.Context(), &request{verb: "list"}, nil), driver.ErrDenied)
+	})
 }
 
 func TestLeaseName(t *testing.T) {

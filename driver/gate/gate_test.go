@@ -218,6 +218,31 @@ func TestGateTakesLateVerdictForResponse(t *testing.T) {
 	})
 }
 
+// A credential provider that hangs makes each request fail at its deadline, although the server is healthy.
+func TestGateFullOfDeniedRequestsReportsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := gate.New(4, func() { t.Error("a denial was taken for silence") })
+		deniedAtDeadline := func(ctx context.Context) error {
+			<-ctx.Done()
+			return driver.ErrDenied
+		}
+		var crowd sync.WaitGroup
+		for range 100 {
+			crowd.Go(func() {
+				for range 3 {
+					ctx, cancel := netcall.WithRequestTimeout(t.Context())
+					err := g.Do(ctx, deniedAtDeadline)
+					cancel()
+					if !errors.Is(err, driver.ErrRefused) {
+						t.Errorf("Do = %v, want a refusal", err)
+					}
+				}
+			})
+		}
+		crowd.Wait()
+	})
+}
+
 // A refusal forbids a fallback, so a gate that is full because the server is silent must report an outage.
 func TestGateFullOfSilentRequestsReportsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -67,6 +67,7 @@ func TestLimiterTellsOverloadFromOutage(t *testing.T) {
 		driver.ErrOverloaded:     true,
 		driver.ErrUnavailable:    false,
 		driver.ErrDenied:         false,
+		driver.ErrRefused:        false,
 		context.Canceled:         false,
 		context.DeadlineExceeded: false,
 	} {
@@ -79,8 +80,9 @@ func TestLimiterTellsOverloadFromOutage(t *testing.T) {
 				}
 				synctest.Wait()
 				err := limiter.Admit(t.Context(), time.Second, endsWith(nil))
-				if errors.Is(err, callinfo.ErrShed) != overloaded || driver.IsOutage(err) == overloaded {
-					t.Errorf("Admit = %v; overloaded: %v", err, overloaded)
+				outage := !overloaded && !errors.Is(ahead, driver.ErrRefused)
+				if errors.Is(err, callinfo.ErrShed) != overloaded || driver.IsOutage(err) != outage {
+					t.Errorf("Admit = %v; overloaded: %v, outage: %v", err, overloaded, outage)
 				}
 				// Neither the failures nor the call that gave up have kept a permit.
 				crowd.Wait()

@@ -137,6 +137,7 @@ func TestStore(t *testing.T) {
 
 	e.run("MissingPermissionIsNamed", missingPermissionIsNamed)
 	e.run("MissingBucketIsNamed", missingBucketIsNamed)
+	e.run("HangingCredentialProviderIsNoOutage", hangingCredentialProviderIsNoOutage)
 	e.run("UserPolicyDemandsEncryption", userPolicyDemandsEncryption)
 	e.run("BucketPolicyDemandsEncryption", bucketPolicyDemandsEncryption)
 	e.run("UnsupportedEncryptionIsNamed", unsupportedEncryptionIsNamed)

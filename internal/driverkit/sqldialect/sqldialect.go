@@ -31,18 +31,26 @@ type postgresError interface {
 }
 
 // The MySQL driver has no method that returns the error number, so it is parsed from the message.
-var mysqlError = regexp.MustCompile(`\bError (\d{4})(?: \(\w{5}\))?:`)
+var mysqlError = regexp.MustCompile(`\bError (\d+)(?: \(\w{5}\))?:`)
 
-// errorCode returns a five-character PostgreSQL SQLSTATE, a four-digit MySQL error number, or "" if err did not come
-// from the server.
+// unlistedCode stands for a MySQL error number that does not have four digits, and could pass for a SQLSTATE or its
+// class.
+const unlistedCode = "?"
+
+// errorCode returns a five-character PostgreSQL SQLSTATE, a four-digit MySQL error number, unlistedCode, or "" if err
+// did not come from the server.
 func errorCode(err error) string {
 	if e, ok := errors.AsType[postgresError](err); ok {
 		return e.SQLState()
 	}
-	if match := mysqlError.FindStringSubmatch(err.Error()); match != nil {
-		return match[1]
+	match := mysqlError.FindStringSubmatch(err.Error())
+	switch {
+	case match == nil:
+		return ""
+	case len(match[1]) != 4:
+		return unlistedCode
 	}
-	return ""
+	return match[1]
 }
 
 var conflictCodes = []string{
@@ -51,17 +59,23 @@ var conflictCodes = []string{
 }
 
 // failureKinds lists the temporary server errors, most specific first. A two-character code is a SQLSTATE class.
+//
+// An outage permits a fallback, so list a code as one only if the server cannot be granting locks to other clients.
 var failureKinds = []struct {
 	kind  error
 	codes []string
 }{
 	{driver.ErrDenied, []string{
 		"28", "1045", "1130", "1698", "1820", "1862", "3118", "3159", "3955", "4151", // login rejected
+		"1524",                                          // ER_PLUGIN_IS_NOT_LOADED: the account's login method is off
+		"4150",                                          // MariaDB's ER_USER_IS_BLOCKED: too many wrong passwords
 		"42501", "1044", "1142", "1143", "1227", "1370", // permission missing
 	}},
 	{driver.ErrRefused, []string{
 		"53", "1021", "1037", "1038", "1041", "1114", // out of disk space, memory or another resource
 		"1040", "1129", "1203", "1226", // too many connections
+		"1030",         // ER_GET_ERRNO: any failure of the storage engine, often a full disk
+		"9001", "9501", // ProxySQL or RDS Proxy has waited too long for a connection, perhaps because its pool is full
 		"55P03", "1205", // blocked by another transaction
 		"40001", "40P01", "1020", "1213", // aborted because of another transaction
 	}},
@@ -70,6 +84,14 @@ var failureKinds = []struct {
 		"57", "58", "1047", "1053", // starting up, shutting down or failing
 		"25", "40", "55", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
 		"1317", "1969", "3024", // statement timed out or was canceled
+		"1036", "1874", // ER_OPEN_AS_READONLY, ER_INNODB_READ_ONLY: the table or all of InnoDB is read-only
+		"1180",         // ER_ERROR_DURING_COMMIT: as on a Galera member that is losing its cluster
+		"1598",         // ER_BINLOG_LOGGING_IMPOSSIBLE: the binary log cannot be written, so the server stops
+		"3032",         // ER_SERVER_OFFLINE_MODE: as after a member has been expelled from its replication group
+		"3796",         // ER_GRP_TRX_CONSISTENCY_NOT_ALLOWED: the member is not online in its replication group
+		"2002", "2003", // CR_CONNECTION_ERROR, CR_CONN_HOST_ERROR: a proxy cannot connect to the server
+		"2006", "2013", // CR_SERVER_GONE_ERROR, CR_SERVER_LOST: a proxy has lost its connection to the server
+		"9002", "9004", // ProxySQL has failed to connect to the server, or has found it offline
 	}},
 }
 

@@ -21,6 +21,8 @@ func TestFailureKind(t *testing.T) {
 			errors.New("tls: failed to verify certificate: x509: certificate signed by unknown authority"),
 			errors.New("Error 1045 (28000): Access denied for user 'locker'"),
 			errors.New("Error 1142 (42000): INSERT command denied to user 'locker'"),
+			errors.New("Error 1524 (HY000): Plugin 'mysql_native_password' is not loaded"),
+			errors.New("Error 4150 (HY000): User is blocked because of too many credential errors"),
 			serverError{"28P01", "FATAL: password authentication failed"},
 			serverError{"42501", "ERROR: permission denied for table holdfast_once"},
 			serverError{"08P01", "FATAL: SASL authentication failed"},
@@ -28,12 +30,16 @@ func TestFailureKind(t *testing.T) {
 		driver.ErrRefused: {
 			errors.New("Error 1040 (08004): Too many connections"),
 			errors.New("Error 1114 (HY000): The table 'holdfast_once' is full"),
+			errors.New("Error 1030 (HY000): Got error 28 - 'No space left on device' from storage engine"),
+			errors.New("Error 9001 (HY000): Max connect timeout reached while reaching hostgroup 0 after 10000ms"),
 			serverError{"53100", "ERROR: could not extend file"},
 			serverError{"08P01", "FATAL: no more connections allowed (max_client_conn)"},
 		},
 		driver.ErrUnavailable: {
 			io.EOF,
 			errors.New("Error 1290 (HY000): The MySQL server is running with the --read-only option"),
+			errors.New("Error 1036 (HY000): Table 'holdfast_once' is read only"),
+			errors.New("Error 2003: Can't connect to remote MySQL server"),
 			serverError{"25006", "ERROR: cannot execute INSERT in a read-only transaction"},
 			serverError{"57P03", "FATAL: the database system is starting up"},
 			serverError{"08P01", "FATAL: server login has been failing, try again later"},
@@ -42,6 +48,9 @@ func TestFailureKind(t *testing.T) {
 		nil: {
 			errors.New("Error 1146 (42S02): Table 'shop.holdfast_once' doesn't exist"),
 			errors.New("Error 4025 (23000): CONSTRAINT failed"), // begins like SQLSTATE class 40
+			errors.New("Error 3 (HY000): Error writing file"),
+			errors.New("Error 25 (HY000): looks like a SQLSTATE class"),
+			errors.New("Error 57014 (HY000): looks like a SQLSTATE"),
 			serverError{"3D000", `FATAL: database "none" does not exist`},
 			serverError{"XX000", "ERROR: cache lookup failed"},
 		},

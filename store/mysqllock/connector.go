@@ -9,11 +9,13 @@ import (
 	"io"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/driverkit/socket"
 )
@@ -113,8 +115,9 @@ func (c *connector) connect(ctx context.Context, addr string) (sqldriver.Conn, e
 	config.Addr = addr
 	config.User = user
 	config.Passwd = password
-	config.DialFunc = socket.DiscardOnClose(new(net.Dialer).DialContext)
-	config.Logger = &mysql.NopLogger{}
+	config.DialFunc = c.dial
+	var logged errorLog
+	config.Logger = &logged
 	config.MultiStatements = c.mode != modeLease
 	config.RejectReadOnly = true
 	// The server must give up on a locked table or row before the client does, or abandoned statements would pile up.
@@ -127,7 +130,46 @@ func (c *connector) connect(ctx context.Context, addr string) (sqldriver.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	return inner.Connect(ctx)
+	conn, err := inner.Connect(ctx)
+	// In TLS 1.3, the server rejects a client certificate after the handshake. The driver only logs that alert, and
+	// returns the same error as for a connection that has dropped.
+	if cause := logged.last.Load(); cause != nil && errors.Is(err, mysql.ErrInvalidConn) {
+		return nil, fmt.Errorf("log in: %w", *cause)
+	}
+	return conn, err
+}
+
+// dial opens a network connection for the driver.
+func (c *connector) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := socket.DiscardOnClose(new(net.Dialer).DialContext)(ctx, network, addr)
+	raw, isSocket := conn.(syscall.Conn)
+	hasCertificate := c.mysql.TLS != nil && c.mysql.TLS.GetClientCertificate != nil
+	if isSocket && hasCertificate {
+		return socketConn{dsn.KeepAlerts(conn), raw}, nil
+	}
+	return conn, err
+}
+
+// A socketConn is a wrapped connection that still exposes its socket, which the driver needs in order to notice that
+// the server has closed an idle connection.
+type socketConn struct {
+	net.Conn
+	socket syscall.Conn
+}
+
+// SyscallConn implements [syscall.Conn].
+func (c socketConn) SyscallConn() (syscall.RawConn, error) { return c.socket.SyscallConn() }
+
+// An errorLog is a logger for the driver that prints nothing, and keeps the last error.
+type errorLog struct{ last atomic.Pointer[error] }
+
+// Print implements [mysql.Logger].
+func (l *errorLog) Print(values ...any) {
+	for _, value := range values {
+		if err, ok := value.(error); ok {
+			l.last.Store(&err)
+		}
+	}
 }
 
 func checkPrimary(ctx context.Context, conn sqldriver.Conn) error {

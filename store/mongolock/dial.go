@@ -38,17 +38,31 @@ func (d *dialer) observeTLS(config *tls.Config) *tls.Config {
 	return observed
 }
 
-// hungUp matches the error of a search for the primary in which a server closed a connection instead of answering.
-var hungUp = regexp.MustCompile(`server selection error.*incomplete read of message header: [^}]*(closed|reset|EOF)`)
+// hangUp is the pattern of the error for a server that has closed a connection instead of answering.
+const hangUp = `incomplete read of message header: [^}]*(closed|reset|EOF)`
 
-// explain turns an outage into a denial if the server has rejected the client's certificate. MongoDB does that without
-// an alert: it completes the TLS handshake and then closes the connection.
+var (
+	hungUpInSearch    = regexp.MustCompile(`server selection error.*` + hangUp)
+	hungUpInHandshake = regexp.MustCompile(`during connection handshake.*` + hangUp)
+)
+
+// explain turns an outage into a denial or a refusal if the server seems to have rejected the client's certificate.
+// MongoDB does that without an alert: it completes the TLS handshake and then closes the connection.
 func (d *dialer) explain(err error) error {
-	if !driver.IsOutage(err) || !d.certificateRequested.Load() || !hungUp.MatchString(err.Error()) {
+	if !driver.IsOutage(err) || !d.certificateRequested.Load() {
 		return err
 	}
-	return fmt.Errorf("%w: the server asked for a client certificate and then closed the connection; "+
-		"give one that it trusts with cert= and key= in the URL", driver.ErrDenied)
+	const problem = "the server asked for a client certificate and then closed the connection; " +
+		"give one that it trusts with cert= and key= in the URL"
+	switch {
+	case hungUpInSearch.MatchString(err.Error()): // the search has been reconnecting until its deadline
+		return fmt.Errorf("%w: %s", driver.ErrDenied, problem)
+	case hungUpInHandshake.MatchString(err.Error()):
+		// No search begins while the driver's older connection for monitoring works. One hang-up may be an accident,
+		// so it must not be a denial, which is permanent when a store opens.
+		return fmt.Errorf("%w: %s", driver.ErrRefused, problem)
+	}
+	return err
 }
 
 // suspectAll makes each open connection reject its next request, unless it receives something first. Requests in flight

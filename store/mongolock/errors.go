@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -63,6 +64,11 @@ var (
 	}
 )
 
+// loginRejected matches the names of deniedCodes in the error of a login. When one login fails, MongoDB's driver also
+// fails the requests that are waiting for a connection or a server, and gives them only the text of that error.
+var loginRejected = regexp.MustCompile(
+	`auth error: .*\((UserNotFound|AuthenticationFailed|MechanismUnavailable|AtlasError)\)`)
+
 // classify converts the error of a command that was sent with ctx, as [driver.Store] requires.
 func classify(ctx context.Context, err error, cmd bson.D, database string) error {
 	if err == nil {
@@ -73,6 +79,8 @@ func classify(ctx context.Context, err error, cmd bson.D, database string) error
 	case answered && reply.HasErrorCode(codeWriteConcernTimeout):
 		// The write may yet take effect. This is no outage, because the secondaries may be lagging rather than down.
 		return fmt.Errorf("%w: a majority of the replica set has not confirmed the write", driver.ErrRefused)
+	case loginRejected.MatchString(err.Error()):
+		return fmt.Errorf("%w: %w", driver.ErrDenied, err)
 	case mongo.IsTimeout(err):
 		awaitDeadline(ctx)
 		return netcall.Classify(dsn.ExplainTLS(err))

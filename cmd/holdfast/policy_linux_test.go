@@ -67,6 +67,10 @@ type policyURLs struct {
 
 	untrustedServer, noClientCertificate, wrongSecret string
 	refusedConnection                                 string
+
+	addrs            []string // of the servers, if they get a client certificate from cert= and key=
+	discoversServers bool     // the client connects to other addresses than the URL's
+	briefIdleParam   string   // makes idle connections expire after 100 ms, except those that monitor the servers
 }
 
 // Only an outage is retried at startup or justifies a fallback. A mistake in the credentials would never heal, so
@@ -78,8 +82,14 @@ func TestErrorPolicy(t *testing.T) {
 			e := newFileEnv(t)
 			ca, err := certtest.New(t.TempDir(), "server", "client")
 			must(t, err)
+			must(t, ca.IssueExpired("expired"))
+			must(t, ca.IssueFromPredecessor("superseded"))
 			for _, urls := range start(e, ca) {
-				t.Run(urls.name, func(t *testing.T) { testErrorPolicy(&env{t, e.store, e.dir}, &urls) })
+				t.Run(urls.name, func(t *testing.T) {
+					e := &env{t, e.store, e.dir}
+					testErrorPolicy(e, &urls)
+					testClientCertificates(e, &urls, ca)
+				})
 			}
 		})
 	}
@@ -146,6 +156,7 @@ func securedURLs(name, format string, ca *certtest.Authority, addrs ...string) p
 	identity := "&cert=" + ca.File("client.crt") + "&key=" + ca.File("client.key")
 	return policyURLs{
 		name:                name,
+		addrs:               addrs,
 		valid:               url(lockerPassword, addrs, trust+identity),
 		untrustedServer:     url(lockerPassword, addrs, identity),
 		noClientCertificate: url(lockerPassword, addrs, trust),
@@ -192,11 +203,14 @@ func secureRedis(e *env, ca *certtest.Authority) []policyURLs {
 		"--cluster-enabled", "yes", "--tls-cluster", "yes", "--cluster-announce-ip", "127.0.0.1")
 	_, err = shard.Do("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 	must(e.T, err)
-	return []policyURLs{
+	urls := []policyURLs{
 		securedURLs("standalone", "rediss://locker:SECRET@HOSTS?", ca, primary.TLSAddr()),
 		securedURLs("sentinel", "rediss+sentinel://locker:SECRET@HOSTS/"+redistest.MasterName+"?", ca, sentinel.TLSAddr()),
 		securedURLs("cluster", "rediss+cluster://locker:SECRET@HOSTS?", ca, shard.TLSAddr()),
 	}
+	urls[1].discoversServers = true
+	urls[2].discoversServers = true
+	return urls
 }
 
 func secureRedlock(e *env, ca *certtest.Authority) []policyURLs {
@@ -301,7 +315,9 @@ func secureMongoDB(e *env, ca *certtest.Authority) []policyURLs {
 	must(e.T, client.Database("admin").RunCommand(e.Context(), bson.D{
 		{Key: "createUser", Value: "locker"}, {Key: "pwd", Value: lockerPassword}, {Key: "roles", Value: bson.A{"root"}},
 	}).Err())
-	return []policyURLs{securedURLs("standalone", "mongodb://locker:SECRET@HOSTS/?", ca, s.Addr())}
+	urls := securedURLs("standalone", "mongodb://locker:SECRET@HOSTS/?", ca, s.Addr())
+	urls.briefIdleParam = "&maxIdleTimeMS=100"
+	return []policyURLs{urls}
 }
 
 func secureMySQL(e *env, ca *certtest.Authority) []policyURLs {

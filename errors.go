@@ -62,6 +62,9 @@ var (
 
 // IsOutage reports whether err matches [ErrUnavailable] but not [ErrRefused], so that the store did not respond or
 // cannot accept writes. Only an outage justifies using another store or proceeding without a lock.
+//
+// A few rejections cannot be told from an outage, such as a full PgBouncer pool. They are listed at
+// https://github.com/holdfast-go/holdfast/blob/main/docs/guides/store-outages.md#rejections-that-look-like-an-outage.
 func IsOutage(err error) bool { return driver.IsOutage(err) }
 
 // PausedError is an [ErrPaused] with a Reason for an operator, and an estimate of the Remaining time, or 0 if the store

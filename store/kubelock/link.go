@@ -10,8 +10,8 @@ import (
 	"k8s.io/client-go/util/connrotation"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/httpdial"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/driverkit/httpdial"
 )
 
 // A pool is an HTTP client with its own connections.

@@ -17,10 +17,10 @@ import (
 
 const (
 	evictionWarning = "The server evicts locks."
-	classWarning    = "class is lowered to D: " + evictionWarning
+	classWarning    = "class is lowered to best-effort: " + evictionWarning
 )
 
-// evicting makes a store of the given class report a setting that calls for class D.
+// evicting makes a store of the given class report a setting that calls for best-effort.
 func evicting(s driver.Store, class driver.Class) driver.Store {
 	return storetest.WithInfo(s, func(i *driver.Info) {
 		i.Class = class
@@ -29,7 +29,7 @@ func evicting(s driver.Store, class driver.Class) driver.Store {
 }
 
 func TestLoweredClassIsAnnouncedOnce(t *testing.T) {
-	lowered := func() driver.Store { return evicting(holdfasttest.New(), driver.ClassC) }
+	lowered := func() driver.Store { return evicting(holdfasttest.New(), driver.ClassSinglePrimary) }
 	for name, test := range map[string]struct {
 		store func(*testing.T) driver.Store
 		want  int
@@ -38,7 +38,7 @@ func TestLoweredClassIsAnnouncedOnce(t *testing.T) {
 		"OpenedLate": {func(t *testing.T) driver.Store { return openLate(t, lowered()) }, 1},
 		"Fallback":   {func(*testing.T) driver.Store { return fallback.New(lowered(), fallback.None) }, 1},
 		"FullClass":  {func(*testing.T) driver.Store { return holdfasttest.New() }, 0},
-		"DByNature":  {func(*testing.T) driver.Store { return evicting(holdfasttest.New(), driver.ClassD) }, 0},
+		"DByNature":  {func(*testing.T) driver.Store { return evicting(holdfasttest.New(), driver.ClassBestEffort) }, 0},
 		"Quorum": {func(t *testing.T) driver.Store {
 			s, err := quorum.New(t.Context(), lowered(), lowered(), lowered())
 			wantErr(t, err)
@@ -66,7 +66,7 @@ func TestLoweredClassIsAnnouncedWithoutLoggerOrLease(t *testing.T) {
 	log.SetOutput(&logged) // where slog.Default writes
 	bubble(t, func(t *testing.T, store *holdfasttest.Store) {
 		held := acquire(t, newClient(t, store, nil), "job")
-		_, err := newClient(t, evicting(store, driver.ClassC), nil).TryAcquire(t.Context(), "job")
+		_, err := newClient(t, evicting(store, driver.ClassSinglePrimary), nil).TryAcquire(t.Context(), "job")
 		wantErr(t, err, holdfast.ErrHeld)
 		wantErr(t, held.Release())
 	})

@@ -9,14 +9,22 @@ type Store = driver.Store
 // whether it supports shared locks. See [driver.Info] for the fields.
 type StoreInfo = driver.Info
 
-// Class says how a store keeps a lock exclusive. It is a string, from "A" to "D".
+// Class says how a store keeps a lock exclusive. It is a string: "consensus", "session", "single-primary" or
+// "best-effort".
 type Class = driver.Class
 
-// The classes. A, B and C are different designs rather than grades. Each store's documentation lists the faults it does
-// not tolerate.
+// The classes. All but best-effort are different designs rather than grades, so they have no order. Each store's
+// documentation lists the faults it does not tolerate.
 const (
-	ClassA Class = driver.ClassA // consensus among several servers
-	ClassB Class = driver.ClassB // one primary server or host at a time; holds end with their session
-	ClassC Class = driver.ClassC // one primary server at a time; holds expire by its clock
-	ClassD Class = driver.ClassD // best effort; a documented fault can produce two holders and lose any stored results
+	// ClassConsensus means that several servers agree on each grant.
+	ClassConsensus Class = driver.ClassConsensus
+
+	// ClassSession means one primary server or host at a time, on which a hold ends with its session.
+	ClassSession Class = driver.ClassSession
+
+	// ClassSinglePrimary means one primary server at a time, by whose clock a hold expires.
+	ClassSinglePrimary Class = driver.ClassSinglePrimary
+
+	// ClassBestEffort means that a documented fault can produce two holders and lose any stored results.
+	ClassBestEffort Class = driver.ClassBestEffort
 )

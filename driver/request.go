@@ -129,7 +129,7 @@ type Hold struct {
 	MinimumEnd Instant
 
 	State any   // private to the driver, such as a connection
-	Class Class // set if this hold is weaker than Info.Class
+	Class Class // the class of the fallback store that granted this hold, if one did
 }
 
 // Never is the deadline of a hold that does not expire.

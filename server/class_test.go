@@ -14,7 +14,7 @@ import (
 )
 
 func TestLoweredClassIsAnnounced(t *testing.T) {
-	const classWarning = "the store's class is lowered to D: The server evicts locks."
+	const classWarning = "the store's class is lowered to best-effort: The server evicts locks."
 	for name, openErr := range map[string]error{"OpenedAtOnce": nil, "OpenedLate": driver.ErrUnavailable} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -27,7 +27,8 @@ func TestS3(t *testing.T) {
 		"Break":   testBreakWithWaiter,
 		"Cron":    testCronAfterExpiry,
 		"Doctor": func(e *env) {
-			e.start("doctor").wantExit(0, "class     C", "s3://locks/holdfast/ at http://"+minio.Addr(), resultsWork)
+			e.start("doctor").wantExit(0, "class     single-primary", "s3://locks/holdfast/ at http://"+minio.Addr(),
+				resultsWork)
 		},
 		"Once": func(e *env) {
 			e.start("once", "migration", "--", "echo", "first").wantExit(0, "first")

@@ -41,7 +41,7 @@ func Open(ctx context.Context, server *Server) (*Store, error) {
 
 // Info implements [driver.Store].
 func (s *Store) Info() driver.Info {
-	return driver.Info{Name: "kv", Class: driver.ClassC, Fencing: true}
+	return driver.Info{Name: "kv", Class: driver.ClassSinglePrimary, Fencing: true}
 }
 
 // Acquire implements [driver.Store].

@@ -210,8 +210,8 @@ func TestDocumentedPermissionsAreEnough(t *testing.T) {
 	waiter := startWaiter(t, b, "job")
 	must(t, errors.Join(lease.Renew(ctx), lease.Release(), <-waiter))
 	orPanic(orPanic(once.ResultsOf(ctx, a.Store())).CompareAndSwap(ctx, "key", "", "value", time.Hour))
-	if info := a.Info(); info.Class != driver.ClassA || len(info.Warnings) > 0 {
-		t.Errorf("class %s with the warnings %q, want class A and none", info.Class, info.Warnings)
+	if info := a.Info(); info.Class != driver.ClassConsensus || len(info.Warnings) > 0 {
+		t.Errorf("class %s with the warnings %q, want consensus and none", info.Class, info.Warnings)
 	}
 }
 

@@ -76,14 +76,14 @@ func TestSecondaryStore(t *testing.T) {
 		defer a.Close()
 		defer b.Close()
 
-		old := acquire(t, a, driver.ClassB)
+		old := acquire(t, a, driver.ClassSession)
 		if _, err := b.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
 			t.Errorf("Acquire of a held lock: %v", err)
 		}
 		primary.SetDown(true)
-		acquire(t, b, driver.ClassB).Release() // the documented overlap when an outage begins
+		acquire(t, b, driver.ClassSession).Release() // the documented overlap when an outage begins
 		<-old.Context().Done()
-		l := acquire(t, b, driver.ClassB)
+		l := acquire(t, b, driver.ClassSession)
 		if _, err := a.Acquire(t.Context(), "job", holdfast.Wait(0)); !errors.Is(err, holdfast.ErrHeld) {
 			t.Errorf("Acquire of a lock held in the secondary store: %v", err)
 		}
@@ -94,7 +94,7 @@ func TestSecondaryStore(t *testing.T) {
 
 		primary.SetDown(false)
 		time.Sleep(2 * time.Second)
-		again := acquire(t, a, driver.ClassB) // the documented overlap when an outage ends
+		again := acquire(t, a, driver.ClassSession) // the documented overlap when an outage ends
 		if !l.Valid() {
 			t.Error("the secondary store's lease ended when the primary recovered")
 		}
@@ -115,7 +115,7 @@ func TestFailOpen(t *testing.T) {
 		primary.SetDown(false)
 		time.Sleep(2 * time.Second)
 		if err := b.Do(context.Background(), "other", func(ctx context.Context) error {
-			if class := holdfast.FromContext(ctx).Class(); class != driver.ClassB {
+			if class := holdfast.FromContext(ctx).Class(); class != driver.ClassSession {
 				t.Errorf("class %s after the store recovered", class)
 			}
 			return nil
@@ -162,7 +162,7 @@ func TestRenewAfterOpenLazy(t *testing.T) {
 		storetest.Must(t, err)
 		c := open(t, later, secondary)
 		defer c.Close()
-		kept := acquire(t, c, driver.ClassB) // in the secondary store
+		kept := acquire(t, c, driver.ClassSession) // in the secondary store
 		up.Store(true)
 		time.Sleep(2 * time.Second)
 		leases := map[string]*holdfast.Lease{}
@@ -269,7 +269,7 @@ func TestWaitAbandonedDuringOutageIsReleased(t *testing.T) {
 		}
 		c := open(t, watched, fallback.None)
 		defer c.Close()
-		defer acquire(t, c, driver.ClassB).Release()
+		defer acquire(t, c, driver.ClassSession).Release()
 		r := driver.Request{
 			Name: "job", Owner: strings.Repeat("w", driver.OwnerLen), TTL: time.Minute, Wait: true, Limit: 1,
 		}

@@ -42,7 +42,7 @@ func TestOnlyConnectionBoundHoldsGoWithoutHedges(t *testing.T) {
 		primary := &lossyStore{Store: memlock.New()}
 		c := open(t, primary, connectionBound(memlock.New()))
 		defer c.Close()
-		l := acquire(t, c, driver.ClassB)
+		l := acquire(t, c, driver.ClassSession)
 		primary.drop.Store(true)
 		time.Sleep(10 * time.Second)
 		if !l.Valid() {
@@ -54,7 +54,7 @@ func TestOnlyConnectionBoundHoldsGoWithoutHedges(t *testing.T) {
 		primary := connectionBound(lossy)
 		c := open(t, primary, memlock.New())
 		defer c.Close()
-		l := acquire(t, c, driver.ClassB)
+		l := acquire(t, c, driver.ClassSession)
 		lossy.drop.Store(true)
 		<-l.Context().Done()
 		if n := primary.Renewals.Load(); n != 1 {

@@ -211,7 +211,7 @@ func (s *store) snapshot(prefix string, exact bool) (locks []driver.LockInfo) {
 // Info implements [driver.Store].
 func (s *store) Info() driver.Info {
 	return driver.Info{
-		Name: "memory", Class: driver.ClassB, MaxRenewBatch: 1000,
+		Name: "memory", Class: driver.ClassSession, MaxRenewBatch: 1000,
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
 }

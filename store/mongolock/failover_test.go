@@ -26,9 +26,9 @@ import (
 func TestReplicaSet(t *testing.T) {
 	t.Parallel()
 	d := startReplicaSet(t)
-	t.Run("ReportsClassA", func(t *testing.T) {
-		if info := openStore(t, d.url()).Info(); info.Class != driver.ClassA || info.Warnings != nil {
-			t.Errorf("Info = %+v, want class A and no warnings", info)
+	t.Run("ReportsConsensus", func(t *testing.T) {
+		if info := openStore(t, d.url()).Info(); info.Class != driver.ClassConsensus || info.Warnings != nil {
+			t.Errorf("Info = %+v, want consensus and no warnings", info)
 		}
 	})
 	t.Run("SecondaryIsUnavailable", func(t *testing.T) {

@@ -55,8 +55,8 @@ func acquire(t *testing.T, c *holdfast.Client) *holdfast.Lease {
 	return l
 }
 
-// This test demonstrates why a quorum is class D. One member never granted the lock and another loses it, as it would
-// in a restart without persistence or a clock jump. Together they form a second majority.
+// This test demonstrates why a quorum is best-effort. One member never granted the lock and another loses it, as it
+// would in a restart without persistence or a clock jump. Together they form a second majority.
 func TestTwoHoldersAfterMemberLosesData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two, three := holdfasttest.New(), holdfasttest.New(), holdfasttest.New()
@@ -94,7 +94,7 @@ func TestInfoFollowsWeakestMember(t *testing.T) {
 	durable := driver.Info{Grace: time.Minute, Lossless: true}
 	for name, c := range map[string]struct{ third, want driver.Info }{
 		"Durable":    {durable, durable},
-		"Consensus":  {driver.Info{Class: driver.ClassA}, durable},
+		"Consensus":  {driver.Info{Class: driver.ClassConsensus}, durable},
 		"Volatile":   {driver.Info{Grace: time.Second}, driver.Info{Grace: time.Second}},
 		"Unopened":   {driver.Info{Unopened: true}, driver.Info{Grace: time.Minute}},
 		"Replicated": {driver.Info{AttemptTimeout: time.Hour}, driver.Info{Grace: time.Minute, AttemptTimeout: time.Hour}},

@@ -51,8 +51,8 @@ func (s *testStore) Results(context.Context) (once.ResultStore, error) {
 func (s *testStore) Info() driver.Info {
 	info := s.Store.Info()
 	info.ID = "test"
-	info.Name = "redis" // a daemon's memory store is class D
-	info.Class = driver.ClassC
+	info.Name = "redis" // a daemon's memory store is best-effort
+	info.Class = driver.ClassSinglePrimary
 	if describe := s.describe.Load(); describe != nil {
 		(*describe)(&info)
 	}

@@ -298,7 +298,7 @@ func (s *Store) UsedBytes() int64 {
 func (s *Store) Info() driver.Info {
 	info := s.backend.Info()
 	if !s.config.clustered() {
-		info.Class = driver.ClassC
+		info.Class = driver.ClassSinglePrimary
 	}
 	return info
 }

@@ -24,3 +24,6 @@ func Sweep(s driver.Store, name string) { s.(*leaseStore).sweep(name) }
 
 // JoinProcedure is the name of the stored procedure, with its revision.
 const JoinProcedure = joinProcedure
+
+// Schema returns the script that creates the tables and the stored procedure of all modes.
+func Schema() string { return lockSchema() }

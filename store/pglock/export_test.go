@@ -54,3 +54,6 @@ func PrepareTwice(ctx context.Context, opened driver.Store) error {
 
 // LossSQL is the query by which every listing looks for a pause.
 const LossSQL = lossSQL
+
+// Schema returns the script that opening a store runs.
+func Schema() string { return lockSchema() }

@@ -22,10 +22,14 @@ func privileges(schema, qualifier string) []string {
 // userPattern matches a connection string that names a user. For any other, pgx assumes the user of this process.
 var userPattern = regexp.MustCompile(`://[^/?:@][^/?]*@|\buser\s*=`)
 
-// Script returns what "holdfast schema" prints: a script that creates [Schema] and the tables of packages once and
-// fence, and grants their use to the user in connString. If that names no user, the grants are comments. The tables go
-// into the schema of its schema parameter, which must exist, or else into the current one. With that parameter, the
-// script is one transaction. It is safe to apply repeatedly.
+// Script returns what "holdfast schema" prints: a script that creates the lock tables with their sequence and
+// functions, and the tables of packages once and fence. It grants their use to the user in connString. If that names no
+// user, the grants are comments. The tables go into the schema of its schema parameter, which must exist, or else into
+// the current one. With that parameter, the script is one transaction.
+//
+// It is safe to apply repeatedly, and while locks are held. It keeps the functions of a later release, and fails if the
+// lock table has a newer format. Supabase's roles anon and authenticated get no privileges on the lock tables and the
+// sequence that it creates.
 //
 // Script does not contact the server. It returns ErrInvalid for a bad connection string.
 func Script(connString string) (string, error) {
@@ -33,7 +37,7 @@ func Script(connString string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	script := Schema() + once.PostgresSchema + fence.PostgresSchema
+	script := lockSchema() + once.PostgresSchema + fence.PostgresSchema
 	var user string
 	if userPattern.MatchString(connString) {
 		user = quoteIdentifier(cfg.pool.ConnConfig.User)

@@ -20,10 +20,6 @@ const (
 // responds with 421. The header does not apply to /v1/store, or to requests that renew or end a lease.
 const StoreIDHeader = "Holdfast-Store-Id"
 
-// WarningHeader is in the response to a release that has succeeded, but could not record its job's run. Its value is a
-// message for the caller's log, in ASCII.
-const WarningHeader = "Holdfast-Warning"
-
 // Millis is a duration in milliseconds. Requests may contain fractions, because many languages compute durations in
 // floating point. Responses contain only whole numbers.
 type Millis float64

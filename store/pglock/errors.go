@@ -61,10 +61,48 @@ func classify(err error) error {
 	if !ok {
 		return sqldialect.Classify(err)
 	}
+	err = omitTLSRefusals(err, connectErr)
 	if kind := connectFailure(connectErr); kind != nil {
 		return fmt.Errorf("%w: %w", kind, err)
 	}
 	return err
+}
+
+// A rewordedError is an error with another message.
+type rewordedError struct {
+	error
+	message string
+}
+
+func (e rewordedError) Error() string { return e.message }
+func (e rewordedError) Unwrap() error { return e.error }
+
+// omitTLSRefusals removes from the message of err, which wraps connectErr, each refusal of TLS that was followed by
+// another attempt on the same server. With sslmode=prefer that is routine, but it would come before the real cause.
+func omitTLSRefusals(err error, connectErr *pgconn.ConnectError) error {
+	message := err.Error()
+	attempts := attemptsOf(connectErr)
+	for i, next := range attempts[1:] {
+		line := attempts[i].Error()
+		if strings.HasSuffix(line, "server refused TLS connection") && addressOf(attempts[i]) == addressOf(next) {
+			message = strings.Replace(message, "\n\t"+line, "", 1)
+		}
+	}
+	return rewordedError{err, message}
+}
+
+// attemptsOf returns the error of each attempt to connect, in order.
+func attemptsOf(err *pgconn.ConnectError) []error {
+	if joined, ok := err.Unwrap().(interface{ Unwrap() []error }); ok {
+		return joined.Unwrap()
+	}
+	return []error{err.Unwrap()}
+}
+
+// addressOf returns the server of an attempt, which pgx exposes only in the message.
+func addressOf(attempt error) string {
+	addr, _, _ := strings.Cut(attempt.Error(), " ")
+	return addr
 }
 
 // failureKinds orders the results of connection attempts, from the most to the least temporary. Nil is permanent.
@@ -76,13 +114,9 @@ var failureKinds = []error{driver.ErrUnavailable, driver.ErrRefused, nil, driver
 // as a matter of course, so the more temporary failure describes it. Among the servers it is the other way around: one
 // that is down must not hide that another rejects this client.
 func connectFailure(err *pgconn.ConnectError) error {
-	attempts := []error{err.Unwrap()}
-	if joined, ok := err.Unwrap().(interface{ Unwrap() []error }); ok {
-		attempts = joined.Unwrap()
-	}
 	ranks := map[string]int{}
-	for _, attempt := range attempts {
-		addr, _, _ := strings.Cut(attempt.Error(), " ") // pgx exposes the address only in the message
+	for _, attempt := range attemptsOf(err) {
+		addr := addressOf(attempt)
 		rank := slices.Index(failureKinds, attemptFailure(attempt))
 		if previous, ok := ranks[addr]; ok {
 			rank = min(rank, previous)

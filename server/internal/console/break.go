@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/audit"
+	"github.com/holdfast-go/holdfast/internal/format/label"
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
@@ -140,16 +141,17 @@ func (r *request) breakOutcome(l *monitor.Lock, b *audit.Record) *breakView {
 	if b.Caller == r.caller.Name && !b.Direct {
 		v.Headline = r.markup("You broke the lock at %s", r.clock(b.Time))
 	}
+	// The labels keep their process IDs, because the lock often passes to another worker on the same host.
 	add := func(ok bool, text []span) { v.Checks = append(v.Checks, checkItem{ok, text}) }
 	switch {
 	case len(l.Holders) > 0:
-		add(true, r.markup("%s holds it now.", displayLabel(l.Holder()).Text))
+		add(true, r.markup("%s holds it now.", escapeInvisible(label.Text(l.Holder()))))
 	case l.Waiting == 0:
 		add(true, r.markup("The queue is empty."))
 	default:
 		add(false, r.markup("No waiter has acquired it yet."))
 	}
-	holder := displayLabel(b.Label).Text
+	holder := escapeInvisible(label.Text(b.Label))
 	switch {
 	case driver.IsRetired(b.Owner): // there is no lease left to report on
 	case b.Deadline.IsZero():

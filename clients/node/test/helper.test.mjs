@@ -263,3 +263,16 @@ test("a release does not overtake a detach", async () => {
   assert.equal(adopted.token, lease.token);
   await adopted.release();
 });
+
+// That is how "jest --detectOpenHandles" finds what a test has left open.
+test("loading the client leaves no asynchronous resource open", async () => {
+  const script = `
+    const open = new Map();
+    require("node:async_hooks")
+      .createHook({ init: (id, type) => open.set(id, type), destroy: (id) => open.delete(id) })
+      .enable();
+    require(process.argv[1]);
+    setTimeout(() => console.log([...open.values()].filter((type) => type.startsWith("holdfast"))), 10);`;
+  const { stdout } = await promisify(execFile)(process.execPath, ["-e", script, testingModule]);
+  assert.equal(stdout, "[]\n");
+});

@@ -438,6 +438,24 @@ final class LaravelTest extends TestCase
         $this->assertSame(2, $runs);
     }
 
+    /** A TTL of an hour would exceed the store's grace period, which logs a warning that the user cannot act on. */
+    public function testOnOneServerNeedsNoLongTtl(): void
+    {
+        $client = new ScriptedClient();
+        $this->runScheduler('onOneServer', fn () => null, $client);
+        $this->assertLessThanOrEqual(30_000, $client->acquires[0]['ttl_ms']);
+        $this->assertEquals(3_600_000, $client->acquires[0]['hold_at_least_ms']);
+    }
+
+    public function testOnOneServerRunsIfTheReleaseFails(): void
+    {
+        $client = new ScriptedClient([new HoldfastException('no route', 404)], '/v1/release');
+        $runs = new \ArrayObject();
+        $this->runScheduler('onOneServer', fn () => $runs[] = 'first', $client);
+        $this->runScheduler('onOneServer', fn () => $runs[] = 'second', $client);
+        $this->assertSame(['first'], $runs->getArrayCopy());
+    }
+
     public function testScheduleWithoutOverlapping(): void
     {
         $runs = new \ArrayObject();

@@ -16,7 +16,7 @@ final class SchedulingMutex extends CacheSchedulingMutex
 {
     public function create(Event $event, \DateTimeInterface $time): bool
     {
-        return $this->lock($event, $time)?->acquireForSchedule() ?? parent::create($event, $time);
+        return $this->lock($event, $time)?->claimForSchedule() ?? parent::create($event, $time);
     }
 
     public function exists(Event $event, \DateTimeInterface $time): bool

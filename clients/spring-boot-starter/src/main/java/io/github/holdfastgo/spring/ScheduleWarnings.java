@@ -41,7 +41,9 @@ final class ScheduleWarnings implements ApplicationListener<ContextRefreshedEven
   private static final String TIMER =
       "The job %s has a fixedRate or fixedDelay of %s, and a holdAtLeast of %s. Each instance"
           + " counts from its own start, so the job will not run once in each interval. Use cron,"
-          + " or set holdAtLeast to the time between runs and the timer to a tenth of that.";
+          + " or set holdAtLeast to the time between runs and the timer to a tenth of that. The"
+          + " price of such a timer is that after a failed run, each start on that instance logs an"
+          + " error until holdAtLeast has passed.";
 
   private static final String LOCK_PROVIDER = "net.javacrumbs.shedlock.core.LockProvider";
 

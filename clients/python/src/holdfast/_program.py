@@ -58,8 +58,9 @@ def find_program() -> str:
     raise HoldfastError(
         f"the client needs holdfastd, and its wheel for {sysconfig.get_platform()} is missing. That happens if the "
         "client was installed from a checkout or without dependencies (see 'Installing holdfastd without Go' in its "
-        "README), if the application is bundled (with PyInstaller, pass --collect-all holdfastd), or if this platform "
-        "has no wheel. You can also put holdfastd on the PATH ('go install ./cmd/holdfastd' in a checkout of Holdfast)"
+        "README), if the application is bundled (with PyInstaller, pass --collect-all holdfastd), if the packages have "
+        "changed since this process started (restart it), or if this platform has no wheel. You can also put holdfastd "
+        "on the PATH ('go install ./cmd/holdfastd' in a checkout of Holdfast)"
     )
 
 
@@ -74,5 +75,8 @@ def start_failure(program: str, error: Exception) -> Failure:
 
 def wrong_program(program: str, problem: str) -> Failure:
     """Return the failure for a program that exists, but does not act as a helper process."""
-    remedy = "install holdfastd for this platform, from the same release as holdfast-client"
+    remedy = (
+        "restart the application if its packages have changed since it started, or else install holdfastd for this "
+        "platform, from the same release as holdfast-client"
+    )
     return {"kind": "other", "message": f'the helper process "{program} --stdio" {problem}: {remedy}'}

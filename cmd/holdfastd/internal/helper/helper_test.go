@@ -22,6 +22,7 @@ func TestBadSettingsNameTheRemedy(t *testing.T) {
 	}{
 		{fields{"protocol": 99}, "other", "version 99 of the helper protocol"},
 		{fields{"protocol": 99, "url": 1}, "other", "the same release"},
+		{fields{"protocol": 99}, "other", "restart the application"},
 		{fields{"timeout_ms": "soon"}, "invalid", "timeout_ms"},
 		{fields{"url": "localhost:6379"}, "invalid", "redis://"},
 		{fields{"url": "redis://:secret@host:port"}, "invalid", "check the address"},

@@ -407,9 +407,10 @@ final class Helper {
   }
 
   private Failure wrongProgram(String problem) {
-    return Failure.of(
-        "other",
-        program + " " + problem + "; install the client and holdfastd from the same release");
+    String remedy =
+        "restart the application if its packages have changed since it started, or else install"
+            + " the client and holdfastd from the same release";
+    return Failure.of("other", program + " " + problem + "; " + remedy);
   }
 
   /**

@@ -70,7 +70,6 @@ func TestRequestsPerRun(t *testing.T) {
 	})
 }
 
-// pgx would ping a connection that has been idle for a second.
 func TestScanReadsFewRowsBeyondItsPrefix(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		rows := []string{"('job', 'x', 4000000000)"}
@@ -92,6 +91,7 @@ func TestScanReadsFewRowsBeyondItsPrefix(t *testing.T) {
 	})
 }
 
+// pgx would ping a connection that has been idle for a second.
 func TestIdleConnectionCostsNoRequest(t *testing.T) {
 	forServers(t, func(t *testing.T, a *app) {
 		a, relay, counter := a.throughRelay(t, "")

@@ -108,6 +108,7 @@ func (c *cluster) scan(ctx context.Context, prefix string, minPage, maxPage int)
 			page, err := c.readPage(ctx, from, end, limit)
 			if err != nil && limit > minPage {
 				// Large values may have followed small ones, and exceeded the request timeout or the client's receive limit.
+				// A real outage looks the same, so it takes one more attempt to report.
 				limit, maxLimit = minPage, minPage
 				continue
 			}

@@ -49,6 +49,7 @@ func wantScan(t *testing.T, c *etcdtest.Cluster, n int, opts ...grpc.DialOption)
 	}
 }
 
+// This counts the pages. A scan also looks up each distinct lease, and these records share one.
 func testScanOfSmallResults(t *testing.T, c *etcdtest.Cluster) {
 	putResults(t, c, "small", 10_000, 200)
 	var m meter

@@ -52,7 +52,7 @@ type Result struct {
 //
 // Do does not wait for a holder. It retries an unavailable store for half of HoldAtLeast, and for at least 3 seconds.
 // If grants are paused, it waits for the pause to end. A run that fails is not repeated, so put any
-// retries inside fn.
+// retries inside fn. Do not retry Do itself: once HoldAtLeast has passed since the start, that runs all of fn again.
 //
 // # With OncePer
 //

@@ -25,7 +25,8 @@ import java.lang.annotation.Target;
  * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}.
  *
  * <p>After a run has failed, this instance's starts throw instead of being skipped until {@link
- * #holdAtLeast} is over. So Spring Framework's {@code Retryable} needs {@link #oncePer}.
+ * #holdAtLeast} is over. A later start runs the whole job again, even if it is a retry. So Spring
+ * Framework's {@code Retryable} needs {@link #oncePer}.
  *
  * <p>Every attribute may contain {@code ${...}} placeholders. Durations have Spring Boot's format,
  * such as {@code "5m"}.

@@ -37,8 +37,8 @@ var unitLengths = map[Unit]time.Duration{
 type Schedule struct {
 	// HoldAtLeast keeps the job's lock taken for this long after the start, even if the job ends sooner, so that a host
 	// whose clock is behind does not run it again. Choose more than twice the skew between the hosts' clocks, and less
-	// than half of the time between two starts. At least 30 seconds leaves time for a slow first connection. The limit is
-	// 24 hours.
+	// than half of the time between two starts. If the schedule allows it, choose at least 30 seconds, which leaves
+	// time for a slow first connection. The limit is 24 hours.
 	HoldAtLeast time.Duration
 
 	// OncePer makes every start try the job until it has succeeded in the current calendar period. Use it only for a job

@@ -25,7 +25,7 @@ const preludeFile = "testdata/prelude.go"
 var (
 	snippetPattern   = regexp.MustCompile("(?s)```go\n(.*?)```")
 	savedFilePattern = regexp.MustCompile("(?s)`(\\w+\\.go)`:\n\n```go\n(.*?)```")
-	frameworkPattern = regexp.MustCompile(`\b(gin|echo|fiber|codes)\.[A-Z]`)
+	frameworkPattern = regexp.MustCompile(`\b(gin|echo|fiber|pb)\.[A-Z]`)
 	unusedPattern    = regexp.MustCompile(`(declared|imported.*) and not used`)
 )
 

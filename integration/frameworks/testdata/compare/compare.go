@@ -12,7 +12,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
@@ -35,6 +37,7 @@ const (
 //
 //	/success     201 with JSON and a Location; also for GET
 //	/no-content  204
+//	/ok          200 without a body
 //	/silent      nothing
 //	/redirect    303
 //	/aborted     402 without a body, from middleware that skips the handler
@@ -134,6 +137,25 @@ func Recipe(t *testing.T, app App) {
 		}
 	}
 	t.Run("panic after a response", func(t *testing.T) { latePanic(t, app) })
+	t.Run("silent handler", func(t *testing.T) { Unrecorded(t, app, "/silent") })
+	t.Run("canceled handler", func(t *testing.T) { canceled(t, app) })
+}
+
+// canceled checks a handler that loses its lock, and returns without having done its work or written anything.
+func canceled(t *testing.T, app App) {
+	store := holdfasttest.New()
+	locks := storetest.NewClient(t, store, &holdfast.Options{TTL: 3 * time.Second}) // the next renewal finds the loss
+	s := start(t, app, Config{
+		Runner: &once.Runner{Locks: locks}, Recovery: Outside, Gzip: Absent,
+		Work: func(ctx context.Context) {
+			store.Lose(holdfast.FromContext(ctx).Name())
+			<-ctx.Done()
+		},
+	})
+	for runs := 1; runs <= 2; runs++ {
+		got := s.post("/silent")
+		s.want("response", got, response{status: http.StatusServiceUnavailable, content: got.content}, runs)
+	}
 }
 
 // latePanic checks the one intended difference: the response is still in the buffer, so a 500 replaces it.
@@ -155,7 +177,7 @@ func retries(t *testing.T, app App, config Config) {
 	}{
 		{"POST", "/success", 201, true},
 		{"POST", "/no-content", 204, true},
-		{"POST", "/silent", 200, true},
+		{"POST", "/ok", 200, true},
 		{"POST", "/redirect", 303, true},
 		{"POST", "/aborted", 402, true},
 		{"POST", "/error", 402, true},
@@ -188,7 +210,11 @@ func retries(t *testing.T, app App, config Config) {
 			if !c.replayed {
 				runs *= 2
 			}
-			s.want("retry", s.send(c.method, c.path, "ann", "k"), want, runs)
+			retry := s.send(c.method, c.path, "ann", "k")
+			if c.path == "/unknown" && c.replayed {
+				want.content = retry.content // Gin adds the text of its 404 after all middleware, so that is not stored
+			}
+			s.want("retry", retry, want, runs)
 		})
 	}
 }

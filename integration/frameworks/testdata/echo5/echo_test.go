@@ -64,6 +64,7 @@ func newApp(protect func(*once.Runner) echo.MiddlewareFunc) compare.App {
 		e.GET("/success", succeed, work)
 		e.POST("/success", succeed, work)
 		e.POST("/no-content", func(c *echo.Context) error { return c.NoContent(204) }, work)
+		e.POST("/ok", func(c *echo.Context) error { return c.NoContent(200) }, work)
 		e.POST("/silent", func(*echo.Context) error { return nil }, work)
 		e.POST("/redirect", func(c *echo.Context) error { return c.Redirect(303, "/payments/7") }, work)
 		e.POST("/aborted", succeed, work, abort)

@@ -4,12 +4,15 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/gin-contrib/gzip"
 	"github.com/gin-gonic/gin"
 
+	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/integration/frameworks/testdata/compare"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -61,6 +64,7 @@ func newApp(protect func(*once.Runner) gin.HandlerFunc, errorSide compare.Side) 
 		router.GET("/success", work, succeed)
 		router.POST("/success", work, succeed)
 		router.POST("/no-content", work, func(c *gin.Context) { c.Status(204) })
+		router.POST("/ok", work, func(c *gin.Context) { c.Status(200) })
 		router.POST("/silent", work)
 		router.POST("/redirect", work, func(c *gin.Context) { c.Redirect(303, "/payments/7") })
 		router.POST("/aborted", work, func(c *gin.Context) { c.AbortWithStatus(402) }, succeed)
@@ -93,6 +97,29 @@ func TestErrorMiddlewareOutsideRecipe(t *testing.T) {
 	compare.Unrecorded(t, app, "/error")
 	compare.Unrecorded(t, app, "/error-after-status")
 	compare.FirstResponse(t, app, "/aborted-with-error")
+}
+
+// Earlier middleware that fills in a missing response must see that a replay without a body is one.
+func TestReplayCountsAsWritten(t *testing.T) {
+	router := gin.New()
+	router.Use(authenticate, func(c *gin.Context) {
+		c.Next()
+		if !c.Writer.Written() {
+			c.JSON(200, gin.H{"ok": true})
+		}
+	})
+	runner := &once.Runner{Locks: storetest.NewClient(t, holdfasttest.New(), nil)}
+	router.POST("/", recipe(runner), func(c *gin.Context) { c.AbortWithStatus(402) })
+	for _, attempt := range []string{"first request", "retry"} {
+		request := httptest.NewRequest("POST", "/", nil)
+		request.Header.Set("X-User", "ann")
+		request.Header.Set("Idempotency-Key", "k")
+		response := httptest.NewRecorder()
+		router.ServeHTTP(response, request)
+		if response.Code != 402 {
+			t.Errorf("the %s got status %d, want 402", attempt, response.Code)
+		}
+	}
 }
 
 func TestErrorWithoutErrorMiddleware(t *testing.T) {

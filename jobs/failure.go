@@ -16,8 +16,8 @@ import (
 // ErrRetryBlocked means that a job was not started, because the minimum hold time of its own failed run keeps the lock.
 // This is no skip, which whatever retries the job would take for a success. It applies only to the client that made
 // the failed run, so for other processes the start is an ordinary skip.
-var ErrRetryBlocked = errors.New("the minimum hold time of a failed run blocks every retry; " +
-	"retry inside the job, or run it once per period instead")
+var ErrRetryBlocked = errors.New("the minimum hold time of a failed run blocks this retry, " +
+	"and a later one would repeat the whole job; retry inside the job, or run it once per period instead")
 
 // failedRuns has a *Run for each jobKey whose latest run has failed, while that may still keep the lock. It is no part
 // of a Registry, because a program may create one for each attempt.

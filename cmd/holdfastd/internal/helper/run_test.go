@@ -141,7 +141,7 @@ func TestRetryOfAJobIsNoSkipAfterAFailure(t *testing.T) {
 		early := a.call("job", "running", hourly, retried)
 		time.Sleep(time.Second)
 		a.end(running, fields{"error": "boom"})
-		a.fail(early, "other", "blocks every retry")
+		a.fail(early, "other", "blocks this retry")
 	})
 }
 
@@ -165,7 +165,7 @@ func TestRetryIsNoSkipOnAStoreWithoutRecords(t *testing.T) {
 	run(t, nil, func(a *app) {
 		a.open = func(context.Context, string, time.Duration) (holdfast.Store, error) { return a.faults, nil }
 		a.holdElsewhere("report")
-		a.takes(0, func() { a.fail(a.call("job", "report", hourly, retried), "other", "blocks every retry") })
+		a.takes(0, func() { a.fail(a.call("job", "report", hourly, retried), "other", "blocks this retry") })
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
 	"github.com/holdfast-go/holdfast/store/anystore"
+	"github.com/holdfast-go/holdfast/store/fallback"
 )
 
 // testClientCertificates is the part of TestErrorPolicy that tells a bad client certificate from a bad network. In
@@ -58,6 +59,7 @@ func testClientCertificates(e *env, urls *policyURLs, ca *certtest.Authority) {
 			testserver.Sleep(200 * time.Millisecond) // any call would keep a connection in use
 			c.wantRefusals(store)
 		}
+		cases["expired certificate with a fallback"] = testFallbackAfterExpiry // only MongoDB's verdict takes seconds
 	}
 	var running sync.WaitGroup
 	for name, test := range cases {
@@ -98,6 +100,27 @@ func testSpoiledFiles(cert, key string) func(*relayedClient) {
 		c.install("client.crt", "client.key")
 		c.awaitGrant(store)
 	}
+}
+
+// The calls are the first to find their connections closed, so the client knows of no rejection yet.
+func testFallbackAfterExpiry(c *relayedClient) {
+	store := fallback.New(c.open(""), fallback.None)
+	c.Cleanup(func() { _ = store.Close() })
+	var expired atomic.Bool
+	time.AfterFunc(time.Second, func() {
+		c.install("expired.crt", "expired.key")
+		c.disconnect()
+		expired.Store(true)
+	})
+	inCrowd(4, func() {
+		for last := false; !last; {
+			last = expired.Load()
+			h, err := store.Acquire(c.Context(), storetest.Request(driver.NewOwner(), driver.DefaultTTL))
+			if err == nil && h.Class == fallback.Unlocked {
+				c.Error("the fallback has granted a lock")
+			}
+		}
+	})
 }
 
 // A relayedClient has its own copy of a certificate, and reaches its servers through relays.

@@ -3,10 +3,13 @@ package mongolock
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"regexp"
 	"sync/atomic"
+
+	"go.mongodb.org/mongo-driver/v2/mongo"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
@@ -20,10 +23,12 @@ var errSuspect = fmt.Errorf("the connection may be dead: %w", context.Canceled)
 type dialer struct {
 	silences             atomic.Int64
 	certificateRequested atomic.Bool // a server has asked for a client certificate
+	hasCertificate       bool        // the client has one to present; set before the first connection
 }
 
 // observeTLS returns a copy of config that notes whether servers ask for a client certificate.
 func (d *dialer) observeTLS(config *tls.Config) *tls.Config {
+	d.hasCertificate = config.GetClientCertificate != nil || len(config.Certificates) > 0
 	observed := config.Clone()
 	observed.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		d.certificateRequested.Store(true)
@@ -61,8 +66,20 @@ func (d *dialer) explain(err error) error {
 		// No search begins while the driver's older connection for monitoring works. One hang-up may be an accident,
 		// so it must not be a denial, which is permanent when a store opens.
 		return fmt.Errorf("%w: %s", driver.ErrRefused, problem)
+	case d.hasCertificate && isBrokenConnection(err):
+		// The next search tells whether the server is down or no longer accepts the certificate. That takes until its
+		// deadline, which is longer than a fallback would wait.
+		return fmt.Errorf("%w: %w", driver.ErrRefused, err)
 	}
 	return err
+}
+
+// isBrokenConnection reports whether a request has failed with its connection, rather than by a timeout, a cancellation
+// or a server's reply.
+func isBrokenConnection(err error) bool {
+	_, answered := errors.AsType[mongo.ServerError](err)
+	cutShort := mongo.IsTimeout(err) || errors.Is(err, context.Canceled)
+	return !cutShort && (!answered || mongo.IsNetworkError(err))
 }
 
 // suspectAll makes each open connection reject its next request, unless it receives something first. Requests in flight

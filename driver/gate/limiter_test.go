@@ -110,6 +110,26 @@ func TestLimiterDoesNotStarveLargeCall(t *testing.T) {
 	})
 }
 
+func TestLimiterRemembersDenialAfterCanceledCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limiter := gate.NewLimiter(1, "")
+		limiter.Admit(t.Context(), forever, endsWith(driver.ErrDenied))
+		limiter.Admit(t.Context(), forever, endsWith(context.Canceled))
+		var slow sync.WaitGroup
+		defer slow.Wait()
+		slow.Go(func() {
+			limiter.Admit(t.Context(), forever, func() error {
+				time.Sleep(2 * time.Second)
+				return driver.ErrDenied
+			})
+		})
+		synctest.Wait()
+		if err := limiter.Admit(t.Context(), time.Second, endsWith(nil)); !errors.Is(err, driver.ErrRefused) {
+			t.Errorf("Admit = %v, want a refusal", err)
+		}
+	})
+}
+
 // This is a database whose synchronous standby is gone.
 func TestLimiterReportsOutageIfOnlyReadsSucceed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -75,6 +75,7 @@ var failureKinds = []struct {
 		"53", "1021", "1037", "1038", "1041", "1114", // out of disk space, memory or another resource
 		"1040", "1129", "1203", "1226", // too many connections
 		"1030",         // ER_GET_ERRNO: any failure of the storage engine, often a full disk
+		"1180",         // ER_ERROR_DURING_COMMIT: any failure of a commit
 		"9001", "9501", // ProxySQL or RDS Proxy has waited too long for a connection, perhaps because its pool is full
 		"55P03", "1205", // blocked by another transaction
 		"40001", "40P01", "1020", "1213", // aborted because of another transaction
@@ -85,7 +86,6 @@ var failureKinds = []struct {
 		"25", "40", "55", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
 		"1317", "1969", "3024", // statement timed out or was canceled
 		"1036", "1874", // ER_OPEN_AS_READONLY, ER_INNODB_READ_ONLY: the table or all of InnoDB is read-only
-		"1180",         // ER_ERROR_DURING_COMMIT: as on a Galera member that is losing its cluster
 		"1598",         // ER_BINLOG_LOGGING_IMPOSSIBLE: the binary log cannot be written, so the server stops
 		"3032",         // ER_SERVER_OFFLINE_MODE: as after a member has been expelled from its replication group
 		"3796",         // ER_GRP_TRX_CONSISTENCY_NOT_ALLOWED: the member is not online in its replication group

@@ -41,7 +41,7 @@ func testKubernetesSchema(e *env, cluster *kubetest.Server) {
 	const path = "/apis/rbac.authorization.k8s.io/v1/namespaces/schema/roles/holdfast"
 	must(e.T, cluster.Admin.Do(http.MethodPut, path, role, nil))
 	e.waitFor("the Role to take effect", func() bool { return user.Can("patch") })
-	e.start("doctor").wantExit(0, "kubernetes", "namespace schema", "A: consensus")
+	e.start("doctor").wantExit(0, "kubernetes", "namespace schema", "class     consensus")
 
 	manifest, err := os.ReadFile("../../deploy/kubernetes/replicas.yaml")
 	must(e.T, err)

@@ -447,6 +447,15 @@ final class LaravelTest extends TestCase
         $this->assertEquals(3_600_000, $client->acquires[0]['hold_at_least_ms']);
     }
 
+    public function testClaimAboveTheLongestTtlNamesTheRemedy(): void
+    {
+        $url = Environment::requireVariable('HOLDFAST_TEST_STRICT_URL', 'a daemon whose longest TTL is an hour');
+        $lock = new HoldfastLock(new Client($url), 'claim', 7200, null);
+        $this->expectException(HoldfastException::class);
+        $this->expectExceptionMessage('lock claim must last 7200 seconds, but the daemon allows at most 3600');
+        $lock->claimForSchedule();
+    }
+
     public function testOnOneServerRunsIfTheReleaseFails(): void
     {
         $client = new ScriptedClient([new HoldfastException('no route', 404)], '/v1/release');

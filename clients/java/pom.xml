@@ -75,12 +75,6 @@
           </compilerArgs>
           <!-- The tests need JDK modules and libraries that the client's module does not read. -->
           <useModulePath>false</useModulePath>
-          <!-- The developer's own settings must not reach the clients under test. -->
-          <excludedEnvironmentVariables>
-            <variable>HOLDFAST_STORE</variable>
-            <variable>HOLDFAST_PREFIX</variable>
-            <variable>HOLDFAST_ACCESS_TOKEN</variable>
-          </excludedEnvironmentVariables>
         </configuration>
       </plugin>
       <plugin>

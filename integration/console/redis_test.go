@@ -53,7 +53,9 @@ func startSimulatedRedis(t *testing.T) *simulatedRedis {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.clock.Close() })
-	s.syncClock()
+	// OpenStore takes a lock with a random name, and tokens never decrease. If the server began at the real time, the
+	// simulated locks with the same hash tag would get tokens from their future, from which the store computes ages.
+	s.setClock(screenshotTime.Add(-24 * time.Hour))
 	t.Setenv("CLOCK", file)
 	t.Setenv("LD_PRELOAD", library)
 	socket := filepath.Join(dir, "redis") // faster than TCP
@@ -74,9 +76,8 @@ func startSimulatedRedis(t *testing.T) *simulatedRedis {
 	return s
 }
 
-// syncClock sets the time that the server sees to the caller's current time.
-func (s *simulatedRedis) syncClock() {
-	now := time.Now()
+// setClock sets the time that the server sees.
+func (s *simulatedRedis) setClock(now time.Time) {
 	data := binary.NativeEndian.AppendUint64(nil, uint64(now.Unix()))
 	data = binary.NativeEndian.AppendUint64(data, uint64(now.Nanosecond()/1000))
 	_, _ = s.clock.WriteAt(data, 0)
@@ -86,7 +87,7 @@ func (s *simulatedRedis) syncClock() {
 func (s *simulatedRedis) Do(_ context.Context, _ int, commands ...[]string) []any {
 	var start, end syscall.Timeval
 	_ = syscall.Gettimeofday(&start)
-	s.syncClock()
+	s.setClock(time.Now())
 	replies := s.calls.do(commands...)
 	_ = syscall.Gettimeofday(&end)
 	s.latency.Store(end.Nano() - start.Nano())

@@ -95,7 +95,8 @@ func TestBreak(t *testing.T) {
 	watch.waitForOutput("held     L")
 	e.start("break", "L", "--token", "1").wantExit(1, "no such holder: L is held by web1/job[77]")
 	e.start("break", "L", "--token", token, "--reason", "it hangs").
-		wantExit(0, "broke lock L held by web1/job[77]: it hangs")
+		wantExit(0, "broke lock L held by web1/job[77]: it hangs; "+
+			"the holder may take 2s to notice, or the rest of its TTL if it does not renew")
 	e.start("run", "--wait", "0", "L", "--", "echo", "ran").wantExit(0, "ran")
 	holder.wantExit(77, "lost lock L while the command was running: ")
 	watch.waitForOutput("released L")

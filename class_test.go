@@ -38,7 +38,7 @@ func TestLoweredClassIsAnnouncedOnce(t *testing.T) {
 		"OpenedLate": {func(t *testing.T) driver.Store { return openLate(t, lowered()) }, 1},
 		"Fallback":   {func(*testing.T) driver.Store { return fallback.New(lowered(), fallback.None) }, 1},
 		"FullClass":  {func(*testing.T) driver.Store { return holdfasttest.New() }, 0},
-		"DByNature":  {func(*testing.T) driver.Store { return evicting(holdfasttest.New(), driver.ClassBestEffort) }, 0},
+		"BestEffort": {func(*testing.T) driver.Store { return evicting(holdfasttest.New(), driver.ClassBestEffort) }, 0},
 		"Quorum": {func(t *testing.T) driver.Store {
 			s, err := quorum.New(t.Context(), lowered(), lowered(), lowered())
 			wantErr(t, err)

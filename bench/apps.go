@@ -102,7 +102,7 @@ func (b *testbed) startStore(srv *server) (urlFormat, addr string, err error) {
 		}
 		return postgresURL, db.addrs[0], nil
 	}
-	redis, err := redistest.Start()
+	redis, err := redistest.Start(withoutPersistence...)
 	if err != nil {
 		return "", "", err
 	}

@@ -59,7 +59,7 @@ var sections = []*section{
 	{
 		name: "once", measure: measureRuns, clients: []int{1},
 		stores: []*store{
-			distant(&redis, "redis://%s", "", slowLink), distant(&postgres, postgresURL, smallPool, slowLink),
+			distant(&redis, redisURL, "", slowLink), distant(&postgres, postgresURL, smallPool, slowLink),
 			distant(&mysql, mysqlURL, smallPool, slowLink), distant(&mariadb, mysqlURL, smallPool, slowLink),
 		},
 	},

@@ -22,7 +22,7 @@ import (
 var redis = store{
 	name: "redis", title: "Redis", start: startRedis, protocol: redisProtocol,
 	libraries: []*library{
-		holdfastOn("redis://%s"),
+		holdfastOn(redisURL),
 		{name: "rueidislock", open: openRueidislock, renewsLeases: true},
 		{name: "bsm/redislock", open: openBSM},
 		{name: "redsync", open: openRedsync},
@@ -35,10 +35,15 @@ var redlock = store{
 	libraries: []*library{holdfastOn("redlock://%s"), {name: "redsync", open: openRedsync}},
 }
 
+// Unless a section is about durability, Redis runs as it does by default, and Holdfast has to accept that for once.
+var withoutPersistence = []string{"--appendonly", "no"}
+
+const redisURL = "redis://%s?accept=lost-results"
+
 func startRedis(srv *server) error {
 	var args []string
-	if srv.durable {
-		args = []string{"--appendonly", "yes", "--appendfsync", "always"}
+	if !srv.durable {
+		args = withoutPersistence
 	}
 	s, err := redistest.Start(args...)
 	if err != nil {

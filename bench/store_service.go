@@ -48,7 +48,7 @@ func startDaemonOnRedis(srv *server) error {
 	if err := startRedis(srv); err != nil {
 		return err
 	}
-	storeURL := "redis://" + srv.addrs[0]
+	storeURL := fmt.Sprintf(redisURL, srv.addrs[0])
 	srv.addrs = nil // clients connect only to the daemon
 	return startDaemon(srv, func(string) []string { return []string{"--store", storeURL} })
 }

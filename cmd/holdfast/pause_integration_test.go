@@ -53,9 +53,10 @@ func testPause(direct *env) {
 func TestPauseOnRedis(t *testing.T) {
 	e, server := newRedisEnv(t)
 	e.store += "?grace=10m"
+	before := server.Info("rdb_changes_since_last_save")
 	e.wantWithout(e.start("show", "lost").wantExit(0, pausedText), "is free")
-	if changes := server.Info("rdb_changes_since_last_save"); changes != "0" {
-		t.Errorf("reading has made %s changes", changes)
+	if changes := server.Info("rdb_changes_since_last_save"); changes != before {
+		t.Errorf("reading took the number of changes from %s to %s", before, changes)
 	}
 	e.acquireKept(server.URL() + "?grace=0")
 	testPause(e)
@@ -97,8 +98,6 @@ func TestPauseOnMariaDB(t *testing.T) {
 
 func TestDoctorTellsWhenRedisPauses(t *testing.T) {
 	e, server := newRedisEnv(t)
-	_, err := server.Do("CONFIG", "SET", "appendonly", "yes") // which must not silence the advice
-	must(t, err)
 	redlock := "redlock://" + server.Addr()
 	for range 2 {
 		member, err := redistest.Start()
@@ -106,19 +105,16 @@ func TestDoctorTellsWhenRedisPauses(t *testing.T) {
 		t.Cleanup(member.Close)
 		redlock += "," + member.Addr()
 	}
-	const advice = "Add grace=30s"
 	for _, url := range []string{server.URL(), redlock} {
-		for query, want := range map[string]string{"": "pause on report", "?grace=30s": "pause on restart"} {
+		for query, want := range map[string]string{"": "that can lose locks", "?grace=30s": "pause on restart"} {
 			direct := &env{t, url + query, e.dir}
 			for _, e := range []*env{direct, direct.throughDaemon()} {
 				// The description is printed at once, and the tests that follow it are of no interest.
 				doctor := e.start("doctor")
 				doctor.waitForOutput("supports")
-				output := doctor.text()
-				if !strings.Contains(output, want) || strings.Contains(output, advice) != (query == "") {
-					t.Errorf("%s: want %q, and the advice only without grace=:\n%s", direct.store, want, output)
+				if output := doctor.text(); !strings.Contains(output, want) {
+					t.Errorf("%s: want %q:\n%s", direct.store, want, output)
 				}
-				e.wantWithout(output, "may have lost locks, nothing is granted", "ithout grace=")
 			}
 		}
 	}
@@ -130,6 +126,10 @@ func TestDoctorPassesOnNewRedisCluster(t *testing.T) {
 	cluster, err := redistest.StartCluster(false)
 	must(t, err)
 	t.Cleanup(cluster.Close)
+	for _, primary := range cluster.Primaries {
+		_, err := primary.Do("FLUSHALL")
+		must(t, err)
+	}
 	e.store = cluster.URL() + "?grace=3s"
 	e.start("doctor", "--ttl", "30s").wantExit(0, "an abandoned lock expires", resultsWork)
 }

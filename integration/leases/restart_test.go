@@ -15,19 +15,12 @@ import (
 	"github.com/holdfast-go/holdfast/store/redislock"
 )
 
-// The holder's caller is silent, so its daemon has to report the loss.
 func TestRedisRestartsEmpty(t *testing.T) {
 	t.Parallel()
-	redis, err := redistest.Start()
+	redis, err := redistest.Start("--appendonly", "no")
 	must(t, err)
 	t.Cleanup(redis.Close)
-	testRestart(t, redislock.OpenStore, redis.URL(), func() {
-		must(t, redis.Restart())
-		storetest.WaitFor(t, "the daemon to report the loss", func() bool {
-			record, _ := redis.Do("HGET", "holdfast:{00}:epoch", "record")
-			return strings.Contains(record, "lost")
-		})
-	})
+	testRestart(t, redislock.OpenStore, redis.URL(), func() { must(t, redis.Restart()) })
 }
 
 // testRestart checks that a lease which the store loses in a restart is not granted again before its deadline, even by

@@ -85,11 +85,6 @@ func record(holdfast string) ([]line, error) {
 	if err := os.WriteFile(filepath.Join(redis.Dir, "report.sh"), []byte(script), 0o755); err != nil {
 		return nil, err
 	}
-	// A Redis server that has just started pauses its grants. Keep that out of the recording.
-	warmUp := exec.Command(holdfast, "run", "--store", redis.URL(), "warm-up", "--", "true")
-	if output, err := warmUp.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("warm up: %w: %s", err, output)
-	}
 
 	r := &recorder{holdfast: holdfast, dir: redis.Dir, start: time.Now()}
 	var workers sync.WaitGroup

@@ -18,7 +18,7 @@ import (
 // eachClient runs a test against a Redis Cluster with each supported client library.
 func eachClient(t *testing.T, test func(t *testing.T, s driver.Store)) {
 	t.Parallel()
-	c := started[*redistest.Cluster](t)(redistest.StartCluster(false))
+	c := started[*redistest.Cluster](t)(redistest.StartCluster(false, "--appendonly", "no")) // large values are quicker
 	for _, url := range []string{c.URL(), goRedis + c.URL()} {
 		name, _, _ := strings.Cut(url, ":")
 		t.Run(name, func(t *testing.T) {

@@ -33,12 +33,19 @@ func TestMain(m *testing.M) {
 // goRedis is a URL prefix that makes open use go-redis.
 const goRedis = "go-"
 
+const acceptLostLocks = "?accept=lost-locks"
+
 func open(url string, _ time.Duration) (driver.Store, error) {
 	if strings.HasPrefix(url, goRedis) {
+		var opts []redislock.Option
+		url, accepts := strings.CutSuffix(url, acceptLostLocks)
+		if accepts {
+			opts = append(opts, redislock.AcceptLostLocks())
+		}
 		_, rest, _ := strings.Cut(url, "://")
 		hosts, masterName, _ := strings.Cut(rest, "/")
 		c := redis.NewUniversalClient(&redis.UniversalOptions{Addrs: strings.Split(hosts, ","), MasterName: masterName})
-		s, err := goredislock.New(c)
+		s, err := goredislock.New(c, opts...)
 		return goRedisStore{s, c}, err
 	}
 	return redislock.OpenStore(context.Background(), url)
@@ -102,6 +109,18 @@ func started[S interface{ Close() }](t *testing.T) func(S, error) S {
 func startServer(t *testing.T, args ...string) *redistest.Server {
 	t.Helper()
 	return started[*redistest.Server](t)(redistest.Start(args...))
+}
+
+// startVolatile returns a server that a restart takes back to its latest snapshot, if it has one.
+func startVolatile(t *testing.T, args ...string) *redistest.Server {
+	t.Helper()
+	return startServer(t, append([]string{"--appendonly", "no"}, args...)...)
+}
+
+// startStock returns a server with Redis's own settings, whose first pause is still to come.
+func startStock(t *testing.T, args ...string) *redistest.Server {
+	t.Helper()
+	return started[*redistest.Server](t)(redistest.StartStock(args...))
 }
 
 func startReplica(t *testing.T, primary *redistest.Server, args ...string) *redistest.Server {

@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/holdfast-go/holdfast/driver"
 )
 
 // This file encodes and decodes what the client exchanges with lua/epoch.lua, which describes the formats.
@@ -15,7 +13,7 @@ import (
 type verdict struct {
 	key, id  string // of the epoch
 	replicas int    // required
-	blind    bool   // INFO is denied, so the replicas are unknown
+	blind    bool   // INFO tells scripts nothing about replication
 }
 
 // firstVerdict is what a client sends before it has heard from the server. Its ID matches no epoch. Its key is the one
@@ -45,9 +43,7 @@ type epochView struct {
 	verdict verdict
 	seen    int64         // see epoch.seen
 	idle    time.Duration // since the latest reply from the epoch
-
-	grace    time.Duration // from the URL; 0 for the default
-	graceOff bool
+	grace   string        // see store.graceField
 }
 
 // A command has one of these in place of the view until it is sent. They are the values of the field CACHED.
@@ -58,16 +54,10 @@ const (
 
 // writeTo replaces the placeholder in an EVAL or EVALSHA command with the view.
 func (v *epochView) writeTo(command []string) {
-	grace := "default"
-	if v.graceOff {
-		grace = "off"
-	} else if v.grace > 0 {
-		grace = formatMillis(v.grace)
-	}
 	numKeys := int(parseInt(command[firstKey-1]))
 	firstArg := firstKey + numKeys
 	cached := command[firstArg]
-	fields := []string{v.verdict.String(), grace, cached, strconv.FormatInt(v.seen, 10), formatMillis(v.idle)}
+	fields := []string{v.verdict.String(), v.grace, cached, strconv.FormatInt(v.seen, 10), formatMillis(v.idle)}
 	command[firstArg] = strings.Join(fields, " ")
 }
 
@@ -92,11 +82,7 @@ type status struct {
 
 	offset       int64         // of the primary
 	acknowledged int64         // by all required replicas
-	givenUpIn    time.Duration // when the missing replicas are no longer required; 0 if none is missing
-}
-
-func (s *status) pausedError() error {
-	return &driver.PausedError{Reason: pauseReasons[s.cause], Remaining: s.paused}
+	givenUpIn    time.Duration // the least time for which missing replicas stay required; 0 if none is missing
 }
 
 // parseScriptReply decodes RESULT and COUNT, which are followed by nothing, by ERROR, or by the fields of a status.

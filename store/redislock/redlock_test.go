@@ -18,7 +18,7 @@ import (
 func startRedlock(t *testing.T, n int) (servers []*redistest.Server, url string) {
 	var hosts []string
 	for range n {
-		s := startServer(t)
+		s := startVolatile(t)
 		servers, hosts = append(servers, s), append(hosts, s.Addr())
 	}
 	return servers, "redlock://" + strings.Join(hosts, ",")

@@ -23,6 +23,11 @@ const (
 	// epochLifetime is how long the highest epoch is remembered once no sentinel reports it. It must eventually be
 	// forgotten, because epochs restart from zero when the sentinels are redeployed.
 	epochLifetime = 10 * time.Second
+
+	// maxSilence is how long a primary may have been out of touch with a majority of its sentinels, and still do without
+	// a replica. Their pings and our polls account for 2 seconds. Sentinels need at least one for a promotion, and the
+	// pause that follows has [driver.GraceMargin] for the rest.
+	maxSilence = 3 * time.Second
 )
 
 // A sentinelWatcher tracks the address of a primary. It polls every sentinel and follows the one with the highest
@@ -47,6 +52,8 @@ type primary struct {
 	addr       string
 	epoch      int64
 	reportedAt driver.Instant
+	replicas   int             // that the sentinels know of, and might promote
+	inTouchAt  driver.Instant  // a sentinel has since heard from this server and from a majority; longAgo at first
 	ctx        context.Context // canceled when the server is replaced
 	cancel     context.CancelFunc
 }
@@ -142,6 +149,7 @@ func (w *sentinelWatcher) poll(c rueidis.Client) error {
 	command := func(name string) rueidis.Completed {
 		return c.B().Arbitrary("SENTINEL", name).Args(w.cfg.masterName).Build()
 	}
+	askedAt := driver.Now()
 	// During a failover, SENTINEL MASTER pairs the new epoch with the old address, so read the address separately.
 	results := c.DoMulti(ctx, command("MASTER"), command("GET-MASTER-ADDR-BY-NAME"), command("SENTINELS"))
 	master, masterErr := results[0].AsStrMap()
@@ -152,13 +160,47 @@ func (w *sentinelWatcher) poll(c rueidis.Client) error {
 	if len(addr) != 2 {
 		return fmt.Errorf("unexpected master address %q", addr)
 	}
-	w.update(net.JoinHostPort(addr[0], addr[1]), parseInt(master["config-epoch"]))
+	report := &primary{
+		addr: net.JoinHostPort(addr[0], addr[1]), epoch: parseInt(master["config-epoch"]),
+		replicas: int(parseInt(master["num-slaves"])), inTouchAt: longAgo,
+	}
 
-	peers, _ := results[2].ToArray() // discovery is optional
+	silences := []time.Duration{0} // of the sentinels that this one can reach, including itself
+	peers, _ := results[2].ToArray()
 	for _, peer := range peers {
 		if fields, err := peer.AsStrMap(); err == nil && fields["flags"] == "sentinel" { // not marked as down
 			w.discover(net.JoinHostPort(fields["ip"], fields["port"]))
+			silences = append(silences, parseMillis(fields["last-ok-ping-reply"]))
 		}
+	}
+	slices.Sort(silences)
+	if majority := int(parseInt(master["num-other-sentinels"])+1)/2 + 1; len(silences) >= majority {
+		silence := silences[majority-1]
+		if report.addr == net.JoinHostPort(master["ip"], master["port"]) { // otherwise it has just been promoted
+			silence = max(silence, parseMillis(master["last-ok-ping-reply"]))
+		}
+		report.inTouchAt = askedAt.Add(-silence)
+	}
+	w.update(report)
+	return nil
+}
+
+var errCutOff = &driver.PausedError{
+	Reason: "the primary is out of touch with a replica and with a majority of the sentinels, and may have been replaced " +
+		"(if sentinels or replicas are gone for good, run SENTINEL RESET on each remaining sentinel)",
+}
+
+// checkMajority returns an error if the primary must not confirm a call that the given number of replicas have. That is
+// if there is another replica, and the sentinels that could promote it may be unable to reach the primary. It returns
+// nil if w is.
+func (w *sentinelWatcher) checkMajority(confirming int) error {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p := w.primary; confirming < p.replicas && p.inTouchAt < driver.Now().Add(-maxSilence) {
+		return errCutOff
 	}
 	return nil
 }
@@ -181,23 +223,25 @@ func (w *sentinelWatcher) discover(addr string) {
 }
 
 // update records one sentinel's view. If that replaces the primary, connections to the old one are closed.
-func (w *sentinelWatcher) update(addr string, epoch int64) {
+func (w *sentinelWatcher) update(report *primary) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now := driver.Now()
+	report.reportedAt = driver.Now()
 	if p := w.primary; p != nil {
-		current := epoch > p.epoch || epoch == p.epoch && addr == p.addr
-		if !current && now.Sub(p.reportedAt) < epochLifetime {
+		current := report.epoch > p.epoch || report.epoch == p.epoch && report.addr == p.addr
+		if !current && report.reportedAt.Sub(p.reportedAt) < epochLifetime {
 			return
 		}
-		if addr == p.addr {
-			p.epoch = epoch
-			p.reportedAt = now
+		if report.addr == p.addr {
+			p.epoch = report.epoch
+			p.reportedAt = report.reportedAt
+			p.replicas = report.replicas
+			p.inTouchAt = max(p.inTouchAt, report.inTouchAt)
 			return
 		}
 		p.cancel()
 	}
-	w.primary = &primary{addr: addr, epoch: epoch, reportedAt: now}
+	w.primary = report
 	w.primary.ctx, w.primary.cancel = context.WithCancel(w.ctx)
 }
 

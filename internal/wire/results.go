@@ -3,6 +3,8 @@ package wire
 // ResultsInfo is the response to GET /v1/results.
 type ResultsInfo struct {
 	MaxValueSize int `json:"max_value_size" doc:"Size limit of a record, in bytes"`
+
+	Refusal *Problem `json:"refusal,omitempty" doc:"Why no run may begin, if the store can lose its result"`
 }
 
 // LoadResponse is the response to GET /v1/results/load.

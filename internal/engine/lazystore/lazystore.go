@@ -1,4 +1,4 @@
-// Package lazystore lets a program start while its store is unavailable, by opening the store when it is used.
+// Package lazystore lets a program start while its store is unavailable or unsafe, by opening the store when it is used.
 package lazystore
 
 import (
@@ -23,9 +23,23 @@ func Open(ctx context.Context, open func(context.Context) (driver.Store, error))
 	if !errors.Is(err, driver.ErrUnavailable) {
 		return s, err
 	}
+	return newLazyStore(open, err), nil
+}
+
+// UntilSafe takes ownership of a store that was opened in spite of its [driver.Info.Refusal], and returns one that grants
+// nothing until open succeeds. Each Acquire calls open as for [Open], and returns its error. Meanwhile the refused store
+// serves every other request, so that work which is under way keeps its locks and can record its results.
+func UntilSafe(refused driver.Store, open func(context.Context) (driver.Store, error)) driver.Store {
+	info := refused.Info()
+	l := newLazyStore(open, info.Refusal())
+	l.refused = refused
+	return l
+}
+
+func newLazyStore(open func(context.Context) (driver.Store, error), err error) *lazyStore {
 	l := &lazyStore{open: open, err: err, retryAt: driver.Now()}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	return l, nil
+	return l
 }
 
 // Underlying returns the store that normally serves the requests to s, for access to its optional features. That is s
@@ -49,6 +63,9 @@ type lazyStore struct {
 	open  func(context.Context) (driver.Store, error)
 	store atomic.Pointer[driver.Store] // nil until open succeeds
 
+	// refused is nil except for [UntilSafe]. It stays open to the end, because its result store may be in use.
+	refused driver.Store
+
 	// Opening takes many round trips, so it must not depend on the patience of the caller that happens to start it.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -60,8 +77,16 @@ type lazyStore struct {
 	retryAt driver.Instant // when the next call to open is due; never, unless the latest one has failed
 }
 
-// get returns the store, opening it if necessary.
+// get returns the store for a request that grants nothing, opening it if necessary.
 func (l *lazyStore) get(ctx context.Context) (driver.Store, error) {
+	if l.refused != nil && l.store.Load() == nil {
+		return l.refused, nil
+	}
+	return l.getOpened(ctx)
+}
+
+// getOpened returns the result of open, calling that if necessary.
+func (l *lazyStore) getOpened(ctx context.Context) (driver.Store, error) {
 	if s := l.store.Load(); s != nil {
 		return *s, nil
 	}
@@ -106,7 +131,7 @@ func (l *lazyStore) reopen() {
 }
 
 func (l *lazyStore) Acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	s, err := l.get(ctx)
+	s, err := l.getOpened(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -154,14 +179,21 @@ func (l *lazyStore) Info() driver.Info {
 	if s := l.store.Load(); s != nil {
 		return (*s).Info()
 	}
+	if l.refused != nil {
+		return l.refused.Info()
+	}
 	return driver.Info{Name: "unavailable store", Unopened: true}
 }
 
 func (l *lazyStore) Close() error {
 	l.cancel()
 	l.wg.Wait()
-	if s := l.store.Load(); s != nil {
-		return (*s).Close()
+	var err error
+	if l.refused != nil {
+		err = l.refused.Close()
 	}
-	return nil
+	if s := l.store.Load(); s != nil {
+		return errors.Join(err, (*s).Close())
+	}
+	return err
 }

@@ -95,6 +95,16 @@ func Parse(value string) (Record, error) {
 	return r, nil
 }
 
+// Begins reports whether replacing the stored value old with value starts a run.
+func Begins(old, value string) bool {
+	if !IsRun(value) {
+		return false
+	}
+	before, _ := Parse(old[:min(len(old), MaxHeaderSize)])
+	after, _ := Parse(value[:min(len(value), MaxHeaderSize)])
+	return after.BeginID != "" && after.BeginID != before.BeginID
+}
+
 // Encode returns the value to store, which differs on every call.
 func (r Record) Encode() string {
 	r.Nonce = rand.Text()

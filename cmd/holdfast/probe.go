@@ -16,6 +16,10 @@ const (
 	probeTTL        = 2 * time.Second        // of the lock that is left to expire
 	probeQueueDelay = 100 * time.Millisecond // time for a waiter to join the queue
 	probeMaxPause   = time.Minute            // a longer pause is reported, but not waited for
+
+	// A balancer sends each connection to any of its servers, so it takes several clients to find a second one.
+	probeClients    = 12
+	probeClientTime = 10 * time.Second // after which no further client starts
 )
 
 // A probe runs doctor's checks against a live store.
@@ -36,10 +40,7 @@ func (p *probe) run(ctx context.Context) error {
 		return err
 	}
 	defer held.Release() //nolint:errcheck // normally released by checkHandOff
-	switch err := p.tryFromNewClient(ctx, name); {
-	case err == nil:
-		return checkFailed("two clients held the same lock")
-	case !errors.Is(err, holdfast.ErrHeld):
+	if err := p.checkExclusion(ctx, name); err != nil {
 		return err
 	}
 	p.passed("a held lock excludes a second client")
@@ -55,7 +56,25 @@ func (p *probe) run(ctx context.Context) error {
 	return p.checkExpiry(ctx, name+"/expiry")
 }
 
-// acquireAfterPause acquires a free lock. If the store is in a short pause, as a new Redis with a grace period is, it
+// checkExclusion tries the named lock, which is held, from several new clients.
+func (p *probe) checkExclusion(ctx context.Context, name string) error {
+	const cause = "; check that the address does not lead to several independent servers, " +
+		"as the Service of a Deployment with replicas: 2 does"
+	start := time.Now()
+	for i := 0; i < probeClients && time.Since(start) < probeClientTime; i++ {
+		switch err := p.tryFromNewClient(ctx, name); {
+		case err == nil:
+			return checkFailed("two clients held the same lock" + cause)
+		case errors.Is(err, holdfast.ErrPaused): // a server that has the lock says so even in a pause
+			return checkFailed("a second client did not find a held lock (" + errorText(err) + ")" + cause)
+		case !errors.Is(err, holdfast.ErrHeld):
+			return err
+		}
+	}
+	return nil
+}
+
+// acquireAfterPause acquires a free lock. If the store is in a short pause, as a new Redis is, it
 // prints that and waits for the pause to end. It does not wait with --json, whose reader could not be told why.
 func (p *probe) acquireAfterPause(ctx context.Context, name string) (*holdfast.Lease, error) {
 	untilPause, cancel := context.WithCancel(ctx)

@@ -141,7 +141,8 @@ final class Acquisition
         $deadline = $this->retry === RetryPolicy::FailInOutage ? $this->limitOutage($failure) : $this->giveUpAt;
 
         $this->state = Transport::isOverload($failure) ? WaitState::Trying : WaitState::Retrying;
-        if (Time::now() >= $this->warnAt) { // otherwise a wrong URL would look like a held lock
+        // Otherwise a wrong URL would look like a held lock. A pause is known to last, so it is reported at once.
+        if (Time::now() >= $this->warnAt || ($failure->paused && $this->warnAt !== INF)) {
             $this->warnAt = INF;
             $this->transport->warn("lock $this->name is unavailable, retrying: {$failure->getMessage()}");
         }

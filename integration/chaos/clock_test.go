@@ -91,7 +91,11 @@ func startWithFakeClock(t *testing.T, name string) string {
 	setClockOffset(t, 0)
 	deployment, err := topology.Find(name)
 	must(t, err)
-	cluster, err := deployment.New(topology.Config{Network: network})
+	config := topology.Config{Network: network}
+	if cacheTopologies.MatchString(name) {
+		config.Params = "grace=1s"
+	}
+	cluster, err := deployment.New(config)
 	must(t, err)
 	must(t, cluster.Repair())
 	return cluster.URL()

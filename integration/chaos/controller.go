@@ -149,7 +149,7 @@ func (c *controller) inject(fault topology.Fault) (*history.Fault, error) {
 	h := c.workers[c.rand.IntN(workerCount)]
 	record := &history.Fault{
 		Name: fault.Name, Start: history.Now(),
-		MaxOutage: c.topology.MaxOutage, Unavoidable: c.topology.Unavoidable[fault.Name],
+		MaxOutage: history.DefaultTTL + history.MaxOutageAfterGrace, Unavoidable: c.topology.Unavoidable[fault.Name],
 	}
 	c.history.Faults = append(c.history.Faults, record)
 	err = fault.Run(&topology.Injection{

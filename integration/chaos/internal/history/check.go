@@ -35,7 +35,7 @@ const (
 	MinLoadTTL        = 10 * time.Second
 	MaxMinorityOutage = 10 * time.Second
 
-	// MaxOutageAfterGrace is the time allowed beyond one TTL where a promotion must wait for earlier leases to end.
+	// MaxOutageAfterGrace is the time allowed beyond the grace period for grants to resume after a promotion.
 	MaxOutageAfterGrace = 10 * time.Second
 )
 

@@ -228,14 +228,14 @@ func (in *Injection) loseMajority() error {
 func (in *Injection) rollingRestart() error {
 	in.Record.Target, in.Record.Minority, in.Record.KeepsLocks = "each server", in.Topology.Quorum, true
 	return servers(in.Cluster.Servers()).each(func(h *sandbox.Host) error {
-		err := errors.Join(h.Stop(syscall.SIGTERM), in.Cluster.Repair())
+		if err := errors.Join(h.Stop(syscall.SIGTERM), in.Cluster.Repair()); err != nil {
+			return err
+		}
 		<-time.After(in.TTL / 6)
+		_, _, err := in.Cluster.Roles() // on Redlock, this waits for the member's pause to end, as an operator must
 		return err
 	})
 }
-
-// twoHolders lists the violations that follow when a store forgets a grant.
-var twoHolders = []history.Kind{history.Overlap, history.LostUpdate}
 
 // unavoidable builds a value for [Topology.Unavoidable].
 type unavoidable map[string][]history.Kind

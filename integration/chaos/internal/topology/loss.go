@@ -42,8 +42,8 @@ const (
 	// staleTime is long enough for a Redis primary to stop waiting for a replica and to grant locks without it.
 	staleTime = 12 * time.Second
 
-	// A Redis server gives its earlier clients 2 seconds to report a loss. lateTime is longer than that, and headStart
-	// is short enough to leave time for a client to reconnect.
+	// lateTime is how long a restarted server is out of reach, and headStart how much sooner new clients reach it than
+	// the holder does.
 	lateTime  = 3 * time.Second
 	headStart = 700 * time.Millisecond
 )
@@ -118,18 +118,11 @@ func (in *Injection) lagThenKillLeader() error {
 
 // promoteStaleReplica leaves any other replica connected, so that the primary can keep granting locks.
 func (in *Injection) promoteStaleReplica() error {
-	in.Record.MaxOutage = in.TTL + history.MaxOutageAfterGrace
 	return in.failOver(servers{in.Follower}, staleTime)
 }
 
 // doubleFailover fails back as soon as the old primary has rejoined as a replica.
 func (in *Injection) doubleFailover() error {
-	if _, ok := in.Cluster.(sentinel); ok {
-		// The old primary restarts as a primary, and a sentinel that has yet to hear of the failover may still name it. A
-		// client that finds it there enters an epoch from which the successor does not descend. It must report that as
-		// lost writes, so the rule requires a whole pause.
-		in.Record.MaxOutage = in.TTL + history.MaxOutageAfterGrace
-	}
 	if err := in.failOver(in.peers(), lagTime); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ func memcachedTopology() Topology {
 			[]Fault{restartEmpty, restartUnwitnessed, restartMixedTTLs, restartLate}),
 		New: func(c Config) (Cluster, error) {
 			hosts, err := c.Network.AddHosts("memcached", 1)
-			return memcached{hosts, c.params(c.grace())}, err
+			return memcached{hosts, c.Params}, err
 		},
 	}
 }

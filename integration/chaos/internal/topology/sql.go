@@ -32,7 +32,6 @@ func sqlTopology(server, mode string, newCluster func(c Config, mode string) (Cl
 	}
 	return Topology{
 		Name: server + "-" + mode, Burst: 4, Fresh: 1, Capacity: capacity,
-		MaxOutage:   history.DefaultTTL + history.MaxOutageAfterGrace,
 		Faults:      faults,
 		Unavoidable: excused,
 		New:         func(c Config) (Cluster, error) { return newCluster(c, mode) },

@@ -1,7 +1,6 @@
 package redislock
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -22,7 +21,7 @@ type limits struct {
 func (s *store) updateInfo() {
 	info := &driver.Info{
 		Name: "redis", Class: driver.ClassSinglePrimary, MaxRenewBatch: 500,
-		Pauses: s.options.pauseMode(), Accepted: s.options.acceptedRisk(),
+		Grace: s.options.period(), Pauses: s.options.pauseMode(), Accepted: s.options.acceptedRisk(),
 		Shared: true, Semaphores: true, Fair: true, Fencing: true, Detach: true, List: true, Break: true,
 	}
 	l := &s.limits
@@ -32,9 +31,7 @@ func (s *store) updateInfo() {
 		info.AttemptTimeout = confirmTimeout // an attempt may be the first call to miss a replica, and must outlast it
 	}
 	s.addWarnings(info)
-	if !s.options.graceOff {
-		info.Grace = cmp.Or(s.options.grace, driver.DefaultGrace)
-	} else if l.server["aof_enabled"] != "1" || l.replicated {
+	if s.options.graceOff && (l.server["aof_enabled"] != "1" || l.replicated) {
 		info.Class = driver.ClassBestEffort
 	}
 	s.lowerClass(info)

@@ -43,7 +43,8 @@ type epochView struct {
 	verdict verdict
 	seen    int64         // see epoch.seen
 	idle    time.Duration // since the latest reply from the epoch
-	grace   string        // see store.graceField
+	grace   time.Duration // 0 if the client ignores pauses
+	place   string        // see store.place
 }
 
 // A command has one of these in place of the view until it is sent. They are the values of the field CACHED.
@@ -54,10 +55,14 @@ const (
 
 // writeTo replaces the placeholder in an EVAL or EVALSHA command with the view.
 func (v *epochView) writeTo(command []string) {
+	grace := "off"
+	if v.grace > 0 {
+		grace = formatMillis(v.grace)
+	}
 	numKeys := int(parseInt(command[firstKey-1]))
 	firstArg := firstKey + numKeys
 	cached := command[firstArg]
-	fields := []string{v.verdict.String(), v.grace, cached, strconv.FormatInt(v.seen, 10), formatMillis(v.idle)}
+	fields := []string{v.verdict.String(), grace, cached, strconv.FormatInt(v.seen, 10), formatMillis(v.idle), v.place}
 	command[firstArg] = strings.Join(fields, " ")
 }
 

@@ -54,7 +54,7 @@ func TestSilentHolderHasNoRivalAfterLoss(t *testing.T) {
 		},
 		"FlushAll": {lose: func(t *testing.T, s *redistest.Server) { mustDo(t, s, "FLUSHALL") }},
 		"FlushDB":  {lose: func(t *testing.T, s *redistest.Server) { mustDo(t, s, "FLUSHDB") }},
-		"SwapDB":   {lose: func(t *testing.T, s *redistest.Server) { mustDo(t, s, "SWAPDB", "0", "1") }},
+		"SwapDB":   {lose: func(t *testing.T, s *redistest.Server) { mustDo(t, s, "SWAPDB", "0", "2") }},
 	} {
 		for client, urlOf := range map[string]func(string) string{
 			"Loopback": func(url string) string { return url },
@@ -199,5 +199,16 @@ func TestRecordWithoutAssessment(t *testing.T) {
 				t.Errorf("%s, first used %s ms ago, is paused for %v", url, age, left)
 			}
 		}
+	}
+}
+
+func TestClientOnLoopbackDoesNotEndPauseOfOthers(t *testing.T) {
+	t.Parallel()
+	server := startStock(t, durable...)
+	local, remote := mustOpen(t, server.URL()), mustOpen(t, asRemote(server.URL()))
+	for range 3 { // each grant could leave a verdict for the other client
+		must(t, storetest.RetryRelease(t, local, mustAcquire(t, local, "a")))
+		_, err := remote.Acquire(t.Context(), lease("b"))
+		wantError(t, "Acquire by the remote client", err, driver.ErrPaused)
 	}
 }

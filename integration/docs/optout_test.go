@@ -1,0 +1,45 @@
+package docs_test
+
+import (
+	"maps"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// needlessParameter matches a URL that turns off a protection, or that repeats the default grace period.
+var needlessParameter = regexp.MustCompile("\\w+://[^\\s'\"`]*[?&](grace=(0|30s)\\b|accept=)[^\\s'\"`]*")
+
+// TestSamplesHaveSafeDefaults checks the URLs that people paste into production.
+func TestSamplesHaveSafeDefaults(t *testing.T) {
+	files := readFiles(t, ".md")
+	for _, extension := range []string{".go", ".env", ".service", ".yaml", ".properties"} {
+		maps.Copy(files, readFiles(t, extension))
+	}
+	delete(files, "CONTRIBUTING.md") // its store is only for Holdfast's own tests
+	for name, text := range files {
+		isProgram := strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "examples/")
+		isSample := path.Ext(name) == ".md" || strings.HasPrefix(name, "deploy/") || isProgram
+		if !isSample || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		if url := needlessParameter.FindString(text); url != "" {
+			t.Errorf("%s: remove the parameter from %s", name, url)
+		}
+	}
+}
+
+func TestNeedlessParameter(t *testing.T) {
+	for text, want := range map[string]bool{
+		"`rediss+cluster://:P@h?grace=0`":         true,
+		"'redis://h?tls=true&grace=30s'":          true,
+		"postgres://h/db?accept=lost-locks":       true,
+		"redis://h?grace=5m":                      false,
+		"add `accept=lost-results` to redis://h.": false,
+	} {
+		if got := needlessParameter.MatchString(text); got != want {
+			t.Errorf("%s: got a match: %t", text, got)
+		}
+	}
+}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestOnlyUnprotectedBuyersOversell(t *testing.T) {
-	server, err := pgtest.Start("-c", "fsync=off")
+	server, err := pgtest.Start()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 
 // TestHelperOnPostgres checks what a store's URL costs a server with the default limit on connections.
 func TestHelperOnPostgres(t *testing.T) {
-	server, err := pgtest.Start("-c", "fsync=off", "-c", "max_connections=100")
+	server, err := pgtest.Start("-c", "max_connections=100")
 	must(t, err)
 	t.Cleanup(server.Close)
 	p := postgres{server}

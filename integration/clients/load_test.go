@@ -180,7 +180,7 @@ func TestOverloadRefusesCallsByTheirWait(t *testing.T) {
 		poolSize, roundTrip = 4, 6 * time.Millisecond
 	)
 	inOneHelperLanguage(t, func(s *scenario) {
-		server, err := pgtest.Start("-c", "fsync=off")
+		server, err := pgtest.Start()
 		must(s.T, err)
 		s.Cleanup(server.Close)
 		relay := storetest.NewRelay(s.T, server.Addr())

@@ -90,7 +90,7 @@ type serviceCall struct {
 
 func newRecipeApp(t *testing.T, dir string) *recipeApp {
 	t.Helper()
-	postgres, err := pgtest.Start("-c", "fsync=off")
+	postgres, err := pgtest.Start()
 	must(t, err)
 	t.Cleanup(postgres.Close)
 	a := &recipeApp{dir: dir, postgres: postgres, calls: map[string][]serviceCall{}}

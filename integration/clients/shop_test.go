@@ -71,7 +71,7 @@ func (s *shop) repeatsRolledBackMessage(t *testing.T) {
 
 func startShop(t *testing.T, dir string, command func(port int) *exec.Cmd) *shop {
 	t.Helper()
-	postgres, err := pgtest.Start("-c", "fsync=off")
+	postgres, err := pgtest.Start()
 	must(t, err)
 	t.Cleanup(postgres.Close)
 	db, err := pgx.Connect(t.Context(), postgres.URL())

@@ -104,7 +104,6 @@ func (a *Attempt) replace(ctx context.Context, old string, next *Record) (swappe
 	}
 	a.seen = nil
 	if swapped && err == nil {
-		a.hasWritten = true
 		a.seen = &value
 	}
 	// Even a mismatch proves nothing, because the store's client may have repeated a write whose response was lost.

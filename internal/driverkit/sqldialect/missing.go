@@ -31,7 +31,7 @@ var missingCodes = []string{
 
 // droppedInUse matches PostgreSQL's internal errors for an object that was dropped while a statement was using it. They
 // have no code of their own, and are not translated.
-var droppedInUse = regexp.MustCompile(`cache lookup failed for|could not open relation with OID`)
+var droppedInUse = regexp.MustCompile(`cache lookup failed|could not open relation with OID`)
 
 func isMissing(err error) bool {
 	code := errorCode(err)

@@ -58,7 +58,8 @@ var conflictCodes = []string{
 	"40P01", "1213", // deadlock
 }
 
-// failureKinds lists the temporary server errors, most specific first. A two-character code is a SQLSTATE class.
+// failureKinds lists the temporary server errors. A two-character code is a SQLSTATE class, and applies to those of its
+// codes that are not listed themselves.
 //
 // An outage permits a fallback, so list a code as one only if the server cannot be granting locks to other clients.
 var failureKinds = []struct {
@@ -77,13 +78,15 @@ var failureKinds = []struct {
 		"1030",         // ER_GET_ERRNO: any failure of the storage engine, often a full disk
 		"1180",         // ER_ERROR_DURING_COMMIT: any failure of a commit
 		"9001", "9501", // ProxySQL or RDS Proxy has waited too long for a connection, perhaps because its pool is full
-		"55P03", "1205", // blocked by another transaction
-		"40001", "40P01", "1020", "1213", // aborted because of another transaction
+		"55", "1205", // blocked by another transaction, or by the state of a database or table
+		"40", "1020", "1213", // aborted because of another transaction
+		"25", "57", // this session has timed out or was interrupted
+		"08", "XX000", // any other error of a pooler or proxy
 	}},
 	{driver.ErrUnavailable, []string{
-		"08", "1927", "4031", // connection lost
-		"57", "58", "1047", "1053", // starting up, shutting down or failing
-		"25", "40", "55", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
+		"08000", "08001", "08003", "08006", "08007", "1927", "4031", // connection lost
+		"57P01", "57P02", "57P03", "58", "1047", "1053", // starting up, shutting down or failing
+		"25006", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
 		"1317", "1969", "3024", // statement timed out or was canceled
 		"1036", "1874", // ER_OPEN_AS_READONLY, ER_INNODB_READ_ONLY: the table or all of InnoDB is read-only
 		"1598",         // ER_BINLOG_LOGGING_IMPOSSIBLE: the binary log cannot be written, so the server stops
@@ -95,16 +98,27 @@ var failureKinds = []struct {
 	}},
 }
 
-// PgBouncer reports all of its own errors as a protocol violation, and Pgpool-II many as an internal error, so only
-// the message tells them apart.
+// PgBouncer reports all of its own errors as a protocol violation. Pgpool-II, Supavisor and Neon's proxy report many as
+// an internal error. So only the message tells them apart, and one that is not listed here is a refusal.
 var (
-	poolerCodes   = []string{"08P01", "XX000"}
-	poolerDenial  = regexp.MustCompile(`(?i)authentication|password|no such (user|database)|login rejected|SSL required`)
-	poolerRefusal = regexp.MustCompile(`no more connections allowed|query_wait_timeout`)
+	poolerCodes = []string{"08P01", "XX000"}
+
+	poolerDenial = regexp.MustCompile(`(?i)authentication|password|no such (user|database)|login rejected|` +
+		`SSL (connection is )?required|startup parameter|` +
+		`tenant(/| or )user|tenant (identifier|allow_list|is banned)`) // Supavisor
+
+	// poolerOutage matches a pooler that cannot reach its server.
+	poolerOutage = regexp.MustCompile(`server login has been failing, try again|server conn crashed|server down|` +
+		`connect (failed|timeout)|pgbouncer cannot connect|server DNS lookup failed|(server|pooler is) shutting down|` +
+		`the database system is|` + // PgBouncer, which may quote the server
+		`not accepting any new connections|all backend nodes are down|failed to create a backend connection|` +
+		`unable to read data from DB node|` + // Pgpool-II
+		`econnrefused|ehostunreach|nxdomain`) // Supavisor
 )
 
 // FailureKind returns [driver.ErrDenied], [driver.ErrRefused] or [driver.ErrUnavailable] for a non-nil error from a
-// server or its client library, or nil if a retry would not help.
+// server or its client library, or nil if a retry would not help. An error reply is an outage only if it is listed as
+// one.
 func FailureKind(err error) error {
 	code := errorCode(err)
 	switch {
@@ -112,21 +126,48 @@ func FailureKind(err error) error {
 		return driver.ErrUnavailable
 	case code == "":
 		return driver.ErrDenied
+	case isMissing(err):
+		return nil // see RefuseMissing
 	case !slices.Contains(poolerCodes, code):
-	case poolerDenial.MatchString(err.Error()):
+	case poolerDenial.MatchString(postgresReply(err)):
 		return driver.ErrDenied
-	case poolerRefusal.MatchString(err.Error()):
-		return driver.ErrRefused
-	case strings.Contains(err.Error(), "FATAL"):
+	case poolerOutage.MatchString(postgresReply(err)):
 		return driver.ErrUnavailable
 	}
-	isSQLState := len(code) == 5
+	if kind := listedKind(code); kind != nil || len(code) != 5 {
+		return kind
+	}
+	return listedKind(code[:2])
+}
+
+func listedKind(code string) error {
 	for _, f := range failureKinds {
-		if slices.Contains(f.codes, code) || isSQLState && slices.Contains(f.codes, code[:2]) {
+		if slices.Contains(f.codes, code) {
 			return f.kind
 		}
 	}
 	return nil
+}
+
+// postgresReply returns the text of PostgreSQL's error in err, or "". Unlike err's own text, it does not begin with the
+// names of the user, database and host, which could pass for a part of the reply.
+func postgresReply(err error) string {
+	if reply, ok := errors.AsType[postgresError](err); ok {
+		return reply.Error()
+	}
+	return ""
+}
+
+// connectionLimit matches the replies of poolers that take no more clients.
+var connectionLimit = regexp.MustCompile(`(?i)no more connections allowed|connections exceeded|max client`)
+
+// ExplainLimit adds the remedy if the non-nil err means that PostgreSQL or its pooler has no connection left.
+func ExplainLimit(err error) error {
+	if errorCode(err) != "53300" && !connectionLimit.MatchString(postgresReply(err)) {
+		return err
+	}
+	return fmt.Errorf("%w (raise that limit on connections, lower max_conns in the store's URL, "+
+		"or let the clients share a daemon)", err)
 }
 
 // Classify wraps err in its [FailureKind]. It returns err unchanged if that is nil, permanent or already classified.
@@ -135,7 +176,7 @@ func Classify(err error) error {
 		return err
 	}
 	if kind := FailureKind(err); kind != nil {
-		return fmt.Errorf("%w: %w", kind, err)
+		return fmt.Errorf("%w: %w", kind, ExplainLimit(err))
 	}
 	return err
 }

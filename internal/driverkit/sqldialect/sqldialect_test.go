@@ -2,6 +2,7 @@ package sqldialect
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -26,6 +27,11 @@ func TestFailureKind(t *testing.T) {
 			serverError{"28P01", "FATAL: password authentication failed"},
 			serverError{"42501", "ERROR: permission denied for table holdfast_once"},
 			serverError{"08P01", "FATAL: SASL authentication failed"},
+			serverError{"08P01", "FATAL: unsupported startup parameter: statement_timeout"},
+			serverError{"08P01", "FATAL: server login has been failing, cached error: password authentication failed"},
+			serverError{"XX000", "FATAL: Tenant or user not found"},
+			serverError{"XX000", "FATAL: Address not in tenant allow_list: {10, 0, 0, 1}"},
+			serverError{"XX000", "FATAL: SSL connection is required"},
 		},
 		driver.ErrRefused: {
 			errors.New("Error 1040 (08004): Too many connections"),
@@ -34,6 +40,20 @@ func TestFailureKind(t *testing.T) {
 			errors.New("Error 9001 (HY000): Max connect timeout reached while reaching hostgroup 0 after 10000ms"),
 			serverError{"53100", "ERROR: could not extend file"},
 			serverError{"08P01", "FATAL: no more connections allowed (max_client_conn)"},
+			serverError{"08P01", "FATAL: client connections exceeded (max_user_client_connections)"},
+			serverError{"08P01", "FATAL: client connections exceeded (max_db_client_connections)"},
+			serverError{"08P01", "FATAL: server login has been failing, cached error: sorry, too many clients already"},
+			serverError{"08P01", "FATAL: query_wait_timeout"},
+			serverError{"08P01", "FATAL: a reply that nobody has listed"},
+			serverError{"08004", "FATAL: the server rejected the connection"},
+			serverError{"XX000", "FATAL: Max client connections reached"},
+			serverError{"XX000", "FATAL: Unable to check out process from the pool due to timeout"},
+			serverError{"XX000", "ERROR: Control plane request failed"},
+			serverError{"XX000", "ERROR: Couldn't connect to compute node"},
+			serverError{"55000", `FATAL: database "shop" is not currently accepting connections`},
+			serverError{"57014", "ERROR: canceling statement due to statement timeout"},
+			serverError{"25P04", "FATAL: terminating connection due to transaction timeout"},
+			fmt.Errorf("failed to connect to `user=app database=passwords`: %w", serverError{"08P01", "FATAL: full"}),
 		},
 		driver.ErrUnavailable: {
 			io.EOF,
@@ -43,6 +63,9 @@ func TestFailureKind(t *testing.T) {
 			serverError{"25006", "ERROR: cannot execute INSERT in a read-only transaction"},
 			serverError{"57P03", "FATAL: the database system is starting up"},
 			serverError{"08P01", "FATAL: server login has been failing, try again later"},
+			serverError{"08P01", "FATAL: server login has been failing, cached error: connect failed (server_login_retry)"},
+			serverError{"08P01", "FATAL: server conn crashed?"},
+			serverError{"08006", "FATAL: Failed to connect to database: {:error, :econnrefused}"},
 			serverError{"XX000", "FATAL: pgpool is not accepting any new connections"},
 		},
 		nil: {
@@ -59,6 +82,18 @@ func TestFailureKind(t *testing.T) {
 			if got := FailureKind(err); !errors.Is(got, kind) || !errors.Is(kind, got) {
 				t.Errorf("FailureKind(%q) = %v, want %v", err, got, kind)
 			}
+		}
+	}
+}
+
+func TestConnectionLimitNamesRemedy(t *testing.T) {
+	for _, err := range []error{
+		serverError{"53300", "FATAL: sorry, too many clients already"},
+		serverError{"08P01", "FATAL: client connections exceeded (max_db_client_connections)"},
+		serverError{"XX000", "FATAL: Max client connections reached"},
+	} {
+		if got := Classify(err); !strings.Contains(got.Error(), "max_conns") {
+			t.Errorf("Classify(%q) = %q, want the remedy", err, got)
 		}
 	}
 }

@@ -8,6 +8,7 @@ func TestRedact(t *testing.T) {
 		"jdbc:postgresql://host?password=secret": "jdbc:postgresql://host",
 		"postgres://host/db?password=a@secret":   "postgres",
 		"postgres://user:secret?@host":           "postgres",
+		"mongodb://u:secret@h/?appName=@u@":      "mongodb",
 		"host=db password=secret://":             "postgres",
 		"redis://host:6379,password=secret":      "redis",
 		`file://C:\locks`:                        `file://C:\locks`,

@@ -43,6 +43,21 @@ func TestApplicationURLIsAccepted(t *testing.T) {
 	}
 }
 
+func TestCosmosURLIsAccepted(t *testing.T) {
+	const url = "mongodb://shop:key==@shop.mongo.cosmos.example:10255/?ssl=true&replicaSet=globaldb" +
+		"&retrywrites=false&maxIdleTimeMS=120000&appName=@shop@"
+	for _, url := range []string{url, url + "&maxPoolSize=8"} {
+		cfg := mustParse(t, url)
+		if _, password, _ := cfg.login(); password != "key==" || *cfg.options.AppName != "@shop@" {
+			t.Errorf("%s has the password %q and the name %q", url, password, *cfg.options.AppName)
+		}
+	}
+	// Here the same text is the end of a password.
+	if _, err := parseURL(t.Context(), "mongodb://app:1?x&appName=@shop@host"); !errors.Is(err, driver.ErrInvalid) {
+		t.Errorf("got error %v, want ErrInvalid", err)
+	}
+}
+
 func TestPasswordFileStandsInForPassword(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {

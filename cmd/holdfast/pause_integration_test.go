@@ -71,7 +71,7 @@ func TestPauseOnPostgres(t *testing.T) {
 	must(t, err)
 	e.store = server.URL() + "?grace=10m"
 	e.acquireKept(e.store)
-	const promote = "UPDATE holdfast_epoch SET lost_at = now(), cause = 'promoted'"
+	const promote = "UPDATE holdfast.holdfast_epoch SET lost_at = now(), cause = 'promoted'"
 	e.launch(filepath.Join(bin, "psql"), "-Xc", promote, server.URL()).wantExit(0)
 	testPause(e)
 }

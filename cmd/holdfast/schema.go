@@ -24,7 +24,7 @@ fencing tokens and transaction locks, and that grant their use to the user in th
 store's URL. For Kubernetes it prints a Role, for S3 an IAM policy, and for MongoDB
 a mongosh script that creates the indexes. The store is not contacted, so the URL
 needs no password. The output is safe to apply repeatedly.`,
-		Example: `  holdfast schema --store 'postgres://locker@db/shop?schema=holdfast' | psql shop
+		Example: `  holdfast schema --store postgres://locker@db/shop | psql shop
   holdfast schema --store mysql://locker@db/shop | mysql shop
   holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js
   holdfast schema --store kubernetes:// | kubectl apply -n shop -f -

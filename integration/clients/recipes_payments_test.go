@@ -233,10 +233,11 @@ func (a *recipeApp) unrecordedWork(t *testing.T) {
 	p := newPayment()
 	paying, charge := a.beginCharge(t, 1, p)
 
-	_, err := a.db.Exec(t.Context(), "ALTER TABLE holdfast_once ADD CONSTRAINT unwritable CHECK (false) NOT VALID")
+	_, err := a.db.Exec(t.Context(),
+		"ALTER TABLE holdfast.holdfast_once ADD CONSTRAINT unwritable CHECK (false) NOT VALID")
 	must(t, err)
 	defer func() {
-		_, err := a.db.Exec(t.Context(), "ALTER TABLE holdfast_once DROP CONSTRAINT unwritable")
+		_, err := a.db.Exec(t.Context(), "ALTER TABLE holdfast.holdfast_once DROP CONSTRAINT unwritable")
 		must(t, err)
 	}()
 	for _, lock := range []string{"once/webhooks/8", "once/" + p.onceKey()} {

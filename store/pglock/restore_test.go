@@ -23,17 +23,19 @@ func TestDroppedObjectsAreNotRecreated(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	store := openStore(t, s.URL())
+	script, err := pglock.Script(s.URL())
+	must(t, err)
 	for _, drop := range []string{
 		"DROP TABLE holdfast_locks",
 		"DROP TABLE holdfast_epoch CASCADE",
 		"DROP SEQUENCE holdfast_tokens",
 		"DROP FUNCTION holdfast_acquire",
-		"DROP SCHEMA public CASCADE",
+		"DROP SCHEMA holdfast CASCADE",
 	} {
 		execute(t, s.URL(), drop)
 		_, err := store.Acquire(t.Context(), newRequest(drop))
 		wantMissing(t, drop+": Acquire", err)
-		execute(t, s.URL(), "CREATE SCHEMA IF NOT EXISTS public", pglock.Schema())
+		execute(t, s.URL()+defaultPath, script)
 		acquire(t, store, drop)
 	}
 }
@@ -89,7 +91,7 @@ func TestFunctionsReplacedDuringRequest(t *testing.T) {
 	s := startServer(t)
 	store := openStore(t, s.URL())
 	restore := connect(t, s.URL())
-	_, err := restore.Exec(t.Context(), "BEGIN; DROP SCHEMA public CASCADE; CREATE SCHEMA public;"+pglock.Schema())
+	_, err := restore.Exec(t.Context(), "BEGIN; DROP SCHEMA holdfast CASCADE; CREATE SCHEMA holdfast;"+pglock.Schema())
 	must(t, err)
 	waiter := storetest.StartWaiter(t, store, newRequest("job"))
 	awaitSQL(t, s.URL(), "count(*) > 0 FROM pg_locks WHERE NOT granted")

@@ -1,5 +1,5 @@
 /*
- * Rules 1, 2 and 4 for Redis: pauses, confirmation by required replicas, and reports of lost writes.
+ * Rules 1, 2 and 4 for Redis: pauses, confirmation by required replicas, and reports to a former primary.
  *
  * Two clients compete for one exclusive lock on a primary with asynchronous replicas. Time advances in ticks, and any
  * number of steps can happen between two ticks. A call takes effect at once, and is confirmed later or never. A client
@@ -8,56 +8,66 @@
  *
  * Each "safe" or "unsafe" line is a configuration that integration/models checks. README.md explains the notation.
  *
- * Condition 1: the promoted replica was required, and the old primary stops while it still is.
- *   safe:   a crash or a short split brain, twice               REQUIRED LINGER=1
- *   safe:   the same, once, with two replicas                   REQUIRED LINGER=1 SERVERS=3 FAULTS=1
- *   unsafe: nothing is confirmed                                NO_CONFIRMATION
- *   unsafe: only connected replicas are required                REQUIRED LINGER=1 NO_STICKINESS
- *   unsafe: acknowledgments are counted and not named           REQUIRED SERVERS=3 FAULTS=1 NO_NAMES
- *   unsafe: a later epoch can confirm a call                    REQUIRED NO_EPOCH_CHECK
+ * Every epoch begins with the full pause, which protects each TTL that fits in the grace period.
+ *   safe:   any two losses                                      RESTARTS NO_CONFIRMATION
+ *   safe:   the same with a short split brain, if none is late  RESTARTS NO_CONFIRMATION LINGER=2 PUNCTUAL
+ *   safe:   a server that has been up for long takes over       REPLACEMENTS PROMOTIONS=0 NO_CONFIRMATION
+ *   unsafe: a late renewal, and expiry on the old primary       LINGER=2
+ *   unsafe: the pause is no longer than the grace period        LINGER=2 PUNCTUAL NO_SHORT_PAUSE
+ *   unsafe: an owner on record is exempt from the pause         NO_PAUSE_FOR_OWNER
  *   unsafe: the old primary keeps running                       REQUIRED LINGER=FOREVER
  *
- * Condition 2: one replica, and min-replicas-to-write 1.
- *   safe:   a split brain of any length, twice                  MIN_REPLICAS LINGER=FOREVER
- *   unsafe: each side of the split has a replica                MIN_REPLICAS LINGER=FOREVER SERVERS=3 FAULTS=1
+ * On loopback, the pause counts from the server's start. With appendfsync always, it is only the short pause.
+ *   safe:   two restarts of a local server                      LOCAL RESTARTS PROMOTIONS=0 NO_CONFIRMATION
+ *   safe:   a local replica is promoted                         LOCAL RESTARTS NO_CONFIRMATION
+ *   safe:   two restarts that keep the files                    LOCAL DURABLE RESTARTS FILES PROMOTIONS=0 NO_CONFIRMATION
+ *   unsafe: a server is replaced behind a local proxy           LOCAL REPLACEMENTS PROMOTIONS=0 NO_CONFIRMATION
+ *   unsafe: a promoted server counts from its start             LOCAL NO_CONFIRMATION NO_PROMOTION_CHECK
+ *   unsafe: a restart without the files                         LOCAL DURABLE RESTARTS PROMOTIONS=0 NO_CONFIRMATION
  *
- * Condition 3: every client has the same grace=.
- *   safe:   any two losses                                      GRACE RESTARTS NO_CONFIRMATION
- *   safe:   the same with a short split brain, if none is late  GRACE RESTARTS NO_CONFIRMATION LINGER=2 PUNCTUAL
- *   unsafe: a late renewal, and expiry on the old primary       GRACE LINGER=2
- *   unsafe: the pause is no longer than the grace period        GRACE LINGER=2 PUNCTUAL NO_SHORT_PAUSE
- *   unsafe: an owner on record is exempt from the pause         GRACE NO_PAUSE_FOR_OWNER
+ * Under Sentinel or Cluster, a primary confirms without a missing replica only while a majority backs it.
+ *   safe:   a primary is cut off for any time                   MAJORITY LINGER=FOREVER FAULTS=1
+ *   safe:   the same, with a replica on each side               MAJORITY LINGER=FOREVER FAULTS=1 SERVERS=3
+ *   unsafe: a primary does not ask the majority                 MAJORITY LINGER=FOREVER FAULTS=1 NO_MAJORITY_CHECK
  *
- * Condition 4: a witness of the loss reaches the new epoch in time.
- *   safe:   any two losses, and the holder is connected         HEARTBEATS RESTARTS NO_CONFIRMATION
- *   safe:   two restarts, and the rival knew the first epoch    VETERANS RESTARTS PROMOTIONS=0 PERIOD=3
- *   safe:   a primary that flaps, if both clients follow it     HEARTBEATS NO_CONFIRMATION FLAPS
- *   unsafe: clients do not report                               HEARTBEATS NO_REPORTS
- *   unsafe: the short pause counts from the server's start      HEARTBEATS RESTARTS PROMOTIONS=0 FAULTS=1 NO_WAIT_FOR_CALL
- *   unsafe: a report buys only the reporter's TTL               VETERANS RESTARTS PROMOTIONS=0 PERIOD=3 NO_FULL_PERIOD
- *   unsafe: a former primary counts from its epoch's start      HEARTBEATS NO_CONFIRMATION FLAPS NO_NEW_START
- *   unsafe: it counts from the reporter's latest reply          HEARTBEATS NO_CONFIRMATION FLAPS NO_IDLE_WITNESS
- *   unsafe: an epoch does not begin with a pause                HEARTBEATS NO_SHORT_PAUSE
- *   unsafe: an epoch forgets its predecessor's pause            HEARTBEATS NO_CONFIRMATION NO_INHERITED_PAUSE
- *   unsafe: a client stops reporting before it is confirmed     HEARTBEATS NO_CONFIRMATION NO_REPEATED_REPORTS
- *   unsafe: a restart, a silent holder and a new rival          RESTARTS PROMOTIONS=0
- *   unsafe: a stale replica, a silent holder and any rival      VETERANS
+ * If clients return to a primary that was never demoted, their reports make its pause start over.
+ *   safe:   a primary that flaps, if both clients follow it     FLAPS NO_CONFIRMATION
+ *   unsafe: clients do not report                               FLAPS NO_CONFIRMATION NO_REPORTS
+ *   unsafe: the pause counts from the reporter's latest reply   FLAPS NO_CONFIRMATION NO_IDLE_WITNESS
+ *   unsafe: a client that has not followed calls first          FLAPS NO_CONFIRMATION STRAGGLERS
+ *
+ * A longer TTL is safe if the promoted replica was required, and the old primary stops while it still is.
+ *   safe:   a crash or a short split brain, twice               LONG_TTL REQUIRED LINGER=1
+ *   safe:   the same, once, with two replicas                   LONG_TTL REQUIRED LINGER=1 SERVERS=3 FAULTS=1
+ *   unsafe: nothing is confirmed                                LONG_TTL NO_CONFIRMATION
+ *   unsafe: only connected replicas are required                LONG_TTL REQUIRED LINGER=1 NO_STICKINESS
+ *   unsafe: acknowledgments are counted and not named           LONG_TTL REQUIRED SERVERS=3 FAULTS=1 NO_NAMES
+ *   unsafe: a later epoch can confirm a call                    LONG_TTL REQUIRED NO_EPOCH_CHECK
+ *   unsafe: a restart loses a long lease                        LONG_TTL RESTARTS PROMOTIONS=0
+ *
+ * So it is with one replica and min-replicas-to-write 1.
+ *   safe:   a split brain of any length, twice                  LONG_TTL MIN_REPLICAS LINGER=FOREVER
+ *   unsafe: each side of the split has a replica                LONG_TTL MIN_REPLICAS LINGER=FOREVER SERVERS=3 FAULTS=1
  *
  * The deployment and its faults:
  *   SERVERS       the number of servers
- *   FAULTS        the greatest number of promotions, restarts and returns
+ *   FAULTS        the greatest number of promotions, restarts, replacements and returns
  *   PERIOD        the grace period, which is also the longest TTL; the short pause and the shortest TTL are one tick
+ *   LONG_TTL      TTLs exceed the grace period, which the model expresses by leaving only the short pause
  *   PROMOTIONS    a replica may be promoted, however stale it is
  *   REQUIRED      ...but only if it is required, and will be for as long as the old primary runs
+ *   MAJORITY      ...but only if it has been required in this epoch, and by a majority, which then backs the old
+ *                 primary for no longer than the short pause
  *   LINGER        the number of ticks that pass until a replaced primary stops, or FOREVER
  *   RESTARTS      the primary may restart without its data
+ *   FILES         ...but it keeps all of its data
+ *   REPLACEMENTS  an empty server may start while the primary runs, and take over its address at any later time
  *   FLAPS         a replaced primary is only stalled, and the clients may return to it in its old epoch
+ *   STRAGGLERS    ...even if they have not called its successor
+ *   LOCAL         the server is standalone, and its address is on loopback
+ *   DURABLE       it has appendfsync always, and has had no replica
  *   MIN_REPLICAS  min-replicas-to-write is 1
- *   GRACE         the clients set grace=, and so wait for the grace period in every epoch
  *   PUNCTUAL      no lease is renewed with less than the short pause left
- *   HEARTBEATS    a client that may have a lease reaches each new epoch within the short pause after its first call
- *   VETERANS      both clients have made a confirmed call before the first fault; otherwise either may be replaced
- *                 by a new process whenever it has no lease
  */
 
 #ifndef SERVERS
@@ -78,8 +88,8 @@
 
 #include "common.pml"
 
-/* Conditions 1 to 3 must hold without reports, and leaving them out keeps the state space small. */
-#if (defined(HEARTBEATS) || defined(VETERANS)) && !defined(NO_REPORTS)
+/* Only a return depends on reports, and leaving them out elsewhere keeps the state space small. */
+#if defined(FLAPS) && !defined(NO_REPORTS)
 #define REPORTS 1
 #else
 #define REPORTS 0
@@ -100,6 +110,13 @@
 #endif
 
 #define FULL_PAUSE (SHORT_PAUSE + PERIOD)
+
+/* The pause of a local server, counted from its start. */
+#ifdef DURABLE
+#define START_PAUSE SHORT_PAUSE
+#else
+#define START_PAUSE FULL_PAUSE
+#endif
 
 /* The ticks for which a replica that has gone missing stays required. */
 #define STICKY 2
@@ -122,10 +139,13 @@ typedef Server {
 	bool primary;
 	byte source = NOBODY;   /* the primary to which this replica is connected */
 	byte linger;            /* ticks until this replaced primary stops, or 0 */
-	byte fullPause;         /* what its pause would be after a report of lost writes */
-	bool uncalled;          /* its epoch has not received a call yet */
+	bool uncalled;          /* its pause will begin with its first call */
+	bool spare;             /* it has started empty, and does not have the address yet */
+	byte startPause;        /* what is left of a pause that began at its start */
 	bool stalled;           /* it has been replaced, but not demoted */
-	bool overtaken[2];      /* this client has heard from another primary since fullPause began */
+	bool overtaken[2];      /* this client has heard from another primary since its pause began */
+	byte backing;           /* ticks for which the majority's latest contact counts */
+	bool known[SERVERS];    /* this replica has been required in this epoch; only for MAJORITY */
 	byte required[SERVERS]  /* ticks for which each replica would stay required if it went missing now */
 }
 
@@ -135,9 +155,7 @@ typedef Client {
 	bool sameEpoch;       /* that server's epoch has not changed since */
 	byte promised;        /* what trust becomes if that call is confirmed */
 	bool witness;         /* it has a call to report */
-	bool owesCall;        /* it had a lease at the latest fault, and has not called the newest primary since */
 	bool followed;        /* the newest primary has confirmed one of its calls */
-	byte longestTTL = 1;  /* only for NO_FULL_PERIOD */
 	byte pauseFromReply   /* only for NO_IDLE_WITNESS: what is left of a full pause that began at its latest reply */
 }
 
@@ -181,46 +199,30 @@ inline witnessCall(c) {
 	for (j : 0 .. SERVERS - 1) { data[j].hasWitnessed[c] = data[j].hasPending[c] }
 }
 
-/* Rule 4: a report starts the full pause. It counts from now if another primary has been running during this epoch. */
+/* Rule 4: the pause starts over if another primary has been running during this epoch. */
 inline pauseForReport(c, p) {
 	if
 	:: server[p].overtaken[c] ->
-#if defined(NO_IDLE_WITNESS)
-		atLeast(server[p].fullPause, client[c].pauseFromReply);
-#elif !defined(NO_NEW_START)
-		server[p].fullPause = FULL_PAUSE;
+#ifdef NO_IDLE_WITNESS
+		atLeast(data[p].pause, client[c].pauseFromReply);
+#else
+		data[p].pause = FULL_PAUSE;
 #endif
 		for (j : 0 .. 1) { server[p].overtaken[j] = false }
 	:: else
-	fi;
-#ifdef NO_FULL_PERIOD
-	atLeast(data[p].pause, server[p].fullPause - PERIOD + client[c].longestTTL)
-#else
-	atLeast(data[p].pause, server[p].fullPause)
-#endif
+	fi
 }
 
-/* Any call, such as a heartbeat. It reports a loss if the server lacks the client's latest confirmed call. */
+/* Any call, perhaps for another lock. It reports a loss if the server lacks the client's latest confirmed call. */
 inline call(c, p) {
 	forgetCall(c);
 	client[c].calling = p;
 	client[c].sameEpoch = true;
 	data[p].hasPending[c] = true;
-	when(p == newest, client[c].owesCall = false);
-#ifndef NO_WAIT_FOR_CALL
-	when(server[p].uncalled, atLeast(data[p].pause, SHORT_PAUSE)); /* rule 1: it begins with the first call */
-#endif
+	when(server[p].uncalled, data[p].pause = FULL_PAUSE); /* rule 1: it begins with the first call */
 	server[p].uncalled = false;
 #if REPORTS
-	if
-	:: client[c].witness && !data[p].hasWitnessed[c] ->
-		pauseForReport(c, p);
-#ifdef NO_REPEATED_REPORTS
-		/* The client has reported, and considers the matter closed. */
-		for (j : 0 .. SERVERS - 1) { data[j].hasWitnessed[c] = true }
-#endif
-	:: else
-	fi;
+	when(client[c].witness && !data[p].hasWitnessed[c], pauseForReport(c, p));
 #endif
 #ifdef NO_IDLE_WITNESS
 	client[c].pauseFromReply = FULL_PAUSE;
@@ -249,9 +251,6 @@ inline lease(c, p, ttl) {
 	:: mayLease(c, p) ->
 		data[p].owner = c;
 		atLeast(data[p].expiry, ttl);
-#ifdef NO_FULL_PERIOD
-		atLeast(client[c].longestTTL, ttl);
-#endif
 		client[c].promised = ttl
 	:: else -> when(!REPORTS, forgetCall(c))
 	fi
@@ -265,17 +264,16 @@ inline release(c, p) {
 	data[p].expiry = 0
 }
 
-/* A new process, such as a cron job, takes the client's place. It knows of no earlier epoch. */
-inline replaceClient(c) {
-	forgetCall(c);
-	client[c].witness = false;
-	for (j : 0 .. SERVERS - 1) { data[j].hasWitnessed[c] = false }
-}
-
 #ifdef NO_EPOCH_CHECK
 #define mayConfirm(c, p) (client[c].calling == p)
 #else
 #define mayConfirm(c, p) (client[c].calling == p && client[c].sameEpoch)
+#endif
+
+#ifdef NO_MAJORITY_CHECK
+#define mayOmit(p, replica) true
+#else
+#define mayOmit(p, replica) (!server[p].known[replica] || server[p].backing > 0)
 #endif
 
 /* Rule 2: a pending call counts once every required replica has acknowledged it. */
@@ -287,7 +285,7 @@ inline confirm(c, p) {
 		when(server[p].required[i] > 0, needed++);
 		if
 		:: connected(i, p) && data[i].hasPending[c] -> acknowledged++
-		:: else -> when(server[p].required[i] > 0, missing++)
+		:: else -> when(server[p].required[i] > 0 || !mayOmit(p, i), missing++)
 		fi
 	}
 #ifdef NO_NAMES
@@ -322,20 +320,26 @@ inline disconnect(r) {
 inline stop(p) {
 	server[p].primary = false;
 	server[p].linger = 0;
+	server[p].backing = 0;
 #ifndef FLAPS
-	server[p].fullPause = 0;
 	server[p].uncalled = false;
 #endif
 	for (i : 0 .. SERVERS - 1) { when(connected(i, p), server[i].source = NOBODY) }
 	for (i : 0 .. 1) { when(client[i].calling == p, client[i].sameEpoch = false) }
 }
 
+inline forgetRequired(p) {
+	for (i : 0 .. SERVERS - 1) {
+		server[p].required[i] = 0;
+		server[p].known[i] = false
+	}
+}
+
 /* A replica, or a former primary, connects to the newest primary and copies its data. It is not required yet. */
 inline connect(r) {
 	stop(r);
-	for (i : 0 .. SERVERS - 1) { server[r].required[i] = 0 }
+	forgetRequired(r);
 	server[r].stalled = false;
-	server[r].fullPause = 0;
 	server[r].uncalled = false;
 	for (i : 0 .. 1) { server[r].overtaken[i] = false }
 	server[r].source = newest;
@@ -345,6 +349,9 @@ inline connect(r) {
 /* A replica becomes required when it has caught up. */
 inline require(r) {
 	replicate(newest, r);
+#ifdef MAJORITY
+	server[newest].known[r] = true;
+#endif
 	server[newest].required[r] = STICKY
 }
 
@@ -366,7 +373,6 @@ inline forgetReplicas() {
 		if
 		:: !server[i].primary ->
 			erase(i);
-			server[i].fullPause = 0;
 			server[i].uncalled = false;
 			server[i].stalled = false;
 			for (j : 0 .. 1) { server[i].overtaken[j] = false }
@@ -383,40 +389,40 @@ inline makePrimary(p) {
 	newest = p;
 	server[p].primary = true;
 	server[p].stalled = false;
-	for (i : 0 .. 1) {
-#ifdef HEARTBEATS
-		client[i].owesCall = (client[i].trust > 0);
-#endif
-		client[i].followed = false
-	}
+	for (i : 0 .. 1) { client[i].followed = false }
 	when(!needsReplicas, forgetReplicas())
 }
 
 inline beginEpoch(p) {
 	makePrimary(p);
-	for (i : 0 .. SERVERS - 1) { server[p].required[i] = 0 }
+	forgetRequired(p);
 	for (i : 0 .. 1) { server[p].overtaken[i] = false }
-#ifdef NO_INHERITED_PAUSE
-	data[p].pause = 0;
-#endif
-#ifdef GRACE
-	atLeast(data[p].pause, FULL_PAUSE);
-#endif
-#if defined(HEARTBEATS) || defined(VETERANS)
-	server[p].uncalled = true;
-	server[p].fullPause = FULL_PAUSE;
-#endif
-#if defined(NO_WAIT_FOR_CALL) || !defined(HEARTBEATS) && !defined(VETERANS)
-	/* Without reports, a pause that begins later only withholds more, so the other conditions need not model that. */
+#ifdef LONG_TTL
+	/* A pause that begins later only withholds more, so these configurations need not wait for the first call. */
 	atLeast(data[p].pause, SHORT_PAUSE)
+#else
+	server[p].uncalled = true
 #endif
 }
 
+/* The exception to rule 1. The argument is what is left of the pause that began when the server started. */
+inline countFromStartIfLocal(p, left) {
+#ifdef LOCAL
+	server[p].uncalled = false;
+	atLeast(data[p].pause, left);
+#endif
+	skip
+}
+
 /*
- * The clients go back to a stalled primary. Its epoch has not ended, so there is no short pause, and only a report by
- * the first caller can help. Both clients must therefore have something to report.
+ * The clients go back to a stalled primary. Its epoch has not ended, so there is no pause, and only a report by the
+ * first caller can help. Both clients must therefore have something to report.
  */
+#ifdef STRAGGLERS
+#define mayReturnTo(p) (server[p].stalled)
+#else
 #define mayReturnTo(p) (server[p].stalled && client[0].followed && client[1].followed)
+#endif
 
 inline returnTo(p) {
 	stop(newest);
@@ -427,6 +433,8 @@ inline returnTo(p) {
 #ifdef REQUIRED
 #define overtime (server[newest].primary && LINGER != FOREVER -> LINGER : 0)
 #define mayPromote(r) (server[newest].required[r] > overtime)
+#elif defined(MAJORITY)
+#define mayPromote(r) (server[newest].known[r])
 #else
 #define mayPromote(r) true
 #endif
@@ -438,13 +446,32 @@ inline promote(r) {
 	:: LINGER > 0 && LINGER != FOREVER && server[newest].primary -> server[newest].linger = LINGER
 	:: else
 	fi;
-	beginEpoch(r)
+	beginEpoch(r);
+#ifdef NO_PROMOTION_CHECK
+	countFromStartIfLocal(r, 0) /* the replica has been up for long */
+#endif
 }
 
-inline restartEmpty(p) {
+inline restart(p) {
 	stop(p);
+#ifndef FILES
 	erase(p);
-	beginEpoch(p)
+#endif
+	beginEpoch(p);
+	countFromStartIfLocal(p, START_PAUSE)
+}
+
+inline startSpare(p) {
+	erase(p);
+	server[p].spare = true;
+	server[p].startPause = START_PAUSE
+}
+
+inline takeOver(p) {
+	stop(newest);
+	server[p].spare = false;
+	beginEpoch(p);
+	countFromStartIfLocal(p, server[p].startPause)
 }
 
 hidden byte s;
@@ -454,7 +481,8 @@ inline tick() {
 		countDown(data[s].expiry);
 		when(data[s].expiry == 0, data[s].owner = NOBODY);
 		countDown(data[s].pause);
-		countDown(server[s].fullPause);
+		countDown(server[s].startPause);
+		countDown(server[s].backing);
 		for (i : 0 .. SERVERS - 1) {
 			when(server[s].primary && !connected(i, s), countDown(server[s].required[i]))
 		}
@@ -468,19 +496,23 @@ inline tick() {
 	}
 }
 
-/* With heartbeats, no tick passes after an epoch's first call until the clients that may have a lease have called. */
-#define isLate(c) (client[c].owesCall && client[c].trust > 0 && server[newest].primary && !server[newest].uncalled)
-
 #ifdef RESTARTS
 #define mayRestart true
 #else
 #define mayRestart false
 #endif
 
-#if defined(VETERANS) || defined(FLAPS)
-#define mayReplace(c) false
+#ifdef REPLACEMENTS
+#define mayStartSpare(p) (!server[p].primary && !server[p].spare && server[p].source == NOBODY)
 #else
-#define mayReplace(c) (client[c].witness && client[c].trust == 0)
+#define mayStartSpare(p) false
+#endif
+
+/* The majority is in touch only with the primary that it has chosen last. */
+#ifdef MAJORITY
+#define mayBeBacked (server[newest].primary)
+#else
+#define mayBeBacked false
 #endif
 
 #define clientSteps(c, p) \
@@ -493,34 +525,26 @@ inline tick() {
 #define serverSteps(p) \
 	clientSteps(0, p) \
 	clientSteps(1, p) \
-	step(needsReplicas && p != newest && server[newest].primary && !connected(p, newest), connect(p)) \
+	step(needsReplicas && p != newest && server[newest].primary && !connected(p, newest) && !server[p].spare, connect(p)) \
 	step(server[p].source != NOBODY, replicate(server[p].source, p)) \
 	step(server[p].source != NOBODY, disconnect(p)) \
 	step(CONFIRMATION && connected(p, newest), require(p)) \
+	step(faults < FAULTS && mayStartSpare(p), startSpare(p)) \
+	step(faults < FAULTS && server[p].spare, takeOver(p)) \
 	step(faults < FAULTS && mayReturnTo(p), returnTo(p)) \
 	step(PROMOTIONS && faults < FAULTS && isCandidate(p) && p != newest && !server[p].primary && mayPromote(p), promote(p))
 
 init {
-	d_step {
-		server[0].primary = true;
-#ifdef VETERANS
-		for (i : 0 .. 1) {
-			client[i].witness = true;
-			data[0].hasWitnessed[i] = true
-		}
-#endif
-		skip
-	}
+	server[0].primary = true;
 	do
 	serverSteps(0)
 	serverSteps(1)
 #if SERVERS > 2
 	serverSteps(2)
 #endif
-	step(mayReplace(0), replaceClient(0))
-	step(mayReplace(1), replaceClient(1))
+	step(mayBeBacked, server[newest].backing = SHORT_PAUSE)
 	step(server[newest].primary, stop(newest))
-	step(mayRestart && faults < FAULTS, restartEmpty(newest))
-	step(!isLate(0) && !isLate(1), tick())
+	step(mayRestart && faults < FAULTS, restart(newest))
+	step(true, tick())
 	od
 }

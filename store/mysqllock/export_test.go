@@ -4,6 +4,7 @@ package mysqllock
 
 import (
 	"context"
+	"database/sql"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -27,3 +28,15 @@ const JoinProcedure = joinProcedure
 
 // Schema returns the script that creates the tables and the stored procedure of all modes.
 func Schema() string { return lockSchema() }
+
+// WaitsBriefly reports whether a new client of s, a store in lease mode, would wait only briefly for a silent host.
+func WaitsBriefly(ctx context.Context, s driver.Store) (brief bool) {
+	d := s.(*leaseStore).database
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	_ = d.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error {
+		brief = d.openingPatience(ctx, conn, &serverConfig{}) == briefPatience
+		return nil
+	})
+	return brief
+}

@@ -12,7 +12,7 @@ import (
 // Admit returns s, which has just been opened with ctx. If [driver.Info.Refusal] applies, Admit closes s and returns
 // that error instead, unless the caller only examines the store. Every driver that can lower its class must call it.
 func Admit(ctx context.Context, s driver.Store) (driver.Store, error) {
-	if o := callinfo.OpenOptionsOf(ctx); o.InspectOnly || o.AllowUnsafe {
+	if !Applies(ctx) {
 		return s, nil
 	}
 	info := s.Info()
@@ -20,4 +20,10 @@ func Admit(ctx context.Context, s driver.Store) (driver.Store, error) {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+// Applies reports whether a store that is being opened with ctx must be refused if it is unsafe.
+func Applies(ctx context.Context) bool {
+	o := callinfo.OpenOptionsOf(ctx)
+	return !o.InspectOnly && !o.AllowUnsafe
 }

@@ -297,7 +297,7 @@ func secureMemcached(e *env, ca *certtest.Authority) []policyURLs {
 		",ssl_chain_cert="+ca.File("server.crt")+",ssl_key="+ca.File("server.key"))
 	must(e.T, err)
 	e.Cleanup(s.Close)
-	return []policyURLs{securedURLs("standalone", "memcacheds://locker:SECRET@HOSTS?", ca, s.Addr())}
+	return []policyURLs{securedURLs("standalone", "memcacheds://locker:SECRET@HOSTS?grace=0&", ca, s.Addr())}
 }
 
 func secureMongoDB(e *env, ca *certtest.Authority) []policyURLs {

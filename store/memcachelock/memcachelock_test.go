@@ -165,7 +165,7 @@ func TestUnixSocket(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "socket")
 	start(t, "-s", socket)
-	checkConnections(t, "memcached+unix://"+socket)
+	checkConnections(t, "memcached+unix://"+socket+"?grace=0")
 }
 
 func TestTLS(t *testing.T) {
@@ -173,11 +173,11 @@ func TestTLS(t *testing.T) {
 	ca, err := certtest.New(t.TempDir(), "server")
 	storetest.Must(t, err)
 	s := start(t, "-Z", "-o", "ssl_chain_cert="+ca.File("server.crt")+",ssl_key="+ca.File("server.key"))
-	wrongHost := fmt.Sprintf("memcacheds://localhost:%d?ca=%s", s.Port, ca.File("ca.crt"))
-	checkConnections(t, s.URL()+"?tls=true&ca="+ca.File("ca.crt"))
-	checkConnections(t, s.URL()+"?tls=skip-verify")
+	wrongHost := fmt.Sprintf("memcacheds://localhost:%d?grace=0&ca=%s", s.Port, ca.File("ca.crt"))
+	checkConnections(t, s.URL()+"&tls=true&ca="+ca.File("ca.crt"))
+	checkConnections(t, s.URL()+"&tls=skip-verify")
 	checkConnections(t, wrongHost+"&tls=verify-ca")
-	for _, url := range []string{wrongHost, s.URL() + "?tls=verify-ca"} {
+	for _, url := range []string{wrongHost, s.URL() + "&tls=verify-ca"} {
 		if _, err := memcachelock.OpenStore(t.Context(), url); !strings.Contains(fmt.Sprint(err), "ca=FILE") {
 			t.Errorf("OpenStore(%q) = %v, want a certificate error", url, err)
 		}
@@ -189,7 +189,9 @@ func TestAuthentication(t *testing.T) {
 	users := filepath.Join(t.TempDir(), "users")
 	storetest.Must(t, os.WriteFile(users, []byte("app:s3cret\n"), 0o600))
 	s := start(t, "-Y", users)
-	checkConnections(t, "memcached://app:s3cret@"+s.Addr())
+	checkConnections(t, "memcached://app:s3cret@"+s.Addr()+"?grace=0")
+	_, err := open(t, "memcached://app:s3cret@"+s.Addr()).TryAcquire(t.Context(), "other")
+	storetest.WantError(t, "TryAcquire with a grace period", err, driver.ErrPaused)
 	for _, url := range []string{s.URL(), "memcached://app:wrong@" + s.Addr()} {
 		_, err := memcachelock.OpenStore(t.Context(), url)
 		if !strings.Contains(fmt.Sprint(err), "authentication failed") || errors.Is(err, driver.ErrUnavailable) {
@@ -205,7 +207,7 @@ func TestPausedServerDoesNotBlockOtherRenewals(t *testing.T) {
 	storetest.Must(t, servers.SetServers(paused.Addr(), healthy.Addr()))
 	pool := memcache.NewFromSelector(servers)
 	pool.Timeout = time.Minute
-	store, err := memcachelock.New(pool, servers)
+	store, err := memcachelock.New(pool, servers, memcachelock.Grace(0))
 	storetest.Must(t, err)
 	defer store.Close()
 	direct := open(t, healthy.URL())
@@ -234,7 +236,7 @@ func TestRotatedPasswordIsDeniedUntilFileIsUpdated(t *testing.T) {
 	write(users, "app:old\n")
 	write(password, "old")
 	s := start(t, "-Y", users)
-	locks := open(t, "memcached://app@"+s.Addr()+"?password_file="+password)
+	locks := open(t, "memcached://app@"+s.Addr()+"?grace=0&password_file="+password)
 
 	write(users, "app:new\n")
 	storetest.Must(t, s.Restart())

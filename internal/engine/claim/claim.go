@@ -104,7 +104,7 @@ func Extend(ctx context.Context, store driver.Store, h *driver.Hold, ttl time.Du
 				extended.ValidFrom = r.sent
 				return &extended, r.err
 			}
-			lastErr = r.err
+			_, lastErr = Reason(lastErr, r.err, CutShort(ctx))
 			next.Reset(retryDelay)
 		case <-ctx.Done():
 			if lastErr == nil {

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"io"
 	"math"
 	"net/http"
@@ -10,7 +11,6 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/gate"
 	"github.com/holdfast-go/holdfast/internal/wire"
 )
@@ -53,11 +53,9 @@ func withLargeBody(op huma.Operation, maxBytes int64, wait time.Duration) huma.O
 		served := false
 		err := limiter.AdmitN(r.Context(), int(size), wait, func() error {
 			served = true
-			next(ctx)
-			if ctx.Status() >= http.StatusInternalServerError {
-				return driver.ErrUnavailable // so that the waiting requests report an outage too
-			}
-			return nil
+			var failure error
+			next(huma.WithValue(ctx, failureKey{}, &failure))
+			return failure // so that the waiting requests report an outage only if this one did
 		})
 		if served {
 			return
@@ -68,4 +66,14 @@ func withLargeBody(op huma.Operation, maxBytes int64, wait time.Duration) huma.O
 		reject(w, wire.ProblemOf(err))
 	}}
 	return op
+}
+
+type failureKey struct{}
+
+// noteFailure tells the limiter of a large request why the store has not served it. It ignores other requests.
+func noteFailure(ctx context.Context, problem *wire.Problem) {
+	// Any other status, even that of a full queue, concerns only this request, and shows that its turn has come.
+	if failure, ok := ctx.Value(failureKey{}).(*error); ok && problem.Status == http.StatusServiceUnavailable {
+		*failure = problem
+	}
 }

@@ -56,6 +56,23 @@ func TestLineBreakInAccessTokenIsNoOutage(t *testing.T) {
 	}
 }
 
+func TestOnlyListedStatusesOfProxyAreOutages(t *testing.T) {
+	for status, outage := range map[int]bool{500: false, 501: false, 502: true, 503: true, 504: true, 511: false} {
+		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		defer proxy.Close()
+		c, _ := newClient("holdfast://" + proxy.Listener.Addr().String())
+		s := &Store{client: c}
+		defer s.Close()
+		r := newRequest("a", false)
+		if _, err := s.Acquire(t.Context(), r); !driver.IsTemporary(err) || driver.IsOutage(err) != outage {
+			t.Errorf("after status %d, Acquire = %v, want a temporary error; outage: %t", status, err, outage)
+		}
+		if _, unanswered := s.unanswered.Load(r.ID()); !unanswered {
+			t.Errorf("after status %d, the request cannot be canceled, although it may have been passed on", status)
+		}
+	}
+}
+
 func TestReleaseWithLostResponse(t *testing.T) {
 	var requests atomic.Int32
 	daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -78,6 +78,9 @@ func (c *cluster) do(ctx context.Context, request func(context.Context, *member)
 		sent := driver.Now()
 		watchdog := time.AfterFunc(c.patience(), func() { c.startCheck() })
 		err := classify(c.current.Load().call(ctx, request))
+		if errors.Is(err, errUnknownReply) {
+			return resent, err // the watchdog finds out whether another member would do better
+		}
 		if !isTransient(err) {
 			watchdog.Stop()
 			c.latency.Store(int64(driver.Now().Sub(sent)))

@@ -263,9 +263,8 @@ func TestFullDatabaseIsNotAnOutage(t *testing.T) {
 		MemberID: orPanic(operator.Get(ctx, "key")).Header.MemberId,
 	}))
 	store := open(t, c.URL(), nil).Store()
-	if _, err := store.Acquire(ctx, newRequest("other")); !errors.Is(err, driver.ErrRefused) {
-		t.Errorf("Acquire = %v, want ErrRefused", err)
-	}
+	_, err := store.Acquire(ctx, newRequest("other"))
+	storetest.WantErrorText(t, err, driver.ErrRefused, "--auto-compaction-retention")
 	must(t, store.Release(ctx, h, 0))
 }
 

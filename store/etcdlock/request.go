@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
 )
 
@@ -70,7 +69,7 @@ func (c *cluster) sendWrites(ctx context.Context, txns []clientv3.Op) ([]txnResu
 		return []txnResult{result}, err
 	}
 	outer, err := c.commit(ctx, clientv3.OpTxn(nil, txns, nil))
-	if driver.IsOutage(err) {
+	if isInconclusive(err) {
 		return nil, err
 	}
 	// The results stay nil if the server rejected the batch, which is then retried one by one. The cause may be a single

@@ -215,8 +215,10 @@ func (c *conn) authenticate(clientID uuid, clusterName, user, password string) e
 	)
 	fields := m[0].data[responseHeaderLen:]
 	switch {
-	case m.err() != nil:
+	case driver.IsTemporary(m.err()):
 		return m.err()
+	case m.err() != nil: // the member may be serving other clients
+		return fmt.Errorf("%w: %w", driver.ErrRefused, m.err())
 	case len(fields) < clusterIDOffset+len(uuid{}):
 		return errors.New("not a Hazelcast member")
 	case fields[0] == badCredentials:
@@ -225,7 +227,7 @@ func (c *conn) authenticate(clientID uuid, clusterName, user, password string) e
 	case fields[0] == notAllowed:
 		return fmt.Errorf("%w: the cluster's client filter rejects this client", driver.ErrDenied)
 	case fields[0] != 0:
-		return fmt.Errorf("the member rejected the client with status %d", fields[0])
+		return fmt.Errorf("%w: the member rejected the client with status %d", driver.ErrRefused, fields[0])
 	default:
 		c.clusterID = string(fields[clusterIDOffset:][:len(uuid{})])
 		return nil

@@ -2,6 +2,7 @@ package hazelcastlock
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"strings"
 	"testing"
@@ -35,5 +36,18 @@ func TestConnectTimeoutIgnoresTTL(t *testing.T) {
 	_, err := OpenStore(ctx, "hazelcast://"+silent+"?connect_timeout=50ms", time.Hour)
 	if !errors.Is(err, driver.ErrUnavailable) || ctx.Err() != nil {
 		t.Errorf("OpenStore = %v, want ErrUnavailable before the context expires", err)
+	}
+}
+
+func TestRejectedLoginIsNoOutage(t *testing.T) {
+	const errorType, loginType, unknownStatus = 0, 1, 2
+	for _, messageType := range []byte{errorType, loginType} {
+		data := make([]byte, 64)
+		data[0] = messageType
+		data[responseHeaderLen] = unknownStatus
+		reply := binary.LittleEndian.AppendUint32(nil, uint32(6+len(data)))
+		reply = binary.LittleEndian.AppendUint16(reply, flagUnfragmented|flagFinal)
+		_, err := OpenStore(t.Context(), "hazelcast://"+storetest.SilentServer(t, string(reply)+string(data)), 0)
+		storetest.WantError(t, "OpenStore", err, driver.ErrRefused)
 	}
 }

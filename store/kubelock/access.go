@@ -19,7 +19,7 @@ func (a *api) checkAccess(ctx context.Context) error {
 	denied, err := a.deniedVerbs(ctx)
 	if err == nil && len(denied) > 0 {
 		// A server that is starting denies everything until it has loaded the Roles.
-		if driver.IsOutage(a.ready(ctx)) {
+		if a.mayBeStarting(ctx) {
 			return fmt.Errorf("%w: the API server may still be starting: %s", driver.ErrUnavailable, denied[0].Message)
 		}
 		denied, err = a.deniedVerbs(ctx)
@@ -77,4 +77,11 @@ func (a *api) deniedVerbs(ctx context.Context) (denied []*statusError, err error
 // ready returns nil if the API server has finished starting.
 func (a *api) ready(ctx context.Context) error {
 	return a.do(ctx, &request{verb: "get", path: "readyz"}, nil)
+}
+
+// mayBeStarting reports whether the API server is not ready, which it signals with status 500, or cannot be reached.
+func (a *api) mayBeStarting(ctx context.Context) bool {
+	err := a.ready(ctx)
+	status, responded := errors.AsType[*statusError](err)
+	return driver.IsOutage(err) || responded && status.Code == http.StatusInternalServerError
 }

@@ -20,6 +20,9 @@ final class Response
 {
     private const TEMPORARY = [408, 421, 429, 502, 503, 504];
 
+    /** The statuses with which a proxy says that it could not reach a daemon. The last four are Cloudflare's. */
+    private const UNREACHABLE = [502, 503, 504, 521, 522, 523, 524];
+
     /** Exceeds the depth that json_encode() allows a result, which is nested in the response. */
     private const MAX_DEPTH = 1024;
 
@@ -57,9 +60,11 @@ final class Response
         $temporary = in_array($status, self::TEMPORARY, true);
         if (!str_starts_with($contentType, 'application/problem+json') || !is_string($body['detail'] ?? null)) {
             // The response is not from the daemon, so its status says nothing about the lock.
-            throw $temporary || $status >= 500
-                ? new UnavailableException($message, $status)
-                : new HoldfastException("$message; check that the URL points to holdfastd", $status);
+            throw match (true) {
+                $temporary, in_array($status, self::UNREACHABLE, true) => new UnavailableException($message, $status),
+                $status >= 500 => new UnavailableException($message, $status, reason: 'refused'),
+                default => new HoldfastException("$message; check that the URL points to holdfastd", $status),
+            };
         }
         if ($temporary) {
             throw new UnavailableException("$message: {$body['detail']}", $status, reason: $body['code'] ?? null);

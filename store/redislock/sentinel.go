@@ -186,8 +186,8 @@ func (w *sentinelWatcher) poll(c rueidis.Client) error {
 }
 
 var errCutOff = &driver.PausedError{
-	Reason: "the primary is out of touch with a replica and with a majority of the sentinels, and may have been replaced " +
-		"(if sentinels or replicas are gone for good, run SENTINEL RESET on each remaining sentinel)",
+	Reason: "the primary is out of touch with a replica and with a majority of the sentinels, and may have been " +
+		"replaced (if sentinels or replicas are gone for good, run SENTINEL RESET on each remaining sentinel)",
 }
 
 // checkMajority returns an error if the primary must not confirm a call that the given number of replicas have. That is

@@ -1,4 +1,4 @@
-// Package lazystore lets a program start while its store is unavailable or unsafe, by opening the store when it is used.
+// Package lazystore lets a program start while its store is unavailable or unsafe, by opening it on first use.
 package lazystore
 
 import (
@@ -26,9 +26,9 @@ func Open(ctx context.Context, open func(context.Context) (driver.Store, error))
 	return newLazyStore(open, err), nil
 }
 
-// UntilSafe takes ownership of a store that was opened in spite of its [driver.Info.Refusal], and returns one that grants
-// nothing until open succeeds. Each Acquire calls open as for [Open], and returns its error. Meanwhile the refused store
-// serves every other request, so that work which is under way keeps its locks and can record its results.
+// UntilSafe takes ownership of a store that was opened in spite of its [driver.Info.Refusal], and returns one that
+// grants nothing until open succeeds. Each Acquire calls open as for [Open], and returns its error. Meanwhile the
+// refused store serves every other request, so that work which is under way keeps its locks and can record its results.
 func UntilSafe(refused driver.Store, open func(context.Context) (driver.Store, error)) driver.Store {
 	info := refused.Info()
 	l := newLazyStore(open, info.Refusal())

@@ -5,6 +5,7 @@ package redislock_test
 import (
 	"errors"
 	"net"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -87,6 +88,7 @@ func flushAndRestart(t *testing.T, s *redistest.Server) {
 func TestFirstPauseDependsOnAddressAndSettings(t *testing.T) {
 	t.Parallel()
 	stock := func() string { return startStock(t).URL() }
+	hidden := append([]string{"--rename-command", "CONFIG", ""}, durable...)
 	flushing := func() string { return startStock(t, durable...).URL() }
 	for name, test := range map[string]struct {
 		url    func() string
@@ -97,6 +99,7 @@ func TestFirstPauseDependsOnAddressAndSettings(t *testing.T) {
 		"DurableOwnClient":  {func() string { return goRedis + flushing() }, ""},
 		"DurableRemote":     {func() string { return asRemote(flushing()) }, "shorter grace="},
 		"DurableWithGrace":  {func() string { return flushing() + "?grace=30s" }, "shorter grace="},
+		"DurableButHidden":  {func() string { return startStock(t, hidden...).URL() }, "CONFIG GET"},
 		"Stock":             {stock, "--appendonly yes --appendfsync always"},
 		"StockRemote":       {func() string { return asRemote(stock()) }, "shorter grace="},
 		"StockWithoutPause": {func() string { return stock() + "?grace=0" }, ""},
@@ -137,6 +140,35 @@ func TestDurableServerKeepsLocksThroughRestart(t *testing.T) {
 	if left, reason := pauseOf(t, server.URL()); left > driver.GraceMargin {
 		t.Errorf("paused for %v: %s", left, reason)
 	}
+}
+
+// To a new client, this looks like the first start of a durable server, which has only the short pause.
+func TestConnectedHolderHasNoRivalOnEmptyDurableServer(t *testing.T) {
+	t.Parallel()
+	var group idleGroup
+	defer group.wait()
+	for name, args := range map[string][]string{"MadeDurable": {"--appendonly", "no"}, "WithoutItsFiles": nil} {
+		for client, prefix := range map[string]string{"URL": "", "go-redis": goRedis} {
+			group.run(t, name+"/"+client, func(t *testing.T) {
+				server := startServer(t, args...)
+				h := storetest.AwaitGrant(t, mustOpen(t, prefix+server.URL()), lease("holder"))
+				storetest.WaitFor(t, "the subscription", func() bool { return server.Info("pubsub_channels") != "0" })
+				restartWith(t, server, append([]string{"--dir", t.TempDir()}, durable...)...)
+				wantWithheld(t, server.URL(), h)
+			})
+		}
+	}
+}
+
+func restartWith(t *testing.T, server *redistest.Server, args ...string) {
+	t.Helper()
+	command := server.Command
+	server.Command = func() *exec.Cmd {
+		cmd := command()
+		cmd.Args = append(cmd.Args, args...)
+		return cmd
+	}
+	must(t, server.Restart())
 }
 
 // The client still believes that the server is durable, and knows nothing of the lock.

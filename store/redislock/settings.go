@@ -204,8 +204,8 @@ func (info serverInfo) lossOfResults() string {
 		return ""
 	case info["aof_enabled"] != "1":
 		return "A crash of the server loses idempotency results, so that completed work runs again. Start Redis with " +
-			"--appendonly yes --appendfsync always. If it has data to keep, first set both with CONFIG SET and wait for " +
-			"the rewrite to finish, or it restarts empty."
+			"--appendonly yes --appendfsync always. If it has locks or other data, first set both with CONFIG SET and " +
+			"wait for the rewrite to finish, or it restarts empty."
 	case info["appendfsync"] != "" && !info.isDurable(): // the setting is unknown if CONFIG GET is denied
 		return "A crash of the server's host can lose idempotency results, so that completed work runs again. " +
 			"Set appendfsync always and no-appendfsync-on-rewrite no."

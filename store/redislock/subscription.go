@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -18,6 +19,7 @@ import (
 type subscription struct {
 	client  Client
 	channel string
+	resumed func() // is called when the subscription has been restored, and must not block
 	ctx     context.Context
 	cancel  context.CancelFunc
 	once    sync.Once
@@ -29,8 +31,8 @@ type subscription struct {
 	err        error                    // set while the server rejects the subscription
 }
 
-func newSubscription(c Client) *subscription {
-	s := &subscription{client: c, channel: "holdfast:" + rand.Text(), waiters: map[string][]chan string{}}
+func newSubscription(c Client, resumed func()) *subscription {
+	s := &subscription{client: c, channel: "holdfast:" + rand.Text(), resumed: resumed, waiters: map[string][]chan string{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -64,13 +66,21 @@ func (s *subscription) start() error {
 }
 
 func (s *subscription) run() {
+	var again atomic.Bool // some clients reconnect within one call to Subscribe
+	ready := func() {
+		s.setResult(nil)
+		if again.Swap(true) {
+			s.resumed()
+		}
+	}
 	for s.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(s.ctx)
 		s.mu.Lock()
 		s.disconnect = cancel
 		s.mu.Unlock()
-		err := s.client.Subscribe(ctx, s.channel, func() { s.setResult(nil) }, s.deliver)
+		err := s.client.Subscribe(ctx, s.channel, ready, s.deliver)
 		cancel()
+		again.Store(true)
 		if isRejection(err) {
 			s.setResult(fmt.Errorf("subscribe to %s: %w", s.channel, classify(err)))
 		}

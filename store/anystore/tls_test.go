@@ -56,7 +56,7 @@ var spellings = []spelling{
 	{hostName, "postgres://app:pw@$ADDR/shop?sslmode=verify-full"},
 	{hostName, "postgres://app:pw@$ADDR/shop?sslmode=verify-full&sslrootcert=$CA"},
 	{hostName, "postgres://app:pw@$ADDR/shop?sslrootcert=system"},
-	{optionalTLS, "postgres://app:pw@$ADDR/shop?sslrootcert=$CA"},
+	{hostName, "postgres://app:pw@$ADDR/shop?sslrootcert=$CA"},
 	{optionalTLS, "postgresql+psycopg://app:pw@$ADDR/shop"},
 	{unverified, "postgresql+psycopg2://app:pw@$ADDR/shop?sslmode=require"},
 	{optionalTLS, "postgresql+pg8000://app:pw@$ADDR/shop"},

@@ -46,7 +46,7 @@ func TestConformance(t *testing.T) {
 	drivertest.Run(t, drivertest.Server{
 		URL: s.URL(), Pause: s.Pause, Reroute: drivertest.ReplaceAddrs(s.URL(), s.Addr()),
 		// The server started less than an hour ago, so a client with this grace period is paused already.
-		PauseGrants: func() (string, func()) { return s.URL() + "?grace=1h", func() {} },
+		PauseGrants: func() (string, func()) { return "memcached://" + s.Addr() + "?grace=1h", func() {} },
 	})
 }
 

@@ -32,7 +32,9 @@ type subscription struct {
 }
 
 func newSubscription(c Client, resumed func()) *subscription {
-	s := &subscription{client: c, channel: "holdfast:" + rand.Text(), resumed: resumed, waiters: map[string][]chan string{}}
+	s := &subscription{
+		client: c, channel: "holdfast:" + rand.Text(), resumed: resumed, waiters: map[string][]chan string{},
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

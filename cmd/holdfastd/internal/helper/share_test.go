@@ -160,9 +160,10 @@ func TestCloseOfASharingClientFreesLocksThatDoNotExpire(t *testing.T) {
 
 func TestWarningsGoToTheNewestOpenClient(t *testing.T) {
 	run(t, nil, func(a *app) {
-		a.faults.InfoFunc = storetest.WithInfo(a.store, func(i *driver.Info) { i.Lower("unsafe") }).Info
 		a.openClient(2)
 		a.succeed(a.call("close", "", a.openClient(3)))
+		a.succeed(a.call("inspect", "a")) // opens the store
+		a.faults.InfoFunc = storetest.WithInfo(a.store, func(i *driver.Info) { i.Lower("unsafe") }).Info
 		a.hold("lock", "a")
 		if e := a.expect(0, "log"); e.Client != 2 {
 			a.Errorf("the warning went to client %d, want 2", e.Client)

@@ -28,12 +28,14 @@ func TestTLSModes(t *testing.T) {
 	if err := os.WriteFile(ca, pem.EncodeToMemory(block), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	withByteOrderMark := writeFile(t, "\ufeff"+string(pem.EncodeToMemory(block)))
 	for _, tt := range []struct {
 		query, serverName string
 		connects          bool
 	}{
 		{"", "example.com", false},
 		{"ca=" + ca, "example.com", true},
+		{"ca=" + withByteOrderMark, "example.com", true},
 		{"ca=" + ca, "other.test", false},
 		{"tls=verify-ca&ca=" + ca, "other.test", true},
 		{"tls=verify-ca", "example.com", false},

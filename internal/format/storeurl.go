@@ -11,10 +11,13 @@ var libpqKeywords = regexp.MustCompile(`^\s*\w+\s*=`)
 // mysqlDataSource matches a go-sql-driver/mysql data source name such as "user:password@tcp(db:3306)/shop".
 var mysqlDataSource = regexp.MustCompile(`(^|@)(tcp[46]?|unix)\(|@/`)
 
+// IsKeywordString reports whether url is a PostgreSQL connection string of keywords and values.
+func IsKeywordString(url string) bool { return libpqKeywords.MatchString(url) }
+
 // StoreScheme returns the scheme of url without any "jdbc:" prefix or "+" suffix. For a connection string that is not a
 // URL, it returns the scheme of the store that accepts it, or "" if there is none.
 func StoreScheme(url string) string {
-	if libpqKeywords.MatchString(url) {
+	if IsKeywordString(url) {
 		return "postgres"
 	}
 	scheme, _, ok := strings.Cut(strings.TrimPrefix(url, "jdbc:"), "://")

@@ -1,10 +1,10 @@
-// Package validate checks the names, labels and other values of a request against the limits of every store.
+// Package validate checks the names, labels and other values of a request against the limits of every store, and the
+// settings that decide which lock a name refers to.
 package validate
 
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 	"unicode"
@@ -83,23 +83,4 @@ func Expect(expect, atLeast time.Duration) error {
 			driver.ErrInvalid, expect, atLeast)
 	}
 	return nil
-}
-
-// PrefixVariable is the environment variable that has the default prefix of every client.
-const PrefixVariable = "HOLDFAST_PREFIX"
-
-// Prefix returns the prefix of a client whose options have the given Prefix and NoPrefix. The error matches
-// [driver.ErrInvalid].
-func Prefix(prefix string, noPrefix bool) (string, error) {
-	const maxLen = driver.MaxNameLen / 2
-	switch {
-	case noPrefix && prefix != "":
-		return "", fmt.Errorf("%w prefix %q: NoPrefix is set too; remove one of them", driver.ErrInvalid, prefix)
-	case noPrefix:
-		return "", nil
-	case prefix != "":
-		return prefix, Text("prefix", prefix, maxLen)
-	}
-	prefix = os.Getenv(PrefixVariable)
-	return prefix, Text(PrefixVariable, prefix, maxLen)
 }

@@ -1,0 +1,9 @@
+package format
+
+import "regexp"
+
+var shellWord = regexp.MustCompile(`^[\pL\pN_./][\pL\pM\pN_./:@+,=-]*$`)
+
+// IsShellWord reports whether text can stand unquoted in a command: every shell takes it literally, and no program
+// takes it for a flag.
+func IsShellWord(text string) bool { return shellWord.MatchString(text) }

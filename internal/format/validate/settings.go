@@ -1,0 +1,125 @@
+package validate
+
+// One .env file may be read by a shell, by systemd and by Docker, and each leaves something else in a value:
+//
+//	                            shell  systemd  docker --env-file
+//	quotes                      -      -        kept
+//	spaces at the end           -      -        kept
+//	a carriage return           kept   -        -
+//	a comment after the value   -      kept     kept
+//	$NAME, `command` and ~      -      kept     kept
+//
+// Such a value selects another lock or store than the clean one, and may already have results there. So it is refused,
+// and not cleaned. The PHP client has a copy of this rule, in its class Environment.
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/format"
+)
+
+// The environment variables that have the default store of the programs, and the default prefix of every client.
+const (
+	StoreVariable  = "HOLDFAST_STORE"
+	PrefixVariable = "HOLDFAST_PREFIX"
+)
+
+var noise = []struct {
+	pattern     *regexp.Regexp
+	description string
+}{
+	{regexp.MustCompile(`[\p{Cc}\x{FEFF}]`), "a carriage return or another invisible character"},
+	{regexp.MustCompile(`\x{FFFD}`), "bytes that are not UTF-8"},
+	{regexp.MustCompile(`^\pZ|\pZ$`), "a space at its start or end"},
+	{regexp.MustCompile(` #`), "a comment"},
+	{regexp.MustCompile(`^["']|["']$|".*"|'.*'`), "quotes"},
+	{regexp.MustCompile("^~|\\$[A-Z_{(]|`.*`"), "a $ variable, command or ~ that only a shell expands"},
+}
+
+// describeNoise returns what a reader of .env files has left in value, or "" if it is clean.
+func describeNoise(value string) string {
+	for _, n := range noise {
+		if n.pattern.MatchString(value) {
+			return n.description
+		}
+	}
+	return ""
+}
+
+// Variable returns an error matching [driver.ErrInvalid] if the value of the named environment variable could differ
+// between programs that read the same .env file. The error quotes the value.
+func Variable(name, value string) error {
+	if found := describeNoise(value); found != "" {
+		return fmt.Errorf("%w %s %.200q: it has %s, so programs that read the same .env file could take different "+
+			"locks; write the bare value or, to keep this one, unset the variable and pass the value as a flag or option",
+			driver.ErrInvalid, name, value, found)
+	}
+	return nil
+}
+
+// freeText matches the parts of a URL in which any character is plausible: passwords, JSON and SQL.
+var freeText = regexp.MustCompile(`:[^?]*@|(?i:password|ssl|search_path)=[^&\s]*`)
+
+// URL is like [Variable] for a store's URL, wherever that comes from. The error does not quote the URL, but names
+// [StoreVariable] if that has it.
+func URL(url string) error {
+	if format.IsKeywordString(url) {
+		return nil // it has quotes and spaces of its own, and its parser rejects the rest
+	}
+	found := describeNoise(freeText.ReplaceAllString(url, "x"))
+	if found == "" {
+		return nil
+	}
+	subject := "URL"
+	if strings.TrimSpace(url) == strings.TrimSpace(os.Getenv(StoreVariable)) {
+		subject += " in " + StoreVariable
+	}
+	return fmt.Errorf("%w %s: it has %s; write the bare URL or, if that is part of a name, write it as %%xx",
+		driver.ErrInvalid, subject, found)
+}
+
+// Prefix returns the prefix of a client whose options have the given Prefix and NoPrefix. The error matches
+// [driver.ErrInvalid].
+func Prefix(prefix string, noPrefix bool) (string, error) {
+	const maxLen = driver.MaxNameLen / 2
+	variable := os.Getenv(PrefixVariable)
+	switch {
+	case noPrefix && prefix != "":
+		return "", fmt.Errorf("%w prefix %q: NoPrefix is set too; remove one of them", driver.ErrInvalid, prefix)
+	case noPrefix:
+		return "", nil
+	case prefix != "" && prefix != variable: // an application often passes the variable on
+		return prefix, Text("prefix", prefix, maxLen)
+	}
+	if err := Variable(PrefixVariable, variable); err != nil {
+		return variable, err
+	}
+	return variable, Text(PrefixVariable, variable, maxLen)
+}
+
+// meansUTC matches the values of TZ for which UTC is right, whether or not they can be loaded.
+var meansUTC = regexp.MustCompile(`(?i)^[\s"':]*(/etc/localtime|(Etc/)?(UTC|GMT)[+-]?0*)?[\s"']*$`)
+
+// LocalZone returns an error matching [driver.ErrInvalid] unless tz, the value of the environment variable TZ, is empty
+// or names a time zone. A program silently takes any other value for UTC.
+func LocalZone(tz string) error {
+	if meansUTC.MatchString(tz) {
+		return nil
+	}
+	name := strings.TrimPrefix(tz, ":")
+	_, err := time.LoadLocation(name)
+	if filepath.IsAbs(name) {
+		_, err = os.Stat(name)
+	}
+	if err != nil {
+		return fmt.Errorf("%w TZ %.200q: no such time zone is known, so hosts could disagree on the period; "+
+			"set it to a name such as Europe/London, without quotes, or give the job a zone", driver.ErrInvalid, tz)
+	}
+	return nil
+}

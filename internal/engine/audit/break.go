@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"unicode/utf8"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/engine/lazystore"
 	"github.com/holdfast-go/holdfast/internal/format/eventlog"
 	"github.com/holdfast-go/holdfast/internal/format/handle"
 )
+
+// maxReasonLen is the number of characters in a reason. The HTTP API and the console state it too.
+const maxReasonLen = 1000
 
 // Break describes a forced release.
 type Break struct {
@@ -23,14 +27,19 @@ type Break struct {
 
 // Do removes the holder or waiter from store and writes a line to the event log, unless log is nil. It returns the
 // record to add to the audit log, or nil if nothing can have changed. A record comes with an error if the outcome is
-// unknown. The error matches [driver.ErrLost] if there is no such owner.
+// unknown. The error matches [driver.ErrLost] if there is no such owner, and [driver.ErrInvalid] if the reason is too
+// long.
 func (b *Break) Do(ctx context.Context, store driver.Store, log *slog.Logger) (*Record, error) {
+	if n := utf8.RuneCountInString(b.Reason); n > maxReasonLen {
+		return nil, fmt.Errorf("%w reason %.64q: it has %d characters; shorten it to %d",
+			driver.ErrInvalid, b.Reason, n, maxReasonLen)
+	}
 	contenders := slices.Concat(b.Lock.Holders, b.Lock.Waiters)
 	i := slices.IndexFunc(contenders, func(c driver.Contender) bool {
 		return c.Owner != "" && (b.Owner == c.Owner || b.Owner == handle.Fingerprint(c.Owner))
 	})
 	if i < 0 {
-		return nil, fmt.Errorf("%w: no holder or waiter has owner %q", driver.ErrLost, b.Owner)
+		return nil, fmt.Errorf("%w: no holder or waiter has owner %.64q", driver.ErrLost, b.Owner)
 	}
 	target := &contenders[i]
 	request := &driver.Request{Name: b.Lock.Name, Owner: target.Owner, Label: target.Label, Limit: target.Limit}

@@ -134,3 +134,18 @@ func TestLockKeepsOrderLimitOrRefuses(t *testing.T) {
 		}
 	}, "PostgreSQL")
 }
+
+func TestTxRefusesKeyWithoutItsID(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, a *app) {
+		for range 2 { // a caller that commits anyway leaves no interrupted run
+			must(t, a.transact(t.Context(), func(tx sqlrow.Conn) error {
+				_, err := once.Tx(t.Context(), &a.Runner, tx, "pay/undefined", func(context.Context) (int, error) {
+					t.Error("the work ran")
+					return 0, nil
+				})
+				wantError(t, err, holdfast.ErrInvalid)
+				return nil
+			}))
+		}
+	})
+}

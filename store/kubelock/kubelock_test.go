@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,17 @@ func TestInvalidURL(t *testing.T) {
 			t.Errorf("OpenStore(%q) = %v, want ErrInvalid containing %q", url, err, want)
 		}
 	}
+}
+
+func TestKubeconfigWithoutCurrentContext(t *testing.T) {
+	const config = `{"apiVersion": "v1", "kind": "Config", "contexts": [{"name": "shop", "context": {"cluster": "c"}}],
+		"clusters": [{"name": "c", "cluster": {"server": "https://127.0.0.1:1"}}]}`
+	file := filepath.Join(t.TempDir(), "config")
+	storetest.Must(t, os.WriteFile(file, []byte(config), 0o600))
+	t.Setenv("KUBECONFIG", file)
+	t.Setenv("KUBERNETES_SERVICE_HOST", "")
+	_, err := OpenStore(t.Context(), "kubernetes://")
+	storetest.WantErrorText(t, err, driver.ErrInvalid, "no current context")
 }
 
 // The files of a client certificate are read again for a new connection.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
@@ -100,9 +101,18 @@ func (r *request) locksPage(v *pageView) {
 		v.List.Empty = r.markup("No holder is on record.")
 	default:
 		// console.js replaces the URL with the one the browser sees, which differs behind a proxy.
-		command := "holdfast --store holdfast://" + r.Host + " run " + r.caller.Prefix + "demo -- sleep 60"
-		v.List.Empty = r.markup("No locks are held. Try: `%s`", escapeInvisible(command))
+		command := "holdfast --store holdfast://" + shellWordOr(r.Host, "HOST") + " run " +
+			shellWordOr(r.caller.Prefix+"demo", "NAME") + " -- sleep 60"
+		v.List.Empty = r.markup("No locks are held. Try: `%s`", command)
 	}
+}
+
+// shellWordOr returns text if it is safe in a command that is pasted, and otherwise the placeholder.
+func shellWordOr(text, placeholder string) string {
+	if format.IsShellWord(text) {
+		return text
+	}
+	return placeholder
 }
 
 // describeWaiters counts clients rather than waits, because a process takes one place for all of its callers.

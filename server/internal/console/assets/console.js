@@ -48,7 +48,8 @@
   function fixStoreURL() {
     const command = find(".page-locks .no-rows code");
     const url = new URL(".", location).href.replace("http", "holdfast").slice(0, -1);
-    if (command) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
+    const isShellWord = /^[\w.:/[\]-]+$/.test(url);
+    if (command && isShellWord) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
   }
 
   // The update stream and its pause button.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/holdfast-go/holdfast/internal/format"
 )
 
 const (
@@ -35,7 +37,10 @@ func (a *app) completeNames(namePrefix string) cobra.CompletionFunc {
 			if err != nil || len(names) == maxCompletions {
 				break
 			}
-			names = append(names, strings.TrimPrefix(lock.Name, namePrefix))
+			// Bash inserts the common beginning of several suggestions without quotes, and evaluates it at the next Tab.
+			if name := strings.TrimPrefix(lock.Name, namePrefix); format.IsShellWord(name) {
+				names = append(names, name)
+			}
 		}
 		return names, cobra.ShellCompDirectiveNoFileComp
 	}

@@ -31,6 +31,9 @@ needs no password. The output is safe to apply repeatedly.`,
   holdfast schema --store s3://my-bucket/holdfast > policy.json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := a.checkStoreSetting(); err != nil {
+				return err
+			}
 			var schema string
 			var err error
 			scheme := format.StoreScheme(a.store)

@@ -84,11 +84,12 @@ func (o *statusOptions) validate() error {
 }
 
 func checkDaemonURL(url string) error {
-	if strings.HasPrefix(format.StoreScheme(url), "holdfast") {
+	scheme := format.StoreScheme(url)
+	if scheme == "" || strings.HasPrefix(scheme, "holdfast") { // a missing or malformed URL has its own error
 		return nil
 	}
 	return fmt.Errorf("status describes holdfastd, but the store is %s: pass --store holdfast://HOST, "+
-		"or check this store with holdfast doctor", cmp.Or(format.StoreScheme(url), "local files"))
+		"or check this store with holdfast doctor", scheme)
 }
 
 // check returns an error with exit code 1 unless the cluster is as healthy as the options require.

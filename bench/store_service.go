@@ -76,7 +76,9 @@ func runDaemon(srv *server, program string, storeFlags func(dir string) []string
 	if err != nil {
 		return err
 	}
-	s.Command = func() *exec.Cmd { return exec.Command(program, append(storeFlags(s.Dir), "--listen", s.Addr())...) }
+	s.Command = func() *exec.Cmd {
+		return exec.Command(program, append(storeFlags(s.Dir), "--listen", s.Addr(), "--allow-anonymous")...)
+	}
 	s.Ready = func() bool {
 		client, err := daemonlock.OpenStore(context.Background(), "holdfast://"+s.Addr())
 		if err != nil {

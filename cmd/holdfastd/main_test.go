@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 
 func daemonCommand(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), daemonEnv+"=1")
+	cmd.Env = append(os.Environ(), daemonEnv+"=1", "HOLDFASTD_ALLOW_ANONYMOUS=true")
 	return cmd
 }
 

@@ -42,7 +42,7 @@ test ! -e obsolete.php`)
 
 	u.installArchive(t)
 	u.setenv("DAEMON", testserver.Addr(testserver.FreePort()))
-	u.expectLock(t, `holdfastd --store "$STORE_URL" --listen "$DAEMON" &
+	u.expectLock(t, `HOLDFASTD_STORE="$STORE_URL" holdfastd --listen "$DAEMON" --allow-anonymous &
 trap "kill $! && wait" EXIT
 php shop/app.php`)
 }

@@ -81,7 +81,7 @@ func (v *version) newDaemon(t *testing.T, args ...string) daemon {
 	storetest.Must(t, err)
 	t.Cleanup(s.Close)
 	s.Command = func() *exec.Cmd {
-		return exec.Command(filepath.Join(v.dir, "holdfastd"), append(args, "--listen", s.Addr())...)
+		return exec.Command(filepath.Join(v.dir, "holdfastd"), append(args, "--listen", s.Addr(), "--allow-anonymous")...)
 	}
 	s.Ready = func() bool {
 		response, err := http.Get("http://" + s.Addr() + "/healthz")

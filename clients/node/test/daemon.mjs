@@ -9,7 +9,7 @@ const NOT_INSTALLED =
 
 /** Starts a daemon that lasts until this process exits, and resolves to its URL. */
 function startDaemon() {
-  const daemon = spawn("holdfastd", ["--store", "memory://", "--listen", "127.0.0.1:0"], {
+  const daemon = spawn("holdfastd", ["--store", "memory://", "--listen", "127.0.0.1:0", "--allow-anonymous"], {
     stdio: ["ignore", "ignore", "pipe"],
   });
   process.on("exit", () => daemon.kill("SIGKILL"));

@@ -30,7 +30,8 @@ final class Environment
 
         // Laravel's shutdown functions and Symfony's destructors still need the daemon. So it is stopped only when
         // the pipe on its standard input closes, which happens after those have run.
-        $script = 'exec 3<&0; (read -r _ <&3; kill $$) & exec holdfastd --store memory:// --listen 127.0.0.1:0';
+        $script = 'exec 3<&0; (read -r _ <&3; kill $$) & exec holdfastd --store memory:// --listen 127.0.0.1:0'
+            . ' --allow-anonymous';
         self::$log = tmpfile();
         $log = stream_get_meta_data(self::$log)['uri'];
         self::$daemon = proc_open($script, [['pipe', 'r'], self::$log, self::$log], $pipes);

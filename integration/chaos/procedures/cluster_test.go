@@ -216,7 +216,7 @@ func (c *cluster) newMember() *member {
 	}
 	m.Port = testserver.FreePort()
 	m.Command = func() *exec.Cmd {
-		args := []string{"--listen", m.Addr(), "--ttl", c.ttl.String()}
+		args := []string{"--listen", m.Addr(), "--allow-anonymous", "--ttl", c.ttl.String()}
 		if m.external != "" {
 			return exec.Command(holdfastd, slices.Concat(args, []string{"--store", m.external}, m.args)...)
 		}

@@ -42,6 +42,7 @@ func keyOf(o *request) clientKey {
 
 // addUser performs "open".
 func (s *session) addUser(r *request) {
+	r.invalid = r.validate()
 	key := keyOf(r)
 	c := s.clients[key]
 	if c == nil {

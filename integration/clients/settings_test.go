@@ -10,7 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 
 	"github.com/holdfast-go/holdfast"
@@ -162,25 +162,75 @@ func storeURLIsRefused(s *scenario) {
 	}
 }
 
-// Someone who has never run a daemon would otherwise wait forever for a port that means nothing to them.
 func noAddress(s *scenario) {
-	offline := *s.lang // in a network of its own, because this host may have a daemon at the default address
-	offline.build = func() ([]string, error) {
-		argv, err := s.lang.build()
-		return append([]string{"unshare", "--map-root-user", "--net"}, argv...), err
-	}
-	d := startDriver(s.T, &offline, nil)
-	d.as("waiter").send("acquire", s.lock)
-	waitFor(s.T, "a warning", func() bool { return len(d.call(success, "logs").Logs) > 0 })
-	warning := reply{Message: d.call(success, "logs").Logs[0]}
-	s.expectRemedy(warning, "no address was configured")
+	d := startDriver(s.T, s.lang, fields{"fake": true})
+	refusal := s.refusedSetting(d, nil)
+	s.expectRemedy(refusal, "HOLDFAST_STORE")
 	if s.lang == java {
-		s.expectRemedy(warning, "holdfast.urls") // for Spring, whose starter leaves the default to the client
+		s.expectRemedy(refusal, "holdfast.urls") // for Spring, whose starter leaves the default to the client
 	}
-	s.expectRemedy(d.call("unavailable", "inspect", named(s.name)), "HOLDFAST_STORE")
+}
 
-	d.call(success, "open", fields{"urls": "holdfast://127.0.0.1"})
-	if r := d.call("unavailable", "inspect", named(s.name)); strings.Contains(r.Message, "configured") {
-		s.Errorf("message = %q, although the client has an address", r.Message)
+// refusedSetting creates a client and returns its refusal. PHP checks its settings at once, and a helper at each call.
+func (s *scenario) refusedSetting(d *driver, options fields) reply {
+	s.Helper()
+	if s.lang == php {
+		return d.call("invalid", "open", options)
 	}
+	d.call(success, "open", options)
+	return d.call("rejected", "acquire", s.lock)
+}
+
+func damagedSettings(s *scenario) {
+	url := servers.first.url()
+	for _, prefix := range []string{`"shop/"`, "shop/ ", "shop/\r", "shop/ # production", "shop/${STAGE}/"} {
+		d := startDriver(s.T, s.lang, fields{"fake": true, "prefix": ""}, "HOLDFAST_PREFIX="+prefix)
+		s.expectRemedy(s.refusedSetting(d, fields{"urls": url}), "HOLDFAST_PREFIX")
+	}
+	d := startDriver(s.T, s.lang, fields{"fake": true}, `HOLDFAST_STORE="`+secureURL(":"+accessToken+"@")+`"`)
+	s.expectRemedy(s.refusedSetting(d, nil), "HOLDFAST_STORE")
+
+	// What was stored under such a prefix stays within reach.
+	d.call(success, "open", patient, fields{"urls": url, "prefix": `"shop/"`})
+	token := d.call(success, "acquire", s.lock).Token
+	s.equal("token", token, servers.second.inspect(s.T, `"shop/"`+s.name).Holders[0].Token)
+}
+
+func settingsWithWindowsLineEndings(s *scenario) {
+	secretFile := filepath.Join(s.TempDir(), "secret")
+	must(s.T, os.WriteFile(secretFile, []byte("\ufeff"+accessToken+"\r\n"), 0o600))
+	d := startDriver(s.T, s.lang, fields{"fake": true},
+		"HOLDFAST_STORE="+secureURL("")+" \r", "HOLDFAST_ACCESS_TOKEN="+accessToken+"\r", "SECRET="+accessToken+"\r\n")
+	for _, options := range []fields{
+		nil, {"urls": secureURL("") + "&password_file=" + secretFile}, {"urls": secureURL("") + "&password_env=SECRET"},
+	} {
+		d.call(success, "open", options, patient, fields{"prefix": tokenPrefix})
+		s.equal("token", d.call(success, "acquire", s.lock).Token, s.prefixed().holder().Token)
+		d.call(success, "release")
+	}
+}
+
+func unknownLocalZone(s *scenario) {
+	d := startDriver(s.T, s.lang, fields{"urls": servers.first.url()}, `TZ="Asia/Tokyo"`)
+	s.expectRemedy(d.call("rejected", "run_job", s.lock, fields{"once_per": "day"}), "invalid TZ")
+	d.call(success, "run_job", s.lock, daily)
+}
+
+func keyWithoutItsID(s *scenario) {
+	d := s.connect()
+	s.expectRemedy(d.call("rejected", "once", s.key, fields{"key": s.name + "/undefined"}), "ID is probably missing")
+}
+
+func tooManyLocks(s *scenario) {
+	names := []string{s.name}
+	for i := range holdfast.MaxSetSize {
+		names = append(names, s.name+"/"+strconv.Itoa(i))
+	}
+	want := "rejected"
+	if s.lang == php {
+		want = "invalid"
+	}
+	set := fields{"names": names, "ttl_ms": s.lock["ttl_ms"]}
+	s.expectRemedy(s.connect().call(want, "acquire", set), "the limit is 1000")
+	s.expectContenders(0, 0)
 }

@@ -4,7 +4,7 @@
 
 return [
     // One or more daemons, such as holdfasts://locks1,locks2,locks3. The URL can also name TLS files.
-    'url' => env('HOLDFAST_STORE') ?: 'holdfast://127.0.0.1',
+    'url' => env('HOLDFAST_STORE') ?: null,
 
     // The secret of an access token with the role "user", unless it is in the URL.
     'access_token' => env('HOLDFAST_ACCESS_TOKEN'),

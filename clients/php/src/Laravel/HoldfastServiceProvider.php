@@ -45,7 +45,7 @@ final class HoldfastServiceProvider extends ServiceProvider
 
         return new Client(
             urls: $config['url'],
-            accessToken: $urlHasSecret ? '' : (string) $config['access_token'],
+            accessToken: $urlHasSecret ? '' : trim((string) $config['access_token']),
             timeout: (float) $config['timeout'],
             prefix: $config['prefix'] ?? $app['config']['cache.prefix'] ?? '',
             logger: $app['log'],

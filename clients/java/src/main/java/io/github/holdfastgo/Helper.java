@@ -281,7 +281,7 @@ final class Helper {
   private void dispatch(Message message) {
     String event = message.text("event");
     if (event.equals("log")) {
-      log(message.number("client"), Protocol.withOwnRemedy(message.text("message")));
+      log(message.number("client"), message.text("message"));
       return;
     }
     long id = message.number("id");

@@ -56,8 +56,8 @@ final class Protocol {
   }
 
   /** Adds Spring's way to set an address, because the starter leaves the default to the client. */
-  static String withOwnRemedy(String message) {
-    return message.replace("or set HOLDFAST_STORE)", "or set HOLDFAST_STORE or holdfast.urls)");
+  private static String withOwnRemedy(String message) {
+    return message.replace("or set HOLDFAST_STORE.", "or set HOLDFAST_STORE or holdfast.urls.");
   }
 
   /** Replaces Go's names of options with this client's. Quoted text is the application's own. */

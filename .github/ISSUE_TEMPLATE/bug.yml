@@ -40,5 +40,5 @@ body:
     id: logs
     attributes:
       label: Logs
-      description: Include the output of `holdfast doctor --store URL` if you can.
+      description: Include the output of `holdfast doctor` if you can.
       render: text

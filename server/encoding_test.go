@@ -34,7 +34,7 @@ func TestTokenFileAsPeopleSaveIt(t *testing.T) {
 	_, line, err := NewAccessToken("shop", RoleUser, "shop/")
 	must(t, err)
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(line+"\r\n", ""), "\x00") + "\x00"
-	for _, text := range []string{"\ufeff" + line, "\ufeff# tokens\r\n" + line, utf16} {
+	for _, text := range []string{"\ufeff" + line, "\ufeff# tokens\r\n" + line, "# tokens\r" + line, utf16} {
 		tokens, err := ParseAccessTokens(text)
 		if err != nil || len(tokens) != 1 || tokens[0].Name != "shop" || tokens[0].Prefix != "shop/" {
 			t.Errorf("%q gave %+v, %v", text, tokens, err)

@@ -38,8 +38,8 @@ var noise = []struct {
 	{regexp.MustCompile(`\x{FFFD}`), "bytes that are not UTF-8"},
 	{regexp.MustCompile(`^\pZ|\pZ$`), "a space at its start or end"},
 	{regexp.MustCompile(` #`), "a comment"},
-	{regexp.MustCompile(`^["']|["']$|".*"|'.*'`), "quotes"},
-	{regexp.MustCompile("^~|\\$[A-Z_{(]|`.*`"), "a $ variable, command or ~ that only a shell expands"},
+	{regexp.MustCompile(`^["']|["']$|".*"|'.*'|\\ `), "quotes or an escaped space"},
+	{regexp.MustCompile("^~|\\$[A-Za-z_{(]|`.*`"), "a $ variable, command or ~ that only a shell expands"},
 }
 
 // describeNoise returns what a reader of .env files has left in value, or "" if it is clean.
@@ -63,8 +63,9 @@ func Variable(name, value string) error {
 	return nil
 }
 
-// freeText matches the parts of a URL in which any character is plausible: passwords, JSON and SQL.
-var freeText = regexp.MustCompile(`:[^?]*@|(?i:password|ssl|search_path)=[^&\s]*`)
+// freeText matches the parts of a URL in which any character is plausible: the credentials, and the parameters, which
+// may have passwords, JSON or SQL. Noise in a parameter that names a place fails the connection anyway.
+var freeText = regexp.MustCompile(`:.*@(tcp[46]?|unix)\(|:[^?]*@|[?&][^=&\s]+=( *[^&\s#])*`)
 
 // URL is like [Variable] for a store's URL, wherever that comes from. The error does not quote the URL, but names
 // [StoreVariable] if that has it.
@@ -106,20 +107,20 @@ func Prefix(prefix string, noPrefix bool) (string, error) {
 // meansUTC matches the values of TZ for which UTC is right, whether or not they can be loaded.
 var meansUTC = regexp.MustCompile(`(?i)^[\s"':]*(/etc/localtime|(Etc/)?(UTC|GMT)[+-]?0*)?[\s"']*$`)
 
-// LocalZone returns an error matching [driver.ErrInvalid] unless tz, the value of the environment variable TZ, is empty
-// or names a time zone. A program silently takes any other value for UTC.
-func LocalZone(tz string) error {
-	if meansUTC.MatchString(tz) {
-		return nil
-	}
-	name := strings.TrimPrefix(tz, ":")
-	_, err := time.LoadLocation(name)
-	if filepath.IsAbs(name) {
+// LocalZone returns the zone that tz, the value of the environment variable TZ, names, or nil if it is empty, means UTC
+// or is the path of a file. For any other value, which a program may silently take for UTC, the error matches
+// [driver.ErrInvalid].
+func LocalZone(tz string) (zone *time.Location, err error) {
+	switch name := strings.TrimPrefix(tz, ":"); {
+	case meansUTC.MatchString(tz):
+	case filepath.IsAbs(name):
 		_, err = os.Stat(name)
+	default:
+		zone, err = time.LoadLocation(name)
 	}
 	if err != nil {
-		return fmt.Errorf("%w TZ %.200q: no such time zone is known, so hosts could disagree on the period; "+
+		return nil, fmt.Errorf("%w TZ %.200q: no such time zone is known, so hosts could disagree on the period; "+
 			"set it to a name such as Europe/London, without quotes, or give the job a zone", driver.ErrInvalid, tz)
 	}
-	return nil
+	return zone, nil
 }

@@ -22,7 +22,9 @@ func damaged(clean string) map[string]string {
 		`'` + clean + `'`:     "quotes",
 		clean + `"prod"/`:     "quotes",
 		clean + " # comment":  "comment",
+		clean + `\ 2/`:        "escaped space",
 		clean + "$STAGE/":     "shell",
+		clean + "$stage/":     "shell",
 		clean + "${stage}/":   "shell",
 		clean + "`hostname`/": "shell",
 		clean + "M\xf6ller/":  "UTF-8",
@@ -72,7 +74,7 @@ func TestUnusualVariablesAreAccepted(t *testing.T) {
 
 func TestDamagedURL(t *testing.T) {
 	for _, clean := range []string{
-		"file:///var/locks/", "s3://key:secret@bucket/shop/", "redis://:secret@host?prefix=", "me:secret@tcp(db)/shop",
+		"file:///var/locks/", "s3://key:secret@bucket/shop/", "redis://:secret@host/", "me:secret@tcp(db)/shop",
 	} {
 		for url, word := range damaged(clean) {
 			t.Setenv(validate.StoreVariable, url)
@@ -85,12 +87,20 @@ func TestDamagedURL(t *testing.T) {
 	}
 }
 
+func TestNoiseAroundParameters(t *testing.T) {
+	const clean = "redis://host?grace=1m"
+	for _, url := range []string{clean + " ", clean + "\r", clean + " # comment", `"` + clean + `"`} {
+		wantInvalid(t, url, validate.URL(url), "URL")
+	}
+}
+
 func TestUnusualURLsAreAccepted(t *testing.T) {
 	for _, url := range []string{
 		"redis://:pa$SWORD'x'@host", "me:a #'$X'@tcp(db)/shop", "jdbc:mysql://db/shop?user=me&password=$ECRET'",
 		"mongodb://host/?authSource=$external", "file:///home/o'brien/my locks", "file:///var/locks%20",
 		"host=db password='a b' ", `postgres://db/shop?options=-c search_path="$user"`,
-		`mysql://db/shop?ssl={"rejectUnauthorized":true}`,
+		`mysql://db/shop?ssl={"rejectUnauthorized":true}`, "me:a?b$Cd@tcp(db)/shop?parseTime=true&time_zone='%2B00:00'",
+		"jdbc:mysql://db/shop?sessionVariables=sql_mode='TRADITIONAL'",
 	} {
 		if err := validate.URL(url); err != nil {
 			t.Errorf("%q: %v", url, err)
@@ -102,11 +112,12 @@ func TestLocalZone(t *testing.T) {
 	for _, tz := range []string{
 		"", ":", "UTC", ":UTC", "utc", `"UTC"`, "UTC0", "Etc/UTC", "GMT+0", ":/etc/localtime", "Asia/Tokyo", ":Asia/Tokyo",
 	} {
-		if err := validate.LocalZone(tz); err != nil {
+		if _, err := validate.LocalZone(tz); err != nil {
 			t.Error(err)
 		}
 	}
 	for _, tz := range []string{`"Asia/Tokyo"`, "Asia/Tokyo\r", "Asia/Tokio", "JST-9", "UTC+3", ":/missing/zone"} {
-		wantInvalid(t, tz, validate.LocalZone(tz), "TZ", "Europe/London")
+		_, err := validate.LocalZone(tz)
+		wantInvalid(t, tz, err, "TZ", "Europe/London")
 	}
 }

@@ -17,8 +17,8 @@ final class Environment
         '/\x{FFFD}/u' => 'bytes that are not UTF-8',
         '/^\pZ|\pZ\z/u' => 'a space at its start or end',
         '/ #/' => 'a comment',
-        '/^["\']|["\']\z|".*"|\'.*\'/' => 'quotes',
-        '/^~|\$[A-Z_{(]|`.*`/' => 'a $ variable, command or ~ that only a shell expands',
+        '/^["\']|["\']\z|".*"|\'.*\'|\\\\ /' => 'quotes or an escaped space',
+        '/^~|\$[A-Za-z_{(]|`.*`/' => 'a $ variable, command or ~ that only a shell expands',
     ];
 
     /**
@@ -42,7 +42,7 @@ final class Environment
         if ($prefix !== null && $prefix !== $variable) { // a framework passes the variable on
             return $prefix;
         }
-        $quoted = json_encode($variable, JSON_INVALID_UTF8_SUBSTITUTE | JSON_UNESCAPED_SLASHES | JSON_UNESCAPED_UNICODE);
+        $quoted = json_encode($variable, JSON_INVALID_UTF8_SUBSTITUTE | JSON_UNESCAPED_SLASHES);
         foreach (self::NOISE as $pattern => $description) {
             if (preg_match($pattern, $variable) !== 0) { // it is false for invalid UTF-8
                 throw new \InvalidArgumentException(

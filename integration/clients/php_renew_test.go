@@ -457,7 +457,7 @@ func childHasCredentials(s *scenario) {
 	secure := "holdfasts://" + servers.secure.Addr() + "?ca=" + ca
 	passwordFile := filepath.Join(s.TempDir(), "password")
 	must(s.T, os.WriteFile(passwordFile, []byte(accessToken), 0o600))
-	d := startDriver(s.T, renewingPHP("curl.cainfo="+ca), nil)
+	d := startDriver(s.T, renewingPHP("curl.cainfo="+ca), fields{"urls": secure})
 	d.eval(`$_ENV['DOTENV_SECRET'] = '` + accessToken + `';`)
 	clients := []fields{
 		{"urls": "https://" + servers.secure.Addr(), "access_token": accessToken}, // trusts curl.cainfo

@@ -12,9 +12,11 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/jobs"
 )
 
 // buildCLI returns the path of the holdfast command.
@@ -183,7 +185,7 @@ func (s *scenario) refusedSetting(d *driver, options fields) reply {
 
 func damagedSettings(s *scenario) {
 	url := servers.first.url()
-	for _, prefix := range []string{`"shop/"`, "shop/ ", "shop/\r", "shop/ # production", "shop/${STAGE}/"} {
+	for _, prefix := range []string{`"shop/"`, "shop/ ", "shop/\r", "shop/ # production", "shop/$stage/", `my\ shop/`} {
 		d := startDriver(s.T, s.lang, fields{"fake": true, "prefix": ""}, "HOLDFAST_PREFIX="+prefix)
 		s.expectRemedy(s.refusedSetting(d, fields{"urls": url}), "HOLDFAST_PREFIX")
 	}
@@ -216,8 +218,23 @@ func unknownLocalZone(s *scenario) {
 	d.call(success, "run_job", s.lock, daily)
 }
 
-func keyWithoutItsID(s *scenario) {
-	d := s.connect()
+// The chosen zone has another date than UTC, and its midnight is at least an hour away.
+func localZoneWithoutDatabase(s *scenario) {
+	name := "Etc/GMT-14"
+	if time.Now().UTC().Hour() < 11 {
+		name = "Etc/GMT+12"
+	}
+	d := startDriver(s.T, s.lang, fields{"urls": servers.first.url()}, "TZ="+name, "TZDIR=/missing")
+	d.call(success, "run_job", s.lock, fields{"once_per": "day"})
+
+	zone, err := time.LoadLocation(name)
+	must(s.T, err)
+	key, err := jobs.Schedule{OncePer: jobs.Day, Zone: zone}.Key(s.name)
+	must(s.T, err)
+	s.cli([]string{"HOLDFAST_STORE=holdfast://" + servers.first.Addr()}, 0, "once", "--show", key)
+}
+
+func keyWithoutItsID(s *scenario, d *driver) {
 	s.expectRemedy(d.call("rejected", "once", s.key, fields{"key": s.name + "/undefined"}), "ID is probably missing")
 }
 

@@ -213,6 +213,9 @@ final class MemoryDaemon implements Channel
         if (array_key_exists('result', $record ?? [])) {
             return ['state' => 'done', 'result' => $record['result']];
         }
+        if (preg_match('~/(undefined|None)\z~', $name, $end)) {
+            throw new HoldfastException("invalid key: it ends in \"$end[1]\", so its ID is probably missing", 400);
+        }
         $lease = $this->acquire(['name' => $name, 'limit' => LockOptions::EXCLUSIVE] + $request);
         $interruptions = $record === null ? 0 : $record['interruptions'] + 1;
         $this->records[$name] = [

@@ -48,7 +48,7 @@ func TestPasswordAsPeopleSaveIt(t *testing.T) {
 }
 
 func TestUnusablePasswordFileIsNamed(t *testing.T) {
-	for text, want := range map[string]string{"": " is empty", "\n": " is empty", "\xff\xfes\x00": " has NUL bytes"} {
+	for text, want := range map[string]string{"": " is empty", "\n": " is empty", "\xff\xfes\x00": " is in UTF-16"} {
 		file := writeFile(t, text)
 		u := Parse("redis://host?password_file="+file, "6379", "redis")
 		u.Credentials()

@@ -12,8 +12,8 @@ import (
 // writes by default, names the file and the remedy.
 func Read(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
-	if bytes.IndexByte(text, 0) >= 0 {
-		return nil, fmt.Errorf("%s has NUL bytes, as in UTF-16; save it as UTF-8", path)
+	if bytes.HasPrefix(text, []byte("\xff\xfe")) {
+		return nil, fmt.Errorf("%s is in UTF-16; save it as UTF-8", path)
 	}
 	return bytes.TrimPrefix(text, []byte("\ufeff")), err
 }

@@ -73,7 +73,11 @@ func URL(url string) error {
 	if format.IsKeywordString(url) {
 		return nil // it has quotes and spaces of its own, and its parser rejects the rest
 	}
-	found := describeNoise(freeText.ReplaceAllString(url, "x"))
+	checked := freeText.ReplaceAllString(url, "x")
+	if strings.HasPrefix(format.StoreScheme(url), "postgres") && strings.Contains(url, "?") {
+		checked = strings.TrimRight(checked, " ") // its parser ignores the spaces around a parameter
+	}
+	found := describeNoise(checked)
 	if found == "" {
 		return nil
 	}

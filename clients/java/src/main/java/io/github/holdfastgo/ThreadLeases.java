@@ -9,8 +9,10 @@ import java.util.TreeMap;
 /**
  * The leases that one thread holds through one client. Other threads may remove them. A thread may
  * hold thousands, so no method looks at all of them.
+ *
+ * <p>It is not final, so that a test can make a release fail.
  */
-final class ThreadLeases {
+class ThreadLeases {
   private final TreeMap<Long, Lease> byId = new TreeMap<>(); // which is the order of acquisition
   private final Map<String, List<Lease>> byName = new HashMap<>();
 

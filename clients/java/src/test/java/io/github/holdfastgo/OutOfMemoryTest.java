@@ -11,7 +11,6 @@ import java.time.LocalTime;
 import java.time.ZoneOffset;
 import java.time.temporal.ChronoUnit;
 import java.util.List;
-import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 
@@ -39,6 +38,8 @@ class OutOfMemoryTest {
   void releaseThatThrowsAnErrorCostsNoOtherLease() throws Exception {
     HoldfastClient locks = new FakeClient();
     Lease bystander = locks.acquire("bystander");
+    var leases = new OverflowingLeases();
+    bystander.call.session.threadLeases.set(leases);
     // It is midday in this zone, so that the day cannot end during the test.
     var zone = ZoneOffset.ofHours(12 - LocalTime.now(ZoneOffset.UTC).getHour());
     var daily = JobOptions.oncePer(ChronoUnit.DAYS, zone);
@@ -53,13 +54,9 @@ class OutOfMemoryTest {
             () -> locks.once("finished", String.class, lease -> "paid"),
             () -> locks.once("failed", String.class, lease -> fail()),
             lock::unlock);
-    Consumer<String> overflow =
-        name -> {
-          throw new StackOverflowError();
-        };
-    locks.setBeforeRelease(overflow);
+    leases.failing = Thread.currentThread();
     releases.forEach(release -> assertThrows(Error.class, release));
-    locks.setBeforeRelease(name -> {});
+    leases.failing = null;
 
     locks.acquireAll(List.of("lock", "a", "b", "reentrant"), WAIT).close();
     assertThat(locks.runJob("succeeded", daily, lease -> {})).isFalse();
@@ -67,6 +64,19 @@ class OutOfMemoryTest {
     assertThrows(ConflictException.class, () -> locks.once("finished", String.class, lease -> ""));
     assertThat(locks.once("failed", String.class, lease -> "retried")).isEqualTo("retried");
     bystander.release();
+  }
+
+  /** Makes one thread's releases fail before they have sent anything. */
+  private static final class OverflowingLeases extends ThreadLeases {
+    volatile Thread failing;
+
+    @Override
+    void remove(Lease lease) {
+      if (Thread.currentThread() == failing) {
+        throw new StackOverflowError();
+      }
+      super.remove(lease);
+    }
   }
 
   /** Holds a lock while other work fills the heap. */

@@ -30,7 +30,13 @@ import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.server.ResponseStatusException;
 
 /** An application with an endpoint for each kind of result. Each writes one row. */
-@EnableAutoConfiguration
+@EnableAutoConfiguration(
+    excludeName = { // JPA is on the class path only for JpaTest
+      "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration",
+      "org.springframework.boot.data.jpa.autoconfigure.DataJpaRepositoriesAutoConfiguration",
+      "org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration", // Boot 3
+      "org.springframework.boot.autoconfigure.data.jpa.JpaRepositoriesAutoConfiguration"
+    })
 @RestController
 class Orders {
   @Retention(RetentionPolicy.RUNTIME)

@@ -21,8 +21,7 @@ final class CallerTransaction implements TransactionSynchronization {
   /** Reports whether this thread is in a transaction whose end can be observed. */
   static boolean isActive() {
     // Neither is enough alone. With SUPPORTS, synchronization is active without a transaction. In
-    // an
-    // afterCompletion callback, the transaction still looks active, but synchronization is not.
+    // an afterCompletion callback, the transaction still looks active, but synchronization is not.
     return TransactionSynchronizationManager.isActualTransactionActive()
         && TransactionSynchronizationManager.isSynchronizationActive();
   }

@@ -28,9 +28,10 @@ import java.lang.annotation.Target;
  * io.github.holdfastgo.IdempotentRun#finish(Object)} does. If it has to give up, it logs an error
  * and still returns the method's result. The run may then count as interrupted.
  *
- * <p>The rules of {@link Locked} for callers, JPA, return types and durations apply. The method
- * must report a failure by throwing, so a return type such as {@code kotlin.Result} is rejected
- * too. On a method with both annotations, the key is claimed first, and a replay takes no lock.
+ * <p>The rules of {@link Locked} for calls through the proxy, open-in-view, return types and
+ * durations apply. The method must report a failure by throwing, so a return type such as {@code
+ * kotlin.Result} is rejected too. On a method with both annotations, the key is claimed first, and
+ * a replay takes no lock.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -39,13 +40,16 @@ public @interface Idempotent {
   /**
    * A SpEL expression for the key, such as {@code "'payments/' + #message.id"}; see {@link
    * Locked#value}. An empty string is also refused as a part of a key. All methods share one set of
-   * keys, so begin each with its purpose.
+   * keys, so begin each with its purpose. The application does not start if two methods have the
+   * same expression, unless that takes the key from a parameter named {@code key}.
    */
   String value();
 
   /**
-   * A SpEL expression for a string or byte array that identifies the input. Reusing the key with
-   * another payload throws {@link ConflictException}. By default, the input is not compared.
+   * A SpEL expression for the input, such as a record, a string or a byte array. Reusing the key
+   * with another payload throws {@link ConflictException}. An object is compared by its {@code
+   * toString}, but arrays by their elements, and sets and maps in any order. By default, the input
+   * is not compared.
    */
   String payload() default "";
 

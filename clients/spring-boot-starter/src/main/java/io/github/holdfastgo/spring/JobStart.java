@@ -6,7 +6,6 @@ import io.github.holdfastgo.spring.Call.Outcome;
 import org.aopalliance.intercept.MethodInvocation;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ReflectionUtils;
 
 /** One start of a {@link ScheduledJob}: the client's {@code runJob} around a {@link Call}. */
@@ -41,21 +40,7 @@ final class JobStart {
 
   /** Runs the method or skips it. It throws what the method or {@code runJob} throws. */
   void run() throws Exception {
-    if (TransactionSynchronizationManager.isActualTransactionActive()) {
-      boolean isOwn =
-          method.name.equals(TransactionSynchronizationManager.getCurrentTransactionName());
-      String remedy =
-          isOwn
-              ? "its own transaction has begun first, so remove the order from"
-                  + " @EnableTransactionManagement, or move @Transactional to a method of another"
-                  + " bean that the job calls"
-              : "call it from outside any transaction";
-      throw new IllegalStateException(
-          "the @ScheduledJob "
-              + method.name
-              + " was called inside a transaction, so it would count as done before the commit; "
-              + remedy);
-    }
+    TransactionCheck.checkJob(method);
     JobSpec job = method.job;
     try {
       boolean ran = method.client.runJob(job.name(), job.options(), this::work);

@@ -12,13 +12,17 @@ import java.lang.annotation.Target;
  * Runs a bean's method under a distributed lock. The call blocks until it has the lock, which is
  * reentrant on the same thread and renewed in the background.
  *
- * <p>The lock encloses the method's transaction. If the caller began that transaction, the lock is
- * held until it ends, and the first such call logs a warning about stale reads. A commit after the
- * lock was lost fails with {@link LockLostException} and rolls back. Without a transaction, the
- * call throws that exception after the method has returned.
+ * <p>The lock encloses the method's transaction. A commit after the lock was lost fails with {@link
+ * LockLostException} and rolls back. Without a transaction, the call throws that exception after
+ * the method has returned.
  *
- * <p>With JPA, set {@code spring.jpa.open-in-view=false}. Otherwise an entity that the request
- * loaded before the call stays cached, and the method can miss the previous holder's changes.
+ * <p>If the caller began the transaction, the lock is held until it ends. If that transaction can
+ * write, and uses JPA or an isolation level above READ COMMITTED, the method could miss the
+ * previous holder's changes. The call then throws {@link IllegalStateException} before it takes the
+ * lock, except for a semaphore, for reentry, and in a transactional test.
+ *
+ * <p>A web application with JPA does not start unless it sets {@code spring.jpa.open-in-view}. Set
+ * it to false, or an entity that the request loaded before the call stays cached.
  *
  * <p>As with {@code Transactional}, the call must come from another bean. The method must finish
  * its work before it returns, so asynchronous and lazy return types, such as futures, streams and
@@ -29,7 +33,7 @@ import java.lang.annotation.Target;
  * makes the instances take turns, so it is rejected there unless it sets {@link #waitTime}.
  *
  * <p>Durations have Spring Boot's format, such as {@code "10s"}, and may contain {@code ${...}}
- * placeholders.
+ * placeholders. Any but {@code "0"} needs a unit.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -72,4 +76,10 @@ public @interface Locked {
    * is blocked can overlap with the next holder.
    */
   String holdAtMost() default "";
+
+  /**
+   * Whether to allow a call from a transaction whose reads may be older than the lock. Set it only
+   * if the method does not depend on what the lock's previous holder wrote, or refreshes that.
+   */
+  boolean inTransaction() default false;
 }

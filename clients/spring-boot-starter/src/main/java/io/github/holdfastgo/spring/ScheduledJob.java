@@ -18,18 +18,21 @@ import java.lang.annotation.Target;
  * lost, the transaction rolls back, as with {@link Locked}.
  *
  * <p>A call from another bean starts the job just as the scheduler does, and so may be skipped. It
- * throws {@link IllegalStateException} if the caller is in a transaction. A call from the same
- * object bypasses the annotation.
+ * throws {@link IllegalStateException} if it would join a transaction that can write, except in a
+ * transactional test. A call from the same object bypasses the annotation.
  *
  * <p>The application fails to start if an option is invalid, if the method returns a value, or if
- * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}.
+ * it also has {@link Locked}, {@link Idempotent} or ShedLock's {@code SchedulerLock}. It also fails
+ * if the job shares Spring Boot's scheduler with another task and {@code
+ * spring.task.scheduling.pool.size} is not set, or if a {@code fixedRate} or {@code fixedDelay}
+ * exceeds half of {@link #holdAtLeast}.
  *
  * <p>After a run has failed, this instance's starts throw instead of being skipped until {@link
  * #holdAtLeast} is over. A later start runs the whole job again, even if it is a retry. So Spring
  * Framework's {@code Retryable} needs {@link #oncePer}.
  *
  * <p>Every attribute may contain {@code ${...}} placeholders. Durations have Spring Boot's format,
- * such as {@code "5m"}.
+ * such as {@code "5m"}, and need a unit.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -87,4 +90,10 @@ public @interface ScheduledJob {
 
   /** The human-readable name of the holder. The default is the client's. */
   String label() default "";
+
+  /**
+   * Whether to allow a call from inside a transaction. Set it only if the job writes nothing in
+   * that transaction, because the job counts as done before the commit.
+   */
+  boolean inTransaction() default false;
 }

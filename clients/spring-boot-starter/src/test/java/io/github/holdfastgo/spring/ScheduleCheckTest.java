@@ -5,30 +5,26 @@ import static org.assertj.core.api.Assertions.assertThat;
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.shedlock.HoldfastLockProvider;
 import io.github.holdfastgo.testing.FakeClient;
-import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.aop.AopAutoConfiguration;
 import org.springframework.boot.autoconfigure.task.TaskSchedulingAutoConfiguration;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.scheduling.TaskScheduler;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.scheduling.annotation.SchedulingConfigurer;
 import org.springframework.scheduling.concurrent.SimpleAsyncTaskScheduler;
+import org.springframework.scheduling.concurrent.ThreadPoolTaskScheduler;
 
-@ExtendWith(OutputCaptureExtension.class)
-class ScheduleWarningsTest {
+class ScheduleCheckTest {
   private static final String ONE_THREAD = "spring.task.scheduling.pool.size";
   private static final String TIMER = "fixedRate or fixedDelay";
 
@@ -63,7 +59,9 @@ class ScheduleWarningsTest {
     @Scheduled(fixedDelay = 1, timeUnit = TimeUnit.MINUTES)
     @ScheduledJob(value = "equalHold", holdAtLeast = "1m")
     void equalHold() {}
+  }
 
+  static class FastTimers {
     @Scheduled(fixedDelay = 5000)
     @ScheduledJob(value = "longHold", holdAtLeast = "10m")
     void longHold() {}
@@ -83,6 +81,8 @@ class ScheduleWarningsTest {
     void delay() {}
   }
 
+  private volatile boolean fired;
+
   private final ApplicationContextRunner unscheduled =
       new ApplicationContextRunner()
           .withConfiguration(
@@ -90,68 +90,80 @@ class ScheduleWarningsTest {
                   AopAutoConfiguration.class,
                   TaskSchedulingAutoConfiguration.class,
                   HoldfastAutoConfiguration.class))
-          .withBean(HoldfastClient.class, FakeClient::new);
+          .withBean(
+              HoldfastClient.class,
+              () -> new FakeClient(HoldfastClient.builder().onEvent(event -> fired = true)));
   private final ApplicationContextRunner application =
       unscheduled.withUserConfiguration(Enabled.class);
 
   @Test
-  void warnsOfAJobThatSharesTheOnlyThread(CapturedOutput output) {
-    start(application.withBean(Report.class).withBean(Cleanup.class));
-    assertThat(warnings(output, ONE_THREAD)).singleElement().asString().contains("WARN", "report");
+  void refusesAJobThatSharesTheDefaultThread() {
+    assertRefused(application.withBean(Report.class).withBean(Cleanup.class), ONE_THREAD, "report");
   }
 
   @Test
-  void warnsOfAShedLockTaskThatSharesTheOnlyThread(CapturedOutput output) {
+  void refusesAShedLockTaskThatSharesTheDefaultThread() {
     var alone =
         application.withUserConfiguration(ShedLockEnabled.class).withBean(ShedLockTask.class);
     var both = alone.withBean(Cleanup.class);
     start(alone);
-    start(both.withPropertyValues("spring.task.scheduling.pool.size=2"));
+    start(both.withPropertyValues(ONE_THREAD + "=2"));
     start(both.withBean(LockProvider.class, () -> config -> Optional.empty()));
-    assertThat(output).doesNotContain(ONE_THREAD);
 
-    start(both);
-    start(both.withBean(LockProvider.class, () -> new HoldfastLockProvider(new FakeClient())));
-    assertThat(warnings(output, ONE_THREAD))
-        .hasSize(2)
-        .allMatch(line -> line.contains("ShedLockTask.send"));
+    assertRefused(both, ONE_THREAD, "ShedLockTask.send");
+    assertRefused(
+        both.withBean(LockProvider.class, () -> new HoldfastLockProvider(new FakeClient())),
+        ONE_THREAD);
   }
 
   @Test
-  void isSilentUnlessAJobSharesTheOnlyThread(CapturedOutput output) {
+  void acceptsASchedulerThatTheApplicationHasChosen() {
     start(application.withBean(Report.class));
     start(unscheduled.withBean(Report.class).withBean(Cleanup.class).withBean(Timers.class));
 
     var both = application.withBean(Report.class).withBean(Cleanup.class);
-    start(both.withPropertyValues("spring.task.scheduling.pool.size=2"));
+    start(both.withPropertyValues(ONE_THREAD + "=2"));
+    start(both.withPropertyValues(ONE_THREAD + "=1"));
     start(both.withPropertyValues("report.cron=-").withBean("other", Cleanup.class));
+    start(both.withBean("taskScheduler", TaskScheduler.class, ThreadPoolTaskScheduler::new));
     // Spring Boot has this scheduler with virtual threads.
     start(both.withBean(TaskScheduler.class, SimpleAsyncTaskScheduler::new));
     try (var own = new SimpleAsyncTaskScheduler()) {
       start(both.withBean(SchedulingConfigurer.class, () -> tasks -> tasks.setScheduler(own)));
     }
-    assertThat(output).doesNotContain(ONE_THREAD, TIMER);
   }
 
   @Test
-  void warnsOfATimerThatIsNotMuchFasterThanTheHold(CapturedOutput output) {
-    start(application.withBean(Timers.class));
-    assertThat(warnings(output, TIMER)).hasSize(2);
-    assertThat(String.join("", warnings(output, TIMER))).contains("shortHold", "equalHold");
+  void refusesATimerThatIsNotMuchFasterThanTheHoldBeforeItFires() {
+    var pooled = application.withPropertyValues(ONE_THREAD + "=4");
+    assertRefused(pooled.withBean(Timers.class), TIMER, "equalHold", "cron");
+    assertThat(fired).isFalse();
+    start(pooled.withBean(FastTimers.class));
   }
 
   @ParameterizedTest
-  @CsvSource({"60, 2", "PT5M, 2", "5m, 2", "'#{2 * 60}', 2", "5, 0", "PT5S, 0", "5000ms, 0"})
-  void readsTheIntervalAsSpringDoes(String interval, int count, CapturedOutput output) {
-    start(application.withPropertyValues("interval=" + interval).withBean(TimersAsText.class));
-    assertThat(warnings(output, TIMER)).hasSize(count);
+  @ValueSource(strings = {"60", "PT5M", "5m", "#{2 * 60}"})
+  void refusesASlowTimerInEachOfSpringsForms(String interval) {
+    assertRefused(withTimers(interval), TIMER);
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"5", "PT5S", "5000ms"})
+  void acceptsAFastTimerInEachOfSpringsForms(String interval) {
+    start(withTimers(interval));
+  }
+
+  private ApplicationContextRunner withTimers(String interval) {
+    return application
+        .withPropertyValues("interval=" + interval, ONE_THREAD + "=2")
+        .withBean(TimersAsText.class);
   }
 
   private static void start(ApplicationContextRunner runner) {
     runner.run(context -> assertThat(context).hasNotFailed());
   }
 
-  private static List<String> warnings(CapturedOutput output, String text) {
-    return output.getAll().lines().filter(line -> line.contains(text)).toList();
+  private static void assertRefused(ApplicationContextRunner runner, String... texts) {
+    runner.run(context -> assertThat(context).getFailure().hasMessageContainingAll(texts));
   }
 }

@@ -4,17 +4,12 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import io.github.holdfastgo.HoldfastClient;
 import io.github.holdfastgo.testing.FakeClient;
-import java.util.List;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.aop.AopAutoConfiguration;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 
-@ExtendWith(OutputCaptureExtension.class)
-class SharedKeyWarningTest {
+class SharedKeyTest {
   static class Shipping {
     @Idempotent("#id")
     void ship(String id) {}
@@ -34,6 +29,14 @@ class SharedKeyWarningTest {
     void send(long id) {}
   }
 
+  static class Requests {
+    @Idempotent("'requests/' + #key")
+    void order(String key) {}
+
+    @Idempotent("'requests/' + #key")
+    void refund(String key) {}
+  }
+
   private final ApplicationContextRunner application =
       new ApplicationContextRunner()
           .withConfiguration(
@@ -42,24 +45,23 @@ class SharedKeyWarningTest {
           .withBean(Shipping.class);
 
   @Test
-  void namesTheMethodsThatHaveOneKey(CapturedOutput output) {
-    application.withBean(Receipts.class).run(context -> assertThat(context).hasNotFailed());
-    assertThat(warnings(output))
-        .singleElement()
-        .asString()
-        .contains("WARN", "Shipping.ship(String)", "Receipts.send(String)", "Receipts.send(long)")
-        .doesNotContain("printLabel", "pack");
+  void refusesMethodsThatHaveOneKey() {
+    application
+        .withBean(Receipts.class)
+        .run(
+            context ->
+                assertThat(context)
+                    .getFailure()
+                    .hasMessageContainingAll(
+                        "Shipping.ship(String)", "Receipts.send(String)", "Receipts.send(long)")
+                    .hasMessageNotContainingAny("printLabel", "pack"));
   }
 
   @Test
-  void isSilentForTwoBeansOfOneClass(CapturedOutput output) {
+  void acceptsTwoBeansOfOneClassAndKeysThatTheCallerChooses() {
     application
         .withBean("other", Shipping.class)
+        .withBean(Requests.class)
         .run(context -> assertThat(context).hasNotFailed());
-    assertThat(warnings(output)).isEmpty();
-  }
-
-  private static List<String> warnings(CapturedOutput output) {
-    return output.getAll().lines().filter(line -> line.contains("have the same key")).toList();
   }
 }

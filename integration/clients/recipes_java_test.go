@@ -24,6 +24,7 @@ import java.time.Duration;
 import java.util.HexFormat;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.slf4j.*;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -109,9 +110,14 @@ func firstExample(t *testing.T, client, heading string) string {
 
 func testJavaRecipes(t *testing.T, dir string) {
 	a := newRecipeApp(t, dir)
+	_, err := a.db.Exec(t.Context(), "CREATE TABLE payments (request_key text UNIQUE, receipt text)")
+	must(t, err)
 	a.env = append(a.env, "HOLDFAST_STORE=", "DB_PASSWORD=unused")
 	a.startWebServers(t, 2, testserver.All.Java("-jar", "target/recipes.jar",
 		"--server.address=127.0.0.1", "--server.port=$PORT", "--holdfast.timeout=1m").Args...)
+	// This request waits for its lock while the next tests run.
+	a.daemon.post(t, "/v1/acquire", fields{"name": "stock/busy", "ttl_ms": 300_000}, nil)
+	busy := a.send(t, 0, http.MethodPost, "/orders/busy")
 	t.Run("Prometheus", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/losses")(http.StatusOK, "0.0, then 1.0") })
 	t.Run("Jackson", func(t *testing.T) {
 		for process := range 2 { // the second replays the result
@@ -122,7 +128,20 @@ func testJavaRecipes(t *testing.T, dir string) {
 	t.Run("Kotlin", func(t *testing.T) { a.abandonsLock(t, "/kotlin") })
 	t.Run("KotlinChild", func(t *testing.T) { a.send(t, 0, http.MethodPost, "/kotlin/child")(http.StatusOK, "1 holder") })
 	t.Run("AsksProvider", a.paymentThatProviderFinds)
+	t.Run("RowOfRepeatedPayment", a.rowOfRepeatedPayment)
+	wantHeader(t, busy(http.StatusServiceUnavailable, "busy"), "Retry-After", "1")
 	a.test(t)
+}
+
+// rowOfRepeatedPayment leaves a row without a stored result, as a worker does that is killed after its commit.
+func (a *recipeApp) rowOfRepeatedPayment(t *testing.T) {
+	const count = "SELECT count(*) FROM payments WHERE request_key = $1"
+	p := newPayment()
+	a.wantCharge(t, 0, p)
+	a.wantNumber(t, 1, count, p.onceKey())
+	a.daemon.post(t, "/v1/once/forget", fields{"key": p.onceKey()}, nil)
+	a.wantCharge(t, 1, p)
+	a.wantNumber(t, 1, count, p.onceKey())
 }
 
 // abandonsLock checks a request that times out, first while it waits for a lock, and then while it holds the lock.

@@ -12,7 +12,8 @@ use Holdfast\Internal\Hold;
 /**
  * A hold on a lock, valid until a deadline on this process's monotonic clock.
  *
- * It expires after its TTL unless it was obtained with autoRenew, or you call refresh().
+ * It is renewed while the client runs a callback with it. Otherwise it expires after its TTL, unless it was obtained
+ * with autoRenew or you call refresh().
  */
 final class Lease
 {
@@ -33,8 +34,14 @@ final class Lease
 
     private bool $released = false;
 
-    /** @internal Use Client::acquire(). */
-    public function __construct(private readonly Hold $hold)
+    /** Whether this lease counts toward its hold's $renewedLeases. */
+    private bool $renewed = false;
+
+    /**
+     * @internal Use Client::acquire().
+     * @param bool $inTransaction Whether the lease was obtained with that option.
+     */
+    public function __construct(private readonly Hold $hold, private readonly bool $inTransaction = false)
     {
         $this->name = $hold->name;
         $this->token = $hold->token;
@@ -50,7 +57,8 @@ final class Lease
 
     /**
      * Ends the lease but leaves the lock taken. Returns the secret that another process, in any language, can adopt
-     * before the TTL elapses. It ends autoRenew, and sends no request.
+     * before the TTL elapses. It ends any renewal. Only an adopted lease sends a request, to free the handle for that
+     * process.
      *
      * @throws LockLostException Unless the lease is valid.
      * @throws \LogicException If the lease is reentered, belongs to once() or a job, or has a hold time.
@@ -75,7 +83,7 @@ final class Lease
     }
 
     /**
-     * Sends no request. With autoRenew, it reports a forced release once the next renewal has found that.
+     * Sends no request. If the lease is being renewed, it reports a forced release once a renewal has found that.
      *
      * @throws HeldTooLongException If the maximum hold time has elapsed.
      * @throws LockLostException If the lease was lost or released, or the client is closed.
@@ -106,10 +114,9 @@ final class Lease
     /**
      * Extends the lease. It never shortens it. Blocks until a daemon confirms that, all have failed, or the lease ends.
      *
-     * @param ?float $ttl The new TTL in seconds. The default is the previous one.
+     * @param ?float $ttl The new TTL in seconds, also for later renewals. The default is the previous one.
      * @throws LockLostException As for check(), and if the store no longer has the lease.
      * @throws UnavailableException If no daemon responded. The previous deadline still applies.
-     * @throws \InvalidArgumentException If a lease with autoRenew is given a TTL.
      */
     public function refresh(?float $ttl = null): void
     {
@@ -131,7 +138,31 @@ final class Lease
             return;
         }
         $this->released = true;
-        $this->hold->leave();
+        $this->hold->leave($this->renewed);
+    }
+
+    /**
+     * @internal Asks for renewal until this lease is released.
+     * @return list<Hold> The holds that need a renewer for that.
+     */
+    public function requestRenewal(): array
+    {
+        if ($this->released) {
+            return [];
+        }
+        // A hold that was granted with a renewer keeps it until its last lease ends, and needs no count.
+        if (!$this->renewed && ($this->hold->lacksRenewer() || $this->hold->renewedLeases > 0)) {
+            $this->renewed = true;
+            $this->hold->renewedLeases++;
+        }
+
+        return array_values(array_filter([$this->hold, $this->hold->adoption], fn (?Hold $h) => $h?->lacksRenewer()));
+    }
+
+    /** @internal Reports whether the lease may be released before a transaction that is open now has ended. */
+    public function mayEndInTransaction(): bool
+    {
+        return $this->inTransaction || $this->hold->leases > 1 || $this->hold->options?->mode > 1;
     }
 
     public function __serialize(): array

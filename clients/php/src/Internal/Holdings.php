@@ -34,6 +34,12 @@ final class Holdings
         }
     }
 
+    /** Reports whether a request for the named lock would reenter it, or fail for trying to. */
+    public function has(string $name, LockOptions $options): bool
+    {
+        return $options->tracked && isset($this->holds[$name]) && self::isHeld($this->holds[$name]);
+    }
+
     /**
      * Returns the hold that a request shares, or null if the client does not hold the lock.
      *
@@ -41,10 +47,10 @@ final class Holdings
      */
     public function reenter(string $name, LockOptions $options): ?Hold
     {
-        $hold = $this->holds[$name] ?? null;
-        if (!$options->tracked || $hold === null || !self::isHeld($hold)) {
+        if (!$this->has($name, $options)) {
             return null;
         }
+        $hold = $this->holds[$name];
         $outer = $hold->options;
         if (!in_array($outer?->mode, [LockOptions::EXCLUSIVE, $options->mode], true)) {
             throw new SelfDeadlockException(
@@ -61,11 +67,6 @@ final class Holdings
         if ($holdTime !== [0.0, 0.0] && $holdTime !== [$outer->holdAtLeast, $outer->holdAtMost]) {
             throw new \InvalidArgumentException(
                 'a reentrant acquire cannot change holdAtLeast or holdAtMost; set them on the outermost one',
-            );
-        }
-        if ($options->autoRenew && !$outer->autoRenew) {
-            throw new \InvalidArgumentException(
-                'a reentrant acquire cannot add autoRenew; set it on the outermost one',
             );
         }
 

@@ -20,7 +20,6 @@ final class MemoryDaemon implements Channel
 
     /** The values of the fields that a request omits. */
     private const DEFAULTS = [
-        'id' => '',
         'label' => '',
         'prefix' => '',
         'limit' => LockOptions::EXCLUSIVE,
@@ -28,7 +27,7 @@ final class MemoryDaemon implements Channel
         'at_most_once' => false,
     ];
 
-    /** @var array<string, array<string, mixed>> By owner, which is also the lease ID. */
+    /** @var array<string, array<string, mixed>> By owner. */
     private array $holds = [];
 
     /** @var array<string, array<string, mixed>> The idempotency records, by lock name. */
@@ -44,11 +43,12 @@ final class MemoryDaemon implements Channel
         parse_str($queryString, $query);
         $request = json_decode($exchange->body ?? '{}', true, 1024) + self::DEFAULTS;
         try {
+            $request['owner'] ??= isset($request['id']) ? Handle::parse($request['id'])->owner : '';
             $body = match ($path) {
                 '/v1/acquire' => $this->acquire($request),
-                '/v1/renew' => $this->renew($request['id'], $request),
+                '/v1/renew' => $this->renew($request['owner'], $request),
                 '/v1/recover' => $this->recover($request),
-                '/v1/release', '/v1/break' => $this->release($request['owner'] ?? $request['id'], $request),
+                '/v1/release', '/v1/break' => $this->release($request['owner'], $request),
                 '/v1/lock' => $this->inspect($query['name']),
                 '/v1/locks' => $this->listLocks($query['prefix'], (int) $query['limit']),
                 '/v1/jobs' => throw new HoldfastException('test listJobs() with a daemon instead of FakeClient', 501),
@@ -78,11 +78,18 @@ final class MemoryDaemon implements Channel
         $this->records = [];
     }
 
+    /** @return list<Renewer> */
+    public function openRenewers(int $count): array
+    {
+        return array_map(fn () => new MemoryRenewer($this), array_fill(0, $count, null));
+    }
+
     /** Treats a hold as if it were renewed all the time. The hold keeps its renewer alive, as a process would be. */
     public function renewAutomatically(string $owner, MemoryRenewer $renewer): void
     {
         if (isset($this->holds[$owner])) {
-            $this->holds[$owner] += ['renewer' => $renewer, 'cutoff' => INF];
+            $until = self::expiry($this->holds[$owner]); // an earlier renewer may have extended it
+            $this->holds[$owner] = ['renewer' => $renewer, 'cutoff' => INF, 'until' => $until] + $this->holds[$owner];
         }
     }
 
@@ -144,8 +151,9 @@ final class MemoryDaemon implements Channel
         $lifetime = max($hold['ttl_ms'], $request['hold_at_least_ms'] ?? 0) / 1000;
         $hold['until'] = max($hold['until'], Time::now() + $lifetime);
         $this->holds[$owner] = $hold;
+        $handle = new Handle($hold['name'], $owner, $hold['ttl_ms'] / 1000);
 
-        return ['id' => $owner, 'waited_ms' => 0] + $hold;
+        return ['id' => $handle->format(), 'waited_ms' => 0] + $hold;
     }
 
     private function recover(array $request): array
@@ -185,7 +193,8 @@ final class MemoryDaemon implements Channel
     private function listLocks(string $prefix, int $limit): array
     {
         $names = array_unique(array_column($this->holds, 'name'));
-        $names = array_filter($names, fn (string $name) => str_starts_with($name, $prefix));
+        $isListed = fn (string $name) => str_starts_with($name, $prefix) && !str_contains($name, Handle::AUX_MARKER);
+        $names = array_filter($names, $isListed);
         sort($names, SORT_STRING);
         $first = array_slice($names, 0, $limit);
         $locks = array_map(fn (string $name) => ['name' => $name] + $this->inspect($name), $first);
@@ -219,7 +228,7 @@ final class MemoryDaemon implements Channel
         $lease = $this->acquire(['name' => $name, 'limit' => LockOptions::EXCLUSIVE] + $request);
         $interruptions = $record === null ? 0 : $record['interruptions'] + 1;
         $this->records[$name] = [
-            'id' => $lease['id'],
+            'owner' => Handle::parse($lease['id'])->owner,
             'payload' => $payload,
             'retention' => $request['retention_ms'] / 1000,
             'until' => INF,
@@ -232,9 +241,9 @@ final class MemoryDaemon implements Channel
 
     private function finish(array $request): array
     {
-        unset($this->holds[$request['id']]);
+        unset($this->holds[$request['owner']]);
         foreach ($this->records as $name => $record) {
-            if ($record['id'] !== $request['id']) {
+            if ($record['owner'] !== $request['owner']) {
                 continue;
             }
             unset($this->records[$name]);

@@ -11,7 +11,7 @@ namespace Holdfast\Internal;
  */
 final class MemoryRenewer implements Renewer
 {
-    private string $id = '';
+    private string $owner = '';
     private float $cutoff = INF;
 
     public function __construct(private readonly MemoryDaemon $daemon)
@@ -20,19 +20,19 @@ final class MemoryRenewer implements Renewer
 
     public function start(string $id, float $renewAt, float $deadline): void
     {
-        $this->id = $id;
-        $this->daemon->renewAutomatically($id, $this);
+        $this->owner = Handle::parse($id)->owner;
+        $this->daemon->renewAutomatically($this->owner, $this);
     }
 
     public function stopAt(float $cutoff): void
     {
         $this->cutoff = min($this->cutoff, $cutoff);
-        $this->daemon->stopRenewingAt($this->id, $cutoff);
+        $this->daemon->stopRenewingAt($this->owner, $cutoff);
     }
 
     public function report(): Report
     {
-        $deadline = $this->daemon->deadline($this->id);
+        $deadline = $this->daemon->deadline($this->owner);
         // As with a real client, nothing notices a loss once the renewals have stopped.
         if (Time::now() >= $this->cutoff) {
             $deadline = max($deadline, $this->cutoff);

@@ -61,6 +61,14 @@ function exitAndReport(Client $locks, string $name): never
 
 $name = $_SERVER['LOCK'];
 $locks = new Client(explode(',', $_SERVER['DAEMONS']));
+if (str_starts_with($_SERVER['ENDING'], 'pay')) {
+    $charge = function (): void {
+        sleep($_SERVER['ENDING'] === 'pay slowly' ? 7 : 0);
+        echo 'charged';
+    };
+    $locks->once($name, $charge, ttl: 5, wait: 0);
+    exit;
+}
 $work = fn () => match ($_SERVER['ENDING']) {
     'return' => print 'returned',
     'exit' => exit('exited'),

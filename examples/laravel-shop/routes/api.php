@@ -2,7 +2,9 @@
 
 use Holdfast\Client;
 use Holdfast\Exception\NotRecordedException;
+use Holdfast\Exception\UnavailableException;
 use Holdfast\Lease;
+use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Http\Request;
 use Illuminate\Support\Facades\Cache;
 use Illuminate\Support\Facades\DB;
@@ -25,7 +27,11 @@ Route::post('/orders/{sku}', function (string $sku) {
     };
 
     // The lock goes outside the transaction, so that the next buyer reads the committed quantity.
-    $sold = $lock->block(5, fn () => DB::transaction($sell));
+    try {
+        $sold = $lock->block(5, fn () => DB::transaction($sell));
+    } catch (LockTimeoutException | UnavailableException) {
+        return response()->json('busy', 503, ['Retry-After' => '1']);
+    }
 
     return $sold ? response()->json('sold', 201) : response()->json('sold out', 409);
 });

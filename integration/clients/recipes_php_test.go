@@ -21,6 +21,8 @@ func TestPHPRecipes(t *testing.T) {
 	a := newRecipeApp(t, t.TempDir())
 	recipes := readReadme(t, "php").sections(t, "Recipes")
 	saveRecipes(t, "php", recipes, a.dir, nil, "release(15)", "release(0)",
+		`$sku", $sell, ttl: 30, wait: 5`, `$sku", $sell, ttl: 30, wait: $sku === 'busy' ? 0 : 30`,
+		`id", $sell, ttl: 30, wait: 5`, `id", $sell, ttl: 30, wait: $product->id === 'busy' ? 0 : 30`,
 		"wait: 5", "wait: 30") // doctrineRow keeps one buyer waiting until another has queued
 	must(t, os.CopyFS(filepath.Join(a.dir, "config"), os.DirFS(filepath.Join(checkout, "examples/laravel-shop/config"))))
 	must(t, os.MkdirAll(filepath.Join(a.dir, "bootstrap/cache"), 0o755))
@@ -31,6 +33,10 @@ func TestPHPRecipes(t *testing.T) {
 	a.startWebServers(t, 4, "php", "-S", "127.0.0.1:$PORT", "main.php")
 	t.Run("AsksProvider", a.paymentThatProviderFinds)
 	a.test(t)
+	t.Run("BusyRow", a.rowThatStaysLocked)
+	t.Run("LockInTransaction", func(t *testing.T) {
+		a.send(t, 0, http.MethodPost, "/in-transaction")(http.StatusOK, "inTransaction: true")
+	})
 	t.Run("QueuedJobs", a.laravelJobs)
 	t.Run("Doctrine", a.doctrineRow)
 	t.Run("WithoutLock", func(t *testing.T) { a.withoutLock(t, "php", "-S", "127.0.0.1:$PORT", "main.php") })
@@ -56,6 +62,7 @@ func (a *recipeApp) doctrineRow(t *testing.T) {
 		a.wantNumber(t, 0, "SELECT stock FROM products")
 	}
 	sellLastItem(http.StatusConflict)
+	a.rowThatStaysLocked(t)
 
 	// With a second query in place of the refresh, the item is sold twice.
 	path := filepath.Join(a.dir, "src/Controller/OrderController.php")

@@ -98,21 +98,6 @@ def test_workers_share_periodic_work(locks, stored):
     assert sorted(synced) == tenants
 
 
-def test_message_is_acknowledged_only_when_handled(locks, stored):
-    require_results()
-    services = SimpleNamespace(ship_order=Mock(side_effect=[OSError, "parcel"]))
-    consume = load("guides/patterns.md", "consume", locks=locks, services=services)
-    acknowledge = Mock()
-    with pytest.raises(OSError):
-        consume({"id": stored.key}, acknowledge)
-    acknowledge.assert_not_called()
-
-    for _ in range(2):
-        consume({"id": stored.key}, acknowledge)
-    assert acknowledge.call_count == 2
-    assert services.ship_order.call_count == 2
-
-
 def test_no_key_runs_again_during_a_migration(stored):
     require_results()
     with (

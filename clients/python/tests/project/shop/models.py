@@ -12,6 +12,10 @@ class Product(models.Model):
         super().save(**options)
 
 
+class Order(models.Model):
+    """The recipes import this."""
+
+
 class Payment(models.Model):
     message_id = models.TextField()
     amount = models.IntegerField(default=0)

@@ -3,6 +3,7 @@ import time
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
+from django.db import transaction
 
 settings.configure(
     ALLOWED_HOSTS=["*"],
@@ -30,6 +31,7 @@ def query(request):
     return HttpResponse(Product.objects.count())
 
 
+@transaction.non_atomic_requests
 def query_under_lock(request):
     with views.locks.lock(NAME, wait=30, ttl=5) as lease:
         # Wait for a renewal, which moves the deadline.

@@ -20,6 +20,13 @@ class Product(Base):
     stock: Mapped[int]
 
 
+class Order(Base):
+    __tablename__ = "orders"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    request_key: Mapped[str] = mapped_column(unique=True)
+    receipt: Mapped[str]
+
+
 async def get_session():
     async with AsyncSession(engine, expire_on_commit=False) as session:
         yield session

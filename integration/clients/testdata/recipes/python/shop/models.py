@@ -9,3 +9,11 @@ class Product(models.Model):
 
     class Meta:
         db_table = "products"
+
+
+class Order(models.Model):
+    request_key = models.TextField(unique=True)
+    receipt = models.TextField()
+
+    class Meta:
+        db_table = "orders"

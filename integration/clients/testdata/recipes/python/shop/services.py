@@ -46,6 +46,14 @@ def charge(order, key):
     return call(f"charge?key={key}")
 
 
+async def find_charge_async(key):
+    return await asyncio.to_thread(find_charge, key)
+
+
+async def charge_async(order, key):
+    return await asyncio.to_thread(charge, order, key)
+
+
 def publish_outbox():
     call("outbox")
 

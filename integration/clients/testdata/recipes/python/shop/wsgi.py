@@ -3,6 +3,7 @@ from types import SimpleNamespace
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
+from django.db import transaction
 from django.http import JsonResponse
 
 
@@ -14,6 +15,7 @@ def authenticate(get_response):
     return middleware
 
 
+@transaction.non_atomic_requests
 def pay(request):
     """Stands in for a framework that has no adapter."""
     if request.content_type != "application/json":

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
-var nodeFrameworks = []string{"Express", "NestJS"}
+var onExpress = []string{"Express", "NestJS"}
 
 // firstResponses are the ways to respond that an adapter must not change. The guide lists those that it does change,
 // which are the cases FailedCommit and BrokenStream. Package once has more cases for Go.
@@ -36,12 +36,12 @@ var firstResponses = []struct {
 	{name: "RateLimit", result: "respond 429 later"},
 	{name: "ServerError", result: "respond 502 down"},
 	{name: "Exception", result: ""},
-	{name: "ErrorAfterResponse", result: "fail-later 201 paid", only: []string{"FastAPI", "Express", "NestJS"}},
-	{name: "SecondResponse", result: "respond-twice 201 paid", only: nodeFrameworks},
-	{name: "EndlessWorkAfterResponse", result: "keep-working 202 accepted", only: nodeFrameworks},
+	{name: "ErrorAfterResponse", result: "fail-later 201 paid", only: append(onExpress, "FastAPI", "Fastify")},
+	{name: "SecondResponse", result: "respond-twice 201 paid", only: onExpress},
+	{name: "EndlessWorkAfterResponse", result: "keep-working 202 accepted", only: onExpress},
 	{name: "ErrorInNextMiddleware", result: "fail-next 201 paid", only: []string{"Express"}},
-	{name: "HeaderHook", result: "hook 201 paid", only: nodeFrameworks},
-	{name: "Trailer", result: "trailer 200 paid", only: nodeFrameworks},
+	{name: "HeaderHook", result: "hook 201 paid", only: onExpress},
+	{name: "Trailer", result: "trailer 200 paid", only: append(onExpress, "Fastify")},
 }
 
 // firstResponse runs the same handler with and without the adapter.

@@ -4,7 +4,6 @@ package clients_test
 
 import (
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -23,6 +22,8 @@ func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
 		{"DRF", "djangorestframework==3.15.1 Django==4.2"},
 		{"Ninja", "django-ninja==1.4.5 Django==4.2"},
 		{"Express", "express@4.16.4 multer@2.5.0"},
+		{"Fastify", "fastify@4.29.1 @fastify/multipart@8.3.1"},
+		{"Hono", "hono@4.6.0"},
 		{"NestJS", "@nestjs/core@10.4.15 @nestjs/common@10.4.15 @nestjs/platform-express@10.4.15"},
 	} {
 		packages := strings.Fields(c.packages)
@@ -36,13 +37,30 @@ func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
 			}
 			testHTTPCases(t, c.framework, func(t *testing.T, dir string) []string {
 				argv := httpApps[c.framework](t, dir)
-				if slices.Contains(nodeFrameworks, c.framework) {
+				if argv[0] == "node" {
 					overrideNodePackages(t, dir, packages)
 				} else {
 					overridePythonPackages(t, dir, packages)
 				}
 				return argv
 			}, except...)
+		})
+	}
+}
+
+// The newest Hono needs a newer runtime than Debian's Node.js.
+func TestIdempotencyKeyOnBun(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	for _, framework := range []string{"Fetch", "Hono"} {
+		t.Run(framework, func(t *testing.T) {
+			t.Parallel()
+			testHTTPCases(t, framework, func(t *testing.T, dir string) []string {
+				argv := httpApps[framework](t, dir)
+				overrideNodePackages(t, dir, []string{"hono@5.0.8", "bun@1.5.0"})
+				must(t, run(dir, "node", "dist/node_modules/bun/install.js"))
+				return []string{"dist/node_modules/.bin/bun", argv[1]}
+			})
 		})
 	}
 }

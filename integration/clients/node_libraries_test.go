@@ -46,3 +46,26 @@ func TestNodeBullMQRecipe(t *testing.T) {
 		call.result <- "done"
 	}
 }
+
+func TestNodeNextRecipe(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	a := newRecipeApp(t, t.TempDir())
+	recipes := readReadme(t, "node").sections(t, "Setup", "Support the Idempotency-Key header")
+	saveRecipes(t, "nodejs", recipes, a.dir, map[string]string{"js": "unused.mjs"})
+	for _, file := range []string{"main.mts", "payments.module.ts"} { // Next.js would check their types
+		must(t, os.Remove(filepath.Join(a.dir, file)))
+	}
+	config := `export default { serverExternalPackages: ["holdfast-client"] };`
+	must(t, os.WriteFile(filepath.Join(a.dir, "next.config.mjs"), []byte(config), 0o644))
+	_, err := node.build()
+	must(t, err)
+	// Next.js bundles a package that is only linked, so install a copy.
+	must(t, run(a.dir, "npm", "pack", "--ignore-scripts", nodeDir()))
+	must(t, run(a.dir, "sh", "-c",
+		"npm install --ignore-scripts --no-audit ./*.tgz next@16.5.3 react@19 react-dom@19 pg@8.23.1"))
+	a.env = append(a.env, "NEXT_TELEMETRY_DISABLED=1")
+	must(t, run(a.dir, "env", "NEXT_TELEMETRY_DISABLED=1", "node_modules/.bin/next", "build"))
+	a.startWebServers(t, 2, "node_modules/.bin/next", "start", "--hostname=127.0.0.1", "--port=$PORT")
+	a.checkout(t)
+}

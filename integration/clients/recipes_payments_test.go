@@ -27,7 +27,22 @@ func (a *recipeApp) idempotencyKey(t *testing.T) {
 
 // checkout tests a guide's example of an adapter. TestIdempotencyKey tests the adapters themselves.
 func (a *recipeApp) checkout(t *testing.T) {
+	_, err := a.db.Exec(t.Context(),
+		"CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, request_key text UNIQUE, receipt text)")
+	must(t, err)
 	a.wantProviderAsked(t, "/checkout", "http/", http.StatusInternalServerError, http.StatusCreated)
+
+	// Erasing the key has the same effect as a crash between the commit and the record.
+	p := newPayment()
+	key := "http/" + p.user + "/" + p.key
+	for i := range 2 {
+		charges := len(a.callsOf("charge"))
+		request := a.sendWith(t, i, http.MethodPost, "/checkout", p.header(), p.body)
+		a.awaitCall(t, "charge", charges+1).result <- "receipt-1"
+		request(http.StatusCreated, "receipt-1")
+		a.wantNumber(t, 1, "SELECT count(*) FROM orders WHERE request_key = $1", key)
+		a.daemon.post(t, "/v1/once/forget", fields{"key": key}, nil)
+	}
 }
 
 func (a *recipeApp) checkoutWithoutAdapter(t *testing.T) {

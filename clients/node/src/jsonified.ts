@@ -3,12 +3,17 @@ type JsonValue = string | number | boolean | null | readonly JsonValue[] | { [ke
 /** What JSON omits from an object, and turns into null in an array. */
 type Omitted = undefined | void | symbol | Function;
 
+// prettier-ignore
+type Refused =
+  | bigint | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer | ArrayBufferView
+  | { arrayBuffer(): unknown }; // a Response or a Blob, whose own types an application may lack
+
 /**
  * The type of a `T` after it has been encoded as JSON and decoded again, as the result of `once` is.
  *
- * A `Date` becomes a string, a `Map` or `Set` an empty object, and `undefined` becomes null unless it is a property.
- * Methods are dropped, and a `bigint` cannot be encoded. No type can show that `NaN` and the infinities become null, or
- * that the getters of a class and the message of an `Error` are dropped.
+ * A `Date` becomes a string, and `undefined` becomes null unless it is a property. Methods are dropped. What `once`
+ * refuses, such as a `bigint`, a `Map` or a `Response`, becomes `never`. No type can show that it also refuses `NaN`,
+ * the infinities and an `Error`, or that the getters of a class are dropped.
  */
 // prettier-ignore
 export type Jsonified<T> =
@@ -16,8 +21,7 @@ export type Jsonified<T> =
   : T extends JsonValue ? T
   : T extends { toJSON(...args: never): infer Replacement } ? Jsonified<Replacement>
   : T extends Omitted ? null
-  : T extends bigint ? never
-  : T extends ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer ? {}
+  : T extends Refused ? never
   : T extends readonly [unknown, ...unknown[]] ? { [Index in keyof T]: Jsonified<T[Index]> }
   : T extends readonly (infer Element)[] ? Jsonified<Element>[]
   : { [Key in keyof T as KeptKey<Key, T[Key]>]: Property<T[Key]> };

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, test } from "node:test";
 import { inspect } from "node:util";
+import { runInNewContext } from "node:vm";
 import { HoldfastError } from "holdfast-client";
 import { FakeClient } from "holdfast-client/testing";
 
@@ -44,6 +45,45 @@ test("a result that cannot be encoded counts as done", async () => {
   for (const [key, result] of Object.entries({ deep: JSON.parse(nested(10_001)), bigint: 1n, hostile })) {
     for (const work of [() => result, mustNotRun]) await assert.rejects(locks.once(key, work), UNENCODABLE);
   }
+});
+
+test("a result whose content JSON would lose is refused, and counts as done", async () => {
+  class Receipt {
+    #id = 7;
+    get id() {
+      return this.#id;
+    }
+  }
+  const lossy = [new Response("paid"), new Map([[1, 2]]), new Set([1]), new Error("declined"), /a/, new Uint8Array(1)];
+  for (const [i, value] of [...lossy, new Receipt(), NaN, -Infinity].entries()) {
+    await assert.rejects(
+      locks.once(`top/${i}`, () => value),
+      { ...UNENCODABLE, message: i === 0 ? /the Response: .*holdfast-client\/fetch/ : /return plain data/ },
+    );
+    await assert.rejects(locks.once(`top/${i}`, mustNotRun), UNENCODABLE);
+    await assert.rejects(
+      locks.once(`nested/${i}`, () => [{ receipt: value }]),
+      { ...UNENCODABLE, message: / at "receipt"/ },
+    );
+  }
+  const unawaited = () => ({ receipt: Promise.resolve(7) });
+  await assert.rejects(locks.once("unawaited", unawaited), { ...UNENCODABLE, message: /Promise/ });
+});
+
+test("a result whose content JSON keeps is stored", async () => {
+  class Row {
+    id = 7;
+    save = () => {};
+  }
+  const result = {
+    row: new Row(),
+    at: new Date(0),
+    url: new URL("https://example.com/"),
+    missing: undefined,
+    empty: [{}, Object.create(null), runInNewContext("({})")],
+    converted: Object.assign(new Map(), { toJSON: () => "map" }),
+  };
+  assert.deepEqual(await locks.once("key", () => result), JSON.parse(JSON.stringify(result)));
 });
 
 test("a result that is too deep for the helper counts as done", async (t) => {

@@ -45,7 +45,7 @@ typeOf(locks.once("key", work<boolean | undefined>)).is<boolean | null>(true);
 typeOf(locks.once("key", work<(Date | undefined)[]>)).is<(string | null)[]>(true);
 typeOf(locks.once("key", work<[number, Date]>)).is<[number, string]>(true);
 typeOf(locks.once("key", work<Record<string, Date>>)).is<Record<string, string>>(true);
-typeOf(locks.once("key", work<Map<string, number> | Set<string>>)).is<{}>(true);
+typeOf(locks.once("key", work<Map<string, number> | Set<string> | Response>)).is<never>(true);
 typeOf(locks.once("key", work<Buffer>)).is<{ type: "Buffer"; data: number[] }>(true);
 typeOf(locks.once("key", work<bigint>)).is<never>(true);
 typeOf(locks.withLock("name", work<Date>)).is<Date>(true);

@@ -17,7 +17,7 @@ export default {
   syncCustomer: ({ customerId }, signal) => call(`sync-${customerId}`, signal),
   shipOrder: () => call("ship"),
   authenticate: (req, res, next) => next(),
-  userId: (req) => req.get("X-User"),
+  userId: (req) => req.headers.get?.("x-user") ?? req.headers["x-user"],
   charge: (order, key) => call(`charge?key=${key}`),
   findCharge: (key) => call(`find?key=${key}`).then((receipt) => receipt || null),
   publishOutbox: (signal) => call("outbox", signal),

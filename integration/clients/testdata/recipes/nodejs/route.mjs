@@ -1,0 +1,10 @@
+// Serves the route for Next.js in clients/node/README.md without Next.js, which only a long test builds.
+
+import { serve } from "@hono/node-server";
+import { POST } from "./app/checkout/route.js";
+
+serve({
+  fetch: (request) => (request.method === "POST" ? POST(request) : new Response(null, { status: 404 })),
+  hostname: "127.0.0.1",
+  port: Number(process.env.PORT),
+});

@@ -168,6 +168,27 @@ func periodLosesItsLocks(s *scenario) {
 	s.expectSkip(d)
 }
 
+// The job stands for one that hangs: it does not end when it loses its lock.
+func periodIsFreedByBreak(s *scenario) {
+	hung, next := s.connect(), s.connect()
+	renewed := fields{}
+	if s.lang.isPHP() {
+		renewed["auto_renew"] = true
+	}
+	s.startDaily(hung, withShortTTL, renewed)
+	s.expectRun(hung, 0)
+	s.breakLock()
+	s.startDaily(next, withShortTTL, renewed)
+	s.expectRun(next, 1)
+
+	// If nobody takes over, the work counts once it has finished after all.
+	s.breakLock()
+	s.periodLock().awaitContenders(0, 0)
+	next.call("lost", "return")
+	s.startDaily(next)
+	s.expectSkip(next)
+}
+
 // Each language in turn is killed while it runs the job, with the next two standing by.
 func TestPeriodAcrossLanguages(t *testing.T) {
 	tier.Long(t)

@@ -30,6 +30,11 @@ final class MemoryRenewer implements Renewer
         $this->daemon->stopRenewingAt($this->owner, $cutoff);
     }
 
+    public function releaseOnLoss(string $otherId): void
+    {
+        // No other process could start a fake's job while its work hangs.
+    }
+
     public function report(): Report
     {
         $deadline = $this->daemon->deadline($this->owner);

@@ -21,6 +21,9 @@ final class RenewedLease
 
     public float $cutoff = INF;
 
+    /** The ID of a lease to release if the daemon says that this one is gone. */
+    public ?string $dependent = null;
+
     /** Returns when the renewals end, unless another one is confirmed. */
     public function end(): float
     {

@@ -7,6 +7,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/holdfasttest"
@@ -68,7 +69,8 @@ func ExampleTx() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	deposits := &once.Runner{Results: results}
+	// The retention must outlast any redelivery.
+	deposits := &once.Runner{Results: results, Retention: 30 * 24 * time.Hour}
 
 	err = sqlrow.Tx(ctx, db, nil, func(tx *sql.Tx) error {
 		_, err := once.Tx(ctx, deposits, sqlrow.Postgres(tx), "deposit/42", func(ctx context.Context) (any, error) {

@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"net/url"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -83,6 +84,33 @@ func TestTxRecordsOnlyCommittedWork(t *testing.T) {
 		must(t, err)
 		wantError(t, run("shared", failing), nil)
 	})
+}
+
+func TestTxOnDifferentKeysDoesNotConflictAtSerializable(t *testing.T) {
+	forServers(t, func(t *testing.T, a *app) {
+		const keys = 4
+		var attempts atomic.Int64
+		var working, recorded sync.WaitGroup
+		working.Add(keys)
+		recorded.Add(keys)
+		concurrently(t, keys, func(i int) error {
+			awaitWork := sync.OnceFunc(func() { working.Done(); working.Wait() })
+			awaitRecords := sync.OnceFunc(func() { recorded.Done(); recorded.Wait() })
+			return sqlrow.Tx(t.Context(), a.db, &sql.TxOptions{Isolation: sql.LevelSerializable}, func(tx *sql.Tx) error {
+				attempts.Add(1)
+				defer awaitRecords()
+				defer awaitWork()
+				_, err := once.Tx(t.Context(), &a.Runner, a.conn(tx), strconv.Itoa(i), func(context.Context) (int, error) {
+					awaitWork()
+					return i, nil
+				})
+				return err
+			})
+		})
+		if got := attempts.Load(); got != keys {
+			t.Errorf("%d keys took %d attempts", keys, got)
+		}
+	}, "PostgreSQL")
 }
 
 func TestFenceIgnoresOldSnapshot(t *testing.T) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -90,6 +91,33 @@ func TestRoute(t *testing.T) {
 		addPayments(router, runner, authenticate, charge)
 		return router
 	})
+}
+
+func TestGinContextHasTheRun(t *testing.T) {
+	router := gin.New()
+	runner := &once.Runner{Locks: storetest.NewClient(t, holdfasttest.New(), nil)}
+	runs := 0
+	router.POST("/", authenticate, recipe(runner), func(c *gin.Context) {
+		derived, cancel := context.WithCancel(c)
+		defer cancel()
+		want := once.ProviderKey(c.Request.Context())
+		for _, ctx := range []context.Context{c, c.Copy(), derived} {
+			if key, count := once.ProviderKey(ctx), once.Interruptions(ctx); key != want || key == "" || count != runs {
+				t.Errorf("a %T has the key %q and %d interruptions, want %q and %d", ctx, key, count, want, runs)
+			}
+		}
+		runs++
+		c.Status(502)
+	})
+	for range 2 {
+		request := httptest.NewRequest("POST", "/", nil)
+		request.Header.Set("X-User", "ann")
+		request.Header.Set("Idempotency-Key", "k")
+		router.ServeHTTP(httptest.NewRecorder(), request)
+	}
+	if runs != 2 {
+		t.Errorf("the handler ran %d times, want 2", runs)
+	}
 }
 
 func TestErrorMiddlewareOutsideRecipe(t *testing.T) {

@@ -3,6 +3,7 @@
 package redislock_test
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/redislock"
 	"github.com/holdfast-go/holdfast/store/redislock/goredislock"
@@ -54,16 +56,47 @@ func TestOwnClientTakesGracePeriod(t *testing.T) {
 	wantError(t, "Acquire during the pause", err, driver.ErrPaused)
 }
 
-func TestLossBlamesExhaustedPool(t *testing.T) {
-	tier.Slow(t)
+func TestGoRedisStoreDoesNotNeedApplicationsPool(t *testing.T) {
 	t.Parallel()
-	client := redis.NewClient(&redis.Options{Addr: startServer(t).Addr(), PoolSize: 1, PoolTimeout: time.Minute})
+	server := startServer(t, withUser("~* &* +@all")...)
+	client := redis.NewClient(&redis.Options{
+		Addr: server.Addr(), DB: 3, ClientName: "shop", PoolSize: 1, PoolTimeout: time.Minute,
+		CredentialsProvider: func() (string, string) { return "app", "secret" },
+	})
 	defer client.Close()
+	busy := client.Conn()
+	must(t, busy.Ping(t.Context()).Err())
+
 	s, err := goredislock.New(client)
 	must(t, err)
-	storetest.WantLossBlamesPool(t, s, func() func() {
-		conn := client.Conn()
-		must(t, conn.Ping(t.Context()).Err())
-		return func() { must(t, conn.Close()) }
+	h := mustAcquire(t, s, "a")
+	must(t, s.Renew(t.Context(), []*driver.Hold{h})[0])
+	wantHandOff(t, s, h, enqueue(t, mustOpen(t, server.URL()+"/3"), "b"))
+
+	must(t, s.Close())
+	storetest.WaitFor(t, "the store's connections to close", func() bool {
+		return strings.Count(mustDo(t, server, "CLIENT", "LIST"), " user=app ") == 1
+	})
+	must(t, busy.Ping(t.Context()).Err())
+}
+
+// The former primary is never demoted, as when only the sentinels are cut off from it.
+func TestGoRedisStoreFollowsSentinel(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	former, current := startServer(t), startServer(t)
+	sentinel := started[*redistest.Server](t)(redistest.StartSentinel(nil, former))
+	s := mustOpen(t, goRedis+"redis+sentinel://"+sentinel.Addr()+"/"+redistest.MasterName)
+	mustAcquire(t, s, "a")
+	mustAcquire(t, mustOpen(t, current.URL()), "b")
+
+	mustDo(t, sentinel, "SENTINEL", "REMOVE", redistest.MasterName)
+	mustDo(t, sentinel, "SENTINEL", "MONITOR", redistest.MasterName, "127.0.0.1", strconv.Itoa(current.Port), "1")
+	storetest.WaitFor(t, "the store to leave the former primary", func() bool {
+		return former.Info("connected_clients") == "1" // the one that asks
+	})
+	storetest.WaitFor(t, "the store to reach the current primary", func() bool {
+		lock, err := s.Inspect(t.Context(), request("b").Name)
+		return err == nil && len(lock.Holders) == 1 && lock.Holders[0].Owner == "b"
 	})
 }

@@ -1,0 +1,3 @@
+import { Client } from "holdfast-client";
+
+export const locks = new Client();

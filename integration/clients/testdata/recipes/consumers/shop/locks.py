@@ -1,0 +1,3 @@
+import holdfast
+
+locks = holdfast.Client()

@@ -96,7 +96,7 @@ func TestGoRedisStoreFollowsSentinel(t *testing.T) {
 		return former.Info("connected_clients") == "1" // the one that asks
 	})
 	storetest.WaitFor(t, "the store to reach the current primary", func() bool {
-		lock, err := s.Inspect(t.Context(), request("b").Name)
-		return err == nil && len(lock.Holders) == 1 && lock.Holders[0].Owner == "b"
+		lock := inspect(t, s)
+		return len(lock.Holders) == 1 && lock.Holders[0].Owner == "b"
 	})
 }

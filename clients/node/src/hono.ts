@@ -9,7 +9,8 @@ export { currentRun, type IdempotentOptions, type IdempotentRun } from "./idempo
 
 /**
  * Returns middleware that runs the rest of a route once per user and `Idempotency-Key` header, and gives a retry the
- * first response. Put it after everything that checks the caller or validates the request, and after `compress`.
+ * first response. Put it after everything that checks the caller or validates the request, and after `compress` and
+ * `timeout`.
  *
  * It works like `idempotent` in `holdfast-client/fetch`, but `user` and `currentRun` take the context. The response of
  * the error handler counts as the handler's, and a replay gets the headers that earlier middleware sets.

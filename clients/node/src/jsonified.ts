@@ -8,12 +8,15 @@ type Refused =
   | bigint | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer | ArrayBufferView
   | { arrayBuffer(): unknown }; // a Response or a Blob, whose own types an application may lack
 
+/** Unlike `never`, this fails to compile where the original value is expected, as in a route that returns it. */
+type Unstorable = { "JSON cannot represent this result of once": never };
+
 /**
  * The type of a `T` after it has been encoded as JSON and decoded again, as the result of `once` is.
  *
  * A `Date` becomes a string, and `undefined` becomes null unless it is a property. Methods are dropped. What `once`
- * refuses, such as a `bigint`, a `Map` or a `Response`, becomes `never`. No type can show that it also refuses `NaN`,
- * the infinities and an `Error`, or that the getters of a class are dropped.
+ * refuses, such as a `bigint`, a `Map` or a `Response`, becomes a type that says so. No type can show that it also
+ * refuses `NaN`, the infinities and an `Error`, or that the getters of a class are dropped.
  */
 // prettier-ignore
 export type Jsonified<T> =
@@ -21,7 +24,7 @@ export type Jsonified<T> =
   : T extends JsonValue ? T
   : T extends { toJSON(...args: never): infer Replacement } ? Jsonified<Replacement>
   : T extends Omitted ? null
-  : T extends Refused ? never
+  : T extends Refused ? Unstorable
   : T extends readonly [unknown, ...unknown[]] ? { [Index in keyof T]: Jsonified<T[Index]> }
   : T extends readonly (infer Element)[] ? Jsonified<Element>[]
   : { [Key in keyof T as KeptKey<Key, T[Key]>]: Property<T[Key]> };

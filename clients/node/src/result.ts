@@ -32,5 +32,7 @@ function lostKind(value: unknown): string | undefined {
   if (isPlain) return undefined;
   const tag = Object.prototype.toString.call(value).slice("[object ".length, -1);
   if (tag !== "Object") return tag;
-  return Object.keys(value).length > 0 ? undefined : value.constructor.name || "object"; // it has only private fields
+  const hasMethods = Reflect.ownKeys(prototype).some((key) => key !== "constructor");
+  const hasOnlyPrivateFields = hasMethods && Object.keys(value).length === 0;
+  return hasOnlyPrivateFields ? value.constructor.name || "object" : undefined;
 }

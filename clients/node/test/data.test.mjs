@@ -80,7 +80,7 @@ test("a result whose content JSON keeps is stored", async () => {
     at: new Date(0),
     url: new URL("https://example.com/"),
     missing: undefined,
-    empty: [{}, Object.create(null), runInNewContext("({})")],
+    empty: [{}, Object.create(null), runInNewContext("({})"), new (class Accepted {})()],
     converted: Object.assign(new Map(), { toJSON: () => "map" }),
   };
   assert.deepEqual(await locks.once("key", () => result), JSON.parse(JSON.stringify(result)));

@@ -71,6 +71,15 @@ test("Hono replays with the retry's own CORS headers, and leaves the raw body re
   }
 });
 
+test("Hono recognizes the retry of a form that earlier middleware has read", async () => {
+  const app = new Hono().use((c, next) => c.req.formData().then(next));
+  app.post("/", hono.idempotent(new FakeClient(), OPTIONS), (c) => c.text("paid", 201));
+  const pay = (amount) => app.request(post({ body: new URLSearchParams({ amount }) }));
+  assert.equal(await summary(await pay(5)), "201 paid");
+  assert.equal(await summary(await pay(5)), "201 paid (replayed)");
+  assert.equal((await pay(6)).status, 422);
+});
+
 test("Hono stores no success for a handler that has not responded", async () => {
   const app = new Hono().onError((error, c) => c.text(error.name, 500));
   app.post("/", hono.idempotent(new FakeClient(), OPTIONS), () => {});

@@ -1,6 +1,8 @@
 // Tests of the declarations. "npm test" compiles this file, and does not run it.
 
+import Fastify, { type FastifyRequest } from "fastify";
 import type { Client } from "holdfast-client";
+import { idempotent } from "holdfast-client/fastify";
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 
@@ -45,9 +47,18 @@ typeOf(locks.once("key", work<boolean | undefined>)).is<boolean | null>(true);
 typeOf(locks.once("key", work<(Date | undefined)[]>)).is<(string | null)[]>(true);
 typeOf(locks.once("key", work<[number, Date]>)).is<[number, string]>(true);
 typeOf(locks.once("key", work<Record<string, Date>>)).is<Record<string, string>>(true);
-typeOf(locks.once("key", work<Map<string, number> | Set<string> | Response>)).is<never>(true);
 typeOf(locks.once("key", work<Buffer>)).is<{ type: "Buffer"; data: number[] }>(true);
-typeOf(locks.once("key", work<bigint>)).is<never>(true);
+
+type Unstorable = { "JSON cannot represent this result of once": never };
+typeOf(locks.once("key", work<Map<string, number> | Set<string> | bigint>)).is<Unstorable>(true);
+// @ts-expect-error: a route cannot return this.
+const response: Response = await locks.once("key", work<Response>);
+
+const user = (request: FastifyRequest) => request.ip;
+Fastify().post<{ Body: { count: number } }>(
+  "/",
+  idempotent(locks, { user }, (request) => request.body.count),
+);
 typeOf(locks.withLock("name", work<Date>)).is<Date>(true);
 
 // A recursive type must not exceed the compiler's limits.

@@ -94,6 +94,8 @@ final class LaravelTransactionTest extends TestCase
         yield 'acquireAll' => [fn (Client $c, $work, ...$o) => $work($c->acquireAll(['a', 'b'], 30, 0, ...$o))];
         yield 'Cache::lock block' => [fn (Client $c, $work, ...$o) => Cache::lock('a', 30)->block(5, $work, ...$o)];
         yield 'Cache::lock get' => [fn (Client $c, $work, ...$o) => Cache::lock('a', 30)->get($work, ...$o)];
+        yield 'bare block' => [fn (Client $c, $work, ...$o) => $work(Cache::lock('a', 30)->block(5, ...$o))];
+        yield 'bare get' => [fn (Client $c, $work, ...$o) => $work(Cache::lock('a', 30)->get(...$o))];
     }
 
     /** @dataProvider calls */

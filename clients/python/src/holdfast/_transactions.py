@@ -35,5 +35,6 @@ def refuse_open_transaction(session: Session, request: Json, names: Sequence[str
     raise RuntimeError(
         f"{subject} could end before the open transaction on database {alias!r} is committed or rolled back: take the "
         "lock first and call transaction.atomic() inside it, and with ATOMIC_REQUESTS, decorate the view with "
-        "@transaction.non_atomic_requests; if the work does not use that transaction, pass in_transaction=True"
+        "@transaction.non_atomic_requests (outermost, or around as_view() for a class); if the work does not use that "
+        "transaction, pass in_transaction=True"
     )

@@ -82,6 +82,7 @@ func TestConsumerRecipes(t *testing.T) {
 		wg.Go(func() {
 			t.Run(language, func(t *testing.T) {
 				a := newConsumerApp(t, language)
+				t.Run("MissingID", a.missingID)
 				t.Run("UniqueColumn", a.uniqueColumn)
 				t.Run("Once", a.once)
 			})
@@ -122,6 +123,17 @@ func (a *consumerApp) survivesCrash(t *testing.T, kind string, hasWaiter func() 
 
 	wantAcknowledged(t, a.deliver(t, kind), true)
 	a.wantCalls(t, kind, 3)
+}
+
+func (a *consumerApp) missingID(t *testing.T) {
+	for _, kind := range []string{"shipping", "email"} {
+		consumer := a.start(t, 1, append(slices.Clip(a.argv), kind, "")...)[0]
+		wantAcknowledged(t, consumer, false)
+		if output := outputOf(consumer); !strings.Contains(output, "the event has no ID") {
+			t.Errorf("the %s handler did not refuse the event: %s", kind, output)
+		}
+		a.wantCalls(t, kind, 0)
+	}
 }
 
 func (a *consumerApp) uniqueColumn(t *testing.T) {

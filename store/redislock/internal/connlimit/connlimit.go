@@ -9,6 +9,7 @@ package connlimit
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net"
 
@@ -19,10 +20,11 @@ import (
 // replyPrefix is what the error of a Cluster node has in common with that of other servers.
 const replyPrefix = "-ERR max number of clients"
 
-var errLimit = fmt.Errorf("%w: max number of clients reached; raise the server's maxclients or close other connections",
-	driver.ErrRefused)
+// errLimit is joined because go-redis returns only what errors.Unwrap leaves of an error in its handshake.
+var errLimit = errors.Join(fmt.Errorf(
+	"%w: max number of clients reached; raise the server's maxclients or close other connections", driver.ErrRefused))
 
-// Detect wraps a new connection so that its first Read returns [driver.ErrRefused] if the server is at its limit. Calls
+// Detect wraps a new connection so that Read returns [driver.ErrRefused] if the server is at its limit. Calls
 // to Read must not overlap.
 func Detect(conn net.Conn) net.Conn {
 	// As with a TLS alert, a write that fails because of the hang-up must not keep the reply from being read.
@@ -32,14 +34,19 @@ func Detect(conn net.Conn) net.Conn {
 type detector struct {
 	net.Conn
 	admitted bool // anything that arrives from now on may be part of a stored value
+	refused  bool // a client library may drop the first error, and read again
 }
 
 func (d *detector) Read(p []byte) (int, error) {
+	if d.refused {
+		return 0, errLimit
+	}
 	n, err := d.Conn.Read(p)
 	if d.admitted || n == 0 {
 		return n, err
 	}
 	if bytes.HasPrefix(p[:n], []byte(replyPrefix)) {
+		d.refused = true
 		return 0, errLimit
 	}
 	d.admitted = true

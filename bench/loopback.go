@@ -13,7 +13,7 @@ import (
 
 // oneLockGoroutines identifies the loopback workload in which all goroutines use the same lock. In the others, each
 // goroutine has its own.
-const oneLockGoroutines = 16
+const oneLockGoroutines = 8
 
 // loopbackWindow returns the length of a sample.
 func loopbackWindow(d time.Duration) time.Duration { return d / 10 }

@@ -47,7 +47,7 @@ var sections = []*section{
 		stores: []*store{&redisService, &embeddedService, &etcdService},
 	},
 	{
-		name: "loopback", measure: measureLoopback, clients: []int{1, 64, oneLockGoroutines}, repeated: true,
+		name: "loopback", measure: measureLoopback, clients: []int{1, 16, 64, oneLockGoroutines}, repeated: true,
 		stores: []*store{&redis, &daemon, &etcd, &zookeeper, &postgres, &files},
 	},
 	{

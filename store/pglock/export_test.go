@@ -57,3 +57,12 @@ const LossSQL = lossSQL
 
 // Schema returns the script that opening a store runs.
 func Schema() string { return lockSchema() }
+
+// ForceBatches makes s try the short statements for every lock, and send even a lone call through a batch.
+func ForceBatches(opened driver.Store) {
+	s := opened.(*store)
+	s.contention.Forced, s.takes.Forced, s.giveBacks.Forced = true, true, true
+}
+
+// ForceShortStatements makes s try the short statements for every lock.
+func ForceShortStatements(opened driver.Store) { opened.(*store).contention.Forced = true }

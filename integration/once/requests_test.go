@@ -56,15 +56,18 @@ func TestRequestsPerRun(t *testing.T) {
 		do := func(i int) {
 			_, err := once.Do(t.Context(), &a.Runner, fmt.Sprint(i), func(context.Context) (int, error) { return i, nil })
 			must(t, err)
+			// This waits for a release in the background.
+			must(t, a.Locks.Do(t.Context(), fmt.Sprint(once.LockPrefix, i), func(context.Context) error { return nil }))
 		}
+		const forWaiting = 2
 		want := int64(5) // look up, acquire, begin, finish and release
 		if a.driver == "mysql" {
 			want += 2 // each write asks first whether the server is read-only
 		}
-		if got := counter.fewest(20, do); got != want {
+		if got := counter.fewest(20, do) - forWaiting; got != want {
 			t.Errorf("a first run takes %d requests, want %d", got, want)
 		}
-		if got := counter.fewest(20, do); got != 1 {
+		if got := counter.fewest(20, do) - forWaiting; got != 1 {
 			t.Errorf("a replay takes %d requests, want 1", got)
 		}
 	})

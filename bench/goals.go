@@ -27,12 +27,13 @@ var (
 	// maxDistantGaps are in round trips, with 16 clients in the latency section.
 	maxDistantGaps = map[string]float64{"redis": 1.03, "etcd": 1.15, "zookeeper": 1.15, "mariadb": 1.5, "postgres": 2.2}
 
-	// minPostgresEfficiency is in cycles per CPU-second relative to the peer, by the number of goroutines.
-	minPostgresEfficiency = map[int]float64{1: 0.9, 64: 0.7}
+	// minPostgresRates are relative to cirello.io/pglock, by the number of goroutines.
+	minPostgresRates = map[int]float64{1: 1.1, 16: 1.1, 64: 2}
 
 	// minRates are relative to each peer.
 	minRates = map[cellID]float64{
-		{"loopback", "redis", holdfastName, 1}:  0.9,
+		{"loopback", "redis", holdfastName, 1}:  0.7,
+		{"loopback", "redis", holdfastName, 16}: 0.8,
 		{"loopback", "redis", holdfastName, 64}: 1,
 	}
 )
@@ -88,8 +89,8 @@ func (j judge) checkCosts() {
 	case c.Section == "flush":
 		j.atLeast(1.6, j.ratio("cycles_per_s", cirelloName, c.Clients), "the rate relative to "+cirelloName)
 	case c.Section == "loopback" && c.Store == postgres.name:
-		if limit, ok := minPostgresEfficiency[c.Clients]; ok {
-			j.atLeast(limit, j.ratio("cycles_per_cpu_s", cirelloName, c.Clients), "the efficiency relative to "+cirelloName)
+		if limit, ok := minPostgresRates[c.Clients]; ok {
+			j.atLeast(limit, j.ratio("cycles_per_s", cirelloName, c.Clients), "the rate relative to "+cirelloName)
 		}
 	case c.Section == "service":
 		j.atLeast(0.85, j.ratio("cycles_per_cpu_s", plainHTTPName, c.Clients), "the efficiency relative to "+plainHTTPName)

@@ -233,10 +233,14 @@ func (b *testbed) startApp(ctx context.Context, lib appLibrary) (*app, error) {
 		url = b.daemonURL
 	}
 	retryMillis := strconv.FormatInt(lib.retry.Milliseconds(), 10)
-	args := slices.Concat(b.command[1:], []string{lib.arg, url, retryMillis})
-	a := &app{cmd: exec.CommandContext(ctx, b.command[0], args...)}
-	a.cmd.Dir = b.dir
-	a.cmd.Env = append(os.Environ(), "PATH="+b.dir+":"+os.Getenv("PATH"))
+	return runApp(ctx, b.dir, slices.Concat(b.command, []string{lib.arg, url, retryMillis}))
+}
+
+// runApp starts an application that is installed in dir, and waits for its greeting.
+func runApp(ctx context.Context, dir string, command []string) (*app, error) {
+	a := &app{cmd: exec.CommandContext(ctx, command[0], command[1:]...)}
+	a.cmd.Dir = dir
+	a.cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
 	a.cmd.Stderr = &a.stderr
 	var err error
 	if a.input, err = a.cmd.StdinPipe(); err != nil {

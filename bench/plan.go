@@ -79,6 +79,7 @@ var sections = []*section{
 		name: "apps-once", apps: &appWorkload{postgres: true, roundTrip: crowdLink}, clients: []int{16},
 		stores: []*store{nodeRuns},
 	},
+	{name: featuresSection, clients: featureScales, stores: interfaces},
 }
 
 // A cellID names one measurement.

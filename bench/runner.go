@@ -87,8 +87,11 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 		testserver.DataRoot = r.opts.DataDir
 	}
 	measure := r.measureWorkers
-	if g.section.apps != nil {
+	switch {
+	case g.section.apps != nil:
 		measure = r.measureApps
+	case g.store.openFeatures != nil:
+		measure = r.measureFeatures
 	}
 	if err := measure(ctx, g, cells); err != nil {
 		for _, c := range cells {

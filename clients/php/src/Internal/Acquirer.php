@@ -120,11 +120,28 @@ final class Acquirer
             'retention_ms' => Time::positiveMillis('retention', $retention),
         ];
 
-        return $this->renewers->during($options, 1, function (\Closure $renew) use ($name, $options, $retry, $body) {
+        $begin = function (\Closure $renew) use ($name, $options, $retry, $body): array {
             [$grant, $result] = $this->request($this->names->full($name), $options, $retry, $body);
 
             return [$grant === null ? null : $renew($this->newHold($grant, $options, tracked: true)), $result];
-        });
+        };
+
+        // A replay needs no renewer, so one that is known to work is started only once the run has begun.
+        return $options->autoRenew && RenewalProcess::delay(1, $options->ttl / 3) > 0
+            ? $begin($this->renewOrWithdraw(...))
+            : $this->renewers->during($options, 1, $begin);
+    }
+
+    /** Starts a renewer for the hold of a new run. If that fails, the run ends as if it had never begun. */
+    private function renewOrWithdraw(Hold $hold): Hold
+    {
+        $start = function () use ($hold): void {
+            $this->renewers->during($hold->options, 1, fn (\Closure $renew) => $renew($hold));
+            $hold->check(); // on an overloaded host, the start may outlast a short TTL
+        };
+        Shutdown::guard($start, fn () => (new Run($this->transport, $hold))->withdraw());
+
+        return $hold;
     }
 
     /** Implements Client::adopt(). */

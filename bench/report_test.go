@@ -10,6 +10,30 @@ import (
 	"time"
 )
 
+func TestRenderReplacesOnlyTheTableOfFeatures(t *testing.T) {
+	dir := t.TempDir()
+	page := filepath.Join(dir, benchmarksPage)
+	const before, after = "| Language |\n|---|\n\n", "\nNotes.\n\n| Store |\n|---|\n"
+	if err := writeFile(page, []byte(before+"| Feature | Size | Go |\n|---|---|---|\n| stale |\n"+after)); err != nil {
+		t.Fatal(err)
+	}
+	r := &results{Cells: []*cell{
+		{cellID: cellID{featuresSection, "go", "set", 1}, Samples: []sample{{"time_ms": 12}}},
+		{cellID: cellID{featuresSection, "go", "set", 10}, Error: "wrong result"},
+	}}
+	if err := r.save(dir); err != nil {
+		t.Fatal(err)
+	}
+	if err := render(dir); err != nil {
+		t.Fatal(err)
+	}
+	got, _ := os.ReadFile(page)
+	const row = "| Set of locks | 100; 1,000 names | 12; failed | – | – |"
+	if string(got) != before+r.featureTable()+after || !strings.Contains(string(got), row) {
+		t.Errorf("the page lacks %q, or has changed outside the table:\n%s", row, got)
+	}
+}
+
 func TestRenderIncompleteResults(t *testing.T) {
 	r := &results{Settings: settings{Duration: 2 * time.Second}, Cells: []*cell{
 		{cellID: cellID{"handoff", "redis", holdfastName, 16}, Error: "timed out"},

@@ -42,7 +42,8 @@ const (
 const acceptLostLocks = "?accept=lost-locks"
 
 func open(url string, _ time.Duration) (driver.Store, error) {
-	for prefix, force := range map[string]func(driver.Store){batched: redislock.ForceBatches, onLane: redislock.ForceLane} {
+	shortcuts := map[string]func(driver.Store){batched: redislock.ForceBatches, onLane: redislock.ForceLane}
+	for prefix, force := range shortcuts {
 		if url, ok := strings.CutPrefix(url, prefix); ok {
 			s, err := open(url, 0)
 			if err == nil {

@@ -33,24 +33,18 @@ func TestMain(m *testing.M) {
 // goRedis is a URL prefix that makes open use go-redis.
 const goRedis = "go-"
 
-// These URL prefixes make open return a store that sends every call in a batch first, or lone calls on a lane.
-const (
-	batched = "batched-"
-	onLane  = "lane-"
-)
+// batched is a URL prefix that makes open return a store that sends every call in a batch first.
+const batched = "batched-"
 
 const acceptLostLocks = "?accept=lost-locks"
 
 func open(url string, _ time.Duration) (driver.Store, error) {
-	shortcuts := map[string]func(driver.Store){batched: redislock.ForceBatches, onLane: redislock.ForceLane}
-	for prefix, force := range shortcuts {
-		if url, ok := strings.CutPrefix(url, prefix); ok {
-			s, err := open(url, 0)
-			if err == nil {
-				force(s)
-			}
-			return s, err
+	if url, ok := strings.CutPrefix(url, batched); ok {
+		s, err := open(url, 0)
+		if err == nil {
+			redislock.ForceBatches(s)
 		}
+		return s, err
 	}
 	if strings.HasPrefix(url, goRedis) {
 		var opts []redislock.Option

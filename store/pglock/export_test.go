@@ -63,6 +63,3 @@ func ForceBatches(opened driver.Store) {
 	s := opened.(*store)
 	s.contention.Forced, s.takes.Forced, s.giveBacks.Forced = true, true, true
 }
-
-// ForceShortStatements makes s try the short statements for every lock.
-func ForceShortStatements(opened driver.Store) { opened.(*store).contention.Forced = true }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"math"
-	"strconv"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
@@ -15,7 +15,7 @@ const (
 	pointsPerTableRow = 5
 )
 
-// A chart is a panel with a line chart and, for accessibility, a table of its values.
+// A chart is a panel with a line chart and, for accessibility, a table of its highest values.
 type chart struct {
 	panel
 	Label string
@@ -28,7 +28,6 @@ type chart struct {
 type plotData struct {
 	X          []int64  `json:"x"` // Unix seconds
 	Lines      []series `json:"lines"`
-	Zone       int      `json:"zone"`            // minutes east of UTC
 	Unit       string   `json:"unit,omitempty"`  // "s" if the values are seconds
 	Limit      float64  `json:"limit,omitempty"` // drawn as a dashed line
 	LimitLabel string   `json:"limitLabel,omitempty"`
@@ -67,6 +66,29 @@ func (p *plotter) sample(metric func(monitor.Minute) float64) []*float64 {
 	return values
 }
 
+// longestWait returns the chart's minute with the longest wait.
+func (p *plotter) longestWait() (peak monitor.Minute) {
+	for number := p.lastMinute(-1) + 1; number <= p.lastMinute(chartPoints-1); number++ {
+		if m, found := p.stats.At(number); found && m.LongestWait > peak.LongestWait {
+			peak = m
+		}
+	}
+	return peak
+}
+
+// highest formats the highest of the known values, or returns "" if there is none.
+func (p *plotter) highest(values []*float64, unit string) string {
+	known := slices.DeleteFunc(slices.Clone(values), func(value *float64) bool { return value == nil })
+	if len(known) == 0 {
+		return ""
+	}
+	value := *slices.MaxFunc(known, func(a, b *float64) int { return cmp.Compare(*a, *b) })
+	if unit == "s" {
+		return p.duration(time.Duration(value * float64(time.Second)))
+	}
+	return p.number(int(value))
+}
+
 // plot adds the time axis to data and returns its chart.
 func (p *plotter) plot(label string, data *plotData) chart {
 	c := chart{Label: label, Head: []string{p.translate("Time")}}
@@ -76,18 +98,15 @@ func (p *plotter) plot(label string, data *plotData) chart {
 	for i := range chartPoints {
 		data.X = append(data.X, p.lastMinute(i)*60)
 	}
-	for i := pointsPerTableRow - 1; i < chartPoints; i += pointsPerTableRow {
-		row := make([]string, len(c.Head))
-		row[0] = time.Unix(data.X[i], 0).In(p.zone).Format("15:04")
-		for j, line := range data.Lines {
-			if line.Y[i] != nil {
-				row[j+1] = strconv.FormatFloat(*line.Y[i], 'f', -1, 64)
-			}
+	timeOf := func(minute int64) string { return time.Unix(minute*60, 0).In(p.zone).Format("15:04") }
+	for from := 0; from < chartPoints; from += pointsPerTableRow {
+		to := from + pointsPerTableRow
+		row := []string{timeOf(p.lastMinute(from-1)+1) + "–" + timeOf(p.lastMinute(to-1))}
+		for _, line := range data.Lines {
+			row = append(row, p.highest(line.Y[from:to], data.Unit))
 		}
 		c.Table = append(c.Table, row)
 	}
-	_, offset := p.now.In(p.zone).Zone()
-	data.Zone = offset / 60
 	encoded, _ := json.Marshal(data) // cannot fail, because all values are finite
 	c.Data = string(encoded)
 	return c

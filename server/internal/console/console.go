@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"sync"
 
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/server/internal/monitor"
@@ -27,6 +28,9 @@ const maxBody = 16 << 10
 type console struct {
 	svc     *service.Service
 	monitor *monitor.Monitor
+
+	signedOut sync.Map      // its keys are the logins that were signed out within rememberSignOut
+	breaking  chan struct{} // held while a lock is broken, so that a repeated submission sees the first one's outcome
 }
 
 // A pageFunc fills in the view of a page. It may also set the request's status or redirect.
@@ -34,7 +38,7 @@ type pageFunc func(*request, *pageView)
 
 // Register adds the console's pages and assets to mux. The caller must serve mux through [quota.Meter.Handler].
 func Register(mux *http.ServeMux, svc *service.Service, m *monitor.Monitor) {
-	c := &console{svc: svc, monitor: m}
+	c := &console{svc: svc, monitor: m, breaking: make(chan struct{}, 1)}
 	mux.HandleFunc("GET /assets/{file}", c.serveAsset)
 	for pattern, page := range map[string]pageFunc{
 		"GET /{$}":      (*request).locksPage,
@@ -71,7 +75,7 @@ func (r *request) serve(page pageFunc) {
 	if r.Method == http.MethodGet {
 		saved := r.savePreferences()
 		if saved {
-			r.sendRedirect(r.pageURL())
+			r.sendRedirect(r.currentURL())
 			return
 		}
 	}
@@ -95,9 +99,9 @@ func (r *request) serveForm(page pageFunc) {
 	_, tooLarge := errors.AsType[*http.MaxBytesError](err)
 	switch {
 	case tooLarge:
-		r.fail(http.StatusRequestEntityTooLarge, fmt.Sprintf("the form exceeds %d bytes", maxBody))
+		r.fail(http.StatusRequestEntityTooLarge, r.sprintf("The form exceeds %s bytes.", r.number(maxBody)))
 	case err != nil:
-		r.fail(http.StatusBadRequest, "the form is malformed or incomplete")
+		r.fail(http.StatusBadRequest, r.translate("The form is malformed or incomplete."))
 	case !r.passesCSRFCheck():
 		r.logRejection(fmt.Errorf("%w: CSRF check failed; a reverse proxy should forward the Host header", wire.ErrForbidden))
 		r.servePage((*request).csrfErrorPage)

@@ -61,24 +61,27 @@ func (l *locale) ticking(t time.Time, ticks string, d time.Duration) timeView {
 	return m
 }
 
-// clock formats the time of day or, if t is not today, the date.
+// clock formats the time of day to the second or, if t is not today, as dateTime does.
 func (l *locale) clock(t time.Time) timeView {
 	t = t.In(l.zone)
 	m := timeView{At: t.UTC().Format("2006-01-02T15:04:05.000Z"), Title: t.Format("2006-01-02 15:04:05 -07:00")}
 	m.Text = t.Format(time.TimeOnly)
 	if !l.isToday(t) {
-		m.Text = t.Format(l.translate("2 Jan"))
+		m.Text = l.dateTime(t)
 	}
 	return m
 }
 
-// dateTime formats t to the minute, including the date if t is not today.
+// dateTime formats t to the minute. It includes the date if t is not today, and the year if that is not the current one.
 func (l *locale) dateTime(t time.Time) string {
 	t = t.In(l.zone)
-	if l.isToday(t) {
+	switch {
+	case l.isToday(t):
 		return t.Format("15:04")
+	case t.Year() == l.now.In(l.zone).Year():
+		return t.Format(l.translate("2 Jan, 15:04"))
 	}
-	return t.Format(l.translate("2 Jan, 15:04"))
+	return t.Format(l.translate("2 Jan 2006, 15:04"))
 }
 
 func (l *locale) isToday(t time.Time) bool {
@@ -86,11 +89,11 @@ func (l *locale) isToday(t time.Time) bool {
 }
 
 // escapeInvisible escapes unprintable characters, such as bidirectional overrides, that could disguise a name. It
-// keeps the zero-width joiner, which emoji need.
+// keeps the zero-width joiner, which emoji need, and the ideographic space, which is visibly wide.
 func escapeInvisible(text string) string {
 	var b strings.Builder
 	for _, c := range text {
-		if c == unicode.ReplacementChar || !unicode.IsPrint(c) && c != '\u200d' {
+		if c == unicode.ReplacementChar || !unicode.IsPrint(c) && c != '\u200d' && c != '\u3000' {
 			fmt.Fprintf(&b, "\\u%04x", c)
 		} else {
 			b.WriteRune(c)

@@ -35,9 +35,13 @@ func (l *locale) translate(english string) string {
 	return english
 }
 
-// sprintf translates a format and applies it. A translation may reorder the arguments.
-func (l *locale) sprintf(english string, args ...any) string {
-	return fmt.Sprintf(l.translate(english), args...)
+// sprintf translates a format and applies it. Its verbs are %s and, to reorder the arguments, %[1]s.
+func (l *locale) sprintf(english string, args ...string) string {
+	values := make([]any, len(args))
+	for i, arg := range args {
+		values[i] = arg
+	}
+	return fmt.Sprintf(l.translate(english), values...)
 }
 
 // plural formats a count. It returns singular if n is 1 and the language has a singular form.

@@ -61,7 +61,7 @@ var locksTable = table[*monitor.Lock]{
 		"name":    func(a, b *monitor.Lock) int { return cmp.Compare(a.Name, b.Name) },
 		"holder":  func(a, b *monitor.Lock) int { return cmp.Compare(a.Holder(), b.Holder()) },
 		"held":    func(a, b *monitor.Lock) int { return a.HeldSince(a.SeenAt).Compare(b.HeldSince(b.SeenAt)) },
-		"waiting": func(a, b *monitor.Lock) int { return cmp.Compare(b.Waiting, a.Waiting) },
+		"waiting": func(a, b *monitor.Lock) int { return cmp.Compare(len(b.Waiters), len(a.Waiters)) },
 	},
 	order:   "longest",
 	matches: (*monitor.Lock).Matches,
@@ -85,18 +85,21 @@ func (r *request) locksPage(v *pageView) {
 		v.Locks.Rows = append(v.Locks.Rows, r.lockRow(l))
 	}
 	if status.ListedAt.IsZero() {
+		v.List.Filters = nil // their counts are unknown
+		v.List.Pager = pager{}
 		return
 	}
-	if r.now.Sub(status.ListedAt) > staleAfter {
+	if r.now.Sub(status.ListedAt) > staleAfter || status.Err != nil {
 		v.Locks.AsOf = r.sprintf("As of %s", r.clock(status.ListedAt).Text)
 	}
 	query := v.List.Query
 	switch {
+	case status.Err != nil:
+		v.List.Empty = r.markup("It is unknown which locks are held now.")
+	case v.List.Empty != nil:
 	case query != "":
 		v.List.Empty = append(r.markup("No active locks match “%s”.", escapeInvisible(query)),
 			span{Text: " "}, span{Text: r.translate("View its history"), Link: newNameView(query).URL})
-	case r.query.Get("show") != "":
-		v.List.Empty = r.markup("Nothing matches this filter.")
 	case v.Store.Pause != nil:
 		v.List.Empty = r.markup("No holder is on record.")
 	default:
@@ -117,28 +120,35 @@ func shellWordOr(text, placeholder string) string {
 
 // describeWaiters counts clients rather than waits, because a process takes one place for all of its callers.
 func (r *request) describeWaiters(l *monitor.Lock) []span {
-	if l.Waiting == 0 {
-		return r.markup("The queue is empty.")
+	if len(l.Waiters) == 0 {
+		return r.describeEmptyQueue()
 	}
 	var named []span
 	for i := range min(len(l.Waiters), maxNamedWaiters) {
 		named = r.appendItem(named, r.markup("%s", displayLabel(l.Waiters[i].Label).Text))
 	}
-	if l.Waiting > maxNamedWaiters {
-		named = r.markup("%s and %s more", named, r.number(l.Waiting-maxNamedWaiters))
+	if len(l.Waiters) > maxNamedWaiters {
+		named = r.markup("%s and %s more", named, r.number(len(l.Waiters)-maxNamedWaiters))
 	}
 	if l.Election {
 		return r.markup("On standby: %s.", named)
 	}
 	waited := r.since(l.WaitingSince(r.now))
-	text := r.markup("%s clients waiting, the longest for %s", r.number(l.Waiting), waited)
-	if l.Waiting == 1 {
+	text := r.markup("%s clients waiting, the longest for %s", r.number(len(l.Waiters)), waited)
+	if len(l.Waiters) == 1 {
 		text = r.markup("1 client waiting for %s", waited)
 	}
 	if l.LongWait {
 		text = r.markup("!!%s!!", text)
 	}
 	return r.markup("%s: %s.", text, named)
+}
+
+func (r *request) describeEmptyQueue() []span {
+	if !r.svc.Info().Fair {
+		return r.markup("The store does not show every waiter.")
+	}
+	return r.markup("The queue is empty.")
 }
 
 func (r *request) describeHolders(l *monitor.Lock) []span {
@@ -193,10 +203,10 @@ func (r *request) lockRow(l *monitor.Lock) lockRow {
 	if more := len(l.Holders) - 1; more > 0 {
 		row.MoreHolders = r.sprintf("+ %s more", r.number(more))
 	}
-	if l.Waiting > 0 && l.Election {
-		row.Waiting = r.sprintf("%s on standby", r.number(l.Waiting))
-	} else if l.Waiting > 0 {
-		row.Waiting = r.number(l.Waiting)
+	if len(l.Waiters) > 0 && l.Election {
+		row.Waiting = r.sprintf("%s on standby", r.number(len(l.Waiters)))
+	} else if len(l.Waiters) > 0 {
+		row.Waiting = r.number(len(l.Waiters))
 		row.LongestWait = r.since(l.WaitingSince(r.now))
 	}
 	return row

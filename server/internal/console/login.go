@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -18,25 +19,34 @@ import (
 const (
 	loginCookie   = "holdfast_login"
 	csrfCookie    = "holdfast_csrf"
+	sessionCookie = "holdfast_signed_in" // outlives the login, so that the sign-in page can say that it has ended
 	loginLifetime = 12 * time.Hour
+
+	// rememberSignOut gives the browser time to delete its cookie. Until then, other tabs could reconnect with it.
+	rememberSignOut = time.Minute
 )
 
 // authenticate sets the caller from the login cookie.
 func (r *request) authenticate() {
-	r.csrfSecret = r.cookie(csrfCookie)
 	if !r.svc.Auth.Required() {
 		r.caller = auth.Local
 		return
 	}
 	// The browser also sends the cookies of any console mounted at a parent path.
 	for _, cookie := range r.CookiesNamed(loginCookie) {
-		if caller, expiry, err := r.svc.Auth.AuthenticateLogin(cookie.Value); err == nil {
+		caller, expiry, err := r.svc.Auth.AuthenticateLogin(cookie.Value)
+		if err == nil && !r.isSignedOut(cookie.Value) {
 			r.caller = caller
+			r.login = cookie.Value
 			r.loginExpiry = expiry
-			r.csrfSecret = cookie.Value
 			return
 		}
 	}
+}
+
+func (c *console) isSignedOut(login string) bool {
+	_, found := c.signedOut.Load(login)
+	return found
 }
 
 // csrfToken returns the token that forms must submit, and sets the CSRF cookie if one is needed. The token depends
@@ -57,7 +67,8 @@ func (r *request) csrfToken() string {
 func (r *request) passesCSRFCheck() bool {
 	validToken := hmac.Equal([]byte(r.PostForm.Get("csrf")), []byte(r.csrfToken()))
 	if r.sameOrigin() {
-		return validToken || r.URL.Path == "/signin"
+		// The token changes when another tab signs in.
+		return validToken || r.URL.Path == "/signin" || r.URL.Path == "/signout"
 	}
 	// Without logins the token is not enough, because a sibling domain could have planted the CSRF cookie.
 	return validToken && r.Header.Get("Sec-Fetch-Site") == "" && r.svc.Auth.Required()
@@ -82,20 +93,21 @@ func (r *request) csrfErrorPage(v *pageView) {
 func (r *request) errorPage(v *pageView, status int, message string) {
 	r.status = status
 	v.Page = "error"
-	v.StreamURL = ""
+	v.Live = false
 	v.Error = message
 }
 
 func (r *request) signInPage(v *pageView) {
 	v.Page = "signin"
 	v.Title = r.translate("Sign in") + " · Holdfast"
-	v.StreamURL = ""
+	v.Live = false
 	v.Next = r.FormValue("next")
+	v.SessionEnded = r.caller == nil && r.cookie(sessionCookie) != ""
 }
 
-// returnPath matches the URLs that a sign-in may return to: those in the console's directory. Accepting any URL would
-// create an open redirect.
-var returnPath = regexp.MustCompile(`^/[a-z]*(\?[[:graph:]]*)?$`)
+// returnPath matches the URLs that a sign-in may return to: the console's pages. Accepting any URL would create an open
+// redirect.
+var returnPath = regexp.MustCompile(`^/(|lock|overview|jobs|job|once|log)(\?[[:graph:]]*)?$`)
 
 func (r *request) signIn(v *pageView) {
 	r.signInPage(v)
@@ -105,9 +117,13 @@ func (r *request) signIn(v *pageView) {
 		r.logRejection(wire.ErrUnauthenticated)
 		r.status = http.StatusUnauthorized
 		v.Error = r.translate("Invalid access token.")
+		if expired, ok := errors.AsType[*auth.ExpiredError](err); ok {
+			v.Error = r.sprintf("This access token expired at %s. Ask for a new one.", r.dateTime(expired.At))
+		}
 		return
 	}
 	r.logger().Info("console sign-in", "caller", caller.Name, "role", caller.Role)
+	r.setCookie(sessionCookie, "1", 0)
 	r.setCookie(loginCookie, caller.NewLogin(secret, r.now.Add(loginLifetime)), loginLifetime)
 	r.redirect = "./"
 	if returnPath.MatchString(v.Next) {
@@ -115,7 +131,12 @@ func (r *request) signIn(v *pageView) {
 	}
 }
 
+// signOut deletes the login's cookie and ends its streams. The browser ends those that other replicas serve.
 func (r *request) signOut(*pageView) {
+	if login, signedOut := r.login, &r.signedOut; login != "" {
+		signedOut.Store(login, true)
+		time.AfterFunc(rememberSignOut, func() { signedOut.Delete(login) })
+	}
 	r.logger().Info("console sign-out", "caller", r.caller.Name)
 	r.setCookie(loginCookie, "", -time.Second)
 	r.redirect = "./"

@@ -189,3 +189,46 @@ func TestCrossOriginForms(t *testing.T) {
 		})
 	}
 }
+
+func TestSignOutEndsOnlyThatLoginsStreams(t *testing.T) {
+	run(t, func(f *fixture) {
+		other := f.signIn(admin)
+		login := f.signIn(admin)
+		form := f.get("").form()
+		time.AfterFunc(time.Minute, func() { f.post("signout", form) })
+		start := time.Now()
+		f.stream(time.Hour).want(200)
+		if elapsed := time.Since(start); elapsed > time.Minute+heartbeatInterval {
+			f.Errorf("the stream ended after %v, want 1m", elapsed)
+		}
+		f.header.Set("Cookie", loginCookie+"="+login.Value) // as from a tab that reconnects before the cookie is deleted
+		f.stream(time.Second).want(401)
+		f.header.Set("Cookie", loginCookie+"="+other.Value)
+		f.stream(time.Second).want(200)
+	}, admin)
+}
+
+func TestSignOutInSecondTab(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.signIn(admin)
+		firstTab := f.get("").form()
+		f.signIn(admin)
+		f.post("signout", firstTab).want(303)
+		signInPage := f.post("signout", firstTab).want(303).Header().Get("Location")
+		form := f.get(signInPage[len("./"):]).form("token", f.secrets[admin.Name])
+		f.post("signin", form).wantHeader("Location", "./")
+	}, admin)
+}
+
+func TestSignInPageSaysWhatHasEnded(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.get("signin").want(200).without("has ended")
+		f.signIn(admin)
+		f.tokens[0].Expires = time.Now().Add(loginLifetime + time.Hour)
+		f.svc.Auth.SetTokens(f.tokens)
+		advance(loginLifetime)
+		f.get("signin").want(200, "Your session has ended.")
+		advance(2 * time.Hour)
+		f.post("signin", url.Values{"token": {f.secrets[admin.Name]}}).want(401, "This access token expired at 13:00.")
+	}, admin)
+}

@@ -2,14 +2,16 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+	_ "time/tzdata" // container images often lack the zone database
 
 	"github.com/holdfast-go/holdfast/server/internal/auth"
 )
@@ -23,6 +25,7 @@ type request struct {
 	query url.Values
 
 	caller      *auth.Caller // nil if not signed in
+	login       string       // the cookie that identifies the caller, if any
 	loginExpiry time.Time    // zero without a login
 	csrfSecret  string       // the login or, without one, the CSRF cookie
 
@@ -33,8 +36,8 @@ type request struct {
 // newRequest identifies the caller and its locale, and sets the headers common to all responses.
 func (c *console) newRequest(w http.ResponseWriter, req *http.Request) *request {
 	r := &request{Request: req, console: c, w: w, query: req.URL.Query(), status: http.StatusOK}
-	offsetMinutes, _ := strconv.Atoi(r.cookie("zone"))
-	r.zone = time.FixedZone("", offsetMinutes*60)
+	zone, _ := time.LoadLocation(r.cookie("zone")) // nil if it is unknown
+	r.zone = cmp.Or(zone, time.UTC)
 	r.lang = "en"
 	if lang := r.preference("lang"); lang != "" {
 		r.lang = lang
@@ -42,6 +45,7 @@ func (c *console) newRequest(w http.ResponseWriter, req *http.Request) *request 
 		r.lang = "zh"
 	}
 	r.authenticate()
+	r.csrfSecret = cmp.Or(r.login, r.cookie(csrfCookie))
 
 	w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
 	w.Header().Set("Cache-Control", "no-store")
@@ -60,7 +64,8 @@ func (r *request) render(page pageFunc) ([]byte, error) {
 	r.now = time.Now()
 	v := &pageView{
 		Title: "Holdfast", Lang: r.lang, AssetVersion: assetVersion(), Now: r.clock(r.now).At,
-		URLPrefix: queryPrefix(r.pageURL()), CSRF: r.csrfToken(), Caller: r.caller, HasLogin: !r.loginExpiry.IsZero(),
+		URL: r.currentURL(), URLPrefix: queryPrefix(r.currentURL()),
+		CSRF: r.csrfToken(), Caller: r.caller, HasLogin: r.login != "",
 	}
 	if theme := r.preference("theme"); theme != "system" {
 		v.Theme = theme
@@ -68,10 +73,10 @@ func (r *request) render(page pageFunc) ([]byte, error) {
 	if r.caller != nil {
 		r.monitor.Touch()
 		v.Store = r.storeStatus()
-		v.StreamURL = queryPrefix(r.urlWith("page", r.query.Get("page"))) + "live=1"
+		v.Live = true
 	}
 	page(r, v)
-	if r.redirect != "" || r.stream && v.StreamURL == "" {
+	if r.redirect != "" || r.stream && !v.Live {
 		return nil, nil
 	}
 	name := v.Page
@@ -153,22 +158,27 @@ func (r *request) savePreferences() (saved bool) {
 	return saved
 }
 
-// pageURL returns the relative URL of the current page, without its page number.
-func (r *request) pageURL() string { return r.urlWith("page", "") }
+// viewParams are the query parameters that select what a page shows.
+var viewParams = []string{"q", "show", "sort", "range", "name", "next", "page", "queue"}
 
-// urlWith is like pageURL, but also sets a query parameter, or removes it if value is empty.
-func (r *request) urlWith(param, value string) string {
+// currentURL returns the relative URL of the current page.
+func (r *request) currentURL() string { return r.urlWith() }
+
+// urlWith is like currentURL, but applies pairs of a query parameter and its value. An empty value removes it.
+func (r *request) urlWith(pairs ...string) string {
 	query := url.Values{}
-	for _, name := range []string{"q", "show", "sort", "range", "name", "next"} {
-		if current := r.query.Get(name); current != "" && name != param {
-			query.Set(name, current)
-		}
+	for _, name := range viewParams {
+		query.Set(name, r.query.Get(name))
 	}
-	if value != "" {
-		query.Set(param, value)
+	for pair := range slices.Chunk(pairs, 2) {
+		query.Set(pair[0], pair[1])
 	}
+	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
 	return (&url.URL{Path: "." + r.URL.Path, RawQuery: query.Encode()}).String()
 }
+
+// searchQuery returns the text in the search box, without the spaces that come with pasted text.
+func (r *request) searchQuery() string { return strings.TrimSpace(r.query.Get("q")) }
 
 // queryPrefix returns u followed by the separator for another query parameter.
 func queryPrefix(u string) string {

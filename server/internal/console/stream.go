@@ -13,11 +13,12 @@ import (
 
 const (
 	updateInterval    = time.Second
-	heartbeatInterval = 15 * time.Second // keeps proxies from closing an idle stream, and detects departed clients
+	heartbeatInterval = 3 * time.Second // the longest pause between two renderings; live.js relies on it
 )
 
-// serveUpdates streams the changes to a page as server-sent events. It returns when the client disconnects, the
-// login expires or is revoked, or the daemon shuts down.
+// serveUpdates streams the changes to a page as server-sent events. Each rendering yields an event, even if it is
+// empty, so silence means that the page is out of date. It returns when the client disconnects, the login ends, or the
+// daemon shuts down.
 func (r *request) serveUpdates(page pageFunc) {
 	freeQuota, err := r.svc.Quota.Stream(r.caller)
 	if err != nil {
@@ -36,22 +37,17 @@ func (r *request) serveUpdates(page pageFunc) {
 	r.w.Header().Set("X-Accel-Buffering", "no") // turns off nginx's response buffering
 	controller := http.NewResponseController(r.w)
 	sent := sentFragments{}
-	var lastWrite time.Time
 	for ctx.Err() == nil {
 		polled := r.monitor.Updated()
 		html, err := r.render(page)
-		if err != nil {
+		if err != nil || r.isSignedOut(r.login) {
 			return
 		}
-		event := sent.update(string(html))
-		if event != "" || time.Since(lastWrite) >= heartbeatInterval {
-			lastWrite = time.Now()
-			if _, err := io.WriteString(r.w, cmp.Or(event, ":\n")+"\n"); err != nil {
-				return
-			}
-			if err := controller.Flush(); err != nil {
-				return
-			}
+		if _, err := io.WriteString(r.w, cmp.Or(sent.update(string(html)), ":\n")+"\n"); err != nil {
+			return
+		}
+		if err := controller.Flush(); err != nil {
+			return
 		}
 		wait(ctx, nil, updateInterval)
 		if r.URL.Path != "/lock" { // the lock page queries the store itself

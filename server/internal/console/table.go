@@ -11,9 +11,9 @@ const pageSize = 50
 
 // A table defines how rows of type T are searched, filtered and sorted. Its text is in English.
 type table[T any] struct {
-	search           string // the search box's placeholder
-	singular, plural string // formats of the row count, as for locale.plural
-	filters          []filter[T]
+	search           string      // the search box's placeholder
+	singular, plural string      // formats of the row count, as for locale.plural
+	filters          []filter[T] // the first matches every row
 	columns          []column
 	orders           map[string]func(a, b T) int    // by column key
 	order            string                         // the key of the column by which the input is already sorted
@@ -38,21 +38,27 @@ type column struct {
 
 // A listView holds everything around a table's rows.
 type listView struct {
-	Action         string            // the search form's URL
-	Search         string            // its placeholder
-	Query          string            // its current value
-	Hidden         map[string]string // its hidden fields
-	Filters        []link
-	Columns        []column
-	Empty          []span // shown if there are no rows
-	Footer         string
-	Previous, Next string // URLs of the adjacent pages, if any
+	Action  string            // the search form's URL
+	Search  string            // its placeholder
+	Query   string            // its current value
+	Hidden  map[string]string // its hidden fields
+	Filters []link
+	Columns []column
+	Empty   []span // shown if there are no rows
+	Pager   pager
 }
 
-// show applies the request's search, filter and sort order, and returns the rows of the requested page.
+// A pager says which part of a list is shown, and links to the adjacent parts.
+type pager struct {
+	Footer         string
+	Previous, Next *link // nil at the ends of the list
+}
+
+// show applies the request's search, filter and sort order, and returns the rows of the requested page. It sets Empty
+// only if the filter hides every row that matches.
 func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 	v := &listView{
-		Action: "." + r.URL.Path, Search: r.translate(t.search), Query: r.query.Get("q"), Hidden: map[string]string{},
+		Action: "." + r.URL.Path, Search: r.translate(t.search), Query: r.searchQuery(), Hidden: map[string]string{},
 	}
 	for _, f := range []string{"show", "sort"} {
 		if value := r.query.Get(f); value != "" {
@@ -77,10 +83,16 @@ func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 		}
 	}
 	for i, f := range t.filters {
-		v.Filters = append(v.Filters, link{r.translate(f.text), r.number(counts[i]), r.urlWith("show", f.key), f.key == show})
+		url := r.urlWith("show", f.key, "page", "")
+		v.Filters = append(v.Filters, link{r.translate(f.text), r.number(counts[i]), url, f.key == show})
+	}
+	if len(list) == 0 && counts[0] > 0 {
+		all := []span{{Text: r.plural(counts[0], t.singular, t.plural), Link: v.Filters[0].URL}}
+		v.Empty = r.markup("Nothing matches this filter. It hides %s.", all)
 	}
 	t.sort(r, v, list)
-	return v, t.paginate(r, v, list)
+	from, to := v.Pager.cut(r, "page", pageSize, len(list), r.plural(len(list), t.singular, t.plural))
+	return v, list[from:to]
 }
 
 // sort orders list by the query parameter "sort" and sets the column headers. A leading "-" reverses the order.
@@ -90,7 +102,7 @@ func (t *table[T]) sort(r *request, v *listView, list []T) {
 		header := column{Key: c.Key, Text: r.translate(c.Text)}
 		sortable := c.Sorted != ""
 		if sortable {
-			header.URL = r.urlWith("sort", c.Key)
+			header.URL = r.urlWith("sort", c.Key, "page", "")
 		}
 		if sortable && c.Key == by {
 			if order := t.orders[c.Key]; order != nil {
@@ -101,28 +113,29 @@ func (t *table[T]) sort(r *request, v *listView, list []T) {
 				header.Sorted = map[string]string{"ascending": "descending", "descending": "ascending"}[c.Sorted]
 			} else {
 				header.Sorted = c.Sorted
-				header.URL = r.urlWith("sort", "-"+c.Key)
+				header.URL = r.urlWith("sort", "-"+c.Key, "page", "")
 			}
 		}
 		v.Columns = append(v.Columns, header)
 	}
 }
 
-// paginate returns the rows selected by the query parameter "page" and sets the footer.
-func (t *table[T]) paginate(r *request, v *listView, list []T) []T {
-	page, _ := strconv.Atoi(r.query.Get("page"))
-	page = min(max(page, 1), max((len(list)+pageSize-1)/pageSize, 1))
-	from := (page - 1) * pageSize
-	to := min(page*pageSize, len(list))
-	v.Footer = r.plural(len(list), t.singular, t.plural)
-	if len(list) > pageSize {
-		v.Footer = r.sprintf("%s–%s of %s", r.number(from+1), r.number(to), v.Footer)
+// cut fills in p for a list of n items, and returns the bounds of the page that a query parameter selects. The count is
+// n in words.
+func (p *pager) cut(r *request, param string, size, n int, count string) (from, to int) {
+	page, _ := strconv.Atoi(r.query.Get(param))
+	page = min(max(page, 1), max((n+size-1)/size, 1))
+	from = (page - 1) * size
+	to = min(page*size, n)
+	p.Footer = count
+	if n > size {
+		p.Footer = r.sprintf("%s–%s of %s", r.number(from+1), r.number(to), count)
 	}
 	if page > 1 {
-		v.Previous = r.urlWith("page", strconv.Itoa(page-1))
+		p.Previous = &link{Text: r.translate("Previous"), URL: r.urlWith(param, strconv.Itoa(page-1))}
 	}
-	if to < len(list) {
-		v.Next = r.urlWith("page", strconv.Itoa(page+1))
+	if to < n {
+		p.Next = &link{Text: r.translate("Next"), URL: r.urlWith(param, strconv.Itoa(page+1))}
 	}
-	return list[from:to]
+	return from, to
 }

@@ -18,11 +18,13 @@ type pageView struct {
 	Theme        string // "light", "dark", or "" to follow the system
 	AssetVersion string
 	Now          string // the server's time in RFC 3339 format, from which the browser computes ages
-	URLPrefix    string // this page's URL, ready for another query parameter
-	StreamURL    string // empty if the page has no live updates
+	URL          string // of this page
+	URLPrefix    string // the same, ready for another query parameter
+	Live         bool   // the page has an update stream
 	CSRF         string
 	Caller       *auth.Caller
 	HasLogin     bool
+	SessionEnded bool   // this browser was signed in earlier
 	Next         string // the page to return to after signing in
 	Error        string
 	Store        storeView
@@ -51,7 +53,7 @@ type span struct {
 
 // A timeView is a point in time, or a duration that the browser keeps up to date.
 type timeView struct {
-	Text  string // such as "14:31:38", "12 Dec" or "5m 03s"
+	Text  string // such as "14:31:38", "12 Dec, 14:31" or "5m 03s"
 	At    string // in RFC 3339 format
 	Title string // the tooltip
 	Ticks string // "up" for the time since At, "down" for the time until At, or "" for fixed text

@@ -45,7 +45,7 @@ func (m *Monitor) Loads(known func(name string) bool) map[string]Load {
 			loads[callerOf(&w)] = load
 		}
 		others := loads[""]
-		others.Waiters += l.Waiting - len(l.Waiters)
+		others.Waiters += len(l.Waiters) - len(l.Waiters)
 		loads[""] = others
 	}
 	return loads

@@ -207,7 +207,7 @@ func (m *Monitor) observe(info *holdfast.LockInfo) *Lock {
 	previous := cmp.Or(m.locks[info.Name], &Lock{Name: info.Name})
 	l := previous.update(info, time.Now())
 	l.judge(m.longWait)
-	if len(l.Holders)+l.Waiting == 0 {
+	if len(l.Holders)+len(l.Waiters) == 0 {
 		delete(m.locks, l.Name)
 	} else {
 		m.locks[l.Name] = l

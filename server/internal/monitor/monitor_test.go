@@ -154,9 +154,10 @@ func TestWaitersWithoutOwnersKeepTheirOwnTimes(t *testing.T) {
 	}
 }
 
-func TestElectionsAreRecognizedUnderAnyPrefix(t *testing.T) {
+func TestElectionsAreRecognizedAfterSlashOrColon(t *testing.T) {
 	for name, want := range map[string]bool{
-		"leader/a": true, "shop/leader/a": true, "shop:leader/a": true, "eu/shop.leader/a/b": true,
+		"leader/a": true, "shop/leader/a": true, "shop:leader/a": true, "eu/shop.leader/a/b": false,
+		"team-leader/42": false, "team_leader/42": false, "team leader/42": false,
 		"cheerleader/leader/a": true, "cheerleader/a": false, "shop/leader": false, "leaderboard/a": false,
 	} {
 		if got := isElection(name); got != want {

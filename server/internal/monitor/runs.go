@@ -1,12 +1,11 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/once"
 )
 
@@ -21,6 +20,7 @@ const (
 	RunRetryable   RunState = "interrupted, retryable"
 	RunDone        RunState = "done"
 	RunNoResult    RunState = "done, no result" // the result was too large or could not be encoded
+	RunCorrupt     RunState = "corrupt"         // the record cannot be read
 )
 
 // runGracePeriod is how long a new run counts as active even though its lock is not listed. It allows for clock skew.
@@ -32,13 +32,11 @@ type Run struct {
 	State RunState
 }
 
-// Runs returns the runs in the result store, newest first. It scans the store unless a recent result is cached. The
-// error matches [holdfast.ErrUnsupported] if there is no result store.
+// Runs returns the runs in the result store, newest first. It scans the store unless a recent result is cached, and
+// blocks for at most a second. With an error, it returns the runs that it read last. The error matches
+// [driver.ErrUnsupported] if there is no result store.
 func (m *Monitor) Runs() ([]*Run, error) {
-	if err := m.Status().Err; errors.Is(err, holdfast.ErrUnavailable) {
-		return nil, err
-	}
-	return m.runs.Get(m.listRuns)
+	return m.runs.GetWithin(m.svc, time.Second, "the idempotency keys", m.listRuns)
 }
 
 func (m *Monitor) listRuns() ([]*Run, error) {
@@ -58,7 +56,9 @@ func (m *Monitor) listRuns() ([]*Run, error) {
 			break
 		}
 	}
-	slices.SortFunc(runs, func(a, b *Run) int { return b.UpdatedAt.Compare(a.UpdatedAt) })
+	slices.SortFunc(runs, func(a, b *Run) int {
+		return cmp.Or(b.UpdatedAt.Compare(a.UpdatedAt), cmp.Compare(a.Lock, b.Lock))
+	})
 	return runs, nil
 }
 
@@ -67,6 +67,8 @@ func (m *Monitor) runState(run *once.Run) RunState {
 	defer m.mu.Unlock()
 	l := m.locks[run.Lock]
 	switch {
+	case run.Corrupt:
+		return RunCorrupt
 	case run.TooLarge || run.Unencodable:
 		return RunNoResult
 	case run.Done:

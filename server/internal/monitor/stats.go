@@ -36,7 +36,7 @@ func (s *Stats) sample(locks []*Lock, now time.Time) {
 	for _, l := range locks {
 		next.Holders += len(l.Holders)
 		if l.Contended() {
-			next.Waiters += l.Waiting
+			next.Waiters += len(l.Waiters)
 			next.LongestWait = max(next.LongestWait, now.Sub(l.WaitingSince(now)))
 		}
 	}
@@ -45,11 +45,21 @@ func (s *Stats) sample(locks []*Lock, now time.Time) {
 
 func minuteOf(t time.Time) int64 { return t.Unix() / 60 }
 
-// Contention counts the listings in which each lock had a queue. Unlike a total of waiting time, this does not depend
-// on how many goroutines are behind each place in the queue, which the store cannot see.
+// Contention describes the queues in a number of listings.
 type Contention struct {
 	Listings int
-	Queued   map[string]int // by lock name
+	Queued   map[string]Queueing // by lock name
+}
+
+// Queueing describes the listings in which one lock had a queue.
+type Queueing struct {
+	Listings int
+	Waiters  int // the sum over those listings
+}
+
+func (c *Contention) add(name string, q Queueing) {
+	sum := c.Queued[name]
+	c.Queued[name] = Queueing{sum.Listings + q.Listings, sum.Waiters + q.Waiters}
 }
 
 // contentionHistory has the Contention of each recent minute, by its number.
@@ -60,13 +70,13 @@ func (h contentionHistory) sample(locks []*Lock, now time.Time) {
 	c := h[minuteOf(now)]
 	if c == nil {
 		h.expire(now)
-		c = &Contention{Queued: map[string]int{}}
+		c = &Contention{Queued: map[string]Queueing{}}
 		h[minuteOf(now)] = c
 	}
 	c.Listings++
 	for _, l := range locks {
-		if l.Contended() && (len(c.Queued) < maxQueuedNames || c.Queued[l.Name] > 0) {
-			c.Queued[l.Name]++
+		if l.Contended() && (len(c.Queued) < maxQueuedNames || c.Queued[l.Name].Listings > 0) {
+			c.add(l.Name, Queueing{Listings: 1, Waiters: len(l.Waiters)})
 		}
 	}
 }
@@ -80,14 +90,14 @@ func (h contentionHistory) expire(now time.Time) {
 }
 
 func (h contentionHistory) totalSince(start time.Time) Contention {
-	total := Contention{Queued: map[string]int{}}
+	total := Contention{Queued: map[string]Queueing{}}
 	for number, c := range h {
 		if number < minuteOf(start) {
 			continue
 		}
 		total.Listings += c.Listings
-		for name, n := range c.Queued {
-			total.Queued[name] += n
+		for name, q := range c.Queued {
+			total.add(name, q)
 		}
 	}
 	return total

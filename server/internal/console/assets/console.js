@@ -1,4 +1,4 @@
-// Live updates, keyboard shortcuts and charts. Without this script, the pages still work but are static.
+// Running durations, keyboard shortcuts and charts. Without scripts, the pages still work but are static.
 (() => {
   "use strict";
   const root = document.documentElement;
@@ -14,7 +14,7 @@
   applyTheme();
   on("change", () => { applyTheme(); drawPlots(true); }, system);
 
-  const zone = "zone=" + -new Date().getTimezoneOffset();
+  const zone = "zone=" + Intl.DateTimeFormat().resolvedOptions().timeZone;
   const zoneSaved = () => document.cookie.split("; ").includes(zone);
   if (!zoneSaved()) {
     document.cookie = zone + "; samesite=lax; max-age=31536000";
@@ -34,15 +34,14 @@
     const rest = String(Math.floor((s % sizes[i]) / sizes[i - 1])).padStart(2, "0");
     return Math.floor(s / sizes[i]) + units[i] + (zh ? "" : " ") + rest + units[i - 1];
   }
-  function tick(all) {
+  function tick() {
     const now = Date.now() + clockOffset;
     for (const t of document.querySelectorAll("time[data-ticks]")) {
-      if (paused && t.textContent && !all) continue;
       const age = (now - Date.parse(t.dateTime)) / 1000;
       t.textContent = formatDuration(t.dataset.ticks === "up" ? age : Math.ceil(-age));
     }
   }
-  setInterval(tick, 1000);
+  setInterval(() => root.dataset.connection === "live" && tick(), 1000); // otherwise the hold or wait may be over
 
   // Behind a proxy, only the browser knows the daemon's public URL for the sample command.
   function fixStoreURL() {
@@ -52,71 +51,18 @@
     if (command && isShellWord) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
   }
 
-  // The update stream and its pause button.
-  let paused = false, connection, disconnectedAt;
-  const clock = () => new Date().toTimeString().slice(0, 8);
-  function showStatus(text) {
-    const live = find("#live");
-    live.setAttribute("aria-pressed", !paused);
-    live.classList.toggle("disconnected", !!disconnectedAt);
-    live.lastElementChild.textContent = text || live.dataset.live;
-  }
-  on("htmx:sse:before:connection", (e) => paused && e.preventDefault());
-  on("htmx:sse:after:connection", (e) => { connection = e.detail.connection; disconnectedAt = ""; showStatus(); });
-  on("htmx:sse:error", (e) => {
-    if ([401, 403].includes(e.detail.status)) location.reload(); // the login has ended
-    disconnectedAt ||= clock();
-    const { disconnected, retrying } = find("#live").dataset;
-    if (!paused) showStatus(zh ? `${disconnected} ${disconnectedAt}，${retrying}` : `${disconnected} ${disconnectedAt}, ${retrying}`);
-  });
-  on("click", (e) => {
-    if (!e.target.closest("#live")) return;
-    paused = !paused;
-    showStatus(paused && find("#live").dataset.paused + " " + clock());
-    if (paused) connection?.reader?.cancel();
-    else htmx.trigger(".stream", "resume");
-  });
-
-  // Rows stay in place while the table is hovered or focused: removed rows turn gray, and new rows are held back.
-  let pendingHTML = "", usingMouse = false; // on touch screens, :hover persists after a tap
-  const tableInUse = () => {
-    const rows = find("#list tbody");
-    return rows && ((usingMouse && rows.matches(":hover")) || rows.contains(document.activeElement));
-  };
-  function freezeRows(list) {
-    pendingHTML = list.outerHTML;
-    const note = find("#pending"), old = find("#list table"), incoming = new Map();
-    for (const row of list.querySelectorAll("tbody tr")) incoming.set(row.id, row);
-    const table = old.cloneNode(true);
-    for (const row of table.tBodies[0].rows) {
-      if (incoming.has(row.id)) {
-        row.replaceWith(incoming.get(row.id));
-        incoming.delete(row.id);
-      } else if (!row.matches(".gone")) {
-        row.classList.add("gone");
-        row.querySelector(".held, .state").textContent = note.dataset.gone;
-      }
-    }
-    list.querySelector("table, .no-rows").replaceWith(table);
-    note.textContent = incoming.size ? incoming.size + " " + note.dataset.new : "";
-  }
-  function applyPending() {
-    if (!pendingHTML || tableInUse()) return;
-    const text = pendingHTML;
-    pendingHTML = find("#pending").textContent = "";
-    htmx.swap({ text, target: find("#list"), sourceElement: find("#list"), swap: "outerMorph" });
-  }
-  on("pointerover", (e) => { usingMouse = e.pointerType === "mouse"; });
-  for (const name of ["pointerover", "focusin", "focusout"]) on(name, () => setTimeout(applyPending));
-  on("pointerleave", () => setTimeout(applyPending), root);
+  // The console's other tabs share the login, so they leave once one tab finds that it has ended.
+  const tabs = new BroadcastChannel(new URL(".", location).pathname);
+  if ("signedOut" in root.dataset) tabs.postMessage("signed out");
+  else on("message", () => location.replace(location.pathname + location.search), tabs);
 
   let form, focus; // as of the start of the current swap
   on("htmx:before:swap", (e) => {
     form = find(".break[open]");
     focus = document.activeElement;
-    for (const { fragment } of e.detail.tasks) {
-      const list = fragment.querySelector("#list");
-      if (list && find("#pending") && tableInUse()) freezeRows(list);
+    // htmx would move the focus back to such an element with every update.
+    for (const tree of [document, ...e.detail.tasks.map((task) => task.fragment)]) {
+      for (const element of tree.querySelectorAll("[autofocus]")) element.autofocus = false;
     }
   });
   on("htmx:after:swap", () => {
@@ -147,17 +93,15 @@
     const menu = find(".menu[open]");
     if (menu && !menu.contains(e.target)) menu.open = false;
     if (e.target.matches(".break a")) { e.preventDefault(); close(e.target.closest("details")); }
+    if (e.target.matches(".break summary")) {
+      const input = e.target.parentElement.querySelector(".input");
+      const tryFocus = (tries) => { // the input cannot take focus until it is rendered
+        input.focus();
+        if (tries && !input.matches(":focus")) requestAnimationFrame(() => tryFocus(tries - 1));
+      };
+      tryFocus(60);
+    }
   });
-
-  document.addEventListener("toggle", ({ target }) => {
-    if (!target.matches(".break[open]") || target.querySelector("input:focus, [autofocus]")) return;
-    const input = target.querySelector(".input");
-    const tryFocus = (tries) => { // the input cannot take focus until it is rendered
-      input.focus();
-      if (tries && !input.matches(":focus")) requestAnimationFrame(() => tryFocus(tries - 1));
-    };
-    tryFocus(60);
-  }, true);
 
   // Charts. Series are labeled inline instead of in a legend.
   function drawPlots(force) {
@@ -206,22 +150,21 @@
     return new uPlot({
       width: box.clientWidth, height: box.clientHeight, legend: { show: false }, cursor: { show: false },
       padding: [8, 18, 0, 0], // leaves room for a time label at the right edge
-      tzDate: (t) => uPlot.tzDate(new Date(t * 1000), "Etc/UTC"),
       scales: { y: { range: (u, min, max) => [0, Math.max(max * 1.15, (data.limit || 0) * 1.5, 1)] } },
       series: [{}, ...data.lines.map((line) => ({
         stroke: fills[line.kind], width: 1.5, points: { show: false }, fill: data.limit ? soft : undefined,
       }))],
       axes: [
         { stroke: quiet, font, size: 28, space: 70, grid: { show: false }, ticks: { show: false },
-          values: (u, at) => at.map((t) => new Date(t * 1000).toISOString().slice(11, 16)) },
+          values: (u, at) => at.map((t) => new Date(t * 1000).toTimeString().slice(0, 5)) },
         { stroke: quiet, font, size: 40, space: 45, grid, ticks: { show: false },
           incrs: data.unit === "s" ? [1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21600, 86400] : counts,
           values: (u, at) => at.map(data.unit === "s" ? short : (n) => n.toLocaleString()) },
       ],
       hooks: { draw: [labels] },
-    }, [data.x.map((t) => t + data.zone * 60), ...data.lines.map((line) => line.y)], box);
+    }, [data.x, ...data.lines.map((line) => line.y)], box);
   }
   let resized;
   on("resize", () => { clearTimeout(resized); resized = setTimeout(() => drawPlots(true), 200); }, window);
-  on("DOMContentLoaded", () => { tick(true); drawPlots(); fixStoreURL(); });
+  on("DOMContentLoaded", () => { tick(); drawPlots(); fixStoreURL(); find("[autofocus]")?.focus(); });
 })();

@@ -15,6 +15,7 @@ import (
 	cdp "github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
+	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
@@ -146,6 +147,9 @@ func TestSigningOutEndsOtherTabs(t *testing.T) {
 		other.awaitLive()
 		b.eval(`document.querySelector("[action$=signout]").submit()`)
 		other.awaitText("Your session has ended.")
+
+		b.signIn(d.adminToken)
+		other.await(`location.pathname == "/jobs" && document.querySelector(".menu").innerText.includes("mia")`)
 	})
 }
 
@@ -192,6 +196,21 @@ func TestFailedBreakShowsItsError(t *testing.T) {
 			t.Errorf("the error is out of view or has no focus; the page is scrolled by %s px", b.eval("scrollY"))
 		}
 	})
+}
+
+func TestFormThatLosesItsHolderSaysSo(t *testing.T) {
+	d := startDaemon(t)
+	var last *holdfast.Lease
+	for i := range 8 {
+		last = acquire(t, d.worker(t, fmt.Sprintf("web-%d/app[1]", i)), "pool", holdfast.Limit(8))
+	}
+	b := open(t, d.url, 360, 600)
+	b.signIn(d.adminToken)
+	b.visit("/lock?name=pool")
+	b.awaitLive()
+	b.do(cdp.Click("#holders section:last-child .break summary"))
+	storetest.Must(t, last.Release())
+	b.await(`document.activeElement.id == "changed" && document.activeElement.getBoundingClientRect().top >= 0`)
 }
 
 func TestLongNamesAndLabelsAreShownWhole(t *testing.T) {

@@ -29,8 +29,8 @@ type console struct {
 	svc     *service.Service
 	monitor *monitor.Monitor
 
-	signedOut sync.Map      // its keys are the logins that were signed out within rememberSignOut
-	breaking  chan struct{} // held while a lock is broken, so that a repeated submission sees the first one's outcome
+	signedOut sync.Map // its keys are the logins that were signed out within rememberSignOut
+	breaking  sync.Map // from the name and owner of each break under way to a channel that is closed afterward
 }
 
 // A pageFunc fills in the view of a page. It may also set the request's status or redirect.
@@ -38,7 +38,7 @@ type pageFunc func(*request, *pageView)
 
 // Register adds the console's pages and assets to mux. The caller must serve mux through [quota.Meter.Handler].
 func Register(mux *http.ServeMux, svc *service.Service, m *monitor.Monitor) {
-	c := &console{svc: svc, monitor: m, breaking: make(chan struct{}, 1)}
+	c := &console{svc: svc, monitor: m}
 	mux.HandleFunc("GET /assets/{file}", c.serveAsset)
 	for pattern, page := range map[string]pageFunc{
 		"GET /{$}":      (*request).locksPage,

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -48,12 +49,17 @@ func (l *locale) duration(d time.Duration) string {
 }
 
 // since and until return durations that the browser counts up from t and down to t.
-func (l *locale) since(t time.Time) timeView { return l.ticking(t, "up", l.now.Sub(t)) }
-func (l *locale) until(t time.Time) timeView { return l.ticking(t, "down", t.Sub(l.now)) }
+func (l *locale) since(t time.Time) timeView { return l.ticking(t, "up", cmp.Or(l.asOf, l.now).Sub(t)) }
+func (l *locale) until(t time.Time) timeView {
+	return l.ticking(t, "down", t.Sub(cmp.Or(l.asOf, l.now)))
+}
 
 func (l *locale) ticking(t time.Time, ticks string, d time.Duration) timeView {
 	m := l.clock(t)
 	m.Text = l.duration(d)
+	if !l.asOf.IsZero() {
+		return m
+	}
 	m.Ticks = ticks
 	if l.stream {
 		m.Text = ""

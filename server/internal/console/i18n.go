@@ -12,7 +12,8 @@ type locale struct {
 	lang   string
 	zone   *time.Location
 	now    time.Time
-	stream bool // leave running durations to the browser, so that the passage of time causes no updates
+	asOf   time.Time // if set, running durations stop at this time, after which nothing is known
+	stream bool      // leave running durations to the browser, so that the passage of time causes no updates
 }
 
 // chinese maps the English messages in the code and templates to their translations. Each line of zh.txt has the form

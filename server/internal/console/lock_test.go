@@ -43,10 +43,12 @@ func TestLockIsUnknownInOutage(t *testing.T) {
 		f.hold("worker", "seen", time.Hour)
 		advance(4 * time.Second)
 		f.store.SetDown(true)
-		advance(5 * time.Second)
+		advance(25 * time.Second)
 		f.get("lock?name=unseen").want(200, "It is unknown who holds this lock.", "Queue Unknown").
 			without("queue is empty", "is free")
-		f.get("lock?name=seen").want(200, "This is the lock as of 00:00:0", "Held by worker", "Queue Unknown")
+		f.get("lock?name=seen").want(200, "This is the lock as of 00:00:0", "Held by worker for 3.0s", "Queue Unknown",
+			"cannot see whether the holder still renews").without("expires in", "data-ticks")
+		f.get("").want(200, "As of 00:00:03").without("data-ticks")
 		f.get("?q=unseen").want(200, "It is unknown which locks are held now.").without("No active locks")
 	})
 }
@@ -60,7 +62,7 @@ func TestEveryHolderAndWaiterCanBeFound(t *testing.T) {
 		advance(4 * time.Second)
 		f.get("?q=web-145/").want(200, "1 lock")
 		f.get("lock?name=pool").want(200, "1–20 of 25 holders Next", "1–100 of 120 waiters Next")
-		f.get("lock?name=pool&page=2&queue=2").want(200, "21–25 of 25 holders", "Host web-25", "120 web-145/app")
+		f.get("lock?name=pool&holders=2&queue=2").want(200, "21–25 of 25 holders", "Host web-25", "120 web-145/app")
 		f.get("lock?name=pool&q=WEB-145").want(200, "1 waiter found, out of 120", "120 web-145/app")
 
 		// The form works although its holder is not on the first page.

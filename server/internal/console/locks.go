@@ -80,13 +80,15 @@ func (r *request) locksPage(v *pageView) {
 	v.Title = r.translate("Locks") + " · Holdfast"
 	v.Locks = &locksView{}
 	r.setHeadline(v, status, locks)
+	if status.Err != nil {
+		r.asOf = status.ListedAt
+	}
 	v.List, locks = locksTable.show(r, locks)
 	for _, l := range locks {
 		v.Locks.Rows = append(v.Locks.Rows, r.lockRow(l))
 	}
 	if status.ListedAt.IsZero() {
-		v.List.Filters = nil // their counts are unknown
-		v.List.Pager = pager{}
+		v.List.forgetCounts()
 		return
 	}
 	if r.now.Sub(status.ListedAt) > staleAfter || status.Err != nil {

@@ -102,6 +102,9 @@ func (r *request) signInPage(v *pageView) {
 	v.Title = r.translate("Sign in") + " · Holdfast"
 	v.Live = false
 	v.Next = r.FormValue("next")
+	if r.Method == http.MethodGet && r.login != "" && returnPath.MatchString(v.Next) { // another tab has signed in
+		r.redirect = "." + v.Next
+	}
 	v.SessionEnded = r.caller == nil && r.cookie(sessionCookie) != ""
 }
 

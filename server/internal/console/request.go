@@ -61,7 +61,7 @@ func (r *request) render(page pageFunc) ([]byte, error) {
 	}
 	defer r.svc.End()
 
-	r.now = time.Now()
+	r.now, r.asOf = time.Now(), time.Time{}
 	v := &pageView{
 		Title: "Holdfast", Lang: r.lang, AssetVersion: assetVersion(), Now: r.clock(r.now).At,
 		URL: r.currentURL(), URLPrefix: queryPrefix(r.currentURL()),
@@ -159,7 +159,7 @@ func (r *request) savePreferences() (saved bool) {
 }
 
 // viewParams are the query parameters that select what a page shows.
-var viewParams = []string{"q", "show", "sort", "range", "name", "next", "page", "queue"}
+var viewParams = []string{"q", "show", "sort", "range", "name", "next", "page", "holders", "queue"}
 
 // currentURL returns the relative URL of the current page.
 func (r *request) currentURL() string { return r.urlWith() }

@@ -95,6 +95,12 @@ func (t *table[T]) show(r *request, all []T) (*listView, []T) {
 	return v, list[from:to]
 }
 
+// forgetCounts removes the numbers of a list that could not be read, because they would all say 0.
+func (v *listView) forgetCounts() {
+	v.Filters = nil
+	v.Pager = pager{}
+}
+
 // sort orders list by the query parameter "sort" and sets the column headers. A leading "-" reverses the order.
 func (t *table[T]) sort(r *request, v *listView, list []T) {
 	by, reverse := strings.CutPrefix(cmp.Or(r.query.Get("sort"), t.order), "-")

@@ -13,8 +13,7 @@ type Load struct {
 // Loads summarizes the latest listing by the name of the access token, and asks for a new listing at the idle rate.
 // It returns nil while the store cannot be listed.
 //
-// A label can claim any name, so a contender counts under "" unless known accepts its name. So do the waiters beyond
-// the front of a queue.
+// A label can claim any name, so a contender counts under "" unless known accepts its name.
 func (m *Monitor) Loads(known func(name string) bool) map[string]Load {
 	m.totalsRead.Store(true)
 	if m.Status().Err != nil {
@@ -44,9 +43,6 @@ func (m *Monitor) Loads(known func(name string) bool) map[string]Load {
 			}
 			loads[callerOf(&w)] = load
 		}
-		others := loads[""]
-		others.Waiters += len(l.Waiters) - len(l.Waiters)
-		loads[""] = others
 	}
 	return loads
 }

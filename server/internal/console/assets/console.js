@@ -51,10 +51,10 @@
     if (command && isShellWord) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
   }
 
-  // The console's other tabs share the login, so they leave once one tab finds that it has ended.
+  // The console's tabs share their login, so each loads again when a newer page has another, or none.
   const tabs = new BroadcastChannel(new URL(".", location).pathname);
-  if ("signedOut" in root.dataset) tabs.postMessage("signed out");
-  else on("message", () => location.replace(location.pathname + location.search), tabs);
+  tabs.postMessage(root.dataset.login);
+  on("message", ({ data }) => data === root.dataset.login || location.replace(location.pathname + location.search), tabs);
 
   let form, focus; // as of the start of the current swap
   on("htmx:before:swap", (e) => {
@@ -70,8 +70,12 @@
     drawPlots();
     fixStoreURL();
     if (focus?.isConnected && document.activeElement === document.body) focus.focus({ preventScroll: true });
-    if (form && !form.isConnected) find("#changed").hidden = false;
+    if (form && !form.isConnected) {
+      find("#changed").hidden = false;
+      find("#changed").focus();
+    }
   });
+  on("input", (e) => e.target.matches("[type=search]") && find(".break[open]")?.removeAttribute("open"));
 
   // Keyboard shortcuts and inline forms.
   on("keydown", (e) => {

@@ -91,7 +91,7 @@
   // A search changes the page's URL, and with it the stream.
   find("[type=search]")?.addEventListener("input", ({ target }) => {
     const url = new URL(location);
-    for (const name of ["q", "page", "queue"]) url.searchParams.delete(name);
+    for (const name of ["q", "page", "holders", "queue"]) url.searchParams.delete(name);
     if (target.value) url.searchParams.set("q", target.value);
     history.replaceState(null, "", url);
     close();

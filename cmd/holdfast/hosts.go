@@ -4,37 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/dsn"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/format"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
-
-// daemonURLs returns one URL for each host in a valid URL of several daemons, and nil for any other store.
-func daemonURLs(url string) []string {
-	if scheme := format.StoreScheme(url); scheme != "holdfast" && scheme != "holdfasts" {
-		return nil
-	}
-	scheme, rest, _ := strings.Cut(url, "://")
-	end := strings.IndexAny(rest+"/", "/?")
-	start := strings.LastIndex(rest[:end], "@") + 1
-	var urls []string
-	for host := range strings.SplitSeq(rest[start:end], ",") {
-		urls = append(urls, scheme+"://"+rest[:start]+host+rest[end:])
-	}
-	if len(urls) == 1 {
-		return nil
-	}
-	return urls
-}
 
 // checkHosts verifies that every daemon in the URL sees the named lock, which the probe holds. Unlike a comparison of
 // store IDs, this also catches a copy of the store.
 func (p *probe) checkHosts(ctx context.Context, name string) error {
-	for _, url := range daemonURLs(p.client.app.withAccessToken(p.client.app.store)) {
+	urls := dsn.ParseDaemon(p.client.app.withAccessToken(p.client.app.store)).PerHost()
+	if len(urls) < 2 {
+		return nil
+	}
+	for _, url := range urls {
 		host := anystore.Redact(url)
 		err := p.tryThrough(ctx, url, name)
 		switch {

@@ -85,7 +85,7 @@ func (o *statusOptions) validate() error {
 
 func checkDaemonURL(url string) error {
 	scheme := format.StoreScheme(url)
-	if scheme == "" || strings.HasPrefix(scheme, "holdfast") { // a missing or malformed URL has its own error
+	if scheme == "" || format.IsDaemonURL(url) { // a missing or malformed URL has its own error
 		return nil
 	}
 	return fmt.Errorf("status describes holdfastd, but the store is %s: pass --store holdfast://HOST, "+

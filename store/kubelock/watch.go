@@ -54,13 +54,14 @@ func (w *watch) finalState(uid string) *record {
 
 func (w *watch) run(ctx context.Context) {
 	const minDelay, maxDelay = 200 * time.Millisecond, 5 * time.Second
-	for delay := minDelay; ; delay = min(2*delay, maxDelay) {
+	backoff := retry.Backoff{Min: minDelay, Max: maxDelay}
+	for {
 		start := driver.Now()
 		w.stream(ctx)
 		if driver.Now().Sub(start) > maxDelay {
-			delay = minDelay
+			backoff.Reset()
 		}
-		if !retry.SleepJitter(ctx, delay) {
+		if !backoff.Sleep(ctx) {
 			return
 		}
 	}

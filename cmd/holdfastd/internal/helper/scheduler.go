@@ -39,7 +39,8 @@ func (c *client) renew(ctx context.Context, b *backend, r *request) error {
 // otherwise count as hung after its first TTL. Its start may not be recorded yet, so this tries until the lease ends.
 func clearRecordedLimit(registry *jobs.Registry, lease *holdfast.Lease) {
 	isOwn := func(run jobs.Run) bool { return run.Token == lease.Token() && run.Outcome == jobs.InProgress }
-	for delay := minRecordDelay; retry.SleepJitter(lease.Context(), delay); delay = min(2*delay, maxRecordDelay) {
+	backoff := retry.Backoff{Min: minRecordDelay, Max: maxRecordDelay}
+	for backoff.Sleep(lease.Context()) {
 		// Canceling a request can cost a connection, so these do not end with the lease.
 		job, err := registry.Get(context.Background(), lease.Name())
 		if errors.Is(err, holdfast.ErrUnsupported) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
@@ -113,14 +112,16 @@ func testRoutines(t *testing.T, start func(*testing.T) *database, old, current *
 			}
 			newUser.run(t, 0, "ls")
 
-			whileBusy(t, oldUser, func() { upgrade(t, d) })
+			handle := oldUser.detach(t, "kept")
+			upgrade(t, d)
 			(&client{old, d.adminURL}).run(t, 0, "run", "old", "--", "true") // must not undo the upgrade
 			if missing := d.lacks(t, want); len(missing) > 0 {
 				t.Errorf("after the upgrade, the database lacks %q", missing)
 			}
 
 			d.applySchema(t, current) // for the grants
-			testExclusion(t, nil, "both", newUser, oldUser)
+			newUser.takeOver(t, "kept", handle)
+			testExclusion(t, "both", newUser, oldUser)
 		})
 	}
 }
@@ -132,24 +133,4 @@ func (c *client) wantSchemaRefused(t *testing.T, args ...string) {
 	if err == nil || !strings.Contains(string(output), "holdfast schema") {
 		t.Errorf("%v: %q ended with %v and printed %q, want a failure that names holdfast schema", c, args, err, output)
 	}
-}
-
-// whileBusy calls change while c has a holder, a waiter and a contended lock, and checks that none of them suffers.
-func whileBusy(t *testing.T, c *client, change func()) {
-	t.Helper()
-	release := c.hold(t, "held")
-	waiter := c.start(t, "run", "held", "--", "true")
-	storetest.WaitFor(t, "the waiter", func() bool { return c.listsHolderAndWaiter(t, "held") })
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() {
-		t.Run("Contention", func(t *testing.T) { testContention(t, []string{fencingTokens}, []*client{c, c}) })
-	})
-
-	change()
-	if !c.listsHolderAndWaiter(t, "held") {
-		t.Error("the holder or the waiter is gone")
-	}
-	release()
-	waiter.wait(t, 0)
 }

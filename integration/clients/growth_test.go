@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"reflect"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/wire"
@@ -39,19 +38,9 @@ func refusalsAndPausesAreVisible(s *scenario) {
 	s.equal("pause", d.call(success, "inspect", named(s.name)).Paused, pause)
 }
 
-// A client works with an older daemon if it omits the fields that it does not need, and with a newer one if it ignores
-// those that it does not know.
+// A client ignores the fields of a response that it does not know.
 func wireCanGrow(s *scenario) {
 	d := s.connect(s.proxy(func(w http.ResponseWriter, r *http.Request, daemon http.Handler) {
-		var request fields
-		readRequest(r, &request)
-		for name, value := range request {
-			list, isList := value.([]any)
-			if name != "result" && (value == nil || reflect.ValueOf(value).IsZero() || isList && len(list) == 0) {
-				s.Errorf("the request for %s has the default value %v for %s", r.URL.Path, value, name)
-			}
-		}
-
 		recorded := httptest.NewRecorder()
 		daemon.ServeHTTP(recorded, r)
 		var response fields

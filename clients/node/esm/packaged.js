@@ -1,12 +1,21 @@
 // The version of src/packaged.ts for an ES module, which has no `require`. The build copies it to dist/esm.
 
 import { createRequire } from "node:module";
+import { dirname, join } from "node:path";
 
-export function packagedPath() {
+export function packagedPath(name) {
+  const load = createRequire(import.meta.url ?? __filename); // a bundler may have converted this module to CommonJS
+  return (
+    attempt(() => load(`@holdfast-go/holdfastd-${process.platform}-${process.arch}/index.js`)) ??
+    attempt(() => join(dirname(load.resolve("holdfast-client")), "helper", name))
+  );
+}
+
+// Either package may be missing beside a bundle.
+function attempt(find) {
   try {
-    const load = createRequire(import.meta.url ?? __filename); // a bundler may have converted this module to CommonJS
-    return load(`@holdfast-go/holdfastd-${process.platform}-${process.arch}/index.js`);
+    return find();
   } catch {
-    return undefined; // the package is optional
+    return undefined;
   }
 }

@@ -1,13 +1,15 @@
 // Finds the package of holdfastd for this platform. In the build for bundlers, esm/packaged.js replaces this module.
 
-/** Returns where this platform's package expects its program. A bundler moves the code, but not the program. */
-export function packagedPath(): string | undefined {
+import { join } from "node:path";
+
+/** Returns where this installation expects the program. A bundler moves the code, but not the program. */
+export function packagedPath(name: string): string | undefined {
   try {
     // The name is computed so that esbuild and others do not bundle index.js, whose result depends on its directory.
     // Without the file's name, webpack would try to parse every file in the package, and fail the build.
     return require(`@holdfast-go/holdfastd-${process.platform}-${process.arch}/index.js`);
   } catch {
-    return undefined; // the package is optional
+    return join(__dirname, "helper", name); // where a client from a checkout or a Git URL has it; see prepare.cjs
   }
 }
 

@@ -17,6 +17,7 @@ export { currentRun, type IdempotentOptions, type IdempotentRun } from "./idempo
  *
  * @throws `TypeError` or `RangeError` for an invalid argument.
  */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in Hono's own MiddlewareHandler
 export function idempotent<E extends Env = any>(
   client: Client,
   options: IdempotentOptions<Context<E>>,

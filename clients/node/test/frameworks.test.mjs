@@ -83,7 +83,7 @@ test("Hono recognizes the retry of a form that earlier middleware has read", asy
 test("Hono stores no success for a handler that has not responded", async () => {
   const app = new Hono().onError((error, c) => c.text(error.name, 500));
   app.post("/", hono.idempotent(new FakeClient(), OPTIONS), () => {});
-  for (const _ of [1, 2]) assert.equal(await summary(await app.fetch(post())), "500 TypeError");
+  for (let i = 0; i < 2; i++) assert.equal(await summary(await app.fetch(post())), "500 TypeError");
 });
 
 /** Returns a function that injects a request into Fastify, and resolves to a summary. */

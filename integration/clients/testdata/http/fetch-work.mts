@@ -37,7 +37,7 @@ export async function respond(action: string, status: number, body: Buffer) {
 
 export function listen(fetch: (request: Request) => Response | Promise<Response>) {
   const options = { fetch, hostname: "127.0.0.1", port: Number(process.env.PORT) };
-  const { Bun } = globalThis as any;
+  const { Bun } = globalThis as { Bun?: { serve(options: object): void } };
   if (Bun) Bun.serve({ ...options, idleTimeout: 0 });
   else serve(options);
 }

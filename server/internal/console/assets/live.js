@@ -82,11 +82,13 @@
   }
 
   button.addEventListener("click", () => {
-    if (state === "paused") return connect();
+    if (state === "paused") return void connect();
     close();
     enter("paused");
   });
-  document.addEventListener("visibilitychange", () => state === "paused" || connect());
+  document.addEventListener("visibilitychange", () => {
+    if (state !== "paused") void connect();
+  });
 
   // A search changes the page's URL, and with it the stream.
   find("[type=search]")?.addEventListener("input", ({ target }) => {
@@ -99,5 +101,5 @@
     after(searchDelay, connect);
   });
 
-  connect();
+  void connect();
 })();

@@ -191,7 +191,8 @@ func TestFailedBreakShowsItsError(t *testing.T) {
 		b.do(cdp.KeyEvent(kb.Enter))
 		b.awaitText("the outcome is unknown")
 		b.awaitLive() // the first update has not moved the page either
-		const inView = `(r => r.top >= 0 && r.bottom <= innerHeight)(document.querySelector("#error").getBoundingClientRect())`
+		const inView = `(r => r.top >= 0 && r.bottom <= innerHeight)(
+			document.querySelector("#error").getBoundingClientRect())`
 		if b.eval(inView) != "true" || b.eval("document.activeElement.id") != "error" {
 			t.Errorf("the error is out of view or has no focus; the page is scrolled by %s px", b.eval("scrollY"))
 		}

@@ -25,7 +25,8 @@ chown -R "$2:$2" . ../.gitconfig`
 // installCommand returns the command in the README's row for a language.
 func installCommand(t *testing.T, row string) string {
 	t.Helper()
-	match := regexp.MustCompile("(?m)^\\| " + row + "[^|]*\\| `([^`]+)`").FindStringSubmatch(readFile(t, checkout, "README.md"))
+	pattern := regexp.MustCompile("(?m)^\\| " + row + "[^|]*\\| `([^`]+)`")
+	match := pattern.FindStringSubmatch(readFile(t, checkout, "README.md"))
 	if match == nil {
 		t.Fatalf("the README has no command for %s", row)
 	}
@@ -93,7 +94,8 @@ go/bin/holdfast --store "$STORE_URL" run cli -- sh -c 'echo token $HOLDFAST_FENC
 		u.expectLock(t, "python/venv/bin/python python/app.py")
 
 		install(t, "python", "venv/bin/"+strings.Replace(installCommand(t, "Python"), "install", "wheel", 1))
-		u.expectLock(t, "cd python && venv/bin/pip install --no-index --target server ./*.whl && PYTHONPATH=server python3 app.py")
+		u.expectLock(t, `cd python && venv/bin/pip install --no-index --target server ./*.whl
+PYTHONPATH=server python3 app.py`)
 	})
 	t.Run("Node.js", func(t *testing.T) {
 		u.write(t, "node/app.js", nodeApplication)

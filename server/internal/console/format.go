@@ -49,10 +49,10 @@ func (l *locale) duration(d time.Duration) string {
 }
 
 // since and until return durations that the browser counts up from t and down to t.
-func (l *locale) since(t time.Time) timeView { return l.ticking(t, "up", cmp.Or(l.asOf, l.now).Sub(t)) }
-func (l *locale) until(t time.Time) timeView {
-	return l.ticking(t, "down", t.Sub(cmp.Or(l.asOf, l.now)))
-}
+func (l *locale) since(t time.Time) timeView { return l.ticking(t, "up", l.latest().Sub(t)) }
+func (l *locale) until(t time.Time) timeView { return l.ticking(t, "down", t.Sub(l.latest())) }
+
+func (l *locale) latest() time.Time { return cmp.Or(l.asOf, l.now) }
 
 func (l *locale) ticking(t time.Time, ticks string, d time.Duration) timeView {
 	m := l.clock(t)
@@ -78,7 +78,7 @@ func (l *locale) clock(t time.Time) timeView {
 	return m
 }
 
-// dateTime formats t to the minute. It includes the date if t is not today, and the year if that is not the current one.
+// dateTime formats t to the minute. It includes the date if t is not today, and the year if that differs too.
 func (l *locale) dateTime(t time.Time) string {
 	t = t.In(l.zone)
 	switch {

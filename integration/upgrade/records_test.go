@@ -23,8 +23,8 @@ func storeRecords(t *testing.T, c *client) {
 	c.run(t, diedOfSignal, "once", "--at-most-once", "interrupted", "--", "sh", "-c", "kill -TERM $$")
 	c.run(t, 0, "once", "forgotten", "--", "true")
 	c.run(t, 0, "once", "--forget", "forgotten")
-	c.run(t, 0, "cron", "--at-least=0", "report", "--", "true")
-	c.run(t, 3, "cron", "--at-least=0", "report", "--", "sh", "-c", "exit 3")
+	c.run(t, 0, "cron", "--one-host", "--at-least=0", "report", "--", "true")
+	c.run(t, 3, "cron", "--one-host", "--at-least=0", "report", "--", "sh", "-c", "exit 3")
 }
 
 // wantRecords checks what storeRecords has left, apart from the audit record, which only a daemon shows.

@@ -98,8 +98,11 @@ go/bin/holdfast --store "$STORE_URL" run cli -- sh -c 'echo token $HOLDFAST_FENC
 PYTHONPATH=server python3 app.py`)
 	})
 	t.Run("Node.js", func(t *testing.T) {
+		// npm does not leave a URL of GitHub to Git, so this names the local repository.
+		url := "git+file://" + u.home + "/origin"
+		command := strings.Replace(installCommand(t, "Node.js"), "git+https://github.com/holdfast-go/holdfast", url, 1)
 		u.write(t, "node/app.js", nodeApplication)
-		install(t, "node", "npm init -y\n"+installCommand(t, "Node.js"))
+		install(t, "node", "npm init -y\n"+command)
 		u.expectLock(t, "node node/app.js")
 
 		u.write(t, "node/app.mjs", strings.Replace(nodeApplication,
@@ -109,7 +112,6 @@ PYTHONPATH=server python3 app.py`)
 node out/app.mjs`)
 
 		u.write(t, "packed/app.js", nodeApplication)
-		url := strings.TrimPrefix(installCommand(t, "Node.js"), "npm install ")
 		install(t, "packed", `npm init -y && npm install ./"$(npm pack --silent `+url+`)"`)
 		u.expectLock(t, "cd packed && npm ci && node app.js")
 	})

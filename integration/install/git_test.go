@@ -114,6 +114,11 @@ node out/app.mjs`)
 		u.write(t, "packed/app.js", nodeApplication)
 		install(t, "packed", `npm init -y && npm install ./"$(npm pack --silent `+url+`)"`)
 		u.expectLock(t, "cd packed && npm ci && node app.js")
+
+		// A package from another platform must not hide the program on the PATH.
+		u.expectLock(t, `cp -r packed foreign && cd foreign/node_modules/holdfast-client/build/node/helper
+mv linux-* darwin-arm64 && echo broken >darwin-arm64/holdfastd
+cd ~/foreign && PATH=$PATH:~/go/bin node app.js`)
 	})
 	t.Run("Java", func(t *testing.T) {
 		install(t, "java", installCommand(t, "Java")+"\nrm -rf holdfast")

@@ -5,9 +5,10 @@ import { dirname, join } from "node:path";
 
 export function packagedPath(name) {
   const load = createRequire(import.meta.url ?? __filename); // a bundler may have converted this module to CommonJS
+  const platform = `${process.platform}-${process.arch}`;
   return (
-    attempt(() => load(`@holdfast-go/holdfastd-${process.platform}-${process.arch}/index.js`)) ??
-    attempt(() => join(dirname(load.resolve("holdfast-client")), "helper", name))
+    attempt(() => load(`@holdfast-go/holdfastd-${platform}/index.js`)) ??
+    attempt(() => join(dirname(load.resolve("holdfast-client")), "helper", platform, name))
   );
 }
 

@@ -145,6 +145,12 @@ func runOnce(t *test) {
 }
 
 func job(t *test) {
+	if !t.has("Minimum hold time") {
+		if message := t.a.fail("unsupported", "job", "report", hourly).Error.Message; !strings.Contains(message, "cron") {
+			t.Errorf("message = %q, want one that names the remedy", message)
+		}
+		return
+	}
 	running := t.a.hold("job", "report", hourly)
 	t.b.fail("held", "job", "report", hourly)
 	t.a.end(running)
@@ -153,6 +159,9 @@ func job(t *test) {
 }
 
 func retryOfFailedJob(t *test) {
+	if !t.has("Minimum hold time") {
+		return
+	}
 	t.a.end(t.a.hold("job", "report", hourly), fields{"error": "boom"})
 	if message := t.a.fail("other", "job", "report", hourly).Error.Message; !strings.HasSuffix(message, "boom") {
 		t.Errorf("message = %q, want one that quotes the failure", message)
@@ -175,16 +184,12 @@ func retryOfFailedJob(t *test) {
 
 // jobThatExits is a script that runs a short job.
 func jobThatExits(t *test) {
-	t.a.end(t.a.hold("job", "report", hourly))
-	t.a.exit()
-	if t.has("Minimum hold time") {
-		t.b.fail("held", "job", "report", hourly)
+	if !t.has("Minimum hold time") {
 		return
 	}
-	if warning := t.a.expect(0, "log", "").Message; !strings.Contains(warning, "holdfast cron") {
-		t.Errorf("warning = %q, want one that names the remedy", warning)
-	}
-	t.b.end(t.b.hold("job", "report", hourly))
+	t.a.end(t.a.hold("job", "report", hourly))
+	t.a.exit()
+	t.b.fail("held", "job", "report", hourly)
 }
 
 func jobThatCrashes(t *test) {

@@ -9,6 +9,7 @@ export function packagedPath(name: string): string | undefined {
     // Without the file's name, webpack would try to parse every file in the package, and fail the build.
     return require(`@holdfast-go/holdfastd-${process.platform}-${process.arch}/index.js`);
   } catch {
+    if (typeof __dirname !== "string") return undefined; // as in the sandbox of a test runner
     // A client from a checkout or a Git URL has its own; see prepare.cjs.
     return join(__dirname, "helper", `${process.platform}-${process.arch}`, name);
   }

@@ -43,7 +43,7 @@ func render(dir string) error {
 	fmt.Fprintf(&report, "Servers: %s\n", strings.Join(r.servers(), ", "))
 	fmt.Fprintf(&report, "Libraries: %s\n", strings.Join(r.Modules, ", "))
 	for _, s := range sections {
-		fmt.Fprintf(&report, "\n== %s ==\n\n%+v\n\n", s.name, r.machineOf(s.name))
+		fmt.Fprintf(&report, "\n== %s ==\n\nLatest run: %+v\n\n", s.name, r.machineOf(s.name))
 		if err := r.writeTable(&report, s); err != nil {
 			return err
 		}
@@ -64,14 +64,14 @@ func (r *results) writeTable(w io.Writer, s *section) error {
 	metrics := slices.Sorted(maps.Keys(measured))
 
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(table, "clients\tstore\tlibrary\t%s\n", strings.Join(metrics, "\t"))
+	fmt.Fprintf(table, "clients\tstore\tlibrary\t%s\tdate\n", strings.Join(metrics, "\t"))
 	for _, clients := range s.clients {
 		for _, row := range r.rows(s.name) {
 			fmt.Fprintf(table, "%d\t%s\t%s", clients, row.store, row.library())
 			for _, metric := range metrics {
 				fmt.Fprint(table, "\t", row.figure(clients, metric), row.cell(clients).spread(metric))
 			}
-			fmt.Fprintln(table)
+			fmt.Fprintf(table, "\t%s\n", row.date(clients))
 		}
 	}
 	return table.Flush()
@@ -111,6 +111,14 @@ type row struct {
 func (r row) cell(clients int) *cell {
 	r.id.Clients = clients
 	return r.results.get(r.id)
+}
+
+// date returns the day on which a cell was measured.
+func (r row) date(clients int) string {
+	if c := r.cell(clients); c != nil {
+		return c.Date
+	}
+	return "–"
 }
 
 func (r row) library() string {

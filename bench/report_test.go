@@ -40,6 +40,7 @@ func TestRenderIncompleteResults(t *testing.T) {
 		{cellID: cellID{"handoff", "etcd", holdfastName, 16}, Samples: []sample{{"gap_rtt": 2.5, "unserved": 0}}},
 		{
 			cellID:  cellID{"handoff", "redis", "redsync", 16},
+			Date:    "2029-12-30",
 			Samples: []sample{{"gap_rtt": 1.26, "wait_p99_ms": 1050, "wait_max_ms": 2001, "unserved": 1}},
 		},
 		{
@@ -47,7 +48,7 @@ func TestRenderIncompleteResults(t *testing.T) {
 			Samples: []sample{{"cycles_per_s": 500}, {"cycles_per_s": 90}, {"cycles_per_s": 100}},
 		},
 	}}
-	r.noteUpdate("crowd", machine{Date: "2030-01-02"})
+	r.noteUpdate("handoff", machine{Date: "2030-01-02"})
 	dir := t.TempDir()
 	if err := r.save(dir); err != nil {
 		t.Fatal(err)
@@ -58,7 +59,8 @@ func TestRenderIncompleteResults(t *testing.T) {
 	report, _ := os.ReadFile(filepath.Join(dir, reportFile))
 	text := strings.Join(strings.Fields(string(report)), " ")
 	for _, want := range []string{
-		"16 Redis Holdfast failed", "16 Redis redsync 1.3 1 > 2,001 1,050", "100 ±10%", "== crowd == {Date:2030-01-02",
+		"16 Redis Holdfast failed", "16 Redis redsync 1.3 1 > 2,001 1,050 2029-12-30", "100 ±10%",
+		"== handoff == Latest run: {Date:2030-01-02",
 		"MISSED handoff etcd Holdfast 16: the gap in round trips is 2.50 (at most 1.6)",
 	} {
 		if !strings.Contains(text, want) {

@@ -87,6 +87,7 @@ type sample map[string]float64
 type cell struct {
 	cellID
 
+	Date    string   `json:",omitempty"` // a filtered run replaces only some cells of a section
 	Server  string   `json:",omitempty"` // product and version
 	Samples []sample `json:",omitempty"`
 	Error   string   `json:",omitempty"`

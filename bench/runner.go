@@ -80,7 +80,7 @@ func (r *runner) run(ctx context.Context, groups []group) error {
 func (r *runner) measure(ctx context.Context, g group) []*cell {
 	var cells []*cell
 	for _, id := range g.cells {
-		cells = append(cells, &cell{cellID: id})
+		cells = append(cells, &cell{cellID: id, Date: r.machine.Date})
 	}
 	testserver.DataRoot = "/dev/shm"
 	if g.section.durable {

@@ -30,7 +30,7 @@ func TestNodeBullMQRecipe(t *testing.T) {
 	t.Cleanup(redis.Close)
 	a := newRecipeApp(t, t.TempDir())
 	a.env = append(a.env, "REDIS_URL="+redis.URL())
-	recipe := readReadme(t, "node").sections(t, "Setup", "Run one BullMQ job at a time for each customer")
+	recipe := readReadme(t, "node").sections(t, "Setup") + readReadme(t, "node", "bullmq.md").text
 	saveRecipes(t, "nodejs", recipe, a.dir, nil)
 	installWithNodeClient(t, a.dir, "bullmq@6.9.0", "ioredis@6.2.0")
 
@@ -51,11 +51,10 @@ func TestNodeNextRecipe(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	a := newRecipeApp(t, t.TempDir())
-	recipes := readReadme(t, "node").sections(t, "Setup", "Support the Idempotency-Key header")
-	saveRecipes(t, "nodejs", recipes, a.dir, map[string]string{"js": "unused.mjs"})
-	for _, file := range []string{"main.mts", "payments.module.ts"} { // Next.js would check their types
-		must(t, os.Remove(filepath.Join(a.dir, file)))
-	}
+	recipes := readReadme(t, "node").sections(t, "Setup", "Support the Idempotency-Key header") +
+		readReadme(t, "node", "nextjs.md").text
+	saveRecipes(t, "nodejs", recipes, a.dir, nil)
+	must(t, os.Remove(filepath.Join(a.dir, "main.mts"))) // Next.js would check its types
 	config := `export default { serverExternalPackages: ["holdfast-client"] };`
 	must(t, os.WriteFile(filepath.Join(a.dir, "next.config.mjs"), []byte(config), 0o644))
 	_, err := node.build()

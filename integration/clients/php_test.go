@@ -153,9 +153,9 @@ func TestPHPScriptEndReleasesOpenBlocks(t *testing.T) {
 	}
 }
 
-func TestPHPFPMPassesPrefixWithReadmesSetting(t *testing.T) {
+func TestPHPFPMPassesPrefixWithManualsSetting(t *testing.T) {
 	t.Parallel()
-	fpm := startFPM(t, firstExample(t, "php", "PHP-FPM"))
+	fpm := startFPM(t, readReadme(t, "php", "reference.md").firstBlock(t, "PHP-FPM"))
 	s := newScenario(t, php)
 	must(t, s.phpEnding(fpm, "return", servers.first.url()).Run())
 	s.other("/acquired").prefixed().expectContenders(1, 0)
@@ -226,9 +226,18 @@ func TestPHPQuickStart(t *testing.T) {
 	// The client has no dependencies, so Composer needs no registry.
 	t.Setenv("COMPOSER_HOME", t.TempDir())
 	must(t, run(t.TempDir(), "composer", "--no-interaction", "config", "--global", "repositories.packagist", "false"))
-	project := loadReadme(t, "php").followQuickStart(t)
+	page := loadReadme(t, "php")
+	project := page.followQuickStart(t)
 
-	must(t, os.WriteFile(filepath.Join(project, "ImportTest.php"), []byte(firstExample(t, "php", "Testing")), 0o644))
+	page.text += "\n## Check\n```php\necho count($locks->inspect('report')->holders), ' holders';\n```"
+	page.saveExamples(t, "php", filepath.Join(project, "examples.php"), "Elect a leader", "Testing")
+	output, err := exec.CommandContext(t.Context(), "php", filepath.Join(project, "examples.php")).CombinedOutput()
+	const want = "shipping order 42\ncleaning up\nsending the report\npaid in attempt 1\npaid in attempt 1\n0 holders"
+	if err != nil || !strings.HasSuffix(string(output), want) {
+		t.Errorf("the examples ended with %v and the output %q, want %q at its end", err, output, want)
+	}
+
+	must(t, os.WriteFile(filepath.Join(project, "ImportTest.php"), []byte(page.firstBlock(t, "Testing")), 0o644))
 	must(t, run(project, "phpunit", "--bootstrap", "vendor/autoload.php", "ImportTest.php"))
 }
 

@@ -41,7 +41,7 @@ import reactor.core.publisher.Mono;
 import reactor.core.scheduler.Schedulers;
 `
 
-// shedLockImports begins the file for the example on the starter's page. It is compiled, but Spring does not scan
+// shedLockImports begins the file for the example in shedlock.md. It is compiled, but Spring does not scan
 // its package.
 const shedLockImports = `package shedlock;
 import io.github.holdfastgo.HoldfastClient;
@@ -75,14 +75,16 @@ func saveJavaRecipes(t *testing.T, dir string) {
 		"kotlin":     "src/main/kotlin/Recipes.kt",
 		"properties": "application.properties",
 	}
+	starter := readReadme(t, "spring-boot-starter", "README.md", "transactions.md")
+	recipes := starter.sections(t, "Take a lock", "Run a scheduled job on one host",
+		"Handle a retried payment or webhook", "Elect a leader", "Check a fencing token") +
+		readReadme(t, "spring-boot-starter", "web.md").text + readReadme(t, "java", "kotlin.md").text
 	// On a busy machine, a crowd of buyers can queue for longer than the recipes wait, while the JVM warms up.
-	recipes := readReadme(t, "spring-boot-starter").sections(t, "Recipes") +
-		readReadme(t, "java").sections(t, "Kotlin, Reactor and futures")
 	saveRecipes(t, "java", recipes, dir, files, `"0 0 * * * *"`, `"* * * * * *"`, `"5s"`, `"30s"`,
 		`"0 */15 3-5 * * *"`, `"* * * * * *"`,
 		"ofSeconds(5)", "ofMinutes(5)") // so that only a cancellation can end the wait in abandonsLock
 
-	properties := firstExample(t, "spring-boot-starter", "Keep the locks in your database")
+	properties := readReadme(t, "spring-boot-starter").firstBlock(t, "Keep the locks in your database")
 	properties = strings.NewReplacer("db.example.com:5432/shop", "${PGHOST}:${PGPORT}/postgres",
 		"username=shop", "username=postgres",
 	).Replace(properties)
@@ -91,21 +93,11 @@ func saveJavaRecipes(t *testing.T, dir string) {
 	must(t, err)
 	must(t, os.WriteFile(path, append(fromGuide, properties...), 0o644))
 
-	example := shedLockImports + firstExample(t, "spring-boot-starter", "ShedLock")
+	example := shedLockImports + readReadme(t, "spring-boot-starter", "shedlock.md").firstBlock(t, "The provider")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/Scheduling.java"), []byte(example), 0o644))
-	example = javaReadmeImports + firstExample(t, "java", "Metrics and events") +
-		firstExample(t, "spring-boot-starter", "Use your own codec")
+	example = javaReadmeImports + readReadme(t, "java", "reference.md").firstBlock(t, "Metrics and events") +
+		readReadme(t, "spring-boot-starter", "reference.md").firstBlock(t, "Use your own codec")
 	must(t, os.WriteFile(filepath.Join(dir, "src/main/java/recipes/Examples.java"), []byte(example), 0o644))
-}
-
-// firstExample returns the first code block after a heading in a client's README.
-func firstExample(t *testing.T, client, heading string) string {
-	t.Helper()
-	block := codeBlock.FindStringSubmatch(readReadme(t, client).sections(t, heading))
-	if block == nil {
-		t.Fatalf("clients/%s/README.md has no code under the heading %q", client, heading)
-	}
-	return block[3]
 }
 
 func testJavaRecipes(t *testing.T, dir string) {

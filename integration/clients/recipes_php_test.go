@@ -19,8 +19,11 @@ func TestPHPRecipes(t *testing.T) {
 	_, err := php.build()
 	must(t, err)
 	a := newRecipeApp(t, t.TempDir())
-	recipes := readReadme(t, "php").sections(t, "Recipes")
-	saveRecipes(t, "php", recipes, a.dir, nil, "release(15)", "release(0)",
+	// The client's own tests cover the frameworks' setup and their own locks.
+	recipes := readReadme(t, "php", "laravel.md").without(t, "Setup", "Laravel's own locks", "Testing").text +
+		readReadme(t, "php", "symfony.md").sections(t, "Protect a row with Doctrine") +
+		readReadme(t, "php").sections(t, "Elect a leader")
+	saveRecipes(t, "php", recipes, a.dir, map[string]string{"php": "leader.php"}, "release(15)", "release(0)",
 		`$sku", $sell, ttl: 30, wait: 5`, `$sku", $sell, ttl: 30, wait: $sku === 'busy' ? 0 : 30`,
 		`id", $sell, ttl: 30, wait: 5`, `id", $sell, ttl: 30, wait: $product->id === 'busy' ? 0 : 30`,
 		"wait: 5", "wait: 30") // doctrineRow keeps one buyer waiting until another has queued

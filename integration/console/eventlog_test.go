@@ -46,7 +46,7 @@ type answer struct {
 // query asks about.
 func guideQuery(t *testing.T, heading, dir, at string) *exec.Cmd {
 	t.Helper()
-	guide, err := os.ReadFile("../../docs/guides/event-log.md")
+	guide, err := os.ReadFile("../../docs/guides/observability.md")
 	storetest.Must(t, err)
 	query := regexp.MustCompile("(?s)## " + regexp.QuoteMeta(heading) + "\n.*?```sh\n(.*?)```").FindSubmatch(guide)
 	if query == nil {

@@ -15,7 +15,7 @@ var (
 )
 
 func TestJavaOptionsAreDocumented(t *testing.T) {
-	const page, dir = "clients/java/README.md", "clients/java/src/main/java/io/github/holdfastgo/"
+	const page, dir = "clients/java/reference.md", "clients/java/src/main/java/io/github/holdfastgo/"
 	wantOptionTable(t, page, submatches(javaBuilderPattern, readFile(t, dir+"HoldfastClient.java")))
 	for _, file := range []string{"LockOptions.java", "JobOptions.java", "OnceOptions.java"} {
 		source := strings.ReplaceAll(readFile(t, dir+file), "defaults()", "") // which sets no option
@@ -24,7 +24,7 @@ func TestJavaOptionsAreDocumented(t *testing.T) {
 }
 
 func TestSpringOptionsAreDocumented(t *testing.T) {
-	const page = "clients/spring-boot-starter/README.md"
+	const page = "clients/spring-boot-starter/reference.md"
 	const dir = "clients/spring-boot-starter/src/main/java/io/github/holdfastgo/spring/"
 	for _, file := range []string{"Locked.java", "ScheduledJob.java", "Idempotent.java"} {
 		wantOptionTable(t, page, submatches(javaAttributePattern, readFile(t, dir+file)))

@@ -23,7 +23,7 @@ func TestPythonMethodsAreDocumented(t *testing.T) {
 	}
 	client := methods("_sync.py", "Client")
 	lease := slices.Concat(methods("_sync.py", "Lease"), methods("_lease.py", "BaseLease"))
-	wantMethods(t, "clients/python/README.md", client, lease)
+	wantMethods(t, "clients/python/reference.md", client, lease)
 
 	// The page says that AsyncClient has the same methods.
 	if names, want := methodNames(methods("_async.py", "AsyncClient")), methodNames(client); !slices.Equal(names, want) {
@@ -38,7 +38,7 @@ func TestNodeMethodsAreDocumented(t *testing.T) {
 		return slices.DeleteFunc(submatches(nodeMethodPattern, block), isImplementation)
 	}
 	lease := slices.Concat(methods("types.ts", "interface Releasable"), methods("types.ts", "interface Lease"))
-	wantMethods(t, "clients/node/README.md", methods("client.ts", "class Client"), lease)
+	wantMethods(t, "clients/node/reference.md", methods("client.ts", "class Client"), lease)
 }
 
 func TestJavaMethodsAreDocumented(t *testing.T) {
@@ -46,7 +46,7 @@ func TestJavaMethodsAreDocumented(t *testing.T) {
 		source := readFile(t, "clients/java/src/main/java/io/github/holdfastgo/"+class+".java")
 		return submatches(javaMethodPattern, source)
 	}
-	wantMethods(t, "clients/java/README.md", methods("HoldfastClient"), methods("Lease"))
+	wantMethods(t, "clients/java/reference.md", methods("HoldfastClient"), methods("Lease"))
 }
 
 func TestPHPMethodsAreDocumented(t *testing.T) {
@@ -55,7 +55,7 @@ func TestPHPMethodsAreDocumented(t *testing.T) {
 		source := internal.ReplaceAllString(readFile(t, "clients/php/src/"+class+".php"), "")
 		return submatches(phpMethodPattern, source)
 	}
-	wantMethods(t, "clients/php/README.md", methods("Client"), methods("Lease"))
+	wantMethods(t, "clients/php/reference.md", methods("Client"), methods("Lease"))
 }
 
 // findBlock returns the group of the pattern's first match.
@@ -82,8 +82,8 @@ var listedSignaturePattern = regexp.MustCompile("(?m)^[- ] `([^`]+)`\\\\$")
 // wantMethods checks that the page's section "Methods" lists exactly the given signatures.
 func wantMethods(t *testing.T, page string, client, lease []string) {
 	t.Helper()
-	section := findBlock(t, readFile(t, page), `\n### Methods\n(.*?)\n###? `)
-	clientPart, leasePart, _ := strings.Cut(section, "\n#### Methods of a lease\n")
+	section := findBlock(t, readFile(t, page), `\n## Methods\n(.*?)(?:\n## |$)`)
+	clientPart, leasePart, _ := strings.Cut(section, "\n### Methods of a lease\n")
 	for part, declared := range map[string][]string{clientPart: client, leasePart: lease} {
 		if len(declared) == 0 {
 			t.Fatalf("%s: found no methods in the source", page)

@@ -23,7 +23,7 @@ func TestGoOptionsAreDocumented(t *testing.T) {
 			functions = append(functions, submatches(goOptionPattern, source)...)
 		}
 	}
-	wantOptionTable(t, "docs/go.md", functions)
+	wantOptionTable(t, "docs/go/reference.md", functions)
 	for _, options := range []any{holdfast.Options{}, jobs.Schedule{}, once.Runner{}} {
 		var fields []string
 		for field := range reflect.TypeOf(options).Fields() {
@@ -31,12 +31,12 @@ func TestGoOptionsAreDocumented(t *testing.T) {
 				fields = append(fields, field.Name)
 			}
 		}
-		wantOptionTable(t, "docs/go.md", fields)
+		wantOptionTable(t, "docs/go/reference.md", fields)
 	}
 }
 
 var (
-	optionsSectionPattern = regexp.MustCompile(`(?s)\n### Options\n(.*?)\n###? `)
+	optionsSectionPattern = regexp.MustCompile(`(?s)\n## Options\n(.*?)(?:\n## |$)`)
 	firstCellPattern      = regexp.MustCompile(`(?m)^\|([^|]*)\|`)
 	quotedNamePattern     = regexp.MustCompile("`([\\w.-]+)[^`]*`")
 )

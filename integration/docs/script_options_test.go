@@ -7,7 +7,7 @@ import (
 )
 
 func TestPythonOptionsAreDocumented(t *testing.T) {
-	const page, dir = "clients/python/README.md", "clients/python/src/holdfast/"
+	const page, dir = "clients/python/reference.md", "clients/python/src/holdfast/"
 	fields := func(class string) []string {
 		return declaredNames(t, dir+"_options.py", `class `+class+`\((.*?)\n\n\n`, `(?m)^    (\w+): `)
 	}
@@ -19,7 +19,7 @@ func TestPythonOptionsAreDocumented(t *testing.T) {
 }
 
 func TestNodeOptionsAreDocumented(t *testing.T) {
-	const page = "clients/node/README.md"
+	const page = "clients/node/reference.md"
 	fields := func(name string) []string {
 		// An interface declares a field on a line of its own, or picks it from another interface.
 		const field = `(?m)(?:^  |Pick<\w+, ")(\w+)`
@@ -35,7 +35,7 @@ func TestPHPOptionsAreDocumented(t *testing.T) {
 	isPositional := func(name string) bool { return name == "name" || name == "key" || name == "work" }
 	for _, method := range []string{"__construct", "acquire", "runJob", "once"} {
 		parameters := declaredNames(t, "clients/php/src/Client.php", `public function `+method+`\((.*?)\)`, `\$(\w+)`)
-		wantOptionTable(t, "clients/php/README.md", slices.DeleteFunc(parameters, isPositional))
+		wantOptionTable(t, "clients/php/reference.md", slices.DeleteFunc(parameters, isPositional))
 	}
 }
 

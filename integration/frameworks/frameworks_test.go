@@ -1,6 +1,6 @@
 //go:build integration
 
-// Package frameworks tests the recipes for Gin and Echo in docs/go.md.
+// Package frameworks tests the recipes for Gin and Echo in docs/go.
 package frameworks
 
 import (
@@ -16,24 +16,28 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
-// headings has the heading of the recipe for each package in testdata.
-var headings = map[string]string{"gin": "Gin", "echo4": "Echo 4", "echo5": "Echo"}
+// recipes has the page and the heading of the recipe for each package in testdata.
+var recipes = map[string]struct{ page, heading string }{
+	"gin":   {"gin.md", "Holdfast with Gin"},
+	"echo4": {"echo.md", "Echo 4"},
+	"echo5": {"echo.md", "Echo 5"},
+}
 
 var blockPattern = regexp.MustCompile("(?s)```go\n(.*?)```")
 
 // TestRecipes adds the code blocks of each recipe, unchanged, to its package in testdata, and runs that package's
 // tests. It adds them through an overlay, so that nothing is written into the checkout.
 func TestRecipes(t *testing.T) {
-	page, err := os.ReadFile("../../docs/go.md")
-	storetest.Must(t, err)
 	dir := t.TempDir()
 	overlayFile := filepath.Join(dir, "overlay.json")
 	// The tag nomsgpack drops a dependency of Gin that takes as long to compile as all of the rest.
 	args := []string{"test", "-count=1", "-p=1", "-vet=off", "-tags=nomsgpack", "-overlay=" + overlayFile}
 
 	overlay := map[string]string{}
-	for name, heading := range headings {
-		_, section, _ := strings.Cut(string(page), "\n### "+heading+"\n")
+	for name, recipe := range recipes {
+		page, err := os.ReadFile("../../docs/go/" + recipe.page)
+		storetest.Must(t, err)
+		_, section, _ := strings.Cut(string(page), "# "+recipe.heading+"\n")
 		section, _, _ = strings.Cut(section, "\n#")
 		for i, block := range blockPattern.FindAllStringSubmatch(section, -1) {
 			file := fmt.Sprintf("%s_block%d.go", name, i+1)

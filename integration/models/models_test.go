@@ -14,15 +14,13 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
-const modelDir = "../../docs/development/decisions/009-failovers"
-
 // configuration matches a line of a model's opening comment: the verdict, a description and any macro definitions.
 var configuration = regexp.MustCompile(`(?m)^ \*   (safe|unsafe): +(.+?)(?:  +([A-Z].*))?$`)
 
 func TestModels(t *testing.T) {
-	models, err := filepath.Glob(modelDir + "/*.pml")
+	models, err := filepath.Glob("*.pml")
 	if err != nil || len(models) == 0 {
-		t.Fatalf("no models in %s: %v", modelDir, err)
+		t.Fatalf("found no models: %v", err)
 	}
 	for _, path := range models {
 		model := filepath.Base(path)
@@ -66,7 +64,7 @@ const maxDepth = "200000"
 func verify(t *testing.T, model string, macros []string, depth string) string {
 	t.Helper()
 	dir := t.TempDir() // Spin writes its files beside the model
-	if err := os.CopyFS(dir, os.DirFS(modelDir)); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(".")); err != nil {
 		t.Fatal(err)
 	}
 	run := func(program string, args ...string) string {

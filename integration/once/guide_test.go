@@ -33,7 +33,7 @@ var (
 // guideStatements returns the statements under a heading of a page in docs/guides.
 func guideStatements(t *testing.T, page, heading string, want int) (statements []string) {
 	t.Helper()
-	guide, err := os.ReadFile("../../docs/guides/" + page)
+	guide, err := os.ReadFile("../../docs/" + page)
 	must(t, err)
 	_, section, _ := strings.Cut(string(guide), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
@@ -56,9 +56,9 @@ func (a *app) bindNames(statement string, values map[string]any) (query string, 
 }
 
 func TestGuideFencesRow(t *testing.T) {
-	statements := guideStatements(t, "fencing-in-sql.md", "One row", 2)
+	statements := guideStatements(t, "concepts/fencing-tokens.md", "One row", 2)
 	alter, update := statements[0], statements[1]
-	claim := guideStatements(t, "fencing-in-sql.md", "If the new value depends on the old one", 1)[0]
+	claim := guideStatements(t, "concepts/fencing-tokens.md", "If the new value depends on the old one", 1)[0]
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		a.exec(t, "CREATE TABLE products (sku VARCHAR(20) PRIMARY KEY, price INT)",
 			"INSERT INTO products VALUES ('book', 0)", alter)
@@ -89,8 +89,8 @@ func TestGuideFencesRow(t *testing.T) {
 }
 
 func TestGuideFencesTransaction(t *testing.T) {
-	postgres := guideStatements(t, "fencing-in-sql.md", "PostgreSQL", 2)
-	mysql := guideStatements(t, "fencing-in-sql.md", "MySQL and MariaDB", 3)
+	postgres := guideStatements(t, "concepts/fencing-tokens.md", "PostgreSQL", 2)
+	mysql := guideStatements(t, "concepts/fencing-tokens.md", "MySQL and MariaDB", 3)
 	forEachDatabase(t, func(t *testing.T, a *app) {
 		statements := mysql
 		if a.isPostgres() {
@@ -178,7 +178,7 @@ func (a *app) deliverDeposit(ctx context.Context, statements []string, id string
 }
 
 func TestGuideAppliesMessageExactlyOnce(t *testing.T) {
-	statements := guideStatements(t, "idempotency.md", "Exactly once in your own database", 6)
+	statements := guideStatements(t, "guides/idempotency.md", "Exactly once in your own database", 6)
 	transaction := statements[2:]
 	withoutCommit := transaction[:len(transaction)-1]
 	forEachDatabase(t, func(t *testing.T, a *app) {

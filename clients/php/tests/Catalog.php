@@ -4,16 +4,16 @@ declare(strict_types=1);
 
 namespace Holdfast\Tests;
 
-/** The service that the README's examples of autoRenew use. */
+/** The service that the manual's examples of long work use. */
 final class Catalog
 {
     public bool $wasRenewing = false;
     public int $token = 0;
 
-    /** Declares the README's class of the given name in this namespace. */
-    public static function declareExample(string $class): void
+    /** Declares a class from a page of the manual in this namespace. */
+    public static function declareExample(string $page, string $class): void
     {
-        preg_match("/```php\n([^`]*class $class\b.*?)```/s", file_get_contents(__DIR__ . '/../README.md'), $match);
+        preg_match("/```php\n([^`]*class $class\b.*?)```/s", file_get_contents(__DIR__ . "/../$page"), $match);
         eval('namespace ' . __NAMESPACE__ . "; $match[1]");
     }
 

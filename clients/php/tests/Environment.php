@@ -58,7 +58,7 @@ final class Environment
     public static function requireClass(string $class, string $package): void
     {
         if (!class_exists($class)) {
-            Assert::markTestSkipped("needs $package: see Development in README.md");
+            Assert::markTestSkipped("needs $package: see 'Working on a client' in CONTRIBUTING.md");
         }
     }
 }

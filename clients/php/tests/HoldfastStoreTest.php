@@ -93,7 +93,7 @@ final class HoldfastStoreTest extends TestCase
         $this->assertFalse($factory->createLock($this->name)->acquire());
     }
 
-    public function testFrameworkBundleUsesTheReadmesServices(): void
+    public function testFrameworkBundleUsesTheManualsServices(): void
     {
         Environment::requireClass(FrameworkBundle::class, 'symfony/framework-bundle');
         Environment::requireClass(Yaml::class, 'symfony/yaml');
@@ -119,7 +119,7 @@ final class HoldfastStoreTest extends TestCase
         $this->assertGreaterThan(0, $catalog->token);
     }
 
-    public function testReadmesServicesNeedNoDaemonInTests(): void
+    public function testManualsServicesNeedNoDaemonInTests(): void
     {
         Environment::requireClass(FrameworkBundle::class, 'symfony/framework-bundle');
         Environment::requireClass(Yaml::class, 'symfony/yaml');
@@ -202,7 +202,7 @@ final class HoldfastStoreTest extends TestCase
             $this->fail('a TTL above the maximum was accepted');
         } catch (LockAcquiringException $e) {
             $message = $e->getPrevious()->getMessage();
-            $this->assertMatchesRegularExpression('/invalid TTL 24h.*Scheduler.*hourly task.*README/', $message);
+            $this->assertMatchesRegularExpression('/invalid TTL 24h.*Scheduler.*hourly task.*symfony\.md/', $message);
         }
     }
 

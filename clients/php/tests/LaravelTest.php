@@ -103,9 +103,9 @@ final class LaravelTest extends TestCase
         return [$app['cache'], $fake ? $app['cache'] : $this->boot()['cache']];
     }
 
-    public function testReadmesJobRenewsItsLock(): void
+    public function testManualsJobRenewsItsLock(): void
     {
-        Catalog::declareExample('ImportCatalog');
+        Catalog::declareExample('laravel.md', 'ImportCatalog');
         $app = $this->boot();
         $catalog = $app->instance(Catalog::class, new Catalog());
         Queue::push(new ImportCatalog());

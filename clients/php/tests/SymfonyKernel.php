@@ -11,7 +11,7 @@ use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\Lock\LockFactory;
 
-/** An application whose configuration is the YAML in the README, and which has the README's command. */
+/** An application whose configuration is the YAML in symfony.md, and which has that page's command. */
 final class SymfonyKernel extends Kernel
 {
     private readonly string $directory;
@@ -19,7 +19,7 @@ final class SymfonyKernel extends Kernel
     public function __construct(string $environment)
     {
         if (!class_exists(ImportCommand::class, autoload: false)) {
-            Catalog::declareExample('ImportCommand');
+            Catalog::declareExample('symfony.md', 'ImportCommand');
         }
         $this->directory = sys_get_temp_dir() . '/' . uniqid('holdfast-symfony', true);
         parent::__construct($environment, debug: false);
@@ -32,7 +32,7 @@ final class SymfonyKernel extends Kernel
 
     public function registerContainerConfiguration(LoaderInterface $loader): void
     {
-        preg_match('/```yaml\n(.*?)```/s', file_get_contents(__DIR__ . '/../README.md'), $match);
+        preg_match('/```yaml\n(.*?)```/s', file_get_contents(__DIR__ . '/../symfony.md'), $match);
         // A new Symfony project has these defaults.
         $defaults = "services:\n    _defaults: {autowire: true, autoconfigure: true}";
         $services = preg_replace('/^services:/', $defaults, $match[1]);

@@ -1,4 +1,4 @@
-// The application around the recipe for NestJS in clients/node/README.md.
+// The application around the recipe in clients/node/nestjs.md.
 
 import { NestFactory } from "@nestjs/core";
 import { PaymentsModule } from "./payments.module.js";

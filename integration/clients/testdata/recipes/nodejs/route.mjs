@@ -1,4 +1,4 @@
-// Serves the route for Next.js in clients/node/README.md without Next.js, which only a long test builds.
+// Serves the route in clients/node/nextjs.md without Next.js, which only a long test builds.
 
 import { serve } from "@hono/node-server";
 import { POST } from "./app/checkout/route.js";

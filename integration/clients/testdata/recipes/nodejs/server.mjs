@@ -1,4 +1,4 @@
-// Starts the routes and the jobs in clients/node/README.md.
+// Starts the routes and the jobs in clients/node/*.md.
 
 import { app } from "./app.mjs";
 import "./jobs.mjs";

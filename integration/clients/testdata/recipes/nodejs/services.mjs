@@ -1,4 +1,4 @@
-// The application's own code in clients/node/README.md. See ../../../recipes_test.go.
+// The application's own code in clients/node/*.md. See ../../../recipes_test.go.
 
 import { UnavailableError } from "holdfast-client";
 

@@ -17,6 +17,14 @@ class Services {
   final List<String> calls = new ArrayList<>();
   Runnable onCall = () -> {};
 
+  void cancelOrder(String orderId) {
+    call("cancel");
+  }
+
+  void publishOutbox() {
+    call("outbox");
+  }
+
   void sendReport() {
     call("report");
   }
@@ -70,6 +78,40 @@ class RecipesTest {
   final FakeClient locks = new FakeClient();
   final Services services = new Services();
   final ManualScheduler scheduler = new ManualScheduler();
+
+  @Test
+  void orderIsCanceledOnlyUnderItsLock() throws InterruptedException {
+    var orders = new Orders(locks, services);
+    try (Lease other = locks.acquire("orders/7")) {
+      other.disown();
+      assertEquals("the order is busy, so try again later", orders.cancel("7"));
+    }
+    assertEquals(List.of(), services.calls);
+    assertEquals("canceled", orders.cancel("7"));
+    assertEquals(List.of("cancel"), services.calls);
+  }
+
+  @Test
+  void stuckLockIsFreed() throws InterruptedException {
+    locks.acquire("stuck").disown();
+    new Repairs(locks).free("stuck");
+    assertTrue(locks.tryAcquire("stuck").isPresent());
+  }
+
+  @Test
+  void leaderCampaignsAgainUntilItsLoopThrows() {
+    var tokens = new ArrayList<Long>();
+    services.onCall =
+        () -> {
+          tokens.add(locks.leader("outbox").orElseThrow().token());
+          if (tokens.size() == 2) {
+            throw new ArithmeticException();
+          }
+          locks.lose("leader/outbox");
+        };
+    assertThrows(ArithmeticException.class, new Outbox(locks, services)::run);
+    assertTrue(tokens.get(1) > tokens.get(0));
+  }
 
   @Test
   void reportIsSentOnce() {
@@ -143,4 +185,4 @@ class RecipesTest {
   }
 }
 
-// TestJava appends the samples of clients/java/README.md.
+// TestJava appends the samples of README.md and reference.md in clients/java.

@@ -5,7 +5,7 @@ namespace App;
 use Holdfast\Exception\UnavailableException;
 use Illuminate\Http\Request;
 
-/** The application's own code in clients/php/README.md. See ../../../../recipes_test.go. */
+/** The application's own code in clients/php/*.md. See ../../../../recipes_test.go. */
 final class Services
 {
     public static function verifyEvent(Request $request): array

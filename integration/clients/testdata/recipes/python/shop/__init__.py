@@ -1,1 +1,1 @@
-"""The application around the recipes in clients/python/README.md. See ../../../../recipes_test.go."""
+"""The application around the recipes in clients/python/*.md. See ../../../../recipes_test.go."""

@@ -1,4 +1,4 @@
-"""The usual dependencies of a FastAPI application: one reads the row before any lock, and one commits after it."""
+"""The usual dependencies of a FastAPI application: one reads the row before any lock, and none commits."""
 
 from typing import Annotated
 
@@ -30,7 +30,6 @@ class Order(Base):
 async def get_session():
     async with AsyncSession(engine, expire_on_commit=False) as session:
         yield session
-        await session.commit()
 
 
 async def get_product_or_404(sku: str, session: Annotated[AsyncSession, Depends(get_session)]):

@@ -20,7 +20,7 @@ def pay(request):
     """Stands in for a framework that has no adapter."""
     if request.content_type != "application/json":
         return JsonResponse({}, status=415)
-    body, status, headers = views.pay(request.user.pk, request.headers.get("Idempotency-Key", ""), request.body)
+    body, status, headers = payments.pay(request.user.pk, request.headers.get("Idempotency-Key", ""), request.body)
     return JsonResponse(body, status=status, headers=headers, safe=False)
 
 
@@ -38,7 +38,7 @@ application = get_wsgi_application()
 # The models can be imported only now.
 from django.urls import path  # noqa: E402
 
-from . import views  # noqa: E402
+from . import payments, views  # noqa: E402
 
 urlpatterns = [
     path("orders/<sku>", views.buy),

@@ -43,4 +43,4 @@ open class Quotes {
     open fun latest(): Priced? = null
 }
 
-// The test appends the code from clients/java/README.md.
+// The test appends the code from clients/java/kotlin.md.

@@ -11,7 +11,7 @@ import java.util.Optional;
 import org.springframework.stereotype.Service;
 
 /**
- * The application's own code in clients/spring-boot-starter/README.md. See
+ * The application's own code in the pages of clients/spring-boot-starter. See
  * integration/clients/recipes_test.go.
  */
 @Service

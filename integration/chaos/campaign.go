@@ -142,6 +142,7 @@ type campaign struct {
 	topologies, stages, faults string // comma-separated lists
 	cores                      float64
 	resultsFile                string // the CSV file to update, if any
+	commit                     string // the commit to record in that file
 	base                       spec   // the settings common to all runs; a zero TTL or Surge is the stage's
 }
 
@@ -221,6 +222,7 @@ func (c *campaign) run(ctx context.Context, specs []spec) ([]result, error) {
 		release := cpu.admit(s.stage().cpuDemand(s.Topology))
 		group.Go(func() error {
 			results[i] = s.run(ctx, os.Stderr)
+			results[i].Commit = c.commit
 			release()
 
 			mu.Lock()

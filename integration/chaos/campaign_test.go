@@ -53,7 +53,7 @@ func TestSaveResultReplacesOnlyRerunRows(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "results.csv")
 	run := func(name, stage string, holds int) result {
 		s := spec{Topology: name, Stage: stage, TTL: 6 * time.Second}
-		return result{Spec: s, Report: history.Report{Holds: holds, Faults: 1}}
+		return result{Spec: s, Commit: fmt.Sprint("commit", holds), Report: history.Report{Holds: holds, Faults: 1}}
 	}
 	for _, r := range []result{
 		run("etcd", "load", 1), run("etcd", "single", 20), run("redis", "load", 300),
@@ -68,5 +68,9 @@ func TestSaveResultReplacesOnlyRerunRows(t *testing.T) {
 	want := []string{"Topology,Stage,", "etcd,load,6s,4,", "etcd,single,6s,20,", "redis,load,6s,300,"}
 	if !slices.EqualFunc(lines, want, strings.HasPrefix) {
 		t.Errorf("the lines do not start with %q:\n%s", want, table)
+	}
+	want = []string{",Commit,", ",commit4,", ",commit20,", ",commit300,"}
+	if !slices.EqualFunc(lines, want, strings.Contains) {
+		t.Errorf("the lines do not contain %q:\n%s", want, table)
 	}
 }

@@ -34,6 +34,7 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"runtime"
 	"strings"
 
@@ -70,6 +71,12 @@ func main() {
 		log.Fatal(err)
 	}
 
+	if c.resultsFile != "" {
+		if c.commit, err = currentCommit(); err != nil {
+			log.Fatal(err)
+		}
+	}
+
 	log.Printf("seed %d, %d runs", c.base.Seed, len(specs))
 	results, err := c.run(context.Background(), specs)
 	failures := []error{err, printTable(results)}
@@ -79,6 +86,19 @@ func main() {
 	if err := errors.Join(failures...); err != nil {
 		log.Fatal("FAIL\n", err)
 	}
+}
+
+// currentCommit returns the abbreviated hash of the checkout's HEAD, followed by "-dirty" if it has changes.
+func currentCommit() (string, error) {
+	// The campaign runs as root, who need not own the checkout.
+	cmd := exec.CommandContext(context.Background(), "git", "-c", "safe.directory=*",
+		"describe", "--always", "--dirty", "--abbrev=8", "--exclude=*")
+	cmd.Stderr = os.Stderr
+	hash, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("-write records the commit, so run it in a Git checkout: %w", err)
+	}
+	return strings.TrimSpace(string(hash)), nil
 }
 
 // The program starts copies of itself with one of these roles and a JSON configuration as arguments.

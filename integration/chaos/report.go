@@ -22,8 +22,9 @@ import (
 type result struct {
 	history.Report
 
-	Spec spec
-	Err  string // why the run could not be completed, if so
+	Spec   spec
+	Commit string // of the checkout, if the result is saved
+	Err    string // why the run could not be completed, if so
 }
 
 // verdict summarizes the result in a few words.
@@ -80,7 +81,7 @@ type row = []string
 // header names the columns. docs/reference/fault-tests.md explains them.
 var header = row{
 	"Topology", "Stage", "TTL", "Holds", "Faults", "Violations", "Unavoidable", "Lost locks",
-	"Minority outage", "After promotion", "Longest outage", "Seed", "Result",
+	"Minority outage", "After promotion", "Longest outage", "Commit", "Seed", "Result",
 }
 
 func (r result) row() row {
@@ -88,7 +89,7 @@ func (r result) row() row {
 		r.Spec.Topology, r.Spec.stage().name, r.Spec.TTL.String(), strconv.Itoa(r.Holds), strconv.Itoa(r.Faults),
 		safetyCounts(r.Violations), safetyCounts(r.Unavoidable), strconv.Itoa(r.LostLocks),
 		seconds(r.MinorityOutage), seconds(r.PromotionOutage), seconds(r.LongestOutage),
-		strconv.FormatUint(r.Spec.Seed, 10), r.verdict(),
+		cmp.Or(r.Commit, "–"), strconv.FormatUint(r.Spec.Seed, 10), r.verdict(),
 	}
 }
 

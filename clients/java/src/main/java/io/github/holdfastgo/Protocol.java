@@ -64,9 +64,8 @@ final class Protocol {
   private static String withOwnOptionNames(String message) {
     return QUOTED_TEXT_OR_WORD
         .matcher(message)
-        .replaceAll(
-            word ->
-                Matcher.quoteReplacement(OPTION_NAMES.getOrDefault(word.group(), word.group())));
+        .replaceAll(word ->
+            Matcher.quoteReplacement(OPTION_NAMES.getOrDefault(word.group(), word.group())));
   }
 
   /**

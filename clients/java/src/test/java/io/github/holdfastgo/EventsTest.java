@@ -66,10 +66,9 @@ class EventsTest {
   @Test
   void listenersRunOnTheCallersThreadDespiteAnError() throws Exception {
     var threads = new ArrayList<Thread>();
-    builder.onEvent(
-        event -> {
-          throw new NoClassDefFoundError("a metrics library");
-        });
+    builder.onEvent(event -> {
+      throw new NoClassDefFoundError("a metrics library");
+    });
     builder.onEvent(event -> threads.add(Thread.currentThread()));
     HoldfastLock lock = new FakeClient(builder).getLock("a");
     lock.lock();
@@ -93,12 +92,11 @@ class EventsTest {
   @Test
   void expiryIsReportedWithoutARelease() throws Exception {
     var lost = new CompletableFuture<Void>();
-    builder.onEvent(
-        event -> {
-          if (event.type() == LOST) {
-            lost.complete(null);
-          }
-        });
+    builder.onEvent(event -> {
+      if (event.type() == LOST) {
+        lost.complete(null);
+      }
+    });
     var options = LockOptions.defaults().withManualRenewal().withTtl(Duration.ofSeconds(1));
     new FakeClient(builder).acquire("a", options);
     lost.get();
@@ -109,12 +107,11 @@ class EventsTest {
   void lossDoesNotOvertakeTheGrant() throws Exception {
     var fake = new AtomicReference<FakeClient>();
     var losing = HoldfastClient.builder();
-    losing.onEvent(
-        event -> {
-          if (event.type() == ACQUIRED) {
-            fake.get().lose("a");
-          }
-        });
+    losing.onEvent(event -> {
+      if (event.type() == ACQUIRED) {
+        fake.get().lose("a");
+      }
+    });
     fake.set(new FakeClient(losing.onEvent(events::add)));
     fake.get().acquire("a");
     assertThat(types()).containsExactly(WAITING, ACQUIRED, LOST);

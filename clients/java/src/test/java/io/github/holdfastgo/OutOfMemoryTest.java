@@ -115,15 +115,14 @@ class OutOfMemoryTest {
       locks.acquire("once/key", WAIT).close();
 
       HoldfastLock lock = locks.getLock("reentrant");
-      FullHeap.request(
-          heap -> {
-            lock.lock();
-            try {
-              heap.fill();
-            } finally {
-              lock.unlock();
-            }
-          });
+      FullHeap.request(heap -> {
+        lock.lock();
+        try {
+          heap.fill();
+        } finally {
+          lock.unlock();
+        }
+      });
       locks.acquire("reentrant", WAIT).close();
 
       System.out.println("recovered");
@@ -135,13 +134,12 @@ class OutOfMemoryTest {
     public static void main(String[] args) throws InterruptedException {
       var locks = new FakeClient();
       locks.acquire("a").close(); // the first release needs more memory than is left below
-      FullHeap.request(
-          heap -> {
-            try (Lease lease = locks.acquire("a")) {
-              heap.fillAndLinger();
-              heap.freeALittle();
-            }
-          });
+      FullHeap.request(heap -> {
+        try (Lease lease = locks.acquire("a")) {
+          heap.fillAndLinger();
+          heap.freeALittle();
+        }
+      });
       locks.acquire("a", WAIT).close();
       System.out.println("recovered");
     }

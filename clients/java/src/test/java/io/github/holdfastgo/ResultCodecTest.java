@@ -63,12 +63,11 @@ class ResultCodecTest {
     texts.put(Period.ofDays(2), "P2D");
     texts.put(ZoneId.of("Europe/Paris"), "Europe/Paris");
     texts.put(ZoneOffset.ofHours(1), "+01:00");
-    texts.forEach(
-        (value, text) -> {
-          String json = GsonCodec.INSTANCE.encode(value, value.getClass());
-          assertThat(json).isEqualTo('"' + text + '"');
-          assertThat(GsonCodec.INSTANCE.decode(json, value.getClass())).isEqualTo(value);
-        });
+    texts.forEach((value, text) -> {
+      String json = GsonCodec.INSTANCE.encode(value, value.getClass());
+      assertThat(json).isEqualTo('"' + text + '"');
+      assertThat(GsonCodec.INSTANCE.decode(json, value.getClass())).isEqualTo(value);
+    });
   }
 
   @Test

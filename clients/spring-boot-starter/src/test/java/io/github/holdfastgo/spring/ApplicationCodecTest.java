@@ -93,12 +93,11 @@ class ApplicationCodecTest {
   private static void assertReplays(ApplicationContextRunner application, Object replay) {
     application
         .withBean(Users.class)
-        .run(
-            context -> {
-              Users users = context.getBean(Users.class);
-              assertThat(users.untyped()).isSameAs(ANN);
-              assertThat(users.untyped()).isEqualTo(replay);
-            });
+        .run(context -> {
+          Users users = context.getBean(Users.class);
+          assertThat(users.untyped()).isSameAs(ANN);
+          assertThat(users.untyped()).isEqualTo(replay);
+        });
   }
 
   @Test
@@ -139,23 +138,19 @@ class ApplicationCodecTest {
   void severalMappersFailTheStartupOfAnIdempotentMethod() {
     withTwoMappers(withFake)
         .withBean(Users.class)
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContainingAll("[one, two]", "ResultCodec"));
+        .run(context ->
+            assertThat(context).getFailure().hasMessageContainingAll("[one, two]", "ResultCodec"));
   }
 
   @Test
   void severalMappersAllowLocksButNoRun() {
     withTwoMappers(withFake)
-        .run(
-            context -> {
-              HoldfastClient locks = context.getBean(HoldfastClient.class);
-              assertThatThrownBy(() -> locks.once("a", String.class, lease -> fail()))
-                  .hasMessageContaining("ResultCodec");
-              locks.tryAcquire("once/a").orElseThrow().close();
-            });
+        .run(context -> {
+          HoldfastClient locks = context.getBean(HoldfastClient.class);
+          assertThatThrownBy(() -> locks.once("a", String.class, lease -> fail()))
+              .hasMessageContaining("ResultCodec");
+          locks.tryAcquire("once/a").orElseThrow().close();
+        });
   }
 
   static class DependentMapper {
@@ -175,13 +170,12 @@ class ApplicationCodecTest {
   void firstCallLogsThatAReplayWillFail(CapturedOutput output) {
     withFake
         .withBean(Users.class)
-        .run(
-            context -> {
-              Users users = context.getBean(Users.class);
-              assertThat(users.undecodable()).isSameAs(ANN);
-              assertThat(output).containsOnlyOnce("Users.undecodable cannot be decoded");
-              assertThatThrownBy(users::undecodable).hasMessageContaining("cannot decode");
-            });
+        .run(context -> {
+          Users users = context.getBean(Users.class);
+          assertThat(users.undecodable()).isSameAs(ANN);
+          assertThat(output).containsOnlyOnce("Users.undecodable cannot be decoded");
+          assertThatThrownBy(users::undecodable).hasMessageContaining("cannot decode");
+        });
   }
 
   @Test
@@ -189,14 +183,13 @@ class ApplicationCodecTest {
     withFake
         .withBean(JsonMapper.class, () -> new JsonMapper())
         .withBean(Users.class)
-        .run(
-            context -> {
-              Users users = context.getBean(Users.class);
-              for (String round : List.of("1", "2")) {
-                users.team("differs/" + round, new Team(3, null));
-                users.team("fails/" + round, new Team(3, ANN));
-              }
-            });
+        .run(context -> {
+          Users users = context.getBean(Users.class);
+          for (String round : List.of("1", "2")) {
+            users.team("differs/" + round, new Team(3, null));
+            users.team("fails/" + round, new Team(3, ANN));
+          }
+        });
     assertThat(output)
         .containsOnlyOnce("Users.team changes when it is stored")
         .containsOnlyOnce("Users.team cannot be decoded");
@@ -228,18 +221,17 @@ class ApplicationCodecTest {
             withFake.withBean(ObjectMapper.class, () -> pretty))) {
       application
           .withBean(Echo.class)
-          .run(
-              context -> {
-                Echo service = context.getBean(Echo.class);
-                Lease bystander = context.getBean(HoldfastClient.class).acquire("bystander");
-                service.echo("text", Map.of("a", halfAnEmoji));
-                assertThat(service.echo("text", null)).isEqualTo(Map.of("a", halfAnEmoji));
-                assertThatThrownBy(() -> service.echo(halfAnEmoji, 1))
-                    .hasMessageContaining("unpaired surrogate");
-                assertThatThrownBy(() -> service.echo("cycle", cycle))
-                    .isInstanceOf(ConflictException.class);
-                bystander.release();
-              });
+          .run(context -> {
+            Echo service = context.getBean(Echo.class);
+            Lease bystander = context.getBean(HoldfastClient.class).acquire("bystander");
+            service.echo("text", Map.of("a", halfAnEmoji));
+            assertThat(service.echo("text", null)).isEqualTo(Map.of("a", halfAnEmoji));
+            assertThatThrownBy(() -> service.echo(halfAnEmoji, 1))
+                .hasMessageContaining("unpaired surrogate");
+            assertThatThrownBy(() -> service.echo("cycle", cycle))
+                .isInstanceOf(ConflictException.class);
+            bystander.release();
+          });
     }
   }
 
@@ -248,12 +240,11 @@ class ApplicationCodecTest {
     withFake
         .withBean(EndlessDecoder.class)
         .withBean(Users.class)
-        .run(
-            context -> {
-              Users users = context.getBean(Users.class);
-              assertThat(users.untyped()).isSameAs(ANN);
-              assertThatThrownBy(users::untyped).hasMessageContaining("cannot decode");
-            });
+        .run(context -> {
+          Users users = context.getBean(Users.class);
+          assertThat(users.untyped()).isSameAs(ANN);
+          assertThatThrownBy(users::untyped).hasMessageContaining("cannot decode");
+        });
   }
 
   record Tags(Set<String> names, SortedMap<String, Integer> counts) {}
@@ -271,12 +262,11 @@ class ApplicationCodecTest {
     withFake
         .withBean(JsonMapper.class, () -> new JsonMapper())
         .withBean(Tagger.class)
-        .run(
-            context -> {
-              List<Tags> first = context.getBean(Tagger.class).tag();
-              List<Tags> replay = context.getBean(Tagger.class).tag();
-              assertThat(replay).isEqualTo(first).doesNotHaveToString(first.toString());
-            });
+        .run(context -> {
+          List<Tags> first = context.getBean(Tagger.class).tag();
+          List<Tags> replay = context.getBean(Tagger.class).tag();
+          assertThat(replay).isEqualTo(first).doesNotHaveToString(first.toString());
+        });
     assertThat(output).doesNotContain("Tagger.tag");
   }
 }

@@ -67,12 +67,11 @@ class CircularReferenceTest {
   void refusesAMethodThatSpringWouldCallWithoutTheProxy(Class<?> type) {
     runner
         .withBean(type)
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .rootCause()
-                    .hasMessageContainingAll("circular reference", "@Lazy"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .rootCause()
+                .hasMessageContainingAll("circular reference", "@Lazy"));
   }
 
   @ParameterizedTest

@@ -102,13 +102,12 @@ class ClientInTransactionTest {
   @ParameterizedTest
   @EnumSource
   void refusesBeforeItTakesTheLock(Use use) {
-    application.run(
-        context -> {
-          inTransaction(() -> assertRefused(() -> use(use, false)));
-          assertThat(events).isEmpty();
-          use(use, false);
-          inTransaction(() -> use(use, true));
-        });
+    application.run(context -> {
+      inTransaction(() -> assertRefused(() -> use(use, false)));
+      assertThat(events).isEmpty();
+      use(use, false);
+      inTransaction(() -> use(use, true));
+    });
     assertThat(runs).isEqualTo(2);
   }
 
@@ -118,29 +117,26 @@ class ClientInTransactionTest {
     Body call = () -> use(use, false);
     var readOnly = new TransactionTemplate(TRANSACTIONS);
     readOnly.setReadOnly(true);
-    application.run(
-        context -> {
-          readOnly.executeWithoutResult(status -> unchecked(call));
-          with(TransactionDefinition.PROPAGATION_SUPPORTS, call);
-          inTransaction(() -> with(TransactionDefinition.PROPAGATION_NOT_SUPPORTED, call));
-          inTransaction(() -> afterCommit(call));
-          inTransaction(() -> afterCompletion(call));
-        });
+    application.run(context -> {
+      readOnly.executeWithoutResult(status -> unchecked(call));
+      with(TransactionDefinition.PROPAGATION_SUPPORTS, call);
+      inTransaction(() -> with(TransactionDefinition.PROPAGATION_NOT_SUPPORTED, call));
+      inTransaction(() -> afterCommit(call));
+      inTransaction(() -> afterCompletion(call));
+    });
     assertThat(runs).isEqualTo(5);
   }
 
   @Test
   void anotherCommitDoesNotHideATransactionThatIsOpen() {
     Body refused = () -> assertRefused(() -> use(Use.WITH_LOCK, false));
-    application.run(
-        context ->
-            inTransaction(
-                () -> {
-                  with(TransactionDefinition.PROPAGATION_REQUIRES_NEW, () -> {});
-                  with(TransactionDefinition.PROPAGATION_NESTED, () -> {});
-                  refused.run();
-                  afterCommit(() -> with(TransactionDefinition.PROPAGATION_REQUIRES_NEW, refused));
-                }));
+    application.run(context ->
+        inTransaction(() -> {
+          with(TransactionDefinition.PROPAGATION_REQUIRES_NEW, () -> {});
+          with(TransactionDefinition.PROPAGATION_NESTED, () -> {});
+          refused.run();
+          afterCommit(() -> with(TransactionDefinition.PROPAGATION_REQUIRES_NEW, refused));
+        }));
   }
 
   @Test
@@ -153,38 +149,33 @@ class ClientInTransactionTest {
           lockAndUnlock(locks.getLock("outer"));
           assertRefused(() -> locks.acquireAll(List.of("outer", "stock/1"), reentrant));
         };
-    application.run(
-        context -> {
-          try (var outer = locks.acquire("outer")) {
-            inTransaction(body);
-          }
-        });
+    application.run(context -> {
+      try (var outer = locks.acquire("outer")) {
+        inTransaction(body);
+      }
+    });
   }
 
   @Test
   void aRunMayFinishAfterTheCommit() {
-    application.run(
-        context -> {
-          inTransaction(
-              () -> {
-                IdempotentRun run = locks.begin("key", OnceOptions.defaults().withInTransaction());
-                afterCommit(() -> run.finish("first"));
-              });
-          assertThat(locks.<String, RuntimeException>once("key", String.class, lease -> "second"))
-              .isEqualTo("first");
-        });
+    application.run(context -> {
+      inTransaction(() -> {
+        IdempotentRun run = locks.begin("key", OnceOptions.defaults().withInTransaction());
+        afterCommit(() -> run.finish("first"));
+      });
+      assertThat(locks.<String, RuntimeException>once("key", String.class, lease -> "second"))
+          .isEqualTo("first");
+    });
   }
 
   @Test
   void adaptersFollowTheirOwnContracts() {
     var task = new LockConfiguration(Instant.now(), "task", Duration.ofMinutes(1), Duration.ZERO);
-    application.run(
-        context ->
-            inTransaction(
-                () -> {
-                  lockAndUnlock(context.getBean(LockRegistry.class).obtain("group"));
-                  context.getBean(LockProvider.class).lock(task).orElseThrow().unlock();
-                }));
+    application.run(context ->
+        inTransaction(() -> {
+          lockAndUnlock(context.getBean(LockRegistry.class).obtain("group"));
+          context.getBean(LockProvider.class).lock(task).orElseThrow().unlock();
+        }));
   }
 
   /** Spring Cloud's RefreshScope puts such a proxy, whose fields are null, in front of a bean. */
@@ -201,11 +192,10 @@ class ClientInTransactionTest {
     new ApplicationContextRunner()
         .withConfiguration(AutoConfigurations.of(HoldfastAutoConfiguration.class))
         .withUserConfiguration(ProxiedClient.class)
-        .run(
-            context -> {
-              HoldfastClient proxy = context.getBean(HoldfastClient.class);
-              inTransaction(() -> assertRefused(() -> proxy.withLock("stock/1", lease -> null)));
-            });
+        .run(context -> {
+          HoldfastClient proxy = context.getBean(HoldfastClient.class);
+          inTransaction(() -> assertRefused(() -> proxy.withLock("stock/1", lease -> null)));
+        });
   }
 
   private static void with(int propagation, Body body) {

@@ -276,16 +276,15 @@ class IdempotentTest {
   @ParameterizedTest
   @ValueSource(booleans = {true, false})
   void aSavepointRollbackInterruptsAnAtMostOnceRun(boolean ownSavepoint) {
-    inTransaction(
-        () -> {
-          if (ownSavepoint) {
-            service.chargeInSavepoint(key, thenRollBack(write));
-          } else {
-            service.inSavepoint(thenRollBack(() -> service.charge(key, write)));
-          }
-          assertConflict(() -> service.charge(key, write), "interrupted");
-          assertConflict(() -> service.required(key, write), "interrupted");
-        });
+    inTransaction(() -> {
+      if (ownSavepoint) {
+        service.chargeInSavepoint(key, thenRollBack(write));
+      } else {
+        service.inSavepoint(thenRollBack(() -> service.charge(key, write)));
+      }
+      assertConflict(() -> service.charge(key, write), "interrupted");
+      assertConflict(() -> service.required(key, write), "interrupted");
+    });
     assertThat(redeliver()).isEqualTo(State.INTERRUPTED);
   }
 
@@ -309,12 +308,11 @@ class IdempotentTest {
   @Test
   void aDuplicateWaitsForTheOutcomeOfTheTransaction() {
     var duplicates = new ArrayList<CompletableFuture<State>>();
-    inTransactionThatRollsBack(
-        () -> {
-          service.required(key, write);
-          duplicates.add(onAnotherThread(this::redeliver));
-          waitFor(() -> !LOCKS.inspect("once/" + key).waiters().isEmpty());
-        });
+    inTransactionThatRollsBack(() -> {
+      service.required(key, write);
+      duplicates.add(onAnotherThread(this::redeliver));
+      waitFor(() -> !LOCKS.inspect("once/" + key).waiters().isEmpty());
+    });
     assertThat(duplicates.get(0).join()).isEqualTo(State.FREE);
   }
 
@@ -433,12 +431,11 @@ class IdempotentTest {
 
   @Test
   void replaysADuplicateInTheSameTransaction() {
-    inTransaction(
-        () -> {
-          assertThat(service.echo(key, "a", 1)).isOne();
-          assertThat(service.echo(key, "a", 2)).isOne();
-          assertConflict(() -> service.echo(key, "b", 3), "mismatch");
-        });
+    inTransaction(() -> {
+      assertThat(service.echo(key, "a", 1)).isOne();
+      assertThat(service.echo(key, "a", 2)).isOne();
+      assertConflict(() -> service.echo(key, "b", 3), "mismatch");
+    });
     assertThat(service.echo(key, "a".getBytes(UTF_8), 4)).isOne();
     assertConflict(() -> service.echo(key, "b", 5), "mismatch");
   }
@@ -449,13 +446,12 @@ class IdempotentTest {
         () -> {
           throw new IOException();
         };
-    inTransaction(
-        () -> {
-          assertThatThrownBy(() -> service.required(key, fail)).isInstanceOf(IOException.class);
-          assertConflict(() -> service.charge(key, write), "interrupted");
-          service.required(key, write);
-          service.required(key, write);
-        });
+    inTransaction(() -> {
+      assertThatThrownBy(() -> service.required(key, fail)).isInstanceOf(IOException.class);
+      assertConflict(() -> service.charge(key, write), "interrupted");
+      service.required(key, write);
+      service.required(key, write);
+    });
     assertThat(rows(key)).isOne();
     assertThat(redeliver()).isEqualTo(State.DONE);
   }
@@ -474,11 +470,10 @@ class IdempotentTest {
           .isInstanceOf(IOException.class);
     }
     inTransactionThatRollsBack(() -> service.required(key, count));
-    inTransaction(
-        () -> {
-          assertThatThrownBy(() -> service.required(key, fail)).isInstanceOf(IOException.class);
-          service.required(key, () -> service.onlyLocked(key, count));
-        });
+    inTransaction(() -> {
+      assertThatThrownBy(() -> service.required(key, fail)).isInstanceOf(IOException.class);
+      service.required(key, () -> service.onlyLocked(key, count));
+    });
     assertThat(counts).containsExactly(0, 1, 2, 2, 3);
     assertThatThrownBy(() -> service.onlyLocked(key, count)).hasMessageContaining("@Idempotent");
   }
@@ -492,12 +487,11 @@ class IdempotentTest {
   @Test
   void workOutsideTheCallersTransactionSurvivesItsRollback() {
     List<String> keys = List.of(key + "/new", key + "/none", key + "/other");
-    inTransactionThatRollsBack(
-        () -> {
-          service.requiresNew(keys.get(0), write);
-          service.notSupported(keys.get(1), write);
-          service.inOtherDatabase(keys.get(2), () -> {});
-        });
+    inTransactionThatRollsBack(() -> {
+      service.requiresNew(keys.get(0), write);
+      service.notSupported(keys.get(1), write);
+      service.inOtherDatabase(keys.get(2), () -> {});
+    });
     for (String done : keys) {
       unchecked(() -> service.plain(done, write));
     }
@@ -529,17 +523,15 @@ class IdempotentTest {
   @Test
   void aSavepointRollbackFreesOnlyTheKeysThatItUndoes() {
     String earlier = uniqueName();
-    inTransaction(
-        () -> {
-          service.inSavepoint(thenRollBack(() -> service.required(key, write)));
-          service.required(earlier, () -> insert(earlier));
-          service.inSavepoint(thenRollBack(() -> service.required(key, write)));
-        });
-    inTransaction(
-        () -> {
-          service.required(earlier, () -> insert(earlier));
-          service.required(key, write);
-        });
+    inTransaction(() -> {
+      service.inSavepoint(thenRollBack(() -> service.required(key, write)));
+      service.required(earlier, () -> insert(earlier));
+      service.inSavepoint(thenRollBack(() -> service.required(key, write)));
+    });
+    inTransaction(() -> {
+      service.required(earlier, () -> insert(earlier));
+      service.required(key, write);
+    });
     assertThat(rows(earlier)).isOne();
     assertThat(rows(key)).isOne();
   }
@@ -560,11 +552,10 @@ class IdempotentTest {
   void decodesGenericTypesAndIgnoresLaterChanges() {
     Receipts receipts = CONTEXT.getBean(Receipts.class);
     var original = new ArrayList<>(List.of(RECEIPT));
-    inTransaction(
-        () -> {
-          receipts.batch(key, original).clear();
-          original.clear();
-        });
+    inTransaction(() -> {
+      receipts.batch(key, original).clear();
+      original.clear();
+    });
     assertThat(receipts.batch(key, List.of())).containsExactly(RECEIPT);
   }
 
@@ -589,11 +580,10 @@ class IdempotentTest {
   @Test
   void committedWorkWithAnUnencodableResultIsNotRepeated() {
     Body call = () -> service.untransacted(key, Double.NaN);
-    inTransaction(
-        () -> {
-          assertConflict(call, "unencodable");
-          assertConflict(call, "unencodable");
-        });
+    inTransaction(() -> {
+      assertConflict(call, "unencodable");
+      assertConflict(call, "unencodable");
+    });
     assertConflict(call, "unencodable");
     assertThat(rows(key)).isOne();
   }

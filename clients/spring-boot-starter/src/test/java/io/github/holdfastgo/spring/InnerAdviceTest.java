@@ -54,12 +54,11 @@ class InnerAdviceTest {
     advisor.setClassFilter(Service.class::isAssignableFrom);
     context.registerBean(FakeClient.class, () -> new FakeClient());
     context.register(HoldfastAutoConfiguration.class, Service.class);
-    context.addBeanFactoryPostProcessor(
-        beans ->
-            context.registerBean(
-                Advisor.class,
-                () -> advisor,
-                bean -> bean.setRole(BeanDefinition.ROLE_INFRASTRUCTURE)));
+    context.addBeanFactoryPostProcessor(beans ->
+        context.registerBean(
+            Advisor.class,
+            () -> advisor,
+            bean -> bean.setRole(BeanDefinition.ROLE_INFRASTRUCTURE)));
     context.refresh();
     service = context.getBean(Service.class);
   }

@@ -135,11 +135,10 @@ class LifecycleTest {
     RUNS.set(0);
     runner
         .withUserConfiguration(type)
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContainingAll("without the proxy", "another bean"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContainingAll("without the proxy", "another bean"));
     assertThat(RUNS).hasValue(0);
   }
 

@@ -188,13 +188,12 @@ class LockedTest {
 
   @Test
   void reentersUntilTheCallersTransactionEnds() {
-    inTransactionThatRollsBack(
-        () -> {
-          service.transactional(name, () -> service.plain(name, () -> {}));
-          service.transactional(name, () -> {});
-          service.requiresNew(name, () -> {});
-          assertThat(isHeld(name)).isTrue();
-        });
+    inTransactionThatRollsBack(() -> {
+      service.transactional(name, () -> service.plain(name, () -> {}));
+      service.transactional(name, () -> {});
+      service.requiresNew(name, () -> {});
+      assertThat(isHeld(name)).isTrue();
+    });
     assertThat(isHeld(name)).isFalse();
   }
 
@@ -204,24 +203,21 @@ class LockedTest {
         () -> {
           throw new IOException();
         };
-    inTransaction(
-        () -> {
-          assertThatThrownBy(() -> service.transactional(name, fail))
-              .isInstanceOf(IOException.class);
-          assertThat(isHeld(name)).isTrue();
-        });
+    inTransaction(() -> {
+      assertThatThrownBy(() -> service.transactional(name, fail)).isInstanceOf(IOException.class);
+      assertThat(isHeld(name)).isTrue();
+    });
     assertThat(isHeld(name)).isFalse();
   }
 
   @Test
   void releasesAfterANewTransactionButNotAfterASavepoint() {
-    inTransaction(
-        () -> {
-          service.requiresNew(name, () -> {});
-          assertThat(isHeld(name)).isFalse();
-          service.nested(name, () -> {});
-          assertThat(isHeld(name)).isTrue();
-        });
+    inTransaction(() -> {
+      service.requiresNew(name, () -> {});
+      assertThat(isHeld(name)).isFalse();
+      service.nested(name, () -> {});
+      assertThat(isHeld(name)).isTrue();
+    });
     assertThat(isHeld(name)).isFalse();
   }
 
@@ -263,10 +259,9 @@ class LockedTest {
             service.plain(name, () -> insertAndLose());
           }
         };
-    assertThatThrownBy(
-            () ->
-                inTransaction(
-                    () -> TransactionSynchronizationManager.registerSynchronization(callback)))
+    assertThatThrownBy(() ->
+            inTransaction(
+                () -> TransactionSynchronizationManager.registerSynchronization(callback)))
         .isInstanceOf(LockLostException.class);
     assertThat(rows(name)).isZero();
   }

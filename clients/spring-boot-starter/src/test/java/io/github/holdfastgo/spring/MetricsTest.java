@@ -39,30 +39,29 @@ class MetricsTest {
     runner
         .withBean(MeterRegistry.class, () -> registry)
         .withBean(FakeClient.class, () -> fake)
-        .run(
-            context -> {
-              assertThat(scrape(registry))
-                  .contains("holdfast_lost_total 0.0", "holdfast_deadlocks_total 0.0");
+        .run(context -> {
+          assertThat(scrape(registry))
+              .contains("holdfast_lost_total 0.0", "holdfast_deadlocks_total 0.0");
 
-              fake.once("orders", String.class, lease -> "first");
-              fake.once("orders", String.class, lease -> "replay");
-              fake.acquire("orders");
-              onAnotherThread(() -> fake.tryAcquire("orders")).get();
-              assertThat(scrape(registry)).contains("holdfast_held 1.0");
-              fake.lose("orders");
+          fake.once("orders", String.class, lease -> "first");
+          fake.once("orders", String.class, lease -> "replay");
+          fake.acquire("orders");
+          onAnotherThread(() -> fake.tryAcquire("orders")).get();
+          assertThat(scrape(registry)).contains("holdfast_held 1.0");
+          fake.lose("orders");
 
-              assertThat(scrape(registry))
-                  .contains(
-                      "holdfast_lost_total 1.0",
-                      "holdfast_held 0.0",
-                      "holdfast_waiting 0.0",
-                      "holdfast_wait_duration_seconds_count{error_type=\"\"} 3",
-                      "holdfast_wait_duration_seconds_count{error_type=\"held\"} 1",
-                      "holdfast_hold_duration_seconds_count{error_type=\"\"} 1",
-                      "holdfast_hold_duration_seconds_bucket{error_type=\"lost\",le=\"7200.0\"} 1");
-              assertThat(registry.scrape()).doesNotContain("orders");
-              assertThat(events).hasSize(10);
-            });
+          assertThat(scrape(registry))
+              .contains(
+                  "holdfast_lost_total 1.0",
+                  "holdfast_held 0.0",
+                  "holdfast_waiting 0.0",
+                  "holdfast_wait_duration_seconds_count{error_type=\"\"} 3",
+                  "holdfast_wait_duration_seconds_count{error_type=\"held\"} 1",
+                  "holdfast_hold_duration_seconds_count{error_type=\"\"} 1",
+                  "holdfast_hold_duration_seconds_bucket{error_type=\"lost\",le=\"7200.0\"} 1");
+          assertThat(registry.scrape()).doesNotContain("orders");
+          assertThat(events).hasSize(10);
+        });
   }
 
   @Test
@@ -74,11 +73,10 @@ class MetricsTest {
 
     withListener
         .withBean(MeterRegistry.class, () -> registry)
-        .run(
-            context -> {
-              context.getBean(HoldfastClient.class).acquire(uniqueName()).close();
-              assertThat(registry.get("holdfast.hold.duration").timer().count()).isOne();
-            });
+        .run(context -> {
+          context.getBean(HoldfastClient.class).acquire(uniqueName()).close();
+          assertThat(registry.get("holdfast.hold.duration").timer().count()).isOne();
+        });
     assertThat(events).hasSize(6);
   }
 
@@ -100,12 +98,11 @@ class MetricsTest {
   void countsALockThatIsOlderThanTheRegistry() {
     runner
         .withUserConfiguration(EarlyHolder.class)
-        .run(
-            context -> {
-              var late = context.getBean(PrometheusMeterRegistry.class);
-              assertThat(scrape(late)).contains("holdfast_held 1.0");
-              context.getBean(EarlyHolder.class).lease.close();
-              assertThat(scrape(late)).contains("holdfast_held 0.0");
-            });
+        .run(context -> {
+          var late = context.getBean(PrometheusMeterRegistry.class);
+          assertThat(scrape(late)).contains("holdfast_held 1.0");
+          context.getBean(EarlyHolder.class).lease.close();
+          assertThat(scrape(late)).contains("holdfast_held 0.0");
+        });
   }
 }

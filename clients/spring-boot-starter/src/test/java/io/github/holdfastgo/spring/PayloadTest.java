@@ -99,53 +99,49 @@ class PayloadTest {
     var first = new Order("book", inputs.first());
     var retry = new Order("book", inputs.retry());
     var other = new Order("book", inputs.other());
-    application.run(
-        context -> {
-          Payments payments = context.getBean(Payments.class);
-          payments.whole(first, 1);
-          assertThat(payments.whole(retry, 2)).isOne();
-          assertMismatch(() -> payments.whole(other, 3));
+    application.run(context -> {
+      Payments payments = context.getBean(Payments.class);
+      payments.whole(first, 1);
+      assertThat(payments.whole(retry, 2)).isOne();
+      assertMismatch(() -> payments.whole(other, 3));
 
-          payments.joined(first, 1);
-          assertThat(payments.joined(retry, 2)).isOne();
-          assertMismatch(() -> payments.joined(other, 3));
-        });
+      payments.joined(first, 1);
+      assertThat(payments.joined(retry, 2)).isOne();
+      assertMismatch(() -> payments.joined(other, 3));
+    });
   }
 
   @Test
   void comparesAnArrayThatIsTheWholePayload() {
-    application.run(
-        context -> {
-          Payments payments = context.getBean(Payments.class);
-          payments.whole(new long[] {1}, 1);
-          assertThat(payments.whole(new long[] {1}, 2)).isOne();
-          assertMismatch(() -> payments.whole(new long[] {2}, 3));
-        });
+    application.run(context -> {
+      Payments payments = context.getBean(Payments.class);
+      payments.whole(new long[] {1}, 1);
+      assertThat(payments.whole(new long[] {1}, 2)).isOne();
+      assertMismatch(() -> payments.whole(new long[] {2}, 3));
+    });
   }
 
   @Test
   void replaysARunThatWasStoredWithUnsortedText() {
     var order = new Order("book", set("b", "a"));
-    application.run(
-        context -> {
-          store("whole", "Order[sku=book, detail=[b, a]]");
-          store("joined", "user/Order[sku=book, detail=[b, a]]");
-          Payments payments = context.getBean(Payments.class);
-          assertThat(payments.whole(order, 2)).isOne();
-          assertThat(payments.joined(order, 2)).isOne();
-          assertMismatch(() -> payments.whole(new Order("book", set("b", "c")), 3));
-        });
+    application.run(context -> {
+      store("whole", "Order[sku=book, detail=[b, a]]");
+      store("joined", "user/Order[sku=book, detail=[b, a]]");
+      Payments payments = context.getBean(Payments.class);
+      assertThat(payments.whole(order, 2)).isOne();
+      assertThat(payments.joined(order, 2)).isOne();
+      assertMismatch(() -> payments.whole(new Order("book", set("b", "c")), 3));
+    });
   }
 
   @Test
   void refusesAFieldThatNoRetryCouldMatch() {
-    application.run(
-        context -> {
-          Payments payments = context.getBean(Payments.class);
-          assertThatThrownBy(() -> payments.whole(new Order("book", new Object()), 1))
-              .isInstanceOf(IllegalArgumentException.class)
-              .hasMessageContainingAll("java.lang.Object", "has no toString");
-        });
+    application.run(context -> {
+      Payments payments = context.getBean(Payments.class);
+      assertThatThrownBy(() -> payments.whole(new Order("book", new Object()), 1))
+          .isInstanceOf(IllegalArgumentException.class)
+          .hasMessageContainingAll("java.lang.Object", "has no toString");
+    });
   }
 
   private void store(String key, String payload) throws InterruptedException {

@@ -62,12 +62,11 @@ class PropertyCheckTest {
   void refusesAnUnknownPropertyWithoutShowingItsValue(String property) {
     application
         .withPropertyValues(property + "=secret")
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContainingAll(property, "wait-time")
-                    .hasMessageNotContaining("secret"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContainingAll(property, "wait-time")
+                .hasMessageNotContaining("secret"));
   }
 
   @Test

@@ -48,13 +48,12 @@ class SharedKeyTest {
   void refusesMethodsThatHaveOneKey() {
     application
         .withBean(Receipts.class)
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContainingAll(
-                        "Shipping.ship(String)", "Receipts.send(String)", "Receipts.send(long)")
-                    .hasMessageNotContainingAny("printLabel", "pack"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContainingAll(
+                    "Shipping.ship(String)", "Receipts.send(String)", "Receipts.send(long)")
+                .hasMessageNotContainingAny("printLabel", "pack"));
   }
 
   @Test

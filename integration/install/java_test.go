@@ -167,7 +167,7 @@ const springProject = `<project>
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
   </parent>
   <artifactId>shop</artifactId>
   <dependencies>
@@ -182,7 +182,7 @@ const springProject = `<project>
 // This takes Spring's plugin from Maven Central, so that the test needs no other registry.
 const gradleProject = `buildscript {
   repositories.maven { url = System.getenv("CENTRAL"); allowInsecureProtocol = true }
-  dependencies { classpath "org.springframework.boot:spring-boot-gradle-plugin:4.2.0" }
+  dependencies { classpath "org.springframework.boot:spring-boot-gradle-plugin:4.2.1" }
 }
 apply plugin: "java"
 apply plugin: "org.springframework.boot"
@@ -219,7 +219,7 @@ func TestJava(t *testing.T) {
 		u.write(t, "plain/pom.xml", javaProject)
 		u.write(t, "plain/Main.java", javaApplication)
 		u.expectLock(t, `cd plain
-mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies
+mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
 javac -cp 'target/dependency/*' -d classes Main.java
 `+java+`-cp 'target/dependency/*:classes' shop.Main`)
 	})

@@ -5,7 +5,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
 
@@ -14,6 +14,8 @@
   <version>1</version>
 
   <properties>
+    <java.version>25</java.version>
+    <kotlin.version>2.5.0</kotlin.version>
     <!-- The compiler's daemon would outlive the test. -->
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
   </properties>
@@ -55,7 +57,7 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-spring</artifactId>
-      <version>7.9.0</version>
+      <version>7.12.0</version>
     </dependency>
   </dependencies>
 

@@ -6,7 +6,7 @@ import java.util.concurrent.locks.Lock;
 
 /**
  * Has 300 virtual threads wait for one lock, and prints how many platform threads that adds. The
- * arguments are the daemon's URL and the lock name. It runs on Java 21 or later.
+ * arguments are the daemon's URL and the lock name.
  */
 public final class Crowd {
   private static final int WAITERS = 300;
@@ -23,11 +23,9 @@ public final class Crowd {
           lock.lock();
           lock.unlock();
         };
-    // Reflection lets this compile with the oldest supported JDK.
-    var startVirtualThread = Thread.class.getMethod("startVirtualThread", Runnable.class);
     var waiters = new ArrayList<Thread>();
     for (int i = 0; i < WAITERS; i++) {
-      waiters.add((Thread) startVirtualThread.invoke(null, lockAndUnlock));
+      waiters.add(Thread.startVirtualThread(lockAndUnlock));
     }
     while (client.inspect(name).waiters().size() < WAITERS) {
       Thread.sleep(100);

@@ -224,7 +224,7 @@ final class Helper {
         starvedMillis = waited;
         try {
           Thread.sleep(HEADROOM_RETRY_MILLIS);
-        } catch (InterruptedException | OutOfMemoryError ignored) {
+        } catch (InterruptedException | OutOfMemoryError _) {
           // The delay only spares the garbage collector.
         }
       }
@@ -232,8 +232,9 @@ final class Helper {
   }
 
   /**
-   * Throws unless there are enough descriptors to start a process. If JDK 17 runs out of them while
-   * it creates the pipes, it closes descriptor 0, which by the second time may be any connection.
+   * Throws unless there are enough descriptors to start a process. If JDK 25.0.3 runs out of them
+   * while it creates the pipes, it closes descriptor 0, which by the second time may be any
+   * connection.
    */
   private static void checkSpareDescriptors() throws IOException {
     var device = new File("/dev/null");
@@ -455,7 +456,7 @@ final class Helper {
    * loss.
    */
   private static void checkHeadroom() {
-    byte[] unused = new byte[HEADROOM_BYTES];
+    byte[] _ = new byte[HEADROOM_BYTES];
   }
 
   private void kill() {

@@ -102,12 +102,11 @@ final class LockMeters implements LockListener {
   }
 
   private static String errorType(Throwable error) {
-    if (error instanceof LockHeldException) {
-      return "held";
-    }
-    if (error instanceof DeadlockException) {
-      return "deadlock";
-    }
-    return error instanceof UnavailableException ? "unavailable" : "other";
+    return switch (error) {
+      case LockHeldException _ -> "held";
+      case DeadlockException _ -> "deadlock";
+      case UnavailableException _ -> "unavailable";
+      case null, default -> "other";
+    };
   }
 }

@@ -23,28 +23,22 @@ final class StableText {
 
   /** Throws IllegalArgumentException if a part of the value prints only its identity. */
   static String of(Object value) {
-    if (value instanceof byte[] bytes) {
-      return HexFormat.of().formatHex(bytes);
-    }
-    if (ObjectUtils.isArray(value)) {
-      return list(Stream.of(ObjectUtils.toObjectArray(value)).map(StableText::of));
-    }
-    if (value instanceof List<?> list) {
-      return list(list.stream().map(StableText::of));
-    }
-    if (value instanceof Set<?> set) {
-      return list(set.stream().map(StableText::of).sorted());
-    }
-    if (value instanceof Map<?, ?> map) {
-      return map.entrySet().stream()
-          .map(entry -> of(entry.getKey()) + "=" + of(entry.getValue()))
-          .sorted()
-          .collect(joining(", ", "{", "}"));
-    }
-    if (value instanceof Optional<?> optional && optional.isPresent()) {
-      return "Optional[" + of(optional.get()) + "]";
-    }
-    return value == null || value instanceof String ? String.valueOf(value) : ofObject(value);
+    return switch (value) {
+      case null -> "null";
+      case String text -> text;
+      case byte[] bytes -> HexFormat.of().formatHex(bytes);
+      case List<?> list -> list(list.stream().map(StableText::of));
+      case Set<?> set -> list(set.stream().map(StableText::of).sorted());
+      case Map<?, ?> map ->
+          map.entrySet().stream()
+              .map(entry -> of(entry.getKey()) + "=" + of(entry.getValue()))
+              .sorted()
+              .collect(joining(", ", "{", "}"));
+      case Optional<?> optional when optional.isPresent() -> "Optional[" + of(optional.get()) + "]";
+      case Object array when ObjectUtils.isArray(array) ->
+          list(Stream.of(ObjectUtils.toObjectArray(array)).map(StableText::of));
+      default -> ofObject(value);
+    };
   }
 
   private static String list(Stream<String> elements) {

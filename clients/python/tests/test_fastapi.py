@@ -4,7 +4,6 @@ from __future__ import annotations  # the adapter must resolve an endpoint's ann
 
 import asyncio
 import json
-import sys
 
 import pytest
 
@@ -162,9 +161,8 @@ def test_keeps_the_applications_route_class():
 
 
 def test_an_endpoint_can_name_a_type_that_is_imported_only_for_checking():
-    # Before Python 3.14, such a name needs quotes. This module's future import would add them too.
-    annotation = "Session" if sys.version_info >= (3, 14) else "'Session'"
-    source = f"def endpoint(order: Order, session: {annotation} = Depends(lambda: None)): return order"
+    # This module's future import would turn the annotations into strings.
+    source = "def endpoint(order: Order, session: Session = Depends(lambda: None)): return order"
     module = {"Order": Order, "Depends": Depends}
     exec(compile(source, "endpoint.py", "exec", dont_inherit=True), module)
     app = application(module["endpoint"])

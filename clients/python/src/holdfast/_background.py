@@ -102,8 +102,7 @@ class Notifier:
             self.worker.wake()
 
     def _start(self, target: Callable[[], None]) -> None:
-        if not sys.is_finalizing():  # Python 3.11 would wait forever for the thread to start
-            threading.Thread(target=target, name="holdfast", daemon=True).start()
+        threading.Thread(target=target, name="holdfast", daemon=True).start()
 
     def _call_all(self) -> None:
         while self._queue:

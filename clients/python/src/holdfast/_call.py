@@ -2,13 +2,11 @@
 
 import asyncio
 import math
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._io import Signal
 from ._protocol import Json, to_line
-
-if TYPE_CHECKING:
-    from ._helper import Helper
+lazy from ._helper import Helper
 
 
 class Observer:
@@ -32,7 +30,7 @@ class Observer:
 
 
 class Call:
-    def __init__(self, helper: "Helper", number: int, session: object, is_run: bool, observer: Observer) -> None:
+    def __init__(self, helper: Helper, number: int, session: object, is_run: bool, observer: Observer) -> None:
         self.helper = helper
         self.id = number
         self.session = session  # which must not be garbage collected while it has a call

@@ -34,7 +34,7 @@ GO_RUNTIME_FAILURE = 2  # the exit status of a Go program that cannot get a thre
 
 _IDS_PER_BLOCK = 1 << 16  # at 10,000 calls a second, the helper's 64-bit IDs then last for centuries
 _id_blocks = count(1)
-_helpers: set["Helper"] = set()  # those whose pipes may be open
+_helpers: set[Helper] = set()  # those whose pipes may be open
 _mutexes: dict[int, AbstractContextManager[object]] = {}  # by process ID, because a fork could leave one locked
 # Keeps a fork from copying the pipes of a helper that is starting: Popen would wait until that child has exited. It is
 # acquired only with a timeout, because a signal handler's exception in a fork's hook can leave it locked.
@@ -82,7 +82,7 @@ class Helper:
         self._worker = Worker(self._has_work, self._serve)
 
     @staticmethod
-    def get() -> "Helper":
+    def get() -> Helper:
         """Return the running helper, or a new one that starts with its first line. The caller must hold the mutex."""
         _disown_inherited()  # uWSGI forks without calling Python's hooks
         for helper in _helpers.copy():
@@ -290,7 +290,7 @@ class Helper:
                 # Ending with each last call would cost three new threads for every lock, so wait for the next `ping`.
                 is_idle = not self.calls
                 self._dispatch(message)
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 self._kill(wrong_program(self._program, "wrote a line that is not JSON"))
                 return False
             self._ready = True
@@ -435,7 +435,7 @@ def _release_at_exit() -> None:
 
 
 def _before_fork() -> None:
-    # Python 3.12 and later warn of a fork while another thread is running.
+    # Python warns of a fork while another thread is running.
     if can_wait():
         for helper in _helpers.copy():
             helper._end_idle_threads()

@@ -11,7 +11,7 @@ from ._session import Session
 def open_transaction() -> str | None:
     """Return the alias of a database on which the calling thread has a transaction, except for a test case's."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)  # never import Django ourselves
-    if not connections or sys.modules["django"].VERSION < (4, 1) or not sys.modules["django.conf"].settings.configured:
+    if not connections or not sys.modules["django.conf"].settings.configured:
         return None
     for connection in connections.all(initialized_only=True):
         # Django has no public way to ask. Its own atomic(durable=True) reads the same attributes.

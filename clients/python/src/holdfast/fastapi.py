@@ -3,7 +3,7 @@
 import asyncio
 import functools
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, NoReturn, cast
@@ -34,13 +34,6 @@ __all__ = ["IdempotentRouter", "IdempotentRun", "current_run"]
 # Keys in the ASGI scope.
 _EXCHANGE = "holdfast.exchange"
 _TASKS = "holdfast.tasks"
-
-# Python 3.14 evaluates annotations on demand, and a name may be imported only for type checking.
-_LAZY_ANNOTATIONS: dict[str, Any] = {}
-if sys.version_info >= (3, 14):
-    import annotationlib
-
-    _LAZY_ANNOTATIONS = {"annotation_format": annotationlib.Format.FORWARDREF}
 
 _Begin = Callable[[], Awaitable[Reply | None]]
 
@@ -161,7 +154,7 @@ def current_run(request: Request) -> IdempotentRun[AsyncLease]:
 
 def _guard(endpoint: Callable[..., Any], prepare: Callable[..., Awaitable[_Begin]]) -> Callable[..., Any]:
     """Begin the run just before the endpoint. A dependency could replay before another has refused the caller."""
-    signature = inspect.signature(endpoint, **_LAZY_ANNOTATIONS)
+    signature = inspect.signature(endpoint, annotation_format=Format.FORWARDREF)
     if "holdfast_begin" in signature.parameters:  # include_router may create a route again
         return endpoint
     with suppress(NameError):  # FastAPI tolerates names that are imported only for type checking

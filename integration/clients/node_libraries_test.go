@@ -32,7 +32,7 @@ func TestNodeBullMQRecipe(t *testing.T) {
 	a.env = append(a.env, "REDIS_URL="+redis.URL())
 	recipe := readReadme(t, "node").sections(t, "Setup") + readReadme(t, "node", "bullmq.md").text
 	saveRecipes(t, "nodejs", recipe, a.dir, nil)
-	installWithNodeClient(t, a.dir, "bullmq@6.9.0", "ioredis@6.2.0")
+	installWithNodeClient(t, a.dir, "bullmq@6.9.14", "ioredis@6.2.0")
 
 	const backlog = 12
 	customers := append(slices.Repeat([]string{"busy"}, backlog), "other")

@@ -154,7 +154,7 @@ locks.withLock("node", (signal, lease) => console.log("token " + lease.token));
 func TestNode(t *testing.T) {
 	u := newUser(t)
 	u.write(t, "app.js", nodeApplication)
-	u.run(t, "npm install --no-audit --prefix tools esbuild@0.28.2 pnpm@10.34.10 webpack@5.114.4")
+	u.run(t, "npm install --no-audit --prefix tools esbuild@0.28.2 pnpm@12.31.0 webpack@5.114.6")
 	publishToNPM(t, u)
 
 	// The version is needed only for a prerelease.

@@ -2,9 +2,10 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { context, metrics, SpanStatusCode } from "@opentelemetry/api";
+import { context, metrics, SpanStatusCode, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import { DeadlockError, LockLostError, UnavailableError } from "holdfast-client";
 import { openTelemetryHook } from "holdfast-client/opentelemetry";
 import { FakeClient } from "holdfast-client/testing";
@@ -92,8 +93,9 @@ test("a group's losses start at zero, even if the global provider is registered 
 test("spans belong to the trace of the call that asked for the lock", async (t) => {
   const locks = fakeWith();
   const exporter = new InMemorySpanExporter();
-  const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
-  provider.register();
+  const provider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] });
+  trace.setGlobalTracerProvider(provider);
+  context.setGlobalContextManager(new AsyncLocalStorageContextManager());
   t.after(() => context.disable());
 
   await locks.withLock("outside a trace", () => {});

@@ -48,7 +48,6 @@ func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
 	}
 }
 
-// The newest Hono needs a newer runtime than Debian's Node.js.
 func TestIdempotencyKeyOnBun(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -57,7 +56,7 @@ func TestIdempotencyKeyOnBun(t *testing.T) {
 			t.Parallel()
 			testHTTPCases(t, framework, func(t *testing.T, dir string) []string {
 				argv := httpApps[framework](t, dir)
-				overrideNodePackages(t, dir, []string{"hono@5.0.8", "bun@1.5.0"})
+				overrideNodePackages(t, dir, []string{"hono@5.0.9", "bun@1.5.0"})
 				must(t, run(dir, "node", "dist/node_modules/bun/install.js"))
 				return []string{"dist/node_modules/.bin/bun", argv[1]}
 			})

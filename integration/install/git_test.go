@@ -125,7 +125,7 @@ cd ~/foreign && PATH=$PATH:~/go/bin node app.js`)
 		u.write(t, "java/pom.xml", strings.Replace(javaProject, programDependencies, "", 1))
 		u.write(t, "java/Main.java", javaApplication)
 		u.expectLock(t, `cd java
-mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies
+mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
 javac -cp 'target/dependency/*' -d classes Main.java
 java -Dholdfast.tmpdir=extracted -cp 'target/dependency/*:classes' shop.Main`)
 	})

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
@@ -295,7 +296,7 @@ func TestResultsDoNotDelayRenewals(t *testing.T) {
 	spy := func(ctx context.Context, method string, request, response any,
 		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 	) error {
-		if txn, ok := request.(*pb.TxnRequest); ok && txn.Size() < 1000 {
+		if txn, ok := request.(*pb.TxnRequest); ok && proto.Size(txn) < 1000 {
 			lockConn.Store(conn)
 		}
 		return invoke(ctx, method, request, response, conn, opts...)

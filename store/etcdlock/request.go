@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/holdfast-go/holdfast/driver/netcall"
 )
@@ -124,7 +125,7 @@ func (c *cluster) scan(ctx context.Context, prefix string, minPage, maxPage int)
 			if !page.More {
 				return
 			}
-			fitting := int(int64(len(page.Kvs)) * targetPageBytes / int64(page.Size()))
+			fitting := int(int64(len(page.Kvs)) * targetPageBytes / int64(proto.Size(page)))
 			limit = min(max(fitting, minPage), maxLimit)
 		}
 	}

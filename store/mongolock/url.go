@@ -15,7 +15,6 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"go.mongodb.org/mongo-driver/v2/x/mongo/driver/connstring"
-	"go.mongodb.org/mongo-driver/v2/x/mongo/driver/dns"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/dsn"
@@ -76,7 +75,7 @@ func parseURL(ctx context.Context, rawURL string) (*config, error) {
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		cfg.options, err = applyURI(uri, hosts, params)
+		cfg.options, err = applyURI(uri, hosts)
 		done <- err
 	}()
 	select {
@@ -143,28 +142,16 @@ func parseTLS(u *dsn.URL, params url.Values) *tls.Config {
 
 var driverTLSParam = regexp.MustCompile(`^(?i:tls|ssl)`)
 
-// applyURI converts a URL that consists of the given hosts and parameters. The driver's errors leave out all details,
-// which might be secret, so applyURI has to work out the cause.
-func applyURI(uri, hosts string, params url.Values) (*options.ClientOptions, error) {
+// applyURI converts a URL that names the given hosts. The driver's errors leave out every part of the URL, which might
+// be secret.
+func applyURI(uri, hosts string) (*options.ClientOptions, error) {
 	opts := options.Client().ApplyURI(uri)
-	if errors.Is(opts.Validate(), connstring.ErrInvalidConnString) && strings.HasPrefix(uri, srvScheme) {
-		_, err := dns.DefaultResolver.ParseHosts(hosts, params.Get("srvServiceName"), true)
-		if _, ok := errors.AsType[*net.DNSError](err); ok {
-			return nil, netcall.Classify(err)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%w URL: %w", driver.ErrInvalid, err)
-		}
-		opts = options.Client().ApplyURI(uri) // the first lookup may have failed by chance
-	}
 	err := opts.Validate()
-	if err == nil {
-		return opts, nil
+	if _, ok := errors.AsType[*net.DNSError](err); ok {
+		return nil, netcall.Classify(fmt.Errorf("look up %s: %w", hosts, err))
 	}
-	for name := range params {
-		if _, paramErr := parseParam(name, params.Get(name)); paramErr != nil {
-			return nil, fmt.Errorf("%w URL: %s has a value that MongoDB's driver does not accept", driver.ErrInvalid, name)
-		}
+	if err != nil {
+		return nil, fmt.Errorf("%w URL: %w", driver.ErrInvalid, err)
 	}
-	return nil, fmt.Errorf("%w URL: %w", driver.ErrInvalid, err)
+	return opts, nil
 }

@@ -214,8 +214,8 @@ func switchToNextDir(c *Config) (previous string, err error) {
 // hasEmptyRaftLog reports whether etcd has created its log, but has not written the first entry. A log that cannot be
 // read does not count: etcd reports any damage, and the start of a long log has been deleted.
 func hasEmptyRaftLog(etcdDir string) bool {
-	state, err := wal.Verify(zap.NewNop(), datadir.ToWALDir(etcdDir), walpb.Snapshot{})
-	return err == nil && state.Term == 0
+	state, err := wal.Verify(zap.NewNop(), datadir.ToWALDir(etcdDir), &walpb.Snapshot{})
+	return err == nil && state.GetTerm() == 0
 }
 
 // undoFirstStart sets etcd's database and log aside if a standalone store was stopped before the log's first entry.

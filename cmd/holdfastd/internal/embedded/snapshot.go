@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -253,7 +254,7 @@ func (r *snapshotReader) forEach(visit func(*mvccpb.KeyValue, *leasepb.Lease) er
 		leases := map[int64]*leasepb.Lease{}
 		err := tx.Bucket(schema.Lease.Name()).ForEach(func(_, value []byte) error {
 			lease := &leasepb.Lease{}
-			err := lease.Unmarshal(value)
+			err := proto.Unmarshal(value, lease)
 			leases[lease.ID] = lease
 			return err
 		})
@@ -265,7 +266,7 @@ func (r *snapshotReader) forEach(visit func(*mvccpb.KeyValue, *leasepb.Lease) er
 		forEachVersion := func(f func(revision []byte, kv *mvccpb.KeyValue) error) error {
 			return tx.Bucket(schema.Key.Name()).ForEach(func(revision, value []byte) error {
 				kv := &mvccpb.KeyValue{}
-				if err := kv.Unmarshal(value); err != nil {
+				if err := proto.Unmarshal(value, kv); err != nil {
 					return err
 				}
 				return f(revision, kv)

@@ -160,7 +160,7 @@ func readLocal(etcd *etcdserver.EtcdServer, key string) (kv *mvccpb.KeyValue, re
 	if len(result.KVs) == 0 {
 		return nil, result.Rev, nil
 	}
-	return &result.KVs[0], result.Rev, nil
+	return result.KVs[0], result.Rev, nil
 }
 
 // localEpochs returns the epochs up to the revision that this member has reached, and that revision. They cover every
